@@ -166,6 +166,10 @@ static int page_write(void)
 {
     static const char *const groups[][2] = {
         {"string", "Strings"},
+        {"hash", "Hashes"},
+        {"list", "Lists"},
+        {"set", "Sets"},
+        {"sorted-set", "Sorted sets"},
         {"generic", "Keys"},
         {"transactions", "Transactions"},
         {"lock", "Locks"},

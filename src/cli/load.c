@@ -13,9 +13,16 @@ enum {
     NAMED_MAX = 5,
 };
 
+/* How a key is set: a string by SET, a collection by RESTORE, a large one by several. */
+struct way {
+    enum item_type type;
+    int64_t deadline_ms;
+    uint64_t at; /* elements that came before */
+};
+
 struct item { /* a key of a batch; its parts lie in the batch's text */
     size_t key_at, key_len, value_at, value_len;
-    int64_t deadline_ms;
+    struct way way;
     enum { UNSET = 0, IS_THERE, LOOKS_SAME, IS_DONE } state;
 };
 
@@ -144,20 +151,42 @@ static bool sets_new_only(const struct load *l)
 
 /* Up to where the value comes, and from there on. */
 static void put_set_begin(const struct load *l, struct buf *out, struct bytes key,
-                          int64_t deadline_ms)
+                          const struct way *way)
 {
-    buf_putf(out, "*%d\r\n", 3 + 2 * (deadline_ms != 0) + sets_new_only(l));
-    put_arg(out, BYTES_OF("SET"));
+    const bool restores = way->type != ITEM_STRING;
+
+    if (restores)
+        buf_putf(out, "*%d\r\n", 5 + (way->at > 0 ? 2 : l->overwrite));
+    else
+        buf_putf(out, "*%d\r\n", 3 + 2 * (way->deadline_ms != 0) + sets_new_only(l));
+    put_arg(out, restores ? BYTES_OF("RESTORE") : BYTES_OF("SET"));
     put_arg(out, key);
+    if (restores) put_number(out, way->deadline_ms);
 }
 
-static void put_set_end(const struct load *l, struct buf *out, int64_t deadline_ms)
+static void put_set_end(const struct load *l, struct buf *out, const struct way *way)
 {
-    if (deadline_ms != 0) {
+    if (way->type != ITEM_STRING) {
+        put_arg(out, BYTES_OF("ABSTTL"));
+        if (way->at > 0) {
+            put_arg(out, BYTES_OF("AT"));
+            put_number(out, (int64_t)way->at);
+        } else if (l->overwrite) {
+            put_arg(out, BYTES_OF("REPLACE"));
+        }
+        return;
+    }
+    if (way->deadline_ms != 0) {
         put_arg(out, BYTES_OF("PXAT"));
-        put_number(out, deadline_ms);
+        put_number(out, way->deadline_ms);
     }
     if (sets_new_only(l)) put_arg(out, BYTES_OF("NX"));
+}
+
+/* A key that is there is no error: it is compared. */
+static bool says_there(const struct value *reply)
+{
+    return reply->kind == VALUE_NULL || is_code(reply, "BUSYKEY");
 }
 
 static bool is_integer(const struct value *v, int64_t n)
@@ -201,7 +230,7 @@ static void batch_add(struct load *l, const struct copy_record *r)
                           .key_len = r->key.len,
                           .value_at = b->text.len + r->key.len,
                           .value_len = r->value.len,
-                          .deadline_ms = r->deadline_ms};
+                          .way = {r->type, r->deadline_ms, l->more_at}};
     buf_put(&b->text, r->key.at, r->key.len);
     buf_put(&b->text, r->value.at, r->value.len);
 }
@@ -222,24 +251,24 @@ static enum outcome_of_try batch_set(struct load *l)
     for (uint32_t i = 0; i < b->n; i++) {
         const struct item *item = &b->items[i];
         if (item->state != UNSET) continue;
-        put_set_begin(l, &b->commands, key_of(b, item), item->deadline_ms);
+        put_set_begin(l, &b->commands, key_of(b, item), &item->way);
         put_arg(&b->commands, value_in(b, item));
-        put_set_end(l, &b->commands, item->deadline_ms);
+        put_set_end(l, &b->commands, &item->way);
     }
     if (!send_commands(l)) return lost(l);
     for (uint32_t i = 0; i < b->n; i++) {
         struct item *item = &b->items[i];
         if (item->state != UNSET) continue;
         if (!client_receive(&l->link->client, &reply)) return lost(l);
-        if (reply->kind == VALUE_ERROR) {
+        if (says_there(reply)) {
+            item->state = IS_THERE;
+        } else if (reply->kind == VALUE_ERROR) {
             const enum outcome_of_try one = refused(l, reply, key_of(b, item));
             if (one == TRY_FAILED) return one;
             result = one;
-        } else if (reply->kind == VALUE_NULL) {
-            item->state = IS_THERE;
         } else {
             item->state = IS_DONE;
-            count(l, &l->tally->set, item->deadline_ms);
+            if (item->way.at == 0) count(l, &l->tally->set, item->way.deadline_ms);
         }
     }
     return result;
@@ -253,15 +282,17 @@ static enum outcome_of_try look_at(struct load *l, struct item *item)
 
     if (!client_receive(&l->link->client, &reply)) return lost(l);
     const bool passing = is_passing(reply);
-    const bool fits = is_integer(reply, (int64_t)item->value_len);
+    const bool fits = item->way.type != ITEM_STRING
+                          ? is_code(reply, "WRONGTYPE")
+                          : is_integer(reply, (int64_t)item->value_len);
     if (!client_receive(&l->link->client, &reply)) return lost(l);
     if (passing || is_passing(reply)) return TRY_AGAIN;
     if (is_integer(reply, NO_KEY)) { /* gone again since */
-        item->state = still_lives(l, item->deadline_ms) ? UNSET : IS_DONE;
+        item->state = still_lives(l, item->way.deadline_ms) ? UNSET : IS_DONE;
         if (item->state == IS_DONE) count(l, &l->tally->expired, 1);
         return item->state == IS_DONE ? TRY_DONE : TRY_AGAIN;
     }
-    if (fits && is_integer(reply, told_deadline(item->deadline_ms))) {
+    if (fits && is_integer(reply, told_deadline(item->way.deadline_ms))) {
         item->state = LOOKS_SAME;
         return TRY_DONE;
     }
@@ -283,10 +314,15 @@ static enum outcome_of_try compare_value(struct load *l, struct item *item)
     }
     item->state = IS_DONE;
     if (reply->kind == VALUE_BULK && bytes_equal(reply->text, value_in(l->batch, item)))
-        count(l, &l->tally->there, item->deadline_ms);
-    else
+        count(l, &l->tally->there, item->way.deadline_ms);
+    else if (item->way.at == 0) /* what several dumps brought is compared by the first */
         conflict(l, key_of(l->batch, item));
     return TRY_DONE;
+}
+
+static const char *look_for_type(const char *look, enum item_type type)
+{
+    return type != ITEM_STRING && strcmp(look, "GET") == 0 ? "DUMP" : look;
 }
 
 static enum outcome_of_try batch_ask(struct load *l, int state, const char *const *looks,
@@ -300,7 +336,8 @@ static enum outcome_of_try batch_ask(struct load *l, int state, const char *cons
     b->commands.len = 0;
     for (uint32_t i = 0; i < b->n; i++)
         for (uint32_t k = 0; k < n_looks && (int)b->items[i].state == state; k++)
-            put_look(&b->commands, looks[k], key_of(b, &b->items[i]));
+            put_look(&b->commands, look_for_type(looks[k], b->items[i].way.type),
+                     key_of(b, &b->items[i]));
     if (!send_commands(l)) return lost(l);
     for (uint32_t i = 0; i < b->n; i++) {
         if ((int)b->items[i].state != state) continue;
@@ -355,7 +392,7 @@ struct large {
     struct copy_mark pieces; /* where its pieces begin */
     struct bytes key;
     uint64_t length;
-    int64_t deadline_ms;
+    struct way way;
 };
 
 static bool next_piece(struct load *l, struct large *v, struct bytes *out)
@@ -376,7 +413,7 @@ static bool send_large(struct load *l, struct large *v, bool *sent)
     struct buf *text = &l->batch->commands;
 
     text->len = 0;
-    put_set_begin(l, text, v->key, v->deadline_ms);
+    put_set_begin(l, text, v->key, &v->way);
     buf_putf(text, "$%llu\r\n", (unsigned long long)v->length);
     *sent = client_send(c, buf_bytes(text));
     for (uint64_t left = v->length; left > 0;) {
@@ -387,7 +424,7 @@ static bool send_large(struct load *l, struct large *v, bool *sent)
     }
     text->len = 0;
     buf_put(text, "\r\n", 2);
-    put_set_end(l, text, v->deadline_ms);
+    put_set_end(l, text, &v->way);
     *sent = *sent && client_send(c, buf_bytes(text));
     return true;
 }
@@ -426,11 +463,39 @@ static enum outcome_of_try compare_pieces(struct load *l, struct large *v, bool 
     return result;
 }
 
+/* A large collection is told by its deadline and by how many elements it has: more than came before. */
+static enum outcome_of_try compare_collection(struct load *l, struct large *v)
+{
+    static const char *const counts[ITEM_TYPE_END] = {[ITEM_HASH] = "HLEN",
+                                                      [ITEM_SET] = "SCARD",
+                                                      [ITEM_ZSET] = "ZCARD",
+                                                      [ITEM_LIST] = "LLEN"};
+    struct client *c = &l->link->client;
+    struct buf *text = &l->batch->commands;
+    const struct value *reply;
+
+    text->len = 0;
+    put_look(text, counts[v->way.type], v->key);
+    put_look(text, "PEXPIRETIME", v->key);
+    if (!client_send(c, buf_bytes(text)) || !client_receive(c, &reply)) return lost(l);
+    const bool passing = is_passing(reply);
+    const bool has_more = reply->kind == VALUE_INTEGER &&
+                          (uint64_t)reply->integer > v->way.at;
+    if (!client_receive(c, &reply)) return lost(l);
+    if (passing || is_passing(reply) || is_integer(reply, NO_KEY)) return TRY_AGAIN;
+    const bool same = has_more && is_integer(reply, told_deadline(v->way.deadline_ms));
+    if (v->way.at == 0 && same) count(l, &l->tally->there, v->way.deadline_ms);
+    if (!same) conflict(l, v->key);
+    return TRY_DONE;
+}
+
 static enum outcome_of_try compare_large(struct load *l, struct large *v)
 {
     struct client *c = &l->link->client;
     struct buf *text = &l->batch->commands;
     const struct value *reply;
+
+    if (v->way.type != ITEM_STRING) return compare_collection(l, v);
 
     text->len = 0;
     put_look(text, "STRLEN", v->key);
@@ -440,11 +505,11 @@ static enum outcome_of_try compare_large(struct load *l, struct large *v)
     bool same = is_integer(reply, (int64_t)v->length);
     if (!client_receive(c, &reply)) return lost(l);
     if (passing || is_passing(reply) || is_integer(reply, NO_KEY)) return TRY_AGAIN;
-    same = same && is_integer(reply, told_deadline(v->deadline_ms));
+    same = same && is_integer(reply, told_deadline(v->way.deadline_ms));
     const enum outcome_of_try result = compare_pieces(l, v, &same);
     if (result != TRY_DONE) return result;
     if (same)
-        count(l, &l->tally->there, v->deadline_ms);
+        count(l, &l->tally->there, v->way.deadline_ms);
     else
         conflict(l, v->key);
     return TRY_DONE;
@@ -479,14 +544,14 @@ static enum outcome_of_try set_large(struct load *l, struct large *v)
     if (!send_large(l, v, &sent)) return TRY_FAILED;
     /* If it was not sent whole, the server may have said why. */
     if (!client_receive(&l->link->client, &reply)) return lost(l);
+    if (sent && says_there(reply)) return compare_large(l, v);
     if (reply->kind == VALUE_ERROR) {
         const enum outcome_of_try result = refused(l, reply, v->key);
         if (!sent) link_close(l->link);
         return result;
     }
     if (!sent) return lost(l);
-    if (reply->kind == VALUE_NULL) return compare_large(l, v);
-    count(l, &l->tally->set, v->deadline_ms);
+    if (v->way.at == 0) count(l, &l->tally->set, v->way.deadline_ms);
     return TRY_DONE;
 }
 
@@ -497,7 +562,7 @@ static bool load_large(struct load *l, struct copy_source *source,
     struct large v = {.source = source,
                       .pieces = source->at,
                       .length = r->length,
-                      .deadline_ms = r->deadline_ms};
+                      .way = {r->type, r->deadline_ms, l->more_at}};
     enum outcome_of_try result;
 
     buf_put(&key, r->key.at, r->key.len);
@@ -635,8 +700,10 @@ static enum outcome_of_try beside_add(struct load *l, const struct beside *b,
 /* Into a keyspace of another mode. */
 static enum outcome_of_try beside_latest(struct load *l, const struct beside *b)
 {
-    const struct copy_record latest = {
-        .key = b->key, .deadline_ms = b->deadline_ms, .value = beside_value(b, b->n - 1)};
+    const struct copy_record latest = {.type = ITEM_STRING,
+                                       .key = b->key,
+                                       .deadline_ms = b->deadline_ms,
+                                       .value = beside_value(b, b->n - 1)};
     char text[LOAD_KEY_TEXT];
 
     if (!l->told_latest) {
@@ -707,7 +774,7 @@ static bool load_key(struct load *l, struct copy_source *source,
     const bool large = r->length > COPY_PIECE_BYTES;
 
     if (!still_lives(l, r->deadline_ms)) {
-        l->tally->expired++;
+        l->tally->expired += l->more_at == 0;
         return !large || skip_large(l, source, r->length);
     }
     if (large) return load_large(l, source, r);
@@ -732,10 +799,12 @@ bool load_shard(struct load *l, const struct copy_shard *shard)
         if (!good || end) break;
         const bool beside = record.kind == COPY_BESIDE;
         const bool is_key = record.kind == COPY_KEY || beside;
+        if (record.kind == COPY_MORE_OF) l->more_at = record.elements;
         if (beside)
             good = load_beside(l, &source, record.values);
         else if (is_key)
             good = load_key(l, &source, &record);
+        if (is_key) l->more_at = 0;
         progress_add(l->progress, is_key, source.at.offset - told);
         told = source.at.offset;
     }

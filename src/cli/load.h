@@ -39,7 +39,9 @@ struct load {
     int64_t clock_offset_ms;  /* the server's clock less our monotonic one */
     uint64_t moved_ms;        /* when something was achieved last */
     uint32_t named;           /* conflicts that were told one by one */
-    bool told_latest;         /* a keyspace has room for one value of several */
+    uint64_t
+        more_at; /* elements that came before those of the next KEY; 0: it is a new one */
+    bool told_latest; /* a keyspace has room for one value of several */
     struct load_batch *batch;
 };
 

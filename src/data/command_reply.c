@@ -84,14 +84,21 @@ static struct names flag_names(const struct command *c)
 
 static struct names category_names(const struct command *c)
 {
-    const bool string = in_group(c, "string");
+    static const char *const types[][2] = {{"string", "@string"},
+                                           {"hash", "@hash"},
+                                           {"list", "@list"},
+                                           {"set", "@set"},
+                                           {"sorted-set", "@sortedset"}};
+    const char *type = NULL;
     const bool evaluated = (c->flags & (CF_SHARD | CF_FANOUT)) != 0;
     struct names names = {.n = 0};
 
-    name_add(&names, evaluated && !string, "@keyspace");
+    for (size_t i = 0; i < sizeof types / sizeof *types; i++)
+        if (in_group(c, types[i][0])) type = types[i][1];
+    name_add(&names, evaluated && type == NULL, "@keyspace");
     name_add(&names, c->flags & CF_READ, "@read");
     name_add(&names, c->flags & CF_WRITE, "@write");
-    name_add(&names, string, "@string");
+    name_add(&names, type != NULL, type);
     name_add(&names, c->flags & CF_ADMIN, "@admin");
     name_add(&names, c->flags & CF_FAST, "@fast");
     name_add(&names, !(c->flags & CF_FAST), "@slow");

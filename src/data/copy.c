@@ -52,6 +52,15 @@ void copy_put_beside(struct copy_writer *w, struct buf *out, uint64_t values)
     w->beside = values;
 }
 
+void copy_put_more(struct copy_writer *w, struct buf *out, uint64_t elements)
+{
+    const size_t at = record_begin(out, COPY_MORE_OF);
+
+    buf_put_varint(out, elements);
+    record_end(w, out, at);
+    w->more = true;
+}
+
 void copy_put_key(struct copy_writer *w, struct buf *out, enum item_type type,
                   int64_t deadline_ms, struct bytes key, uint64_t length,
                   struct bytes value)
@@ -67,7 +76,8 @@ void copy_put_key(struct copy_writer *w, struct buf *out, enum item_type type,
     buf_put(out, value.at, value.len);
     record_end(w, out, at);
     if (w->beside > 0) w->beside--;
-    w->keys += w->beside == 0;
+    w->keys += w->beside == 0 && !w->more;
+    w->more = false;
     w->bytes += length;
 }
 
@@ -118,6 +128,15 @@ static enum copy_result beside_read(struct copy_reader *r, struct cursor c,
     return COPY_READ;
 }
 
+static enum copy_result more_read(struct copy_reader *r, struct cursor c,
+                                  struct copy_record *out)
+{
+    if (r->left != 0 || r->beside != 0 || r->keys == 0) return COPY_BROKEN;
+    if (!get_varint(&c, &out->elements) || cursor_left(&c) != 0) return COPY_BROKEN;
+    r->more = true;
+    return COPY_READ;
+}
+
 static enum copy_result key_read(struct copy_reader *r, struct cursor c,
                                  struct copy_record *out)
 {
@@ -135,7 +154,8 @@ static enum copy_result key_read(struct copy_reader *r, struct cursor c,
         return COPY_BROKEN;
     r->left = out->length - out->value.len;
     if (r->beside > 0) r->beside--;
-    r->keys += r->beside == 0;
+    r->keys += r->beside == 0 && !r->more;
+    r->more = false;
     r->bytes += out->length;
     return COPY_READ;
 }
@@ -171,12 +191,14 @@ static enum copy_result body_read(struct copy_reader *r, struct bytes body,
     if (!get_u8(&c, &kind)) return COPY_BROKEN;
     *out = (struct copy_record){.kind = (enum copy_kind)kind};
     if (r->headed == (kind == COPY_HEAD)) return COPY_BROKEN;
+    if (r->more && kind != COPY_KEY) return COPY_BROKEN;
     switch (kind) {
     case COPY_HEAD: return head_read(r, c, out);
     case COPY_KEY: return key_read(r, c, out);
     case COPY_PIECE: return piece_read(r, c, out);
     case COPY_END: return end_read(r, c, out);
     case COPY_BESIDE: return beside_read(r, c, out);
+    case COPY_MORE_OF: return more_read(r, c, out);
     default: return COPY_BROKEN;
     }
 }

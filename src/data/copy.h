@@ -13,6 +13,9 @@
  *     BESIDE  varint n: the next n KEYs, two or more, are of one key, and have the values that were
  *             written side by side, the latest last.  0.1.0 takes it for damage; only multi-master
  *             has it
+ *     MORE_OF varint n: the next KEY has the next elements of the key before, of which so many have come
+ *   The value of a collection is what DUMP would answer (data/dump.h), in KEYs of some COPY_DUMP_BYTES.  0.1.0
+ *   takes it for damage.
  *   Integers little-endian, varint and blob as in base/bytes.h.
  *
  * It is apart from how an engine or a snapshot lays keys out, so that those may change and
@@ -30,10 +33,18 @@
 #include "base/ids.h"
 #include "data/effect.h"
 
-enum copy_kind { COPY_HEAD = 1, COPY_KEY, COPY_PIECE, COPY_END, COPY_BESIDE };
+enum copy_kind {
+    COPY_HEAD = 1,
+    COPY_KEY,
+    COPY_PIECE,
+    COPY_END,
+    COPY_BESIDE,
+    COPY_MORE_OF,
+};
 enum {
     COPY_FORMAT = 1,
     COPY_PIECE_BYTES = 256 * 1024,
+    COPY_DUMP_BYTES = 16 << 20,
     COPY_BODY_MAX = COPY_PIECE_BYTES + KEY_MAX + 64,
     COPY_RECORD_MAX = 4 + COPY_BODY_MAX + 8,
 };
@@ -51,6 +62,7 @@ struct copy_record {
     uint64_t length;      /* KEY: of the whole value */
     struct bytes value;   /* KEY: all of it, or nothing; PIECE: the next of it */
     uint64_t values;      /* BESIDE */
+    uint64_t elements;    /* MORE_OF */
     uint64_t keys, bytes; /* END */
 };
 
@@ -59,12 +71,14 @@ struct copy_record {
 struct copy_writer {
     uint64_t chain;
     uint64_t beside;      /* KEYs to come that are of one key */
+    bool more;            /* the next KEY is of the key before */
     uint64_t keys, bytes; /* written so far */
 };
 
 void copy_put_head(struct copy_writer *w, struct buf *out, struct group_id group,
                    struct term term, struct log_index index);
 void copy_put_beside(struct copy_writer *w, struct buf *out, uint64_t values);
+void copy_put_more(struct copy_writer *w, struct buf *out, uint64_t elements);
 /* A value longer than COPY_PIECE_BYTES follows in pieces, in order and whole. */
 void copy_put_key(struct copy_writer *w, struct buf *out, enum item_type type,
                   int64_t deadline_ms, struct bytes key, uint64_t length,
@@ -86,12 +100,14 @@ enum copy_result {
 /* C1  a HEAD comes first and once, nothing after the END
  * C2  `left` bytes of the last key's value are missing: nothing but its pieces may come
  * C3  keys and bytes are those of the KEY records read; the END must say the same
- * C4  so many KEYs that lie `beside` each other are missing: nothing else may come */
+ * C4  so many KEYs that lie `beside` each other are missing: nothing else may come
+ * C5  `more` of the last key must come next */
 struct copy_reader {
     bool headed, ended;
     uint64_t chain;
     uint64_t left, beside;
     uint64_t keys, bytes;
+    bool more;
 };
 
 MUST_USE enum copy_result copy_read(struct copy_reader *r, struct bytes in,

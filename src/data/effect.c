@@ -2,7 +2,7 @@
 #include "data/effect.h"
 
 #include "base/check.h"
-#include "data/item.h"
+#include "data/collection.h"
 
 static bool flags_fit(enum effect_kind kind, uint8_t flags)
 {
@@ -13,7 +13,11 @@ static bool flags_fit(enum effect_kind kind, uint8_t flags)
     case EFFECT_ADD: return (flags & ~EFFECT_CREATED) == 0;
     case EFFECT_CLEAR:
         if ((flags & EFFECT_EXPIRED) != 0 && (flags & EFFECT_ABSENT) != 0) return false;
-        return (flags & ~(EFFECT_EXPIRED | EFFECT_SYSTEM | EFFECT_ABSENT)) == 0;
+        return (flags &
+                ~(EFFECT_EXPIRED | EFFECT_SYSTEM | EFFECT_ABSENT | EFFECT_ELEMENTS)) == 0;
+    case EFFECT_SWEEP: return flags == EFFECT_SYSTEM;
+    case EFFECT_CUT:
+    case EFFECT_RENAME:
     case EFFECT_REMOVE:
     case EFFECT_WIPE:
     case EFFECT_DEADLINE: return flags == 0;
@@ -42,6 +46,9 @@ bool effect_is_sound(const struct effect *e)
     if (e->value.len > VALUE_MAX || e->meta.len > ITEM_META_MAX) return false;
     if (e->deadline_ms < 0 || !system_sound(e)) return false;
     if (typed && (e->type <= ITEM_NONE || e->type >= ITEM_TYPE_END)) return false;
+    if (typed && item_has_fields(e->type) != (e->field.len > 0)) return false;
+    if (e->field.len > 0 && !collection_takes(e)) return false;
+    if (e->kind == EFFECT_RENAME && e->value.len > KEY_MAX) return false;
     return e->kind != EFFECT_WIPE || e->key.len == 0;
 }
 
@@ -74,7 +81,13 @@ void effect_encode_head(struct buf *out, const struct effect *e)
         buf_put_varint(out, e->value.len);
         break;
     case EFFECT_REMOVE: buf_put_blob(out, e->field); break;
+    case EFFECT_CUT:
+        buf_put_blob(out, e->field);
+        buf_put_blob(out, e->value);
+        break;
+    case EFFECT_RENAME: buf_put_blob(out, e->value); break;
     case EFFECT_DEADLINE: buf_put_u64(out, (uint64_t)e->deadline_ms); break;
+    case EFFECT_SWEEP:
     case EFFECT_CLEAR:
     case EFFECT_WIPE:
     case EFFECT_KIND_END: break;
@@ -128,6 +141,9 @@ static bool get_effect(struct cursor *in, struct effect *e)
     case EFFECT_ADD: return get_typed(in, e);
     case EFFECT_REMOVE: return get_blob(in, &e->field);
     case EFFECT_DEADLINE: return get_i64(in, &e->deadline_ms);
+    case EFFECT_CUT: return get_blob(in, &e->field) && get_blob(in, &e->value);
+    case EFFECT_RENAME: return get_blob(in, &e->value);
+    case EFFECT_SWEEP:
     case EFFECT_CLEAR:
     case EFFECT_WIPE: return true;
     case EFFECT_KIND_END: break;

@@ -22,10 +22,13 @@
  *     ADD       u8 type, i64 deadline_ms, blob field, i64 delta, blob value
  *     REMOVE    blob field
  *     DEADLINE  i64 deadline_ms
+ *     CUT       blob field, blob value: the field that stays behind them
+ *     RENAME    blob value: the other key
+ *     SWEEP     nothing; the key is that of the system item that tells of it
  *     CLEAR, WIPE  nothing (WIPE: an empty key)
  *   With flag SYSTEM the key is a system item's, whose first byte is its kind.
- *   Marks, flags ABSENT, META and ENDED, and an entry's meta, are for what 0.1.0 never reads: it would
- *   refuse them.
+ *   Marks, fields, flags ABSENT, META, ENDED and ELEMENTS, and an entry's meta, are for what 0.1.0 never
+ *   reads: it would refuse them.
  *   blob: varint length, bytes.  Integers little-endian.
  *
  * Limits   keys and fields to KEY_MAX, values to VALUE_MAX, meta to ITEM_META_MAX
@@ -44,28 +47,38 @@ enum {
 enum effect_kind {
     EFFECT_PUT = 1,  /* the item has this value; at the header also type and deadline */
     EFFECT_ADD,      /* delta was added; value is the result where it was evaluated */
-    EFFECT_REMOVE,   /* the field is gone */
+    EFFECT_REMOVE,   /* the field is gone; others stay */
     EFFECT_DEADLINE, /* the key's deadline is this, 0: none; the value stays */
     EFFECT_CLEAR,    /* the key is gone with all its fields */
     EFFECT_WIPE,     /* every key of the shard is gone */
+    EFFECT_CUT,      /* the fields from this one to another are gone, and some stay */
+    EFFECT_RENAME, /* the key with its fields has this name from now on, which no key had */
+    EFFECT_SWEEP, /* some pages of a collection that is gone */
     EFFECT_KIND_END,
 };
 
 enum effect_flag {
     EFFECT_CREATED =
         1, /* PUT, ADD: the key did not exist before; its shard counts one more */
-    EFFECT_EXPIRED = 2, /* CLEAR: because its deadline passed */
-    EFFECT_SYSTEM = 4,  /* PUT, CLEAR: of a system item (item.h), not of a user's key */
-    EFFECT_ABSENT = 8,  /* CLEAR: of no key, but of a mark; its shard counts no less */
-    EFFECT_META = 16,   /* in the encoding alone: there is meta */
-    EFFECT_ENDED = 32,  /* PUT of a mark: there was a key; its shard counts one less */
+    EFFECT_EXPIRED = 2,   /* CLEAR: because its deadline passed */
+    EFFECT_SYSTEM = 4,    /* PUT, CLEAR: of a system item (item.h), not of a user's key */
+    EFFECT_ABSENT = 8,    /* CLEAR: of no key, but of a mark; its shard counts no less */
+    EFFECT_META = 16,     /* in the encoding alone: there is meta */
+    EFFECT_ENDED = 32,    /* PUT of a mark: there was a key; its shard counts one less */
+    EFFECT_ELEMENTS = 64, /* CLEAR: of a key that had fields */
 };
 
 enum item_type {
     ITEM_NONE = 0,
     ITEM_STRING = 1,
     ITEM_MARK = 2, /* what many writers must know of a key that is none any more */
+    ITEM_HASH = 3, /* this and the next have fields (collection.h) */
+    ITEM_SET = 4,
+    ITEM_ZSET = 5,
+    ITEM_LIST = 6,
     ITEM_TYPE_END,
+    ITEM_PAGE = 64,  /* in a store: a part of a collection, and no key, ... */
+    ITEM_APART = 65, /* ... or a large value in one */
 };
 
 struct effect {
@@ -84,6 +97,11 @@ struct effect {
         *block; /* that the value lies in; NULL: it is to be copied.  Emitted with
                           * one: the bytes before the value there may be overwritten */
 };
+
+static inline bool item_has_fields(enum item_type type)
+{
+    return type >= ITEM_HASH && type < ITEM_TYPE_END;
+}
 
 enum effect_result { EFFECT_OK, EFFECT_END, EFFECT_MALFORMED };
 

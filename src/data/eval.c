@@ -10,10 +10,17 @@ static bool deadline_passed(int64_t deadline_ms, struct wall now)
     return deadline_ms != 0 && now.ms > deadline_ms;
 }
 
-static void emit_expiry(const struct view *view, struct bytes key)
+static uint8_t clear_flags(enum item_type type)
 {
-    const struct effect e = {.kind = EFFECT_CLEAR, .flags = EFFECT_EXPIRED, .key = key};
-    view->emit(view->ctx, &e);
+    return item_has_fields(type) ? EFFECT_ELEMENTS : 0;
+}
+
+static void emit_expiry(const struct view *view, struct bytes key, enum item_type type)
+{
+    const uint8_t flags = EFFECT_EXPIRED | clear_flags(type);
+
+    view->emit(view->ctx,
+               &(struct effect){.kind = EFFECT_CLEAR, .flags = flags, .key = key});
 }
 
 bool eval_key_find(const struct command_call *call, struct bytes key, struct item *out)
@@ -22,7 +29,7 @@ bool eval_key_find(const struct command_call *call, struct bytes key, struct ite
 
     if (LIKELY(view->find(view->ctx, key, out))) {
         if (LIKELY(!deadline_passed(out->deadline_ms, call->now))) return true;
-        if (call->may_write) emit_expiry(view, key);
+        if (call->may_write) emit_expiry(view, key, out->type);
     }
     *out = (struct item){0};
     return false;
@@ -34,8 +41,18 @@ bool command_expire(const struct view *view, struct bytes key, struct wall now)
 
     if (!view->find(view->ctx, key, &item)) return false;
     if (!deadline_passed(item.deadline_ms, now)) return false;
-    emit_expiry(view, key);
+    emit_expiry(view, key, item.type);
     return true;
+}
+
+const char *eval_type_name(enum item_type type)
+{
+    static const char *const names[ITEM_TYPE_END] = {
+        [ITEM_NONE] = "none", [ITEM_STRING] = "string", [ITEM_MARK] = "none",
+        [ITEM_HASH] = "hash", [ITEM_SET] = "set",       [ITEM_ZSET] = "zset",
+        [ITEM_LIST] = "list",
+    };
+    return names[type];
 }
 
 bool eval_is_string(const struct command_call *call, const struct item *item)
@@ -148,7 +165,7 @@ static void key_put(const struct command_call *call, struct bytes key,
     if (UNLIKELY(call->written != NULL)) *call->written += value.len;
     /* Fields of another type must not live on under a string. */
     if (!created && old->type != ITEM_STRING) {
-        eval_key_clear(call, key);
+        eval_key_clear(call, key, old->type);
         created = true;
     }
     const struct effect e = {
@@ -196,9 +213,11 @@ void eval_key_give(const struct command_call *call, struct bytes key,
     block_unref(block);
 }
 
-void eval_key_clear(const struct command_call *call, struct bytes key)
+void eval_key_clear(const struct command_call *call, struct bytes key,
+                    enum item_type type)
 {
-    const struct effect e = {.kind = EFFECT_CLEAR, .key = key};
+    const struct effect e = {
+        .kind = EFFECT_CLEAR, .flags = clear_flags(type), .key = key};
     call->view->emit(call->view->ctx, &e);
 }
 
@@ -225,6 +244,80 @@ bool eval_arg_i64(const struct command_call *call, uint32_t at, int64_t *out)
     if (parse_i64(call->args[at], out)) return true;
     eval_refuse(call, OUTCOME_NOT_INT);
     return false;
+}
+
+bool eval_numkeys(const struct command_call *call, uint32_t at, uint32_t *n)
+{
+    int64_t keys;
+    enum outcome o = OUTCOME_NONE;
+
+    if (!parse_i64(call->args[at], &keys) || keys < 1)
+        o = OUTCOME_NUMKEYS_ZERO;
+    else if (keys > (int64_t)(call->n_args - at - 1))
+        o = OUTCOME_NUMKEYS;
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
+        return false;
+    }
+    *n = (uint32_t)keys;
+    return true;
+}
+
+bool eval_limit(const struct command_call *call, uint32_t at, uint64_t *most)
+{
+    int64_t limit = 0;
+    enum outcome o = OUTCOME_NONE;
+
+    if (at < call->n_args &&
+        (at + 2 != call->n_args || !bytes_equal_nocase(call->args[at], "limit")))
+        o = OUTCOME_SYNTAX;
+    else if (at < call->n_args && (!parse_i64(call->args[at + 1], &limit) || limit < 0))
+        o = OUTCOME_LIMIT_BELOW;
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
+        return false;
+    }
+    *most = limit > 0 ? (uint64_t)limit : UINT64_MAX;
+    return true;
+}
+
+bool eval_count(const struct command_call *call, uint32_t at, uint64_t *n)
+{
+    int64_t count = 1;
+    enum outcome o = OUTCOME_NONE;
+
+    if (at < call->n_args &&
+        (at + 2 != call->n_args || !bytes_equal_nocase(call->args[at], "count")))
+        o = OUTCOME_SYNTAX;
+    else if (at < call->n_args && (!parse_i64(call->args[at + 1], &count) || count < 1))
+        o = OUTCOME_COUNT_ZERO;
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
+        return false;
+    }
+    *n = (uint64_t)count;
+    return true;
+}
+
+/* `at`: of their number, which the keys follow. */
+static uint32_t next_behind(uint32_t after, const struct bytes *args, uint32_t n_args,
+                            uint32_t at)
+{
+    const uint32_t next = after <= at ? at + 1 : after + 1;
+    int64_t n;
+
+    if (!parse_i64(args[at], &n) || n <= 0 || n > (int64_t)n_args - at - 1) return 0;
+    return next <= at + (uint64_t)n ? next : 0;
+}
+
+uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args)
+{
+    return next_behind(after, args, n_args, 1);
+}
+
+uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_args)
+{
+    return after == 0 ? 1 : next_behind(after, args, n_args, 2);
 }
 
 bool eval_knows_absence(const struct command_call *call)

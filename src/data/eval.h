@@ -12,6 +12,7 @@
 /* The key as it reads now.  Past its deadline it is absent, and cleared if the call may
  * write.  Absent: false, and *out has ITEM_NONE and no deadline. */
 bool eval_key_find(const struct command_call *call, struct bytes key, struct item *out);
+const char *eval_type_name(enum item_type type); /* as TYPE tells it */
 /* Replies WRONGTYPE unless the item is a string or absent. */
 bool eval_is_string(const struct command_call *call, const struct item *item);
 
@@ -41,7 +42,8 @@ struct buf eval_value_new(const struct command_call *call, struct bytes key, uin
 void eval_key_give(const struct command_call *call, struct bytes key,
                    const struct item *old, struct buf *bytes, size_t at,
                    int64_t deadline_ms);
-void eval_key_clear(const struct command_call *call, struct bytes key);
+void eval_key_clear(const struct command_call *call, struct bytes key,
+                    enum item_type type); /* that it has */
 void eval_key_deadline(const struct command_call *call, struct bytes key,
                        int64_t deadline_ms);
 
@@ -53,6 +55,12 @@ bool eval_knows_absence(const struct command_call *call);
 /* An argument as a number; replies and gives false if it is not one. */
 bool eval_arg_i64(const struct command_call *call, uint32_t at, int64_t *out);
 
+/* "numkeys key [key ...]" from this argument on, and "[LIMIT limit]" at the end; 0 is none.  False: answered. */
+bool eval_numkeys(const struct command_call *call, uint32_t at, uint32_t *n);
+bool eval_limit(const struct command_call *call, uint32_t at, uint64_t *most);
+bool eval_count(const struct command_call *call, uint32_t at,
+                uint64_t *n); /* [COUNT count]; 1 if it is not there */
+
 /* Replies FULL and gives false if so much more memory would break the bound. */
 bool eval_room(const struct command_call *call, uint64_t bytes);
 
@@ -63,6 +71,9 @@ static inline struct buf scratch_new(const struct command_call *call)
 }
 
 uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args);
+/* Of "numkeys key [key ...]", and of the same behind the key where the outcome goes. */
+uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args);
+uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_args);
 
 /* ---- one function for each command, or for several that differ little ---- */
 

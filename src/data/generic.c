@@ -2,7 +2,7 @@
 /* The commands on keys of any type. */
 #include "base/check.h"
 #include "base/text.h"
-#include "data/eval.h"
+#include "data/elements.h"
 
 /* DEL and UNLINK. */
 void eval_del(const struct command_call *call)
@@ -12,7 +12,7 @@ void eval_del(const struct command_call *call)
     for (uint32_t i = 1; i < call->n_args; i++) {
         struct item item;
         if (!eval_key_find(call, call->args[i], &item)) continue;
-        eval_key_clear(call, call->args[i]);
+        eval_key_clear(call, call->args[i], item.type);
         gone++;
     }
     reply_int(call->reply, gone);
@@ -35,7 +35,7 @@ void eval_type(const struct command_call *call)
     struct item item;
 
     eval_key_find(call, call->args[1], &item);
-    reply_simple(call->reply, item.type == ITEM_STRING ? "string" : "none");
+    reply_simple(call->reply, eval_type_name(item.type));
 }
 
 /* MEMORY USAGE: what a key takes where it is held, in memory until the next checkpoint and on disk from
@@ -163,7 +163,7 @@ void eval_expire(const struct command_call *call)
         return;
     }
     if (when_ms <= call->now.ms)
-        eval_key_clear(call, key);
+        eval_key_clear(call, key, item.type);
     else
         eval_key_deadline(call, key, when_ms);
     reply_int(call->reply, 1);
@@ -201,18 +201,41 @@ void eval_persist(const struct command_call *call)
 
 /* ---- names ---- */
 
+/* Elements are given to the other key one by one; or, with the source gone, all stay where they are. */
+static void put_elements_under(const struct command_call *call, struct bytes key,
+                               const struct item *item, bool clear_source)
+{
+    const struct view *view = call->view;
+    const int64_t deadline_ms = item->deadline_ms;
+    const enum item_type type = item->type;
+    struct item old;
+
+    if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
+    if (clear_source) {
+        view->emit(
+            view->ctx,
+            &(struct effect){.kind = EFFECT_RENAME, .key = call->args[1], .value = key});
+        return;
+    }
+    elements_copy(call, call->args[1], key, type);
+    if (deadline_ms != 0) eval_key_deadline(call, key, deadline_ms);
+}
+
 /* The value moves through a copy: the find's result does not outlive the first emit. */
 static void put_under(const struct command_call *call, struct bytes key,
                       const struct item *item, bool clear_source)
 {
+    if (item->type != ITEM_STRING) {
+        put_elements_under(call, key, item, clear_source);
+        return;
+    }
     size_t begin;
     struct buf value = eval_value_new(call, key, item->value.len, &begin);
     const int64_t deadline_ms = item->deadline_ms;
     struct item old;
 
-    check(item->type == ITEM_STRING);
     eval_value_put(call, call->args[1], item, 0, item->value.len, &value);
-    if (clear_source) eval_key_clear(call, call->args[1]);
+    if (clear_source) eval_key_clear(call, call->args[1], ITEM_STRING);
     eval_key_find(call, key, &old);
     eval_key_give(call, key, &old, &value, begin, deadline_ms);
 }
@@ -306,7 +329,7 @@ static void flush_some(const struct command_call *call, struct key_place place)
     while (n < KEYS_MAX && view->walk(view->ctx, place, 0, &place, &key, &item)) {
         copy.len = 0;
         buf_put(&copy, key.at, key.len); /* what walk gives is borrowed */
-        eval_key_clear(call, buf_bytes(&copy));
+        eval_key_clear(call, buf_bytes(&copy), item.type);
         n++;
     }
     buf_free(&copy);

@@ -44,3 +44,24 @@ struct key_place system_place_of(struct bytes key)
     return (struct key_place){system_kind_place(key.at[0]).v |
                               hash64(key) >> (64 - SYSTEM_KIND_BIT)};
 }
+
+void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number)
+{
+    store_u64be(out, id.entry);
+    store_u32be(out + 8, id.nth);
+    store_u64be(out + 12, number);
+}
+
+/* Those of a collection lie side by side, so they can be found and go together. */
+struct key_place page_place_of(struct bytes key)
+{
+    check(key.len == PAGE_KEY_BYTES);
+    const struct bytes id = {key.at, PAGE_KEY_BYTES - sizeof(uint64_t)};
+    const uint64_t number = load_u64be(id.at + id.len) &
+                            ((UINT64_C(1) << PAGE_NUMBER_BITS) - 1);
+
+    return (struct key_place){(uint64_t)PLACE_PAGE << KEY_PLACE_BITS |
+                              hash64(id) >> (64 - KEY_PLACE_BITS + PAGE_NUMBER_BITS)
+                                                << PAGE_NUMBER_BITS |
+                              number};
+}

@@ -9,7 +9,8 @@
  *     if (view->find(view->ctx, key, &item)) ...
  *     view->emit(view->ctx, &(struct effect){.kind = EFFECT_CLEAR, .key = key});
  *
- * Owner    what find and walk give is borrowed until the next call on the view
+ * Owner    what find and walk give is borrowed until the next call on the view; of a collection and its pages
+ *          until the next effect on it
  */
 #pragma once
 
@@ -34,6 +35,13 @@ struct key_place {
 };
 struct key_place key_place_of(struct bytes key);
 
+/* A collection (collection.h), in its shard for ever: by the index of the entry that began it, and which of that
+ * entry's it is. */
+struct tree_id {
+    uint64_t entry;
+    uint32_t nth;
+};
+
 /* Low bits of a place that a client's SCAN cursor leaves out.  With 12 bits for the keyspace
  * it has 53: more a client can't hold whose numbers are doubles, as JavaScript's are. */
 enum { KEY_PLACE_BITS = 62, KEY_PLACE_CURSOR_CUT = 21 };
@@ -52,15 +60,33 @@ enum system_kind {
     SYSTEM_TOKEN = 5,  /* the last token that the shard gave */
     SYSTEM_BUCKET = 6, /* what an acceptor knows of a bucket (src/shard/acceptor.h) */
     SYSTEM_AGREED = 7, /* as REQUEST, of a bucket, whose number follows; with meta */
+    SYSTEM_DEAD = 8,   /* a collection that is gone, but not all its pages */
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };
 struct key_place system_place_of(struct bytes key);    /* key.len > 0 */
 struct key_place system_kind_place(uint8_t kind);      /* the first of that kind, */
 struct key_place system_agreed_place(uint32_t bucket); /* and of AGREED in a bucket */
+
+/* Behind these lie the pages of collections.  No walk and no count shows them, and a wipe takes them along. */
+enum { PAGE_KEY_BYTES = 8 + 4 + 8 };
+void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
+enum { PAGE_NUMBER_BITS = 28 };
+struct key_place page_place_of(struct bytes key);
+/* Two places that differ in the number alone are of one collection, or hardly ever of two. */
+static inline bool page_place_is_same(uint64_t a, uint64_t b)
+{
+    return a >> PAGE_NUMBER_BITS == b >> PAGE_NUMBER_BITS;
+}
+
+enum place_kind { PLACE_KEY = 0, PLACE_SYSTEM, PLACE_PAGE };
+static inline enum place_kind key_place_kind(struct key_place place)
+{
+    return (enum place_kind)(place.v >> KEY_PLACE_BITS);
+}
 static inline bool key_place_is_system(struct key_place place)
 {
-    return place.v >> KEY_PLACE_BITS != 0;
+    return key_place_kind(place) == PLACE_SYSTEM;
 }
 
 struct reply;
@@ -94,6 +120,10 @@ struct view {
      * out. */
     void (*read)(void *ctx, struct bytes key, uint64_t from, uint64_t len,
                  struct buf *out);
+    /* A page of a collection that the last find showed; a large value that lies apart (tree/tree.h) may be left
+     * out, as in find. */
+    struct bytes (*page)(void *ctx, struct tree_id id, uint64_t number);
+    void (*read_page)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
     /* A reference to a block that will hold all of such a value, as it is now; NULL: it has
      * to be read. */
     struct block *(*share)(void *ctx, struct bytes key, const struct item *item);

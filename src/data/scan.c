@@ -56,7 +56,7 @@ struct scan {
 
 static bool scan_wants(const struct scan *s, struct bytes key, const struct item *item)
 {
-    if (s->typed && !(item->type == ITEM_STRING && bytes_equal_nocase(s->type, "string")))
+    if (s->typed && !bytes_equal_nocase(s->type, eval_type_name(item->type)))
         return false;
     return !s->matching || glob_match(s->pattern, key);
 }

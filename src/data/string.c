@@ -223,7 +223,7 @@ void eval_getdel(const struct command_call *call)
 
     if (!eval_is_string(call, &old)) return;
     if (!reply_item(call, &old)) return;
-    if (found) eval_key_clear(call, call->args[1]);
+    if (found) eval_key_clear(call, call->args[1], ITEM_STRING);
 }
 
 void eval_getex(const struct command_call *call)
@@ -246,7 +246,7 @@ void eval_getex(const struct command_call *call)
 
     if (!eval_reply_value(call, key, &old)) return;
     if (expiry_is_time(o.expiry) && deadline_ms <= call->now.ms)
-        eval_key_clear(call, key);
+        eval_key_clear(call, key, ITEM_STRING);
     else if (expiry_is_time(o.expiry))
         eval_key_deadline(call, key, deadline_ms);
     else if (o.expiry == EXPIRY_PERSIST && (old.deadline_ms != 0 || call->many_write))

@@ -42,7 +42,8 @@ enum {
     META_FEATURE_MULTI = 3, /* from this one on there may be MODE multi, */
     META_FEATURE_PAXOS = 3, /* MODE paxos, */
     META_FEATURE_TXN = 3,   /* transactions over several shards, */
-    META_FEATURE_LOCK = 3,  /* and locks */
+    META_FEATURE_LOCK = 3,  /* locks, */
+    META_FEATURE_TYPES = 3, /* and hashes, sets, sorted sets and lists */
     META_SERVERS_MAX = RAFT_PEERS_MAX, /* all of them follow the meta shard */
     META_REPLICAS_MAX = 16,            /* of a shard, as its record names them */
 };

@@ -14,7 +14,10 @@ enum {
     HEAD_MAX = 1 + I64_TEXT_MAX + 2, /* a sign byte, a number, CR LF */
     DOUBLE_TEXT_MAX = 40,
     ERROR_TEXT_MAX = 1024,
+    DIGITS_LEAST = 15, /* all that such numbers have are right */
+    DIGITS_MAX = 17,   /* enough for any double */
 };
+#define WHOLE_MAX 4611686018427387903.0 /* to here Redis writes whole numbers as such */
 
 static void put_str(struct reply *r, const char *text)
 {
@@ -162,22 +165,57 @@ void reply_push(struct reply *r, uint64_t n)
     put_head(r->out, r->version >= 3 ? '>' : '*', (int64_t)n);
 }
 
-/* The shortest text that reads back as the same number. */
+/* The fewest digits that read back as the same number; *point: how many of them stand before the point. */
+static int shortest_digits(double v, char digits[DIGITS_MAX + 1], int *point)
+{
+    char text[DOUBLE_TEXT_MAX];
+    int n = DIGITS_LEAST;
+
+    for (;; n++) {
+        snprintf(text, sizeof text, "%.*e", n - 1, v);
+        if (n == DIGITS_MAX || (double)strtold(text, NULL) == v) break;
+    }
+    digits[0] = text[0];
+    memcpy(digits + 1, text + 2, (size_t)n - 1);
+    int exponent = 0;
+    for (const char *at = text + n + 3; *at != 0; at++)
+        exponent = exponent * 10 + (*at - '0');
+    *point = (text[n + 2] == '-' ? -exponent : exponent) + 1;
+    while (n > 1 && digits[n - 1] == '0')
+        n--;
+    digits[n] = 0;
+    return n;
+}
+
+/* As Redis 7.2: in full while that is not much longer than the digits are, else with an exponent. */
 static void double_format(char text[DOUBLE_TEXT_MAX], double v)
 {
-    if (isnan(v)) {
-        snprintf(text, DOUBLE_TEXT_MAX, "nan");
+    char digits[DIGITS_MAX + 1];
+    const char *sign = signbit(v) ? "-" : "";
+    int point;
+
+    if (isnan(v) || isinf(v) || v == 0) {
+        snprintf(text, DOUBLE_TEXT_MAX, "%s%s", isnan(v) ? "" : sign,
+                 isnan(v)   ? "nan"
+                 : isinf(v) ? "inf"
+                            : "0");
         return;
     }
-    if (isinf(v)) {
-        snprintf(text, DOUBLE_TEXT_MAX, v > 0 ? "inf" : "-inf");
+    if (fabs(v) <= WHOLE_MAX && v == (double)(int64_t)v) {
+        snprintf(text, DOUBLE_TEXT_MAX, "%lld", (long long)v);
         return;
     }
-    for (int digits = 15; digits <= 17; digits++) {
-        snprintf(text, DOUBLE_TEXT_MAX, "%.*g", digits, v);
-        const double back = (double)strtold(text, NULL);
-        if (memcmp(&back, &v, sizeof v) == 0) return;
-    }
+    const int n = shortest_digits(fabs(v), digits, &point);
+    const int zeros = point - n; /* behind the digits */
+    if (zeros >= 0 && point < n + 8 - (v < 0))
+        snprintf(text, DOUBLE_TEXT_MAX, "%s%s%.*s", sign, digits, zeros, "0000000");
+    else if (zeros < 0 && point > 0 && (zeros > -7 || point <= 4))
+        snprintf(text, DOUBLE_TEXT_MAX, "%s%.*s.%s", sign, point, digits, digits + point);
+    else if (zeros < 0 && point <= 0 && (zeros > -7 || point > -3))
+        snprintf(text, DOUBLE_TEXT_MAX, "%s0.%.*s%s", sign, -point, "000000", digits);
+    else
+        snprintf(text, DOUBLE_TEXT_MAX, "%s%c%s%se%+d", sign, digits[0], n > 1 ? "." : "",
+                 digits + 1, point - 1);
 }
 
 void reply_double(struct reply *r, double v)

@@ -185,6 +185,27 @@ static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
     store_read(s->store, key, from, len, out);
 }
 
+static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    const struct shard *s = ctx;
+    return store_page(s->store, id, number);
+}
+
+static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
+{
+    const struct shard *s = ctx;
+    store_read_page(s->store, id, number, out);
+}
+
+/* Where one server writes, and all know of collections. */
+static bool has_collections(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return s->site == NULL && s->acceptor == NULL &&
+           (m == NULL || m->cluster.feature >= META_FEATURE_TYPES);
+}
+
 static struct block *view_share(void *ctx, struct bytes key, const struct item *item)
 {
     const struct shard *s = ctx;
@@ -227,6 +248,7 @@ void evaluation_open(struct shard *s)
         .walk = view_walk,
         .count = view_count,
         .read = view_read,
+        .read_page = view_read_page,
         .share = view_share,
         .lock = lock_run,
         .touch = view_touch,
@@ -460,6 +482,7 @@ void evaluation_begin(struct shard *s, struct wall now)
     s->proves = false;
     s->refused = SHARD_TAKEN;
     s->entry.len = 0;
+    s->view.page = has_collections(s) ? view_page : NULL;
     if (s->site != NULL) site_begin(s, now);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_begin(s);
 }
@@ -799,6 +822,19 @@ static bool is_due(struct shard *s, struct wall now)
     return store_next_deadline(s->store, &first) && first.ms < now.ms;
 }
 
+/* A large collection that was deleted goes bit by bit. */
+static void sweep_dead(struct shard *s)
+{
+    uint8_t copy[SYSTEM_KEY_MAX];
+    struct bytes key;
+
+    if (!store_dead(s->store, &key)) return;
+    memcpy(copy, key.at, key.len); /* what the store gives is borrowed */
+    shard_emit(s, &(struct effect){.kind = EFFECT_SWEEP,
+                                   .flags = EFFECT_SYSTEM,
+                                   .key = {copy, key.len}});
+}
+
 bool shard_expire(struct shard *s, struct wall now, struct instant at)
 {
     enum { KEYS_PER_ENTRY = 128, STEPS = 512 };
@@ -818,6 +854,7 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
          i++)
         if (txn_has_claimed(s, key) || !command_expire(&s->view, key, now)) break;
     once_sweep(s);
+    sweep_dead(s);
     struct shard_gate gate;
     evaluation_end(s, READ_ANY, &gate);
     return gate.wrote || is_due(s, now);

@@ -23,6 +23,7 @@
 
 #include <stdio.h>
 
+#include "data/collection.h"
 #include "steward/steward.h"
 
 static void put_text(struct buf *out, const char *name, struct bytes text)
@@ -52,9 +53,30 @@ static const char *change_name(enum effect_kind kind)
     case EFFECT_DEADLINE: return "deadline";
     case EFFECT_CLEAR: return "delete";
     case EFFECT_WIPE: return "flush";
+    case EFFECT_CUT: return "cut";
+    case EFFECT_RENAME: return "rename";
+    case EFFECT_SWEEP:
     case EFFECT_KIND_END: break;
     }
     return "unknown";
+}
+
+/* Of an element: a field or member by its name, else the bytes that tell its place. */
+static void put_field(struct buf *out, const struct effect *e)
+{
+    const bool has_value = e->kind == EFFECT_PUT && e->type != ITEM_SET;
+
+    if (e->kind == EFFECT_CUT) {
+        put_text(out, "from", e->field);
+        put_text(out, "to", e->value);
+        return;
+    }
+    put_text(out, "field",
+             e->field.at[0] == PART_FIELDS ? part_member(e->field) : e->field);
+    if (has_value && e->type == ITEM_ZSET)
+        buf_putf(out, ",\"score\":%.17g", score_load(e->value.at));
+    else if (has_value)
+        put_text(out, "value", e->value);
 }
 
 static void put_effect(struct buf *out, uint32_t shard, uint64_t term, uint64_t index,
@@ -67,8 +89,11 @@ static void put_effect(struct buf *out, uint32_t shard, uint64_t term, uint64_t 
              shard, term_epoch(t), (unsigned long long)term_number(t),
              (unsigned long long)index, change_name(e->kind));
     put_text(out, "key", e->key);
-    if (e->field.len > 0) put_text(out, "field", e->field);
-    if (e->kind == EFFECT_PUT || e->kind == EFFECT_ADD) put_text(out, "value", e->value);
+    if (e->field.len > 0)
+        put_field(out, e);
+    else if (e->kind == EFFECT_PUT || e->kind == EFFECT_ADD)
+        put_text(out, "value", e->value);
+    if (e->kind == EFFECT_RENAME) put_text(out, "to", e->value);
     if (e->kind == EFFECT_ADD) buf_putf(out, ",\"delta\":%lld", (long long)e->delta);
     if (e->deadline_ms != 0)
         buf_putf(out, ",\"deadline_ms\":%lld", (long long)e->deadline_ms);

@@ -142,6 +142,7 @@ int batch_copy_system(const struct batch *b, uint32_t gen_from)
 
         /* Out of the engine's pages first: a put may move them. */
         check(key.len < KV_KEY_MAX && data_key_decode(key, &at));
+        if (!key_place_is_system((struct key_place){at.place})) break;
         check(value.len <= sizeof record);
         memcpy(record, value.at, value.len);
         ekey_data(&to, b->gen, at.place, at.suffix);

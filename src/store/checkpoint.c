@@ -52,11 +52,23 @@ static int checkpoint_gen(struct job *job, struct batch *b)
 }
 
 /* A part may end before any key but the shard's own items: they come with the root, or a
- * store that is opened would begin with some that are newer. */
+ * store that is opened would begin with some that are newer.  So do pages. */
 static bool is_enough(const struct job *job, uint32_t written, uint64_t place)
 {
     return job->keys_max > 0 && written >= job->keys_max &&
-           !key_place_is_system((struct key_place){place});
+           key_place_kind((struct key_place){place}) == PLACE_KEY;
+}
+
+/* The nodes that all parts have left for the last one. */
+static int write_late(const struct job *job, const struct batch *b)
+{
+    struct table_march march = table_march_from(job->frozen, 0);
+    const struct node *n;
+    int rc = 0;
+
+    while (rc == 0 && (n = table_march_next(&march)) != NULL)
+        if (n->late) rc = batch_write_node(b, n);
+    return rc;
 }
 
 static int checkpoint_run(struct kv_job *kv, struct kv_txn *txn)
@@ -68,6 +80,7 @@ static int checkpoint_run(struct kv_job *kv, struct kv_txn *txn)
     uint32_t written = 0;
     uint64_t place = 0;
 
+    const bool apart = job->keys_max > 0 && job->frozen->late;
     int rc = checkpoint_gen(job, &b);
     job->next = 0;
     for (; rc == 0 && (n = table_march_next(&march)) != NULL; written++) {
@@ -78,8 +91,9 @@ static int checkpoint_run(struct kv_job *kv, struct kv_txn *txn)
                                   job->bug_part_is_whole ? &job->root : &job->before);
         }
         place = n->place;
-        rc = batch_write_node(&b, n);
+        if (!apart || !n->late) rc = batch_write_node(&b, n);
     }
+    if (rc == 0 && apart) rc = write_late(job, &b);
     job->root.gen = job->gen_new;
     return rc == 0 ? batch_put_root(&b, job->group, &job->root) : rc;
 }

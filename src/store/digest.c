@@ -11,6 +11,7 @@
  * buckets are the position. */
 #include "base/check.h"
 #include "base/hash.h"
+#include "data/collection.h"
 #include "store/cells.h"
 #include "store/store_state.h"
 
@@ -37,9 +38,60 @@ static uint64_t hash_pieces(const struct look *l, uint64_t length, uint64_t seed
     return seed;
 }
 
+/* Of what a page, or the root of a collection, has of its elements.  Where pages end is left out: another
+ * version may have other bounds. */
+static uint64_t hash_elements(const struct page *p, struct tree_id id)
+{
+    const uint64_t seed = id.entry ^ (uint64_t)id.nth << 40;
+    struct entry e = {0};
+    uint64_t sum = 0;
+    uint8_t len[sizeof(uint64_t)];
+
+    while (p->level == 0 && page_entry(p, e.end, &e)) {
+        struct bytes value = e.value;
+        uint64_t number, length = 0;
+        struct cursor in = cursor_of(e.value);
+
+        if (e.apart) {
+            check(get_varint(&in, &number) && get_varint(&in, &length));
+            store_u64le(len, length);
+            value = (struct bytes){len, sizeof len};
+        }
+        sum += hash64_seed(value, hash64_pair(p->prefix, e.suffix, seed));
+    }
+    return sum;
+}
+
+static uint64_t hash_page(const struct look *l)
+{
+    struct tree_id id = {load_u64be(l->at.suffix.at), load_u32be(l->at.suffix.at + 8)};
+    struct page page;
+
+    if (l->r.type == ITEM_APART) {
+        const uint64_t seed = id.entry ^ id.nth;
+        return (l->r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->r.length, seed)
+                                                 : hash64_seed(l->r.value, seed);
+    }
+    check(page_open(l->r.value, &page));
+    return hash_elements(&page, id);
+}
+
+static uint64_t hash_collection(const struct look *l, struct bytes at)
+{
+    const struct bytes head = {l->value.at, RECORD_HEAD};
+    struct collection c;
+    struct page root;
+
+    check(collection_open(&c, l->r.value, NULL, NULL) && page_open(c.tree.root, &root));
+    return hash64_pair(at, head, c.tree.count) + hash_elements(&root, c.id);
+}
+
 static uint64_t hash_record(const struct look *l)
 {
     const struct bytes at = {l->key.at + 5, l->key.len - 5};
+
+    if (l->r.type >= ITEM_PAGE) return hash_page(l);
+    if (item_has_fields(l->r.type)) return hash_collection(l, at);
     const uint64_t h = hash64_pair(at, l->value, l->key.len);
 
     return (l->r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->r.length, h) : h;

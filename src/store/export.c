@@ -6,6 +6,7 @@
 #include "data/copy.h"
 #include "data/number.h"
 #include "store/cells.h"
+#include "store/export_dump.h"
 
 struct store_export {
     struct kv kv;
@@ -17,6 +18,8 @@ struct store_export {
     enum { AT_HEAD = 0, AT_KEY, AT_VALUE, AT_DONE } at;
     struct ekey key;        /* of the last one given; len 0: none yet */
     uint64_t length, given; /* AT_VALUE: of its value */
+    struct dump_out dump;   /* of a collection, while there may be more of it */
+    bool dumps;
 
     struct cells *cells; /* NULL: the shard has one writer */
     /* Values of the key at hand, if its record has not just one: the latest last. */
@@ -35,6 +38,7 @@ void store_export_take_cells(struct store_export *x, struct cells **cells)
 
 void store_export_close(struct store_export *x)
 {
+    if (x->dumps) dump_out_close(&x->dump);
     mem_free(x->mem, x->values, x->values_cap * sizeof *x->values);
     buf_free(&x->sum);
     if (x->cells != NULL) cells_free(x->cells);
@@ -94,7 +98,7 @@ static bool next_key(struct store_export *x, struct bytes *key, struct bytes *va
     if (!ekey_is_of(*key, 'D', x->root.gen)) return false;
     check(data_key_decode(*key, &at));
     /* Behind all keys lies what a shard knows of itself, which is not a user's to restore. */
-    return !key_place_is_system((struct key_place){at.place});
+    return key_place_kind((struct key_place){at.place}) == PLACE_KEY;
 }
 
 /* Of the key at x->key. */
@@ -195,11 +199,37 @@ static void put_key(struct store_export *x, struct buf *out, const struct record
                  x->at == AT_VALUE ? (struct bytes){NULL, 0} : value);
 }
 
+/* The next part of the collection at x->key; false: that was all. */
+static bool put_dump(struct store_export *x, struct buf *out)
+{
+    const uint64_t done = x->dump.done;
+    struct buf whole = buf_new(x->mem);
+    struct data_key of;
+    struct record r;
+
+    x->dumps = dump_out_part(&x->dump, &x->length);
+    if (!x->dumps) {
+        dump_out_close(&x->dump);
+        return false;
+    }
+    read_record(x, &of, &r);
+    x->given = 0;
+    x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    if (x->at == AT_KEY) dump_out_read(&x->dump, x->length, &whole);
+    if (done > 0) copy_put_more(&x->writer, out, done);
+    copy_put_key(&x->writer, out, r.type, r.deadline_ms,
+                 (r.flags & RECORD_LONG_KEY) != 0 ? r.key : of.suffix, x->length,
+                 buf_bytes(&whole));
+    buf_free(&whole);
+    return true;
+}
+
 static void put_next(struct store_export *x, struct buf *out)
 {
     struct data_key at;
     struct record r;
 
+    if (x->dumps && put_dump(x, out)) return;
     if (x->next < x->n_values) {
         read_record(x, &at, &r);
         put_key(x, out, &r);
@@ -207,6 +237,9 @@ static void put_next(struct store_export *x, struct buf *out)
         check(x->cells != NULL || x->writer.keys == x->root.keys);
         copy_put_end(&x->writer, out);
         x->at = AT_DONE;
+    } else if (item_has_fields(r.type)) {
+        dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, &r);
+        check(put_dump(x, out)); /* none is empty */
     } else if (x->n_values > 1) {
         copy_put_beside(&x->writer, out, x->n_values);
     } else {
@@ -218,10 +251,13 @@ static void put_piece(struct store_export *x, struct buf *out)
 {
     const uint64_t left = x->length - x->given;
     const uint64_t len = left < COPY_PIECE_BYTES ? left : COPY_PIECE_BYTES;
-    const struct bytes run = value_run(x, x->given);
+    struct buf made = buf_new(x->mem);
 
+    if (x->dumps) dump_out_read(&x->dump, len, &made);
+    const struct bytes run = x->dumps ? buf_bytes(&made) : value_run(x, x->given);
     check(run.len >= len);
     copy_put_piece(&x->writer, out, (struct bytes){run.at, len});
+    buf_free(&made);
     x->given += len;
     if (x->given == x->length) x->at = AT_KEY;
 }

@@ -3,6 +3,7 @@
  * before a job sees it, and a bad one ends the install and not the process. */
 #include "base/check.h"
 #include "base/hash.h"
+#include "data/collection.h"
 #include "store/store_state.h"
 
 enum { BATCH_BYTES = 1 << 20 };
@@ -73,8 +74,16 @@ static bool is_after_last(const struct install *in, const struct stream_spot *at
  * these may be. */
 static bool is_placed(uint64_t place, struct bytes key, const struct record *r)
 {
-    if (!key_place_is_system((struct key_place){place}))
-        return place == key_place_of(key).v;
+    switch (key_place_kind((struct key_place){place})) {
+    case PLACE_KEY:
+        if (item_has_fields(r->type) && !collection_is_sound(r->value)) return false;
+        return r->type < ITEM_PAGE && place == key_place_of(key).v;
+    case PLACE_SYSTEM: break;
+    case PLACE_PAGE:
+        if (key.len != PAGE_KEY_BYTES || place != page_place_of(key).v) return false;
+        return r->type == ITEM_APART || (r->type == ITEM_PAGE && page_is_sound(r->value));
+    default: return false;
+    }
     if (key.len == 0 || key.len > SYSTEM_KEY_MAX || r->flags != 0) return false;
     if (r->length > SYSTEM_VALUE_MAX || r->deadline_ms != 0) return false;
     return place == system_place_of(key).v;

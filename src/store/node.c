@@ -96,6 +96,7 @@ static struct node *make(struct arena *arena, uint64_t number,
     n->in_block = in_block;
     n->dead = false;
     n->found = false;
+    n->late = of->late || (of->what == NODE_RECORD && item_has_fields(of->type));
 
     uint8_t *at = n->data;
     if (!is_long && of->key.len > 0) memcpy(at, of->key.at, of->key.len);
@@ -175,9 +176,11 @@ bool node_renew(struct node *old, const struct node *n)
 
     if (old->what != n->what || old->in_block || n->in_block) return false;
     if (node_size(old) != size) return false;
+    const uint8_t late = old->late | n->late;
     memcpy(old, n, size);
     old->number = number;
     old->found = true;
+    old->late = late;
     return true;
 }
 
@@ -291,6 +294,7 @@ void chains_take_system(struct omap *to, const struct omap *from)
     uint64_t place;
     void *chain;
 
-    while (omap_walk_next(&walk, &place, &chain))
+    while (omap_walk_next(&walk, &place, &chain) &&
+           key_place_is_system((struct key_place){place}))
         *omap_slot(to, place) = chain;
 }

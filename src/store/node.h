@@ -31,6 +31,7 @@ struct node {
     uint8_t in_block; /* the value is not here: struct outside lies in its place */
     uint8_t dead;     /* committed: another has taken its place */
     uint8_t found;    /* committed: somebody has read it lately */
+    uint8_t late;     /* it belongs into the last part of a checkpoint */
     uint8_t data[];   /* a short key, then the record; the whole value follows even if the
                        * record is the head of one in pieces, but for one in a block */
 };
@@ -43,6 +44,7 @@ struct outside {
 struct node_content {
     enum node_what what;
     int8_t more;
+    bool late; /* though its type does not say so */
     uint64_t place;
     struct bytes key, meta, value;
     struct block *block; /* that the value lies in, if it is in one */
@@ -101,10 +103,11 @@ struct counts { /* of a shard */
 /* One more record in the engine: a mark is no key. */
 static inline void counts_record(struct counts *c, uint64_t place, enum item_type type)
 {
-    if (key_place_is_system((struct key_place){place}))
-        c->system++;
-    else
-        c->keys += type != ITEM_MARK;
+    switch (key_place_kind((struct key_place){place})) {
+    case PLACE_KEY: c->keys += type != ITEM_MARK; break;
+    case PLACE_SYSTEM: c->system++; break;
+    case PLACE_PAGE: break;
+    }
 }
 void counts_add(struct counts *c, const struct node *n); /* what n makes of them */
 

@@ -115,7 +115,9 @@ bool record_decode(struct bytes in, struct record *out)
 
     const uint8_t type = in.at[0];
     const uint8_t flags = in.at[1];
-    if (type == ITEM_NONE || type >= ITEM_TYPE_END) return false;
+    if (type == ITEM_NONE ||
+        (type >= ITEM_TYPE_END && type != ITEM_PAGE && type != ITEM_APART))
+        return false;
     if ((flags & ~RECORD_FLAG_ALL) != 0) return false;
 
     struct cursor c = cursor_of(

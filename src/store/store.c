@@ -48,6 +48,7 @@ struct store *store_open(const struct store_config *config, bool *found)
     s->count = (struct counts){s->root.keys, s->root.system};
     s->count_newest = s->count;
     s->kept.whole = s->root.gen == 0;
+    s->may_be_dead = true;
     due_reset(s);
     *found = s->root.gen != 0;
     return s;
@@ -241,7 +242,12 @@ static void engine_item(const struct record *r, struct item *out)
 void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
                 struct buf *out)
 {
-    const uint64_t place = key_place_of(key).v;
+    read_at(s, key_place_of(key).v, key, from, len, out);
+}
+
+void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
+             uint64_t len, struct buf *out)
+{
     uint8_t room[SUFFIX_MAX];
     struct record r;
 
@@ -264,7 +270,7 @@ void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
     }
 }
 
-static bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out)
+bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out)
 {
     bool hidden;
     struct node *n = staged_find(s, place, key, &hidden);
@@ -344,12 +350,7 @@ static struct node *make_node(struct store *s, struct log_index index,
 
     switch (e->kind) {
     case EFFECT_PUT:
-    case EFFECT_ADD:
-        check(e->field.len == 0); /* items with fields come with their types */
-        check(e->type > ITEM_NONE && e->type < ITEM_TYPE_END);
-        break;
-    case EFFECT_REMOVE:
-        return NULL; /* no type has fields yet, so there is none to be gone */
+    case EFFECT_ADD: check(e->type > ITEM_NONE && e->type < ITEM_TYPE_END); break;
     case EFFECT_DEADLINE:
         if (!find_at(s, place, e->key, &item)) return NULL;
         if (item.value.at == NULL && item.value.len > 0)
@@ -362,6 +363,7 @@ static struct node *make_node(struct store *s, struct log_index index,
     case EFFECT_CLEAR:
         of = (struct node_content){.what = NODE_GONE,
                                    .more = more_keys(e),
+                                   .late = (e->flags & EFFECT_ELEMENTS) != 0,
                                    .place = place,
                                    .key = e->key,
                                    .change = index};
@@ -369,6 +371,10 @@ static struct node *make_node(struct store *s, struct log_index index,
     case EFFECT_WIPE:
         of = (struct node_content){.what = NODE_WIPE, .change = index};
         break;
+    case EFFECT_REMOVE: /* elements_stage() */
+    case EFFECT_CUT:
+    case EFFECT_RENAME:
+    case EFFECT_SWEEP:
     case EFFECT_KIND_END: check(e->kind != EFFECT_KIND_END);
     }
     struct node *n = node_stage(&s->staging, s->staged + 1, &of);
@@ -382,6 +388,7 @@ static void take_system(struct store *s, const struct table *from, bool changed)
     struct runs_walk walk = table_walk_from(from, system_kind_place(0).v, NULL);
 
     for (const struct node *n; (n = table_walk_next(from, &walk)) != NULL;) {
+        if (!node_is_system(n)) break;
         if (index_find(&s->index, n->place, node_key(n)) != NULL) continue;
         struct node *copy = kept_put(s, n);
         index_add(&s->index, copy);
@@ -425,10 +432,12 @@ static void take_down(struct store *s, const struct node *n)
             index_add(&s->index, now);
         else
             index_replace(entry, now);
+        if (changed) now->late |= old->late;
         if (changed) table_replace(s->table, old, now);
         if (old != NULL) kept_die(s, old);
     }
     if (!changed) table_put(s->table, now);
+    s->table->late |= now->late;
     if (n->what != NODE_RECORD || node_deadline_ms(n) <= 0) return;
     table_put_due(s->table, now);
     due_add(s, node_deadline_ms(n));
@@ -487,16 +496,46 @@ static void draft_begin(struct store *s)
     };
 }
 
-void store_stage(struct store *s, struct log_index index, const struct effect *e)
+static void stage(struct store *s, struct log_index index, struct node *n)
 {
     const uint64_t last = s->last_staged != NULL ? node_change(s->last_staged).v : 0;
-    check(last <= index.v);
 
+    check(last <= index.v);
+    if (s->last_staged == NULL || last < index.v) draft_begin(s);
+    enqueue(s, n);
+}
+
+void stage_node(struct store *s, const struct node_content *of)
+{
+    stage(s, of->change, node_stage(&s->staging, s->staged + 1, of));
+}
+
+static bool is_of_elements(const struct effect *e)
+{
+    return e->field.len > 0 || e->kind == EFFECT_SWEEP || e->kind == EFFECT_RENAME ||
+           (e->flags & EFFECT_ELEMENTS) != 0;
+}
+
+/* False: there is more to do. */
+static bool stage_elements(struct store *s, struct log_index index,
+                           const struct effect *e)
+{
+    if (e->kind == EFFECT_CLEAR)
+        elements_bury(s, index, e->key);
+    else if (e->kind == EFFECT_SWEEP)
+        elements_sweep(s, index, e->key);
+    else if (e->kind == EFFECT_RENAME)
+        elements_rename(s, index, e->key, e->value);
+    else
+        elements_stage(s, index, e);
+    return e->kind != EFFECT_CLEAR;
+}
+
+void store_stage(struct store *s, struct log_index index, const struct effect *e)
+{
+    if (UNLIKELY(is_of_elements(e)) && stage_elements(s, index, e)) return;
     struct node *n = make_node(s, index, e, place_of(e));
-    if (n != NULL) {
-        if (s->last_staged == NULL || last < index.v) draft_begin(s);
-        enqueue(s, n);
-    }
+    if (n != NULL) stage(s, index, n);
     grave_turn(s);
 }
 
@@ -612,6 +651,7 @@ static struct node *restage(struct store *s, struct log_index from)
 
 void store_unstage(struct store *s, struct log_index from)
 {
+    s->born = (struct tree_id){0};
     if (s->last_staged == NULL || node_change(s->last_staged).v < from.v) return;
 
     const bool known = s->draft.whole && node_change(s->last_staged).v == from.v;
@@ -634,6 +674,11 @@ void store_apply(struct store *s, struct log_index index, const struct effect *e
 {
     check(s->first_staged == NULL);
 
+    if (UNLIKELY(is_of_elements(e))) {
+        store_stage(s, index, e);
+        store_commit(s, index);
+        return;
+    }
     struct node *n = make_node(s, index, e, place_of(e));
     if (n != NULL) {
         s->staged++;
@@ -665,6 +710,7 @@ void state_replace(struct store *s, const struct root *root)
     kept_forget(s);
     kept_release(s);
     s->kept.whole = root->gen == 0;
+    s->may_be_dead = true;
     root_copy(&s->root, s->config.mem, root);
     s->count = (struct counts){root->keys, root->system};
     s->count_newest = s->count;

@@ -78,6 +78,15 @@ struct store_base {
 
 struct store;
 
+/* Collections (data/collection.h): the key's record has their tree's root, and its further pages are items of
+ * their own, of type ITEM_PAGE in places behind all others.  An effect on an element is applied here, at the leader
+ * and at followers, and stages the pages that it changes.  Of a collection that is gone a system item tells
+ * until EFFECT_SWEEP has taken its last page.
+ *
+ * Such an effect is not the same when it is applied once more.  So a checkpoint in parts writes pages, records
+ * with elements, and what took their place, in its last part: a store that is opened in between has them
+ * as of its base. */
+
 /* Reads the shard's root; *found false: this engine has never held the shard. */
 struct store *store_open(const struct store_config *config, bool *found);
 void store_free(struct store *s); /* nothing is written; no job runs now or ever will */
@@ -112,6 +121,13 @@ uint64_t store_count(const struct store *s);
  * key's place over keys, and ends where the other begins. */
 bool store_find_system(struct store *s, struct bytes key, struct item *out);
 uint64_t store_count_system(const struct store *s);
+
+/* A collection of which EFFECT_SWEEP has something to take; its key is that effect's.  False: there is none. */
+bool store_dead(struct store *s, struct bytes *key);
+/* Of struct view. */
+struct bytes store_page(struct store *s, struct tree_id id, uint64_t number);
+void store_read_page(struct store *s, struct tree_id id, uint64_t number,
+                     struct buf *out);
 
 /* A reference to a block that will hold such a value, as it is now; NULL: it has to be read.
  * store_fill(), once a turn, brings in a bounded part; true: there is more. */

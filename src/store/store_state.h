@@ -125,6 +125,8 @@ struct store {
     uint64_t staged, committed;
     struct counts count, count_newest;
     struct draft draft;
+    struct tree_id born; /* the next collection of the newest entry that began one */
+    bool may_be_dead;    /* false: no collection that is gone has pages */
 
     struct table *table;
     struct table *frozen;     /* NULL: none */
@@ -173,6 +175,18 @@ struct store {
 };
 
 /* ---- between the files of this folder ---- */
+
+bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out);
+void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
+             uint64_t len, struct buf *out); /* as store_read() */
+void stage_node(struct store *s, const struct node_content *of);
+
+/* ---- collections: pages.c ---- */
+void elements_stage(struct store *s, struct log_index index, const struct effect *e);
+void elements_bury(struct store *s, struct log_index index, struct bytes key);
+void elements_rename(struct store *s, struct log_index index, struct bytes from,
+                     struct bytes to);
+void elements_sweep(struct store *s, struct log_index index, struct bytes dead);
 
 /* The record of a key in the engine as of the reader. */
 bool engine_find(struct store *s, uint64_t place, struct bytes key, struct record *out);

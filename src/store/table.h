@@ -36,6 +36,7 @@ struct table {
     struct omap *due;    /* deadline -> chain of hints */
     struct hint *parked; /* hidden for now by what is staged */
     bool wiped;          /* what lies below is hidden */
+    bool late;           /* it has nodes that belong into the last part of a checkpoint */
 };
 
 struct table *table_new(struct mem *mem, struct grave *grave);

@@ -125,7 +125,7 @@ static void verify_engine(const struct store *s)
         const struct bytes whole = (r.flags & RECORD_LONG_KEY) != 0 ? r.key : at.suffix;
         const uint64_t *entry = index_find(&s->index, at.place, whole);
         const struct node *n = entry != NULL ? index_node(entry) : NULL;
-        if (key_place_is_system((struct key_place){at.place})) continue;
+        if (key_place_kind((struct key_place){at.place}) != PLACE_KEY) continue;
         check(n != NULL || !s->kept.whole);
         if (n == NULL || node_change(n).v > s->root.index.v) continue;
         check(n->what == NODE_RECORD && bytes_equal(node_record(n), value));

@@ -185,8 +185,7 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
     merge_from(&m, s, from.v);
     for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
         if (!is_there(l, marks)) continue;
-        if (key_place_is_system((struct key_place){l->place}) !=
-            key_place_is_system(from))
+        if (key_place_kind((struct key_place){l->place}) != key_place_kind(from))
             return false; /* behind the last key */
         if (!begun) first = l->place;
         begun = true;

@@ -55,21 +55,23 @@ static void put_target(struct plan *p, struct bytes target, struct bytes value,
                        int64_t deadline_ms)
 {
     char text[24];
-    const int len = snprintf(text, sizeof text, "%lld", (long long)deadline_ms);
-    const struct bytes set[] = {BYTES_OF("SET"),
-                                target,
-                                value,
-                                BYTES_OF("PXAT"),
-                                {(const uint8_t *)text, (size_t)len}};
+    const int len = snprintf(text, sizeof text, "%lld",
+                             (long long)(deadline_ms > 0 ? deadline_ms : 0));
+    const struct bytes restore[] = {BYTES_OF("RESTORE"),
+                                    target,
+                                    {(const uint8_t *)text, (size_t)len},
+                                    value,
+                                    BYTES_OF("REPLACE"),
+                                    BYTES_OF("ABSTTL")};
 
-    plan_put(p, COMMAND_SET, set, deadline_ms > 0 ? 5 : 3);
+    plan_put(p, COMMAND_RESTORE, restore, 6);
 }
 
 static void move(struct plan *p, const struct command *c, const struct bytes *args,
                  bool replace, struct reply *told)
 {
     const bool copies = c->id == COMMAND_COPY;
-    struct cursor read = cursor_of(plan_ask(p, COMMAND_GET, args[1], none));
+    struct cursor read = cursor_of(plan_ask(p, COMMAND_DUMP, args[1], none));
     const struct bytes until = plan_ask(p, COMMAND_PEXPIRETIME, args[1], none);
     const bool taken = !replace && is_taken(p, args[2]);
     struct bytes value;

@@ -6,6 +6,7 @@ fuzz_targets = [
     ['context', 'context_fuzz.c'],
     ['copy', 'copy_fuzz.c'],
     ['crdt', 'crdt_fuzz.c'],
+    ['dump', 'dump_fuzz.c'],
     ['frame', 'frame_fuzz.c'],
     ['json', 'json_fuzz.c'],
     ['manifest', ['manifest_fuzz.c', '../../src/cli/manifest.c']],

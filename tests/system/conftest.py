@@ -103,10 +103,11 @@ def wall_clock(wall_clock_shim):
 
 @pytest.fixture(scope="module")
 def redis_port(tmp_path_factory):
-    """A redis-server to compare with."""
+    """A redis-server to compare with: Debian's, or the program that SENNIT_REDIS names."""
     port = clusters.free_port()
     process = subprocess.Popen(
-        ["redis-server", "--port", str(port), "--save", "", "--appendonly", "no",
+        [os.environ.get("SENNIT_REDIS", "redis-server"), "--bind", "127.0.0.1",
+         "--port", str(port), "--save", "", "--appendonly", "no",
          "--dir", str(tmp_path_factory.mktemp("redis"))],
         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     clusters.wait_until(lambda: not socket.create_connection(("127.0.0.1", port)).close(), 10)

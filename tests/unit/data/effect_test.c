@@ -13,10 +13,10 @@
 static const struct effect samples[] = {
     {.kind = EFFECT_PUT,
      .flags = EFFECT_CREATED,
-     .type = ITEM_STRING,
+     .type = ITEM_LIST,
      .key = {(const uint8_t *)"key", 3},
      .deadline_ms = INT64_MAX,
-     .field = {(const uint8_t *)"f", 1},
+     .field = {(const uint8_t *)"\3", 1},
      .value = {(const uint8_t *)"value", 5}},
     {.kind = EFFECT_ADD,
      .type = ITEM_STRING,
@@ -25,7 +25,7 @@ static const struct effect samples[] = {
      .value = {(const uint8_t *)"-9", 2}},
     {.kind = EFFECT_REMOVE,
      .key = {(const uint8_t *)"k", 1},
-     .field = {(const uint8_t *)"f", 1}},
+     .field = {(const uint8_t *)"\3", 1}},
     {.kind = EFFECT_DEADLINE, .key = {(const uint8_t *)"k", 1}, .deadline_ms = 17},
     {.kind = EFFECT_CLEAR, .flags = EFFECT_EXPIRED, .key = {(const uint8_t *)"", 0}},
     {.kind = EFFECT_WIPE},
@@ -87,9 +87,9 @@ static void effects_come_back_as_they_went(void **state)
 static void the_format_is_as_written(void **state)
 {
     (void)state;
-    static const uint8_t want[] = {1,    1,    3,    'k',  'e',  'y',  1,    0xff,
+    static const uint8_t want[] = {1,    1,    3,    'k',  'e',  'y',  6,    0xff,
                                    0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 1,
-                                   'f',  5,    'v',  'a',  'l',  'u',  'e'};
+                                   3,    5,    'v',  'a',  'l',  'u',  'e'};
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem);
 

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "data/collection.h"
 #include "mem_test_alloc.h"
 #include "resp/parse.h"
 #include "script/texts.h"
@@ -61,9 +62,12 @@ static struct naive_entry *entry_add(struct naive *n, struct bytes key)
 
 static void item_of(struct naive *n, const struct naive_entry *e, struct item *out)
 {
-    *out = (struct item){
-        .type = e->type, .deadline_ms = e->deadline_ms, .value = lend(n, 1, e->value)};
-    if (e->value.len > NAIVE_FAR) out->value.at = NULL;
+    const bool stays = item_has_fields(e->type);
+
+    *out = (struct item){.type = e->type,
+                         .deadline_ms = e->deadline_ms,
+                         .value = stays ? e->value : lend(n, 1, e->value)};
+    if (e->value.len > NAIVE_FAR && !item_has_fields(e->type)) out->value.at = NULL;
 }
 
 static void on_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
@@ -180,10 +184,146 @@ static void put(struct naive *n, const struct effect *e)
     if (e->flags & EFFECT_CREATED) tell_more(n, "new", BYTES_OF(""));
 }
 
+/* ---- collections ---- */
+
+static struct naive_page *page_find(struct naive *n, struct tree_id id, uint64_t number)
+{
+    for (size_t i = 0; i < n->n_pages; i++) {
+        struct naive_page *p = &n->pages[i];
+        if (p->id.entry == id.entry && p->id.nth == id.nth && p->number == number)
+            return p;
+    }
+    return NULL;
+}
+
+static struct bytes on_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    const struct naive_page *p = page_find(ctx, id, number);
+
+    check(p != NULL);
+    return p->value;
+}
+
+static void on_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
+{
+    const struct naive_page *p = page_find(ctx, id, number);
+
+    check(p != NULL);
+    buf_put(out, p->value.at, p->value.len);
+}
+
+struct shelf {
+    struct naive *n;
+    struct tree_id id;
+};
+
+static struct bytes shelf_find(void *ctx, uint64_t number)
+{
+    const struct shelf *s = ctx;
+
+    return on_page(s->n, s->id, number);
+}
+
+/* It may still be looked at until the change is done. */
+static void retire(struct naive *n, struct bytes value)
+{
+    check(n->n_old < sizeof n->old / sizeof n->old[0]);
+    n->old[n->n_old++] = (void *)(uintptr_t)value.at;
+}
+
+static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apart)
+{
+    const struct shelf *s = ctx;
+    struct naive *n = s->n;
+    struct naive_page *p = page_find(n, s->id, number);
+
+    (void)apart;
+    if (p != NULL) {
+        retire(n, p->value);
+    } else {
+        n->pages = realloc(n->pages, (n->n_pages + 1) * sizeof *n->pages);
+        check(n->pages != NULL);
+        p = &n->pages[n->n_pages++];
+    }
+    *p = (struct naive_page){s->id, number, owned(content)};
+}
+
+static void shelf_drop(void *ctx, uint64_t number)
+{
+    const struct shelf *s = ctx;
+    struct naive_page *p = page_find(s->n, s->id, number);
+
+    check(p != NULL);
+    retire(s->n, p->value);
+    *p = s->n->pages[--s->n->n_pages];
+}
+
+static void drop_pages(struct naive *n, struct tree_id id)
+{
+    for (size_t i = n->n_pages; i > 0; i--) {
+        struct naive_page *p = &n->pages[i - 1];
+        if (p->id.entry != id.entry || p->id.nth != id.nth) continue;
+        free((void *)(uintptr_t)p->value.at);
+        *p = n->pages[--n->n_pages];
+    }
+}
+
+static void tell(struct naive *n, const char *word, struct bytes key);
+static void tell_more(struct naive *n, const char *word, struct bytes more);
+
+/* Told as "put k f = v new", "remove k f", "cut k". */
+static void apply_element(struct naive *n, const struct effect *e)
+{
+    struct naive_entry *entry = entry_find(n, e->key);
+    struct shelf shelf = {.n = n};
+    const struct tree_pages pages = {shelf_find, shelf_put, shelf_drop, &shelf};
+    struct buf value = buf_new(&n->mem);
+    struct collection c;
+
+    check(e->kind != EFFECT_PUT || (entry == NULL) == ((e->flags & EFFECT_CREATED) != 0));
+    if (entry == NULL) {
+        entry = entry_add(n, e->key);
+        entry->type = e->type;
+    }
+    check(collection_open(&c, entry->value, &pages, &n->mem));
+    if (entry->value.len == 0) c.id.entry = ++n->entry;
+    shelf.id = c.id;
+    collection_apply(&c, entry->type, e);
+    collection_encode(&c, &value);
+    check(c.tree.count > 0); /* else the key is cleared */
+    collection_close(&c);
+    while (n->n_old > 0)
+        free(n->old[--n->n_old]);
+    free((void *)(uintptr_t)entry->value.at);
+    entry->value = owned(buf_bytes(&value));
+    buf_free(&value);
+
+    static const char *const words[EFFECT_KIND_END] = {
+        [EFFECT_PUT] = "put", [EFFECT_REMOVE] = "remove", [EFFECT_CUT] = "cut"};
+    tell(n, words[e->kind], e->key);
+    if (e->field.at[0] == PART_FIELDS) tell_more(n, "", part_member(e->field));
+    if (e->kind == EFFECT_PUT && entry->type != ITEM_ZSET) tell_more(n, "= ", e->value);
+    if (e->flags & EFFECT_CREATED) tell_more(n, "new", BYTES_OF(""));
+}
+
+static void clear(struct naive *n, struct naive_entry *entry, bool elements)
+{
+    struct tree_id id;
+    bool has_pages;
+
+    check(elements == item_has_fields(entry->type));
+    if (elements && collection_id(entry->value, &id, &has_pages)) drop_pages(n, id);
+    entry_remove(n, entry);
+}
+
 static void apply(struct naive *n, const struct effect *e)
 {
     struct naive_entry *entry = entry_find(n, e->key);
 
+    if (e->field.len > 0) {
+        apply_element(n, e);
+        return;
+    }
     switch (e->kind) {
     case EFFECT_PUT:
     case EFFECT_ADD: put(n, e); break;
@@ -197,7 +337,7 @@ static void apply(struct naive *n, const struct effect *e)
         check(entry != NULL);
         check(!(e->flags & EFFECT_EXPIRED) ||
               (entry->deadline_ms != 0 && entry->deadline_ms < n->now.ms));
-        entry_remove(n, entry);
+        clear(n, entry, (e->flags & EFFECT_ELEMENTS) != 0);
         tell(n, e->flags & EFFECT_EXPIRED ? "expired" : "clear", e->key);
         break;
     case EFFECT_WIPE:
@@ -205,7 +345,16 @@ static void apply(struct naive *n, const struct effect *e)
             entry_remove(n, &n->entries[0]);
         tell(n, "wipe", BYTES_OF(""));
         break;
+    case EFFECT_RENAME:
+        check(entry != NULL && entry_find(n, e->value) == NULL);
+        free((void *)(uintptr_t)entry->key.at);
+        entry->key = owned(e->value);
+        tell(n, "rename", e->key);
+        tell_more(n, "", e->value);
+        break;
     case EFFECT_REMOVE:
+    case EFFECT_CUT:
+    case EFFECT_SWEEP:
     case EFFECT_KIND_END: check(false);
     }
 }
@@ -243,8 +392,18 @@ void naive_init(struct naive *n)
         .version = 2,
         .steps_max = 1000,
     };
-    n->view = (struct view){n,        NULL,    on_find,  on_emit, on_walk,
-                            on_count, on_read, on_share, NULL,    on_touch};
+    n->view = (struct view){
+        .ctx = n,
+        .find = on_find,
+        .emit = on_emit,
+        .walk = on_walk,
+        .count = on_count,
+        .read = on_read,
+        .page = on_page,
+        .read_page = on_read_page,
+        .share = on_share,
+        .touch = on_touch,
+    };
     n->scripts = command_scripts(&n->mem);
 }
 
@@ -254,6 +413,9 @@ void naive_free(struct naive *n)
     while (n->n > 0)
         entry_remove(n, &n->entries[0]);
     free(n->entries);
+    for (size_t i = 0; i < n->n_pages; i++)
+        free((void *)(uintptr_t)n->pages[i].value.at);
+    free(n->pages);
     scripts_free(n->scripts);
     check(n->mem.used == 0);
 }

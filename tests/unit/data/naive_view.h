@@ -20,10 +20,21 @@ struct naive_entry {
     int64_t deadline_ms;
 };
 
+struct naive_page {
+    struct tree_id id;
+    uint64_t number;
+    struct bytes value; /* owned */
+};
+
 struct naive {
     struct mem mem;
     struct naive_entry *entries; /* in no order */
     size_t n, cap;
+    struct naive_page *pages;
+    size_t n_pages;
+    void *old[64]; /* what a change of a collection has replaced */
+    size_t n_old;
+    uint64_t entry; /* effects so far */
     void *lent[2];
     bool crowded; /* every key has the same place */
 

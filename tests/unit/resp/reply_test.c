@@ -58,6 +58,13 @@ static void doubles_take_the_shortest_form(void **state)
     expect(reply_double(r, 0.1), "$3\r\n0.1\r\n", ",0.1\r\n");
     expect(reply_double(r, 1.0 / 3), "$18\r\n0.3333333333333333\r\n",
            ",0.3333333333333333\r\n");
+    expect(reply_double(r, 1e17), "$18\r\n100000000000000000\r\n",
+           ",100000000000000000\r\n");
+    expect(reply_double(r, 1e20), "$5\r\n1e+20\r\n", ",1e+20\r\n");
+    expect(reply_double(r, -1.5e22), "$8\r\n-1.5e+22\r\n", ",-1.5e+22\r\n");
+    expect(reply_double(r, 1.25e-5), "$7\r\n1.25e-5\r\n", ",1.25e-5\r\n");
+    expect(reply_double(r, 1e-7), "$4\r\n1e-7\r\n", ",1e-7\r\n");
+    expect(reply_double(r, 1234.5), "$6\r\n1234.5\r\n", ",1234.5\r\n");
     expect(reply_double(r, (double)INFINITY), "$3\r\ninf\r\n", ",inf\r\n");
     expect(reply_double(r, (double)-INFINITY), "$4\r\n-inf\r\n", ",-inf\r\n");
     expect(reply_double(r, (double)NAN), "$3\r\nnan\r\n", ",nan\r\n");

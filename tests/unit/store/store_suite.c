@@ -176,6 +176,9 @@ static void model_do(struct model *m, const struct staged *op)
         memset(m->cells, 0, USER_KEYS * sizeof m->cells[0]);
         break;
     case EFFECT_REMOVE:
+    case EFFECT_CUT:
+    case EFFECT_RENAME:
+    case EFFECT_SWEEP:
     case EFFECT_KIND_END: abort();
     }
 }
@@ -1055,7 +1058,8 @@ static void check_record(struct model *m, const struct copy_record *r, uint32_t 
         assert_int_equal(r->length, m->cells[*k].len);
         break;
     case COPY_PIECE: break;
-    case COPY_BESIDE: fail(); return; /* this shard has one writer */
+    case COPY_BESIDE: /* this shard has one writer, and strings alone */
+    case COPY_MORE_OF: fail(); return;
     case COPY_END: assert_int_equal(r->keys, m->count); return;
     }
     check_value(&m->cells[*k], *at, r->value);

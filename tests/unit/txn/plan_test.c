@@ -156,15 +156,15 @@ static void a_value_moves_as_the_commands_before_left_it(void **state)
     queue(r, "GET b");
     make(r, 2);
     assert_true(r->plan->parts[0].unknown && !r->plan->parts[1].unknown);
-    expect_part(r, 0, "INCR a, get a, pexpiretime a");
+    expect_part(r, 0, "INCR a, dump a, pexpiretime a");
     expect_part(r, 1, "GET b");
 
     const char *first = ":7\r\n$1\r\n7\r\n:90\r\n";
     assert_true(plan_learn(r->plan, 0, bytes_of_str(first)));
     make(r, 2);
     assert_false(r->plan->unknown);
-    expect_part(r, 0, "INCR a, get a, pexpiretime a, DEL a");
-    expect_part(r, 1, "SET b 7 PXAT 90, GET b");
+    expect_part(r, 0, "INCR a, dump a, pexpiretime a, DEL a");
+    expect_part(r, 1, "RESTORE b 90 7 REPLACE ABSTTL, GET b");
     plan_expects(r->plan, 0, &expects);
     assert_memory_equal(expects.at, "\1\0\0\0\7$1\r\n7\r\n\2\0\0\0\5:90\r\n",
                         expects.len);
@@ -209,7 +209,7 @@ static void an_error_of_one_command_is_its_reply(void **state)
     make(r, 2);
     assert_true(plan_learn(r->plan, 0, BYTES_OF("$-1\r\n:-2\r\n:0\r\n:0\r\n")));
     make(r, 2);
-    expect_part(r, 0, "get a, pexpiretime a, EXISTS a, EXISTS a");
+    expect_part(r, 0, "dump a, pexpiretime a, EXISTS a, EXISTS a");
     expect_joined(r, "$-1\r\n:-2\r\n:0\r\n:0\r\n", "+OK\r\n",
                   "*4\r\n-ERR no such key\r\n-ERR syntax error\r\n"
                   "-ERR wrong number of arguments for 'mset' command\r\n+OK\r\n");

@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* collection - what a key holds that has elements: a hash, set, sorted set or list.
+ *
+ * It is one tree (tree/tree.h), whose keys begin with their part:
+ *
+ *   type         part     rest of the key                   value
+ *   hash, set    FIELDS   hash of the name, name            value; nothing
+ *   sorted set   SCORES   score as sortable bytes, member   nothing
+ *                FIELDS   hash of the member, member        score; only once the tree has pages: in a
+ *                                                           small one the members are looked through
+ *   list         LIST     position                          element
+ *
+ *   An item's value: varint entry, varint nth (struct tree_id), u8 1 if both parts of a sorted set are
+ *   there, then the tree.  A name's place is that of its hash, so that a cursor of HSCAN can tell it.
+ *
+ * What a command did to elements travels as effects on them (effect.h): PUT, REMOVE and CUT with the
+ * element's key as the field, for a sorted set the one in FIELDS.  collection_apply() is all that makes a
+ * collection from them, so replicas have the same bytes.
+ *
+ *     if (!collection_open(&c, value, &pages, mem)) ...   `value` may be empty: a new one
+ *     collection_apply(&c, &effect);
+ *     collection_encode(&c, &out); collection_close(&c);
+ */
+#pragma once
+
+#include "data/item.h"
+#include "tree/tree.h"
+
+enum part { PART_SCORES = 1, PART_FIELDS, PART_LIST };
+enum { PART_HASH_BYTES = 4, PART_NAME_AT = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
+
+#define PART_MIDDLE (UINT64_C(1) << 63)
+
+struct collection {
+    struct tree_id id;
+    struct tree tree;
+    bool both; /* parts of a sorted set */
+};
+
+/* `id` of a new one is the caller's to set. */
+MUST_USE bool collection_open(struct collection *c, struct bytes value,
+                              const struct tree_pages *pages, struct mem *mem);
+/* The id alone; false: `value` is none. */
+MUST_USE bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages);
+/* `type` is the key's: of a REMOVE or CUT it does not travel. */
+void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
+/* Of a member, by its key in FIELDS. */
+bool collection_score(const struct collection *c, struct bytes field, double *score);
+void collection_encode(const struct collection *c, struct buf *out);
+void collection_close(struct collection *c);
+MUST_USE bool collection_is_sound(struct bytes value);
+uint64_t collection_count(const struct collection *c, enum item_type type);
+
+/* Whether the effect's field and value are such as commands make them. */
+MUST_USE bool collection_takes(const struct effect *e);
+
+/* ---- keys of elements, appended ---- */
+void part_put_field(struct buf *out, struct bytes name);
+void part_put_score(struct buf *out, double score); /* without the member */
+void part_put_place(struct buf *out,
+                    uint64_t number); /* in a list; PART_MIDDLE is where it begins */
+double part_score(struct bytes key);  /* of a key in SCORES */
+struct bytes part_member(struct bytes key); /* likewise, or in FIELDS */
+/* How a score stands as a value. */
+void score_store(uint8_t out[SCORE_BYTES], double score);
+double score_load(const uint8_t *at);

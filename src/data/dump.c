@@ -1,0 +1,100 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/dump.h"
+
+#include "base/check.h"
+
+enum { LENGTH_6 = 64, LENGTH_14 = 16384 };
+#define CRC64_POLYNOMIAL UINT64_C(0x95ac9329ac4bc9b5) /* [REDIS crc64.c], reflected */
+
+static uint64_t crc_step(uint64_t crc, uint32_t bits)
+{
+    while (bits-- > 0)
+        crc = crc >> 1 ^ ((crc & 1) != 0 ? CRC64_POLYNOMIAL : 0);
+    return crc;
+}
+
+/* A byte at a time, by halves: their table is made in less time than it takes to fetch one. */
+uint64_t crc64(uint64_t crc, struct bytes b)
+{
+    uint64_t half[16];
+
+    for (uint32_t i = 0; i < 16; i++)
+        half[i] = crc_step(i, 4);
+    for (size_t i = 0; i < b.len; i++) {
+        crc ^= b.at[i];
+        crc = half[crc & 15] ^ crc >> 4;
+        crc = half[crc & 15] ^ crc >> 4;
+    }
+    return crc;
+}
+
+void dump_put_type(struct buf *out, enum item_type type)
+{
+    static const uint8_t types[ITEM_TYPE_END] = {[ITEM_STRING] = 0,
+                                                 [ITEM_LIST] = 1,
+                                                 [ITEM_SET] = 2,
+                                                 [ITEM_HASH] = 4,
+                                                 [ITEM_ZSET] = 5};
+    buf_put_u8(out, types[type]);
+}
+
+void dump_put_length(struct buf *out, uint64_t len)
+{
+    uint8_t bytes[sizeof len];
+
+    if (len < LENGTH_6) {
+        buf_put_u8(out, (uint8_t)len);
+    } else if (len < LENGTH_14) {
+        buf_put_u8(out, (uint8_t)(0x40 | len >> 8));
+        buf_put_u8(out, (uint8_t)len);
+    } else if (len <= UINT32_MAX) {
+        store_u32be(bytes, (uint32_t)len);
+        buf_put_u8(out, 0x80);
+        buf_put(out, bytes, sizeof(uint32_t));
+    } else {
+        store_u64be(bytes, len);
+        buf_put_u8(out, 0x81);
+        buf_put(out, bytes, sizeof bytes);
+    }
+}
+
+static uint64_t length_length(uint64_t len)
+{
+    return len < LENGTH_6 ? 1 : len < LENGTH_14 ? 2 : len <= UINT32_MAX ? 5 : 9;
+}
+
+void dump_put_score(struct buf *out, double score)
+{
+    buf_put(out, &score, sizeof score);
+}
+
+void dump_put_tail(struct buf *out, uint64_t crc)
+{
+    const size_t at = out->len;
+
+    buf_put_u16(out, DUMP_VERSION);
+    buf_put_u64(out, crc64(crc, (struct bytes){out->at + at, out->len - at}));
+}
+
+void dump_put_element(struct buf *out, enum item_type type, const struct element *element)
+{
+    if (type != ITEM_LIST) {
+        const struct bytes name = part_member(element->key);
+        dump_put_length(out, name.len);
+        buf_put(out, name.at, name.len);
+    }
+    if (type == ITEM_ZSET) dump_put_score(out, part_score(element->key));
+    if (type == ITEM_HASH || type == ITEM_LIST) dump_put_length(out, element->value.len);
+}
+
+uint64_t dump_element_length(enum item_type type, const struct element *element)
+{
+    const bool has_value = type == ITEM_HASH || type == ITEM_LIST;
+    uint64_t len = has_value ? length_length(element->value.len) + element->value.len : 0;
+
+    if (type != ITEM_LIST) {
+        const uint64_t name = part_member(element->key).len;
+        len += length_length(name) + name;
+    }
+    return type == ITEM_ZSET ? len + sizeof(double) : len;
+}

@@ -1,0 +1,368 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/elements.h"
+
+#include "base/check.h"
+#include "base/text.h"
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    const struct elements *e = ctx;
+    const struct view *view = e->call->view;
+
+    return view->page(view->ctx, e->c.id, number);
+}
+
+/* As it is now. */
+static void open_now(struct elements *e)
+{
+    const struct bytes value = e->item.type != ITEM_NONE ? e->item.value
+                                                         : (struct bytes){NULL, 0};
+
+    check(collection_open(&e->c, value, &e->pages, e->call->reply->out->mem));
+}
+
+/* Of what is written: names stand in the keys of elements, and each element has to fit into a DUMP. */
+static enum outcome too_long(const struct command_call *call, enum item_type type)
+{
+    const uint32_t writes = CF_WRITE | CF_DENYOOM;
+
+    if ((call->command->flags & writes) != writes) return OUTCOME_NONE;
+    for (uint32_t i = 2; i < call->n_args; i++) {
+        const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || i % 2 == 0);
+        if (is_name && call->args[i].len > NAME_MAX) return OUTCOME_NAME_LONG;
+        if (call->args[i].len > ELEMENT_MAX) return OUTCOME_STRING_LONG;
+    }
+    return OUTCOME_NONE;
+}
+
+bool elements_open(struct elements *e, const struct command_call *call, struct bytes key,
+                   enum item_type type)
+{
+    *e = (struct elements){.call = call, .key = key, .type = type};
+    const enum outcome o = call->view->page == NULL ? OUTCOME_NO_TYPES
+                                                    : too_long(call, type);
+    if (UNLIKELY(o != OUTCOME_NONE)) {
+        eval_refuse(call, o);
+        return false;
+    }
+    if (eval_key_find(call, key, &e->item) && e->item.type != type) {
+        eval_refuse(call, OUTCOME_WRONGTYPE);
+        return false;
+    }
+    e->pages = (struct tree_pages){.find = find_page, .ctx = e};
+    e->field = scratch_new(call);
+    open_now(e);
+    return true;
+}
+
+void elements_close(struct elements *e)
+{
+    collection_close(&e->c);
+    buf_free(&e->field);
+}
+
+uint64_t elements_count(const struct elements *e)
+{
+    return collection_count(&e->c, e->type);
+}
+
+/* ---- changes ---- */
+
+static void emit(struct elements *e, const struct effect *effect)
+{
+    const struct view *view = e->call->view;
+
+    view->emit(view->ctx, effect);
+    collection_close(&e->c);
+    eval_key_find(e->call, e->key, &e->item);
+    open_now(e);
+}
+
+static struct bytes field_of(struct elements *e, struct bytes name)
+{
+    e->field.len = 0;
+    part_put_field(&e->field, name);
+    return buf_bytes(&e->field);
+}
+
+bool elements_find(struct elements *e, struct bytes name, struct element *out)
+{
+    return tree_find(&e->c.tree, field_of(e, name), out);
+}
+
+bool elements_score(struct elements *e, struct bytes name, double *score)
+{
+    return collection_score(&e->c, field_of(e, name), score);
+}
+
+void elements_put_key(struct elements *e, struct bytes key, struct bytes value)
+{
+    if (UNLIKELY(e->call->written != NULL)) *e->call->written += value.len + key.len;
+    emit(e, &(struct effect){
+                .kind = EFFECT_PUT,
+                .flags = e->item.type == ITEM_NONE ? EFFECT_CREATED : 0,
+                .type = e->type,
+                .key = e->key,
+                .field = key,
+                .value = value,
+            });
+}
+
+void elements_put(struct elements *e, struct bytes name, struct bytes value)
+{
+    elements_put_key(e, field_of(e, name), value);
+}
+
+void elements_remove_key(struct elements *e, struct bytes key)
+{
+    emit(e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = key});
+}
+
+static void clear(struct elements *e)
+{
+    emit(e,
+         &(struct effect){.kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key});
+}
+
+bool elements_remove(struct elements *e, struct bytes name)
+{
+    struct element element;
+    double score;
+
+    if (e->type == ITEM_ZSET ? !elements_score(e, name, &score)
+                             : !elements_find(e, name, &element))
+        return false;
+    if (elements_count(e) == 1)
+        clear(e);
+    else
+        emit(e, &(struct effect){
+                    .kind = EFFECT_REMOVE, .key = e->key, .field = buf_bytes(&e->field)});
+    return true;
+}
+
+/* Of the element at a rank, or of the end of its part. */
+static void put_key_at(const struct elements *e, uint64_t rank, struct buf *out)
+{
+    struct tree_walk w;
+    struct element element;
+
+    tree_seek_rank(&w, &e->c.tree, rank);
+    if (rank == elements_count(e)) {
+        check(tree_before(&w, &element));
+        buf_put_u8(out, element.key.at[0] + 1);
+    } else {
+        check(tree_next(&w, &element));
+        buf_put(out, element.key.at, element.key.len);
+    }
+    tree_walk_end(&w);
+}
+
+void elements_cut(struct elements *e, uint64_t from, uint64_t to)
+{
+    struct buf first = scratch_new(e->call), end = scratch_new(e->call);
+
+    if (from < to && to - from == elements_count(e)) {
+        clear(e);
+    } else if (from < to) {
+        put_key_at(e, from, &first);
+        put_key_at(e, to, &end);
+        emit(e, &(struct effect){.kind = EFFECT_CUT,
+                                 .key = e->key,
+                                 .field = buf_bytes(&first),
+                                 .value = buf_bytes(&end)});
+    }
+    buf_free(&first);
+    buf_free(&end);
+}
+
+void elements_remove_all(const struct command_call *call, enum item_type type)
+{
+    struct elements e;
+    int64_t gone = 0;
+
+    if (!elements_open(&e, call, call->args[1], type)) return;
+    for (uint32_t i = 2; i < call->n_args; i++)
+        gone += elements_remove(&e, call->args[i]);
+    elements_close(&e);
+    reply_int(call->reply, gone);
+}
+
+void elements_reply_count(const struct command_call *call, enum item_type type)
+{
+    struct elements e;
+
+    if (!elements_open(&e, call, call->args[1], type)) return;
+    reply_int(call->reply, (int64_t)elements_count(&e));
+    elements_close(&e);
+}
+
+void elements_copy(const struct command_call *call, struct bytes from, struct bytes to,
+                   enum item_type type)
+{
+    struct elements source;
+    struct tree_walk w;
+    struct element element;
+    struct buf all = scratch_new(call);
+
+    if (!elements_open(&source, call, from, type)) return;
+    tree_seek(&w, &source.c.tree, (struct bytes){NULL, 0});
+    for (uint64_t n = elements_count(&source); n > 0 && tree_next(&w, &element); n--) {
+        struct buf *out = &source.field;
+        out->len = 0;
+        if (element.key.at[0] == PART_SCORES) {
+            part_put_field(out, part_member(element.key));
+            element.value = (struct bytes){element.key.at + 1, SCORE_BYTES};
+        } else {
+            buf_put(out, element.key.at, element.key.len);
+        }
+        buf_put_blob(&all, buf_bytes(out));
+        buf_put_varint(&all, element.value.len);
+        elements_read(&source, &element, &all);
+    }
+    tree_walk_end(&w);
+    elements_close(&source);
+
+    elements_put_all(call, to, type, buf_bytes(&all));
+    buf_free(&all);
+}
+
+void elements_put_all(const struct command_call *call, struct bytes key,
+                      enum item_type type, struct bytes all)
+{
+    struct cursor in = cursor_of(all);
+    struct bytes field, value;
+
+    for (uint8_t flags = EFFECT_CREATED; get_blob(&in, &field) && get_blob(&in, &value);
+         flags = 0)
+        call->view->emit(call->view->ctx, &(struct effect){.kind = EFFECT_PUT,
+                                                           .flags = flags,
+                                                           .type = type,
+                                                           .key = key,
+                                                           .field = field,
+                                                           .value = value});
+}
+
+/* ---- values ---- */
+
+void elements_read(const struct elements *e, const struct element *element,
+                   struct buf *out)
+{
+    const struct view *view = e->call->view;
+
+    if (element->value.at != NULL || element->value.len == 0)
+        buf_put(out, element->value.at, element->value.len);
+    else
+        view->read_page(view->ctx, e->c.id, element->apart, out);
+}
+
+void elements_reply(const struct elements *e, struct reply *reply,
+                    const struct element *element)
+{
+    reply_bulk_begin(reply, element->value.len);
+    elements_read(e, element, reply->out);
+    reply_bulk_end(reply);
+}
+
+bool elements_room(const struct elements *e, size_t start, uint64_t bytes)
+{
+    const enum outcome o = eval_reply_room(e->call, bytes);
+
+    if (LIKELY(o == OUTCOME_NONE)) return true;
+    e->call->reply->out->len = start;
+    eval_refuse(e->call, o);
+    return false;
+}
+
+/* ---- scans ---- */
+
+enum { SCAN_COUNT = 10 };
+
+struct scan_options {
+    uint64_t count;
+    struct bytes pattern;
+    bool matching;
+};
+
+static bool options_read(const struct command_call *call, struct scan_options *o)
+{
+    for (uint32_t i = 3; i < call->n_args; i += 2) {
+        const bool has_value = i + 1 < call->n_args;
+        int64_t count;
+
+        if (has_value && bytes_equal_nocase(call->args[i], "match")) {
+            o->pattern = call->args[i + 1];
+            o->matching = !bytes_equal(o->pattern, BYTES_OF("*"));
+        } else if (has_value && bytes_equal_nocase(call->args[i], "count")) {
+            if (!eval_arg_i64(call, i + 1, &count)) return false;
+            o->count = (uint64_t)count;
+        }
+        if (!has_value || (!bytes_equal_nocase(call->args[i], "match") &&
+                           (!bytes_equal_nocase(call->args[i], "count") || count < 1))) {
+            eval_refuse(call, OUTCOME_SYNTAX);
+            return false;
+        }
+    }
+    if (o->count > call->steps_max) o->count = call->steps_max;
+    return true;
+}
+
+/* Where a cursor goes on; a small sorted set is given whole, in the order of its scores. */
+static void put_start(const struct elements *e, int64_t cursor, struct buf *out)
+{
+    uint8_t hash[PART_HASH_BYTES];
+
+    if (e->type == ITEM_ZSET && !e->c.both) return;
+    store_u32be(hash, (uint32_t)cursor);
+    buf_put_u8(out, cursor <= UINT32_MAX ? PART_FIELDS : PART_FIELDS + 1);
+    buf_put(out, hash, sizeof hash);
+}
+
+/* Names of one hash are given together, so that none is given twice or never. */
+static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32_t each)
+{
+    const struct command_call *call = e->call;
+    struct buf found_buf = scratch_new(call), from = scratch_new(call);
+    struct reply found = {&found_buf, call->reply->version};
+    const bool whole = tree_is_whole(&e->c.tree);
+    uint64_t looked = 0, n_found = 0, next = 0;
+    struct scan_options o = {.count = SCAN_COUNT};
+    struct tree_walk w;
+    struct element element;
+
+    if (e->item.type != ITEM_NONE && !options_read(call, &o)) return;
+    put_start(e, cursor, &from);
+    tree_seek(&w, &e->c.tree, buf_bytes(&from));
+    bool more = tree_next(&w, &element);
+    for (; more; more = tree_next(&w, &element)) {
+        const uint64_t after = load_u32be(element.key.at + 1) + UINT64_C(1);
+        if (!whole && looked >= o.count && after != next) break;
+        looked++;
+        next = after;
+        if (o.matching && !glob_match(o.pattern, part_member(element.key))) continue;
+        give(e, &found, &element);
+        n_found += each;
+    }
+    tree_walk_end(&w);
+
+    reply_array(call->reply, 2);
+    reply_bulk_int(call->reply, more ? (int64_t)next : 0);
+    reply_array(call->reply, n_found);
+    buf_put(call->reply->out, found_buf.at, found_buf.len);
+    buf_free(&found_buf);
+    buf_free(&from);
+}
+
+void elements_scan(const struct command_call *call, enum item_type type,
+                   elements_give *give, uint32_t each)
+{
+    struct elements e;
+    int64_t cursor;
+
+    if (!parse_i64(call->args[2], &cursor) || cursor < 0) {
+        eval_refuse(call, OUTCOME_CURSOR);
+        return;
+    }
+    if (!elements_open(&e, call, call->args[1], type)) return;
+    scan(&e, cursor, give, each);
+    elements_close(&e);
+}

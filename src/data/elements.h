@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* elements - what the commands on collections share.  Private to src/data.
+ *
+ *     struct elements e;
+ *     if (!elements_open(&e, call, key, ITEM_HASH)) return;      it has answered
+ *     if (elements_find(&e, name, &element)) ...
+ *     elements_put(&e, name, value);
+ *     elements_close(&e);
+ *
+ * Owner    what is found is good until the next change, which finds the collection anew
+ */
+#pragma once
+
+#include "data/collection.h"
+#include "data/eval.h"
+
+enum { NAME_MAX = KEY_MAX - 16 }; /* of a field or member */
+#define ELEMENT_MAX (VALUE_MAX - (1 << 20))
+
+struct elements {
+    const struct command_call *call;
+    struct bytes key;
+    enum item_type type;
+    struct item
+        item; /* of the key; ITEM_NONE: there is none, which reads as no elements */
+    struct collection c;
+    struct tree_pages pages;
+    struct buf field; /* the key of the element at hand */
+};
+
+/* False: the key has another type, or there are no collections here; that is answered. */
+bool elements_open(struct elements *e, const struct command_call *call, struct bytes key,
+                   enum item_type type);
+void elements_close(struct elements *e);
+uint64_t elements_count(const struct elements *e);
+
+/* ---- by name: of a hash, set or sorted set ---- */
+bool elements_find(struct elements *e, struct bytes name,
+                   struct element *out); /* but of a sorted set: */
+bool elements_score(struct elements *e, struct bytes name, double *score);
+void elements_put(struct elements *e, struct bytes name, struct bytes value);
+/* False: there was none.  The last one takes the key along. */
+bool elements_remove(struct elements *e, struct bytes name);
+
+/* HDEL, SREM, ZREM; HLEN, SCARD, ZCARD, LLEN. */
+void elements_remove_all(const struct command_call *call, enum item_type type);
+void elements_reply_count(const struct command_call *call, enum item_type type);
+
+/* ---- by place: `key` is the element's in the tree, and not of `e` ---- */
+void elements_put_key(struct elements *e, struct bytes key, struct bytes value);
+void elements_remove_key(struct elements *e, struct bytes key); /* not the last one */
+/* Those of some ranks, from one to before another. */
+void elements_cut(struct elements *e, uint64_t from, uint64_t to);
+
+/* Keys and values, as blobs, for a key that is none yet. */
+void elements_put_all(const struct command_call *call, struct bytes key,
+                      enum item_type type, struct bytes all);
+/* All of one key, which has this type, to another, which is none yet. */
+void elements_copy(const struct command_call *call, struct bytes from, struct bytes to,
+                   enum item_type type);
+
+/* The value, wherever it lies, as a reply or appended. */
+void elements_reply(const struct elements *e, struct reply *reply,
+                    const struct element *element);
+void elements_read(const struct elements *e, const struct element *element,
+                   struct buf *out);
+
+/* Whether the reply may get so much longer; else it is an error instead of all behind `start`. */
+bool elements_room(const struct elements *e, size_t start, uint64_t bytes);
+
+/* HSCAN, SSCAN, ZSCAN: `give` replies what there is of an element, as so many values. */
+typedef void elements_give(struct elements *e, struct reply *reply,
+                           const struct element *element);
+void elements_scan(const struct command_call *call, enum item_type type,
+                   elements_give *give, uint32_t each);
+/* HRANDFIELD and its like; NULL: names alone. */
+void elements_random(struct elements *e, elements_give *give);

@@ -1,0 +1,325 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The commands on sets. */
+#include "base/check.h"
+#include "base/text.h"
+#include "data/elements.h"
+
+static const struct bytes no_value = {NULL, 0};
+
+void eval_sadd(const struct command_call *call)
+{
+    struct elements e;
+    struct element old;
+    int64_t added = 0;
+
+    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
+    for (uint32_t i = 2; i < call->n_args; i++) {
+        if (elements_find(&e, call->args[i], &old)) continue;
+        elements_put(&e, call->args[i], no_value);
+        added++;
+    }
+    elements_close(&e);
+    reply_int(call->reply, added);
+}
+
+void eval_srem(const struct command_call *call)
+{
+    elements_remove_all(call, ITEM_SET);
+}
+
+void eval_scard(const struct command_call *call)
+{
+    elements_reply_count(call, ITEM_SET);
+}
+
+/* SISMEMBER and SMISMEMBER. */
+void eval_sismember(const struct command_call *call)
+{
+    struct elements e;
+    struct element found;
+
+    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
+    if (call->command->id == COMMAND_SMISMEMBER)
+        reply_array(call->reply, call->n_args - 2);
+    for (uint32_t i = 2; i < call->n_args; i++)
+        reply_int(call->reply, elements_find(&e, call->args[i], &found));
+    elements_close(&e);
+}
+
+static void reply_member(struct elements *e, struct reply *reply,
+                         const struct element *element)
+{
+    (void)e;
+    reply_bulk(reply, part_member(element->key));
+}
+
+void eval_srandmember(const struct command_call *call)
+{
+    struct elements e;
+
+    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
+    elements_random(&e, NULL);
+    elements_close(&e);
+}
+
+void eval_sscan(const struct command_call *call)
+{
+    elements_scan(call, ITEM_SET, reply_member, 1);
+}
+
+void eval_smove(const struct command_call *call)
+{
+    const struct bytes member = call->args[3];
+    const bool same = bytes_equal(call->args[1], call->args[2]);
+    struct elements source, target;
+    struct element found;
+
+    if (!elements_open(&source, call, call->args[1], ITEM_SET)) return;
+    if (source.item.type == ITEM_NONE) {
+        reply_int(call->reply, 0);
+        elements_close(&source);
+        return;
+    }
+    if (!elements_open(&target, call, call->args[2], ITEM_SET)) {
+        elements_close(&source);
+        return;
+    }
+    const bool moves = elements_find(&source, member, &found);
+    if (moves && !same) {
+        elements_remove(&source, member);
+        if (!elements_find(&target, member, &found))
+            elements_put(&target, member, no_value);
+    }
+    elements_close(&source);
+    elements_close(&target);
+    reply_int(call->reply, moves);
+}
+
+/* ---- SPOP ---- */
+
+/* Of all members the key goes, of some each by its name. */
+static void pop(struct elements *e, uint64_t n)
+{
+    const struct command_call *call = e->call;
+    struct buf name = scratch_new(call);
+
+    for (; n > 0; n--) {
+        struct tree_walk w;
+        struct element element;
+
+        tree_seek_rank(&w, &e->c.tree, prng_below(call->prng, elements_count(e)));
+        check(tree_next(&w, &element));
+        const struct bytes member = part_member(element.key);
+        name.len = 0;
+        buf_put(&name, member.at, member.len);
+        reply_bulk(call->reply, member);
+        tree_walk_end(&w);
+        elements_remove(e, buf_bytes(&name));
+    }
+    buf_free(&name);
+}
+
+void eval_spop(const struct command_call *call)
+{
+    struct elements e;
+    int64_t n = 1;
+
+    if (call->n_args > 3) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (call->n_args == 3 && (!parse_i64(call->args[2], &n) || n < 0)) {
+        eval_refuse(call, OUTCOME_NOT_POSITIVE);
+        return;
+    }
+    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
+    const uint64_t count = elements_count(&e);
+    if ((uint64_t)n > count) n = (int64_t)count;
+    if (call->n_args == 3)
+        reply_set(call->reply, (uint64_t)n);
+    else if (count == 0)
+        reply_null(call->reply);
+    pop(&e, (uint64_t)n);
+    elements_close(&e);
+}
+
+/* ---- several sets ---- */
+
+enum joining { JOIN_INTER, JOIN_UNION, JOIN_DIFF };
+
+struct sets {
+    const struct command_call *call;
+    struct elements *at;
+    uint32_t n, opened;
+};
+
+static void sets_close(struct sets *s)
+{
+    while (s->opened > 0)
+        elements_close(&s->at[--s->opened]);
+    mem_free(s->call->reply->out->mem, s->at, s->n * sizeof *s->at);
+}
+
+static bool sets_open(struct sets *s, const struct command_call *call, uint32_t first,
+                      uint32_t n)
+{
+    *s = (struct sets){call, mem_alloc(call->reply->out->mem, n * sizeof *s->at), n, 0};
+    while (s->opened < n && elements_open(&s->at[s->opened], call,
+                                          call->args[first + s->opened], ITEM_SET))
+        s->opened++;
+    if (s->opened == n) return true;
+    sets_close(s);
+    return false;
+}
+
+static bool is_in(struct elements *e, struct bytes key)
+{
+    struct element found;
+
+    return tree_find(&e->c.tree, key, &found);
+}
+
+/* Whether a member of set `of` belongs to the result. */
+static bool joins(struct sets *s, enum joining how, uint32_t of, struct bytes key)
+{
+    for (uint32_t i = 0; i < s->n; i++) {
+        if (i == of) continue;
+        const bool before = i < of;
+        if (how == JOIN_UNION && !before) continue; /* the first that has it gives it */
+        if (is_in(&s->at[i], key) != (how == JOIN_INTER)) return false;
+    }
+    return true;
+}
+
+/* The members, each as a blob; at most so many. */
+static uint64_t sets_join(struct sets *s, enum joining how, uint64_t most,
+                          struct buf *out)
+{
+    uint32_t first = 0, end = 1;
+    uint64_t n = 0;
+
+    if (how == JOIN_UNION) end = s->n;
+    for (uint32_t i = 0; how == JOIN_INTER && i < s->n; i++)
+        if (elements_count(&s->at[i]) < elements_count(&s->at[first])) first = i;
+    if (how == JOIN_INTER) end = first + 1;
+    for (uint32_t i = first; i < end; i++) {
+        struct tree_walk w;
+        struct element element;
+
+        tree_seek(&w, &s->at[i].c.tree, no_value);
+        while (n < most && tree_next(&w, &element)) {
+            if (!joins(s, how, i, element.key)) continue;
+            if (out != NULL) buf_put_blob(out, part_member(element.key));
+            n++;
+        }
+        tree_walk_end(&w);
+    }
+    return n;
+}
+
+static void reply_members(const struct command_call *call, uint64_t n, struct bytes all)
+{
+    const size_t start = call->reply->out->len;
+    struct bytes member;
+
+    const enum outcome o = eval_reply_room(call, all.len + n * I64_TEXT_MAX);
+    if (o != OUTCOME_NONE) {
+        call->reply->out->len = start;
+        eval_refuse(call, o);
+        return;
+    }
+    reply_set(call->reply, n);
+    for (struct cursor in = cursor_of(all); get_blob(&in, &member);)
+        reply_bulk(call->reply, member);
+}
+
+static void store_members(const struct command_call *call, struct bytes all)
+{
+    struct elements e;
+    struct item old;
+    struct bytes member;
+    int64_t n = 0;
+
+    if (eval_key_find(call, call->args[1], &old))
+        eval_key_clear(call, call->args[1], old.type);
+    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
+    for (struct cursor in = cursor_of(all); get_blob(&in, &member); n++)
+        elements_put(&e, member, no_value);
+    elements_close(&e);
+    reply_int(call->reply, n);
+}
+
+/* SMEMBERS, SINTER, SUNION, SDIFF. */
+static void join_reply(const struct command_call *call, enum joining how)
+{
+    struct buf all = scratch_new(call);
+    struct sets s;
+
+    if (!sets_open(&s, call, 1, call->n_args - 1)) return;
+    const uint64_t n = sets_join(&s, how, UINT64_MAX, &all);
+    sets_close(&s);
+    reply_members(call, n, buf_bytes(&all));
+    buf_free(&all);
+}
+
+static void join_store(const struct command_call *call, enum joining how)
+{
+    struct buf all = scratch_new(call);
+    struct sets s;
+
+    if (!sets_open(&s, call, 2, call->n_args - 2)) return;
+    sets_join(&s, how, UINT64_MAX, &all);
+    sets_close(&s);
+    store_members(call, buf_bytes(&all));
+    buf_free(&all);
+}
+
+void eval_smembers(const struct command_call *call)
+{
+    join_reply(call, JOIN_UNION);
+}
+
+void eval_sinter(const struct command_call *call)
+{
+    join_reply(call, JOIN_INTER);
+}
+
+void eval_sunion(const struct command_call *call)
+{
+    join_reply(call, JOIN_UNION);
+}
+
+void eval_sdiff(const struct command_call *call)
+{
+    join_reply(call, JOIN_DIFF);
+}
+
+void eval_sinterstore(const struct command_call *call)
+{
+    join_store(call, JOIN_INTER);
+}
+
+void eval_sunionstore(const struct command_call *call)
+{
+    join_store(call, JOIN_UNION);
+}
+
+void eval_sdiffstore(const struct command_call *call)
+{
+    join_store(call, JOIN_DIFF);
+}
+
+/* SINTERCARD numkeys key [key ...] [LIMIT limit] */
+void eval_sintercard(const struct command_call *call)
+{
+    uint64_t limit;
+    uint32_t n_keys;
+    struct sets s;
+
+    if (!eval_numkeys(call, 1, &n_keys)) return;
+    if (!eval_limit(call, 2 + n_keys, &limit)) return;
+    if (!sets_open(&s, call, 2, n_keys)) return;
+    const uint64_t n = sets_join(&s, JOIN_INTER, limit, NULL);
+    sets_close(&s);
+    reply_int(call->reply, (int64_t)n);
+}

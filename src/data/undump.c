@@ -1,0 +1,467 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The forms in which Redis stores values.  All is bytes from outside: what does not fit ends the reading. */
+#include <math.h>
+
+#include "base/check.h"
+#include "base/text.h"
+#include "data/dump.h"
+#include "data/number.h"
+
+enum kind { /* the numbers are Redis' */
+            KIND_STRING = 0,
+            KIND_LIST = 1,
+            KIND_SET = 2,
+            KIND_ZSET_TEXT = 3,
+            KIND_HASH = 4,
+            KIND_ZSET = 5,
+            KIND_SET_INTS = 11,
+            KIND_ZSET_ZIP = 12,
+            KIND_HASH_ZIP = 13,
+            KIND_LIST_ZIPS = 14,
+            KIND_HASH_PACK = 16,
+            KIND_ZSET_PACK = 17,
+            KIND_LIST_PACKS = 18,
+            KIND_SET_PACK = 20,
+};
+
+struct reading {
+    struct cursor in;
+    struct mem *mem;
+    enum item_type type;
+    struct buf *out;
+    struct buf
+        name; /* of a hash's field or a sorted set's member, until the next string comes */
+    struct buf key;
+    uint64_t n;
+    bool named;
+};
+
+/* ---- elements ---- */
+
+static void put(struct reading *r, struct bytes value)
+{
+    buf_put_blob(r->out, buf_bytes(&r->key));
+    buf_put_blob(r->out, value);
+    r->n++;
+}
+
+static bool put_scored(struct reading *r, double score)
+{
+    uint8_t bytes[SCORE_BYTES];
+
+    if (isnan(score)) return false;
+    score_store(bytes, score);
+    r->key.len = 0;
+    part_put_field(&r->key, buf_bytes(&r->name));
+    put(r, (struct bytes){bytes, sizeof bytes});
+    r->named = false;
+    return true;
+}
+
+static bool take_scored(struct reading *r, struct bytes text)
+{
+    long double score;
+
+    return number_parse(text, &score) && put_scored(r, (double)score);
+}
+
+/* The next string of a collection: an element, or half of one. */
+static bool take(struct reading *r, struct bytes s)
+{
+    const bool has_name = r->type == ITEM_HASH || r->type == ITEM_ZSET;
+
+    if (r->out->len > VALUE_MAX) return false; /* a little that is packed may be much */
+    if (has_name && !r->named) {
+        r->name.len = 0;
+        buf_put(&r->name, s.at, s.len);
+        r->named = true;
+        return s.len <= KEY_MAX - PART_NAME_AT - SCORE_BYTES;
+    }
+    if (r->type == ITEM_ZSET) return take_scored(r, s);
+    r->key.len = 0;
+    if (r->type == ITEM_LIST) {
+        part_put_place(&r->key, PART_MIDDLE + r->n);
+        put(r, s);
+    } else if (r->type == ITEM_HASH) {
+        part_put_field(&r->key, buf_bytes(&r->name));
+        put(r, s);
+    } else {
+        if (s.len > KEY_MAX - PART_NAME_AT) return false;
+        part_put_field(&r->key, s);
+        put(r, (struct bytes){NULL, 0});
+    }
+    r->named = false;
+    return true;
+}
+
+static bool take_number(struct reading *r, int64_t v)
+{
+    char text[I64_TEXT_MAX];
+
+    return take(r, (struct bytes){(const uint8_t *)text, format_i64(text, v)});
+}
+
+/* ---- lengths and strings ---- */
+
+/* *coded: it is no length, but tells how a string is written. */
+static bool get_length(struct cursor *in, uint64_t *len, bool *coded)
+{
+    struct bytes more;
+    uint8_t first, second;
+
+    if (!get_u8(in, &first)) return false;
+    *coded = first >= 0xC0;
+    *len = first & 0x3F;
+    switch (first >> 6) {
+    case 1:
+        if (!get_u8(in, &second)) return false;
+        *len = *len << 8 | second;
+        break;
+    case 2:
+        if (first != 0x80 && first != 0x81) return false;
+        if (!get_bytes(in, first == 0x80 ? 4 : 8, &more)) return false;
+        *len = first == 0x80 ? load_u32be(more.at) : load_u64be(more.at);
+        break;
+    default: break;
+    }
+    return true;
+}
+
+static bool get_count(struct cursor *in, uint64_t *n)
+{
+    bool coded;
+
+    return get_length(in, n, &coded) && !coded;
+}
+
+/* LZF: a byte below 32 tells how many bytes follow as they are; any other, how far back to copy from, and how
+ * much. */
+static bool expand(struct bytes from, size_t len, struct buf *out)
+{
+    struct cursor in = cursor_of(from);
+    uint8_t control, more = 0, low;
+
+    while (get_u8(&in, &control)) {
+        struct bytes plain;
+        if (control < 32) {
+            if (!get_bytes(&in, control + 1U, &plain)) return false;
+            buf_put(out, plain.at, plain.len);
+        } else {
+            size_t n = control >> 5;
+            if (n == 7 && !get_u8(&in, &more)) return false;
+            if (n == 7) n += more;
+            if (!get_u8(&in, &low)) return false;
+            const size_t back = ((size_t)(control & 31) << 8 | low) + 1;
+            if (back > out->len || out->len + n + 2 > len) return false;
+            for (n += 2; n > 0; n--)
+                buf_put_u8(out, out->at[out->len - back]);
+        }
+        if (out->len > len) return false;
+    }
+    return out->len == len;
+}
+
+static bool get_number(struct cursor *in, uint64_t form, int64_t *out)
+{
+    struct bytes b;
+
+    if (form > 2 || !get_bytes(in, (size_t)1 << form, &b)) return false;
+    *out = form == 0   ? (int8_t)b.at[0]
+           : form == 1 ? (int16_t)load_u16le(b.at)
+                       : (int32_t)load_u32le(b.at);
+    return true;
+}
+
+/* What is not there as it is comes into `room`. */
+static bool get_string(struct cursor *in, struct buf *room, struct bytes *out)
+{
+    char text[I64_TEXT_MAX];
+    uint64_t len, packed;
+    int64_t v;
+    bool coded;
+
+    if (!get_length(in, &len, &coded)) return false;
+    if (!coded) return len <= VALUE_MAX && get_bytes(in, (size_t)len, out);
+    room->len = 0;
+    if (len == 3) {
+        struct bytes from;
+        if (!get_count(in, &packed) || !get_count(in, &len) || len > VALUE_MAX ||
+            packed > cursor_left(in) || !get_bytes(in, (size_t)packed, &from) ||
+            !expand(from, (size_t)len, room))
+            return false;
+    } else {
+        if (!get_number(in, len, &v)) return false;
+        buf_put(room, text, format_i64(text, v));
+    }
+    *out = buf_bytes(room);
+    return true;
+}
+
+/* ---- packed collections ---- */
+
+static int64_t sign_of(uint64_t v, uint32_t bits)
+{
+    return (int64_t)(v << (64 - bits)) >> (64 - bits);
+}
+
+static bool get_little(struct cursor *in, uint32_t bytes, int64_t *out)
+{
+    struct bytes b;
+    uint64_t v = 0;
+
+    if (!get_bytes(in, bytes, &b)) return false;
+    for (uint32_t i = bytes; i > 0; i--)
+        v = v << 8 | b.at[i - 1];
+    *out = sign_of(v, bytes * 8);
+    return true;
+}
+
+/* The length of an entry's head and body, from which its last bytes follow. */
+static uint32_t pack_tail(size_t len)
+{
+    return len < 128 ? 1 : len < 16384 ? 2 : len < 2097152 ? 3 : len < 268435456 ? 4 : 5;
+}
+
+static bool take_pack_entry(struct reading *r, struct cursor *in, uint8_t first)
+{
+    const uint8_t *start = in->at - 1;
+    struct bytes s = {NULL, 0}, tail;
+    uint8_t second;
+    uint64_t len = 0;
+    int64_t v = 0;
+    bool number = true, good = true;
+
+    if (first < 0x80) {
+        v = first;
+    } else if (first < 0xC0) {
+        number = false;
+        len = first & 0x3F;
+    } else if (first < 0xE0) {
+        good = get_u8(in, &second);
+        if (good) v = sign_of((uint64_t)(first & 0x1F) << 8 | second, 13);
+    } else if (first < 0xF0) {
+        number = false;
+        good = get_u8(in, &second);
+        if (good) len = (uint64_t)(first & 0x0F) << 8 | second;
+    } else if (first == 0xF0) {
+        uint32_t long_len;
+        number = false;
+        good = get_u32(in, &long_len);
+        if (good) len = long_len;
+    } else if (first <= 0xF4) {
+        static const uint8_t sizes[] = {2, 3, 4, 8};
+        good = get_little(in, sizes[first - 0xF1], &v);
+    } else {
+        return false;
+    }
+    if (!good || (!number && !get_bytes(in, (size_t)len, &s))) return false;
+    if (!get_bytes(in, pack_tail((size_t)(in->at - start)), &tail)) return false;
+    return number ? take_number(r, v) : take(r, s);
+}
+
+static bool take_pack(struct reading *r, struct bytes pack)
+{
+    struct cursor in = cursor_of(pack);
+    uint32_t bytes;
+    uint16_t n;
+    uint8_t first;
+
+    if (!get_u32(&in, &bytes) || bytes != pack.len || !get_u16(&in, &n)) return false;
+    while (get_u8(&in, &first)) {
+        if (first == 0xFF) return cursor_left(&in) == 0;
+        if (!take_pack_entry(r, &in, first)) return false;
+    }
+    return false;
+}
+
+static bool take_zip_entry(struct reading *r, struct cursor *in)
+{
+    struct bytes s;
+    uint8_t first, second;
+    uint64_t len;
+    int64_t v;
+
+    if (!get_u8(in, &first)) return false;
+    if (first < 0xC0) {
+        len = first & 0x3F;
+        if (first >= 0x80) {
+            if (!get_bytes(in, 4, &s)) return false;
+            len = load_u32be(s.at);
+        } else if (first >= 0x40) {
+            if (!get_u8(in, &second)) return false;
+            len = len << 8 | second;
+        }
+        return get_bytes(in, (size_t)len, &s) && take(r, s);
+    }
+    if (first >= 0xF1 && first <= 0xFD) return take_number(r, (first & 0x0F) - 1);
+    const uint32_t size = first == 0xC0   ? 2
+                          : first == 0xD0 ? 4
+                          : first == 0xE0 ? 8
+                          : first == 0xF0 ? 3
+                          : first == 0xFE ? 1
+                                          : 0;
+    return size > 0 && get_little(in, size, &v) && take_number(r, v);
+}
+
+static bool take_zip(struct reading *r, struct bytes zip)
+{
+    struct cursor in = cursor_of(zip);
+    struct bytes more;
+    uint32_t bytes, last;
+    uint16_t n;
+    uint8_t before;
+
+    if (!get_u32(&in, &bytes) || bytes != zip.len) return false;
+    if (!get_u32(&in, &last) || !get_u16(&in, &n)) return false;
+    while (get_u8(&in, &before)) {
+        if (before == 0xFF) return cursor_left(&in) == 0;
+        if (before == 0xFE && !get_bytes(&in, 4, &more)) return false;
+        if (!take_zip_entry(r, &in)) return false;
+    }
+    return false;
+}
+
+static bool take_ints(struct reading *r, struct bytes set)
+{
+    struct cursor in = cursor_of(set);
+    uint32_t size, n;
+    int64_t v;
+
+    if (!get_u32(&in, &size) || !get_u32(&in, &n)) return false;
+    if ((size != 2 && size != 4 && size != 8) || cursor_left(&in) != (uint64_t)size * n)
+        return false;
+    while (n-- > 0)
+        if (!get_little(&in, size, &v) || !take_number(r, v)) return false;
+    return true;
+}
+
+/* ---- values ---- */
+
+static bool take_score(struct reading *r, bool as_text)
+{
+    struct bytes b;
+    uint8_t len;
+    double score;
+
+    if (!as_text) {
+        if (!get_bytes(&r->in, sizeof score, &b)) return false;
+        memcpy(&score, b.at, sizeof score);
+        return put_scored(r, score);
+    }
+    if (!get_u8(&r->in, &len) || len == 253) return false;
+    if (len >= 254)
+        return put_scored(r, len == 254 ? (double)INFINITY : (double)-INFINITY);
+    return get_bytes(&r->in, len, &b) && take_scored(r, b);
+}
+
+/* Each string for itself, with a score behind those of a sorted set. */
+static bool take_plain(struct reading *r, enum kind kind, struct buf *room)
+{
+    const bool scored = r->type == ITEM_ZSET;
+    uint64_t n;
+    struct bytes s;
+
+    if (!get_count(&r->in, &n) || n == 0) return false;
+    if (kind == KIND_HASH && __builtin_mul_overflow(n, 2, &n)) return false;
+    for (; n > 0; n--) {
+        if (!get_string(&r->in, room, &s) || !take(r, s)) return false;
+        if (scored && !take_score(r, kind == KIND_ZSET_TEXT)) return false;
+    }
+    return true;
+}
+
+/* A list in parts. */
+static bool take_parts(struct reading *r, enum kind kind, struct buf *room)
+{
+    uint64_t n, form = 2;
+    struct bytes s;
+
+    if (!get_count(&r->in, &n)) return false;
+    for (; n > 0; n--) {
+        if (kind == KIND_LIST_PACKS && !get_count(&r->in, &form)) return false;
+        if (!get_string(&r->in, room, &s) || form < 1 || form > 2) return false;
+        if (form == 1 ? !take(r, s)
+                      : !(kind == KIND_LIST_PACKS ? take_pack(r, s) : take_zip(r, s)))
+            return false;
+    }
+    return true;
+}
+
+static enum item_type type_of(enum kind kind)
+{
+    switch (kind) {
+    case KIND_STRING: return ITEM_STRING;
+    case KIND_LIST:
+    case KIND_LIST_ZIPS:
+    case KIND_LIST_PACKS: return ITEM_LIST;
+    case KIND_SET:
+    case KIND_SET_INTS:
+    case KIND_SET_PACK: return ITEM_SET;
+    case KIND_ZSET:
+    case KIND_ZSET_TEXT:
+    case KIND_ZSET_ZIP:
+    case KIND_ZSET_PACK: return ITEM_ZSET;
+    case KIND_HASH:
+    case KIND_HASH_ZIP:
+    case KIND_HASH_PACK: return ITEM_HASH;
+    default: return ITEM_NONE; /* a byte from outside */
+    }
+}
+
+static bool read(struct reading *r, enum kind kind, struct buf *room)
+{
+    struct bytes s;
+
+    switch ((int)kind) {
+    case KIND_LIST:
+    case KIND_SET:
+    case KIND_ZSET:
+    case KIND_ZSET_TEXT:
+    case KIND_HASH: return take_plain(r, kind, room);
+    case KIND_LIST_ZIPS:
+    case KIND_LIST_PACKS: return take_parts(r, kind, room);
+    default: break;
+    }
+    if (!get_string(&r->in, room, &s)) return false;
+    switch ((int)kind) {
+    case KIND_STRING: buf_put(r->out, s.at, s.len); return true;
+    case KIND_SET_INTS: return take_ints(r, s);
+    case KIND_ZSET_ZIP:
+    case KIND_HASH_ZIP: return take_zip(r, s);
+    case KIND_SET_PACK:
+    case KIND_ZSET_PACK:
+    case KIND_HASH_PACK: return take_pack(r, s);
+    default: return false;
+    }
+}
+
+bool undump_is_whole(struct bytes payload)
+{
+    if (payload.len <= DUMP_TAIL) return false;
+
+    const struct bytes before = {payload.at, payload.len - sizeof(uint64_t)};
+    return load_u16le(payload.at + payload.len - DUMP_TAIL) <= DUMP_VERSION_MAX &&
+           load_u64le(before.at + before.len) == crc64(0, before);
+}
+
+bool undump(struct bytes payload, struct mem *mem, enum item_type *type, struct buf *out)
+{
+    struct buf room = buf_new(mem);
+    struct reading r = {.in = cursor_of(payload),
+                        .mem = mem,
+                        .out = out,
+                        .name = buf_new(mem),
+                        .key = buf_new(mem)};
+    uint8_t kind = 0;
+
+    check(payload.len > DUMP_TAIL);
+    r.in.end -= DUMP_TAIL;
+    bool good = get_u8(&r.in, &kind);
+    r.type = *type = type_of((enum kind)kind);
+    good = good && r.type != ITEM_NONE && read(&r, (enum kind)kind, &room) &&
+           cursor_left(&r.in) == 0 && !r.named && (r.type == ITEM_STRING || r.n > 0);
+    buf_free(&room);
+    buf_free(&r.name);
+    buf_free(&r.key);
+    return good;
+}

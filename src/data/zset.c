@@ -1,0 +1,576 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The commands on one sorted set.  A range, by whatever it is told, is one of ranks: its ends cost two descents,
+ * and what lies between is walked over or cut away. */
+#include "data/zset.h"
+
+#include <math.h>
+
+#include "base/check.h"
+#include "base/text.h"
+#include "data/number.h"
+
+bool zset_open(struct elements *e, const struct command_call *call)
+{
+    return elements_open(e, call, call->args[1], ITEM_ZSET);
+}
+
+bool zset_score_read(struct bytes text, double *out)
+{
+    long double v;
+
+    if (!number_parse(text, &v)) return false;
+    const double score = (double)v;
+    if ((isinf(score) && !isinf(v)) || (score == 0 && v != 0)) return false;
+    *out = score;
+    return true;
+}
+
+void zset_give(struct elements *e, struct reply *reply, const struct element *element)
+{
+    double score;
+
+    reply_bulk(reply, part_member(element->key));
+    if (element->key.at[0] == PART_SCORES)
+        score = part_score(element->key);
+    else
+        score = e->type == ITEM_ZSET ? score_load(element->value.at) : 1;
+    reply_double(reply, score);
+}
+
+/* ---- ZADD ---- */
+
+enum { ADD_NX = 1, ADD_XX = 2, ADD_GT = 4, ADD_LT = 8, ADD_CH = 16, ADD_INCR = 32 };
+
+static uint32_t add_options(const struct command_call *call, unsigned *flags)
+{
+    static const struct {
+        const char *name;
+        unsigned flag;
+    } options[] = {{"nx", ADD_NX}, {"xx", ADD_XX}, {"gt", ADD_GT},
+                   {"lt", ADD_LT}, {"ch", ADD_CH}, {"incr", ADD_INCR}};
+    uint32_t at = 2, i = 0;
+
+    *flags = 0;
+    while (at < call->n_args) {
+        for (i = 0; i < 6 && !bytes_equal_nocase(call->args[at], options[i].name);)
+            i++;
+        if (i == 6) break;
+        *flags |= options[i].flag;
+        at++;
+    }
+    return at;
+}
+
+static enum outcome add_refused(const struct command_call *call, unsigned flags,
+                                uint32_t first)
+{
+    const uint32_t rest = call->n_args - first;
+    const bool gt = (flags & ADD_GT) != 0, lt = (flags & ADD_LT) != 0,
+               nx = (flags & ADD_NX) != 0;
+
+    if (rest == 0 || rest % 2 != 0) return OUTCOME_SYNTAX;
+    if (nx && (flags & ADD_XX) != 0) return OUTCOME_NX_XX;
+    if (gt + lt + nx > 1) return OUTCOME_GT_LT_NX;
+    if ((flags & ADD_INCR) != 0 && rest > 2) return OUTCOME_INCR_ONE;
+    for (uint32_t i = first; i < call->n_args; i += 2) {
+        double score;
+        if (!zset_score_read(call->args[i], &score)) return OUTCOME_NOT_FLOAT;
+    }
+    return OUTCOME_NONE;
+}
+
+/* Whether the member may have this score now. */
+static bool may_add(unsigned flags, bool found, double old, double score)
+{
+    if (!found) return (flags & ADD_XX) == 0;
+    if ((flags & ADD_NX) != 0) return false;
+    if ((flags & ADD_GT) != 0 && score <= old) return false;
+    return (flags & ADD_LT) == 0 || score < old;
+}
+
+void zset_put(struct elements *e, struct bytes member, double score)
+{
+    uint8_t value[SCORE_BYTES];
+
+    score_store(value, score);
+    elements_put(e, member, (struct bytes){value, sizeof value});
+}
+
+static void add(const struct command_call *call, unsigned flags, uint32_t first)
+{
+    struct elements e;
+    int64_t added = 0, changed = 0;
+    double score = 0;
+    bool done = false;
+
+    if (!zset_open(&e, call)) return;
+    for (uint32_t i = first; i < call->n_args; i += 2) {
+        double old = 0;
+        const bool found = elements_score(&e, call->args[i + 1], &old);
+
+        check(zset_score_read(call->args[i], &score));
+        if ((flags & ADD_INCR) != 0 && found) score += old;
+        if (isnan(score)) {
+            eval_refuse(call, OUTCOME_SCORE_NAN);
+            elements_close(&e);
+            return;
+        }
+        done = may_add(flags, found, old, score);
+        if (!done) continue;
+        added += !found;
+        changed += found && score != old;
+        if (!found || score != old) zset_put(&e, call->args[i + 1], score);
+    }
+    elements_close(&e);
+    if ((flags & ADD_INCR) == 0)
+        reply_int(call->reply, (flags & ADD_CH) != 0 ? added + changed : added);
+    else if (done)
+        reply_double(call->reply, score);
+    else
+        reply_null(call->reply);
+}
+
+void eval_zadd(const struct command_call *call)
+{
+    unsigned flags;
+    const uint32_t first = add_options(call, &flags);
+    const enum outcome o = add_refused(call, flags, first);
+
+    if (o != OUTCOME_NONE)
+        eval_refuse(call, o);
+    else
+        add(call, flags, first);
+}
+
+void eval_zincrby(const struct command_call *call)
+{
+    const enum outcome o = add_refused(call, ADD_INCR, 2);
+
+    if (o != OUTCOME_NONE)
+        eval_refuse(call, o);
+    else
+        add(call, ADD_INCR, 2);
+}
+
+/* ---- one member ---- */
+
+/* ZSCORE and ZMSCORE. */
+void eval_zscore(const struct command_call *call)
+{
+    struct elements e;
+    double score;
+
+    if (!zset_open(&e, call)) return;
+    if (call->command->id == COMMAND_ZMSCORE) reply_array(call->reply, call->n_args - 2);
+    for (uint32_t i = 2; i < call->n_args; i++) {
+        if (elements_score(&e, call->args[i], &score))
+            reply_double(call->reply, score);
+        else
+            reply_null(call->reply);
+    }
+    elements_close(&e);
+}
+
+/* ZRANK and ZREVRANK. */
+void eval_zrank(const struct command_call *call)
+{
+    const bool with_score = call->n_args > 3;
+    struct elements e;
+    double score;
+
+    if (call->n_args > 4 ||
+        (with_score && !bytes_equal_nocase(call->args[3], "withscore"))) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (!zset_open(&e, call)) return;
+    if (elements_score(&e, call->args[2], &score)) {
+        struct buf key = scratch_new(call);
+        part_put_score(&key, score);
+        buf_put(&key, call->args[2].at, call->args[2].len);
+        uint64_t rank = tree_rank(&e.c.tree, buf_bytes(&key));
+        buf_free(&key);
+        if (call->command->id == COMMAND_ZREVRANK) rank = elements_count(&e) - 1 - rank;
+        if (with_score) reply_array(call->reply, 2);
+        reply_int(call->reply, (int64_t)rank);
+        if (with_score) reply_double(call->reply, score);
+    } else if (with_score) {
+        reply_null_array(call->reply);
+    } else {
+        reply_null(call->reply);
+    }
+    elements_close(&e);
+}
+
+void eval_zcard(const struct command_call *call)
+{
+    elements_reply_count(call, ITEM_ZSET);
+}
+
+void eval_zrem(const struct command_call *call)
+{
+    elements_remove_all(call, ITEM_ZSET);
+}
+
+void eval_zscan(const struct command_call *call)
+{
+    elements_scan(call, ITEM_ZSET, zset_give, 2);
+}
+
+void eval_zrandmember(const struct command_call *call)
+{
+    const bool with_scores = call->n_args == 4;
+    struct elements e;
+
+    if (call->n_args > 4 ||
+        (with_scores && !bytes_equal_nocase(call->args[3], "withscores"))) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (!zset_open(&e, call)) return;
+    elements_random(&e, with_scores ? zset_give : NULL);
+    elements_close(&e);
+}
+
+/* ---- ranges ---- */
+
+/* What stands at an end of a range: exclusive, and how.  Scores and members alike become the key of the first
+ * element behind it. */
+static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
+{
+    const bool open = text.len > 0 && text.at[0] == '(';
+    uint8_t bytes[SCORE_BYTES];
+    double score;
+
+    if (open) text = (struct bytes){text.at + 1, text.len - 1};
+    if (!zset_score_read(text, &score)) return false;
+    score_store(bytes, score);
+    if (open != is_last) store_u64be(bytes, load_u64be(bytes) + 1);
+    buf_put_u8(key, PART_SCORES);
+    buf_put(key, bytes, sizeof bytes);
+    return true;
+}
+
+static bool is_member_end(struct bytes text)
+{
+    if (text.len == 1 && (text.at[0] == '-' || text.at[0] == '+')) return true;
+    return text.len > 0 && (text.at[0] == '[' || text.at[0] == '(');
+}
+
+/* All members are taken to have the score of the first one, as in Redis. */
+static void put_member_end(const struct elements *e, struct bytes text, bool is_last,
+                           struct buf *key)
+{
+    struct tree_walk w;
+    struct element first;
+
+    if (text.at[0] == '-' || text.at[0] == '+') {
+        buf_put_u8(key, text.at[0] == '-' ? PART_SCORES : PART_SCORES + 1);
+        return;
+    }
+    tree_seek(&w, &e->c.tree, (struct bytes){NULL, 0});
+    if (tree_next(&w, &first)) buf_put(key, first.key.at, 1 + SCORE_BYTES);
+    tree_walk_end(&w);
+    buf_put(key, text.at + 1, text.len - 1);
+    if ((text.at[0] == '(') != is_last) buf_put_u8(key, 0);
+}
+
+enum outcome zset_ends(const struct command_call *call, enum zset_by by,
+                       struct bytes first, struct bytes last)
+{
+    struct buf key = scratch_new(call);
+    int64_t rank;
+    enum outcome o = OUTCOME_NONE;
+
+    switch (by) {
+    case BY_RANK:
+        if (!parse_i64(first, &rank) || !parse_i64(last, &rank)) o = OUTCOME_NOT_INT;
+        break;
+    case BY_SCORE:
+        if (!score_end_read(first, false, &key) || !score_end_read(last, true, &key))
+            o = OUTCOME_RANGE_FLOAT;
+        break;
+    case BY_MEMBER:
+        if (!is_member_end(first) || !is_member_end(last)) o = OUTCOME_RANGE_STRING;
+        break;
+    }
+    buf_free(&key);
+    return o;
+}
+
+/* As Redis: from the end if they are negative. */
+static void ranks_bound(int64_t first, int64_t last, uint64_t count, struct span *out)
+{
+    const int64_t n = (int64_t)count;
+
+    if (first < 0) first += n;
+    if (last < 0) last += n;
+    if (first < 0) first = 0;
+    if (last >= n) last = n - 1;
+    *out = first <= last ? (struct span){(uint64_t)first, (uint64_t)last + 1}
+                         : (struct span){0, 0};
+}
+
+static struct span span_by_rank(const struct elements *e, struct bytes first,
+                                struct bytes last, bool reverse)
+{
+    const uint64_t count = elements_count(e);
+    int64_t from, to;
+    struct span span;
+
+    check(parse_i64(first, &from) && parse_i64(last, &to));
+    ranks_bound(from, to, count, &span);
+    if (!reverse || span.to == 0) return span;
+    return (struct span){count - span.to, count - span.from};
+}
+
+struct span zset_span(const struct elements *e, enum zset_by by, struct bytes first,
+                      struct bytes last, bool reverse)
+{
+    if (by == BY_RANK) return span_by_rank(e, first, last, reverse);
+
+    struct buf from = scratch_new(e->call), to = scratch_new(e->call);
+    const struct bytes low = reverse ? last : first, high = reverse ? first : last;
+
+    if (by == BY_SCORE) {
+        check(score_end_read(low, false, &from) && score_end_read(high, true, &to));
+    } else {
+        put_member_end(e, low, false, &from);
+        put_member_end(e, high, true, &to);
+    }
+    struct span span = {tree_rank(&e->c.tree, buf_bytes(&from)),
+                        tree_rank(&e->c.tree, buf_bytes(&to))};
+    if (span.to < span.from) span.to = span.from;
+    buf_free(&from);
+    buf_free(&to);
+    return span;
+}
+
+/* Of a command on a key and a range; false: it is answered. */
+static bool open_span(struct elements *e, const struct command_call *call,
+                      enum zset_by by, struct span *span)
+{
+    const enum outcome o = zset_ends(call, by, call->args[2], call->args[3]);
+
+    if (o != OUTCOME_NONE) eval_refuse(call, o);
+    if (o != OUTCOME_NONE || !zset_open(e, call)) return false;
+    *span = zset_span(e, by, call->args[2], call->args[3], false);
+    return true;
+}
+
+/* ZCOUNT and ZLEXCOUNT. */
+void eval_zcount(const struct command_call *call)
+{
+    const enum zset_by by = call->command->id == COMMAND_ZCOUNT ? BY_SCORE : BY_MEMBER;
+    struct elements e;
+    struct span span;
+
+    if (!open_span(&e, call, by, &span)) return;
+    elements_close(&e);
+    reply_int(call->reply, (int64_t)(span.to - span.from));
+}
+
+/* ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. */
+void eval_zremrange(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const enum zset_by by = id == COMMAND_ZREMRANGEBYRANK    ? BY_RANK
+                            : id == COMMAND_ZREMRANGEBYSCORE ? BY_SCORE
+                                                             : BY_MEMBER;
+    struct elements e;
+    struct span span;
+
+    if (!open_span(&e, call, by, &span)) return;
+    elements_cut(&e, span.from, span.to);
+    elements_close(&e);
+    reply_int(call->reply, (int64_t)(span.to - span.from));
+}
+
+/* ---- ZRANGE and its like ---- */
+
+struct range {
+    enum zset_by by;
+    bool reverse, scores, limited;
+    int64_t offset, count;
+};
+
+static enum outcome range_options(const struct command_call *call, uint32_t at,
+                                  bool plain, struct range *r)
+{
+    r->count = -1;
+    for (; at < call->n_args; at++) {
+        const struct bytes word = call->args[at];
+
+        if (bytes_equal_nocase(word, "withscores") && !r->scores) {
+            r->scores = true;
+        } else if (bytes_equal_nocase(word, "limit") && at + 2 < call->n_args) {
+            if (!parse_i64(call->args[at + 1], &r->offset) ||
+                !parse_i64(call->args[at + 2], &r->count))
+                return OUTCOME_NOT_INT;
+            r->limited = true;
+            at += 2;
+        } else if (plain && bytes_equal_nocase(word, "rev")) {
+            r->reverse = true;
+        } else if (plain && bytes_equal_nocase(word, "byscore")) {
+            r->by = BY_SCORE;
+        } else if (plain && bytes_equal_nocase(word, "bylex")) {
+            r->by = BY_MEMBER;
+        } else {
+            return OUTCOME_SYNTAX;
+        }
+    }
+    if (r->limited && r->by == BY_RANK) return OUTCOME_LIMIT_WITH;
+    return r->scores && r->by == BY_MEMBER ? OUTCOME_SCORES_WITH : OUTCOME_NONE;
+}
+
+static void limit(const struct range *r, struct span *span)
+{
+    const uint64_t n = span->to - span->from;
+    uint64_t skip = r->offset < 0 ? n : (uint64_t)r->offset;
+
+    if (!r->limited) return;
+    if (skip > n) skip = n;
+    const uint64_t left = n - skip;
+    const uint64_t take = r->count < 0 || (uint64_t)r->count > left ? left
+                                                                    : (uint64_t)r->count;
+    if (r->reverse)
+        *span = (struct span){span->to - skip - take, span->to - skip};
+    else
+        *span = (struct span){span->from + skip, span->from + skip + take};
+}
+
+void zset_reply(struct elements *e, struct span span, bool reverse, bool scores,
+                bool pairs)
+{
+    const struct command_call *call = e->call;
+    const size_t start = call->reply->out->len;
+    const uint64_t n = span.to - span.from;
+    struct tree_walk w;
+    struct element element;
+
+    reply_array(call->reply, scores && !pairs ? 2 * n : n);
+    tree_seek_rank(&w, &e->c.tree, reverse ? span.to : span.from);
+    for (uint64_t i = 0; i < n; i++) {
+        check(reverse ? tree_before(&w, &element) : tree_next(&w, &element));
+        if (!elements_room(e, start, element.key.len)) break;
+        if (pairs) reply_array(call->reply, 2);
+        if (scores)
+            zset_give(e, call->reply, &element);
+        else
+            reply_bulk(call->reply, part_member(element.key));
+    }
+    tree_walk_end(&w);
+}
+
+/* What lies there, under the key that the command names first. */
+static void store_range(const struct elements *e, struct span span)
+{
+    const struct command_call *call = e->call;
+    struct buf all = scratch_new(call);
+    struct tree_walk w;
+    struct element element;
+
+    tree_seek_rank(&w, &e->c.tree, span.from);
+    for (uint64_t i = span.from; i < span.to; i++) {
+        check(tree_next(&w, &element));
+        zset_gather(&all, part_member(element.key), part_score(element.key));
+    }
+    tree_walk_end(&w);
+    zset_store(call, buf_bytes(&all));
+    buf_free(&all);
+}
+
+/* ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZREVRANGEBYSCORE, ZRANGEBYLEX, ZREVRANGEBYLEX, ZRANGESTORE. */
+void eval_zrange(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const bool stores = id == COMMAND_ZRANGESTORE;
+    const uint32_t key = stores ? 2 : 1;
+    struct range r = {
+        .by = id == COMMAND_ZRANGEBYSCORE || id == COMMAND_ZREVRANGEBYSCORE ? BY_SCORE
+              : id == COMMAND_ZRANGEBYLEX || id == COMMAND_ZREVRANGEBYLEX   ? BY_MEMBER
+                                                                            : BY_RANK,
+        .reverse = id == COMMAND_ZREVRANGE || id == COMMAND_ZREVRANGEBYSCORE ||
+                   id == COMMAND_ZREVRANGEBYLEX,
+    };
+    const struct bytes first = call->args[key + 1], last = call->args[key + 2];
+    struct elements e;
+
+    enum outcome o = range_options(call, key + 3, stores || id == COMMAND_ZRANGE, &r);
+    if (o == OUTCOME_NONE && stores && r.scores) o = OUTCOME_SYNTAX;
+    if (o == OUTCOME_NONE) o = zset_ends(call, r.by, first, last);
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
+        return;
+    }
+    if (!elements_open(&e, call, call->args[key], ITEM_ZSET)) return;
+    struct span span = zset_span(&e, r.by, first, last, r.reverse);
+    limit(&r, &span);
+    if (stores)
+        store_range(&e, span);
+    else
+        zset_reply(&e, span, r.reverse, r.scores, r.scores && call->reply->version > 2);
+    elements_close(&e);
+}
+
+/* ---- popping ---- */
+
+/* ZPOPMIN and ZPOPMAX: one without a count is no array of arrays in RESP3. */
+void eval_zpop(const struct command_call *call)
+{
+    const bool most = call->command->id == COMMAND_ZPOPMAX, many = call->n_args == 3;
+    struct elements e;
+    int64_t n = 1;
+
+    if (call->n_args > 3) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (many && (!parse_i64(call->args[2], &n) || n < 0)) {
+        eval_refuse(call, OUTCOME_NOT_POSITIVE);
+        return;
+    }
+    if (!zset_open(&e, call)) return;
+    zset_pop(&e, most, (uint64_t)n, many && call->reply->version > 2);
+    elements_close(&e);
+}
+
+void zset_pop(struct elements *e, bool most, uint64_t n, bool pairs)
+{
+    const uint64_t count = elements_count(e);
+
+    if (n > count) n = count;
+    const struct span span = most ? (struct span){count - n, count} : (struct span){0, n};
+    zset_reply(e, span, most, true, pairs);
+    elements_cut(e, span.from, span.to);
+}
+
+/* ZMPOP numkeys key [key ...] MIN|MAX [COUNT count] */
+void eval_zmpop(const struct command_call *call)
+{
+    struct elements e;
+    uint32_t n_keys;
+    uint64_t n;
+
+    if (!eval_numkeys(call, 1, &n_keys)) return;
+    const bool most = 2 + n_keys < call->n_args &&
+                      bytes_equal_nocase(call->args[2 + n_keys], "max");
+    if (2 + n_keys >= call->n_args ||
+        (!most && !bytes_equal_nocase(call->args[2 + n_keys], "min"))) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (!eval_count(call, 3 + n_keys, &n)) return;
+    for (uint32_t i = 2; i < 2 + n_keys; i++) {
+        if (!elements_open(&e, call, call->args[i], ITEM_ZSET)) return;
+        const bool any = elements_count(&e) > 0;
+        if (any) {
+            reply_array(call->reply, 2);
+            reply_bulk(call->reply, call->args[i]);
+            zset_pop(&e, most, n, true);
+        }
+        elements_close(&e);
+        if (any) return;
+    }
+    reply_null_array(call->reply);
+}

@@ -1,0 +1,225 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Collections: an effect on an element becomes new versions of the key's record and of the pages that it
+ * changes, staged as those of other keys are. */
+#include "base/check.h"
+#include "data/collection.h"
+#include "store/store_state.h"
+
+struct shelf {
+    struct store *s;
+    struct log_index index;
+    struct tree_id id;
+    const struct effect *e; /* whose value may lie in a block */
+};
+
+static struct bytes page_find(struct store *s, const uint8_t key[PAGE_KEY_BYTES])
+{
+    const struct bytes at = {key, PAGE_KEY_BYTES};
+    struct item item;
+
+    check(
+        find_at(s, page_place_of(at).v, at, &item)); /* a record or a page tells of it */
+    return item.value;
+}
+
+struct bytes store_page(struct store *s, struct tree_id id, uint64_t number)
+{
+    uint8_t key[PAGE_KEY_BYTES];
+
+    page_key(key, id, number);
+    return page_find(s, key);
+}
+
+void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct buf *out)
+{
+    uint8_t key[PAGE_KEY_BYTES];
+
+    page_key(key, id, number);
+    const struct bytes value = page_find(s, key);
+    if (value.at != NULL || value.len == 0)
+        buf_put(out, value.at, value.len);
+    else
+        read_at(s, page_place_of((struct bytes){key, sizeof key}).v,
+                (struct bytes){key, sizeof key}, 0, value.len, out);
+}
+
+/* ---- staging ---- */
+
+static struct bytes shelf_find(void *ctx, uint64_t number)
+{
+    const struct shelf *shelf = ctx;
+
+    return store_page(shelf->s, shelf->id, number);
+}
+
+static void shelf_stage(const struct shelf *shelf, uint64_t number, enum item_type type,
+                        struct bytes content)
+{
+    const struct effect *e = shelf->e;
+    uint8_t key[PAGE_KEY_BYTES];
+
+    page_key(key, shelf->id, number);
+    const struct bytes at = {key, sizeof key};
+    stage_node(shelf->s, &(struct node_content){
+                             .what = type != ITEM_NONE ? NODE_RECORD : NODE_GONE,
+                             .place = page_place_of(at).v,
+                             .key = at,
+                             .value = content,
+                             .block = content.at == e->value.at ? e->block : NULL,
+                             .type = type,
+                             .change = shelf->index,
+                         });
+}
+
+static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apart)
+{
+    shelf_stage(ctx, number, apart ? ITEM_APART : ITEM_PAGE, content);
+}
+
+static void shelf_drop(void *ctx, uint64_t number)
+{
+    shelf_stage(ctx, number, ITEM_NONE, (struct bytes){NULL, 0});
+}
+
+/* The collections that an entry begins are numbered. */
+static struct tree_id new_id(struct store *s, struct log_index index)
+{
+    if (s->born.entry != index.v) s->born = (struct tree_id){.entry = index.v};
+    return (struct tree_id){index.v, s->born.nth++};
+}
+
+void elements_stage(struct store *s, struct log_index index, const struct effect *e)
+{
+    const uint64_t place = key_place_of(e->key).v;
+    struct shelf shelf = {.s = s, .index = index, .e = e};
+    const struct tree_pages pages = {shelf_find, shelf_put, shelf_drop, &shelf};
+    struct collection c;
+    struct item item = {0};
+
+    const bool found = find_at(s, place, e->key, &item) && item_has_fields(item.type);
+    if (!found && e->kind != EFFECT_PUT) return;
+    const enum item_type type = found ? item.type : e->type;
+    check(collection_open(&c, found ? item.value : (struct bytes){NULL, 0}, &pages,
+                          s->config.mem));
+    if (!found) c.id = new_id(s, index);
+    shelf.id = c.id;
+    collection_apply(&c, type, e);
+
+    struct buf value = buf_new(s->config.mem);
+    collection_encode(&c, &value);
+    collection_close(&c);
+    stage_node(s, &(struct node_content){
+                      .what = NODE_RECORD,
+                      .more = (e->flags & EFFECT_CREATED) != 0,
+                      .place = place,
+                      .key = e->key,
+                      .value = buf_bytes(&value),
+                      .type = type,
+                      .deadline_ms = found ? item.deadline_ms : 0,
+                      .change = index,
+                  });
+    buf_free(&value);
+}
+
+void elements_rename(struct store *s, struct log_index index, struct bytes from,
+                     struct bytes to)
+{
+    struct node_content gone = {.what = NODE_GONE,
+                                .more = -1,
+                                .late = true,
+                                .place = key_place_of(from).v,
+                                .key = from,
+                                .change = index};
+    struct item item;
+
+    if (!find_at(s, gone.place, from, &item)) return;
+    stage_node(s, &(struct node_content){
+                      .what = NODE_RECORD,
+                      .more = 1,
+                      .late = true,
+                      .place = key_place_of(to).v,
+                      .key = to,
+                      .value = item.value,
+                      .type = item.type,
+                      .deadline_ms = item.deadline_ms,
+                      .change = index,
+                  });
+    stage_node(s, &gone);
+}
+
+/* ---- what is gone ---- */
+
+enum { DEAD_KEY_BYTES = 1 + 8 + 4 };
+
+/* The key is about to go. */
+void elements_bury(struct store *s, struct log_index index, struct bytes key)
+{
+    uint8_t at[PAGE_KEY_BYTES], dead[DEAD_KEY_BYTES] = {SYSTEM_DEAD};
+    struct tree_id id;
+    struct item item;
+    bool has_pages;
+
+    if (!find_at(s, key_place_of(key).v, key, &item) || !item_has_fields(item.type))
+        return;
+    check(collection_id(item.value, &id, &has_pages));
+    if (!has_pages) return;
+    page_key(at, id, 0);
+    memcpy(dead + 1, at, sizeof dead - 1);
+    s->may_be_dead = true;
+    store_stage(s, index,
+                &(struct effect){.kind = EFFECT_PUT,
+                                 .flags = EFFECT_CREATED | EFFECT_SYSTEM,
+                                 .type = ITEM_STRING,
+                                 .key = {dead, sizeof dead}});
+}
+
+bool store_dead(struct store *s, struct bytes *key)
+{
+    struct key_place place;
+    struct item item;
+
+    if (s->may_be_dead)
+        s->may_be_dead = store_walk(s, system_kind_place(SYSTEM_DEAD), 0, &place, key,
+                                    &item) &&
+                         place.v < system_kind_place(SYSTEM_DEAD + 1).v;
+    return s->may_be_dead;
+}
+
+/* Some pages, and after the last one the item that told of them.  Its value is where to go on: what is gone
+ * already would be passed again each time. */
+void elements_sweep(struct store *s, struct log_index index, struct bytes dead)
+{
+    enum { PAGES_MAX = 200 };
+    uint8_t key[PAGE_KEY_BYTES] = {0}, next[sizeof(uint64_t)];
+    const struct bytes page = {key, sizeof key};
+    struct item item;
+    struct key_place from, at;
+    struct bytes found;
+    uint32_t n = 0, skip = 0;
+    bool more;
+
+    if (dead.len != DEAD_KEY_BYTES || !store_find_system(s, dead, &item)) return;
+    memcpy(key, dead.at + 1, dead.len - 1);
+    const uint64_t first = page_place_of(page).v;
+    from.v = item.value.len == sizeof next ? load_u64le(item.value.at) : first;
+    while ((more = store_walk(s, from, skip, &at, &found, &item) &&
+                   page_place_is_same(at.v, first)) &&
+           n < PAGES_MAX) {
+        const bool same = memcmp(found.at, key, dead.len - 1) == 0;
+        skip = same ? 0 : at.v == from.v ? skip + 1 : 1;
+        from = at;
+        if (!same) continue;
+        memcpy(key, found.at, sizeof key);
+        stage_node(s,
+                   &(struct node_content){
+                       .what = NODE_GONE, .place = at.v, .key = page, .change = index});
+        n++;
+    }
+    store_u64le(next, from.v);
+    store_stage(s, index,
+                &(struct effect){.kind = more ? EFFECT_PUT : EFFECT_CLEAR,
+                                 .flags = EFFECT_SYSTEM,
+                                 .type = more ? ITEM_STRING : ITEM_NONE,
+                                 .key = dead,
+                                 .value = {next, more ? sizeof next : 0}});
+}

@@ -1,0 +1,4 @@
+core_sources += files(
+    'page.c',
+    'tree.c',
+)

@@ -1,0 +1,93 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* tree - an ordered map from bytes to bytes that can count: all collections are made of it.
+ *
+ *     tree_open(&t, value, &pages, mem)                   as it is stored
+ *     tree_put(&t, key, value);
+ *     tree_seek_rank(&walk, &t, 1000); tree_next(&walk, &element)
+ *     tree_encode(&t, &out); tree_close(&t);              as it is to be stored
+ *
+ * A small tree is whole in what its owner stores of it, the root.  A larger one is a B+ tree: the owner keeps
+ * its pages by their numbers, and each page above the elements tells how many lie below.  An element, a
+ * place and a rank are found in O(log n); a change writes one page for each level, and so do thousands that are
+ * cut away together, but for the pages that go.  A large value lies apart, under a number of its own.
+ *
+ * The pages that come of some changes follow from these alone, so replicas have the same ones.
+ *
+ *   varint elements, varint the last number given to a page, then the root as a page (page.h)
+ *   The value of an element that lies apart: varint number, varint length
+ *
+ * Owner    bytes that a tree gives are its pages': good until the next change.  What `find` of struct
+ *          tree_pages gives has to stay until the call on the tree ends, also while it puts others
+ */
+#pragma once
+
+#include "tree/page.h"
+
+enum {
+    TREE_PAGE_MAX = 1900,  /* bytes; a page with just one element may be larger */
+    TREE_ROOT_MAX = 640,   /* of one that has pages: it is written with each change */
+    TREE_APART_MIN = 1024, /* of a value */
+    TREE_LEVELS_MAX = 16,
+};
+
+struct tree_pages {
+    /* Of a large value `at` may be NULL, and the caller reads it by its number. */
+    struct bytes (*find)(void *ctx, uint64_t number);
+    /* `apart`: it is a large value, and no page. */
+    void (*put)(void *ctx, uint64_t number, struct bytes content, bool apart);
+    void (*drop)(void *ctx, uint64_t number);
+    void *ctx;
+};
+
+struct tree {
+    const struct tree_pages *pages;
+    uint64_t count; /* elements */
+    uint64_t last;  /* number given to a page; 0: it never had any */
+    struct bytes root;
+    struct buf own; /* where the root lies once it was changed */
+};
+
+struct element {
+    struct bytes key, value;
+    uint64_t apart; /* the number under which the value lies; 0: among the elements */
+};
+
+/* Empty `stored`: a new tree.  False: it is none. */
+MUST_USE bool tree_open(struct tree *t, struct bytes stored,
+                        const struct tree_pages *pages, struct mem *mem);
+void tree_encode(const struct tree *t, struct buf *out);
+void tree_close(struct tree *t);
+bool tree_is_whole(const struct tree *t); /* it has no page but the root */
+/* What is stored of a tree, or of one of its pages, can be read without harm. */
+MUST_USE bool tree_is_sound(struct bytes stored);
+
+/* `key` of what is found stays empty. */
+bool tree_find(const struct tree *t, struct bytes key, struct element *out);
+uint64_t tree_rank(const struct tree *t, struct bytes key); /* elements before it */
+
+/* False: there was no such element before. */
+bool tree_put(struct tree *t, struct bytes key, struct bytes value);
+bool tree_remove(struct tree *t, struct bytes key);
+/* Those from one key to another, at most so many; an empty `to` is the end.  How many there were. */
+uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t most);
+
+/* ---- walking ---- */
+
+/* A place between two elements, from which one can go either way.  Good until the tree is changed. */
+struct tree_walk {
+    const struct tree *tree;
+    struct tree_step {
+        struct page page;
+        struct entry below; /* of a level above 0: the one that was taken */
+    } step[TREE_LEVELS_MAX];
+    uint32_t depth; /* of the page with elements */
+    uint32_t at;    /* in it */
+    struct buf key; /* of the element given last */
+};
+
+void tree_seek(struct tree_walk *w, const struct tree *t,
+               struct bytes key); /* before this one, there or not */
+void tree_seek_rank(struct tree_walk *w, const struct tree *t, uint64_t rank);
+bool tree_next(struct tree_walk *w, struct element *out);
+bool tree_before(struct tree_walk *w, struct element *out);
+void tree_walk_end(struct tree_walk *w);

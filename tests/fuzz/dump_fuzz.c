@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The input is what follows RESTORE, but for its sum; or, behind a 0xFF, a page of a collection as another server
+ * sent it.  What is taken is sound: it makes effects, and it can be walked over. */
+#include <stdint.h>
+
+#include "data/dump.h"
+#include "mem_test_alloc.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+static void check_elements(enum item_type type, struct bytes all)
+{
+    struct cursor in = cursor_of(all);
+    struct effect e = {.kind = EFFECT_PUT, .type = type};
+
+    check(type == ITEM_STRING || all.len > 0);
+    while (type != ITEM_STRING && cursor_left(&in) > 0) {
+        check(get_blob(&in, &e.field) && get_blob(&in, &e.value));
+        check(effect_is_sound(&e));
+    }
+}
+
+static void restore(struct mem *mem, struct bytes input)
+{
+    struct buf payload = buf_new(mem), all = buf_new(mem);
+    enum item_type type;
+
+    buf_put(&payload, input.at, input.len);
+    dump_put_tail(&payload, crc64(0, input));
+    check(undump_is_whole(buf_bytes(&payload)) == (input.len > 0));
+    if (input.len > 0 && undump(buf_bytes(&payload), mem, &type, &all))
+        check_elements(type, buf_bytes(&all));
+    buf_free(&payload);
+    buf_free(&all);
+}
+
+static void walk(struct bytes content)
+{
+    struct page page;
+    struct entry e = {0}, back;
+
+    if (!page_is_sound(content)) return;
+    check(page_open(content, &page));
+    while (page_entry(&page, e.end, &e)) {
+        check(page_entry_before(&page, e.end, &back) && back.at == e.at);
+        if (page.level > 0) (void)page_below(&e);
+    }
+    check(e.end == page.body.len);
+    (void)page_count(&page, e.end);
+    check(page_seek(&page, content) <= e.end);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct mem mem = mem_for_test();
+
+    if (size > 0 && data[0] == 0xFF)
+        walk((struct bytes){data + 1, size - 1});
+    else
+        restore(&mem, (struct bytes){data, size});
+    check(mem.used == 0);
+    return 0;
+}

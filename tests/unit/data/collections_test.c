@@ -1,0 +1,180 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What the commands on hashes, sets, sorted sets and lists emit, and what they refuse.  Their replies are
+ * compared with those of Redis in tests/system/test_collections.py. */
+#include "unit.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "data/collection.h"
+#include "data/dump.h"
+#include "naive_view.h"
+
+static void elements_are_effects_of_their_own(void **state)
+{
+    struct naive *n = *state;
+
+    expect(n, "HSET h a 1 b 2", ":2", "put h a = 1 new; put h b = 2");
+    expect(n, "HSET h a 3", ":0", "put h a = 3");
+    expect(n, "HDEL h a x", ":1", "remove h a");
+    expect(n, "SADD s a a", ":1", "put s a =  new");
+    expect(n, "SADD s a", ":0", "");
+    expect(n, "ZADD z 1 a 1 b", ":2", "put z a new; put z b");
+    expect(n, "ZADD z 1 a", ":0", "");
+    expect(n, "RPUSH l a b", ":2", "put l = a new; put l = b");
+    expect(n, "LTRIM l 1 -1", "+OK", "cut l");
+}
+
+static void the_last_element_takes_the_key_along(void **state)
+{
+    struct naive *n = *state;
+
+    naive_run(n, "HSET h a 1");
+    expect(n, "HDEL h a", ":1", "clear h");
+    naive_run(n, "SADD s a b");
+    expect(n, "SREM s a b", ":2", "remove s a; clear s");
+    naive_run(n, "ZADD z 1 a 2 b");
+    expect(n, "ZREMRANGEBYRANK z 0 -1", ":2", "clear z");
+    naive_run(n, "RPUSH l a");
+    expect(n, "LPOP l", "$1 a", "clear l");
+    expect(n, "DBSIZE", ":0", "");
+}
+
+static void a_key_has_one_type(void **state)
+{
+    struct naive *n = *state;
+    static const char wrong[] =
+        "-WRONGTYPE Operation against a key holding the wrong kind of value";
+
+    naive_run(n, "SET t text");
+    naive_run(n, "HSET h a 1");
+    expect(n, "HSET t a 1", wrong, "");
+    expect(n, "LPUSH h a", wrong, "");
+    expect(n, "GET h", wrong, "");
+    expect(n, "SUNION h", wrong, "");
+    expect(n, "SET h text", "+OK", "clear h; put h text new");
+    expect(n, "TYPE h", "+string", "");
+}
+
+static void renaming_moves_no_element(void **state)
+{
+    struct naive *n = *state;
+
+    naive_run(n, "HSET h a 1");
+    naive_run(n, "HSET g b 1");
+    expect(n, "RENAME h g", "+OK", "clear g; rename h g");
+    expect(n, "COPY g f", ":1", "put f a = 1 new");
+    expect(n, "HGETALL f", "*2 $1 a $1 1", "");
+}
+
+/* Elements that stay are given once each, whatever comes and goes meanwhile. */
+static void a_scan_gives_what_stays(void **state)
+{
+    struct naive *n = *state;
+    bool seen[500] = {false};
+    char line[100];
+    unsigned long cursor = 0;
+    int calls = 0;
+
+    for (int i = 0; i < 500; i++) {
+        snprintf(line, sizeof line, "SADD s stays%d goes%d", i, i);
+        naive_run(n, line);
+    }
+    do {
+        snprintf(line, sizeof line, "SSCAN s %lu MATCH stays* COUNT 30", cursor);
+        naive_run(n, line);
+        cursor = strtoul(strchr(n->reply + 3, ' ') + 1, NULL, 10);
+        for (const char *at = n->reply; (at = strstr(at, "stays")) != NULL; at++) {
+            const int i = atoi(at + 5);
+            assert_false(seen[i]);
+            seen[i] = true;
+        }
+        snprintf(line, sizeof line, "SREM s goes%d goes%d", calls * 2, calls * 2 + 1);
+        naive_run(n, line);
+        snprintf(line, sizeof line, "SADD s comes%d", calls++);
+        naive_run(n, line);
+    } while (cursor != 0);
+    for (int i = 0; i < 500; i++)
+        assert_true(seen[i]);
+    assert_true(calls > 10);
+}
+
+static void names_are_bounded(void **state)
+{
+    struct naive *n = *state;
+    char *name = malloc(KEY_MAX);
+    memset(name, 'n', KEY_MAX);
+    struct bytes args[] = {BYTES_OF("SADD"), BYTES_OF("s"), {(uint8_t *)name, 65521}};
+
+    naive_run_args(n, args, 3);
+    assert_string_equal(n->effects, "");
+    assert_non_null(strstr(n->reply, "longer than 65520 bytes"));
+    args[2].len--;
+    naive_run_args(n, args, 3);
+    assert_string_equal(n->reply, ":1");
+    args[0] = BYTES_OF("SISMEMBER");
+    naive_run_args(n, args, 3);
+    assert_string_equal(n->reply, ":1");
+    free(name);
+}
+
+/* As often between the same two as it takes until all places are made anew. */
+static void there_is_always_a_place_between(void **state)
+{
+    struct naive *n = *state;
+    char line[60];
+
+    naive_run(n, "RPUSH l first last");
+    for (int i = 0; i < 2000; i++) {
+        snprintf(line, sizeof line, "LINSERT l %s %s%d",
+                 i % 2 == 0 ? "BEFORE last" : "AFTER first", "x", i);
+        naive_run(n, line);
+    }
+    expect(n, "LLEN l", ":2002", "");
+    expect(n, "LRANGE l 0 2", "*3 $5 first $5 x1999 $5 x1997", "");
+    expect(n, "LRANGE l -3 -1", "*3 $5 x1996 $5 x1998 $4 last", "");
+}
+
+static void damaged_dumps_change_nothing(void **state)
+{
+    struct naive *n = *state;
+    uint8_t payload[64];
+    struct buf whole = buf_new(&n->mem);
+
+    assert_int_equal(crc64(0, BYTES_OF("123456789")), UINT64_C(0xe9c6d914c4b8d9ca));
+    dump_put_type(&whole, ITEM_SET);
+    dump_put_length(&whole, 2);
+    dump_put_length(&whole, 1);
+    buf_put_u8(&whole, 'a');
+    dump_put_tail(&whole, crc64(0, buf_bytes(&whole)));
+    const size_t len = whole.len;
+    memcpy(payload, whole.at, len);
+    buf_free(&whole);
+
+    const struct bytes args[] = {
+        BYTES_OF("RESTORE"), BYTES_OF("k"), BYTES_OF("0"), {payload, len}};
+    naive_run_args(n, args, 4); /* one member of two */
+    assert_string_equal(n->reply, "-ERR Bad data format");
+    payload[0]++;
+    naive_run_args(n, args, 4);
+    assert_string_equal(n->reply, "-ERR DUMP payload version or checksum are wrong");
+    assert_string_equal(n->effects, "");
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, naive_setup, naive_teardown)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(elements_are_effects_of_their_own),
+        TEST(the_last_element_takes_the_key_along),
+        TEST(a_key_has_one_type),
+        TEST(renaming_moves_no_element),
+        TEST(a_scan_gives_what_stays),
+        TEST(names_are_bounded),
+        TEST(there_is_always_a_place_between),
+        TEST(damaged_dumps_change_nothing),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,397 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Collections in a store that is checkpointed in parts, loses its memory at any time, and takes back what was
+ * tried, beside one that only applies the same effects: both hold the same, and so does a replica that gets
+ * a snapshot. */
+#include "unit.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/check.h"
+#include "data/command.h"
+#include "mem_test_alloc.h"
+#include "store/kv_memory.h"
+#include "store/store.h"
+
+enum { KEYS = 12, ENTRIES_MAX = 1 << 16 };
+
+struct entry {
+    struct buf effects;
+};
+
+struct world {
+    struct mem mem;
+    struct kv_memory *engine;
+    struct store_kept kept;
+    struct store *store;
+    struct prng prng;
+    uint64_t index;  /* of the entry that is made, or was last */
+    struct buf made; /* its effects */
+    struct view view;
+};
+
+static struct entry *entries; /* all that were committed, by index */
+
+static struct store *open_store(struct world *w, uint32_t group)
+{
+    bool found;
+
+    return store_open(
+        &(struct store_config){
+            {group}, kv_memory_kv(w->engine), &w->mem, &w->kept, 6, false},
+        &found);
+}
+
+/* ---- the view of a leader ---- */
+
+static bool on_find(void *ctx, struct bytes key, struct item *out)
+{
+    struct world *w = ctx;
+
+    return store_find(w->store, key, out);
+}
+
+static void on_emit(void *ctx, const struct effect *e)
+{
+    struct world *w = ctx;
+
+    effect_encode(&w->made, e);
+    store_stage(w->store, (struct log_index){w->index}, e);
+}
+
+static struct bytes on_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    const struct world *w = ctx;
+
+    return store_page(w->store, id, number);
+}
+
+static void on_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
+{
+    const struct world *w = ctx;
+
+    store_read_page(w->store, id, number, out);
+}
+
+static void on_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
+                    struct buf *out)
+{
+    const struct world *w = ctx;
+
+    store_read(w->store, key, from, len, out);
+}
+
+static uint64_t on_count(void *ctx)
+{
+    const struct world *w = ctx;
+
+    return store_count(w->store);
+}
+
+static struct world *world_new(uint64_t seed)
+{
+    struct world *w = calloc(1, sizeof *w);
+
+    w->mem = mem_for_test();
+    w->kept.bytes_max = 1 << 20;
+    w->engine = kv_memory_new(&w->mem);
+    w->prng = prng_seed(seed);
+    w->made = buf_new(&w->mem);
+    w->view = (struct view){.ctx = w,
+                            .find = on_find,
+                            .emit = on_emit,
+                            .count = on_count,
+                            .read = on_read,
+                            .page = on_page,
+                            .read_page = on_read_page};
+    w->store = open_store(w, 1);
+    return w;
+}
+
+static void world_free(struct world *w)
+{
+    store_free(w->store);
+    kv_memory_free(w->engine);
+    buf_free(&w->made);
+    assert_int_equal(w->mem.used, 0);
+    free(w);
+}
+
+static void run(struct world *w, uint32_t n, const struct bytes *args, struct buf *out)
+{
+    struct reply reply = {out, 2};
+    const struct command *container, *c = command_find(args, n, &container);
+    const struct command_call call = {.command = c,
+                                      .args = args,
+                                      .n_args = n,
+                                      .now = {1000},
+                                      .prng = &w->prng,
+                                      .view = &w->view,
+                                      .reply = &reply,
+                                      .may_write = true,
+                                      .steps_max = 1000};
+    check(c != NULL);
+    command_run(&call);
+}
+
+/* ---- commands ---- */
+
+static struct bytes words(char *room, const char *format, uint64_t n)
+{
+    return (struct bytes){(uint8_t *)room, (size_t)snprintf(room, 40, format, (int)n)};
+}
+
+static void act(struct world *w)
+{
+    static const char *const lines[] = {
+        "HSET 0 F V",  "HSET 0 F V",      "HSET 0 F V",
+        "HDEL 0 F",    "SADD 1 F",        "SADD 1 F",
+        "SREM 1 F",    "ZADD 2 S F",      "ZADD 2 S F",
+        "ZREM 2 F",    "RPUSH 3 V",       "LPUSH 3 V",
+        "LPOP 3",      "RPOP 3",          "LINSERT 3 BEFORE V V",
+        "RPUSH 3 V V", "ZADD 2 S F",      "SET 9 V",
+        "DEL K",       "DEL 9",           "RENAME K K",
+        "COPY K K",    "EXPIRE K 100000", "ZREMRANGEBYRANK 2 3 9",
+        "LTRIM 3 1 -2"};
+    char rooms[8][40];
+    struct bytes args[8];
+    struct buf out = buf_new(&w->mem);
+    char line[64];
+    uint32_t n = 0;
+    static uint8_t large[5000];
+
+    /* What ends much comes seldom. */
+    uint64_t which = prng_below(&w->prng, 25);
+    if (which >= 18 && !prng_chance(&w->prng, 150)) which = prng_below(&w->prng, 18);
+    snprintf(line, sizeof line, "%s", lines[which]);
+    for (char *word = strtok(line, " "); word != NULL; word = strtok(NULL, " ")) {
+        const char kind = n > 0 && word[1] == 0 ? *word : 0;
+        char *room = rooms[n];
+        if (kind == 'F') {
+            args[n] = words(room, "field%d", prng_below(&w->prng, 2000));
+        } else if (kind == 'S') {
+            args[n] = words(room, "%d", prng_below(&w->prng, 300));
+        } else if (kind == 'V' && prng_chance(&w->prng, 20)) {
+            args[n] = (struct bytes){large, prng_below(&w->prng, sizeof large)};
+        } else if (kind == 'V') {
+            args[n] = words(room, "value %d", prng_below(&w->prng, 50));
+        } else if (kind == 'K') {
+            args[n] = words(room, "k%d", prng_below(&w->prng, KEYS));
+        } else if (kind >= '0' && kind <= '9' && n == 1) {
+            args[n] = words(room, "k%d",
+                            (uint64_t)(kind - '0') + 4 * prng_below(&w->prng, 2));
+        } else {
+            args[n] = words(room, "%d", 0);
+            args[n].len = (size_t)snprintf(room, 40, "%s", word);
+        }
+        n++;
+    }
+    run(w, n, args, &out);
+    buf_free(&out);
+}
+
+/* An entry of one to three commands; some are tried first and taken back. */
+static void enter(struct world *w)
+{
+    const bool tries = prng_chance(&w->prng, 100);
+
+    w->index++;
+    w->made.len = 0;
+    for (uint64_t n = prng_range(&w->prng, 1, 3); n > 0; n--)
+        act(w);
+    if (tries) {
+        store_unstage(w->store, (struct log_index){w->index});
+        w->made.len = 0;
+        act(w);
+    }
+    buf_put(&entries[w->index].effects, w->made.at, w->made.len);
+}
+
+static void apply(struct store *s, uint64_t index, struct bytes effects)
+{
+    struct cursor in = cursor_of(effects);
+    struct effect e;
+
+    while (effect_decode(&in, &e) == EFFECT_OK)
+        store_apply(s, (struct log_index){index}, &e);
+    assert_int_equal(cursor_left(&in), 0);
+}
+
+/* ---- disk ---- */
+
+static void job(struct world *w, struct store *s, struct kv_job *j)
+{
+    assert_int_equal(kv_memory_run(w->engine, j, 0), 0);
+    store_job_done(s, j, 0);
+}
+
+static struct store_base base_at(uint64_t index)
+{
+    return (struct store_base){{index}, {1}, BYTES_OF("x")};
+}
+
+static void checkpoint(struct world *w, struct store *s, uint64_t index)
+{
+    const struct store_base base = base_at(index);
+
+    do {
+        job(w, s, store_checkpoint(s, &base));
+    } while (store_is_frozen(s));
+}
+
+/* What was in memory is gone; the log is there. */
+static void crash(struct world *w)
+{
+    store_free(w->store);
+    w->store = open_store(w, 1);
+    for (uint64_t i = store_base(w->store).index.v + 1; i <= w->index; i++)
+        apply(w->store, i, buf_bytes(&entries[i].effects));
+}
+
+/* ---- comparing ---- */
+
+static struct digest digest_of(struct world *w, struct store *s)
+{
+    struct digest d;
+
+    job(w, s, store_digest(s, NULL, false));
+    assert_true(store_digest_result(s, &d));
+    return d;
+}
+
+static void assert_same(struct world *w, struct world *other)
+{
+    struct buf a = buf_new(&w->mem), b = buf_new(&other->mem);
+
+    for (uint32_t i = 0; i < KEYS; i++) {
+        char room[40];
+        const struct bytes args[] = {BYTES_OF("DUMP"), words(room, "k%d", i)};
+        run(w, 2, args, &a);
+        run(other, 2, args, &b);
+    }
+    assert_true(bytes_equal(buf_bytes(&a), buf_bytes(&b)));
+    assert_int_equal(store_count(w->store), store_count(other->store));
+    assert_int_equal(store_count_system(w->store), store_count_system(other->store));
+    buf_free(&a);
+    buf_free(&b);
+}
+
+/* To a store of its own, as a replica gets it. */
+static void copy(struct world *w)
+{
+    struct store_snapshot *snap = store_snapshot_open(w->store);
+    struct store *to = open_store(w, 2);
+    const struct store_base base = store_snapshot_base(snap);
+    struct buf piece = buf_new(&w->mem);
+    uint64_t at = 0;
+    bool end = false;
+
+    store_install_begin(to, &base);
+    while (!end) {
+        piece.len = 0;
+        store_snapshot_read(snap, at, 100000, &piece, &end);
+        at += piece.len;
+        assert_int_not_equal(store_install_take(to, buf_bytes(&piece)),
+                             STORE_INSTALL_BROKEN);
+        struct kv_job *j = store_install_job(to);
+        if (j != NULL) job(w, to, j);
+    }
+    assert_true(store_installed(to));
+    buf_free(&piece);
+    store_snapshot_close(snap);
+    assert_int_equal(digest_of(w, to).hash, digest_of(w, w->store).hash);
+    job(w, to, store_drop(to));
+    store_free(to);
+}
+
+static void sweep(struct world *w)
+{
+    struct bytes dead;
+
+    if (!store_dead(w->store, &dead)) return;
+    uint8_t key[SYSTEM_KEY_MAX];
+    memcpy(key, dead.at, dead.len);
+    w->index++;
+    w->made.len = 0;
+    on_emit(w, &(struct effect){
+                   .kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = {key, dead.len}});
+    buf_put(&entries[w->index].effects, w->made.at, w->made.len);
+}
+
+static void trouble(struct world *w)
+{
+    const struct store_base base = base_at(w->index);
+
+    switch (prng_below(&w->prng, 4)) {
+    case 0: checkpoint(w, w->store, w->index); break;
+    case 1: /* some parts of one, and then perhaps a crash */
+        for (uint64_t n = prng_range(&w->prng, 1, 3); n > 0; n--)
+            job(w, w->store, store_checkpoint(w->store, &base));
+        if (prng_chance(&w->prng, 700)) crash(w);
+        break;
+    case 2: crash(w); break;
+    default: break;
+    }
+}
+
+static void follow(struct world *w, uint64_t upto)
+{
+    while (w->index < upto) {
+        w->index++;
+        apply(w->store, w->index, buf_bytes(&entries[w->index].effects));
+    }
+}
+
+/* A table that was frozen before is written first. */
+static void assert_same_digest(struct world *w, struct world *other)
+{
+    if (store_is_frozen(w->store)) checkpoint(w, w->store, w->index);
+    checkpoint(w, w->store, w->index);
+    checkpoint(other, other->store, w->index);
+    assert_int_equal(digest_of(w, w->store).hash, digest_of(other, other->store).hash);
+}
+
+static void play(uint64_t seed)
+{
+    struct world *w = world_new(seed), *plain = world_new(seed);
+
+    entries = calloc(ENTRIES_MAX, sizeof *entries);
+    for (uint32_t i = 0; i < ENTRIES_MAX; i++)
+        entries[i].effects = buf_new(&w->mem);
+    for (uint32_t i = 0; i < 6000; i++) {
+        enter(w);
+        if (i % 8 == 0) sweep(w);
+        if (prng_chance(&w->prng, 300))
+            store_commit(w->store, (struct log_index){w->index});
+        if (!prng_chance(&w->prng, 20)) continue;
+        store_commit(w->store, (struct log_index){w->index});
+        trouble(w);
+        store_verify(w->store);
+        follow(plain, w->index);
+        assert_same(w, plain);
+        if (prng_chance(&w->prng, 200)) assert_same_digest(w, plain);
+    }
+    store_commit(w->store, (struct log_index){w->index});
+    follow(plain, w->index);
+    assert_same_digest(w, plain);
+    copy(w);
+    for (uint32_t i = 0; i < ENTRIES_MAX; i++)
+        buf_free(&entries[i].effects);
+    free(entries);
+    world_free(w);
+    world_free(plain);
+}
+
+static void collections_outlive_crashes(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 6; seed++)
+        play(seed);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {cmocka_unit_test(collections_outlive_crashes)};
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

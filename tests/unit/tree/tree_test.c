@@ -1,0 +1,388 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* tree against a sorted array, which is slow and plainly right. */
+#include "unit.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/check.h"
+#include "base/prng.h"
+#include "mem_test_alloc.h"
+#include "tree/tree.h"
+
+/* ---- pages in an array; what was dropped or replaced stays until the call has ended ---- */
+
+enum { PAGES_MAX = 1 << 16, OLD_MAX = 1 << 12 };
+
+struct shelf {
+    struct buf page[PAGES_MAX];
+    struct buf old[OLD_MAX];
+    uint32_t n_old;
+    uint64_t pages, written;
+    struct mem *mem;
+};
+
+static struct bytes shelf_find(void *ctx, uint64_t number)
+{
+    struct shelf *s = ctx;
+
+    assert_true(number < PAGES_MAX && s->page[number].at != NULL);
+    return buf_bytes(&s->page[number]);
+}
+
+static void shelf_drop(void *ctx, uint64_t number)
+{
+    struct shelf *s = ctx;
+
+    assert_true(number < PAGES_MAX && s->page[number].at != NULL);
+    assert_true(s->n_old < OLD_MAX);
+    s->old[s->n_old++] = s->page[number];
+    s->page[number] = buf_new(s->mem);
+    s->pages--;
+}
+
+static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apart)
+{
+    struct shelf *s = ctx;
+
+    assert_true(apart || page_is_sound(content));
+
+    assert_true(number > 0 && number < PAGES_MAX);
+    if (s->page[number].at != NULL) shelf_drop(ctx, number);
+    s->page[number] = buf_new(s->mem);
+    buf_put(&s->page[number], content.at, content.len);
+    s->pages++;
+    s->written += content.len;
+}
+
+static void shelf_forget(struct shelf *s)
+{
+    while (s->n_old > 0)
+        buf_free(&s->old[--s->n_old]);
+}
+
+/* ---- the model ---- */
+
+enum { MODEL_MAX = 20000, KEY_ROOM = 900 };
+
+struct pair {
+    uint8_t key[KEY_ROOM];
+    uint32_t key_len, value_len;
+    uint8_t fill; /* all bytes of the value */
+};
+
+struct model {
+    struct pair pairs[MODEL_MAX];
+    uint32_t count;
+};
+
+static struct bytes key_of(const struct pair *p)
+{
+    return (struct bytes){p->key, p->key_len};
+}
+
+static uint32_t model_place(const struct model *m, struct bytes key)
+{
+    uint32_t lo = 0, hi = m->count;
+
+    while (lo < hi) {
+        const uint32_t mid = (lo + hi) / 2;
+        if (bytes_compare(key_of(&m->pairs[mid]), key) < 0)
+            lo = mid + 1;
+        else
+            hi = mid;
+    }
+    return lo;
+}
+
+static bool model_has(const struct model *m, struct bytes key)
+{
+    const uint32_t at = model_place(m, key);
+
+    return at < m->count && bytes_equal(key_of(&m->pairs[at]), key);
+}
+
+static void model_cut(struct model *m, uint32_t from, uint32_t to)
+{
+    memmove(&m->pairs[from], &m->pairs[to], (m->count - to) * sizeof m->pairs[0]);
+    m->count -= to - from;
+}
+
+static void model_put(struct model *m, const struct pair *p)
+{
+    const uint32_t at = model_place(m, key_of(p));
+
+    if (!model_has(m, key_of(p))) {
+        check(m->count < MODEL_MAX);
+        memmove(&m->pairs[at + 1], &m->pairs[at], (m->count - at) * sizeof m->pairs[0]);
+        m->count++;
+    }
+    m->pairs[at] = *p;
+}
+
+/* ---- both ---- */
+
+struct pack {
+    struct mem mem;
+    struct shelf *shelf;
+    struct tree_pages pages;
+    struct model *model;
+    struct buf stored; /* the tree, between changes */
+    struct prng prng;
+};
+
+static struct pack *pack_new(uint64_t seed)
+{
+    struct pack *p = calloc(1, sizeof *p);
+
+    p->mem = mem_for_test();
+    p->shelf = calloc(1, sizeof *p->shelf);
+    p->shelf->mem = &p->mem;
+    p->model = calloc(1, sizeof *p->model);
+    p->pages = (struct tree_pages){shelf_find, shelf_put, shelf_drop, p->shelf};
+    p->stored = buf_new(&p->mem);
+    p->prng = prng_seed(seed);
+    return p;
+}
+
+static struct tree tree_of(struct pack *p)
+{
+    struct tree t;
+
+    assert_true(tree_open(&t, buf_bytes(&p->stored), &p->pages, &p->mem));
+    return t;
+}
+
+static void store(struct pack *p, struct tree *t)
+{
+    struct buf now = buf_new(&p->mem);
+
+    tree_encode(t, &now);
+    tree_close(t);
+    buf_free(&p->stored);
+    p->stored = now;
+    shelf_forget(p->shelf);
+    assert_true(tree_is_sound(buf_bytes(&now)));
+}
+
+static void pack_free(struct pack *p)
+{
+    struct tree t = tree_of(p);
+
+    tree_cut(&t, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, UINT64_MAX);
+    assert_int_equal(t.count, 0);
+    assert_true(tree_is_whole(&t));
+    store(p, &t);
+    assert_int_equal(p->shelf->pages, 0); /* nothing is left behind */
+    buf_free(&p->stored);
+    assert_int_equal(p->mem.used, 0);
+    free(p->shelf);
+    free(p->model);
+    free(p);
+}
+
+static void assert_element(const struct element *e, const struct pair *p)
+{
+    assert_int_equal(e->value.len, p->value_len);
+    for (uint32_t i = 0; i < p->value_len; i++)
+        assert_int_equal(e->value.at[i], p->fill);
+    assert_int_equal(e->apart != 0, p->value_len >= TREE_APART_MIN);
+}
+
+static void assert_same(struct pack *p)
+{
+    const struct model *m = p->model;
+    struct tree t = tree_of(p);
+    struct tree_walk w;
+    struct element e;
+
+    assert_int_equal(t.count, m->count);
+    tree_seek(&w, &t, (struct bytes){NULL, 0});
+    for (uint32_t i = 0; i < m->count; i++) {
+        assert_true(tree_next(&w, &e));
+        assert_true(bytes_equal(e.key, key_of(&m->pairs[i])));
+        assert_element(&e, &m->pairs[i]);
+    }
+    assert_false(tree_next(&w, &e));
+    for (uint32_t i = m->count; i > 0; i--) {
+        assert_true(tree_before(&w, &e));
+        assert_true(bytes_equal(e.key, key_of(&m->pairs[i - 1])));
+    }
+    assert_false(tree_before(&w, &e));
+    tree_walk_end(&w);
+    tree_close(&t);
+}
+
+/* A key that may be there, its rank, and what is at a rank. */
+static void assert_finds(struct pack *p, struct bytes key)
+{
+    const struct model *m = p->model;
+    const uint32_t at = model_place(m, key);
+    struct tree t = tree_of(p);
+    struct tree_walk w;
+    struct element e;
+
+    assert_int_equal(tree_rank(&t, key), at);
+    assert_int_equal(tree_find(&t, key, &e), model_has(m, key));
+    if (model_has(m, key)) assert_element(&e, &m->pairs[at]);
+    tree_seek_rank(&w, &t, at);
+    assert_int_equal(tree_next(&w, &e), at < m->count);
+    if (at < m->count) assert_true(bytes_equal(e.key, key_of(&m->pairs[at])));
+    tree_walk_end(&w);
+    tree_seek(&w, &t, key);
+    assert_int_equal(tree_before(&w, &e), at > 0);
+    if (at > 0) assert_true(bytes_equal(e.key, key_of(&m->pairs[at - 1])));
+    tree_walk_end(&w);
+    tree_close(&t);
+}
+
+static void put(struct pack *p, const struct pair *pair)
+{
+    static uint8_t value[8000];
+    struct tree t = tree_of(p);
+
+    memset(value, pair->fill, pair->value_len);
+    const bool was = tree_put(&t, key_of(pair), (struct bytes){value, pair->value_len});
+    assert_int_equal(was, model_has(p->model, key_of(pair)));
+    store(p, &t);
+    model_put(p->model, pair);
+}
+
+static void cut(struct pack *p, struct bytes from, struct bytes to, uint64_t most)
+{
+    struct model *m = p->model;
+    const uint32_t first = model_place(m, from);
+    const uint32_t end = to.len > 0 ? model_place(m, to) : m->count;
+    uint64_t n = end > first ? end - first : 0;
+    struct tree t = tree_of(p);
+
+    if (n > most) n = most;
+    assert_int_equal(tree_cut(&t, from, to, most), n);
+    store(p, &t);
+    model_cut(m, first, first + (uint32_t)n);
+}
+
+/* ---- keys as the types have them, and odd ones ---- */
+
+static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
+{
+    const uint64_t n = prng_below(&p->prng, range);
+    struct pair pair = {.fill = (uint8_t)n};
+
+    switch (kind) {
+    case 0: /* a place in a list */
+        store_u64be(pair.key, (UINT64_C(1) << 63) + n);
+        pair.key_len = 8;
+        break;
+    case 1: /* a hash, then a name */
+        store_u64be(pair.key, n * UINT64_C(0x9e3779b97f4a7c15));
+        pair.key_len = 4 + (uint32_t)snprintf((char *)pair.key + 4, KEY_ROOM - 4, "f%u",
+                                              (unsigned)n);
+        break;
+    case 2: /* short keys that are each other's beginnings */
+        while (pair.key_len < KEY_ROOM && prng_below(&p->prng, 5) > 0)
+            pair.key[pair.key_len++] = (uint8_t)("\0a\xff"[prng_below(&p->prng, 3)]);
+        break;
+    default: /* long common beginnings */
+        pair.key_len = n % 7 == 0 ? KEY_ROOM : 40;
+        memset(pair.key, 'x', pair.key_len);
+        store_u32be(pair.key + pair.key_len - 4, (uint32_t)n);
+    }
+    switch (prng_below(&p->prng, 40)) {
+    case 0: pair.value_len = (uint32_t)prng_below(&p->prng, 8000); break;
+    case 1:
+    case 2: pair.value_len = (uint32_t)prng_below(&p->prng, 1000); break;
+    default: pair.value_len = (uint32_t)prng_below(&p->prng, 20);
+    }
+    return pair;
+}
+
+static void play(uint64_t seed, uint32_t kind, uint32_t steps, uint64_t range)
+{
+    struct pack *p = pack_new(seed);
+
+    for (uint32_t i = 0; i < steps; i++) {
+        /* It grows and shrinks by turns. */
+        const bool grows = i / (steps / 4) % 2 == 0;
+        const struct pair pair = draw(p, kind, range);
+        const uint64_t what = prng_below(&p->prng, 100);
+
+        if (what < (grows ? 80 : 20)) {
+            put(p, &pair);
+        } else if (what < 97) {
+            struct tree t = tree_of(p);
+            const bool was = model_has(p->model, key_of(&pair));
+            assert_int_equal(tree_remove(&t, key_of(&pair)), was);
+            store(p, &t);
+            const uint32_t at = model_place(p->model, key_of(&pair));
+            if (was) model_cut(p->model, at, at + 1);
+        } else {
+            const struct pair to = draw(p, kind, range);
+            cut(p, key_of(&pair), key_of(&to), prng_below(&p->prng, grows ? 30 : 3000));
+        }
+        assert_finds(p, key_of(&pair));
+        if (i % 512 == 0) assert_same(p);
+    }
+    assert_same(p);
+    pack_free(p);
+}
+
+static void test_as_a_sorted_array(void **state)
+{
+    (void)state;
+    for (uint32_t kind = 0; kind < 4; kind++) {
+        play(kind, kind, 3000, 50);
+        play(10 + kind, kind, 12000, 10000);
+    }
+}
+
+/* What grows at an end fills its pages, and what is taken from the other leaves none behind. */
+static void test_a_queue_fills_its_pages(void **state)
+{
+    (void)state;
+    struct pack *p = pack_new(1);
+    struct pair pair = {.key_len = 8, .value_len = 16, .fill = 7};
+
+    for (uint64_t i = 0; i < 10000; i++) {
+        store_u64be(pair.key, (UINT64_C(1) << 63) + i);
+        put(p, &pair);
+    }
+    assert_true(p->shelf->pages < 10000 * 20 / TREE_PAGE_MAX * 11 / 10 + 5);
+    cut(p, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, 9900);
+    assert_same(p);
+    assert_true(p->shelf->pages <= 2);
+    pack_free(p);
+}
+
+static void test_damage_is_refused(void **state)
+{
+    (void)state;
+    struct pack *p = pack_new(1);
+
+    for (uint32_t i = 0; i < 30; i++) {
+        const struct pair pair = draw(p, 1, 1000);
+        put(p, &pair);
+    }
+    struct bytes whole = buf_bytes(&p->stored);
+    for (size_t len = 0; len < whole.len; len++) {
+        uint8_t *part = malloc(len + 1); /* so that reading beyond it is seen */
+        memcpy(part, whole.at, len);
+        const bool sound = tree_is_sound((struct bytes){part, len});
+        assert_true(!sound || len > 2);
+        free(part);
+    }
+    assert_false(tree_is_sound((struct bytes){whole.at, whole.len - 1}));
+    assert_false(tree_is_sound((struct bytes){NULL, 0}));
+    pack_free(p);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_as_a_sorted_array),
+        cmocka_unit_test(test_a_queue_fills_its_pages),
+        cmocka_unit_test(test_damage_is_refused),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

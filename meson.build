@@ -52,6 +52,12 @@ libcrypto = dependency('libcrypto')
 
 src_inc = include_directories('src')
 
+# Prints the index of names and docs/commands.md from the table of commands.
+commands_md = executable('commands-md', 'tools/commands_md.c',
+    include_directories: src_inc,
+    native: true,
+)
+
 subdir('src')
 
 # The executables are defined here and not in src/, so that they land in the build root.
@@ -71,8 +77,5 @@ executable('sennit-sim',
     include_directories: src_inc,
     link_with: sennit_core,
 )
-
-# Prints docs/commands.md from the table of commands; tools/commands_check.sh compares.
-executable('commands-md', 'tools/commands_md.c', include_directories: src_inc, native: true)
 
 subdir('tests')

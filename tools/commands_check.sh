@@ -1,27 +1,15 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# commands_check.sh BUILD_DIR [--write] - docs/commands.md and src/data/command_index.inc
-# must be what the table of commands makes them.  With --write they are made anew.
+# commands_check.sh BUILD_DIR [--write] - docs/commands.md must be what the table of commands
+# makes it.  With --write it is made anew.
 set -eu
 
 build=${1:?usage: commands_check.sh BUILD_DIR [--write]}
-root=$(cd "$(dirname "$0")/.." && pwd)
-made=$(mktemp -d)
-trap 'rm -rf "$made"' EXIT
-
-"$build/commands-md" > "$made/commands.md"
-"$build/commands-md" --index > "$made/command_index.inc"
+page=$(cd "$(dirname "$0")/.." && pwd)/docs/commands.md
 
 if [ "${2:-}" = --write ]; then
-    cp "$made/commands.md" "$root/docs/commands.md"
-    cp "$made/command_index.inc" "$root/src/data/command_index.inc"
-    exit 0
-fi
-
-status=0
-diff -u "$root/docs/commands.md" "$made/commands.md" || status=1
-diff -u "$root/src/data/command_index.inc" "$made/command_index.inc" || status=1
-if [ $status -ne 0 ]; then
+    "$build/commands-md" > "$page"
+elif ! "$build/commands-md" | diff -u "$page" -; then
     echo "out of date: run tools/commands_check.sh $build --write" >&2
+    exit 1
 fi
-exit $status

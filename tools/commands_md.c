@@ -2,7 +2,7 @@
 /* commands-md - what is made from the table of commands.
  *
  *   commands-md           docs/commands.md
- *   commands-md --index   src/data/command_index.inc
+ *   commands-md --index   command_index.inc, for the build
  *
  * It reads the .def files only, so that it builds before anything else does. */
 #include <assert.h>
@@ -170,6 +170,10 @@ static int page_write(void)
         {"list", "Lists"},
         {"set", "Sets"},
         {"sorted-set", "Sorted sets"},
+        {"stream", "Streams"},
+        {"bitmap", "Bits"},
+        {"hyperloglog", "HyperLogLog"},
+        {"geo", "Places"},
         {"generic", "Keys"},
         {"transactions", "Transactions"},
         {"lock", "Locks"},

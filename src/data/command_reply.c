@@ -84,11 +84,17 @@ static struct names flag_names(const struct command *c)
 
 static struct names category_names(const struct command *c)
 {
-    static const char *const types[][2] = {{"string", "@string"},
-                                           {"hash", "@hash"},
-                                           {"list", "@list"},
-                                           {"set", "@set"},
-                                           {"sorted-set", "@sortedset"}};
+    static const char *const types[][2] = {
+        {"string", "@string"},
+        {"hash", "@hash"},
+        {"list", "@list"},
+        {"set", "@set"},
+        {"sorted-set", "@sortedset"},
+        {"stream", "@stream"},
+        {"bitmap", "@bitmap"},
+        {"hyperloglog", "@hyperloglog"},
+        {"geo", "@geo"},
+    };
     const char *type = NULL;
     const bool evaluated = (c->flags & (CF_SHARD | CF_FANOUT)) != 0;
     struct names names = {.n = 0};

@@ -29,3 +29,9 @@ core_sources += files(
     'zset.c',
     'zset_join.c',
 )
+
+core_sources += custom_target('command_index',
+    output: 'command_index.inc',
+    command: [commands_md, '--index'],
+    capture: true,
+)

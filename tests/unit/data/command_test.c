@@ -20,7 +20,6 @@ static const struct command *find(const char *word, const char *sub,
     return command_find(args, sub != NULL ? 2 : 1, container);
 }
 
-/* A row that is not found means that command_index.inc is older than command.def. */
 static void every_row_is_found_by_its_name(void **state)
 {
     (void)state;

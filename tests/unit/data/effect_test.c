@@ -145,9 +145,9 @@ static void what_cannot_be_is_refused(void **state)
 {
     (void)state;
     malformed("\0\0\0", 3);                          /* no kind */
-    malformed("\7\0\0", 3);                          /* a kind to come */
+    malformed("\77\0\0", 3);                         /* a kind to come */
     malformed("\5\1\0", 3);                          /* CLEAR, created */
-    malformed("\5\100\0", 3);                        /* a flag to come */
+    malformed("\5\200\0", 3);                        /* a flag to come */
     malformed("\5\40\0", 3);                         /* CLEAR that leaves a mark */
     malformed("\5\12\0", 3);                         /* absent, expired */
     malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);       /* a deadline of nothing */
@@ -156,7 +156,7 @@ static void what_cannot_be_is_refused(void **state)
     malformed("\4\4\1k\0\0\0\0\0\0\0\0", 12);        /* a system item's deadline */
     malformed("\1\2\0\1\0\0\0\0\0\0\0\0\0\0", 14);   /* PUT, expired */
     malformed("\1\0\0\0\0\0\0\0\0\0\0\0\0\0", 14);   /* no type */
-    malformed("\1\0\0\3\0\0\0\0\0\0\0\0\0\0", 14);   /* a type to come */
+    malformed("\1\0\0\77\0\0\0\0\0\0\0\0\0\0", 14);  /* a type to come */
     malformed("\1\0\0\1\0\0\0\0\0\0\0\200\0\0", 14); /* a deadline below 0 */
     malformed("\5\20\1k\0", 5);                      /* meta that is empty */
     malformed("\5\24\2\1k\1m", 7);                   /* a system item's meta */

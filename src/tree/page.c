@@ -1,57 +1,72 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "tree/page.h"
 
+static size_t end_bytes(size_t page_size)
+{
+    return page_size > UINT16_MAX ? sizeof(uint32_t) : sizeof(uint16_t);
+}
+
+static size_t count_bytes(const struct page *p)
+{
+    return p->level == 1 ? sizeof(uint16_t) : sizeof(uint64_t);
+}
+
 bool page_open(struct bytes in, struct page *out)
 {
     struct cursor c = cursor_of(in);
     uint8_t level;
     struct bytes prefix;
 
-    if (!get_u8(&c, &level) || !get_blob(&c, &prefix)) return false;
-    *out = (struct page){level, prefix, {c.at, cursor_left(&c)}};
-    return out->body.len <= UINT32_MAX;
-}
-
-static bool entry_decode(const struct page *p, uint32_t at, struct entry *out)
-{
-    struct cursor c = cursor_of(p->body);
-    uint64_t length;
-
-    c.at += at;
-    if (!get_blob(&c, &out->suffix) || !get_varint(&c, &length)) return false;
-    if (length / 2 > cursor_left(&c)) return false;
-    if (!get_bytes(&c, (size_t)(length / 2), &out->value)) return false;
-    out->apart = (length & 1) != 0;
-    out->at = at;
-    out->end = (uint32_t)(c.at - p->body.at);
+    if (in.len > UINT32_MAX || !get_u8(&c, &level) || !get_blob(&c, &prefix))
+        return false;
+    const uint32_t n = load_u16le(in.at + in.len - sizeof(uint16_t));
+    const size_t tail = n * end_bytes(in.len) + sizeof(uint16_t);
+    if (tail > cursor_left(&c)) return false;
+    *out = (struct page){level, n, (uint32_t)in.len, prefix, c.at, in.at + in.len - tail};
     return true;
 }
 
-static bool below_decode(const struct entry *e, struct below *out)
+static inline uint32_t end_of(const struct page *p, size_t at)
 {
-    struct cursor c = cursor_of(e->value);
+    return LIKELY(p->size <= UINT16_MAX) ? load_u16le(p->ends + at * sizeof(uint16_t))
+                                         : load_u32le(p->ends + at * sizeof(uint32_t));
+}
 
-    return !e->apart && get_varint(&c, &out->number) && get_varint(&c, &out->count) &&
-           cursor_left(&c) == 0;
+static inline uint32_t start_of(const struct page *p, uint32_t at)
+{
+    return at > 0 ? end_of(p, at - 1) : 0;
+}
+
+static bool entry_is_sound(const struct page *p, uint32_t at, struct bytes *suffix)
+{
+    const uint32_t start = start_of(p, at), end = end_of(p, at);
+    uint64_t head, number, length;
+
+    if (end <= start || end > (size_t)(p->ends - p->body)) return false;
+    struct cursor c = {p->body + start, p->body + end};
+    if (!get_varint(&c, &head) || head / 2 > cursor_left(&c)) return false;
+    if (!get_bytes(&c, (size_t)(head / 2), suffix)) return false;
+    if (p->level > 0)
+        return head % 2 == 0 && get_varint(&c, &number) &&
+               cursor_left(&c) == count_bytes(p);
+    return head % 2 == 0 || (get_varint(&c, &number) && get_varint(&c, &length));
 }
 
 bool page_is_sound(struct bytes in)
 {
     struct page p;
-    struct entry e = {0}, before;
-    struct below below;
+    struct bytes suffix = {NULL, 0};
 
-    if (!page_open(in, &p)) return false;
-    while (e.end < p.body.len) {
-        before = e;
-        if (!entry_decode(&p, before.end, &e)) return false;
-        if (e.at > 0 && bytes_compare(before.suffix, e.suffix) >= 0) return false;
-        if (p.level > 0 && !below_decode(&e, &below)) return false;
+    if (!page_open(in, &p) || p.n >= PAGE_ENTRIES_MAX) return false;
+    for (uint32_t i = 0; i < p.n; i++) {
+        const struct bytes before = suffix;
+        if (!entry_is_sound(&p, i, &suffix)) return false;
+        if (i > 0 && bytes_compare(before, suffix) >= 0) return false;
     }
-    return true;
+    return p.body + start_of(&p, p.n) == p.ends && (p.level == 0 || p.n > 0);
 }
 
-/* Pages were found to be sound, and are walked over by each command: so nothing is looked at twice. */
+/* Pages were found to be sound, and are searched by each command: so nothing is looked at twice. */
 static inline uint64_t number_at(const uint8_t **at)
 {
     uint64_t v = *(*at)++;
@@ -65,34 +80,29 @@ static inline uint64_t number_at(const uint8_t **at)
     }
 }
 
-static inline void entry_at(const struct page *p, uint32_t place, struct entry *out)
+static inline struct entry entry_at(const struct page *p, uint32_t place)
 {
-    const uint8_t *at = p->body.at + place;
+    const uint8_t *at = p->body + start_of(p, place);
+    const uint64_t head = number_at(&at);
+    const uint8_t *value = at + head / 2;
 
-    out->at = place;
-    out->suffix.len = (size_t)number_at(&at);
-    out->suffix.at = at;
-    at += out->suffix.len;
-    const uint64_t length = number_at(&at);
-    out->apart = (length & 1) != 0;
-    out->value = (struct bytes){at, (size_t)(length / 2)};
-    out->end = (uint32_t)(at + out->value.len - p->body.at);
+    return (struct entry){.suffix = {at, (size_t)(head / 2)},
+                          .value = {value, (size_t)(p->body + end_of(p, place) - value)},
+                          .apart = head % 2 != 0,
+                          .at = place,
+                          .end = place + 1};
 }
 
 bool page_entry(const struct page *p, uint32_t at, struct entry *out)
 {
-    if (at == p->body.len) return false;
-    entry_at(p, at, out);
-    check(out->end <= p->body.len);
+    if (at >= p->n) return false;
+    *out = entry_at(p, at);
     return true;
 }
 
 bool page_entry_before(const struct page *p, uint32_t end, struct entry *out)
 {
-    if (end == 0) return false;
-    for (out->end = 0; out->end < end;)
-        entry_at(p, out->end, out);
-    return true;
+    return end > 0 && page_entry(p, end - 1, out);
 }
 
 void page_put_key(const struct page *p, const struct entry *e, struct buf *out)
@@ -101,9 +111,18 @@ void page_put_key(const struct page *p, const struct entry *e, struct buf *out)
     buf_put(out, e->suffix.at, e->suffix.len);
 }
 
+uint32_t page_middle(const struct page *p)
+{
+    uint32_t at = 1;
+
+    while (at + 1 < p->n && start_of(p, at) < start_of(p, p->n) / 2)
+        at++;
+    return at;
+}
+
 /* ---- finding ---- */
 
-static size_t shared(struct bytes a, struct bytes b)
+static inline size_t shared(struct bytes a, struct bytes b)
 {
     const size_t most = a.len < b.len ? a.len : b.len;
     size_t len = 0;
@@ -118,195 +137,258 @@ static struct bytes behind(struct bytes b, size_t len)
     return (struct bytes){len > 0 ? b.at + len : b.at, b.len - len};
 }
 
-/* < 0, > 0: the key comes before or behind all that can be here; 0: its rest is to be compared. */
-static int order_of(const struct page *p, struct bytes key, struct bytes *rest)
+/* Suffixes differ within a few bytes, which is sooner than memcmp() is called. */
+static inline int compare(struct bytes a, struct bytes b)
 {
-    const size_t len = shared(p->prefix, key);
+    const size_t len = shared(a, b);
 
-    *rest = behind(key, len);
-    if (len == p->prefix.len) return 0;
-    if (len == key.len) return -1;
-    return key.at[len] < p->prefix.at[len] ? -1 : 1;
+    return (len < a.len ? a.at[len] : -1) - (len < b.len ? b.at[len] : -1);
 }
 
-/* Mostly the first byte tells. */
-static inline int compare(struct bytes suffix, struct bytes rest)
+/* The number of entries before the key; `too`: with the one that has it. */
+static inline uint32_t search(const struct page *p, struct bytes key, bool too)
 {
-    if (suffix.len > 0 && rest.len > 0 && suffix.at[0] != rest.at[0])
-        return suffix.at[0] < rest.at[0] ? -1 : 1;
-    return bytes_compare(suffix, rest);
+    uint32_t low = 0, high = p->n;
+
+    if (shared(p->prefix, key) < p->prefix.len)
+        return compare(key, p->prefix) < 0 ? 0 : p->n;
+    const struct bytes rest = behind(key, p->prefix.len);
+    while (low < high) {
+        const uint32_t at = (low + high) / 2;
+        if (compare(entry_at(p, at).suffix, rest) < (int)too)
+            low = at + 1;
+        else
+            high = at;
+    }
+    return low;
 }
 
 uint32_t page_seek(const struct page *p, struct bytes key)
 {
-    struct bytes rest;
-    struct entry e = {0};
-    const int order = order_of(p, key, &rest);
+    return search(p, key, false);
+}
 
-    if (order != 0) return order < 0 ? 0 : (uint32_t)p->body.len;
-    while (e.end < p->body.len) {
-        entry_at(p, e.end, &e);
-        if (compare(e.suffix, rest) >= 0) return e.at;
-    }
-    return e.end;
+uint32_t page_find_below(const struct page *p, struct bytes key)
+{
+    const uint32_t end = search(p, key, true);
+
+    return end > 0 ? end - 1 : 0;
 }
 
 bool page_is_at(const struct page *p, const struct entry *e, struct bytes key)
 {
-    struct bytes rest;
-
-    return order_of(p, key, &rest) == 0 && bytes_equal(e->suffix, rest);
+    return shared(p->prefix, key) == p->prefix.len &&
+           bytes_equal(e->suffix, behind(key, p->prefix.len));
 }
 
-struct below page_below(const struct entry *e)
-{
-    struct below below = {0};
+/* ---- counting ---- */
 
-    check(below_decode(e, &below));
-    return below;
+static inline uint64_t count_at(const struct page *p, uint32_t at)
+{
+    const uint8_t *count = p->body + end_of(p, at) - count_bytes(p);
+
+    return p->level == 1 ? load_u16le(count) : load_u64le(count);
 }
 
-void page_find_below(const struct page *p, struct bytes key, struct entry *out)
+struct below page_below(const struct page *p, uint32_t at)
 {
-    struct bytes rest;
-    struct entry e;
-    const int order = order_of(p, key, &rest);
+    const uint8_t *value = entry_at(p, at).value.at;
 
-    check(page_entry(p, 0, out));
-    if (order < 0) return;
-    while (out->end < p->body.len) {
-        entry_at(p, out->end, &e);
-        if (order == 0 && compare(e.suffix, rest) > 0) return;
-        *out = e;
-    }
+    return (struct below){number_at(&value), count_at(p, at)};
+}
+
+struct bytes page_below_value(const struct page *p, struct below below,
+                              uint8_t room[BELOW_BYTES_MAX])
+{
+    size_t len = 0;
+
+    for (; below.number >= 0x80; below.number >>= 7)
+        room[len++] = (uint8_t)(below.number | 0x80);
+    room[len++] = (uint8_t)below.number;
+    store_u64le(room + len, below.count);
+    return (struct bytes){room, len + count_bytes(p)};
 }
 
 uint64_t page_count(const struct page *p, uint32_t upto)
 {
-    struct entry e = {0};
     uint64_t count = 0;
 
-    while (e.end < upto) {
-        entry_at(p, e.end, &e);
-        if (p->level == 0) {
-            count++;
-            continue;
-        }
-        const uint8_t *at = e.value.at;
-        (void)number_at(&at);
-        count += number_at(&at);
-    }
+    if (p->level == 0) return upto;
+    for (uint32_t i = 0; i < upto; i++)
+        count += count_at(p, i);
     return count;
+}
+
+/* From the nearer end: queues ask for nothing but ends. */
+uint32_t page_find_rank(const struct page *p, uint64_t count, uint64_t *rank)
+{
+    uint64_t before = 0;
+    uint32_t at = 0;
+
+    if (*rank < count / 2) {
+        for (; at + 1 < p->n && before + count_at(p, at) <= *rank; at++)
+            before += count_at(p, at);
+    } else {
+        at = p->n - 1;
+        for (before = count - count_at(p, at); at > 0 && before > *rank;)
+            before -= count_at(p, --at);
+    }
+    *rank -= before;
+    return at;
 }
 
 /* ---- editing ---- */
 
-static void begin(struct buf *out, uint8_t level, struct bytes prefix)
+struct writer {
+    struct buf *out;
+    size_t prefix_len, body;
+    uint32_t n, ends[PAGE_ENTRIES_MAX];
+};
+
+static const struct bytes nothing = {NULL, 0};
+
+/* The prefix is in two parts, as are suffixes below. */
+static void begin(struct writer *w, struct buf *out, const struct page *like,
+                  struct bytes prefix, struct bytes more)
 {
+    w->out = out;
+    w->prefix_len = prefix.len + more.len;
+    w->n = 0;
     out->len = 0;
-    buf_put_u8(out, level);
-    buf_put_blob(out, prefix);
+    buf_reserve(out, like->size);
+    buf_put_u8(out, like->level);
+    buf_put_varint(out, w->prefix_len);
+    buf_put(out, prefix.at, prefix.len);
+    buf_put(out, more.at, more.len);
+    w->body = out->len;
 }
 
-static void put_entry(struct buf *out, struct bytes suffix, struct bytes value,
-                      bool apart)
+static void put_entry(struct writer *w, struct bytes suffix, struct bytes more,
+                      struct bytes value, bool apart)
 {
-    buf_put_blob(out, suffix);
-    buf_put_varint(out, value.len * 2 + apart);
-    buf_put(out, value.at, value.len);
+    check(w->n < PAGE_ENTRIES_MAX);
+    buf_put_varint(w->out, (suffix.len + more.len) * 2 + apart);
+    buf_put(w->out, suffix.at, suffix.len);
+    buf_put(w->out, more.at, more.len);
+    buf_put(w->out, value.at, value.len);
+    w->ends[w->n++] = (uint32_t)(w->out->len - w->body);
 }
 
-/* Entries from one place to another, behind a prefix of another length. */
-static void copy(struct buf *out, const struct page *p, uint32_t from, uint32_t to,
-                 size_t prefix_len)
+/* Entries from one place to another, behind a prefix that may have another length. */
+static void copy(struct writer *w, const struct page *source, uint32_t from, uint32_t to)
 {
-    if (prefix_len == p->prefix.len) {
-        buf_put(out, p->body.at + from, to - from);
+    const struct page page = *source, *p = &page; /* no store below can change this one */
+
+    if (w->prefix_len == p->prefix.len) {
+        const uint32_t start = start_of(p, from);
+        const uint32_t shift = (uint32_t)(w->out->len - w->body) - start;
+        uint32_t *ends = w->ends + w->n;
+
+        w->n += to - from;
+        check(w->n <= PAGE_ENTRIES_MAX);
+        buf_put(w->out, p->body + start, start_of(p, to) - start);
+        for (size_t i = from; i < to; i++)
+            *ends++ = end_of(p, i) + shift;
         return;
     }
-    struct entry e = {.end = from};
-    while (e.end < to) {
-        check(page_entry(p, e.end, &e));
-        if (prefix_len > p->prefix.len) {
-            put_entry(out, behind(e.suffix, prefix_len - p->prefix.len), e.value,
-                      e.apart);
-            continue;
-        }
-        const struct bytes more = behind(p->prefix, prefix_len);
-        buf_put_varint(out, more.len + e.suffix.len);
-        buf_put(out, more.at, more.len);
-        buf_put(out, e.suffix.at, e.suffix.len);
-        buf_put_varint(out, e.value.len * 2 + e.apart);
-        buf_put(out, e.value.at, e.value.len);
+    const size_t both = w->prefix_len < p->prefix.len ? w->prefix_len : p->prefix.len;
+    for (uint32_t i = from; i < to; i++) {
+        const struct entry e = entry_at(p, i);
+        put_entry(w, behind(p->prefix, both), behind(e.suffix, w->prefix_len - both),
+                  e.value, e.apart);
     }
+}
+
+static void finish(const struct writer *w)
+{
+    const size_t n = w->n, each = end_bytes(w->out->len + (n + 1) * sizeof(uint16_t));
+    uint8_t *ends = buf_extend(w->out, n * each);
+
+    if (each == sizeof(uint16_t))
+        for (size_t i = 0; i < n; i++)
+            store_u16le(ends + i * sizeof(uint16_t), (uint16_t)w->ends[i]);
+    else
+        for (size_t i = 0; i < n; i++)
+            store_u32le(ends + i * sizeof(uint32_t), w->ends[i]);
+    buf_put_u16(w->out, (uint16_t)n);
 }
 
 void page_new(struct buf *out, uint8_t level)
 {
-    begin(out, level, (struct bytes){NULL, 0});
+    struct writer w;
+
+    begin(&w, out, &(struct page){.level = level}, nothing, nothing);
+    finish(&w);
 }
 
 void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
               struct bytes key, struct bytes value, bool apart)
 {
-    const bool alone = at == 0 && end == p->body.len;
-    const size_t len = alone ? key.len : shared(p->prefix, key);
+    const size_t len = at == 0 && end == p->n ? key.len : shared(p->prefix, key);
+    struct writer w;
 
-    buf_reserve(out, p->prefix.len + p->body.len + key.len + value.len + 32);
-    begin(out, p->level, (struct bytes){key.at, len});
-    copy(out, p, 0, at, len);
-    put_entry(out, behind(key, len), value, apart);
-    copy(out, p, end, (uint32_t)p->body.len, len);
+    begin(&w, out, p, (struct bytes){key.at, len}, nothing);
+    copy(&w, p, 0, at);
+    put_entry(&w, behind(key, len), nothing, value, apart);
+    copy(&w, p, end, p->n);
+    finish(&w);
 }
 
 void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
               struct bytes value, bool apart)
 {
-    struct entry e;
+    const struct entry e = entry_at(p, at);
+    struct writer w;
 
-    check(page_entry(p, at, &e));
-    buf_reserve(out, p->prefix.len + p->body.len + value.len + 32);
-    begin(out, p->level, p->prefix);
-    copy(out, p, 0, at, p->prefix.len);
-    put_entry(out, e.suffix, value, apart);
-    copy(out, p, end, (uint32_t)p->body.len, p->prefix.len);
+    if (end == e.end && value.len == e.value.len &&
+        apart == e.apart) { /* nothing moves */
+        const uint8_t *page = p->ends + p->n * end_bytes(p->size) + sizeof(uint16_t) -
+                              p->size;
+        out->len = 0;
+        buf_put(out, page, p->size);
+        if (value.len > 0) memcpy(out->at + (e.value.at - page), value.at, value.len);
+        return;
+    }
+    begin(&w, out, p, p->prefix, nothing);
+    copy(&w, p, 0, at);
+    put_entry(&w, e.suffix, nothing, value, apart);
+    copy(&w, p, end, p->n);
+    finish(&w);
 }
 
 void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end)
 {
-    begin(out, p->level, p->prefix);
-    copy(out, p, 0, at, p->prefix.len);
-    copy(out, p, end, (uint32_t)p->body.len, p->prefix.len);
+    struct writer w;
+
+    begin(&w, out, p, p->prefix, nothing);
+    copy(&w, p, 0, at);
+    copy(&w, p, end, p->n);
+    finish(&w);
 }
 
-/* What the first and the last key share all between them do. */
+/* All keys share what the first and the last one do. */
 void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to)
 {
-    struct entry first, last;
+    const struct bytes first = entry_at(p, from).suffix;
+    const size_t more = shared(first, entry_at(p, to - 1).suffix);
+    struct writer w;
 
-    check(page_entry(p, from, &first) && page_entry_before(p, to, &last));
-    const size_t more = shared(first.suffix, last.suffix);
-
-    out->len = 0;
-    buf_put_u8(out, p->level);
-    buf_put_varint(out, p->prefix.len + more);
-    buf_put(out, p->prefix.at, p->prefix.len);
-    buf_put(out, first.suffix.at, more);
-    copy(out, p, from, to, p->prefix.len + more);
+    begin(&w, out, p, p->prefix, (struct bytes){first.at, more});
+    copy(&w, p, from, to);
+    finish(&w);
 }
 
 void page_join(struct buf *out, const struct page *a, const struct page *b,
                struct bytes first)
 {
-    struct entry e;
+    const struct entry e = entry_at(b, 0);
+    struct bytes prefix = {a->prefix.at, shared(a->prefix, b->prefix)};
+    struct writer w;
 
-    check(page_entry(b, 0, &e));
-    size_t len = shared(a->prefix, b->prefix);
-    const size_t with_first = shared(a->prefix, first);
-    if (with_first < len) len = with_first;
-
-    begin(out, a->level, (struct bytes){a->prefix.at, len});
-    copy(out, a, 0, (uint32_t)a->body.len, len);
-    put_entry(out, behind(first, len), e.value, e.apart);
-    copy(out, b, e.end, (uint32_t)b->body.len, len);
+    prefix.len = shared(prefix, first);
+    begin(&w, out, a, prefix, nothing);
+    copy(&w, a, 0, a->n);
+    put_entry(&w, behind(first, prefix.len), nothing, e.value, e.apart);
+    copy(&w, b, 1, b->n);
+    finish(&w);
 }

@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* page - some entries of a tree in the order of their keys, as they are stored.
  *
- *   u8 level, blob prefix, then of each entry: blob suffix, varint 2 * length + apart, value
+ *   page   u8 level, blob prefix, the entries, of each where it ends among them, u16 how many there are
+ *   entry  varint 2 * length of the suffix + apart, suffix, value
+ *   The ends are u16, in a page of more than 65535 bytes u32.  Integers little-endian.
  *
  *   An entry's key is prefix and suffix.  On level 0 entries are elements.  Above, each is a page below: no key
- *   there comes before its own, but for the first entry, under which all lies that is before the second; its
- *   value is varint number of the page, varint elements in it and below.
+ *   there comes before its own, but for the first entry, under which all lies that is before the second.  Its
+ *   value is varint number of the page, and the elements in it and below: u16 on level 1, else u64.
  *
- * A page is never changed: the functions that edit write another one.
+ * A page is never changed: the functions that edit write another one.  Places in it count entries, from 0.
  *
  * Errors   page_open() refuses what is none, and so for all entries does page_is_sound(); the others rest on that
  * Owner    what is found is borrowed from the page
@@ -16,36 +18,45 @@
 
 #include "base/buf.h"
 
+enum { PAGE_ENTRIES_MAX = 1024 };
+
 struct page {
     uint8_t level;
-    struct bytes prefix, body;
+    uint32_t n, size; /* entries; bytes in all */
+    struct bytes prefix;
+    const uint8_t *body, *ends;
 };
 
 struct entry {
     struct bytes suffix, value;
     bool apart;       /* the value is where a larger one lies (tree.c) */
-    uint32_t at, end; /* in the body */
+    uint32_t at, end; /* its place, and the next one's */
 };
 
 MUST_USE bool page_open(struct bytes in, struct page *out);
 MUST_USE bool page_is_sound(struct bytes in);
 
-/* The entry at this place, behind the end of another one or 0; false: that is the page's end. */
+/* False: the place is the page's end; its beginning. */
 bool page_entry(const struct page *p, uint32_t at, struct entry *out);
-/* The one that ends there; false: that is the page's beginning.  O(page) */
 bool page_entry_before(const struct page *p, uint32_t end, struct entry *out);
-/* Where the first entry is, or would be, that does not come before `key`. */
+/* The place of the first entry that does not come before `key`. */
 uint32_t page_seek(const struct page *p, struct bytes key);
+uint32_t page_middle(const struct page *p); /* by bytes; of two entries or more */
 bool page_is_at(const struct page *p, const struct entry *e, struct bytes key);
 void page_put_key(const struct page *p, const struct entry *e, struct buf *out);
+uint64_t page_count(const struct page *p, uint32_t upto); /* elements before this place */
 
 /* ---- of a level above 0 ---- */
 struct below {
     uint64_t number, count;
 };
-struct below page_below(const struct entry *e);
-void page_find_below(const struct page *p, struct bytes key, struct entry *out);
-uint64_t page_count(const struct page *p, uint32_t upto); /* elements before this place */
+enum { BELOW_BYTES_MAX = 10 + 8 };
+struct below page_below(const struct page *p, uint32_t at);
+struct bytes page_below_value(const struct page *p, struct below below,
+                              uint8_t room[BELOW_BYTES_MAX]);
+uint32_t page_find_below(const struct page *p, struct bytes key);
+/* The entry under which a rank lies, of `count` in all; *rank becomes the one in there. */
+uint32_t page_find_rank(const struct page *p, uint64_t count, uint64_t *rank);
 
 /* ---- editing, into `out`, which is emptied first ---- */
 void page_new(struct buf *out, uint8_t level);

@@ -113,6 +113,18 @@ static struct element element_of(const struct tree *t, const struct entry *e)
 
 /* ---- finding ---- */
 
+/* A search would wait for one line of a leaf after the other: so all are asked for at once. */
+static struct page page_under(const struct tree *t, const struct tree_step *s)
+{
+    enum { CACHE_LINE = 64 };
+    const struct bytes content = t->pages->find(t->pages->ctx,
+                                                page_below(&s->page, s->below).number);
+
+    for (size_t at = 0; s->page.level == 1 && at < content.len; at += CACHE_LINE)
+        __builtin_prefetch(content.at + at);
+    return open_page(content);
+}
+
 static void descend(struct tree_walk *w, const struct tree *t, struct bytes key)
 {
     w->depth = 0;
@@ -120,8 +132,8 @@ static void descend(struct tree_walk *w, const struct tree *t, struct bytes key)
     while (w->step[w->depth].page.level > 0) {
         struct tree_step *s = &w->step[w->depth];
         check(w->depth + 1 < TREE_LEVELS_MAX);
-        page_find_below(&s->page, key, &s->below);
-        w->step[++w->depth].page = page_at(t, page_below(&s->below).number);
+        s->below = page_find_below(&s->page, key);
+        w->step[++w->depth].page = page_under(t, s);
     }
 }
 
@@ -152,7 +164,7 @@ uint64_t tree_rank(const struct tree *t, struct bytes key)
 
     descend(&w, t, key);
     for (uint32_t i = 0; i < w.depth; i++)
-        rank += page_count(&w.step[i].page, w.step[i].below.at);
+        rank += page_count(&w.step[i].page, w.step[i].below);
     const struct page *leaf = &w.step[w.depth].page;
     return rank + page_count(leaf, page_seek(leaf, key));
 }
@@ -182,46 +194,31 @@ static void turn(struct change *c)
 }
 
 static void set_below(struct change *c, const struct page *up, uint32_t at, uint32_t end,
-                      uint64_t number, uint64_t count)
+                      struct below below)
 {
-    uint8_t room[PAIR_MAX];
+    uint8_t room[BELOW_BYTES_MAX];
 
-    page_set(&c->next, up, at, end, pair(room, number, count), false);
+    page_set(&c->next, up, at, end, page_below_value(up, below, room), false);
+}
+
+/* In each half of a page, however long the keys are: else each change could bring a new level. */
+static uint32_t entries_least(const struct page *p)
+{
+    return p->level == 0 ? 1 : 2;
 }
 
 /* Into halves; but one that grows at an end leaves behind full pages. */
 static uint32_t middle(const struct page *p, uint32_t changed)
 {
-    struct entry first, last, e = {0};
+    const uint32_t least = entries_least(p);
+    const uint32_t at = changed + 1 >= p->n ? p->n : changed < least ? 0 : page_middle(p);
 
-    check(page_entry(p, 0, &first) && page_entry_before(p, (uint32_t)p->body.len, &last));
-    if (changed >= last.at) return last.at;
-    if (changed == 0) return first.end;
-    while (e.end < p->body.len / 2)
-        check(page_entry(p, e.end, &e));
-    return e.end < p->body.len ? e.end : e.at;
+    return at < least ? least : at > p->n - least ? p->n - least : at;
 }
 
-static bool has_many(const struct page *p)
+static bool is_too_long(const struct page *p, size_t most)
 {
-    struct entry first;
-
-    return page_entry(p, 0, &first) && first.end < p->body.len;
-}
-
-/* A page above others needs some of them in each half, however long their keys are: else each change would bring a
- * new level. */
-static bool is_too_long(const struct buf *page, size_t most)
-{
-    const struct page p = open_page(buf_bytes(page));
-    const uint32_t least = p.level == 0 ? 2 : 4;
-    struct entry e = {0};
-    uint32_t n = 0;
-
-    if (page->len <= most) return false;
-    while (n < least && page_entry(&p, e.end, &e))
-        n++;
-    return n == least;
+    return p->size > most && p->n >= 2 * entries_least(p);
 }
 
 /* The shortest key that is behind all before the place, and not behind what is there. */
@@ -237,73 +234,64 @@ static void put_border(const struct page *p, uint32_t at, struct buf *out)
     buf_put(out, e.suffix.at, p->level == 0 ? len + 1 : e.suffix.len);
 }
 
-/* c->page into two, of which the second is new; `next` gets what stands above them. */
+/* c->page into two, of which the second is new; then it is what stands above them. */
 static void split(struct change *c, uint64_t number, const struct page *up,
-                  const struct entry *below)
+                  uint32_t below)
 {
     const struct page whole = open_page(buf_bytes(&c->page));
     const uint32_t at = middle(&whole, c->at);
-    const uint64_t first = page_count(&whole, at);
-    const uint64_t all = page_count(&whole, (uint32_t)whole.body.len);
-    const uint64_t second = ++c->t->last;
+    const struct below first = {number, page_count(&whole, at)};
+    const struct below second = {++c->t->last, page_count(&whole, whole.n) - first.count};
     struct buf border = buf_new(c->page.mem);
-    uint8_t room[PAIR_MAX];
+    uint8_t room[BELOW_BYTES_MAX];
 
     page_part(&c->part, &whole, 0, at);
-    put_page(c, number, &c->part);
-    page_part(&c->part, &whole, at, (uint32_t)whole.body.len);
-    put_page(c, second, &c->part);
+    put_page(c, first.number, &c->part);
+    page_part(&c->part, &whole, at, whole.n);
+    put_page(c, second.number, &c->part);
 
-    /* The first page below may have what comes before its key, which has to come before the border. */
-    struct entry e;
-    check(page_entry(&whole, 0, &e));
-    page_put_key(&whole, &e, &border);
-    if (below->at == 0)
-        page_put(&c->next, up, 0, below->end, buf_bytes(&border),
-                 pair(room, number, first), false);
-    else
-        set_below(c, up, below->at, below->end, number, first);
-    border.len = 0;
     put_border(&whole, at, &border);
+    const struct bytes key = buf_bytes(&border);
+    /* The key of a first entry is never asked for, but has to come before the border. */
+    if (below == 0)
+        page_put(&c->next, up, 0, up->n > 0, (struct bytes){key.at, key.len - 1},
+                 page_below_value(up, first, room), false);
+    else
+        set_below(c, up, below, below + 1, first);
 
     const struct page above = open_page(buf_bytes(&c->next));
-    check(page_entry(&above, below->at, &e));
-    page_put(&c->page, &above, e.end, e.end, buf_bytes(&border),
-             pair(room, second, all - first), false);
-    c->at = e.end;
+    c->at = below + 1;
+    page_put(&c->page, &above, c->at, c->at, key, page_below_value(up, second, room),
+             false);
     buf_free(&border);
 }
 
-/* With a page beside it, if both have little: `next` gets what stands above then. */
-static bool join(struct change *c, uint64_t number, const struct page *up,
-                 const struct entry *below)
+/* With a page beside it, if both have little; then c->page is what stands above. */
+static bool join(struct change *c, uint64_t number, const struct page *up, uint32_t below)
 {
-    struct entry beside;
-    const bool behind = page_entry(up, below->end, &beside);
+    enum { JOINED_MAX = TREE_PAGE_MAX / 4 * 3 };
 
-    if (!behind && !page_entry_before(up, below->at, &beside)) return false;
-    const struct below other = page_below(&beside);
+    if (up->n < 2) return false;
+    const bool behind = below + 1 < up->n;
+    const uint32_t left = behind ? below : below - 1;
+    const struct below other = page_below(up, behind ? below + 1 : left);
     const struct page theirs = page_at(c->t, other.number);
     const struct page ours = open_page(buf_bytes(&c->page));
-    if (theirs.body.len + ours.body.len > TREE_PAGE_MAX / 4 * 3) return false;
+    if (theirs.size + ours.size > JOINED_MAX) return false;
 
-    const struct entry *second = behind ? &beside : below;
-    const uint64_t count = page_below(below).count + other.count + (uint64_t)c->more;
-    struct buf first = buf_new(c->page.mem);
+    const uint64_t count = page_below(up, below).count + other.count + (uint64_t)c->more;
+    const struct page *second = behind ? &theirs : &ours;
+    const struct page *naming = ours.level > 0 ? up : second;
     struct entry e;
 
-    if (ours.level > 0) {
-        page_put_key(up, second, &first);
-    } else {
-        check(page_entry(behind ? &theirs : &ours, 0, &e));
-        page_put_key(behind ? &theirs : &ours, &e, &first);
-    }
-    page_join(&c->part, behind ? &ours : &theirs, behind ? &theirs : &ours,
-              buf_bytes(&first));
-    buf_free(&first);
+    check(page_entry(naming, ours.level > 0 ? left + 1 : 0, &e));
+    c->next.len = 0;
+    page_put_key(naming, &e, &c->next);
+    page_join(&c->part, behind ? &ours : &theirs, second, buf_bytes(&c->next));
+    if (c->part.len > TREE_PAGE_MAX) return false; /* they share too little */
     put_page(c, number, &c->part);
     c->t->pages->drop(c->t->pages->ctx, other.number);
-    set_below(c, up, behind ? below->at : beside.at, second->end, number, count);
+    set_below(c, up, left, left + 2, (struct below){number, count});
     turn(c);
     return true;
 }
@@ -314,33 +302,21 @@ static void write_root(struct change *c)
     struct tree *t = c->t;
     struct page root = open_page(buf_bytes(&c->page));
 
-    while (root.level > 0 && !has_many(&root)) {
-        struct entry only;
-        if (!page_entry(&root, 0, &only)) {
-            page_new(&c->page, 0);
-            break;
-        }
-        const uint64_t number = page_below(&only).number;
+    while (root.level > 0 && root.n == 1) {
+        const uint64_t number = page_below(&root, 0).number;
         const struct bytes content = t->pages->find(t->pages->ctx, number);
-        const struct page below = open_page(content);
-        if (below.level > 0 && content.len > TREE_ROOT_MAX) break;
+        if (root.level > 1 && content.len > TREE_ROOT_MAX) break;
         c->page.len = 0;
         buf_put(&c->page, content.at, content.len);
         t->pages->drop(t->pages->ctx, number);
         root = open_page(buf_bytes(&c->page));
     }
-    const size_t most = root.level == 0 ? TREE_PAGE_MAX : TREE_ROOT_MAX;
-    if (is_too_long(&c->page, most)) {
-        struct buf above = buf_new(c->page.mem);
-        struct entry only;
-
-        page_new(&c->next, (uint8_t)(root.level + 1));
-        const struct page none = open_page(buf_bytes(&c->next));
-        page_put(&above, &none, 0, 0, (struct bytes){NULL, 0}, BYTES_OF("\0\0"), false);
-        const struct page up = open_page(buf_bytes(&above));
-        check(page_entry(&up, 0, &only));
-        split(c, ++t->last, &up, &only);
-        buf_free(&above);
+    if (root.n == 0) {
+        page_new(&c->page, 0);
+    } else if (is_too_long(&root, root.level == 0 ? TREE_PAGE_MAX : TREE_ROOT_MAX)) {
+        page_new(&t->own, (uint8_t)(root.level + 1));
+        const struct page up = open_page(buf_bytes(&t->own));
+        split(c, ++t->last, &up, 0);
     }
     const struct buf own = t->own;
     t->own = c->page;
@@ -349,39 +325,37 @@ static void write_root(struct change *c)
 }
 
 /* Whether the page above has to change, too; `page` is what it becomes then. */
-static bool write_page(struct change *c, const struct page *up, const struct entry *below)
+static bool write_page(struct change *c, const struct page *up, uint32_t below)
 {
-    const struct below old = page_below(below);
+    const struct below old = page_below(up, below);
     const struct page now = open_page(buf_bytes(&c->page));
 
-    if (now.body.len == 0) {
+    if (now.n == 0) {
         c->t->pages->drop(c->t->pages->ctx, old.number);
-        page_cut(&c->next, up, below->at, below->end);
+        page_cut(&c->next, up, below, below + 1);
         turn(c);
         return true;
     }
-    if (is_too_long(&c->page, TREE_PAGE_MAX)) {
+    if (is_too_long(&now, TREE_PAGE_MAX)) {
         split(c, old.number, up, below);
         return true;
     }
-    if (c->more < 0 && c->page.len < TREE_PAGE_MAX / 4 && join(c, old.number, up, below))
+    if (c->more < 0 && now.size < TREE_PAGE_MAX / 4 && join(c, old.number, up, below))
         return true;
     put_page(c, old.number, &c->page);
     if (c->more == 0) return false;
-    set_below(c, up, below->at, below->end, old.number, old.count + (uint64_t)c->more);
+    set_below(c, up, below, below + 1,
+              (struct below){old.number, old.count + (uint64_t)c->more});
     turn(c);
-    c->at = below->at;
+    c->at = below;
     return true;
 }
 
-static struct change change_begin(struct tree *t, struct bytes key)
+static void change_begin(struct change *c, struct tree *t, struct bytes key)
 {
-    struct mem *mem = t->own.mem;
-    struct change c = {
-        .t = t, .page = buf_new(mem), .next = buf_new(mem), .part = buf_new(mem)};
-
-    descend(&c.path, t, key);
-    return c;
+    c->t = t;
+    c->page = c->next = c->part = buf_new(t->own.mem);
+    descend(&c->path, t, key);
 }
 
 static void change_free(struct change *c)
@@ -397,7 +371,7 @@ static void change_end(struct change *c)
 
     for (uint32_t d = c->path.depth; up && d > 0; d--) {
         const struct tree_step *above = &c->path.step[d - 1];
-        up = write_page(c, &above->page, &above->below);
+        up = write_page(c, &above->page, above->below);
     }
     if (up) write_root(c);
     c->t->count += (uint64_t)c->more;
@@ -406,7 +380,8 @@ static void change_end(struct change *c)
 
 bool tree_put(struct tree *t, struct bytes key, struct bytes value)
 {
-    struct change c = change_begin(t, key);
+    struct change c;
+    change_begin(&c, t, key);
     const struct page *leaf = &c.path.step[c.path.depth].page;
     const bool apart = value.len >= TREE_APART_MIN;
     uint8_t room[PAIR_MAX];
@@ -428,7 +403,7 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value)
 static uint64_t cut_here(struct change *c, struct bytes to, uint64_t most, bool *rest)
 {
     const struct page *leaf = &c->path.step[c->path.depth].page;
-    const uint32_t end = to.len > 0 ? page_seek(leaf, to) : (uint32_t)leaf->body.len;
+    const uint32_t end = to.len > 0 ? page_seek(leaf, to) : leaf->n;
     struct entry e = {.end = c->at};
     uint64_t n = 0;
 
@@ -437,7 +412,7 @@ static uint64_t cut_here(struct change *c, struct bytes to, uint64_t most, bool 
         drop_apart(c->t, &e);
         n++;
     }
-    *rest = e.end < leaf->body.len;
+    *rest = e.end < leaf->n;
     c->more = -(int64_t)n;
     if (n == 0) {
         change_free(c);
@@ -450,7 +425,8 @@ static uint64_t cut_here(struct change *c, struct bytes to, uint64_t most, bool 
 
 bool tree_remove(struct tree *t, struct bytes key)
 {
-    struct change c = change_begin(t, key);
+    struct change c;
+    change_begin(&c, t, key);
     struct entry e;
     bool rest;
     const bool found = entry_of(&c.path.step[c.path.depth].page, key, &c.at, &e);
@@ -480,7 +456,8 @@ uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t m
 
     buf_put(&first, from.at, from.len);
     while (gone < most && !rest) {
-        struct change c = change_begin(t, buf_bytes(&first));
+        struct change c;
+        change_begin(&c, t, buf_bytes(&first));
         c.at = page_seek(&c.path.step[c.path.depth].page, buf_bytes(&first));
         gone += cut_here(&c, to, most - gone, &rest);
         if (!rest && !go_on(t, &first)) break;
@@ -505,44 +482,32 @@ void tree_seek_rank(struct tree_walk *w, const struct tree *t, uint64_t rank)
     w->key = buf_new(t->own.mem);
     w->depth = 0;
     w->step[0].page = open_page(t->root);
-    while (w->step[w->depth].page.level > 0) {
+    if (rank > t->count) rank = t->count;
+    for (uint64_t count = t->count; w->step[w->depth].page.level > 0;) {
         struct tree_step *s = &w->step[w->depth];
-        check(page_entry(&s->page, 0, &s->below));
-        while (rank >= page_below(&s->below).count && s->below.end < s->page.body.len) {
-            rank -= page_below(&s->below).count;
-            check(page_entry(&s->page, s->below.end, &s->below));
-        }
-        w->step[++w->depth].page = page_at(t, page_below(&s->below).number);
+        check(w->depth + 1 < TREE_LEVELS_MAX);
+        s->below = page_find_rank(&s->page, count, &rank);
+        count = page_below(&s->page, s->below).count;
+        w->step[++w->depth].page = page_under(t, s);
     }
-    const struct page *leaf = &w->step[w->depth].page;
-    struct entry e = {0};
-    while (rank > 0 && page_entry(leaf, e.end, &e))
-        rank--;
-    w->at = e.end;
+    w->at = (uint32_t)rank;
 }
 
 /* To the page with elements beside this one; false: there is none. */
 static bool go_beside(struct tree_walk *w, bool forth)
 {
-    uint32_t d = w->depth;
-    struct entry e;
+    struct tree_step *leaf = &w->step[w->depth], *s = leaf;
 
-    for (;; d--) {
-        if (d == 0) return false;
-        const struct tree_step *s = &w->step[d - 1];
-        if (forth ? page_entry(&s->page, s->below.end, &e)
-                  : page_entry_before(&s->page, s->below.at, &e))
-            break;
+    do {
+        if (s == w->step) return false;
+        s--;
+    } while (s->below == (forth ? s->page.n - 1 : 0));
+    s->below = forth ? s->below + 1 : s->below - 1;
+    for (; s < leaf; s++) {
+        s[1].page = page_under(w->tree, s);
+        s[1].below = forth ? 0 : s[1].page.n - 1;
     }
-    w->step[d - 1].below = e;
-    for (; d <= w->depth; d++) {
-        struct tree_step *s = &w->step[d];
-        s->page = page_at(w->tree, page_below(&w->step[d - 1].below).number);
-        if (d == w->depth) break;
-        check(forth ? page_entry(&s->page, 0, &s->below)
-                    : page_entry_before(&s->page, (uint32_t)s->page.body.len, &s->below));
-    }
-    w->at = forth ? 0 : (uint32_t)w->step[w->depth].page.body.len;
+    w->at = forth ? 0 : leaf->page.n;
     return true;
 }
 

@@ -17,7 +17,7 @@
  *   The value of an element that lies apart: varint number, varint length
  *
  * Owner    bytes that a tree gives are its pages': good until the next change.  What `find` of struct
- *          tree_pages gives has to stay until the call on the tree ends, also while it puts others
+ *          tree_pages gives has to stay until that page is put, or the call on the tree ends
  */
 #pragma once
 
@@ -27,7 +27,7 @@ enum {
     TREE_PAGE_MAX = 1900,  /* bytes; a page with just one element may be larger */
     TREE_ROOT_MAX = 640,   /* of one that has pages: it is written with each change */
     TREE_APART_MIN = 1024, /* of a value */
-    TREE_LEVELS_MAX = 16,
+    TREE_LEVELS_MAX = 40,  /* with the longest keys a page has two below it */
 };
 
 struct tree_pages {
@@ -78,7 +78,7 @@ struct tree_walk {
     const struct tree *tree;
     struct tree_step {
         struct page page;
-        struct entry below; /* of a level above 0: the one that was taken */
+        uint32_t below; /* of a level above 0: the one that was taken */
     } step[TREE_LEVELS_MAX];
     uint32_t depth; /* of the page with elements */
     uint32_t at;    /* in it */

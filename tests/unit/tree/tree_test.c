@@ -348,10 +348,31 @@ static void test_a_queue_fills_its_pages(void **state)
         store_u64be(pair.key, (UINT64_C(1) << 63) + i);
         put(p, &pair);
     }
-    assert_true(p->shelf->pages < 10000 * 20 / TREE_PAGE_MAX * 11 / 10 + 5);
+    assert_true(p->shelf->pages < 10000 * 21 / TREE_PAGE_MAX * 11 / 10 + 5);
     cut(p, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, 9900);
     assert_same(p);
     assert_true(p->shelf->pages <= 2);
+    pack_free(p);
+}
+
+/* Pages pass 64 KB, and those above have room for few: the tree stays low all the same. */
+static void test_long_keys_in_order(void **state)
+{
+    (void)state;
+    enum { LONG = 40000, KEYS = 200 };
+    static uint8_t room[LONG];
+    const struct bytes key = {room, LONG};
+    struct pack *p = pack_new(1);
+
+    for (uint32_t i = 0; i < KEYS; i++) {
+        struct tree t = tree_of(p);
+        room[0] = (uint8_t)(i / 2);
+        room[LONG - 1] = (uint8_t)i;
+        assert_false(tree_put(&t, key, BYTES_OF("v")));
+        assert_int_equal(tree_rank(&t, key), i);
+        assert_in_range(t.root.at[0], 0, 8);
+        store(p, &t);
+    }
     pack_free(p);
 }
 
@@ -382,6 +403,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_as_a_sorted_array),
         cmocka_unit_test(test_a_queue_fills_its_pages),
+        cmocka_unit_test(test_long_keys_in_order),
         cmocka_unit_test(test_damage_is_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

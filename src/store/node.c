@@ -68,24 +68,44 @@ static size_t size_of(size_t key_len, size_t meta_len, size_t value_len, bool in
            (in_block ? sizeof(struct outside) : value_len);
 }
 
-size_t node_size(const struct node *n)
+/* Pages grow and shrink by an element at a time.  With few sizes a new version mostly fits over the one before.  The
+ * step gives each of these sizes a kind of its own among the spares. */
+static size_t size_class(size_t size, enum item_type type)
 {
-    return arena_round(size_of(n->key_len, n->meta_len, n->value_len, n->in_block));
+    enum { STEP = 17 * 8, EXACT_MAX = 2 * STEP };
+
+    if (LIKELY(size <= EXACT_MAX) || (type != ITEM_PAGE && !item_has_fields(type)))
+        return arena_round(size);
+    return (size + STEP - 1) / STEP * STEP;
 }
 
-static struct node *make(struct arena *arena, uint64_t number,
-                         const struct node_content *of, size_t before)
+size_t node_size(const struct node *n)
+{
+    return size_class(size_of(n->key_len, n->meta_len, n->value_len, n->in_block),
+                      (enum item_type)n->data[record_at(n)]);
+}
+
+static bool stays_in_block(const struct node_content *of)
+{
+    return of->value.len > STORE_PIECE_BYTES && of->block != NULL;
+}
+
+static size_t size_for(const struct node_content *of)
 {
     check(of->key.len <= KEY_MAX);
     check(of->meta.len <= ITEM_META_MAX);
     check(of->value.len <= VALUE_MAX);
 
+    return size_class(
+        size_of(of->key.len, of->meta.len, of->value.len, stays_in_block(of)), of->type);
+}
+
+static struct node *fill(struct node *n, struct arena *arena, uint64_t number,
+                         const struct node_content *of)
+{
     const bool is_long = key_is_long(of->key.len);
     const bool pieces = of->value.len > STORE_PIECE_BYTES;
-    const bool in_block = pieces && of->block != NULL;
-    const size_t size = size_of(of->key.len, of->meta.len, of->value.len, in_block);
-    uint8_t *piece = arena_alloc(arena, before + size, number);
-    struct node *n = (void *)(piece + before);
+    const bool in_block = stays_in_block(of);
 
     n->place = of->place;
     n->key_len = of->key.len & ((1 << NODE_KEY_BITS) - 1);
@@ -125,16 +145,42 @@ static struct node *make(struct arena *arena, uint64_t number,
 
 struct node *node_new(struct arena *arena, uint64_t number, const struct node_content *of)
 {
-    return make(arena, number, of, 0);
+    return fill(arena_alloc(arena, size_for(of), number), arena, number, of);
+}
+
+static struct node *with_links(struct arena *arena, uint64_t number, size_t room)
+{
+    struct node_links *links = arena_alloc(arena, sizeof *links + room, number);
+    struct node *n = (void *)(links + 1);
+
+    *links = (struct node_links){0};
+    n->room = (uint32_t)room;
+    return n;
 }
 
 struct node *node_stage(struct arena *arena, uint64_t number,
                         const struct node_content *of)
 {
-    struct node *n = make(arena, number, of, sizeof(struct node_links));
+    return fill(with_links(arena, number, size_for(of)), arena, number, of);
+}
 
-    *node_links(n) = (struct node_links){0};
-    return n;
+static bool lies_in(const struct node *n, struct bytes b)
+{
+    return (uintptr_t)b.at - (uintptr_t)n < n->room;
+}
+
+struct node *node_stage_over(struct arena *arena, uint64_t number,
+                             const struct node_content *of, struct node *old)
+{
+    const size_t size = size_for(of);
+    const int8_t more = old->more;
+
+    check(of->more == 0 && !stays_in_block(of));
+    if (size > old->room || lies_in(old, of->key) || lies_in(old, of->meta) ||
+        lies_in(old, of->value))
+        return fill(with_links(arena, number, 2 * size), arena, number, of);
+    fill(old, arena, number, of)->more = more;
+    return old;
 }
 
 static struct outside outside_of(const struct node *n)

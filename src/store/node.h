@@ -22,7 +22,10 @@ static_assert(ITEM_META_MAX >> NODE_META_BITS == 0, "a node holds the length of 
 
 struct node {
     uint64_t place;
-    uint32_t number; /* committed and changed since the last freeze: in its table */
+    union {
+        uint32_t number; /* committed and changed since the last freeze: in its table */
+        uint32_t room;   /* staged: the size that it may grow to */
+    };
     uint32_t key_len : NODE_KEY_BITS;
     uint32_t meta_len : NODE_META_BITS;
     uint32_t value_len;
@@ -58,9 +61,14 @@ struct node *node_new(struct arena *arena, uint64_t number,
 /* One with links before it, which only what is staged needs. */
 struct node *node_stage(struct arena *arena, uint64_t number,
                         const struct node_content *of);
+/* The next version of `old`, which the same entry has staged, over that one.  If it does not fit there it is a new
+ * node, with room for those to come. */
+struct node *node_stage_over(struct arena *arena, uint64_t number,
+                             const struct node_content *of, struct node *old);
 struct node_links {
-    struct node *next;  /* others at the same place, in the order of suffixes */
-    struct node *later; /* the one that was staged next */
+    struct node *next;       /* others at the same place, in the order of suffixes */
+    struct node *later;      /* the one that was staged next */
+    struct log_index hidden; /* by a node of this entry; 0: it is the newest of its key */
     /* Where the commit will look, as far as that was known: only to be fetched ahead. */
     const void *entry, *before;
 };

@@ -482,6 +482,8 @@ static void enqueue(struct store *s, struct node *n)
     places_note(s, n->place);
     struct node *hidden = chain_put(omap_slot(s->overlay, n->place), n);
     if (hidden == NULL) return;
+    n->late |= hidden->late; /* that one may never come into the table */
+    node_links(hidden)->hidden = node_change(n);
     node_links(hidden)->next = s->draft.hidden;
     s->draft.hidden = hidden;
 }
@@ -505,9 +507,27 @@ static void stage(struct store *s, struct log_index index, struct node *n)
     enqueue(s, n);
 }
 
+/* An entry that puts a million elements changes each page many times, and takes room for it once or twice. */
+static struct node *own_version(const struct store *s, const struct node_content *of)
+{
+    bool hidden;
+
+    if (of->type != ITEM_PAGE && !item_has_fields(of->type)) return NULL;
+    if (of->more != 0 || of->block != NULL) return NULL;
+    if (s->last_staged == NULL || node_change(s->last_staged).v != of->change.v)
+        return NULL;
+    struct node *n = staged_find(s, of->place, of->key, &hidden);
+    return n != NULL && n->what == NODE_RECORD && node_change(n).v == of->change.v ? n
+                                                                                   : NULL;
+}
+
 void stage_node(struct store *s, const struct node_content *of)
 {
-    stage(s, of->change, node_stage(&s->staging, s->staged + 1, of));
+    struct node *old = own_version(s, of);
+    struct node *n = old != NULL ? node_stage_over(&s->staging, s->staged + 1, of, old)
+                                 : node_stage(&s->staging, s->staged + 1, of);
+
+    if (n != old) stage(s, of->change, n);
 }
 
 static bool is_of_elements(const struct effect *e)
@@ -578,9 +598,15 @@ void store_commit(struct store *s, struct log_index upto)
         s->first_staged = node_links(n)->later;
         if (s->first_staged == NULL) s->last_staged = NULL;
         s->draft.whole = false;
+        const uint64_t hidden = node_links(n)->hidden.v;
+        if (hidden != 0 && hidden <= upto.v) { /* nobody will see this version */
+            s->committed++;
+            counts_add(&s->count, n);
+            continue;
+        }
         if (n->what == NODE_WIPE)
             s->wipes--;
-        else
+        else if (hidden == 0)
             unlink_staged(s, n);
         take_down(s, n);
         taken++;
@@ -619,6 +645,7 @@ static struct node *draft_undo(struct store *s)
 
     for (struct node *next, *n = d->hidden; n != NULL; n = next) {
         next = node_links(n)->next;
+        node_links(n)->hidden.v = 0;
         chain_put(omap_slot(s->overlay, n->place), n);
     }
     for (struct node *n = first; n != NULL; n = node_links(n)->later)
@@ -643,6 +670,7 @@ static struct node *restage(struct store *s, struct log_index from)
     while (n != NULL && node_change(n).v < from.v) {
         struct node *later = node_links(n)->later;
         node_links(n)->later = NULL;
+        node_links(n)->hidden.v = 0;
         enqueue(s, n);
         n = later;
     }

@@ -390,8 +390,31 @@ static void collections_outlive_crashes(void **state)
         play(seed);
 }
 
+static void one_entry_takes_room_by_its_elements(void **state)
+{
+    (void)state;
+    enum { MEMBERS = 50000 };
+    struct world *w = world_new(1);
+    struct buf out = buf_new(&w->mem);
+
+    w->index = 1;
+    for (uint32_t i = 0; i < MEMBERS; i++) {
+        char room[40];
+        const struct bytes args[] = {BYTES_OF("SADD"), BYTES_OF("k"),
+                                     words(room, "member %d", i)};
+        out.len = w->made.len = 0;
+        run(w, 3, args, &out);
+    }
+    assert_in_range(w->mem.used / MEMBERS, 1, 150); /* a page for each would be 4000 */
+    buf_free(&out);
+    world_free(w);
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(collections_outlive_crashes)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(collections_outlive_crashes),
+        cmocka_unit_test(one_entry_takes_room_by_its_elements),
+    };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

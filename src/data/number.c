@@ -27,7 +27,12 @@ static bool mantissa_nonzero(const char *text)
 bool number_parse(struct bytes b, long double *out)
 {
     char text[NUMBER_TEXT_MAX], *end;
+    int64_t whole;
 
+    if (parse_i64(b, &whole)) { /* as most scores are, and ten times as fast */
+        *out = (long double)whole;
+        return true;
+    }
     if (b.len == 0 || b.len >= sizeof text) return false;
     if (b.at[0] == ' ' || (b.at[0] >= '\t' && b.at[0] <= '\r')) return false;
     memcpy(text, b.at, b.len);

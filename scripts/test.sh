@@ -380,9 +380,15 @@ run_phase() {
 
 for name in "${phases[@]}"; do
     began=$SECONDS
+    failed_before=$failed
     run_phase "$name"
     echo "---- $((SECONDS - began)) s"
+    printf '%-10s %4d s  %d failed\n' "$name" $((SECONDS - began)) $((failed - failed_before)) \
+        >>"$work/summary"
 done
+
+phase summary # the end of a long log tells where to look
+cat "$work/summary"
 
 printf '\n%d passed, %d failed\n' "$passed" "$failed"
 [ "$failed" -eq 0 ]

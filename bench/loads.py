@@ -37,6 +37,7 @@ class Load:
     at_follower: bool = False
     everywhere: bool = False  # at all servers that take writes
     keyspace: str = ""  # keys begin with it, if it is named
+    drawn_keys: bool = False  # of commands: at random, not in turn
 
 
 def benchmark(cluster: Cluster, load: Load, keys: int, n: int) -> dict[str, float]:
@@ -67,7 +68,8 @@ def run_tool(cluster: Cluster, words: list[str], n: int) -> tuple[str, dict[str,
 
 def sennit_bench_words(servers: list[Server], load: Load, keys: int, n: int) -> list[str]:
     """Of commands in turn each has keys that no other one under way has."""
-    what = (["--commands", load.test, "--distribution", "sequential"] if " " in load.test
+    order = "uniform" if load.drawn_keys else "sequential"
+    what = (["--commands", load.test, "--distribution", order] if " " in load.test
             else ["--mix", load.test])
     return [Sennit.program, "bench", "--server", ",".join(f"127.0.0.1:{s.port}" for s in servers),
             *(["--keyspace", load.keyspace] if load.keyspace else []), *what,

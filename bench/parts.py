@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+import elements
 import failover
 from loads import VALUE, Load, Pace, benchmark, fill, percentile, resp
 from locks import take_locks
@@ -90,6 +91,13 @@ def measure_loads(run: Run) -> dict[Load, dict[str, list[dict[str, float]]]]:
     return found
 
 
+def add_rates(run: Run, title: str, found: Mapping[str, Sequence[Mapping[str, float]]]) -> None:
+    for what, unit, better in (("ops", "op/s", MORE), ("cpu", "CPU us/op", LESS)):
+        run.add(title, unit, better,
+                {name: [r[what] for r in turns] for name, turns in found.items()},
+                drawn=what == "ops")
+
+
 def measure_idle(run: Run) -> None:
     def percent(cluster: Cluster) -> float:
         cluster.wait_idle()
@@ -117,10 +125,7 @@ def measure_locks(run: Run) -> None:
         names = [f"key:{TAGS[-1]}lock{number}" for number in range(clients)]
         found = run.each(run.times(3, 5), lambda cluster:
                          take_locks(cluster, names, run.times(1, run.part.turn_s)))
-        for what, unit, better in (("ops", "op/s", MORE), ("cpu", "CPU us/op", LESS)):
-            run.add(f"lock and unlock, {title}", unit, better,
-                    {name: [r[what] for r in turns] for name, turns in found.items()},
-                    drawn=what == "ops")
+        add_rates(run, f"lock and unlock, {title}", found)
 
 
 # ---- followers ----
@@ -319,6 +324,23 @@ def measure_sites(run: Run) -> None:
                 {name: [r[unit] for r in turns] for name, turns in found.items()})
 
 
+# ---- collections ----
+
+def measure_elements(run: Run) -> None:
+    """Each collection has as many elements as there are keys."""
+    for kind, commands in elements.FILLS.items():
+        run.add(f"memory for an element of a {kind}", "bytes", LESS,
+                run.each(1, lambda cluster: elements.fill_bytes(cluster, commands, run.keys)))
+    run.each(1, elements.load_script)
+    measure_loads(run)
+    for title, load in (("BLPOP hand-over", elements.hand_over),
+                        (f"PUBLISH to {elements.SUBSCRIBERS}", elements.publish)):
+        for at_once in (1, 16):
+            found = run.each(run.times(3, 5), lambda cluster:
+                             load(cluster, at_once, run.times(0.7, run.part.turn_s)))
+            add_rates(run, f"{title}, pipeline {at_once}", found)
+
+
 # ---- leaders that are lost ----
 
 # Its name; its function, which tells the outage and the writes lost; how often, in each form.
@@ -416,6 +438,12 @@ PARTS = (
          loads=(Load("SET, 50 clients", "set", 50),
                 Load("SET, 50 clients, pipeline 16", "set", 50, 16)),
          measures=(measure_followers,)),
+    Part("types", "primary", f"collections: {CACHE} on one server; redis, appendfsync everysec",
+         {"sennit": lambda d: Sennit(d, 1, ASYNC), "redis": lambda d: Redis(d, 1, "everysec")},
+         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=3),
+    Part("types-followers", "primary", "collections: the same with two followers, two replicas",
+         {"sennit": lambda d: Sennit(d, 3, ASYNC), "redis": lambda d: Redis(d, 3, "everysec")},
+         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=3),
     Part("lost-primary", "primary", "primary ACK 1 on three servers, the primary lost; redis with "
          "two replicas and three sentinels",
          {"sennit": lambda d: Sennit(d, 3, "MODE primary ACK 1"),

@@ -117,7 +117,7 @@ def parse_args() -> argparse.Namespace:
     p = argparse.ArgumentParser(
         prog="bench/run.sh", description="sennit beside etcd and Redis",
         epilog="parts: " + "; ".join(f"{part.name} ({part.title})" for part in PARTS))
-    p.add_argument("--quick", action="store_true", help="about three minutes, fewer keys")
+    p.add_argument("--quick", action="store_true", help="short turns, fewer keys")
     p.add_argument("--only", metavar="PART", action="append",
                    choices=[part.name for part in PARTS], help="this part; may be repeated")
     p.add_argument("--json", metavar="FILE", help="also all numbers, for programs")

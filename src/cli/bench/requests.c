@@ -216,6 +216,16 @@ static uint8_t *put_value(struct requests *r, uint8_t *out)
     return put_line_end(put_bytes(out, (struct bytes){r->value, len}));
 }
 
+/* A number leaves the course of keys as it is. */
+static uint8_t *put_drawn(struct requests *r, uint8_t *out)
+{
+    char text[I64_TEXT_MAX];
+    const size_t len = format_i64(text, (int64_t)prng_below(&r->prng, r->traffic->keys));
+
+    out = put_length(out, '$', len);
+    return put_line_end(put_bytes(out, (struct bytes){(const uint8_t *)text, len}));
+}
+
 static uint8_t *put_word(struct requests *r, uint8_t *out, struct bytes word)
 {
     const struct bytes prefix = bytes_of_str(r->traffic->prefix), key = BYTES_OF("key:");
@@ -223,6 +233,7 @@ static uint8_t *put_word(struct requests *r, uint8_t *out, struct bytes word)
                   *at = (const uint8_t *)strstr((const char *)word.at, key_word);
 
     if (bytes_equal(word, data_word)) return put_value(r, out);
+    if (bytes_equal(word, BYTES_OF("__number__"))) return put_drawn(r, out);
     if (at == NULL || at >= end)
         return put_line_end(put_bytes(put_length(out, '$', word.len), word));
 

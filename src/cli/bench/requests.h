@@ -9,7 +9,8 @@
  *
  * In place of the mix there may be commands of the user's own, sent together as one
  * request: "MULTI; SET {a}__key__ __data__; EXEC".  A word with __key__ is a key, for
- * which one is drawn, and lies in the keyspace; the word __data__ is a value.
+ * which one is drawn, and lies in the keyspace; the word __data__ is a value, and
+ * __number__ any number below that of the keys.
  */
 #pragma once
 

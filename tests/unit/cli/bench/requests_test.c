@@ -92,6 +92,23 @@ static void commands_are_sent_as_they_are_written(void **state)
     free(out);
 }
 
+static void a_number_is_below_that_of_the_keys(void **state)
+{
+    (void)state;
+    struct traffic t = traffic_of("set", 3, 3);
+    struct requests r;
+    static const char wanted[] = "*2\r\n$4\r\nECHO\r\n$1\r\n0\r\n";
+
+    t.commands = "ECHO __number__";
+    t.keys = 1;
+    uint8_t *out = malloc(traffic_request_max(&t));
+    requests_begin(&r, &t, 1, 0);
+    assert_int_equal(requests_put(&r, out) - out, strlen(wanted));
+    assert_memory_equal(out, wanted, strlen(wanted));
+    requests_end(&r);
+    free(out);
+}
+
 static void an_empty_command_is_found(void **state)
 {
     (void)state;
@@ -143,6 +160,7 @@ int main(void)
         cmocka_unit_test(requests_are_whole_commands_of_no_more_than_their_bound),
         cmocka_unit_test(a_request_is_as_redis_benchmark_writes_it),
         cmocka_unit_test(commands_are_sent_as_they_are_written),
+        cmocka_unit_test(a_number_is_below_that_of_the_keys),
         cmocka_unit_test(an_empty_command_is_found),
         cmocka_unit_test(operations_come_in_the_proportions_of_the_mix),
         cmocka_unit_test(a_mix_is_read_as_it_is_written),

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "data/elements.h"
 
+#include <math.h>
+
 #include "base/check.h"
 #include "base/text.h"
 
@@ -113,6 +115,22 @@ void elements_put(struct elements *e, struct bytes name, struct bytes value)
     elements_put_key(e, field_of(e, name), value);
 }
 
+void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64_t delta,
+                  double part)
+{
+    if (LIKELY(!e->call->many_write) || !isfinite(part)) {
+        elements_put(e, name, sum);
+        return;
+    }
+    emit(e, &(struct effect){.kind = EFFECT_ADD,
+                             .type = e->type,
+                             .key = e->key,
+                             .field = field_of(e, name),
+                             .value = sum,
+                             .delta = delta,
+                             .part = part});
+}
+
 void elements_remove_key(struct elements *e, struct bytes key)
 {
     emit(e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = key});
@@ -212,6 +230,8 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
         if (element.key.at[0] == PART_SCORES) {
             part_put_field(out, part_member(element.key));
             element.value = (struct bytes){element.key.at + 1, SCORE_BYTES};
+        } else if (type == ITEM_LIST) { /* where many write, no place is given twice */
+            part_put_place(out, PART_MIDDLE - n);
         } else {
             buf_put(out, element.key.at, element.key.len);
         }

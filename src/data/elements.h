@@ -39,6 +39,9 @@ bool elements_find(struct elements *e, struct bytes name,
                    struct element *out); /* but of a sorted set: */
 bool elements_score(struct elements *e, struct bytes name, double *score);
 void elements_put(struct elements *e, struct bytes name, struct bytes value);
+/* The same of a sum.  Where many write, what was added counts; to a score it is `part`. */
+void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64_t delta,
+                  double part);
 /* False: there was none.  The last one takes the key along. */
 bool elements_remove(struct elements *e, struct bytes name);
 

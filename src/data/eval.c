@@ -348,6 +348,16 @@ static bool keys_fit(const struct command_call *call)
     return true;
 }
 
+static bool is_admitted(const struct command_call *call)
+{
+    const struct view *view = call->view;
+
+    if ((call->command->flags & CF_WRITE) == 0 || view->many == NULL) return true;
+    const enum outcome o = view->many->admit(view->ctx, call);
+    if (o != OUTCOME_NONE) eval_refuse(call, o);
+    return o == OUTCOME_NONE;
+}
+
 void command_run(const struct command_call *call)
 {
     const struct command *c = call->command;
@@ -359,5 +369,6 @@ void command_run(const struct command_call *call)
         eval_refuse(call, OUTCOME_KEY_LONG);
         return;
     }
+    if (UNLIKELY(call->many_write) && !is_admitted(call)) return;
     c->eval(call);
 }

@@ -211,7 +211,7 @@ static void put_elements_under(const struct command_call *call, struct bytes key
     struct item old;
 
     if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
-    if (clear_source) {
+    if (clear_source && !call->many_write) {
         view->emit(
             view->ctx,
             &(struct effect){.kind = EFFECT_RENAME, .key = call->args[1], .value = key});
@@ -219,6 +219,7 @@ static void put_elements_under(const struct command_call *call, struct bytes key
     }
     elements_copy(call, call->args[1], key, type);
     if (deadline_ms != 0) eval_key_deadline(call, key, deadline_ms);
+    if (clear_source) eval_key_clear(call, call->args[1], type);
 }
 
 /* The value moves through a copy: the find's result does not outlive the first emit. */
@@ -319,7 +320,7 @@ void eval_dbsize(const struct command_call *call)
  * deleted by its name, some in one call. */
 static void flush_some(const struct command_call *call, struct key_place place)
 {
-    enum { KEYS_MAX = 500 };
+    enum { KEYS_MAX = 500, ELEMENTS_MAX = 8 }; /* a larger collection is met again */
     const struct view *view = call->view;
     struct buf copy = scratch_new(call);
     struct item item;
@@ -329,7 +330,9 @@ static void flush_some(const struct command_call *call, struct key_place place)
     while (n < KEYS_MAX && view->walk(view->ctx, place, 0, &place, &key, &item)) {
         copy.len = 0;
         buf_put(&copy, key.at, key.len); /* what walk gives is borrowed */
-        eval_key_clear(call, buf_bytes(&copy), item.type);
+        view->emit(view->ctx, &(struct effect){.kind = EFFECT_CLEAR,
+                                               .key = buf_bytes(&copy),
+                                               .delta = ELEMENTS_MAX});
         n++;
     }
     buf_free(&copy);

@@ -40,7 +40,7 @@ void eval_hsetnx(const struct command_call *call)
     struct elements e;
     struct element old;
 
-    if (!open_hash(&e, call)) return;
+    if (!eval_knows_absence(call) || !open_hash(&e, call)) return;
     const bool found = elements_find(&e, call->args[2], &old);
     if (!found) elements_put(&e, call->args[2], call->args[3]);
     elements_close(&e);
@@ -150,8 +150,9 @@ void eval_hincrby(const struct command_call *call)
     } else if (__builtin_add_overflow(v, delta, &v)) {
         eval_refuse(call, OUTCOME_OVERFLOW);
     } else {
-        elements_put(&e, call->args[2],
-                     (struct bytes){(const uint8_t *)text, format_i64(text, v)});
+        elements_add(&e, call->args[2],
+                     (struct bytes){(const uint8_t *)text, format_i64(text, v)}, delta,
+                     0);
         reply_int(call->reply, v);
     }
     elements_close(&e);
@@ -179,7 +180,7 @@ void eval_hincrbyfloat(const struct command_call *call)
         eval_refuse(call, OUTCOME_NOT_FINITE);
     } else {
         const struct bytes sum = {(const uint8_t *)text, number_format(text, v + delta)};
-        elements_put(&e, call->args[2], sum);
+        elements_add(&e, call->args[2], sum, 0, (double)delta);
         reply_bulk(call->reply, sum);
     }
     elements_close(&e);

@@ -102,6 +102,8 @@ struct view_many {
                         struct reply *reply);
     /* The newest conflicts, as the part of CONFLICTS that one shard answers. */
     void (*conflicts)(void *ctx, uint64_t count, struct reply *reply);
+    /* Before a command that writes: NONE, or why it is refused. */
+    enum outcome (*admit)(void *ctx, const struct command_call *call);
 };
 
 struct view {

@@ -1,4 +1,5 @@
 core_sources += files(
+    'bundle.c',
     'collection.c',
     'command.c',
     'command_reply.c',

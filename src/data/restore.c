@@ -157,6 +157,8 @@ void eval_restore(const struct command_call *call)
         o = OUTCOME_DUMP_DATA;
     if (o == OUTCOME_NONE && type != ITEM_STRING && call->view->page == NULL)
         o = OUTCOME_NO_TYPES;
+    if (o == OUTCOME_NONE && type > ITEM_LIST && call->many_write)
+        o = OUTCOME_MANY_REFUSED;
     if (o == OUTCOME_NONE && options.at > 0) {
         o = put_more(call, type, buf_bytes(&value), options.at);
     } else if (o == OUTCOME_NONE) {

@@ -14,9 +14,10 @@ void eval_sadd(const struct command_call *call)
 
     if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
     for (uint32_t i = 2; i < call->n_args; i++) {
-        if (elements_find(&e, call->args[i], &old)) continue;
-        elements_put(&e, call->args[i], no_value);
-        added++;
+        const bool found = elements_find(&e, call->args[i], &old);
+        /* Where many write it has to win over a removal elsewhere. */
+        if (!found || call->many_write) elements_put(&e, call->args[i], no_value);
+        added += !found;
     }
     elements_close(&e);
     reply_int(call->reply, added);
@@ -87,7 +88,7 @@ void eval_smove(const struct command_call *call)
     const bool moves = elements_find(&source, member, &found);
     if (moves && !same) {
         elements_remove(&source, member);
-        if (!elements_find(&target, member, &found))
+        if (call->many_write || !elements_find(&target, member, &found))
             elements_put(&target, member, no_value);
     }
     elements_close(&source);

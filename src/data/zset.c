@@ -96,6 +96,15 @@ void zset_put(struct elements *e, struct bytes member, double score)
     elements_put(e, member, (struct bytes){value, sizeof value});
 }
 
+static void increment(struct elements *e, struct bytes member, double score, double by)
+{
+    uint8_t value[SCORE_BYTES];
+
+    score_store(value, score);
+    elements_add(e, member, (struct bytes){value, sizeof value}, 0,
+                 isinf(score) ? score : by);
+}
+
 static void add(const struct command_call *call, unsigned flags, uint32_t first)
 {
     struct elements e;
@@ -109,6 +118,7 @@ static void add(const struct command_call *call, unsigned flags, uint32_t first)
         const bool found = elements_score(&e, call->args[i + 1], &old);
 
         check(zset_score_read(call->args[i], &score));
+        const double by = score;
         if ((flags & ADD_INCR) != 0 && found) score += old;
         if (isnan(score)) {
             eval_refuse(call, OUTCOME_SCORE_NAN);
@@ -119,7 +129,11 @@ static void add(const struct command_call *call, unsigned flags, uint32_t first)
         if (!done) continue;
         added += !found;
         changed += found && score != old;
-        if (!found || score != old) zset_put(&e, call->args[i + 1], score);
+        if (found && score == old && !call->many_write) continue;
+        if ((flags & ADD_INCR) != 0)
+            increment(&e, call->args[i + 1], score, by);
+        else
+            zset_put(&e, call->args[i + 1], score);
     }
     elements_close(&e);
     if ((flags & ADD_INCR) == 0)

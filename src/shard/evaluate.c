@@ -128,6 +128,12 @@ static void emit_large(struct shard *s, const struct effect *e,
     store_stage(s->store, s->next_index, &shown);
 }
 
+void shard_log(struct shard *s, const struct effect *e)
+{
+    if (UNLIKELY(s->entry_block != NULL)) entry_block_own(s);
+    effect_encode(s->entry_block != NULL ? &s->entry_block->bytes : &s->entry, e);
+}
+
 void shard_put(struct shard *s, const struct effect *e, const struct effect *staged)
 {
     close_note(s, staged);
@@ -137,8 +143,7 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
         emit_large(s, e, staged);
         return;
     }
-    if (UNLIKELY(s->entry_block != NULL)) entry_block_own(s);
-    effect_encode(s->entry_block != NULL ? &s->entry_block->bytes : &s->entry, e);
+    shard_log(s, e);
     if (s->site == NULL || !site_applies(s, staged))
         store_stage(s->store, s->next_index, staged);
     if (staged->kind != EFFECT_PUT && (staged->flags & EFFECT_SYSTEM) == 0)
@@ -197,13 +202,12 @@ static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct
     store_read_page(s->store, id, number, out);
 }
 
-/* Where one server writes, and all know of collections. */
+/* Not where servers agree on each key, nor before all know of collections. */
 static bool has_collections(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return s->site == NULL && s->acceptor == NULL &&
-           (m == NULL || m->cluster.feature >= META_FEATURE_TYPES);
+    return s->acceptor == NULL && (m == NULL || m->cluster.feature >= META_FEATURE_TYPES);
 }
 
 static struct block *view_share(void *ctx, struct bytes key, const struct item *item)

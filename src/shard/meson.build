@@ -11,6 +11,8 @@ core_sources += files(
     'received.c',
     'shard.c',
     'site.c',
+    'site_admit.c',
+    'site_bundle.c',
     'site_cell.c',
     'site_info.c',
     'site_state.c',

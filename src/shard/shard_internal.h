@@ -84,6 +84,8 @@ void evaluation_close(struct shard *s);
 void evaluation_saw(struct shard *s, bool found, const struct item *item);
 /* `e` goes into the entry, and `staged` is what it does here. */
 void shard_put(struct shard *s, const struct effect *e, const struct effect *staged);
+void shard_log(struct shard *s,
+               const struct effect *e); /* the caller stages its outcome */
 
 /* Evaluates the commands, if watches and fences hold.  False: they don't, or a script was stopped. */
 bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply *reply,

@@ -40,6 +40,7 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
     site->causal = site_core(s, saved, base);
     check(site->causal != NULL); /* we wrote it */
     site->cell = cell_new(mem, lww);
+    site->element = cell_new(mem, false);
     site->grew = vector_new(mem);
     site->whole = buf_new(mem);
     site->found_key = buf_new(mem);
@@ -78,6 +79,7 @@ void site_free(struct shard *s)
     merge_free(site->merge);
     buf_free(&site->script);
     cell_free(&site->cell);
+    cell_free(&site->element);
     vector_free(&site->grew);
     buf_free(&site->whole);
     buf_free(&site->found_key);
@@ -385,6 +387,7 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
 
     if (!store_due(s->store, (struct wall){before_ms}, steps, &key)) return false;
     const bool was_key = site_load(s, key, &item);
+    if (meta_is_bundle(item.meta)) return false;
     if (item.change.v > seen.v) return false; /* the next `settled` speaks of it */
     cell_forget(&s->site->cell, before_ms);
     site_store(s, key, was_key, &out);
@@ -394,21 +397,44 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
     return true;
 }
 
+/* The next key that is due, if it is a bundle.  That takes an entry of its own, which may travel. */
+static bool forget_bundle(struct shard *s, struct wall now, struct settled settled,
+                          uint32_t *steps)
+{
+    struct shard_gate gate;
+    struct bytes key;
+    struct item item;
+
+    if (!site_may_log(s) || !s->site->ready) return false;
+    if (s->config.bugs.forgets_early) settled = (struct settled){now.ms, s->applied};
+    if (!store_due(s->store, (struct wall){settled.time_ms}, steps, &key)) return false;
+    if (!store_find(s->store, key, &item) || !meta_is_bundle(item.meta)) return false;
+    evaluation_begin(s, now);
+    const bool any = site_bundle_forget(s, key, settled);
+    evaluation_end(s, READ_ANY, &gate);
+    return any;
+}
+
 bool site_expire(struct shard *s, struct wall now)
 {
-    const struct settled settled = causal_settled(s->site->causal);
-    const int64_t before_ms = settled.time_ms - s->config.clock_skew_ms;
+    struct settled settled = causal_settled(s->site->causal);
     uint32_t steps = FORGET_STEPS, n = 0;
     struct shard_gate gate;
 
-    if (!site_may_log(s)) return false;
-    evaluation_begin(s, now);
-    site_stays_here(s);
-    while (n < FORGET_PER_ENTRY && forget_next(s, before_ms, settled.index, &steps))
-        n++;
-    once_sweep(s);
-    evaluation_end(s, READ_ANY, &gate);
-    return n == FORGET_PER_ENTRY || steps == 0;
+    settled.time_ms -= s->config.clock_skew_ms;
+    for (; n < FORGET_PER_ENTRY && site_may_log(s); n++) {
+        const bool first = n == 0;
+
+        evaluation_begin(s, now);
+        site_stays_here(s);
+        while (n < FORGET_PER_ENTRY &&
+               forget_next(s, settled.time_ms, settled.index, &steps))
+            n++;
+        if (first) once_sweep(s);
+        evaluation_end(s, READ_ANY, &gate);
+        if (!forget_bundle(s, now, settled, &steps)) break;
+    }
+    return n >= FORGET_PER_ENTRY || steps == 0;
 }
 
 /* ---- other sites ---- */

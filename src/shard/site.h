@@ -93,6 +93,7 @@ struct site {
 
     /* Room that is used again. */
     struct cell cell;        /* of the key at hand */
+    struct cell element;     /* of an element or head; never `lww` */
     struct vector grew;      /* of the entry at hand */
     struct buf whole;        /* a value that lay in pieces */
     struct buf meta, packed; /* the cell as an item */
@@ -102,7 +103,7 @@ struct site {
 
 /* ---- site_cell.c: what a write makes of a key ---- */
 
-/* Into site->cell.  True: it is a key, though perhaps past its deadline. */
+/* Into site->cell; of a bundle, its string.  True: it is a key, though perhaps past its deadline. */
 bool site_load(struct shard *s, struct bytes key, struct item *item);
 /* A value that was left out. */
 void site_read(struct shard *s, struct bytes key, struct bytes *value);
@@ -121,7 +122,29 @@ void site_store(struct shard *s, struct bytes key, bool was_key, struct effect *
 
 int64_t site_due_ms(const struct site *site, bool alone); /* of that item */
 
+/* ---- site_bundle.c: the same for keys with elements ---- */
+
+bool site_is_of_bundle(const struct effect *e); /* whatever its key has */
+/* Of the collection that clients see of a stored item; else ITEM_STRING. */
+enum item_type site_shown_type(const struct shard *s, struct item item);
+/* An effect of a command, on the key whose stored item this is. */
+void site_bundle_emit(struct shard *s, const struct effect *e, const struct item *item);
+/* An effect of an entry with a stamp, and its write.  The outcome is staged. */
+MUST_USE bool site_bundle_takes(const struct effect *e, struct write w);
+void site_bundle_join(struct shard *s, struct log_index index, const struct effect *e,
+                      struct write w, bool again);
+/* Some of what is due in a bundle, into an entry that has nothing else.  False: nothing is. */
+bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settled);
+void site_bundle_forget_again(struct shard *s, struct log_index index,
+                              const struct effect *e); /* at a start */
+
+/* ---- site_admit.c: of struct view_many ---- */
+enum outcome site_admit(void *ctx, const struct command_call *call);
+
 /* ---- site_write.c ---- */
+/* Makes an own effect one that travels, and returns its write.  What it sees of the cell is appended to
+ * site->seen, which becomes its meta. */
+struct write site_see(struct shard *s, const struct cell *c, struct effect *e);
 bool site_may_log(const struct shard *s);
 /* For the entry that is being made, if it has none yet. */
 void site_put_stamp(struct shard *s);
@@ -175,8 +198,9 @@ void site_context_put(const struct shard *s, struct bytes key,
 bool site_names_versions(const struct shard_request *q); /* VSET, VDEL */
 /* It names what is still to come here. */
 bool site_lacks(const struct shard *s, const struct shard_request *q);
-/* Behind a write of another site that met others: site->cell has the key. */
-void site_clash(struct shard *s, struct bytes key, const struct clash *clash);
+/* Behind a write of another site that met others: `r` has what stays. */
+void site_clash(struct shard *s, struct bytes key, const struct reg *r,
+                const struct clash *clash);
 /* The application's program fails on this key. */
 void site_merge_failed(struct shard *s, struct bytes key, struct bytes why);
 void site_conflicts_free(struct shard *s);

@@ -2,6 +2,7 @@
 /* A key of a multi-master shard as a command sees it, and as a write changes it. */
 #include "data/number.h"
 #include "shard/site.h"
+#include "store/bundles.h"
 
 /* ---- from the store ---- */
 
@@ -21,8 +22,11 @@ static void decode(struct shard *s, struct bytes key, struct item *item)
 
     site->has_found = false;
     if (item->meta.len == 0) site_read(s, key, &item->value);
+    struct cell_bytes bytes = {item->meta, item->value};
+    if (UNLIKELY(meta_is_bundle(item->meta)))
+        (void)store_cell(s->store, key, CELL_STRING, &site->whole, &bytes);
     check(
-        cell_decode(item->meta, item->value, causal_writers(site->causal), &site->cell));
+        cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), &site->cell));
 }
 
 static bool was_found(const struct site *site, struct bytes key)
@@ -71,12 +75,13 @@ static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
     return ok;
 }
 
-/* Several versions, or a counter. */
+/* Several versions, a counter, or a bundle. */
 static void show_packed(struct shard *s, struct bytes key, struct item *item)
 {
     struct site *site = s->site;
     struct shown shown;
 
+    if (meta_is_bundle(item->meta) && bundle_show(item, site->now.ms)) return;
     decode(s, key, item);
     if (!cell_shown(&site->cell, site->now.ms, &shown)) {
         item->deadline_ms = 1; /* long ago */
@@ -96,7 +101,8 @@ static void show_packed(struct shard *s, struct bytes key, struct item *item)
 
 void site_show(struct shard *s, struct bytes key, struct item *item)
 {
-    if (UNLIKELY(item->meta.len == 0)) show_packed(s, key, item);
+    if (UNLIKELY(item->meta.len == 0 || meta_is_bundle(item->meta)))
+        show_packed(s, key, item);
     item->meta = (struct bytes){NULL, 0};
 }
 
@@ -191,7 +197,7 @@ bool site_join(struct shard *s, const struct site_write *w, bool was_key,
 
     if (!cell_write(&site->cell, &w->write, w->more == NULL ? &clash : NULL))
         return false;
-    if (UNLIKELY(clash.any)) site_clash(s, w->key, &clash);
+    if (UNLIKELY(clash.any)) site_clash(s, w->key, &site->cell.reg, &clash);
     *more = w->more != NULL ? *w->more : (int8_t)(cell_is_key(&site->cell) - was_key);
     out->kind = 0;
     if (*more == 0 && lost(site, &w->write)) return true;

@@ -10,16 +10,20 @@
  *
  *     WANT   u8 kind, u64 number of the transfer, varint items taken so far, u8 (1: that is all)
  *     PART   u8 kind, u64 number, varint items before it, u8 (1: the last), at the beginning blob what
- *            the site had saved with its checkpoint; then each item: u8 type, blob key, meta, value
+ *            the site had saved with its checkpoint; then each item, which is one cell: u8 type, blob key,
+ *            but for a string blob field (data/bundle.h), blob meta, blob value
  *
  * One part is asked for after the other, so the receiver sets the pace.  The sender holds its
  * checkpoint open until all has arrived, or until nobody has asked for a while. */
 #include "shard/site.h"
+#include "store/bundles.h"
 
 enum {
     STATE_WANT = 0x40, /* no kind of causal.h's messages */
     STATE_PART,
     PART_BYTES = 512 * 1024,
+    PART_ELEMENTS =
+        2000, /* a part is joined in one turn, and they cost more than strings */
     ASK_AGAIN_MS = 2000,
     GIVE_UP_MS = 20000,
     JOIN_PER_TURN = 500,
@@ -46,8 +50,7 @@ struct site_giver {
     struct server_id to;
     uint64_t number;
     struct store *store;
-    struct key_place at, before; /* of the next part, and of the one that was sent last */
-    uint32_t skip, skip_before;
+    struct cell_walk at, before; /* of the next part, and of the one that was sent last */
     uint64_t given, given_before; /* items */
     struct instant asked;
     struct buf part;
@@ -61,30 +64,23 @@ static void giver_end(struct shard *s, struct site_giver *g)
     s->site->giver = NULL;
 }
 
-static void put_item(struct site_giver *g, struct bytes key, const struct item *item)
+static void put_item(struct buf *out, const struct cell_found *cell)
 {
-    struct buf *out = &g->part;
-
-    buf_put_u8(out, (uint8_t)item->type);
-    buf_put_blob(out, key);
-    buf_put_blob(out, item->meta);
-    buf_put_varint(out, item->value.len);
-    if (item->value.at != NULL)
-        buf_put(out, item->value.at, item->value.len);
-    else if (item->value.len > 0)
-        store_read(g->store, key, 0, item->value.len, out);
+    buf_put_u8(out, (uint8_t)cell->name.type);
+    buf_put_blob(out, cell->key);
+    if (cell->name.type != ITEM_STRING) buf_put_blob(out, cell->name.field);
+    buf_put_blob(out, cell->bytes.meta);
+    buf_put_blob(out, cell->bytes.value);
 }
 
 static void fill_part(struct site_giver *g)
 {
-    struct buf *out = &g->part;
-    struct key_place place;
-    struct bytes key;
-    struct item item;
+    struct buf *out = &g->part, room = buf_new(out->mem);
+    struct cell_found cell;
+    uint32_t elements = 0;
     bool more = true;
 
     g->before = g->at;
-    g->skip_before = g->skip;
     g->given_before = g->given;
     buf_put_u8(out, STATE_PART);
     buf_put_u64(out, g->number);
@@ -92,15 +88,15 @@ static void fill_part(struct site_giver *g)
     const size_t last = out->len;
     buf_put_u8(out, 0);
     if (g->given == 0) buf_put_blob(out, site_saved(store_base(g->store).extra));
-    while (out->len < PART_BYTES) {
-        more = store_walk_all(g->store, g->at, g->skip, &place, &key, &item);
+    while (out->len < PART_BYTES && elements < PART_ELEMENTS) {
+        more = store_next_cell(g->store, &g->at, &room, &cell);
         if (!more) break;
-        put_item(g, key, &item);
-        g->skip = place.v == g->at.v ? g->skip + 1 : 1;
-        g->at = place;
+        put_item(out, &cell);
+        elements += cell.name.type != ITEM_STRING;
         g->given++;
     }
     out->at[last] = !more;
+    buf_free(&room);
 }
 
 static struct site_giver *giver_new(struct shard *s, struct server_id to, uint64_t number)
@@ -138,7 +134,6 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
     g->asked = s->now;
     if (taken == g->given_before && g->given > 0) { /* the part was lost */
         g->at = g->before;
-        g->skip = g->skip_before;
         g->given = g->given_before;
     }
     if (taken != g->given) return;
@@ -167,9 +162,8 @@ struct site_taker {
     struct instant asked, heard;
     struct store *next, *own;
     struct causal *joined, *ours, *theirs; /* of each of the three states */
-    struct key_place at;                   /* of the walk over our own */
-    uint32_t skip;
-    struct log_index applied; /* in `next` */
+    struct cell_walk at;                   /* of the walk over our own */
+    struct log_index applied;              /* in `next` */
     struct term applied_term;
     struct cell mine, other;
     struct buf room, whole;
@@ -237,54 +231,69 @@ struct log_index site_holds(const struct shard *s, struct log_index base)
 
 /* ---- joining ---- */
 
-static struct bytes value_of(struct store *store, struct bytes key,
-                             const struct item *item, struct buf *whole)
-{
-    if (item->value.at != NULL || item->value.len == 0) return item->value;
-    whole->len = 0;
-    store_read(store, key, 0, item->value.len, whole);
-    return buf_bytes(whole);
-}
-
-/* t->mine and t->other are what both have of a key; the join goes into the new store. */
-static void join_key(struct shard *s, struct site_taker *t, struct bytes key)
+/* Of the string in site->cell, where its key has nothing else. */
+static void put_string(struct shard *s, struct site_taker *t, struct bytes key)
 {
     struct site *site = s->site;
     struct buf meta = buf_new(s->config.mem);
+    struct effect e = {
+        .kind = EFFECT_PUT,
+        .type = cell_is_key(&site->cell) ? ITEM_STRING : ITEM_MARK,
+        .key = key,
+        .value = cell_encode(&meta, &t->room, &site->cell, causal_writers(t->joined)),
+    };
 
-    cell_join(&site->cell, &t->mine, causal_vector(t->ours), &t->other,
-              causal_vector(t->theirs));
-    if (!cell_is_empty(&site->cell)) {
-        struct effect e = {
-            .kind = EFFECT_PUT,
-            .type = cell_is_key(&site->cell) ? ITEM_STRING : ITEM_MARK,
-            .key = key,
-            .value = cell_encode(&meta, &t->room, &site->cell, causal_writers(t->joined)),
-        };
-        e.flags = e.type == ITEM_STRING ? EFFECT_CREATED : 0;
-        e.meta = buf_bytes(&meta);
-        e.deadline_ms = site_due_ms(site, meta.len > 0);
-        store_apply(t->next, store_base(t->own).index, &e);
-    }
+    e.flags = e.type == ITEM_STRING ? EFFECT_CREATED : 0;
+    e.meta = buf_bytes(&meta);
+    e.deadline_ms = site_due_ms(site, meta.len > 0);
+    store_apply(t->next, t->applied, &e);
     buf_free(&meta);
+}
+
+/* The join of our cell with theirs goes into the new store.  False: theirs is malformed. */
+static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_found *our,
+                      struct cell_bytes their)
+{
+    const bool is_string = our->name.type == ITEM_STRING;
+    struct cell *joined = is_string ? &s->site->cell : &s->site->element;
+    struct store_bundle sb;
+    struct item item;
+
+    t->mine.reg.lww = t->other.reg.lww = joined->reg.lww;
+    if (!cell_decode(their.meta, their.value, causal_writers(t->theirs), &t->other))
+        return false;
+    if (!is_string && !bundle_takes_cell(our->name, &t->other)) return false;
+    check(cell_decode(our->bytes.meta, our->bytes.value, causal_writers(t->ours),
+                      &t->mine));
+    cell_join(joined, &t->mine, causal_vector(t->ours), &t->other,
+              causal_vector(t->theirs));
+    if (cell_is_empty(joined)) return true;
+    if (is_string && !store_find(t->next, our->key, &item)) {
+        put_string(s, t, our->key);
+        return true;
+    }
+    store_bundle_open(&sb, t->next, our->key, t->applied, s->wall);
+    bundle_put(&sb.bundle, our->name, joined, causal_writers(t->joined));
+    store_bundle_stage(&sb);
+    store_commit(t->next, t->applied);
+    return true;
 }
 
 static bool take_item(struct shard *s, struct site_taker *t, struct cursor *in)
 {
-    struct bytes key, meta, value;
-    struct item own;
+    struct cell_found our = {0};
+    struct cell_bytes their;
     uint8_t type;
 
-    if (!get_u8(in, &type) || !get_blob(in, &key) || !get_blob(in, &meta)) return false;
-    if (!get_blob(in, &value) || key.len > KEY_MAX || value.len > VALUE_MAX) return false;
-    if (!cell_decode(meta, value, causal_writers(t->theirs), &t->other)) return false;
-    if (!store_find(t->own, key, &own)) own = (struct item){0};
-    const bool ok = cell_decode(own.meta, value_of(t->own, key, &own, &t->whole),
-                                causal_writers(t->ours), &t->mine);
-    check(ok);
-    join_key(s, t, key);
+    if (!get_u8(in, &type) || !get_blob(in, &our.key)) return false;
+    our.name.type = type;
+    if (type != ITEM_STRING && (!bundle_has_type(type) || !get_blob(in, &our.name.field)))
+        return false;
+    if (!get_blob(in, &their.meta) || !get_blob(in, &their.value)) return false;
+    if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
+    (void)store_cell(t->own, our.key, our.name, &t->whole, &our.bytes);
     t->taken++;
-    return true;
+    return join_cell(s, t, &our, their);
 }
 
 /* False: it makes no sense, and the transfer is given up. */
@@ -324,6 +333,7 @@ static void on_part(struct shard *s, struct server_id from, uint64_t number,
     if (t == NULL || t->step != STATE_TAKES || t->ended || t->failed) return;
     if (t->from.v != from.v || t->number != number || t->taken != before) return;
     t->heard = s->now;
+    if (t->job != NULL) return; /* keep_some(); it is asked for again */
     if (!get_u8(in, &last) || !take_part(s, t, in, last == 1)) {
         s->site->malformed = from;
         t->failed = true;
@@ -374,13 +384,16 @@ static void give_job(struct shard *s, struct site_taker *t, struct kv_job *job,
     out->job = job;
 }
 
-/* The table of the new store is written before it grows large. */
+/* The table of the new store is written before it grows large.  A store tells by an item's index whether
+ * it is written, and all that is joined has the same index.  So until the join ends, a checkpoint is as of
+ * the index before, and nothing is joined while one is written: its end empties the store's memory. */
 static void keep_some(struct shard *s, struct site_taker *t, bool all,
                       struct shard_out *out)
 {
     if (s->job != NULL || out->job != NULL) return;
     if (!all && store_table_bytes(t->next) < s->config.table_bytes_max) return;
-    const struct store_base base = base_of(s, t);
+    struct store_base base = base_of(s, t);
+    if (t->step < STATE_KEEPS) base.index.v--;
     give_job(s, t, store_checkpoint(t->next, &base), out);
 }
 
@@ -402,27 +415,20 @@ static void mark(struct shard *s, struct site_taker *t)
     ask(s, t);
 }
 
-/* Keys that the other has were joined as they came. */
+/* Cells that the other has were joined as they came. */
 static void add_own(struct shard *s, struct site_taker *t)
 {
-    struct key_place place;
-    struct bytes key;
-    struct item item, there;
+    struct cell_found our;
+    struct cell_bytes there;
 
     for (uint32_t n = 0; n < JOIN_PER_TURN; n++) {
-        if (!store_walk_all(t->own, t->at, t->skip, &place, &key, &item)) {
+        if (!store_next_cell(t->own, &t->at, &t->whole, &our)) {
             t->step = STATE_KEEPS;
             return;
         }
-        t->skip = place.v == t->at.v ? t->skip + 1 : 1;
-        t->at = place;
-        if (store_find(t->next, key, &there)) continue;
-        const bool ok = cell_decode(item.meta, value_of(t->own, key, &item, &t->whole),
-                                    causal_writers(t->ours), &t->mine) &&
-                        cell_decode((struct bytes){NULL, 0}, (struct bytes){NULL, 0},
-                                    causal_writers(t->theirs), &t->other);
-        check(ok);
-        join_key(s, t, key);
+        if (s->config.bugs.own_elements_lost && our.name.field.len > 0) continue;
+        if (!store_cell(t->next, our.key, our.name, &t->room, &there))
+            check(join_cell(s, t, &our, (struct cell_bytes){0}));
     }
 }
 
@@ -551,6 +557,7 @@ void site_state_job_done(struct shard *s, int error)
         return;
     }
     if (at == STATE_CLEARS) t->step = STATE_MARKS;
+    if (at == STATE_TAKES) ask(s, t);
     if (at == STATE_KEEPS) t->step = STATE_REPLAYS;
     if (at == STATE_SWITCHES) take_over(s, t);
 }

@@ -138,16 +138,26 @@ static void counter_put(struct site *site, const struct shown *shown, struct rep
     reply_bulk(reply, value);
 }
 
+/* False: the key has elements, and that is answered. */
+static bool load_string(struct shard *s, struct bytes key, struct reply *reply)
+{
+    struct item item;
+
+    site_load(s, key, &item);
+    evaluation_saw(s, item.type != ITEM_NONE, &item);
+    if (site_shown_type(s, item) == ITEM_STRING) return true;
+    reply_error(reply, outcome_row(OUTCOME_WRONGTYPE)->text);
+    return false;
+}
+
 static void versions(void *ctx, struct bytes key, struct reply *reply)
 {
     struct shard *s = ctx;
     struct site *site = s->site;
     const struct reg *r = &site->cell.reg;
     struct shown shown;
-    struct item item;
 
-    site_load(s, key, &item);
-    evaluation_saw(s, item.type != ITEM_NONE, &item);
+    if (!load_string(s, key, reply)) return;
     reply_array(reply, 2);
     reply_context(s, key, reply);
     if (cell_shown(&site->cell, site->now.ms, &shown) && shown.counts) {
@@ -172,15 +182,13 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
     struct shard *s = ctx;
     struct site_context context;
     struct shown shown;
-    struct item item;
     uint32_t beside = 0;
 
     if (!site_context(s, key, text, &context)) {
         reply_error(reply, "ERR this context is not one that VGET gave of this key");
         return false;
     }
-    site_load(s, key, &item);
-    evaluation_saw(s, item.type != ITEM_NONE, &item);
+    if (!load_string(s, key, reply)) return false;
     if (cell_shown(&s->site->cell, s->site->now.ms, &shown) && shown.counts) {
         reply_error(reply,
                     "MODE the key is a counter; use SET and DEL, which keep what they "
@@ -221,10 +229,10 @@ static void put_value(const struct shard *s, struct bytes key, const struct vers
         buf_put(out, v->value.at, len);
 }
 
-void site_clash(struct shard *s, struct bytes key, const struct clash *clash)
+void site_clash(struct shard *s, struct bytes key, const struct reg *r,
+                const struct clash *clash)
 {
     struct site_conflicts *c = &s->site->conflicts;
-    const struct reg *r = &s->site->cell.reg;
     if (c->at == NULL) c->at = mem_zero(s->config.mem, SITE_CONFLICTS * sizeof *c->at);
     struct site_conflict *one = &c->at[c->n++ % SITE_CONFLICTS];
     const struct version **at = mem_alloc(s->config.mem, (r->n + 1) * sizeof *at);
@@ -264,7 +272,7 @@ void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
     struct site_conflict *one = conflict_of(s, key);
 
     if (one == NULL) { /* it was met long ago, or before the last start */
-        site_clash(s, key, &(struct clash){.any = true});
+        site_clash(s, key, &s->site->cell.reg, &(struct clash){.any = true});
         one = conflict_of(s, key);
     }
     one->error.len = 0;
@@ -299,4 +307,4 @@ void site_conflicts_free(struct shard *s)
     mem_free(s->config.mem, c->at, SITE_CONFLICTS * sizeof *c->at);
 }
 
-const struct view_many site_many = {versions, may_replace, conflicts};
+const struct view_many site_many = {versions, may_replace, conflicts, site_admit};

@@ -75,9 +75,8 @@ bool site_may_freeze(struct shard *s)
 static struct write write_of(const struct effect *e, const struct stamp *stamp)
 {
     static const enum write_kind kinds[EFFECT_KIND_END] = {
-        [EFFECT_PUT] = WRITE_PUT,
-        [EFFECT_ADD] = WRITE_ADD,
-        [EFFECT_CLEAR] = WRITE_REMOVE,
+        [EFFECT_PUT] = WRITE_PUT,           [EFFECT_ADD] = WRITE_ADD,
+        [EFFECT_CLEAR] = WRITE_REMOVE,      [EFFECT_REMOVE] = WRITE_REMOVE,
         [EFFECT_DEADLINE] = WRITE_DEADLINE,
     };
 
@@ -91,32 +90,43 @@ static struct write write_of(const struct effect *e, const struct stamp *stamp)
     };
 }
 
-/* Others are told what a command has emitted, and what it saw. */
-static void emit(struct shard *s, struct effect *e)
+struct write site_see(struct shard *s, const struct cell *c, struct effect *e)
 {
     struct site *site = s->site;
     struct site_context named;
-    struct item item;
 
     site_put_stamp(s);
     site->changes++;
     if (e->kind == EFFECT_ADD && site->conflict != CONFLICT_CRDT) e->kind = EFFECT_PUT;
     if (e->kind == EFFECT_ADD) e->value.len = 0; /* each site has its own sum */
-    struct site_write w = {
-        .write = write_of(e, &site->stamp), .key = e->key, .block = e->block};
+    struct write w = write_of(e, &site->stamp);
     const struct amount more = {e->delta, e->part};
-    const bool was_key = site_load(s, e->key, &item);
-    site->seen.len = 0;
     const bool by_context = site_context(s, e->key, e->context, &named);
     check(by_context); /* may_replace() has seen to it */
     const struct context context = {named.dots, named.n};
-    cell_see(&site->seen, &site->cell, &w.write, more, e->by_context ? &context : NULL,
-             site->now.ms);
-    if (s->config.bugs.unnamed && (e->kind == EFFECT_PUT || e->kind == EFFECT_CLEAR))
+    cell_see(&site->seen, c, &w, more, e->by_context ? &context : NULL, site->now.ms);
+    if (s->config.bugs.unnamed && !site_is_of_bundle(e) &&
+        (e->kind == EFFECT_PUT || e->kind == EFFECT_CLEAR))
         site->seen.len = 0;
-    w.write.seen = e->meta = buf_bytes(&site->seen);
-    e->deadline_ms = w.write.deadline_ms;
+    w.seen = e->meta = buf_bytes(&site->seen);
+    e->deadline_ms = w.deadline_ms;
+    return w;
+}
 
+/* Others are told what a command has emitted, and what it saw. */
+static void emit(struct shard *s, struct effect *e)
+{
+    struct site *site = s->site;
+    struct item item;
+    const bool was_key = site_load(s, e->key, &item);
+
+    if (UNLIKELY(e->field.len > 0 || meta_is_bundle(item.meta))) {
+        site_bundle_emit(s, e, &item);
+        return;
+    }
+    site->seen.len = 0;
+    const struct site_write w = {
+        .write = site_see(s, &site->cell, e), .key = e->key, .block = e->block};
     struct effect staged;
     int8_t keys;
     const bool ok = site_join(s, &w, was_key, &staged, &keys);
@@ -215,6 +225,11 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
     };
     if (s->config.bugs.last_wins) w.write.time = INT64_MAX;
     const bool was_key = site_load(s, e->key, &item);
+    if (UNLIKELY(site_is_of_bundle(e) || meta_is_bundle(item.meta))) {
+        site_bundle_join(s, index, e, w.write, j->again);
+        if (j->direct) store_commit(s->store, index);
+        return;
+    }
     const bool ok = site_join(s, &w, was_key, &out, &more);
     check(ok); /* is_sound() */
     if (!j->again) note_more(flags, e->kind, more);
@@ -249,9 +264,11 @@ static bool is_sound(struct shard *s, const struct causal_entry *entry)
 
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
         if ((e.flags & EFFECT_SYSTEM) != 0) continue;
-        if (e.kind == EFFECT_WIPE || e.kind == EFFECT_REMOVE) return false;
         const struct write w = write_of(&e, &entry->stamp);
-        if (!write_is_sound(&w, s->site->lww)) return false;
+        if (w.kind == 0) return false;
+        if (site_is_of_bundle(&e) ? !site_bundle_takes(&e, w)
+                                  : !write_is_sound(&w, s->site->lww))
+            return false;
         store_expect(s->store, e.key);
     }
     return got == EFFECT_END;
@@ -298,8 +315,12 @@ void site_replay(struct shard *s, const struct raft_entry *entry)
     struct cursor in = entry_effects(entry->payload, &meta);
 
     if (meta.len == 0) {
-        while (effect_decode(&in, &e) == EFFECT_OK)
-            to_store(&(struct joined){.s = s, .direct = true}, entry->index, &e);
+        while (effect_decode(&in, &e) == EFFECT_OK) {
+            if (e.kind == EFFECT_REMOVE)
+                site_bundle_forget_again(s, entry->index, &e);
+            else
+                to_store(&(struct joined){.s = s, .direct = true}, entry->index, &e);
+        }
         return;
     }
     const bool ok = stamp_decode(meta, &site->grew, &stamp);

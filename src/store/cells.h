@@ -8,14 +8,14 @@
  */
 #pragma once
 
-#include "crdt/cell.h"
+#include "data/bundle.h"
 #include "store/record.h"
 
 struct cells {
     struct mem mem; /* its own account, since the loop's belongs to the loop */
     struct mem *of; /* that this lies in */
     struct writers writers;
-    struct cell cell;
+    struct cell cell, element;
     struct buf whole;  /* several versions that lay in pieces */
     uint64_t position; /* stands for all that the checkpoint has seen */
     int64_t from_ms;   /* what is over before this is left out */
@@ -23,6 +23,9 @@ struct cells {
 
 struct cells *cells_new(struct mem *mem, bool lww, const struct writers *writers);
 void cells_free(struct cells *c);
-/* The value of a version alone is left where it is, if it lies in pieces. */
+/* The value of a version alone is left where it is, if it lies in pieces.  Of a bundle its string is loaded. */
 void cells_load(struct cells *c, const struct kv_ops *ops, struct kv_reader *reader,
                 uint32_t gen, const struct data_key *at, const struct record *r);
+/* Of a bundle: the sum of cell_digest() over its collections, whatever their pages are. */
+uint64_t cells_digest(struct cells *c, const struct kv_ops *ops, struct kv_reader *reader,
+                      uint32_t gen, const struct record *r, struct cell_digest *d);

@@ -116,10 +116,13 @@ static uint64_t hash_cell(struct look *l)
     struct job *job = l->job;
     struct cell_digest d = {job->cells->from_ms, hash_value, l, job->timed};
 
-    if (l->r.type == ITEM_MARK || key_place_is_system((struct key_place){l->at.place}))
+    if (l->r.type == ITEM_MARK ||
+        key_place_kind((struct key_place){l->at.place}) != PLACE_KEY)
         return 0;
     cells_load(job->cells, job->kv.ops, job->reader, job->root.gen, &l->at, &l->r);
-    const uint64_t h = cell_digest(&job->cells->cell, &d);
+    uint64_t h = cell_digest(&job->cells->cell, &d);
+    if (meta_is_bundle(l->r.meta))
+        h += cells_digest(job->cells, job->kv.ops, job->reader, job->root.gen, &l->r, &d);
     job->timed = d.timed;
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }

@@ -101,6 +101,20 @@ static bool next_key(struct store_export *x, struct bytes *key, struct bytes *va
     return key_place_kind((struct key_place){at.place}) == PLACE_KEY;
 }
 
+/* The record of a bundle becomes that of the collection that it shows, if there is one. */
+static void decode(const struct store_export *x, struct bytes value, struct record *r)
+{
+    check(record_decode(value, r));
+    if (x->cells == NULL || !meta_is_bundle(r->meta)) return;
+
+    struct item item = {.value = r->value};
+    if (!bundle_show(&item, x->cells->from_ms)) return;
+    r->type = item.type;
+    r->deadline_ms = item.deadline_ms;
+    r->value = item.value;
+    r->length = item.value.len;
+}
+
 /* Of the key at x->key. */
 static void read_record(const struct store_export *x, struct data_key *at,
                         struct record *out)
@@ -108,7 +122,7 @@ static void read_record(const struct store_export *x, struct data_key *at,
     struct bytes value;
 
     check(x->kv.ops->get(x->reader, ekey_bytes(&x->key), &value));
-    check(record_decode(value, out));
+    decode(x, value, out);
     check(data_key_decode(ekey_bytes(&x->key), at));
 }
 
@@ -147,13 +161,14 @@ static bool find_next(struct store_export *x, struct record *r)
     struct bytes key, value;
 
     while (next_key(x, &key, &value)) {
-        check(record_decode(value, r));
+        decode(x, value, r);
         check(key.len <= sizeof x->key.at);
         memcpy(x->key.at, key.at, key.len);
         x->key.len = (uint32_t)key.len;
         x->n_values = x->next = 0;
         if (r->type == ITEM_MARK) continue;
-        if (x->cells == NULL || r->meta.len > 0) return true;
+        if (x->cells == NULL || item_has_fields(r->type)) return true;
+        if (r->meta.len > 0 && !meta_is_bundle(r->meta)) return true;
         unpack(x);
         if (x->n_values > 0) return true;
     }

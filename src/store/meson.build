@@ -1,6 +1,7 @@
 core_sources += files(
     'arena.c',
     'batch.c',
+    'bundles.c',
     'cells.c',
     'checkpoint.c',
     'digest.c',

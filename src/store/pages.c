@@ -82,7 +82,7 @@ static void shelf_drop(void *ctx, uint64_t number)
 }
 
 /* The collections that an entry begins are numbered. */
-static struct tree_id new_id(struct store *s, struct log_index index)
+struct tree_id elements_new_id(struct store *s, struct log_index index)
 {
     if (s->born.entry != index.v) s->born = (struct tree_id){.entry = index.v};
     return (struct tree_id){index.v, s->born.nth++};
@@ -101,7 +101,7 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
     const enum item_type type = found ? item.type : e->type;
     check(collection_open(&c, found ? item.value : (struct bytes){NULL, 0}, &pages,
                           s->config.mem));
-    if (!found) c.id = new_id(s, index);
+    if (!found) c.id = elements_new_id(s, index);
     shelf.id = c.id;
     collection_apply(&c, type, e);
 

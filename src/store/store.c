@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "data/bundle.h"
 #include "store/store_state.h"
 
 /* Of what was let go a little is kept for what comes: fresh memory costs a fault for each page. */
@@ -512,7 +513,8 @@ static struct node *own_version(const struct store *s, const struct node_content
 {
     bool hidden;
 
-    if (of->type != ITEM_PAGE && !item_has_fields(of->type)) return NULL;
+    if (of->type != ITEM_PAGE && !item_has_fields(of->type) && !meta_is_bundle(of->meta))
+        return NULL;
     if (of->more != 0 || of->block != NULL) return NULL;
     if (s->last_staged == NULL || node_change(s->last_staged).v != of->change.v)
         return NULL;

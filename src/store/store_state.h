@@ -127,6 +127,7 @@ struct store {
     struct draft draft;
     struct tree_id born; /* the next collection of the newest entry that began one */
     bool may_be_dead;    /* false: no collection that is gone has pages */
+    enum { PAGES_UNKNOWN = 0, PAGES_NONE, PAGES_SOME } pages; /* of bundles */
 
     struct table *table;
     struct table *frozen;     /* NULL: none */
@@ -182,6 +183,7 @@ void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
 void stage_node(struct store *s, const struct node_content *of);
 
 /* ---- collections: pages.c ---- */
+struct tree_id elements_new_id(struct store *s, struct log_index index);
 void elements_stage(struct store *s, struct log_index index, const struct effect *e);
 void elements_bury(struct store *s, struct log_index index, struct bytes key);
 void elements_rename(struct store *s, struct log_index index, struct bytes from,

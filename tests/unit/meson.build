@@ -90,6 +90,7 @@ unit_tests = [
     ['client/token', ['server/half_server.c', 'client/token_test.c']],
     ['shard/shard', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/shard_test.c']],
     ['shard/site', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/site_test.c']],
+    ['shard/site_bundle', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/site_bundle_test.c']],
     ['shard/hold', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/hold_test.c']],
     ['shard/lock', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/lock_test.c']],
     ['shard/once', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/once_test.c']],

@@ -1,0 +1,399 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/bundle.h"
+
+#include <math.h>
+
+#include "base/check.h"
+#include "data/number.h"
+
+enum { DUE_PART = 255, DUE_NAME_AT = 1 + 8, FIELD_MAX = KEY_MAX - DUE_NAME_AT - 1 };
+
+/* ---- the item ---- */
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    const struct bundle_tree *t = ctx;
+
+    return t->all->find(t->all->ctx, t->c.id, number);
+}
+
+/* A tree needs no id before its first page. */
+static void put_page(void *ctx, uint64_t number, struct bytes content, bool apart)
+{
+    struct bundle_tree *t = ctx;
+
+    if (t->c.id.entry == 0) t->c.id = t->all->new_id(t->all->ctx);
+    t->all->put(t->all->ctx, t->c.id, number, apart ? ITEM_APART : ITEM_PAGE, content);
+}
+
+static void drop_page(void *ctx, uint64_t number)
+{
+    const struct bundle_tree *t = ctx;
+
+    t->all->put(t->all->ctx, t->c.id, number, ITEM_NONE, (struct bytes){NULL, 0});
+}
+
+struct stored_tree {
+    uint64_t head_time, until_ms;
+    struct bytes value;
+};
+
+struct stored {
+    uint8_t string;
+    struct stored_tree cells, types[BUNDLE_TYPES];
+};
+
+static struct stored stored_of(struct bytes value)
+{
+    struct stored s = {0};
+
+    if (value.len == 0) return s;
+    struct cursor in = cursor_of(value);
+    check(get_u8(&in, &s.string) && get_blob(&in, &s.cells.value)); /* it never travels */
+    for (struct stored_tree *t = s.types; t < s.types + BUNDLE_TYPES; t++)
+        check(get_varint(&in, &t->head_time) && get_varint(&in, &t->until_ms) &&
+              get_blob(&in, &t->value));
+    return s;
+}
+
+static void open_tree(struct bundle *b, struct bundle_tree *t,
+                      const struct stored_tree *s)
+{
+    t->all = &b->pages;
+    t->pages = (struct tree_pages){
+        .find = find_page, .put = put_page, .drop = drop_page, .ctx = t};
+    t->head_time = (int64_t)s->head_time;
+    t->until_ms = (int64_t)s->until_ms;
+    check(collection_open(&t->c, s->value, &t->pages, b->mem));
+}
+
+void bundle_open(struct bundle *b, struct bytes value, const struct bundle_pages *pages,
+                 struct mem *mem)
+{
+    const struct stored s = stored_of(value);
+
+    *b = (struct bundle){
+        .mem = mem, .pages = *pages, .string = s.string, .key = buf_new(mem)};
+    open_tree(b, &b->cells, &s.cells);
+    for (uint32_t i = 0; i < BUNDLE_TYPES; i++)
+        open_tree(b, &b->types[i], &s.types[i]);
+}
+
+static void put_tree(const struct bundle_tree *t, struct buf *room, struct buf *out)
+{
+    room->len = 0;
+    if (t->c.tree.count > 0) collection_encode(&t->c, room);
+    buf_put_blob(out, buf_bytes(room));
+}
+
+void bundle_encode(const struct bundle *b, struct buf *out)
+{
+    struct buf room = buf_new(b->mem);
+
+    if (b->cells.c.tree.count == 0) return;
+    buf_put_u8(out, (uint8_t)b->string);
+    put_tree(&b->cells, &room, out);
+    for (uint32_t i = 0; i < BUNDLE_TYPES; i++) {
+        buf_put_varint(out, (uint64_t)b->types[i].head_time);
+        buf_put_varint(out, (uint64_t)b->types[i].until_ms);
+        put_tree(&b->types[i], &room, out);
+    }
+    buf_free(&room);
+}
+
+void bundle_close(struct bundle *b)
+{
+    collection_close(&b->cells.c);
+    for (uint32_t i = 0; i < BUNDLE_TYPES; i++)
+        collection_close(&b->types[i].c);
+    buf_free(&b->key);
+}
+
+/* ---- reading ---- */
+
+bool bundle_show(struct item *item, int64_t now_ms)
+{
+    const struct stored s = stored_of(item->value);
+    const struct stored_tree *shown = NULL;
+
+    for (const struct stored_tree *t = s.types; t < s.types + BUNDLE_TYPES; t++) {
+        if (t->value.len == 0 || (t->until_ms != 0 && now_ms > (int64_t)t->until_ms))
+            continue;
+        if (shown == NULL || t->head_time > shown->head_time) shown = t;
+    }
+    if (shown == NULL) return false;
+    item->type = (enum item_type)(ITEM_HASH + (shown - s.types));
+    item->value = shown->value;
+    item->deadline_ms = shown->until_ms == INT64_MAX ? 0 : (int64_t)shown->until_ms;
+    return true;
+}
+
+uint64_t bundle_count(const struct bundle *b, enum item_type type)
+{
+    return collection_count(&bundle_tree(b, type)->c, type);
+}
+
+bool bundle_is_key(const struct bundle *b)
+{
+    for (uint32_t i = 0; i < BUNDLE_TYPES; i++)
+        if (b->types[i].c.tree.count > 0) return true;
+    return b->string == STRING_VALUE;
+}
+
+/* In the tree of cells: of the cell itself, or with a time, of its listing. */
+static struct bytes key_of(struct bundle *b, struct cell_name name, int64_t due_ms)
+{
+    b->key.len = 0;
+    if (due_ms != 0) {
+        buf_put_u8(&b->key, DUE_PART);
+        store_u64be(buf_extend(&b->key, sizeof due_ms), (uint64_t)due_ms);
+    }
+    buf_put_u8(&b->key, (uint8_t)name.type);
+    buf_put(&b->key, name.field.at, name.field.len);
+    return buf_bytes(&b->key);
+}
+
+static struct cell_name name_of(const uint8_t *at, size_t len)
+{
+    return (struct cell_name){at[0], {at + 1, len - 1}};
+}
+
+/* Copies the element's key and value into `room`, and returns when the cell is due. */
+static int64_t read_cell(const struct bundle *b, const struct element *e,
+                         struct buf *room, struct cell_bytes *out)
+{
+    uint64_t due_ms;
+
+    room->len = 0;
+    buf_put(room, e->key.at, e->key.len);
+    if (e->value.at != NULL)
+        buf_put(room, e->value.at, e->value.len);
+    else
+        b->pages.read(b->pages.ctx, b->cells.c.id, e->apart, room);
+    struct cursor in = {room->at + e->key.len, room->at + room->len};
+    check(get_varint(&in, &due_ms) && get_blob(&in, &out->meta));
+    out->value = (struct bytes){in.at, cursor_left(&in)};
+    return (int64_t)due_ms;
+}
+
+bool bundle_get(struct bundle *b, struct cell_name name, struct buf *room,
+                struct cell_bytes *out)
+{
+    struct element e = {0};
+
+    *out = (struct cell_bytes){0};
+    if (name.type == ITEM_STRING && b->string == STRING_NONE) return false;
+    if (!tree_find(&b->cells.c.tree, key_of(b, name, 0), &e)) return false;
+    read_cell(b, &e, room, out);
+    return true;
+}
+
+bool bundle_at(const struct bundle *b, uint64_t rank, struct buf *room,
+               struct cell_name *name, struct cell_bytes *out)
+{
+    struct tree_walk w;
+    struct element e;
+
+    if (rank >= b->cells.c.tree.count) return false;
+    tree_seek_rank(&w, &b->cells.c.tree, rank);
+    const bool found = tree_next(&w, &e) && e.key.at[0] != DUE_PART;
+    if (found) {
+        read_cell(b, &e, room, out);
+        *name = name_of(room->at, e.key.len);
+    }
+    tree_walk_end(&w);
+    return found;
+}
+
+bool bundle_first(const struct bundle *b, enum item_type type, struct bytes from,
+                  struct bytes to, struct buf *field)
+{
+    struct tree_walk w;
+    struct element e;
+
+    tree_seek(&w, &bundle_tree(b, type)->c.tree, from);
+    const bool found = tree_next(&w, &e) && (to.len == 0 || bytes_compare(e.key, to) < 0);
+    field->len = 0;
+    if (found && type == ITEM_ZSET)
+        part_put_field(field, part_member(e.key));
+    else if (found)
+        buf_put(field, e.key.at, e.key.len);
+    tree_walk_end(&w);
+    return found;
+}
+
+bool bundle_due(const struct bundle *b, struct buf *room, struct bundle_due *first)
+{
+    const uint8_t part = DUE_PART;
+    struct tree_walk w;
+    struct element e;
+
+    tree_seek(&w, &b->cells.c.tree, (struct bytes){&part, 1});
+    const bool found = tree_next(&w, &e);
+    if (found) {
+        room->len = 0;
+        buf_put(room, e.key.at + DUE_NAME_AT, e.key.len - DUE_NAME_AT);
+        first->name = name_of(room->at, room->len);
+        first->ms = (int64_t)load_u64be(e.key.at + 1);
+        first->index.v = load_u64le(e.value.at);
+    }
+    tree_walk_end(&w);
+    return found;
+}
+
+/* ---- writing ---- */
+
+/* B3.  Nothing is due before it came here: only then can `settled` speak of it. */
+static void put_cell(struct bundle *b, struct cell_name name, struct cell_bytes cell,
+                     int64_t due_ms)
+{
+    struct tree *cells = &b->cells.c.tree;
+    struct buf room = buf_new(b->mem);
+    struct element e = {0};
+    struct cell_bytes old;
+
+    if (due_ms != 0 && due_ms < b->now.ms) due_ms = b->now.ms;
+    if (tree_find(cells, key_of(b, name, 0), &e)) {
+        const int64_t was_ms = read_cell(b, &e, &room, &old);
+        if (was_ms != 0) tree_remove(cells, key_of(b, name, was_ms));
+    }
+    room.len = 0;
+    buf_put_varint(&room, (uint64_t)due_ms);
+    buf_put_blob(&room, cell.meta);
+    buf_put(&room, cell.value.at, cell.value.len);
+    if (cell.meta.len + cell.value.len > 0)
+        tree_put(cells, key_of(b, name, 0), buf_bytes(&room));
+    else
+        tree_remove(cells, key_of(b, name, 0));
+    if (due_ms != 0) {
+        room.len = 0;
+        buf_put_u64(&room, b->index.v);
+        tree_put(cells, key_of(b, name, due_ms), buf_bytes(&room));
+    }
+    buf_free(&room);
+}
+
+static void note_head(struct bundle_tree *t, const struct reg *r)
+{
+    t->head_time = t->until_ms = 0;
+    for (uint32_t i = 0; i < r->n; i++) {
+        const int64_t ms = (int64_t)load_u64le(r->at[i].value.at);
+
+        if (ms == 0 || ms > t->until_ms) t->until_ms = ms == 0 ? INT64_MAX : ms;
+        if (r->at[i].time > t->head_time) t->head_time = r->at[i].time;
+    }
+}
+
+static int64_t head_due_ms(const struct bundle_tree *t)
+{
+    if (t->until_ms != 0 && t->c.tree.count == 0) return 1; /* at once */
+    return t->until_ms == INT64_MAX ? 0 : t->until_ms;
+}
+
+/* A sum is finite, so a score is a number even if its base is infinite. */
+static struct bytes value_of(enum item_type type, const struct shown *shown,
+                             struct buf *room)
+{
+    const struct bytes base = shown->value != NULL ? shown->value->value
+                                                   : (struct bytes){NULL, 0};
+
+    if (!shown->counts) return base;
+    if (type != ITEM_ZSET)
+        return number_put_sum(room, base, shown->sum) ? buf_bytes(room) : base;
+    const double score = base.len > 0 ? score_load(base.at) : 0;
+    score_store(buf_extend(room, SCORE_BYTES), score + shown->sum.part);
+    return buf_bytes(room);
+}
+
+/* B1; and B3 of the head, when the first element comes or the last one goes. */
+static void show_element(struct bundle *b, struct cell_name name, const struct cell *c)
+{
+    struct bundle_tree *t = &b->types[name.type - ITEM_HASH];
+    struct effect e = {.kind = EFFECT_REMOVE, .type = name.type, .field = name.field};
+    const struct cell_name head = {.type = name.type};
+    const int64_t was_due_ms = head_due_ms(t);
+    struct buf room = buf_new(b->mem);
+    struct cell_bytes bytes;
+    struct shown shown;
+
+    if (cell_shown(c, 0, &shown)) {
+        e.kind = EFFECT_PUT;
+        e.value = value_of(name.type, &shown, &room);
+    }
+    collection_apply(&t->c, name.type, &e);
+    if (head_due_ms(t) != was_due_ms && bundle_get(b, head, &room, &bytes))
+        put_cell(b, head, bytes, head_due_ms(t));
+    buf_free(&room);
+}
+
+void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
+                struct writers *w)
+{
+    struct buf meta = buf_new(b->mem), room = buf_new(b->mem);
+    const struct bytes value = cell_encode(&meta, &room, c, w);
+    int64_t due_ms = cell_due_ms(c, 1);
+
+    if (name.type == ITEM_STRING) {
+        b->string = cell_is_key(c)     ? STRING_VALUE
+                    : cell_is_empty(c) ? STRING_NONE
+                                       : STRING_MARK;
+    } else if (cell_name_is_head(name)) {
+        note_head(&b->types[name.type - ITEM_HASH], &c->reg);
+        due_ms = head_due_ms(bundle_tree(b, name.type));
+    } else {
+        show_element(b, name, c);
+    }
+    put_cell(b, name, (struct cell_bytes){buf_bytes(&meta), value}, due_ms);
+    buf_free(&meta);
+    buf_free(&room);
+}
+
+void bundle_adopt(struct bundle *b, const struct item *item)
+{
+    b->string = item->type == ITEM_MARK ? STRING_MARK : STRING_VALUE;
+    put_cell(b, CELL_STRING, (struct cell_bytes){item->meta, item->value},
+             item->deadline_ms);
+}
+
+/* ---- what comes from other sites ---- */
+
+static bool takes_name(struct cell_name name)
+{
+    const struct effect e = {.kind = EFFECT_REMOVE, .field = name.field};
+
+    if (!bundle_has_type(name.type) || name.field.len > FIELD_MAX) return false;
+    if (cell_name_is_head(name)) return true;
+    if (name.type == ITEM_LIST)
+        return name.field.at[0] == PART_LIST && name.field.len == BUNDLE_PLACE_BYTES;
+    return name.field.at[0] == PART_FIELDS && collection_takes(&e);
+}
+
+static bool takes_value(struct cell_name name, struct bytes value)
+{
+    if (cell_name_is_head(name))
+        return value.len == sizeof(int64_t) && load_u64le(value.at) <= INT64_MAX;
+    if (name.type == ITEM_ZSET)
+        return value.len == SCORE_BYTES && !isnan(score_load(value.at));
+    return name.type != ITEM_SET || value.len == 0;
+}
+
+static bool takes_sums(struct cell_name name)
+{
+    return name.field.len > 0 && (name.type == ITEM_HASH || name.type == ITEM_ZSET);
+}
+
+bool bundle_takes_write(struct cell_name name, const struct write *w)
+{
+    if (!takes_name(name) || w->deadline_ms != 0) return false;
+    if (w->kind == WRITE_PUT && !takes_value(name, w->value)) return false;
+    if (w->kind == WRITE_ADD && !takes_sums(name)) return false;
+    return w->kind != WRITE_DEADLINE && write_is_sound(w, false);
+}
+
+bool bundle_takes_cell(struct cell_name name, const struct cell *c)
+{
+    if (!takes_name(name) || c->reg.deadlines.n + c->row_times.n > 0) return false;
+    for (uint32_t i = 0; i < c->reg.n; i++)
+        if (!takes_value(name, c->reg.at[i].value)) return false;
+    return c->counter.n == 0 || takes_sums(name);
+}

@@ -1,0 +1,259 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Collections at a site.  Whatever a command does to one becomes writes of single cells (data/bundle.h),
+ * and only those travel:
+ *
+ *   of an element   PUT, ADD or REMOVE with its field
+ *   of a head       PUT of ITEM_MARK, or REMOVE, without a field
+ *   meta            u8 type, then what the write saw (crdt/cell.h)
+ *
+ * So DEL names each element.  One effect with the site's vector would not do: a vector does not say how
+ * much of a counter was seen.  For the same reason an expired collection is removed by writes.
+ *
+ * In an entry without a stamp, a REMOVE has its cell forget.  Its meta is u8 type, i64 settled time. */
+#include "shard/site.h"
+#include "store/bundles.h"
+
+enum { FORGET_CELLS = 16 }; /* in one entry */
+
+/* ---- one write ---- */
+
+bool site_is_of_bundle(const struct effect *e)
+{
+    return e->field.len > 0 || e->kind == EFFECT_REMOVE || e->type == ITEM_MARK;
+}
+
+/* Takes the type off what the write saw. */
+static struct cell_name name_of(const struct effect *e, struct write *w)
+{
+    if (!site_is_of_bundle(e)) return CELL_STRING;
+    w->seen = (struct bytes){e->meta.at + 1, e->meta.len - 1};
+    return (struct cell_name){e->meta.at[0], e->field};
+}
+
+bool site_bundle_takes(const struct effect *e, struct write w)
+{
+    if (e->meta.len == 0) return false;
+    const struct cell_name name = name_of(e, &w);
+    return bundle_takes_write(name, &w);
+}
+
+static struct cell *load(struct site *site, struct bundle *b, struct cell_name name)
+{
+    struct cell *c = name.type == ITEM_STRING ? &site->cell : &site->element;
+    struct cell_bytes bytes;
+
+    site->has_found = false;
+    (void)bundle_get(b, name, &site->packed, &bytes);
+    check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), c));
+    return c;
+}
+
+/* Members and heads have no value to lose, and a score is no text to be listed. */
+static bool has_text(struct cell_name name)
+{
+    return !cell_name_is_head(name) && name.type != ITEM_SET && name.type != ITEM_ZSET;
+}
+
+void site_bundle_join(struct shard *s, struct log_index index, const struct effect *e,
+                      struct write w, bool again)
+{
+    const struct cell_name name = name_of(e, &w);
+    struct store_bundle sb;
+    struct clash clash;
+
+    store_bundle_open(&sb, s->store, e->key, index, s->site->now);
+    struct cell *c = load(s->site, &sb.bundle, name);
+    if (s->config.bugs.removes_all && e->kind == EFFECT_REMOVE) c->reg.n = 0;
+    check(cell_write(c, &w, &clash)); /* site_bundle_takes() */
+    if (clash.any && !again && has_text(name)) site_clash(s, e->key, &c->reg, &clash);
+    bundle_put(&sb.bundle, name, c, causal_writers(s->site->causal));
+    store_bundle_stage(&sb);
+}
+
+/* An own write: `e` has all but key, field and meta. */
+static void write_cell(struct shard *s, struct store_bundle *sb, struct cell_name name,
+                       struct effect e)
+{
+    struct site *site = s->site;
+    struct cell *c = load(site, &sb->bundle, name);
+
+    e.flags = 0;
+    e.key = sb->key;
+    e.field = name.field;
+    site->seen.len = 0;
+    if (name.type != ITEM_STRING) buf_put_u8(&site->seen, (uint8_t)name.type);
+    struct write w = site_see(s, c, &e);
+    (void)name_of(&e, &w);
+    check(cell_write(c, &w, NULL));
+    bundle_put(&sb->bundle, name, c, causal_writers(site->causal));
+    shard_log(s, &e);
+}
+
+/* ---- what commands emit ---- */
+
+static void write_head(struct shard *s, struct store_bundle *sb, enum item_type type,
+                       int64_t deadline_ms)
+{
+    uint8_t value[sizeof deadline_ms];
+    const struct effect e = {
+        .kind = EFFECT_PUT, .type = ITEM_MARK, .value = {value, sizeof value}};
+
+    store_u64le(value, (uint64_t)deadline_ms);
+    write_cell(s, sb, (struct cell_name){.type = type}, e);
+}
+
+/* The elements of a range as EFFECT_CUT has it, at most so many. */
+static void remove_range(struct shard *s, struct store_bundle *sb, enum item_type type,
+                         const struct effect *cut, uint64_t most)
+{
+    struct buf field = buf_new(s->config.mem);
+
+    while (most-- > 0 && bundle_first(&sb->bundle, type, cut->field, cut->value, &field))
+        write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)},
+                   (struct effect){.kind = EFFECT_REMOVE});
+    buf_free(&field);
+}
+
+/* The head goes last: until then its deadline hides what is left. */
+static void remove_type(struct shard *s, struct store_bundle *sb, enum item_type type,
+                        uint64_t most)
+{
+    const struct bundle *b = &sb->bundle;
+
+    if (bundle_count(b, type) > 0) remove_range(s, sb, type, &(struct effect){0}, most);
+    if (bundle_count(b, type) == 0 && bundle_tree(b, type)->until_ms != 0)
+        write_cell(s, sb, (struct cell_name){.type = type},
+                   (struct effect){.kind = EFFECT_REMOVE});
+}
+
+/* A write removes all that its client was not shown: other types, and what is over. */
+static void remove_but(struct shard *s, struct store_bundle *sb, enum item_type kept,
+                       uint64_t most)
+{
+    if (kept != ITEM_STRING && sb->bundle.string == STRING_VALUE)
+        write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_CLEAR});
+    for (enum item_type type = ITEM_HASH; bundle_has_type(type); type++)
+        if (type != kept) remove_type(s, sb, type, most);
+}
+
+/* Sites choose the same places in a list, so a new one ends in the dot of its entry. */
+static void write_element(struct shard *s, struct store_bundle *sb, enum item_type type,
+                          const struct effect *e)
+{
+    enum { DOT_AT = BUNDLE_PLACE_BYTES - sizeof(struct dot) };
+    struct cell_name name = {type, e->field};
+    uint8_t place[BUNDLE_PLACE_BYTES];
+
+    if (type == ITEM_LIST && e->field.len != sizeof place) {
+        check(e->field.len == DOT_AT);
+        site_put_stamp(s);
+        memcpy(place, e->field.at, DOT_AT);
+        store_u64be(place + DOT_AT, s->site->stamp.dot.writer);
+        store_u64be(place + DOT_AT + sizeof(uint64_t), s->site->stamp.dot.n);
+        name.field = (struct bytes){place, sizeof place};
+    }
+    write_cell(s, sb, name, *e);
+}
+
+enum item_type site_shown_type(const struct shard *s, struct item item)
+{
+    return meta_is_bundle(item.meta) && bundle_show(&item, s->site->now.ms) ? item.type
+                                                                            : ITEM_STRING;
+}
+
+/* It is staged even where the request stands: a commit would move the pages of collections that the
+ * command has open. */
+void site_bundle_emit(struct shard *s, const struct effect *e, const struct item *item)
+{
+    const enum item_type shown = site_shown_type(s, *item);
+    const enum item_type type = e->type != ITEM_NONE ? e->type : shown;
+    const bool clears = e->kind == EFFECT_CLEAR && !e->by_context;
+    const bool begins = type != shown && type != ITEM_STRING;
+    struct store_bundle sb;
+
+    store_bundle_open(&sb, s->store, e->key, s->next_index, s->site->now);
+    remove_but(s, &sb, clears || begins ? ITEM_NONE : type,
+               clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX);
+    if (clears)
+        s->cleared = s->next_index;
+    else if (type == ITEM_STRING)
+        write_cell(s, &sb, CELL_STRING, *e);
+    else if (e->kind == EFFECT_DEADLINE)
+        write_head(s, &sb, type, e->deadline_ms);
+    else if (e->kind == EFFECT_CUT)
+        remove_range(s, &sb, type, e, UINT64_MAX);
+    else
+        write_element(s, &sb, type, e);
+    if (begins) write_head(s, &sb, type, 0);
+    store_bundle_stage(&sb);
+}
+
+/* ---- forgetting ---- */
+
+static void forget(struct site *site, struct bundle *b, const struct effect *e)
+{
+    const struct cell_name name = {e->meta.at[0], e->field};
+    struct cell *c = load(site, b, name);
+
+    cell_forget(c, (int64_t)load_u64le(e->meta.at + 1));
+    bundle_put(b, name, c, causal_writers(site->causal));
+}
+
+void site_bundle_forget_again(struct shard *s, struct log_index index,
+                              const struct effect *e)
+{
+    struct store_bundle sb;
+
+    store_bundle_open(&sb, s->store, e->key, index, s->site->now);
+    forget(s->site, &sb.bundle, e);
+    store_bundle_stage(&sb);
+    store_commit(s->store, index);
+}
+
+static bool next_due(const struct bundle *b, struct settled settled, struct buf *room,
+                     struct bundle_due *due)
+{
+    return bundle_due(b, room, due) && due->ms < settled.time_ms &&
+           due->index.v <= settled.index.v;
+}
+
+static void forget_cells(struct shard *s, struct store_bundle *sb, struct settled settled,
+                         struct buf *room)
+{
+    uint8_t meta[1 + sizeof(int64_t)];
+    struct effect e = {
+        .kind = EFFECT_REMOVE, .key = sb->key, .meta = {meta, sizeof meta}};
+    struct bundle_due due;
+
+    store_u64le(meta + 1, (uint64_t)settled.time_ms);
+    for (uint32_t n = 0; n < FORGET_CELLS; n++) {
+        if (!next_due(&sb->bundle, settled, room, &due) || cell_name_is_head(due.name))
+            return;
+        meta[0] = (uint8_t)due.name.type;
+        e.field = due.name.field;
+        forget(s->site, &sb->bundle, &e);
+        shard_log(s, &e);
+    }
+}
+
+bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settled)
+{
+    struct buf room = buf_new(s->config.mem);
+    struct store_bundle sb;
+    struct bundle_due due;
+
+    store_bundle_open(&sb, s->store, key, s->next_index, s->site->now);
+    const bool any = next_due(&sb.bundle, settled, &room, &due);
+    if (any && cell_name_is_head(due.name))
+        remove_type(s, &sb, due.name.type, FORGET_CELLS);
+    else if (any)
+        forget_cells(s, &sb, settled, &room);
+    if (sb.was_key && !bundle_is_key(&sb.bundle) && s->config.counts != NULL)
+        s->config.counts->expired++;
+    if (any)
+        store_bundle_stage(&sb);
+    else
+        bundle_close(&sb.bundle);
+    buf_free(&room);
+    return any;
+}

@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Hashes, sets, sorted sets and lists that every server writes (MODE multi)."""
+import time
+
+import pytest
+
+from cluster import Cluster, run, wait_until
+from sites import ARGS, alone, create, meet, outlive_logs
+from test_collections import KEYS, Draw, hashes, lists, others, sets, settled, zsets
+from wire import Conn, Error, text
+
+# What all have heard; what servers A, B and C write apart, in the order of time; what all show.
+ROWS = {
+    "fields": ("HSET k a 1 b 1", "A HSET k a 2; B HSET k b 3; C HSET k a 4", "hash a 4 b 3"),
+    "field beats HDEL": ("HSET k a 1 b 1", "A HSET k a 2; B HDEL k a", "hash a 2 b 1"),
+    "HINCRBY": ("HSET k a 10", "A HINCRBY k a 1; B HINCRBYFLOAT k a 0.5", "hash a 11.5"),
+    "HSET resets": ("HINCRBY k a 5", "A HINCRBY k a 2; B HSET k a 100", "hash a 102"),
+    "add wins": ("SADD k a b c", "A SADD k a; B SREM k a b", "set a c"),
+    "emptied by two": ("SADD k a b", "A SREM k a; B SREM k b", "none"),
+    "DEL": ("SADD k a b", "A SADD k c; B DEL k", "set c"),
+    "O4": ("SADD p a; SADD q a n", "A SINTERSTORE k p q; B SADD p n", "set a"),
+    "RENAME": ("SADD p a", "A RENAME p k; B SADD p b; C SADD k c", "set a c"),
+    "ZINCRBY": ("ZADD k 1 a 5 b", "A ZINCRBY k 3 a; B ZINCRBY k 3 a", "zset b 5 a 7"),
+    "same score": ("ZADD k 1 a 2 b", "A ZADD k 1 a; B ZPOPMIN k", "zset a 1 b 2"),
+    "new season": ("ZINCRBY k 5 a; ZINCRBY k 9 b", "A ZINCRBY k 2 a; B DEL k", "zset a 2"),
+    "infinities": ("", "A ZINCRBY k inf a; B ZINCRBY k -inf a", "zset a -inf"),
+    "pushes": ("RPUSH k m", "A RPUSH k x; B RPUSH k x; C LPUSH k l", "list l m x x"),
+    "pops": ("RPUSH k a b c", "A LPOP k; B LPOP k", "list b c"),
+    "types": ("", "A HSET k a 1; B SADD k b; C SET k c", "set b"),
+    "SET": ("HSET k a 1", "A SET k text; B HDEL k a", "string text"),
+    "longest": ("SADD k a", "A EXPIRE k 2000; B EXPIRE k 1000; C SADD k b", "set a b EX 2000"),
+    "extended": ("SADD k a", "A PEXPIRE k 1; B EXPIRE k 1000", "set a EX 1000"),
+    "begun anew": ("HINCRBY k a 5; PEXPIRE k 1", "A HINCRBY k a 1; B HINCRBY k a 1", "hash a 2"),
+    "MP14": ("HSET k a 1; EXPIRE k 900", "A DEL k; A HSET k n 1; B EXPIRE k 500", "hash n 1"),
+}
+READS = {"hash": ["HGETALL"], "set": ["SMEMBERS"], "zset": ["ZRANGE", 0, -1, "WITHSCORES"],
+         "list": ["LRANGE", 0, -1], "string": ["MGET"], "none": ["SMEMBERS"]}
+
+
+def shown(c, key):
+    kind, ttl = c("TYPE", key), c("TTL", key)
+    name, *rest = READS[kind]
+    words = settled([name], c(name, key, *rest))
+    if kind == "hash":
+        words = [word for pair in words for word in pair]
+    lives = [f"EX {-(-ttl // 1000) * 1000}"] if ttl > 0 else []
+    return " ".join([kind, *(str(text(word)) for word in words), *lives])
+
+
+def write(server, row, line):
+    reply = server.ask(*(f"m:{row}:{w}" if w in ("k", "p", "q") else w for w in line.split()))
+    assert not isinstance(reply, Error), (row, line, reply)
+
+
+def expect_rows(server):
+    with server.conn() as c:
+        assert {row: shown(c, f"m:{row}:k") for row in ROWS} == {r: ROWS[r][2] for r in ROWS}
+        assert c("ZCOUNT", "m:board", 3, 3) == 3000
+        assert c("HGET", "m:large", "f") == b"x" * 1_500_000
+
+
+def write_apart(cluster):
+    for row, (before, _, _) in ROWS.items():
+        for line in filter(None, before.split("; ")):
+            write(cluster[0], row, line)
+    meet(cluster, ["m"])
+    alone(cluster)
+    for step in range(3):
+        time.sleep(0.2)  # more than the servers' clocks differ
+        for row, (_, apart, _) in ROWS.items():
+            for line in apart.split("; ")[step:step + 1]:
+                write(cluster["ABC".index(line[0])], row, line[2:])
+    for server in cluster:
+        with server.conn() as c:
+            c.pipeline([("ZINCRBY", "m:board", 1, i) for i in range(3000)])
+            c("HSET", "m:large", "f", "x" * 1_500_000)
+
+
+@pytest.mark.parametrize("by", ["logs", pytest.param("states", marks=pytest.mark.long)])
+def test_what_was_written_apart_survives_kills_and_a_backup(make_cluster, tmp_path, by):
+    cluster = make_cluster(3, args=(*ARGS[:2], "--request-timeout", "30s"), partitions=True)
+    create(cluster, "m")
+    write_apart(cluster)
+    cluster[1].kill9()
+    cluster.restart(cluster[1])
+    if by == "states":
+        outlive_logs(cluster, ["m"])
+    cluster.heal()
+    meet(cluster, ["m"], 90)
+    for server in cluster:
+        expect_rows(server)
+        assert by == "logs" or int(server.info()["snapshots_installed"]) > 0
+    cluster.wait_equal_digests("m")
+
+    copy = make_cluster(1)[0]
+    for verb, server in ("backup", cluster[0]), ("restore", copy):
+        done = run(verb, str(tmp_path / "copy"), "--server", f"127.0.0.1:{server.port}")
+        assert done.returncode == 0, done.stderr
+    expect_rows(copy)
+
+    assert cluster[0].ask("SREM", "m:types:k", "b") == 1  # and the types that it hid
+    assert cluster[0].ask("EXISTS", "m:types:k") == 0
+    assert cluster[2].ask("FLUSHALL") == "OK"
+    wait_until(lambda: all(server.ask("DBSIZE") == 0 for server in cluster), what="all is gone")
+
+
+@pytest.fixture(scope="module")
+def site():
+    with Cluster(1, args=("--request-timeout", "60s")) as cluster:
+        for conflict in "crdt", "lww":
+            create(cluster, conflict, "CONFLICT", conflict)
+        create(cluster, "strict", "STRICT", "yes")
+        with cluster[0].conn(timeout=60) as c:
+            yield c
+
+
+@pytest.mark.parametrize("keyspace,names", [("crdt", 6), ("crdt", 400), ("lww", 40)])
+@pytest.mark.parametrize("kind", [hashes, sets, zsets, lists])
+def test_one_writer_is_answered_as_by_redis(site, redis_port, kind, keyspace, names):
+    draw = Draw(f"{kind.__name__} {names}", names)
+    commands = [["FLUSHALL"]]
+    while len(commands) < 1500:
+        command = (others if draw.r.random() < 0.08 else kind)(draw, draw.r.choice(KEYS))
+        # Increments are summed before they meet the base, so those near 2^53 round otherwise.
+        if command[0] != "LINSERT" and not any(w.isdigit() and len(w) > 15 for w in command):
+            commands.append([f"{keyspace}:{w}" if w in KEYS else w for w in command])
+    with Conn(redis_port) as redis:
+        # A wrong number of keys makes keys of options, and those are of another keyspace.
+        taken = [(command, reply) for command, reply in zip(commands, site.pipeline(commands))
+                 if not (isinstance(reply, Error) and reply.code == "CROSSSLOT")]
+        assert len(taken) > 1400
+        for (command, ours), its in zip(taken, redis.pipeline([c for c, _ in taken])):
+            assert settled(command, ours) == settled(command, its), command
+        for key in KEYS:
+            assert shown(site, f"{keyspace}:{key}") == shown(redis, f"{keyspace}:{key}")
+
+
+def test_what_cannot_be_merged_is_refused_and_changes_nothing(site):
+    assert site.pipeline([("RPUSH", "crdt:l", "a"), ("HSET", "crdt:h", "f", 1)]) == [1, 1]
+    for code, *command in [
+        ("MODE", "LINSERT", "crdt:l", "BEFORE", "a", "b"),
+        ("MODE", "EVAL", "return redis.pcall('LINSERT', KEYS[1], 'AFTER', 'a', 'b')", 1, "crdt:l"),
+        ("MODE", "HSET", "crdt:h", "g", 1, "f", "x" * (8 * 2**20 + 1)),
+        ("MODE", "HSETNX", "strict:h", "f", 1),
+        ("WRONGTYPE", "VGET", "crdt:h"),
+        ("WRONGTYPE", "VSET", "crdt:h", "", "v"),
+    ]:
+        reply = site(*command)
+        assert isinstance(reply, Error) and str(reply).startswith(code), (command[0], reply)
+    stopped = site("EVAL", "redis.call('DEL', KEYS[1]) while true do end", 1, "crdt:h")
+    assert isinstance(stopped, Error)
+    assert (shown(site, "crdt:l"), shown(site, "crdt:h")) == ("list a", "hash f 1")
+
+
+def test_a_large_collection_goes_by_its_deadline_and_not_by_del(site):
+    keys = site("DBSIZE")
+    for first in range(0, 51_000, 1000):
+        assert site("SADD", "crdt:large", *range(first, first + 1000)) == 1000
+    for command in ("DEL", "crdt:large"), ("SET", "crdt:large", 1):
+        assert "at most 50000 elements" in str(site(*command))
+    assert site("PEXPIRE", "crdt:large", 1) == 1
+    wait_until(lambda: site("DBSIZE") == keys, 120, "it is freed")

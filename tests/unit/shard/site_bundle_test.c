@@ -1,0 +1,242 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Collections at the sites of a multi-master shard.  The laws of their cells are in tests/unit/crdt. */
+#include <math.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "data/collection.h"
+#include "mem_test_alloc.h"
+#include "shard/shard_world.h"
+#include "shard/site.h"
+
+static struct shards *three_sites(void)
+{
+    static struct policy crdt;
+
+    crdt = policy_default(MODE_MULTI);
+    return shards_new_sites(3, &crdt);
+}
+
+__attribute__((format(printf, 3, 4))) static const char *ask(struct shards *w,
+                                                             uint32_t id,
+                                                             const char *format, ...)
+{
+    char line[4000];
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(line, sizeof line, format, args);
+    va_end(args);
+    shards_expect(w, id, line, NULL);
+    return (const char *)w->reply.at;
+}
+
+static void part(struct shards *w, bool cut)
+{
+    shards_run(w, 500);
+    for (uint32_t id = 1; id <= w->n; id++) {
+        shards_isolate(w, id, cut);
+        w->cut[id][id] = false;
+    }
+    shards_run(w, cut ? 0 : 20000);
+}
+
+static void forget(struct shards *w, uint32_t sites)
+{
+    for (int i = 0; i < 40; i++) {
+        shards_run(w, 500);
+        for (uint32_t id = 1; id <= sites; id++)
+            (void)shard_expire(w->at[id].shard, w->wall, w->now);
+    }
+}
+
+static void expect_digests_equal(struct shards *w)
+{
+    for (uint32_t id = 2; id <= w->n; id++)
+        assert_int_equal(shards_digest(w, id), shards_digest(w, 1));
+}
+
+static void expect_nothing_stored(struct shards *w)
+{
+    const struct key_place keys = {0}, pages = {(uint64_t)PLACE_PAGE << KEY_PLACE_BITS};
+    struct key_place at;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t id = 1; id <= w->n; id++) {
+        struct store *store = shard_store(w->at[id].shard);
+        assert_false(store_walk_all(store, keys, 0, &at, &key, &item));
+        assert_false(store_walk_all(store, pages, 0, &at, &key, &item));
+        assert_int_equal(store_count(store), 0);
+    }
+}
+
+/* Larger than a table, so the join is written in several checkpoints. */
+static void outlive_logs(struct shards *w)
+{
+    for (uint32_t id = 1; id <= 2; id++) {
+        for (int i = 0; i < 400; i++)
+            ask(w, id, "HSET much %u.%d %03500d", id, i, i);
+        shard_want_checkpoint(w->at[id].shard);
+        shards_run(w, 1000);
+    }
+}
+
+static const char *const writes[][2] = {
+    {"EXISTS", ""},     {"HSET", "a 1 b 2"}, {"HINCRBY", "a 3"}, {"SADD", "a b"},
+    {"ZINCRBY", "2 a"}, {"RPUSH", "a b"},    {"SET", "5"},       {"HDEL", "a"},
+    {"ZADD", "1 a"},    {"LPOP", ""},        {"DEL", ""},        {"PEXPIRE", "100"},
+};
+enum {
+    FIRSTS = 7,
+    WRITES = sizeof writes / sizeof *writes,
+    KEYS = FIRSTS * WRITES * WRITES
+};
+
+static void write_nth(struct shards *w, uint32_t id, uint32_t key, uint32_t n)
+{
+    ask(w, id, "%s k%u %s", writes[n][0], key, writes[n][1]);
+}
+
+/* Each pair of writes after each beginning.  Sites 1 and 2 meet them in opposite orders. */
+static void play_pairs(bool by_state, struct buf *shown)
+{
+    struct shards *w = three_sites();
+
+    for (uint32_t k = 0; k < KEYS; k++)
+        write_nth(w, 3, k, k / WRITES / WRITES);
+    part(w, true);
+    for (uint32_t id = 1; id <= 2; id++) {
+        for (uint32_t k = 0; k < KEYS; k++)
+            write_nth(w, id, k, (id == 1 ? k : k / WRITES) % WRITES);
+        shards_run(w, 500);
+    }
+    if (by_state) outlive_logs(w);
+    part(w, false);
+    forget(w, 1);
+    expect_digests_equal(w);
+    for (uint32_t id = 1; id <= w->n; id++) {
+        assert_int_equal(w->at[id].counts.snapshots_installed > 0, by_state);
+        assert_string_equal(ask(w, id, "HLEN much"), by_state ? ":800\r\n" : ":0\r\n");
+        for (uint32_t k = 0; k < KEYS; k++) {
+            ask(w, id, "DUMP k%u", k);
+            buf_put(&shown[id - 1], w->reply.at, w->reply.len);
+        }
+    }
+    while (ask(w, 2, "FLUSHALL")[0] != '+')
+        shards_run(w, 100);
+    forget(w, w->n);
+    expect_nothing_stored(w);
+    shards_free(w);
+}
+
+static void writes_commute_and_a_join_is_as_good_as_the_logs(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct buf shown[6];
+    (void)state;
+
+    for (int i = 0; i < 6; i++)
+        shown[i] = buf_new(&mem);
+    play_pairs(false, shown);
+    play_pairs(true, shown + 3);
+    for (int i = 6; i-- > 0;) {
+        assert_true(bytes_equal(buf_bytes(&shown[i]), buf_bytes(&shown[0])));
+        buf_free(&shown[i]);
+    }
+}
+
+static void a_digest_tells_of_one_element(void **state)
+{
+    struct shards *w = three_sites();
+    (void)state;
+
+    for (int i = 0; i < 300; i++)
+        ask(w, 1 + (uint32_t)i % 3, "ZINCRBY board 1 player%d", i);
+    part(w, true);
+    expect_digests_equal(w);
+    ask(w, 1, "ZINCRBY board 1 player0");
+    assert_in_range(w->at[1].shard->entry.len, 1, 120); /* whatever the size of the set */
+    assert_int_not_equal(shards_digest(w, 1), shards_digest(w, 2));
+    shards_free(w);
+}
+
+static uint64_t stored_bytes(struct shards *w, uint32_t id)
+{
+    struct item item;
+
+    assert_true(store_find(shard_store(w->at[id].shard), BYTES_OF("board"), &item));
+    return item.value.len;
+}
+
+/* B3 */
+static void a_collection_that_never_rests_forgets_and_so_does_a_start(void **state)
+{
+    struct shards *w = three_sites();
+    (void)state;
+
+    ask(w, 1, "ZINCRBY board 1 stays");
+    ask(w, 1, "ZINCRBY board 1 %0300d", 0);
+    ask(w, 1, "ZREM board %0300d", 0);
+    assert_true(stored_bytes(w, 1) > 300);
+    for (int i = 0; i < 100; i++) {
+        ask(w, 1, "ZINCRBY board 1 stays");
+        (void)shard_expire(w->at[1].shard, w->wall, w->now);
+        shards_run(w, 100);
+    }
+    assert_true(stored_bytes(w, 1) < 300);
+    shards_crash(w, 1);
+    shards_start(w, 1, false);
+    shards_run(w, 3000);
+    assert_true(stored_bytes(w, 1) < 300);
+    assert_string_equal(ask(w, 1, "ZSCORE board stays"), "$3\r\n101\r\n");
+    expect_digests_equal(w);
+    shards_free(w);
+}
+
+static bool takes(uint8_t type, struct bytes field, struct write w)
+{
+    const struct effect e = {.kind = EFFECT_REMOVE, .field = field, .meta = {&type, 1}};
+
+    return site_bundle_takes(&e, w);
+}
+
+static void writes_that_no_command_makes_are_refused(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct buf name = buf_new(&mem);
+    uint8_t score[SCORE_BYTES];
+    const struct write put = {.kind = WRITE_PUT, .value = {score, sizeof score}};
+    const struct write empty = {.kind = WRITE_PUT};
+    (void)state;
+
+    part_put_field(&name, BYTES_OF("a"));
+    const struct bytes field = buf_bytes(&name), head = {NULL, 0};
+    score_store(score, 1);
+    assert_true(takes(ITEM_ZSET, field, put));
+    assert_false(takes(ITEM_ZSET, field, empty));
+    assert_false(takes(ITEM_ZSET, head, empty));
+    assert_false(takes(ITEM_ZSET, BYTES_OF("\2a"), put));
+    assert_false(takes(ITEM_SET, field, put));
+    assert_false(takes(ITEM_LIST, field, put));
+    assert_false(takes(ITEM_STRING, field, put));
+    assert_false(takes(ITEM_TYPE_END, field, put));
+    assert_false(takes(ITEM_HASH, field, (struct write){.kind = WRITE_ADD}));
+    assert_false(
+        takes(ITEM_HASH, field, (struct write){.kind = WRITE_PUT, .deadline_ms = 1}));
+    assert_false(site_bundle_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty));
+    score_store(score, NAN);
+    assert_false(takes(ITEM_ZSET, field, put));
+    buf_free(&name);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(writes_commute_and_a_join_is_as_good_as_the_logs),
+        cmocka_unit_test(a_digest_tells_of_one_element),
+        cmocka_unit_test(a_collection_that_never_rests_forgets_and_so_does_a_start),
+        cmocka_unit_test(writes_that_no_command_makes_are_refused),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -903,6 +903,22 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww"},
     },
     {
+        .name = "multi-types", .about = "three sites that write the same collections, are away for long, "
+                                        "and are killed within checkpoints",
+        .machines = 3, .shards = 1, .storm_ms = 25000, .scorers = true,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 2, 6, 500, 12000, 0, 0}, {FAULT_CUT, 0, 3, 200, 4000, 0, 0},
+            {FAULT_KILL, 0, 3, 100, 8000, 0, 0}, {FAULT_POWER, 0, 3, 50, 3000, 0, 0},
+            {FAULT_KILL_HALVED, 2, 6, 50, 1000, 0, 1}, {FAULT_LOST, 0, 1, 50, 5000, 0, 0},
+        },
+        .marks = {MARK_scored, MARK_links_cut, MARK_clashes, MARK_states, MARK_halves},
+        .n_marks = 5,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT crdt DURABILITY memory",
+                     "MODE multi CONFLICT lww"},
+    },
+    {
         .name = "multi-joins", .about = "one site under load grows to three, of five servers",
         .machines = 5, .shards = 1, .storm_ms = 25000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_START_ALONE | PLAN_SNAPSHOTS,

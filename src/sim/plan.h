@@ -157,6 +157,7 @@ struct plan {
     bool hearers; /* clients that listen to a channel: hearer.h */
     uint32_t net_us_low, net_us_high;
     uint32_t sync_us_low, sync_us_high;
+    bool scorers; /* clients that write collections at all sites: scorer.h */
     struct plan_fault faults[PLAN_FAULTS_MAX];
     enum mark marks[PLAN_MARKS_MAX]; /* to be reached over the plan's seeds */
     uint32_t n_marks;

@@ -93,6 +93,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(once, "requests with an id answered")                                           \
     MARK(forgotten, "request ids forgotten for their age")                               \
     MARK(states, "states that a site has taken from another")                            \
+    MARK(scored, "writes of collections that a site has answered")                       \
     MARK(clashes, "writes that came to a site beside others that they had not seen")     \
     MARK(resumed, "sessions resumed elsewhere")                                          \
     MARK(sessions_lost, "sessions told that what they saw is lost")                      \

@@ -20,6 +20,7 @@
 #include "sim/minder.h"
 #include "sim/prober.h"
 #include "sim/roam.h"
+#include "sim/scorer.h"
 #include "sim/taker.h"
 
 enum { JOBS_MAX = 64 };
@@ -109,6 +110,7 @@ static void storm(struct world *w)
     clients_begin(w);
     roamers_begin(w);
     taker_begin(w);
+    scorers_begin(w);
     holder_begin(w);
     probers_begin(w);
     minder_begin(w);

@@ -33,7 +33,9 @@ uint32_t sites_key(struct sites *s, struct bytes name)
     s->keys = rows_open(&s->world->mem, s->keys, &s->n_keys, &s->keys_cap, s->n_keys,
                         sizeof *s->keys);
     struct site_key *k = &s->keys[s->n_keys - 1];
+    *k = (struct site_key){0};
     snprintf(k->name, sizeof k->name, "%.*s", (int)name.len, (const char *)name.at);
+    k->has_elements = strncmp(k->name, "own:c", 5) == 0;
     k->counts = strncmp(k->name, "own:n", 5) == 0;
     k->is_ours = k->counts || strncmp(k->name, "own:t", 5) == 0;
     return s->n_keys - 1;
@@ -114,6 +116,10 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
     struct sight seen = s->logs[machine].seen;
     struct oracle_item item;
 
+    if (s->keys[key].has_elements) {
+        sites_tell_element(s, key, entry, e);
+        return;
+    }
     sites_say(s, machine, e);
     seen.n[w->writer] = (uint16_t)w->n; /* also what the entry has done before */
     (void)sites_shown(s, key, &seen, now_ms, &item, &s->text);
@@ -344,6 +350,20 @@ static bool is_whole(const struct sites *s, const struct sight *seen)
     return true;
 }
 
+/* A state may have been on its way when the only site that had its entries lost them. */
+static void find_again(struct sites *s, const struct sight *seen)
+{
+    for (uint32_t entry = 0; entry < s->n_entries; entry++) {
+        const struct oracle_write *w = oracle_write(s->oracle, entry);
+        const uintptr_t named = (uintptr_t)hmap_find(&s->names, name_of(w->writer, w->n));
+
+        if (s->entries[entry].gone && named == entry + 1 &&
+            w->last <= seen->n[w->writer] &&
+            s->logs[s->entries[entry].machine].seen.n[w->writer] < w->n)
+            oracle_lose(s->oracle, entry, false);
+    }
+}
+
 /* Y1, by the site's own word.  It says more than its log when it has just taken the state of another
  * site. */
 static void check_vector(struct sites *s, uint32_t machine, const struct shard *shard)
@@ -370,6 +390,7 @@ static void check_vector(struct sites *s, uint32_t machine, const struct shard *
     world_say(s->world, "     s%" PRIu32 " has taken a state, its log ends at %" PRIu32,
               machine + 1, log->n);
     log->taken = log->seen = says;
+    find_again(s, &says);
 }
 
 /* ---- after a turn ---- */

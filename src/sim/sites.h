@@ -63,6 +63,9 @@ struct ask {
     uint32_t entry; /* of the oracle, + 1; 0: it is in no log */
 };
 
+/* Keys "own:c..." have elements.  A score grows by this much, since no effect shows it. */
+enum { SITES_SCORE_STEP = 7 };
+
 struct sites *sites_new(struct world *w); /* NULL: the plan has none */
 /* False: it is no site.  Each site leads alone, so the checks of checks.h are not for them. */
 bool sites_after_turn(struct world *w, uint32_t machine, struct shard *s);

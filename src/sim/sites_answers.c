@@ -22,13 +22,13 @@ bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
 
 /* ---- Y3 ---- */
 
-static bool ask_site(struct sites *s, struct shard *shard, enum command_id id,
-                     const char *key, struct answer_read *out)
+bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
+                    const char *key, struct bytes arg, struct answer_read *out)
 {
     const struct command *command = command_row(id);
-    const struct bytes args[2] = {bytes_of_str(command->name), bytes_of_str(key)};
+    const struct bytes args[] = {bytes_of_str(command->name), bytes_of_str(key), arg};
     const struct bytes *const all = args;
-    const uint32_t n_args = 2;
+    const uint32_t n_args = arg.len > 0 ? 3 : 2;
     const struct shard_request request = {
         .commands = &command,
         .args = &all,
@@ -68,8 +68,8 @@ static bool same_values(const struct oracle_item *item, const struct answer_read
     return n == different;
 }
 
-static void fail_look(struct sites *s, uint32_t machine, const char *key,
-                      const char *command, const struct answer_read *got)
+void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
+                     const char *command, const struct answer_read *got)
 {
     const struct answer_part *p = &got->parts[got->n - 1];
 
@@ -84,6 +84,11 @@ static void fail_look(struct sites *s, uint32_t machine, const char *key,
 
 void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key)
 {
+    if (s->keys[key].has_elements) {
+        (void)sites_look_at_elements(s, machine, shard, key);
+        return;
+    }
+    const struct bytes none = {NULL, 0};
     const char *const name = s->keys[key].name;
     struct oracle_item item;
     struct answer_read got;
@@ -91,22 +96,23 @@ void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint3
                                    &s->text);
     const int64_t until_ms = !there ? -2 : item.deadline_ms == 0 ? -1 : item.deadline_ms;
 
-    if (!ask_site(s, shard, COMMAND_GET, name, &got)) return;
+    if (!sites_ask_site(s, shard, COMMAND_GET, name, none, &got)) return;
     const struct answer_part *value = &got.parts[0];
     if (there ? value->type != '$' || !bytes_equal(value->b, buf_bytes(&s->text))
               : value->type != '_')
-        fail_look(s, machine, name, "GET", &got);
-    if (!ask_site(s, shard, COMMAND_PEXPIRETIME, name, &got)) return;
+        sites_fail_look(s, machine, name, "GET", &got);
+    if (!sites_ask_site(s, shard, COMMAND_PEXPIRETIME, name, none, &got)) return;
     s->text.len = 0;
     buf_putf(&s->text, "%" PRId64, until_ms);
-    if (got.parts[0].n != until_ms) fail_look(s, machine, name, "PEXPIRETIME", &got);
+    if (got.parts[0].n != until_ms)
+        sites_fail_look(s, machine, name, "PEXPIRETIME", &got);
     if (s->lww || s->merges || s->keys[key].counts || !there) return;
-    if (!ask_site(s, shard, COMMAND_VGET, name, &got)) return;
+    if (!sites_ask_site(s, shard, COMMAND_VGET, name, none, &got)) return;
     s->text.len = 0;
     for (uint32_t i = 0; i < item.n; i++)
         buf_putf(&s->text, "%s%.*s", i > 0 ? " and " : "", (int)item.values[i].len,
                  (const char *)item.values[i].at);
-    if (!same_values(&item, &got)) fail_look(s, machine, name, "VGET", &got);
+    if (!same_values(&item, &got)) sites_fail_look(s, machine, name, "VGET", &got);
 }
 
 /* ---- Y10 ---- */
@@ -180,7 +186,9 @@ void sites_judge(struct world *w)
         for (uint32_t k = 0; k < s->n_keys; k++) {
             struct oracle_item item;
             sites_look_at(s, i, shard, k);
-            there += oracle_item(s->oracle, k, &s->logs[i].seen, shard->wall.ms, &item);
+            there += s->keys[k].has_elements ? sites_look_at_elements(s, i, shard, k)
+                                             : oracle_item(s->oracle, k, &s->logs[i].seen,
+                                                           shard->wall.ms, &item);
         }
         if (store_count(shard_store(shard)) != there)
             world_fail(w,

@@ -3,10 +3,12 @@
  *
  *   sites.c          follows the log of each site: Y1, Y2, Y6, Y9, Y11
  *   sites_asks.c     finds the writes of clients in it, and minds their sessions: Y4, Y5, Y7, Y8
- *   sites_answers.c  holds what sites answer against the oracle: Y3, Y10 */
+ *   sites_answers.c  holds what sites answer against the oracle: Y3, Y10
+ *   sites_elements.c the same for keys with elements */
 #pragma once
 
 #include "shard/site.h"
+#include "sim/answer.h"
 #include "sim/sites.h"
 
 enum { TOUCHED_MAX = 16, KEY_TEXT_MAX = 24 };
@@ -46,6 +48,9 @@ struct site_key {
     char name[KEY_TEXT_MAX];
     bool is_ours; /* written by sites_ask() alone */
     bool counts;  /* its values are numbers */
+    bool has_elements;
+    struct site_element *elements;
+    uint32_t n_elements, elements_cap;
 };
 
 struct sites {
@@ -99,3 +104,16 @@ _Noreturn void sites_fail_effect(struct sites *s, uint32_t machine,
 bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
                  int64_t now_ms, struct oracle_item *item, struct buf *out);
 void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key);
+/* `arg` follows the key, unless it is empty.  False: the site can't answer now. */
+bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
+                    const char *key, struct bytes arg, struct answer_read *out);
+/* s->text is what it should have answered. */
+void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
+                     const char *command, const struct answer_read *got);
+
+/* ---- sites_elements.c ---- */
+void sites_tell_element(struct sites *s, uint32_t key, uint32_t entry,
+                        const struct effect *e);
+/* False: there is no key. */
+bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,
+                            uint32_t key);

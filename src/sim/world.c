@@ -22,6 +22,7 @@
 #include "sim/minder.h"
 #include "sim/prober.h"
 #include "sim/roam.h"
+#include "sim/scorer.h"
 #include "sim/taker.h"
 
 enum { FILES_MAX = DISK_FILES_MAX, READ_BYTES_MAX = 64 * 1024 };
@@ -800,7 +801,9 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
                          enum input_kind kind, const char *why)
 {
     if (s->ends[side].node >= CLIENT_NODE) {
-        if (s->ends[side].node == MINDER_NODE)
+        if (s->ends[side].node == MINDER_NODE && w->scorers != NULL)
+            scorers_stream(w, s, kind);
+        else if (s->ends[side].node == MINDER_NODE)
             minder_stream(w, s, kind);
         else if (s->ends[side].node == PROBER_NODE)
             probers_stream(w, s, kind);
@@ -1133,6 +1136,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
     w->many = many_new(w);
     w->across = across_new(w);
     w->sites = sites_new(w);
+    w->scorers = scorers_new(w);
     return w;
 }
 

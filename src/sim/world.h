@@ -42,6 +42,7 @@ struct lockers;
 struct hearers;
 struct many;
 struct across;
+struct scorers;
 struct sites;
 struct disk_copy;
 struct checks;
@@ -184,6 +185,7 @@ struct world {
     struct hearers *hearers; /* likewise */
     struct many *many;       /* likewise */
     struct across *across;   /* likewise */
+    struct scorers *scorers; /* likewise */
     struct sites *sites;     /* likewise */
     struct checks *checks;
     struct report report;

@@ -1,0 +1,135 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/scorer.h"
+
+#include <inttypes.h>
+
+#include "sim/caller.h"
+#include "sim/sites.h"
+
+enum {
+    KINDS = 5, /* keys at a time: one of each type, and one that gets all types */
+    KEY_ASKS =
+        400, /* then come new keys, since the judge's work grows with their writes */
+    NAMES = 8,
+    NAME_BYTES = 90, /* times its number: so a few fill pages */
+    LARGE_BYTES = 1100,
+};
+
+struct scorer {
+    struct caller caller;
+    bool waits;
+};
+
+struct scorers {
+    struct prng prng;
+    struct scorer at[PLAN_MACHINES_MAX];
+    struct buf line;
+    uint64_t asked;
+};
+
+/* k: the key, o: the one of all types, m: a name, n: a number, v: a large value, s: SITES_SCORE_STEP */
+static const char *const lines[KINDS][8] = {
+    {"HSET k m n", "HSET k m n m n", "HSET k m v", "HINCRBY k m n", "HINCRBY k m n",
+     "HINCRBY k m n", "HDEL k m", "HDEL k m m m"},
+    {"SADD k m", "SADD k m", "SADD k m m m", "SADD k m m", "SREM k m", "SREM k m m",
+     "SPOP k", "SMOVE k o m"},
+    {"ZADD k n m", "ZADD k n m n m", "ZINCRBY k s m", "ZINCRBY k s m", "ZINCRBY k s m",
+     "ZREM k m", "ZPOPMAX k", "ZREMRANGEBYRANK k 1 2"},
+    {"LPUSH k m", "RPUSH k m n", "RPUSH k v", "LPOP k", "RPOP k", "LSET k 0 n",
+     "LTRIM k 0 5", "RPOPLPUSH k k"},
+    {"DEL k", "DEL o", "SET o n", "SET o v", "PEXPIRE k n", "PEXPIRE k n", "PERSIST k",
+     "RENAME k o"},
+};
+
+static void put_word(struct scorers *all, char letter, uint64_t kind)
+{
+    const uint64_t n = prng_range(&all->prng, 1, 3000), round = all->asked / KEY_ASKS;
+    struct buf *out = &all->line;
+
+    switch (letter) {
+    case 'k': buf_putf(out, "own:c%" PRIu64 ".%" PRIu64, round, kind); break;
+    case 'o': buf_putf(out, "own:c%" PRIu64 ".%d", round, KINDS - 1); break;
+    case 'm': buf_putf(out, "%0*d", (int)(n % NAMES) * NAME_BYTES, 0); break;
+    case 'n': buf_putf(out, "%" PRIu64, n); break;
+    case 'v': buf_putf(out, "v%0*" PRIu64, LARGE_BYTES, n); break;
+    case 's': buf_putf(out, "%d", SITES_SCORE_STEP); break;
+    default: buf_put_u8(out, (uint8_t)letter);
+    }
+}
+
+static void ask(struct scorers *all, struct scorer *s)
+{
+    struct prng *prng = &all->prng;
+    const uint64_t type = prng_below(prng, KINDS - 1), how = prng_below(prng, 10);
+    const char *line = lines[how == 0 ? KINDS - 1 : type][prng_below(prng, 8)];
+
+    all->line.len = 0;
+    for (; *line != 0; line++)
+        put_word(all, *line, how == 1 || how == 2 ? KINDS - 1 : type);
+    buf_put(&all->line, "\r\n", sizeof "\r\n");
+    caller_ask(&s->caller, (const char *)all->line.at);
+    s->waits = true;
+    all->asked++;
+}
+
+static void on_gone(void *ctx)
+{
+    struct scorer *s = ctx;
+
+    s->waits = false;
+}
+
+static void on_answer(void *ctx, const struct answer_read *a)
+{
+    struct scorer *s = ctx;
+
+    s->caller.world->report.marks[MARK_scored] += a->parts[0].type != '-';
+    s->waits = false;
+}
+
+static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
+{
+    struct world *w = ctx;
+    struct scorers *all = w->scorers;
+    struct scorer *s = &all->at[machine];
+
+    (void)unused;
+    if (w->calm) return;
+    s->caller.target = (uint32_t)machine;
+    if (caller_tick(&s->caller, s->waits) && !s->waits) ask(all, s);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&all->prng, MS_NS, 120 * MS_NS),
+                on_tick, w, machine, 0);
+}
+
+/* A stream that is nobody's any more is closed by whoever gets it. */
+void scorers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    uint32_t i = w->plan->machines - 1;
+
+    while (i > 0 && w->scorers->at[i].caller.stream != s)
+        i--;
+    caller_stream(&w->scorers->at[i].caller, s, kind);
+}
+
+struct scorers *scorers_new(struct world *w)
+{
+    if (!w->plan->scorers) return NULL;
+
+    struct scorers *all = mem_zero(&w->mem, sizeof *all);
+    all->prng = prng_for(w->seed, PRNG_CLIENTS + 350);
+    all->line = buf_new(&w->mem);
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        all->at[i].caller = (struct caller){.world = w,
+                                            .node = MINDER_NODE,
+                                            .in = buf_new(&w->mem),
+                                            .answered = on_answer,
+                                            .gone = on_gone,
+                                            .ctx = &all->at[i]};
+    return all;
+}
+
+void scorers_begin(struct world *w)
+{
+    for (uint32_t i = 0; w->scorers != NULL && i < w->plan->machines; i++)
+        on_tick(w, i, 0);
+}

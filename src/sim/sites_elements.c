@@ -1,0 +1,224 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Y3 for keys with elements.  Every write is kept with what its site had seen.  It counts at a site until
+ * that has seen a PUT or a removal of the same element whose writer had seen it.  Like the oracle, this
+ * reads none of the dots that a write names, joins nothing and forgets nothing. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/text.h"
+#include "crdt/rows.h"
+#include "data/collection.h"
+#include "sim/sites_state.h"
+
+struct element_write {
+    uint32_t entry;
+    enum effect_kind kind;
+    struct buf text;
+    int64_t number; /* that is added; or a head's deadline */
+};
+
+struct site_element {
+    enum item_type type;
+    struct buf field; /* empty: the string, or a head */
+    struct element_write *at;
+    uint32_t n, cap;
+};
+
+/* ---- writes ---- */
+
+/* They are kept in the order of fields, which is that of a list. */
+static struct site_element *element_of(struct mem *mem, struct site_key *k,
+                                       enum item_type type, struct bytes field)
+{
+    uint32_t i = 0;
+
+    for (; i < k->n_elements; i++) {
+        const int order = bytes_compare(buf_bytes(&k->elements[i].field), field);
+        if (order == 0 && k->elements[i].type == type) return &k->elements[i];
+        if (order > 0) break;
+    }
+    k->elements = rows_open(mem, k->elements, &k->n_elements, &k->elements_cap, i,
+                            sizeof *k->elements);
+    k->elements[i] = (struct site_element){.type = type, .field = buf_new(mem)};
+    buf_put(&k->elements[i].field, field.at, field.len);
+    return &k->elements[i];
+}
+
+void sites_tell_element(struct sites *s, uint32_t key, uint32_t entry,
+                        const struct effect *e)
+{
+    struct mem *mem = &s->world->mem;
+    const enum item_type type = site_is_of_bundle(e) ? e->meta.at[0] : ITEM_STRING;
+    struct site_element *x = element_of(mem, &s->keys[key], type, e->field);
+    struct element_write w = {entry, e->kind, buf_new(mem), e->delta};
+
+    if (e->type == ITEM_MARK)
+        w.number = (int64_t)load_u64le(e->value.at);
+    else if (e->type == ITEM_ZSET && e->kind == EFFECT_ADD)
+        w.number = SITES_SCORE_STEP;
+    else if (e->type == ITEM_ZSET)
+        buf_putf(&w.text, "%.0f", score_load(e->value.at));
+    else
+        buf_put(&w.text, e->value.at, e->value.len);
+    x->at = rows_open(mem, x->at, &x->n, &x->cap, x->n, sizeof w);
+    x->at[x->n - 1] = w;
+}
+
+/* ---- what follows from them ---- */
+
+struct look {
+    struct sites *s;
+    const struct site_key *key;
+    uint32_t machine;
+    struct shard *shard;
+};
+
+static bool is_later(const struct oracle *o, uint32_t entry, uint32_t other)
+{
+    const struct oracle_write *a = oracle_write(o, entry), *b = oracle_write(o, other);
+
+    if (a->time_us != b->time_us) return a->time_us > b->time_us;
+    return oracle_writer_id(o, a->writer) < oracle_writer_id(o, b->writer);
+}
+
+static bool counts(const struct look *l, const struct site_element *x, uint32_t i)
+{
+    const struct oracle *o = l->s->oracle;
+    const struct sight *seen = &l->s->logs[l->machine].seen;
+    const bool by_time = l->s->lww && x->type == ITEM_STRING;
+    const uint32_t entry = x->at[i].entry;
+
+    if (x->at[i].kind != EFFECT_PUT && x->at[i].kind != EFFECT_ADD) return false;
+    if (!oracle_sees(o, seen, entry)) return false;
+    for (uint32_t k = by_time ? 0 : i + 1; k < x->n; k++) {
+        const uint32_t other = x->at[k].entry;
+
+        if (x->at[k].kind == EFFECT_ADD || !oracle_sees(o, seen, other)) continue;
+        if (other == entry ? k > i
+            : by_time      ? is_later(o, other, entry)
+                           : oracle_sees(o, oracle_write(o, other)->past, entry))
+            return false;
+    }
+    return true;
+}
+
+/* Into s->text; false: it is not there. */
+static bool value_of(const struct look *l, const struct site_element *x)
+{
+    const struct element_write *latest = NULL;
+    struct buf *out = &l->s->text;
+    int64_t sum = 0, base = 0;
+
+    for (uint32_t i = 0; i < x->n; i++) {
+        const struct element_write *w = &x->at[i];
+
+        if (!counts(l, x, i)) continue;
+        if (w->kind == EFFECT_ADD)
+            sum += w->number; /* always more than 0 */
+        else if (latest == NULL || is_later(l->s->oracle, w->entry, latest->entry))
+            latest = w;
+    }
+    out->len = 0;
+    if (sum > 0 && (latest == NULL || parse_i64(buf_bytes(&latest->text), &base)))
+        buf_putf(out, "%" PRId64, base + sum);
+    else if (latest != NULL)
+        buf_put(out, latest->text.at, latest->text.len);
+    return sum > 0 || latest != NULL;
+}
+
+static bool is_head(const struct site_element *x)
+{
+    return x->type != ITEM_STRING && x->field.len == 0;
+}
+
+struct typed {
+    enum item_type type;
+    int64_t count, time_us;
+    int64_t until_ms; /* as PEXPIRETIME has it */
+};
+
+static struct typed typed_of(const struct look *l, enum item_type type)
+{
+    struct typed t = {.type = type, .until_ms = -1};
+    bool for_ever = false;
+
+    for (uint32_t e = 0; e < l->key->n_elements; e++) {
+        const struct site_element *x = &l->key->elements[e];
+
+        if (x->type != type) continue;
+        if (!is_head(x)) t.count += value_of(l, x);
+        for (uint32_t i = 0; is_head(x) && i < x->n; i++) {
+            if (!counts(l, x, i)) continue;
+            const int64_t time_us = oracle_write(l->s->oracle, x->at[i].entry)->time_us;
+            if (time_us > t.time_us) t.time_us = time_us;
+            if (x->at[i].number > t.until_ms) t.until_ms = x->at[i].number;
+            for_ever = for_ever || x->at[i].number == 0;
+        }
+    }
+    if (for_ever) t.until_ms = -1;
+    return t;
+}
+
+static struct typed shown_of(const struct look *l)
+{
+    struct typed shown = typed_of(l, ITEM_STRING);
+
+    for (enum item_type type = ITEM_HASH; type <= ITEM_LIST; type++) {
+        const struct typed t = typed_of(l, type);
+
+        if (t.count == 0 || (t.until_ms > 0 && l->shard->wall.ms > t.until_ms)) continue;
+        if (shown.type == ITEM_STRING || t.time_us > shown.time_us) shown = t;
+    }
+    if (shown.count == 0) shown.until_ms = -2;
+    return shown;
+}
+
+/* ---- what the site answers ---- */
+
+static void expect_text(const struct look *l, enum command_id id, struct bytes arg)
+{
+    struct answer_read got;
+
+    if (sites_ask_site(l->s, l->shard, id, l->key->name, arg, &got) &&
+        !bytes_equal(got.parts[0].b, buf_bytes(&l->s->text)))
+        sites_fail_look(l->s, l->machine, l->key->name, command_row(id)->name, &got);
+}
+
+static void expect_number(const struct look *l, enum command_id id, struct bytes arg,
+                          int64_t n)
+{
+    l->s->text.len = 0;
+    buf_putf(&l->s->text, "%" PRId64, n);
+    expect_text(l, id, arg);
+}
+
+bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,
+                            uint32_t key)
+{
+    static const struct {
+        enum command_id count, get;
+    } reads[] = {[ITEM_STRING] = {COMMAND_EXISTS, COMMAND_GET},
+                 [ITEM_HASH] = {COMMAND_HLEN, COMMAND_HGET},
+                 [ITEM_SET] = {COMMAND_SCARD, COMMAND_SISMEMBER},
+                 [ITEM_ZSET] = {COMMAND_ZCARD, COMMAND_ZSCORE},
+                 [ITEM_LIST] = {COMMAND_LLEN, COMMAND_LINDEX}};
+    const struct look l = {s, &s->keys[key], machine, shard};
+    const struct typed t = shown_of(&l);
+    struct bytes arg = {NULL, 0};
+    char rank[I64_TEXT_MAX];
+
+    expect_number(&l, COMMAND_PEXPIRETIME, arg, t.until_ms);
+    expect_number(&l, reads[t.type].count, arg, t.count);
+    for (uint32_t e = 0, n = 0; e < l.key->n_elements; e++) {
+        const struct site_element *x = &l.key->elements[e];
+
+        if (x->type != t.type || is_head(x) || !value_of(&l, x)) continue;
+        if (t.type == ITEM_LIST)
+            arg = (struct bytes){(const uint8_t *)rank, format_i64(rank, n++)};
+        else if (t.type != ITEM_STRING)
+            arg = part_member(buf_bytes(&x->field));
+        if (t.type == ITEM_SET) buf_put_u8(&s->text, '1');
+        expect_text(&l, reads[t.type].get, arg);
+    }
+    return t.count > 0;
+}

@@ -3,17 +3,21 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "data/stream_tree.h"
 
-static bool head_decode(struct cursor *in, struct tree_id *id, bool *both)
+enum { HAS_BOTH = 1, HAS_HEAD = 2 };
+
+static bool head_decode(struct cursor *in, struct collection *c)
 {
     uint64_t nth;
     uint8_t flags;
 
-    if (!get_varint(in, &id->entry) || !get_varint(in, &nth) || !get_u8(in, &flags))
+    if (!get_varint(in, &c->id.entry) || !get_varint(in, &nth) || !get_u8(in, &flags))
         return false;
-    id->nth = (uint32_t)nth;
-    *both = flags != 0;
-    return nth <= UINT32_MAX && flags <= 1;
+    c->id.nth = (uint32_t)nth;
+    c->both = flags == HAS_BOTH;
+    if (flags == HAS_HEAD && !get_blob(in, &c->head)) return false;
+    return nth <= UINT32_MAX && flags <= HAS_HEAD;
 }
 
 bool collection_open(struct collection *c, struct bytes value,
@@ -21,8 +25,8 @@ bool collection_open(struct collection *c, struct bytes value,
 {
     struct cursor in = cursor_of(value);
 
-    *c = (struct collection){0};
-    if (value.len > 0 && !head_decode(&in, &c->id, &c->both)) return false;
+    *c = (struct collection){.own_head = buf_new(mem)};
+    if (value.len > 0 && !head_decode(&in, c)) return false;
     return tree_open(&c->tree, (struct bytes){in.at, cursor_left(&in)}, pages, mem);
 }
 
@@ -30,9 +34,10 @@ bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages)
 {
     struct cursor in = cursor_of(value);
     uint64_t count, last;
-    bool both;
+    struct collection c;
 
-    if (!head_decode(&in, id, &both)) return false;
+    if (!head_decode(&in, &c)) return false;
+    *id = c.id;
     if (!get_varint(&in, &count) || !get_varint(&in, &last)) return false;
     *has_pages = last > 0;
     return true;
@@ -41,24 +46,24 @@ bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages)
 bool collection_is_sound(struct bytes value)
 {
     struct cursor in = cursor_of(value);
-    struct tree_id id;
-    bool both;
+    struct collection c;
 
-    return head_decode(&in, &id, &both) &&
-           tree_is_sound((struct bytes){in.at, cursor_left(&in)});
+    return head_decode(&in, &c) && tree_is_sound((struct bytes){in.at, cursor_left(&in)});
 }
 
 void collection_encode(const struct collection *c, struct buf *out)
 {
     buf_put_varint(out, c->id.entry);
     buf_put_varint(out, c->id.nth);
-    buf_put_u8(out, c->both);
+    buf_put_u8(out, c->head.len > 0 ? HAS_HEAD : c->both);
+    if (c->head.len > 0) buf_put_blob(out, c->head);
     tree_encode(&c->tree, out);
 }
 
 void collection_close(struct collection *c)
 {
     tree_close(&c->tree);
+    buf_free(&c->own_head);
 }
 
 uint64_t collection_count(const struct collection *c, enum item_type type)
@@ -149,6 +154,8 @@ bool collection_takes(const struct effect *e)
 {
     const bool is_typed = e->kind == EFFECT_PUT;
 
+    if (part_is_of_stream(e->field.at[0]) || e->type == ITEM_STREAM)
+        return stream_takes(e);
     if (is_typed && e->type == ITEM_ZSET && e->value.len != SCORE_BYTES) return false;
     if (is_typed && e->type == ITEM_SET && e->value.len != 0) return false;
     switch (e->field.at[0]) {
@@ -272,6 +279,10 @@ void collection_apply(struct collection *c, enum item_type type, const struct ef
 {
     const bool scored = type == ITEM_ZSET;
 
+    if (type == ITEM_STREAM) {
+        stream_apply(c, e);
+        return;
+    }
     switch ((int)e->kind) {
     case EFFECT_PUT:
         if (scored)

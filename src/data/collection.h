@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* collection - what a key holds that has elements: a hash, set, sorted set or list.
+/* collection - what a key holds that has elements: a hash, set, sorted set, list or stream.
  *
  * It is one tree (tree/tree.h), whose keys begin with their part:
  *
@@ -9,9 +9,11 @@
  *                FIELDS   hash of the member, member        score; only once the tree has pages: in a
  *                                                           small one the members are looked through
  *   list         LIST     position                          element
+ *   stream       GROUPS to ENTRIES: see stream_tree.h
  *
  *   An item's value: varint entry, varint nth (struct tree_id), u8 1 if both parts of a sorted set are
- *   there, then the tree.  A name's place is that of its hash, so that a cursor of HSCAN can tell it.
+ *   there, or 2 and a stream's head as a blob, then the tree.
+ *   A name's place is that of its hash, so that a cursor of HSCAN can tell it.
  *
  * What a command did to elements travels as effects on them (effect.h): PUT, REMOVE and CUT with the
  * element's key as the field, for a sorted set the one in FIELDS.  collection_apply() is all that makes a
@@ -26,15 +28,32 @@
 #include "data/item.h"
 #include "tree/tree.h"
 
-enum part { PART_SCORES = 1, PART_FIELDS, PART_LIST };
+enum part {
+    PART_SCORES = 1,
+    PART_FIELDS,
+    PART_LIST,
+    PART_HEAD,
+    PART_GROUPS,
+    PART_CONSUMERS,
+    PART_PENDING,
+    PART_OWNED,
+    PART_ENTRIES,
+};
 enum { PART_HASH_BYTES = 4, PART_NAME_AT = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
 
 #define PART_MIDDLE (UINT64_C(1) << 63)
 
+static inline bool part_is_of_stream(uint8_t part)
+{
+    return part >= PART_HEAD && part <= PART_ENTRIES;
+}
+
 struct collection {
     struct tree_id id;
     struct tree tree;
-    bool both; /* parts of a sorted set */
+    bool both;           /* parts of a sorted set */
+    struct bytes head;   /* of a stream */
+    struct buf own_head; /* where it lies once it was changed */
 };
 
 /* `id` of a new one is the caller's to set. */

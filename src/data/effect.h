@@ -76,6 +76,7 @@ enum item_type {
     ITEM_SET = 4,
     ITEM_ZSET = 5,
     ITEM_LIST = 6,
+    ITEM_STREAM = 7,
     ITEM_TYPE_END,
     ITEM_PAGE = 64,  /* in a store: a part of a collection, and no key, ... */
     ITEM_APART = 65, /* ... or a large value in one */

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/text.h"
+#include "data/stream.h"
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
@@ -28,7 +29,8 @@ static enum outcome too_long(const struct command_call *call, enum item_type typ
 {
     const uint32_t writes = CF_WRITE | CF_DENYOOM;
 
-    if ((call->command->flags & writes) != writes) return OUTCOME_NONE;
+    if ((call->command->flags & writes) != writes || type == ITEM_STREAM)
+        return OUTCOME_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || i % 2 == 0);
         if (is_name && call->args[i].len > NAME_MAX) return OUTCOME_NAME_LONG;
@@ -179,7 +181,7 @@ void elements_cut(struct elements *e, uint64_t from, uint64_t to)
 {
     struct buf first = scratch_new(e->call), end = scratch_new(e->call);
 
-    if (from < to && to - from == elements_count(e)) {
+    if (from < to && to - from == elements_count(e) && e->type != ITEM_STREAM) {
         clear(e);
     } else if (from < to) {
         put_key_at(e, from, &first);
@@ -222,6 +224,10 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
     struct element element;
     struct buf all = scratch_new(call);
 
+    if (type == ITEM_STREAM) {
+        stream_copy(call, from, to);
+        return;
+    }
     if (!elements_open(&source, call, from, type)) return;
     tree_seek(&w, &source.c.tree, (struct bytes){NULL, 0});
     for (uint64_t n = elements_count(&source); n > 0 && tree_next(&w, &element); n--) {

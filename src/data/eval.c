@@ -50,7 +50,7 @@ const char *eval_type_name(enum item_type type)
     static const char *const names[ITEM_TYPE_END] = {
         [ITEM_NONE] = "none", [ITEM_STRING] = "string", [ITEM_MARK] = "none",
         [ITEM_HASH] = "hash", [ITEM_SET] = "set",       [ITEM_ZSET] = "zset",
-        [ITEM_LIST] = "list",
+        [ITEM_LIST] = "list", [ITEM_STREAM] = "stream",
     };
     return names[type];
 }

@@ -74,6 +74,8 @@ uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args
 /* Of "numkeys key [key ...]", and of the same behind the key where the outcome goes. */
 uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args);
 uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_args);
+/* Of "STREAMS key [key ...] id [id ...]". */
+uint32_t eval_next_stream(uint32_t after, const struct bytes *args, uint32_t n_args);
 
 /* ---- one function for each command, or for several that differ little ---- */
 

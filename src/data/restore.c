@@ -12,6 +12,10 @@ static bool put_collection(const struct command_call *call, enum item_type type,
     struct element element;
     struct tree_walk w;
 
+    if (type == ITEM_STREAM) {
+        eval_refuse(call, OUTCOME_WRONGTYPE);
+        return false;
+    }
     if (!elements_open(&e, call, call->args[1], type)) return false;
     dump_put_length(out, elements_count(&e));
     tree_seek(&w, &e.c.tree, (struct bytes){NULL, 0});

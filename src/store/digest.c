@@ -83,7 +83,8 @@ static uint64_t hash_collection(const struct look *l, struct bytes at)
     struct page root;
 
     check(collection_open(&c, l->r.value, NULL, NULL) && page_open(c.tree.root, &root));
-    return hash64_pair(at, head, c.tree.count) + hash_elements(&root, c.id);
+    return hash64_pair(at, head, hash64_seed(c.head, c.tree.count)) +
+           hash_elements(&root, c.id);
 }
 
 static uint64_t hash_record(const struct look *l)

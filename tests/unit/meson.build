@@ -50,6 +50,7 @@ unit_tests = [
     ['data/generic', ['data/naive_view.c', 'data/generic_test.c']],
     ['data/scan', ['data/naive_view.c', 'data/scan_test.c']],
     ['data/script', ['data/naive_view.c', 'data/script_test.c']],
+    ['data/stream', ['data/naive_view.c', 'data/stream_test.c']],
     ['data/string', ['data/naive_view.c', 'data/string_test.c']],
     ['data/synopsis', ['data/synopsis_test.c']],
     ['raft/log', ['raft/log_test.c']],

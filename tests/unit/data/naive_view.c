@@ -290,7 +290,7 @@ static void apply_element(struct naive *n, const struct effect *e)
     shelf.id = c.id;
     collection_apply(&c, entry->type, e);
     collection_encode(&c, &value);
-    check(c.tree.count > 0); /* else the key is cleared */
+    check(c.tree.count > 0 || entry->type == ITEM_STREAM); /* else the key is cleared */
     collection_close(&c);
     while (n->n_old > 0)
         free(n->old[--n->n_old]);
@@ -302,7 +302,8 @@ static void apply_element(struct naive *n, const struct effect *e)
         [EFFECT_PUT] = "put", [EFFECT_REMOVE] = "remove", [EFFECT_CUT] = "cut"};
     tell(n, words[e->kind], e->key);
     if (e->field.at[0] == PART_FIELDS) tell_more(n, "", part_member(e->field));
-    if (e->kind == EFFECT_PUT && entry->type != ITEM_ZSET) tell_more(n, "= ", e->value);
+    if (e->kind == EFFECT_PUT && entry->type != ITEM_ZSET && entry->type != ITEM_STREAM)
+        tell_more(n, "= ", e->value);
     if (e->flags & EFFECT_CREATED) tell_more(n, "new", BYTES_OF(""));
 }
 

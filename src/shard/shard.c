@@ -26,7 +26,8 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
                                     config->mem,
                                     config->kept,
                                     config->checkpoint_part_keys,
-                                    config->bug_part_is_whole};
+                                    config->bug_part_is_whole,
+                                    config->tree_bugs};
     bool found;
     s->store = store_open(&sc, &found);
     evaluation_open(s);

@@ -178,6 +178,7 @@ struct shard_config {
     bool bug_never_closed; /* a mutant of the simulator; false in the product */
     struct site_bugs bugs;
     struct lock_bugs lock_bugs;
+    struct tree_bugs tree_bugs;
     struct txn_bugs txn_bugs;
 };
 

@@ -25,6 +25,18 @@ void caller_next(struct caller *c)
     c->target = (c->target + 1) % c->world->plan->machines;
 }
 
+static void take_replies(struct caller *c)
+{
+    while (c->in.len > 0) {
+        struct cursor in = cursor_of(buf_bytes(&c->in));
+        struct bytes reply;
+
+        if (!reply_read_whole(&in, &reply)) return;
+        c->replied(c->ctx, reply);
+        if (c->stream != NULL) buf_cut_front(&c->in, reply.len);
+    }
+}
+
 static void take_bytes(struct caller *c)
 {
     struct answer_read a;
@@ -32,6 +44,10 @@ static void take_bytes(struct caller *c)
 
     buf_put(&c->in, arrived->at, arrived->len);
     net_took(&c->world->net, c->stream, 0, arrived->len);
+    if (c->replied != NULL) {
+        take_replies(c);
+        return;
+    }
     while (c->stream != NULL && answer_take(buf_bytes(&c->in), &a) == ANSWER_WHOLE) {
         c->answered(c->ctx, &a);
         if (c->stream != NULL) buf_cut_front(&c->in, a.used);

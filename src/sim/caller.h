@@ -18,6 +18,8 @@ struct caller {
     /* Given to the one who asks; `gone` when the connection is, whatever was awaited. */
     void (*answered)(void *ctx, const struct answer_read *a);
     void (*gone)(void *ctx);
+    /* In place of `answered`, for replies of any length; or NULL. */
+    void (*replied)(void *ctx, struct bytes reply);
     void *ctx;
 };
 

@@ -710,7 +710,8 @@ static bool is_shown(struct shard *s, const struct raft_entry *entry)
         last = e;
     if (last.kind != EFFECT_PUT || (last.flags & EFFECT_SYSTEM) != 0) return true;
     return store_find(shard_store(s), last.key, &item) &&
-           item.change.v == entry->index.v && bytes_equal(item.value, last.value);
+           item.change.v == entry->index.v &&
+           (last.field.len > 0 || bytes_equal(item.value, last.value));
 }
 
 static void check_ahead(struct world *w, uint32_t machine, struct shard *s)

@@ -8,6 +8,7 @@ sim_sources = files(
     'ci.c',
     'client.c',
     'client_judge.c',
+    'collector.c',
     'copied.c',
     'copies.c',
     'disaster.c',
@@ -22,6 +23,7 @@ sim_sources = files(
     'main.c',
     'many.c',
     'minder.c',
+    'naive.c',
     'net.c',
     'oracle.c',
     'plan.c',
@@ -38,5 +40,6 @@ sim_sources = files(
     'sites_elements.c',
     'taker.c',
     'timeline.c',
+    'trees.c',
     'world.c',
 )

@@ -71,6 +71,42 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
+        .name = "trees", .about = "collections, and scripts on them: kills, power cuts, links cut, "
+                                  "and logs so short that snapshots are needed",
+        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true,
+        .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_KILL_INSTALLED, 0, 2, 50, 500, 0, 0},
+            {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_collected, MARK_stopped, MARK_values_apart, MARK_pages_dead, MARK_snapshots},
+        .n_marks = 5,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
+    },
+    {
+        .name = "trees-halves", .about = "the same, killed or without power as a checkpoint is half "
+                                         "written",
+        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true,
+        .traits = PLAN_HALVES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_KILL_HALVED, 8, 16, 20, 500, 0, 1}, {FAULT_POWER_ALL, 0, 1, 0, 0, 0, 0}},
+        .marks = {MARK_collected, MARK_halves, MARK_power_cuts},
+        .n_marks = 3,
+        .policies = {"MODE raft", "MODE primary ACK 1", "MODE raft SHARDS 2"},
+    },
+    {
+        .name = "trees-async", .about = "the same where leaders that are cut off go on, and followers "
+                                        "show what is taken back later",
+        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true, .traits = PLAN_LOSSY,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_CUT_BOTH, 3, 8, 1500, 4000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0}},
+        .marks = {MARK_collected, MARK_discarded, MARK_ahead},
+        .n_marks = 3,
+        .policies = {"MODE primary ACK async READ any"},
+    },
+    {
         .name = "pauses", .about = "leaders that stand still and wake with requests waiting",
         .machines = 3, .shards = 1, .storm_ms = 30000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,

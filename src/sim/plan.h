@@ -169,6 +169,7 @@ struct plan {
     uint32_t answer_ms; /* clients wait no longer than that; 0: they may */
     /* Of the log's files, which are then used again as soon as can be; 0: by seed. */
     uint32_t segment_bytes;
+    bool collectors; /* clients of collections have "own" to themselves: collector.h */
 };
 
 extern const struct plan plans[];

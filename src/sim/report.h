@@ -89,6 +89,10 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(moved, "values renamed or copied from one shard to another")                    \
     MARK(lapsed, "values gone by their deadline")                                        \
     MARK(minded, "keys that went when their deadline had passed, and not before")        \
+    MARK(collected, "transactions on collections answered as the model does")            \
+    MARK(stopped, "scripts stopped, and what they did taken back")                       \
+    MARK(values_apart, "values of elements seen to lie apart")                           \
+    MARK(pages_dead, "pages seen that were to be swept")                                 \
     MARK(repeats, "requests repeated with their id")                                     \
     MARK(once, "requests with an id answered")                                           \
     MARK(forgotten, "request ids forgotten for their age")                               \

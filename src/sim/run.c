@@ -11,6 +11,7 @@
 #include "sim/across.h"
 #include "sim/checks.h"
 #include "sim/client.h"
+#include "sim/collector.h"
 #include "sim/disaster.h"
 #include "sim/hearer.h"
 #include "sim/holder.h"
@@ -111,6 +112,7 @@ static void storm(struct world *w)
     roamers_begin(w);
     taker_begin(w);
     scorers_begin(w);
+    collectors_begin(w);
     holder_begin(w);
     probers_begin(w);
     minder_begin(w);
@@ -144,6 +146,9 @@ static void calm(struct world *w)
     wait_clients(w, across_finished, calm_ns, "in the calm, a client has no answer");
     wait_clients(w, across_forgotten, settle_ns,
                  "in the calm, a transaction is not forgotten (A4)");
+    collectors_finish(w);
+    wait_clients(w, collectors_finished, calm_ns,
+                 "in the calm, a collection is not read, expired or swept (E3)");
     taker_finish(w);
     holder_finish(w);
     wait_clients(w, taker_finished, calm_ns, "in the calm, no backup is to be had");

@@ -13,6 +13,7 @@
 #include "sim/across.h"
 #include "sim/checks.h"
 #include "sim/client.h"
+#include "sim/collector.h"
 #include "sim/copies.h"
 #include "sim/disaster.h"
 #include "sim/hearer.h"
@@ -819,6 +820,8 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
             hearers_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE && w->across != NULL)
             across_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->collectors != NULL)
+            collectors_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE)
             roamers_stream(w, s, kind);
         else
@@ -1128,6 +1131,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
     w->clients = clients_new(w);
     w->roamers = roamers_new(w);
     w->taker = taker_new(w);
+    w->collectors = collectors_new(w);
     w->holder = holder_new(w);
     w->probers = probers_new(w);
     w->minder = minder_new(w);

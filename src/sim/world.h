@@ -36,6 +36,7 @@ struct clients;
 struct roamers;
 struct taker;
 struct holder;
+struct collectors;
 struct probers;
 struct minder;
 struct lockers;
@@ -187,6 +188,8 @@ struct world {
     struct across *across;   /* likewise */
     struct scorers *scorers; /* likewise */
     struct sites *sites;     /* likewise */
+
+    struct collectors *collectors; /* NULL: the plan has none */
     struct checks *checks;
     struct report report;
 };

@@ -207,6 +207,9 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .bug_position_index = s->config.mutant == MUTANT_position_index ||
                               s->config.mutant == MUTANT_wait_counts_replaced,
         .bug_part_is_whole = s->config.mutant == MUTANT_part_is_whole,
+        .tree_bugs = {.early = s->config.mutant == MUTANT_trees_early,
+                      .born = s->config.mutant == MUTANT_trees_born,
+                      .unburied = s->config.mutant == MUTANT_trees_unburied},
         .bug_expires_alone = s->config.mutant == MUTANT_expires_alone,
         .bug_received_kept = s->config.mutant == MUTANT_received_kept,
         .on_effect = meta ? reconcile_effect : NULL,

@@ -105,6 +105,7 @@ void store_freeze(struct store *s, const struct store_base *base)
 
     table_order(s->table);
     s->frozen = s->table;
+    if (s->config.bugs.early) s->frozen->late = false;
     s->table = table_new(s->config.mem, &s->grave_small);
     root_set_base(&s->frozen_root, s->config.mem, base);
     s->frozen_root.keys = s->count.keys;

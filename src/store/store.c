@@ -542,6 +542,7 @@ static bool is_of_elements(const struct effect *e)
 static bool stage_elements(struct store *s, struct log_index index,
                            const struct effect *e)
 {
+    if (s->config.bugs.unburied && (e->flags & EFFECT_EXPIRED) != 0) return false;
     if (e->kind == EFFECT_CLEAR)
         elements_bury(s, index, e->key);
     else if (e->kind == EFFECT_SWEEP)
@@ -681,7 +682,7 @@ static struct node *restage(struct store *s, struct log_index from)
 
 void store_unstage(struct store *s, struct log_index from)
 {
-    s->born = (struct tree_id){0};
+    if (!s->config.bugs.born) s->born = (struct tree_id){0};
     if (s->last_staged == NULL || node_change(s->last_staged).v < from.v) return;
 
     const bool known = s->draft.whole && node_change(s->last_staged).v == from.v;

@@ -59,6 +59,11 @@ struct store_kept {
     uint64_t bytes_max, bytes, unused;
 };
 
+/* Mutants of the simulator (reactor/mutant.def); false in the product. */
+struct tree_bugs {
+    bool early, born, unburied;
+};
+
 struct store_config {
     struct group_id group;
     struct kv kv;
@@ -66,6 +71,7 @@ struct store_config {
     struct store_kept *kept; /* NULL: nothing is */
     uint32_t part_keys;      /* of a checkpoint, written in one transaction; 0: all */
     bool bug_part_is_whole;  /* a mutant of the simulator; false in the product */
+    struct tree_bugs bugs;
 };
 
 /* The place in the log that a checkpoint or snapshot is as of.  `extra` is the caller's

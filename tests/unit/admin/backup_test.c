@@ -59,7 +59,8 @@ static struct rig *rig_new(void)
     memcpy(r->keyspace.name.at, "bank", 5);
     r->other.id.v = 2;
     memcpy(r->other.client.at, "there:6379", 11);
-    const struct store_config config = {{5}, r->s.config.kv, &r->mem, NULL, 0, false};
+    const struct store_config config = {{5}, r->s.config.kv, &r->mem, NULL,
+                                        0,   false,          {0}};
     r->store = store_open(&config, &found);
     r->slot.shard = (struct shard *)(void *)r; /* there is one; never looked into */
     r->leads = true;

@@ -1,0 +1,20 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* collector - clients that share some collections in the plan's keyspace, and write them by EXEC and scripts.
+ *
+ * Each transaction reads the trail, a string, and one that writes appends its number to it.  So each answer
+ * tells which writes its replica has had, in which order, whatever was lost or is uncertain; the model (naive.h)
+ * goes through the same ones.  That a string is kept as its keyspace promises is the business of other clients.
+ *
+ *   E1  every reply is the model's
+ *   E2  no trail has a transaction whose script was stopped
+ *   E3  in the calm all can be read, and then nothing is left to expire or to sweep
+ */
+#pragma once
+
+#include "sim/world.h"
+
+struct collectors *collectors_new(struct world *w); /* NULL: the plan has none */
+void collectors_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void collectors_begin(struct world *w);
+void collectors_finish(struct world *w);
+bool collectors_finished(struct world *w);

@@ -570,6 +570,10 @@ static void expire(struct server *s, struct slot *slot)
     if (expired || shard_is_site(slot->shard)) slot_touch(s, slot);
     /* Ids of requests grow old without a deadline: looked at again in the next sweep. */
     if (shard_remembered(slot->shard) > 0) slot_watch(s, slot);
+    if (shard_is_tidying(slot->shard)) {
+        heap_set(&s->due, &slot->due, (uint64_t)s->life->swept_wall.ms - 1);
+        return;
+    }
     if (!store_next_deadline(shard_store(slot->shard), &first)) return;
     if (!expired && first.ms < s->wall.ms) first = s->wall; /* nor can more be done now */
     heap_set(&s->due, &slot->due, first.ms > 0 ? (uint64_t)first.ms : 0);

@@ -826,25 +826,35 @@ static bool is_due(struct shard *s, struct wall now)
     return store_next_deadline(s->store, &first) && first.ms < now.ms;
 }
 
-/* A large collection that was deleted goes bit by bit. */
-static void sweep_dead(struct shard *s)
+/* Collections that were deleted go bit by bit: until so much is staged. */
+static void sweep_dead(struct shard *s, uint64_t staged_max)
 {
     uint8_t copy[SYSTEM_KEY_MAX];
     struct bytes key;
+    struct item item;
 
-    if (!store_dead(s->store, &key)) return;
-    memcpy(copy, key.at, key.len); /* what the store gives is borrowed */
-    shard_emit(s, &(struct effect){.kind = EFFECT_SWEEP,
-                                   .flags = EFFECT_SYSTEM,
-                                   .key = {copy, key.len}});
+    while (store_count_staged(s->store) < staged_max && store_dead(s->store, &key)) {
+        key.at = memcpy(copy, key.at, key.len); /* what the store gives is borrowed */
+        shard_emit(s, &(struct effect){
+                          .kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
+        if (s->config.counts != NULL && !store_find_system(s->store, key, &item))
+            s->config.counts->swept++;
+    }
+}
+
+bool shard_is_tidying(const struct shard *s)
+{
+    return s->tidying.v != 0;
 }
 
 bool shard_expire(struct shard *s, struct wall now, struct instant at)
 {
-    enum { KEYS_PER_ENTRY = 128, STEPS = 512 };
+    enum { KEYS_PER_ENTRY = 128, STEPS = 512, STAGED = 200 };
+    const uint64_t staged_max = store_count_staged(s->store) + STAGED;
     uint32_t steps = STEPS;
     struct bytes key;
     once_age(s, at);
+    if (s->tidying.v <= s->applied.v) s->tidying.v = 0;
     if (!s->ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
     if (s->site != NULL) return site_expire(s, now);
     if (s->acceptor != NULL) return acceptor_expire(s, now);
@@ -857,8 +867,11 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     for (uint32_t i = 0; i < KEYS_PER_ENTRY && store_due(s->store, due, &steps, &key);
          i++)
         if (txn_has_claimed(s, key) || !command_expire(&s->view, key, now)) break;
+    if (!shard_is_tidying(s)) {
+        sweep_dead(s, store_count_staged(s->store) + STAGED);
+        if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
+    }
     once_sweep(s);
-    sweep_dead(s);
     struct shard_gate gate;
     evaluation_end(s, READ_ANY, &gate);
     return gate.wrote || is_due(s, now);

@@ -477,6 +477,7 @@ static void follow_role(struct shard *s)
         hold_end(s);
         lock_end(s);
         txn_term_ends(s);
+        s->tidying.v = 0;
         if (had_staged && s->claims != NULL) txn_rebuild(s);
         s->lead_term.v = 0;
         s->confirmed_round = 0;

@@ -88,6 +88,7 @@ struct shard_rate {
 
 /* Counts for INFO, of all shards that share it. */
 struct shard_counts {
+    uint64_t swept;        /* collections whose last page has gone */
     uint64_t hits, misses; /* of keys that commands looked up to read them */
     uint64_t expired;      /* keys that this leader removed at their deadline */
     /* Snapshots: begun, begun anew since the receiver had, and taken in. */
@@ -443,6 +444,8 @@ bool shard_sweeps(const struct shard *s); /* one goes on */
 /* Now and then: proposes the deletion of some keys that are due, and forgets some request
  * ids that are old enough; true if it did, or got nearer to it.  At the leader. */
 bool shard_expire(struct shard *s, struct wall now, struct instant at);
+/* Its last such entry was full: the next one is to follow as soon as that is committed. */
+bool shard_is_tidying(const struct shard *s);
 /* Ids of requests, and names that are closed: shard_expire() looks at them without a deadline. */
 uint64_t shard_remembered(const struct shard *s);
 bool shard_busy(const struct shard *s); /* a job is under way */

@@ -166,6 +166,7 @@ struct shard {
 
     /* Request ids that are remembered. */
     struct shard_ages ages;
+    struct log_index tidying; /* shard_is_tidying(): that entry; 0: none */
     struct key_place once_at; /* of the walk over them; 0: at its beginning */
 
     struct shard_locks locks;

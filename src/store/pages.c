@@ -173,15 +173,23 @@ void elements_bury(struct store *s, struct log_index index, struct bytes key)
                                  .key = {dead, sizeof dead}});
 }
 
-bool store_dead(struct store *s, struct bytes *key)
+static bool dead_from(struct store *s, struct key_place from, struct bytes *key)
 {
     struct key_place place;
     struct item item;
 
+    if (!store_walk(s, from, 0, &place, key, &item) || key->at[0] != SYSTEM_DEAD)
+        return false;
+    s->dead_at = place;
+    return true;
+}
+
+/* It goes on where it was, or each call would pass all that were swept since the last checkpoint. */
+bool store_dead(struct store *s, struct bytes *key)
+{
     if (s->may_be_dead)
-        s->may_be_dead = store_walk(s, system_kind_place(SYSTEM_DEAD), 0, &place, key,
-                                    &item) &&
-                         place.v < system_kind_place(SYSTEM_DEAD + 1).v;
+        s->may_be_dead = (s->dead_at.v != 0 && dead_from(s, s->dead_at, key)) ||
+                         dead_from(s, system_kind_place(SYSTEM_DEAD), key);
     return s->may_be_dead;
 }
 

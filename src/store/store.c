@@ -157,6 +157,11 @@ bool store_has_staged(const struct store *s)
     return s->first_staged != NULL;
 }
 
+uint64_t store_count_staged(const struct store *s)
+{
+    return s->staged - s->committed;
+}
+
 uint64_t store_table_bytes(const struct store *s)
 {
     return table_bytes(s->table) + (s->frozen != NULL ? table_bytes(s->frozen) : 0);
@@ -665,6 +670,7 @@ static struct node *restage(struct store *s, struct log_index from)
     struct node *n = s->first_staged;
 
     queue_cut(s, NULL);
+    s->may_be_dead = true; /* the last sweep may be among what is taken back */
     s->wipes = 0;
     s->staged = s->committed;
     s->count_newest = s->count;

@@ -125,8 +125,9 @@ struct store {
     uint64_t staged, committed;
     struct counts count, count_newest;
     struct draft draft;
-    struct tree_id born; /* the next collection of the newest entry that began one */
-    bool may_be_dead;    /* false: no collection that is gone has pages */
+    struct tree_id born;      /* the next collection of the newest entry that began one */
+    bool may_be_dead;         /* false: no collection that is gone has pages */
+    struct key_place dead_at; /* of the last such one that was found; 0: none */
     enum { PAGES_UNKNOWN = 0, PAGES_NONE, PAGES_SOME } pages; /* of bundles */
 
     struct table *table;

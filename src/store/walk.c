@@ -184,9 +184,9 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
 
     merge_from(&m, s, from.v);
     for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
-        if (!is_there(l, marks)) continue;
         if (key_place_kind((struct key_place){l->place}) != key_place_kind(from))
             return false; /* behind the last key */
+        if (!is_there(l, marks)) continue;
         if (!begun) first = l->place;
         begun = true;
         if (l->place == first && skip > 0) {

@@ -410,11 +410,35 @@ static void one_entry_takes_room_by_its_elements(void **state)
     world_free(w);
 }
 
+static void a_sweep_that_is_lost_is_due_again(void **state)
+{
+    static const uint8_t apart[2000];
+    struct world *w = world_new(1);
+    struct buf out = buf_new(&w->mem);
+    struct bytes dead;
+
+    (void)state;
+    w->index = 1;
+    run(w, 3, (struct bytes[]){BYTES_OF("RPUSH"), BYTES_OF("l"), {apart, sizeof apart}},
+        &out);
+    run(w, 2, (struct bytes[]){BYTES_OF("DEL"), BYTES_OF("l")}, &out);
+    store_commit(w->store, (struct log_index){w->index++});
+    assert_true(store_dead(w->store, &dead));
+    on_emit(w,
+            &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = dead});
+    assert_false(store_dead(w->store, &dead));
+    store_drop_staged(w->store);
+    assert_true(store_dead(w->store, &dead));
+    buf_free(&out);
+    world_free(w);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(collections_outlive_crashes),
         cmocka_unit_test(one_entry_takes_room_by_its_elements),
+        cmocka_unit_test(a_sweep_that_is_lost_is_due_again),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

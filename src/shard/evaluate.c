@@ -65,6 +65,7 @@ static bool emit_in_place(struct shard *s, const struct effect *e,
     struct block *lent = e->block != NULL ? e->block : s->lent;
     const size_t lent_at = e->block != NULL ? 0 : s->lent_at;
     if (lent == NULL || s->entry_block != NULL || e->kind != EFFECT_PUT) return false;
+    if (e->field.len > 0) return false; /* its command goes on, and needs the key */
     const struct bytes whole = buf_bytes(&lent->bytes);
     const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)whole.at;
     if (at >= whole.len || e->value.len > whole.len - at) return false;

@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Collections with many pages and large values: through kill -9, snapshots, and DEL."""
+import time
+
+import pytest
+
+from cluster import wait_until
+from wire import Conn
+
+READS = [("HGETALL", "hash"), ("SMEMBERS", "set"), ("LRANGE", "list", 0, -1),
+         ("ZRANGE", "zset", 0, -1, "WITHSCORES")]
+
+
+def grow(c, first, n):
+    """Each of four collections by so many elements; some values lie apart, one in pieces."""
+    for start in range(first, first + n, 500):
+        numbers = range(start, start + 500)
+        values = [b"%d." % i * (700000 if i == 1 else 400 if i % 100 == 0 else 3) for i in numbers]
+        assert c.pipeline([
+            ("HSET", "hash", *(x for pair in zip(numbers, values) for x in pair)),
+            ("SADD", "set", *numbers),
+            ("ZADD", "zset", *(x for i in numbers for x in (i % 97, i))),
+            ("RPUSH", "list", *values)]) == [500, 500, 500, start + 500]
+
+
+def content(server):
+    with Conn(server.port, 3, timeout=60) as c:
+        return c.pipeline(READS)
+
+
+def swept(server):
+    return int(server.info()["lazyfreed_objects"])
+
+
+def test_they_survive_kill_9_and_reach_new_servers_by_snapshot(make_cluster):
+    cluster = make_cluster(1)
+    first = cluster[0]
+    with Conn(first.port, timeout=60) as c:
+        grow(c, 0, 8000)
+        cluster.wait_equal_digests()  # a checkpoint: the rest is in the log alone
+        grow(c, 8000, 2000)
+        assert c("LTRIM", "list", 1, -1001) == "OK"
+        assert c("ZREMRANGEBYRANK", "zset", 100, 1099) == 1000
+    before = content(first)
+    assert [len(part) for part in before] == [10000, 10000, 8999, 9000]
+    first.kill9()
+    cluster.restart(first, 60)
+    cluster.wait_writes(within_s=60)
+    assert content(first) == before
+
+    cluster.wait_equal_digests()
+    cluster.add()
+    cluster.add()
+    cluster.wait_ready(90)
+    cluster.wait_equal_digests(within_s=60)
+    first.kill9()
+    for server in cluster.others(first):
+        cluster.wait_writes(server, within_s=60)
+        assert int(server.info()["snapshots_installed"]) >= 2  # one is the meta shard's
+        assert content(server) == before
+
+
+def test_elements_behind_a_large_one_go_to_the_same_key(one):
+    large = b"x" * 300000
+    with Conn(one[0].port, 3, timeout=60) as c:
+        keys = c("DBSIZE")
+        assert c("HSET", "h", "a", large, "b", "small") == 2
+        assert c("RPUSH", "l", "first", large, "last") == 3
+        assert c("HGETALL", "h") == {b"a": large, b"b": b"small"}
+        assert c("LRANGE", "l", 0, -1) == [b"first", large, b"last"]
+        assert c("DBSIZE") == keys + 2
+
+
+def test_sweeping_keeps_up_with_many_that_are_deleted(one):
+    """As a queue's jobs are: each has a value that lies apart."""
+    before = swept(one[0])
+    with Conn(one[0].port, timeout=60) as c:
+        assert set(c.pipeline([("HSET", "job", "data", "x" * 2000), ("DEL", "job")] * 3000)) == {1}
+    wait_until(lambda: swept(one[0]) == before + 3000, 60)
+
+
+@pytest.mark.long
+def test_del_of_ten_million_elements_answers_at_once(make_cluster):
+    server = make_cluster(1)[0]
+    with Conn(server.port, timeout=60) as c:
+        for start in range(0, 10000000, 1000):
+            assert c("RPUSH", "huge", *range(start, start + 1000)) == start + 1000
+        began = time.monotonic()
+        assert c("DEL", "huge") == 1
+        took = time.monotonic() - began
+        assert swept(server) == 0
+        waits = []
+
+        def is_swept():
+            asked = time.monotonic()
+            assert c("RPUSH", "huge", "again") == len(waits) + 1
+            waits.append(time.monotonic() - asked)
+            return swept(server) == 1
+        wait_until(is_swept, 120)
+        print(f"DEL {took * 1000:.1f} ms, swept in {time.monotonic() - began:.1f} s, "
+              f"slowest write meanwhile {max(waits) * 1000:.1f} ms")
+        assert took < 0.25 and max(waits) < 1
+        assert c("LRANGE", "huge", 0, -1) == [b"again"] * len(waits)

@@ -6,73 +6,115 @@
 
 /* ---- what a command answered ---- */
 
-/* `+OK` is {ok = 'OK'}, and an error {err = ...}. */
-static void push_line(lua_State *L, struct cursor *in, const char *field)
+enum { NESTED_MAX = 16 }; /* of what commands answer; XINFO STREAM FULL has 7 levels */
+
+/* The value on top becomes {field = value}: `+OK` is {ok = 'OK'}. */
+static void mark_as(lua_State *L, const char *field)
 {
+    lua_createtable(L, 0, 1);
+    lua_insert(L, -2);
+    lua_setfield(L, -2, field);
+}
+
+static void push_line(lua_State *L, struct cursor *in)
+{
+    const uint8_t type = *in->at;
     const uint8_t *text = in->at + 1, *end = memchr(text, '\r', cursor_left(in) - 1);
 
-    lua_createtable(L, 0, 1);
     lua_pushlstring(L, (const char *)text, (size_t)(end - text));
-    lua_setfield(L, -2, field);
+    if (type == ',') {
+        lua_pushnumber(L, lua_tonumber(L, -1));
+        lua_remove(L, -2);
+    }
+    mark_as(L, type == '+' ? "ok" : type == '-' ? "err" : "double");
     in->at = end + 2;
 }
 
-/* Pushes one value.  Of an array: an empty one, and how many values follow. */
-static int64_t push_one(lua_State *L, struct cursor *in)
-{
-    struct bytes text;
-    int64_t n = 0;
+struct aggregate {
+    char type;
+    int64_t n, done; /* values, the keys of a map among them */
+};
 
-    switch (*in->at) {
-    case '+': push_line(L, in, "ok"); return 0;
-    case '-': push_line(L, in, "err"); return 0;
+static void end_table(lua_State *L, const struct aggregate *a)
+{
+    if (a->type != '*') mark_as(L, a->type == '%' ? "map" : "set");
+}
+
+static void push_table(lua_State *L, struct cursor *in, struct aggregate *a)
+{
+    check(reply_read_head(in, a->type, &a->n));
+    if (a->n < 0)
+        lua_pushboolean(L, false);
+    else if (a->type == '*')
+        lua_createtable(L, (int)a->n, 0);
+    else
+        lua_createtable(L, 0, (int)a->n);
+    if (a->type == '%') a->n *= 2;
+    if (a->n == 0) end_table(L, a);
+}
+
+/* Pushes one value.  Of an aggregate: an empty table, whose values follow. */
+static struct aggregate push_one(lua_State *L, struct cursor *in)
+{
+    struct aggregate a = {.type = (char)*in->at};
+    struct bytes text;
+    int64_t n;
+
+    switch (a.type) {
+    case '+':
+    case '-':
+    case ',': push_line(L, in); break;
     case ':':
         check(reply_read_head(in, ':', &n));
         lua_pushnumber(L, (lua_Number)n);
-        return 0;
+        break;
     case '$':
         if (reply_read_bulk(in, &text))
             lua_pushlstring(L, (const char *)text.at, text.len);
         else
             lua_pushboolean(L, false);
-        return 0;
+        break;
     case '*':
-        check(reply_read_head(in, '*', &n));
-        if (n < 0)
-            lua_pushboolean(L, false);
-        else
-            lua_createtable(L, (int)n, 0);
-        return n;
+    case '%':
+    case '~': push_table(L, in, &a); break;
     case '_':
         lua_pushnil(L);
         in->at += strlen("_\r\n");
-        return 0;
-    default: return luaL_error(L, "redis.setresp(3) can't show this answer");
+        break;
+    default: luaL_error(L, "redis.setresp(3) can't show this answer");
     }
+    return a;
+}
+
+/* Puts the value on top into its table; the key of a map waits for its value.  True: the table is
+ * whole. */
+static bool add_value(lua_State *L, struct aggregate *a)
+{
+    a->done++;
+    if (a->type == '~') lua_pushboolean(L, true);
+    if (a->type == '*')
+        lua_rawseti(L, -2, (int)a->done);
+    else if (a->type == '~' || a->done % 2 == 0)
+        lua_rawset(L, -3);
+    return a->done == a->n;
 }
 
 void script_push(lua_State *L, struct bytes reply)
 {
-    enum { NESTED_MAX = 4 }; /* of what commands answer */
     struct cursor in = cursor_of(reply);
-    struct {
-        int64_t n, done;
-    } up[NESTED_MAX];
+    struct aggregate up[NESTED_MAX];
     int depth = 0;
 
     do {
-        const int64_t n = push_one(L, &in);
-        if (n > 0) {
+        const struct aggregate a = push_one(L, &in);
+        if (a.n > 0) {
             check(depth < NESTED_MAX);
-            up[depth].n = n;
-            up[depth++].done = 0;
+            luaL_checkstack(L, 4, "too many nested tables");
+            up[depth++] = a;
             continue;
         }
-        while (depth > 0) {
-            lua_rawseti(L, -2, (int)++up[depth - 1].done);
-            if (up[depth - 1].done < up[depth - 1].n) break;
-            depth--;
-        }
+        while (depth > 0 && add_value(L, &up[depth - 1]))
+            end_table(L, &up[--depth]);
     } while (depth > 0);
 }
 
@@ -132,6 +174,8 @@ static bool put_marked(struct reply *reply, lua_State *L)
     } else {
         return false;
     }
+    if (lua_type(L, -1) == LUA_TSTRING)
+        box_count(L, lua_objlen(L, -1) / SCRIPT_BYTES_PER_STEP);
     lua_pop(L, 1);
     return true;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Functions that programs find beside Lua's own: `redis`, `cjson`, `bit` and chance. */
+/* Functions that programs find beside Lua's own: `redis`, `cjson`, `cmsgpack`, `struct`, `bit` and chance. */
 #include <lauxlib.h>
 #include <lua-bitop.h>
 #include <math.h>
@@ -8,6 +8,8 @@
 #include "data/script.h"
 #include "script/json.h"
 #include "script/library.h"
+#include "script/msgpack.h"
+#include "script/struct.h"
 
 enum {
     ARG_STEPS = 30, /* a command takes about as long as so many instructions for each */
@@ -160,6 +162,7 @@ static int redis_pcall(lua_State *L)
     struct script_run *r = script_run_of(L);
 
     call_command(L, r);
+    lua_settop(L, 0); /* the arguments may have filled the stack */
     script_push(L, buf_bytes(&r->heard));
     return 1;
 }
@@ -306,14 +309,6 @@ static int on_new(lua_State *L)
     return luaL_error(L, "Attempt to modify a readonly table");
 }
 
-static void set_functions(lua_State *L, const luaL_Reg *f)
-{
-    for (; f->name != NULL; f++) {
-        lua_pushcfunction(L, f->func);
-        lua_setfield(L, -2, f->name);
-    }
-}
-
 /* Of an error with a code it gives the text alone, as that of Redis does. */
 static int base_pcall(lua_State *L)
 {
@@ -363,25 +358,27 @@ int script_open(lua_State *L)
 {
     library_open_rest(L);
     json_open(L);
+    msgpack_open(L);
+    struct_open(L);
     lua_pushcfunction(L, luaopen_bit);
     lua_call(L, 0, 0);
     lua_settop(L, 0);
 
     lua_newtable(L);
-    set_functions(L, redis);
+    luaL_register(L, NULL, redis);
     for (size_t i = 0; i < sizeof constants / sizeof *constants; i++) {
         lua_pushinteger(L, constants[i].value);
         lua_setfield(L, 1, constants[i].name);
     }
     lua_setglobal(L, "redis");
     lua_getglobal(L, "math");
-    set_functions(L, chance);
+    luaL_register(L, NULL, chance);
 
     lua_pushcfunction(L, base_pcall);
     lua_setglobal(L, "pcall");
     lua_pushvalue(L, LUA_GLOBALSINDEX);
     lua_newtable(L);
-    set_functions(L, strangers);
+    luaL_register(L, NULL, strangers);
     lua_setmetatable(L, -2);
     return 0;
 }

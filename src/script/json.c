@@ -9,6 +9,7 @@
 
 #include "base/bytes.h"
 #include "script/box.h"
+#include "script/output.h"
 
 enum {
     NESTED_MAX = 1000,
@@ -19,32 +20,7 @@ enum {
 
 /* ---- encode ---- */
 
-struct
-    text { /* in the memory of the state, where the second value on the stack holds it */
-    lua_State *L;
-    char *at;
-    size_t len, cap;
-};
-
-static char *extend(struct text *t, size_t more)
-{
-    if (t->cap - t->len < more) {
-        t->cap = (t->cap + more) * 2;
-        char *wider = lua_newuserdata(t->L, t->cap);
-        if (t->len > 0) memcpy(wider, t->at, t->len);
-        t->at = wider;
-        lua_replace(t->L, 2);
-    }
-    t->len += more;
-    return t->at + t->len - more;
-}
-
-static void put(struct text *t, const char *bytes, size_t len)
-{
-    memcpy(extend(t, len), bytes, len);
-}
-
-static void put_escape(struct text *t, uint8_t c)
+static void put_escape(struct output *t, uint8_t c)
 {
     static const char short_form[] = {
         ['"'] = '"',  ['\\'] = '\\', ['/'] = '/',  ['\b'] = 'b',
@@ -53,25 +29,25 @@ static void put_escape(struct text *t, uint8_t c)
     char text[8] = {'\\', c < sizeof short_form ? short_form[c] : 0};
 
     if (text[1] == 0) snprintf(text, sizeof text, "\\u%04x", c);
-    put(t, text, strlen(text));
+    output_put(t, text, strlen(text));
 }
 
-static void put_string(struct text *t, int at)
+static void put_string(struct output *t, int at)
 {
     size_t len, done = 0;
     const char *s = lua_tolstring(t->L, at, &len);
 
     box_count(t->L, len / BYTES_PER_STEP);
-    put(t, "\"", 1);
+    output_put(t, "\"", 1);
     for (size_t i = 0; i < len; i++) {
         const uint8_t c = (uint8_t)s[i];
         if (c >= ' ' && c != '"' && c != '\\' && c != '/' && c != 127) continue;
-        put(t, s + done, i - done);
+        output_put(t, s + done, i - done);
         put_escape(t, c);
         done = i + 1;
     }
-    put(t, s + done, len - done);
-    put(t, "\"", 1);
+    output_put(t, s + done, len - done);
+    output_put(t, "\"", 1);
 }
 
 static int refuse(lua_State *L, int type, const char *why)
@@ -79,16 +55,16 @@ static int refuse(lua_State *L, int type, const char *why)
     return luaL_error(L, "Cannot serialise %s: %s", lua_typename(L, type), why);
 }
 
-static void put_number(struct text *t, int at)
+static void put_number(struct output *t, int at)
 {
     const lua_Number n = lua_tonumber(t->L, at);
     char text[32];
 
     if (!isfinite(n)) refuse(t->L, LUA_TNUMBER, "must not be NaN or Inf");
-    put(t, text, (size_t)snprintf(text, sizeof text, "%.14g", n));
+    output_put(t, text, (size_t)snprintf(text, sizeof text, "%.14g", n));
 }
 
-static void put_plain(struct text *t)
+static void put_plain(struct output *t)
 {
     const int type = lua_type(t->L, -1);
 
@@ -97,11 +73,11 @@ static void put_plain(struct text *t)
     else if (type == LUA_TNUMBER)
         put_number(t, -1);
     else if (type == LUA_TBOOLEAN && lua_toboolean(t->L, -1))
-        put(t, "true", 4);
+        output_put(t, "true", 4);
     else if (type == LUA_TBOOLEAN)
-        put(t, "false", 5);
+        output_put(t, "false", 5);
     else if (type == LUA_TNIL || type == LUA_TLIGHTUSERDATA)
-        put(t, "null", 4);
+        output_put(t, "null", 4);
     else
         refuse(t->L, type, "type not supported");
 }
@@ -128,13 +104,13 @@ static uint32_t list_length(lua_State *L)
 }
 
 /* A table that is being written has its length as a list and the last key above it on the stack. */
-static void begin_table(struct text *t, int depth)
+static void begin_table(struct output *t, int depth)
 {
     if (depth > NESTED_MAX)
         luaL_error(t->L, "Cannot serialise, excessive nesting (%d)", depth);
     luaL_checkstack(t->L, 8, "too many nested tables");
     const uint32_t n = list_length(t->L);
-    put(t, n > 0 ? "[" : "{", 1);
+    output_put(t, n > 0 ? "[" : "{", 1);
     lua_pushinteger(t->L, n);
     if (n > 0)
         lua_pushinteger(t->L, 0);
@@ -142,24 +118,24 @@ static void begin_table(struct text *t, int depth)
         lua_pushnil(t->L);
 }
 
-static void put_key(struct text *t)
+static void put_key(struct output *t)
 {
     const int type = lua_type(t->L, -2);
 
     if (type == LUA_TSTRING) {
         put_string(t, -2);
     } else if (type == LUA_TNUMBER) {
-        put(t, "\"", 1);
+        output_put(t, "\"", 1);
         put_number(t, -2);
-        put(t, "\"", 1);
+        output_put(t, "\"", 1);
     } else {
         refuse(t->L, LUA_TTABLE, "table key must be a number or string");
     }
-    put(t, ":", 1);
+    output_put(t, ":", 1);
 }
 
 /* Pushes the next value of the innermost table, or ends that and takes it off. */
-static bool next_value(struct text *t)
+static bool next_value(struct output *t)
 {
     lua_State *L = t->L;
     const lua_Integer n = lua_tointeger(L, -2);
@@ -169,28 +145,27 @@ static bool next_value(struct text *t)
         const lua_Integer i = lua_tointeger(L, -1) + 1;
         lua_pop(L, 1);
         if (i <= n) {
-            if (!is_first) put(t, ",", 1);
+            if (!is_first) output_put(t, ",", 1);
             lua_pushinteger(L, i);
             lua_rawgeti(L, -3, (int)i);
             return true;
         }
     } else if (lua_next(L, -3) != 0) {
-        if (!is_first) put(t, ",", 1);
+        if (!is_first) output_put(t, ",", 1);
         put_key(t);
         return true;
     }
-    put(t, n > 0 ? "]" : "}", 1);
+    output_put(t, n > 0 ? "]" : "}", 1);
     lua_pop(L, 2);
     return false;
 }
 
 static int encode(lua_State *L)
 {
-    struct text t = {.L = L};
     int depth = 0;
 
     luaL_argcheck(L, lua_gettop(L) == 1, 1, "expected 1 argument");
-    lua_pushnil(L);
+    struct output t = output_new(L);
     lua_pushvalue(L, 1);
     do {
         box_count(L, STEPS_PER_VALUE);
@@ -203,8 +178,7 @@ static int encode(lua_State *L)
         while (depth > 0 && !next_value(&t))
             depth--;
     } while (depth > 0);
-    lua_pushlstring(L, t.at, t.len);
-    return 1;
+    return output_push(&t);
 }
 
 /* ---- decode ---- */

@@ -1,0 +1,357 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "script/msgpack.h"
+
+#include <lauxlib.h>
+#include <math.h>
+
+#include "base/bytes.h"
+#include "script/box.h"
+#include "script/output.h"
+
+enum { NESTED_MAX = 16, BYTES_PER_STEP = 8, STEPS_PER_VALUE = 8 };
+
+/* First bytes.  A FIX tag holds a length in its low bits; each tag with a width is followed by those
+ * of twice the width. */
+enum tag {
+    FIX_MAP = 0x80,
+    FIX_ARRAY = 0x90,
+    FIX_STRING = 0xa0,
+    NIL = 0xc0,
+    BOOL_FALSE = 0xc2,
+    BOOL_TRUE = 0xc3,
+    FLOAT_32 = 0xca,
+    FLOAT_64 = 0xcb,
+    UINT_8 = 0xcc,
+    INT_8 = 0xd0,
+    INT_64 = 0xd3,
+    STRING_8 = 0xd9,
+    ARRAY_16 = 0xdc,
+    MAP_16 = 0xde,
+    FIX_NEGATIVE = 0xe0,
+};
+
+/* ---- pack ---- */
+
+/* The tag, and the low `width` bytes of v. */
+static void put(struct output *out, uint64_t tag, uint64_t v, size_t width)
+{
+    uint8_t bytes[1 + sizeof v];
+
+    store_u64be(bytes + 1, v);
+    bytes[sizeof v - width] = (uint8_t)tag;
+    output_put(out, bytes + sizeof v - width, 1 + width);
+}
+
+/* In the least width that holds `span`; `tag` is that of a width of one byte. */
+static void put_narrowest(struct output *out, enum tag tag, uint64_t v, uint64_t span)
+{
+    uint32_t doubled = 0;
+
+    while (doubled < 3 && span >> (8U << doubled) != 0)
+        doubled++;
+    put(out, tag + doubled, v, (size_t)1 << doubled);
+}
+
+static void put_integer(struct output *out, int64_t n)
+{
+    const uint64_t v = (uint64_t)n;
+
+    if (n >= -32 && n < FIX_MAP)
+        put(out, v, 0, 0);
+    else if (n > 0)
+        put_narrowest(out, UINT_8, v, v);
+    else
+        put_narrowest(out, INT_8, v, ~v << 1);
+}
+
+static void put_number(struct output *out, double n)
+{
+    const float single = (float)n;
+
+    if (n >= -0x1p63 && n < 0x1p63 && n == floor(n))
+        put_integer(out, (int64_t)n);
+    else if ((double)single == n)
+        put(out, FLOAT_32, load_u32le((const uint8_t *)&single), sizeof single);
+    else
+        put(out, FLOAT_64, load_u64le((const uint8_t *)&n), sizeof n);
+}
+
+static void put_string(struct output *out)
+{
+    size_t len;
+    const char *text = lua_tolstring(out->L, -1, &len);
+
+    box_count(out->L, len / BYTES_PER_STEP);
+    if (len < NIL - FIX_STRING)
+        put(out, FIX_STRING + len, 0, 0);
+    else
+        put_narrowest(out, STRING_8, len, len);
+    output_put(out, text, len);
+}
+
+static void put_plain(struct output *out)
+{
+    lua_State *L = out->L;
+
+    switch (lua_type(L, -1)) {
+    case LUA_TSTRING: put_string(out); break;
+    case LUA_TNUMBER: put_number(out, lua_tonumber(L, -1)); break;
+    case LUA_TBOOLEAN:
+        put(out, lua_toboolean(L, -1) ? BOOL_TRUE : BOOL_FALSE, 0, 0);
+        break;
+    default: put(out, NIL, 0, 0);
+    }
+    lua_pop(L, 1);
+}
+
+struct walk { /* over a table; on the stack lie the table and its last key */
+    bool is_array;
+    uint32_t n, done; /* values to pack, the keys of a map among them */
+};
+
+/* A table is an array if its keys are exactly 1 to n. */
+static struct walk begin_table(struct output *out)
+{
+    lua_State *L = out->L;
+    lua_Number most = 0;
+    uint32_t n = 0;
+
+    box_count_walk(L);
+    for (lua_pushnil(L); lua_next(L, -2) != 0; n++) {
+        lua_pop(L, 1);
+        const lua_Number key = lua_type(L, -1) == LUA_TNUMBER ? lua_tonumber(L, -1) : 0;
+        if (key < 1 || key != floor(key)) most = HUGE_VAL;
+        if (key > most) most = key;
+    }
+    box_count(L, n);
+    const bool is_array = most == n;
+    const uint32_t wide = n > UINT16_MAX;
+    if (n < FIX_ARRAY - FIX_MAP)
+        put(out, (is_array ? FIX_ARRAY : FIX_MAP) + n, 0, 0);
+    else
+        put(out, (is_array ? ARRAY_16 : MAP_16) + wide, n, wide ? 4 : 2);
+    lua_pushnil(L);
+    return (struct walk){.is_array = is_array, .n = is_array ? n : 2 * n};
+}
+
+/* Brings the next value of the innermost table to the top, or takes that table off. */
+static bool next_value(lua_State *L, struct walk *w)
+{
+    if (w->done++ == w->n) {
+        lua_pop(L, 2);
+        return false;
+    }
+    if (w->is_array) {
+        lua_rawgeti(L, -2, (int)w->done);
+    } else if (w->done % 2 == 1) { /* the value waits below a copy of its key */
+        lua_next(L, -2);
+        lua_pushvalue(L, -2);
+    }
+    return true;
+}
+
+static int pack(lua_State *L)
+{
+    const int n = lua_gettop(L);
+    struct walk walks[NESTED_MAX];
+    int depth = 0;
+
+    luaL_argcheck(L, n > 0, 0, "MessagePack pack needs input.");
+    luaL_argcheck(L, lua_checkstack(L, 4 * NESTED_MAX), 0,
+                  "Too many arguments for MessagePack pack.");
+    struct output out = output_new(L);
+    for (int i = 1; i <= n; i++) {
+        lua_pushvalue(L, i);
+        do {
+            box_count(L, STEPS_PER_VALUE);
+            if (lua_istable(L, -1) && depth < NESTED_MAX)
+                walks[depth++] = begin_table(&out);
+            else
+                put_plain(&out);
+            while (depth > 0 && !next_value(L, &walks[depth - 1]))
+                depth--;
+        } while (depth > 0);
+    }
+    return output_push(&out);
+}
+
+/* ---- unpack ---- */
+
+static struct bytes take_bytes(lua_State *L, struct cursor *in, uint64_t len)
+{
+    struct bytes b = {in->at, 0};
+
+    if (!get_bytes(in, len, &b)) luaL_error(L, "Missing bytes in input.");
+    return b;
+}
+
+static uint64_t take_uint(lua_State *L, struct cursor *in, uint32_t width)
+{
+    const struct bytes b = take_bytes(L, in, width);
+    uint64_t v = 0;
+
+    for (size_t i = 0; i < b.len; i++)
+        v = v << 8 | b.at[i];
+    return v;
+}
+
+static lua_Number take_number(lua_State *L, struct cursor *in, uint32_t tag)
+{
+    const uint32_t width = 1U << (tag & 3), unused = 64 - 8 * width;
+    const uint64_t v = take_uint(L, in, width);
+    float single;
+    double n;
+
+    if (tag >= INT_8) return (lua_Number)((int64_t)(v << unused) >> unused);
+    if (tag >= UINT_8) return (lua_Number)v;
+    memcpy(&single, &v, sizeof single);
+    memcpy(&n, &v, sizeof n);
+    return tag == FLOAT_32 ? (double)single : n;
+}
+
+static void take_string(lua_State *L, struct cursor *in, uint64_t len)
+{
+    const struct bytes b = take_bytes(L, in, len);
+
+    box_count(L, b.len / BYTES_PER_STEP);
+    lua_pushlstring(L, (const char *)b.at, b.len);
+}
+
+static void take_plain(lua_State *L, struct cursor *in, uint32_t tag)
+{
+    if (tag < FIX_MAP || tag >= FIX_NEGATIVE)
+        lua_pushinteger(L, (int8_t)tag);
+    else if (tag < NIL)
+        take_string(L, in, tag - FIX_STRING);
+    else if (tag >= STRING_8)
+        take_string(L, in, take_uint(L, in, 1U << (tag - STRING_8)));
+    else if (tag >= FLOAT_32 && tag <= INT_64)
+        lua_pushnumber(L, take_number(L, in, tag));
+    else if (tag == BOOL_FALSE || tag == BOOL_TRUE)
+        lua_pushboolean(L, tag == BOOL_TRUE);
+    else if (tag == NIL)
+        lua_pushnil(L);
+    else
+        luaL_error(L, "Bad data format in input.");
+}
+
+struct filling { /* of a table; on the stack lie this, the table and its next key */
+    bool is_array;
+    uint64_t n, done;
+};
+
+/* Pushes a whole value, or begins a table that wants values, and gives false. */
+static bool take_one(lua_State *L, struct cursor *in)
+{
+    const uint32_t tag = (uint32_t)take_uint(L, in, 1);
+    const bool is_fix = tag >= FIX_MAP && tag < FIX_STRING;
+
+    if (!is_fix && (tag < ARRAY_16 || tag >= FIX_NEGATIVE)) {
+        take_plain(L, in, tag);
+        return true;
+    }
+    const bool is_array = is_fix ? tag >= FIX_ARRAY : tag < MAP_16;
+    const uint64_t n = is_fix ? tag & 15 : take_uint(L, in, 2U << (tag & 1));
+    if (n > 0) {
+        struct filling *f = lua_newuserdata(L, sizeof *f);
+        *f = (struct filling){.is_array = is_array, .n = is_array ? n : 2 * n};
+    }
+    lua_newtable(L);
+    if (n > 0) lua_pushnil(L);
+    return n == 0;
+}
+
+/* Puts the value on top into its table.  True: that is whole now, and on top. */
+static bool add_value(lua_State *L)
+{
+    struct filling *f = lua_touserdata(L, -4);
+
+    f->done++;
+    if (f->is_array) {
+        lua_rawseti(L, -3, (int)f->done);
+    } else if (f->done % 2 == 1) {
+        lua_replace(L, -2);
+    } else {
+        lua_rawset(L, -3);
+        lua_pushnil(L);
+    }
+    if (f->done < f->n) return false;
+    lua_pop(L, 1);
+    lua_remove(L, -2);
+    return true;
+}
+
+static void take_value(lua_State *L, struct cursor *in)
+{
+    int depth = 0;
+
+    do {
+        box_count(L, STEPS_PER_VALUE);
+        luaL_checkstack(L, 4,
+                        "too many return values at once; use unpack_one or "
+                        "unpack_limit instead.");
+        if (take_one(L, in))
+            while (depth > 0 && add_value(L))
+                depth--;
+        else
+            depth++;
+    } while (depth > 0);
+}
+
+struct part { /* both 0: all values, and no offset before them */
+    int limit, offset;
+};
+
+static int unpack_part(lua_State *L, struct part p)
+{
+    size_t len;
+    const uint8_t *text = (const uint8_t *)luaL_checklstring(L, 1, &len);
+    const bool all = p.limit == 0 && p.offset == 0;
+    int n = 0;
+
+    if (p.offset < 0 || p.limit < 0) /* Redis, too, tells the length as the limit */
+        return luaL_error(L,
+                          "Invalid request to unpack with offset of %d and limit of %d.",
+                          p.offset, (int)len);
+    if ((size_t)p.offset > len)
+        return luaL_error(L, "Start offset %d greater than input length %d.", p.offset,
+                          (int)len);
+    struct cursor in = {text + p.offset, text + len};
+    for (; cursor_left(&in) > 0 && (all || n < p.limit); n++)
+        take_value(L, &in);
+    if (all) return n;
+    lua_pushinteger(L, cursor_left(&in) > 0 ? in.at - text : -1);
+    lua_insert(L, -n - 1);
+    return n + 1;
+}
+
+static int unpack(lua_State *L)
+{
+    return unpack_part(L, (struct part){0});
+}
+
+static int unpack_one(lua_State *L)
+{
+    return unpack_part(L, (struct part){.limit = 1, .offset = luaL_optint(L, 2, 0)});
+}
+
+static int unpack_limit(lua_State *L)
+{
+    const int limit = luaL_checkint(L, 2);
+
+    return unpack_part(L, (struct part){.limit = limit, .offset = luaL_optint(L, 3, 0)});
+}
+
+int msgpack_open(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"pack", pack},
+        {"unpack", unpack},
+        {"unpack_one", unpack_one},
+        {"unpack_limit", unpack_limit},
+        {NULL, NULL},
+    };
+
+    luaL_register(L, "cmsgpack", functions);
+    return 0;
+}

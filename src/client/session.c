@@ -698,6 +698,10 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_KEYSPACE_DIGEST: admin_digest(s, &c->asker, args[2]); return;
     case COMMAND_KEYSPACE_HEALTH: admin_health(s, &c->asker, args, n_args); return;
     case COMMAND_SHARD_LIST: admin_shard_list(s, &c->asker, args, n_args); return;
+    case COMMAND_FUNCTION_LOAD:
+    case COMMAND_FUNCTION_RESTORE:
+    case COMMAND_FUNCTION_DELETE:
+    case COMMAND_FUNCTION_FLUSH: functions_change(s, &c->asker, args, n_args); return;
     case COMMAND_SESSION_TOKEN: token_give(s, c); return;
     case COMMAND_SESSION_RESUME: token_resume(s, c, args[2]); return;
     case COMMAND_BACKUP_BEGIN:
@@ -751,6 +755,10 @@ bool session_waits_for_all(const struct client *c, const struct bytes *args,
     case COMMAND_SERVER_REMOVE:
     case COMMAND_SERVER_REPLACE:
     case COMMAND_SERVER_ACTIVATE:
+    case COMMAND_FUNCTION_LOAD:
+    case COMMAND_FUNCTION_RESTORE:
+    case COMMAND_FUNCTION_DELETE:
+    case COMMAND_FUNCTION_FLUSH:
     case COMMAND_SESSION_TOKEN:
     case COMMAND_SESSION_RESUME:
     case COMMAND_SHARD_LIST:

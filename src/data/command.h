@@ -20,6 +20,9 @@
 #include "data/outcome.h"
 #include "resp/reply.h"
 
+#define REDIS_VERSION "7.2.0" /* whose commands and replies ours follow */
+enum { REDIS_VERSION_NUMBER = 0x070200 };
+
 enum command_id {
     COMMAND_NONE = 0,
 #define COMMAND(id, ...) COMMAND_##id,
@@ -102,7 +105,11 @@ const struct command *command_row(enum command_id id); /* 1 .. COMMAND_END - 1 *
 bool command_arity_ok(const struct command *c, uint32_t n_args);
 static inline bool command_is_script(const struct command *c)
 {
-    return c->id >= COMMAND_EVAL && c->id <= COMMAND_EVALSHA_RO;
+    return c->id >= COMMAND_EVAL && c->id <= COMMAND_FCALL_RO;
+}
+static inline bool command_is_fcall(const struct command *c)
+{
+    return c->id == COMMAND_FCALL || c->id == COMMAND_FCALL_RO;
 }
 
 /* The next key of a call after args[after], as an index into args; 0: there is none.  args[0]

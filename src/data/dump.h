@@ -36,4 +36,6 @@ uint64_t dump_element_length(enum item_type type, const struct element *element)
  * False: it is damaged, or of a kind that is not known here. */
 MUST_USE bool undump(struct bytes payload, struct mem *mem, enum item_type *type,
                      struct buf *out);
+/* One string; one that is packed comes into `room`. */
+MUST_USE bool undump_string(struct cursor *in, struct buf *room, struct bytes *out);
 MUST_USE bool undump_is_whole(struct bytes payload); /* by its sum and version */

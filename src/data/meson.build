@@ -8,6 +8,8 @@ core_sources += files(
     'effect.c',
     'elements.c',
     'eval.c',
+    'function.c',
+    'function_load.c',
     'generic.c',
     'hash.c',
     'item.c',

@@ -1,24 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* EVAL, EVALSHA, their _RO forms, and SCRIPT. */
+/* EVAL, EVALSHA, FCALL, their _RO forms, and SCRIPT. */
 #include "data/script.h"
 
 #include <lauxlib.h>
 
 #include "base/text.h"
+#include "data/function.h"
 
 enum { ERROR_MAX = 1000, FIRST_KEY = 3 };
 
 /* ---- one run ---- */
 
-static void set_list(lua_State *L, const char *name, const struct bytes *at, uint32_t n)
+static void push_list(lua_State *L, const struct bytes *at, uint32_t n)
 {
-    lua_pushstring(L, name);
     lua_createtable(L, (int)n, 0);
     for (uint32_t i = 0; i < n; i++) {
         lua_pushlstring(L, (const char *)at[i].at, at[i].len);
         lua_rawseti(L, -2, (int)i + 1);
     }
-    lua_rawset(L, LUA_GLOBALSINDEX);
 }
 
 /* Lua calls it where an error is raised that nobody catches.  It takes no memory of the program's: there
@@ -38,21 +37,35 @@ static int on_error(lua_State *L)
     }
     if (lua_isstring(L, -1)) text = lua_tostring(L, -1);
     r->error.len = 0;
-    buf_putf(&r->error, "%s%.*s script: %s, on @" SCRIPT_NAME ":%d.", code, ERROR_MAX,
-             text != NULL ? text : luaL_typename(L, 1), r->script->sha, at.currentline);
+    buf_putf(&r->error, "%s%.*s script: %.*s, on @%s:%d.", code, ERROR_MAX,
+             text != NULL ? text : luaL_typename(L, 1), (int)r->name.len,
+             (const char *)r->name.at,
+             command_is_fcall(r->call->command) ? FUNCTION_SOURCE : SCRIPT_NAME,
+             at.currentline);
     return 1;
 }
 
 static int run(lua_State *L)
 {
+    enum { HANDLER = 2, PROGRAM }; /* on the stack */
     struct script_run *r = lua_touserdata(L, 1);
 
     script_begin(L, r);
-    set_list(L, "KEYS", r->keys, r->n_keys);
-    set_list(L, "ARGV", r->args, r->n_args);
     lua_pushcfunction(L, on_error);
-    lua_getfield(L, LUA_REGISTRYINDEX, SCRIPT_NAME);
-    if (lua_pcall(L, 0, 1, -2) != 0) return lua_error(L);
+    if (command_is_fcall(r->call->command)) {
+        function_push(L, r->name);
+        push_list(L, r->keys, r->n_keys);
+        push_list(L, r->args, r->n_args);
+    } else {
+        lua_getfield(L, LUA_REGISTRYINDEX, SCRIPT_NAME);
+        lua_pushliteral(L, "KEYS");
+        push_list(L, r->keys, r->n_keys);
+        lua_rawset(L, LUA_GLOBALSINDEX);
+        lua_pushliteral(L, "ARGV");
+        push_list(L, r->args, r->n_args);
+        lua_rawset(L, LUA_GLOBALSINDEX);
+    }
+    if (lua_pcall(L, lua_gettop(L) - PROGRAM, 1, HANDLER) != 0) return lua_error(L);
     r->refused = script_reply(r->call, L);
     return 0;
 }
@@ -102,35 +115,31 @@ uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args
 static struct script *keep(const struct command_call *call, struct bytes text)
 {
     struct buf why = scratch_new(call);
-    struct script *script = scripts_keep(call->scripts, text, &why);
+    uint8_t flags;
+    const bool is_lua = text.len > SCRIPT_TEXT_MAX ||
+                        shebang_of_script(text, &flags, &why);
+    struct script *script = is_lua ? scripts_keep(call->scripts, text, &why) : NULL;
 
     if (script == NULL)
-        reply_errorf(call->reply, "ERR Error compiling script (new function): %.*s",
+        reply_errorf(call->reply, "ERR %s%.*s",
+                     is_lua ? "Error compiling script (new function): " : "",
                      (int)why.len, (const char *)why.at);
     buf_free(&why);
     return script;
 }
 
-void eval_script(const struct command_call *call)
+/* False: that is answered. */
+static bool take_keys(const struct command_call *call, struct script_run *r)
 {
-    const enum command_id id = call->command->id;
-    const bool by_sha = id == COMMAND_EVALSHA || id == COMMAND_EVALSHA_RO;
     int64_t n;
 
-    if (!eval_arg_i64(call, 2, &n)) return;
+    if (!eval_arg_i64(call, 2, &n)) return false;
     if (n < 0 || n > (int64_t)call->n_args - FIRST_KEY) {
         eval_refuse(call, n < 0 ? OUTCOME_NUMKEYS_BELOW : OUTCOME_NUMKEYS);
-        return;
+        return false;
     }
-    struct script *script = by_sha ? scripts_find(call->scripts, call->args[1])
-                                   : keep(call, call->args[1]);
-    if (script == NULL) {
-        if (by_sha) eval_refuse(call, OUTCOME_NOSCRIPT);
-        return;
-    }
-    struct script_run r = {
+    *r = (struct script_run){
         .call = call,
-        .script = script,
         .keys = call->args + FIRST_KEY,
         .n_keys = (uint32_t)n,
         .args = call->args + FIRST_KEY + n,
@@ -139,7 +148,56 @@ void eval_script(const struct command_call *call)
         .resp = 2,
         .random = prng_next(call->prng) >> 16,
     };
-    run_script(&r, script_box(call->scripts, script));
+    return true;
+}
+
+/* A program that says that it may write is refused before it begins, not halfway.  False: so it was. */
+static bool take_flags(struct script_run *r, uint8_t flags)
+{
+    r->reads_only |= (flags & SCRIPT_NO_WRITES) != 0;
+    if (flags & (SCRIPT_NO_WRITES | SCRIPT_UNDECLARED)) return true;
+    if (!r->reads_only && (!r->call->full || (flags & SCRIPT_ALLOW_OOM))) return true;
+    eval_refuse(r->call, r->reads_only ? OUTCOME_LUA_MAY_WRITE : OUTCOME_FULL_MEMORY);
+    return false;
+}
+
+void eval_script(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const bool by_sha = id == COMMAND_EVALSHA || id == COMMAND_EVALSHA_RO;
+    struct script_run r;
+
+    if (!take_keys(call, &r)) return;
+    struct script *script = by_sha ? scripts_find(call->scripts, call->args[1])
+                                   : keep(call, call->args[1]);
+    if (script == NULL) {
+        if (by_sha) eval_refuse(call, OUTCOME_NOSCRIPT);
+        return;
+    }
+    r.name = (struct bytes){(const uint8_t *)script->sha, SCRIPT_SHA_LEN};
+    if (take_flags(&r, script->flags)) run_script(&r, script_box(call->scripts, script));
+}
+
+void eval_fcall(const struct command_call *call)
+{
+    struct function f;
+    struct script_run r;
+    int64_t n;
+
+    const bool found = functions_find(&call->scripts->functions, call->args[1], &f);
+    if (!found || !parse_i64(call->args[2], &n)) {
+        eval_refuse(call, found ? OUTCOME_FCALL_NUMKEYS : OUTCOME_NO_FUNCTION);
+        return;
+    }
+    if (!take_keys(call, &r) || !take_flags(&r, f.flags)) return;
+    r.name = f.name;
+    struct buf why = scratch_new(call);
+    struct box *box = function_box(call->scripts, f.library, &why);
+    if (box != NULL)
+        run_script(&r, box);
+    else /* another version has accepted it */
+        reply_errorf(call->reply, "ERR %.*s", (int)why.len, (const char *)why.at);
+    buf_free(&why);
 }
 
 static void exists(const struct command_call *call)
@@ -172,6 +230,7 @@ void eval_script_texts(const struct command_call *call)
         break;
     case COMMAND_SCRIPT_EXISTS: exists(call); break;
     case COMMAND_SCRIPT_FLUSH: forget(call); break;
+    case COMMAND_FUNCTION_KILL:
     case COMMAND_SCRIPT_KILL: eval_refuse(call, OUTCOME_SCRIPT_IDLE); break;
     case COMMAND_SCRIPT_DEBUG: eval_refuse(call, OUTCOME_SCRIPT_DEBUG); break;
     }

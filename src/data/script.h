@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* script - EVAL and its like: a program in Lua, for which redis.call() evaluates commands on the same
+/* script - EVAL, FCALL and their like: a program in Lua, for which redis.call() evaluates commands on the same
  * view.  So all of its effects are one entry, and the program itself is never logged.
  *
  *     eval_script()  ──► box_run() ──► the program ──► redis.call() ──► command_run()
@@ -20,8 +20,8 @@ enum {
 };
 
 struct script_run {
-    const struct command_call *call; /* of EVAL */
-    const struct script *script;
+    const struct command_call *call; /* of EVAL or FCALL */
+    struct bytes name;               /* the SHA1 of a script, or the name of a function */
     const struct bytes *keys, *args;
     uint32_t n_keys, n_args;
     uint32_t last_key; /* that a command used */

@@ -80,7 +80,7 @@ static enum outcome refusal(const struct script_run *r, const struct command *c,
     if (!command_arity_ok(c, n_args)) return OUTCOME_LUA_ARITY;
     if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && c->id != COMMAND_RANDOMKEY)
         return OUTCOME_LUA_REFUSED;
-    if (c->eval == eval_script || c->eval == eval_script_texts || (c->flags & CF_LOCK))
+    if ((c->id >= COMMAND_EVAL && c->id <= COMMAND_FUNCTION_KILL) || (c->flags & CF_LOCK))
         return OUTCOME_LUA_REFUSED;
     if (r->reads_only && (c->flags & CF_WRITE)) return OUTCOME_LUA_READS_ONLY;
     if (r->call->full && (c->flags & CF_DENYOOM)) return OUTCOME_FULL_MEMORY;
@@ -339,9 +339,16 @@ static const struct {
     const char *name;
     int value;
 } constants[] = {
-    {"LOG_DEBUG", 0},         {"LOG_VERBOSE", 1},  {"LOG_NOTICE", 2},
-    {"LOG_WARNING", WARNING}, {"REPL_NONE", 0},    {"REPL_AOF", 1},
-    {"REPL_SLAVE", 2},        {"REPL_REPLICA", 2}, {"REPL_ALL", REPLICATE_ALL},
+    {"LOG_DEBUG", 0},
+    {"LOG_VERBOSE", 1},
+    {"LOG_NOTICE", 2},
+    {"LOG_WARNING", WARNING},
+    {"REPL_NONE", 0},
+    {"REPL_AOF", 1},
+    {"REPL_SLAVE", 2},
+    {"REPL_REPLICA", 2},
+    {"REPL_ALL", REPLICATE_ALL},
+    {"REDIS_VERSION_NUM", REDIS_VERSION_NUMBER},
 };
 static const luaL_Reg chance[] = {
     {"random", math_random},
@@ -370,6 +377,8 @@ int script_open(lua_State *L)
         lua_pushinteger(L, constants[i].value);
         lua_setfield(L, 1, constants[i].name);
     }
+    lua_pushliteral(L, REDIS_VERSION);
+    lua_setfield(L, 1, "REDIS_VERSION");
     lua_setglobal(L, "redis");
     lua_getglobal(L, "math");
     luaL_register(L, NULL, chance);

@@ -435,6 +435,11 @@ static bool read(struct reading *r, enum kind kind, struct buf *room)
     }
 }
 
+bool undump_string(struct cursor *in, struct buf *room, struct bytes *out)
+{
+    return get_string(in, room, out);
+}
+
 bool undump_is_whole(struct bytes payload)
 {
     if (payload.len <= DUMP_TAIL) return false;

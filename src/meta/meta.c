@@ -266,6 +266,7 @@ static bool apply_put(struct meta *m, const struct record_key *key, struct bytes
     case RECORD_CLUSTER: return put_cluster(m, value);
     case RECORD_SERVER: return put_server(m, key->id, value);
     case RECORD_KEYSPACE: return put_keyspace(m, key->name, value);
+    case RECORD_LIBRARY: return true; /* meta_function_apply() */
     case RECORD_SHARD: return put_shard(m, key->id, value);
     }
     return false;
@@ -282,6 +283,7 @@ static bool apply_clear(struct meta *m, const struct record_key *key)
         k = meta_keyspace_named(m, key->name);
         if (k != NULL) remove_keyspace(m, k);
         return true;
+    case RECORD_LIBRARY: return true;
     case RECORD_SHARD: remove_shard(m, key->id); return true;
     }
     return false;

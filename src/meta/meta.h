@@ -7,6 +7,7 @@
  *
  *   "c"         struct meta_cluster          "s/<id>"   struct meta_server
  *   "k/<name>"  struct meta_keyspace         "g/<id>"   struct meta_shard
+ *   "f/<name>"  a library of functions (functions.h)
  *
  * with values of one version byte (1), then the fields in order.  Every server keeps a view
  * (struct meta) by meta_apply() of each effect of group 0 that commits.  The meta leader
@@ -38,12 +39,13 @@ enum {
     META_NAME_MAX = 64,
     META_ADDRESS_MAX = 255,
     META_GROUP = 0,
-    META_FEATURE = 3,       /* the newest feature level that this version speaks */
-    META_FEATURE_MULTI = 3, /* from this one on there may be MODE multi, */
-    META_FEATURE_PAXOS = 3, /* MODE paxos, */
-    META_FEATURE_TXN = 3,   /* transactions over several shards, */
-    META_FEATURE_LOCK = 3,  /* locks, */
-    META_FEATURE_TYPES = 3, /* and hashes, sets, sorted sets and lists */
+    META_FEATURE = 3,          /* the newest feature level that this version speaks */
+    META_FEATURE_MULTI = 3,    /* from this one on there may be MODE multi, */
+    META_FEATURE_PAXOS = 3,    /* MODE paxos, */
+    META_FEATURE_TXN = 3,      /* transactions over several shards, */
+    META_FEATURE_FUNCTION = 3, /* libraries of functions, */
+    META_FEATURE_LOCK = 3,     /* locks, */
+    META_FEATURE_TYPES = 3,    /* and hashes, sets, sorted sets and lists */
     META_SERVERS_MAX = RAFT_PEERS_MAX, /* all of them follow the meta shard */
     META_REPLICAS_MAX = 16,            /* of a shard, as its record names them */
 };

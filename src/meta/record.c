@@ -43,6 +43,11 @@ bool record_key_decode(struct bytes key, struct record_key *out)
         *out = (struct record_key){.kind = RECORD_KEYSPACE, .name = rest};
         return true;
     }
+    if (key.at[0] == 'f') {
+        if (!function_name_good(rest)) return false;
+        *out = (struct record_key){.kind = RECORD_LIBRARY, .name = rest};
+        return true;
+    }
 
     int64_t id;
     if (!parse_i64(rest, &id) || id < 0 || id > UINT32_MAX) return false;
@@ -180,6 +185,29 @@ void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k)
 
     effect_encode(effects, &(struct effect){.kind = EFFECT_CLEAR,
                                             .key = key_of_name(key, &k->name)});
+}
+
+static void library_effect(struct buf *effects, const struct library *l, struct effect e)
+{
+    uint8_t key[2 + FUNCTION_NAME_MAX] = "f/";
+
+    memcpy(key + 2, l->name.at, l->name.len);
+    e.key = (struct bytes){key, 2 + l->name.len};
+    effect_encode(effects, &e);
+}
+
+void record_put_library(struct buf *effects, const struct library *l, bool fresh)
+{
+    library_effect(effects, l,
+                   (struct effect){.kind = EFFECT_PUT,
+                                   .flags = fresh ? EFFECT_CREATED : 0,
+                                   .type = ITEM_STRING,
+                                   .value = buf_bytes(&l->record)});
+}
+
+void record_clear_library(struct buf *effects, const struct library *l)
+{
+    library_effect(effects, l, (struct effect){.kind = EFFECT_CLEAR});
 }
 
 void record_clear_server(struct buf *effects, const struct meta_server *s)

@@ -10,16 +10,23 @@
 #pragma once
 
 #include "meta/meta.h"
+#include "script/functions.h"
 
 enum { RECORD_VERSION = 1, KEYSPACE_DEFAULT = 1, SERVER_FOUNDER = 1, GROUP_DEFAULT = 1 };
 
-enum record_kind { RECORD_CLUSTER = 1, RECORD_SERVER, RECORD_KEYSPACE, RECORD_SHARD };
+enum record_kind {
+    RECORD_CLUSTER = 1,
+    RECORD_SERVER,
+    RECORD_KEYSPACE,
+    RECORD_SHARD,
+    RECORD_LIBRARY
+};
 
 /* A key names a kind, and an id or a name. */
 struct record_key {
     enum record_kind kind;
     uint32_t id;       /* SERVER, SHARD */
-    struct bytes name; /* KEYSPACE */
+    struct bytes name; /* KEYSPACE, LIBRARY */
 };
 MUST_USE bool record_key_decode(struct bytes key, struct record_key *out);
 
@@ -33,7 +40,9 @@ void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool 
 void record_put_server(struct buf *effects, const struct meta_server *s, bool fresh);
 void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool fresh);
 void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fresh);
+void record_put_library(struct buf *effects, const struct library *l, bool fresh);
 /* The item is gone. */
+void record_clear_library(struct buf *effects, const struct library *l);
 void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k);
 void record_clear_server(struct buf *effects, const struct meta_server *s);
 void record_clear_shard(struct buf *effects, const struct meta_shard *s);

@@ -200,5 +200,3 @@ static inline struct bytes asker_once(const struct asker *c)
 {
     return (struct bytes){c->once, c->once_len};
 }
-
-#define REDIS_VERSION "7.2.0" /* whose commands and replies ours follow */

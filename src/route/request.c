@@ -746,6 +746,7 @@ static struct request *request_of_command(struct server *s, struct asker *c,
     r->waits = patience_ms > 0;
     r->deadline.ns += patience_ms * MS_NS;
     r->by_sha = command_is_script(command);
+    if (command->id == COMMAND_FCALL_RO) r->at_leader = !texts_has_function(s, args[1]);
     return r;
 }
 

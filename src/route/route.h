@@ -85,6 +85,8 @@ void conflicts_begin(struct server *s, struct asker *a, const struct bytes *args
 
 /* ---- texts.c: scripts that clients name by their SHA1 ---- */
 void texts_begin(struct server *s);
+/* False: this server may have missed its library, and leaves FCALL_RO to the leader. */
+bool texts_has_function(const struct server *s, struct bytes name);
 /* Before `r` is sent to its target: that is told of the scripts it names. */
 void texts_tell(struct server *s, const struct request *r);
 /* SCRIPT LOAD or FLUSH was carried out here; so do the others. */

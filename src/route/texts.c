@@ -73,9 +73,17 @@ void texts_tell(struct server *s, const struct request *r)
     }
     const bool known = decode(s, f, &d);
     for (uint32_t i = 0; known && i < d.n; i++)
-        if (command_is_script(d.commands[i]))
+        if (command_is_script(d.commands[i]) && !command_is_fcall(d.commands[i]))
             prepare(s, r->target, d.commands[i], d.args[i][1]);
     decoded_free(s, &d);
+}
+
+bool texts_has_function(const struct server *s, struct bytes name)
+{
+    struct function f;
+
+    return !s->scripts->functions_stale &&
+           functions_find(&s->scripts->functions, name, &f);
 }
 
 static void forget(struct server *s)

@@ -29,6 +29,7 @@ struct box {
     struct piece *top;
     struct box_bound left; /* no steps: the run is over, and no program can catch that */
     size_t largest;        /* of what the run has asked for */
+    size_t largest_kept;   /* the same of box_prepare(), whose tables each run finds */
     lua_State *lua;
 };
 
@@ -161,15 +162,40 @@ static void tell(lua_State *L, struct buf *why)
     buf_put(why, text, len < WHY_MAX ? len : WHY_MAX);
 }
 
+static bool call(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
+                 struct buf *why)
+{
+    b->left = bound;
+    const bool done = lua_cpcall(b->lua, f, arg) == 0;
+    if (!done) tell(b->lua, why);
+    return done;
+}
+
 bool box_run(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
              struct buf *why)
 {
-    b->left = bound;
-    b->largest = 0;
-    const bool done = lua_cpcall(b->lua, f, arg) == 0;
-    if (!done) tell(b->lua, why);
+    b->largest = b->largest_kept;
+    const bool done = call(b, bound, f, arg, why);
     put_back(b);
     return done;
+}
+
+static bool keep_if(struct box *b, bool done)
+{
+    if (done)
+        keep(b);
+    else
+        put_back(b);
+    return done;
+}
+
+bool box_prepare(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
+                 struct buf *why)
+{
+    b->largest = b->largest_kept;
+    const bool done = call(b, bound, f, arg, why);
+    if (done) b->largest_kept = b->largest;
+    return keep_if(b, done);
 }
 
 struct load {
@@ -196,15 +222,8 @@ bool box_load(struct box *b, const char *name, struct bytes text, struct buf *wh
 {
     struct load l = {name, text};
 
-    b->left = (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX};
-    const bool done = lua_cpcall(b->lua, load, &l) == 0;
-    if (done) {
-        keep(b);
-    } else {
-        tell(b->lua, why);
-        put_back(b);
-    }
-    return done;
+    return keep_if(b,
+                   call(b, (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX}, load, &l, why));
 }
 
 static int on_panic(lua_State *L)

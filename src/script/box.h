@@ -41,6 +41,9 @@ MUST_USE bool box_load(struct box *b, const char *name, struct bytes text,
  * nothing that must be freed. */
 MUST_USE bool box_run(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
                       struct buf *why);
+/* The same, but later runs find what this one leaves, if it succeeds. */
+MUST_USE bool box_prepare(struct box *b, struct box_bound bound, lua_CFunction f,
+                          void *arg, struct buf *why);
 /* The last run was ended by a bound, or by box_stop(). */
 bool box_was_stopped(const struct box *b);
 

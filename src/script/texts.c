@@ -75,7 +75,7 @@ static struct box *box_of_text(const struct scripts *s, struct bytes text,
     struct box *box = box_new(s->mem);
 
     box_add(box, s->open);
-    if (box_load(box, SCRIPT_NAME, text, why)) return box;
+    if (box_load(box, SCRIPT_NAME, shebang_skip(text), why)) return box;
     box_free(box);
     return NULL;
 }
@@ -116,6 +116,8 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
     script_sha(text, sha);
     struct script *script = scripts_find(s, bytes_of_str(sha));
     if (script != NULL) return script;
+    uint8_t flags;
+    if (!shebang_of_script(text, &flags, why)) return NULL;
     struct box *box = box_of_text(s, text, why);
     if (box == NULL) return NULL;
     struct script *other = hmap_find(&s->by_sha, key_of(sha));
@@ -125,6 +127,7 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
     uint8_t *copy = mem_alloc(s->mem, text.len);
     if (text.len > 0) memcpy(copy, text.at, text.len);
     script->text = (struct bytes){copy, text.len};
+    script->flags = flags;
     memcpy(script->sha, sha, sizeof sha);
     take_box(s, script, box);
     link_newest(s, script);
@@ -147,6 +150,7 @@ struct scripts *scripts_new(struct mem *mem, lua_CFunction open)
 
     s->mem = mem;
     s->open = open;
+    s->functions.mem = mem;
     s->by_sha = hmap_new(mem);
     return s;
 }
@@ -154,6 +158,7 @@ struct scripts *scripts_new(struct mem *mem, lua_CFunction open)
 void scripts_free(struct scripts *s)
 {
     scripts_forget(s);
+    functions_clear(&s->functions);
     hmap_free(&s->by_sha);
     mem_free(s->mem, s, sizeof *s);
 }

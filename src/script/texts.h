@@ -13,7 +13,8 @@
 
 #include "base/buf.h"
 #include "base/hmap.h"
-#include "script/box.h"
+#include "script/functions.h"
+#include "script/shebang.h"
 
 #define SCRIPT_NAME "user_script" /* errors begin with it, and the line */
 
@@ -27,6 +28,7 @@ enum {
 struct script {
     struct bytes text;
     char sha[SCRIPT_SHA_LEN + 1];
+    uint8_t flags;                /* enum script_flag */
     struct box *box;              /* NULL until it is needed again */
     struct script *older, *newer; /* by their last use */
 };
@@ -42,6 +44,8 @@ struct scripts {
     size_t bytes;
     struct script *boxed[SCRIPT_BOXES_MAX]; /* a ring */
     uint32_t next_box;
+    struct functions functions; /* the meta shard's: scripts_forget() leaves them */
+    bool functions_stale; /* they may be older than before this server's last start */
 };
 
 struct scripts *scripts_new(struct mem *mem, lua_CFunction open);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* evaluate - requests at the leader, on the newest state; reads at a follower. */
 #include "meta/meta.h"
+#include "script/texts.h"
 #include "shard/site.h"
 
 enum {
@@ -696,12 +697,23 @@ static bool reads_too_late(const struct shard *s, enum policy_read read)
     return (read == READ_LINEARIZABLE || read == READ_LEASE) && !raft_may_read(s->raft);
 }
 
+/* FCALL must not run older code than this server had before its last start. */
+static bool calls_stale_function(const struct shard *s, const struct shard_request *q)
+{
+    if (LIKELY(s->config.scripts == NULL || !s->config.scripts->functions_stale))
+        return false;
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (command_is_fcall(q->commands[i])) return true;
+    return false;
+}
+
 enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_request *q)
 {
     enum shard_refusal refusal = may_serve(s);
     if (refusal == SHARD_TAKEN) refusal = may_see(s, q);
     if (refusal != SHARD_TAKEN) return refusal;
     if (close_refuses(s, q)) return SHARD_CLOSED;
+    if (calls_stale_function(s, q)) return SHARD_BEHIND;
     return txn_makes_wait(s, q) ? SHARD_CLAIMED : SHARD_TAKEN;
 }
 

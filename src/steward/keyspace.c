@@ -7,14 +7,12 @@
  * the others have heard of it, too: each follows READ and MAXLAG by its own view.  A
  * refusal is in the view for an instant only: the last ones are kept for those whose
  * answer comes a little later. */
-#include "route/report.h"
+#include "steward/hearing.h"
 #include "steward/steward.h"
 
 enum {
     WAIT_TIMEOUTS = 4, /* request timeouts that an answer waits for the end */
     HEAR_MS = 1000,    /* and then for the others to hear of it */
-    HEAR_AGAIN_MS = 20,
-    OF_META = 0, /* the meta shard's keyspace */
 };
 
 struct change {
@@ -22,11 +20,8 @@ struct change {
     uint32_t keyspace;      /* id; 0: it has not begun */
     struct log_index begun; /* in the meta shard; an older view tells of no end */
     enum { CREATE = 1, ALTER, DROP } kind;
-    struct hearing { /* ALTER: whether the others have what is settled here */
-        struct log_index upto;
-        struct gather *asks; /* NULL: not now */
-        struct instant again, end;
-    } hearing;
+    struct hearing hearing; /* of what is settled here */
+    struct instant hearing_end;
 };
 
 /* ---- the end ---- */
@@ -77,32 +72,10 @@ static bool all_settled(const struct server *s, uint32_t keyspace)
     return true;
 }
 
-static bool has_heard(const struct gather_part *part, struct log_index upto)
+static bool all_have_heard(struct server *s, struct change *w)
 {
-    const struct report_row *row = gather_row(part, (struct group_id){META_GROUP});
-
-    return part->state != PART_ANSWERED || (row != NULL && row->applied.v >= upto.v);
-}
-
-/* All that answer, and not for long: a server that is cut off can't hold up a change. */
-static bool all_have_heard(struct server *s, struct hearing *h)
-{
-    bool all = true;
-
-    if (h->end.ns == 0) {
-        h->upto = reconcile_known(s);
-        h->end.ns = s->now.ns + HEAR_MS * MS_NS;
-    }
-    if (s->now.ns >= h->end.ns) return true;
-    if (s->now.ns < h->again.ns) return false;
-    if (h->asks == NULL) h->asks = gather_open(s, REPORT_ASK_REPLICAS, OF_META);
-    if (!gather_ended(s, h->asks)) return false;
-    for (uint32_t i = 1; i < h->asks->n_parts; i++) /* 0 is this server */
-        all &= has_heard(&h->asks->parts[i], h->upto);
-    gather_close(s, h->asks);
-    h->asks = NULL;
-    h->again.ns = s->now.ns + HEAR_AGAIN_MS * MS_NS;
-    return all;
+    if (w->hearing_end.ns == 0) w->hearing_end.ns = s->now.ns + HEAR_MS * MS_NS;
+    return s->now.ns >= w->hearing_end.ns || hearing_is_done(s, &w->hearing);
 }
 
 static bool has_ended(struct server *s, struct change *w, const struct meta_keyspace *k)
@@ -114,9 +87,7 @@ static bool has_ended(struct server *s, struct change *w, const struct meta_keys
         /* It is made; one that lacks a majority now is not waited for. */
         return !meta_has_unborn(&s->meta, w->keyspace) ||
                s->now.ns >= w->task.deadline.ns;
-    case ALTER:
-        return k == NULL ||
-               (all_settled(s, w->keyspace) && all_have_heard(s, &w->hearing));
+    case ALTER: return k == NULL || (all_settled(s, w->keyspace) && all_have_heard(s, w));
     case DROP: return k == NULL;
     }
     return true;
@@ -163,7 +134,7 @@ static void change_end(struct server *s, struct task *t)
 {
     struct change *w = (struct change *)(void *)t;
 
-    if (w->hearing.asks != NULL) gather_close(s, w->hearing.asks);
+    hearing_close(s, &w->hearing);
 }
 
 void keyspace_change(struct server *s, struct asker *c, const struct command *command,

@@ -3,6 +3,8 @@ core_sources += files(
     'closing.c',
     'failover.c',
     'force.c',
+    'functions.c',
+    'hearing.c',
     'keyspace.c',
     'reconcile.c',
     'retire.c',

@@ -6,6 +6,7 @@
  * The meta leader writes targets (meta_plan); the leader of each shard moves its own
  * membership towards its target (meta_next_config).  Each acts on what is committed only.
  */
+#include "meta/functions.h"
 #include "peer/clocks.h"
 #include "steward/steward.h"
 
@@ -34,7 +35,8 @@ void reconcile_refuse_newer(struct server *s)
 void reconcile_effect(void *ctx, const struct effect *e)
 {
     struct server *s = ctx;
-    if (!meta_apply(&s->meta, e)) reconcile_refuse_newer(s);
+    if (!meta_apply(&s->meta, e) || !meta_function_apply(s->scripts, e))
+        reconcile_refuse_newer(s);
     keyspaces_note(s, e);
 }
 
@@ -51,6 +53,7 @@ void reconcile_rebuild(struct server *s)
     s->steward->meta_rebuild = false;
     if (slot == NULL || slot->shard == NULL) return;
     const uint64_t version = s->meta.version;
+    functions_clear(&s->scripts->functions);
     meta_free(&s->meta);
     meta_init(&s->meta, s->mem, s->config.feature);
     struct store *store = shard_store(slot->shard);
@@ -346,6 +349,7 @@ void reconcile_follow(struct server *s)
 {
     const uint64_t seen = s->steward->meta_seen;
 
+    functions_follow(s);
     if (s->meta.version == seen) return;
     s->steward->meta_seen = s->meta.version;
     if (meta_was_removed(&s->meta, s->identity.server)) {
@@ -407,6 +411,7 @@ void reconcile_begin(struct server *s)
         make_replica(s, slot->group, s->identity.server.v == 1 ? &first : NULL);
     }
     reconcile_rebuild(s);
+    s->scripts->functions_stale = true;
     learn_from_log(s, slot);
 }
 
@@ -638,6 +643,8 @@ static void evaluate_command(struct server *s, const struct bytes *args, uint32_
 
     if (bytes_equal_nocase(args[0], "server"))
         meta_server_command(&s->meta, &judge, args, n_args, change, reply);
+    else if (bytes_equal_nocase(args[0], "function"))
+        meta_function_command(&s->meta, s->scripts, args, n_args, change, reply);
     else
         meta_command(&s->meta, &judge, args, n_args, change, reply);
 }

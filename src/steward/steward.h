@@ -6,6 +6,7 @@
  *   admit.c      servers that ask to join
  *   keyspace.c   KEYSPACE CREATE, ALTER, DROP, as the client sees them
  *   closing.c    shards that close themselves for a keyspace that comes or goes
+ *   functions.c  FUNCTION LOAD and its like, as the client sees them
  *   sites.c      multi-master shards: a list in place of a membership
  *   retire.c     replicas that are not to be here any more; rollback.c what only they know
  *   failover.c   FAILOVER; force.c without the old leaders' consent
@@ -114,6 +115,11 @@ bool closings_turn(struct server *s); /* true: there is more to do at once */
 void closings_report(struct server *s, struct server_id from, const struct order *o);
 bool closings_settle(struct server *s, struct meta_change *change);
 void closings_free(struct server *s);
+
+/* ---- functions.c ---- */
+void functions_change(struct server *s, struct asker *c, const struct bytes *args,
+                      uint32_t n_args);
+void functions_follow(struct server *s); /* lets FCALL go on once the view is regained */
 
 /* ---- sites.c ---- */
 /* The shard's record is another one, or the replica is. */

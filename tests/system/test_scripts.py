@@ -104,6 +104,48 @@ SCRIPTS = [
         '"\\\\ud83d"', '"\\\\ud83dx"', '"open', '{"a":1', "[1 2]", "{1:2}", "-", "]", '{"a":}')),
     "return cjson.decode(string.rep('[', 1100))", "return cjson.decode({})",
     "return cjson.decode()",
+    # cmsgpack
+    *(f"local s = cmsgpack.pack({values}) return {{s, cmsgpack.pack(cmsgpack.unpack(s))}}"
+      for values in (
+        "", "nil, true, false, type, cjson.null", "0, 127, 128, 255, 256, 65535, 65536, 2^32, 2^53",
+        "-1, -32, -33, -128, -129, -32768, -32769, -2^31, -2^31 - 1, -2^63",
+        "0.5, 0.1, 1e300, 2^64, 1/0, -1/0", "'', ('x'):rep(31), ('x'):rep(32), ('x'):rep(256)",
+        "('x'):rep(65536)", "{}, {1, {2, {a = {}}}}, {[2] = 1}, {[0] = 1}, {[{1}] = {2}}",
+        "{('x'):rep(15):byte(1, -1)}, {('x'):rep(16):byte(1, -1)}")),
+    "local t = {} t[1] = t return cmsgpack.pack(t)",
+    "local t = {} for i = 1, 7e4 do t[-i] = i end local s = cmsgpack.pack(t) "
+    "return {s:sub(1, 5), #s, cmsgpack.unpack(s)[-7e4]}",
+    *(f"return {{cmsgpack.unpack('{text}')}}" for text in (
+        "", r"\146\1", r"\193", r"\196\1a", r"\165a", r"\221\255\255\255\255", r"\129\192\1",
+        r"\147\1\192\3", r"\203\1")),
+    *(f"return {{cmsgpack.{call}}}" for call in (
+        "unpack()", "unpack_one('abc')", "unpack_one('abc', 2)", "unpack_one('abc', 3)",
+        "unpack_one('abc', 4)", "unpack_one('abc', -1)", "unpack_limit('abc', 2)",
+        "unpack_limit('abc', 0)", "unpack_limit('abc', 0, 1)", "unpack_limit('abc')")),
+    # struct
+    *(f"local s = struct.pack('{form}', {values}) "
+      f"return {{s, table.concat({{struct.unpack('{form}', s)}}, ' ')}}" for form, values in (
+        ("bBhH", "-1, -1, -2, 70000"), (">iIlLT", "-1, 2^31, -2^40, 2^63, 3.9"),
+        (">i3<i3 I16", "-2, 2, 5"), ("fd>fd", "0.5, 0.1, -3, 1e300"), ("!bdbxh", "1, 2, 3, 4"),
+        ("!2bi!4bi3", "1, 2, 3, 4"), ("sc2cBc0", "'a', 'bcd', 'e', 2, 'fg'"), ("c3", "'a'"),
+        ("bb", "1"), ("b", "'a'"), ("c0", "'a'"), ("bc0", "-1, 'a'"), ("bc0", "2, 'a'"))),
+    *(f"return struct.size('{form}')" for form in (
+        "", "!bd", "c9x", "s", "c0", "q", "=", "!3", "!0", "i33", "c99999999999")),
+    *(f"return {{struct.unpack({args})}}" for args in (
+        "'b', 'ab', 2", "'b', 'ab', 3", "'b', 'ab', 0", "'b', 'ab', -1", "'s', 'ab'", "'i', 'ab'")),
+    # collections
+    "return {redis.call('HSET', '{s}h', 'a', 1), redis.call('SADD', '{s}s', 'a'), "
+    "redis.call('ZADD', '{s}z', 1.5, 'a', 1/0, 'b'), redis.call('RPUSH', '{s}l', 1, 2)}",
+    *(f"redis.setresp({resp}) return redis.pcall({str(call.split())[1:-1]})"
+      for resp in (2, 3) for call in (
+        "HGETALL {s}h", "HGETALL {s}none", "HMGET {s}h a b", "HSCAN {s}h 0", "SMEMBERS {s}s",
+        "SMEMBERS {s}none", "ZSCORE {s}z a", "ZMSCORE {s}z b c", "ZRANGE {s}z 0 -1 WITHSCORES",
+        "LRANGE {s}l 0 -1", "LPOP {s}none 2", "LLEN {s}h")),
+    "redis.setresp(3) return {redis.call('HGETALL', '{s}h').map.a, "
+    "redis.call('SMEMBERS', '{s}s').set.a, redis.call('ZSCORE', '{s}z', 'a').double * 2}",
+    # first lines
+    "#!lua", *(f"#!{line}\nreturn redis.call('DEL', KEYS[1])" for line in (
+        "lua", "js", "lua flags=", "lua flags=allow-oom,no-writes", "lua flags=x", "lua name=a")),
 ]
 LOADED, INCR = "return 'loaded'", "return redis.call('INCR', KEYS[1])"
 
@@ -122,6 +164,7 @@ CALLS = [
     ["SCRIPT", "EXISTS"], ["SCRIPT", "LOAD"], ["SCRIPT", "LOAD", "no Lua"], ["SCRIPT", "KILL"],
     ["SCRIPT", "FLUSH", "NOW"], ["SCRIPT", "FLUSH", "SYNC"], ["SCRIPT", "FLUSH"],
     ["SCRIPT", "NOSUCH"], ["EVALSHA", sha(LOADED), "0"],
+    ["EVAL_RO", "#!lua\nreturn 1", "0"], ["EVAL_RO", "#!lua flags=no-writes\nreturn 1", "0"],
     ["SET", "{s}a", "1"], ["MULTI"], ["EVAL", INCR, "1", "{s}a"],
     ["EVAL", "return redis.error_reply('NOT now')", "0"], ["EVALSHA", "0" * 40, "1", "{s}a"],
     ["EVALSHA", sha(INCR), "1", "{s}a"], ["EXEC"], ["GET", "{s}a"],
@@ -161,6 +204,8 @@ TOO_MUCH = {
     "a slow pattern": "return string.find(string.rep('a', 1e5), '.-.-.-.-b')",
     "answers itself many times": "local t = {1} for i = 1, 40 do t = {t, t} end return t",
     "the same as JSON": "local t = {1} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
+    "the same packed": "local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)",
+    "a long format": "local s = (' '):rep(1e6) while true do struct.size(s) end",
     "a long answer": "local s, t = ('x'):rep(1e6), {} for i = 1, 999 do t[i] = s end return t",
 }
 ELSEWHERE = "ERR Script attempted to access a non local key in a cluster node; nothing was " \
@@ -168,6 +213,7 @@ ELSEWHERE = "ERR Script attempted to access a non local key in a cluster node; n
 REFUSED = {
     "recursion": ("local function f() return 1 + f() end return f()", "stack overflow"),
     "a table in itself": ("local t = {} t[1] = t return t", "reached lua stack limit"),
+    "deep MessagePack": (r"return cmsgpack.unpack(('\145'):rep(1e5))", "stack overflow"),
     "compiled": (b"\x1bLuaQ\0\1\4\x08\4\x08\0", "it is compiled"),
     "a long text": ("--" + "x" * 200_000, "longer than 131072 bytes"),
 }

@@ -229,12 +229,15 @@ def test_scripts_run_where_the_leader_knows_them(upgrading):
     sha = upgrading.ask(new, "SCRIPT", "LOAD", add)
     for script in (("EVAL", add), ("EVALSHA", sha)):
         assert "the servers' versions differ" in upgrading.ask(new, *script, 1, "n")
+    library = "#!lua name=a\nredis.register_function('f', function() end)"
+    assert "finish the upgrade" in upgrading.ask(new, "FUNCTION", "LOAD", library)
     assert upgrading.ask(leader, "INCR", "n") == 1
     for server in upgrading:
         if server is not new:
             replace(upgrading, server, SENNIT)
     wait_until(lambda: level_of(upgrading, new) == spoken_by(upgrading, new), 10)
     assert upgrading.ask(new, "EVALSHA", sha, 1, "n") == 2
+    assert upgrading.ask(new, "FUNCTION", "LOAD", library) == b"a"
 
 
 def test_transactions_over_shards_come_with_the_last_server(upgrading):

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "data/command.h"
+#include "data/function.h"
 
 #include "naive_view.h"
 #include "unit.h"
@@ -107,6 +108,29 @@ static void writes_are_refused_where_they_may_not_be(void **state)
     expect(n, "EVAL_RO \"return redis.call('EXISTS', KEYS[1])\" 1 a", ":0", "");
 }
 
+static void flags_decide_whether_a_function_begins(void **state)
+{
+    struct naive *n = *state;
+    struct buf why = buf_new(&n->mem);
+    const struct bytes code = BYTES_OF(
+        "#!lua name=a\n"
+        "local function f(keys, args) return redis.pcall(args[1], keys[1]) end\n"
+        "local add = redis.register_function\n"
+        "add('plain', f)\n"
+        "add{function_name = 'reads', callback = f, flags = {'no-writes'}}\n"
+        "add{function_name = 'frees', callback = f, flags = {'allow-oom'}}\n");
+    const char *full =
+        "-FULL this server's memory bound is reached; deletes and reads go on";
+
+    assert_true(function_load(n->scripts, code, &n->scripts->functions, &why));
+    expect(n, "FCALL plain 1 a INCR", ":1", "add a 1 1 new");
+    n->full = true;
+    expect(n, "FCALL plain 1 a GET", full, "");
+    expect(n, "FCALL reads 1 a GET", "$1 1", "");
+    expect(n, "FCALL frees 1 a INCR", full, "");
+    expect(n, "FCALL frees 1 a DEL", ":1", "clear a");
+}
+
 static void an_answer_too_long_is_refused(void **state)
 {
     struct naive *n = *state;
@@ -136,6 +160,7 @@ int main(void)
         TEST(a_stopped_script_says_so),
         TEST(it_is_asked_whether_other_keys_may_be_touched),
         TEST(writes_are_refused_where_they_may_not_be),
+        TEST(flags_decide_whether_a_function_begins),
         TEST(an_answer_too_long_is_refused),
         TEST(keys_are_told_by_their_number),
     };

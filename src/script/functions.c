@@ -1,0 +1,162 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "script/functions.h"
+
+#include "base/hash.h"
+
+enum { RECORD_VERSION = 1, LOWER = 0x20 /* makes no two other bytes of names equal */ };
+
+bool function_name_good(struct bytes name)
+{
+    if (name.len == 0 || name.len > FUNCTION_NAME_MAX) return false;
+    for (size_t i = 0; i < name.len; i++) {
+        const uint8_t c = name.at[i], letter = c | LOWER;
+        if ((letter < 'a' || letter > 'z') && (c < '0' || c > '9') && c != '_')
+            return false;
+    }
+    return true;
+}
+
+uint64_t function_name_hash(struct bytes name)
+{
+    uint8_t lower[FUNCTION_NAME_MAX] = {0};
+
+    for (size_t i = 0; i < name.len; i++)
+        lower[i] = name.at[i] | LOWER;
+    return hash64((struct bytes){lower, name.len});
+}
+
+static bool is_same_name(struct bytes a, struct bytes b)
+{
+    if (a.len != b.len) return false;
+    for (size_t i = 0; i < a.len; i++)
+        if ((a.at[i] | LOWER) != (b.at[i] | LOWER)) return false;
+    return true;
+}
+
+/* ---- records ---- */
+
+void library_encode(struct buf *record, struct bytes name, struct bytes code)
+{
+    buf_put_u8(record, RECORD_VERSION);
+    buf_put_blob(record, name);
+    buf_put_blob(record, code);
+}
+
+void function_encode(struct buf *record, const struct function *f)
+{
+    buf_put_blob(record, f->name);
+    buf_put_u8(record, f->flags);
+    buf_put_u8(record, f->description.at != NULL);
+    buf_put_blob(record, f->description);
+}
+
+bool function_next(struct cursor *in, struct function *out)
+{
+    uint8_t described;
+
+    if (!get_blob(in, &out->name) || !get_u8(in, &out->flags) ||
+        !get_u8(in, &described) || !get_blob(in, &out->description))
+        return false;
+    if (!described) out->description = (struct bytes){NULL, 0};
+    return true;
+}
+
+static bool library_decode(struct library *l)
+{
+    struct cursor in = cursor_of(buf_bytes(&l->record));
+    uint8_t version;
+
+    if (!get_u8(&in, &version) || version != RECORD_VERSION || !get_blob(&in, &l->name) ||
+        !function_name_good(l->name) || !get_blob(&in, &l->code))
+        return false;
+    l->functions = in;
+    while (cursor_left(&in) > 0) {
+        uint8_t *at = l->record.at + l->record.len - cursor_left(&in);
+        struct function f;
+        if (!function_next(&in, &f) || !function_name_good(f.name)) return false;
+        if (hmap_put(&l->by_name, function_name_hash(f.name), at) != NULL) return false;
+    }
+    return true;
+}
+
+static void library_free(struct mem *mem, struct library *l)
+{
+    box_free(l->box);
+    hmap_free(&l->by_name);
+    buf_free(&l->record);
+    mem_free(mem, l, sizeof *l);
+}
+
+/* ---- the set ---- */
+
+/* Where the library of this name is, or would be. */
+static uint32_t place_of(const struct functions *set, struct bytes name)
+{
+    uint32_t at = 0;
+
+    while (at < set->n && bytes_compare(set->libraries[at]->name, name) < 0)
+        at++;
+    return at;
+}
+
+struct library *functions_library(const struct functions *set, struct bytes name)
+{
+    const uint32_t at = place_of(set, name);
+
+    return at < set->n && bytes_equal(set->libraries[at]->name, name) ? set->libraries[at]
+                                                                      : NULL;
+}
+
+void functions_remove(struct functions *set, struct bytes library)
+{
+    struct library *l = functions_library(set, library);
+
+    if (l == NULL) return;
+    for (uint32_t i = place_of(set, library) + 1; i < set->n; i++)
+        set->libraries[i - 1] = set->libraries[i];
+    set->n--;
+    set->bytes -= l->record.len;
+    library_free(set->mem, l);
+}
+
+bool functions_put(struct functions *set, struct bytes record)
+{
+    struct library *l = mem_alloc(set->mem, sizeof *l);
+
+    *l = (struct library){.record = buf_new(set->mem), .by_name = hmap_new(set->mem)};
+    buf_put(&l->record, record.at, record.len);
+    const bool good = record.len > 0 && library_decode(l);
+    if (good) functions_remove(set, l->name);
+    if (!good || set->n == LIBRARIES_MAX) {
+        library_free(set->mem, l);
+        return false;
+    }
+    const uint32_t at = place_of(set, l->name);
+    for (uint32_t i = set->n++; i > at; i--)
+        set->libraries[i] = set->libraries[i - 1];
+    set->libraries[at] = l;
+    set->bytes += record.len;
+    return true;
+}
+
+void functions_clear(struct functions *set)
+{
+    while (set->n > 0)
+        library_free(set->mem, set->libraries[--set->n]);
+    set->bytes = 0;
+}
+
+bool functions_find(const struct functions *set, struct bytes name, struct function *out)
+{
+    if (!function_name_good(name)) return false;
+
+    const uint64_t hash = function_name_hash(name);
+    for (uint32_t i = 0; i < set->n; i++) {
+        out->library = set->libraries[i];
+        struct cursor in = {hmap_find(&out->library->by_name, hash),
+                            out->library->functions.end};
+        if (in.at != NULL && function_next(&in, out) && is_same_name(out->name, name))
+            return true;
+    }
+    return false;
+}

@@ -11,10 +11,12 @@ fuzz_targets = [
     ['json', 'json_fuzz.c'],
     ['manifest', ['manifest_fuzz.c', '../../src/cli/manifest.c']],
     ['merge', 'merge_fuzz.c'],
+    ['pack', 'pack_fuzz.c'],
     ['paxos', 'paxos_fuzz.c'],
     ['effect', 'effect_fuzz.c'],
     ['raft_msg', 'raft_msg_fuzz.c'],
     ['resp', 'resp_fuzz.c'],
+    ['script', 'script_fuzz.c'],
     ['wal', 'wal_fuzz.c'],
 ]
 

@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The input is MessagePack; also a format of `struct`, a zero, and data.  Values that were read can be packed,
+ * and do not grow by another round. */
+#include <stdint.h>
+
+#include "mem_test_alloc.h"
+#include "script/box.h"
+#include "script/msgpack.h"
+#include "script/struct.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+static const char program[] =
+    "local input = ...\n"
+    "local format, data = input:match('^(%Z*)%z?(.*)')\n"
+    "local fixed, size = pcall(struct.size, format)\n"
+    "local packed, record = pcall(function()\n"
+    "    return struct.pack(format, struct.unpack(format, data)) end)\n"
+    "if fixed and packed and #record ~= size then return false end\n"
+    "local function again(text) return cmsgpack.pack(cmsgpack.unpack(text)) end\n"
+    "local plain = again(again(input))\n" /* the first cuts deep tables, the second drops their keys */
+    "return #again(plain) <= #plain";
+
+static int run(lua_State *L)
+{
+    const struct bytes *input = lua_touserdata(L, 1);
+
+    lua_getfield(L, LUA_REGISTRYINDEX, "program");
+    lua_pushlstring(L, (const char *)input->at, input->len);
+    lua_call(L, 1, 1);
+    check(lua_toboolean(L, -1));
+    return 0;
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    const struct box_bound bound = {100 * 1000, 1 << 20}; /* long inputs reach both */
+    struct mem mem = mem_for_test();
+    struct box *box = box_new(&mem);
+    struct buf why = buf_new(&mem);
+    struct bytes input = {data, size};
+
+    box_add(box, msgpack_open);
+    box_add(box, struct_open);
+    check(box_load(box, "program", bytes_of_str(program), &why));
+    check(box_run(box, bound, run, &input, &why) || why.len > 0);
+    box_free(box);
+    buf_free(&why);
+    check(mem.used == 0);
+    return 0;
+}

@@ -3,7 +3,6 @@
 #include <lauxlib.h>
 #include <lua-bitop.h>
 #include <math.h>
-#include <stdio.h>
 
 #include "data/script.h"
 #include "script/json.h"
@@ -13,6 +12,7 @@
 
 enum {
     ARG_STEPS = 30, /* a command takes about as long as so many instructions for each */
+    FRACTION_STEPS = 100, /* to find its shortest text */
     KEYS_PER_STEP = 4,
     REPLICATE_ALL = 3,
     WARNING = 3,
@@ -50,15 +50,22 @@ static int raise(lua_State *L, const char *text)
 
 /* ---- redis.call ---- */
 
+/* With the digits that it needs, not the 14 that Lua shows. */
+static void push_number_text(lua_State *L, lua_Number n)
+{
+    char text[DOUBLE_TEXT_MAX];
+
+    if (n != floor(n) || fabs(n) > 0x1p62) box_count(L, FRACTION_STEPS);
+    double_format(text, n == 0 ? 0 : n);
+    lua_pushstring(L, text);
+}
+
 static void take_args(lua_State *L, struct bytes *args, int n)
 {
     for (int i = 1; i <= n; i++) {
         size_t len;
-        if (lua_type(L, i) ==
-            LUA_TNUMBER) { /* all of its digits, not the 14 that Lua shows */
-            char text[32];
-            len = (size_t)snprintf(text, sizeof text, "%.17g", lua_tonumber(L, i));
-            lua_pushlstring(L, text, len);
+        if (lua_type(L, i) == LUA_TNUMBER) {
+            push_number_text(L, lua_tonumber(L, i));
             lua_replace(L, i);
         }
         args[i - 1].at = (const uint8_t *)lua_tolstring(L, i, &len);
@@ -258,7 +265,7 @@ static int redis_set_repl(lua_State *L)
     const lua_Integer flags = lua_tointeger(L, 1);
 
     if (lua_gettop(L) != 1)
-        return raise(L, "ERR redis.set_repl() requires two arguments.");
+        return raise(L, "ERR redis.set_repl() requires one argument.");
     if (flags < 0 || flags > REPLICATE_ALL)
         return raise(L, "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, "
                         "REPL_ALL or REPL_NONE.");

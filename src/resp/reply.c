@@ -12,7 +12,6 @@
 
 enum {
     HEAD_MAX = 1 + I64_TEXT_MAX + 2, /* a sign byte, a number, CR LF */
-    DOUBLE_TEXT_MAX = 40,
     ERROR_TEXT_MAX = 1024,
     DIGITS_LEAST = 15, /* all that such numbers have are right */
     DIGITS_MAX = 17,   /* enough for any double */
@@ -188,7 +187,7 @@ static int shortest_digits(double v, char digits[DIGITS_MAX + 1], int *point)
 }
 
 /* As Redis 7.2: in full while that is not much longer than the digits are, else with an exponent. */
-static void double_format(char text[DOUBLE_TEXT_MAX], double v)
+void double_format(char text[DOUBLE_TEXT_MAX], double v)
 {
     char digits[DIGITS_MAX + 1];
     const char *sign = signbit(v) ? "-" : "";

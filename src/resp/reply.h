@@ -45,6 +45,10 @@ void reply_double(struct reply *r, double v);
 void reply_bool(struct reply *r, bool v);
 void reply_verbatim(struct reply *r, const char format[3], struct bytes text);
 
+/* The text of reply_double(), which ends with a zero. */
+enum { DOUBLE_TEXT_MAX = 40 };
+void double_format(char text[DOUBLE_TEXT_MAX], double v);
+
 /* Reading what another shard or server has replied.  False: it is something else. */
 bool reply_read_head(struct cursor *in, char type, int64_t *out); /* "*3", "$5", ":7" */
 bool reply_read_bulk(struct cursor *in, struct bytes *out);

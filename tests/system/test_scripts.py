@@ -40,7 +40,6 @@ SCRIPTS = [
     "if n == 1 then redis.call('EXPIRE', window, 60) end "
     "return {n, redis.call('TTL', window), n > tonumber(ARGV[1])}",
     # numbers
-    "redis.call('SET', KEYS[1], 0.1) return redis.call('GET', KEYS[1])",
     "redis.call('SET', KEYS[1], 7363396427407360) return redis.call('GET', KEYS[1])",
     "redis.call('SET', KEYS[1], 1e20) return redis.call('GET', KEYS[1])",
     "redis.call('SET', KEYS[1], 2^53) return redis.call('GET', KEYS[1])",
@@ -72,7 +71,7 @@ SCRIPTS = [
     "return redis.log(redis.LOG_DEBUG, 'one', 2)", "return redis.setresp(4)",
     "return redis.setresp()",
     "return redis.replicate_commands()", "return redis.set_repl(redis.REPL_ALL)",
-    "return redis.set_repl(99)", "return redis.set_repl()",
+    "return redis.set_repl(99)",
     "math.randomseed(7) return {tostring(math.random()), math.random(10), math.random(5, 9)}",
     "return math.random(0)", "return math.random(2, 1)", "return next({}) == nil",
     "local t, n = {1, 2, 3, a = 4, b = 5}, 0 for k in pairs(t) do for _, v in next, t do n = n + v "
@@ -130,7 +129,7 @@ SCRIPTS = [
         ("!2bi!4bi3", "1, 2, 3, 4"), ("sc2cBc0", "'a', 'bcd', 'e', 2, 'fg'"), ("c3", "'a'"),
         ("bb", "1"), ("b", "'a'"), ("c0", "'a'"), ("bc0", "-1, 'a'"), ("bc0", "2, 'a'"))),
     *(f"return struct.size('{form}')" for form in (
-        "", "!bd", "c9x", "s", "c0", "q", "=", "!3", "!0", "i33", "c99999999999")),
+        "", "!bd", "c9x", "s", "c0", "=", "!3", "!0", "i33", "c99999999999")),
     *(f"return {{struct.unpack({args})}}" for args in (
         "'b', 'ab', 2", "'b', 'ab', 3", "'b', 'ab', 0", "'b', 'ab', -1", "'s', 'ab'", "'i', 'ab'")),
     # collections

@@ -38,6 +38,8 @@ static void effects_are_those_of_its_commands(void **state)
     expect_run(n, "return redis.call('MSET', KEYS[1], 1, KEYS[2], 2)", "+OK",
                "put a 1; put b 2 new");
     expect_run(n, "return redis.call('DEL', unpack(KEYS))", ":2", "clear a; clear b");
+    expect_run(n, "return redis.call('MSET', 'a', 0.1, 'b', 1e17)", "+OK",
+               "put a 0.1 new; put b 100000000000000000 new");
 }
 
 static void values_of_lua_become_replies(void **state)

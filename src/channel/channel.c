@@ -51,21 +51,28 @@ void channels_leave(struct server *s, struct asker *c)
 {
     while (c->listeners != NULL)
         listener_free(s, c->listeners);
+    tracking_leave(s, c);
+    hmap_remove(&s->channel->monitors, c->conn.v);
 }
 
 /* ---- messages ---- */
+
+struct answer *channel_push(struct server *s, struct asker *c, size_t len)
+{
+    if (c->owed_bytes <= LISTENER_OWED_MAX && (len == 0 || mem_room(s->mem, len)))
+        return answer_push(c);
+    c->overrun = true;
+    asker_touch(s, c);
+    return NULL;
+}
 
 static void push(struct server *s, struct asker *c, const struct channel *channel,
                  struct bytes name, struct bytes message)
 {
     static const char *const kinds[] = {"message", "pmessage", "smessage"};
+    struct answer *a = channel_push(s, c, message.len);
 
-    if (c->owed_bytes > LISTENER_OWED_MAX || !mem_room(s->mem, message.len)) {
-        c->overrun = true;
-        asker_touch(s, c);
-        return;
-    }
-    struct answer *a = answer_push(c);
+    if (a == NULL) return;
     struct reply r = {&a->bytes, c->resp};
 
     reply_push(&r, channel->kind == CHANNEL_PATTERN ? 4 : 3);
@@ -127,6 +134,11 @@ void channels_begin(struct server *s)
     s->channel->own = roster_new(s->mem);
     s->channel->going = roster_new(s->mem);
     s->channel->others = hmap_new(s->mem);
+    s->channel->monitors = hmap_new(s->mem);
+    s->channel->tracking = tracking_new(s->mem);
+    s->news = news_new(s->mem);
+    s->news.bug_uncommitted = s->config.mutant == MUTANT_event_uncommitted;
+    channels_wish(s);
     peers_listen(s, MESSAGE_CHANNEL, channel_message);
     s->route->publish = publish;
     s->route->counts = (struct outbox){NULL, listeners, s};
@@ -148,5 +160,8 @@ void channels_free(struct server *s)
         mem_free(s->mem, o, sizeof *o);
     }
     hmap_free(&all->others);
+    hmap_free(&all->monitors);
+    tracking_free(s);
+    news_free(&s->news);
     mem_free(s->mem, all, sizeof *all);
 }

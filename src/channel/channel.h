@@ -14,7 +14,7 @@
 #pragma once
 
 #include "channel/roster.h"
-#include "route/route.h"
+#include "channel/tracking.h"
 
 enum { LISTENER_OWED_MAX = 32 << 20 }; /* by a client that does not read; as in Redis */
 
@@ -23,6 +23,12 @@ struct listener { /* a client at a channel */
     struct channel *channel;
     bool told;
     struct listener *next, **prev; /* of its client */
+};
+
+struct
+    wishes { /* of a server, to all that lead; a new one counts as a change of its roster */
+    uint32_t events; /* its notify-keyspace-events */
+    bool tracks;     /* it wants the keys that change */
 };
 
 struct other { /* another server, as this room knows it */
@@ -36,6 +42,9 @@ struct other { /* another server, as this room knows it */
     uint64_t sent, got; /* numbers of messages to it, and from it */
     struct buf part;    /* of one that comes in several: its head, then bytes */
     bool late;          /* it was waited for in vain: not again before it is heard */
+    struct wishes wishes;
+    uint64_t feed_sent, feed_got; /* feed.c: numbers of messages */
+    struct instant fed;           /* the last came, or its absence was acted on */
 };
 
 struct channels {
@@ -46,6 +55,10 @@ struct channels {
     struct hmap others;              /* server -> struct other */
     struct roster going;             /* of a server that has begun anew */
     bool to_say;
+    struct wishes wishes;
+    uint64_t wished; /* the change that they are of */
+    struct tracking tracking;
+    struct hmap monitors; /* connection -> struct asker */
 };
 
 /* ---- commands.c ---- */
@@ -53,6 +66,17 @@ void channel_command(struct server *s, struct asker *c, const struct command *co
                      const struct bytes *args, uint32_t n_args);
 /* Of a client that listens, in RESP2: false for what its library would take for a message. */
 bool channel_allows(const struct command *command);
+/* Answers OK, once the other servers know what this one wishes now. */
+void channel_confirm(struct server *s, struct asker *c);
+
+/* ---- notify.c ---- */
+void notify_follow(struct server *s); /* the shards are to do what the servers wish */
+void notify_shard(struct server *s, struct shard *shard); /* it was stepped */
+
+/* ---- monitor.c ---- */
+void monitor_begin(struct server *s, struct asker *c);
+void monitor_show(struct server *s, const struct asker *c, const struct command *command,
+                  const struct bytes *args, uint32_t n_args);
 
 /* ---- channel.c ---- */
 void channels_begin(struct server *s);
@@ -64,20 +88,27 @@ struct listener *listener_new(struct server *s, struct asker *c, enum channel_ki
 struct listener *listener_find(const struct server *s, const struct asker *c,
                                enum channel_kind kind, struct bytes name);
 void listener_free(struct server *s, struct listener *l);
+/* answer_push() for a message of so many bytes.  NULL: there is no room, and the client is disconnected. */
+struct answer *channel_push(struct server *s, struct asker *c, size_t len);
 /* To those who listen here. */
 void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name,
                      struct bytes message);
 
 /* ---- spread.c ---- */
+enum channel_what { CHANNEL_LISTEN = 1, CHANNEL_HEARD, CHANNEL_SAY, CHANNEL_CHANGED };
+struct other *channel_other(struct server *s, struct server_id id); /* made if need be */
+/* As peer_say(). */
+struct buf *channel_say(struct server *s, struct server_id to, enum channel_what what,
+                        size_t *start);
+void channels_wish(struct server *s); /* by the setting and the trackers as they are */
 /* To those at other servers. */
 void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
                   struct bytes message);
 uint64_t channel_others(const struct server *s, enum channel_kind kind,
                         struct bytes name);                /* how many they are */
 void channel_changed(struct server *s, struct channel *c); /* how many listen here */
-/* Whether all others know that somebody has listened there since its first listener; `give_up`: they are waited for
- * no longer. */
-bool channel_is_known(struct server *s, const struct channel *c, bool give_up);
+/* Whether all others know of this change; `give_up`: they are waited for no longer. */
+bool channel_is_known(struct server *s, uint64_t change, bool give_up);
 void channels_up(struct server *s); /* there is a connection, perhaps with another life */
 void channels_turn_end(struct server *s);
 void channels_sweep(struct server *s);

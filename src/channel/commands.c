@@ -42,7 +42,7 @@ struct subscribe {
 static bool all_known(struct server *s, const struct subscribe *t, bool give_up)
 {
     for (uint32_t i = 0; i < t->n; i++)
-        if (!t->at[i]->told && !channel_is_known(s, t->at[i]->channel, give_up))
+        if (!t->at[i]->told && !channel_is_known(s, t->at[i]->channel->since, give_up))
             return false;
     return true;
 }
@@ -113,6 +113,38 @@ static void subscribe(struct server *s, struct asker *c, enum channel_kind kind,
     }
     t->task.deadline.ns = s->now.ns + KNOWN_WITHIN_MS * MS_NS;
     task_start(s, &t->task);
+}
+
+/* ---- wishes ---- */
+
+static void confirm(struct server *s, struct task *t)
+{
+    const struct asker *c = t->answer->asker;
+
+    (void)channel_is_known(s, s->channel->wished, true);
+    if (c != NULL && c->tracker != NULL) c->tracker->begun = true;
+    reply_ok(&(struct reply){&t->answer->bytes, t->resp});
+}
+
+static bool confirm_step(struct server *s, struct task *t)
+{
+    if (!channel_is_known(s, s->channel->wished, false)) {
+        task_pause(s, t->deadline);
+        return false;
+    }
+    confirm(s, t);
+    return true;
+}
+
+void channel_confirm(struct server *s, struct asker *c)
+{
+    static const struct task_kind kind = {
+        .size = sizeof(struct task), .step = confirm_step, .too_late = confirm};
+    struct task *t = task_new(s, c, &kind);
+
+    channels_wish(s);
+    t->deadline.ns = s->now.ns + KNOWN_WITHIN_MS * MS_NS;
+    task_start(s, t);
 }
 
 /* ---- UNSUBSCRIBE ---- */

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The messages between servers about channels; integers little-endian, u8 first:
  *
- *   LISTEN  u64 from, u64 upto, then for each channel that changed in between: u8 kind, varint listeners, blob name.
- *           from 0: there are no others
+ *   LISTEN  u64 from, u64 upto, u32 events and u8 tracks of struct wishes, then for each channel that changed in
+ *           between: u8 kind, varint listeners, blob name.  from 0: there are no others
  *   HEARD   u64 upto; 0: something is missing, begin anew
  *   SAY     u64 number, from 1 in each life of the sender; u8 kind with SAY_FIRST and SAY_LAST; in the first part the
  *           name as a blob; bytes of the message.  One that another connection has overtaken is dropped
+ *   CHANGED feed.c
  */
 #include "channel/channel.h"
 
-enum what { LISTEN = 1, HEARD, SAY };
 enum { SAY_FIRST = 1 << 6, SAY_LAST = 1 << 7, SAY_KIND = SAY_FIRST - 1 };
 enum {
     CHANNEL_FEATURE = 3, /* the level from which on there is such a message */
@@ -20,7 +20,7 @@ enum {
     HEARD_WITHIN_MS = 300,
 };
 
-static struct other *other_of(struct server *s, struct server_id id)
+struct other *channel_other(struct server *s, struct server_id id)
 {
     struct other *o = hmap_find(&s->channel->others, id.v);
     const struct peer *p = peer_find(s, id);
@@ -35,8 +35,8 @@ static struct other *other_of(struct server *s, struct server_id id)
     return o;
 }
 
-static struct buf *say(struct server *s, struct server_id to, enum what what,
-                       size_t *start)
+struct buf *channel_say(struct server *s, struct server_id to, enum channel_what what,
+                        size_t *start)
 {
     const struct group_id none = {0};
     struct buf *body = s->meta.cluster.feature < CHANNEL_FEATURE
@@ -69,6 +69,19 @@ void channel_changed(struct server *s, struct channel *c)
     all->to_say = true;
 }
 
+void channels_wish(struct server *s)
+{
+    struct channels *all = s->channel;
+    const struct wishes now = {s->config.limits.events, all->tracking.trackers.count > 0};
+
+    if (now.events != all->wishes.events || now.tracks != all->wishes.tracks) {
+        all->wishes = now;
+        all->wished = ++all->changes;
+        all->to_say = true;
+    }
+    notify_follow(s);
+}
+
 /* The first change that it has not been told of. */
 static const struct channel *unsaid(const struct channels *all, const struct other *o)
 {
@@ -89,11 +102,13 @@ static bool tell(struct server *s, struct other *o)
     o->said_at = s->now;
     for (uint32_t i = 0; i < LISTENS_PER_TURN; i++) {
         size_t start;
-        struct buf *body = say(s, o->id, LISTEN, &start);
+        struct buf *body = channel_say(s, o->id, CHANNEL_LISTEN, &start);
         if (body == NULL) return false;
         const size_t upto_at = body->len + sizeof(uint64_t);
         buf_put_u64(body, o->said);
         buf_put_u64(body, all->changes);
+        buf_put_u32(body, all->wishes.events);
+        buf_put_u8(body, all->wishes.tracks);
         for (; c != NULL && body->len - start < LISTEN_BYTES; c = c->newer) {
             buf_put_u8(body, (uint8_t)c->kind);
             buf_put_varint(body, c->n);
@@ -131,7 +146,7 @@ void channels_turn_end(struct server *s)
         const struct server_id id = s->meta.servers[i]->id;
         const struct conn_id way = peer_way(s, id);
         if (way.v == 0 || id.v == s->identity.server.v) continue;
-        struct other *o = other_of(s, id);
+        struct other *o = channel_other(s, id);
         if (o->way.v != way.v) {
             o->way = way;
             o->said = o->heard = 0;
@@ -143,7 +158,7 @@ void channels_turn_end(struct server *s)
 }
 
 /* One without a connection may have it back in a moment. */
-bool channel_is_known(struct server *s, const struct channel *c, bool give_up)
+bool channel_is_known(struct server *s, uint64_t change, bool give_up)
 {
     if (s->meta.cluster.feature < CHANNEL_FEATURE ||
         s->config.mutant == MUTANT_channel_unheard)
@@ -151,8 +166,8 @@ bool channel_is_known(struct server *s, const struct channel *c, bool give_up)
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         if (id.v == s->identity.server.v) continue;
-        struct other *o = other_of(s, id);
-        if (o->late || (o->heard >= c->since && o->way.v == peer_way(s, id).v)) continue;
+        struct other *o = channel_other(s, id);
+        if (o->late || (o->heard >= change && o->way.v == peer_way(s, id).v)) continue;
         if (!give_up) return false;
         o->late = true;
     }
@@ -184,6 +199,7 @@ void channels_up(struct server *s)
         if (p == NULL || p->incarnation.v == o->life.v) continue;
         o->life = p->incarnation;
         o->got = 0;
+        o->wishes = (struct wishes){0};
         forget_roster(s, o);
     }
 }
@@ -202,6 +218,8 @@ void channels_sweep(struct server *s)
     void *value;
 
     (void)roster_clear(&all->going, CLEARED_PER_SWEEP);
+    channels_wish(s);
+    feeds_sweep(s);
     while (hmap_next(&all->others, &at, &key, &value)) {
         struct other *o = value;
         if (!has_missed(s, o)) continue;
@@ -213,7 +231,7 @@ void channels_sweep(struct server *s)
 static void answer_heard(struct server *s, const struct other *o)
 {
     size_t start;
-    struct buf *body = say(s, o->id, HEARD, &start);
+    struct buf *body = channel_say(s, o->id, CHANNEL_HEARD, &start);
 
     if (body == NULL) return;
     buf_put_u64(body, o->theirs);
@@ -240,13 +258,19 @@ static bool take_count(struct roster *r, struct cursor *in)
 static bool take_listen(struct server *s, struct other *o, struct cursor *in)
 {
     uint64_t from, upto;
+    uint32_t events;
+    uint8_t tracks;
 
     if (!get_u64(in, &from) || !get_u64(in, &upto) || upto < from) return false;
+    if (!get_u32(in, &events) || !get_u8(in, &tracks)) return false;
     if (from == 0 && s->config.mutant != MUTANT_channel_again) forget_roster(s, o);
     if (from == o->theirs) {
         while (cursor_left(in) > 0)
             if (!take_count(&o->roster, in)) return false;
         o->theirs = upto;
+        if (tracks != 0 && !o->wishes.tracks) feed_begin(s, o);
+        o->wishes = (struct wishes){events, tracks != 0};
+        notify_follow(s);
     } else if (upto > o->theirs) {
         o->theirs = 0; /* something was lost between two connections */
     }
@@ -281,7 +305,7 @@ static void send_to(struct server *s, struct other *o, enum channel_kind kind,
         const uint8_t first = at == 0 ? SAY_FIRST : 0;
         const uint8_t last = len == left ? SAY_LAST : 0;
         size_t start;
-        struct buf *body = say(s, o->id, SAY, &start);
+        struct buf *body = channel_say(s, o->id, CHANNEL_SAY, &start);
         if (body == NULL) return; /* the parts before this one are dropped there */
         buf_put_u64(body, ++o->sent);
         buf_put_u8(body, (uint8_t)(kind | first | last));
@@ -361,14 +385,15 @@ static bool take_say(struct server *s, struct other *o, struct cursor *in)
 bool channel_message(struct server *s, const struct heard *heard)
 {
     struct cursor in = cursor_of(heard->body);
-    struct other *o = other_of(s, heard->from);
+    struct other *o = channel_other(s, heard->from);
     uint8_t what;
 
     if (!get_u8(&in, &what)) return false;
     switch (what) {
-    case LISTEN: return take_listen(s, o, &in);
-    case HEARD: return take_heard(s, o, &in);
-    case SAY: return take_say(s, o, &in);
+    case CHANNEL_LISTEN: return take_listen(s, o, &in);
+    case CHANNEL_HEARD: return take_heard(s, o, &in);
+    case CHANNEL_SAY: return take_say(s, o, &in);
+    case CHANNEL_CHANGED: return feed_take(s, o, &in);
     default: return false;
     }
 }

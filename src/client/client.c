@@ -838,6 +838,7 @@ bool clients_turn_end(struct server *s)
     tasks_turn(s);
     backups_turn(s);
     calls_turn_end(s);
+    tracking_turn_end(s);
     while (s->route->dirty != NULL) {
         struct client *c = client_of(s->route->dirty);
         s->route->dirty = c->asker.dirty_next;

@@ -102,6 +102,15 @@ void session_client_command(struct server *s, struct client *c,
                             const struct command *command, const struct bytes *args,
                             uint32_t n_args); /* session_client.c */
 
+/* ---- session_tracking.c ---- */
+void session_tracking_command(struct server *s, struct asker *c,
+                              const struct command *command, const struct bytes *args,
+                              uint32_t n_args);
+
+/* ---- observe.c: for monitors and trackers, before a command that is not queued ---- */
+void observe_command(struct server *s, struct client *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args);
+
 /* ---- wait.c ---- */
 void wait_begin(struct server *s, struct asker *c, const struct bytes *args);
 

@@ -1,7 +1,9 @@
 core_sources += files(
     'client.c',
+    'observe.c',
     'session.c',
     'session_client.c',
+    'session_tracking.c',
     'token.c',
     'wait.c',
 )

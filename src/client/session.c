@@ -657,9 +657,15 @@ static void admin(struct server *s, struct client *c, const struct command *comm
                   const struct bytes *args, uint32_t n_args)
 {
     struct reply r = answer_now(&c->asker);
+    const size_t start = r.out->len;
 
     admin_command(s, &c->asker, command, args, n_args, &r);
-    answer_now_done(s, &c->asker);
+    if (s->config.limits.events == s->channel->wishes.events) {
+        answer_now_done(s, &c->asker);
+        return;
+    }
+    r.out->len = start; /* the OK of this CONFIG SET waits for the other servers */
+    channel_confirm(s, &c->asker);
 }
 
 static void other(struct server *s, struct client *c, const struct command *command,
@@ -673,6 +679,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_DISCARD: discard_command(s, c); return;
     case COMMAND_WATCH: watch(s, c, command, args, n_args); return;
     case COMMAND_WAIT: wait_begin(s, &c->asker, args); return;
+    case COMMAND_MONITOR: monitor_begin(s, &c->asker); return;
     case COMMAND_READONLY:
     case COMMAND_READWRITE: asker_simple(s, &c->asker, "OK"); return;
     case COMMAND_QUIT:
@@ -742,6 +749,7 @@ bool session_waits_for_all(const struct client *c, const struct bytes *args,
     if (command->flags & CF_FANOUT) return true;
     switch ((int)command->id) {
     case COMMAND_WATCH:
+    case COMMAND_MONITOR: /* no line passes its OK */
     case COMMAND_PUBLISH: /* who hears of a write finds it */
     case COMMAND_SPUBLISH:
     case COMMAND_WAIT:
@@ -822,6 +830,9 @@ void session_command(struct server *s, struct client *c, const struct bytes *arg
         return;
     }
     c->asker.last_command = command;
+    if (UNLIKELY(c->asker.tracker != NULL || s->channel->monitors.count > 0) &&
+        (!c->multi || is_of_multi(command)))
+        observe_command(s, c, command, args, n_args);
     calls_begin(s, command, n_args);
     if (UNLIKELY(!command_arity_ok(command, n_args)))
         wrong_arity(s, c, command);

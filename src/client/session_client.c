@@ -76,12 +76,16 @@ static void line(const struct server *s, const struct client *c, struct buf *out
 
     if (c->asker.listeners != NULL)
         flags[0] = 'P';
+    else if (hmap_find(&s->channel->monitors, c->asker.conn.v) != NULL)
+        flags[0] = 'O';
     else if (c->multi)
         flags[0] = 'x';
     else if (c->asker.held || c->asker.draining)
         flags[0] = 'b';
     else if (c->closing)
         flags[0] = 'c';
+    else if (c->asker.tracker != NULL)
+        flags[0] = 't';
     else if (c->local)
         flags[0] = 'U';
     buf_putf(out,
@@ -99,10 +103,11 @@ static void line(const struct server *s, const struct client *c, struct buf *out
              (unsigned long long)sizeof *c + c->in.cap + c->queue.cap +
                  c->asker.owed_bytes);
     buf_putf(out,
-             "events=%s cmd=%s user=default redir=-1 resp=%u lib-name=%s lib-ver=%s\n",
+             "events=%s cmd=%s user=default redir=%lld resp=%u lib-name=%s lib-ver=%s\n",
              c->send_busy ? "rw" : "r",
              c->asker.last_command == NULL ? "NULL" : c->asker.last_command->name,
-             c->asker.resp, c->asker.lib_name, c->lib_ver);
+             (long long)tracking_redirect(c->asker.tracker), c->asker.resp,
+             c->asker.lib_name, c->lib_ver);
 }
 
 static bool is_listed(const struct client *c, const struct bytes *ids, uint32_t n_ids)
@@ -373,6 +378,12 @@ void session_client_command(struct server *s, struct client *c,
     case COMMAND_CLIENT_REPLY: set_reply(s, c, args[2]); return;
     case COMMAND_CLIENT_NO_EVICT: set_flag(s, c, &c->no_evict, args[2]); return;
     case COMMAND_CLIENT_NO_TOUCH: set_flag(s, c, &c->no_touch, args[2]); return;
+    case COMMAND_CLIENT_TRACKING:
+    case COMMAND_CLIENT_CACHING:
+    case COMMAND_CLIENT_GETREDIR:
+    case COMMAND_CLIENT_TRACKINGINFO:
+        session_tracking_command(s, &c->asker, command, args, n_args);
+        return;
     case COMMAND_CLIENT_REQUEST: request_id(s, c, args[2]); return;
     }
     check(false);

@@ -64,6 +64,7 @@ enum command_flag {
 };
 
 struct command_call;
+struct events;
 struct scripts;
 
 /* Messages for clients that listen (src/channel): gathered as a request is evaluated, and sent once what it
@@ -163,6 +164,7 @@ struct command_call {
     struct scripts
         *scripts; /* that this server knows (script/texts.h); NULL: it runs none */
     const struct outbox *outbox; /* NULL: nothing can be published */
+    struct events *events;       /* event.h; NULL: nobody wants any */
     bool full;                   /* a script is refused what CF_DENYOOM says */
     uint64_t *written;           /* by a script: bytes of values; or NULL */
     bool *

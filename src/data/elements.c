@@ -125,6 +125,7 @@ void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64
         return;
     }
     emit(e, &(struct effect){.kind = EFFECT_ADD,
+                             .flags = e->item.type == ITEM_NONE ? EFFECT_CREATED : 0,
                              .type = e->type,
                              .key = e->key,
                              .field = field_of(e, name),

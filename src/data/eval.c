@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/text.h"
+#include "data/event.h"
 
 /* As Redis: in the millisecond of its deadline a key still lives. */
 static bool deadline_passed(int64_t deadline_ms, struct wall now)
@@ -31,6 +32,7 @@ bool eval_key_find(const struct command_call *call, struct bytes key, struct ite
         if (LIKELY(!deadline_passed(out->deadline_ms, call->now))) return true;
         if (call->may_write) emit_expiry(view, key, out->type);
     }
+    if (UNLIKELY(call->events != NULL)) event_miss(call, key);
     *out = (struct item){0};
     return false;
 }
@@ -370,5 +372,8 @@ void command_run(const struct command_call *call)
         return;
     }
     if (UNLIKELY(call->many_write) && !is_admitted(call)) return;
-    c->eval(call);
+    if (UNLIKELY(call->events != NULL))
+        event_run(call);
+    else
+        c->eval(call);
 }

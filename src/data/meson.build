@@ -8,6 +8,7 @@ core_sources += files(
     'effect.c',
     'elements.c',
     'eval.c',
+    'event.c',
     'function.c',
     'function_load.c',
     'generic.c',

@@ -219,6 +219,7 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
     case SETTING_IS_TIME:
     case SETTING_IS_MICROS:
     case SETTING_IS_COUNT:
+    case SETTING_IS_EVENTS:
     case SETTING_IS_WORD:
     case SETTING_IS_SWITCH: return set_number(c, p, v, why);
     }

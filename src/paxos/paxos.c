@@ -313,13 +313,22 @@ enum paxos_outcome paxos_outcome(const struct paxos *p, uint64_t ticket)
     return t->outcome;
 }
 
+void paxos_share(struct paxos *p, uint64_t ticket)
+{
+    struct paxos_ticket *t = hmap_find(&p->tickets, ticket);
+
+    check(t != NULL && !t->shared);
+    t->shared = true;
+}
+
 void paxos_drop(struct paxos *p, uint64_t ticket)
 {
     struct paxos_ticket *t = hmap_find(&p->tickets, ticket);
 
     check(t != NULL);
-    t->dropped = true;
-    if (t->outcome != PAXOS_WAITS) ticket_free(p, t);
+    t->dropped = !t->shared;
+    t->shared = false;
+    if (t->dropped && t->outcome != PAXOS_WAITS) ticket_free(p, t);
 }
 
 /* ---- the end of a turn ---- */

@@ -159,6 +159,8 @@ enum paxos_outcome {
     PAXOS_LOST, /* a write: nobody can know; a read: others have something else, so evaluate it again */
 };
 enum paxos_outcome paxos_outcome(const struct paxos *p, uint64_t ticket);
+/* One more asks for its outcome, and will call paxos_drop(), too. */
+void paxos_share(struct paxos *p, uint64_t ticket);
 void paxos_drop(struct paxos *p, uint64_t ticket); /* nobody asks any more */
 
 /* ---- other members ---- */

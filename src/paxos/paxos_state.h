@@ -85,6 +85,7 @@ struct paxos_bucket {
 struct paxos_ticket {
     uint64_t id;
     enum paxos_outcome outcome;
+    bool shared;  /* two ask */
     bool dropped; /* nobody asks any more */
     /* of a write */
     uint64_t number;

@@ -141,6 +141,7 @@ struct server {
     struct store_kept kept;
     struct shard_rate transfer_rate;
     struct shard_counts counts;
+    struct news news;
     struct scripts *scripts; /* script/texts.h */
 
     struct meta meta;

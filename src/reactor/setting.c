@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "base/text.h"
-#include "data/effect.h"
+#include "data/event.h"
 
 /* Redis' own words for its levels are taken, too. */
 static const struct setting_word log_levels[] = {
@@ -109,6 +109,7 @@ bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
     case SETTING_IS_PATH:
     case SETTING_IS_ENDPOINT:
     case SETTING_IS_ENDPOINT_OR_OFF: return false;
+    case SETTING_IS_EVENTS: return event_flags_read(text, out);
     case SETTING_IS_WORD:
     case SETTING_IS_SWITCH: return read_word(at, text, out);
     case SETTING_IS_SIZE:
@@ -146,6 +147,8 @@ void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MA
 {
     if (words_of(at) != NULL)
         snprintf(out, SETTING_TEXT_MAX, "%s", word_of(at, v));
+    else if (at->kind == SETTING_IS_EVENTS)
+        event_flags_text(v, out);
     else if (at->kind == SETTING_IS_MICROS)
         snprintf(out, SETTING_TEXT_MAX, "%lld",
                  v == UINT64_MAX ? -1LL : (long long)(v / 1000));
@@ -204,6 +207,11 @@ void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX])
 
     if (words_of(at) != NULL) {
         list_words(words_of(at), out);
+        return;
+    }
+    if (at->kind == SETTING_IS_EVENTS) {
+        snprintf(out, SETTING_WANTED_MAX, "letters of A%s, such as KEA or Ex",
+                 EVENT_LETTERS);
         return;
     }
     setting_plain(at, at->least, least);

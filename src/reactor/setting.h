@@ -25,6 +25,7 @@ enum setting_kind {
     SETTING_IS_TIME,   /* ns */
     SETTING_IS_MICROS, /* ns; a number alone, in microseconds; -1: UINT64_MAX, never */
     SETTING_IS_COUNT,
+    SETTING_IS_EVENTS, /* letters, each a flag of data/event.h */
     SETTING_IS_WORD,   /* the value of one of `words` */
     SETTING_IS_SWITCH, /* yes or no; as a flag it may stand alone */
 };

@@ -73,6 +73,7 @@ static struct answer *append(struct asker *c, enum answer_state state)
     a->state = state;
     a->asker = c;
     a->mute = mutes(c);
+    a->command = c->commands_total;
     if (c->last_answer == NULL)
         c->answers = a;
     else
@@ -220,6 +221,13 @@ static struct answer *last_ready(const struct asker *c)
     for (struct answer *a = c->answers; a->state == ANSWER_READY; a = a->next)
         last = a;
     return last;
+}
+
+uint64_t answers_first_open(const struct asker *c)
+{
+    if (c->n_open == 0) return UINT64_MAX;
+    const struct answer *before = last_ready(c);
+    return (before != NULL ? before->next : c->answers)->command;
 }
 
 struct answer *answer_push(struct asker *c)

@@ -43,6 +43,7 @@ struct answer {
     uint64_t counted; /* of bytes, in client->owed_bytes */
     uint64_t asked;   /* bytes of its request, in client->asked_bytes while FILLING */
     uint64_t mark;    /* where the reply being written begins: answer_for_gate() */
+    uint64_t command; /* the first that it answers, by its client's commands_total */
     bool mute;        /* CLIENT REPLY: the client is not told */
     bool in_flight;   /* given to the world in a SEND: may not be grown or moved */
     struct shard_gate gate;
@@ -131,7 +132,9 @@ struct asker {
 
     struct listener *listeners; /* channel/channel.h */
     uint32_t n_listens[CHANNEL_KINDS];
-    bool overrun; /* a message had no room: it is to be disconnected */
+    struct tracker *tracker; /* channel/tracking.h; NULL: it has no cache */
+    bool is_target;          /* of a tracker's REDIRECT, now or earlier */
+    bool overrun;            /* a message had no room: it is to be disconnected */
 
     bool dirty;    /* in server->route->dirty */
     bool going_on; /* in server->route->going_on: more to parse in the next turn */
@@ -154,6 +157,8 @@ void answer_now_done(struct server *s, struct asker *c); /* one reply was writte
 /* Where something is written that answers no command: before the first answer that is not there yet. */
 struct answer *answer_push(struct asker *c);
 void answer_pushed(struct server *s, struct answer *a);
+/* The first command whose answer a push would pass; UINT64_MAX: none. */
+uint64_t answers_first_open(const struct asker *c);
 /* Where shard_run() writes: the client's last answer when one more reply may be appended to
  * it (gated on the same slot, or READY), else a new FILLING one.  Then answer_gate(), or,
  * if nothing was written: a FILLING one is the caller's to fill later, of any other state

@@ -353,6 +353,7 @@ static bool forward(struct server *s, struct slot *slot, struct request *r)
     const uint64_t count = ++s->route->next_request &
                            ((UINT64_C(1) << FORWARD_COUNT_BITS) - 1);
     r->id = (c != NULL ? c->number : r->serial) << FORWARD_COUNT_BITS | count;
+    if (request_client_id(c) == 0) r->id |= FORWARD_NO_CLIENT_ID;
     r->target = target;
     r->term = term;
     r->way = way.conn;
@@ -480,6 +481,8 @@ static bool read_at_replica(struct server *s, struct slot *slot, struct request 
     if (r->at_leader || !is_replica(s, slot)) return false;
     if (shard_applied(slot->shard).v == 0) return false;
     struct asker *c = request_asker(r);
+    if (c != NULL && c->tracker != NULL && s->config.mutant != MUTANT_tracking_follower)
+        return false; /* TR1 in channel/tracking.h */
     if (r->read == READ_ANY) {
         if (lane_has_earlier(lane_of_request(r), r)) return false;
         if (c != NULL && is_owed(c, slot)) return false;
@@ -789,6 +792,7 @@ bool request_command(struct server *s, struct asker *c, const struct command *co
             .now = s->wall,
             .at = s->now,
             .outbox = command_is_script(command) ? route_outbox(s) : NULL,
+            .writer.client = request_client_id(c),
             .lent = s->route->lent,
             .lent_at = s->route->lent_at,
             .far = a->far.block == NULL ? &a->far : NULL,

@@ -97,6 +97,14 @@ struct request {
     struct request *next, **prev_next; /* in slot->rounds */
 };
 
+/* Its CLIENT ID, if there is a client and a forwarded request has room for that; else 0. */
+static inline uint32_t request_client_id(const struct asker *c)
+{
+    const uint64_t end = FORWARD_NO_CLIENT_ID >> FORWARD_COUNT_BITS;
+
+    return c != NULL && c->number < end ? (uint32_t)c->number : 0;
+}
+
 /* The slot of a command's keys.  False: an error was given to `o` (CROSSSLOT, ...). */
 MUST_USE bool request_route(struct server *s, const struct command *command,
                             const struct bytes *args, uint32_t n_args, struct slot **slot,

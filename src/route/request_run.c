@@ -125,6 +125,15 @@ bool request_has_room(const struct server *s, const struct bytes *args, uint32_t
     return mem_room(s->mem, bytes);
 }
 
+static struct news_writer writer_of(const struct request *r)
+{
+    if (r->origin == FROM_CLIENT)
+        return (struct news_writer){.client = request_client_id(r->answer->asker)};
+    if (r->origin != FROM_PEER || (r->peer_id & FORWARD_NO_CLIENT_ID) != 0)
+        return (struct news_writer){.client = 0};
+    return (struct news_writer){r->peer, (uint32_t)(r->peer_id >> FORWARD_COUNT_BITS)};
+}
+
 struct shard_request shard_request_of(struct server *s, const struct decoded *d,
                                       const struct request *r)
 {
@@ -141,6 +150,7 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .at = s->now,
         .exec = r->kind == FORWARD_EXEC,
         .outbox = route_outbox(s),
+        .writer = writer_of(r),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,
         .memory_full = !request_has_room(s, d->flat, d->n_flat),

@@ -527,6 +527,7 @@ static void slot_step(struct server *s, struct slot *slot)
     if (out.released.v != 0) slot->steward->released = out.released;
     release(s, slot);
     if (out.role_changed) role_changed(s, slot);
+    notify_shard(s, slot->shard);
     requests_freed(s, slot);
     if (out.progressed) answers_check(s, slot);
     if (out.progressed || retry) requests_slot_turn(s, slot);

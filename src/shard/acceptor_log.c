@@ -191,6 +191,7 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp,
         const struct effect staged = marked(s->acceptor, &e);
         store_stage(s->store, s->next_index, &staged);
         close_note(s, &staged);
+        if (news_is_tracked(s)) news_note(s, &staged);
     }
     end(s);
     return PAXOS_TOOK;

@@ -53,6 +53,8 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
     const bool found = find(s, key, out);
     evaluation_saw(s, found, out);
     count_read(s, found, out);
+    if (found && out->deadline_ms != 0 && news_is_tracked(s))
+        news_read(s, key, out->deadline_ms);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_saw(s, key, found, out);
     return found;
 }
@@ -139,6 +141,7 @@ void shard_log(struct shard *s, const struct effect *e)
 void shard_put(struct shard *s, const struct effect *e, const struct effect *staged)
 {
     close_note(s, staged);
+    if (news_is_tracked(s)) news_note(s, staged);
     if ((e->flags & EFFECT_EXPIRED) != 0 && s->config.counts != NULL)
         s->config.counts->expired++;
     if (UNLIKELY(e->value.len >= BLOCK_BYTES_MIN)) {
@@ -165,7 +168,13 @@ void shard_emit(struct shard *s, const struct effect *e)
 
 static void view_emit(void *ctx, const struct effect *e)
 {
-    shard_emit(ctx, e);
+    struct shard *s = ctx;
+
+    /* At a site a key expires when it is forgotten, not each time that it is read. */
+    if (UNLIKELY(s->events != NULL) &&
+        (s->site == NULL || (e->flags & EFFECT_EXPIRED) == 0))
+        event_effect(s->events, e);
+    shard_emit(s, e);
 }
 
 static bool view_walk(void *ctx, struct key_place from, uint32_t skip,
@@ -380,6 +389,7 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
     s->entry_block = NULL;
     if (s->site != NULL) site_begin(s, q->now);
     lock_undone(s, q);
+    news_begin(s);
     s->seen.v = s->saw.v = s->next_index.v - 1; /* it may have seen what is gone now */
     if (q->far != NULL) far_drop(q->far);
     if (q->outbox != NULL && q->outbox->said != NULL) q->outbox->said->len = 0;
@@ -415,6 +425,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
             .many_write = s->site != NULL,
             .scripts = s->config.scripts,
             .outbox = q->outbox,
+            .events = s->events,
             .full = q->memory_full || q->log_full || s->disk_full,
             .stopped = &stopped,
         };
@@ -424,6 +435,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
     }
     s->reads_at.ms = 0;
     s->request = NULL;
+    if (UNLIKELY(s->events != NULL) && !may_write_now) news_hold(s, false);
     return !stopped;
 }
 
@@ -487,6 +499,7 @@ void evaluation_begin(struct shard *s, struct wall now)
     s->seen.v = s->saw.v = 0;
     s->proves = false;
     s->refused = SHARD_TAKEN;
+    news_begin(s);
     s->entry.len = 0;
     s->view.page = has_collections(s) ? view_page : NULL;
     if (s->site != NULL) site_begin(s, now);
@@ -520,9 +533,10 @@ void evaluation_end(struct shard *s, enum policy_read read, struct shard_gate *g
     if (has_effects(s)) {
         propose(s);
         gate_write(s, gate);
-        return;
+    } else {
+        gate_read(s, read, gate);
     }
-    gate_read(s, read, gate);
+    if (UNLIKELY(s->events != NULL)) news_hold(s, gate->wrote);
 }
 
 static enum shard_refusal may_see(const struct shard *s, const struct shard_request *q)
@@ -581,11 +595,14 @@ static void run_shared(struct shard *s, const struct shard_request *q,
         evaluation_begin(s, q->now);
 
     const size_t before = s->entry.len;
+    news_begin(s);
     s->site->stands = true;
     (void)run_commands(s, q, reply, may_write_now);
     s->site->stands = false;
     *gate = (struct shard_gate){.term = s->lead_term};
-    if (s->entry.len == before && s->entry_block == NULL) {
+    const bool wrote = s->entry.len != before || s->entry_block != NULL;
+    if (UNLIKELY(s->events != NULL)) news_hold(s, wrote);
+    if (!wrote) {
         gate_read(s, q->read, gate);
         return;
     }

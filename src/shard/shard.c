@@ -16,6 +16,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
     s->prng = prng_seed(config->raft.seed ^ 0x73686172);
     s->scratch = buf_new(config->mem);
     s->entry = buf_new(config->mem);
+    s->held_events = buf_new(config->mem);
     s->extra = buf_new(config->mem);
     s->install.extra = buf_new(config->mem);
     s->install.backlog = buf_new(config->mem);
@@ -68,6 +69,7 @@ void shard_free(struct shard *s)
     lock_free(s);
     buf_free(&s->scratch);
     buf_free(&s->entry);
+    buf_free(&s->held_events);
     buf_free(&s->extra);
     buf_free(&s->install.extra);
     buf_free(&s->install.backlog);
@@ -474,6 +476,7 @@ static void follow_role(struct shard *s)
     if (s->lead_term.v != 0 && (!leads || info.term.v != s->lead_term.v)) {
         const bool had_staged = store_has_staged(s->store);
         store_drop_staged(s->store);
+        if (news_is_tracked(s)) s->config.news->all_changed = true;
         hold_end(s);
         lock_end(s);
         txn_term_ends(s);

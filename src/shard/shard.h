@@ -26,6 +26,7 @@
 #include "meta/policy.h"
 #include "paxos/paxos.h"
 #include "raft/raft.h"
+#include "shard/news.h"
 #include "store/store.h"
 #include "wal/wal.h"
 
@@ -146,6 +147,7 @@ static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_part)
 struct shard_config {
     struct shard_rate *rate;     /* NULL: no bound */
     struct shard_counts *counts; /* added to; NULL: nobody asks */
+    struct news *news;           /* likewise */
     struct scripts *scripts;     /* that the server knows */
     const struct meta *meta;     /* whose a key is; NULL: this shard's */
     struct group_id group;
@@ -240,6 +242,7 @@ struct shard_request {
     size_t lent_at;
     struct far *far; /* where one large value of the reply may be put; or NULL */
     const struct outbox *outbox; /* for PUBLISH; `said` is empty */
+    struct news_writer writer;
     bool exec;        /* answer as EXEC: an array of replies, null when a watch broke */
     bool memory_full; /* refuse CF_DENYOOM */
     bool log_full;    /* refuse every write: it could not become durable */

@@ -34,6 +34,25 @@ bool txn_meets(struct shard *s, struct bytes key, bool writes);
 bool txn_has_decided(const struct shard *s, struct log_index index);
 bool txn_has_claimed(const struct shard *s, struct bytes key);
 
+/* news.c */
+static inline void news_begin(struct shard *s) /* of an evaluation, or anew */
+{
+    struct news *n = s->config.news;
+
+    s->events = n != NULL && n->events.flags != 0 ? &n->events : NULL;
+    if (UNLIKELY(s->events != NULL)) s->events->out.len = 0;
+}
+/* The events so far wait: for the entry at hand, or only for those before them. */
+void news_hold(struct shard *s, bool wrote);
+void news_site_expired(struct shard *s, struct bytes key); /* and is forgotten now */
+static inline bool news_is_tracked(const struct shard *s)
+{
+    return UNLIKELY(s->config.news != NULL && s->config.news->tracked);
+}
+/* While it is: an effect goes to the store; a key with a deadline was found. */
+void news_note(struct shard *s, const struct effect *e);
+void news_read(struct shard *s, struct bytes key, int64_t deadline_ms);
+
 /* hold.c */
 void hold_end(struct shard *s);
 bool hold_is_due(const struct shard *s); /* the table is to be frozen for it */

@@ -164,6 +164,11 @@ struct shard {
     struct log_index cleared; /* the last entry that took a key away */
     struct claims *claims; /* of transactions over shards; NULL: there was none: txn.c */
 
+    /* Keyspace events: news.c. */
+    struct events *events;  /* of this evaluation; NULL: nobody wants any */
+    struct buf held_events; /* from held_at on they wait for their commits */
+    size_t held_at;
+
     /* Request ids that are remembered. */
     struct shard_ages ages;
     struct log_index tidying; /* shard_is_tidying(): that entry; 0: none */

@@ -393,6 +393,7 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
     site_store(s, key, was_key, &out);
     if (out.kind == EFFECT_PUT && out.deadline_ms == item.deadline_ms) return false;
     if (out.kind == EFFECT_CLEAR && was_key) out.flags |= EFFECT_EXPIRED;
+    if (out.kind == EFFECT_CLEAR && was_key) news_site_expired(s, out.key);
     shard_emit(s, &out);
     return true;
 }

@@ -248,6 +248,7 @@ bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settle
         remove_type(s, &sb, due.name.type, FORGET_CELLS);
     else if (any)
         forget_cells(s, &sb, settled, &room);
+    if (sb.was_key && !bundle_is_key(&sb.bundle)) news_site_expired(s, sb.key);
     if (sb.was_key && !bundle_is_key(&sb.bundle) && s->config.counts != NULL)
         s->config.counts->expired++;
     if (any)

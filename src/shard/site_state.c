@@ -536,6 +536,7 @@ static void take_over(struct shard *s, struct site_taker *t)
     t->joined = causal;
     s->site->switches = false;
     if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
+    if (news_is_tracked(s)) s->config.news->all_changed = true;
     causal_begin(s->site->causal, s->now);
     shard_sites(s, s->site->list, s->site->ids, s->site->n_ids);
     for (uint32_t i = 0; causal_site(causal, i, s->now, &other); i++)

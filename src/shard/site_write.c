@@ -121,6 +121,7 @@ static void emit(struct shard *s, struct effect *e)
     const bool was_key = site_load(s, e->key, &item);
 
     if (UNLIKELY(e->field.len > 0 || meta_is_bundle(item.meta))) {
+        if (news_is_tracked(s)) news_note(s, e);
         site_bundle_emit(s, e, &item);
         return;
     }
@@ -184,6 +185,7 @@ static void to_store(const struct joined *j, struct log_index index,
     else
         store_stage(j->s->store, index, e);
     close_note(j->s, e);
+    if (news_is_tracked(j->s)) news_note(j->s, e);
 }
 
 /* An item of the shard itself is the last that came.  Another site may have had one where there is
@@ -224,10 +226,16 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
         .more = j->noted && !s->config.bugs.recounts ? &noted : NULL,
     };
     if (s->config.bugs.last_wins) w.write.time = INT64_MAX;
+    /* Another site may be the first to remove a collection that has expired. */
+    const bool was_over = UNLIKELY(s->events != NULL) && !j->again &&
+                          site_find(s, e->key, &item) && item.deadline_ms != 0 &&
+                          item.deadline_ms < s->wall.ms;
     const bool was_key = site_load(s, e->key, &item);
     if (UNLIKELY(site_is_of_bundle(e) || meta_is_bundle(item.meta))) {
         site_bundle_join(s, index, e, w.write, j->again);
         if (j->direct) store_commit(s->store, index);
+        if (news_is_tracked(s)) news_note(s, e);
+        if (was_over && !site_find(s, e->key, &item)) news_site_expired(s, e->key);
         return;
     }
     const bool ok = site_join(s, &w, was_key, &out, &more);

@@ -566,19 +566,25 @@ bool txn_has_claimed(const struct shard *s, struct bytes key)
 /* ---- preparing ---- */
 
 static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes claims,
-                          struct bytes effects)
+                          struct bytes effects, struct wall now)
 {
+    /* Its events are announced by whichever leader commits it. */
+    const bool tells = s->events != NULL && s->events->out.len <= TXN_BYTES_MAX;
+    const struct bytes events = tells ? buf_bytes(&s->events->out) : BYTES_OF("");
     struct buf whole = buf_new(s->config.mem);
     const uint64_t head = 7 + txn->n_groups * sizeof(uint32_t) + sizeof(uint32_t);
-    const uint64_t len = head + claims.len + effects.len;
+    const uint64_t len = head + claims.len + sizeof(uint32_t) + events.len + effects.len;
     const uint32_t parts = (uint32_t)((len + SYSTEM_VALUE_MAX - 1) / SYSTEM_VALUE_MAX);
 
     buf_reserve(&whole, len);
     put_head(&whole, txn, TXN_PREPARED, parts);
     buf_put_u32(&whole, (uint32_t)(claims.len / sizeof(uint64_t)));
     buf_put(&whole, claims.at, claims.len);
+    buf_put_u32(&whole, (uint32_t)events.len);
+    buf_put(&whole, events.at, events.len);
     buf_put(&whole, effects.at, effects.len);
     check(whole.len == len);
+    evaluation_begin(s, now);
     for (uint32_t i = parts; i-- > 0;) {
         const size_t from = (size_t)i * SYSTEM_VALUE_MAX;
         const size_t left = whole.len - from;
@@ -612,8 +618,7 @@ static void prepare(struct shard *s, const struct shard_request *q, const struct
     if (*vote != TXN_YES) evaluation_end(s, READ_LINEARIZABLE, gate);
     if (claims.len + effects.len > TXN_BYTES_MAX) *vote = TXN_LONG;
     if (*vote == TXN_YES) {
-        evaluation_begin(s, q->now);
-        emit_prepared(s, txn, buf_bytes(&claims), buf_bytes(&effects));
+        emit_prepared(s, txn, buf_bytes(&claims), buf_bytes(&effects), q->now);
         evaluation_end(s, READ_ANY, gate);
     } else if (*vote == TXN_CHANGED || *vote == TXN_LONG) {
         reply->out->len = before;
@@ -648,12 +653,14 @@ static void emit_effects(struct shard *s, struct bytes whole)
 {
     struct txn txn;
     struct cursor in = read_head(whole, &txn).rest;
-    struct bytes claims;
+    struct bytes claims, events;
     struct effect e;
     enum effect_result got;
     uint32_t n = 0;
 
     check(get_u32(&in, &n) && get_bytes(&in, n * sizeof(uint64_t), &claims));
+    check(get_u32(&in, &n) && get_bytes(&in, n, &events));
+    if (s->events != NULL) buf_put(&s->events->out, events.at, events.len);
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
         shard_emit(s, &e);
     check(got == EFFECT_END);

@@ -21,7 +21,7 @@
  * Items    key u8 SYSTEM_TXN, u32 server, u64 incarnation, u64 number, u32 part; the parts' values in
  *          their order are
  *            u8 format 1, u8 state, u32 parts, u8 n, n * u32 group,
- *            PREPARED: u32 n, n * u64 claim, effects
+ *            PREPARED: u32 n, n * u64 claim, u32 n, n bytes of events (data/event.h), effects
  *          A claim is a key's hash with the lowest bit set if it is written.  Keys that share a hash
  *          wait for one another, which is no harm.
  * Limits   TXN_BYTES_MAX for each shard and transaction, TXN_OPEN_MAX items of a shard

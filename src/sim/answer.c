@@ -24,8 +24,10 @@ static enum answer_result part(struct bytes in, size_t *at, struct answer_part *
     if (*at >= in.len) return ANSWER_MORE;
     if (!line(in, *at + 1, &text, &next)) return ANSWER_MORE;
     *out = (struct answer_part){.type = (char)in.at[*at], .b = text};
-    const bool counted = out->type == ':' || out->type == '$' || out->type == '*';
-    if (!counted && out->type != '+' && out->type != '-') return ANSWER_BROKEN;
+    const bool counted = out->type == ':' || out->type == '$' || out->type == '*' ||
+                         out->type == '>' || out->type == '%';
+    if (!counted && out->type != '+' && out->type != '-' && out->type != '_')
+        return ANSWER_BROKEN;
     if (counted && !parse_i64(text, &out->n)) return ANSWER_BROKEN;
     if (out->type == '$' && out->n >= 0) {
         const size_t len = (size_t)out->n;
@@ -53,7 +55,8 @@ enum answer_result answer_take(struct bytes in, struct answer_read *out)
         if (r != ANSWER_WHOLE) return r;
         out->n++;
         left--;
-        if (p->type == '*') left += p->n;
+        if (p->type == '*' || p->type == '>') left += p->n;
+        if (p->type == '%') left += 2 * p->n;
     }
     out->used = at;
     return ANSWER_WHOLE;

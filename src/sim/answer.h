@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* answer - a RESP2 reply as a client reads it: its parts in the order of the bytes. */
+/* answer - a reply as a client reads it: its parts in the order of the bytes. */
 #pragma once
 
 #include "base/bytes.h"
@@ -7,7 +7,7 @@
 enum { ANSWER_PARTS_MAX = 32 };
 
 struct answer_part {
-    char type; /* + - : $ *, and _ for null */
+    char type; /* + - : $ *, and _ for null; of RESP3 > and % */
     int64_t n; /* of : the number, of * how many parts follow */
     struct bytes b;
 };

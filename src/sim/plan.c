@@ -221,6 +221,30 @@ const struct plan plans[] = {
         .n_marks = 1,
     },
     {
+        .name = "caches", .about = "clients with caches hear keyspace events, where answers may be lost",
+        .machines = 3, .shards = 1, .storm_ms = 20000, .traits = PLAN_LOSSY, .cachers = true,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 0, 2, 50, 9000, 0, 0}, {FAULT_CUT_BOTH, 1, 3, 3000, 12000, 0, 0},
+            {FAULT_BREAK, 0, 2, 0, 0, 0, 0}, {FAULT_FAILOVER, 0, 1, 0, 0, 0, 0},
+        },
+        .marks = {MARK_heard, MARK_invalidated, MARK_elections},
+        .n_marks = 3,
+        .policies = {"MODE primary ACK async READ any"},
+    },
+    {
+        .name = "caches-strict", .about = "the same where none is lost, and replies wait for a majority",
+        .machines = 3, .shards = 1, .storm_ms = 15000, .traits = PLAN_ANY_POLICY, .cachers = true,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 0, 1, 50, 9000, 0, 0}, {FAULT_CUT, 0, 2, 200, 9000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 2, 6000, 9000, 0, 0}, {FAULT_BREAK, 0, 2, 0, 0, 0, 0},
+        },
+        .marks = {MARK_heard, MARK_invalidated},
+        .n_marks = 2,
+        .policies = {"MODE raft", "MODE paxos"},
+    },
+    {
         .name = "channels-lost", .about = "the same while servers are killed and stand still, and "
                                           "connections break",
         .machines = 3, .shards = 1, .storm_ms = 30000, .hearers = true,

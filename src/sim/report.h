@@ -103,6 +103,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(sessions_lost, "sessions told that what they saw is lost")                      \
     MARK(locked, "locks granted")                                                        \
     MARK(fenced, "tokens refused, since their lock was lost")                            \
+    MARK(invalidated, "cached keys invalidated")                                         \
     MARK(heard, "messages heard")                                                        \
     MARK(copies, "backups of a shard taken whole")                                       \
     MARK(copies_ended, "backups that ended half way")                                    \

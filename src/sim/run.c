@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "sim/across.h"
+#include "sim/cacher.h"
 #include "sim/checks.h"
 #include "sim/client.h"
 #include "sim/collector.h"
@@ -117,6 +118,7 @@ static void storm(struct world *w)
     probers_begin(w);
     minder_begin(w);
     lockers_begin(w);
+    cachers_begin(w);
     hearers_begin(w);
     many_begin(w);
     across_begin(w);
@@ -139,6 +141,8 @@ static void calm(struct world *w)
     wait_clients(w, many_finished, calm_ns, "in the calm, a client has no answer");
     lockers_finish(w);
     wait_clients(w, lockers_finished, calm_ns, "in the calm, a lock is not to be had");
+    cachers_finish(w);
+    wait_clients(w, cachers_finished, calm_ns, "a write that was announced is lost (E2)");
     hearers_finish(w);
     wait_clients(w, hearers_finished, calm_ns,
                  "in the calm, a message does not reach all (H3)");

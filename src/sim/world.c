@@ -11,6 +11,7 @@
 
 #include "base/hash.h"
 #include "sim/across.h"
+#include "sim/cacher.h"
 #include "sim/checks.h"
 #include "sim/client.h"
 #include "sim/collector.h"
@@ -816,6 +817,8 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
             many_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE && w->lockers != NULL)
             lockers_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->cachers != NULL)
+            cachers_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE && w->hearers != NULL)
             hearers_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE && w->across != NULL)
@@ -1136,6 +1139,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
     w->probers = probers_new(w);
     w->minder = minder_new(w);
     w->lockers = lockers_new(w);
+    w->cachers = cachers_new(w);
     w->hearers = hearers_new(w);
     w->many = many_new(w);
     w->across = across_new(w);

@@ -40,6 +40,7 @@ struct collectors;
 struct probers;
 struct minder;
 struct lockers;
+struct cachers;
 struct hearers;
 struct many;
 struct across;
@@ -183,6 +184,7 @@ struct world {
     struct probers *probers; /* likewise */
     struct minder *minder;   /* likewise */
     struct lockers *lockers; /* likewise */
+    struct cachers *cachers; /* likewise */
     struct hearers *hearers; /* likewise */
     struct many *many;       /* likewise */
     struct across *across;   /* likewise */

@@ -191,6 +191,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
     struct shard_config c = {
         .rate = &s->transfer_rate,
         .counts = &s->counts,
+        .news = meta ? NULL : &s->news,
         .scripts = s->scripts,
         .meta = &s->meta,
         .group = group,

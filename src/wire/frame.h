@@ -175,6 +175,8 @@ struct forward_watch {
 
 enum { FORWARD_COMMANDS_MAX = 1 << 20, FORWARD_ARGS_MAX = 1 << 20 };
 enum { FORWARD_ONCE_MAX = 128, FORWARD_COUNT_BITS = 40 };
+/* In an id: what names the client there is not its CLIENT ID. */
+#define FORWARD_NO_CLIENT_ID (UINT64_C(1) << 63)
 
 struct forward_position {   /* of a client in the shard's log (struct shard_position) */
     struct log_index index; /* 0: none */

@@ -165,6 +165,10 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
         for (const struct setting_word *w = at->words; w->word != NULL; w++)
             out[n++] = w->word;
         break;
+    case SETTING_IS_EVENTS:
+        out[n++] = "KEA";
+        out[n++] = "Ex$";
+        break;
     case SETTING_IS_SWITCH:
         out[n++] = "yes";
         out[n++] = "No";

@@ -247,6 +247,11 @@ void channels_leave(struct server *s, struct asker *c)
     (void)c;
 }
 
+void tracking_turn_end(struct server *s)
+{
+    (void)s;
+}
+
 void route_publish(struct server *s)
 {
     check(s->route->said.len == 0);

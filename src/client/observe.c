@@ -1,0 +1,57 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* observe - a command that is about to be carried out is shown to monitors, and the keys that it reads are
+ * tracked.  For the commands of a transaction that is at EXEC. */
+#include "client/client.h"
+
+static bool is_cached(const struct tracker *t, const struct command *command)
+{
+    if ((command->flags & CF_WRITE) != 0 && !command_is_script(command)) return false;
+    if ((command->flags & CF_SHARD) == 0) return false;
+    if ((t->flags & TRACKING_OPTIN) != 0) return t->caching;
+    return (t->flags & TRACKING_OPTOUT) == 0 || !t->caching;
+}
+
+static void observe(struct server *s, struct asker *c, const struct command *command,
+                    const struct bytes *args, uint32_t n_args)
+{
+    uint32_t at = 0;
+
+    if (s->channel->monitors.count > 0) monitor_show(s, c, command, args, n_args);
+    if (c->tracker == NULL || !is_cached(c->tracker, command)) return;
+    c->tracker->last_read = c->commands_total;
+    while ((at = command_next_key(command, at, args, n_args)) != 0)
+        tracking_read(s, c->tracker, args[at]);
+}
+
+static void observe_queue(struct server *s, struct client *c)
+{
+    struct forward f = {.commands = cursor_of(buf_bytes(&c->queue))};
+    const struct command *container;
+
+    for (uint32_t i = 0; i < c->n_queued; i++) {
+        const uint32_t n = forward_peek_args(&f);
+        struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
+        forward_next_command(&f, args);
+        observe(s, &c->asker, command_find(args, n, &container), args, n);
+        mem_free(s->mem, args, n * sizeof *args);
+    }
+}
+
+void observe_command(struct server *s, struct client *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
+{
+    struct tracker *t = c->asker.tracker;
+    const enum command_id id = command->id;
+
+    if (!command_arity_ok(command, n_args)) return;
+    if (!c->asker.authenticated && (command->flags & CF_NOAUTH) == 0) return;
+    if (t != NULL) feeds_flush(s); /* earlier writes need not invalidate this read */
+    if (id == COMMAND_EXEC && c->n_queued > 0 && !c->asker.failed) observe_queue(s, c);
+    observe(s, &c->asker, command, args, n_args);
+
+    /* CLIENT CACHING holds for the next command but CLIENT, or for a whole transaction. */
+    const bool goes_on = c->multi ? id != COMMAND_EXEC && id != COMMAND_DISCARD
+                                  : id == COMMAND_MULTI ||
+                                        (id >= COMMAND_CLIENT && id < COMMAND_COMMAND);
+    if (t != NULL && !goes_on) t->caching = false;
+}

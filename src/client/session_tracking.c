@@ -1,0 +1,225 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO; channel/tracking.h does the work. */
+#include "base/text.h"
+#include "client/client.h"
+
+enum { OPTS = TRACKING_OPTIN | TRACKING_OPTOUT, PREFIX_TOLD_MAX = 128 };
+
+/* By the bits of enum tracking_flag. */
+static const char *const flag_names[] = {"bcast", "optin", "optout", "noloop"};
+enum { FLAGS = sizeof flag_names / sizeof *flag_names };
+
+/* ---- TRACKING ---- */
+
+struct options {
+    uint32_t flags;
+    struct asker *target;
+    struct buf prefixes; /* those that the client has, then the new ones */
+    size_t new_at;
+};
+
+/* These answer NULL, or what is wrong. */
+static const char *redirect_read(const struct server *s, struct bytes text,
+                                 struct options *o)
+{
+    int64_t id;
+
+    if (o->target != NULL)
+        return "ERR A client can only redirect to a single other client";
+    if (!parse_i64(text, &id)) return outcome_row(OUTCOME_NOT_INT)->text;
+    for (struct client *c = s->client->last; c != NULL && o->target == NULL; c = c->prev)
+        if (c->asker.number == (uint64_t)id) o->target = &c->asker;
+    return o->target != NULL ? NULL
+                             : "ERR The client ID you want redirect to does not exist";
+}
+
+static const char *options_read(const struct server *s, const struct bytes *args,
+                                uint32_t n_args, struct options *o)
+{
+    const char *wrong = NULL;
+
+    for (uint32_t i = 3; wrong == NULL && i < n_args; i++) {
+        uint32_t bit = 0;
+        while (bit < FLAGS && !bytes_equal_nocase(args[i], flag_names[bit]))
+            bit++;
+        if (bit < FLAGS)
+            o->flags |= 1u << bit;
+        else if (i + 1 < n_args && bytes_equal_nocase(args[i], "redirect"))
+            wrong = redirect_read(s, args[++i], o);
+        else if (i + 1 == n_args || !bytes_equal_nocase(args[i], "prefix"))
+            wrong = outcome_row(OUTCOME_SYNTAX)->text;
+        else if (o->prefixes.len + args[++i].len >= TRACKING_PREFIX_BYTES_MAX)
+            wrong = "ERR the prefixes of one client may take 8 KB in all";
+        else
+            buf_put_blob(&o->prefixes, args[i]);
+    }
+    return wrong;
+}
+
+static const char *mode_refusal(const struct tracker *t, const struct options *o)
+{
+    const bool bcast = (o->flags & TRACKING_BCAST) != 0;
+    const uint32_t before = t != NULL ? t->flags : o->flags;
+
+    if (!bcast && o->prefixes.len > o->new_at)
+        return "ERR PREFIX option requires BCAST mode to be enabled";
+    if (((before ^ o->flags) & TRACKING_BCAST) != 0)
+        return "ERR You can't switch BCAST mode on/off before disabling tracking for "
+               "this "
+               "client, and then re-enabling it with a different mode.";
+    if (bcast && (o->flags & OPTS) != 0)
+        return "ERR OPTIN and OPTOUT are not compatible with BCAST";
+    if ((o->flags & OPTS) == OPTS)
+        return "ERR You can't specify both OPTIN mode and OPTOUT mode";
+    if (((before | o->flags) & OPTS) == OPTS)
+        return "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for "
+               "this "
+               "client, and then re-enabling it with a different mode.";
+    return NULL;
+}
+
+static int told_len(struct bytes prefix)
+{
+    return (int)(prefix.len < PREFIX_TOLD_MAX ? prefix.len : PREFIX_TOLD_MAX);
+}
+
+/* True: it overlaps one of `others`, and that is answered. */
+static bool overlaps(struct asker *c, struct bytes prefix, struct cursor others,
+                     const char *which)
+{
+    struct bytes other;
+
+    while (get_blob(&others, &other)) {
+        if (memcmp(prefix.at, other.at,
+                   prefix.len < other.len ? prefix.len : other.len) != 0)
+            continue;
+        struct reply r = answer_now(c);
+        reply_errorf(&r,
+                     "ERR Prefix '%.*s' overlaps with %s prefix '%.*s'. Prefixes for a "
+                     "single client must not overlap.",
+                     told_len(prefix), (const char *)prefix.at, which, told_len(other),
+                     (const char *)other.at);
+        answer_now_done(c->server, c);
+        return true;
+    }
+    return false;
+}
+
+static void switch_on(struct server *s, struct asker *c, const struct options *o)
+{
+    const struct bytes all = o->prefixes.len > 0 ? buf_bytes(&o->prefixes) : BYTES_OF("");
+    const struct bytes added = {all.at + o->new_at, all.len - o->new_at};
+    struct cursor in = cursor_of(added);
+    struct bytes prefix;
+
+    while (get_blob(&in, &prefix))
+        if (overlaps(c, prefix, (struct cursor){all.at, added.at}, "an existing") ||
+            overlaps(c, prefix, in, "another provided"))
+            return;
+    tracking_on(s, c, o->flags, o->target);
+    if ((o->flags & TRACKING_BCAST) != 0 && added.len == 0) { /* all keys */
+        c->tracker->prefixes.len = 0;
+        buf_put_blob(&c->tracker->prefixes, BYTES_OF(""));
+    }
+    buf_put(&c->tracker->prefixes, added.at, added.len);
+    channel_confirm(s, c);
+}
+
+static void tracking(struct server *s, struct asker *c, const struct bytes *args,
+                     uint32_t n_args)
+{
+    const bool on = bytes_equal_nocase(args[2], "on");
+    struct options o = {.prefixes = buf_new(s->mem)};
+
+    if (c->tracker != NULL)
+        buf_put(&o.prefixes, c->tracker->prefixes.at, c->tracker->prefixes.len);
+    o.new_at = o.prefixes.len;
+    const char *wrong = options_read(s, args, n_args, &o);
+    if (wrong == NULL && on) wrong = mode_refusal(c->tracker, &o);
+    if (wrong != NULL) {
+        asker_error(s, c, wrong);
+    } else if (on) {
+        switch_on(s, c, &o);
+    } else if (bytes_equal_nocase(args[2], "off")) {
+        tracking_off(s, c);
+        asker_simple(s, c, "OK");
+    } else {
+        asker_outcome(s, c, OUTCOME_SYNTAX);
+    }
+    buf_free(&o.prefixes);
+}
+
+/* ---- the others ---- */
+
+static void caching(struct reply *r, struct tracker *t, struct bytes word)
+{
+    const bool yes = bytes_equal_nocase(word, "yes");
+
+    if (t == NULL) {
+        reply_error(
+            r, "ERR CLIENT CACHING can be called only when the client is in tracking "
+               "mode with OPTIN or OPTOUT mode enabled");
+    } else if (!yes && !bytes_equal_nocase(word, "no")) {
+        reply_error(r, outcome_row(OUTCOME_SYNTAX)->text);
+    } else if ((t->flags & (yes ? TRACKING_OPTIN : TRACKING_OPTOUT)) == 0) {
+        reply_errorf(
+            r, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
+            yes ? "YES" : "NO", yes ? "OPTIN" : "OPTOUT");
+    } else {
+        t->caching = true;
+        reply_ok(r);
+    }
+}
+
+static void reply_flags(struct reply *r, const struct tracker *t)
+{
+    const char *names[FLAGS + 3] = {t != NULL ? "on" : "off"};
+    uint32_t n = 1;
+
+    for (uint32_t bit = 0; t != NULL && bit < FLAGS; bit++) {
+        const uint32_t flag = t->flags & 1u << bit;
+        if (flag != 0) names[n++] = flag_names[bit];
+        if ((flag & OPTS) != 0 && t->caching)
+            names[n++] = flag == TRACKING_OPTIN ? "caching-yes" : "caching-no";
+    }
+    if (t != NULL && t->target == NULL) names[n++] = "broken_redirect";
+    reply_set(r, n);
+    for (uint32_t i = 0; i < n; i++)
+        reply_bulk_str(r, names[i]);
+}
+
+static void info(struct reply *r, const struct tracker *t)
+{
+    const struct bytes all = t != NULL ? buf_bytes(&t->prefixes) : BYTES_OF("");
+    struct bytes prefix;
+    uint64_t n = 0;
+
+    reply_map(r, 3);
+    reply_bulk_str(r, "flags");
+    reply_flags(r, t);
+    reply_pair_int(r, "redirect", tracking_redirect(t));
+    reply_bulk_str(r, "prefixes");
+    for (struct cursor in = cursor_of(all); get_blob(&in, &prefix);)
+        n++;
+    reply_array(r, n);
+    for (struct cursor in = cursor_of(all); get_blob(&in, &prefix);)
+        reply_bulk(r, prefix);
+}
+
+void session_tracking_command(struct server *s, struct asker *c,
+                              const struct command *command, const struct bytes *args,
+                              uint32_t n_args)
+{
+    if (command->id == COMMAND_CLIENT_TRACKING) {
+        tracking(s, c, args, n_args);
+        return;
+    }
+    struct reply r = answer_now(c);
+    if (command->id == COMMAND_CLIENT_CACHING)
+        caching(&r, c->tracker, args[2]);
+    else if (command->id == COMMAND_CLIENT_GETREDIR)
+        reply_int(&r, tracking_redirect(c->tracker));
+    else
+        info(&r, c->tracker);
+    answer_now_done(s, c);
+}

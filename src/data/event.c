@@ -1,0 +1,282 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/event.h"
+
+#include <string.h>
+
+/* The sum of a command's consecutive effects on one key. */
+struct change {
+    size_t key_at, key_len; /* in events.keys */
+    bool is_new;            /* there was no such key before, */
+    bool is_gone;           /* there is none now */
+    bool has_deadline;      /* by the last effect */
+    bool is_source;         /* the command's first argument names it */
+    bool is_whole;          /* a string was put: a further effect is another change */
+};
+
+struct row {
+    enum event_flag class;
+    const char *name;
+    void (*rule)(struct events *all, const struct row *row, const struct change *c);
+};
+
+/* ---- the setting ---- */
+
+bool event_flags_read(struct bytes letters, uint64_t *flags)
+{
+    static const char known[] = EVENT_LETTERS;
+    uint64_t sum = 0;
+
+    for (size_t i = 0; i < letters.len; i++) {
+        const char *at = memchr(known, letters.at[i], sizeof known - 1);
+        if (at == NULL && letters.at[i] != 'A') return false;
+        sum |= at == NULL ? EVENT_ALL : UINT64_C(1) << (at - known);
+    }
+    *flags = sum;
+    return true;
+}
+
+void event_flags_text(uint64_t flags, char out[sizeof EVENT_LETTERS])
+{
+    if ((flags & EVENT_ALL) == EVENT_ALL) {
+        *out++ = 'A';
+        flags -= EVENT_ALL;
+    }
+    for (size_t i = 0; i < sizeof EVENT_LETTERS - 1; i++)
+        if ((flags >> i & 1) != 0) *out++ = EVENT_LETTERS[i];
+    *out = 0;
+}
+
+/* ---- changes ---- */
+
+struct events events_new(struct mem *mem)
+{
+    return (struct events){
+        .out = buf_new(mem), .changes = buf_new(mem), .keys = buf_new(mem)};
+}
+
+void events_free(struct events *all)
+{
+    buf_free(&all->out);
+    buf_free(&all->changes);
+    buf_free(&all->keys);
+}
+
+static size_t n_changes(const struct events *all)
+{
+    return all->changes.len / sizeof(struct change);
+}
+
+static struct change *change_at(const struct events *all, size_t i)
+{
+    return (struct change *)(void *)all->changes.at + i;
+}
+
+static struct bytes key_of(const struct events *all, const struct change *c)
+{
+    if (c->key_len == 0) return BYTES_OF("");
+    return (struct bytes){all->keys.at + c->key_at, c->key_len};
+}
+
+/* The key is copied: the entry of a large value overwrites the arguments before that value. */
+static struct change *change_of(struct events *all, struct bytes key, bool is_new)
+{
+    const size_t n = n_changes(all);
+
+    /* A command on two keys may go back and forth between them. */
+    for (size_t back = 1; back <= 2 && back <= n; back++) {
+        struct change *c = change_at(all, n - back);
+        if (!c->is_whole && bytes_equal(key_of(all, c), key)) return c;
+    }
+    const struct change c = {.key_at = all->keys.len,
+                             .key_len = key.len,
+                             .is_new = is_new,
+                             .is_source = bytes_equal(key, all->call->args[1])};
+    buf_put(&all->keys, key.at, key.len);
+    buf_put(&all->changes, &c, sizeof c);
+    return change_at(all, n);
+}
+
+/* Of a command on two keys: the change of the one that `c` is not about; NULL: there is none. */
+static const struct change *other_change(const struct events *all, const struct change *c)
+{
+    return n_changes(all) == 2 ? change_at(all, c == change_at(all, 0)) : NULL;
+}
+
+static void put(struct events *all, enum event_flag class, const char *name,
+                struct bytes key)
+{
+    if ((all->flags & class) == 0) return;
+    buf_put_blob(&all->out, bytes_of_str(name));
+    buf_put_blob(&all->out, key);
+}
+
+void event_effect(struct events *all, const struct effect *e)
+{
+    if ((e->flags & EFFECT_EXPIRED) != 0) {
+        put(all, EVENT_EXPIRED, "expired", e->key);
+        return;
+    }
+    if (all->call == NULL || (e->flags & EFFECT_SYSTEM) != 0) return;
+    struct change *c = change_of(all, e->key, (e->flags & EFFECT_CREATED) != 0);
+    const enum command_id id = all->call->command->id;
+
+    c->is_gone = e->kind == EFFECT_CLEAR;
+    c->has_deadline = e->deadline_ms != 0;
+    c->is_whole = e->kind == EFFECT_PUT && (id == COMMAND_MSET || id == COMMAND_MSETNX);
+    if (e->kind == EFFECT_RENAME) change_of(all, e->value, true)->is_gone = false;
+}
+
+void event_miss(const struct command_call *call, struct bytes key)
+{
+    if ((call->command->flags & CF_WRITE) == 0)
+        put(call->events, EVENT_MISS, "keymiss", key);
+}
+
+/* ---- rules ---- */
+
+/* The command's own event comes behind `new` and before `del`. */
+static void tell(struct events *all, enum event_flag class, const char *name,
+                 const struct change *c)
+{
+    if (c->is_new) put(all, EVENT_NEW, "new", key_of(all, c));
+    put(all, class, name, key_of(all, c));
+    if (c->is_gone) put(all, EVENT_GENERIC, "del", key_of(all, c));
+}
+
+/* The value was changed where it is, and its last element takes the key along. */
+static void edited(struct events *all, const struct row *row, const struct change *c)
+{
+    tell(all, row->class, row->name, c);
+}
+
+/* A result takes the place of the value, and an empty one deletes the key. */
+static void stored(struct events *all, const struct row *row, const struct change *c)
+{
+    if (c->is_gone)
+        put(all, EVENT_GENERIC, "del", key_of(all, c));
+    else
+        edited(all, row, c);
+}
+
+/* The same, and the key counts as new even if there was one. */
+static void replaced(struct events *all, const struct row *row, const struct change *c)
+{
+    struct change anew = *c;
+
+    anew.is_new = true;
+    stored(all, row, &anew);
+}
+
+static void timed(struct events *all, const struct row *row, const struct change *c)
+{
+    const char *name = c->has_deadline ? row->name : "persist";
+
+    put(all, row->class, c->is_gone ? "del" : name, key_of(all, c));
+}
+
+static void assigned(struct events *all, const struct row *row, const struct change *c)
+{
+    const struct command_call *call = all->call;
+    bool expires = c->has_deadline;
+
+    for (uint32_t i = 3; call->command->id == COMMAND_SET && i < call->n_args; i++)
+        if (bytes_equal_nocase(call->args[i], "keepttl")) expires = false;
+    stored(all, row, c);
+    if (expires) put(all, EVENT_GENERIC, "expire", key_of(all, c));
+}
+
+static void renamed(struct events *all, const struct row *row, const struct change *c)
+{
+    const struct change *target = other_change(all, c);
+
+    if (!c->is_source || target == NULL) return;
+    put(all, EVENT_NEW, "new", key_of(all, target));
+    put(all, row->class, "rename_from", key_of(all, c));
+    put(all, row->class, row->name, key_of(all, target));
+}
+
+/* With INCR there is one score and one member, and options stand before them. */
+static void scored(struct events *all, const struct row *row, const struct change *c)
+{
+    const struct bytes *word = all->call->args + 2;
+
+    while (word->len == 2 && word->at[0] > '9') /* NX, XX, GT, LT, CH */
+        word++;
+    tell(all, row->class, bytes_equal_nocase(*word, "incr") ? "zincr" : row->name, c);
+}
+
+/* "... key <LEFT | RIGHT | MIN | MAX> [COUNT count]" */
+static void popped(struct events *all, const struct row *row, const struct change *c)
+{
+    const struct bytes *side = all->call->args + all->call->n_args - 1;
+    const char *name = row->name;
+
+    if (side->at[0] <= '9') side -= 2;
+    if (bytes_equal_nocase(*side, "right")) name = "rpop";
+    if (bytes_equal_nocase(*side, "max")) name = "zpopmax";
+    tell(all, row->class, name, c);
+}
+
+static void member_moved(struct events *all, const struct row *row,
+                         const struct change *c)
+{
+    const struct change *target = other_change(all, c);
+
+    if (!c->is_source) return;
+    tell(all, row->class, "srem", c);
+    if (target != NULL) edited(all, row, target);
+}
+
+/* "source destination [<LEFT | RIGHT> <LEFT | RIGHT>]"; the two may be one list. */
+static void element_moved(struct events *all, const struct row *row,
+                          const struct change *c)
+{
+    const struct command_call *call = all->call;
+    const struct change *target = other_change(all, c);
+    const bool has_sides = call->n_args >= 5;
+    const bool from_left = has_sides && bytes_equal_nocase(call->args[3], "left");
+    const bool to_right = has_sides && bytes_equal_nocase(call->args[4], "right");
+
+    if (!c->is_source) return;
+    tell(all, row->class, to_right ? "rpush" : row->name, target != NULL ? target : c);
+    tell(all, row->class, from_left ? "lpop" : "rpop", c);
+}
+
+/* ---- a command ---- */
+
+static const struct row rows[COMMAND_END] = {
+#define EVENT(id, class, name, rule) [COMMAND_##id] = {EVENT_##class, name, rule},
+#include "data/event.def"
+#undef EVENT
+};
+
+/* Redis announces these whenever they succeed on a key, even if they leave it as it was. */
+static bool is_announced_anyway(const struct command_call *call, size_t reply_at)
+{
+    const enum command_id id = call->command->id;
+    struct item item;
+
+    return (id == COMMAND_LTRIM || id == COMMAND_APPEND) &&
+           call->reply->out->at[reply_at] != '-' &&
+           call->view->find(call->view->ctx, call->args[1], &item);
+}
+
+void event_run(const struct command_call *call)
+{
+    struct events *all = call->events;
+    const struct row *row = &rows[call->command->id];
+    const size_t reply_at = call->reply->out->len;
+
+    if (row->rule == NULL || all->call != NULL) {
+        call->command->eval(call);
+        return;
+    }
+    all->call = call;
+    all->changes.len = all->keys.len = 0;
+    call->command->eval(call);
+    if (n_changes(all) == 0 && is_announced_anyway(call, reply_at))
+        (void)change_of(all, call->args[1], false);
+    for (size_t i = 0; i < n_changes(all); i++)
+        row->rule(all, row, change_at(all, i));
+    all->call = NULL;
+}

@@ -30,7 +30,7 @@ struct info {
     struct clients_figures clients;
 
     bool counted; /* the shards held here, of which these are sums */
-    uint64_t keys, table_bytes, changes, power_losses, locks;
+    uint64_t keys[DATABASES], table_bytes, changes, power_losses, locks;
     uint32_t led, followed, silent;
 
     struct doubts doubts; /* transactions over several shards */
@@ -61,7 +61,7 @@ static void count_shards(struct info *i)
         const struct raft_info raft = shard_status(slot->shard);
         const bool leads = shard_leads(slot->shard);
         if (slot->group.v != META_GROUP && (leads || !i->as.deals))
-            i->keys += store_count(store);
+            i->keys[meta_group_database(&i->s->meta, slot->group)] += store_count(store);
         i->table_bytes += store_table_bytes(store);
         i->changes += shard_applied(slot->shard).v - store_base(store).index.v;
         i->power_losses += raft.power_losses;
@@ -259,9 +259,10 @@ static const char *waits_for(const struct info *i)
 /* How many keys have a deadline is not counted; the fields stay since clients look for them. */
 static void put_keys(const struct info *i, struct buf *out)
 {
-    if (i->keys > 0)
-        buf_putf(out, "db0:keys=%llu,expires=0,avg_ttl=0\r\n",
-                 (unsigned long long)i->keys);
+    for (uint32_t n = 0; n < DATABASES; n++)
+        if (i->keys[n] > 0)
+            buf_putf(out, "db%u:keys=%llu,expires=0,avg_ttl=0\r\n", n,
+                     (unsigned long long)i->keys[n]);
 }
 
 static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",

@@ -23,7 +23,9 @@ static const struct subcommand subcommands[] = {
      "  MODE multi      each server writes, also alone; what was written at once is "
      "merged\n"
      "  other options   REPLICAS SHARDS READ ACK DURABILITY FAILOVER MAXLAG LEARNERS\n"
-     "                  CONFLICT, as docs/guarantees.md has them\n\n"
+     "                  CONFLICT, as docs/guarantees.md has them\n"
+     "  DATABASE N      for all keys of clients that SELECT N, whatever they begin "
+     "with\n\n"
      "example: accounts, and a cache whose writes wait for nobody\n"
      "  sennit keyspace create bank MODE raft SHARDS 4\n"
      "  sennit keyspace create cache MODE primary ACK async DURABILITY memory\n"
@@ -46,7 +48,8 @@ static const struct subcommand subcommands[] = {
      "  sennit keyspace flush cache\n"},
     {"list", 0, 0, "list [--json]", "all keyspaces with their options",
      "  A key belongs to the keyspace that its text before the first ':' names, or to\n"
-     "  default if there is none of that name.\n\n"
+     "  default if there is none of that name.  One with a DATABASE has all keys of "
+     "that.\n\n"
      "example: the names alone\n"
      "  sennit keyspace list --json | jq -r '.[].name'\n"},
     {"info", 1, 1, "info NAME [--json]", "one keyspace",
@@ -187,15 +190,16 @@ static int conflicts(struct client *c, const struct order *o)
 
 /* ---- list ---- */
 
-enum { LIST_COLUMNS = 12 };
+enum { LIST_COLUMNS = 13 };
 static const struct grid_column list_columns[LIST_COLUMNS] = {
-    {"KEYSPACE", GRID_TEXT}, {"MODE", GRID_TEXT},       {"STATE", GRID_TEXT},
-    {"SHARDS", GRID_NUMBER}, {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
-    {"ACK", GRID_TEXT},      {"DURABILITY", GRID_TEXT}, {"FAILOVER", GRID_TEXT},
-    {"READ", GRID_TEXT},     {"MAXLAG", GRID_NUMBER},   {"UNSETTLED", GRID_NUMBER}};
+    {"KEYSPACE", GRID_TEXT},  {"MODE", GRID_TEXT},       {"STATE", GRID_TEXT},
+    {"SHARDS", GRID_NUMBER},  {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
+    {"ACK", GRID_TEXT},       {"DURABILITY", GRID_TEXT}, {"FAILOVER", GRID_TEXT},
+    {"READ", GRID_TEXT},      {"MAXLAG", GRID_NUMBER},   {"UNSETTLED", GRID_NUMBER},
+    {"DATABASE", GRID_NUMBER}};
 static const char *const list_keys[LIST_COLUMNS] = {
-    "name", "mode",       "state",    "shards", "replicas", "learners",
-    "ack",  "durability", "failover", "read",   "maxlag",   "unsettled"};
+    "name",       "mode",     "state", "shards", "replicas",  "learners", "ack",
+    "durability", "failover", "read",  "maxlag", "unsettled", "database"};
 
 static void put_row(struct grid *g, const struct value *info)
 {
@@ -207,7 +211,9 @@ static void put_row(struct grid *g, const struct value *info)
         if (strcmp(list_keys[k], "state") == 0 && !bytes_equal(text, BYTES_OF("active")))
             tone = TONE_WARN;
         if (strcmp(list_keys[k], "unsettled") == 0) tone = TONE_WARN;
-        if (v != NULL && v->kind == VALUE_INTEGER && v->integer == 0) text.len = 0;
+        if (v != NULL && v->kind == VALUE_INTEGER && v->integer == 0 &&
+            strcmp(list_keys[k], "database") != 0)
+            text.len = 0;
         if (strcmp(list_keys[k], "maxlag") == 0 && text.len > 0)
             text = bytes_of_str(time_text((uint64_t)v->integer, time));
         grid_put(g, text, tone);

@@ -60,6 +60,14 @@ static bool say_name(struct link *l)
     return client_call(&l->client, 4, args, &reply);
 }
 
+static bool say_database(struct link *l)
+{
+    char number[16];
+
+    snprintf(number, sizeof number, "%u", l->database);
+    return link_ask(l, 2, (const char *const[]){"SELECT", number}) != NULL;
+}
+
 bool link_to(struct link *l, uint32_t at)
 {
     lose(l);
@@ -71,7 +79,15 @@ bool link_to(struct link *l, uint32_t at)
     }
     l->open = true;
     l->at = at;
-    return true;
+    if (l->database != 0 && !say_database(l)) lose(l);
+    return l->open;
+}
+
+bool link_select(struct link *l, unsigned database)
+{
+    if (l->database == database) return true;
+    l->database = database;
+    return link_again(l);
 }
 
 static uint32_t server_add(struct link *l, const struct endpoint *e)
@@ -217,7 +233,7 @@ static bool policy_read(const struct value *info, struct buf *out)
 {
     static const char *const options[] = {
         "MODE", "REPLICAS", "LEARNERS", "SHARDS", "ACK",       "DURABILITY", "FAILOVER",
-        "READ", "MAXLAG",   "CONFLICT", "STRICT", "MAXMEMORY", "EVICT"};
+        "READ", "MAXLAG",   "CONFLICT", "STRICT", "MAXMEMORY", "EVICT",      "DATABASE"};
 
     out->len = 0;
     for (size_t i = 0; i < sizeof options / sizeof options[0]; i++) {

@@ -19,6 +19,7 @@ struct link {
     struct endpoint servers[LINK_SERVERS_MAX]; /* the one that was named comes first */
     uint32_t n_servers, at;
     unsigned timeout_ms;
+    unsigned database; /* of each connection */
     bool open;
     struct client client;
     char error[LINK_ERROR_MAX];
@@ -32,6 +33,7 @@ void link_close(struct link *l);
 MUST_USE bool link_again(struct link *l);
 MUST_USE bool link_to(struct link *l, uint32_t at);            /* that one alone */
 MUST_USE bool link_move(struct link *l, struct bytes address); /* "host:port" */
+MUST_USE bool link_select(struct link *l, unsigned database);
 /* NULL: the connection is lost and closed.  An error reply is a reply. */
 const struct value *link_call(struct link *l, int n, const char *const *args);
 /* Likewise, but an error reply gives NULL, too, with the connection open. */

@@ -119,13 +119,51 @@ static bool may_begin(struct run *r)
 
 /* ---- can it be finished at all? ---- */
 
-/* "MODE primary ... ACK 2 ...": followers that must have a write before it is answered. */
-static unsigned acks_of(const char *policy)
+/* Behind an option such as " ACK "; 0: there is none. */
+static unsigned number_of(const char *policy, const char *option)
 {
-    const char *ack = strstr(policy, " ACK ");
+    const char *at = strstr(policy, option);
     unsigned n = 0;
 
-    return ack != NULL && sscanf(ack, " ACK %u", &n) == 1 ? n : 0;
+    return at != NULL && sscanf(at + strlen(option), "%u", &n) == 1 ? n : 0;
+}
+
+/* It has all keys of a database, and its name is no prefix. */
+static bool is_numbered(const struct copy_keyspace *k)
+{
+    return strstr(k->policy, " DATABASE ") != NULL && strcmp(k->name, "default") != 0;
+}
+
+static bool has_prefix(const struct copy_keyspace *k)
+{
+    return !is_numbered(k) && strcmp(k->name, "default") != 0;
+}
+
+/* Where its keys are set: those with a prefix go where the cluster has default. */
+static unsigned database_of(const struct run *r, const struct copy_keyspace *k)
+{
+    const uint32_t at = manifest_keyspace(&r->before, BYTES_OF("default"));
+
+    if (has_prefix(k) && at < r->before.n_keyspaces) k = &r->before.keyspaces[at];
+    return number_of(k->policy, " DATABASE ");
+}
+
+/* Clients are to find the keys in the database that they were in. */
+static bool gets_its_database(const struct run *r, const struct copy_keyspace *k)
+{
+    for (uint32_t i = 0; i < r->before.n_keyspaces; i++) {
+        const struct copy_keyspace *there = &r->before.keyspaces[i];
+        const bool same = database_of(r, k) == database_of(r, there) &&
+                          has_prefix(k) == has_prefix(there);
+        if (strcmp(k->name, there->name) == 0 ? same : !same || has_prefix(k)) continue;
+        trouble(
+            "keyspace %s is %sdatabase %u in the copy, and %s is %sdatabase %u in this "
+            "cluster; make them fit by SWAPDB or `sennit keyspace drop`",
+            k->name, has_prefix(k) ? "a prefix in " : "", database_of(r, k), there->name,
+            has_prefix(there) ? "a prefix in " : "", database_of(r, there));
+        return false;
+    }
+    return true;
 }
 
 /* Of a keyspace that is there the policy stays, but for default's. */
@@ -170,7 +208,7 @@ static bool can_be_finished(struct run *r)
 
     for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
         const struct copy_keyspace *k = &r->copy.keyspaces[i];
-        const unsigned acks = acks_of(policy_in_force(r, k));
+        const unsigned acks = number_of(policy_in_force(r, k), " ACK ");
         if (!is_wanted(r, i)) continue;
         if (acks >= n) {
             trouble(
@@ -180,7 +218,7 @@ static bool can_be_finished(struct run *r)
                 k->name, acks + 1, acks, n);
             return false;
         }
-        if (!takes_writes(r, k)) return false;
+        if (!gets_its_database(r, k) || !takes_writes(r, k)) return false;
     }
     return true;
 }
@@ -198,8 +236,11 @@ static struct bytes keyspace_of(const struct run *r, struct bytes key)
 
     const struct bytes name = {rest.at, (size_t)(colon - rest.at)};
     const uint32_t at = manifest_keyspace(&r->copy, name);
-    const bool comes = at < r->copy.n_keyspaces && is_wanted(r, at);
-    const bool there = manifest_keyspace(&r->before, name) < r->before.n_keyspaces;
+    const bool comes = at < r->copy.n_keyspaces && is_wanted(r, at) &&
+                       has_prefix(&r->copy.keyspaces[at]);
+    const uint32_t old = manifest_keyspace(&r->before, name);
+    const bool there = old < r->before.n_keyspaces &&
+                       has_prefix(&r->before.keyspaces[old]);
     return comes || there ? name : BYTES_OF("default");
 }
 
@@ -208,7 +249,7 @@ static bool goes_home(struct run *r, const struct copy_keyspace *home, struct by
     const struct bytes goes = keyspace_of(r, key);
     char text[LOAD_KEY_TEXT];
 
-    if (bytes_equal(goes, bytes_of_str(home->name))) return true;
+    if (bytes_equal(goes, bytes_of_str(home->name)) || is_numbered(home)) return true;
     progress_hide(&r->progress);
     trouble("key '%s' of keyspace %s would become one of keyspace %.*s in this cluster; "
             "restore into one that has the same keyspaces",
@@ -265,7 +306,8 @@ static int keyspace_words(struct mem *mem, const char *verb, const char *name,
          option = strtok_r(NULL, " ", &rest)) {
         char *value = strtok_r(NULL, " ", &rest);
         if (value == NULL || n + 2 > LINK_WORDS_MAX) break;
-        if (alters && strcmp(option, "SHARDS") == 0) continue;
+        if (alters && (strcmp(option, "SHARDS") == 0 || strcmp(option, "DATABASE") == 0))
+            continue;
         if (strcmp(option, "SCRIPT") == 0) plain_text(mem, value);
         args[n++] = option;
         args[n++] = value;
@@ -334,6 +376,7 @@ static bool load_one(struct run *r, const struct copy_shard *shard)
 
     r->load.tally = &r->tallies[shard->keyspace];
     r->load.strict = strstr(policy_in_force(r, k), " STRICT yes") != NULL;
+    if (!link_select(&r->link, database_of(r, k))) return fail(r, r->link.error);
     return load_shard(&r->load, shard);
 }
 

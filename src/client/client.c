@@ -125,6 +125,7 @@ static void client_remove(struct server *s, struct client *c)
     buf_free(&c->in);
     buf_free(&c->queue);
     buf_free(&c->watches);
+    buf_free(&c->watched_in);
     mem_free(s->mem, c->asker.positions,
              c->asker.positions_cap * sizeof *c->asker.positions);
     client_release(s, c);
@@ -326,6 +327,7 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
     c->in = buf_new(s->mem);
     c->queue = buf_new(s->mem);
     c->watches = buf_new(s->mem);
+    c->watched_in = buf_new(s->mem);
     resp_parser_init(&c->parser, s->mem);
     c->local = is_local_socket;
     if (len > 0) memcpy(c->asker.address, address.at, len);
@@ -513,6 +515,8 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
             s->route->lent_at = (size_t)(rest.at - s->route->lent->bytes.at);
         c->asker.last_command = NULL; /* until it is known to be one */
         session_command(s, c, parsed.args, parsed.n_args);
+        if (UNLIKELY(c->lookup == LOOKUP_RUNS)) return at - parsed.used;
+        c->lookup = LOOKUP_NONE;
         calls_note(s, &c->asker, parsed.args, parsed.n_args);
         note_asked(c, parsed.used);
         if (at < run.len) look_ahead(s, &ahead, run, at);

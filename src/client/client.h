@@ -6,6 +6,7 @@
  *   session.c         commands about the connection: HELLO, AUTH, MULTI, WATCH ...; all others go to
  *                     their rooms from here
  *   session_client.c  CLIENT
+ *   database.c        SELECT, SWAPDB, and databases that have no keyspace yet
  *   token.c           SESSION: what a connection has seen, as a text
  *   wait.c            WAIT
  *
@@ -43,15 +44,21 @@ struct client {
     bool no_evict, no_touch;
     struct instant born, active;
 
+    /* Its next command needs a keyspace that the view lacks: database.c. */
+    enum { LOOKUP_NONE = 0, LOOKUP_RUNS, LOOKUP_DONE } lookup;
+    enum outcome lookup_failure; /* DONE */
+
     /* MULTI and WATCH */
     bool multi;
     struct buf queue; /* forward_put_command() form */
     uint32_t n_queued;
+    uint8_t queue_database; /* behind the SELECTs that are queued */
     bool queue_writes;
     bool queue_keys;       /* some of it is on keys: of asker.queue_group */
     bool queue_apart;      /* ... or not of that group alone */
     uint64_t queue_routed; /* version of the meta view that this group comes from */
     struct buf watches;    /* forward_put_watch() form */
+    struct buf watched_in; /* u8 database of each */
     bool once_fresh;       /* no command has come after CLIENT REQUEST yet */
 
     bool send_busy;             /* bytes were given that the world has not taken yet */
@@ -110,6 +117,26 @@ void session_tracking_command(struct server *s, struct asker *c,
 /* ---- observe.c: for monitors and trackers, before a command that is not queued ---- */
 void observe_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
+/* ---- database.c ---- */
+void database_select(struct server *s, struct client *c, struct bytes number);
+void database_swap(struct server *s, struct client *c, const struct bytes *args);
+static inline uint8_t client_database(const struct client *c) /* of its next command */
+{
+    return c->multi ? c->queue_database : c->asker.database;
+}
+/* False: the next two have nothing to do.  Hot path. */
+static inline bool database_may_lack(const struct server *s, const struct client *c,
+                                     const struct command *command)
+{
+    return s->meta.databases[client_database(c)] == NULL || c->lookup != LOOKUP_NONE ||
+           command->id == COMMAND_MOVE || command->id == COMMAND_COPY;
+}
+/* True: the client is held for a lookup, and the command is to be parsed again after it. */
+bool database_waits(struct server *s, struct client *c, const struct command *command,
+                    const struct bytes *args, uint32_t n_args);
+/* True: there is no keyspace for the command, and it is answered. */
+bool database_answers(struct server *s, struct client *c, const struct command *command,
+                      const struct bytes *args, uint32_t n_args);
 
 /* ---- wait.c ---- */
 void wait_begin(struct server *s, struct asker *c, const struct bytes *args);

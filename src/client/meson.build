@@ -1,6 +1,7 @@
 core_sources += files(
     'client.c',
     'observe.c',
+    'database.c',
     'session.c',
     'session_client.c',
     'session_tracking.c',

@@ -8,6 +8,7 @@
 
 #include "base/text.h"
 #include "client/client.h"
+#include "data/database.h"
 
 enum {
     UNKNOWN_TEXT_MAX = 128,
@@ -202,7 +203,7 @@ static void hello(struct server *s, struct client *c, const struct bytes *args,
 
 static void unwatch(struct client *c)
 {
-    c->watches.len = 0;
+    c->watches.len = c->watched_in.len = 0;
     c->asker.n_watches = 0;
     c->asker.watches_apart = false;
 }
@@ -224,6 +225,7 @@ void session_reset(struct server *s, struct client *c)
     channels_leave(s, &c->asker);
     backup_end(s, &c->asker);
     c->asker.resp = 2;
+    c->asker.database = 0;
     c->asker.authenticated = s->config.password.len == 0;
     c->asker.reply_off = c->asker.reply_skip = c->reply_skip_next = false;
     c->no_evict = c->no_touch = false;
@@ -271,7 +273,8 @@ static const char *exec_refusal(const struct server *s, const struct client *c,
 static struct group_id keyless_group(const struct server *s, const struct client *c)
 {
     if (c->n_queued > 0 || c->asker.n_watches > 0) return c->asker.queue_group;
-    const struct meta_shard *shard = meta_route(&s->meta, BYTES_OF(""));
+    const struct meta_shard *shard = meta_route(&s->meta, c->queue_database,
+                                                BYTES_OF(""));
     return shard == NULL ? (struct group_id){0} : shard->group;
 }
 
@@ -290,7 +293,8 @@ static struct group_id queue_route(struct server *s, struct client *c,
         if (group.v == 0) asker_outcome(s, &c->asker, OUTCOME_NOLEADER);
         return group;
     }
-    const bool together = request_route(s, command, args, n_args, &slot, &keyspace, &o);
+    const bool together = request_route(s, c->queue_database, command, args, n_args,
+                                        &slot, &keyspace, &o);
     if (together && joins_group(c, slot->group)) return slot->group;
     if (together) o = OUTCOME_CROSSSLOT;
     if (o != OUTCOME_CROSSSLOT || !may_lie_apart(s) ||
@@ -299,7 +303,15 @@ static struct group_id queue_route(struct server *s, struct client *c,
         return none;
     }
     c->queue_apart = true;
-    return together ? slot->group : meta_route(&s->meta, args[1])->group;
+    return meta_route(&s->meta, c->queue_database, args[1])
+        ->group; /* EXEC makes a plan */
+}
+
+/* A number that is wrong is refused by EXEC, as in Redis. */
+static void queue_select(struct client *c, struct bytes number)
+{
+    if (database_read(number, &c->queue_database) == OUTCOME_NONE)
+        c->queue_apart |= c->queue_database != c->asker.database;
 }
 
 static void queue(struct server *s, struct client *c, const struct command *command,
@@ -326,6 +338,7 @@ static void queue(struct server *s, struct client *c, const struct command *comm
     c->queue_keys |= command_next_key(command, 0, args, n_args) != 0;
     forward_put_command(&c->queue, args, n_args);
     c->n_queued++;
+    if (command->id == COMMAND_SELECT) queue_select(c, args[1]);
     c->queue_writes |= (command->flags & CF_WRITE) != 0;
     asker_simple(s, &c->asker, "QUEUED");
 }
@@ -337,6 +350,7 @@ static void multi(struct server *s, struct client *c)
         return;
     }
     c->multi = true;
+    c->queue_database = c->asker.database;
     c->asker.failed = false;
     asker_simple(s, &c->asker, "OK");
 }
@@ -371,6 +385,7 @@ static void exec_submit(struct server *s, struct client *c)
     r->by_sha = true;
     r->read = read_of(s, c->asker.queue_group);
     r->routed = c->queue_routed;
+    r->database = c->asker.database;
     if (c->asker.n_watches > 0) r->position = asker_must_see(&c->asker, r->group);
     r->answer = answer_open(&c->asker);
     r->answer->pending = r;
@@ -386,12 +401,13 @@ static void exec_apart(struct server *s, struct client *c)
 
     p->n_watches = c->asker.n_watches;
     p->watches = c->watches;
+    buf_put(&p->watched_in, c->watched_in.at, c->watched_in.len);
     p->n_commands = c->n_queued;
     p->commands = c->queue;
     p->routed = c->queue_routed;
     c->watches = buf_new(s->mem);
     c->queue = buf_new(s->mem);
-    const enum outcome o = plan_make(p, &c->asker);
+    const enum outcome o = may_lie_apart(s) ? plan_make(p, &c->asker) : OUTCOME_CROSSSLOT;
     discard(c);
     if (o == OUTCOME_NONE) {
         transact(s, &c->asker, p);
@@ -421,6 +437,13 @@ static void apart(struct server *s, struct client *c, const struct bytes *args,
     asker_outcome(s, &c->asker, o);
 }
 
+static bool watches_elsewhere(const struct client *c)
+{
+    for (size_t i = 0; i < c->watched_in.len; i++)
+        if (c->watched_in.at[i] != c->asker.database) return true;
+    return false;
+}
+
 static void exec(struct server *s, struct client *c)
 {
     if (!c->multi) {
@@ -439,7 +462,7 @@ static void exec(struct server *s, struct client *c)
         answer_now_done(s, &c->asker);
         return;
     }
-    if (c->queue_apart || c->asker.watches_apart)
+    if (c->queue_apart || c->asker.watches_apart || watches_elsewhere(c))
         exec_apart(s, c);
     else
         exec_submit(s, c);
@@ -479,6 +502,7 @@ static void watches_keep(struct client *c, const struct task_result *last,
         if (!get_u64(&in, &change)) return;
         w.change.v = change;
         forward_put_watch(&c->watches, &w);
+        buf_put_u8(&c->watched_in, c->asker.database);
         c->asker.n_watches++;
     }
 }
@@ -678,6 +702,8 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_EXEC: exec(s, c); return;
     case COMMAND_DISCARD: discard_command(s, c); return;
     case COMMAND_WATCH: watch(s, c, command, args, n_args); return;
+    case COMMAND_SELECT: database_select(s, c, args[1]); return;
+    case COMMAND_SWAPDB: database_swap(s, c, args); return;
     case COMMAND_WAIT: wait_begin(s, &c->asker, args); return;
     case COMMAND_MONITOR: monitor_begin(s, &c->asker); return;
     case COMMAND_READONLY:
@@ -753,6 +779,7 @@ bool session_waits_for_all(const struct client *c, const struct bytes *args,
     case COMMAND_PUBLISH: /* who hears of a write finds it */
     case COMMAND_SPUBLISH:
     case COMMAND_WAIT:
+    case COMMAND_SWAPDB:
     case COMMAND_FAILOVER:
     case COMMAND_KEYSPACE_CREATE:
     case COMMAND_KEYSPACE_ALTER:
@@ -817,6 +844,8 @@ void session_command(struct server *s, struct client *c, const struct bytes *arg
     const struct command *container;
     const struct command *command = command_find(args, n_args, &container);
 
+    const bool may_lack = command != NULL && database_may_lack(s, c, command);
+    if (UNLIKELY(may_lack) && database_waits(s, c, command, args, n_args)) return;
     c->asker.reply_skip = c->reply_skip_next;
     c->reply_skip_next = false;
     once_step(c);
@@ -842,6 +871,8 @@ void session_command(struct server *s, struct client *c, const struct bytes *arg
         refuse_listener(s, c, command);
     else if (UNLIKELY(c->asker.once_len > 0) && !c->multi && is_never_once(command))
         refuse_once(s, c, command);
+    else if (UNLIKELY(may_lack) && database_answers(s, c, command, args, n_args))
+        return;
     else if (UNLIKELY(c->multi) && !is_of_multi(command))
         queue(s, c, command, args, n_args);
     else if (LIKELY(command->flags & CF_SHARD)) {
@@ -849,7 +880,7 @@ void session_command(struct server *s, struct client *c, const struct bytes *arg
             apart(s, c, args, n_args);
     } else if (command->flags & CF_FANOUT)
         fanout_begin(s, &c->asker, command, args, n_args, present_slots(s, &c->asker));
-    else if (command->flags & CF_KEYLESS)
+    else if ((command->flags & CF_KEYLESS) && command->id != COMMAND_SELECT)
         keyless(s, c, command, args, n_args);
     else
         other(s, c, command, args, n_args);

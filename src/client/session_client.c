@@ -93,15 +93,15 @@ static void line(const struct server *s, const struct client *c, struct buf *out
              (unsigned long long)c->asker.number, c->asker.address, (int)laddr.len,
              laddr.len > 0 ? (const char *)laddr.at : "",
              (unsigned long long)c->asker.conn.v, c->asker.name, age, idle, flags);
-    buf_putf(out,
-             "db=0 sub=%u psub=%u ssub=%u multi=%d qbuf=%zu qbuf-free=%zu argv-mem=0 "
-             "multi-mem=%zu rbs=0 rbp=0 obl=0 oll=%u omem=%llu tot-mem=%llu ",
-             c->asker.n_listens[CHANNEL_NAME], c->asker.n_listens[CHANNEL_PATTERN],
-             c->asker.n_listens[CHANNEL_SHARD], c->multi ? (int)c->n_queued : -1,
-             c->in.len - c->in_at, c->in.cap - c->in.len, c->queue.len, answers_count(c),
-             (unsigned long long)c->asker.owed_bytes,
-             (unsigned long long)sizeof *c + c->in.cap + c->queue.cap +
-                 c->asker.owed_bytes);
+    buf_putf(
+        out,
+        "db=%u sub=%u psub=%u ssub=%u multi=%d qbuf=%zu qbuf-free=%zu argv-mem=0 "
+        "multi-mem=%zu rbs=0 rbp=0 obl=0 oll=%u omem=%llu tot-mem=%llu ",
+        c->asker.database, c->asker.n_listens[CHANNEL_NAME],
+        c->asker.n_listens[CHANNEL_PATTERN], c->asker.n_listens[CHANNEL_SHARD],
+        c->multi ? (int)c->n_queued : -1, c->in.len - c->in_at, c->in.cap - c->in.len,
+        c->queue.len, answers_count(c), (unsigned long long)c->asker.owed_bytes,
+        (unsigned long long)sizeof *c + c->in.cap + c->queue.cap + c->asker.owed_bytes);
     buf_putf(out,
              "events=%s cmd=%s user=default redir=%lld resp=%u lib-name=%s lib-ver=%s\n",
              c->send_busy ? "rw" : "r",

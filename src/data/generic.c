@@ -2,6 +2,7 @@
 /* The commands on keys of any type. */
 #include "base/check.h"
 #include "base/text.h"
+#include "data/database.h"
 #include "data/elements.h"
 
 /* DEL and UNLINK. */
@@ -266,40 +267,14 @@ void eval_rename(const struct command_call *call)
         reply_ok(call->reply);
 }
 
-static bool copy_options_read(const struct command_call *call, bool *replace)
-{
-    *replace = false;
-    for (uint32_t i = 3; i < call->n_args; i++) {
-        if (bytes_equal_nocase(call->args[i], "replace")) {
-            *replace = true;
-        } else if (bytes_equal_nocase(call->args[i], "db") && i + 1 < call->n_args) {
-            int64_t db;
-            if (!eval_arg_i64(call, ++i, &db)) return false;
-            if (db != 0) {
-                const bool is_int = db >= INT32_MIN && db <= INT32_MAX;
-                eval_refuse(call, is_int ? OUTCOME_DB_INDEX : OUTCOME_INT_RANGE);
-                return false;
-            }
-        } else {
-            eval_refuse(call, OUTCOME_SYNTAX);
-            return false;
-        }
-    }
-    return true;
-}
-
 void eval_copy(const struct command_call *call)
 {
     const struct bytes source = call->args[1], target = call->args[2];
     struct item item, old;
-    bool replace;
+    struct destination to;
 
-    if (!copy_options_read(call, &replace)) return;
-    if (bytes_equal(source, target)) {
-        eval_refuse(call, OUTCOME_SAME_OBJECT);
-        return;
-    }
-    const bool taken = !replace && eval_key_find(call, target, &old);
+    if (!destination_here(call, &to)) return;
+    const bool taken = !to.replace && eval_key_find(call, target, &old);
     if (!eval_key_find(call, source, &item) || taken) {
         reply_int(call->reply, 0);
         return;

@@ -89,6 +89,8 @@ static inline bool key_place_is_system(struct key_place place)
     return key_place_kind(place) == PLACE_SYSTEM;
 }
 
+enum { DATABASES = 16 }; /* that SELECT chooses from */
+
 struct reply;
 struct command_call;
 
@@ -129,6 +131,7 @@ struct view {
     /* A reference to a block that will hold all of such a value, as it is now; NULL: it has
      * to be read. */
     struct block *(*share)(void *ctx, struct bytes key, const struct item *item);
+    uint8_t (*database)(void *ctx); /* that its keys are of.  NULL: 0 */
     /* LOCK and FENCE.  NULL: there are no locks. */
     void (*lock)(void *ctx, const struct command_call *call);
     /* A script comes upon a key that its request does not name.  NONE, or why it is to be stopped. */

@@ -18,17 +18,6 @@ void eval_ping(const struct command_call *call)
         eval_refuse_name(call, o);
 }
 
-void eval_select(const struct command_call *call)
-{
-    int64_t index;
-
-    if (!eval_arg_i64(call, 1, &index)) return;
-    if (index != 0)
-        eval_refuse(call, OUTCOME_DB_INDEX);
-    else
-        reply_simple(call->reply, "OK");
-}
-
 void eval_time(const struct command_call *call)
 {
     reply_array(call->reply, 2);

@@ -4,6 +4,7 @@ core_sources += files(
     'command.c',
     'command_reply.c',
     'copy.c',
+    'database.c',
     'dump.c',
     'effect.c',
     'elements.c',

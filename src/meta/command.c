@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Changes of the shared state: founding, and the KEYSPACE commands. */
+/* Changes of the shared state: founding, the KEYSPACE commands, and databases. */
 #include <stdio.h>
 
 #include "base/hash.h"
@@ -70,6 +70,9 @@ static const char *not_yet(const struct meta *m, const struct policy *p)
     if (p->mode == MODE_PAXOS && m->cluster.feature < META_FEATURE_PAXOS)
         return "BADPOLICY MODE paxos is not available until all servers run a version "
                "that has it; use raft";
+    if (p->numbered && m->cluster.feature < META_FEATURE_DBS)
+        return "BADPOLICY DATABASE is not available until all servers run a version that "
+               "has it";
     if (p->maxmemory_bytes > 0)
         return "BADPOLICY MAXMEMORY of a keyspace is not available in this version; use "
                "0, and --memory for the server";
@@ -133,15 +136,35 @@ static uint32_t shards_to_be(const struct meta *m)
     return n;
 }
 
+/* `k` has its name and policy. */
+static void create(const struct meta *m, const struct meta_judge *judge,
+                   struct meta_keyspace *k, struct meta_change *out, struct reply *reply)
+{
+    struct meta_cluster cluster = m->cluster;
+
+    if (m->n_keyspaces >= KEYSPACES_MAX ||
+        shards_to_be(m) + k->policy.shards > GROUPS_MAX) {
+        reply_errorf(reply, "FULL a cluster holds %d keyspaces and %d shards at most",
+                     KEYSPACES_MAX, GROUPS_MAX);
+        return;
+    }
+    check(cluster.next_keyspace < UINT32_MAX);
+    k->id = cluster.next_keyspace++;
+    k->state = KEYSPACE_CREATING;
+    if (k->policy.numbered) {
+        meta_activate(m, judge, k, out);
+    } else {
+        record_put_cluster(out->effects, &cluster, false);
+        record_put_keyspace(out->effects, k, true);
+    }
+    reply_int(reply, k->id);
+}
+
 static void on_create(const struct meta *m, const struct meta_judge *judge,
                       const struct bytes *args, uint32_t n_args, struct meta_change *out,
                       struct reply *reply)
 {
-    (void)judge;
-    struct meta_keyspace k = {
-        .state = KEYSPACE_CREATING,
-        .policy = policy_default(MODE_RAFT),
-    };
+    struct meta_keyspace k = {.policy = policy_default(MODE_RAFT)};
 
     if (!may_create(m, args[2], reply)) return;
     if (wants_adopt(args + 3, n_args - 3)) {
@@ -150,21 +173,16 @@ static void on_create(const struct meta *m, const struct meta_judge *judge,
         return;
     }
     if (!take_options(m, &k.policy, true, args + 3, n_args - 3, reply)) return;
-    if (m->n_keyspaces >= KEYSPACES_MAX ||
-        shards_to_be(m) + k.policy.shards > GROUPS_MAX) {
-        reply_errorf(reply, "FULL a cluster holds %d keyspaces and %d shards at most",
-                     KEYSPACES_MAX, GROUPS_MAX);
+    const struct meta_keyspace *other = m->databases[k.policy.database];
+    if (k.policy.numbered && other != NULL) {
+        reply_errorf(
+            reply,
+            "ERR database %u is keyspace '%s' already; KEYSPACE ALTER changes its policy",
+            k.policy.database, other->name.at);
         return;
     }
-
-    struct meta_cluster cluster = m->cluster;
-    check(cluster.next_keyspace < UINT32_MAX);
-    k.id = cluster.next_keyspace++;
     meta_text_set(&k.name, args[2]);
-
-    record_put_cluster(out->effects, &cluster, false);
-    record_put_keyspace(out->effects, &k, true);
-    reply_int(reply, k.id);
+    create(m, judge, &k, out, reply);
 }
 
 /* The keyspace that a command names; NULL: the reply says that there is none. */
@@ -343,11 +361,15 @@ static void on_info(const struct meta *m, const struct meta_judge *judge,
     const struct policy *p = &k->policy;
     const bool multi = p->mode == MODE_MULTI;
     const bool ordered = p->mode == MODE_PRIMARY || p->mode == MODE_RAFT;
-    reply_map(reply, info_pairs(p));
+    const uint8_t database = meta_database_of(m, k);
+    const bool tells_database = p->numbered ||
+                                (k->id == KEYSPACE_DEFAULT && database != 0);
+    reply_map(reply, info_pairs(p) + tells_database);
     reply_bulk_str(reply, "name");
     reply_bulk(reply, meta_text_bytes(&k->name));
     reply_pair_str(reply, "mode", policy_mode_name(p->mode));
     reply_pair_str(reply, "state", state_name(k->state));
+    if (tells_database) reply_pair_uint(reply, "database", database);
     reply_pair_uint(reply, "replicas", p->replicas);
     if (ordered) reply_pair_uint(reply, "learners", p->learners);
     reply_pair_uint(reply, "shards", p->shards);
@@ -395,4 +417,61 @@ void meta_command(const struct meta *m, const struct meta_judge *judge,
                  "ERR unknown subcommand '%.*s' of KEYSPACE; it has CREATE, ALTER, "
                  "DROP, LIST and INFO",
                  shown(args[1]), (const char *)args[1].at);
+}
+
+/* ---- databases ---- */
+
+static bool is_database(const struct meta *m, uint32_t database, struct reply *reply)
+{
+    if (m->cluster.feature >= META_FEATURE_DBS && database < DATABASES) return true;
+    reply_error(reply, outcome_row(OUTCOME_DB_INDEX)->text);
+    return false;
+}
+
+void meta_database_make(const struct meta *m, const struct meta_judge *judge,
+                        uint32_t database, struct meta_change *out, struct reply *reply)
+{
+    char name[META_NAME_MAX];
+
+    if (!is_database(m, database, reply)) return;
+    if (m->databases[database] != NULL) {
+        reply_int(reply, m->databases[database]->id);
+        return;
+    }
+    struct meta_keyspace k = {.policy = meta_keyspace(m, KEYSPACE_DEFAULT)->policy};
+    k.policy.numbered = true;
+    k.policy.database = (uint8_t)database;
+    snprintf(name, sizeof name, "db%u", database);
+    for (uint32_t n = 2; meta_keyspace_named(m, bytes_of_str(name)) != NULL; n++)
+        snprintf(name, sizeof name, "db%u.%u", database, n);
+    meta_text_set(&k.name, bytes_of_str(name));
+    create(m, judge, &k, out, reply);
+}
+
+/* A site that is cut off would go on writing under the old number, for as long as that lasts. */
+static bool may_swap(const struct meta *m, uint32_t database, struct reply *reply)
+{
+    for (uint32_t i = 0; i < m->n_keyspaces; i++) {
+        const struct meta_keyspace *k = m->keyspaces[i];
+        if (k->policy.mode != MODE_MULTI || meta_database_of(m, k) != database) continue;
+        reply_errorf(reply,
+                     "MODE database %u has keyspace '%s' of MODE multi, whose servers "
+                     "write without asking; it can't be swapped",
+                     database, k->name.at);
+        return false;
+    }
+    return is_database(m, database, reply);
+}
+
+void meta_database_swap(const struct meta *m, const uint32_t databases[2],
+                        struct meta_change *out, struct reply *reply)
+{
+    if (!may_swap(m, databases[0], reply) || !may_swap(m, databases[1], reply)) return;
+    for (uint32_t i = 0; i < 2; i++) {
+        if (m->databases[databases[i]] == NULL) continue;
+        struct meta_keyspace k = *m->databases[databases[i]];
+        k.policy.database = (uint8_t)databases[1 - i];
+        record_put_keyspace(out->effects, &k, false);
+    }
+    reply_int(reply, KEYSPACE_DEFAULT);
 }

@@ -289,10 +289,22 @@ static bool apply_clear(struct meta *m, const struct record_key *key)
     return false;
 }
 
+/* From all records, since two have one number in the middle of a SWAPDB. */
+static void index_databases(struct meta *m)
+{
+    memset(m->databases, 0, sizeof m->databases);
+    for (uint32_t i = 0; i < m->n_keyspaces; i++) {
+        const struct meta_keyspace *k = m->keyspaces[i];
+        if (k->policy.numbered || k->id == KEYSPACE_DEFAULT)
+            m->databases[k->policy.database] = k;
+    }
+}
+
 bool meta_apply(struct meta *m, const struct effect *e)
 {
     struct record_key key;
     bool known = false;
+    const uint32_t n_keyspaces = m->n_keyspaces;
 
     if (e->kind != EFFECT_PUT && e->kind != EFFECT_CLEAR) return false;
     if (e->field.len > 0 || !record_key_decode(e->key, &key)) return false;
@@ -302,7 +314,12 @@ bool meta_apply(struct meta *m, const struct effect *e)
     if (!known) return false;
     m->version++;
     if (key.kind != RECORD_SHARD) m->version_others = m->version;
-    if (key.kind == RECORD_KEYSPACE) m->version_keyspaces = m->version;
+    if (key.kind != RECORD_KEYSPACE) return true;
+    index_databases(m);
+    /* A new database moves no key, and so breaks nobody's WATCH. */
+    if (m->n_keyspaces <= n_keyspaces ||
+        !meta_keyspace_named(m, key.name)->policy.numbered)
+        m->version_keyspaces = m->version;
     return true;
 }
 
@@ -414,18 +431,22 @@ static bool has_shards(const struct meta_keyspace *k)
     return k->state == KEYSPACE_ACTIVE || k->state == KEYSPACE_DROPPING;
 }
 
-const struct meta_keyspace *meta_keyspace_of(const struct meta *m, struct bytes key)
+const struct meta_keyspace *meta_keyspace_of(const struct meta *m, uint8_t database,
+                                             struct bytes key)
 {
+    const struct meta_keyspace *rest = m->databases[database];
     struct bytes name;
 
-    if (m->n_keyspaces <= 1 || !meta_key_prefix(key, &name)) return keyspace_default(m);
+    if (m->n_keyspaces <= 1 || rest == NULL || rest->policy.numbered) return rest;
+    if (!meta_key_prefix(key, &name)) return rest;
     const struct meta_keyspace *k = meta_keyspace_named(m, name);
-    return k != NULL && has_shards(k) ? k : keyspace_default(m);
+    return k != NULL && has_shards(k) && !k->policy.numbered ? k : rest;
 }
 
-const struct meta_shard *meta_route(const struct meta *m, struct bytes key)
+const struct meta_shard *meta_route(const struct meta *m, uint8_t database,
+                                    struct bytes key)
 {
-    const struct meta_keyspace *k = meta_keyspace_of(m, key);
+    const struct meta_keyspace *k = meta_keyspace_of(m, database, key);
     if (k == NULL) return NULL;
     const struct range_list *l = hmap_find(&m->by_keyspace, k->id);
     if (l == NULL) return NULL;
@@ -437,6 +458,27 @@ const struct meta_shard *meta_route(const struct meta *m, struct bytes key)
     const uint32_t after = range_place(l, slot + 1);
     if (after == 0 || l->shards[after - 1]->slot_last < slot) return NULL;
     return l->shards[after - 1];
+}
+
+uint8_t meta_database_of(const struct meta *m, const struct meta_keyspace *k)
+{
+    if (!k->policy.numbered) k = keyspace_default(m);
+    return k == NULL ? 0 : k->policy.database;
+}
+
+uint8_t meta_group_database(const struct meta *m, struct group_id group)
+{
+    const struct meta_shard *s = meta_shard(m, group);
+    const struct meta_keyspace *k = s == NULL ? NULL : meta_keyspace(m, s->keyspace);
+
+    return k == NULL ? 0 : meta_database_of(m, k);
+}
+
+bool meta_group_has(const struct meta *m, struct group_id group, struct bytes key)
+{
+    const struct meta_shard *s = meta_route(m, meta_group_database(m, group), key);
+
+    return s != NULL && s->group.v == group.v;
 }
 
 const struct meta_shard *meta_shard_of(const struct meta *m, uint32_t keyspace,

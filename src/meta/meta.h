@@ -14,7 +14,7 @@
  * evaluates changes one at a time, against the committed view: meta_command() and
  * meta_plan() write effects; nothing else changes the state.
  *
- *     const struct meta_shard *shard = meta_route(&meta, key);
+ *     const struct meta_shard *shard = meta_route(&meta, database, key);
  *
  *     struct meta_change change = {&effects};              at the meta leader
  *     meta_command(&meta, &judge, args, n_args, &change, &reply);
@@ -30,7 +30,7 @@
 
 #include "base/hmap.h"
 #include "base/ids.h"
-#include "data/effect.h"
+#include "data/item.h"
 #include "meta/policy.h"
 #include "raft/raft.h"
 #include "resp/reply.h"
@@ -45,6 +45,7 @@ enum {
     META_FEATURE_TXN = 3,      /* transactions over several shards, */
     META_FEATURE_FUNCTION = 3, /* libraries of functions, */
     META_FEATURE_LOCK = 3,     /* locks, */
+    META_FEATURE_DBS = 3,      /* numbered databases, */
     META_FEATURE_TYPES = 3,    /* and hashes, sets, sorted sets and lists */
     META_SERVERS_MAX = RAFT_PEERS_MAX, /* all of them follow the meta shard */
     META_REPLICAS_MAX = 16,            /* of a shard, as its record names them */
@@ -155,6 +156,8 @@ struct meta {
     uint64_t version_others; /* when anything but a shard changed last */
     uint64_t
         version_keyspaces; /* when a keyspace did: keys may be another shard's since */
+    const struct meta_keyspace
+        *databases[DATABASES]; /* default, a numbered one, or NULL */
     struct hmap by_name, by_group;
     struct hmap by_keyspace; /* id: its shards in order of slots, for meta_route() */
 };
@@ -176,10 +179,17 @@ const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
 /* The text of a key before its first ':', a leading '{' skipped: the name of its
  * keyspace.  False: there is none, or it is longer than a name can be. */
 bool meta_key_prefix(struct bytes key, struct bytes *name);
-/* The keyspace of a key: the one that its prefix names, if there is one that has its shards,
- * else default.  Hot path. */
-const struct meta_keyspace *meta_keyspace_of(const struct meta *m, struct bytes key);
-const struct meta_shard *meta_route(const struct meta *m, struct bytes key);
+/* The keyspace of a key: that of its database.  Where that is default, the one that its prefix names
+ * goes first, if it has its shards.  NULL: the database has none.  Hot path. */
+const struct meta_keyspace *meta_keyspace_of(const struct meta *m, uint8_t database,
+                                             struct bytes key);
+const struct meta_shard *meta_route(const struct meta *m, uint8_t database,
+                                    struct bytes key);
+/* Keyspaces with a prefix are in the database of default: 0, until SWAPDB says otherwise. */
+uint8_t meta_database_of(const struct meta *m, const struct meta_keyspace *k);
+uint8_t meta_group_database(const struct meta *m,
+                            struct group_id group); /* 0 if it has none */
+bool meta_group_has(const struct meta *m, struct group_id group, struct bytes key);
 /* The i-th shard of a keyspace in order of slots, NULL past the last. */
 const struct meta_shard *meta_shard_of(const struct meta *m, uint32_t keyspace,
                                        uint32_t i);
@@ -243,6 +253,16 @@ void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
 void meta_command(const struct meta *m, const struct meta_judge *judge,
                   const struct bytes *args, uint32_t n_args, struct meta_change *out,
                   struct reply *reply);
+/* A keyspace with the policy of default, for a database that has none.  The reply is an error if there
+ * can be none. */
+void meta_database_make(const struct meta *m, const struct meta_judge *judge,
+                        uint32_t database, struct meta_change *out, struct reply *reply);
+/* SWAPDB, answered as an ALTER of default. */
+void meta_database_swap(const struct meta *m, const uint32_t databases[2],
+                        struct meta_change *out, struct reply *reply);
+/* A keyspace gets its shards; the view need not have it yet. */
+void meta_activate(const struct meta *m, const struct meta_judge *judge,
+                   const struct meta_keyspace *old, struct meta_change *out);
 /* The keyspace (id) whose shards must close themselves for `k` to go on; 0: none. */
 uint32_t meta_closes(const struct meta_keyspace *k);
 /* Whether shard `s` is known to be closed for the sake of `k`, and how many keys of k's name

@@ -22,6 +22,7 @@ enum option {
     OPTION_MAXMEMORY,
     OPTION_EVICT,
     OPTION_SCRIPT,
+    OPTION_DATABASE,
     OPTION_END,
 };
 
@@ -46,6 +47,7 @@ static const struct option_row {
     [OPTION_MAXMEMORY] = {"MAXMEMORY", UINT8_MAX, ""},
     [OPTION_EVICT] = {"EVICT", UINT8_MAX, ""},
     [OPTION_SCRIPT] = {"SCRIPT", IN(MULTI), "MODE multi"},
+    [OPTION_DATABASE] = {"DATABASE", UINT8_MAX, ""},
 };
 #undef IN
 
@@ -232,6 +234,11 @@ static bool take_option(struct policy *p, enum option o, struct bytes value,
         if (!take_number(o, 1, POLICY_SHARDS_MAX, value, &n, why)) return false;
         p->shards = (uint16_t)n;
         return true;
+    case OPTION_DATABASE:
+        if (!take_number(o, 0, DATABASES - 1, value, &n, why)) return false;
+        p->numbered = true;
+        p->database = (uint8_t)n;
+        return true;
     case OPTION_MAXLAG:
         if (!take_number(o, 0, POLICY_MAXLAG_MAX, value, &n, why)) return false;
         p->maxlag_ms = (uint64_t)n;
@@ -298,6 +305,8 @@ static bool take_mode(struct policy *p, bool create, struct bytes value, struct 
     p->replicas = old.replicas;
     p->learners = old.learners;
     p->shards = old.shards;
+    p->numbered = old.numbered;
+    p->database = old.database;
     p->maxmemory_bytes = old.maxmemory_bytes;
     return true;
 }
@@ -411,6 +420,10 @@ static bool conflict_may_become(enum policy_conflict from, enum policy_conflict 
 static bool allowed_here(const struct policy *p, bool create, uint32_t given,
                          struct buf *why)
 {
+    if (!create && given & 1u << OPTION_DATABASE) {
+        buf_putf(why, "BADPOLICY DATABASE is set by CREATE and changed by SWAPDB");
+        return false;
+    }
     if (!create && given & 1u << OPTION_SHARDS) {
         buf_putf(why, "BADPOLICY SHARDS is set by CREATE and can't be altered");
         return false;
@@ -498,6 +511,7 @@ void policy_print(struct buf *out, const struct policy *p)
         buf_putf(out, " READ %s MAXLAG %llu", policy_read_name(p->read),
                  (unsigned long long)p->maxlag_ms);
     buf_putf(out, " MAXMEMORY %llu", (unsigned long long)p->maxmemory_bytes);
+    if (p->numbered) buf_putf(out, " DATABASE %u", p->database);
     if (p->script.len > 0) buf_put(out, " SCRIPT ", 8);
     buf_put(out, p->script.at, p->script.len);
 }

@@ -35,6 +35,10 @@ struct policy {
     uint64_t maxmemory_bytes;
     enum policy_conflict conflict;
     bool strict;
+    /* DATABASE: it holds all keys of that database, and its name is no prefix.  Of the other keyspaces
+     * default has the number for all: meta_database_of(). */
+    bool numbered;
+    uint8_t database;
     /* Of CONFLICT merge, else empty.  Borrowed: from what the policy was read from; in the view
      * (meta.h) it is the view's, and good until the next meta_apply(). */
     struct bytes script;

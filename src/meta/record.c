@@ -143,6 +143,11 @@ void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, boo
     buf_put_u64(&v, k->hidden);
     buf_put_blob(&v, meta_text_bytes(&k->name));
     policy_encode(&v, &k->policy);
+    if (k->policy.numbered ||
+        k->policy.database != 0) { /* else as release 0.1.0 reads it */
+        buf_put_u8(&v, k->policy.numbered);
+        buf_put_u8(&v, k->policy.database);
+    }
     put(effects, key_of_name(key, &k->name), &v, fresh);
 }
 
@@ -288,6 +293,12 @@ bool record_server_decode(struct bytes in, struct meta_server *out)
     return true;
 }
 
+static bool get_database(struct cursor *in, struct policy *p)
+{
+    return get_bool(in, &p->numbered) && get_u8(in, &p->database) &&
+           p->database < DATABASES;
+}
+
 bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
 {
     struct cursor c = cursor_of(in);
@@ -301,6 +312,7 @@ bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
     if (!get_text(&c, &v.name)) return false;
     if (!meta_name_good(meta_text_bytes(&v.name))) return false;
     if (!policy_decode(&c, &v.policy)) return false;
+    if (cursor_left(&c) > 0 && !get_database(&c, &v.policy)) return false;
     if (cursor_left(&c) != 0) return false;
     v.state = (enum meta_keyspace_state)state;
     *out = v;

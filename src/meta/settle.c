@@ -9,7 +9,9 @@
  * that it would hide, the keyspace gets its shards and is ACTIVE.  DROPPING: each of its own
  * shards closes itself and reports; with all reports in it is gone.  A report stays true,
  * since a shard opens itself again only when the keyspace is gone: so reports need not be
- * kept, and a new meta leader just hears them again. */
+ * kept, and a new meta leader just hears them again.
+ *
+ * A keyspace with a DATABASE takes keys from nobody, and is ACTIVE at once. */
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "meta/place.h"
@@ -36,17 +38,19 @@ static void create_shards(const struct meta *m, const struct meta_judge *judge,
     place_free(&place);
 }
 
-static void activate(const struct meta *m, const struct meta_judge *judge,
-                     const struct meta_keyspace *old, struct meta_change *out)
+void meta_activate(const struct meta *m, const struct meta_judge *judge,
+                   const struct meta_keyspace *old, struct meta_change *out)
 {
     struct meta_keyspace k = *old;
     struct meta_cluster cluster = m->cluster;
+    const bool fresh = k.id == cluster.next_keyspace;
 
     check(cluster.next_group < UINT32_MAX - k.policy.shards);
     cluster.next_group += k.policy.shards;
+    cluster.next_keyspace += fresh;
     k.state = KEYSPACE_ACTIVE;
     record_put_cluster(out->effects, &cluster, false);
-    record_put_keyspace(out->effects, &k, false);
+    record_put_keyspace(out->effects, &k, fresh);
     create_shards(m, judge, &k, out);
 }
 
@@ -113,7 +117,7 @@ bool meta_settle(const struct meta *m, const struct meta_judge *judge,
         else if (keys > 0)
             refuse(k, keys, out);
         else
-            activate(m, judge, k, out);
+            meta_activate(m, judge, k, out);
         return true;
     }
     return false;

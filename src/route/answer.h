@@ -88,6 +88,7 @@ struct asker {
     struct conn_id conn;
     uint64_t number; /* CLIENT ID */
     uint8_t resp;
+    uint8_t database; /* SELECT */
     bool authenticated;
     bool held;     /* commands are not parsed until one is done: WATCH, WAIT, SCAN ... */
     bool draining; /* likewise, until every answer is READY */

@@ -50,7 +50,8 @@ struct fanout {
     struct task task;
     enum command_id command;
     enum fanout_kind kind;
-    struct buf text; /* copies of the arguments */
+    uint8_t database; /* of its client */
+    struct buf text;  /* copies of the arguments */
     struct bytes *args;
     uint32_t n_args;
     struct fanout_shard *shards;
@@ -114,11 +115,12 @@ static uint64_t place_of_slot(uint32_t slot)
 }
 
 /* All shards with slots of f->slots of the keyspaces that have `from` or a later ordinal; or those
- * of `only`. */
+ * of `only`.  Keys are told of the client's database alone. */
 static void shards_list(struct server *s, struct fanout *f, uint32_t from,
                         const struct meta_keyspace *only)
 {
     const struct meta *m = &s->meta;
+    const bool tells_keys = f->kind != FAN_FLUSH && f->kind != FAN_LOCKS;
 
     f->shards = mem_alloc(s->mem, m->n_shards * sizeof *f->shards);
     uint32_t n = 0;
@@ -126,6 +128,7 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
         const struct meta_keyspace *keyspace = m->keyspaces[k];
         if (keyspace->state != KEYSPACE_ACTIVE || ordinal_of(m, k) < from) continue;
         if (only != NULL && keyspace != only) continue;
+        if (tells_keys && meta_database_of(m, keyspace) != f->database) continue;
         if (f->kind == FAN_LOCKS && keyspace->policy.mode != MODE_RAFT) continue;
         for (uint32_t i = 0; n < m->n_shards; i++) {
             const struct meta_shard *shard = meta_shard_of(m, keyspace->id, i);
@@ -493,9 +496,10 @@ static bool flush_begin(struct server *s, struct fanout *f)
          !bytes_equal_nocase(f->args[n], "sync")))
         return task_fail(&f->task, OUTCOME_SYNTAX);
     if (f->command != COMMAND_FLUSHALL) {
-        only = meta_keyspace_named(&s->meta, named ? f->args[2] : BYTES_OF("default"));
-        if (named && (only == NULL || only->state != KEYSPACE_ACTIVE))
-            return task_fail(&f->task, OUTCOME_NOKEYSPACE);
+        only = named ? meta_keyspace_named(&s->meta, f->args[2])
+                     : s->meta.databases[f->database];
+        if (only == NULL || only->state != KEYSPACE_ACTIVE)
+            return task_fail(&f->task, named ? OUTCOME_NOKEYSPACE : OUTCOME_NOLEADER);
     }
     shards_list(s, f, 0, only);
     return false;
@@ -633,6 +637,7 @@ void fanout_begin(struct server *s, struct asker *c, const struct command *comma
 
     f->command = command->id;
     f->kind = kind;
+    f->database = c->database;
     const bool all = kind == FAN_FLUSH || kind == FAN_RANDOMKEY || kind == FAN_LOCKS;
     f->slots = all ? (struct slot_range){0, SLOTS} : slots;
     f->text = buf_new(s->mem);

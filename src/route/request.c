@@ -2,6 +2,7 @@
 /* request - where a request goes: evaluated here, forwarded to the leader, or waiting.
  * request_wait.h says in which order. */
 #include "base/text.h"
+#include "data/database.h"
 #include "peer/clocks.h"
 #include "reactor/room.h"
 #include "reactor/tombstone.h"
@@ -168,6 +169,8 @@ static void keep_body(struct request *r, const struct forward *f)
 static bool evaluate(struct server *s, struct slot *slot, struct request *r,
                      struct forward f, enum shard_refusal *refusal)
 {
+    *refusal = SHARD_CLOSED;
+    if (request_is_swapped(s, r)) return false;
     if (r->kind == FORWARD_WAIT || r->kind == FORWARD_LEAD) {
         *refusal = r->kind == FORWARD_WAIT ? run_wait(s, slot, r, f)
                                            : run_lead(s, slot, r, f);
@@ -304,7 +307,7 @@ static void put_body(struct server *s, struct request *r, struct buf *out, size_
     const size_t at = out->len;
     buf_put(out, r->body.at, large ? FORWARD_ADDRESS_BYTES : r->body.len);
     const struct forward_position position = position_out(position_of(r));
-    forward_address(out->at + at, r->id, r->term, &position);
+    forward_address(out->at + at, r->id, r->term, r->database, &position);
     if (!large) {
         peer_said(s, r->target, start);
         return;
@@ -562,9 +565,10 @@ static bool reroute(struct server *s, struct request *r)
     r->routed = s->meta.version;
     const bool ok = forward_decode(buf_bytes(&r->body), &f);
     check(ok);
-    const bool together = !decode(s, f, &d) || keys_group(s, &d, &group);
+    const bool together = !decode(s, f, &d) || keys_group(s, r->database, &d, &group);
     decoded_free(s, &d);
-    if (together && group.v == r->group.v) return false;
+    const bool stays = together && group.v == r->group.v;
+    if (stays && !request_is_swapped(s, r)) return false;
     if (r->kind == FORWARD_EXEC && f.n_watches > 0) {
         null_reply(s, r); /* the positions are those of another shard's log */
         return true;
@@ -573,7 +577,7 @@ static bool reroute(struct server *s, struct request *r)
         request_finish(s, r, NULL, OUTCOME_CROSSSLOT);
         return true;
     }
-    if (overtaken) {
+    if (overtaken || stays) { /* stays: its database has no keyspace now */
         request_finish(s, r, NULL, OUTCOME_CLOSED);
         return true;
     }
@@ -644,6 +648,11 @@ bool request_go(struct server *s, struct slot *slot, struct request *r)
     if (is_over(s, slot, r, SHARD_TAKEN)) return true;
     if (is_to_move_later(s, r)) return false;
     if (reroute(s, r)) return true;
+    if (r->routed != s->meta.version && r->origin != FROM_PEER &&
+        request_is_swapped(s, r)) {
+        request_finish(s, r, NULL, OUTCOME_CLOSED); /* it has no keys to follow */
+        return true;
+    }
     if (slot_leads(slot)) {
         if (!lane_may_go(lane_of_request(r), r, way_here(s, slot, r->reads_only)))
             return false;
@@ -699,7 +708,7 @@ void request_submit(struct server *s, struct request *r)
 
 /* ---- a client's command ---- */
 
-bool request_route(struct server *s, const struct command *command,
+bool request_route(struct server *s, uint8_t database, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct slot **slot,
                    const struct meta_keyspace **keyspace, enum outcome *o)
 {
@@ -710,7 +719,7 @@ bool request_route(struct server *s, const struct command *command,
     while (*o == OUTCOME_NONE &&
            (at = command_next_key(command, at, args, n_args)) != 0) {
         const struct bytes key = args[at];
-        const struct meta_shard *its = meta_route(&s->meta, key);
+        const struct meta_shard *its = meta_route(&s->meta, database, key);
         if (key.len > KEY_MAX)
             *o = OUTCOME_KEY_LONG;
         else if (its == NULL)
@@ -720,9 +729,12 @@ bool request_route(struct server *s, const struct command *command,
         shard = its;
     }
     if (shard == NULL && *o == OUTCOME_NONE) { /* a script without keys */
-        shard = meta_route(&s->meta, BYTES_OF(""));
+        shard = meta_route(&s->meta, database, BYTES_OF(""));
         if (shard == NULL) *o = OUTCOME_NOLEADER;
     }
+    if (*o == OUTCOME_NONE &&
+        database_written(command, args, n_args, database) != database)
+        *o = OUTCOME_CROSSSLOT;
     if (*o != OUTCOME_NONE || shard == NULL) return false;
     *slot = server_slot(s, shard->group);
     *keyspace = meta_keyspace(&s->meta, shard->keyspace);
@@ -770,7 +782,7 @@ bool request_command(struct server *s, struct asker *c, const struct command *co
     struct slot *slot;
     const struct meta_keyspace *keyspace;
     enum outcome o;
-    if (!request_route(s, command, args, n_args, &slot, &keyspace, &o)) {
+    if (!request_route(s, c->database, command, args, n_args, &slot, &keyspace, &o)) {
         if (o == OUTCOME_CROSSSLOT) return false;
         asker_outcome(s, c, o == OUTCOME_NONE ? OUTCOME_SYNTAX : o);
         return true;
@@ -849,6 +861,7 @@ static void take_forwarded(struct server *s, struct server_id from, struct group
     r->origin = FROM_PEER;
     r->peer = from;
     r->peer_id = f->id;
+    r->database = f->database;
     r->term = f->term;
     if (f->kind == FORWARD_PREPARE) r->only = f->term;
     r->position = position_in(&f->position);

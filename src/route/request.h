@@ -50,6 +50,7 @@ struct request {
     struct block *shared; /* owns what `body` shows, once a large one was sent */
     enum forward_kind kind;
     uint8_t resp;
+    uint8_t database; /* that its keys are of: its group's, when it was made */
     bool writes, reads_only;
     uint32_t tries; /* of one that came back */
     bool early;     /* evaluated (again) behind what its client asked before */
@@ -106,8 +107,9 @@ static inline uint32_t request_client_id(const struct asker *c)
 }
 
 /* The slot of a command's keys.  False: an error was given to `o` (CROSSSLOT, ...). */
-MUST_USE bool request_route(struct server *s, const struct command *command,
-                            const struct bytes *args, uint32_t n_args, struct slot **slot,
+MUST_USE bool request_route(struct server *s, uint8_t database,
+                            const struct command *command, const struct bytes *args,
+                            uint32_t n_args, struct slot **slot,
                             const struct meta_keyspace **keyspace, enum outcome *o);
 /* One shard command of a client, outside MULTI: evaluated at once if it is led here.  False: its keys
  * lie in several shards, and nothing was done. */

@@ -57,12 +57,6 @@ bool decode(struct server *s, struct forward f, struct decoded *d)
     return true;
 }
 
-static bool key_is_of(const struct server *s, struct group_id group, struct bytes key)
-{
-    const struct meta_shard *shard = meta_route(&s->meta, key);
-    return shard != NULL && shard->group.v == group.v;
-}
-
 static uint32_t decoded_next_key(const struct decoded *d, uint32_t i, uint32_t after)
 {
     return command_next_key(d->commands[i], after, d->args[i], d->n_args[i]);
@@ -74,20 +68,20 @@ bool request_belongs_here(struct server *s, struct group_id group,
                           const struct decoded *d)
 {
     for (uint32_t i = 0; i < d->n_watches; i++)
-        if (!key_is_of(s, group, d->watches[i].key)) return false;
+        if (!meta_group_has(&s->meta, group, d->watches[i].key)) return false;
     for (uint32_t i = 0; i < d->n; i++) {
         uint32_t at = 0;
         while ((at = decoded_next_key(d, i, at)) != 0)
-            if (!key_is_of(s, group, d->args[i][at])) return false;
+            if (!meta_group_has(&s->meta, group, d->args[i][at])) return false;
     }
     return true;
 }
 
 /* Of one key more; false: it lies apart from those before. */
-static bool key_joins(const struct server *s, struct bytes key, bool *any,
-                      struct group_id *group)
+static bool key_joins(const struct server *s, uint8_t database, struct bytes key,
+                      bool *any, struct group_id *group)
 {
-    const struct meta_shard *shard = meta_route(&s->meta, key);
+    const struct meta_shard *shard = meta_route(&s->meta, database, key);
     if (shard == NULL) return true;
     if (*any && shard->group.v != group->v) return false;
     *any = true;
@@ -95,17 +89,31 @@ static bool key_joins(const struct server *s, struct bytes key, bool *any,
     return true;
 }
 
-bool keys_group(const struct server *s, const struct decoded *d, struct group_id *group)
+bool keys_group(const struct server *s, uint8_t database, const struct decoded *d,
+                struct group_id *group)
 {
     bool any = false, together = true;
     for (uint32_t i = 0; i < d->n_watches && together; i++)
-        together = key_joins(s, d->watches[i].key, &any, group);
+        together = key_joins(s, database, d->watches[i].key, &any, group);
     for (uint32_t i = 0; i < d->n && together; i++) {
         uint32_t at = 0;
         while (together && (at = decoded_next_key(d, i, at)) != 0)
-            together = key_joins(s, d->args[i][at], &any, group);
+            together = key_joins(s, database, d->args[i][at], &any, group);
     }
+    if (!any && meta_group_database(&s->meta, *group) != database)
+        return key_joins(s, database, BYTES_OF(""), &any, group);
     return together;
+}
+
+bool request_is_swapped(const struct server *s, const struct request *r)
+{
+    switch ((int)r->kind) { /* these are about a group, whatever its keys are called */
+    case FORWARD_WAIT:
+    case FORWARD_LEAD:
+    case FORWARD_SETTLE:
+    case FORWARD_TELL: return false;
+    }
+    return r->database != meta_group_database(&s->meta, r->group);
 }
 
 const struct policy *policy_of_group(const struct server *s, struct group_id group)
@@ -204,7 +212,7 @@ enum shard_refusal run_watch(struct server *s, struct slot *slot, const struct r
         struct forward_watch w;
         forward_next_watch(&f, &w);
         watches[i].key = w.key;
-        if (!key_is_of(s, slot->group, w.key)) refusal = SHARD_CLOSED;
+        if (!meta_group_has(&s->meta, slot->group, w.key)) refusal = SHARD_CLOSED;
     }
     const struct shard_request q = {.watches = watches,
                                     .n_watches = n,

@@ -24,7 +24,10 @@ bool request_belongs_here(struct server *s, struct group_id group,
                           const struct decoded *d);
 /* The group that all keys of it lie in by the view of now; it stays as it was where the view
  * has none.  False: they lie apart. */
-bool keys_group(const struct server *s, const struct decoded *d, struct group_id *group);
+bool keys_group(const struct server *s, uint8_t database, const struct decoded *d,
+                struct group_id *group);
+/* By the view of now its group is not of its database: one of two views is from before a SWAPDB. */
+bool request_is_swapped(const struct server *s, const struct request *r);
 /* NULL: the view has no such group, or it is the meta shard. */
 const struct policy *policy_of_group(const struct server *s, struct group_id group);
 /* Of a keyspace in which the later write wins: this server's clock is not to be relied on. */

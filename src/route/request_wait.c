@@ -72,6 +72,7 @@ struct request *request_new(struct server *s, enum forward_kind kind,
     r->kind = kind;
     r->group = group;
     r->resp = resp;
+    r->database = meta_group_database(&s->meta, group);
     r->body = buf_new(s->mem);
     r->routed = s->meta.version;
     r->born = s->now;

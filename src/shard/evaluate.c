@@ -230,9 +230,16 @@ static struct block *view_share(void *ctx, struct bytes key, const struct item *
 static bool is_here(const struct shard *s, struct bytes key)
 {
     const struct meta *m = s->config.meta;
-    const struct meta_shard *its = m == NULL ? NULL : meta_route(m, key);
 
-    return m == NULL || (its != NULL && its->group.v == s->config.group.v);
+    return m == NULL || meta_group_has(m, s->config.group, key);
+}
+
+static uint8_t view_database(void *ctx)
+{
+    const struct shard *s = ctx;
+    const struct meta *m = s->config.meta;
+
+    return m == NULL ? 0 : meta_group_database(m, s->config.group);
 }
 
 /* All that is asked of the keys that a request names before it is evaluated.  A script waits for a claim.
@@ -265,6 +272,7 @@ void evaluation_open(struct shard *s)
         .read = view_read,
         .read_page = view_read_page,
         .share = view_share,
+        .database = view_database,
         .lock = lock_run,
         .touch = view_touch,
     };

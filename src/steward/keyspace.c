@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* keyspace - KEYSPACE CREATE, ALTER and DROP, as the client that asked for them sees them.
+/* keyspace - KEYSPACE CREATE, ALTER, DROP and SWAPDB, as the client that asked for them sees them.
  *
  * The meta leader only begins a CREATE or DROP, and answers with the keyspace's id; shards
  * close themselves (closing.c), and the end shows in the view, here as everywhere.  So a
@@ -19,7 +19,7 @@ struct change {
     struct task task;
     uint32_t keyspace;      /* id; 0: it has not begun */
     struct log_index begun; /* in the meta shard; an older view tells of no end */
-    enum { CREATE = 1, ALTER, DROP } kind;
+    enum { CREATE = 1, ALTER, DROP, SWAP } kind;
     struct hearing hearing; /* of what is settled here */
     struct instant hearing_end;
 };
@@ -89,6 +89,7 @@ static bool has_ended(struct server *s, struct change *w, const struct meta_keys
                s->now.ns >= w->task.deadline.ns;
     case ALTER: return k == NULL || (all_settled(s, w->keyspace) && all_have_heard(s, w));
     case DROP: return k == NULL;
+    case SWAP: return all_have_heard(s, w);
     }
     return true;
 }
@@ -137,14 +138,28 @@ static void change_end(struct server *s, struct task *t)
     hearing_close(s, &w->hearing);
 }
 
+static const struct task_kind change_kind = {
+    .size = sizeof(struct change),
+    .step = change_step,
+    .too_late = change_too_late,
+    .end = change_end,
+};
+
+void keyspace_swap(struct server *s, struct asker *c, const uint8_t databases[2])
+{
+    const struct order order = {.kind = ORDER_SWAP,
+                                .databases = {databases[0], databases[1]}};
+    struct change *w = task_new(s, c, &change_kind);
+
+    w->kind = SWAP;
+    task_call(s, &w->task, request_order(s, c->resp, &order));
+    task_start(s, &w->task);
+}
+
 void keyspace_change(struct server *s, struct asker *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct change),
-                                          .step = change_step,
-                                          .too_late = change_too_late,
-                                          .end = change_end};
-    struct change *w = task_new(s, c, &kind);
+    struct change *w = task_new(s, c, &change_kind);
 
     w->kind = command->id == COMMAND_KEYSPACE_CREATE ? CREATE
               : command->id == COMMAND_KEYSPACE_DROP ? DROP

@@ -69,7 +69,7 @@ void reconcile_rebuild(struct server *s)
         from = at;
     }
     s->meta.version += version + 1;
-    s->meta.version_others = s->meta.version;
+    s->meta.version_others = s->meta.version_keyspaces = s->meta.version;
     s->steward->meta_seen = 0; /* all of it may be new */
 }
 
@@ -653,6 +653,7 @@ static void evaluate_command(struct server *s, const struct bytes *args, uint32_
 void reconcile_evaluate(struct server *s, struct server_id from, const struct bytes *args,
                         uint32_t n_args, struct meta_change *change, struct reply *reply)
 {
+    const struct meta_judge judge = reconcile_judge(s);
     struct order o;
 
     if (!order_decode(args, n_args, &o)) {
@@ -662,6 +663,10 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
     switch (o.kind) {
     case ORDER_NONE: evaluate_command(s, args, n_args, change, reply); return;
     case ORDER_JOIN: evaluate_join(s, &o, change, reply); return;
+    case ORDER_DATABASE:
+        meta_database_make(&s->meta, &judge, o.databases[0], change, reply);
+        return;
+    case ORDER_SWAP: meta_database_swap(&s->meta, o.databases, change, reply); return;
     case ORDER_FORCE:
     case ORDER_MOVE: force_evaluate(s, &o, change, reply); return;
     case ORDER_MOVED:

@@ -106,6 +106,7 @@ void admit_join(struct server *s, struct conn_id way, struct incarnation life,
 /* ---- keyspace.c ---- */
 void keyspace_change(struct server *s, struct asker *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
+void keyspace_swap(struct server *s, struct asker *c, const uint8_t databases[2]);
 void keyspaces_note(struct server *s, const struct effect *e); /* it is in the view now */
 
 /* ---- closing.c ---- */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* kv_memory - the engine of kv.h in memory, for the simulator and tests: it holds
+/* kv_memory - the engine of kv.h in memory, for the simulator, tests and workbench.h: it holds
  * committed data as a disk would. */
 #pragma once
 

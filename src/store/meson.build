@@ -23,4 +23,5 @@ core_sources += files(
     'table.c',
     'verify.c',
     'walk.c',
+    'workbench.c',
 )

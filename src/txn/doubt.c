@@ -199,10 +199,10 @@ static void ask_about(struct server *s, struct slot *slot, struct txn_id *ids, u
 /* Our own word, and that of shards that are gone, need no question. */
 static void hear_known(struct server *s, struct slot *slot, const struct txn_id *id)
 {
-    struct txn_open *o = shard_open(slot->shard, id);
+    const struct txn_open *o = shard_open(slot->shard, id);
     const struct txn txn = o->txn;
 
-    o->heard |= bit_of(&txn, slot->group);
+    heard(s, slot, id, slot->group, o->state); /* it may be the only one */
     for (uint32_t i = 0; i < txn.n_groups; i++)
         if (is_gone(s, txn.groups[i])) heard(s, slot, id, txn.groups[i], TXN_NOTHING);
 }

@@ -3,14 +3,14 @@
 
 #include <stdio.h>
 
-#include "base/text.h"
+#include "data/database.h"
 
 static const struct bytes none = {NULL, 0};
 
 bool move_is(const struct command *c)
 {
     return c->id == COMMAND_MSETNX || c->id == COMMAND_RENAME ||
-           c->id == COMMAND_RENAMENX || c->id == COMMAND_COPY;
+           c->id == COMMAND_RENAMENX || c->id == COMMAND_COPY || c->id == COMMAND_MOVE;
 }
 
 /* Most keys that are to be new are: so it is taken for granted, and need not be asked before. */
@@ -34,23 +34,6 @@ static void set_all_new(struct plan *p, const struct bytes *args, uint32_t n_arg
     reply_int(told, !taken);
 }
 
-/* Of COPY. */
-static enum outcome options_read(const struct bytes *args, uint32_t n_args, bool *replace)
-{
-    for (uint32_t i = 3; i < n_args; i++) {
-        int64_t db;
-        if (bytes_equal_nocase(args[i], "replace")) {
-            *replace = true;
-        } else if (bytes_equal_nocase(args[i], "db") && i + 1 < n_args) {
-            if (!parse_i64(args[++i], &db)) return OUTCOME_NOT_INT;
-            if (db != 0) return OUTCOME_DB_INDEX;
-        } else {
-            return OUTCOME_SYNTAX;
-        }
-    }
-    return OUTCOME_NONE;
-}
-
 static void put_target(struct plan *p, struct bytes target, struct bytes value,
                        int64_t deadline_ms)
 {
@@ -68,23 +51,23 @@ static void put_target(struct plan *p, struct bytes target, struct bytes value,
 }
 
 static void move(struct plan *p, const struct command *c, const struct bytes *args,
-                 bool replace, struct reply *told)
+                 const struct destination *to, struct reply *told)
 {
-    const bool copies = c->id == COMMAND_COPY;
     struct cursor read = cursor_of(plan_ask(p, COMMAND_DUMP, args[1], none));
     const struct bytes until = plan_ask(p, COMMAND_PEXPIRETIME, args[1], none);
-    const bool taken = !replace && is_taken(p, args[2]);
+    const uint8_t from = p->database;
     struct bytes value;
     int64_t deadline_ms = 0;
     const bool found = reply_read_bulk(&read, &value) &&
                        reply_read_int(until, &deadline_ms);
 
-    if (found && !taken) {
-        if (!copies)
-            plan_put(p, COMMAND_DEL, (struct bytes[]){BYTES_OF("DEL"), args[1]}, 2);
-        put_target(p, args[2], value, deadline_ms);
-    }
-    if (!found && !copies)
+    p->database = to->database;
+    const bool taken = !to->replace && is_taken(p, to->key);
+    if (found && !taken) put_target(p, to->key, value, deadline_ms);
+    p->database = from;
+    if (found && !taken && c->id != COMMAND_COPY)
+        plan_put(p, COMMAND_DEL, (struct bytes[]){BYTES_OF("DEL"), args[1]}, 2);
+    if (!found && (c->id == COMMAND_RENAME || c->id == COMMAND_RENAMENX))
         reply_error(told, outcome_row(OUTCOME_NO_SUCH_KEY)->text);
     else if (c->id == COMMAND_RENAME)
         reply_ok(told);
@@ -95,9 +78,9 @@ static void move(struct plan *p, const struct command *c, const struct bytes *ar
 void move_plan(struct plan *p, const struct command *c, const struct bytes *args,
                uint32_t n_args)
 {
-    bool replace = c->id == COMMAND_RENAME;
-    const enum outcome wrong = c->id == COMMAND_COPY
-                                   ? options_read(args, n_args, &replace)
+    struct destination to = {p->database, args[2], c->id == COMMAND_RENAME};
+    const enum outcome wrong = c->id == COMMAND_COPY || c->id == COMMAND_MOVE
+                                   ? destination_read(c, args, n_args, p->database, &to)
                                    : OUTCOME_NONE;
     if (wrong != OUTCOME_NONE) {
         plan_refuse(p, c, args, wrong);
@@ -109,7 +92,7 @@ void move_plan(struct plan *p, const struct command *c, const struct bytes *args
     if (c->id == COMMAND_MSETNX)
         set_all_new(p, args, n_args, &told);
     else
-        move(p, c, args, replace, &told);
+        move(p, c, args, &to, &told);
     plan_tell_end(p, begun, buf_bytes(&reply));
     buf_free(&reply);
 }

@@ -2,6 +2,7 @@
 #include "txn/plan.h"
 
 #include "base/hash.h"
+#include "data/database.h"
 #include "route/route.h"
 #include "txn/move.h"
 
@@ -23,7 +24,9 @@ struct plan *plan_new(struct server *s, const struct asker *c, bool exec)
     p->server = s;
     p->resp = c->resp;
     p->exec = exec;
+    p->database = c->database;
     p->watches = buf_new(s->mem);
+    p->watched_in = buf_new(s->mem);
     p->commands = buf_new(s->mem);
     p->once = buf_new(s->mem);
     p->joins = buf_new(s->mem);
@@ -49,6 +52,7 @@ void plan_free(struct plan *p)
 {
     unmake(p);
     buf_free(&p->watches);
+    buf_free(&p->watched_in);
     buf_free(&p->commands);
     buf_free(&p->once);
     mem_free(p->server->mem, p, sizeof *p);
@@ -59,7 +63,7 @@ void plan_free(struct plan *p)
 /* NULL: the plan has failed. */
 static struct plan_part *part_of(struct plan *p, struct bytes key)
 {
-    const struct meta_shard *shard = meta_route(&p->server->meta, key);
+    const struct meta_shard *shard = meta_route(&p->server->meta, p->database, key);
     uint32_t i = 0;
 
     if (shard == NULL) p->failure = OUTCOME_NOLEADER; /* the meta view is not here yet */
@@ -74,6 +78,7 @@ static struct plan_part *part_of(struct plan *p, struct bytes key)
     }
     p->parts[p->n_parts++] = (struct plan_part){
         .group = shard->group,
+        .database = p->database,
         .watches = buf_new(p->server->mem),
         .commands = buf_new(p->server->mem),
         .keys = buf_new(p->server->mem),
@@ -210,7 +215,10 @@ static void plan_command(struct plan *p, const struct command *c,
     const struct meta_keyspace *keyspace;
     enum outcome o;
 
-    if (request_route(p->server, c, args, n_args, &slot, &keyspace, &o)) {
+    if (c->id == COMMAND_SELECT && database_read(args[1], &p->database) == OUTCOME_NONE) {
+        plan_tell_end(p, plan_tell_begin(p), BYTES_OF("+OK\r\n"));
+    } else if (request_route(p->server, p->database, c, args, n_args, &slot, &keyspace,
+                             &o)) {
         put_join(p, JOIN_ONE, 1);
         put_command(p, part_of_all(p, c, args, n_args), c, args, n_args);
     } else if (o != OUTCOME_CROSSSLOT || !plan_splits(c)) {
@@ -241,11 +249,10 @@ static enum outcome look_over(struct plan *p, const struct asker *c)
     const struct meta *m = &p->server->meta;
 
     if (p->failure != OUTCOME_NONE) return p->failure;
-    if (p->locks && p->n_parts > 1) return OUTCOME_TXN_LOCK;
+    if (p->locks) return OUTCOME_TXN_LOCK;
     for (uint32_t i = 0; i < p->n_parts; i++) {
         struct plan_part *part = &p->parts[i];
-        if (p->n_parts > 1 && meta_has_sites(m, meta_shard(m, part->group)))
-            return OUTCOME_TXN_MODE;
+        if (meta_has_sites(m, meta_shard(m, part->group))) return OUTCOME_TXN_MODE;
         if (part->n_commands >= FORWARD_COMMANDS_MAX) return OUTCOME_TXN_LONG;
         part->position = part->n_watches > 0 ? asker_position(c, part->group)
                                              : asker_must_see(c, part->group);
@@ -265,8 +272,10 @@ enum outcome plan_make(struct plan *p, const struct asker *c)
     for (uint32_t i = 0; p->failure == OUTCOME_NONE && i < p->n_watches; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
+        p->database = p->watched_in.at[i];
         p->failure = plan_watch(p, &w);
     }
+    p->database = c->database;
     for (uint32_t i = 0; p->failure == OUTCOME_NONE && i < p->n_commands; i++) {
         const uint32_t n = forward_peek_args(&f);
         struct bytes *args = mem_alloc(p->server->mem, n * sizeof *args);
@@ -276,6 +285,7 @@ enum outcome plan_make(struct plan *p, const struct asker *c)
         mem_free(p->server->mem, args, n * sizeof *args);
     }
     buf_free(&learned);
+    p->made = p->server->meta.version;
     return look_over(p, c);
 }
 

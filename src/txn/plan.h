@@ -22,6 +22,7 @@
 
 struct plan_part { /* of one shard */
     struct group_id group;
+    uint8_t database;
     struct buf watches, commands; /* as they travel in struct forward */
     uint32_t n_watches, n_commands;
     struct buf keys; /* of the commands, as watches, while none of the plan writes */
@@ -37,11 +38,14 @@ struct plan {
     /* The client's own commands and watches, as they travel in struct forward. */
     struct buf watches, commands;
     uint32_t n_watches, n_commands;
-    uint64_t routed; /* version of the meta view by which the watches were */
-    struct buf once; /* id of CLIENT REQUEST; empty: none */
+    struct buf watched_in; /* u8 database of each watch */
+    uint64_t routed;       /* version of the meta view by which the watches were */
+    struct buf once;       /* id of CLIENT REQUEST; empty: none */
 
     /* ---- made of these ---- */
     enum outcome failure; /* why there can be no such transaction */
+    uint64_t made;        /* by this version of the meta view */
+    uint8_t database; /* of the key that is put next; in the end, behind all SELECTs */
     bool writes;
     bool locks;   /* LOCK RENEW or RELEASE: their leases take no trial back */
     bool unknown; /* so is a part: only such ones are asked, and none is prepared */

@@ -219,12 +219,14 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
     buf_put(&r->body, part->commands.at, part->commands.len);
     c->of[i].reply.len = 0;
     r->origin = FROM_SERVER;
+    r->database = part->database;
     r->done = call_done;
     r->ctx = c;
     if (!late || !request_term(s, part->group, &r->only)) r->only = c->of[i].term;
     r->writes = prepares;
     r->reads_only = !prepares;
     r->by_sha = true;
+    r->routed = x->plan->made;
     r->read = READ_LINEARIZABLE;
     /* Of what was looked at: an index tells an entry as long as its log goes on. */
     r->position = c->kind == FORWARD_EXEC ? c->of[i].position : part->position;
@@ -375,7 +377,7 @@ static void publish(struct server *s, const struct transaction *x)
     struct forward f = {.n_commands = x->plan->n_commands,
                         .commands = cursor_of(buf_bytes(&x->plan->commands))};
 
-    if (said_known(&x->round->of[0])) return;
+    if (x->plan->n_parts == 0 || said_known(&x->round->of[0])) return;
     s->route->said.len = 0;
     for (uint32_t i = 0; i < f.n_commands; i++) {
         const uint32_t n = forward_peek_args(&f);
@@ -412,6 +414,8 @@ static bool answer(struct server *s, struct transaction *x)
     const bool joined = plan_join(x->plan, replies, &x->task.answer->bytes);
     check(joined); /* our own reply, from a server that knows this kind of request */
     note_positions(x);
+    if (x->task.answer->asker != NULL)
+        x->task.answer->asker->database = x->plan->database;
     publish(s, x);
     s->stats.transactions += c->kind == FORWARD_PREPARE;
     for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->txn.n_groups; i++)
@@ -548,6 +552,10 @@ static bool step(struct server *s, struct task *t)
             return is_changed(s, x);
         const bool alone = t->answer->asker == NULL; /* nobody waits for another try */
         if (alone || s->now.ns >= x->ends.ns) return task_fail(t, x->last);
+        const enum outcome o = x->plan->made < s->meta.version_keyspaces
+                                   ? plan_make(x->plan, t->answer->asker)
+                                   : OUTCOME_NONE;
+        if (o != OUTCOME_NONE) return task_fail(t, o);
         if (s->now.ns < x->begins.ns)
             task_pause(s, x->begins);
         else if (!has_earlier(t->answer))

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Requests between servers.  A FORWARD body, one field after the other:
  *
- *   u64 id, u8 kind, u64 term, u8 resp, position, blob once, varint n_watches,
+ *   u64 id, u8 kind, u64 term, u8 resp + 16 * database, position, blob once, varint n_watches,
  *   varint n_commands,
  *   n_watches times   blob key, u64 change
  *   n_commands times  varint n_args (from 1), then that many blobs
@@ -10,6 +10,8 @@
  * bytes to the end.  A position: u64 index, u64 term, u8 settled (0, 1).
  */
 #include "wire/frame.h"
+
+enum { RESP_BITS = 4, RESP_MASK = (1 << RESP_BITS) - 1 };
 
 /* Both ends refuse what the one that carries it out could not make sense of. */
 static bool is_sound(const struct forward *f)
@@ -56,7 +58,7 @@ void forward_encode(struct buf *out, const struct forward *f)
     buf_put_u64(out, f->id);
     buf_put_u8(out, (uint8_t)f->kind);
     buf_put_u64(out, f->term.v);
-    buf_put_u8(out, f->resp);
+    buf_put_u8(out, (uint8_t)(f->resp | f->database << RESP_BITS));
     put_position(out, &f->position);
     buf_put_blob(out, f->once);
     buf_put_varint(out, f->n_watches);
@@ -84,12 +86,13 @@ void forward_put_rest(struct buf *out, const struct forward *f)
     buf_put(out, f->commands.at, cursor_left(&f->commands));
 }
 
-void forward_address(uint8_t *body, uint64_t id, struct term term,
+void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t database,
                      const struct forward_position *position)
 {
     store_u64le(body, id);
-    store_u64le(body + 9, term.v);             /* behind id and kind */
-    store_u64le(body + 18, position->index.v); /* and behind resp */
+    store_u64le(body + 9, term.v); /* behind id and kind */
+    body[17] = (uint8_t)((body[17] & RESP_MASK) | database << RESP_BITS);
+    store_u64le(body + 18, position->index.v);
     store_u64le(body + 26, position->term.v);
     body[34] = position->settled;
 }
@@ -130,6 +133,8 @@ static bool get_head(struct cursor *in, struct forward *f)
     if (!get_position(in, &f->position) || !get_blob(in, &f->once)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_watches)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_commands)) return false;
+    f->database = f->resp >> RESP_BITS;
+    f->resp &= RESP_MASK;
     f->kind = (enum forward_kind)kind;
     return is_sound(f);
 }

@@ -192,6 +192,7 @@ struct forward {
     enum forward_kind kind;
     struct term term; /* the one it is meant for; another refuses it.  0: any */
     uint8_t resp;     /* version of the reply wanted */
+    uint8_t database; /* that the sender takes the group for: 0 to 15 */
     struct forward_position position; /* the answer must show the log up to here */
     struct bytes once; /* COMMANDS, EXEC, PREPARE: id of CLIENT REQUEST; empty: none */
     uint32_t n_watches, n_commands;
@@ -207,7 +208,7 @@ void forward_put_command(struct buf *out, const struct bytes *args, uint32_t n_a
 void forward_put_rest(struct buf *out, const struct forward *f);
 /* Sets what of an encoded request changes from try to try: all that lies in its first bytes. */
 enum { FORWARD_ADDRESS_BYTES = 8 + 1 + 8 + 1 + 17 };
-void forward_address(uint8_t *body, uint64_t id, struct term term,
+void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t database,
                      const struct forward_position *position);
 /* Decodes and walks the whole body once, so that the next_ calls cannot meet bad bytes. */
 MUST_USE bool forward_decode(struct bytes in, struct forward *out);

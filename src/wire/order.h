@@ -39,6 +39,7 @@ struct order { /* of a kind with these fields; the others are 0 */
     struct server_id server;
     struct group_id group;
     uint32_t keyspace;
+    uint32_t databases[2];
     uint64_t keys;
     uint32_t n_rows;
     struct order_row rows[ORDER_ROWS_MAX];

@@ -517,7 +517,7 @@ def test_commands_without_keys_may_be_part_of_a_transaction(kit):
     c, a = kit.c, kit.k("a")
     assert c.transaction(("PING",), ("ECHO", "x")) == ["PONG", b"x"]
     reply = c.transaction(("PING", "x"), ("SET", a, "1"), ("SELECT", "0"), ("TIME",),
-                          ("UNWATCH",), ("GET", a), ("SELECT", "1"))
+                          ("UNWATCH",), ("GET", a), ("SELECT", "16"))
     assert reply[:3] == [b"x", "OK", "OK"]
     assert abs(int(reply[3][0]) - time.time()) < 60
     assert reply[4:] == ["OK", b"1", "ERR DB index is out of range"]

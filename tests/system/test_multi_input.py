@@ -142,7 +142,7 @@ def test_what_needs_many_writers_is_refused_elsewhere(three):
     for command in (("VGET", "plain"), ("VSET", "plain", "", "y"), ("VDEL", "plain", "")):
         assert a(*command).code == "MODE"
     for command in (("SWAPDB", 0, 1), ("MOVE", "crdt:k", 1)):
-        assert a(*command).startswith("ERR unknown command")
+        assert a(*command).code == "MODE"
     for change in (("lww", "CONFLICT", "crdt"), ("crdt", "CONFLICT", "lww"),
                    ("crdt", "MODE", "raft")):
         assert a("KEYSPACE", "ALTER", *change).code == "BADPOLICY"

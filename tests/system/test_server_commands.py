@@ -71,7 +71,7 @@ def test_hello(at):
 
 def test_select_knows_one_database(at):
     assert at("SELECT", "0") == "OK"
-    assert at("SELECT", "1") == "ERR DB index is out of range"
+    assert at("SELECT", "16") == "ERR DB index is out of range"
     assert at("SELECT", "x") == "ERR value is not an integer or out of range"
 
 

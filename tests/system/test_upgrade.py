@@ -241,16 +241,22 @@ def test_scripts_run_where_the_leader_knows_them(upgrading):
 
 
 def test_transactions_over_shards_come_with_the_last_server(upgrading):
-    """Servers of the released program have no part in them, nor in locks."""
+    """Servers of the released program have no part in them, nor in locks and databases."""
     assert upgrading.ask(upgrading[0], "KEYSPACE", "CREATE", "k", "MODE", "raft") == "OK"
     for server in upgrading:
         replace(upgrading, server, SENNIT)
         if server is not upgrading[2]:
             assert "CROSSSLOT" in upgrading.ask(server, "MSET", "a", 1, "k:a", 1)
             assert "version" in upgrading.ask(server, "LOCK", "ACQUIRE", "l", 1000)
+            assert "version" in upgrading.ask(server, "SELECT", 1)
+            assert "version" in upgrading.ask(server, "SWAPDB", 0, 1)
+            assert "version" in upgrading.ask(server, "MOVE", "a", 1)
+            assert "BADPOLICY" in upgrading.ask(server, "KEYSPACE", "CREATE", "n", "MODE", "raft",
+                                                "DATABASE", 1)
     wait_until(lambda: all(level_of(upgrading, s) == spoken_by(upgrading, s)
                            for s in upgrading), 10)
     for number, server in enumerate(upgrading):
         assert upgrading.ask(server, "MSET", "a", number, "k:a", number) == "OK"
         assert upgrading.ask(server, "MGET", "a", "k:a") == [b"%d" % number] * 2
         assert upgrading.ask(server, "LOCK", "ACQUIRE", f"l{number}", 1000) > 0
+        assert upgrading.ask(server, "MOVE", "a", 1 + number) == 1

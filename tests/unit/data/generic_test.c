@@ -136,7 +136,7 @@ static void copy_copies_value_and_deadline(void **state)
     expect(n, "COPY a b REPLACE", ":1", "put b 1 until 1000005");
     expect(n, "COPY a c DB 0", ":1", "put c 1 until 1000005 new");
     expect(n, "COPY a c db 0 replace", ":1", "put c 1 until 1000005");
-    expect(n, "COPY a c DB 1", "-ERR DB index is out of range", "");
+    expect(n, "COPY a c DB 16", "-ERR DB index is out of range", "");
     expect(n, "COPY a c DB 2147483648",
            "-ERR value is out of range, value must between -2147483648 and 2147483647",
            "");

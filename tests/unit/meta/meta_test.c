@@ -222,7 +222,7 @@ static void the_level_rises_when_all_members_speak_it_and_never_falls(void **sta
 
 static uint32_t keyspace_of(const struct meta_world *w, const char *key)
 {
-    return meta_keyspace_of(&w->meta, bytes_of_str(key))->id;
+    return meta_keyspace_of(&w->meta, 0, bytes_of_str(key))->id;
 }
 
 static void a_key_is_in_the_keyspace_of_its_prefix(void **state)
@@ -292,12 +292,12 @@ static void a_key_is_routed_to_the_shard_of_its_slot(void **state)
         for (int i = 0; i < 5000; i++) {
             snprintf(text, sizeof text, "k:%d", i);
             const uint16_t slot = key_slot(bytes_of_str(text));
-            const struct meta_shard *s = meta_route(&w.meta, bytes_of_str(text));
+            const struct meta_shard *s = meta_route(&w.meta, 0, bytes_of_str(text));
             assert_int_equal(s->keyspace, 2);
             assert_in_range(slot, s->slot_first, s->slot_last);
             assert_ptr_equal(meta_shard(&w.meta, s->group), s);
         }
-        assert_int_equal(meta_route(&w.meta, BYTES_OF("other"))->group.v, 1);
+        assert_int_equal(meta_route(&w.meta, 0, BYTES_OF("other"))->group.v, 1);
         meta_world_free(&w);
     }
 }
@@ -310,8 +310,8 @@ static void an_empty_view_routes_nowhere(void **state)
 
     meta_world_found(&w, "");
     meta_init(&m, &w.mem, META_FEATURE);
-    assert_null(meta_route(&m, BYTES_OF("k")));
-    assert_null(meta_keyspace_of(&m, BYTES_OF("k:1")));
+    assert_null(meta_route(&m, 0, BYTES_OF("k")));
+    assert_null(meta_keyspace_of(&m, 0, BYTES_OF("k:1")));
     assert_null(meta_server(&m, (struct server_id){1}));
     assert_null(meta_shard(&m, (struct group_id){0}));
     assert_null(meta_shard_of(&m, 1, 0));

@@ -8,7 +8,7 @@
 
 static uint32_t group_of(const struct meta_world *w, const char *key)
 {
-    const struct meta_shard *s = meta_route(&w->meta, bytes_of_str(key));
+    const struct meta_shard *s = meta_route(&w->meta, 0, bytes_of_str(key));
 
     check(s != NULL);
     return s->group.v;

@@ -23,6 +23,12 @@ struct request *request_to_meta(struct server *s, uint8_t resp, const struct byt
     return submitted;
 }
 
+struct request *request_order(struct server *s, uint8_t resp, const struct order *order)
+{
+    (void)order;
+    return request_to_meta(s, resp, NULL, 0);
+}
+
 void request_submit(struct server *s, struct request *r)
 {
     (void)s;

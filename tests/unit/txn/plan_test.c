@@ -14,8 +14,10 @@
 static const struct meta_shard shards[] = {
     {.group = {1}}, {.group = {2}}, {.group = {3}}};
 
-const struct meta_shard *meta_route(const struct meta *m, struct bytes key)
+const struct meta_shard *meta_route(const struct meta *m, uint8_t database,
+                                    struct bytes key)
 {
+    (void)database;
     (void)m;
     return &shards[key.len == 0 ? 0 : key.at[0] - 'a'];
 }
@@ -33,7 +35,7 @@ bool meta_has_sites(const struct meta *m, const struct meta_shard *s)
     return false;
 }
 
-bool request_route(struct server *s, const struct command *command,
+bool request_route(struct server *s, uint8_t database, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct slot **slot,
                    const struct meta_keyspace **keyspace, enum outcome *o)
 {
@@ -44,7 +46,8 @@ bool request_route(struct server *s, const struct command *command,
     (void)keyspace;
     *o = OUTCOME_NONE;
     while (at != 0) {
-        if (meta_route(&s->meta, args[at]) != meta_route(&s->meta, args[first]))
+        if (meta_route(&s->meta, database, args[at]) !=
+            meta_route(&s->meta, database, args[first]))
             *o = OUTCOME_CROSSSLOT;
         at = command_next_key(command, at, args, n_args);
     }

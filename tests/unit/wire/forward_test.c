@@ -46,11 +46,13 @@ static void a_forward_comes_back_as_it_was_sent(void **state)
     assert_int_equal(f.n_watches, 2);
     assert_int_equal(f.n_commands, 2);
     struct forward again;
-    forward_address(b.at, 78, (struct term){6},
+    forward_address(b.at, 78, (struct term){6}, 15,
                     &(struct forward_position){{9}, {6}, false});
     assert_true(forward_decode(buf_bytes(&b), &again));
     assert_int_equal(again.id, 78);
     assert_int_equal(again.term.v, 6);
+    assert_int_equal(again.database, 15);
+    assert_int_equal(again.resp, f.resp);
     assert_int_equal(again.position.index.v, 9);
     assert_int_equal(again.position.term.v, 6);
     assert_false(again.position.settled);

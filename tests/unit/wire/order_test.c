@@ -45,6 +45,8 @@ static const struct travels {
       .n_rows = 1,
       .rows = {{{5}, 0x80000004, .last_term = {3}, .last = {258}}}},
      TEXT("\3\6FENCED\4\2\0\0\0\30\5\0\0\0\4\0\0\x80\3\0\0\0\0\0\0\0\2\1\0\0\0\0\0\0")},
+    {{.kind = ORDER_DATABASE, .databases = {3}}, TEXT("\2\10DATABASE\4\3\0\0\0")},
+    {{.kind = ORDER_SWAP, .databases = {3, 6}}, TEXT("\2\4SWAP\10\3\0\0\0\6\0\0\0")},
 };
 enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + ORDER_ROWS_MAX + 1 };
 

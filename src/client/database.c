@@ -1,0 +1,213 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* database - SELECT, SWAPDB, and commands in a database that has no keyspace.
+ *
+ * Such a database reads as empty, so tools that look into all sixteen make nothing.  But another server
+ * may have given it a keyspace just now, and acknowledged a write.  So the command is put back, and a lookup
+ * brings the view up to what the meta leader has; it also has the keyspace made, if the command needs a
+ * shard.  The client is held meanwhile, which keeps its pipeline in order. */
+#include "data/database.h"
+
+#include "client/client.h"
+#include "store/workbench.h"
+
+/* ---- SELECT, SWAPDB ---- */
+
+static bool has_old_servers(const struct server *s)
+{
+    return s->meta.founded && s->meta.cluster.feature < META_FEATURE_DBS;
+}
+
+void database_select(struct server *s, struct client *c, struct bytes number)
+{
+    uint8_t database = 0;
+    enum outcome o = database_read(number, &database);
+
+    if (database != 0 && has_old_servers(s)) o = OUTCOME_DB_VERSION;
+    if (o != OUTCOME_NONE) {
+        asker_outcome(s, &c->asker, o);
+        return;
+    }
+    c->asker.database = database;
+    asker_simple(s, &c->asker, "OK");
+}
+
+void database_swap(struct server *s, struct client *c, const struct bytes *args)
+{
+    uint8_t databases[2];
+    const enum outcome first = database_read(args[1], &databases[0]);
+    const enum outcome second = database_read(args[2], &databases[1]);
+
+    if (first != OUTCOME_NONE && first != OUTCOME_DB_INDEX)
+        asker_error(s, &c->asker, "ERR invalid first DB index");
+    else if (second != OUTCOME_NONE && second != OUTCOME_DB_INDEX)
+        asker_error(s, &c->asker, "ERR invalid second DB index");
+    else if (first != OUTCOME_NONE || second != OUTCOME_NONE)
+        asker_outcome(s, &c->asker, OUTCOME_DB_INDEX);
+    else if (databases[0] == databases[1])
+        asker_simple(s, &c->asker, "OK");
+    else if (s->meta.cluster.feature < META_FEATURE_DBS)
+        asker_outcome(s, &c->asker,
+                      s->meta.founded ? OUTCOME_DB_VERSION : OUTCOME_NOLEADER);
+    else
+        keyspace_swap(s, &c->asker, databases);
+}
+
+/* ---- the lookup: a task whose answer is empty ---- */
+
+struct lookup {
+    struct task task;
+    uint32_t wanted; /* a bit for each database that is still to be given a keyspace */
+};
+
+static bool lookup_end(struct task *t, enum outcome failure)
+{
+    struct client *c = client_of(t->answer->asker);
+
+    c->lookup = LOOKUP_DONE;
+    c->lookup_failure = failure;
+    return true;
+}
+
+/* WATCH of no keys tells where a log ends, and proves that its leader is one. */
+static struct request *ask_position(struct server *s)
+{
+    struct request *r = request_new(s, FORWARD_WATCH, (struct group_id){META_GROUP}, 2);
+
+    forward_encode(&r->body, &(struct forward){.kind = FORWARD_WATCH, .resp = 2});
+    r->reads_only = true;
+    r->read = READ_LINEARIZABLE;
+    return r;
+}
+
+static struct request *ask_keyspace(struct server *s, uint32_t database)
+{
+    const struct order order = {.kind = ORDER_DATABASE, .databases = {database}};
+    struct request *r = request_order(s, 2, &order);
+
+    r->writes = false; /* it may be said twice, and is if a leader is lost */
+    r->reads_only = true;
+    return r;
+}
+
+static enum outcome failure_of(const struct task_result *last)
+{
+    const struct bytes full = BYTES_OF("-FULL a cluster");
+
+    if (last->outcome != OUTCOME_NONE) return OUTCOME_NOLEADER;
+    if (last->bytes.len == 0 || last->bytes.at[0] != '-') return OUTCOME_NONE;
+    return last->bytes.len > full.len && memcmp(last->bytes.at, full.at, full.len) == 0
+               ? OUTCOME_DB_FULL
+               : OUTCOME_NOLEADER;
+}
+
+/* The calls are: the position; then for each database the order, and the position again. */
+static bool lookup_step(struct server *s, struct task *t)
+{
+    struct lookup *l = (struct lookup *)(void *)t;
+    const enum outcome failure = failure_of(&t->last);
+
+    if (failure != OUTCOME_NONE) return lookup_end(t, failure);
+    if (t->n_calls % 2 == 0) {
+        task_call(s, t, ask_position(s));
+        return false;
+    }
+    t->deadline = t->last.deadline;
+    if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.founded) return false;
+    if (has_old_servers(s)) return lookup_end(t, OUTCOME_DB_VERSION);
+    for (uint32_t n = 0; n < DATABASES; n++) {
+        if ((l->wanted & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
+        l->wanted &= ~(1u << n);
+        task_call(s, t, ask_keyspace(s, n));
+        return false;
+    }
+    return lookup_end(t, OUTCOME_NONE);
+}
+
+static void lookup_too_late(struct server *s, struct task *t)
+{
+    (void)s;
+    (void)lookup_end(t, OUTCOME_NOLEADER);
+}
+
+/* ---- commands ---- */
+
+/* It leaves something in a shard, or may: a write, a watch, a place in a line. */
+static bool needs_shard(const struct client *c, const struct command *command,
+                        const struct bytes *args, uint32_t n_args)
+{
+    if (c->multi) return (command->flags & (CF_SHARD | CF_KEYLESS)) != 0;
+    if (!(command->flags & CF_SHARD)) return command->id == COMMAND_WATCH;
+    return (command->flags & (CF_WRITE | CF_LOCK)) != 0 || command_is_script(command) ||
+           shard_patience(command, args, n_args) > 0;
+}
+
+static bool looks_at_keys(const struct command *command)
+{
+    switch ((int)command->id) {
+    case COMMAND_DBSIZE:
+    case COMMAND_FLUSHDB:
+    case COMMAND_KEYS:
+    case COMMAND_RANDOMKEY:
+    case COMMAND_SCAN: return true;
+    }
+    return (command->flags & CF_SHARD) != 0;
+}
+
+bool database_waits(struct server *s, struct client *c, const struct command *command,
+                    const struct bytes *args, uint32_t n_args)
+{
+    static const struct task_kind kind = {
+        .size = sizeof(struct lookup), .step = lookup_step, .too_late = lookup_too_late};
+
+    if (c->lookup == LOOKUP_DONE || !s->meta.founded) return false;
+    if (!c->asker.authenticated || !command_arity_ok(command, n_args)) return false;
+    const uint8_t from = client_database(c);
+    const uint8_t to = database_written(command, args, n_args, from);
+    if (s->meta.databases[from] != NULL && s->meta.databases[to] != NULL) return false;
+    const bool makes = needs_shard(c, command, args, n_args);
+    if (!makes && !looks_at_keys(command)) return false;
+
+    struct lookup *l = task_new(s, &c->asker, &kind);
+    l->wanted = makes ? 1u << from | 1u << to : 0;
+    c->lookup = LOOKUP_RUNS;
+    task_start_late(s, &l->task);
+    return true;
+}
+
+static void answer_empty(struct server *s, struct asker *c, const struct command *command,
+                         const struct bytes *args, uint32_t n_args)
+{
+    struct workbench *w = workbench_new(s->mem, s->wall);
+    struct reply r = answer_now(c);
+    const size_t start = r.out->len;
+
+    /* A shard's part of KEYS and SCAN is not what a client gets: command_run(). */
+    if (command->id == COMMAND_KEYS)
+        reply_array(&r, 0);
+    else
+        workbench_run(w, command, args, n_args, &r);
+    if (command->id == COMMAND_SCAN && r.out->at[start] != '-') {
+        r.out->len = start;
+        reply_array(&r, 2);
+        reply_bulk_int(&r, 0);
+        reply_array(&r, 0);
+    }
+    answer_now_done(s, c);
+    workbench_free(w);
+}
+
+bool database_answers(struct server *s, struct client *c, const struct command *command,
+                      const struct bytes *args, uint32_t n_args)
+{
+    if (c->lookup != LOOKUP_DONE) return false;
+    if (c->lookup_failure != OUTCOME_NONE)
+        asker_outcome(s, &c->asker, c->lookup_failure);
+    else if (c->multi || s->meta.databases[c->asker.database] != NULL)
+        return false;
+    else if (needs_shard(c, command, args,
+                         n_args)) /* swapped away as soon as it was made */
+        asker_outcome(s, &c->asker, OUTCOME_CLOSED);
+    else
+        answer_empty(s, &c->asker, command, args, n_args);
+    return true;
+}

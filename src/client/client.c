@@ -117,6 +117,7 @@ static void client_remove(struct server *s, struct client *c)
     extra_end(s, c);
     if (s->client->receiving == c) s->client->receiving = NULL;
 
+    blocked_end(s, &c->asker, UNBLOCK_GONE);
     answers_leave(s, c);
     channels_leave(s, &c->asker);
     backup_end(s, &c->asker);
@@ -179,6 +180,7 @@ void clients_free(struct server *s)
     void *value;
 
     tasks_free(s);
+    blocked_free(s);
     reports_free(s);
     backups_free(s);
     for (uint32_t i = 0; i < s->n_slots; i++) {
@@ -211,6 +213,7 @@ static void drop(struct server *s, struct client *c, enum server_log_level level
     if (c->dropped || c->asker.gone) return;
     c->dropped = true;
     c->why = why;
+    blocked_end(s, &c->asker, UNBLOCK_GONE);
     notice_event(s, NOTICE_CLIENT, notice_of(c->asker.address, why), level,
                  "client %llu at %s is disconnected: %s",
                  (unsigned long long)c->asker.number, c->asker.address, why);

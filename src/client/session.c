@@ -773,6 +773,7 @@ bool session_waits_for_all(const struct client *c, const struct bytes *args,
 
     if (command == NULL || c->multi) return false;
     if (command->flags & CF_FANOUT) return true;
+    if (command->flags & CF_BLOCKING) return c->asker.lanes != NULL; /* it joins none */
     switch ((int)command->id) {
     case COMMAND_WATCH:
     case COMMAND_MONITOR: /* no line passes its OK */
@@ -876,6 +877,9 @@ void session_command(struct server *s, struct client *c, const struct bytes *arg
     else if (UNLIKELY(c->multi) && !is_of_multi(command))
         queue(s, c, command, args, n_args);
     else if (LIKELY(command->flags & CF_SHARD)) {
+        if (UNLIKELY(command->flags & CF_BLOCKING) &&
+            blocked_command(s, &c->asker, command, args, n_args))
+            return;
         if (UNLIKELY(!request_command(s, &c->asker, command, args, n_args)))
             apart(s, c, args, n_args);
     } else if (command->flags & CF_FANOUT)

@@ -304,6 +304,33 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
 
 /* ---- the rest ---- */
 
+static void unblock(struct server *s, struct client *c, const struct bytes *args,
+                    uint32_t n_args)
+{
+    const bool error = n_args == 4 && bytes_equal_nocase(args[3], "error");
+    struct client *other = s->client->first;
+    int64_t id;
+
+    if (n_args > 4) {
+        asker_outcome(s, &c->asker, OUTCOME_SYNTAX);
+        return;
+    }
+    if (n_args == 4 && !error && !bytes_equal_nocase(args[3], "timeout")) {
+        asker_error(s, &c->asker, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+        return;
+    }
+    if (!parse_i64(args[2], &id)) {
+        asker_outcome(s, &c->asker, OUTCOME_NOT_INT);
+        return;
+    }
+    while (other != NULL && other->asker.number != (uint64_t)id)
+        other = other->next;
+    const enum unblock why = error ? UNBLOCK_ERROR : UNBLOCK_TIMEOUT;
+    struct reply r = answer_now(&c->asker);
+    reply_int(&r, other != NULL && blocked_end(s, &other->asker, why));
+    answer_now_done(s, &c->asker);
+}
+
 static void set_reply(struct server *s, struct client *c, struct bytes mode)
 {
     if (bytes_equal_nocase(mode, "on")) {
@@ -375,6 +402,7 @@ void session_client_command(struct server *s, struct client *c,
     case COMMAND_CLIENT_INFO: info(s, c); return;
     case COMMAND_CLIENT_LIST: list(s, c, args, n_args); return;
     case COMMAND_CLIENT_KILL: kill_clients(s, c, args, n_args); return;
+    case COMMAND_CLIENT_UNBLOCK: unblock(s, c, args, n_args); return;
     case COMMAND_CLIENT_REPLY: set_reply(s, c, args[2]); return;
     case COMMAND_CLIENT_NO_EVICT: set_flag(s, c, &c->no_evict, args[2]); return;
     case COMMAND_CLIENT_NO_TOUCH: set_flag(s, c, &c->no_touch, args[2]); return;

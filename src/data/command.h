@@ -49,6 +49,7 @@ enum command_flag {
     CF_LOCK =
         1 << 14, /* evaluated by a shard's leader alone, which remembers more of it than
                            * the effects: so never as a trial that is taken back (src/shard/lock.c) */
+    CF_BLOCKING = 1 << 15, /* may wait for an element: blocking.h */
 
     /* Use of the keys, as the key specifications of COMMAND INFO say it.  Of two keys, a
      * source and a target, the first four and ACCESS and DELETE are about the source; the

@@ -74,6 +74,7 @@ static struct names flag_names(const struct command *c)
     name_add(&names, c->flags & CF_DENYOOM, "denyoom");
     name_add(&names, c->flags & CF_ADMIN, "admin");
     name_add(&names, is_pubsub(c), "pubsub");
+    name_add(&names, c->flags & CF_BLOCKING, "blocking");
     name_add(&names, c->flags & CF_LOADING, "loading");
     name_add(&names, c->flags & CF_FAST, "fast");
     name_add(&names, c->flags & CF_NOAUTH, "no_auth");
@@ -108,6 +109,7 @@ static struct names category_names(const struct command *c)
     name_add(&names, c->flags & CF_ADMIN, "@admin");
     name_add(&names, c->flags & CF_FAST, "@fast");
     name_add(&names, !(c->flags & CF_FAST), "@slow");
+    name_add(&names, c->flags & CF_BLOCKING, "@blocking");
     name_add(&names, c->flags & (CF_DANGEROUS | CF_ADMIN), "@dangerous");
     name_add(&names, in_group(c, "connection") && !(c->flags & CF_CONTAINER),
              "@connection");

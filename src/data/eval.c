@@ -283,22 +283,23 @@ bool eval_limit(const struct command_call *call, uint32_t at, uint64_t *most)
     return true;
 }
 
-bool eval_count(const struct command_call *call, uint32_t at, uint64_t *n)
+enum outcome eval_mpop_read(const struct bytes *args, uint32_t n_args,
+                            enum item_type type, struct mpop *out)
 {
-    int64_t count = 1;
-    enum outcome o = OUTCOME_NONE;
+    int64_t keys, count = 1;
 
-    if (at < call->n_args &&
-        (at + 2 != call->n_args || !bytes_equal_nocase(call->args[at], "count")))
-        o = OUTCOME_SYNTAX;
-    else if (at < call->n_args && (!parse_i64(call->args[at + 1], &count) || count < 1))
-        o = OUTCOME_COUNT_ZERO;
-    if (o != OUTCOME_NONE) {
-        eval_refuse(call, o);
-        return false;
+    if (!parse_i64(args[1], &keys) || keys < 1) return OUTCOME_NUMKEYS_ZERO;
+    if (keys >= (int64_t)n_args - 2) return OUTCOME_SYNTAX;
+    uint32_t at = 2 + (uint32_t)keys;
+    const bool low = bytes_equal_nocase(args[at], type == ITEM_LIST ? "left" : "min");
+    if (!low && !bytes_equal_nocase(args[at], type == ITEM_LIST ? "right" : "max"))
+        return OUTCOME_SYNTAX;
+    if (at + 2 < n_args && bytes_equal_nocase(args[at + 1], "count")) {
+        at += 2;
+        if (!parse_i64(args[at], &count) || count < 1) return OUTCOME_COUNT_ZERO;
     }
-    *n = (uint64_t)count;
-    return true;
+    *out = (struct mpop){(uint32_t)keys, low, (uint64_t)count};
+    return at + 1 == n_args ? OUTCOME_NONE : OUTCOME_SYNTAX;
 }
 
 /* `at`: of their number, which the keys follow. */
@@ -315,6 +316,11 @@ static uint32_t next_behind(uint32_t after, const struct bytes *args, uint32_t n
 uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
     return next_behind(after, args, n_args, 1);
+}
+
+uint32_t eval_next_timed(uint32_t after, const struct bytes *args, uint32_t n_args)
+{
+    return next_behind(after, args, n_args, 2);
 }
 
 uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_args)

@@ -58,8 +58,15 @@ bool eval_arg_i64(const struct command_call *call, uint32_t at, int64_t *out);
 /* "numkeys key [key ...]" from this argument on, and "[LIMIT limit]" at the end; 0 is none.  False: answered. */
 bool eval_numkeys(const struct command_call *call, uint32_t at, uint32_t *n);
 bool eval_limit(const struct command_call *call, uint32_t at, uint64_t *most);
-bool eval_count(const struct command_call *call, uint32_t at,
-                uint64_t *n); /* [COUNT count]; 1 if it is not there */
+
+/* The arguments of LMPOP and ZMPOP. */
+struct mpop {
+    uint32_t n_keys;
+    bool low; /* LEFT or MIN */
+    uint64_t count;
+};
+enum outcome eval_mpop_read(const struct bytes *args, uint32_t n_args,
+                            enum item_type type, struct mpop *out);
 
 /* Replies FULL and gives false if so much more memory would break the bound. */
 bool eval_room(const struct command_call *call, uint64_t bytes);
@@ -74,6 +81,8 @@ uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args
 /* Of "numkeys key [key ...]", and of the same behind the key where the outcome goes. */
 uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args);
 uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_args);
+/* The same behind a time-out. */
+uint32_t eval_next_timed(uint32_t after, const struct bytes *args, uint32_t n_args);
 /* Of "STREAMS key [key ...] id [id ...]". */
 uint32_t eval_next_stream(uint32_t after, const struct bytes *args, uint32_t n_args);
 

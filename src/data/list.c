@@ -531,23 +531,20 @@ void eval_lmpop(const struct command_call *call)
 {
     const size_t start = call->reply->out->len;
     struct elements e;
-    uint32_t n_keys;
-    uint64_t n;
-    bool left;
+    struct mpop m;
+    const enum outcome o = eval_mpop_read(call->args, call->n_args, ITEM_LIST, &m);
 
-    if (!eval_numkeys(call, 1, &n_keys)) return;
-    if (2 + n_keys >= call->n_args || !list_side(call->args[2 + n_keys], &left)) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
         return;
     }
-    if (!eval_count(call, 3 + n_keys, &n)) return;
-    for (uint32_t i = 2; i < 2 + n_keys; i++) {
+    for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
         if (!list_open(&e, call, i)) return;
         const bool any = elements_count(&e) > 0;
         if (any) {
             reply_array(call->reply, 2);
             reply_bulk(call->reply, call->args[i]);
-            if (!list_pop(&e, left, n)) {
+            if (!list_pop(&e, m.low, m.count)) {
                 call->reply->out->len = start;
                 eval_refuse(call, OUTCOME_REPLY_LONG);
             }

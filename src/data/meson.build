@@ -1,4 +1,5 @@
 core_sources += files(
+    'blocking.c',
     'bundle.c',
     'collection.c',
     'command.c',

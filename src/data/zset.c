@@ -549,39 +549,42 @@ void eval_zpop(const struct command_call *call)
     elements_close(&e);
 }
 
-void zset_pop(struct elements *e, bool most, uint64_t n, bool pairs)
+bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs)
 {
+    const struct buf *out = e->call->reply->out;
+    const size_t start = out->len;
     const uint64_t count = elements_count(e);
 
     if (n > count) n = count;
     const struct span span = most ? (struct span){count - n, count} : (struct span){0, n};
     zset_reply(e, span, most, true, pairs);
+    if (out->at[start] == '-') return false;
     elements_cut(e, span.from, span.to);
+    return true;
 }
 
 /* ZMPOP numkeys key [key ...] MIN|MAX [COUNT count] */
 void eval_zmpop(const struct command_call *call)
 {
+    const size_t start = call->reply->out->len;
     struct elements e;
-    uint32_t n_keys;
-    uint64_t n;
+    struct mpop m;
+    const enum outcome o = eval_mpop_read(call->args, call->n_args, ITEM_ZSET, &m);
 
-    if (!eval_numkeys(call, 1, &n_keys)) return;
-    const bool most = 2 + n_keys < call->n_args &&
-                      bytes_equal_nocase(call->args[2 + n_keys], "max");
-    if (2 + n_keys >= call->n_args ||
-        (!most && !bytes_equal_nocase(call->args[2 + n_keys], "min"))) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
         return;
     }
-    if (!eval_count(call, 3 + n_keys, &n)) return;
-    for (uint32_t i = 2; i < 2 + n_keys; i++) {
+    for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
         if (!elements_open(&e, call, call->args[i], ITEM_ZSET)) return;
         const bool any = elements_count(&e) > 0;
         if (any) {
             reply_array(call->reply, 2);
             reply_bulk(call->reply, call->args[i]);
-            zset_pop(&e, most, n, true);
+            if (!zset_pop(&e, !m.low, m.count, true)) {
+                call->reply->out->len = start;
+                eval_refuse(call, OUTCOME_REPLY_LONG);
+            }
         }
         elements_close(&e);
         if (any) return;

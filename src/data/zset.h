@@ -22,7 +22,8 @@ struct span zset_span(const struct elements *e, enum zset_by by, struct bytes fi
                       struct bytes last, bool reverse);
 void zset_reply(struct elements *e, struct span span, bool reverse, bool scores,
                 bool pairs);
-void zset_pop(struct elements *e, bool most, uint64_t n, bool pairs);
+/* False: there is no room for the answer, which says so, and nothing is taken. */
+bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs);
 
 /* Members with their scores, to be put under the first key in place of what it has. */
 void zset_gather(struct buf *all, struct bytes member, double score);

@@ -129,6 +129,9 @@ struct asker {
     struct instant told_began; /* calls.c: of the newest that waited and was told */
     uint64_t told_ns;
 
+    struct blocked *blocked; /* the command that it waits in; NULL: none */
+    bool waited_in_vain;     /* in the last one */
+
     struct backup *backup; /* the copy that it takes; NULL: none */
 
     struct listener *listeners; /* channel/channel.h */

@@ -264,6 +264,11 @@ void calls_note(struct server *s, struct asker *c, const struct bytes *args,
 
 /* ---- its answer ---- */
 
+void calls_restart(const struct server *s, struct answer *a)
+{
+    if (a->waits != NULL) ((struct call_run *)(void *)a->waits->runs.at)->began = s->now;
+}
+
 void calls_forget(struct server *s, struct answer *a)
 {
     struct calls *calls = &s->route->calls;

@@ -83,6 +83,8 @@ struct instant calls_clock(const struct server *s); /* now, within the turn */
 void calls_begin(struct server *s, const struct command *command, uint32_t n_args);
 void calls_note(struct server *s, struct asker *c, const struct bytes *args,
                 uint32_t n_args);
+/* Its command has blocked until now, as its client asked: that time does not count. */
+void calls_restart(const struct server *s, struct answer *a);
 /* An answer with `waits` is ready, or never will be: who else frees it. */
 void calls_ended(struct server *s, struct answer *a);
 void calls_forget(struct server *s, struct answer *a);

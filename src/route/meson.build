@@ -2,6 +2,7 @@ core_sources += files(
     'answer.c',
     'asker.c',
     'asker_reply.c',
+    'blocked.c',
     'calls.c',
     'conflicts.c',
     'fanout.c',
@@ -20,5 +21,6 @@ core_sources += files(
     'slowlog.c',
     'task.c',
     'unheard.c',
+    'waiters.c',
     'texts.c',
 )

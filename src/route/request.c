@@ -193,6 +193,9 @@ static bool evaluate(struct server *s, struct slot *slot, struct request *r,
     case FORWARD_LOOK:
         *refusal = run_look(s, slot, r, f, position_of(r), a, &gate);
         break;
+    case FORWARD_BLOCK:
+        *refusal = run_block(s, slot, r, f, position_of(r), a, &gate);
+        break;
     case FORWARD_SETTLE: *refusal = run_settle(slot, f, a, &gate); break;
     case FORWARD_TELL: *refusal = run_tell(s, slot, f, a, &gate); break;
     case FORWARD_WAIT:

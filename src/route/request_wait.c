@@ -153,6 +153,7 @@ static bool is_agreed_on(const struct server *s, const struct request *r)
 static bool may_hurry(const struct server *s, const struct request *r)
 {
     return !r->patient && (r->origin == FROM_CLIENT || r->origin == FROM_TASK ||
+                           (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) ||
                            (r->origin == FROM_PEER && is_agreed_on(s, r)));
 }
 

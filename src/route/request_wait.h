@@ -5,6 +5,7 @@
  * A write that was sent and whose answer is lost is UNCERTAIN, and is not sent again. */
 #pragma once
 
+#include "data/blocking.h"
 #include "route/route.h"
 
 static inline struct shard_position position_in(const struct forward_position *p)
@@ -44,6 +45,8 @@ void request_free(struct server *s, struct request *r);
 /* ---- unheard.c ---- */
 /* It was carried out, and its client has gone. */
 void request_unheard(struct server *s, const struct request *r, struct bytes reply);
+void pop_unheard(struct server *s, struct group_id group, const struct blocking *pop,
+                 struct bytes reply);
 
 /* ---- request.c ---- */
 /* Not in any list when called.  True: it is on its way, done, or gone. */

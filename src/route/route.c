@@ -16,6 +16,7 @@ void route_begin(struct server *s, evaluate_order_fn *evaluate_order)
     r->dirty_end = &r->dirty;
     r->said = buf_new(s->mem);
     tasks_begin(&r->tasks);
+    blocked_begin(s);
     peers_listen(s, MESSAGE_FORWARD, request_forwarded);
     peers_listen(s, MESSAGE_FORWARD_REPLY, request_reply);
     peers_listen(s, MESSAGE_REPORT, report_message);

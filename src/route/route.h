@@ -4,6 +4,7 @@
  *
  *   answer.h    answers that are owed, and their order
  *   request.h   commands that are evaluated later, or elsewhere
+ *   blocked.h   commands that wait for an element
  *   fanout.c    commands that every shard answers a part of: SCAN, KEYS, DBSIZE, FLUSHALL ...
  *   report.h    every server's word about its own replicas
  *   outage.h    shards without a leader
@@ -11,6 +12,7 @@
  */
 #pragma once
 
+#include "route/blocked.h"
 #include "route/calls.h"
 #include "route/lane.h"
 #include "route/task.h"
@@ -33,6 +35,8 @@ struct route_slot {        /* of a group */
     struct lane *upcoming;           /* lanes_try() */
     struct hmap lines;               /* struct line by what is waited for */
     struct request *rounds, **rounds_end;
+    struct blocked_shard *blocked; /* blocked.c; NULL: no client of ours waits there */
+    struct queues *queues;         /* waiters.c; NULL: nobody waits here */
     uint32_t
         n_refused; /* transactions of this server that wait for others' claims there */
 };
@@ -57,6 +61,8 @@ struct route {
     struct answer *free_answers; /* kept for use again, with small buffers */
     uint32_t n_free_answers;
     struct tasks tasks;
+    struct blocked_room blocked;
+    struct waiters waiters;
     struct gather *gathers;      /* KEYSPACE DIGEST, SHARD LIST under way, oldest first */
     struct digests *digests;     /* that other servers wait for */
     struct instant forwarded_at; /* when another server last sent a request here */

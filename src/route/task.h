@@ -26,7 +26,7 @@
  *
  * T1  a task ends once: when a step says so, at its deadline, or when its client has gone and no call is
  *     out; `end` is called then, and nothing of it afterwards
- * T2  a client is held and let go here, and nowhere else
+ * T2  a client is held and let go here, and nowhere else but in blocked.c
  * T3  a step is not called within another; and steps that walk over keys are few in one turn, so that
  *     a walk over millions does not hold up the loop
  */

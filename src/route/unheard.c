@@ -1,9 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* unheard - a lock that was granted to a client that has gone meanwhile is given back, since nobody else
- * knows its token.  With an OWNER the client may come back for it: then its time to live is what ends it. */
+/* unheard - what was done for a client that has gone meanwhile is undone.  Elements that a blocking pop took
+ * are put back.  A lock is released, since nobody else knows its token; but with an OWNER the client may come
+ * back for it, and then its time to live is what ends it. */
 #include "route/request_wait.h"
 
 enum { ARGS_MAX = 8 }; /* LOCK ACQUIRE name ttl-ms OWNER id WAIT ms */
+
+static struct request *write_of(struct server *s, struct group_id group,
+                                const struct bytes *args, uint32_t n_args)
+{
+    const struct forward head = {.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1};
+    struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
+
+    forward_encode(&r->body, &head);
+    forward_put_command(&r->body, args, n_args);
+    r->origin = FROM_SERVER;
+    r->writes = true;
+    return r;
+}
+
+/* ---- locks ---- */
 
 static bool has_owner(const struct bytes *args, uint32_t n_args)
 {
@@ -29,11 +45,43 @@ void request_unheard(struct server *s, const struct request *r, struct bytes rep
 
     const struct bytes token = {reply.at + 1, reply.len - 3}; /* ":17\r\n" */
     const struct bytes release[] = {args[0], BYTES_OF("RELEASE"), args[2], token};
-    const struct forward head = {.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1};
-    struct request *back = request_new(s, FORWARD_COMMANDS, r->group, 2);
-    forward_encode(&back->body, &head);
-    forward_put_command(&back->body, release, 4);
-    back->origin = FROM_SERVER;
-    back->writes = true;
-    request_submit(s, back);
+    request_submit(s, write_of(s, r->group, release, 4));
+}
+
+/* ---- elements ---- */
+
+struct way_back {
+    struct server *server;
+    struct group_id group;
+};
+
+static void on_put_back(struct server *s, struct request *r,
+                        const struct forward_reply *reply, enum outcome o)
+{
+    const struct bytes why = o == OUTCOME_NONE ? reply->bytes
+                                               : bytes_of_str(outcome_row(o)->text);
+    int64_t n;
+
+    if (reply_read_int(why, &n)) return;
+    const size_t end = o == OUTCOME_NONE && why.len >= 2 ? 2 : 0; /* of its line */
+    server_log(s, LOG_WARNING,
+               "shard %u: elements that were popped for a client that has gone may be "
+               "lost, since putting them back failed: %.*s",
+               r->group.v, (int)(why.len - end), (const char *)why.at);
+}
+
+static void put_back(void *ctx, const struct bytes *args, uint32_t n_args)
+{
+    const struct way_back *way = ctx;
+    struct request *r = write_of(way->server, way->group, args, n_args);
+
+    r->done = on_put_back;
+    request_submit(way->server, r);
+}
+
+void pop_unheard(struct server *s, struct group_id group, const struct blocking *pop,
+                 struct bytes reply)
+{
+    if (s->config.mutant == MUTANT_waiter_unheard) return;
+    blocking_undo(pop, reply, s->mem, put_back, &(struct way_back){s, group});
 }

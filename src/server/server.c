@@ -673,6 +673,7 @@ static void sweep_turn(struct server *s)
     kept_bound(s);
     s->life->trim_in_vain = 0;
     clients_sweep(s);
+    blocked_sweep(s);
     channels_sweep(s);
     outage_turn(s);
     if (s->wal_full) wal_retry(s->wal);
@@ -722,6 +723,7 @@ static struct instant wake_of(struct server *s, bool more)
     sooner(&wake, s->life->next_sweep);
     sooner(&wake, s->route->ask_at);
     sooner(&wake, s->route->tasks.wake);
+    sooner(&wake, blocked_wake(s));
     if (s->phase == PHASE_STOPPING)
         sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * MS_NS / 4});
     if (expiry_goes_on(s))
@@ -746,7 +748,9 @@ void server_turn_end(struct server *s, struct server_actions *out)
         asks_turn(s);
         expiry_turn(s);
         reconcile_turn(s);
+        blocked_turn(s); /* pops go into the log with the pushes of this turn */
         more = slots_turn(s);
+        blocked_turn(s); /* those whose gates have opened are answered */
         /* Before another command is routed: waiting requests go first where their keys
          * are now. */
         reconcile_follow(s);

@@ -141,6 +141,8 @@ void shard_log(struct shard *s, const struct effect *e)
 void shard_put(struct shard *s, const struct effect *e, const struct effect *staged)
 {
     close_note(s, staged);
+    if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING)
+        s->awaits(s->awaits_ctx, e);
     if (news_is_tracked(s)) news_note(s, staged);
     if ((e->flags & EFFECT_EXPIRED) != 0 && s->config.counts != NULL)
         s->config.counts->expired++;
@@ -785,6 +787,23 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
     evaluation_end(s, q->read, gate);
     if (!hold) gate_watches(s, q, gate);
     return SHARD_TAKEN;
+}
+
+enum shard_refusal shard_may_run(struct shard *s, const struct shard_request *q)
+{
+    return may_run(s, q);
+}
+
+const struct view *shard_view(struct shard *s, struct wall now)
+{
+    evaluation_begin(s, now);
+    return &s->view;
+}
+
+void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx)
+{
+    s->awaits = staged;
+    s->awaits_ctx = ctx;
 }
 
 /* The end of a key is logged before WATCH tells it.  The next leader's clock may be behind ours: its client

@@ -102,6 +102,15 @@ bool once_again(struct shard *s, const struct shard_request *q, struct reply *re
     return true;
 }
 
+bool shard_has_done(const struct shard *s, struct bytes once)
+{
+    struct item item;
+
+    if (once.len == 0) return false;
+    const struct once_key key = key_of(s, once);
+    return store_find_system(s->store, (struct bytes){key.at, key.len}, &item);
+}
+
 uint64_t shard_remembered(const struct shard *s)
 {
     const uint64_t buckets = s->acceptor == NULL ? 0 : s->acceptor->n_records;

@@ -305,6 +305,18 @@ uint64_t shard_patience(const struct command *command, const struct bytes *args,
 uint64_t shard_locks(
     const struct shard *s); /* that are held, by what their leader knows */
 
+/* ---- waiting for elements (src/route/waiters.h), at the leader ---- */
+/* Refusals of shard_run() that say that the keys of the request can't be looked at now. */
+MUST_USE enum shard_refusal shard_may_run(struct shard *s,
+                                          const struct shard_request *request);
+/* The newest state, to be read until the next call.  It has no gate, so no client may be shown it. */
+const struct view *shard_view(struct shard *s, struct wall now);
+/* Each effect that is staged is told from now on, but for those that write strings.  NULL: no more. */
+typedef void shard_staged_fn(void *ctx, const struct effect *e);
+void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx);
+/* Whether a request with this id is remembered; an empty one is not. */
+bool shard_has_done(const struct shard *s, struct bytes once);
+
 /* At a follower: what reads see from here on.  That is what it has applied, and with READ_ANY also what its
  * leader has sent, if that one's answers wait for no commit either. */
 void shard_show(struct shard *s, enum policy_read read);

@@ -164,6 +164,9 @@ struct shard {
     struct log_index cleared; /* the last entry that took a key away */
     struct claims *claims; /* of transactions over shards; NULL: there was none: txn.c */
 
+    shard_staged_fn *awaits; /* shard_await(); or NULL */
+    void *awaits_ctx;
+
     /* Keyspace events: news.c. */
     struct events *events;  /* of this evaluation; NULL: nobody wants any */
     struct buf held_events; /* from held_at on they wait for their commits */

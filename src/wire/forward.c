@@ -21,7 +21,7 @@ static bool is_sound(const struct forward *f)
     if (f->n_commands > FORWARD_COMMANDS_MAX) return false;
     if (f->once.len > FORWARD_ONCE_MAX) return false;
     if (f->once.len > 0 && f->kind != FORWARD_COMMANDS && f->kind != FORWARD_EXEC &&
-        f->kind != FORWARD_PREPARE)
+        f->kind != FORWARD_PREPARE && f->kind != FORWARD_BLOCK)
         return false;
 
     /* These two are answered with positions and counts, not in RESP. */

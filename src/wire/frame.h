@@ -89,6 +89,7 @@ enum message_kind {
     MESSAGE_CAUSAL, /* between sites (src/causal/causal.h); from level 3 on */
     MESSAGE_SCRIPT, /* of clients (src/route/texts.c); from level 3 on */
     MESSAGE_CHANNEL, /* who listens, and messages for them (src/channel); from level 3 on */
+    MESSAGE_WAITER, /* a blocked command is called, or leaves (src/route/waiters.h); from level 3 on */
     MESSAGE_KIND_END,
 };
 
@@ -165,6 +166,7 @@ enum forward_kind {
     FORWARD_SETTLE,
     FORWARD_TELL,
     FORWARD_LOOK,
+    FORWARD_BLOCK, /* a command that may wait (route/waiters.h); from level 3 on */
     FORWARD_KIND_END,
 };
 
@@ -194,7 +196,8 @@ struct forward {
     uint8_t resp;     /* version of the reply wanted */
     uint8_t database; /* that the sender takes the group for: 0 to 15 */
     struct forward_position position; /* the answer must show the log up to here */
-    struct bytes once; /* COMMANDS, EXEC, PREPARE: id of CLIENT REQUEST; empty: none */
+    struct bytes
+        once; /* COMMANDS, EXEC, PREPARE, BLOCK: id of CLIENT REQUEST; empty: none */
     uint32_t n_watches, n_commands;
     struct cursor watches;  /* forward_next_watch() */
     struct cursor commands; /* forward_next_command() */

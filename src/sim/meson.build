@@ -42,5 +42,6 @@ sim_sources = files(
     'taker.c',
     'timeline.c',
     'trees.c',
+    'worker.c',
     'world.c',
 )

@@ -284,9 +284,14 @@ static void go_deaf(struct net *n, struct net_stream *s, int side)
 
 void net_close(struct net *n, struct net_stream *s, int side)
 {
+    go_deaf(n, s, side);
+    net_shut(n, s, side);
+}
+
+void net_shut(struct net *n, struct net_stream *s, int side)
+{
     struct net_pipe *p = &s->pipes[side];
 
-    go_deaf(n, s, side);
     if (p->ended) return;
     send_raw(n, s, side, buf_bytes(&p->frames));
     p->frames.len = 0;

@@ -88,6 +88,7 @@ size_t net_send(struct net *n, struct net_stream *s, int side,
 /* Takes what was read from the front of what is readable at this side. */
 void net_took(struct net *n, struct net_stream *s, int side, size_t len);
 void net_close(struct net *n, struct net_stream *s, int side); /* after what was sent */
+void net_shut(struct net *n, struct net_stream *s, int side);  /* but it reads on */
 /* Both ends hear of it soon; what is on its way may be lost. */
 void net_break(struct net *n, struct net_stream *s);
 /* A process is gone: killed (its system says so) or without power (nobody says anything). */

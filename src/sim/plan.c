@@ -199,6 +199,26 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
+        .name = "queues", .about = "workers wait for jobs, give up and hang up, and nothing fails",
+        .machines = 3, .shards = 1, .storm_ms = 15000, .workers = true,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_jobs_got},
+        .n_marks = 1,
+    },
+    {
+        .name = "queues-lost", .about = "they wait, one at a server without a replica, while servers "
+                                        "are killed, stand still and are cut off",
+        .machines = 4, .shards = 1, .storm_ms = 25000, .workers = true,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_KILL, 0, 3, 50, 3000, 0, 0}, {FAULT_PAUSE, 0, 3, 500, 6000, 1, 1},
+            {FAULT_CUT, 1, 4, 500, 7000, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 500, 7000, 0, 0},
+            {FAULT_BREAK, 0, 2, 0, 0, 0, 0}, {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_jobs_got, MARK_kills, MARK_elections},
+        .n_marks = 3,
+    },
+    {
         .name = "locks", .about = "one lock that four clients want, while its leader is killed, stands "
                                   "still, is cut off, and wall clocks jump",
         .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,

@@ -154,6 +154,7 @@ struct plan {
     uint32_t shards;
     uint32_t storm_ms;
     uint32_t traits;
+    bool workers; /* clients that wait for jobs: worker.h */
     bool cachers; /* clients with a cache, that hear keyspace events: cacher.h */
     bool hearers; /* clients that listen to a channel: hearer.h */
     uint32_t net_us_low, net_us_high;

@@ -101,6 +101,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(clashes, "writes that came to a site beside others that they had not seen")     \
     MARK(resumed, "sessions resumed elsewhere")                                          \
     MARK(sessions_lost, "sessions told that what they saw is lost")                      \
+    MARK(jobs_got, "jobs that workers got")                                              \
     MARK(locked, "locks granted")                                                        \
     MARK(fenced, "tokens refused, since their lock was lost")                            \
     MARK(invalidated, "cached keys invalidated")                                         \

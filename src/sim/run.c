@@ -24,6 +24,7 @@
 #include "sim/roam.h"
 #include "sim/scorer.h"
 #include "sim/taker.h"
+#include "sim/worker.h"
 
 enum { JOBS_MAX = 64 };
 
@@ -117,6 +118,7 @@ static void storm(struct world *w)
     holder_begin(w);
     probers_begin(w);
     minder_begin(w);
+    workers_begin(w);
     lockers_begin(w);
     cachers_begin(w);
     hearers_begin(w);
@@ -139,6 +141,8 @@ static void calm(struct world *w)
     many_finish(w);
     wait_clients(w, clients_quiet, calm_ns, "in the calm, a client has no answer");
     wait_clients(w, many_finished, calm_ns, "in the calm, a client has no answer");
+    workers_finish(w);
+    wait_clients(w, workers_finished, calm_ns, "in the calm, a worker gets no job (Q4)");
     lockers_finish(w);
     wait_clients(w, lockers_finished, calm_ns, "in the calm, a lock is not to be had");
     cachers_finish(w);

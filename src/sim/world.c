@@ -26,6 +26,7 @@
 #include "sim/roam.h"
 #include "sim/scorer.h"
 #include "sim/taker.h"
+#include "sim/worker.h"
 
 enum { FILES_MAX = DISK_FILES_MAX, READ_BYTES_MAX = 64 * 1024 };
 
@@ -815,6 +816,8 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
             taker_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE && w->many != NULL)
             many_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->workers != NULL)
+            workers_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE && w->lockers != NULL)
             lockers_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE && w->cachers != NULL)
@@ -1138,6 +1141,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
     w->holder = holder_new(w);
     w->probers = probers_new(w);
     w->minder = minder_new(w);
+    w->workers = workers_new(w);
     w->lockers = lockers_new(w);
     w->cachers = cachers_new(w);
     w->hearers = hearers_new(w);

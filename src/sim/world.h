@@ -39,6 +39,7 @@ struct holder;
 struct collectors;
 struct probers;
 struct minder;
+struct workers;
 struct lockers;
 struct cachers;
 struct hearers;
@@ -183,6 +184,7 @@ struct world {
     struct holder *holder;   /* likewise */
     struct probers *probers; /* likewise */
     struct minder *minder;   /* likewise */
+    struct workers *workers; /* likewise */
     struct lockers *lockers; /* likewise */
     struct cachers *cachers; /* likewise */
     struct hearers *hearers; /* likewise */

@@ -3,6 +3,7 @@
 
 #include "data/list.h"
 #include "data/number.h"
+#include "data/stream.h"
 #include "data/zset.h"
 
 /* ---- arguments ---- */
@@ -19,8 +20,8 @@ static enum outcome timeout_read(struct bytes text, struct wall now, uint64_t *o
 
     if (!number_parse(text, &seconds)) return OUTCOME_SECONDS;
     const long double ms = seconds * 1000;
-    if (ms <= -1) return OUTCOME_SECONDS_BELOW;
-    if (ms > (long double)INT64_MAX - (long double)now.ms) return OUTCOME_SECONDS_RANGE;
+    if (ms <= -1) return OUTCOME_TIMEOUT_BELOW;
+    if (ms > (long double)INT64_MAX - (long double)now.ms) return OUTCOME_TIMEOUT_RANGE;
     *out = ms > 0 ? (uint64_t)ms : 0;
     *out += (long double)*out < ms;
     return OUTCOME_NONE;
@@ -54,12 +55,20 @@ static enum outcome pop_read(struct blocking *b, struct wall now)
     return timeout_read(b->args[b->n_args - 1], now, &b->ms);
 }
 
-bool blocking_read(const struct command *command, const struct bytes *args,
-                   uint32_t n_args, struct wall now, struct blocking *out)
+bool blocking_read(struct blocking *b, struct wall now, struct mem *mem)
 {
-    *out = (struct blocking){.command = command, .args = args, .n_args = n_args};
-    if (!(command->flags & CF_BLOCKING)) return false;
-    return pop_read(out, now) == OUTCOME_NONE;
+    if (!(b->command->flags & CF_BLOCKING)) return false;
+    if (b->command->eval != eval_xread) return pop_read(b, now) == OUTCOME_NONE;
+
+    struct buf error = buf_new(mem);
+    const struct command_call call = {.command = b->command,
+                                      .args = b->args,
+                                      .n_args = b->n_args,
+                                      .now = now,
+                                      .reply = &(struct reply){&error, 2}};
+    const bool blocks = stream_blocks(&call, b);
+    buf_free(&error);
+    return blocks;
 }
 
 uint32_t blocking_narrow(const struct blocking *b, uint32_t nth_key,
@@ -86,23 +95,46 @@ struct demand blocking_demand(const struct blocking *b, uint32_t nth_key)
     return (struct demand){b->type, takes, *key, takes ? b->group : key[b->n_keys]};
 }
 
+/* Keys are opened by a call: this is one of any command that only reads. */
+static struct command_call call_of(const struct blocking_look *look, struct reply *reply)
+{
+    return (struct command_call){.command = command_row(COMMAND_EXISTS),
+                                 .now = look->now,
+                                 .view = look->view,
+                                 .reply = reply};
+}
+
 uint64_t blocking_supply(const struct blocking_look *look, const struct demand *d)
 {
     struct buf error = buf_new(look->mem);
-    const struct command_call call = {
-        .command = command_row(COMMAND_EXISTS), /* any that only reads */
-        .now = look->now,
-        .view = look->view,
-        .reply = &(struct reply){&error, 2}};
+    const struct command_call call = call_of(look, &(struct reply){&error, 2});
     uint64_t n = look->waited ? 0 : SUPPLY_ALL;
     struct elements e;
 
-    if (elements_open(&e, &call, d->key, d->type)) {
+    if (d->type == ITEM_STREAM) {
+        n = stream_supply(&call, d, look->waited);
+    } else if (elements_open(&e, &call, d->key, d->type)) {
         n = elements_count(&e);
         elements_close(&e);
     }
     buf_free(&error);
     return n;
+}
+
+void blocking_pin(const struct blocking_look *look, const struct blocking *b,
+                  struct bytes *args, struct buf *ids)
+{
+    const struct command_call call = call_of(look, &(struct reply){ids, 2});
+    struct bytes *seen = args + b->first + b->n_keys, id;
+
+    for (uint32_t i = 0; i < b->n_keys; i++) {
+        struct stream s;
+        if (!stream_open(&s, &call, args[b->first + i])) return;
+        stream_reply_id(call.reply, s.head.last);
+        stream_close(&s);
+    }
+    for (struct cursor in = cursor_of(buf_bytes(ids)); reply_read_bulk(&in, &id); seen++)
+        if (bytes_equal(*seen, BYTES_OF("$"))) *seen = id;
 }
 
 /* ---- evaluation ---- */

@@ -22,9 +22,8 @@ struct blocking {
     struct bytes group; /* of XREADGROUP */
 };
 
-/* False: this call does not wait, or it is wrong.  Its evaluation has the answer. */
-MUST_USE bool blocking_read(const struct command *command, const struct bytes *args,
-                            uint32_t n_args, struct wall now, struct blocking *out);
+/* Fills in the rest by command and arguments.  False: this call does not wait, or it is wrong.  Its evaluation has the answer. */
+MUST_USE bool blocking_read(struct blocking *b, struct wall now, struct mem *mem);
 
 /* Calls with the same demand wait for the same thing. */
 struct demand {
@@ -44,6 +43,10 @@ struct blocking_look {
 #define SUPPLY_ALL UINT64_MAX /* every call has its answer, which may be an error */
 /* For how many calls there is something, at most. */
 uint64_t blocking_supply(const struct blocking_look *look, const struct demand *d);
+
+/* XREAD: replaces each "$" in `args`, which are those of `b`, by the stream's last id, kept in `ids`. */
+void blocking_pin(const struct blocking_look *look, const struct blocking *b,
+                  struct bytes *args, struct buf *ids);
 
 /* ---- of calls that pop ---- */
 

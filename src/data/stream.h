@@ -14,6 +14,7 @@
  */
 #pragma once
 
+#include "data/blocking.h"
 #include "data/elements.h"
 #include "data/stream_tree.h"
 
@@ -47,6 +48,11 @@ void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at);
 struct bytes stream_effect_value(struct stream *s, enum part part,
                                  const struct element *element);
 void stream_copy(const struct command_call *call, struct bytes from, struct bytes to);
+
+/* ---- for blocking_read() and blocking_supply() ---- */
+bool stream_blocks(const struct command_call *call, struct blocking *b);
+uint64_t stream_supply(const struct command_call *call, const struct demand *d,
+                       bool waited);
 
 /* ---- arguments ---- */
 bool stream_refuse(const struct command_call *call, enum outcome o); /* always false */

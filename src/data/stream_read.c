@@ -39,9 +39,9 @@ static bool timeout_read(struct read *r, uint32_t at)
     r->blocks = true;
     if (!parse_i64(call->args[at], &r->timeout_ms))
         return stream_refuse(call, OUTCOME_X_BLOCK);
-    if (r->timeout_ms < 0) return stream_refuse(call, OUTCOME_X_BLOCK_BELOW);
+    if (r->timeout_ms < 0) return stream_refuse(call, OUTCOME_TIMEOUT_BELOW);
     return !__builtin_add_overflow(r->timeout_ms, call->now.ms, &until_ms) ||
-           stream_refuse(call, OUTCOME_X_BLOCK_RANGE);
+           stream_refuse(call, OUTCOME_TIMEOUT_RANGE);
 }
 
 /* `at`: of STREAMS. */
@@ -232,12 +232,6 @@ static bool reply_stream(struct read *r, uint32_t nth)
     return found;
 }
 
-/* None of the streams has anything for this reader. */
-static void reply_nothing(const struct read *r)
-{
-    reply_null_array(r->call->reply);
-}
-
 void eval_xread(const struct command_call *call)
 {
     struct read r = {.call = call, .of_group = call->command->id == COMMAND_XREADGROUP};
@@ -262,6 +256,57 @@ void eval_xread(const struct command_call *call)
     } else if (r.refusal != OUTCOME_NONE) {
         eval_refuse(call, r.refusal);
     } else {
-        reply_nothing(&r);
+        reply_null_array(call->reply);
     }
+}
+
+/* ---- BLOCK ---- */
+
+bool stream_blocks(const struct command_call *call, struct blocking *b)
+{
+    struct read r = {.call = call, .of_group = call->command->id == COMMAND_XREADGROUP};
+    struct stream_id id;
+
+    if (!options_read(&r) || !r.blocks) return false;
+    for (uint32_t at = r.keys_at + r.n_keys; at < call->n_args; at++) {
+        if (bytes_equal_nocase(call->args[at], r.of_group ? ">" : "$")) continue;
+        /* A consumer's history is answered at once, even when it is empty. */
+        if (r.of_group || !stream_id_parse(call->args[at], &id)) return false;
+    }
+    b->type = ITEM_STREAM;
+    b->first = r.keys_at;
+    b->n_keys = r.n_keys;
+    b->ms = (uint64_t)r.timeout_ms;
+    if (r.of_group) b->group = call->args[r.group_at];
+    return true;
+}
+
+static uint64_t count_behind(struct stream *s, struct stream_id id)
+{
+    const struct stream_key last = {.part = PART_ENTRIES,
+                                    .id = stream_last(s->tree, STREAM_ENTRIES)};
+    struct stream_key first = {.part = PART_ENTRIES, .id = id};
+
+    if (!stream_id_less(id, last.id)) return 0;
+    stream_id_next(&first.id);
+    const uint64_t from = tree_rank(s->tree, stream_key_encode(&s->value, &first));
+    return tree_rank(s->tree, stream_key_encode(&s->value, &last)) + 1 - from;
+}
+
+/* A consumer is told when its group is gone; XREAD waits for the stream to come back. */
+uint64_t stream_supply(const struct command_call *call, const struct demand *d,
+                       bool waited)
+{
+    struct stream_id seen;
+    struct stream s;
+    uint64_t n = 0;
+
+    if (!stream_open(&s, call, d->key)) return waited && !d->takes ? 0 : SUPPLY_ALL;
+    if (d->takes)
+        n = stream_group_find(&s, d->detail) ? count_behind(&s, s.group.last)
+                                             : SUPPLY_ALL;
+    else if (stream_id_parse(d->detail, &seen) && count_behind(&s, seen) > 0)
+        n = SUPPLY_ALL;
+    stream_close(&s);
+    return n;
 }

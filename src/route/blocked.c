@@ -397,10 +397,10 @@ static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
 bool blocked_command(struct server *s, struct asker *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
-    struct blocking call;
+    struct blocking call = {.command = command, .args = args, .n_args = n_args};
 
     if (s->meta.cluster.feature < META_FEATURE_TYPES ||
-        !blocking_read(command, args, n_args, s->wall, &call))
+        !blocking_read(&call, s->wall, s->mem))
         return false;
     const uint32_t n_legs = count_legs(s, c, &call);
     if (n_legs == 0) return false;

@@ -388,6 +388,7 @@ struct attempt {
     uint64_t ticket;
     uint8_t flags;
     struct blocking call;
+    struct bytes *args; /* of the call */
     struct shard_request request;
     struct reply reply;
     struct shard_gate *gate;
@@ -406,7 +407,9 @@ static enum turn turn_of(const struct server *s, const struct attempt *t, uint32
     enum turn turn = TURN_EMPTY;
 
     *nth = 0;
-    if (shard_has_done(t->slot->shard, t->request.once)) return TURN_NOW;
+    if ((t->call.command->flags & CF_WRITE) &&
+        shard_has_done(t->slot->shard, t->request.once))
+        return TURN_NOW;
     for (; *nth < t->call.n_keys; ++*nth) {
         const struct demand d = blocking_demand(&t->call, *nth);
         const uint64_t supply = blocking_supply(&look, &d);
@@ -461,6 +464,31 @@ static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
     return SHARD_TAKEN;
 }
 
+/* A reader of streams is evaluated before it sleeps.  That makes the consumer of XREADGROUP.  And XREAD gets a
+ * gate: the id that stands for "$" from now on must be one that every later leader has. */
+static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
+{
+    struct buf *out = t->reply.out;
+
+    t->request.once.len = 0;
+    enum shard_refusal refusal = take(s, t, 0);
+    if (refusal != SHARD_TAKEN || out->at[0] == '-') return refusal;
+    out->len = 0;
+    t->waiter = NULL;
+    t->gate->wrote = false; /* nothing that could not be done twice */
+    if (t->call.command->flags & CF_WRITE) return stand(s, t, false);
+
+    const struct blocking_look look = look_at(s, t->slot, false);
+    struct buf ids = buf_new(s->mem);
+    blocking_pin(&look, &t->call, t->args, &ids);
+    refusal = stand(s, t, false);
+    forward_encode(out,
+                   &(struct forward){.kind = FORWARD_BLOCK, .resp = 2, .n_commands = 1});
+    forward_put_command(out, t->args, t->call.n_args);
+    buf_free(&ids);
+    return refusal;
+}
+
 static enum shard_refusal try_command(struct server *s, struct attempt *t)
 {
     const enum shard_refusal refusal = shard_may_run(t->slot->shard, &t->request);
@@ -470,6 +498,9 @@ static enum shard_refusal try_command(struct server *s, struct attempt *t)
     t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
     const enum turn turn = turn_of(s, t, &nth);
     if (turn == TURN_NOW && !(t->flags & TRY_LOOKS)) return take(s, t, nth);
+    if (turn == TURN_EMPTY && t->call.type == ITEM_STREAM && !(t->flags & TRY_AGAIN) &&
+        (t->waiter == NULL || !(t->call.command->flags & CF_WRITE)))
+        return stand_at_end(s, t);
     return stand(s, t, turn >= TURN_SOON);
 }
 
@@ -484,6 +515,19 @@ static void compare_counts(struct server *s, struct attempt *t, const struct req
     put_result(s, t, TRY_SLEEP);
 }
 
+static bool attempt_read(const struct server *s, const struct decoded *d,
+                         struct attempt *t)
+{
+    if (d->n_watches != 1 || d->watches->key.len != 1) return false;
+    if (d->n != 1) return d->n == 0;
+    t->ticket = d->watches->change.v;
+    t->flags = d->watches->key.at[0];
+    t->args = d->flat;
+    t->call = (struct blocking){
+        .command = d->commands[0], .args = d->flat, .n_args = d->n_flat};
+    return blocking_read(&t->call, s->wall, s->mem);
+}
+
 enum shard_refusal run_block(struct server *s, struct slot *slot, struct request *r,
                              struct forward f, struct shard_position position,
                              struct answer *a, struct shard_gate *gate)
@@ -492,9 +536,7 @@ enum shard_refusal run_block(struct server *s, struct slot *slot, struct request
     enum shard_refusal refusal = SHARD_TAKEN;
     struct decoded d;
 
-    if (!decode(s, f, &d) || d.n_watches != 1 || d.watches->key.len != 1 || d.n > 1 ||
-        (d.n == 1 &&
-         !blocking_read(d.commands[0], d.args[0], d.n_args[0], s->wall, &t.call))) {
+    if (!decode(s, f, &d) || !attempt_read(s, &d, &t)) {
         reply_error(&t.reply, outcome_row(OUTCOME_SYNTAX)->text);
     } else if (shard_is_site(slot->shard) || shard_is_acceptor(slot->shard)) {
         reply_error(&t.reply, outcome_row(OUTCOME_WAIT_MODE)->text);
@@ -506,8 +548,6 @@ enum shard_refusal run_block(struct server *s, struct slot *slot, struct request
         struct decoded command = d;
         command.n_watches = 0;
         t.lease = lease_renew(s, slot, r);
-        t.ticket = d.watches->change.v;
-        t.flags = d.watches->key.at[0];
         t.request = shard_request_of(s, &command, r);
         t.request.position = position;
         t.request.lent = NULL;

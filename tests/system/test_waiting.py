@@ -17,6 +17,10 @@ def wait_queued(cluster, n):
     wait_until(lambda: figure(cluster.servers, "queued_waiters") == n, 60, every_s=0.002)
 
 
+def ids_of(c):
+    return [entry[0] for entry in c.read()[0][1]]
+
+
 def has_lists(cluster):
     """That takes a feature level, which a new cluster reaches a moment after its start."""
     for server in cluster.servers:
@@ -73,6 +77,10 @@ AT_ONCE = """
     BLMPOP 0 1 none LEFT; BRPOP none m 0; BLPOP m -1; EXEC
     EVAL return(redis.call('blpop','none',0)) 0; EVAL return(redis.call('blpop','m',0)) 0
     CLIENT UNBLOCK 999999; CLIENT UNBLOCK x; CLIENT UNBLOCK 1 x
+    XADD x 1-1 f v; XGROUP CREATE x g 0; XREAD BLOCK 0 STREAMS none x $ 0; XREAD BLOCK 9 STREAMS x $
+    XREAD BLOCK 0 STREAMS x s $ $; XREAD BLOCK 0 STREAMS x y; XREAD BLOCK 0 STREAMS x >
+    XREADGROUP GROUP g c BLOCK 0 STREAMS x 0; XREADGROUP GROUP g c BLOCK 0 STREAMS x >
+    XREADGROUP GROUP g c BLOCK 9 STREAMS x >; XREADGROUP GROUP none c BLOCK 0 STREAMS x >
 """
 # Before the wait | the command that waits | what another client does meanwhile.
 WOKEN = """
@@ -84,11 +92,16 @@ WOKEN = """
     PING | BZMPOP 0 1 a MIN COUNT 2 | ZADD b 1 x 2 y 3 z; ZUNIONSTORE a 1 b
     PING | BLMOVE a b RIGHT LEFT 0 | RPUSH c 1 2; COPY c a; LRANGE b 0 -1
     SET b x | BRPOPLPUSH a b 0 | RPUSH a 1; LLEN a
+    XADD a 1 f v | XREAD BLOCK 0 STREAMS b a $ $ | MULTI; XADD a 2 f v; XADD a 3 f v; EXEC
+    XADD a 5 f v | XREAD BLOCK 0 STREAMS a $ | SET a x; DEL a; XADD a 4 f v; XADD a 6 f v
+    PING | XREAD COUNT 1 BLOCK 0 STREAMS a 7 | XADD a 7 f v; XADD a 8 f v
+    XGROUP CREATE a g $ MKSTREAM | XREADGROUP GROUP g c BLOCK 0 STREAMS a > | XADD a 1 f v
 """
 
 
 def replies(c, commands):
-    return [(line, raw(c, *line.split())) for line in commands.strip().replace("\n", ";").split(";")]
+    lines = commands.strip().replace("\n", ";").split(";")
+    return [(line, raw(c, *line.split())) for line in lines]
 
 
 def transcript(port, resp):
@@ -151,6 +164,23 @@ def test_first_come_first_served_over_all_servers(cluster, block):
         c("RPUSH", "q", *range(2, 91))
         assert c("BLPOP", "q", 0) == [b"q", b"90"]
     assert [int(c.read()[1]) for c in conns] == list(range(90))
+
+
+def test_all_readers_get_an_entry_and_one_consumer_does(cluster, block):
+    with cluster[0].conn() as c:
+        c("XGROUP", "CREATE", "x", "g", "$", "MKSTREAM")
+        readers = [block(cluster, s, *"XREAD BLOCK 0 STREAMS x $".split()) for s in cluster.servers]
+        consumers = [block(cluster, cluster[i % 3],
+                           *f"XREADGROUP GROUP g c{i} COUNT 1 BLOCK 0 STREAMS x >".split())
+                     for i in range(5)]
+        assert len(c("XINFO", "CONSUMERS", "x", "g")) == 5
+        ids = c.transaction(*[("XADD", "x", "*", "f", "v")] * 3)
+        assert [ids_of(one) for one in readers] == [ids] * 3
+        assert [ids_of(one) for one in consumers[:3]] == [[one] for one in ids]
+        c("XGROUP", "SETID", "x", "g", ids[1])
+        assert ids_of(consumers[3]) == ids[2:]
+        c("FLUSHALL")
+        assert consumers[4].read().code == "NOGROUP"
 
 
 def test_a_pipeline_keeps_its_order(cluster):
@@ -221,7 +251,7 @@ def test_nothing_is_taken_for_a_client_that_has_gone(cluster, block):
 
 @pytest.mark.parametrize("resp", [2, 3])
 def test_what_was_popped_for_a_client_that_goes_is_put_back(cluster, resp):
-    """A browser's header makes the server drop the connection, behind the pop and before its commit."""
+    """A header of HTTP makes the server drop the connection between the pop and its commit."""
     leader = cluster.wait_leader()
     with leader.conn() as c:
         def content():
@@ -251,6 +281,17 @@ def test_waiters_outlive_leaders_and_each_other(make_cluster, block):
     leader.ask("RPUSH", "s", 2)
     assert first.read() == [b"s", b"2"]
 
+    leader.ask("XADD", "x", "1-1", "f", "v")
+    reader = block(cluster, still, *"XREAD BLOCK 0 STREAMS x $".split())
+    assert still.ask("XLEN", "x") == 1  # so it has heard what "$" is
+    still.pause()
+    wait_until(lambda: leader.ask("FAILOVER", "default", "TO", other.name) == "OK")
+    assert other.ask("XADD", "x", "2-1", "f", "v") == b"2-1"
+    still.resume()
+    assert ids_of(reader) == [b"2-1"]
+    wait_queued(cluster, 0)
+
+    leader, other = other, leader
     conns = [block(cluster, server, "BLPOP", "q", 0) for server in (leader, still) * 3]
     wait_until(lambda: leader.ask("FAILOVER", "default", "TO", other.name) == "OK")
     wait_until(lambda: figure([other], "queued_waiters") == len(conns))

@@ -137,8 +137,8 @@ static bool needs_shard(const struct client *c, const struct command *command,
 {
     if (c->multi) return (command->flags & (CF_SHARD | CF_KEYLESS)) != 0;
     if (!(command->flags & CF_SHARD)) return command->id == COMMAND_WATCH;
-    return (command->flags & (CF_WRITE | CF_LOCK)) != 0 || command_is_script(command) ||
-           shard_patience(command, args, n_args) > 0;
+    return (command->flags & (CF_WRITE | CF_LOCK | CF_BLOCKING)) != 0 ||
+           command_is_script(command) || shard_patience(command, args, n_args) > 0;
 }
 
 static bool looks_at_keys(const struct command *command)

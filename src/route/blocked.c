@@ -44,7 +44,7 @@ struct blocked {
     struct heap_node end;
     struct answer *answer;
     struct blocking call; /* without its arguments */
-    uint8_t resp;
+    uint8_t resp, database;
     bool once;           /* CLIENT REQUEST */
     struct request *out; /* B1; or NULL */
     struct leg *tried;   /* by it, or by the last one */
@@ -80,11 +80,16 @@ static void leg_join(struct server *s, struct leg *leg, struct group_id group)
     shard->n_legs++;
 }
 
-static void leg_leave(struct server *s, struct leg *leg)
+static void leg_give_place(struct server *s, struct leg *leg)
 {
     if (leg->leader.v != 0)
         waiters_say(s, leg->leader, leg->shard->slot->group, WAITER_LEAVE, leg->ticket);
     leg->leader.v = 0;
+}
+
+static void leg_leave(struct server *s, struct leg *leg)
+{
+    leg_give_place(s, leg);
     chain_remove(&leg->shard->legs, &leg->link);
     leg->shard->n_legs--;
 }
@@ -99,7 +104,8 @@ static bool leg_follow(struct server *s, struct leg *leg)
 
     if (leg->routed == s->meta.version) return true;
     leg->routed = s->meta.version;
-    const bool together = decode(s, f, &d) && keys_group(s, &d, &group);
+    const bool together = decode(s, f, &d) &&
+                          keys_group(s, leg->of->database, &d, &group);
     decoded_free(s, &d);
     if (together && group.v != leg->shard->slot->group.v) {
         leg_leave(s, leg);
@@ -248,6 +254,11 @@ static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
                                     (b->slept && leg->placed ? TRY_AGAIN : 0));
     const struct forward head = {.resp = b->resp, .once = asker_once(c), .n_commands = 1};
 
+    leg->next = LEG_SLEEPS;
+    if (s->meta.databases[b->database] == NULL) {
+        leg_give_place(s, leg); /* SWAPDB: it sleeps until a write makes a keyspace */
+        return;
+    }
     if (!leg_follow(s, leg)) {
         refuse(b, OUTCOME_CROSSSLOT);
         return;
@@ -260,7 +271,6 @@ static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
     r->done = on_tried;
     r->ctx = b;
     b->tried = leg;
-    leg->next = LEG_SLEEPS;
     request_submit(s, r);
 }
 
@@ -362,13 +372,15 @@ static uint32_t count_legs(struct server *s, const struct asker *c,
     struct slot *slot;
     enum outcome o;
 
-    if (request_route(s, call->command, call->args, call->n_args, &slot, &keyspace, &o))
+    if (request_route(s, c->database, call->command, call->args, call->n_args, &slot,
+                      &keyspace, &o))
         return 1;
     if (o != OUTCOME_CROSSSLOT || !call->pops || call->n_keys > LEGS_MAX ||
         c->once_len > 0 || s->config.limits.cross_shard == 0)
         return 0;
     for (uint32_t i = call->first; i < call->first + call->n_keys; i++)
-        if (call->args[i].len > KEY_MAX || meta_route(&s->meta, call->args[i]) == NULL)
+        if (call->args[i].len > KEY_MAX ||
+            meta_route(&s->meta, c->database, call->args[i]) == NULL)
             return 0;
     return call->n_keys;
 }
@@ -391,7 +403,8 @@ static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
     else
         forward_put_command(&leg->command, narrow, blocking_narrow(call, nth, narrow));
     hmap_put(&s->route->blocked.legs, leg->ticket, leg);
-    leg_join(s, leg, meta_route(&s->meta, call->args[call->first + nth])->group);
+    leg_join(s, leg,
+             meta_route(&s->meta, c->database, call->args[call->first + nth])->group);
 }
 
 bool blocked_command(struct server *s, struct asker *c, const struct command *command,
@@ -410,6 +423,7 @@ bool blocked_command(struct server *s, struct asker *c, const struct command *co
     b->answer = answer_open(c);
     b->call = call;
     b->resp = c->resp;
+    b->database = c->database;
     b->once = c->once_len > 0;
     b->n_legs = n_legs;
     b->tried = b->legs;

@@ -234,6 +234,18 @@ def test_keys_of_several_shards_and_of_a_new_keyspace(cluster, block):
         assert "{hash tag}" in c("BRPOPLPUSH", "here", "wide:a", 0)
 
 
+def test_a_waiter_stays_with_the_number_of_its_database(cluster, block):
+    reader = block(cluster, cluster[2], *"XREAD BLOCK 0 STREAMS x $".split(),
+                   before=[("SELECT", 1)])
+    waiter = block(cluster, cluster[1], "BLPOP", "d", 0, before=[("SELECT", 1)])
+    with cluster[0].conn() as c:
+        assert c.pipeline([("SWAPDB", 1, 2), ("SELECT", 2), ("RPUSH", "d", "x")]) == ["OK", "OK", 1]
+        wait_queued(cluster, 0)
+        assert c("LLEN", "d") == 1
+        assert c.pipeline([("XADD", "x", "1-1", "f", "v"), ("SWAPDB", 1, 2)]) == [b"1-1", "OK"]
+    assert waiter.read() == [b"d", b"x"] and ids_of(reader) == [b"1-1"]
+
+
 def test_modes_without_a_leader_refuse(cluster):
     for mode in ("multi", "paxos"):
         assert cluster[0].ask("KEYSPACE", "CREATE", mode, "MODE", mode) == "OK"

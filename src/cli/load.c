@@ -17,7 +17,7 @@ enum {
 struct way {
     enum item_type type;
     int64_t deadline_ms;
-    uint64_t at; /* elements that came before */
+    struct copy_part part;
 };
 
 struct item { /* a key of a batch; its parts lie in the batch's text */
@@ -149,6 +149,11 @@ static bool sets_new_only(const struct load *l)
     return !l->strict && !l->overwrite;
 }
 
+static bool restores_at(const struct load *l, const struct way *way)
+{
+    return way->part.before > 0 || (way->part.all > 0 && !l->overwrite);
+}
+
 /* Up to where the value comes, and from there on. */
 static void put_set_begin(const struct load *l, struct buf *out, struct bytes key,
                           const struct way *way)
@@ -156,7 +161,7 @@ static void put_set_begin(const struct load *l, struct buf *out, struct bytes ke
     const bool restores = way->type != ITEM_STRING;
 
     if (restores)
-        buf_putf(out, "*%d\r\n", 5 + (way->at > 0 ? 2 : l->overwrite));
+        buf_putf(out, "*%d\r\n", 5 + (restores_at(l, way) ? 2 : l->overwrite));
     else
         buf_putf(out, "*%d\r\n", 3 + 2 * (way->deadline_ms != 0) + sets_new_only(l));
     put_arg(out, restores ? BYTES_OF("RESTORE") : BYTES_OF("SET"));
@@ -168,9 +173,9 @@ static void put_set_end(const struct load *l, struct buf *out, const struct way 
 {
     if (way->type != ITEM_STRING) {
         put_arg(out, BYTES_OF("ABSTTL"));
-        if (way->at > 0) {
+        if (restores_at(l, way)) {
             put_arg(out, BYTES_OF("AT"));
-            put_number(out, (int64_t)way->at);
+            put_number(out, (int64_t)way->part.before);
         } else if (l->overwrite) {
             put_arg(out, BYTES_OF("REPLACE"));
         }
@@ -230,7 +235,7 @@ static void batch_add(struct load *l, const struct copy_record *r)
                           .key_len = r->key.len,
                           .value_at = b->text.len + r->key.len,
                           .value_len = r->value.len,
-                          .way = {r->type, r->deadline_ms, l->more_at}};
+                          .way = {r->type, r->deadline_ms, l->part}};
     buf_put(&b->text, r->key.at, r->key.len);
     buf_put(&b->text, r->value.at, r->value.len);
 }
@@ -268,7 +273,7 @@ static enum outcome_of_try batch_set(struct load *l)
             result = one;
         } else {
             item->state = IS_DONE;
-            if (item->way.at == 0) count(l, &l->tally->set, item->way.deadline_ms);
+            count(l, &l->tally->set, item->way.deadline_ms);
         }
     }
     return result;
@@ -315,7 +320,7 @@ static enum outcome_of_try compare_value(struct load *l, struct item *item)
     item->state = IS_DONE;
     if (reply->kind == VALUE_BULK && bytes_equal(reply->text, value_in(l->batch, item)))
         count(l, &l->tally->there, item->way.deadline_ms);
-    else if (item->way.at == 0) /* what several dumps brought is compared by the first */
+    else
         conflict(l, key_of(l->batch, item));
     return TRY_DONE;
 }
@@ -391,6 +396,7 @@ struct large {
     struct copy_source *source;
     struct copy_mark pieces; /* where its pieces begin */
     struct bytes key;
+    struct bytes whole; /* a short part of a collection, which has no pieces */
     uint64_t length;
     struct way way;
 };
@@ -415,8 +421,9 @@ static bool send_large(struct load *l, struct large *v, bool *sent)
     text->len = 0;
     put_set_begin(l, text, v->key, &v->way);
     buf_putf(text, "$%llu\r\n", (unsigned long long)v->length);
+    buf_put(text, v->whole.at, v->whole.len);
     *sent = client_send(c, buf_bytes(text));
-    for (uint64_t left = v->length; left > 0;) {
+    for (uint64_t left = v->length - v->whole.len; left > 0;) {
         struct bytes piece;
         if (!next_piece(l, v, &piece)) return false;
         *sent = *sent && client_send(c, piece);
@@ -463,30 +470,28 @@ static enum outcome_of_try compare_pieces(struct load *l, struct large *v, bool 
     return result;
 }
 
-/* A large collection is told by its deadline and by how many elements it has: more than came before. */
-static enum outcome_of_try compare_collection(struct load *l, struct large *v)
+/* A collection is counted with its first part, and anew if a later one tells otherwise. */
+static void count_part(struct load *l, const struct large *v, const struct value *reply)
 {
-    static const char *const counts[ITEM_TYPE_END] = {[ITEM_HASH] = "HLEN",
-                                                      [ITEM_SET] = "SCARD",
-                                                      [ITEM_ZSET] = "ZCARD",
-                                                      [ITEM_LIST] = "LLEN"};
-    struct client *c = &l->link->client;
-    struct buf *text = &l->batch->commands;
-    const struct value *reply;
+    const int64_t deadline_ms = v->way.deadline_ms;
+    const bool was_there = reply->kind == VALUE_INTEGER;
+    const bool is_other = says_there(reply) ||
+                          (was_there && (uint64_t)reply->integer > v->way.part.all);
+    const bool was_set = !was_there || l->counted == &l->tally->set;
 
-    text->len = 0;
-    put_look(text, counts[v->way.type], v->key);
-    put_look(text, "PEXPIRETIME", v->key);
-    if (!client_send(c, buf_bytes(text)) || !client_receive(c, &reply)) return lost(l);
-    const bool passing = is_passing(reply);
-    const bool has_more = reply->kind == VALUE_INTEGER &&
-                          (uint64_t)reply->integer > v->way.at;
-    if (!client_receive(c, &reply)) return lost(l);
-    if (passing || is_passing(reply) || is_integer(reply, NO_KEY)) return TRY_AGAIN;
-    const bool same = has_more && is_integer(reply, told_deadline(v->way.deadline_ms));
-    if (v->way.at == 0 && same) count(l, &l->tally->there, v->way.deadline_ms);
-    if (!same) conflict(l, v->key);
-    return TRY_DONE;
+    if (l->counted != NULL) {
+        --*l->counted;
+        l->tally->plain -= deadline_ms == 0;
+        l->counted = NULL;
+    }
+    if (!is_other) {
+        l->counted = was_set ? &l->tally->set : &l->tally->there;
+        count(l, l->counted, deadline_ms);
+    } else if (still_lives(l, deadline_ms)) {
+        conflict(l, v->key);
+    } else {
+        count(l, &l->tally->expired, deadline_ms);
+    }
 }
 
 static enum outcome_of_try compare_large(struct load *l, struct large *v)
@@ -494,8 +499,6 @@ static enum outcome_of_try compare_large(struct load *l, struct large *v)
     struct client *c = &l->link->client;
     struct buf *text = &l->batch->commands;
     const struct value *reply;
-
-    if (v->way.type != ITEM_STRING) return compare_collection(l, v);
 
     text->len = 0;
     put_look(text, "STRLEN", v->key);
@@ -530,9 +533,10 @@ static enum outcome_of_try look_for(struct load *l, struct bytes key, bool *ther
 static enum outcome_of_try set_large(struct load *l, struct large *v)
 {
     const struct value *reply;
+    const bool is_part = v->way.part.all > 0;
     bool sent, there = false;
 
-    if (looks_first(l)) {
+    if (looks_first(l) && !is_part) {
         const enum outcome_of_try looked = look_for(l, v->key, &there);
         if (looked != TRY_DONE) return looked;
         if (there) return compare_large(l, v);
@@ -544,6 +548,10 @@ static enum outcome_of_try set_large(struct load *l, struct large *v)
     if (!send_large(l, v, &sent)) return TRY_FAILED;
     /* If it was not sent whole, the server may have said why. */
     if (!client_receive(&l->link->client, &reply)) return lost(l);
+    if (sent && is_part && (says_there(reply) || reply->kind != VALUE_ERROR)) {
+        count_part(l, v, reply);
+        return TRY_DONE;
+    }
     if (sent && says_there(reply)) return compare_large(l, v);
     if (reply->kind == VALUE_ERROR) {
         const enum outcome_of_try result = refused(l, reply, v->key);
@@ -551,27 +559,30 @@ static enum outcome_of_try set_large(struct load *l, struct large *v)
         return result;
     }
     if (!sent) return lost(l);
-    if (v->way.at == 0) count(l, &l->tally->set, v->way.deadline_ms);
+    count(l, &l->tally->set, v->way.deadline_ms);
     return TRY_DONE;
 }
 
 static bool load_large(struct load *l, struct copy_source *source,
                        const struct copy_record *r)
 {
-    struct buf key = buf_new(l->mem);
+    struct buf key = buf_new(l->mem), whole = buf_new(l->mem);
     struct large v = {.source = source,
                       .pieces = source->at,
                       .length = r->length,
-                      .way = {r->type, r->deadline_ms, l->more_at}};
+                      .way = {r->type, r->deadline_ms, l->part}};
     enum outcome_of_try result;
 
     buf_put(&key, r->key.at, r->key.len);
+    buf_put(&whole, r->value.at, r->value.len);
     v.key = buf_bytes(&key);
+    v.whole = buf_bytes(&whole);
     l->moved_ms = clock_ms();
     do {
         result = set_large(l, &v);
     } while (result == TRY_AGAIN && have_patience(l));
     buf_free(&key);
+    buf_free(&whole);
     return result == TRY_DONE;
 }
 
@@ -771,13 +782,14 @@ static bool load_key(struct load *l, struct copy_source *source,
                      const struct copy_record *r)
 {
     struct load_batch *b = l->batch;
-    const bool large = r->length > COPY_PIECE_BYTES;
+    const bool large = r->length > COPY_PIECE_BYTES, is_first = l->part.before == 0;
 
-    if (!still_lives(l, r->deadline_ms)) {
-        l->tally->expired += l->more_at == 0;
+    if (is_first) l->counted = NULL;
+    if (is_first ? !still_lives(l, r->deadline_ms) : l->counted == NULL) {
+        l->tally->expired += is_first;
         return !large || skip_large(l, source, r->length);
     }
-    if (large) return load_large(l, source, r);
+    if (large || l->part.all > 0) return load_large(l, source, r);
     batch_add(l, r);
     return (b->n < BATCH_KEYS && b->text.len < BATCH_BYTES) || batch_run(l);
 }
@@ -799,13 +811,13 @@ bool load_shard(struct load *l, const struct copy_shard *shard)
         if (!good || end) break;
         const bool beside = record.kind == COPY_BESIDE;
         const bool is_key = record.kind == COPY_KEY || beside;
-        if (record.kind == COPY_MORE_OF) l->more_at = record.elements;
+        if (record.kind == COPY_PART) l->part = record.part;
         if (beside)
             good = load_beside(l, &source, record.values);
         else if (is_key)
             good = load_key(l, &source, &record);
-        if (is_key) l->more_at = 0;
-        progress_add(l->progress, is_key, source.at.offset - told);
+        progress_add(l->progress, is_key && l->part.before == 0, source.at.offset - told);
+        if (is_key) l->part = (struct copy_part){0};
         told = source.at.offset;
     }
     copy_source_close(&source);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* load - sets the keys of a copy in a running cluster, by SET; by VSET where several values were
- * written side by side.
+ * written side by side; collections by RESTORE, large ones in parts that the server compares.
  *
  * Without `overwrite` a key is set with NX only, and one that is there already is compared.  So
  * a SET whose outcome is not known is simply sent again, a load that was interrupted may be
@@ -39,8 +39,9 @@ struct load {
     int64_t clock_offset_ms;  /* the server's clock less our monotonic one */
     uint64_t moved_ms;        /* when something was achieved last */
     uint32_t named;           /* conflicts that were told one by one */
-    uint64_t
-        more_at; /* elements that came before those of the next KEY; 0: it is a new one */
+    struct copy_part part;    /* that the next KEY is; zeros: it is whole */
+    uint64_t *
+        counted; /* in `tally`, the collection whose parts come; NULL: they are left out */
     bool told_latest; /* a keyspace has room for one value of several */
     struct load_batch *batch;
 };

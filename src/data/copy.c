@@ -52,13 +52,14 @@ void copy_put_beside(struct copy_writer *w, struct buf *out, uint64_t values)
     w->beside = values;
 }
 
-void copy_put_more(struct copy_writer *w, struct buf *out, uint64_t elements)
+void copy_put_part(struct copy_writer *w, struct buf *out, struct copy_part part)
 {
-    const size_t at = record_begin(out, COPY_MORE_OF);
+    const size_t at = record_begin(out, COPY_PART);
 
-    buf_put_varint(out, elements);
+    buf_put_varint(out, part.before);
+    buf_put_varint(out, part.all);
     record_end(w, out, at);
-    w->more = true;
+    w->more = part.before > 0;
 }
 
 void copy_put_key(struct copy_writer *w, struct buf *out, enum item_type type,
@@ -128,12 +129,17 @@ static enum copy_result beside_read(struct copy_reader *r, struct cursor c,
     return COPY_READ;
 }
 
-static enum copy_result more_read(struct copy_reader *r, struct cursor c,
+static enum copy_result part_read(struct copy_reader *r, struct cursor c,
                                   struct copy_record *out)
 {
-    if (r->left != 0 || r->beside != 0 || r->keys == 0) return COPY_BROKEN;
-    if (!get_varint(&c, &out->elements) || cursor_left(&c) != 0) return COPY_BROKEN;
-    r->more = true;
+    if (r->left != 0 || r->beside != 0) return COPY_BROKEN;
+    if (!get_varint(&c, &out->part.before) || !get_varint(&c, &out->part.all) ||
+        cursor_left(&c) != 0)
+        return COPY_BROKEN;
+    r->part = true;
+    r->more = out->part.before > 0;
+    if (out->part.before >= out->part.all || (r->more && r->keys == 0))
+        return COPY_BROKEN;
     return COPY_READ;
 }
 
@@ -152,10 +158,11 @@ static enum copy_result key_read(struct copy_reader *r, struct cursor c,
     out->deadline_ms = (int64_t)deadline;
     if (out->value.len != (out->length <= COPY_PIECE_BYTES ? out->length : 0))
         return COPY_BROKEN;
+    if (r->part && !item_has_fields(out->type)) return COPY_BROKEN;
     r->left = out->length - out->value.len;
     if (r->beside > 0) r->beside--;
     r->keys += r->beside == 0 && !r->more;
-    r->more = false;
+    r->part = r->more = false;
     r->bytes += out->length;
     return COPY_READ;
 }
@@ -191,14 +198,14 @@ static enum copy_result body_read(struct copy_reader *r, struct bytes body,
     if (!get_u8(&c, &kind)) return COPY_BROKEN;
     *out = (struct copy_record){.kind = (enum copy_kind)kind};
     if (r->headed == (kind == COPY_HEAD)) return COPY_BROKEN;
-    if (r->more && kind != COPY_KEY) return COPY_BROKEN;
+    if (r->part && kind != COPY_KEY) return COPY_BROKEN;
     switch (kind) {
     case COPY_HEAD: return head_read(r, c, out);
     case COPY_KEY: return key_read(r, c, out);
     case COPY_PIECE: return piece_read(r, c, out);
     case COPY_END: return end_read(r, c, out);
     case COPY_BESIDE: return beside_read(r, c, out);
-    case COPY_MORE_OF: return more_read(r, c, out);
+    case COPY_PART: return part_read(r, c, out);
     default: return COPY_BROKEN;
     }
 }

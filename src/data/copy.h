@@ -13,9 +13,10 @@
  *     BESIDE  varint n: the next n KEYs, two or more, are of one key, and have the values that were
  *             written side by side, the latest last.  0.1.0 takes it for damage; only multi-master
  *             has it
- *     MORE_OF varint n: the next KEY has the next elements of the key before, of which so many have come
- *   The value of a collection is what DUMP would answer (data/dump.h), in KEYs of some COPY_DUMP_BYTES.  0.1.0
- *   takes it for damage.
+ *     PART    varint before, varint all: the next KEY has some elements of a collection of so many in all; unless
+ *             none came before, it is of the key before
+ *   The value of a collection is what DUMP would answer (data/dump.h).  One that is longer than a piece, or has
+ *   more than about COPY_PART_ELEMENTS, comes in PARTs.  0.1.0 takes both for damage.
  *   Integers little-endian, varint and blob as in base/bytes.h.
  *
  * It is apart from how an engine or a snapshot lays keys out, so that those may change and
@@ -39,14 +40,18 @@ enum copy_kind {
     COPY_PIECE,
     COPY_END,
     COPY_BESIDE,
-    COPY_MORE_OF,
+    COPY_PART,
 };
 enum {
     COPY_FORMAT = 1,
     COPY_PIECE_BYTES = 256 * 1024,
-    COPY_DUMP_BYTES = 16 << 20,
+    COPY_PART_ELEMENTS = 4096, /* a server restores them in one step */
     COPY_BODY_MAX = COPY_PIECE_BYTES + KEY_MAX + 64,
     COPY_RECORD_MAX = 4 + COPY_BODY_MAX + 8,
+};
+
+struct copy_part {
+    uint64_t before, all; /* elements */
 };
 
 struct copy_record {
@@ -58,12 +63,12 @@ struct copy_record {
     } of;
     enum item_type type; /* KEY, and PIECE of one: */
     int64_t deadline_ms;
-    struct bytes key;     /* KEY */
-    uint64_t length;      /* KEY: of the whole value */
-    struct bytes value;   /* KEY: all of it, or nothing; PIECE: the next of it */
-    uint64_t values;      /* BESIDE */
-    uint64_t elements;    /* MORE_OF */
-    uint64_t keys, bytes; /* END */
+    struct bytes key;      /* KEY */
+    uint64_t length;       /* KEY: of the whole value */
+    struct bytes value;    /* KEY: all of it, or nothing; PIECE: the next of it */
+    uint64_t values;       /* BESIDE */
+    struct copy_part part; /* PART */
+    uint64_t keys, bytes;  /* END */
 };
 
 /* ---- writing ---- */
@@ -78,7 +83,7 @@ struct copy_writer {
 void copy_put_head(struct copy_writer *w, struct buf *out, struct group_id group,
                    struct term term, struct log_index index);
 void copy_put_beside(struct copy_writer *w, struct buf *out, uint64_t values);
-void copy_put_more(struct copy_writer *w, struct buf *out, uint64_t elements);
+void copy_put_part(struct copy_writer *w, struct buf *out, struct copy_part part);
 /* A value longer than COPY_PIECE_BYTES follows in pieces, in order and whole. */
 void copy_put_key(struct copy_writer *w, struct buf *out, enum item_type type,
                   int64_t deadline_ms, struct bytes key, uint64_t length,
@@ -101,13 +106,13 @@ enum copy_result {
  * C2  `left` bytes of the last key's value are missing: nothing but its pieces may come
  * C3  keys and bytes are those of the KEY records read; the END must say the same
  * C4  so many KEYs that lie `beside` each other are missing: nothing else may come
- * C5  `more` of the last key must come next */
+ * C5  a `part` of a collection must come next, perhaps `more` of the last key */
 struct copy_reader {
     bool headed, ended;
     uint64_t chain;
     uint64_t left, beside;
     uint64_t keys, bytes;
-    bool more;
+    bool part, more;
 };
 
 MUST_USE enum copy_result copy_read(struct copy_reader *r, struct bytes in,

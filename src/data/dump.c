@@ -13,14 +13,36 @@ static uint64_t crc_step(uint64_t crc, uint32_t bits)
     return crc;
 }
 
-/* A byte at a time, by halves: their table is made in less time than it takes to fetch one. */
+/* Slicing by 8. */
+static uint64_t crc_words(uint64_t crc, const uint8_t *at, size_t len)
+{
+    uint64_t table[8][256];
+
+    for (uint32_t i = 0; i < 256; i++)
+        table[0][i] = crc_step(i, 8);
+    for (uint32_t k = 1; k < 8; k++)
+        for (uint32_t i = 0; i < 256; i++)
+            table[k][i] = table[k - 1][i] >> 8 ^ table[0][table[k - 1][i] & 255];
+    for (size_t i = 0; i < len; i += 8) {
+        const uint64_t word = crc ^ load_u64le(at + i);
+        crc = 0;
+        for (uint32_t k = 0; k < 8; k++)
+            crc ^= table[7 - k][word >> 8 * k & 255];
+    }
+    return crc;
+}
+
+/* The tables are made at each call, so short runs go by half bytes, whose table is small. */
 uint64_t crc64(uint64_t crc, struct bytes b)
 {
+    enum { WORDS_FROM = 2048 };
+    const size_t in_words = b.len >= WORDS_FROM ? b.len - b.len % 8 : 0;
     uint64_t half[16];
 
+    if (in_words > 0) crc = crc_words(crc, b.at, in_words);
     for (uint32_t i = 0; i < 16; i++)
         half[i] = crc_step(i, 4);
-    for (size_t i = 0; i < b.len; i++) {
+    for (size_t i = in_words; i < b.len; i++) {
         crc ^= b.at[i];
         crc = half[crc & 15] ^ crc >> 4;
         crc = half[crc & 15] ^ crc >> 4;
@@ -30,11 +52,11 @@ uint64_t crc64(uint64_t crc, struct bytes b)
 
 void dump_put_type(struct buf *out, enum item_type type)
 {
-    static const uint8_t types[ITEM_TYPE_END] = {[ITEM_STRING] = 0,
-                                                 [ITEM_LIST] = 1,
-                                                 [ITEM_SET] = 2,
-                                                 [ITEM_HASH] = 4,
-                                                 [ITEM_ZSET] = 5};
+    static const uint8_t types[ITEM_TYPE_END] = {[ITEM_STRING] = KIND_STRING,
+                                                 [ITEM_LIST] = KIND_LIST,
+                                                 [ITEM_SET] = KIND_SET,
+                                                 [ITEM_HASH] = KIND_HASH,
+                                                 [ITEM_ZSET] = KIND_ZSET};
     buf_put_u8(out, types[type]);
 }
 
@@ -68,11 +90,13 @@ void dump_put_score(struct buf *out, double score)
     buf_put(out, &score, sizeof score);
 }
 
-void dump_put_tail(struct buf *out, uint64_t crc)
+void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc)
 {
     const size_t at = out->len;
 
-    buf_put_u16(out, DUMP_VERSION);
+    buf_put_u16(out, kind == KIND_STREAM_ACTIVE    ? 11
+                     : kind == KIND_STREAM_COUNTED ? 10
+                                                   : 8);
     buf_put_u64(out, crc64(crc, (struct bytes){out->at + at, out->len - at}));
 }
 

@@ -9,33 +9,64 @@
  *
  * Written are the plain forms alone, which all versions of Redis from 4.0 on read: type 0 string, 1 list, 2 set, 4
  * hash, 5 sorted set, each with its number of elements first.  Read are also those that Redis 2.6 to 7.2 packs small
- * collections into.  Streams are not read yet.
- *
- *     dump_begin(&d, &out, type, count); dump_string(...); dump_end(&d, &out);
- *     if (!undump(payload, mem, &type, &elements)) ...
+ * collections into.  stream_dump.h has the form of streams.
  */
 #pragma once
 
 #include "data/collection.h"
 
-enum { DUMP_VERSION = 8, DUMP_VERSION_MAX = 11, DUMP_TAIL = 2 + 8, DUMP_LENGTH_MAX = 9 };
+enum {
+    DUMP_VERSION_MAX = 11,
+    DUMP_TAIL = 2 + 8,
+    UNDUMP_ELEMENTS_MAX = 1 << 20, /* they are one entry, and the loop waits for it */
+};
+
+/* The first byte; the numbers are Redis'. */
+enum dump_kind {
+    KIND_STRING = 0,
+    KIND_LIST = 1,
+    KIND_SET = 2,
+    KIND_ZSET_TEXT = 3,
+    KIND_HASH = 4,
+    KIND_ZSET = 5,
+    KIND_LIST_ZIP = 10,
+    KIND_SET_INTS = 11,
+    KIND_ZSET_ZIP = 12,
+    KIND_HASH_ZIP = 13,
+    KIND_LIST_ZIPS = 14,
+    KIND_STREAM = 15,
+    KIND_HASH_PACK = 16,
+    KIND_ZSET_PACK = 17,
+    KIND_LIST_PACKS = 18,
+    KIND_STREAM_COUNTED = 19,
+    KIND_SET_PACK = 20,
+    KIND_STREAM_ACTIVE = 21,
+};
 
 uint64_t crc64(uint64_t crc, struct bytes b);
 
 void dump_put_type(struct buf *out, enum item_type type);
 void dump_put_length(struct buf *out, uint64_t len); /* of a string that follows, too */
 void dump_put_score(struct buf *out, double score);
-void dump_put_tail(struct buf *out, uint64_t crc); /* of all before it */
+/* `crc`: of all before it.  The version is the oldest that has the kind. */
+void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc);
 
 /* What an element is in the payload but for the value, which follows if it is one of a hash or list. */
 void dump_put_element(struct buf *out, enum item_type type,
                       const struct element *element);
 uint64_t dump_element_length(enum item_type type, const struct element *element);
 
-/* `out` gets a string's value; of a collection the key (collection.h) and the value of each element, as blobs.
- * False: it is damaged, or of a kind that is not known here. */
-MUST_USE bool undump(struct bytes payload, struct mem *mem, enum item_type *type,
-                     struct buf *out);
-/* One string; one that is packed comes into `room`. */
+/* One string of a payload; if it is packed, *out lies in `room`. */
 MUST_USE bool undump_string(struct cursor *in, struct buf *room, struct bytes *out);
+
+struct undumped {
+    enum item_type type;
+    uint64_t elements;
+    /* A string's; of a collection the field and the value of each effect that puts an element, as blobs.  The
+     * caller makes and frees it. */
+    struct buf value;
+};
+
+/* Refuses what is damaged, of an unknown kind, too large, or has an element twice. */
+MUST_USE enum outcome undump(struct bytes payload, struct undumped *out);
 MUST_USE bool undump_is_whole(struct bytes payload); /* by its sum and version */

@@ -143,7 +143,7 @@ void eval_function_dump(const struct command_call *call)
         dump_put_length(&out, code.len);
         buf_put(&out, code.at, code.len);
     }
-    dump_put_tail(&out, crc64(0, buf_bytes(&out)));
+    dump_put_tail(&out, KIND_STRING, crc64(0, buf_bytes(&out)));
     reply_bulk(call->reply, buf_bytes(&out));
     buf_free(&out);
 }

@@ -4,63 +4,100 @@
 #include "base/text.h"
 #include "data/dump.h"
 #include "data/list.h"
+#include "data/stream.h"
+#include "data/stream_dump.h"
 
-static bool put_collection(const struct command_call *call, enum item_type type,
-                           struct buf *out)
+static void read_large(void *ctx, const struct element *element, struct buf *out)
 {
-    struct elements e;
+    elements_read(ctx, element, out);
+}
+
+/* These two give false when they stop early, past `most` bytes. */
+static bool put_stream(struct elements *e, uint64_t most, struct buf *out)
+{
+    struct stream_dump d;
+
+    stream_dump_open(&d, &e->c, read_large, e);
+    stream_dump_part(&d, most, UINT32_MAX, out);
+    stream_dump_close(&d);
+    return d.done == elements_count(e);
+}
+
+static bool put_elements(struct elements *e, uint64_t most, struct buf *out)
+{
+    uint64_t left = elements_count(e);
     struct element element;
     struct tree_walk w;
 
-    if (type == ITEM_STREAM) {
-        eval_refuse(call, OUTCOME_WRONGTYPE);
-        return false;
-    }
-    if (!elements_open(&e, call, call->args[1], type)) return false;
-    dump_put_length(out, elements_count(&e));
-    tree_seek(&w, &e.c.tree, (struct bytes){NULL, 0});
-    for (uint64_t n = elements_count(&e); n > 0; n--) {
+    dump_put_type(out, e->type);
+    dump_put_length(out, left);
+    for (tree_seek_rank(&w, &e->c.tree, 0); left > 0 && out->len <= most; left--) {
         check(tree_next(&w, &element));
-        dump_put_element(out, type, &element);
-        if (type == ITEM_HASH || type == ITEM_LIST) elements_read(&e, &element, out);
+        dump_put_element(out, e->type, &element);
+        if (e->type == ITEM_HASH || e->type == ITEM_LIST) elements_read(e, &element, out);
     }
     tree_walk_end(&w);
+    return left == 0;
+}
+
+/* False: it has answered. */
+static bool put_collection(const struct command_call *call, enum item_type type,
+                           struct buf *out)
+{
+    const uint64_t room = mem_left(out->mem) / 2 +
+                          REPLY_BYTES_FREE; /* the reply is a copy */
+    const uint64_t most = room < REPLY_BYTES_MAX ? room : REPLY_BYTES_MAX;
+    struct elements e;
+
+    if (!elements_open(&e, call, call->args[1], type)) return false;
+    const bool whole = type == ITEM_STREAM ? put_stream(&e, most, out)
+                                           : put_elements(&e, most, out);
     elements_close(&e);
+    if (!whole)
+        eval_refuse(call, most == room ? OUTCOME_REPLY_MEMORY : OUTCOME_REPLY_LONG);
+    return whole;
+}
+
+static bool reply_has_room(const struct command_call *call, uint64_t bytes)
+{
+    const enum outcome o = eval_reply_room(call, bytes);
+
+    if (o != OUTCOME_NONE) eval_refuse(call, o);
+    return o == OUTCOME_NONE;
+}
+
+static bool put_value(const struct command_call *call, const struct item *item,
+                      struct buf *out)
+{
+    if (item->type != ITEM_STRING) return put_collection(call, item->type, out);
+    if (!reply_has_room(call, item->value.len)) return false;
+    dump_put_type(out, item->type);
+    dump_put_length(out, item->value.len);
+    eval_value_put(call, call->args[1], item, 0, item->value.len, out);
     return true;
 }
 
 void eval_dump(const struct command_call *call)
 {
-    const struct bytes key = call->args[1];
     struct buf out = scratch_new(call);
     struct item item;
-    bool good = true;
 
-    if (!eval_key_find(call, key, &item)) {
+    if (!eval_key_find(call, call->args[1], &item)) {
         reply_null(call->reply);
-        return;
-    }
-    dump_put_type(&out, item.type);
-    if (item.type == ITEM_STRING) {
-        dump_put_length(&out, item.value.len);
-        eval_value_put(call, key, &item, 0, item.value.len, &out);
-    } else {
-        good = put_collection(call, item.type, &out);
-    }
-    dump_put_tail(&out, crc64(0, buf_bytes(&out)));
-    const enum outcome o = eval_reply_room(call, out.len);
-    if (good && o == OUTCOME_NONE)
+    } else if (put_value(call, &item, &out) &&
+               reply_has_room(call, out.len + DUMP_TAIL)) {
+        dump_put_tail(&out, out.at[0], crc64(0, buf_bytes(&out)));
         reply_bulk(call->reply, buf_bytes(&out));
-    else if (good)
-        eval_refuse(call, o);
+    }
     buf_free(&out);
 }
 
 /* ---- RESTORE ---- */
 
 struct options {
-    bool replace, absolute;
-    int64_t at; /* elements that are there already; 0: none may be */
+    bool replace, absolute, idle, frequency;
+    bool is_part; /* of a collection, ... */
+    int64_t at;   /* ... behind so many elements */
 };
 
 static enum outcome options_read(const struct command_call *call, struct options *o)
@@ -77,18 +114,21 @@ static enum outcome options_read(const struct command_call *call, struct options
         } else if (bytes_equal_nocase(word, "absttl")) {
             o->absolute = true;
         } else if (has_value && bytes_equal_nocase(word, "at")) {
-            if (!parse_i64(call->args[++i], &o->at) || o->at < 1) return OUTCOME_NOT_INT;
-        } else if (has_value && bytes_equal_nocase(word, "idletime")) {
+            if (!parse_i64(call->args[++i], &o->at) || o->at < 0) return OUTCOME_NOT_INT;
+            o->is_part = true;
+        } else if (has_value && !o->frequency && bytes_equal_nocase(word, "idletime")) {
+            o->idle = true;
             if (!parse_i64(call->args[++i], &v)) return OUTCOME_NOT_INT;
             if (v < 0) return OUTCOME_IDLE_BELOW;
-        } else if (has_value && bytes_equal_nocase(word, "freq")) {
+        } else if (has_value && !o->idle && bytes_equal_nocase(word, "freq")) {
+            o->frequency = true;
             if (!parse_i64(call->args[++i], &v)) return OUTCOME_NOT_INT;
             if (v < 0 || v > 255) return OUTCOME_FREQ_RANGE;
         } else {
             return OUTCOME_SYNTAX;
         }
     }
-    return OUTCOME_NONE;
+    return o->replace && o->is_part ? OUTCOME_SYNTAX : OUTCOME_NONE;
 }
 
 static enum outcome deadline_read(const struct command_call *call, bool absolute,
@@ -120,55 +160,103 @@ static void put(const struct command_call *call, enum item_type type, struct byt
     if (deadline_ms != 0) eval_key_deadline(call, key, deadline_ms);
 }
 
-/* More elements for a collection that has so many: of a large one in a backup. */
-static enum outcome put_more(const struct command_call *call, enum item_type type,
-                             struct bytes more, int64_t at)
+static bool has_element(struct elements *e, uint64_t rank, struct bytes field,
+                        struct bytes value)
 {
-    struct cursor in = cursor_of(more);
-    struct elements e;
-    struct bytes field, value;
+    struct element element;
+    struct tree_walk w;
+    double score;
+    bool found;
 
-    if (!elements_open(&e, call, call->args[1], type)) return OUTCOME_NONE;
-    const bool fits = elements_count(&e) == (uint64_t)at;
-    while (fits && get_blob(&in, &field) && get_blob(&in, &value)) {
-        if (type == ITEM_LIST)
+    if (e->type == ITEM_STREAM) return stream_has(e, field, value);
+    if (e->type == ITEM_ZSET)
+        return collection_score(&e->c, field, &score) && score == score_load(value.at);
+    if (e->type == ITEM_LIST) {
+        if (rank >= elements_count(e)) return false;
+        tree_seek_rank(&w, &e->c.tree, rank);
+        found = tree_next(&w, &element);
+        tree_walk_end(&w);
+    } else {
+        found = tree_find(&e->c.tree, field, &element);
+    }
+    if (!found || element.value.len != value.len) return false;
+    e->field.len = 0;
+    elements_read(e, &element, &e->field);
+    return bytes_equal(buf_bytes(&e->field), value);
+}
+
+/* A backup brings a large collection in parts, and may send one again. */
+static void put_part(const struct command_call *call, const struct undumped *part,
+                     uint64_t at)
+{
+    struct cursor in = cursor_of(buf_bytes(&part->value));
+    struct bytes field, value;
+    struct elements e;
+    bool same = true;
+
+    if (!elements_open(&e, call, call->args[1], part->type)) return;
+    const bool is_next = at > 0 && elements_count(&e) == at;
+    while (same && get_blob(&in, &field) && get_blob(&in, &value)) {
+        if (!is_next)
+            same = has_element(&e, at++, field, value);
+        else if (e.type == ITEM_LIST)
             list_push(&e, false, value);
         else
             elements_put_key(&e, field, value);
     }
+    if (is_next)
+        reply_ok(call->reply);
+    else if (same)
+        reply_int(call->reply, (int64_t)elements_count(&e));
+    else
+        eval_refuse(call, OUTCOME_BUSYKEY);
     elements_close(&e);
-    if (fits) reply_ok(call->reply);
-    return fits ? OUTCOME_NONE : OUTCOME_BUSYKEY;
 }
 
-void eval_restore(const struct command_call *call)
+static enum outcome payload_read(const struct command_call *call, struct undumped *u)
 {
-    const struct bytes payload = call->args[3];
-    struct buf value = scratch_new(call);
-    enum item_type type = ITEM_NONE;
+    if (!undump_is_whole(call->args[3])) return OUTCOME_DUMP_SUM;
+    const enum outcome o = undump(call->args[3], u);
+    if (o != OUTCOME_NONE || u->type == ITEM_STRING) return o;
+    if (call->view->page == NULL) return OUTCOME_NO_TYPES;
+    if (u->type > ITEM_LIST && call->many_write) return OUTCOME_MANY_REFUSED;
+
+    const uint64_t logged = u->value.len + u->elements * call->args[1].len;
+    if (logged > VALUE_MAX) return OUTCOME_DUMP_LARGE;
+    return mem_room(u->value.mem, logged) ? OUTCOME_NONE : OUTCOME_FULL_MEMORY;
+}
+
+/* NONE: it has answered. */
+static enum outcome restore(const struct command_call *call, struct undumped *u)
+{
     int64_t deadline_ms = 0;
     struct options options;
     struct item old;
 
     enum outcome o = options_read(call, &options);
-    const bool must_be_new = !options.replace && options.at == 0;
-    if (o == OUTCOME_NONE && must_be_new && eval_key_find(call, call->args[1], &old))
-        o = OUTCOME_BUSYKEY;
-    if (o == OUTCOME_NONE) o = deadline_read(call, options.absolute, &deadline_ms);
-    if (o == OUTCOME_NONE && !undump_is_whole(payload)) o = OUTCOME_DUMP_SUM;
-    if (o == OUTCOME_NONE && (!undump(payload, call->reply->out->mem, &type, &value) ||
-                              (type == ITEM_STRING && options.at > 0)))
-        o = OUTCOME_DUMP_DATA;
-    if (o == OUTCOME_NONE && type != ITEM_STRING && call->view->page == NULL)
-        o = OUTCOME_NO_TYPES;
-    if (o == OUTCOME_NONE && type > ITEM_LIST && call->many_write)
-        o = OUTCOME_MANY_REFUSED;
-    if (o == OUTCOME_NONE && options.at > 0) {
-        o = put_more(call, type, buf_bytes(&value), options.at);
-    } else if (o == OUTCOME_NONE) {
-        put(call, type, buf_bytes(&value), deadline_ms);
-        reply_ok(call->reply);
+    if (o != OUTCOME_NONE) return o;
+    const bool found = eval_key_find(call, call->args[1], &old);
+    if (found && !options.replace && !options.is_part) return OUTCOME_BUSYKEY;
+    o = deadline_read(call, options.absolute, &deadline_ms);
+    if (o == OUTCOME_NONE) o = payload_read(call, u);
+    if (o != OUTCOME_NONE) return o;
+
+    if (options.is_part && u->type == ITEM_STRING) return OUTCOME_DUMP_DATA;
+    if (options.is_part && (found || options.at > 0)) {
+        if (old.type != u->type || old.deadline_ms != deadline_ms) return OUTCOME_BUSYKEY;
+        put_part(call, u, (uint64_t)options.at);
+        return OUTCOME_NONE;
     }
+    put(call, u->type, buf_bytes(&u->value), deadline_ms);
+    reply_ok(call->reply);
+    return OUTCOME_NONE;
+}
+
+void eval_restore(const struct command_call *call)
+{
+    struct undumped u = {.value = scratch_new(call)};
+    const enum outcome o = restore(call, &u);
+
     if (o != OUTCOME_NONE) eval_refuse(call, o);
-    buf_free(&value);
+    buf_free(&u.value);
 }

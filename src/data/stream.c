@@ -66,17 +66,35 @@ void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at)
     reply_int(call->reply, gone);
 }
 
-struct bytes stream_effect_value(struct stream *s, enum part part,
-                                 const struct element *element)
+/* An element's value as the effect that puts it has it. */
+static struct bytes effect_value(struct elements *e, enum part part,
+                                 const struct element *element, struct buf *room)
 {
-    struct buf *stored = &s->e.field;
+    struct buf *stored = &e->field;
     struct stream_fields f;
 
     stored->len = 0;
-    elements_read(&s->e, element, stored);
+    elements_read(e, element, stored);
     if (part != PART_ENTRIES) return buf_bytes(stored);
-    stream_fields_open(&f, s->head.shapes, buf_bytes(stored));
-    return stream_fields_encode(&s->value, &f);
+    stream_fields_open(&f, stream_head_decode(e->c.head).shapes, buf_bytes(stored));
+    return stream_fields_encode(room, &f);
+}
+
+bool stream_has(struct elements *e, struct bytes field, struct bytes value)
+{
+    struct buf room = scratch_new(e->call);
+    struct element element;
+
+    if (field.at[0] == PART_HEAD) {
+        const struct stream_head a = stream_head_decode(e->c.head);
+        const struct stream_head b = stream_head_decode(value);
+        return stream_id_equal(a.last, b.last) && stream_id_equal(a.deleted, b.deleted) &&
+               a.added == b.added;
+    }
+    const bool has = tree_find(&e->c.tree, field, &element) &&
+                     bytes_equal(effect_value(e, field.at[0], &element, &room), value);
+    buf_free(&room);
+    return has;
 }
 
 void stream_copy(const struct command_call *call, struct bytes from, struct bytes to)
@@ -91,7 +109,7 @@ void stream_copy(const struct command_call *call, struct bytes from, struct byte
         const enum part part = element.key.at[0];
         if (part == PART_OWNED) continue;
         buf_put_blob(&all, element.key);
-        buf_put_blob(&all, stream_effect_value(&s, part, &element));
+        buf_put_blob(&all, effect_value(&s.e, part, &element, &s.value));
     }
     tree_walk_end(&w);
     buf_put_blob(&all,

@@ -44,9 +44,8 @@ bool stream_remove(struct stream *s,
 void stream_head_put(struct stream *s);
 /* XDEL and XACK: the ids from this argument on. */
 void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at);
-/* An element's value as the effect that puts it has it. */
-struct bytes stream_effect_value(struct stream *s, enum part part,
-                                 const struct element *element);
+/* Whether a stream has already what an effect would put. */
+bool stream_has(struct elements *e, struct bytes field, struct bytes value);
 void stream_copy(const struct command_call *call, struct bytes from, struct bytes to);
 
 /* ---- for blocking_read() and blocking_supply() ---- */

@@ -1,48 +1,56 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The forms in which Redis stores values.  All is bytes from outside: what does not fit ends the reading. */
+#include "data/undump.h"
+
 #include <math.h>
 
-#include "base/check.h"
-#include "base/text.h"
-#include "data/dump.h"
+#include "base/hash.h"
+#include "data/elements.h"
+#include "data/listpack.h"
 #include "data/number.h"
 
-enum kind { /* the numbers are Redis' */
-            KIND_STRING = 0,
-            KIND_LIST = 1,
-            KIND_SET = 2,
-            KIND_ZSET_TEXT = 3,
-            KIND_HASH = 4,
-            KIND_ZSET = 5,
-            KIND_SET_INTS = 11,
-            KIND_ZSET_ZIP = 12,
-            KIND_HASH_ZIP = 13,
-            KIND_LIST_ZIPS = 14,
-            KIND_HASH_PACK = 16,
-            KIND_ZSET_PACK = 17,
-            KIND_LIST_PACKS = 18,
-            KIND_SET_PACK = 20,
-};
+bool undump_fits(struct reading *r, uint64_t size, uint64_t most, enum outcome otherwise)
+{
+    if (size > most) r->refusal = otherwise;
+    return size <= most;
+}
 
-struct reading {
-    struct cursor in;
-    struct mem *mem;
-    enum item_type type;
-    struct buf *out;
-    struct buf
-        name; /* of a hash's field or a sorted set's member, until the next string comes */
-    struct buf key;
-    uint64_t n;
-    bool named;
-};
+/* A little that is packed may be much. */
+static bool may_grow(struct reading *r, uint64_t so_far, uint64_t more)
+{
+    return undump_fits(r, so_far + more, VALUE_MAX, OUTCOME_DUMP_LARGE) &&
+           undump_fits(r, more, mem_left(r->mem), OUTCOME_FULL_MEMORY);
+}
 
 /* ---- elements ---- */
 
-static void put(struct reading *r, struct bytes value)
+/* By 64 bits of a hash: among the most elements, two meet by chance in one payload of 30 million. */
+static bool is_new(struct reading *r)
 {
+    if (r->key.at[0] == PART_LIST || r->key.at[0] == PART_ENTRIES) return true;
+    void **slot = omap_slot(r->seen, hash64(buf_bytes(&r->key)));
+    if (*slot != NULL) return false;
+    *slot = r;
+    return true;
+}
+
+bool undump_put(struct reading *r, struct bytes value)
+{
+    if (!undump_fits(r, ++r->n, UNDUMP_ELEMENTS_MAX, OUTCOME_DUMP_LARGE) ||
+        !undump_fits(r, value.len, ELEMENT_MAX, OUTCOME_STRING_LONG) ||
+        !may_grow(r, r->out->len, r->key.len + value.len) || !is_new(r))
+        return false;
     buf_put_blob(r->out, buf_bytes(&r->key));
     buf_put_blob(r->out, value);
-    r->n++;
+    return true;
+}
+
+static bool put_named(struct reading *r, struct bytes value)
+{
+    r->named = false;
+    r->key.len = 0;
+    part_put_field(&r->key, buf_bytes(&r->name));
+    return undump_put(r, value);
 }
 
 static bool put_scored(struct reading *r, double score)
@@ -51,11 +59,7 @@ static bool put_scored(struct reading *r, double score)
 
     if (isnan(score)) return false;
     score_store(bytes, score);
-    r->key.len = 0;
-    part_put_field(&r->key, buf_bytes(&r->name));
-    put(r, (struct bytes){bytes, sizeof bytes});
-    r->named = false;
-    return true;
+    return put_named(r, (struct bytes){bytes, sizeof bytes});
 }
 
 static bool take_scored(struct reading *r, struct bytes text)
@@ -68,30 +72,17 @@ static bool take_scored(struct reading *r, struct bytes text)
 /* The next string of a collection: an element, or half of one. */
 static bool take(struct reading *r, struct bytes s)
 {
-    const bool has_name = r->type == ITEM_HASH || r->type == ITEM_ZSET;
-
-    if (r->out->len > VALUE_MAX) return false; /* a little that is packed may be much */
-    if (has_name && !r->named) {
-        r->name.len = 0;
-        buf_put(&r->name, s.at, s.len);
-        r->named = true;
-        return s.len <= KEY_MAX - PART_NAME_AT - SCORE_BYTES;
-    }
-    if (r->type == ITEM_ZSET) return take_scored(r, s);
-    r->key.len = 0;
     if (r->type == ITEM_LIST) {
+        r->key.len = 0;
         part_put_place(&r->key, PART_MIDDLE + r->n);
-        put(r, s);
-    } else if (r->type == ITEM_HASH) {
-        part_put_field(&r->key, buf_bytes(&r->name));
-        put(r, s);
-    } else {
-        if (s.len > KEY_MAX - PART_NAME_AT) return false;
-        part_put_field(&r->key, s);
-        put(r, (struct bytes){NULL, 0});
+        return undump_put(r, s);
     }
-    r->named = false;
-    return true;
+    if (r->named) return r->type == ITEM_ZSET ? take_scored(r, s) : put_named(r, s);
+    if (!undump_fits(r, s.len, NAME_MAX, OUTCOME_NAME_LONG)) return false;
+    r->name.len = 0;
+    buf_put(&r->name, s.at, s.len);
+    r->named = true;
+    return r->type != ITEM_SET || put_named(r, BYTES_OF(""));
 }
 
 static bool take_number(struct reading *r, int64_t v)
@@ -127,7 +118,7 @@ static bool get_length(struct cursor *in, uint64_t *len, bool *coded)
     return true;
 }
 
-static bool get_count(struct cursor *in, uint64_t *n)
+bool undump_count(struct cursor *in, uint64_t *n)
 {
     bool coded;
 
@@ -161,20 +152,9 @@ static bool expand(struct bytes from, size_t len, struct buf *out)
     return out->len == len;
 }
 
-static bool get_number(struct cursor *in, uint64_t form, int64_t *out)
+bool undump_next(struct reading *r, struct buf *room, struct bytes *out)
 {
-    struct bytes b;
-
-    if (form > 2 || !get_bytes(in, (size_t)1 << form, &b)) return false;
-    *out = form == 0   ? (int8_t)b.at[0]
-           : form == 1 ? (int16_t)load_u16le(b.at)
-                       : (int32_t)load_u32le(b.at);
-    return true;
-}
-
-/* What is not there as it is comes into `room`. */
-static bool get_string(struct cursor *in, struct buf *room, struct bytes *out)
-{
+    struct cursor *in = &r->in;
     char text[I64_TEXT_MAX];
     uint64_t len, packed;
     int64_t v;
@@ -185,12 +165,13 @@ static bool get_string(struct cursor *in, struct buf *room, struct bytes *out)
     room->len = 0;
     if (len == 3) {
         struct bytes from;
-        if (!get_count(in, &packed) || !get_count(in, &len) || len > VALUE_MAX ||
+        if (!undump_count(in, &packed) || !undump_count(in, &len) || len > VALUE_MAX ||
             packed > cursor_left(in) || !get_bytes(in, (size_t)packed, &from) ||
-            !expand(from, (size_t)len, room))
+            !may_grow(r, r->expanded, len) || !expand(from, (size_t)len, room))
             return false;
+        r->expanded += len;
     } else {
-        if (!get_number(in, len, &v)) return false;
+        if (len > 2 || !listpack_get_signed(in, 1U << len, &v)) return false;
         buf_put(room, text, format_i64(text, v));
     }
     *out = buf_bytes(room);
@@ -199,79 +180,15 @@ static bool get_string(struct cursor *in, struct buf *room, struct bytes *out)
 
 /* ---- packed collections ---- */
 
-static int64_t sign_of(uint64_t v, uint32_t bits)
-{
-    return (int64_t)(v << (64 - bits)) >> (64 - bits);
-}
-
-static bool get_little(struct cursor *in, uint32_t bytes, int64_t *out)
-{
-    struct bytes b;
-    uint64_t v = 0;
-
-    if (!get_bytes(in, bytes, &b)) return false;
-    for (uint32_t i = bytes; i > 0; i--)
-        v = v << 8 | b.at[i - 1];
-    *out = sign_of(v, bytes * 8);
-    return true;
-}
-
-/* The length of an entry's head and body, from which its last bytes follow. */
-static uint32_t pack_tail(size_t len)
-{
-    return len < 128 ? 1 : len < 16384 ? 2 : len < 2097152 ? 3 : len < 268435456 ? 4 : 5;
-}
-
-static bool take_pack_entry(struct reading *r, struct cursor *in, uint8_t first)
-{
-    const uint8_t *start = in->at - 1;
-    struct bytes s = {NULL, 0}, tail;
-    uint8_t second;
-    uint64_t len = 0;
-    int64_t v = 0;
-    bool number = true, good = true;
-
-    if (first < 0x80) {
-        v = first;
-    } else if (first < 0xC0) {
-        number = false;
-        len = first & 0x3F;
-    } else if (first < 0xE0) {
-        good = get_u8(in, &second);
-        if (good) v = sign_of((uint64_t)(first & 0x1F) << 8 | second, 13);
-    } else if (first < 0xF0) {
-        number = false;
-        good = get_u8(in, &second);
-        if (good) len = (uint64_t)(first & 0x0F) << 8 | second;
-    } else if (first == 0xF0) {
-        uint32_t long_len;
-        number = false;
-        good = get_u32(in, &long_len);
-        if (good) len = long_len;
-    } else if (first <= 0xF4) {
-        static const uint8_t sizes[] = {2, 3, 4, 8};
-        good = get_little(in, sizes[first - 0xF1], &v);
-    } else {
-        return false;
-    }
-    if (!good || (!number && !get_bytes(in, (size_t)len, &s))) return false;
-    if (!get_bytes(in, pack_tail((size_t)(in->at - start)), &tail)) return false;
-    return number ? take_number(r, v) : take(r, s);
-}
-
 static bool take_pack(struct reading *r, struct bytes pack)
 {
-    struct cursor in = cursor_of(pack);
-    uint32_t bytes;
-    uint16_t n;
-    uint8_t first;
+    struct listpack_reader items;
+    struct bytes s;
 
-    if (!get_u32(&in, &bytes) || bytes != pack.len || !get_u16(&in, &n)) return false;
-    while (get_u8(&in, &first)) {
-        if (first == 0xFF) return cursor_left(&in) == 0;
-        if (!take_pack_entry(r, &in, first)) return false;
-    }
-    return false;
+    if (!listpack_open(&items, pack)) return false;
+    while (cursor_left(&items.in) > 0)
+        if (!listpack_get(&items, &s) || !take(r, s)) return false;
+    return true;
 }
 
 static bool take_zip_entry(struct reading *r, struct cursor *in)
@@ -300,7 +217,7 @@ static bool take_zip_entry(struct reading *r, struct cursor *in)
                           : first == 0xF0 ? 3
                           : first == 0xFE ? 1
                                           : 0;
-    return size > 0 && get_little(in, size, &v) && take_number(r, v);
+    return listpack_get_signed(in, size, &v) && take_number(r, v);
 }
 
 static bool take_zip(struct reading *r, struct bytes zip)
@@ -331,7 +248,7 @@ static bool take_ints(struct reading *r, struct bytes set)
     if ((size != 2 && size != 4 && size != 8) || cursor_left(&in) != (uint64_t)size * n)
         return false;
     while (n-- > 0)
-        if (!get_little(&in, size, &v) || !take_number(r, v)) return false;
+        if (!listpack_get_signed(&in, size, &v) || !take_number(r, v)) return false;
     return true;
 }
 
@@ -355,31 +272,31 @@ static bool take_score(struct reading *r, bool as_text)
 }
 
 /* Each string for itself, with a score behind those of a sorted set. */
-static bool take_plain(struct reading *r, enum kind kind, struct buf *room)
+static bool take_plain(struct reading *r, enum dump_kind kind, struct buf *room)
 {
     const bool scored = r->type == ITEM_ZSET;
     uint64_t n;
     struct bytes s;
 
-    if (!get_count(&r->in, &n) || n == 0) return false;
+    if (!undump_count(&r->in, &n) || n == 0) return false;
     if (kind == KIND_HASH && __builtin_mul_overflow(n, 2, &n)) return false;
     for (; n > 0; n--) {
-        if (!get_string(&r->in, room, &s) || !take(r, s)) return false;
+        if (!undump_next(r, room, &s) || !take(r, s)) return false;
         if (scored && !take_score(r, kind == KIND_ZSET_TEXT)) return false;
     }
     return true;
 }
 
 /* A list in parts. */
-static bool take_parts(struct reading *r, enum kind kind, struct buf *room)
+static bool take_parts(struct reading *r, enum dump_kind kind, struct buf *room)
 {
     uint64_t n, form = 2;
     struct bytes s;
 
-    if (!get_count(&r->in, &n)) return false;
+    if (!undump_count(&r->in, &n)) return false;
     for (; n > 0; n--) {
-        if (kind == KIND_LIST_PACKS && !get_count(&r->in, &form)) return false;
-        if (!get_string(&r->in, room, &s) || form < 1 || form > 2) return false;
+        if (kind == KIND_LIST_PACKS && !undump_count(&r->in, &form)) return false;
+        if (!undump_next(r, room, &s) || form < 1 || form > 2) return false;
         if (form == 1 ? !take(r, s)
                       : !(kind == KIND_LIST_PACKS ? take_pack(r, s) : take_zip(r, s)))
             return false;
@@ -387,11 +304,12 @@ static bool take_parts(struct reading *r, enum kind kind, struct buf *room)
     return true;
 }
 
-static enum item_type type_of(enum kind kind)
+static enum item_type type_of(enum dump_kind kind)
 {
     switch (kind) {
     case KIND_STRING: return ITEM_STRING;
     case KIND_LIST:
+    case KIND_LIST_ZIP:
     case KIND_LIST_ZIPS:
     case KIND_LIST_PACKS: return ITEM_LIST;
     case KIND_SET:
@@ -404,14 +322,18 @@ static enum item_type type_of(enum kind kind)
     case KIND_HASH:
     case KIND_HASH_ZIP:
     case KIND_HASH_PACK: return ITEM_HASH;
+    case KIND_STREAM:
+    case KIND_STREAM_COUNTED:
+    case KIND_STREAM_ACTIVE: return ITEM_STREAM;
     default: return ITEM_NONE; /* a byte from outside */
     }
 }
 
-static bool read(struct reading *r, enum kind kind, struct buf *room)
+static bool read(struct reading *r, enum dump_kind kind, struct buf *room)
 {
     struct bytes s;
 
+    if (r->type == ITEM_STREAM) return undump_stream(r, kind);
     switch ((int)kind) {
     case KIND_LIST:
     case KIND_SET:
@@ -422,11 +344,12 @@ static bool read(struct reading *r, enum kind kind, struct buf *room)
     case KIND_LIST_PACKS: return take_parts(r, kind, room);
     default: break;
     }
-    if (!get_string(&r->in, room, &s)) return false;
+    if (!undump_next(r, room, &s)) return false;
     switch ((int)kind) {
     case KIND_STRING: buf_put(r->out, s.at, s.len); return true;
     case KIND_SET_INTS: return take_ints(r, s);
     case KIND_ZSET_ZIP:
+    case KIND_LIST_ZIP:
     case KIND_HASH_ZIP: return take_zip(r, s);
     case KIND_SET_PACK:
     case KIND_ZSET_PACK:
@@ -437,7 +360,11 @@ static bool read(struct reading *r, enum kind kind, struct buf *room)
 
 bool undump_string(struct cursor *in, struct buf *room, struct bytes *out)
 {
-    return get_string(in, room, out);
+    struct reading r = {.in = *in, .mem = room->mem};
+    const bool good = undump_next(&r, room, out);
+
+    *in = r.in;
+    return good;
 }
 
 bool undump_is_whole(struct bytes payload)
@@ -449,12 +376,15 @@ bool undump_is_whole(struct bytes payload)
            load_u64le(before.at + before.len) == crc64(0, before);
 }
 
-bool undump(struct bytes payload, struct mem *mem, enum item_type *type, struct buf *out)
+enum outcome undump(struct bytes payload, struct undumped *out)
 {
+    struct mem *mem = out->value.mem;
     struct buf room = buf_new(mem);
     struct reading r = {.in = cursor_of(payload),
                         .mem = mem,
-                        .out = out,
+                        .out = &out->value,
+                        .seen = omap_new(mem),
+                        .refusal = OUTCOME_DUMP_DATA,
                         .name = buf_new(mem),
                         .key = buf_new(mem)};
     uint8_t kind = 0;
@@ -462,11 +392,13 @@ bool undump(struct bytes payload, struct mem *mem, enum item_type *type, struct 
     check(payload.len > DUMP_TAIL);
     r.in.end -= DUMP_TAIL;
     bool good = get_u8(&r.in, &kind);
-    r.type = *type = type_of((enum kind)kind);
-    good = good && r.type != ITEM_NONE && read(&r, (enum kind)kind, &room) &&
+    r.type = out->type = type_of((enum dump_kind)kind);
+    good = good && r.type != ITEM_NONE && read(&r, (enum dump_kind)kind, &room) &&
            cursor_left(&r.in) == 0 && !r.named && (r.type == ITEM_STRING || r.n > 0);
     buf_free(&room);
     buf_free(&r.name);
     buf_free(&r.key);
-    return good;
+    omap_free(r.seen);
+    out->elements = r.n;
+    return good ? OUTCOME_NONE : r.refusal;
 }

@@ -217,7 +217,7 @@ static void put_key(struct store_export *x, struct buf *out, const struct record
 /* The next part of the collection at x->key; false: that was all. */
 static bool put_dump(struct store_export *x, struct buf *out)
 {
-    const uint64_t done = x->dump.done;
+    const struct copy_part part = {x->dump.done, x->dump.all};
     struct buf whole = buf_new(x->mem);
     struct data_key of;
     struct record r;
@@ -231,7 +231,8 @@ static bool put_dump(struct store_export *x, struct buf *out)
     x->given = 0;
     x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
     if (x->at == AT_KEY) dump_out_read(&x->dump, x->length, &whole);
-    if (done > 0) copy_put_more(&x->writer, out, done);
+    if (x->at == AT_VALUE || x->dump.done - part.before < part.all)
+        copy_put_part(&x->writer, out, part);
     copy_put_key(&x->writer, out, r.type, r.deadline_ms,
                  (r.flags & RECORD_LONG_KEY) != 0 ? r.key : of.suffix, x->length,
                  buf_bytes(&whole));
@@ -254,7 +255,7 @@ static void put_next(struct store_export *x, struct buf *out)
         x->at = AT_DONE;
     } else if (item_has_fields(r.type)) {
         dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, &r);
-        check(put_dump(x, out)); /* none is empty */
+        check(put_dump(x, out)); /* each has a first part */
     } else if (x->n_values > 1) {
         copy_put_beside(&x->writer, out, x->n_values);
     } else {

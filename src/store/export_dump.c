@@ -4,26 +4,43 @@
 #include "base/check.h"
 #include "data/copy.h"
 
-static struct bytes engine_page(const struct dump_out *d, uint64_t number,
-                                struct ekey *at, struct record *r)
+static struct bytes find_page(void *ctx, uint64_t number)
 {
+    const struct dump_out *d = ctx;
     uint8_t key[PAGE_KEY_BYTES];
     const struct bytes name = {key, sizeof key};
     struct bytes value;
+    struct record r;
+    struct ekey at;
 
     page_key(key, d->c.id, number);
-    ekey_data(at, d->gen, page_place_of(name).v, name);
-    check(d->kv.ops->get(d->reader, ekey_bytes(at), &value) && record_decode(value, r));
-    return (struct bytes){(r->flags & RECORD_PIECES) != 0 ? NULL : r->value.at,
-                          (size_t)r->length};
+    ekey_data(&at, d->gen, page_place_of(name).v, name);
+    check(d->kv.ops->get(d->reader, ekey_bytes(&at), &value) && record_decode(value, &r));
+    return (struct bytes){(r.flags & RECORD_PIECES) != 0 ? NULL : r.value.at,
+                          (size_t)r.length};
 }
 
-static struct bytes find_page(void *ctx, uint64_t number)
+static struct bytes engine_piece(const struct dump_out *d, uint64_t number, uint64_t from)
 {
+    uint8_t key[PAGE_KEY_BYTES];
+    const struct bytes name = {key, sizeof key};
+    struct bytes piece;
     struct ekey at;
-    struct record r;
 
-    return engine_page(ctx, number, &at, &r);
+    page_key(key, d->c.id, number);
+    ekey_piece(&at, d->gen, page_place_of(name).v, name,
+               (uint32_t)(from / STORE_PIECE_BYTES));
+    check(d->kv.ops->get(d->reader, ekey_bytes(&at), &piece));
+    return piece;
+}
+
+static void read_large(void *ctx, const struct element *element, struct buf *out)
+{
+    buf_reserve(out, element->value.len);
+    for (uint64_t from = 0; from < element->value.len; from += STORE_PIECE_BYTES) {
+        const struct bytes piece = engine_piece(ctx, element->apart, from);
+        buf_put(out, piece.at, piece.len);
+    }
 }
 
 void dump_out_open(struct dump_out *d, struct kv kv, struct kv_reader *reader,
@@ -34,60 +51,70 @@ void dump_out_open(struct dump_out *d, struct kv kv, struct kv_reader *reader,
     d->pages = (struct tree_pages){.find = find_page, .ctx = d};
     check(collection_open(&d->c, r->value, &d->pages, mem));
     tree_seek(&d->walk, &d->c.tree, (struct bytes){NULL, 0});
+    d->all = collection_count(&d->c, d->type);
+    d->made = buf_new(mem);
+    if (d->type == ITEM_STREAM) stream_dump_open(&d->stream, &d->c, read_large, d);
 }
 
 void dump_out_close(struct dump_out *d)
 {
+    if (d->type == ITEM_STREAM) stream_dump_close(&d->stream);
+    buf_free(&d->made);
     tree_walk_end(&d->walk);
     collection_close(&d->c);
     buf_free(&d->run);
 }
 
 /* The elements are looked at twice: their length comes before them. */
-bool dump_out_part(struct dump_out *d, uint64_t *length)
+static uint64_t elements_part(struct dump_out *d)
 {
-    const uint64_t rest = collection_count(&d->c, d->type) - d->done;
     struct tree_walk ahead;
     struct element element;
-    struct buf head = buf_new(d->run.mem);
+    uint64_t length = 0;
 
-    if (rest == 0) return false;
-    *length = DUMP_TAIL;
     tree_seek_rank(&ahead, &d->c.tree, d->done);
-    for (d->left = 0; d->left < rest && *length < COPY_DUMP_BYTES; d->left++) {
+    for (; d->done < d->all && d->left < COPY_PART_ELEMENTS && length < COPY_PIECE_BYTES;
+         d->done++) {
         check(tree_next(&ahead, &element));
-        *length += dump_element_length(d->type, &element);
+        length += dump_element_length(d->type, &element);
+        d->left++;
     }
     tree_walk_end(&ahead);
-    d->done += d->left;
-    dump_put_type(&head, d->type);
-    dump_put_length(&head, d->left);
-    *length += head.len;
-    buf_free(&head);
-    d->begun = d->ended = false;
+    dump_put_type(&d->made, d->type);
+    dump_put_length(&d->made, d->left);
+    return length;
+}
+
+bool dump_out_part(struct dump_out *d, uint64_t *length)
+{
+    if (d->ended && d->done >= d->all) return false;
+    d->made.len = 0;
+    *length = DUMP_TAIL;
+    if (d->type == ITEM_STREAM) {
+        stream_dump_part(&d->stream, COPY_PIECE_BYTES, COPY_PART_ELEMENTS, &d->made);
+        d->done = d->stream.done;
+    } else {
+        *length += elements_part(d);
+    }
+    *length += d->made.len;
+    d->large = buf_bytes(&d->made);
+    d->large_at = 0;
+    d->ended = false;
     d->crc = 0;
     return true;
 }
 
-/* What lies apart comes by pieces of the engine, since there may be 512 MB of it. */
+/* A value comes by pieces, since there may be 512 MB of it. */
 static void put_large(struct dump_out *d)
 {
-    struct ekey at;
-    struct record r;
-    struct bytes piece = d->large;
+    const size_t len = d->large.len < STORE_PIECE_BYTES ? d->large.len
+                                                        : STORE_PIECE_BYTES;
+    const struct bytes piece = d->large.at != NULL
+                                   ? (struct bytes){d->large.at + d->large_at, len}
+                                   : engine_piece(d, d->large_page, d->large_at);
 
-    if (piece.at == NULL) {
-        struct ekey piece_at;
-        uint8_t key[PAGE_KEY_BYTES];
-        const struct bytes name = {key, sizeof key};
-        engine_page(d, d->large_page, &at, &r);
-        page_key(key, d->c.id, d->large_page);
-        ekey_piece(&piece_at, d->gen, page_place_of(name).v, name,
-                   (uint32_t)(d->large_at / STORE_PIECE_BYTES));
-        check(d->kv.ops->get(d->reader, ekey_bytes(&piece_at), &piece));
-        d->large_at += piece.len;
-    }
     buf_put(&d->run, piece.at, piece.len);
+    d->large_at += piece.len;
     d->large.len -= piece.len;
 }
 
@@ -95,11 +122,7 @@ static void put_next(struct dump_out *d)
 {
     struct element element;
 
-    if (!d->begun) {
-        dump_put_type(&d->run, d->type);
-        dump_put_length(&d->run, d->left);
-        d->begun = true;
-    } else if (d->large.len > 0) {
+    if (d->large.len > 0) {
         put_large(d);
     } else if (d->left > 0) {
         check(tree_next(&d->walk, &element));
@@ -122,7 +145,7 @@ void dump_out_read(struct dump_out *d, uint64_t len, struct buf *out)
         const size_t before = d->run.len;
         put_next(d);
         if (d->ended)
-            dump_put_tail(&d->run, d->crc);
+            dump_put_tail(&d->run, d->made.at[0], d->crc);
         else
             d->crc = crc64(d->crc,
                            (struct bytes){d->run.at + before, d->run.len - before});

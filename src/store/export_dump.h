@@ -8,7 +8,7 @@
  */
 #pragma once
 
-#include "data/dump.h"
+#include "data/stream_dump.h"
 #include "store/record.h"
 
 struct dump_out {
@@ -19,13 +19,15 @@ struct dump_out {
     struct collection c;
     struct tree_pages pages;
     struct tree_walk walk;
+    struct stream_dump stream;
+    struct buf made; /* how the part begins; of a stream all of it */
+    uint64_t all;
     uint64_t done;  /* elements given, or about to be */
     uint64_t left;  /* of this part */
     struct buf run; /* what was made, and not given yet */
     uint64_t crc;
-    bool begun, ended;
-    struct bytes
-        large; /* of the last element's value, what lies apart and did not come yet; */
+    bool ended;
+    struct bytes large; /* `made` or an element's value; `len` did not come yet */
     uint64_t large_page, large_at; /* in pieces: `at` is NULL */
 };
 

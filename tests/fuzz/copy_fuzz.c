@@ -20,7 +20,7 @@ static void put_again(struct copy_writer *w, struct buf *out, const struct copy_
     case COPY_PIECE: copy_put_piece(w, out, r->value); return;
     case COPY_END: copy_put_end(w, out); return;
     case COPY_BESIDE: copy_put_beside(w, out, r->values); return;
-    case COPY_MORE_OF: copy_put_more(w, out, r->elements); return;
+    case COPY_PART: copy_put_part(w, out, r->part); return;
     }
     check(false);
 }

@@ -22,16 +22,16 @@ static void check_elements(enum item_type type, struct bytes all)
 
 static void restore(struct mem *mem, struct bytes input)
 {
-    struct buf payload = buf_new(mem), all = buf_new(mem);
-    enum item_type type;
+    struct buf payload = buf_new(mem);
+    struct undumped u = {.value = buf_new(mem)};
 
     buf_put(&payload, input.at, input.len);
-    dump_put_tail(&payload, crc64(0, input));
+    dump_put_tail(&payload, KIND_STRING, crc64(0, input));
     check(undump_is_whole(buf_bytes(&payload)) == (input.len > 0));
-    if (input.len > 0 && undump(buf_bytes(&payload), mem, &type, &all))
-        check_elements(type, buf_bytes(&all));
+    if (input.len > 0 && undump(buf_bytes(&payload), &u) == OUTCOME_NONE)
+        check_elements(u.type, buf_bytes(&u.value));
     buf_free(&payload);
-    buf_free(&all);
+    buf_free(&u.value);
 }
 
 static void walk(struct bytes content)

@@ -147,7 +147,7 @@ static void damaged_dumps_change_nothing(void **state)
     dump_put_length(&whole, 2);
     dump_put_length(&whole, 1);
     buf_put_u8(&whole, 'a');
-    dump_put_tail(&whole, crc64(0, buf_bytes(&whole)));
+    dump_put_tail(&whole, KIND_SET, crc64(0, buf_bytes(&whole)));
     const size_t len = whole.len;
     memcpy(payload, whole.at, len);
     buf_free(&whole);

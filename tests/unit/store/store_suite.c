@@ -1059,7 +1059,7 @@ static void check_record(struct model *m, const struct copy_record *r, uint32_t 
         break;
     case COPY_PIECE: break;
     case COPY_BESIDE: /* this shard has one writer, and strings alone */
-    case COPY_MORE_OF: fail(); return;
+    case COPY_PART: fail(); return;
     case COPY_END: assert_int_equal(r->keys, m->count); return;
     }
     check_value(&m->cells[*k], *at, r->value);

@@ -27,7 +27,7 @@ subdir('server')
 sennit_core = static_library('sennit_core',
     core_sources,
     include_directories: src_inc,
-    dependencies: [xxhash, lua, lua_bit, libcrypto],
+    dependencies: [xxhash, lua, lua_bit, libcrypto, libm],
     pic: false,
 )
 
@@ -42,7 +42,7 @@ if whole.length() > 0
     server_core = static_library('server_core',
         core_sources,
         include_directories: src_inc,
-        dependencies: [xxhash, lua, lua_bit, libcrypto],
+        dependencies: [xxhash, lua, lua_bit, libcrypto, libm],
         c_args: whole,
         pic: false,
     )

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "data/chunks.h"
 #include "data/stream_tree.h"
 
 enum { HAS_BOTH = 1, HAS_HEAD = 2 };
@@ -154,6 +155,7 @@ bool collection_takes(const struct effect *e)
 {
     const bool is_typed = e->kind == EFFECT_PUT;
 
+    if (e->type == ITEM_CHUNKS) return chunks_takes(e);
     if (part_is_of_stream(e->field.at[0]) || e->type == ITEM_STREAM)
         return stream_takes(e);
     if (is_typed && e->type == ITEM_ZSET && e->value.len != SCORE_BYTES) return false;
@@ -287,6 +289,8 @@ void collection_apply(struct collection *c, enum item_type type, const struct ef
     case EFFECT_PUT:
         if (scored)
             put_member(c, e->field, e->value);
+        else if (type == ITEM_CHUNKS)
+            chunks_write(&c->tree, chunks_offset(e->field), e->value);
         else
             tree_put(&c->tree, e->field, e->value);
         break;

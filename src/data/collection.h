@@ -10,6 +10,7 @@
  *                                                           small one the members are looked through
  *   list         LIST     position                          element
  *   stream       GROUPS to ENTRIES: see stream_tree.h
+ *   long string  CHUNKS   offset                            bytes (chunks.h)
  *
  *   An item's value: varint entry, varint nth (struct tree_id), u8 1 if both parts of a sorted set are
  *   there, or 2 and a stream's head as a blob, then the tree.
@@ -38,6 +39,7 @@ enum part {
     PART_PENDING,
     PART_OWNED,
     PART_ENTRIES,
+    PART_CHUNKS = 32,
 };
 enum { PART_HASH_BYTES = 4, PART_NAME_AT = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
 

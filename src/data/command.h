@@ -114,6 +114,12 @@ static inline bool command_is_fcall(const struct command *c)
     return c->id == COMMAND_FCALL || c->id == COMMAND_FCALL_RO;
 }
 
+/* Keys that it does not name, by touch() of the view. */
+static inline bool command_reaches_keys(const struct command *c)
+{
+    return command_is_script(c) || c->id == COMMAND_SORT || c->id == COMMAND_SORT_RO;
+}
+
 /* The next key of a call after args[after], as an index into args; 0: there is none.  args[0]
  * is the name, so a walk over all keys begins at 0, too:
  *

@@ -150,7 +150,8 @@ static enum copy_result key_read(struct copy_reader *r, struct cursor c,
     uint64_t deadline;
 
     if (r->left != 0 || !get_u8(&c, &type) || !get_u64(&c, &deadline)) return COPY_BROKEN;
-    if (type == ITEM_NONE || type >= ITEM_TYPE_END) return COPY_BROKEN;
+    if (type == ITEM_NONE || type == ITEM_CHUNKS || type >= ITEM_TYPE_END)
+        return COPY_BROKEN;
     if (!get_blob(&c, &out->key) || out->key.len > KEY_MAX) return COPY_BROKEN;
     if (!get_varint(&c, &out->length) || out->length > VALUE_MAX) return COPY_BROKEN;
     out->value = (struct bytes){c.at, cursor_left(&c)};

@@ -77,6 +77,7 @@ enum item_type {
     ITEM_ZSET = 5,
     ITEM_LIST = 6,
     ITEM_STREAM = 7,
+    ITEM_CHUNKS = 8, /* to clients a string (chunks.h) */
     ITEM_TYPE_END,
     ITEM_PAGE = 64,  /* in a store: a part of a collection, and no key, ... */
     ITEM_APART = 65, /* ... or a large value in one */
@@ -103,6 +104,11 @@ struct effect {
 static inline bool item_has_fields(enum item_type type)
 {
     return type >= ITEM_HASH && type < ITEM_TYPE_END;
+}
+
+static inline bool item_is_string(enum item_type type)
+{
+    return type == ITEM_STRING || type == ITEM_CHUNKS;
 }
 
 enum effect_result { EFFECT_OK, EFFECT_END, EFFECT_MALFORMED };

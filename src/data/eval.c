@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/text.h"
+#include "data/edit.h"
 #include "data/event.h"
 
 /* As Redis: in the millisecond of its deadline a key still lives. */
@@ -54,22 +55,31 @@ const char *eval_type_name(enum item_type type)
         [ITEM_HASH] = "hash", [ITEM_SET] = "set",       [ITEM_ZSET] = "zset",
         [ITEM_LIST] = "list", [ITEM_STREAM] = "stream",
     };
-    return names[type];
+    return names[item_is_string(type) ? ITEM_STRING : type];
 }
 
 bool eval_is_string(const struct command_call *call, const struct item *item)
 {
-    if (LIKELY(item->type == ITEM_STRING || item->type == ITEM_NONE)) return true;
+    if (LIKELY(item_is_string(item->type) || item->type == ITEM_NONE)) return true;
     eval_refuse(call, OUTCOME_WRONGTYPE);
     return false;
+}
+
+uint64_t eval_value_len(const struct command_call *call, const struct item *item)
+{
+    return UNLIKELY(item->type == ITEM_CHUNKS) ? edit_chunks_len(call, item)
+                                               : item->value.len;
 }
 
 void eval_value_put(const struct command_call *call, struct bytes key,
                     const struct item *item, uint64_t from, uint64_t len, struct buf *out)
 {
-    check(from <= item->value.len && len <= item->value.len - from);
-
     if (len == 0) return;
+    if (UNLIKELY(item->type == ITEM_CHUNKS)) {
+        edit_chunks_read(call, item, from, len, out);
+        return;
+    }
+    check(from <= item->value.len && len <= item->value.len - from);
     if (item->value.at != NULL)
         buf_put(out, item->value.at + from, len);
     else
@@ -127,7 +137,7 @@ static bool reply_far(const struct command_call *call, struct bytes key,
 enum outcome eval_reply_put(const struct command_call *call, struct bytes key,
                             const struct item *item)
 {
-    const uint64_t len = item->value.len;
+    const uint64_t len = eval_value_len(call, item);
     /* A value that lies in memory and is not copied takes none. */
     const bool is_there = item->block != NULL && may_be_far(call, item);
     const enum outcome o = is_there && !reply_too_long(call, len)
@@ -136,9 +146,9 @@ enum outcome eval_reply_put(const struct command_call *call, struct bytes key,
 
     if (UNLIKELY(o != OUTCOME_NONE)) return o;
     if (reply_far(call, key, item)) return OUTCOME_NONE;
-    buf_reserve(call->reply->out, item->value.len + 32);
-    reply_bulk_begin(call->reply, item->value.len);
-    eval_value_put(call, key, item, 0, item->value.len, call->reply->out);
+    buf_reserve(call->reply->out, len + 32);
+    reply_bulk_begin(call->reply, len);
+    eval_value_put(call, key, item, 0, len, call->reply->out);
     reply_bulk_end(call->reply);
     return OUTCOME_NONE;
 }
@@ -155,7 +165,8 @@ bool eval_reply_value(const struct command_call *call, struct bytes key,
 
 struct bytes eval_text(const struct item *item)
 {
-    return item->value.at != NULL ? item->value : (struct bytes){NULL, 0};
+    return item->type == ITEM_STRING && item->value.at != NULL ? item->value
+                                                               : (struct bytes){NULL, 0};
 }
 
 static void key_put(const struct command_call *call, struct bytes key,
@@ -239,6 +250,15 @@ void eval_refuse(const struct command_call *call, enum outcome o)
 void eval_refuse_name(const struct command_call *call, enum outcome o)
 {
     reply_errorf(call->reply, outcome_row(o)->text, call->command->name);
+}
+
+uint32_t eval_word(struct bytes word, const char *const *names, uint32_t n)
+{
+    uint32_t i = 0;
+
+    while (i < n && !bytes_equal_nocase(word, names[i]))
+        i++;
+    return i;
 }
 
 bool eval_arg_i64(const struct command_call *call, uint32_t at, int64_t *out)

@@ -16,6 +16,8 @@ const char *eval_type_name(enum item_type type); /* as TYPE tells it */
 /* Replies WRONGTYPE unless the item is a string or absent. */
 bool eval_is_string(const struct command_call *call, const struct item *item);
 
+uint64_t eval_value_len(const struct command_call *call,
+                        const struct item *item); /* of a string */
 /* Appends part of the value, wherever it lies. */
 void eval_value_put(const struct command_call *call, struct bytes key,
                     const struct item *item, uint64_t from, uint64_t len,
@@ -48,10 +50,18 @@ void eval_key_deadline(const struct command_call *call, struct bytes key,
                        int64_t deadline_ms);
 
 void eval_refuse(const struct command_call *call, enum outcome o);
+/* The same, for a function whose false means that it has answered. */
+static inline bool eval_refused(const struct command_call *call, enum outcome o)
+{
+    eval_refuse(call, o);
+    return false;
+}
 void eval_refuse_name(const struct command_call *call,
                       enum outcome o); /* %s: the command */
 /* For a command that writes only what is not there: refused where nobody can know that (STRICT). */
 bool eval_knows_absence(const struct command_call *call);
+/* Which of `n` names it is, in either case; `n` if none. */
+uint32_t eval_word(struct bytes word, const char *const *names, uint32_t n);
 /* An argument as a number; replies and gives false if it is not one. */
 bool eval_arg_i64(const struct command_call *call, uint32_t at, int64_t *out);
 
@@ -71,6 +81,17 @@ enum outcome eval_mpop_read(const struct bytes *args, uint32_t n_args,
 /* Replies FULL and gives false if so much more memory would break the bound. */
 bool eval_room(const struct command_call *call, uint64_t bytes);
 
+enum {
+    EVAL_ELEMENTS_MAX =
+        500000, /* that one command sorts, searches or draws: some tenths of a second */
+    EVAL_ELEMENT_BYTES = 128, /* copying so many takes as long as one of these */
+};
+/* Counts work against the bound of a script, if one has called. */
+static inline void eval_spend(const struct command_call *call, uint64_t bytes)
+{
+    if (call->written != NULL) *call->written += bytes;
+}
+
 /* For work that must outlive a call on the view: it rests on the reply's allocator. */
 static inline struct buf scratch_new(const struct command_call *call)
 {
@@ -78,6 +99,11 @@ static inline struct buf scratch_new(const struct command_call *call)
 }
 
 uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args);
+/* The first key, and the one behind STORE: of SORT, GEORADIUS and GEORADIUSBYMEMBER. */
+uint32_t eval_next_sorted(uint32_t after, const struct bytes *args, uint32_t n_args);
+uint32_t eval_next_radius(uint32_t after, const struct bytes *args, uint32_t n_args);
+uint32_t eval_next_radius_member(uint32_t after, const struct bytes *args,
+                                 uint32_t n_args);
 /* Of "numkeys key [key ...]", and of the same behind the key where the outcome goes. */
 uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args);
 uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_args);

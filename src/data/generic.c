@@ -39,42 +39,6 @@ void eval_type(const struct command_call *call)
     reply_simple(call->reply, eval_type_name(item.type));
 }
 
-/* MEMORY USAGE: what a key takes where it is held, in memory until the next checkpoint and on disk from
- * then on; there is nothing that SAMPLES could be taken of. */
-void eval_usage(const struct command_call *call)
-{
-    enum { BESIDE_BYTES = 64 }; /* place in the order, type, deadline, last change */
-    struct item item;
-    int64_t samples;
-
-    if (call->n_args == 5 && bytes_equal_nocase(call->args[3], "samples")) {
-        if (!eval_arg_i64(call, 4, &samples)) return;
-        if (samples < 0) {
-            eval_refuse(call, OUTCOME_SYNTAX);
-            return;
-        }
-    } else if (call->n_args != 3) {
-        eval_refuse(call, OUTCOME_SYNTAX);
-        return;
-    }
-    if (eval_key_find(call, call->args[2], &item))
-        reply_int(call->reply,
-                  (int64_t)(call->args[2].len + item.value.len + BESIDE_BYTES));
-    else
-        reply_null(call->reply);
-}
-
-/* OBJECT FREQ, which redis-cli --hotkeys asks. */
-void eval_freq(const struct command_call *call)
-{
-    struct item item;
-
-    if (eval_key_find(call, call->args[2], &item))
-        eval_refuse(call, OUTCOME_NO_FREQ);
-    else
-        reply_null(call->reply);
-}
-
 /* ---- deadlines ---- */
 
 enum { OPTION_TEXT_MAX = 128 }; /* of a wrong option, as far as it is repeated */
@@ -279,7 +243,7 @@ void eval_copy(const struct command_call *call)
         reply_int(call->reply, 0);
         return;
     }
-    if (!eval_room(call, item.value.len)) return;
+    if (!eval_room(call, eval_value_len(call, &item))) return;
     put_under(call, target, &item, false);
     reply_int(call->reply, 1);
 }

@@ -127,6 +127,8 @@ struct view {
     /* A page of a collection that the last find showed; a large value that lies apart (tree/tree.h) may be left
      * out, as in find. */
     struct bytes (*page)(void *ctx, struct tree_id id, uint64_t number);
+    /* The same of a string in chunks, which a server reads also before it has heard of the feature level. */
+    struct bytes (*chunk)(void *ctx, struct tree_id id, uint64_t number);
     void (*read_page)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
     /* A reference to a block that will hold all of such a value, as it is now; NULL: it has
      * to be read. */
@@ -134,6 +136,6 @@ struct view {
     uint8_t (*database)(void *ctx); /* that its keys are of.  NULL: 0 */
     /* LOCK and FENCE.  NULL: there are no locks. */
     void (*lock)(void *ctx, const struct command_call *call);
-    /* A script comes upon a key that its request does not name.  NONE, or why it is to be stopped. */
+    /* A script or SORT comes upon a key that its request does not name.  NONE, or why it is to be stopped. */
     enum outcome (*touch)(void *ctx, struct bytes key, bool writes);
 };

@@ -47,6 +47,16 @@ bool number_parse(struct bytes b, long double *out)
     return true;
 }
 
+struct bytes number_loose(struct bytes b)
+{
+    const uint8_t *nul = b.len > 0 ? memchr(b.at, 0, b.len) : NULL;
+
+    if (nul != NULL) b.len = (size_t)(nul - b.at);
+    while (b.len > 1 && (b.at[0] == ' ' || (b.at[0] >= '\t' && b.at[0] <= '\r')))
+        b = (struct bytes){b.at + 1, b.len - 1};
+    return b.len > 0 ? b : BYTES_OF("0");
+}
+
 size_t number_format(char text[NUMBER_TEXT_MAX], long double v)
 {
     const int printed = snprintf(text, NUMBER_TEXT_MAX, "%.17Lf", v);

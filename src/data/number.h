@@ -9,6 +9,9 @@ enum { NUMBER_TEXT_MAX = 5 * 1024 }; /* as large as the longest long double in f
 /* Redis' string2ld: the whole text, no space before it, not NaN, and no number that is too large or
  * too small to be held. */
 MUST_USE bool number_parse(struct bytes b, long double *out);
+/* The part of a text that counts where Redis calls strtod() and asks no more: up to a NUL, without spaces before it, and "0" for
+ * none. */
+struct bytes number_loose(struct bytes b);
 /* 17 places, then without the zeros at the end; the length. */
 size_t number_format(char text[NUMBER_TEXT_MAX], long double v);
 /* Readers see this of a counter, which was set to a text before, or to none.  False: that is no

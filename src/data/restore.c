@@ -69,11 +69,12 @@ static bool reply_has_room(const struct command_call *call, uint64_t bytes)
 static bool put_value(const struct command_call *call, const struct item *item,
                       struct buf *out)
 {
-    if (item->type != ITEM_STRING) return put_collection(call, item->type, out);
-    if (!reply_has_room(call, item->value.len)) return false;
-    dump_put_type(out, item->type);
-    dump_put_length(out, item->value.len);
-    eval_value_put(call, call->args[1], item, 0, item->value.len, out);
+    if (!item_is_string(item->type)) return put_collection(call, item->type, out);
+    const uint64_t len = eval_value_len(call, item);
+    if (!reply_has_room(call, len)) return false;
+    dump_put_type(out, ITEM_STRING);
+    dump_put_length(out, len);
+    eval_value_put(call, call->args[1], item, 0, len, out);
     return true;
 }
 

@@ -162,6 +162,7 @@ static void call_command(lua_State *L, struct script_run *r)
     }
     check_keys(L, r, c, args, (uint32_t)n);
     box_count(L, run(r, c, args, (uint32_t)n));
+    if (*r->call->stopped) box_stop(L, "a key of SORT is claimed");
 }
 
 static int redis_pcall(lua_State *L)

@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The commands on strings. */
 #include <math.h>
-#include <string.h>
 
 #include "base/check.h"
 #include "base/text.h"
-#include "data/eval.h"
+#include "data/edit.h"
 #include "data/number.h"
 
 /* ---- the options of SET and GETEX ---- */
@@ -134,11 +133,11 @@ void eval_get(const struct command_call *call)
 static bool equals(const struct command_call *call, const struct item *old,
                    struct bytes other)
 {
-    if (old->value.len != other.len) return false;
-    if (old->value.at != NULL) return bytes_equal(old->value, other);
+    if (eval_value_len(call, old) != other.len) return false;
+    if (eval_text(old).at != NULL) return bytes_equal(old->value, other);
 
     struct buf whole = scratch_new(call);
-    eval_value_put(call, call->args[1], old, 0, old->value.len, &whole);
+    eval_value_put(call, call->args[1], old, 0, other.len, &whole);
     const bool yes = bytes_equal(buf_bytes(&whole), other);
     buf_free(&whole);
     return yes;
@@ -151,7 +150,7 @@ static bool condition_holds(const struct command_call *call, const struct option
     case ALWAYS: return true;
     case IF_ABSENT: return old->type == ITEM_NONE;
     case IF_PRESENT: return old->type != ITEM_NONE;
-    case IF_EQUAL: return old->type == ITEM_STRING && equals(call, old, o->compare);
+    case IF_EQUAL: return item_is_string(old->type) && equals(call, old, o->compare);
     }
     return false;
 }
@@ -223,7 +222,7 @@ void eval_getdel(const struct command_call *call)
 
     if (!eval_is_string(call, &old)) return;
     if (!reply_item(call, &old)) return;
-    if (found) eval_key_clear(call, call->args[1], ITEM_STRING);
+    if (found) eval_key_clear(call, call->args[1], old.type);
 }
 
 void eval_getex(const struct command_call *call)
@@ -246,7 +245,7 @@ void eval_getex(const struct command_call *call)
 
     if (!eval_reply_value(call, key, &old)) return;
     if (expiry_is_time(o.expiry) && deadline_ms <= call->now.ms)
-        eval_key_clear(call, key, ITEM_STRING);
+        eval_key_clear(call, key, old.type);
     else if (expiry_is_time(o.expiry))
         eval_key_deadline(call, key, deadline_ms);
     else if (o.expiry == EXPIRY_PERSIST && (old.deadline_ms != 0 || call->many_write))
@@ -271,7 +270,7 @@ void eval_mget(const struct command_call *call)
         struct item item;
         enum outcome o = OUTCOME_NONE;
         eval_key_find(call, call->args[i], &item);
-        if (item.type == ITEM_STRING)
+        if (item_is_string(item.type))
             o = eval_reply_put(call, call->args[i], &item);
         else
             reply_null(call->reply);
@@ -323,28 +322,29 @@ void eval_msetnx(const struct command_call *call)
 
 /* ---- parts of values ---- */
 
+static void write_part(const struct command_call *call, const struct item *old,
+                       uint64_t from, struct bytes part)
+{
+    struct edit e;
+
+    if (!edit_begin(&e, call, old, from + part.len, part.len)) return;
+    edit_write(&e, from, part);
+    edit_end(&e);
+    reply_int(call->reply, (int64_t)e.len);
+}
+
 void eval_append(const struct command_call *call)
 {
     const struct bytes key = call->args[1], more = call->args[2];
     struct item old;
-    const bool found = eval_key_find(call, key, &old);
 
-    if (!eval_is_string(call, &old)) return;
-    if (old.value.len + more.len > VALUE_MAX) {
-        eval_refuse(call, OUTCOME_STRING_LONG);
-        return;
-    }
-    if (!eval_room(call, old.value.len + more.len)) return;
-    reply_int(call->reply, (int64_t)(old.value.len + more.len));
-    if (!found) {
+    if (eval_key_find(call, key, &old)) {
+        if (eval_is_string(call, &old))
+            write_part(call, &old, eval_value_len(call, &old), more);
+    } else if (eval_room(call, more.len)) {
         eval_key_put(call, key, &old, more, 0);
-        return;
+        reply_int(call->reply, (int64_t)more.len);
     }
-    size_t begin;
-    struct buf whole = eval_value_new(call, key, old.value.len + more.len, &begin);
-    eval_value_put(call, key, &old, 0, old.value.len, &whole);
-    buf_put(&whole, more.at, more.len);
-    eval_key_give(call, key, &old, &whole, begin, old.deadline_ms);
 }
 
 void eval_strlen(const struct command_call *call)
@@ -352,7 +352,8 @@ void eval_strlen(const struct command_call *call)
     struct item item;
 
     eval_key_find(call, call->args[1], &item);
-    if (eval_is_string(call, &item)) reply_int(call->reply, (int64_t)item.value.len);
+    if (eval_is_string(call, &item))
+        reply_int(call->reply, (int64_t)eval_value_len(call, &item));
 }
 
 /* A position from the end counts back from it; an offset before the start is the
@@ -372,7 +373,7 @@ void eval_getrange(const struct command_call *call)
     eval_key_find(call, call->args[1], &item);
     if (!eval_is_string(call, &item)) return;
 
-    const int64_t len = (int64_t)item.value.len;
+    const int64_t len = (int64_t)eval_value_len(call, &item);
     uint64_t n = 0;
     if (!(start < 0 && end < 0 && start > end)) {
         start = position(start, len);
@@ -404,28 +405,10 @@ void eval_setrange(const struct command_call *call)
     }
     eval_key_find(call, key, &old);
     if (!eval_is_string(call, &old)) return;
-    if (part.len == 0) {
-        reply_int(call->reply, (int64_t)old.value.len);
-        return;
-    }
-    if ((uint64_t)offset > VALUE_MAX || (uint64_t)offset + part.len > VALUE_MAX) {
-        eval_refuse(call, OUTCOME_STRING_LONG);
-        return;
-    }
-
-    const size_t at = (size_t)offset, end = at + part.len;
-    const size_t len = end > old.value.len ? end : old.value.len;
-    if (!eval_room(call, len)) return;
-    size_t begin;
-    struct buf whole = eval_value_new(call, key, len, &begin);
-    eval_value_put(call, key, &old, 0, old.value.len, &whole);
-    if (len > old.value.len) {
-        const size_t more = len - old.value.len;
-        memset(buf_extend(&whole, more), 0, more);
-    }
-    memcpy(whole.at + begin + at, part.at, part.len);
-    eval_key_give(call, key, &old, &whole, begin, old.deadline_ms);
-    reply_int(call->reply, (int64_t)len);
+    if (part.len == 0)
+        reply_int(call->reply, (int64_t)eval_value_len(call, &old));
+    else
+        write_part(call, &old, (uint64_t)offset, part);
 }
 
 /* ---- numbers ---- */

@@ -272,6 +272,7 @@ void evaluation_open(struct shard *s)
         .walk = view_walk,
         .count = view_count,
         .read = view_read,
+        .chunk = view_page,
         .read_page = view_read_page,
         .share = view_share,
         .database = view_database,
@@ -579,10 +580,10 @@ static void gate_watches(const struct shard *s, const struct shard_request *q,
     if (watches_lost(s, q)) gate->saw.v = 0;
 }
 
-static bool has_script(const struct shard_request *q)
+static bool reaches_keys(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
-        if (command_is_script(q->commands[i])) return true;
+        if (command_reaches_keys(q->commands[i])) return true;
     return false;
 }
 
@@ -592,7 +593,7 @@ static bool has_script(const struct shard_request *q)
 static bool may_share(struct shard *s, const struct shard_request *q)
 {
     if (s->site == NULL || q->lent != NULL || q->n_watches > 0) return false;
-    return !has_script(q) && lock_fences(s, q) == OUTCOME_NONE &&
+    return !reaches_keys(q) && lock_fences(s, q) == OUTCOME_NONE &&
            (!site_names_versions(q) || s->config.bugs.one_dot);
 }
 
@@ -779,7 +780,7 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
     }
     evaluation_begin(s, q->now);
     /* A script may have to be evaluated anew, and then the request must be as it came. */
-    s->lent = q->lent != NULL && has_script(q) ? NULL : q->lent;
+    s->lent = q->lent != NULL && reaches_keys(q) ? NULL : q->lent;
     s->lent_at = q->lent_at;
     const bool hold = evaluation_run(s, q, reply, may_write_now);
     s->lent = NULL;

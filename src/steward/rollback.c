@@ -23,7 +23,7 @@
 
 #include <stdio.h>
 
-#include "data/collection.h"
+#include "data/chunks.h"
 #include "steward/steward.h"
 
 static void put_text(struct buf *out, const char *name, struct bytes text)
@@ -66,6 +66,11 @@ static void put_field(struct buf *out, const struct effect *e)
 {
     const bool has_value = e->kind == EFFECT_PUT && e->type != ITEM_SET;
 
+    if (e->type == ITEM_CHUNKS) {
+        buf_putf(out, ",\"offset\":%llu", (unsigned long long)chunks_offset(e->field));
+        put_text(out, "value", e->value);
+        return;
+    }
     if (e->kind == EFFECT_CUT) {
         put_text(out, "from", e->field);
         put_text(out, "to", e->value);

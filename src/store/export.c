@@ -3,6 +3,7 @@
  * backup (data/copy.h).  It outlives the store that it was made of, but not its engine. */
 #include "store/export.h"
 #include "base/check.h"
+#include "data/chunks.h"
 #include "data/copy.h"
 #include "data/number.h"
 #include "store/cells.h"
@@ -20,6 +21,7 @@ struct store_export {
     uint64_t length, given; /* AT_VALUE: of its value */
     struct dump_out dump;   /* of a collection, while there may be more of it */
     bool dumps;
+    bool chunks; /* AT_VALUE: it is read from the tree that `dump` has open */
 
     struct cells *cells; /* NULL: the shard has one writer */
     /* Values of the key at hand, if its record has not just one: the latest last. */
@@ -38,7 +40,7 @@ void store_export_take_cells(struct store_export *x, struct cells **cells)
 
 void store_export_close(struct store_export *x)
 {
-    if (x->dumps) dump_out_close(&x->dump);
+    if (x->dumps || x->chunks) dump_out_close(&x->dump);
     mem_free(x->mem, x->values, x->values_cap * sizeof *x->values);
     buf_free(&x->sum);
     if (x->cells != NULL) cells_free(x->cells);
@@ -240,6 +242,32 @@ static bool put_dump(struct store_export *x, struct buf *out)
     return true;
 }
 
+/* A backup has a string in chunks as any other. */
+static void read_chunks(struct store_export *x, uint64_t len, struct buf *out)
+{
+    chunks_read(&x->dump.c.tree, x->given, len, out);
+    x->chunks = x->given + len < x->length;
+    if (!x->chunks) dump_out_close(&x->dump);
+}
+
+static void put_chunks(struct store_export *x, struct buf *out, const struct record *r)
+{
+    struct buf whole = buf_new(x->mem);
+    struct data_key of;
+
+    dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, r);
+    x->chunks = true;
+    x->length = chunks_len(&x->dump.c.tree);
+    x->given = 0;
+    x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    if (x->at == AT_KEY) read_chunks(x, x->length, &whole);
+    check(data_key_decode(ekey_bytes(&x->key), &of));
+    copy_put_key(&x->writer, out, ITEM_STRING, r->deadline_ms,
+                 (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
+                 buf_bytes(&whole));
+    buf_free(&whole);
+}
+
 static void put_next(struct store_export *x, struct buf *out)
 {
     struct data_key at;
@@ -253,6 +281,8 @@ static void put_next(struct store_export *x, struct buf *out)
         check(x->cells != NULL || x->writer.keys == x->root.keys);
         copy_put_end(&x->writer, out);
         x->at = AT_DONE;
+    } else if (r.type == ITEM_CHUNKS) {
+        put_chunks(x, out, &r);
     } else if (item_has_fields(r.type)) {
         dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, &r);
         check(put_dump(x, out)); /* each has a first part */
@@ -270,7 +300,8 @@ static void put_piece(struct store_export *x, struct buf *out)
     struct buf made = buf_new(x->mem);
 
     if (x->dumps) dump_out_read(&x->dump, len, &made);
-    const struct bytes run = x->dumps ? buf_bytes(&made) : value_run(x, x->given);
+    if (x->chunks) read_chunks(x, len, &made);
+    const struct bytes run = made.len > 0 ? buf_bytes(&made) : value_run(x, x->given);
     check(run.len >= len);
     copy_put_piece(&x->writer, out, (struct bytes){run.at, len});
     buf_free(&made);

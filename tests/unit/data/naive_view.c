@@ -401,6 +401,7 @@ void naive_init(struct naive *n)
         .count = on_count,
         .read = on_read,
         .page = on_page,
+        .chunk = on_page,
         .read_page = on_read_page,
         .share = on_share,
         .touch = on_touch,

@@ -265,6 +265,7 @@ static void what_does_not_fit_in_memory_is_refused(void **state)
         "-FULL this server's memory bound is reached; deletes and reads go on";
 
     n->mem.limit = 1 << 20;
+    n->view.page = NULL; /* in chunks the gap would take no room */
     expect(n, "SETRANGE k 2000000 x", full, "");
     expect(n, "SET k v", "+OK", "put k v new");
     n->mem.limit = 1;

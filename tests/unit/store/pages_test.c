@@ -103,6 +103,7 @@ static struct world *world_new(uint64_t seed)
                             .emit = on_emit,
                             .count = on_count,
                             .read = on_read,
+                            .chunk = on_page,
                             .page = on_page,
                             .read_page = on_read_page};
     w->store = open_store(w, 1);
@@ -144,16 +145,34 @@ static struct bytes words(char *room, const char *format, uint64_t n)
 
 static void act(struct world *w)
 {
-    static const char *const lines[] = {
-        "HSET 0 F V",  "HSET 0 F V",      "HSET 0 F V",
-        "HDEL 0 F",    "SADD 1 F",        "SADD 1 F",
-        "SREM 1 F",    "ZADD 2 S F",      "ZADD 2 S F",
-        "ZREM 2 F",    "RPUSH 3 V",       "LPUSH 3 V",
-        "LPOP 3",      "RPOP 3",          "LINSERT 3 BEFORE V V",
-        "RPUSH 3 V V", "ZADD 2 S F",      "SET 9 V",
-        "DEL K",       "DEL 9",           "RENAME K K",
-        "COPY K K",    "EXPIRE K 100000", "ZREMRANGEBYRANK 2 3 9",
-        "LTRIM 3 1 -2"};
+    static const char *const lines[] = {"HSET 0 F V",
+                                        "HSET 0 F V",
+                                        "HSET 0 F V",
+                                        "HDEL 0 F",
+                                        "SADD 1 F",
+                                        "SADD 1 F",
+                                        "SREM 1 F",
+                                        "ZADD 2 S F",
+                                        "ZADD 2 S F",
+                                        "ZREM 2 F",
+                                        "RPUSH 3 V",
+                                        "LPUSH 3 V",
+                                        "LPOP 3",
+                                        "RPOP 3",
+                                        "LINSERT 3 BEFORE V V",
+                                        "RPUSH 3 V V",
+                                        "ZADD 2 S F",
+                                        "SET 9 V",
+                                        "SETRANGE 9 9000 V",
+                                        "APPEND 9 V",
+                                        "SETBIT 9 S 1",
+                                        "DEL K",
+                                        "DEL 9",
+                                        "RENAME K K",
+                                        "COPY K K",
+                                        "EXPIRE K 100000",
+                                        "ZREMRANGEBYRANK 2 3 9",
+                                        "LTRIM 3 1 -2"};
     char rooms[8][40];
     struct bytes args[8];
     struct buf out = buf_new(&w->mem);
@@ -162,8 +181,8 @@ static void act(struct world *w)
     static uint8_t large[5000];
 
     /* What ends much comes seldom. */
-    uint64_t which = prng_below(&w->prng, 25);
-    if (which >= 18 && !prng_chance(&w->prng, 150)) which = prng_below(&w->prng, 18);
+    uint64_t which = prng_below(&w->prng, 28);
+    if (which >= 21 && !prng_chance(&w->prng, 150)) which = prng_below(&w->prng, 21);
     snprintf(line, sizeof line, "%s", lines[which]);
     for (char *word = strtok(line, " "); word != NULL; word = strtok(NULL, " ")) {
         const char kind = n > 0 && word[1] == 0 ? *word : 0;

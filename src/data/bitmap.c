@@ -1,0 +1,219 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The commands on ranges of bits in strings.  Bit 0 is the highest of the first byte. */
+#include "data/eval.h"
+
+enum { WINDOW_BYTES = 64 * 1024 }; /* read at once */
+enum {
+    READS_PER_WRITE = 8
+}; /* so many bytes are looked at for the cost of one that is logged */
+
+/* ---- BITCOUNT and BITPOS ---- */
+
+struct bits {
+    const struct command_call *call;
+    struct item item;
+    uint64_t from, to; /* the bits that are left, without `to` */
+    struct buf window;
+};
+
+/* How many bits an index counts for, by the option at this argument.  False: it is answered. */
+static bool unit_read(const struct command_call *call, uint32_t at, int64_t *unit)
+{
+    *unit = at < call->n_args && bytes_equal_nocase(call->args[at], "bit") ? 1 : 8;
+    if (at >= call->n_args || *unit == 1 || bytes_equal_nocase(call->args[at], "byte"))
+        return true;
+    return eval_refused(call, OUTCOME_SYNTAX);
+}
+
+/* A negative index counts from the end, and stops at the start. */
+static void bits_bound(struct bits *b, int64_t first, int64_t last, int64_t unit)
+{
+    const int64_t n = (int64_t)eval_value_len(b->call, &b->item) * 8 / unit;
+
+    if (first < 0) first = first + n > 0 ? first + n : 0;
+    if (last < 0) last = last + n > 0 ? last + n : 0;
+    if (last >= n) last = n - 1;
+    if (first > last) return;
+    b->from = (uint64_t)(first * unit);
+    b->to = (uint64_t)((last + 1) * unit);
+}
+
+/* The next bytes as whole words, in which those bits of the range are set that equal `bit`. */
+static void bits_next(struct bits *b, bool bit)
+{
+    const uint64_t first = b->from / 8, rest = (b->to + 7) / 8 - first;
+    const size_t len = rest < WINDOW_BYTES ? rest : WINDOW_BYTES;
+
+    b->window.len = 0;
+    eval_value_put(b->call, b->call->args[1], &b->item, first, len, &b->window);
+    eval_spend(b->call, len / READS_PER_WRITE);
+    uint8_t *at = b->window.at;
+    for (size_t i = 0; !bit && i < len; i++)
+        at[i] = (uint8_t)~at[i];
+    at[0] &= (uint8_t)(0xff >> b->from % 8);
+    if (len == rest) at[len - 1] &= (uint8_t)(0xff << (7 - (b->to - 1) % 8));
+    while (b->window.len % 8 != 0)
+        buf_put_u8(&b->window, 0);
+    b->from = (first + len) * 8;
+}
+
+static bool count_range_read(struct bits *b)
+{
+    const struct command_call *call = b->call;
+    int64_t first = 0, last = -1, unit;
+
+    if (call->n_args == 3 || call->n_args > 5) return eval_refused(call, OUTCOME_SYNTAX);
+    if (call->n_args > 2 &&
+        (!eval_arg_i64(call, 2, &first) || !eval_arg_i64(call, 3, &last)))
+        return false;
+    if (first < 0 && first > last) return true;
+    if (!unit_read(call, 4, &unit)) return false;
+    bits_bound(b, first, last, unit);
+    return true;
+}
+
+void eval_bitcount(const struct command_call *call)
+{
+    struct bits b = {.call = call, .window = scratch_new(call)};
+    int64_t count = 0;
+
+    if (eval_key_find(call, call->args[1], &b.item) &&
+        (!eval_is_string(call, &b.item) || !count_range_read(&b)))
+        return;
+    while (b.from < b.to) {
+        bits_next(&b, true);
+        for (size_t i = 0; i < b.window.len; i += 8) {
+            const uint64_t word = load_u64le(b.window.at + i);
+            if (word != 0) count += __builtin_popcountll(word);
+        }
+    }
+    buf_free(&b.window);
+    reply_int(call->reply, count);
+}
+
+static bool find_range_read(struct bits *b)
+{
+    const struct command_call *call = b->call;
+    int64_t first = 0, last = -1, unit;
+
+    if (call->n_args > 6) return eval_refused(call, OUTCOME_SYNTAX);
+    if (call->n_args > 3 && !eval_arg_i64(call, 3, &first)) return false;
+    if (!unit_read(call, 5, &unit)) return false;
+    if (call->n_args > 4 && !eval_arg_i64(call, 4, &last)) return false;
+    bits_bound(b, first, last, unit);
+    return true;
+}
+
+static int64_t bits_find(struct bits *b, bool bit)
+{
+    while (b->from < b->to) {
+        const uint64_t first = b->from / 8;
+
+        bits_next(b, bit);
+        for (size_t i = 0; i < b->window.len; i += 8) {
+            const uint64_t word = load_u64be(b->window.at + i);
+            if (word != 0) return (int64_t)(first + i) * 8 + __builtin_clzll(word);
+        }
+    }
+    /* Zeros follow the string, unless the range names its end. */
+    return !bit && b->to > 0 && b->call->n_args <= 4 ? (int64_t)b->to : -1;
+}
+
+void eval_bitpos(const struct command_call *call)
+{
+    struct bits b = {.call = call, .window = scratch_new(call)};
+    int64_t bit;
+
+    if (!eval_arg_i64(call, 2, &bit)) return;
+    if (bit != 0 && bit != 1)
+        eval_refuse(call, OUTCOME_BIT_SOUGHT);
+    else if (!eval_key_find(call, call->args[1], &b.item))
+        reply_int(call->reply, bit == 1 ? -1 : 0);
+    else if (eval_is_string(call, &b.item) && find_range_read(&b))
+        reply_int(call->reply, bits_find(&b, bit == 1));
+    buf_free(&b.window);
+}
+
+/* ---- BITOP ---- */
+
+enum operation { OP_AND = 0, OP_OR, OP_XOR, OP_NOT, OP_END };
+enum { FIRST_SOURCE = 3 };
+
+static void combine(enum operation op, uint8_t *restrict target,
+                    const uint8_t *restrict source, size_t len)
+{
+    for (size_t i = 0; i < len; i++)
+        target[i] = op == OP_AND  ? target[i] & source[i]
+                    : op == OP_OR ? target[i] | source[i]
+                                  : target[i] ^ source[i];
+}
+
+static void combine_key(const struct command_call *call, enum operation op,
+                        struct bytes key, uint8_t *target)
+{
+    struct buf window = scratch_new(call);
+    struct item item;
+
+    eval_key_find(call, key, &item);
+    const uint64_t len = eval_value_len(call, &item);
+    for (uint64_t at = 0; at < len; at += WINDOW_BYTES) {
+        window.len = 0;
+        eval_value_put(call, key, &item, at,
+                       len - at < WINDOW_BYTES ? len - at : WINDOW_BYTES, &window);
+        combine(op, target + at, window.at, window.len);
+    }
+    eval_spend(call, len / READS_PER_WRITE);
+    buf_free(&window);
+}
+
+struct lengths {
+    uint64_t min, max, sum;
+};
+
+static bool sources_measure(const struct command_call *call, struct lengths *out)
+{
+    *out = (struct lengths){.min = VALUE_MAX};
+    for (uint32_t i = FIRST_SOURCE; i < call->n_args; i++) {
+        struct item item;
+
+        eval_key_find(call, call->args[i], &item);
+        if (!eval_is_string(call, &item)) return false;
+        const uint64_t len = eval_value_len(call, &item);
+        if (len < out->min) out->min = len;
+        if (len > out->max) out->max = len;
+        out->sum += len;
+    }
+    if (out->sum > VALUE_MAX) return eval_refused(call, OUTCOME_BITOP_LONG);
+    return eval_room(call, out->max);
+}
+
+void eval_bitop(const struct command_call *call)
+{
+    static const char *const names[OP_END] = {"and", "or", "xor", "not"};
+    const enum operation op = (enum operation)eval_word(call->args[1], names, OP_END);
+    const struct bytes key = call->args[2];
+    struct lengths len;
+    struct item old;
+    size_t begin;
+
+    if (op == OP_END || (op == OP_NOT && call->n_args > FIRST_SOURCE + 1)) {
+        eval_refuse(call, op == OP_END ? OUTCOME_SYNTAX : OUTCOME_BITOP_NOT);
+        return;
+    }
+    if (!sources_measure(call, &len)) return;
+    reply_int(call->reply, (int64_t)len.max);
+    if (len.max == 0) {
+        if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
+        return;
+    }
+    /* NOT is XOR with ones.  AND leaves zeros behind the shortest source. */
+    const uint64_t ones = op == OP_AND || op == OP_NOT ? len.min : 0;
+    struct buf value = eval_value_new(call, key, len.max, &begin);
+    uint8_t *target = buf_extend(&value, len.max);
+    memset(target, 0xff, ones);
+    memset(target + ones, 0, len.max - ones);
+    for (uint32_t i = FIRST_SOURCE; i < call->n_args; i++)
+        combine_key(call, op, call->args[i], target);
+    eval_key_find(call, key, &old);
+    eval_key_give(call, key, &old, &value, begin, 0);
+}

@@ -1,0 +1,156 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* LCS: the longest common subsequence of two strings, 64 cells of its table at a time, by the bit vectors of Crochemore et al.
+ *
+ * Row i of the table is about the first i bytes of a.  Its bit j is clear if byte j of b makes their longest common
+ * subsequence longer.  That is all that the way back has to know. */
+#include "data/eval.h"
+
+enum {
+    CELLS_MAX = 1 << 27, /* as in Redis */
+    LENGTH_MAX =
+        1 << 20, /* of each string: against a short one, a byte still costs up to 32 */
+};
+
+struct lcs {
+    const struct command_call *call;
+    bool only_len, indexes, with_len;
+    int64_t match_min;
+    struct buf a, b;
+    uint64_t *rows;
+    size_t words; /* of a row */
+};
+
+static bool options_read(struct lcs *l)
+{
+    const struct command_call *call = l->call;
+
+    for (uint32_t i = 3; i < call->n_args; i++) {
+        const struct bytes word = call->args[i];
+
+        if (bytes_equal_nocase(word, "len"))
+            l->only_len = true;
+        else if (bytes_equal_nocase(word, "idx"))
+            l->indexes = true;
+        else if (bytes_equal_nocase(word, "withmatchlen"))
+            l->with_len = true;
+        else if (!bytes_equal_nocase(word, "minmatchlen") || i + 1 == call->n_args)
+            return eval_refused(call, OUTCOME_SYNTAX);
+        else if (!eval_arg_i64(call, ++i, &l->match_min))
+            return false;
+    }
+    return !(l->only_len && l->indexes) || eval_refused(call, OUTCOME_LCS_BOTH);
+}
+
+static bool string_read(const struct command_call *call, struct bytes key,
+                        struct buf *out)
+{
+    struct item item;
+
+    if (!eval_key_find(call, key, &item)) return true;
+    if (!item_is_string(item.type)) return eval_refused(call, OUTCOME_LCS_TYPE);
+    const uint64_t len = eval_value_len(call, &item);
+    if (len > LENGTH_MAX) return eval_refused(call, OUTCOME_LCS_LONG);
+    eval_value_put(call, key, &item, 0, len, out);
+    return true;
+}
+
+/* Behind the rows lies one more for each value of a byte: the places where b has it. */
+static void fill(const struct lcs *l)
+{
+    uint64_t *places = l->rows + (l->a.len + 1) * l->words;
+
+    for (size_t j = 0; j < l->b.len; j++)
+        places[l->b.at[j] * l->words + j / 64] |= UINT64_C(1) << j % 64;
+    memset(l->rows, 0xff, l->words * sizeof *l->rows);
+    for (size_t i = 0; i < l->a.len; i++) {
+        const uint64_t *equal = places + l->a.at[i] * l->words;
+        uint64_t *row = l->rows + i * l->words, carry = 0;
+
+        for (size_t w = 0; w < l->words; w++) {
+            const uint64_t part = row[w] + (row[w] & equal[w]), sum = part + carry;
+            carry = part < row[w] || sum < part;
+            row[l->words + w] = sum | (row[w] & ~equal[w]);
+        }
+    }
+}
+
+static void reply_range(struct reply *reply, size_t first, size_t len)
+{
+    reply_array(reply, 2);
+    reply_int(reply, (int64_t)first);
+    reply_int(reply, (int64_t)(first + len - 1));
+}
+
+/* Walks back, and returns the subsequence.  It is gathered at the end of a, which has been passed by then. */
+static struct bytes trace(const struct lcs *l, struct reply *matches, uint64_t *n_matches)
+{
+    size_t i = l->a.len, j = l->b.len, len = 0;
+
+    while (i > 0 && j > 0) {
+        size_t run = 0;
+
+        for (; i > 0 && j > 0 && l->a.at[i - 1] == l->b.at[j - 1]; i--, j--, run++)
+            l->a.at[l->a.len - ++len] = l->b.at[j - 1];
+        if (run == 0) {
+            const bool needed = (l->rows[i * l->words + (j - 1) / 64] >> (j - 1) % 64 &
+                                 1) == 0;
+            i -= needed;
+            j -= !needed;
+        } else if (l->indexes && (int64_t)run >= l->match_min) {
+            reply_array(matches, l->with_len ? 3 : 2);
+            reply_range(matches, i, run);
+            reply_range(matches, j, run);
+            if (l->with_len) reply_int(matches, (int64_t)run);
+            ++*n_matches;
+        }
+    }
+    return len > 0 ? (struct bytes){l->a.at + l->a.len - len, len} : BYTES_OF("");
+}
+
+static void answer(const struct lcs *l)
+{
+    struct reply *reply = l->call->reply;
+    struct buf matches = scratch_new(l->call);
+    uint64_t n = 0;
+    const struct bytes common = trace(l, &(struct reply){&matches, reply->version}, &n);
+
+    if (l->indexes) {
+        reply_map(reply, 2);
+        reply_bulk_str(reply, "matches");
+        reply_array(reply, n);
+        buf_put(reply->out, matches.at, matches.len);
+        reply_pair_uint(reply, "len", common.len);
+    } else if (l->only_len) {
+        reply_int(reply, (int64_t)common.len);
+    } else {
+        reply_bulk(reply, common);
+    }
+    buf_free(&matches);
+}
+
+static void compare(struct lcs *l)
+{
+    l->words = l->b.len / 64 + 1;
+    const size_t size = (l->a.len + 1 + 256) * l->words * sizeof *l->rows;
+
+    if ((l->a.len + 1) * (l->b.len + 1) > CELLS_MAX) {
+        eval_refuse(l->call, OUTCOME_LCS_CELLS);
+    } else if (size <= REPLY_BYTES_FREE || eval_room(l->call, size)) {
+        eval_spend(l->call, size);
+        l->rows = mem_zero(l->a.mem, size);
+        fill(l);
+        answer(l);
+        mem_free(l->a.mem, l->rows, size);
+    }
+}
+
+void eval_lcs(const struct command_call *call)
+{
+    struct lcs l = {.call = call, .a = scratch_new(call), .b = scratch_new(call)};
+
+    if (string_read(call, call->args[1], &l.a) &&
+        string_read(call, call->args[2], &l.b) && options_read(&l))
+        compare(&l);
+    buf_free(&l.a);
+    buf_free(&l.b);
+}

@@ -76,5 +76,6 @@ typedef void elements_give(struct elements *e, struct reply *reply,
                            const struct element *element);
 void elements_scan(const struct command_call *call, enum item_type type,
                    elements_give *give, uint32_t each);
-/* HRANDFIELD and its like; NULL: names alone. */
-void elements_random(struct elements *e, elements_give *give);
+/* HRANDFIELD and its like: names alone, or by `give` after the option `with`, which may be NULL. */
+void elements_random(const struct command_call *call, enum item_type type,
+                     const char *with, elements_give *give);

@@ -276,7 +276,7 @@ bool eval_numkeys(const struct command_call *call, uint32_t at, uint32_t *n)
     if (!parse_i64(call->args[at], &keys) || keys < 1)
         o = OUTCOME_NUMKEYS_ZERO;
     else if (keys > (int64_t)(call->n_args - at - 1))
-        o = OUTCOME_NUMKEYS;
+        o = call->command->id == COMMAND_SINTERCARD ? OUTCOME_NUMKEYS : OUTCOME_SYNTAX;
     if (o != OUTCOME_NONE) {
         eval_refuse(call, o);
         return false;
@@ -288,16 +288,12 @@ bool eval_numkeys(const struct command_call *call, uint32_t at, uint32_t *n)
 bool eval_limit(const struct command_call *call, uint32_t at, uint64_t *most)
 {
     int64_t limit = 0;
-    enum outcome o = OUTCOME_NONE;
 
-    if (at < call->n_args &&
-        (at + 2 != call->n_args || !bytes_equal_nocase(call->args[at], "limit")))
-        o = OUTCOME_SYNTAX;
-    else if (at < call->n_args && (!parse_i64(call->args[at + 1], &limit) || limit < 0))
-        o = OUTCOME_LIMIT_BELOW;
-    if (o != OUTCOME_NONE) {
-        eval_refuse(call, o);
-        return false;
+    for (; at < call->n_args; at += 2) {
+        if (at + 1 == call->n_args || !bytes_equal_nocase(call->args[at], "limit"))
+            return eval_refused(call, OUTCOME_SYNTAX);
+        if (!parse_i64(call->args[at + 1], &limit) || limit < 0)
+            return eval_refused(call, OUTCOME_LIMIT_BELOW);
     }
     *most = limit > 0 ? (uint64_t)limit : UINT64_MAX;
     return true;

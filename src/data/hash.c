@@ -134,7 +134,7 @@ void eval_hdel(const struct command_call *call)
 /* The value if it is short enough to be a number; else nothing, which is none. */
 static struct bytes number_text(const struct element *element)
 {
-    return element->apart == 0 ? element->value : (struct bytes){NULL, 0};
+    return element->value.at != NULL ? element->value : (struct bytes){NULL, 0};
 }
 
 void eval_hincrby(const struct command_call *call)
@@ -197,16 +197,7 @@ static void give_field(struct elements *e, struct reply *reply,
 
 void eval_hrandfield(const struct command_call *call)
 {
-    struct elements e;
-    const bool with_values = call->n_args == 4;
-
-    if (with_values && !bytes_equal_nocase(call->args[3], "withvalues")) {
-        eval_refuse(call, OUTCOME_SYNTAX);
-        return;
-    }
-    if (!open_hash(&e, call)) return;
-    elements_random(&e, with_values ? give_field : NULL);
-    elements_close(&e);
+    elements_random(call, ITEM_HASH, "withvalues", give_field);
 }
 
 void eval_hscan(const struct command_call *call)

@@ -307,10 +307,14 @@ void eval_lmove(const struct command_call *call)
         return;
     }
     if (list_open(&target, call, 2)) { /* else it is refused before anything is done */
+        const int64_t deadline_ms = target.item.deadline_ms;
         elements_close(&target);
         list_take(&source, from_left, &value);
         check(list_open(&target, call, 2));
         list_push(&target, to_left, buf_bytes(&value));
+        /* A list of one element that is rotated was gone in between. */
+        if (target.item.deadline_ms != deadline_ms)
+            eval_key_deadline(call, target.key, deadline_ms);
         elements_close(&target);
         reply_bulk(call->reply, buf_bytes(&value));
     }
@@ -467,8 +471,8 @@ static enum outcome search_read(const struct command_call *call, struct search *
 
         if (i + 1 == call->n_args) return OUTCOME_SYNTAX;
         if (bytes_equal_nocase(word, "rank")) {
-            if (!parse_i64(call->args[i + 1], &s->rank) || s->rank == INT64_MIN)
-                return OUTCOME_NOT_INT;
+            if (!parse_i64(call->args[i + 1], &s->rank)) return OUTCOME_NOT_INT;
+            if (s->rank == INT64_MIN) return OUTCOME_RANGE_SIGNED;
             if (s->rank == 0) return OUTCOME_RANK_ZERO;
         } else if (bytes_equal_nocase(word, "count")) {
             s->many = true;

@@ -2,6 +2,7 @@
 /* HRANDFIELD, SRANDMEMBER, ZRANDMEMBER: elements drawn by their ranks, so each is as likely as the others. */
 #include "base/check.h"
 #include "base/hmap.h"
+#include "base/text.h"
 #include "data/elements.h"
 
 static bool element_at(const struct elements *e, uint64_t rank, struct tree_walk *w,
@@ -55,33 +56,49 @@ static void reply_drawn(struct elements *e, elements_give *give, uint64_t n, boo
     hmap_free(&drawn);
 }
 
-void elements_random(struct elements *e, elements_give *give)
+static void reply_one(struct elements *e)
 {
-    const struct command_call *call = e->call;
-    const uint64_t count = elements_count(e);
     struct tree_walk w;
     struct element element;
-    int64_t n;
 
-    if (give == NULL) give = reply_name;
-    if (call->n_args == 2) {
-        if (count == 0) {
-            reply_null(call->reply);
-            return;
-        }
-        check(element_at(e, prng_below(call->prng, count), &w, &element));
-        give(e, call->reply, &element);
-        tree_walk_end(&w);
-        return;
-    }
-    if (!eval_arg_i64(call, 2, &n)) return;
-    const int64_t most = give != reply_name ? INT64_MAX / 2 : INT64_MAX;
-    if (n < -most || n > most) {
-        eval_refuse(call, OUTCOME_RANGE);
-        return;
-    }
-    if (n >= 0)
-        reply_drawn(e, give, (uint64_t)n < count ? (uint64_t)n : count, false);
+    check(element_at(e, prng_below(e->call->prng, elements_count(e)), &w, &element));
+    reply_name(e, e->call->reply, &element);
+    tree_walk_end(&w);
+}
+
+static enum outcome count_read(const struct command_call *call, const char *with,
+                               int64_t *n)
+{
+    if (call->n_args == 2) return OUTCOME_NONE;
+    if (call->n_args > 3 && with == NULL) return OUTCOME_SYNTAX;
+    if (!parse_i64(call->args[2], n)) return OUTCOME_NOT_INT;
+    if (*n == INT64_MIN) return OUTCOME_RANGE_SIGNED;
+    if (call->n_args == 3) return OUTCOME_NONE;
+    if (call->n_args > 4 || !bytes_equal_nocase(call->args[3], with))
+        return OUTCOME_SYNTAX;
+    return *n < -INT64_MAX / 2 || *n > INT64_MAX / 2 ? OUTCOME_RANGE : OUTCOME_NONE;
+}
+
+void elements_random(const struct command_call *call, enum item_type type,
+                     const char *with, elements_give *give)
+{
+    struct elements e;
+    int64_t n = 0;
+    const enum outcome o = count_read(call, with, &n);
+
+    if (o != OUTCOME_NONE) eval_refuse(call, o);
+    if (o != OUTCOME_NONE || !elements_open(&e, call, call->args[1], type)) return;
+    const uint64_t count = elements_count(&e);
+    if (call->n_args < 4) give = reply_name;
+    if (call->n_args == 2 && count == 0)
+        reply_null(call->reply);
+    else if (call->n_args == 2)
+        reply_one(&e);
+    else if (n >= 0 || count == 0)
+        reply_drawn(&e, give, (uint64_t)n < count ? (uint64_t)n : count, false);
+    else if (-n > EVAL_ELEMENTS_MAX)
+        eval_refuse(call, OUTCOME_DRAWS_MANY);
     else
-        reply_drawn(e, give, count > 0 ? (uint64_t)-n : 0, true);
+        reply_drawn(&e, give, (uint64_t)-n, true);
+    elements_close(&e);
 }

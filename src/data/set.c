@@ -56,11 +56,7 @@ static void reply_member(struct elements *e, struct reply *reply,
 
 void eval_srandmember(const struct command_call *call)
 {
-    struct elements e;
-
-    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
-    elements_random(&e, NULL);
-    elements_close(&e);
+    elements_random(call, ITEM_SET, NULL, reply_member);
 }
 
 void eval_sscan(const struct command_call *call)

@@ -119,7 +119,7 @@ static void add(const struct command_call *call, unsigned flags, uint32_t first)
 
         check(zset_score_read(call->args[i], &score));
         const double by = score;
-        if ((flags & ADD_INCR) != 0 && found) score += old;
+        if ((flags & (ADD_INCR | ADD_NX)) == ADD_INCR && found) score += old;
         if (isnan(score)) {
             eval_refuse(call, OUTCOME_SCORE_NAN);
             elements_close(&e);
@@ -194,7 +194,7 @@ void eval_zrank(const struct command_call *call)
 
     if (call->n_args > 4 ||
         (with_score && !bytes_equal_nocase(call->args[3], "withscore"))) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse_name(call, call->n_args > 4 ? OUTCOME_ARITY : OUTCOME_SYNTAX);
         return;
     }
     if (!zset_open(&e, call)) return;
@@ -226,24 +226,21 @@ void eval_zrem(const struct command_call *call)
     elements_remove_all(call, ITEM_ZSET);
 }
 
+/* A score is text here, also in RESP3. */
+static void give_scanned(struct elements *e, struct reply *reply,
+                         const struct element *element)
+{
+    zset_give(e, &(struct reply){reply->out, 2}, element);
+}
+
 void eval_zscan(const struct command_call *call)
 {
-    elements_scan(call, ITEM_ZSET, zset_give, 2);
+    elements_scan(call, ITEM_ZSET, give_scanned, 2);
 }
 
 void eval_zrandmember(const struct command_call *call)
 {
-    const bool with_scores = call->n_args == 4;
-    struct elements e;
-
-    if (call->n_args > 4 ||
-        (with_scores && !bytes_equal_nocase(call->args[3], "withscores"))) {
-        eval_refuse(call, OUTCOME_SYNTAX);
-        return;
-    }
-    if (!zset_open(&e, call)) return;
-    elements_random(&e, with_scores ? zset_give : NULL);
-    elements_close(&e);
+    elements_random(call, ITEM_ZSET, "withscores", zset_give);
 }
 
 /* ---- ranges ---- */
@@ -254,11 +251,11 @@ static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
 {
     const bool open = text.len > 0 && text.at[0] == '(';
     uint8_t bytes[SCORE_BYTES];
-    double score;
+    long double score;
 
     if (open) text = (struct bytes){text.at + 1, text.len - 1};
-    if (!zset_score_read(text, &score)) return false;
-    score_store(bytes, score);
+    if (!number_parse(number_loose(text), &score)) return false;
+    score_store(bytes, (double)score);
     if (open != is_last) store_u64be(bytes, load_u64be(bytes) + 1);
     buf_put_u8(key, PART_SCORES);
     buf_put(key, bytes, sizeof bytes);
@@ -415,7 +412,7 @@ static enum outcome range_options(const struct command_call *call, uint32_t at,
     for (; at < call->n_args; at++) {
         const struct bytes word = call->args[at];
 
-        if (bytes_equal_nocase(word, "withscores") && !r->scores) {
+        if (bytes_equal_nocase(word, "withscores")) {
             r->scores = true;
         } else if (bytes_equal_nocase(word, "limit") && at + 2 < call->n_args) {
             if (!parse_i64(call->args[at + 1], &r->offset) ||
@@ -423,17 +420,17 @@ static enum outcome range_options(const struct command_call *call, uint32_t at,
                 return OUTCOME_NOT_INT;
             r->limited = true;
             at += 2;
-        } else if (plain && bytes_equal_nocase(word, "rev")) {
+        } else if (plain && !r->reverse && bytes_equal_nocase(word, "rev")) {
             r->reverse = true;
-        } else if (plain && bytes_equal_nocase(word, "byscore")) {
+        } else if (plain && r->by == BY_RANK && bytes_equal_nocase(word, "byscore")) {
             r->by = BY_SCORE;
-        } else if (plain && bytes_equal_nocase(word, "bylex")) {
+        } else if (plain && r->by == BY_RANK && bytes_equal_nocase(word, "bylex")) {
             r->by = BY_MEMBER;
         } else {
             return OUTCOME_SYNTAX;
         }
     }
-    if (r->limited && r->by == BY_RANK) return OUTCOME_LIMIT_WITH;
+    if (r->count != -1 && r->by == BY_RANK) return OUTCOME_LIMIT_WITH;
     return r->scores && r->by == BY_MEMBER ? OUTCOME_SCORES_WITH : OUTCOME_NONE;
 }
 
@@ -442,7 +439,7 @@ static void limit(const struct range *r, struct span *span)
     const uint64_t n = span->to - span->from;
     uint64_t skip = r->offset < 0 ? n : (uint64_t)r->offset;
 
-    if (!r->limited) return;
+    if (!r->limited || r->by == BY_RANK) return;
     if (skip > n) skip = n;
     const uint64_t left = n - skip;
     const uint64_t take = r->count < 0 || (uint64_t)r->count > left ? left

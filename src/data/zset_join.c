@@ -232,23 +232,25 @@ static enum outcome options_read(struct join *j, uint32_t at, bool stores)
     return OUTCOME_NONE;
 }
 
+/* "numkeys key [key ...]" from this argument on.  False: it is answered. */
+static bool keys_open(struct join *j, uint32_t at)
+{
+    const struct command_call *call = j->call;
+    int64_t n;
+
+    if (!eval_arg_i64(call, at, &n)) return false;
+    if (n >= 1 && n < call->n_args - at) return join_open(j, at + 1, (uint32_t)n);
+    eval_refuse_name(call, n < 1 ? OUTCOME_NO_INPUT : OUTCOME_SYNTAX);
+    return false;
+}
+
 static void run(const struct command_call *call, enum joining how, bool stores)
 {
     struct join j = {.call = call, .how = how};
     const uint32_t at = stores ? 2 : 1;
     struct buf all = scratch_new(call);
-    int64_t n_keys;
 
-    if (!eval_arg_i64(call, at, &n_keys)) return;
-    if (n_keys < 1) {
-        eval_refuse_name(call, OUTCOME_NO_INPUT);
-        return;
-    }
-    if (n_keys > (int64_t)(call->n_args - at - 1)) {
-        eval_refuse(call, OUTCOME_SYNTAX);
-        return;
-    }
-    if (!join_open(&j, at + 1, (uint32_t)n_keys)) return;
+    if (!keys_open(&j, at)) return;
     const enum outcome o = options_read(&j, at + 1 + j.n, stores);
     const uint64_t n = o == OUTCOME_NONE ? join_run(&j, UINT64_MAX, &all) : 0;
     join_close(&j);
@@ -280,11 +282,9 @@ void eval_zintercard(const struct command_call *call)
 {
     struct join j = {.call = call, .how = JOIN_INTER};
     uint64_t limit;
-    uint32_t n_keys;
 
-    if (!eval_numkeys(call, 1, &n_keys) || !eval_limit(call, 2 + n_keys, &limit)) return;
-    if (!join_open(&j, 2, n_keys)) return;
-    const uint64_t n = join_run(&j, limit, NULL);
+    if (!keys_open(&j, 1)) return;
+    if (eval_limit(call, 2 + j.n, &limit))
+        reply_int(call->reply, (int64_t)join_run(&j, limit, NULL));
     join_close(&j);
-    reply_int(call->reply, (int64_t)n);
 }

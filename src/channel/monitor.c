@@ -45,7 +45,7 @@ void monitor_show(struct server *s, const struct asker *c, const struct command 
 
     if ((command->flags & CF_ADMIN) != 0) return;
     buf_putf(&line, "+%lld.%03lld000 [%u %s]", (long long)(s->wall.ms / 1000),
-             (long long)(s->wall.ms % 1000), 0u, c->address);
+             (long long)(s->wall.ms % 1000), (unsigned)c->database, c->address);
     for (; i < n_args && line.len < LINE_BYTES; i++)
         put_word(&line, is_secret(command, args, i) ? BYTES_OF("(redacted)") : args[i]);
     if (i < n_args) buf_putf(&line, " \"... (%u more arguments)\"", n_args - i);

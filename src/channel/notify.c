@@ -35,7 +35,7 @@ void notify_shard(struct server *s, struct shard *shard)
 
     if (LIKELY(!shard_events(shard, &events))) return;
     const uint32_t flags = s->news.events.flags;
-    const unsigned database = 0;
+    const unsigned database = meta_group_database(&s->meta, shard_group(shard));
     struct buf by_key = buf_new(s->mem), by_name = buf_new(s->mem);
 
     buf_putf(&by_key, "__keyspace@%u__:", database);

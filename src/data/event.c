@@ -3,14 +3,19 @@
 
 #include <string.h>
 
+#include "data/elements.h"
+#include "data/stream_tree.h"
+
 /* The sum of a command's consecutive effects on one key. */
 struct change {
-    size_t key_at, key_len; /* in events.keys */
-    bool is_new;            /* there was no such key before, */
-    bool is_gone;           /* there is none now */
-    bool has_deadline;      /* by the last effect */
-    bool is_source;         /* the command's first argument names it */
-    bool is_whole;          /* a string was put: a further effect is another change */
+    size_t key_at, key_len;        /* in events.keys */
+    bool is_new;                   /* there was no such key before, */
+    bool is_gone;                  /* there is none now */
+    bool has_deadline;             /* by the last effect */
+    bool has_shrunk;               /* the last effect removed elements */
+    bool is_cut, has_new_consumer; /* of a stream */
+    bool is_source;                /* the command's first argument names it */
+    bool is_whole; /* a string was put: a further effect is another change */
 };
 
 struct row {
@@ -110,6 +115,20 @@ static void put(struct events *all, enum event_flag class, const char *name,
     buf_put_blob(&all->out, key);
 }
 
+/* The same effect makes a consumer and notes that it was seen. */
+static bool makes_consumer(const struct command_call *call, const struct effect *e)
+{
+    struct elements stream;
+    struct element element;
+
+    if (e->type != ITEM_STREAM || e->field.len == 0 || e->field.at[0] != PART_CONSUMERS)
+        return false;
+    if (!elements_open(&stream, call, e->key, ITEM_STREAM)) return false;
+    const bool known = tree_find(&stream.c.tree, e->field, &element);
+    elements_close(&stream);
+    return !known;
+}
+
 void event_effect(struct events *all, const struct effect *e)
 {
     if ((e->flags & EFFECT_EXPIRED) != 0) {
@@ -122,6 +141,10 @@ void event_effect(struct events *all, const struct effect *e)
 
     c->is_gone = e->kind == EFFECT_CLEAR;
     c->has_deadline = e->deadline_ms != 0;
+    c->has_shrunk = c->is_gone || e->kind == EFFECT_REMOVE;
+    c->is_cut |= e->kind == EFFECT_CUT;
+    if (id == COMMAND_XREADGROUP || id == COMMAND_XCLAIM || id == COMMAND_XAUTOCLAIM)
+        c->has_new_consumer |= makes_consumer(all->call, e);
     c->is_whole = e->kind == EFFECT_PUT && (id == COMMAND_MSET || id == COMMAND_MSETNX);
     if (e->kind == EFFECT_RENAME) change_of(all, e->value, true)->is_gone = false;
 }
@@ -242,6 +265,17 @@ static void element_moved(struct events *all, const struct row *row,
     tell(all, row->class, from_left ? "lpop" : "rpop", c);
 }
 
+static void appended(struct events *all, const struct row *row, const struct change *c)
+{
+    edited(all, row, c);
+    if (c->is_cut) put(all, row->class, "xtrim", key_of(all, c));
+}
+
+static void delivered(struct events *all, const struct row *row, const struct change *c)
+{
+    if (c->has_new_consumer) edited(all, row, c);
+}
+
 /* ---- a command ---- */
 
 static const struct row rows[COMMAND_END] = {
@@ -256,7 +290,7 @@ static bool is_announced_anyway(const struct command_call *call, size_t reply_at
     const enum command_id id = call->command->id;
     struct item item;
 
-    return (id == COMMAND_LTRIM || id == COMMAND_APPEND) &&
+    return (id == COMMAND_LTRIM || id == COMMAND_APPEND || id == COMMAND_PFMERGE) &&
            call->reply->out->at[reply_at] != '-' &&
            call->view->find(call->view->ctx, call->args[1], &item);
 }

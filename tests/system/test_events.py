@@ -1,11 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Keyspace events and MONITOR."""
+import itertools
+import random
 import re
 
 import pytest
 
+import test_bits as bits
 import test_collections as collections
 import test_differential as strings
+import test_streams as streams
 from cluster import Cluster, wait_until
 from wire import Conn, Error
 
@@ -58,10 +62,10 @@ def events_of(port, commands, letters="KEAn"):
     return zip(replies[::2], events)
 
 
-def compare(redis_port, server, commands, letters="KEAn"):
+def compare(redis_port, server, commands, letters="KEAn", settled=list):
     theirs, ours = (events_of(port, commands, letters) for port in (redis_port, server.port))
     for number, (cmd, (reply, a), (_, b)) in enumerate(zip(commands, theirs, ours)):
-        assert a == b, f"{cmd}, number {number}, answered {reply!r}"
+        assert settled(a) == settled(b), f"{cmd}, number {number}, answered {reply!r}"
 
 
 def texts(d, k):
@@ -83,12 +87,43 @@ def test_random_commands_have_the_events_of_redis(one, redis_port, kind, n):
     compare(redis_port, one[0], commands)
 
 
+@pytest.mark.parametrize("kind", [bits.bits, bits.long_bits, bits.sketches, bits.places,
+                                  bits.sorts])
+def test_so_have_bits_places_and_sort(one, redis_port, kind):
+    """Without OVERFLOW FAIL, by which Redis lengthens a string unannounced."""
+    commands = itertools.islice(kind(random.Random(1), collections.KEYS[:4]), 300)
+    compare(redis_port, one[0], [cmd for cmd in commands if "FAIL" not in cmd])
+
+
+def test_so_have_streams(one, redis_port):
+    """Redis 7.0 makes consumers at other times than 7.2."""
+    d = streams.Draw(1, 8)
+    with Conn(redis_port) as c:
+        old = streams.is_old(c)
+    compare(redis_port, one[0], [d.command() for _ in range(2000)],
+            settled=lambda events: [e for e in events if not (old and b"consumer" in e[0] + e[1])])
+
+
+def test_a_pop_that_has_waited_is_heard_once(modes):
+    with listen(modes[0].conn()) as listener, modes[1].conn() as c:
+        c.send("BLMOVE", "jobs", "taken", "LEFT", "RIGHT", 0)
+        wait_until(lambda: int(modes[1].info()["blocked_clients"]) == 1)
+        modes[2].ask("LPUSH", "jobs", 1)
+        assert c.read() == b"1" and c("DEL", "taken") == 1
+        assert hear(listener, 5) == ["lpush jobs", "rpush taken", "lpop jobs", "del jobs",
+                                     "del taken"]
+
+
 def test_so_have_misses_scripts_and_large_values(one, redis_port):
     large = "x" * 600000
     compare(redis_port, one[0], [
         ("GET", "a"), ("MGET", "a", "b"), ("HGET", "a", "f"), ("EXISTS", "a"), ("TTL", "a"),
         ("SETEX", "a", 1000, large), ("SET", "a", large, "KEEPTTL"), ("RENAME", "a", ""),
         ("MSET", "a", large, "b", large), ("SADD", "s", 1), ("SPOP", "s"),
+        ("XGROUP", "CREATE", "x", "g", 0, "MKSTREAM"), ("XADD", "x", 1, "f", 1),
+        ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "x", ">"), ("XCLAIM", "x", "g", "c", 0, 1),
+        ("XGROUP", "DELCONSUMER", "x", "g", "c"), ("ZADD", "z", 1, "a", 2, "b"),
+        ("BZMPOP", 0, 1, "z", "MAX", "COUNT", 1), ("BZPOPMIN", "z", 0),
         ("EVAL", "redis.call('DEL', 'a') redis.call('LPUSH', 'a', 1) redis.call('GET', 'c') "
          "redis.call('INCR', 'a')", 0)], "KEAnm")
 

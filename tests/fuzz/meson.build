@@ -1,6 +1,7 @@
 # One line a target: its name, and its files.  Corpora lie in corpus/<name>/.
 fuzz_targets = [
     ['causal', 'causal_fuzz.c'],
+    ['commands', 'commands_fuzz.c'],
     ['config',
         ['config_fuzz.c', '../../src/host/config.c', '../../src/host/plain.c']],
     ['context', 'context_fuzz.c'],

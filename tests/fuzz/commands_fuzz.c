@@ -1,0 +1,111 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Any command on keys, on a real store whose keys have all types: it gives exactly one reply, a command that is
+ * refused or only reads emits nothing, and no memory is left behind.
+ *
+ * Two bytes choose a command, one how many arguments it gets, and one each of these: a word of the command's own
+ * synopsis, or one that is often wrong. */
+#include <stdint.h>
+
+#include "data/command.h"
+#include "mem_test_alloc.h"
+#include "store/workbench.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+enum { WORDS_MAX = 128, COMMANDS_MAX = 24, KEYS = 8, MEMORY_BYTES = 4 << 20 };
+
+/* The keys come first.  A tilde stands for a long value: three of them make pages. */
+static const char usual[] =
+    "text hash set zset list stream hll none a b c ~ ~~ 0 1 2 3 -1 -2 7 100 -100 1.5 "
+    "1e308 inf -inf nan "
+    "9223372036854775807 -9223372036854775808 4611686018427387904 4294967296 (1 [a (b - "
+    "+ * $ > # "
+    "1-1 2-* 18446744073709551615-18446744073709551615 i8 u63 i64 #3 km";
+static const char *const beginning[] = {
+    "SET text 12",
+    "HSET hash a 1 b ~ c ~ 1 ~ 2 ~~",
+    "SADD set a b 1 ~ ~~",
+    "ZADD zset 1 a 2 b inf c 3 ~ 3 ~~",
+    "RPUSH list a ~ 1 ~ b ~ ~~",
+    "XADD stream 1-1 a ~",
+    "XADD stream 2 a ~ b ~~",
+    "XGROUP CREATE stream a 0",
+    "XREADGROUP GROUP a b COUNT 1 STREAMS stream >",
+    "PFADD hll a b",
+};
+
+static uint32_t split(const char *text, const char *between, struct bytes out[WORDS_MAX])
+{
+    static const uint8_t filler[1800];
+    uint32_t n = 0;
+
+    for (; *(text += strspn(text, between)) != 0 && n < WORDS_MAX; n++) {
+        const size_t len = strcspn(text, between);
+        out[n] = (struct bytes){(const uint8_t *)text, len};
+        if (*text == '~' && between[1] == 0)
+            out[n] = (struct bytes){filler, len * sizeof filler / 2};
+        text += len;
+    }
+    return n;
+}
+
+static void run(struct workbench *w, const struct bytes *args, uint32_t n,
+                struct reply *reply)
+{
+    const struct command *container, *c = command_find(args, n, &container);
+    const uint64_t effects = workbench_effects(w);
+    struct bytes whole;
+
+    if (c == NULL || !command_arity_ok(c, n)) return;
+    reply->out->len = 0;
+    workbench_run(w, c, args, n, reply);
+    struct cursor in = cursor_of(buf_bytes(reply->out));
+    check(reply_read_whole(&in, &whole) && cursor_left(&in) == 0);
+    if (whole.at[0] == '-' || (c->flags & CF_WRITE) == 0)
+        check(workbench_effects(w) == effects);
+}
+
+static uint32_t draw(struct cursor *in, const struct command *c, struct bytes *args)
+{
+    struct bytes words[WORDS_MAX], own[WORDS_MAX];
+    const uint32_t n_words = split(usual, " ", words),
+                   n_own = split(c->arguments, " []<>|.", own);
+    uint32_t n = split(c->name, "|", args);
+    uint8_t more, byte;
+
+    if (!get_u8(in, &more)) return n;
+    const uint32_t end = c->arity > 0 ? (uint32_t)c->arity
+                                      : (uint32_t)-c->arity + more % 8;
+    for (; n < end && get_u8(in, &byte); n++) {
+        if (n == (uint32_t)c->first_key)
+            args[n] = words[byte % KEYS];
+        else
+            args[n] = byte >= 192 && n_own > 0 ? own[byte % n_own]
+                                               : words[byte % n_words];
+    }
+    return n;
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct mem mem = mem_for_test();
+    struct workbench *w = workbench_new(&mem, (struct wall){1000});
+    struct cursor in = cursor_of((struct bytes){data, size});
+    struct buf out = buf_new(&mem);
+    struct reply reply = {&out, size % 2 == 0 ? 2 : 3};
+    struct bytes args[WORDS_MAX];
+    uint16_t id;
+
+    mem.limit = MEMORY_BYTES;
+    for (size_t i = 0; i < sizeof beginning / sizeof *beginning; i++)
+        run(w, args, split(beginning[i], " ", args), &reply);
+    for (uint32_t i = 0; i < COMMANDS_MAX && get_u16(&in, &id); i++) {
+        const struct command *c = command_row(
+            (enum command_id)(1 + id % (COMMAND_MULTI - 1)));
+        if ((c->flags & CF_SHARD) != 0) run(w, args, draw(&in, c, args), &reply);
+    }
+    buf_free(&out);
+    workbench_free(w);
+    check(mem.used == 0);
+    return 0;
+}

@@ -11,7 +11,6 @@ enum {
     PLACE_MAX =
         4096, /* bytes; so many elements were put in between, that all get new numbers */
 };
-static const struct bytes nothing = {NULL, 0};
 
 /* ---- places ---- */
 
@@ -28,8 +27,7 @@ static void put_end(const struct elements *e, bool left, struct buf *out)
     struct element element;
     uint64_t number = PART_MIDDLE;
 
-    tree_seek(&w, &e->c.tree,
-              left ? nothing : (struct bytes){(const uint8_t *)"\xff", 1});
+    tree_seek_rank(&w, &e->c.tree, left ? 0 : elements_count(e));
     if (left ? tree_next(&w, &element) : tree_before(&w, &element))
         number = left ? number_of(element.key) - 1 : number_of(element.key) + 1;
     tree_walk_end(&w);
@@ -251,8 +249,11 @@ bool list_take(struct elements *e, bool left, struct buf *value)
     const uint64_t rank = left ? 0 : count - 1;
     element_at(e, rank, &w, &element);
     elements_read(e, &element, value);
+    if (count > 1)
+        elements_remove_key(e, element.key); /* a cut would look for both its ends */
+    else
+        elements_cut(e, 0, 1);
     tree_walk_end(&w);
-    elements_cut(e, rank, rank + 1);
     return true;
 }
 

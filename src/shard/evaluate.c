@@ -587,12 +587,22 @@ static bool reaches_keys(const struct shard_request *q)
     return false;
 }
 
+/* It takes a few elements of one collection, and is never taken back. */
+static bool is_on_elements(const struct shard_request *q)
+{
+    return !q->exec && q->n_commands == 1 && command_is_of_collections(q->commands[0]) &&
+           (q->commands[0]->flags & (CF_FAST | CF_BLOCKING)) == CF_FAST;
+}
+
 /* The plain requests of a turn share one entry at a site, which all sites take in for less than one of each.
  * But an entry has one dot, and clients tell versions by their dots; who watches keys tells changes
- * by entries; and what a script did may have to be taken back alone. */
+ * by entries; and what a script did may have to be taken back alone.
+ *
+ * Elsewhere requests on elements do, since an entry stages each page once. */
 static bool may_share(struct shard *s, const struct shard_request *q)
 {
-    if (s->site == NULL || q->lent != NULL || q->n_watches > 0) return false;
+    if (q->lent != NULL || q->n_watches > 0) return false;
+    if (s->site == NULL) return is_on_elements(q);
     return !reaches_keys(q) && lock_fences(s, q) == OUTCOME_NONE &&
            (!site_names_versions(q) || s->config.bugs.one_dot);
 }
@@ -600,16 +610,16 @@ static bool may_share(struct shard *s, const struct shard_request *q)
 static void run_shared(struct shard *s, const struct shard_request *q,
                        struct reply *reply, struct shard_gate *gate, bool may_write_now)
 {
-    if (s->open && s->site->now.ms == q->now.ms)
+    if (s->open && (s->site == NULL || s->site->now.ms == q->now.ms))
         s->seen.v = s->saw.v = 0;
     else
         evaluation_begin(s, q->now);
 
     const size_t before = s->entry.len;
     news_begin(s);
-    s->site->stands = true;
+    if (s->site != NULL) s->site->stands = true;
     (void)run_commands(s, q, reply, may_write_now);
-    s->site->stands = false;
+    if (s->site != NULL) s->site->stands = false;
     *gate = (struct shard_gate){.term = s->lead_term};
     const bool wrote = s->entry.len != before || s->entry_block != NULL;
     if (UNLIKELY(s->events != NULL)) news_hold(s, wrote);

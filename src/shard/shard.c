@@ -391,12 +391,14 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
     struct cursor in = entry_effects(entry->payload, NULL);
     struct effect e;
     enum effect_result got;
+    bool stages = false; /* elements are committed together: each page once */
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
         e.block = entry->block;
         if (s->config.bug_expires_alone && !staged && e.deadline_ms != 0 &&
             e.deadline_ms < s->wall.ms)
             continue;
-        if (!staged) store_apply(s->store, entry->index, &e);
+        stages |= !staged && e.field.len > 0;
+        if (!staged) (stages ? store_stage : store_apply)(s->store, entry->index, &e);
         if (!staged) close_note(s, &e);
         if (!staged) txn_note(s, entry->index, &e, true);
         if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)
@@ -405,6 +407,7 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
     /* The log checks by sum and by term; an entry that does not decode was written by a
      * build that this one can't follow, and guessing would make the replicas differ. */
     check(got == EFFECT_END);
+    if (stages) store_commit(s->store, entry->index);
 }
 
 /* The processor fetches what an entry will change while those before it are applied. */

@@ -5,8 +5,19 @@
 #include "base/hash.h"
 #include "data/chunks.h"
 #include "data/stream_tree.h"
+#include "data/timed.h"
 
-enum { HAS_BOTH = 1, HAS_HEAD = 2 };
+enum { HAS_BOTH = 1, HAS_HEAD = 2, HAS_TIMED = 3 };
+
+static bool get_timed(struct cursor *in, struct timed *t)
+{
+    uint64_t count, first, end;
+
+    if (!get_varint(in, &count) || !get_varint(in, &first) || !get_varint(in, &end))
+        return false;
+    *t = (struct timed){count, (int64_t)first, (int64_t)end};
+    return count > 0 && first > 0 && first <= TIMED_MS_MAX && end <= TIMED_MS_MAX;
+}
 
 static bool head_decode(struct cursor *in, struct collection *c)
 {
@@ -18,7 +29,8 @@ static bool head_decode(struct cursor *in, struct collection *c)
     c->id.nth = (uint32_t)nth;
     c->both = flags == HAS_BOTH;
     if (flags == HAS_HEAD && !get_blob(in, &c->head)) return false;
-    return nth <= UINT32_MAX && flags <= HAS_HEAD;
+    if (flags == HAS_TIMED && !get_timed(in, &c->timed)) return false;
+    return nth <= UINT32_MAX && flags <= HAS_TIMED;
 }
 
 bool collection_open(struct collection *c, struct bytes value,
@@ -44,6 +56,16 @@ bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages)
     return true;
 }
 
+bool collection_timed(struct bytes value, struct timed *out)
+{
+    struct cursor in = cursor_of(value);
+    uint64_t entry, nth;
+    uint8_t flags;
+
+    return get_varint(&in, &entry) && get_varint(&in, &nth) && get_u8(&in, &flags) &&
+           flags == HAS_TIMED && get_timed(&in, out);
+}
+
 bool collection_is_sound(struct bytes value)
 {
     struct cursor in = cursor_of(value);
@@ -56,8 +78,15 @@ void collection_encode(const struct collection *c, struct buf *out)
 {
     buf_put_varint(out, c->id.entry);
     buf_put_varint(out, c->id.nth);
-    buf_put_u8(out, c->head.len > 0 ? HAS_HEAD : c->both);
+    buf_put_u8(out, c->head.len > 0      ? HAS_HEAD
+                    : c->timed.count > 0 ? HAS_TIMED
+                                         : c->both);
     if (c->head.len > 0) buf_put_blob(out, c->head);
+    if (c->timed.count > 0) {
+        buf_put_varint(out, c->timed.count);
+        buf_put_varint(out, (uint64_t)c->timed.first_ms);
+        buf_put_varint(out, (uint64_t)c->timed.end_ms);
+    }
     tree_encode(&c->tree, out);
 }
 
@@ -69,7 +98,8 @@ void collection_close(struct collection *c)
 
 uint64_t collection_count(const struct collection *c, enum item_type type)
 {
-    return type == ITEM_ZSET && c->both ? c->tree.count / 2 : c->tree.count;
+    return type == ITEM_ZSET && c->both ? c->tree.count / 2
+                                        : c->tree.count - 2 * c->timed.count;
 }
 
 /* ---- keys of elements ---- */
@@ -163,6 +193,8 @@ bool collection_takes(const struct effect *e)
     switch (e->field.at[0]) {
     case PART_FIELDS: return (!is_typed || e->type != ITEM_LIST) && is_field(e->field);
     case PART_LIST: return !is_typed || e->type == ITEM_LIST;
+    case PART_TIMES:
+    case PART_DUE: return timed_takes(e);
     case PART_SCORES: return e->kind == EFFECT_CUT;
     default: return false;
     }
@@ -283,6 +315,10 @@ void collection_apply(struct collection *c, enum item_type type, const struct ef
 
     if (type == ITEM_STREAM) {
         stream_apply(c, e);
+        return;
+    }
+    if (UNLIKELY(c->timed.count > 0 || part_is_timed(e->field.at[0]))) {
+        timed_apply(c, e);
         return;
     }
     switch ((int)e->kind) {

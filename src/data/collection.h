@@ -10,10 +10,11 @@
  *                                                           small one the members are looked through
  *   list         LIST     position                          element
  *   stream       GROUPS to ENTRIES: see stream_tree.h
+ *   hash         TIMES, DUE: see timed.h
  *   long string  CHUNKS   offset                            bytes (chunks.h)
  *
  *   An item's value: varint entry, varint nth (struct tree_id), u8 1 if both parts of a sorted set are
- *   there, or 2 and a stream's head as a blob, then the tree.
+ *   there, or 2 and a stream's head as a blob, or 3 and struct timed as varints, then the tree.
  *   A name's place is that of its hash, so that a cursor of HSCAN can tell it.
  *
  * What a command did to elements travels as effects on them (effect.h): PUT, REMOVE and CUT with the
@@ -39,6 +40,8 @@ enum part {
     PART_PENDING,
     PART_OWNED,
     PART_ENTRIES,
+    PART_TIMES = 16,
+    PART_DUE,
     PART_CHUNKS = 32,
 };
 enum { PART_HASH_BYTES = 4, PART_NAME_AT = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
@@ -50,9 +53,16 @@ static inline bool part_is_of_stream(uint8_t part)
     return part >= PART_HEAD && part <= PART_ENTRIES;
 }
 
+struct timed { /* the fields of a hash that have deadlines */
+    uint64_t count;
+    int64_t first_ms;
+    int64_t end_ms; /* the last one, if all fields have one; else 0 */
+};
+
 struct collection {
     struct tree_id id;
     struct tree tree;
+    struct timed timed;
     bool both;           /* parts of a sorted set */
     struct bytes head;   /* of a stream */
     struct buf own_head; /* where it lies once it was changed */
@@ -63,6 +73,8 @@ MUST_USE bool collection_open(struct collection *c, struct bytes value,
                               const struct tree_pages *pages, struct mem *mem);
 /* The id alone; false: `value` is none. */
 MUST_USE bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages);
+/* Likewise; false: no field has a deadline. */
+bool collection_timed(struct bytes value, struct timed *out);
 /* `type` is the key's: of a REMOVE or CUT it does not travel. */
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
 /* Of a member, by its key in FIELDS. */

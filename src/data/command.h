@@ -208,5 +208,6 @@ void command_run(const struct command_call *call);
 struct scripts *command_scripts(struct mem *mem);
 
 /* For a sweep: emits the expiry of `key` if its deadline is due at `now`.  As in Redis a
- * deadline is due from the millisecond after it on; in its own the key lives. */
-bool command_expire(const struct view *view, struct bytes key, struct wall now);
+ * deadline is due from the millisecond after it on; in its own the key lives.  Likewise of some of
+ * its fields.  How many keys or fields have gone. */
+uint32_t command_expire(const struct view *view, struct bytes key, struct wall now);

@@ -22,6 +22,14 @@ static void open_now(struct elements *e)
                                                          : (struct bytes){NULL, 0};
 
     check(collection_open(&e->c, value, &e->pages, e->call->reply->out->mem));
+    e->past = timed_count_past(&e->c, e->call->now);
+}
+
+static void open_again(struct elements *e)
+{
+    collection_close(&e->c);
+    eval_key_find(e->call, e->key, &e->item);
+    open_now(e);
 }
 
 /* Of what is written: names stand in the keys of elements, and each element has to fit into a DUMP. */
@@ -56,6 +64,10 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
     e->pages = (struct tree_pages){.find = find_page, .ctx = e};
     e->field = scratch_new(call);
     open_now(e);
+    if (UNLIKELY(e->past > 0) && call->may_write) {
+        timed_emit_cut(call->view, key, call->now);
+        open_again(e);
+    }
     return true;
 }
 
@@ -67,7 +79,14 @@ void elements_close(struct elements *e)
 
 uint64_t elements_count(const struct elements *e)
 {
-    return collection_count(&e->c, e->type);
+    return collection_count(&e->c, e->type) - e->past;
+}
+
+bool elements_is_past(const struct elements *e, struct bytes key)
+{
+    if (LIKELY(e->past == 0)) return false;
+    const int64_t ms = timed_deadline_ms(&e->c, key);
+    return ms != 0 && ms < e->call->now.ms;
 }
 
 /* ---- changes ---- */
@@ -77,9 +96,7 @@ static void emit(struct elements *e, const struct effect *effect)
     const struct view *view = e->call->view;
 
     view->emit(view->ctx, effect);
-    collection_close(&e->c);
-    eval_key_find(e->call, e->key, &e->item);
-    open_now(e);
+    open_again(e);
 }
 
 static struct bytes field_of(struct elements *e, struct bytes name)
@@ -91,7 +108,9 @@ static struct bytes field_of(struct elements *e, struct bytes name)
 
 bool elements_find(struct elements *e, struct bytes name, struct element *out)
 {
-    return tree_find(&e->c.tree, field_of(e, name), out);
+    const struct bytes key = field_of(e, name);
+
+    return !elements_is_past(e, key) && tree_find(&e->c.tree, key, out);
 }
 
 bool elements_score(struct elements *e, struct bytes name, double *score)
@@ -121,7 +140,10 @@ void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64
                   double part)
 {
     if (LIKELY(!e->call->many_write) || !isfinite(part)) {
+        const int64_t deadline_ms = elements_deadline_ms(e, name);
         elements_put(e, name, sum);
+        if (deadline_ms != 0 && deadline_ms >= e->call->now.ms)
+            elements_put_deadline(e, name, deadline_ms);
         return;
     }
     emit(e, &(struct effect){.kind = EFFECT_ADD,
@@ -137,6 +159,25 @@ void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64
 void elements_remove_key(struct elements *e, struct bytes key)
 {
     emit(e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = key});
+}
+
+int64_t elements_deadline_ms(struct elements *e, struct bytes name)
+{
+    return e->c.timed.count == 0 ? 0 : timed_deadline_ms(&e->c, field_of(e, name));
+}
+
+void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadline_ms)
+{
+    struct buf key = scratch_new(e->call);
+    uint8_t value[TIMED_BYTES];
+
+    timed_put_key(&key, field_of(e, name));
+    store_u64be(value, (uint64_t)deadline_ms);
+    if (deadline_ms != 0)
+        elements_put_key(e, buf_bytes(&key), (struct bytes){value, sizeof value});
+    else
+        elements_remove_key(e, buf_bytes(&key));
+    buf_free(&key);
 }
 
 static void clear(struct elements *e)
@@ -231,7 +272,9 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
     }
     if (!elements_open(&source, call, from, type)) return;
     tree_seek(&w, &source.c.tree, (struct bytes){NULL, 0});
-    for (uint64_t n = elements_count(&source); n > 0 && tree_next(&w, &element); n--) {
+    /* Deadlines lie behind the fields, and those that have passed go along. */
+    uint64_t n = collection_count(&source.c, type) + source.c.timed.count;
+    for (; n > 0 && tree_next(&w, &element); n--) {
         struct buf *out = &source.field;
         out->len = 0;
         if (element.key.at[0] == PART_SCORES) {
@@ -307,25 +350,31 @@ enum { SCAN_COUNT = 10 };
 struct scan_options {
     uint64_t count;
     struct bytes pattern;
-    bool matching;
+    bool matching, names_only;
 };
 
 static bool options_read(const struct command_call *call, struct scan_options *o)
 {
-    for (uint32_t i = 3; i < call->n_args; i += 2) {
+    for (uint32_t i = 3; i < call->n_args; i++) {
         const bool has_value = i + 1 < call->n_args;
+        enum outcome wrong = OUTCOME_NONE;
         int64_t count;
 
         if (has_value && bytes_equal_nocase(call->args[i], "match")) {
-            o->pattern = call->args[i + 1];
+            o->pattern = call->args[++i];
             o->matching = !bytes_equal(o->pattern, BYTES_OF("*"));
         } else if (has_value && bytes_equal_nocase(call->args[i], "count")) {
-            if (!eval_arg_i64(call, i + 1, &count)) return false;
+            if (!eval_arg_i64(call, ++i, &count)) return false;
+            if (count < 1) wrong = OUTCOME_SYNTAX;
             o->count = (uint64_t)count;
+        } else if (bytes_equal_nocase(call->args[i], "novalues")) {
+            if (call->command->id != COMMAND_HSCAN) wrong = OUTCOME_NOVALUES;
+            o->names_only = true;
+        } else {
+            wrong = OUTCOME_SYNTAX;
         }
-        if (!has_value || (!bytes_equal_nocase(call->args[i], "match") &&
-                           (!bytes_equal_nocase(call->args[i], "count") || count < 1))) {
-            eval_refuse(call, OUTCOME_SYNTAX);
+        if (wrong != OUTCOME_NONE) {
+            eval_refuse(call, wrong);
             return false;
         }
     }
@@ -359,15 +408,19 @@ static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32
     if (e->item.type != ITEM_NONE && !options_read(call, &o)) return;
     put_start(e, cursor, &from);
     tree_seek(&w, &e->c.tree, buf_bytes(&from));
-    bool more = tree_next(&w, &element);
-    for (; more; more = tree_next(&w, &element)) {
+    bool more;
+    while ((more = tree_next(&w, &element) && !part_is_timed(element.key.at[0]))) {
         const uint64_t after = load_u32be(element.key.at + 1) + UINT64_C(1);
         if (!whole && looked >= o.count && after != next) break;
         looked++;
         next = after;
         if (o.matching && !glob_match(o.pattern, part_member(element.key))) continue;
-        give(e, &found, &element);
-        n_found += each;
+        if (elements_is_past(e, element.key)) continue;
+        if (o.names_only)
+            reply_bulk(&found, part_member(element.key));
+        else
+            give(e, &found, &element);
+        n_found += o.names_only ? 1 : each;
     }
     tree_walk_end(&w);
 

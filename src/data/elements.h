@@ -13,6 +13,7 @@
 
 #include "data/collection.h"
 #include "data/eval.h"
+#include "data/timed.h"
 
 enum { NAME_MAX = KEY_MAX - 16 }; /* of a field or member */
 #define ELEMENT_MAX (VALUE_MAX - (1 << 20))
@@ -24,6 +25,8 @@ struct elements {
     struct item
         item; /* of the key; ITEM_NONE: there is none, which reads as no elements */
     struct collection c;
+    uint64_t
+        past; /* fields that have expired and are there yet; no find or count shows them */
     struct tree_pages pages;
     struct buf field; /* the key of the element at hand */
 };
@@ -44,6 +47,12 @@ void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64
                   double part);
 /* False: there was none.  The last one takes the key along. */
 bool elements_remove(struct elements *e, struct bytes name);
+
+/* Of a field that is there; 0: none.  elements_put() takes it away, elements_add() does not. */
+int64_t elements_deadline_ms(struct elements *e, struct bytes name);
+void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadline_ms);
+/* For a walk over a hash, by an element's key. */
+bool elements_is_past(const struct elements *e, struct bytes key);
 
 /* HDEL, SREM, ZREM; HLEN, SCARD, ZCARD, LLEN. */
 void elements_remove_all(const struct command_call *call, enum item_type type);

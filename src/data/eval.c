@@ -5,24 +5,24 @@
 #include "base/text.h"
 #include "data/edit.h"
 #include "data/event.h"
-
-/* As Redis: in the millisecond of its deadline a key still lives. */
-static bool deadline_passed(int64_t deadline_ms, struct wall now)
-{
-    return deadline_ms != 0 && now.ms > deadline_ms;
-}
+#include "data/timed.h"
 
 static uint8_t clear_flags(enum item_type type)
 {
     return item_has_fields(type) ? EFFECT_ELEMENTS : 0;
 }
 
-static void emit_expiry(const struct view *view, struct bytes key, enum item_type type)
+static void emit_expiry(const struct view *view, struct bytes key,
+                        const struct item *item, struct wall now)
 {
-    const uint8_t flags = EFFECT_EXPIRED | clear_flags(type);
+    const struct effect e = {
+        .kind = EFFECT_CLEAR,
+        .flags = EFFECT_EXPIRED | clear_flags(item->type),
+        .key = key,
+        .by_fields = item->deadline_ms == 0 || item->deadline_ms >= now.ms,
+    };
 
-    view->emit(view->ctx,
-               &(struct effect){.kind = EFFECT_CLEAR, .flags = flags, .key = key});
+    view->emit(view->ctx, &e);
 }
 
 bool eval_key_find(const struct command_call *call, struct bytes key, struct item *out)
@@ -30,22 +30,34 @@ bool eval_key_find(const struct command_call *call, struct bytes key, struct ite
     const struct view *view = call->view;
 
     if (LIKELY(view->find(view->ctx, key, out))) {
-        if (LIKELY(!deadline_passed(out->deadline_ms, call->now))) return true;
-        if (call->may_write) emit_expiry(view, key, out->type);
+        if (LIKELY(!item_is_over(out, call->now))) return true;
+        if (call->may_write) emit_expiry(view, key, out, call->now);
     }
     if (UNLIKELY(call->events != NULL)) event_miss(call, key);
     *out = (struct item){0};
     return false;
 }
 
-bool command_expire(const struct view *view, struct bytes key, struct wall now)
+static uint64_t count_timed(const struct item *hash)
+{
+    struct timed t;
+
+    return collection_timed(hash->value, &t) ? t.count : 0;
+}
+
+uint32_t command_expire(const struct view *view, struct bytes key, struct wall now)
 {
     struct item item;
 
-    if (!view->find(view->ctx, key, &item)) return false;
-    if (!deadline_passed(item.deadline_ms, now)) return false;
-    emit_expiry(view, key, item.type);
-    return true;
+    if (!view->find(view->ctx, key, &item) || !item_is_due(&item, now)) return 0;
+    if (item_is_over(&item, now)) {
+        emit_expiry(view, key, &item, now);
+        return 1;
+    }
+    const uint64_t before = count_timed(&item);
+    timed_emit_cut(view, key, now);
+    check(view->find(view->ctx, key, &item));
+    return (uint32_t)(before - count_timed(&item));
 }
 
 const char *eval_type_name(enum item_type type)

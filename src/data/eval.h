@@ -48,6 +48,9 @@ void eval_key_clear(const struct command_call *call, struct bytes key,
                     enum item_type type); /* that it has */
 void eval_key_deadline(const struct command_call *call, struct bytes key,
                        int64_t deadline_ms);
+/* NX, XX, GT or LT as a flag, 0 of any other word; and whether a deadline may replace the one of now. */
+unsigned eval_expire_condition(struct bytes word);
+bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms);
 
 void eval_refuse(const struct command_call *call, enum outcome o);
 /* The same, for a function whose false means that it has answered. */

@@ -131,6 +131,11 @@ static bool makes_consumer(const struct command_call *call, const struct effect 
 
 void event_effect(struct events *all, const struct effect *e)
 {
+    if (e->by_fields) {
+        put(all, EVENT_HASH, "hexpired", e->key);
+        if (e->kind == EFFECT_CLEAR) put(all, EVENT_GENERIC, "del", e->key);
+        return;
+    }
     if ((e->flags & EFFECT_EXPIRED) != 0) {
         put(all, EVENT_EXPIRED, "expired", e->key);
         return;
@@ -195,6 +200,13 @@ static void timed(struct events *all, const struct row *row, const struct change
     const char *name = c->has_deadline ? row->name : "persist";
 
     put(all, row->class, c->is_gone ? "del" : name, key_of(all, c));
+}
+
+/* A deadline that has passed deletes the fields. */
+static void fields_timed(struct events *all, const struct row *row,
+                         const struct change *c)
+{
+    tell(all, row->class, c->has_shrunk ? "hdel" : row->name, c);
 }
 
 static void assigned(struct events *all, const struct row *row, const struct change *c)

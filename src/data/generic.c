@@ -54,24 +54,25 @@ static void refuse_option(const struct command_call *call, struct bytes word)
     reply_errorf(call->reply, outcome_row(OUTCOME_OPTION)->text, text);
 }
 
+unsigned eval_expire_condition(struct bytes word)
+{
+    if (bytes_equal_nocase(word, "nx")) return IF_NONE;
+    if (bytes_equal_nocase(word, "xx")) return IF_SET;
+    if (bytes_equal_nocase(word, "gt")) return IF_LATER;
+    return bytes_equal_nocase(word, "lt") ? IF_EARLIER : 0;
+}
+
 static bool expire_flags_read(const struct command_call *call, unsigned *flags)
 {
     *flags = 0;
     for (uint32_t i = 3; i < call->n_args; i++) {
-        const struct bytes word = call->args[i];
+        const unsigned condition = eval_expire_condition(call->args[i]);
 
-        if (bytes_equal_nocase(word, "nx")) {
-            *flags |= IF_NONE;
-        } else if (bytes_equal_nocase(word, "xx")) {
-            *flags |= IF_SET;
-        } else if (bytes_equal_nocase(word, "gt")) {
-            *flags |= IF_LATER;
-        } else if (bytes_equal_nocase(word, "lt")) {
-            *flags |= IF_EARLIER;
-        } else {
-            refuse_option(call, word);
+        if (condition == 0) {
+            refuse_option(call, call->args[i]);
             return false;
         }
+        *flags |= condition;
     }
     if ((*flags & IF_NONE) && *flags != IF_NONE) {
         eval_refuse(call, OUTCOME_NX_WITH);
@@ -103,7 +104,7 @@ static bool expire_time_read(const struct command_call *call, int64_t *when_ms)
 }
 
 /* A key without a deadline lives longest: nothing is later, everything is earlier. */
-static bool expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms)
+bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms)
 {
     if ((flags & IF_NONE) && now_ms != 0) return false;
     if ((flags & IF_SET) && now_ms == 0) return false;
@@ -123,7 +124,7 @@ void eval_expire(const struct command_call *call)
     if (!expire_flags_read(call, &flags)) return;
     if (!expire_time_read(call, &when_ms)) return;
     if (!eval_key_find(call, key, &item) ||
-        !expire_applies(flags, item.deadline_ms, when_ms)) {
+        !eval_expire_applies(flags, item.deadline_ms, when_ms)) {
         reply_int(call->reply, 0);
         return;
     }

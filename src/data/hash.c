@@ -97,8 +97,9 @@ void eval_hgetall(const struct command_call *call)
     else
         reply_array(call->reply, elements_count(&e));
     tree_seek(&w, &e.c.tree, (struct bytes){NULL, 0});
-    while (tree_next(&w, &element) &&
+    while (tree_next(&w, &element) && element.key.at[0] == PART_FIELDS &&
            elements_room(&e, start, element.key.len + element.value.len)) {
+        if (elements_is_past(&e, element.key)) continue;
         if (id != COMMAND_HVALS) reply_bulk(call->reply, part_member(element.key));
         if (id != COMMAND_HKEYS) elements_reply(&e, call->reply, &element);
     }

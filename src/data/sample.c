@@ -31,6 +31,41 @@ static uint64_t draw_another(const struct command_call *call, struct hmap *drawn
     return rank;
 }
 
+static bool is_past(const struct elements *e, uint64_t rank)
+{
+    struct tree_walk w;
+    struct element element;
+
+    if (e->past == 0) return false;
+    check(element_at(e, rank, &w, &element));
+    const bool past = elements_is_past(e, element.key);
+    tree_walk_end(&w);
+    return past;
+}
+
+/* Again and again, until it is neither a field that has expired nor one of `drawn`, which may be NULL. */
+static uint64_t draw(const struct elements *e, struct hmap *drawn)
+{
+    for (;;) {
+        const uint64_t rank = prng_below(e->call->prng, elements_count(e) + e->past);
+        if (!is_past(e, rank) &&
+            (drawn == NULL || hmap_put(drawn, rank + 1, drawn) == NULL))
+            return rank;
+    }
+}
+
+/* Too many draws would meet fields that have expired. */
+static bool takes_too_long(const struct elements *e, int64_t n)
+{
+    enum { IN_VAIN_MAX = 50000 };
+    const uint64_t count = elements_count(e);
+    const uint64_t draws = n < 0                 ? (uint64_t)-n
+                           : (uint64_t)n < count ? (uint64_t)n
+                                                 : count;
+
+    return count > 0 && draws > 0 && e->past / count > IN_VAIN_MAX / draws;
+}
+
 static void reply_drawn(struct elements *e, elements_give *give, uint64_t n, bool again)
 {
     const struct command_call *call = e->call;
@@ -43,8 +78,9 @@ static void reply_drawn(struct elements *e, elements_give *give, uint64_t n, boo
     for (uint64_t i = 0; i < n; i++) {
         struct tree_walk w;
         struct element element;
-        const uint64_t rank = again ? prng_below(call->prng, count)
-                                    : draw_another(call, &drawn, count - n + i);
+        const uint64_t rank = again         ? draw(e, NULL)
+                              : e->past > 0 ? draw(e, &drawn)
+                                            : draw_another(call, &drawn, count - n + i);
 
         check(element_at(e, rank, &w, &element));
         const bool room = elements_room(e, start, element.key.len + element.value.len);
@@ -61,7 +97,7 @@ static void reply_one(struct elements *e)
     struct tree_walk w;
     struct element element;
 
-    check(element_at(e, prng_below(e->call->prng, elements_count(e)), &w, &element));
+    check(element_at(e, draw(e, NULL), &w, &element));
     reply_name(e, e->call->reply, &element);
     tree_walk_end(&w);
 }
@@ -83,7 +119,7 @@ void elements_random(const struct command_call *call, enum item_type type,
                      const char *with, elements_give *give)
 {
     struct elements e;
-    int64_t n = 0;
+    int64_t n = 1;
     const enum outcome o = count_read(call, with, &n);
 
     if (o != OUTCOME_NONE) eval_refuse(call, o);
@@ -92,6 +128,8 @@ void elements_random(const struct command_call *call, enum item_type type,
     if (call->n_args < 4) give = reply_name;
     if (call->n_args == 2 && count == 0)
         reply_null(call->reply);
+    else if (takes_too_long(&e, n))
+        eval_refuse(call, OUTCOME_FIELDS_PAST);
     else if (call->n_args == 2)
         reply_one(&e);
     else if (n >= 0 || count == 0)

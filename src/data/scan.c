@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/eval.h"
+#include "data/timed.h"
 
 enum {
     SCAN_COUNT = 10,           /* keys looked at in a call, unless COUNT says otherwise */
@@ -44,7 +45,7 @@ static bool walk_next(struct walk *w, struct bytes *key, struct item *item)
 
 static bool lives(const struct command_call *call, const struct item *item)
 {
-    return item->deadline_ms == 0 || call->now.ms <= item->deadline_ms;
+    return !item_is_over(item, call->now);
 }
 
 struct scan {

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* evaluate - requests at the leader, on the newest state; reads at a follower. */
+#include "data/timed.h"
 #include "meta/meta.h"
 #include "script/texts.h"
 #include "shard/site.h"
@@ -335,7 +336,7 @@ struct log_index evaluation_change(struct shard *s, struct bytes key, struct wal
     struct item item;
     const bool found = find(s, key, &item);
     evaluation_saw(s, found, &item);
-    const bool there = found && (item.deadline_ms == 0 || item.deadline_ms >= now.ms);
+    const bool there = found && !item_is_over(&item, now);
     const struct log_index change = {there ? item.change.v : 0};
     return s->site == NULL && s->acceptor == NULL ? change : site_change(s, change);
 }
@@ -365,8 +366,7 @@ bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now)
 {
     struct item item;
 
-    return store_find(s->store, key, &item) && item.deadline_ms != 0 &&
-           item.deadline_ms < now.ms;
+    return store_find(s->store, key, &item) && item_is_due(&item, now);
 }
 
 /* Whether a key of the request is past its deadline by our clock, and that is not logged.  To
@@ -932,13 +932,18 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
         return is_due(s, now);
 
     evaluation_begin(s, now);
-    for (uint32_t i = 0; i < KEYS_PER_ENTRY && store_due(s->store, due, &steps, &key);
-         i++)
-        if (txn_has_claimed(s, key) || !command_expire(&s->view, key, now)) break;
+    uint32_t gone = 0;
+    for (uint32_t n = 0; n < KEYS_PER_ENTRY && store_due(s->store, due, &steps, &key);
+         n += gone) {
+        gone = txn_has_claimed(s, key) ? 0 : command_expire(&s->view, key, now);
+        if (gone == 0) break;
+    }
     if (!shard_is_tidying(s)) {
         sweep_dead(s, store_count_staged(s->store) + STAGED);
         if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
     }
+    /* The further fields of that hash are not seen to be due before these are committed. */
+    if (gone == TIMED_CUT_MAX) s->tidying = s->next_index;
     once_sweep(s);
     struct shard_gate gate;
     evaluation_end(s, READ_ANY, &gate);

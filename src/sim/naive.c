@@ -8,6 +8,7 @@
 #include "tree/tree.h"
 
 enum { AT_ONCE = 30, LIST_KEPT = NAIVE_NAMES - AT_ONCE, SCORES = 50, SOON_MS = 700 };
+enum { ENTRIES_KEPT = 20 };
 #define FAR_MS INT64_C(4000000000000) /* no run lasts until then */
 
 /* ---- texts ---- */
@@ -65,6 +66,7 @@ static void add_names(const struct run *r)
     for (uint32_t i = 0, name = r->step->from; i < r->step->n; i++, name++) {
         r->key->count += r->key->values[name] == 0;
         r->key->values[name] = r->step->value + i;
+        r->key->deadlines[name] = 0;
     }
     reply_int(r->reply, r->key->count - before);
 }
@@ -194,6 +196,41 @@ static void read_indexes(const struct run *r)
         put_value(r->reply, r->key->values[r->step->from + i]);
 }
 
+static void put_id(struct reply *r, uint32_t number)
+{
+    char text[16];
+
+    snprintf(text, sizeof text, "1-%u", number);
+    reply_bulk_str(r, text);
+}
+
+static void add_entry(const struct run *r)
+{
+    insert(r->key, r->key->count, r->step->value);
+    if (r->key->count > ENTRIES_KEPT) keep(r->key, 1, ENTRIES_KEPT);
+    put_id(r->reply, r->key->added++);
+}
+
+static void trim_entries(const struct run *r)
+{
+    const uint32_t gone = r->key->count > r->step->n ? r->key->count - r->step->n : 0;
+
+    keep(r->key, gone, r->key->count - gone);
+    reply_int(r->reply, gone);
+}
+
+static void read_entries(const struct run *r)
+{
+    reply_array(r->reply, r->key->count);
+    for (uint32_t i = 0; i < r->key->count; i++) {
+        reply_array(r->reply, 2);
+        put_id(r->reply, r->key->added - r->key->count + i);
+        reply_array(r->reply, 2);
+        put_name(r->reply, 0);
+        put_value(r->reply, r->key->values[i]);
+    }
+}
+
 static void set_string(const struct run *r)
 {
     *r->key = (struct naive_key){
@@ -245,6 +282,23 @@ static void read_deadline(const struct run *r)
     reply_int(r->reply, deadline_told(r->key->count > 0, r->key->deadline));
 }
 
+static void set_field_deadlines(const struct run *r)
+{
+    reply_array(r->reply, r->step->n);
+    for (uint32_t i = 0, name = r->step->from; i < r->step->n; i++, name++) {
+        r->key->deadlines[name] = r->step->value;
+        reply_int(r->reply, r->key->values[name] != 0 ? 1 : -2);
+    }
+}
+
+static void read_field_deadlines(const struct run *r)
+{
+    reply_array(r->reply, r->step->n);
+    for (uint32_t i = 0, name = r->step->from; i < r->step->n; i++, name++)
+        reply_int(r->reply,
+                  deadline_told(r->key->values[name] != 0, r->key->deadlines[name]));
+}
+
 /* ---- the commands ---- */
 
 /* A small letter in `words` stands for what put_argument() makes of it. */
@@ -258,6 +312,8 @@ static const struct verb {
     {"HDEL k m", remove_names, ITEM_HASH, 6},
     {"HMGET k m", read_names, ITEM_HASH, 0},
     {"HLEN k", count, ITEM_HASH, 0},
+    {"HPEXPIREAT k t FIELDS n m", set_field_deadlines, ITEM_HASH, 6},
+    {"HPEXPIRETIME k FIELDS n m", read_field_deadlines, ITEM_HASH, 0},
     {"SADD k m", add_names, ITEM_SET, 8},
     {"SREM k m", remove_names, ITEM_SET, 4},
     {"SMISMEMBER k m", read_names, ITEM_SET, 0},
@@ -273,6 +329,9 @@ static const struct verb {
     {"LSET k i v", set_index, ITEM_LIST, 3},
     {"LTRIM k i j", trim, ITEM_LIST, 1},
     {"LRANGE k i j", read_indexes, ITEM_LIST, 0},
+    {"XADD k MAXLEN e 1-* f v", add_entry, ITEM_STREAM, 16},
+    {"XTRIM k MAXLEN n", trim_entries, ITEM_STREAM, 2},
+    {"XRANGE k - +", read_entries, ITEM_STREAM, 0},
     {"SET k v", set_string, ITEM_NONE, 2},
     {"GET k", get_string, ITEM_STRING, 0},
     {"DEL k", delete_key, ITEM_NONE, 4},
@@ -282,6 +341,7 @@ static const struct verb {
     {"PEXPIRETIME k", read_deadline, ITEM_NONE, 0},
     /* Of the fleeting key alone: */
     {"PEXPIRE k s", NULL, ITEM_NONE, 1},
+    {"HPEXPIRE k s FIELDS n m", NULL, ITEM_HASH, 8},
 };
 enum { VERBS = sizeof verbs / sizeof verbs[0], OFTEN_MAX = 16 };
 
@@ -308,6 +368,9 @@ static uint32_t put_argument(struct reply *r, char letter, const struct naive_st
     case 'o': reply_bulk_str(r, naive_key_name(step->other)); return 1;
     case 'i': reply_bulk_int(r, step->from); return 1;
     case 'j': reply_bulk_int(r, step->from + step->n - 1); return 1;
+    case 'n': reply_bulk_int(r, step->n); return 1;
+    case 'e': reply_bulk_int(r, ENTRIES_KEPT); return 1;
+    case 'f': put_name(r, 0); return 1;
     case 't': reply_bulk_int(r, FAR_MS + step->value); return 1;
     case 's': reply_bulk_int(r, 1 + step->value % SOON_MS); return 1;
     case 'v': put_value(r, step->value); return 1;
@@ -379,6 +442,11 @@ uint32_t naive_draw(struct prng *p, bool may_write,
     step.from = (uint32_t)prng_below(p, prng_chance(p, 300) ? AT_ONCE
                                                             : NAIVE_NAMES - step.n + 1);
     step.value = (uint32_t)prng_range(p, 1, 1000000);
+    if (verb->run == NULL &&
+        verb->type == ITEM_HASH) { /* the fields that are to expire */
+        out[n] = step;
+        out[n++].verb = verb_named("HSET ");
+    }
     out[n++] = step;
 
     step.key = step.other;

@@ -26,7 +26,9 @@ struct naive_key {
     enum item_type type;
     uint32_t count;
     uint32_t deadline;
-    uint32_t values[NAIVE_NAMES]; /* by name, 0: absent; of a list by index */
+    uint32_t values[NAIVE_NAMES]; /* by name, 0: absent; of a list or stream by index */
+    uint32_t deadlines[NAIVE_NAMES]; /* of fields */
+    uint32_t added;                  /* to a stream: the number of its next entry */
 };
 
 struct naive {

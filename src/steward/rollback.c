@@ -21,9 +21,11 @@
  * value's bytes are the characters' codes. */
 #include "steward/rollback.h"
 
+#include <math.h>
 #include <stdio.h>
 
 #include "data/chunks.h"
+#include "data/timed.h"
 #include "steward/steward.h"
 
 static void put_text(struct buf *out, const char *name, struct bytes text)
@@ -44,9 +46,10 @@ static void put_text(struct buf *out, const char *name, struct bytes text)
     buf_put_u8(out, '"');
 }
 
-static const char *change_name(enum effect_kind kind)
+static const char *change_name(const struct effect *e)
 {
-    switch (kind) {
+    if (e->field.len > 0 && e->field.at[0] == PART_TIMES) return "deadline";
+    switch (e->kind) {
     case EFFECT_PUT: return "put";
     case EFFECT_ADD: return "add";
     case EFFECT_REMOVE: return "remove";
@@ -65,6 +68,7 @@ static const char *change_name(enum effect_kind kind)
 static void put_field(struct buf *out, const struct effect *e)
 {
     const bool has_value = e->kind == EFFECT_PUT && e->type != ITEM_SET;
+    const bool is_deadline = e->field.at[0] == PART_TIMES;
 
     if (e->type == ITEM_CHUNKS) {
         buf_putf(out, ",\"offset\":%llu", (unsigned long long)chunks_offset(e->field));
@@ -77,8 +81,15 @@ static void put_field(struct buf *out, const struct effect *e)
         return;
     }
     put_text(out, "field",
-             e->field.at[0] == PART_FIELDS ? part_member(e->field) : e->field);
-    if (has_value && e->type == ITEM_ZSET)
+             e->field.at[0] == PART_FIELDS || is_deadline ? part_member(e->field)
+                                                          : e->field);
+    if (is_deadline)
+        buf_putf(out, ",\"deadline_ms\":%lld",
+                 has_value ? (long long)load_u64be(e->value.at) : 0);
+    else if (has_value && e->type == ITEM_ZSET && isinf(score_load(e->value.at)))
+        buf_putf(out, ",\"score\":\"%g\"",
+                 score_load(e->value.at)); /* no number in JSON */
+    else if (has_value && e->type == ITEM_ZSET)
         buf_putf(out, ",\"score\":%.17g", score_load(e->value.at));
     else if (has_value)
         put_text(out, "value", e->value);
@@ -92,7 +103,7 @@ static void put_effect(struct buf *out, uint32_t shard, uint64_t term, uint64_t 
     buf_putf(out,
              "{\"shard\":%u,\"epoch\":%u,\"term\":%llu,\"index\":%llu,\"change\":\"%s\"",
              shard, term_epoch(t), (unsigned long long)term_number(t),
-             (unsigned long long)index, change_name(e->kind));
+             (unsigned long long)index, change_name(e));
     put_text(out, "key", e->key);
     if (e->field.len > 0)
         put_field(out, e);

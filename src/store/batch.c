@@ -59,7 +59,7 @@ static struct old read_old(const struct batch *b, const struct ekey *at)
     check(record_decode(value, &r));
     return (struct old){
         .there = true,
-        .deadline_ms = r.deadline_ms,
+        .deadline_ms = record_due_ms(&r),
         .pieces = (r.flags & RECORD_PIECES) != 0 ? piece_count(r.length) : 0,
     };
 }
@@ -122,7 +122,7 @@ int batch_write_node(const struct batch *b, const struct node *n)
 
     int rc = gone ? b->ops->remove(b->txn, ekey_bytes(&key))
                   : b->ops->put(b->txn, ekey_bytes(&key), node_record(n));
-    if (rc == 0) rc = write_due(b, &at, old.deadline_ms, gone ? 0 : node_deadline_ms(n));
+    if (rc == 0) rc = write_due(b, &at, old.deadline_ms, gone ? 0 : node_due_ms(n));
     if (rc == 0) rc = write_pieces(b, &at, old.pieces, value);
     return rc;
 }
@@ -164,7 +164,7 @@ int batch_put_item(const struct batch *b, const struct stream_spot *item)
     ekey_data(&key, b->gen, item->place, item->suffix);
     const int rc = b->ops->put(b->txn, ekey_bytes(&key), item->rest);
     const struct spot at = {item->place, item->suffix};
-    return rc == 0 ? write_due(b, &at, 0, r.deadline_ms) : rc;
+    return rc == 0 ? write_due(b, &at, 0, record_due_ms(&r)) : rc;
 }
 
 int batch_put_piece(const struct batch *b, const struct stream_spot *piece)

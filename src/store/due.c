@@ -173,7 +173,7 @@ bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *
         candidate_key(s, &c, &at);
         const struct node *n = committed_find(s, place, at, &hidden);
         const bool current = hidden ? n != NULL && n->what == NODE_RECORD &&
-                                          node_deadline_ms(n) == c.deadline_ms
+                                          node_due_ms(n) == c.deadline_ms
                                     : c.table == NULL;
         if (current) {
             staged_find(s, place, at, &hidden);

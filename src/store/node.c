@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "data/timed.h"
 
 static size_t varint_len(uint64_t v)
 {
@@ -259,9 +260,15 @@ struct bytes node_value(const struct node *n)
     return (struct bytes){n->data + value_at(n), n->value_len};
 }
 
-int64_t node_deadline_ms(const struct node *n)
+static int64_t node_deadline_ms(const struct node *n)
 {
     return (int64_t)load_u64le(n->data + record_at(n) + 2);
+}
+
+int64_t node_due_ms(const struct node *n)
+{
+    if (LIKELY(n->data[record_at(n)] != ITEM_HASH)) return node_deadline_ms(n);
+    return timed_due_ms(node_value(n), node_deadline_ms(n));
 }
 
 struct log_index node_change(const struct node *n)

@@ -97,7 +97,7 @@ struct bytes node_key(const struct node *n);
 struct bytes node_record(const struct node *n); /* as the engine holds it */
 struct bytes node_meta(const struct node *n);
 struct bytes node_value(const struct node *n);
-int64_t node_deadline_ms(const struct node *n);
+int64_t node_due_ms(const struct node *n); /* as record_due_ms() */
 struct log_index node_change(const struct node *n);
 void node_item(const struct node *n, struct item *out);
 static inline bool node_is_system(const struct node *n)

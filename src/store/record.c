@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "data/timed.h"
 
 static_assert(DUE_HEAD + SUFFIX_MAX + 1 <= KV_KEY_MAX,
               "a deadline's key and its successor fit");
@@ -152,6 +153,11 @@ bool record_decode(struct bytes in, struct record *out)
         .length = length,
     };
     return true;
+}
+
+int64_t record_due_ms(const struct record *r)
+{
+    return r->type == ITEM_HASH ? timed_due_ms(r->value, r->deadline_ms) : r->deadline_ms;
 }
 
 /* Never changed once it is made, so that a job may read it.  Counted by the loop alone. */

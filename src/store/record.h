@@ -82,6 +82,8 @@ struct record {
 };
 
 MUST_USE bool record_decode(struct bytes in, struct record *out);
+/* Where it stands in the index of deadlines: its own, or the first of a field; 0: nowhere. */
+int64_t record_due_ms(const struct record *r);
 
 static inline uint32_t piece_count(uint64_t length)
 {

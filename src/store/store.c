@@ -444,9 +444,9 @@ static void take_down(struct store *s, const struct node *n)
     }
     if (!changed) table_put(s->table, now);
     s->table->late |= now->late;
-    if (n->what != NODE_RECORD || node_deadline_ms(n) <= 0) return;
+    if (n->what != NODE_RECORD || node_due_ms(n) <= 0) return;
     table_put_due(s->table, now);
-    due_add(s, node_deadline_ms(n));
+    due_add(s, node_due_ms(n));
 }
 
 static uint64_t place_of(const struct effect *e)

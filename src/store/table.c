@@ -167,7 +167,7 @@ void table_put_due(struct table *t, const struct node *n)
 {
     struct hint *hint = mem_alloc(&t->hints.mem, sizeof *hint);
 
-    hint->deadline_ms = node_deadline_ms(n);
+    hint->deadline_ms = node_due_ms(n);
     hint->number = n->number;
     put_hint(t, hint);
 }

@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "data/collection.h"
+#include "data/timed.h"
 #include "mem_test_alloc.h"
 #include "resp/parse.h"
 #include "script/texts.h"
@@ -337,7 +338,10 @@ static void apply(struct naive *n, const struct effect *e)
     case EFFECT_CLEAR:
         check(entry != NULL);
         check(!(e->flags & EFFECT_EXPIRED) ||
-              (entry->deadline_ms != 0 && entry->deadline_ms < n->now.ms));
+              item_is_over(&(struct item){.type = entry->type,
+                                          .deadline_ms = entry->deadline_ms,
+                                          .value = entry->value},
+                           n->now));
         clear(n, entry, (e->flags & EFFECT_ELEMENTS) != 0);
         tell(n, e->flags & EFFECT_EXPIRED ? "expired" : "clear", e->key);
         break;

@@ -32,7 +32,7 @@ struct naive {
     size_t n, cap;
     struct naive_page *pages;
     size_t n_pages;
-    void *old[64]; /* what a change of a collection has replaced */
+    void *old[2048]; /* what a change of a collection has replaced */
     size_t n_old;
     uint64_t entry; /* effects so far */
     void *lent[2];

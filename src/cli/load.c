@@ -397,6 +397,7 @@ struct large {
     struct copy_mark pieces; /* where its pieces begin */
     struct bytes key;
     struct bytes whole; /* a short part of a collection, which has no pieces */
+    uint8_t kind;       /* of such a part, once it was sent: enum dump_kind */
     uint64_t length;
     struct way way;
 };
@@ -422,10 +423,12 @@ static bool send_large(struct load *l, struct large *v, bool *sent)
     put_set_begin(l, text, v->key, &v->way);
     buf_putf(text, "$%llu\r\n", (unsigned long long)v->length);
     buf_put(text, v->whole.at, v->whole.len);
+    if (v->whole.len > 0) v->kind = v->whole.at[0];
     *sent = client_send(c, buf_bytes(text));
     for (uint64_t left = v->length - v->whole.len; left > 0;) {
         struct bytes piece;
         if (!next_piece(l, v, &piece)) return false;
+        if (left == v->length) v->kind = piece.at[0];
         *sent = *sent && client_send(c, piece);
         left -= piece.len;
     }
@@ -474,6 +477,7 @@ static enum outcome_of_try compare_pieces(struct load *l, struct large *v, bool 
 static void count_part(struct load *l, const struct large *v, const struct value *reply)
 {
     const int64_t deadline_ms = v->way.deadline_ms;
+    const bool may_expire = deadline_ms != 0 || copy_is_timed(v->kind);
     const bool was_there = reply->kind == VALUE_INTEGER;
     const bool is_other = says_there(reply) ||
                           (was_there && (uint64_t)reply->integer > v->way.part.all);
@@ -481,12 +485,12 @@ static void count_part(struct load *l, const struct large *v, const struct value
 
     if (l->counted != NULL) {
         --*l->counted;
-        l->tally->plain -= deadline_ms == 0;
+        l->tally->plain -= !may_expire;
         l->counted = NULL;
     }
     if (!is_other) {
         l->counted = was_set ? &l->tally->set : &l->tally->there;
-        count(l, l->counted, deadline_ms);
+        count(l, l->counted, may_expire);
     } else if (still_lives(l, deadline_ms)) {
         conflict(l, v->key);
     } else {

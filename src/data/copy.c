@@ -3,6 +3,12 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "data/dump.h"
+
+bool copy_is_timed(uint8_t kind)
+{
+    return kind == KIND_HASH_TIMED;
+}
 
 enum { FRAME_HEAD = 4, FRAME_TAIL = 8, MAGIC_BYTES = 8 };
 

@@ -16,7 +16,8 @@
  *     PART    varint before, varint all: the next KEY has some elements of a collection of so many in all; unless
  *             none came before, it is of the key before
  *   The value of a collection is what DUMP would answer (data/dump.h).  One that is longer than a piece, or has
- *   more than about COPY_PART_ELEMENTS, comes in PARTs.  0.1.0 takes both for damage.
+ *   more than about COPY_PART_ELEMENTS, comes in PARTs; so does a hash with deadlines of fields, since a later
+ *   DUMP of it would differ.  0.1.0 takes both for damage.
  *   Integers little-endian, varint and blob as in base/bytes.h.
  *
  * It is apart from how an engine or a snapshot lays keys out, so that those may change and
@@ -70,6 +71,9 @@ struct copy_record {
     struct copy_part part; /* PART */
     uint64_t keys, bytes;  /* END */
 };
+
+/* By the first byte of a collection's value: its fields have deadlines, so it may go without one of its own. */
+bool copy_is_timed(uint8_t kind);
 
 /* ---- writing ---- */
 

@@ -2,6 +2,7 @@
 #include "data/dump.h"
 
 #include "base/check.h"
+#include "data/timed.h"
 
 enum { LENGTH_6 = 64, LENGTH_14 = 16384 };
 #define CRC64_POLYNOMIAL UINT64_C(0x95ac9329ac4bc9b5) /* [REDIS crc64.c], reflected */
@@ -94,14 +95,36 @@ void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc)
 {
     const size_t at = out->len;
 
-    buf_put_u16(out, kind == KIND_STREAM_ACTIVE    ? 11
+    buf_put_u16(out, kind == KIND_HASH_TIMED       ? 12
+                     : kind == KIND_STREAM_ACTIVE  ? 11
                      : kind == KIND_STREAM_COUNTED ? 10
                                                    : 8);
     buf_put_u64(out, crc64(crc, (struct bytes){out->at + at, out->len - at}));
 }
 
-void dump_put_element(struct buf *out, enum item_type type, const struct element *element)
+void dump_put_head(struct buf *out, const struct collection *c, enum item_type type,
+                   uint64_t count)
 {
+    if (c->timed.count > 0) {
+        buf_put_u8(out, KIND_HASH_TIMED);
+        buf_put_u64(out, (uint64_t)c->timed.first_ms);
+    } else {
+        dump_put_type(out, type);
+    }
+    dump_put_length(out, count);
+}
+
+static uint64_t deadline_of(const struct collection *c, const struct element *element)
+{
+    const int64_t ms = timed_deadline_ms(c, element->key);
+
+    return ms == 0 ? 0 : (uint64_t)(ms - c->timed.first_ms + 1);
+}
+
+void dump_put_element(struct buf *out, const struct collection *c, enum item_type type,
+                      const struct element *element)
+{
+    if (c->timed.count > 0) dump_put_length(out, deadline_of(c, element));
     if (type != ITEM_LIST) {
         const struct bytes name = part_member(element->key);
         dump_put_length(out, name.len);
@@ -111,11 +134,13 @@ void dump_put_element(struct buf *out, enum item_type type, const struct element
     if (type == ITEM_HASH || type == ITEM_LIST) dump_put_length(out, element->value.len);
 }
 
-uint64_t dump_element_length(enum item_type type, const struct element *element)
+uint64_t dump_element_length(const struct collection *c, enum item_type type,
+                             const struct element *element)
 {
     const bool has_value = type == ITEM_HASH || type == ITEM_LIST;
     uint64_t len = has_value ? length_length(element->value.len) + element->value.len : 0;
 
+    if (c->timed.count > 0) len += length_length(deadline_of(c, element));
     if (type != ITEM_LIST) {
         const uint64_t name = part_member(element->key).len;
         len += length_length(name) + name;

@@ -3,7 +3,7 @@
 #include "base/text.h"
 #include "data/elements.h"
 
-/* What is answered of a field. */
+/* The answers about a field. */
 enum { NO_FIELD = -2, NO_DEADLINE = -1, NOT_MET = 0, CHANGED = 1, DELETED = 2 };
 
 /* "FIELDS numfields field [field ...]" from this argument on.  Begins the reply, or refuses. */

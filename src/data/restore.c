@@ -29,11 +29,12 @@ static bool put_elements(struct elements *e, uint64_t most, struct buf *out)
     struct element element;
     struct tree_walk w;
 
-    dump_put_type(out, e->type);
-    dump_put_length(out, left);
+    dump_put_head(out, &e->c, e->type, left);
     for (tree_seek_rank(&w, &e->c.tree, 0); left > 0 && out->len <= most; left--) {
-        check(tree_next(&w, &element));
-        dump_put_element(out, e->type, &element);
+        do {
+            check(tree_next(&w, &element));
+        } while (elements_is_past(e, element.key));
+        dump_put_element(out, &e->c, e->type, &element);
         if (e->type == ITEM_HASH || e->type == ITEM_LIST) elements_read(e, &element, out);
     }
     tree_walk_end(&w);
@@ -156,7 +157,7 @@ static void put(const struct command_call *call, enum item_type type, struct byt
         return;
     }
     if (found) eval_key_clear(call, key, old.type);
-    if (past) return;
+    if (past || value.len == 0) return;
     elements_put_all(call, key, type, value);
     if (deadline_ms != 0) eval_key_deadline(call, key, deadline_ms);
 }
@@ -186,6 +187,17 @@ static bool has_element(struct elements *e, uint64_t rank, struct bytes field,
     return bytes_equal(buf_bytes(&e->field), value);
 }
 
+/* Where fields expire their number tells nothing.  But parts come in the order of the tree. */
+static bool follows(const struct elements *e, const struct undumped *part, uint64_t at)
+{
+    struct cursor in = cursor_of(buf_bytes(&part->value));
+    struct bytes first;
+
+    if (!part->timed) return elements_count(e) == at;
+    return elements_count(e) <= at && get_blob(&in, &first) &&
+           tree_rank(&e->c.tree, first) == collection_count(&e->c, e->type);
+}
+
 /* A backup brings a large collection in parts, and may send one again. */
 static void put_part(const struct command_call *call, const struct undumped *part,
                      uint64_t at)
@@ -196,7 +208,7 @@ static void put_part(const struct command_call *call, const struct undumped *par
     bool same = true;
 
     if (!elements_open(&e, call, call->args[1], part->type)) return;
-    const bool is_next = at > 0 && elements_count(&e) == at;
+    const bool is_next = at > 0 && follows(&e, part, at);
     while (same && get_blob(&in, &field) && get_blob(&in, &value)) {
         if (!is_next)
             same = has_element(&e, at++, field, value);
@@ -220,7 +232,8 @@ static enum outcome payload_read(const struct command_call *call, struct undumpe
     const enum outcome o = undump(call->args[3], u);
     if (o != OUTCOME_NONE || u->type == ITEM_STRING) return o;
     if (call->view->page == NULL) return OUTCOME_NO_TYPES;
-    if (u->type > ITEM_LIST && call->many_write) return OUTCOME_MANY_REFUSED;
+    if ((u->type > ITEM_LIST || u->timed) && call->many_write)
+        return OUTCOME_MANY_REFUSED;
 
     const uint64_t logged = u->value.len + u->elements * call->args[1].len;
     if (logged > VALUE_MAX) return OUTCOME_DUMP_LARGE;
@@ -243,7 +256,7 @@ static enum outcome restore(const struct command_call *call, struct undumped *u)
     if (o != OUTCOME_NONE) return o;
 
     if (options.is_part && u->type == ITEM_STRING) return OUTCOME_DUMP_DATA;
-    if (options.is_part && (found || options.at > 0)) {
+    if (options.is_part && (found || (options.at > 0 && !u->timed))) {
         if (old.type != u->type || old.deadline_ms != deadline_ms) return OUTCOME_BUSYKEY;
         put_part(call, u, (uint64_t)options.at);
         return OUTCOME_NONE;
@@ -255,7 +268,7 @@ static enum outcome restore(const struct command_call *call, struct undumped *u)
 
 void eval_restore(const struct command_call *call)
 {
-    struct undumped u = {.value = scratch_new(call)};
+    struct undumped u = {.now = call->now, .value = scratch_new(call)};
     const enum outcome o = restore(call, &u);
 
     if (o != OUTCOME_NONE) eval_refuse(call, o);

@@ -143,7 +143,8 @@ static bool expand(struct bytes from, size_t len, struct buf *out)
             if (n == 7) n += more;
             if (!get_u8(&in, &low)) return false;
             const size_t back = ((size_t)(control & 31) << 8 | low) + 1;
-            if (back > out->len || out->len + n + 2 > len) return false;
+            if (out->at == NULL || back > out->len || out->len + n + 2 > len)
+                return false;
             for (n += 2; n > 0; n--)
                 buf_put_u8(out, out->at[out->len - back]);
         }
@@ -287,6 +288,60 @@ static bool take_plain(struct reading *r, enum dump_kind kind, struct buf *room)
     return true;
 }
 
+/* The value of the field that is named; `ms` 0: it has no deadline. */
+static bool put_timed(struct reading *r, struct bytes value, uint64_t ms)
+{
+    uint8_t deadline[TIMED_BYTES];
+
+    if (ms > TIMED_MS_MAX) return false;
+    if (ms != 0 && (int64_t)ms < r->now.ms) {
+        r->named = false;
+        r->any_expired = true;
+        return true;
+    }
+    if (!put_named(r, value)) return false;
+    r->key.at[0] = PART_TIMES;
+    store_u64be(deadline, ms);
+    return ms == 0 || undump_put(r, (struct bytes){deadline, sizeof deadline});
+}
+
+static bool take_timed(struct reading *r, struct buf *room)
+{
+    uint64_t first_ms, n, behind;
+    struct bytes s;
+
+    if (!get_u64(&r->in, &first_ms) || !undump_count(&r->in, &n)) return false;
+    for (; n > 0; n--) {
+        uint64_t ms = 0;
+        if (!undump_count(&r->in, &behind)) return false;
+        if (behind > 0 && __builtin_add_overflow(first_ms, behind - 1, &ms)) return false;
+        if (!undump_next(r, room, &s) || !take(r, s)) return false;
+        if (!undump_next(r, room, &s) || !put_timed(r, s, ms)) return false;
+    }
+    return true;
+}
+
+static bool take_timed_pack(struct reading *r, struct buf *room)
+{
+    struct listpack_reader items;
+    uint64_t first_ms;
+    struct bytes s;
+    int64_t ms;
+
+    if (!get_u64(&r->in, &first_ms) || !undump_next(r, room, &s) ||
+        !listpack_open(&items, s))
+        return false;
+    while (cursor_left(&items.in) > 0) {
+        if (!listpack_get(&items, &s) || !take(r, s) || !listpack_get(&items, &s))
+            return false;
+        struct listpack_reader next = items; /* the value may lie in `items` */
+        if (!listpack_get_number(&next, &ms) || !put_timed(r, s, (uint64_t)ms))
+            return false;
+        items = next;
+    }
+    return true;
+}
+
 /* A list in parts. */
 static bool take_parts(struct reading *r, enum dump_kind kind, struct buf *room)
 {
@@ -321,6 +376,8 @@ static enum item_type type_of(enum dump_kind kind)
     case KIND_ZSET_PACK: return ITEM_ZSET;
     case KIND_HASH:
     case KIND_HASH_ZIP:
+    case KIND_HASH_TIMED:
+    case KIND_HASH_TIMED_PACK:
     case KIND_HASH_PACK: return ITEM_HASH;
     case KIND_STREAM:
     case KIND_STREAM_COUNTED:
@@ -340,6 +397,8 @@ static bool read(struct reading *r, enum dump_kind kind, struct buf *room)
     case KIND_ZSET:
     case KIND_ZSET_TEXT:
     case KIND_HASH: return take_plain(r, kind, room);
+    case KIND_HASH_TIMED: return take_timed(r, room);
+    case KIND_HASH_TIMED_PACK: return take_timed_pack(r, room);
     case KIND_LIST_ZIPS:
     case KIND_LIST_PACKS: return take_parts(r, kind, room);
     default: break;
@@ -383,6 +442,7 @@ enum outcome undump(struct bytes payload, struct undumped *out)
     struct reading r = {.in = cursor_of(payload),
                         .mem = mem,
                         .out = &out->value,
+                        .now = out->now,
                         .seen = omap_new(mem),
                         .refusal = OUTCOME_DUMP_DATA,
                         .name = buf_new(mem),
@@ -394,11 +454,13 @@ enum outcome undump(struct bytes payload, struct undumped *out)
     bool good = get_u8(&r.in, &kind);
     r.type = out->type = type_of((enum dump_kind)kind);
     good = good && r.type != ITEM_NONE && read(&r, (enum dump_kind)kind, &room) &&
-           cursor_left(&r.in) == 0 && !r.named && (r.type == ITEM_STRING || r.n > 0);
+           cursor_left(&r.in) == 0 && !r.named &&
+           (r.type == ITEM_STRING || r.n > 0 || r.any_expired);
     buf_free(&room);
     buf_free(&r.name);
     buf_free(&r.key);
     omap_free(r.seen);
     out->elements = r.n;
+    out->timed = kind == KIND_HASH_TIMED || kind == KIND_HASH_TIMED_PACK;
     return good ? OUTCOME_NONE : r.refusal;
 }

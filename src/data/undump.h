@@ -12,6 +12,8 @@ struct reading {
     struct cursor in;
     struct mem *mem;
     enum item_type type;
+    struct wall now;
+    bool any_expired;
     struct buf *out;
     struct buf name; /* of a field or member, until its value or score comes */
     bool named;

@@ -233,7 +233,8 @@ static bool put_dump(struct store_export *x, struct buf *out)
     x->given = 0;
     x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
     if (x->at == AT_KEY) dump_out_read(&x->dump, x->length, &whole);
-    if (x->at == AT_VALUE || x->dump.done - part.before < part.all)
+    if (x->at == AT_VALUE || x->dump.done - part.before < part.all ||
+        x->dump.c.timed.count > 0)
         copy_put_part(&x->writer, out, part);
     copy_put_key(&x->writer, out, r.type, r.deadline_ms,
                  (r.flags & RECORD_LONG_KEY) != 0 ? r.key : of.suffix, x->length,

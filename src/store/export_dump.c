@@ -76,12 +76,11 @@ static uint64_t elements_part(struct dump_out *d)
     for (; d->done < d->all && d->left < COPY_PART_ELEMENTS && length < COPY_PIECE_BYTES;
          d->done++) {
         check(tree_next(&ahead, &element));
-        length += dump_element_length(d->type, &element);
+        length += dump_element_length(&d->c, d->type, &element);
         d->left++;
     }
     tree_walk_end(&ahead);
-    dump_put_type(&d->made, d->type);
-    dump_put_length(&d->made, d->left);
+    dump_put_head(&d->made, &d->c, d->type, d->left);
     return length;
 }
 
@@ -126,7 +125,7 @@ static void put_next(struct dump_out *d)
         put_large(d);
     } else if (d->left > 0) {
         check(tree_next(&d->walk, &element));
-        dump_put_element(&d->run, d->type, &element);
+        dump_put_element(&d->run, &d->c, d->type, &element);
         if (d->type == ITEM_HASH || d->type == ITEM_LIST) {
             d->large = element.value;
             d->large_page = element.apart;

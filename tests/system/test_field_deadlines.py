@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """HEXPIRE and its kin.  The replies are those of Redis 7.4: where SENNIT_REDIS names one, it is
 asked the same."""
+import struct
+
 import pytest
 
 from cluster import wait_until
+from test_backup import backup, good, restore
+from test_dump import length, sealed, string
 from wire import Conn, Error
 
 FAR = 4000000000000
@@ -145,9 +149,61 @@ def test_fields_go_by_themselves_after_a_restart_and_a_snapshot(make_cluster):
         assert server.ask("HPEXPIRETIME", "far", *fields(names)) == [-1] + [FAR] * 999
 
 
+# Redis 7.4 made these: a listpack, and a table.
+DUMPS = [
+    b"\x19\x01@\x94R\xa3\x03\0\0\x1d\x1d\0\0\0\x06\0\x81b\x02\x02\x01\xf4\x01@\x94R\xa3\x03\0\0\t"
+    b"\x81c\x02\x03\x01\0\x01\xff\x0c\0\x88\x1dLp\xe1eX\xcd",
+    b"\x18\x01@\x94R\xa3\x03\0\0\x03\t\x01l\xc3\t@F\x01xx\xe09\0\x01xx\0\x01c\xc0\x03\x01\x01b"
+    b"\xc0\x02\x0c\0\0\x18\xe4D,\xe2\xcaV"]
+
+
+def timed_dump(first, *behind):
+    return sealed(b"\x18" + struct.pack("<Q", first) + length(len(behind)) + b"".join(
+        length(ms) + string(b"%d" % i) + string(b"v") for i, ms in enumerate(behind)))
+
+
+@pytest.mark.parametrize("dump, last", zip(DUMPS, [-2, FAR + 9]), ids=["listpack", "table"])
+def test_dumps_go_from_redis_and_back(ports, dump, last):
+    for port in ports[0], *ports:
+        with Conn(port) as c:
+            assert c("RESTORE", "h", 0, dump, "REPLACE") == "OK"
+            assert c("HMGET", "h", "b", "c") == [b"2", b"3"]
+            assert c("HPEXPIRETIME", "h", *fields("bcl")) == [FAR + 1, -1, last]
+            dump = c("DUMP", "h")
+
+
+def test_restore_leaves_out_what_has_expired_and_refuses_damage(ports):
+    with Conn(ports[0]) as c:
+        assert c("RESTORE", "h", 0, timed_dump(5, 1, 0, 2)) == "OK"
+        cut = [sealed(dump[:n]) for dump in DUMPS for n in range(1, len(dump) - 10)]
+        for dump in timed_dump(2**46, 1), timed_dump(2**64 - 1, 3), timed_dump(5), *cut:
+            assert str(c("RESTORE", "h", 0, dump, "REPLACE")) == "ERR Bad data format"
+        assert c("HKEYS", "h") == [b"1"]
+        assert c("RESTORE", "h", 5000, timed_dump(5, 1), "REPLACE") == "OK"
+        assert c("DBSIZE") == 0
+
+
+def test_a_backup_is_restored_after_some_of_its_fields_have_expired(make_cluster, tmp_path):
+    server, path = make_cluster(1)[0], str(tmp_path / "copy")
+    with server.conn(timeout=60) as c:
+        put(c, "parts", range(4500), "HPEXPIREAT", FAR)
+        put(c, "small", "ab", "HPEXPIREAT", FAR)
+        for key, names in ("parts", range(4500, 4600)), ("small", "c"), ("gone", "ab"):
+            put(c, key, names, "HPEXPIRE", 1000)
+        good(backup(server, path))
+        wait_until(lambda: c("EXISTS", "gone") == 0)
+        assert c("FLUSHALL") == "OK"
+        for args in [], ["--continue"]:
+            good(restore(server, path, *args))
+            assert c("HPEXPIRETIME", "parts", *fields(range(4600))) == [FAR] * 4500 + [-2] * 100
+            assert c("HPEXPIRETIME", "small", *fields("abc")) == [FAR, FAR, -2]
+            assert c("DBSIZE") == 2
+
+
 def test_mode_multi_has_none(one):
     with one[0].conn(timeout=60) as c:
         assert c("KEYSPACE", "CREATE", "many", "MODE", "multi") == "OK"
         wait_until(lambda: c("HSET", "many:h", "a", 1) == 1)
         assert str(c("HEXPIRE", "many:h", 5, *fields("a"))).startswith("MODE ")
         assert c("HTTL", "many:h", *fields("a")) == [-1]
+        assert str(c("RESTORE", "many:other", 0, DUMPS[0])).startswith("MODE ")

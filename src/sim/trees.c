@@ -34,6 +34,15 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return store_page(shard_store(a->shard), a->id, number);
 }
 
+/* A staged deadline comes there with its commit. */
+static bool is_indexed(struct store *store, const struct timed *timed)
+{
+    struct wall next;
+
+    if (timed->count == 0 || store_has_staged(store)) return true;
+    return store_next_deadline(store, &next) && next.ms <= timed->first_ms;
+}
+
 static void visit_key(struct audit *a, struct bytes key, const struct item *item)
 {
     const struct tree_pages pages = {.find = find_page, .ctx = a};
@@ -56,6 +65,8 @@ static void visit_key(struct audit *a, struct bytes key, const struct item *item
                                 a->digest);
     }
     if (n != c.tree.count) fail(a, "a tree miscounts its elements (E4)");
+    if (!is_indexed(shard_store(a->shard), &c.timed))
+        fail(a, "a deadline of a field is forgotten (E7)");
     tree_walk_end(&walk);
     collection_close(&c);
     buf_free(&last);

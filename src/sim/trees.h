@@ -4,6 +4,7 @@
  *   E4  a tree has as many elements as it says, in order
  *   E5  each page belongs to the tree of a key, or to one that is listed to be swept
  *   E6  replicas that have applied the same have the same keys, trees and elements, whenever that is
+ *   E7  the first deadline of a field is in the index of deadlines, so that any leader would remove it
  */
 #pragma once
 

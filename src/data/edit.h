@@ -18,7 +18,7 @@
 
 enum {
     EDIT_WHOLE_MAX = 8 * 1024, /* more than any number, less than a dense HyperLogLog */
-    EDIT_CUT_MAX = 32 << 20,   /* each replica does that in one turn */
+    EDIT_CUT_MAX = 16 << 20,   /* each replica does that in one turn */
 };
 
 struct edit {

@@ -332,6 +332,19 @@ static void answer(const struct sort *s, const struct text *results, size_t n)
     }
 }
 
+/* A site admits a command by its keys and arguments, and GET can make more of these than it takes. */
+static bool suits_many(const struct command_call *call, const struct text *results,
+                       size_t n)
+{
+    enum { ELEMENTS_MAX = 50000, ELEMENT_BYTES_MAX = 8 << 20 };
+
+    if (n > ELEMENTS_MAX) return eval_refused(call, OUTCOME_MANY_LARGE);
+    for (size_t i = 0; i < n; i++)
+        if (results[i].len > ELEMENT_BYTES_MAX)
+            return eval_refused(call, OUTCOME_MANY_VALUE);
+    return true;
+}
+
 static void store(const struct sort *s, const struct text *results, size_t n)
 {
     const struct command_call *call = s->call;
@@ -339,6 +352,7 @@ static void store(const struct sort *s, const struct text *results, size_t n)
     struct elements e;
     struct item old;
 
+    if (call->many_write && !suits_many(call, results, n)) return;
     if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
     if (n > 0) {
         if (!list_open(&e, call, s->target)) return;

@@ -162,6 +162,23 @@ def test_sort_reaches_no_other_shard(modes):
         assert c("SORT", "ids") == [b"1"]
 
 
+def test_sort_and_object_work_where_every_server_writes(modes):
+    items, target = "multi:{s}items", "multi:{s}target"
+    with modes[0].conn() as c:
+        c("RPUSH", items, *range(500))
+        assert c("SORT", items, "DESC", "LIMIT", 0, 2, "STORE", target) == 2
+        assert "at most 50000" in c("SORT", items, *["GET", "#"] * 101, "STORE", target)
+        assert c("LRANGE", target, 0, -1) == [b"499", b"498"]
+        assert c("OBJECT", "ENCODING", items) == b"quicklist"
+        assert c("MEMORY", "USAGE", items) > 20 * c("MEMORY", "USAGE", target)
+
+
+def test_too_many_fields_and_sketches_are_refused(one):
+    assert "16384 fields" in one[0].ask("BITFIELD", "many", *["SET", "u1", 0, 1] * 16385)
+    assert "4096 HyperLogLogs" in one[0].ask("PFMERGE", *["many"] * 4097)
+    assert one[0].ask("EXISTS", "many") == 0
+
+
 def test_sort_waits_for_a_transaction_that_has_its_weights(modes):
     def write():
         with modes[0].conn() as c:

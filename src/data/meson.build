@@ -54,6 +54,7 @@ core_sources += files(
     'string.c',
     'synopsis.c',
     'timed.c',
+    'txdump.c',
     'undump.c',
     'versions.c',
     'zset.c',

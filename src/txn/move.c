@@ -1,11 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "txn/move.h"
 
-#include <stdio.h>
-
+#include "base/text.h"
 #include "data/database.h"
-
-static const struct bytes none = {NULL, 0};
 
 bool move_is(const struct command *c)
 {
@@ -16,9 +13,9 @@ bool move_is(const struct command *c)
 /* Most keys that are to be new are: so it is taken for granted, and need not be asked before. */
 static bool is_taken(struct plan *p, struct bytes key)
 {
-    const struct bytes absent = BYTES_OF(":0\r\n");
+    const struct bytes reply = plan_ask(p, ":0\r\n", PLAN_ARGS(BYTES_OF("EXISTS"), key));
 
-    return !bytes_equal(plan_ask(p, COMMAND_EXISTS, key, absent), absent);
+    return !bytes_equal(reply, BYTES_OF(":0\r\n"));
 }
 
 static void set_all_new(struct plan *p, const struct bytes *args, uint32_t n_args,
@@ -29,70 +26,63 @@ static void set_all_new(struct plan *p, const struct bytes *args, uint32_t n_arg
     for (uint32_t i = 1; i < n_args; i += 2)
         taken |= is_taken(p, args[i]);
     for (uint32_t i = 1; !taken && i < n_args; i += 2)
-        plan_put(p, COMMAND_MSET,
-                 (struct bytes[]){BYTES_OF("MSET"), args[i], args[i + 1]}, 3);
+        plan_put(p, PLAN_ARGS(BYTES_OF("MSET"), args[i], args[i + 1]));
     reply_int(told, !taken);
 }
 
-static void put_target(struct plan *p, struct bytes target, struct bytes value,
-                       int64_t deadline_ms)
+void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes until)
 {
-    char text[24];
-    const int len = snprintf(text, sizeof text, "%lld",
-                             (long long)(deadline_ms > 0 ? deadline_ms : 0));
-    const struct bytes restore[] = {BYTES_OF("RESTORE"),
-                                    target,
-                                    {(const uint8_t *)text, (size_t)len},
-                                    value,
-                                    BYTES_OF("REPLACE"),
-                                    BYTES_OF("ABSTTL")};
+    char text[I64_TEXT_MAX];
+    int64_t ms;
 
-    plan_put(p, COMMAND_RESTORE, restore, 6);
+    if (!reply_read_int(until, &ms) || ms < 0) ms = 0;
+    const struct bytes deadline = {(const uint8_t *)text, format_i64(text, ms)};
+    plan_require(p, PLAN_ARGS(BYTES_OF("RESTORE"), key, deadline, value,
+                              BYTES_OF("REPLACE"), BYTES_OF("ABSTTL")));
 }
 
-static void move(struct plan *p, const struct command *c, const struct bytes *args,
+static void move(struct plan *p, enum command_id id, struct bytes key,
                  const struct destination *to, struct reply *told)
 {
-    struct cursor read = cursor_of(plan_ask(p, COMMAND_DUMP, args[1], none));
-    const struct bytes until = plan_ask(p, COMMAND_PEXPIRETIME, args[1], none);
+    const struct bytes most = BYTES_OF(MOVE_BYTES_MAX);
+    const struct bytes dump = plan_ask(p, "",
+                                       PLAN_ARGS(BYTES_OF("TXDUMP"), key, most, most));
+    const struct bytes until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), key));
     const uint8_t from = p->database;
+    struct cursor in = cursor_of(dump);
     struct bytes value;
-    int64_t deadline_ms = 0;
-    const bool found = reply_read_bulk(&read, &value) &&
-                       reply_read_int(until, &deadline_ms);
+    const bool found = reply_read_bulk(&in, &value);
 
     p->database = to->database;
-    const bool taken = !to->replace && is_taken(p, to->key);
-    if (found && !taken) put_target(p, to->key, value, deadline_ms);
+    const bool moves = (to->replace || !is_taken(p, to->key)) && found;
+    if (moves) move_put(p, to->key, value, until);
     p->database = from;
-    if (found && !taken && c->id != COMMAND_COPY)
-        plan_put(p, COMMAND_DEL, (struct bytes[]){BYTES_OF("DEL"), args[1]}, 2);
-    if (!found && (c->id == COMMAND_RENAME || c->id == COMMAND_RENAMENX))
+    if (moves && id != COMMAND_COPY) plan_put(p, PLAN_ARGS(BYTES_OF("DEL"), key));
+
+    /* Redis would have moved it, so the rest of an EXEC counts on that. */
+    if (outcome_is_reply(OUTCOME_TXN_LARGE, dump)) p->failure = OUTCOME_TXN_LARGE;
+    if (plan_tells_error(told, dump)) return;
+    if (!found && (id == COMMAND_RENAME || id == COMMAND_RENAMENX))
         reply_error(told, outcome_row(OUTCOME_NO_SUCH_KEY)->text);
-    else if (c->id == COMMAND_RENAME)
+    else if (id == COMMAND_RENAME)
         reply_ok(told);
     else
-        reply_int(told, found && !taken);
+        reply_int(told, moves);
 }
 
-void move_plan(struct plan *p, const struct command *c, const struct bytes *args,
-               uint32_t n_args)
+void move_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    struct destination to = {p->database, args[2], c->id == COMMAND_RENAME};
-    const enum outcome wrong = c->id == COMMAND_COPY || c->id == COMMAND_MOVE
-                                   ? destination_read(c, args, n_args, p->database, &to)
-                                   : OUTCOME_NONE;
-    if (wrong != OUTCOME_NONE) {
-        plan_refuse(p, c, args, wrong);
-        return;
-    }
-    struct buf reply = buf_new(p->server->mem);
-    struct reply told = {&reply, p->resp};
-    const size_t begun = plan_tell_begin(p);
-    if (c->id == COMMAND_MSETNX)
-        set_all_new(p, args, n_args, &told);
+    const enum command_id id = call->command->id;
+    struct destination to = {p->database, call->args[2], id == COMMAND_RENAME};
+    enum outcome wrong = OUTCOME_NONE;
+
+    if (id == COMMAND_COPY || id == COMMAND_MOVE)
+        wrong = destination_read(call->command, call->args, call->n_args, p->database,
+                                 &to);
+    if (wrong != OUTCOME_NONE)
+        reply_error(told, outcome_row(wrong)->text);
+    else if (id == COMMAND_MSETNX)
+        set_all_new(p, call->args, call->n_args, told);
     else
-        move(p, c, args, &to, &told);
-    plan_tell_end(p, begun, buf_bytes(&reply));
-    buf_free(&reply);
+        move(p, id, call->args[1], &to, told);
 }

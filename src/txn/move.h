@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* move - commands that write in one shard what depends on another: RENAME, RENAMENX and COPY from one to
- * the other, and MSETNX.  They are done by GET, EXISTS, DEL and SET, and which of these there are rests on
- * what the first two reply (plan.h).
+/* move - commands that write in one shard what depends on another: RENAME, RENAMENX, COPY and MOVE from
+ * one to the other, and MSETNX.  They are done by TXDUMP, EXISTS, DEL and RESTORE, and which of these there
+ * are rests on what the first two reply (plan.h).
  *
  * Limits   TXN_BYTES_MAX for the value
  */
@@ -9,6 +9,10 @@
 
 #include "txn/plan.h"
 
+#define MOVE_BYTES_MAX "16777216" /* for TXDUMP */
+static_assert(TXN_BYTES_MAX == 16777216, "what a shard gives, another can take");
+
 bool move_is(const struct command *command);
-void move_plan(struct plan *p, const struct command *command, const struct bytes *args,
-               uint32_t n_args);
+plan_fn move_plan;
+/* Gives a key a value as DUMP has it, and a deadline as PEXPIRETIME replies it. */
+void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes until);

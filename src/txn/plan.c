@@ -4,7 +4,12 @@
 #include "base/hash.h"
 #include "data/database.h"
 #include "route/route.h"
+#include "txn/compute.h"
 #include "txn/move.h"
+#include "txn/streams.h"
+#include "txn/take.h"
+
+enum { REST_REQUIRED = 0x80 }; /* beside the number of its part */
 
 /* How a command's replies become one. */
 enum joining {
@@ -13,7 +18,9 @@ enum joining {
     JOIN_OK,
     JOIN_SUM,
     JOIN_LIST, /* arrays of one element each */
-    JOIN_TOLD, /* the plan has it */
+    JOIN_TOLD, /* the plan has it, or it is the last one */
+    JOIN_STREAMS,
+    JOIN_COMPUTED, /* they are the values to run it on */
 };
 
 struct plan *plan_new(struct server *s, const struct asker *c, bool exec)
@@ -113,58 +120,103 @@ static void put_join(struct plan *p, enum joining how, uint32_t n)
     buf_put_u32(&p->joins, n);
 }
 
-void plan_put(struct plan *p, enum command_id id, const struct bytes *args,
-              uint32_t n_args)
+/* One without keys goes with any other. */
+static struct plan_part *part_of_all(struct plan *p, const struct command *c,
+                                     const struct bytes *args, uint32_t n_args)
 {
-    put_command(p, part_of(p, args[1]), command_row(id), args, n_args);
+    const uint32_t at = command_next_key(c, 0, args, n_args);
+
+    if (at == 0 && p->n_parts > 0) return &p->parts[0];
+    return part_of(p, at == 0 ? BYTES_OF("") : args[at]);
 }
 
-struct bytes plan_ask(struct plan *p, enum command_id id, struct bytes key,
-                      struct bytes first)
+static struct plan_part *put_args(struct plan *p, const struct bytes *args,
+                                  uint32_t n_args)
 {
-    const struct command *c = command_row(id);
-    const struct bytes name = {(const uint8_t *)c->name, strlen(c->name)};
-    struct plan_part *part = part_of(p, key);
-    struct bytes reply;
-    uint8_t old_part;
-    uint32_t old_number;
+    const struct command *container, *c = command_find(args, n_args, &container);
+    struct plan_part *part = part_of_all(p, c, args, n_args);
 
-    if (!get_u8(&p->learned, &old_part) || !get_u32(&p->learned, &old_number) ||
-        !get_blob(&p->learned, &reply))
-        reply = first;
-    if (part == NULL) return reply;
-    buf_put_u8(&p->rests, (uint8_t)(part - p->parts));
-    buf_put_u32(&p->rests, part->n_commands);
+    put_command(p, part, c, args, n_args);
+    return part;
+}
+
+/* Of the part's last command. */
+static void put_rest(struct plan *p, struct plan_part *part, uint8_t flags,
+                     struct bytes reply)
+{
+    if (part == NULL) return;
+    buf_put_u8(&p->rests, (uint8_t)(part - p->parts) | flags);
+    buf_put_u32(&p->rests, part->n_commands - 1);
     buf_put_blob(&p->rests, reply);
     part->unknown |= reply.len == 0;
     p->unknown |= reply.len == 0;
-    put_command(p, part, c, (struct bytes[]){name, key}, 2);
+}
+
+void plan_put(struct plan *p, const struct bytes *args, uint32_t n_args)
+{
+    (void)put_args(p, args, n_args);
+}
+
+void plan_require(struct plan *p, const struct bytes *args, uint32_t n_args)
+{
+    put_rest(p, put_args(p, args, n_args), REST_REQUIRED, BYTES_OF("+OK\r\n"));
+}
+
+static struct bytes next_learned(struct plan *p, const char *first)
+{
+    struct bytes reply;
+    uint8_t whose;
+    uint32_t number;
+
+    while (get_u8(&p->learned, &whose) && get_u32(&p->learned, &number) &&
+           get_blob(&p->learned, &reply))
+        if ((whose & REST_REQUIRED) == 0) return reply;
+    return bytes_of_str(first);
+}
+
+struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args,
+                      uint32_t n_args)
+{
+    const struct bytes reply = next_learned(p, first);
+
+    put_rest(p, put_args(p, args, n_args), 0, reply);
     return reply;
 }
 
-size_t plan_tell_begin(struct plan *p)
+bool plan_tells_error(struct reply *told, struct bytes reply)
 {
-    put_join(p, JOIN_TOLD, 0);
-    return p->joins.len;
+    if (reply.len == 0 || reply.at[0] != '-') return false;
+    buf_put(told->out, reply.at, reply.len);
+    return true;
 }
 
-void plan_tell_end(struct plan *p, size_t begun, struct bytes reply)
+static void put_planned(struct plan *p, enum joining how, plan_fn *planner,
+                        const struct plan_call *call)
 {
+    struct buf told = buf_new(p->server->mem);
+
+    put_join(p, how, 0);
+    const size_t begun = p->joins.len;
+    planner(p, call, &(struct reply){&told, p->resp});
     store_u32le(p->joins.at + begun - sizeof(uint32_t), (uint32_t)(p->joins.len - begun));
-    buf_put_blob(&p->joins, reply);
+    if (how == JOIN_TOLD) buf_put_blob(&p->joins, buf_bytes(&told));
+    buf_free(&told);
 }
 
-/* It reads its first key: a transaction has a shard. */
-void plan_refuse(struct plan *p, const struct command *c, const struct bytes *args,
-                 enum outcome why)
+static void plan_select(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    struct buf reply = buf_new(p->server->mem);
-    const size_t begun = plan_tell_begin(p);
+    const enum outcome o = database_read(call->args[1], &p->database);
 
-    reply_errorf(&(struct reply){&reply, p->resp}, outcome_row(why)->text, c->name);
-    plan_put(p, COMMAND_EXISTS, (struct bytes[]){BYTES_OF("EXISTS"), args[1]}, 2);
-    plan_tell_end(p, begun, buf_bytes(&reply));
-    buf_free(&reply);
+    if (o == OUTCOME_NONE)
+        reply_ok(told);
+    else
+        reply_error(told, outcome_row(o)->text);
+}
+
+static void plan_odd(struct plan *p, const struct plan_call *call, struct reply *told)
+{
+    (void)p;
+    reply_errorf(told, outcome_row(OUTCOME_ARITY)->text, call->command->name);
 }
 
 /* NOT: key by key it would not be the same. */
@@ -183,7 +235,8 @@ static enum joining join_of(const struct command *c)
 
 bool plan_splits(const struct command *c)
 {
-    return join_of(c) != JOIN_NOT || move_is(c);
+    return join_of(c) != JOIN_NOT || move_is(c) || take_is(c) || streams_is(c) ||
+           compute_is(c);
 }
 
 static void key_by_key(struct plan *p, const struct command *c, const struct bytes *args,
@@ -198,38 +251,48 @@ static void key_by_key(struct plan *p, const struct command *c, const struct byt
     }
 }
 
-/* One without keys goes with any other. */
-static struct plan_part *part_of_all(struct plan *p, const struct command *c,
-                                     const struct bytes *args, uint32_t n_args)
+static void plan_command(struct plan *p, const struct plan_call *call)
 {
-    const uint32_t at = command_next_key(c, 0, args, n_args);
-
-    if (at == 0 && p->n_parts > 0) return &p->parts[0];
-    return part_of(p, at == 0 ? BYTES_OF("") : args[at]);
-}
-
-static void plan_command(struct plan *p, const struct command *c,
-                         const struct bytes *args, uint32_t n_args)
-{
+    const struct command *c = call->command;
     struct slot *slot;
     const struct meta_keyspace *keyspace;
     enum outcome o;
 
-    if (c->id == COMMAND_SELECT && database_read(args[1], &p->database) == OUTCOME_NONE) {
-        plan_tell_end(p, plan_tell_begin(p), BYTES_OF("+OK\r\n"));
-    } else if (request_route(p->server, p->database, c, args, n_args, &slot, &keyspace,
-                             &o)) {
+    if (c->id == COMMAND_SELECT) {
+        put_planned(p, JOIN_TOLD, plan_select, call);
+    } else if (request_route(p->server, p->database, c, call->args, call->n_args, &slot,
+                             &keyspace, &o)) {
         put_join(p, JOIN_ONE, 1);
-        put_command(p, part_of_all(p, c, args, n_args), c, args, n_args);
+        plan_put(p, call->args, call->n_args);
     } else if (o != OUTCOME_CROSSSLOT || !plan_splits(c)) {
         p->failure = o;
-    } else if ((n_args - 1) % (uint8_t)c->step != 0) {
-        plan_refuse(p, c, args, OUTCOME_ARITY);
+    } else if (c->step == 2 && call->n_args % 2 == 0) {
+        put_planned(p, JOIN_TOLD, plan_odd, call);
+    } else if (join_of(c) != JOIN_NOT) {
+        key_by_key(p, c, call->args, call->n_args);
     } else if (move_is(c)) {
-        move_plan(p, c, args, n_args);
+        put_planned(p, JOIN_TOLD, move_plan, call);
+    } else if (take_is(c)) {
+        put_planned(p, JOIN_TOLD, take_plan, call);
+    } else if (streams_is(c)) {
+        put_planned(p, JOIN_STREAMS, streams_plan, call);
+    } else if (c->flags & CF_WRITE) {
+        put_planned(p, JOIN_TOLD, compute_plan_store, call);
     } else {
-        key_by_key(p, c, args, n_args);
+        put_planned(p, JOIN_COMPUTED, compute_plan_read, call);
     }
+}
+
+/* The client's next one; its arguments lie in `room`. */
+static struct plan_call next_call(struct forward *f, struct buf *room)
+{
+    const uint32_t n = forward_peek_args(f);
+    const struct command *container;
+
+    buf_reserve(room, n * sizeof(struct bytes));
+    struct bytes *args = (struct bytes *)(void *)room->at;
+    forward_next_command(f, args);
+    return (struct plan_call){command_find(args, n, &container), args, n};
 }
 
 enum outcome plan_watch(struct plan *p, const struct forward_watch *watch)
@@ -264,7 +327,7 @@ enum outcome plan_make(struct plan *p, const struct asker *c)
 {
     struct forward f = {.watches = cursor_of(buf_bytes(&p->watches)),
                         .commands = cursor_of(buf_bytes(&p->commands))};
-    struct buf learned = p->rests;
+    struct buf learned = p->rests, room = buf_new(p->server->mem);
 
     p->rests = buf_new(p->server->mem);
     p->learned = cursor_of(buf_bytes(&learned));
@@ -277,13 +340,10 @@ enum outcome plan_make(struct plan *p, const struct asker *c)
     }
     p->database = c->database;
     for (uint32_t i = 0; p->failure == OUTCOME_NONE && i < p->n_commands; i++) {
-        const uint32_t n = forward_peek_args(&f);
-        struct bytes *args = mem_alloc(p->server->mem, n * sizeof *args);
-        const struct command *container;
-        forward_next_command(&f, args);
-        plan_command(p, command_find(args, n, &container), args, n);
-        mem_free(p->server->mem, args, n * sizeof *args);
+        const struct plan_call call = next_call(&f, &room);
+        plan_command(p, &call);
     }
+    buf_free(&room);
     buf_free(&learned);
     p->made = p->server->meta.version;
     return look_over(p, c);
@@ -307,7 +367,7 @@ void plan_expects(const struct plan *p, uint32_t part, struct buf *out)
 
     while (get_u8(&rests, &whose) && get_u32(&rests, &number) &&
            get_blob(&rests, &reply)) {
-        if (whose != part) continue;
+        if ((whose & (REST_REQUIRED - 1u)) != part) continue;
         buf_put_u32(out, number);
         buf_put_blob(out, reply);
     }
@@ -324,9 +384,12 @@ bool plan_learn(struct plan *p, uint32_t part, struct bytes replies)
 
     while (get_u8(&rests, &whose) && get_u32(&rests, &number) &&
            get_blob(&rests, &reply)) {
-        while (whose == part && next <= number && reply_read_whole(&in, &found))
+        const bool own = (whose & (REST_REQUIRED - 1u)) == part;
+        while (own && next <= number && reply_read_whole(&in, &found))
             next++;
-        if (whose == part && next == number + 1) {
+        if (own && next == number + 1) {
+            if ((whose & REST_REQUIRED) != 0 && found.at[0] == '-')
+                p->failure = OUTCOME_TXN_TARGET;
             news |= !bytes_equal(found, reply);
             reply = found;
         }
@@ -342,26 +405,19 @@ bool plan_learn(struct plan *p, uint32_t part, struct bytes replies)
 /* ---- replies ---- */
 
 /* An error among them is the answer to all: nothing else was to be done by then. */
-static bool join_one(enum joining how, uint32_t n, struct cursor *joins,
-                     struct cursor *replies, struct reply *out)
+static bool join_keys(enum joining how, const struct bytes *replies, uint32_t n,
+                      struct reply *out)
 {
-    const size_t start = out->out->len;
     int64_t sum = 0;
-    struct bytes error = {NULL, 0}, told;
 
+    for (uint32_t i = 0; i < n; i++)
+        if (plan_tells_error(out, replies[i])) return true;
     if (how == JOIN_LIST) reply_array(out, n);
     for (uint32_t i = 0; i < n; i++) {
-        uint8_t part;
-        struct bytes one;
+        struct cursor in = cursor_of(replies[i]);
         int64_t count = 1;
-        if (!get_u8(joins, &part) || !reply_read_whole(&replies[part], &one))
-            return false;
-        struct cursor in = cursor_of(one);
-        if (how != JOIN_ONE && one.at[0] == '-')
-            error = one;
-        else if (how == JOIN_SUM && !reply_read_int(one, &count))
-            return false;
-        else if (how == JOIN_LIST && (!reply_read_head(&in, '*', &count) || count != 1))
+        if (how == JOIN_SUM && !reply_read_int(replies[i], &count)) return false;
+        if (how == JOIN_LIST && (!reply_read_head(&in, '*', &count) || count != 1))
             return false;
         sum += count;
         if (how == JOIN_ONE || how == JOIN_LIST)
@@ -369,30 +425,51 @@ static bool join_one(enum joining how, uint32_t n, struct cursor *joins,
     }
     if (how == JOIN_SUM) reply_int(out, sum);
     if (how == JOIN_OK) reply_ok(out);
-    if (how == JOIN_TOLD) {
-        if (!get_blob(joins, &told)) return false;
-        buf_put(out->out, told.at, told.len);
-    }
-    if (error.len > 0) {
-        out->out->len = start;
-        buf_put(out->out, error.at, error.len);
-    }
     return true;
+}
+
+static bool join_one(const struct plan *p, const struct plan_call *call,
+                     struct cursor *joins, struct cursor *parts, struct reply *out)
+{
+    struct bytes told = {NULL, 0};
+    uint8_t how, part;
+    uint32_t n;
+    bool good = true;
+
+    if (!get_u8(joins, &how) || !get_u32(joins, &n)) return false;
+    struct bytes *replies = mem_zero(p->server->mem, n * sizeof *replies);
+    for (uint32_t i = 0; good && i < n; i++)
+        good = get_u8(joins, &part) && reply_read_whole(&parts[part], &replies[i]);
+    if (good && how == JOIN_TOLD) {
+        good = get_blob(joins, &told);
+        if (told.len == 0 && n > 0) told = replies[n - 1];
+        buf_put(out->out, told.at, told.len);
+    } else if (good && how == JOIN_COMPUTED) {
+        compute_reply(p, call, replies, out);
+    } else if (good && how == JOIN_STREAMS) {
+        streams_reply(replies, n, out);
+    } else if (good) {
+        good = join_keys((enum joining)how, replies, n, out);
+    }
+    mem_free(p->server->mem, replies, n * sizeof *replies);
+    return good;
 }
 
 bool plan_join(const struct plan *p, const struct bytes *replies, struct buf *out)
 {
     struct cursor parts[TXN_GROUPS_MAX], joins = cursor_of(buf_bytes(&p->joins));
+    struct forward f = {.commands = cursor_of(buf_bytes(&p->commands))};
+    struct buf room = buf_new(p->server->mem);
     struct reply reply = {out, p->resp};
+    bool good = true;
 
     for (uint32_t i = 0; i < p->n_parts; i++)
         parts[i] = cursor_of(replies[i]);
     if (p->exec) reply_array(&reply, p->n_commands);
-    for (uint32_t i = 0; i < p->n_commands; i++) {
-        uint8_t how;
-        uint32_t n;
-        if (!get_u8(&joins, &how) || !get_u32(&joins, &n)) return false;
-        if (!join_one((enum joining)how, n, &joins, parts, &reply)) return false;
+    for (uint32_t i = 0; good && i < p->n_commands; i++) {
+        const struct plan_call call = next_call(&f, &room);
+        good = join_one(p, &call, &joins, parts, &reply);
     }
-    return true;
+    buf_free(&room);
+    return good;
 }

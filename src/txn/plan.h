@@ -9,7 +9,7 @@
  * A command whose keys lie apart is done key by key where that is the same (MGET, MSET, DEL ...), and
  * the replies are joined to the one that its client knows.
  *
- * Others write in one shard what depends on another (RENAME, COPY, MSETNX: move.h), of which commands
+ * Others write in one shard what depends on another (move.h, take.h, compute.h), of which commands
  * before them may have written something.  Such a plan rests on replies to some of its own commands.
  * Each shard refuses its part if one of them is other than the plan takes it for; then the plan learns
  * what it was, and is made again.  So what is committed fits together, however it was found.
@@ -51,7 +51,7 @@ struct plan {
     bool unknown; /* so is a part: only such ones are asked, and none is prepared */
     uint32_t n_parts;
     struct plan_part parts[TXN_GROUPS_MAX];
-    /* Replies that it rests on, in order: of each u8 part, u32 its command there, the reply as a blob. */
+    /* Replies that it rests on, in order: of each u8 part (and a bit if it is required), u32 its command there, the reply as a blob. */
     struct buf rests;
     struct cursor learned; /* those of the plan before, from the next one on */
     /* Of each command: u8 how, u32 n, n * u8 the part that has its next reply, and for what the plan tells
@@ -78,17 +78,28 @@ bool plan_learn(struct plan *p, uint32_t part, struct bytes replies);
 MUST_USE bool plan_join(const struct plan *p, const struct bytes *replies,
                         struct buf *out);
 
-/* ---- for move.c, while a plan is made ---- */
-/* A command whose reply is told, in place of those of the commands that are put between these two. */
-size_t plan_tell_begin(struct plan *p);
-void plan_tell_end(struct plan *p, size_t begun, struct bytes reply);
-/* A command that is answered with an error, and does nothing. */
-void plan_refuse(struct plan *p, const struct command *c, const struct bytes *args,
-                 enum outcome why);
-/* Of one key, which is args[1]. */
-void plan_put(struct plan *p, enum command_id id, const struct bytes *args,
-              uint32_t n_args);
+/* ---- for move.c, take.c, streams.c and compute.c, while a plan is made ---- */
+
+struct plan_call { /* a command of the client */
+    const struct command *command;
+    const struct bytes *args;
+    uint32_t n_args;
+};
+/* Puts the commands that stand for a call, and writes its reply.  If it writes none, the reply is that of
+ * the last command.  It must ask (plan_ask()) as often each time that the plan is made. */
+typedef void plan_fn(struct plan *p, const struct plan_call *call, struct reply *told);
+
+#define PLAN_ARGS(...)                                                                   \
+    (const struct bytes[]){__VA_ARGS__},                                                 \
+        sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes)
+
+/* A command of one key. */
+void plan_put(struct plan *p, const struct bytes *args, uint32_t n_args);
+/* Likewise, and the whole transaction fails unless it replies OK. */
+void plan_require(struct plan *p, const struct bytes *args, uint32_t n_args);
 /* Likewise, and the plan rests on the reply: what it is taken for.  `first`: before anybody knows; empty: it
  * is to be asked for. */
-struct bytes plan_ask(struct plan *p, enum command_id id, struct bytes key,
-                      struct bytes first);
+struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args,
+                      uint32_t n_args);
+/* True: the reply is an error, and is told. */
+bool plan_tells_error(struct reply *told, struct bytes reply);

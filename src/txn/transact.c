@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "base/hash.h"
 #include "base/text.h"
 #include "route/outage.h"
 #include "route/request_wait.h"
@@ -28,6 +29,8 @@ struct round {
     bool left;        /* by its transaction: it goes with the last reply */
     enum txn_end end; /* ... and who says yes yet is told so; COMMITS: nobody is */
     uint32_t n_out;
+    struct group_id first; /* asked before the others, with nothing expected; 0: none */
+    bool fitted;           /* the plan, to its replies */
     struct instant begun;
     struct call of[];
 };
@@ -136,9 +139,11 @@ struct transaction {
     struct round *round; /* of this try; NULL: it has not begun */
     bool in_turn;        /* it asks one after the other, and waits for claims */
     struct slot *busy;   /* where it was refused for claims; or NULL */
-    uint32_t reads;      /* tries without claims */
-    uint32_t doubled;    /* how often the pause before the next try was */
-    enum outcome last;   /* why the last try came to nothing */
+    struct group_id
+        restless;      /* where a reply was last not the one that was learned; or 0 */
+    uint32_t reads;    /* tries without claims */
+    uint32_t doubled;  /* how often the pause before the next try was */
+    enum outcome last; /* why the last try came to nothing */
     struct instant begins, ends;
     struct wall wall; /* when it began: times to live are the same in each try */
 };
@@ -181,11 +186,14 @@ static void put_head(struct server *s, struct request *r, const struct transacti
     uint8_t asked[2 * sizeof(uint64_t)];
     const bool rests = x->plan->rests.len > 0;
     struct buf txn = buf_new(s->mem), expects = buf_new(s->mem);
-    const unsigned long long wait = x->in_turn ? ms_left(s, x) : 0;
+    const uint32_t group = x->plan->parts[i].group.v;
+    const unsigned long long wait = x->in_turn && group >= x->round->first.v
+                                        ? ms_left(s, x)
+                                        : 0;
     const int len = snprintf(ms, sizeof ms, "%llu", wait);
 
     txn_encode(&txn, &x->round->txn);
-    plan_expects(x->plan, i, &expects);
+    if (group != x->round->first.v) plan_expects(x->plan, i, &expects);
     store_u64le(asked, plan_hash(x->plan));
     store_u64le(asked + sizeof(uint64_t), rests ? (uint64_t)x->wall.ms : 0);
     const struct bytes head[TXN_HEAD_ARGS] = {buf_bytes(&txn),
@@ -255,6 +263,7 @@ static const struct call *next_call(const struct round *c)
     uint32_t group = UINT32_MAX;
 
     for (uint32_t i = 0; i < c->txn.n_groups; i++) {
+        if (!c->of[i].sent && c->txn.groups[i].v == c->first.v) return &c->of[i];
         if (c->of[i].sent || c->txn.groups[i].v > group) continue;
         group = c->txn.groups[i].v;
         next = &c->of[i];
@@ -280,6 +289,9 @@ static void begin(struct server *s, struct transaction *x)
     x->round = c;
     c->task = &x->task;
     c->begun = s->now;
+    for (uint32_t i = 0; !reads && c->txn.n_groups > 1 && i < c->txn.n_groups; i++)
+        if (c->txn.groups[i].v == x->restless.v) c->first = x->restless;
+    x->in_turn |= c->first.v != 0;
     for (uint32_t i = 0; i < c->txn.n_groups && !x->in_turn; i++)
         if (x->plan->parts[i].unknown == x->plan->unknown) ask(s, x, i);
     if (x->in_turn) ask_next(s, x);
@@ -357,6 +369,7 @@ static bool goes_on(struct server *s, struct transaction *x)
     round_leave(s, x->round, TXN_ENDS);
     x->round = NULL;
     x->last = OUTCOME_TXNABORT;
+    task_pause(s, s->now);
     const enum outcome o = asker == NULL ? OUTCOME_TXNABORT : plan_make(x->plan, asker);
     return o != OUTCOME_NONE && task_fail(&x->task, o);
 }
@@ -475,6 +488,15 @@ static void note_busy(struct server *s, struct transaction *x, struct group_id g
     x->busy->route->n_refused++;
 }
 
+static void learn_others(struct transaction *x)
+{
+    for (uint32_t i = 0; i < x->round->txn.n_groups; i++) {
+        const struct buf *reply = &x->round->of[i].reply;
+        if (reply->len > 0 && reply->at[0] == TXN_OTHER)
+            (void)plan_learn(x->plan, i, replies_of(x, i));
+    }
+}
+
 static bool refused(struct server *s, struct transaction *x, const struct call *no)
 {
     const struct bytes reply = buf_bytes(&no->reply);
@@ -487,8 +509,8 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
     }
     if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
     if (votes && reply.at[0] == TXN_OTHER) {
-        const uint32_t i = (uint32_t)(no - x->round->of);
-        (void)plan_learn(x->plan, i, replies_of(x, i));
+        if (!x->plan->unknown) x->restless = x->round->txn.groups[no - x->round->of];
+        learn_others(x);
         return goes_on(s, x);
     }
     if (votes && reply.at[0] == TXN_LONG) return end(s, x, OUTCOME_TXN_LONG);
@@ -531,6 +553,28 @@ static bool look_done(struct server *s, struct transaction *x)
     return false;
 }
 
+/* The first shard is prepared, and no other was asked.  False: by its replies the plan has other shards,
+ * or other commands for this one. */
+static bool fit_to_first(struct transaction *x)
+{
+    struct round *c = x->round;
+    struct plan *p = x->plan;
+    const struct asker *asker = x->task.answer->asker;
+    uint32_t first = 0;
+
+    while (!c->of[first].sent)
+        first++;
+    c->fitted = true;
+    const uint64_t prepared = hash64(buf_bytes(&p->parts[first].commands));
+    if (!plan_learn(p, first, replies_of(x, first))) return true;
+    if (asker == NULL || p->made < p->server->meta.version_keyspaces) return false;
+    if (plan_make(p, asker) != OUTCOME_NONE || p->n_parts != c->txn.n_groups)
+        return false;
+    for (uint32_t i = 0; i < p->n_parts; i++)
+        if (p->parts[i].group.v != c->txn.groups[i].v) return false;
+    return hash64(buf_bytes(&p->parts[first].commands)) == prepared;
+}
+
 /* Requests that its client sent before go first: they may be about the same keys. */
 static bool has_earlier(const struct answer *own)
 {
@@ -564,7 +608,8 @@ static bool step(struct server *s, struct task *t)
     }
     struct round *c = x->round;
     const bool bug = s->config.mutant == MUTANT_txn_silence_aborts; /* the simulator's */
-    switch (look(c, &no)) {
+    /* All that is unknown is learned in one round. */
+    switch (x->plan->unknown && c->n_out > 0 ? VERDICT_OPEN : look(c, &no)) {
     case VERDICT_YES: return c->kind == FORWARD_LOOK ? look_done(s, x) : answer(s, x);
     case VERDICT_NO: return refused(s, x, no);
     case VERDICT_SILENT:
@@ -574,6 +619,8 @@ static bool step(struct server *s, struct task *t)
                                                                  : OUTCOME_NOQUORUM);
     case VERDICT_OPEN: break;
     }
+    if (c->n_out == 0 && c->first.v != 0 && !c->fitted && !fit_to_first(x))
+        return goes_on(s, x);
     if (c->n_out == 0)
         ask_next(s, x);
     else

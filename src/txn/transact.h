@@ -10,12 +10,16 @@
  * the order of groups, and wait, so that no two transactions wait for each other.  So does the first one
  * where others of this server wait already.
  *
+ * A plan may rest on a reply that others keep changing, such as the head of a queue.  After a try that failed
+ * for that, the shard is asked first and may reply anything; its claims then hold the value while the other
+ * parts are made to fit.  This is against the order of groups, so those before it are not waited for.
+ *
  * Reads alone claim nothing.  Each leader tells the values, and for how long at least they have been so: if
  * that is longer than it all took, they were so at the instant when the first was asked.  Else they are read
  * once more if they are as they were, and so they were at one instant in between.
  *
  * X1  a PREPARE names a term that was known before the first one of its try was sent, and goes out once
- * X2  a shard is told to end a try only if another one has refused it.  One that stays silent may have
+ * X2  a shard is told to end a try only if another one has refused it, or is never asked.  One that stays silent may have
  *     said yes: then the client hears UNCERTAIN, and the shards settle it among themselves, which they
  *     are told to
  */

@@ -148,6 +148,8 @@ static void expect_joined(struct rig *r, const char *a, const char *b, const cha
 
 /* ---- */
 
+#define DUMP_A "TXDUMP a 16777216 16777216, PEXPIRETIME a"
+
 static void a_value_moves_as_the_commands_before_left_it(void **state)
 {
     struct rig *r = rig_new();
@@ -159,14 +161,14 @@ static void a_value_moves_as_the_commands_before_left_it(void **state)
     queue(r, "GET b");
     make(r, 2);
     assert_true(r->plan->parts[0].unknown && !r->plan->parts[1].unknown);
-    expect_part(r, 0, "INCR a, dump a, pexpiretime a");
+    expect_part(r, 0, "INCR a, " DUMP_A);
     expect_part(r, 1, "GET b");
 
     const char *first = ":7\r\n$1\r\n7\r\n:90\r\n";
     assert_true(plan_learn(r->plan, 0, bytes_of_str(first)));
     make(r, 2);
     assert_false(r->plan->unknown);
-    expect_part(r, 0, "INCR a, dump a, pexpiretime a, DEL a");
+    expect_part(r, 0, "INCR a, " DUMP_A ", DEL a");
     expect_part(r, 1, "RESTORE b 90 7 REPLACE ABSTTL, GET b");
     plan_expects(r->plan, 0, &expects);
     assert_memory_equal(expects.at, "\1\0\0\0\7$1\r\n7\r\n\2\0\0\0\5:90\r\n",
@@ -187,14 +189,14 @@ static void a_name_is_taken_for_free_until_its_shard_says_otherwise(void **state
     queue(r, "MSETNX a 1 b 2");
     make(r, 2);
     assert_false(r->plan->unknown);
-    expect_part(r, 0, "exists a, MSET a 1");
-    expect_part(r, 1, "exists b, MSET b 2");
+    expect_part(r, 0, "EXISTS a, MSET a 1");
+    expect_part(r, 1, "EXISTS b, MSET b 2");
     expect_joined(r, ":0\r\n+OK\r\n", ":0\r\n+OK\r\n", "*1\r\n:1\r\n");
 
     assert_true(plan_learn(r->plan, 1, BYTES_OF(":1\r\n+OK\r\n")));
     make(r, 2);
-    expect_part(r, 0, "exists a");
-    expect_part(r, 1, "exists b");
+    expect_part(r, 0, "EXISTS a");
+    expect_part(r, 1, "EXISTS b");
     assert_false(r->plan->writes);
     expect_joined(r, ":0\r\n", ":1\r\n", "*1\r\n:0\r\n");
     rig_free(r);
@@ -210,12 +212,45 @@ static void an_error_of_one_command_is_its_reply(void **state)
     queue(r, "MSET a 1 b");
     queue(r, "SET b 1");
     make(r, 2);
-    assert_true(plan_learn(r->plan, 0, BYTES_OF("$-1\r\n:-2\r\n:0\r\n:0\r\n")));
+    assert_true(plan_learn(r->plan, 0, BYTES_OF("$-1\r\n:-2\r\n")));
     make(r, 2);
-    expect_part(r, 0, "dump a, pexpiretime a, EXISTS a, EXISTS a");
-    expect_joined(r, "$-1\r\n:-2\r\n:0\r\n:0\r\n", "+OK\r\n",
+    expect_part(r, 0, DUMP_A);
+    expect_joined(r, "$-1\r\n:-2\r\n", "+OK\r\n",
                   "*4\r\n-ERR no such key\r\n-ERR syntax error\r\n"
                   "-ERR wrong number of arguments for 'mset' command\r\n+OK\r\n");
+    rig_free(r);
+}
+
+static void a_source_stays_if_its_destination_refuses_the_value(void **state)
+{
+    struct rig *r = rig_new();
+    struct buf expects = buf_new(&r->mem);
+    (void)state;
+
+    queue(r, "RENAME a b");
+    make(r, 1);
+    assert_true(plan_learn(r->plan, 0, BYTES_OF("$1\r\n7\r\n:-1\r\n")));
+    make(r, 2);
+    plan_expects(r->plan, 1, &expects);
+    assert_true(bytes_equal(buf_bytes(&expects), BYTES_OF("\0\0\0\0\5+OK\r\n")));
+    assert_true(plan_learn(r->plan, 1, BYTES_OF("-FULL\r\n")));
+    assert_int_equal(plan_make(r->plan, &r->asker), OUTCOME_TXN_TARGET);
+    buf_free(&expects);
+    rig_free(r);
+}
+
+static void of_a_list_only_the_element_travels(void **state)
+{
+    struct rig *r = rig_new();
+    (void)state;
+
+    queue(r, "RPOPLPUSH a b");
+    make(r, 2);
+    assert_true(plan_learn(r->plan, 0, BYTES_OF("$1\r\nx\r\n")));
+    make(r, 2);
+    expect_part(r, 0, "LINDEX a -1, RPOP a");
+    expect_part(r, 1, "LRANGE b 1 0, LPUSH b x");
+    expect_joined(r, "$1\r\nx\r\n$1\r\nx\r\n", "*0\r\n:9\r\n", "*1\r\n$1\r\nx\r\n");
     rig_free(r);
 }
 
@@ -225,6 +260,8 @@ int main(void)
         cmocka_unit_test(a_value_moves_as_the_commands_before_left_it),
         cmocka_unit_test(a_name_is_taken_for_free_until_its_shard_says_otherwise),
         cmocka_unit_test(an_error_of_one_command_is_its_reply),
+        cmocka_unit_test(a_source_stays_if_its_destination_refuses_the_value),
+        cmocka_unit_test(of_a_list_only_the_element_travels),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,0 +1,129 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "txn/compute.h"
+
+#include "store/workbench.h"
+#include "txn/move.h"
+
+enum { ELEMENTS_MAX = 100000 };
+#define DUMP_ARGS(key)                                                                   \
+    PLAN_ARGS(BYTES_OF("TXDUMP"), key, BYTES_OF(MOVE_BYTES_MAX), BYTES_OF("100000"))
+
+/* Its destination is a source, too, and keeps its deadline. */
+static bool merges(const struct command *c)
+{
+    return strcmp(c->name, "pfmerge") == 0;
+}
+
+bool compute_is(const struct command *c)
+{
+    return ((c->flags & (CF_KEY_RO | CF_KEY_OW)) != 0 && !command_is_script(c)) ||
+           merges(c);
+}
+
+static uint32_t next_key(const struct plan_call *call, uint32_t after)
+{
+    return command_next_key(call->command, after, call->args, call->n_args);
+}
+
+/* A command that only reads its first key stores in the second, as SORT does. */
+static uint32_t destination_of(const struct plan_call *call)
+{
+    const uint32_t first = next_key(call, 0);
+
+    return (call->command->flags & CF_KEY_RO) != 0 ? next_key(call, first) : first;
+}
+
+/* False: the error is replied. */
+static bool copy_in(struct workbench *w, struct bytes key, struct bytes dump,
+                    uint64_t *bytes, struct reply *out)
+{
+    const size_t start = out->out->len;
+    struct cursor in = cursor_of(dump);
+    struct bytes value;
+
+    if (plan_tells_error(out, dump)) return false;
+    if (!reply_read_bulk(&in, &value)) return true;
+    *bytes += value.len;
+    if (*bytes <= TXN_BYTES_MAX) {
+        workbench_run(w, command_row(COMMAND_RESTORE),
+                      PLAN_ARGS(BYTES_OF("RESTORE"), key, BYTES_OF("0"), value,
+                                BYTES_OF("REPLACE")),
+                      out);
+        if (out->out->at[start] == '-') return false;
+        out->out->len = start;
+        if (workbench_effects(w) <= ELEMENTS_MAX) return true;
+    }
+    reply_error(out, outcome_row(OUTCOME_TXN_LARGE)->text);
+    return false;
+}
+
+/* `dumps` has one for each key; an empty one brings nothing. */
+static struct workbench *run_on_copies(const struct plan *p, const struct plan_call *call,
+                                       const struct bytes *dumps, struct reply *out)
+{
+    struct workbench *w = workbench_new(p->server->mem, p->server->wall);
+    uint64_t bytes = 0;
+
+    for (uint32_t at = 0; (at = next_key(call, at)) != 0; dumps++)
+        if (!copy_in(w, call->args[at], *dumps, &bytes, out)) return w;
+    workbench_run(w, call->command, call->args, call->n_args, out);
+    return w;
+}
+
+/* ---- those that only read ---- */
+
+void compute_plan_read(struct plan *p, const struct plan_call *call, struct reply *told)
+{
+    (void)told;
+    for (uint32_t at = 0; (at = next_key(call, at)) != 0;)
+        plan_put(p, DUMP_ARGS(call->args[at]));
+}
+
+void compute_reply(const struct plan *p, const struct plan_call *call,
+                   const struct bytes *dumps, struct reply *out)
+{
+    workbench_free(run_on_copies(p, call, dumps, out));
+}
+
+/* ---- those that store ---- */
+
+static void copy_out(struct plan *p, struct workbench *w, struct bytes key,
+                     struct bytes until)
+{
+    struct buf dump = buf_new(p->server->mem);
+    struct bytes value;
+
+    workbench_run(w, command_row(COMMAND_DUMP), PLAN_ARGS(BYTES_OF("DUMP"), key),
+                  &(struct reply){&dump, 2});
+    struct cursor in = cursor_of(buf_bytes(&dump));
+    if (dump.at[0] == '-')
+        p->failure = OUTCOME_FULL_MEMORY;
+    else if (reply_read_bulk(&in, &value))
+        move_put(p, key, value, until);
+    else
+        plan_put(p, PLAN_ARGS(BYTES_OF("DEL"), key));
+    buf_free(&dump);
+}
+
+void compute_plan_store(struct plan *p, const struct plan_call *call, struct reply *told)
+{
+    const uint32_t to = destination_of(call);
+    struct bytes *dumps = mem_zero(p->server->mem, call->n_args * sizeof *dumps);
+    struct bytes until = BYTES_OF(":-1\r\n");
+
+    for (uint32_t at = 0, i = 0; (at = next_key(call, at)) != 0; i++)
+        dumps[i] = at == to && !merges(call->command)
+                       ? BYTES_OF("")
+                       : plan_ask(p, "", DUMP_ARGS(call->args[at]));
+    if (merges(call->command))
+        until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), call->args[to]));
+    if (!p->unknown) {
+        struct workbench *w = run_on_copies(p, call, dumps, told);
+        if (told->out->at[0] != '-') copy_out(p, w, call->args[to], until);
+        /* Redis would have stored it, so the rest of an EXEC counts on that. */
+        if (outcome_is_reply(OUTCOME_TXN_LARGE, buf_bytes(told->out)))
+            p->failure = OUTCOME_TXN_LARGE;
+        workbench_free(w);
+    }
+    mem_free(p->server->mem, dumps, call->n_args * sizeof *dumps);
+}

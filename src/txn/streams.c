@@ -1,0 +1,105 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "txn/streams.h"
+
+#include "store/workbench.h"
+
+bool streams_is(const struct command *c)
+{
+    return c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP;
+}
+
+/* Where the option's value stands, the last time; 0: nowhere.  `keys`: the first of them. */
+static uint32_t value_of(const struct bytes *args, uint32_t keys, const char *option)
+{
+    uint32_t found = 0;
+
+    for (uint32_t at = 1; at + 2 < keys; at++) {
+        if (bytes_equal_nocase(args[at], option)) found = at + 1;
+        if (!bytes_equal_nocase(args[at], "noack"))
+            at += bytes_equal_nocase(args[at], "group") ? 2 : 1;
+    }
+    return found;
+}
+
+/* Of XREADGROUP, which has ">" where XREAD has "$". */
+static bool is_id(const struct plan *p, struct bytes id)
+{
+    if (bytes_equal(id, BYTES_OF(">"))) return true;
+    if (bytes_equal(id, BYTES_OF("$"))) return false;
+
+    struct workbench *w = workbench_new(p->server->mem, p->server->wall);
+    struct buf reply = buf_new(p->server->mem);
+    workbench_run(w, command_row(COMMAND_XREAD),
+                  PLAN_ARGS(BYTES_OF("XREAD"), BYTES_OF("STREAMS"), BYTES_OF("k"), id),
+                  &(struct reply){&reply, 2});
+    const bool good = reply.at[0] != '-';
+    buf_free(&reply);
+    workbench_free(w);
+    return good;
+}
+
+/* The first of the `n` streams that XREADGROUP will refuse; n: none. */
+static uint32_t first_refused(struct plan *p, const struct bytes *args, uint32_t keys,
+                              uint32_t n)
+{
+    const uint32_t group = value_of(args, keys, "group");
+    uint32_t first = n;
+
+    for (uint32_t i = 0; group != 0 && i < n; i++) {
+        const struct bytes reply = plan_ask(
+            p, "*0\r\n",
+            PLAN_ARGS(BYTES_OF("XPENDING"), args[keys + i], args[group], BYTES_OF("-"),
+                      BYTES_OF("+"), BYTES_OF("0")));
+        if (first == n && (reply.at[0] == '-' || !is_id(p, args[keys + n + i])))
+            first = i;
+    }
+    return first;
+}
+
+/* A stream that is refused is read alone, so that no other delivers what the error would hide. */
+void streams_plan(struct plan *p, const struct plan_call *call, struct reply *told)
+{
+    const uint32_t keys = command_next_key(call->command, 0, call->args, call->n_args);
+    const uint32_t n = (call->n_args - keys) / 2;
+    const uint32_t refused = first_refused(p, call->args, keys, n);
+    struct bytes *one = mem_alloc(p->server->mem, (keys + 2) * sizeof *one);
+
+    (void)told;
+    if (!p->exec && value_of(call->args, keys, "block") != 0)
+        p->failure = OUTCOME_CROSSSLOT; /* a transaction never waits */
+    memcpy(one, call->args, keys * sizeof *one);
+    for (uint32_t i = 0; i < n; i++) {
+        one[keys] = call->args[keys + i];
+        one[keys + 1] = call->args[keys + n + i];
+        if (refused == n || refused == i) plan_put(p, one, keys + 2);
+    }
+    mem_free(p->server->mem, one, (keys + 2) * sizeof *one);
+}
+
+/* Name and entries; empty if the stream has no part in the reply. */
+static struct bytes stream_of(struct bytes reply, uint8_t resp)
+{
+    struct cursor in = cursor_of(reply);
+    int64_t n;
+
+    if (!reply_read_head(&in, resp == 2 ? '*' : '%', &n) || n != 1) return BYTES_OF("");
+    return (struct bytes){in.at, cursor_left(&in)};
+}
+
+void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out)
+{
+    uint32_t found = 0;
+
+    for (uint32_t i = n; i-- > 0;) { /* the command's own error comes behind XPENDING's */
+        if (plan_tells_error(out, replies[i])) return;
+        found += stream_of(replies[i], out->version).len > 0;
+    }
+    if (found == 0)
+        reply_null_array(out);
+    else
+        (out->version == 2 ? reply_array : reply_map)(out, found);
+    for (uint32_t i = 0; i < n; i++) {
+        const struct bytes stream = stream_of(replies[i], out->version);
+        buf_put(out->out, stream.at, stream.len);
+    }
+}

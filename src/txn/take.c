@@ -1,0 +1,111 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "txn/take.h"
+
+#include "store/workbench.h"
+
+/* Each planner finds in `told` the reply for keys that are not there, and replaces it or not. */
+
+static void move_member(struct plan *p, const struct plan_call *call, struct reply *told)
+{
+    const struct bytes source = call->args[1], target = call->args[2],
+                       member = call->args[3];
+    const struct bytes is_member = BYTES_OF("SISMEMBER"), yes = BYTES_OF(":1\r\n");
+    const struct bytes exists = plan_ask(p, ":1\r\n",
+                                         PLAN_ARGS(BYTES_OF("EXISTS"), source));
+    const struct bytes has = plan_ask(p, ":1\r\n", PLAN_ARGS(is_member, source, member));
+    const struct bytes takes = plan_ask(p, ":0\r\n",
+                                        PLAN_ARGS(is_member, target, member));
+
+    if (!bytes_equal(exists, yes)) return;
+    told->out->len = 0;
+    if (plan_tells_error(told, has) || plan_tells_error(told, takes)) return;
+    reply_int(told, bytes_equal(has, yes));
+    if (!bytes_equal(has, yes)) return;
+    plan_put(p, PLAN_ARGS(BYTES_OF("SREM"), source, member));
+    plan_put(p, PLAN_ARGS(BYTES_OF("SADD"), target, member));
+}
+
+static void move_element(struct plan *p, const struct plan_call *call, struct reply *told)
+{
+    const struct bytes source = call->args[1], target = call->args[2];
+    const bool has_sides = call->n_args >= 5;
+    const bool from_left = has_sides && bytes_equal_nocase(call->args[3], "left");
+    const bool to_left = !has_sides || bytes_equal_nocase(call->args[4], "left");
+    const struct bytes end = bytes_of_str(from_left ? "0" : "-1");
+    const struct bytes found = plan_ask(p, "",
+                                        PLAN_ARGS(BYTES_OF("LINDEX"), source, end));
+    /* An empty range is the same for all lists, and for none. */
+    const struct bytes takes = plan_ask(
+        p, "*0\r\n", PLAN_ARGS(BYTES_OF("LRANGE"), target, BYTES_OF("1"), BYTES_OF("0")));
+    struct cursor in = cursor_of(found);
+    struct bytes element = {NULL, 0};
+
+    if (found.len == 0 || (found.at[0] != '-' && !reply_read_bulk(&in, &element))) return;
+    told->out->len = 0;
+    if (plan_tells_error(told, found) || plan_tells_error(told, takes)) return;
+    plan_put(p, PLAN_ARGS(bytes_of_str(to_left ? "LPUSH" : "RPUSH"), target, element));
+    plan_put(p, PLAN_ARGS(bytes_of_str(from_left ? "LPOP" : "RPOP"), source));
+}
+
+/* The command itself, on the first of its keys that is there. */
+static void pop_first(struct plan *p, const struct plan_call *call, struct reply *told)
+{
+    enum { ARGS_MAX = 7 }; /* name, timeout, numkeys, key, side, COUNT count */
+    const struct command *c = call->command;
+    const uint32_t first = command_next_key(c, 0, call->args, call->n_args);
+    uint32_t chosen = 0, last = 0, n = 0;
+    struct bytes one[ARGS_MAX];
+
+    for (uint32_t at = first; at != 0;
+         at = command_next_key(c, at, call->args, call->n_args)) {
+        const struct bytes exists = plan_ask(
+            p, "", PLAN_ARGS(BYTES_OF("EXISTS"), call->args[at]));
+        if (chosen == 0 && bytes_equal(exists, BYTES_OF(":1\r\n"))) chosen = at;
+        last = at;
+    }
+    if (chosen == 0) return;
+    for (uint32_t at = 0; at < call->n_args && n < ARGS_MAX; at++)
+        if (at < first || at == chosen || at > last) one[n++] = call->args[at];
+    if (first > 1) one[first - 1] = BYTES_OF("1");
+    told->out->len = 0;
+    plan_put(p, one, n);
+}
+
+static plan_fn *planner_of(const struct command *c)
+{
+    switch ((int)c->id) {
+    case COMMAND_SMOVE: return move_member;
+    case COMMAND_BLMOVE:
+    case COMMAND_BRPOPLPUSH:
+    case COMMAND_LMOVE:
+    case COMMAND_RPOPLPUSH: return move_element;
+    case COMMAND_BLPOP:
+    case COMMAND_BRPOP:
+    case COMMAND_BLMPOP:
+    case COMMAND_BZPOPMIN:
+    case COMMAND_BZPOPMAX:
+    case COMMAND_BZMPOP:
+    case COMMAND_LMPOP:
+    case COMMAND_ZMPOP: return pop_first;
+    }
+    return NULL;
+}
+
+bool take_is(const struct command *c)
+{
+    return planner_of(c) != NULL;
+}
+
+/* A run on no keys finds all that is wrong with the arguments, in the command's own words. */
+void take_plan(struct plan *p, const struct plan_call *call, struct reply *told)
+{
+    struct workbench *w = workbench_new(p->server->mem, p->server->wall);
+
+    workbench_run(w, call->command, call->args, call->n_args, told);
+    workbench_free(w);
+    if (told->out->at[0] == '-') return;
+    if ((call->command->flags & CF_BLOCKING) && !p->exec)
+        p->failure = OUTCOME_CROSSSLOT; /* a transaction never waits */
+    else
+        planner_of(call->command)(p, call, told);
+}

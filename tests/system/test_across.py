@@ -1,0 +1,137 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Commands on collections whose keys lie in several shards."""
+import random
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import test_collections as plain
+from cluster import Cluster, wait_until
+from wire import Closed, Conn, Error
+
+KEYS = ["a:1", "a:2", "b:1", "b:2", "c"]
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3) as made:
+        for name in "ab":
+            assert made[0].ask("KEYSPACE", "CREATE", name, "MODE", "raft") == "OK"
+        made.wait_ready()
+        yield made
+
+
+def compare(ours, theirs, groups):
+    """A group of several commands is a transaction."""
+    for group in [[["FLUSHALL"]]] + groups:
+        replies = [c.transaction(*group) if group[1:] else [c(*group[0])] for c in (ours, theirs)]
+        a, b = (r if isinstance(r, Error) else list(map(plain.settled, group, r)) for r in replies)
+        assert a == b, str(group)[:500]
+
+
+@pytest.mark.parametrize("kind", [plain.sets, plain.zsets, plain.lists])
+@pytest.mark.parametrize("seed", [0, 1] + [pytest.param(n, marks=pytest.mark.long)
+                                           for n in range(2, 8)])
+def test_they_answer_as_redis_does(cluster, redis_port, monkeypatch, kind, seed):
+    monkeypatch.setattr(plain, "KEYS", KEYS)
+    d = plain.Draw(seed, 6)
+
+    def command():
+        while True:
+            c = (plain.others if d.r.random() < 0.15 else kind)(d, d.r.choice(KEYS))
+            if c[0] in ("SADD", "ZADD", "RPUSH", "SET", "EXPIRE") or len(set(c) & set(KEYS)) > 1:
+                return c
+    resp = 2 + seed % 2
+    with Conn(redis_port, resp) as theirs, cluster[seed % 3].conn(resp) as ours:
+        compare(ours, theirs, [[command() for _ in range(d.r.choice([1, 1, 1, 4]))]
+                               for _ in range(150)])
+        assert plain.content(ours) == plain.content(theirs)
+
+
+STORIES = {
+    "waiting": """
+        RPUSH b:1 1 2 3 4 5; ZADD c 1 x 2 y; BLPOP a:1 b:1 0, BRPOP a:1 b:2 0, BLPOP a:1 b:1 x;
+        BRPOPLPUSH b:1 a:1 0, BLMOVE b:1 a:1 LEFT RIGHT 0, BLMOVE b:2 a:1 LEFT LEFT 0;
+        BLMPOP 0 2 b:2 a:1 LEFT COUNT 5, BZPOPMAX a:2 c 0, BZMPOP 0 2 b:1 c MIN""",
+    "streams": """
+        XADD a:1 1 f v; XADD a:1 2 f v; XADD b:1 3 g w; SET c x; XGROUP CREATE a:1 g 0;
+        XREAD COUNT 1 STREAMS b:1 a:2 a:1 0 0 0; XREAD STREAMS a:1 b:1 $ 3;
+        XREAD STREAMS a:1 c 0 0; XREAD STREAMS a:1 b:1 0 x; XREAD COUNT x STREAMS a:1 b:1 0 0;
+        XREADGROUP GROUP g me STREAMS a:1 b:1 > >; XGROUP CREATE b:1 g 0;
+        XREADGROUP GROUP g me STREAMS a:1 b:1 > x; XPENDING a:1 g;
+        XREADGROUP COUNT 1 GROUP g me STREAMS a:1 b:1 > >;
+        XREADGROUP GROUP g me STREAMS a:1 b:1 0 >;
+        XREAD BLOCK 0 STREAMS a:1 b:1 $ $, PING""",
+}
+
+
+@pytest.mark.parametrize("story", STORIES)
+@pytest.mark.parametrize("resp", [2, 3])
+def test_so_do_the_other_commands_on_several_keys(cluster, redis_port, story, resp):
+    with Conn(redis_port, resp) as theirs, cluster[2].conn(resp) as ours:
+        compare(ours, theirs, [[c.split() for c in group.split(",")]
+                               for group in STORIES[story].split(";")])
+
+
+@pytest.mark.parametrize("add, read", [
+    (["HSET"], ["HGETALL"]), (["SADD"], ["SMEMBERS"]), (["RPUSH"], ["LRANGE", 0, -1]),
+    (["ZADD"], ["ZRANGE", 0, -1, "WITHSCORES"]), (["SET", "x" * (3 << 20)], ["GET"])],
+    ids=lambda words: words[0])
+def test_large_values_move_whole(cluster, redis_port, add, read):
+    elements = add[1:] or [*random.Random(1).sample(range(10 ** 6), 4001), "y" * 5000]
+    with Conn(redis_port) as theirs, cluster[1].conn() as ours:
+        compare(ours, theirs, [
+            [[add[0], "a:1", *elements], ["EXPIREAT", "a:1", 2 ** 33], ["SET", "b:1", "old"]],
+            [["RENAME", "a:1", "b:1"]], [["COPY", "b:1", "c"]],
+            [[read[0], k, *read[1:]] for k in KEYS], [["EXPIRETIME", k] for k in KEYS]])
+
+
+def test_only_what_copies_a_collection_is_bounded_by_its_size(cluster):
+    with cluster[0].conn() as c:
+        c("FLUSHALL")
+        for at in range(0, 101000, 1000):
+            assert c("SADD", "a:1", *range(at, at + 1000)) == 1000
+        assert c("SMOVE", "a:1", "b:1", 7) == 1
+        assert "{hash tag}" in c("SINTER", "a:1", "b:1")
+        assert "{hash tag}" in c.transaction(("SUNIONSTORE", "b:1", "a:1"), ("DEL", "a:1"))
+        assert (c("SCARD", "a:1"), c("SMEMBERS", "b:1")) == (100999, [b"7"])
+        assert c("TXDUMP", "b:1", 100, 1) == c("DUMP", "b:1")
+        for bounds in ((1, 1), (100, 0), (-1, 1), (1, "x")):
+            assert c("TXDUMP", "b:1", *bounds).code == "ERR"
+
+
+def test_rivals_for_one_queue_each_get_their_turn(cluster):
+    def work(i):
+        with cluster[i % 3].conn() as c:
+            return [c("LMOVE", "b:1", "a:1", "LEFT", "RIGHT") for _ in range(25)]
+    jobs = [b"%03d" % n for n in range(150)]
+    cluster[0].ask("FLUSHALL")
+    cluster[0].ask("RPUSH", "b:1", *jobs)
+    with ThreadPoolExecutor(6) as pool:
+        assert set(sum(pool.map(work, range(6)), [])) == set(jobs)
+    assert cluster[0].ask("LRANGE", "a:1", 0, -1) == jobs
+
+
+def test_no_element_is_lost_or_doubled_by_kill_9(cluster):
+    victim = cluster.wait_leader("a")
+
+    def work(i):
+        try:
+            with cluster[i % 3].conn() as c:
+                for n in range(30):
+                    c("RPOPLPUSH", *(("a:1", "b:1") if i % 2 else ("b:1", "a:1")))
+                    if (i, n) == (0, 10):
+                        victim.kill9()
+        except (Closed, OSError):
+            assert cluster[i % 3] is victim
+
+    def both():
+        with victim.conn() as c:
+            reply = c.transaction(("LRANGE", "a:1", 0, -1), ("LRANGE", "b:1", 0, -1))
+        return isinstance(reply, list) and reply
+    cluster[0].ask("FLUSHALL")
+    cluster[0].ask("RPUSH", "a:1", *range(20))
+    with ThreadPoolExecutor(6) as pool:
+        list(pool.map(work, range(6)))
+    cluster.restart(victim)
+    assert sorted(map(int, sum(wait_until(both, 60), []))) == list(range(20))

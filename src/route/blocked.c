@@ -505,12 +505,12 @@ static void shard_forget(struct server *s, struct blocked_shard *shard)
     mem_free(s->mem, shard, sizeof *shard);
 }
 
-/* Those whose keys have stayed keep their places. */
+/* Also when a database gets a keyspace.  Those whose keys have stayed keep their places. */
 static void route_anew(struct server *s, const struct blocked_shard *shard)
 {
     for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
         struct leg *leg = OWNER_OF(at, struct leg, link);
-        if (leg->routed >= s->meta.version_keyspaces) continue;
+        if (leg->routed >= s->meta.version_others) continue;
         if (leg->of->out != NULL) withdraw(s, leg->of->out);
         leg_wake(s, leg, LEG_LOOKS);
     }
@@ -524,14 +524,14 @@ void blocked_sweep(struct server *s)
     for (struct chain_link *at = room->shards.first, *next; at != NULL; at = next) {
         struct blocked_shard *shard = OWNER_OF(at, struct blocked_shard, link);
         next = at->next;
-        if (room->keyspaces != s->meta.version_keyspaces) route_anew(s, shard);
+        if (room->keyspaces != s->meta.version_others) route_anew(s, shard);
         if (shard->renewal != NULL) continue;
         if (shard->n_legs == 0)
             shard_forget(s, shard);
         else
             renew(s, shard);
     }
-    room->keyspaces = s->meta.version_keyspaces;
+    room->keyspaces = s->meta.version_others;
 }
 
 /* ---- the turn ---- */

@@ -83,6 +83,36 @@ def test_watches_stay_in_their_database(three):
         assert c.transaction(("SET", "x", 2)) is None
 
 
+def test_a_blocked_client_waits_for_its_number(three):
+    with three[1].conn() as c:
+        assert c.pipeline([("SELECT", 10), ("BLPOP", "q", 0.01)]) == ["OK", None]
+        c.send("BLPOP", "q", 0)
+        assert three[0].ask("SWAPDB", 10, 11) == "OK"
+        assert ask(three[2], 11, "BLPOP", "q", 0.3) is None
+        assert ask(three[2], 11, "RPUSH", "q", "b") == ask(three[2], 10, "RPUSH", "q", "a") == 1
+        assert c.read() == [b"q", b"a"]
+        c.send("BLPOP", "q", 0)
+        assert three[0].ask("SWAPDB", 10, 11) == "OK"
+        assert c.read() == [b"q", b"b"]
+
+
+def test_a_write_beside_swaps_takes_effect_once(three):
+    def count(server):
+        replies = []
+        with server.conn() as c:
+            c("SELECT", 12)
+            while not swaps.done():
+                replies.append(c("INCR", "n"))
+        assert {r.code for r in replies if isinstance(r, Error)} <= {"TRYAGAIN"}
+        return sum(isinstance(r, int) for r in replies)
+    assert [ask(three[0], n, "SET", "n", 0) for n in (12, 13)] == ["OK"] * 2
+    with ThreadPoolExecutor(4) as pool:
+        swaps = pool.submit(lambda: {three[i % 3].ask("SWAPDB", 12, 13) for i in range(15)})
+        acknowledged = sum(pool.map(count, three))
+    assert swaps.result() == {"OK"}
+    assert sum(int(ask(three[0], n, "GET", "n")) for n in (12, 13)) == acknowledged
+
+
 def test_a_script_stays_in_its_database(three):
     script = "redis.call('SELECT', 5) return redis.call('INCR', 's')"
     assert ask(three[0], 5, "EVAL", script, 0) == 1

@@ -565,6 +565,7 @@ static bool fit_to_first(struct transaction *x)
     while (!c->of[first].sent)
         first++;
     c->fitted = true;
+    if (p->server->config.mutant == MUTANT_txn_unfitted) return true;
     const uint64_t prepared = hash64(buf_bytes(&p->parts[first].commands));
     if (!plan_learn(p, first, replies_of(x, first))) return true;
     if (asker == NULL || p->made < p->server->meta.version_keyspaces) return false;

@@ -61,7 +61,7 @@ STORIES = {
         XREADGROUP GROUP g me STREAMS a:1 b:1 > x; XPENDING a:1 g;
         XREADGROUP COUNT 1 GROUP g me STREAMS a:1 b:1 > >;
         XREADGROUP GROUP g me STREAMS a:1 b:1 0 >;
-        XREAD BLOCK 0 STREAMS a:1 b:1 $ $, PING""",
+        XREAD BLOCK 0 STREAMS a:1 b:1 $ $, PING; RENAME a:1 b:2; XPENDING b:2 g; XRANGE b:2 - +""",
 }
 
 

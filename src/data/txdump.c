@@ -33,8 +33,8 @@ void eval_txdump(const struct command_call *call)
         return;
     }
     const bool found = eval_key_find(call, call->args[1], &item);
-    if (item.type == ITEM_STRING) {
-        fits = item.value.len <= (uint64_t)bytes_max;
+    if (item_is_string(item.type)) {
+        fits = eval_value_len(call, &item) <= (uint64_t)bytes_max;
     } else if (found) {
         if (!elements_open(&e, call, call->args[1], item.type)) return;
         fits = elements_count(&e) <= (uint64_t)elements_max &&

@@ -102,6 +102,7 @@ void workbench_run(struct workbench *w, const struct command *command,
         .count = view_count,
         .read = view_read,
         .page = view_page,
+        .chunk = view_page,
         .read_page = view_read_page,
         .touch = view_touch,
     };

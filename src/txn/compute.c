@@ -11,13 +11,13 @@ enum { ELEMENTS_MAX = 100000 };
 /* Its destination is a source, too, and keeps its deadline. */
 static bool merges(const struct command *c)
 {
-    return strcmp(c->name, "pfmerge") == 0;
+    return c->id == COMMAND_PFMERGE;
 }
 
 bool compute_is(const struct command *c)
 {
-    return ((c->flags & (CF_KEY_RO | CF_KEY_OW)) != 0 && !command_is_script(c)) ||
-           merges(c);
+    if (c->id == COMMAND_BITOP || merges(c)) return true;
+    return (c->flags & (CF_KEY_RO | CF_KEY_OW)) != 0 && !command_is_script(c);
 }
 
 static uint32_t next_key(const struct plan_call *call, uint32_t after)

@@ -49,6 +49,15 @@ def test_they_answer_as_redis_does(cluster, redis_port, monkeypatch, kind, seed)
 
 
 STORIES = {
+    "strings": """
+        SET a:1 ohmytext; SET b:1 mynewtext; LCS a:1 b:1; SETBIT b:2 400000 1; SETBIT b:2 9 1;
+        BITOP XOR c a:1 b:2; GET c; BITOP NOT c a:2; EXISTS c; BITOP NOT c a:1 b:1;
+        RENAME b:2 a:2; BITCOUNT a:2; PFADD b:2 x y; PFADD c y z; PFCOUNT b:2 c; PFCOUNT a:1 c;
+        EXPIREAT c 8589934592; PFMERGE c b:2; PFCOUNT c; EXPIRETIME c; PFMERGE a:1 c; GET a:1""",
+    "sorted": """
+        RPUSH a:1 3 1 2; SORT a:1 DESC STORE b:1; LRANGE b:1 0 -1; SORT a:2 STORE b:1; TYPE b:1;
+        GEOADD c 13.36 38.11 p 15.08 37.5 q; GEORADIUS c 15 37 200 km STORE a:1; ZRANGE a:1 0 -1;
+        GEOSEARCHSTORE b:1 c FROMMEMBER q BYRADIUS 9 km; ZRANGE b:1 0 -1""",
     "waiting": """
         RPUSH b:1 1 2 3 4 5; ZADD c 1 x 2 y; BLPOP a:1 b:1 0, BRPOP a:1 b:2 0, BLPOP a:1 b:1 x;
         BRPOPLPUSH b:1 a:1 0, BLMOVE b:1 a:1 LEFT RIGHT 0, BLMOVE b:2 a:1 LEFT LEFT 0;
@@ -98,6 +107,27 @@ def test_only_what_copies_a_collection_is_bounded_by_its_size(cluster):
         assert c("TXDUMP", "b:1", 100, 1) == c("DUMP", "b:1")
         for bounds in ((1, 1), (100, 0), (-1, 1), (1, "x")):
             assert c("TXDUMP", "b:1", *bounds).code == "ERR"
+
+
+def test_what_needs_one_shard_says_so(cluster):
+    with cluster[0].conn() as c:
+        c.pipeline([("FLUSHALL",), ("RPUSH", "a:1", 1)])
+        for command in ("BLMOVE a:1 b:1 LEFT LEFT 0", "XREAD BLOCK 0 STREAMS a:2 b:2 0 0",
+                        "SORT a:1 BY a:* STORE b:1", "EVAL_RO return 2 a:1 b:1"):
+            assert "{hash tag}" in c(*command.split())
+        assert c("KEYS", "*") == [b"a:1"]
+
+
+def test_a_repeated_request_moves_one_element(cluster):
+    cluster[0].ask("FLUSHALL")
+    cluster[0].ask("RPUSH", "a:1", 1, 2, 3)
+    for server in cluster:
+        with server.conn() as c:
+            assert c("CLIENT", "REQUEST", "move") == "OK"
+            assert c("RPOPLPUSH", "a:1", "b:1") == b"3"
+            assert c("CLIENT", "REQUEST", "pop") == "OK"
+            assert c("LMPOP", 2, "b:2", "a:1", "LEFT") == [b"a:1", [b"1"]]
+            assert (c("LRANGE", "a:1", 0, -1), c("LRANGE", "b:1", 0, -1)) == ([b"2"], [b"3"])
 
 
 def test_rivals_for_one_queue_each_get_their_turn(cluster):

@@ -9,7 +9,7 @@
 #include "route/request_wait.h"
 #include "route/route.h"
 
-enum { READS_MAX = 2, PAUSE_MS = 1, DOUBLED_MAX = 6 };
+enum { READS_MAX = 2, PAUSE_MS = 1, DOUBLED_MAX = 6, OUT_OF_ORDER_MS = 30 };
 
 /* ---- calls to the parts, which may outlast who made them ---- */
 
@@ -29,7 +29,7 @@ struct round {
     bool left;        /* by its transaction: it goes with the last reply */
     enum txn_end end; /* ... and who says yes yet is told so; COMMITS: nobody is */
     uint32_t n_out;
-    struct group_id first; /* asked before the others, with nothing expected; 0: none */
+    struct group_id first; /* asked before the others, which are fitted to it; 0: none */
     bool fitted;           /* the plan, to its replies */
     struct instant begun;
     struct call of[];
@@ -136,14 +136,13 @@ static void round_leave(struct server *s, struct round *c, enum txn_end end)
 struct transaction {
     struct task task; /* first */
     struct plan *plan;
-    struct round *round; /* of this try; NULL: it has not begun */
-    bool in_turn;        /* it asks one after the other, and waits for claims */
-    struct slot *busy;   /* where it was refused for claims; or NULL */
-    struct group_id
-        restless;      /* where a reply was last not the one that was learned; or 0 */
-    uint32_t reads;    /* tries without claims */
-    uint32_t doubled;  /* how often the pause before the next try was */
-    enum outcome last; /* why the last try came to nothing */
+    struct round *round;      /* of this try; NULL: it has not begun */
+    bool in_turn;             /* it asks one after the other, and waits for claims */
+    struct slot *busy;        /* where it was refused for claims; or NULL */
+    struct group_id restless; /* from which the plan has learned last; or 0 */
+    uint32_t reads;           /* tries without claims */
+    uint32_t doubled;         /* how often the pause before the next try was */
+    enum outcome last;        /* why the last try came to nothing */
     struct instant begins, ends;
     struct wall wall; /* when it began: times to live are the same in each try */
 };
@@ -156,6 +155,14 @@ static struct transaction *transaction_of(struct task *t)
 static uint64_t ms_left(const struct server *s, const struct transaction *x)
 {
     return x->ends.ns > s->now.ns ? (x->ends.ns - s->now.ns) / MS_NS : 0;
+}
+
+/* Against the order of groups two may wait for each other: then this one soon gives way. */
+static uint64_t patience_ms(const struct server *s, const struct transaction *x,
+                            uint32_t group)
+{
+    if (!x->in_turn) return 0;
+    return group < x->round->first.v ? OUT_OF_ORDER_MS : ms_left(s, x);
 }
 
 static void put_watches(struct request *r, const struct transaction *x, uint32_t i)
@@ -187,13 +194,12 @@ static void put_head(struct server *s, struct request *r, const struct transacti
     const bool rests = x->plan->rests.len > 0;
     struct buf txn = buf_new(s->mem), expects = buf_new(s->mem);
     const uint32_t group = x->plan->parts[i].group.v;
-    const unsigned long long wait = x->in_turn && group >= x->round->first.v
-                                        ? ms_left(s, x)
-                                        : 0;
+    const unsigned long long wait = patience_ms(s, x, group);
     const int len = snprintf(ms, sizeof ms, "%llu", wait);
 
     txn_encode(&txn, &x->round->txn);
-    if (group != x->round->first.v) plan_expects(x->plan, i, &expects);
+    if (group != x->round->first.v || x->plan->unknown)
+        plan_expects(x->plan, i, &expects);
     store_u64le(asked, plan_hash(x->plan));
     store_u64le(asked + sizeof(uint64_t), rests ? (uint64_t)x->wall.ms : 0);
     const struct bytes head[TXN_HEAD_ARGS] = {buf_bytes(&txn),
@@ -276,6 +282,17 @@ static void ask_next(struct server *s, struct transaction *x)
     ask(s, x, (uint32_t)(next_call(x->round) - x->round->of));
 }
 
+/* The shard that the plan has to learn from, or has learned from last; 0: none. */
+static struct group_id first_group(const struct transaction *x)
+{
+    const struct plan *p = x->plan;
+
+    for (uint32_t i = 0; p->n_parts > 1 && i < p->n_parts; i++)
+        if (p->unknown ? p->parts[i].unknown : p->parts[i].group.v == x->restless.v)
+            return p->parts[i].group;
+    return (struct group_id){0};
+}
+
 static void begin(struct server *s, struct transaction *x)
 {
     const bool reads = !x->plan->writes && !x->plan->unknown &&
@@ -289,9 +306,7 @@ static void begin(struct server *s, struct transaction *x)
     x->round = c;
     c->task = &x->task;
     c->begun = s->now;
-    for (uint32_t i = 0; !reads && c->txn.n_groups > 1 && i < c->txn.n_groups; i++)
-        if (c->txn.groups[i].v == x->restless.v) c->first = x->restless;
-    x->in_turn |= c->first.v != 0;
+    if (!reads && x->in_turn) c->first = first_group(x);
     for (uint32_t i = 0; i < c->txn.n_groups && !x->in_turn; i++)
         if (x->plan->parts[i].unknown == x->plan->unknown) ask(s, x, i);
     if (x->in_turn) ask_next(s, x);
@@ -509,7 +524,8 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
     }
     if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
     if (votes && reply.at[0] == TXN_OTHER) {
-        if (!x->plan->unknown) x->restless = x->round->txn.groups[no - x->round->of];
+        x->in_turn |= !x->plan->unknown;
+        x->restless = x->round->txn.groups[no - x->round->of];
         learn_others(x);
         return goes_on(s, x);
     }

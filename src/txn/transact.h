@@ -10,9 +10,9 @@
  * the order of groups, and wait, so that no two transactions wait for each other.  So does the first one
  * where others of this server wait already.
  *
- * A plan may rest on a reply that others keep changing, such as the head of a queue.  After a try that failed
- * for that, the shard is asked first and may reply anything; its claims then hold the value while the other
- * parts are made to fit.  This is against the order of groups, so those before it are not waited for.
+ * A plan may rest on a reply that others keep changing, such as the head of a queue.  So after a conflict
+ * that shard is asked first and may reply anything; its claims then hold the value while the other parts are
+ * made to fit.  This is against the order of groups, so the try waits only briefly for those before it.
  *
  * Reads alone claim nothing.  Each leader tells the values, and for how long at least they have been so: if
  * that is longer than it all took, they were so at the instant when the first was asked.  Else they are read

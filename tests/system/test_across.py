@@ -130,10 +130,14 @@ def test_a_repeated_request_moves_one_element(cluster):
             assert (c("LRANGE", "a:1", 0, -1), c("LRANGE", "b:1", 0, -1)) == ([b"2"], [b"3"])
 
 
-def test_rivals_for_one_queue_each_get_their_turn(cluster):
+def test_rivals_for_one_queue_take_each_job_once(cluster):
+    def take(c):
+        reply = c("LMOVE", "b:1", "a:1", "LEFT", "RIGHT")
+        return take(c) if isinstance(reply, Error) and reply.code == "TXNABORT" else reply
+
     def work(i):
         with cluster[i % 3].conn() as c:
-            return [c("LMOVE", "b:1", "a:1", "LEFT", "RIGHT") for _ in range(25)]
+            return [take(c) for _ in range(25)]
     jobs = [b"%03d" % n for n in range(150)]
     cluster[0].ask("FLUSHALL")
     cluster[0].ask("RPUSH", "b:1", *jobs)

@@ -127,7 +127,7 @@ def test_one_writer_is_answered_as_by_redis(site, redis_port, kind, keyspace, na
     with Conn(redis_port) as redis:
         # A wrong number of keys makes keys of options, and those are of another keyspace.
         taken = [(command, reply) for command, reply in zip(commands, site.pipeline(commands))
-                 if not (isinstance(reply, Error) and reply.code == "CROSSSLOT")]
+                 if not (isinstance(reply, Error) and "{hash tag}" in reply)]
         assert len(taken) > 1400
         for (command, ours), its in zip(taken, redis.pipeline([c for c, _ in taken])):
             assert settled(command, ours) == settled(command, its), command

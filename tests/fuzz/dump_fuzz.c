@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The input is what follows RESTORE, but for its sum; or, behind a 0xFF, a page of a collection as another server
- * sent it.  What is taken is sound: it makes effects, and it can be walked over. */
+ * sent it.  Input that is taken is sound: it makes effects, and it can be walked over. */
 #include <stdint.h>
 
 #include "data/dump.h"
@@ -54,6 +54,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
 
+    mem.limit = 16 << 20; /* or LZF makes a short input slow */
     if (size > 0 && data[0] == 0xFF)
         walk((struct bytes){data + 1, size - 1});
     else

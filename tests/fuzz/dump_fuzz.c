@@ -43,9 +43,9 @@ static void walk(struct bytes content)
     check(page_open(content, &page));
     while (page_entry(&page, e.end, &e)) {
         check(page_entry_before(&page, e.end, &back) && back.at == e.at);
-        if (page.level > 0) (void)page_below(&e);
+        if (page.level > 0) (void)page_below(&page, e.at);
     }
-    check(e.end == page.body.len);
+    check(e.end == page.n);
     (void)page_count(&page, e.end);
     check(page_seek(&page, content) <= e.end);
 }

@@ -30,6 +30,9 @@
 #include "crdt/cell.h"
 #include "data/collection.h"
 
+/* Bytes: one version of each site has to fit into a cell. */
+enum { BUNDLE_ELEMENT_MAX = 8 << 20 };
+
 #define BUNDLE_META BYTES_OF("B") /* shorter than that of any version */
 static inline bool meta_is_bundle(struct bytes meta)
 {

@@ -60,7 +60,7 @@ void dump_put_score(struct buf *out, double score);
 /* `crc`: of all before it.  The version is the oldest that has the kind. */
 void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc);
 
-/* What an element is in the payload but for the value, which follows if it is one of a hash or list. */
+/* An element as the payload has it, but for the value, which follows if it is one of a hash or list. */
 void dump_put_element(struct buf *out, const struct collection *c, enum item_type type,
                       const struct element *element);
 uint64_t dump_element_length(const struct collection *c, enum item_type type,

@@ -2,6 +2,7 @@
 /* DUMP and RESTORE. */
 #include "base/check.h"
 #include "base/text.h"
+#include "data/bundle.h"
 #include "data/dump.h"
 #include "data/list.h"
 #include "data/stream.h"
@@ -226,6 +227,15 @@ static void put_part(const struct command_call *call, const struct undumped *par
     elements_close(&e);
 }
 
+static bool fits_bundle(const struct undumped *u)
+{
+    struct bytes blob;
+
+    for (struct cursor in = cursor_of(buf_bytes(&u->value)); get_blob(&in, &blob);)
+        if (blob.len > BUNDLE_ELEMENT_MAX) return false;
+    return true;
+}
+
 static enum outcome payload_read(const struct command_call *call, struct undumped *u)
 {
     if (!undump_is_whole(call->args[3])) return OUTCOME_DUMP_SUM;
@@ -234,6 +244,7 @@ static enum outcome payload_read(const struct command_call *call, struct undumpe
     if (call->view->page == NULL) return OUTCOME_NO_TYPES;
     if ((u->type > ITEM_LIST || u->timed) && call->many_write)
         return OUTCOME_MANY_REFUSED;
+    if (call->many_write && !fits_bundle(u)) return OUTCOME_MANY_VALUE;
 
     const uint64_t logged = u->value.len + u->elements * call->args[1].len;
     if (logged > VALUE_MAX) return OUTCOME_DUMP_LARGE;

@@ -6,8 +6,7 @@
 
 /* The texts of OUTCOME_MANY_LARGE and OUTCOME_MANY_VALUE name them. */
 enum {
-    REMOVED_MAX = 50000,         /* each is a write of its own, and all are one entry */
-    ELEMENT_BYTES_MAX = 8 << 20, /* one version of each site has to fit into a cell */
+    REMOVED_MAX = 50000, /* each is a write of its own, and all are one entry */
 };
 
 enum use {
@@ -90,7 +89,7 @@ enum outcome site_admit(void *ctx, const struct command_call *call)
 
     if (use == USE_REFUSED) return OUTCOME_MANY_REFUSED;
     for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)
-        if (call->args[i].len > ELEMENT_BYTES_MAX) return OUTCOME_MANY_VALUE;
+        if (call->args[i].len > BUNDLE_ELEMENT_MAX) return OUTCOME_MANY_VALUE;
     if (use == USE_NO_KEY || !store_may_have_pages(s->store)) return OUTCOME_NONE;
     if (restores_more(call)) use = USE_ELEMENTS;
     while ((at = command_next_key(call->command, at, call->args, call->n_args)) != 0)

@@ -176,6 +176,10 @@ def test_a_small_payload_cannot_make_much(make_cluster):
         assert c("DBSIZE") == 0
         assert c("RESTORE", "k", 0, sealed(list_of_ones(1))) == "OK"
         assert c("LLEN", "k") == 133
+        assert c("KEYSPACE", "CREATE", "m", "MODE", "multi") == "OK"
+        assert "8 MB" in c("RESTORE", "m:k", 0, sealed(b"\1\1" + ones(32000)))
+        assert c("RESTORE", "m:k", 0, sealed(stream())).code == "MODE"
+        assert c("XADD", "m:k", "*", "f", "v").code == "MODE"
 
 
 # ---- backups ----

@@ -156,7 +156,9 @@ void event_effect(struct events *all, const struct effect *e)
 
 void event_miss(const struct command_call *call, struct bytes key)
 {
-    if ((call->command->flags & CF_WRITE) == 0)
+    const struct command *origin = call->events->origin;
+
+    if (((origin != NULL ? origin : call->command)->flags & CF_WRITE) == 0)
         put(call->events, EVENT_MISS, "keymiss", key);
 }
 
@@ -228,6 +230,19 @@ static void renamed(struct events *all, const struct row *row, const struct chan
     put(all, EVENT_NEW, "new", key_of(all, target));
     put(all, row->class, "rename_from", key_of(all, c));
     put(all, row->class, row->name, key_of(all, target));
+}
+
+/* One end of a command over several shards: a RESTORE of its target, or a DEL. */
+static void carried(struct events *all, const struct row *row, const struct change *c)
+{
+    const bool moves = row->rule == carried;
+
+    if (c->is_gone && (moves || row->rule == renamed))
+        put(all, row->class, moves ? "move_from" : "rename_from", key_of(all, c));
+    else if (row->class == EVENT_GENERIC)
+        replaced(all, row, c);
+    else
+        stored(all, row, c);
 }
 
 /* With INCR there is one score and one member, and options stand before them. */
@@ -307,6 +322,27 @@ static bool is_announced_anyway(const struct command_call *call, size_t reply_at
            call->view->find(call->view->ctx, call->args[1], &item);
 }
 
+void event_next_command(struct events *all)
+{
+    const struct command *container;
+    struct bytes name;
+
+    all->origin = get_blob(&all->origins, &name) ? command_find(&name, 1, &container)
+                                                 : NULL;
+}
+
+static void tell_change(struct events *all, const struct change *c)
+{
+    const enum command_id id = all->call->command->id;
+    const struct row *origin =
+        &rows[all->origin != NULL ? all->origin->id : COMMAND_NONE];
+
+    if (origin->rule != NULL && (id == COMMAND_RESTORE || id == COMMAND_DEL))
+        carried(all, origin, c);
+    else
+        rows[id].rule(all, &rows[id], c);
+}
+
 void event_run(const struct command_call *call)
 {
     struct events *all = call->events;
@@ -323,6 +359,6 @@ void event_run(const struct command_call *call)
     if (n_changes(all) == 0 && is_announced_anyway(call, reply_at))
         (void)change_of(all, call->args[1], false);
     for (size_t i = 0; i < n_changes(all); i++)
-        row->rule(all, row, change_at(all, i));
+        tell_change(all, change_at(all, i));
     all->call = NULL;
 }

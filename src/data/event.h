@@ -37,6 +37,11 @@ struct events {
     uint32_t flags; /* events of other classes are left out */
     struct buf out; /* of each: blob name, blob key */
 
+    /* A command over several shards is done by others, and keeps its own events. */
+    struct cursor origins; /* names, as blobs */
+    const struct command
+        *origin; /* of the command at hand; NULL: it is the client's own */
+
     /* The command at hand, if it has a row, and what it did: struct change, and their keys. */
     const struct command_call *call;
     struct buf changes, keys;
@@ -48,6 +53,7 @@ struct event {
 
 struct events events_new(struct mem *mem);
 void events_free(struct events *all); /* they are empty then, and can be used again */
+void event_next_command(struct events *all);     /* of a request: takes its origin */
 void event_run(const struct command_call *call); /* for command_run() */
 void event_effect(struct events *all, const struct effect *e);
 void event_miss(const struct command_call *call, struct bytes key);

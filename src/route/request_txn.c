@@ -60,6 +60,7 @@ enum shard_refusal run_prepare(struct server *s, struct slot *slot, struct reque
         q.once = f.once;
         q.asked = load_u64le(head[2].at);
         q.expects = head[3];
+        q.origins = head[4];
         const int64_t now_ms = (int64_t)load_u64le(head[2].at + sizeof(uint64_t));
         if (now_ms > 0 && now_ms < q.now.ms) q.now.ms = now_ms;
         q.lent = NULL; /* the effects are kept apart from the request */

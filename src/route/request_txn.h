@@ -3,7 +3,7 @@
  * here, and how they travel.
  *
  *   PREPARE  command 0: txn; ms to wait for claimed keys (0: not at all); u64 `asked` of struct
- *            shard_request, u64 the time in ms by which it is evaluated (0: the shard's); `expects`.
+ *            shard_request, u64 the time in ms by which it is evaluated (0: the shard's); `expects`; `origins`.
  *            Then watches and commands as of an EXEC.  Answered by a vote, and the replies
  *   LOOK     keys, as watches, and commands that read them.  Answered by TXN_YES, u64 ns for which at least
  *            none of the keys has changed, u64 the change of each, and what an EXEC replies
@@ -18,7 +18,7 @@
 #include "shard/txn.h"
 
 enum { TXN_LOOK_HEAD = 1 + 8 }; /* then the changes */
-enum { TXN_ID_BYTES = 4 + 8 + 8, TXN_ASK_BYTES = TXN_ID_BYTES + 1, TXN_HEAD_ARGS = 4 };
+enum { TXN_ID_BYTES = 4 + 8 + 8, TXN_ASK_BYTES = TXN_ID_BYTES + 1, TXN_HEAD_ARGS = 5 };
 
 void txn_encode(struct buf *out, const struct txn *txn);
 MUST_USE bool txn_decode(struct bytes in, struct txn *out);

@@ -417,6 +417,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
     s->request = q;
     const size_t start = reply->out->len;
     bool stopped = false;
+    if (UNLIKELY(s->events != NULL)) s->events->origins = cursor_of(q->origins);
     if (q->exec) reply_array(reply, q->n_commands);
     for (uint32_t i = 0; i < q->n_commands && !stopped; i++) {
         const size_t at = reply->out->len;
@@ -441,6 +442,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
             .stopped = &stopped,
         };
         s->reads_at.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
+        if (UNLIKELY(s->events != NULL)) event_next_command(s->events);
         command_run(&call);
         if (UNLIKELY(stopped)) undo(s, q, reply->out, start, at);
     }

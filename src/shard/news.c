@@ -56,7 +56,7 @@ void news_note(struct shard *s, const struct effect *e)
         n->all_changed = true;
         return;
     }
-    if (s->request != NULL && (e->flags & EFFECT_EXPIRED) == 0)
+    if (s->request != NULL && (e->flags & EFFECT_EXPIRED) == 0 && !e->by_fields)
         c.writer = s->request->writer;
     note(n, &c);
     c.key = e->value;

@@ -257,6 +257,8 @@ struct shard_request {
     bool claims; /* it is to be prepared: txn.h.  Then: */
     /* Replies that the other shards' parts rest on: of each u32 its command, and the reply as a blob. */
     struct bytes expects;
+    /* For events, a blob for each command: the name of the client's command that it is a part of, or empty. */
+    struct bytes origins;
     uint64_t asked; /* with `once`: a hash of the whole that this is a part of */
     enum outcome
         no_locks; /* what LOCK and FENCE are answered here; NONE: there are locks */

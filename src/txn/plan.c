@@ -48,6 +48,7 @@ static void unmake(struct plan *p)
         buf_free(&p->parts[i].watches);
         buf_free(&p->parts[i].commands);
         buf_free(&p->parts[i].keys);
+        buf_free(&p->parts[i].origins);
     }
     buf_free(&p->joins);
     buf_free(&p->rests);
@@ -89,6 +90,7 @@ static struct plan_part *part_of(struct plan *p, struct bytes key)
         .watches = buf_new(p->server->mem),
         .commands = buf_new(p->server->mem),
         .keys = buf_new(p->server->mem),
+        .origins = buf_new(p->server->mem),
     };
     return &p->parts[i];
 }
@@ -103,6 +105,7 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
     if (part == NULL) return;
     forward_put_command(&part->commands, args, n_args);
     part->n_commands++;
+    buf_put_blob(&part->origins, bytes_of_str(c != p->origin ? p->origin->name : ""));
     buf_put_u8(&p->joins, (uint8_t)(part - p->parts));
     /* A script that only reads may come upon other keys, which only a shard that prepares it refuses. */
     p->writes |= (c->flags & CF_WRITE) != 0 || command_reaches_keys(c);
@@ -258,6 +261,7 @@ static void plan_command(struct plan *p, const struct plan_call *call)
     const struct meta_keyspace *keyspace;
     enum outcome o;
 
+    p->origin = c;
     if (c->id == COMMAND_SELECT) {
         put_planned(p, JOIN_TOLD, plan_select, call);
     } else if (request_route(p->server, p->database, c, call->args, call->n_args, &slot,

@@ -27,6 +27,7 @@ struct plan_part { /* of one shard */
     uint32_t n_watches, n_commands;
     struct buf keys; /* of the commands, as watches, while none of the plan writes */
     uint32_t n_keys;
+    struct buf origins;             /* of struct shard_request */
     struct shard_position position; /* what the client must see there */
     bool unknown; /* nobody has asked yet for a reply that the plan rests on */
 };
@@ -34,7 +35,8 @@ struct plan_part { /* of one shard */
 struct plan {
     struct server *server;
     uint8_t resp;
-    bool exec; /* answered by an array of replies */
+    bool exec;                    /* answered by an array of replies */
+    const struct command *origin; /* the client's command that is being planned */
     /* The client's own commands and watches, as they travel in struct forward. */
     struct buf watches, commands;
     uint32_t n_watches, n_commands;

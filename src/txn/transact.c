@@ -205,7 +205,8 @@ static void put_head(struct server *s, struct request *r, const struct transacti
     const struct bytes head[TXN_HEAD_ARGS] = {buf_bytes(&txn),
                                               {(const uint8_t *)ms, (size_t)len},
                                               {asked, sizeof asked},
-                                              buf_bytes(&expects)};
+                                              buf_bytes(&expects),
+                                              buf_bytes(&x->plan->parts[i].origins)};
     forward_put_command(&r->body, head, TXN_HEAD_ARGS);
     buf_free(&txn);
     buf_free(&expects);

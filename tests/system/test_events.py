@@ -104,6 +104,20 @@ def test_so_have_streams(one, redis_port):
             settled=lambda events: [e for e in events if not (old and b"consumer" in e[0] + e[1])])
 
 
+def test_so_have_commands_over_shards_and_databases(modes, redis_port):
+    """Each shard announces its own part, so the order is not compared."""
+    commands = [("SADD", "from", 1, 2), ("RENAME", "from", "r:to"), ("COPY", "r:to", "copy"),
+                ("SUNIONSTORE", "copy", "r:to"), ("SMOVE", "r:to", "one", 1),
+                ("SDIFFSTORE", "r:to", "one", "copy"), ("MOVE", "one", 3), ("SELECT", 3),
+                ("DEL", "one"), ("PUBLISH", "__keyevent@", "end")]
+    with listen(Conn(redis_port), "EAn") as listener, Conn(redis_port) as c:
+        c.pipeline([("FLUSHALL",), *commands])
+        theirs = list(itertools.takewhile(lambda m: m[3] != b"end", iter(listener.read, None)))
+    with listen(modes[0].conn(), "EAn") as listener, modes[1].conn() as c:
+        c.pipeline(commands[:-1])
+        assert sorted(listener.read() for _ in theirs) == sorted(theirs)
+
+
 def test_a_pop_that_has_waited_is_heard_once(modes):
     with listen(modes[0].conn()) as listener, modes[1].conn() as c:
         c.send("BLMOVE", "jobs", "taken", "LEFT", "RIGHT", 0)

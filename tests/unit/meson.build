@@ -68,6 +68,7 @@ unit_tests = [
     ['raft/trust', ['raft/trust_test.c']],
     ['raft/raft_cluster', ['raft/raft_cluster_test.c']],
     ['raft/raft_paper', ['raft/rig.c', 'raft/raft_paper_test.c']],
+    ['data/event', ['data/event_test.c']],
     ['channel/roster', ['channel/roster_test.c']],
     ['resp/parse', ['resp/parse_test.c']],
     ['resp/reply', ['resp/reply_test.c']],

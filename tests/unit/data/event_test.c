@@ -1,0 +1,44 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/event.h"
+
+#include "unit.h"
+
+static void each_command_that_writes_keys_has_a_row(void **state)
+{
+    static const bool has_row[COMMAND_END] = {
+#define EVENT(id, ...) [COMMAND_##id] = true,
+#include "data/event.def"
+#undef EVENT
+        [COMMAND_XACK] = true, /* it has no event in Redis */
+    };
+
+    (void)state;
+    for (enum command_id id = 1; id < COMMAND_END; id++) {
+        const struct command *c = command_row(id);
+        const bool writes = (c->flags & (CF_WRITE | CF_SHARD | CF_LOCK)) ==
+                            (CF_WRITE | CF_SHARD);
+        if (writes && !command_is_script(c) && !has_row[id]) fail_msg("%s", c->name);
+    }
+}
+
+static void all_flags_are_read_as_they_were_written(void **state)
+{
+    (void)state;
+    for (uint64_t flags = 0; flags < 2 * (uint64_t)EVENT_MISS; flags++) {
+        char text[sizeof EVENT_LETTERS];
+        uint64_t again = 0;
+        event_flags_text(flags, text);
+        assert_true(event_flags_read(bytes_of_str(text), &again));
+        assert_int_equal(again, flags);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(each_command_that_writes_keys_has_a_row),
+        cmocka_unit_test(all_flags_are_read_as_they_were_written),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -93,7 +93,8 @@ static void it_is_asked_whether_other_keys_may_be_touched(void **state)
     n->touched = OUTCOME_CLOSED;
     expect_run(n, "return redis.call('GET', KEYS[1])", "$1 1", "");
     expect_error(n, "return redis.pcall('GET', 'c')",
-                 "TRYAGAIN a keyspace with this key's name is being created or dropped; "
+                 "TRYAGAIN a keyspace with this key's name is being created or dropped, "
+                 "or its database swapped; "
                  "nothing was applied, try again: user_script:1: 'c'");
     assert_true(n->stopped);
 }

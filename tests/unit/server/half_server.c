@@ -214,6 +214,19 @@ __attribute__((weak)) void tasks_free(struct server *s)
     (void)s;
 }
 
+bool blocked_end(struct server *s, struct asker *c, enum unblock why)
+{
+    (void)s;
+    (void)c;
+    (void)why;
+    return false;
+}
+
+void blocked_free(struct server *s)
+{
+    (void)s;
+}
+
 void reports_turn(struct server *s)
 {
     (void)s;

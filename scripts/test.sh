@@ -296,6 +296,7 @@ run_system() {
         return
     fi
     expect "npm ci" npm ci --prefix tests/system --no-audit --no-fund --silent
+    expect "npm ci of the applications" npm ci --prefix tests/apps --no-audit --no-fund --silent
     system_tests -n 3 --dist loadfile # they mostly wait
     local status=$? last good bad again
     last=$(grep -E '(passed|failed|error)s?.* in [0-9.]+s' "$log" | tail -n 1)
@@ -320,7 +321,7 @@ run_system() {
 }
 
 system_tests() {
-    timeout -s INT -k 60 "$system_seconds" /usr/bin/python3 -m pytest tests/system -q \
+    timeout -s INT -k 60 "$system_seconds" /usr/bin/python3 -m pytest tests/system tests/apps -q \
         -o cache_dir="$work/pytest" --tb=short --durations=10 "$@" >"$log" 2>&1
 }
 

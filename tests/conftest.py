@@ -6,7 +6,8 @@ import sys
 
 import pytest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
+SYSTEM = os.path.join(os.path.dirname(os.path.abspath(__file__)), "system")
+sys.path.insert(0, SYSTEM)
 
 import cluster as clusters  # noqa: E402
 
@@ -90,7 +91,7 @@ def wall_clock_shim(tmp_path_factory):
     if b"__asan_init" in open(clusters.SENNIT, "rb").read():
         pytest.skip("the sanitizers' runtime must be loaded first")
     shim = str(tmp_path_factory.mktemp("clock") / "clock.so")
-    source = os.path.join(os.path.dirname(os.path.abspath(__file__)), "clock.c")
+    source = os.path.join(SYSTEM, "clock.c")
     subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", shim, source, "-ldl"], check=True)
     return shim
 

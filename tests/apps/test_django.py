@@ -1,29 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Locks and counters of Redlock and django-redis hold, whichever server each owner asks."""
-import os
-import subprocess
+"""Django's cache by django-redis: its counters and locks hold, whichever server is asked."""
 import time
 from concurrent.futures import ProcessPoolExecutor
 
 import pytest
 from django.conf import settings
 from django.core.cache import CacheHandler
-from redis.exceptions import LockError
+from redis.exceptions import ConnectionError, LockError
 
-HERE = os.path.dirname(os.path.abspath(__file__))
+from outage import across_kill, retry
 
 settings.configure()
 
-
-@pytest.mark.parametrize("release", ["redlock", "redlock5"])
-def test_redlock_excludes(three, release):
-    done = subprocess.run(["node", os.path.join(HERE, "redlock.js"), release,
-                           *(str(s.port) for s in three)],
-                          capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
-# ---- django-redis ----
 
 def cache(ports):
     """It writes to the first of these servers, reads from the others, and its KEY_PREFIX names a
@@ -89,3 +77,25 @@ def test_a_django_lock_is_its_owners_until_its_lease_ends(ports):
     with pytest.raises(LockError):
         one.release()
     other.release()
+
+
+def test_counters_and_locks_outlive_the_leader(make_cluster, connection_errors):
+    cluster = make_cluster(3)
+    leader = cluster.wait_leader()
+    caches = [cache([s.port]) for s in cluster.others(leader)]
+    held = caches[0].lock("held", timeout=100)
+    assert held.acquire() and caches[0].add("hits", 0)
+    counts, lost = [], []
+
+    def hit(one):
+        try:
+            counts.append(one.incr("hits"))
+        except ConnectionError as error:
+            lost.append(error)
+        assert not retry(lambda: one.lock("held").acquire(blocking=False))
+
+    across_kill(leader, caches * 2, 20, hit)
+    assert len(set(counts)) == len(counts)
+    assert len(counts) <= caches[1].get("hits") <= len(counts) + len(lost)
+    held.release()
+    assert caches[1].lock("held").acquire(blocking=False)

@@ -1,0 +1,38 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The applications for Node.js check themselves, and say when the leader is to be killed."""
+import os
+import subprocess
+
+import pytest
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+
+
+def run(cluster, program, *args):
+    leader = cluster.wait_leader()
+    ports = " ".join(str(s.port) for s in [leader, *cluster.others(leader)])
+    with subprocess.Popen(["node", os.path.join(HERE, program), *args], text=True,
+                          env={**os.environ, "PORTS": ports},
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as app:
+        try:
+            assert app.stdout.readline() == "kill\n"
+            leader.kill9()
+            app.communicate("killed\n", timeout=100)
+            assert app.returncode == 0
+        finally:
+            app.kill()
+
+
+@pytest.mark.parametrize("app", ["bullmq.js mail", "sessions.js", "limiter.js", "chat.js",
+                                 "redlock.js redlock", "redlock.js redlock5"])
+def test_the_application_outlives_the_leader(make_cluster, app):
+    cluster = make_cluster(3)
+    run(cluster, *app.split())
+    cluster.wait_equal_digests(replicas=2)
+
+
+@pytest.mark.long
+def test_a_queue_named_in_braces_lives_in_one_of_several_shards(make_cluster):
+    cluster = make_cluster(3)
+    assert cluster[0].ask("KEYSPACE", "CREATE", "bull", "MODE", "raft", "SHARDS", 4) == "OK"
+    run(cluster, "bullmq.js", "{mail}")

@@ -303,6 +303,30 @@ static int math_randomseed(lua_State *L)
     return 0;
 }
 
+/* ---- bit ---- */
+
+/* The library's own, its upvalue, writes far beyond its buffer if the width is -2^31. */
+static int bit_tohex(lua_State *L)
+{
+    enum { WIDTH_MAX = 8 };
+    const lua_Number width = lua_tonumber(L, 2);
+
+    if (!(fabs(width) <= WIDTH_MAX)) {
+        lua_pushinteger(L, width < 0 ? -WIDTH_MAX : WIDTH_MAX);
+        lua_replace(L, 2);
+    }
+    return lua_tocfunction(L, lua_upvalueindex(1))(L);
+}
+
+static void bit_open(lua_State *L)
+{
+    lua_pushcfunction(L, luaopen_bit);
+    lua_call(L, 0, 1);
+    lua_getfield(L, -1, "tohex");
+    lua_pushcclosure(L, bit_tohex, 1);
+    lua_setfield(L, -2, "tohex");
+}
+
 /* ---- globals ---- */
 
 static int on_unknown(lua_State *L)
@@ -375,8 +399,7 @@ int script_open(lua_State *L)
     json_open(L);
     msgpack_open(L);
     struct_open(L);
-    lua_pushcfunction(L, luaopen_bit);
-    lua_call(L, 0, 0);
+    bit_open(L);
     lua_settop(L, 0);
 
     lua_newtable(L);

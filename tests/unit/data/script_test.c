@@ -73,6 +73,14 @@ static void replies_become_values_of_lua(void **state)
                "$58 ERR Wrong number of args calling Redis command from script", "");
 }
 
+static void tohex_takes_any_width(void **state)
+{
+    struct naive *n = *state;
+    expect_run(n, "return bit.tohex(255, -2^31)", "$8 000000FF", "");
+    expect_run(n, "return bit.tohex(255, 2^31) .. bit.tohex(255, 3)", "$11 000000ff0ff",
+               "");
+}
+
 static void a_stopped_script_says_so(void **state)
 {
     struct naive *n = *state;
@@ -160,6 +168,7 @@ int main(void)
         TEST(effects_are_those_of_its_commands),
         TEST(values_of_lua_become_replies),
         TEST(replies_become_values_of_lua),
+        TEST(tohex_takes_any_width),
         TEST(a_stopped_script_says_so),
         TEST(it_is_asked_whether_other_keys_may_be_touched),
         TEST(writes_are_refused_where_they_may_not_be),

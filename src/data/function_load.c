@@ -46,11 +46,15 @@ void function_push(lua_State *L, struct bytes name)
 
 enum { CALLBACK = 2 }; /* its place on the stack, however it was given */
 
+static int refuse(lua_State *L, const char *why)
+{
+    lua_pushstring(L, why);
+    return lua_error(L);
+}
+
 static void require(lua_State *L, bool holds, const char *why)
 {
-    if (holds) return;
-    lua_pushstring(L, why);
-    lua_error(L);
+    if (!holds) refuse(L, why);
 }
 
 /* The bytes stay: nothing is collected in a box. */
@@ -123,8 +127,9 @@ static int register_function(lua_State *L)
     lua_getfield(L, LUA_REGISTRYINDEX, LOADING);
     struct loading *l = lua_touserdata(L, -1);
     lua_pop(L, 1);
-    require(L, l != NULL,
-            "redis.register_function can only be called on FUNCTION LOAD command");
+    if (l == NULL)
+        return refuse(
+            L, "redis.register_function can only be called on FUNCTION LOAD command");
     require(L, n == 1 || n == 2, "wrong number of arguments to redis.register_function");
     if (n == 1)
         take_named(L, &f);

@@ -177,7 +177,7 @@ struct command_call {
     const struct outbox *outbox; /* NULL: nothing can be published */
     struct events *events;       /* event.h; NULL: nobody wants any */
     bool full;                   /* a script is refused what CF_DENYOOM says */
-    uint64_t *written;           /* by a script: bytes of values; or NULL */
+    uint64_t *written;           /* by a script, and eval_spend(); or NULL */
     bool *
         stopped; /* set: so was a script, and the request, an EXEC too, is to leave nothing */
 };

@@ -7,11 +7,14 @@
 #include "base/text.h"
 #include "data/stream.h"
 
+enum { CHANGE_COST = 4 * EVAL_ELEMENT_BYTES }; /* for eval_spend() */
+
 static struct bytes find_page(void *ctx, uint64_t number)
 {
     const struct elements *e = ctx;
     const struct view *view = e->call->view;
 
+    eval_spend(e->call, EVAL_ELEMENT_BYTES);
     return view->page(view->ctx, e->c.id, number);
 }
 
@@ -22,6 +25,7 @@ static void open_now(struct elements *e)
                                                          : (struct bytes){NULL, 0};
 
     check(collection_open(&e->c, value, &e->pages, e->call->reply->out->mem));
+    e->c.tree.work = e->call->written;
     e->past = timed_count_past(&e->c, e->call->now);
 }
 
@@ -91,11 +95,16 @@ bool elements_is_past(const struct elements *e, struct bytes key)
 
 /* ---- changes ---- */
 
+static void emit_counted(const struct command_call *call, const struct effect *effect)
+{
+    eval_spend(call,
+               CHANGE_COST + effect->key.len + effect->field.len + effect->value.len);
+    call->view->emit(call->view->ctx, effect);
+}
+
 static void emit(struct elements *e, const struct effect *effect)
 {
-    const struct view *view = e->call->view;
-
-    view->emit(view->ctx, effect);
+    emit_counted(e->call, effect);
     open_again(e);
 }
 
@@ -120,7 +129,6 @@ bool elements_score(struct elements *e, struct bytes name, double *score)
 
 void elements_put_key(struct elements *e, struct bytes key, struct bytes value)
 {
-    if (UNLIKELY(e->call->written != NULL)) *e->call->written += value.len + key.len;
     emit(e, &(struct effect){
                 .kind = EFFECT_PUT,
                 .flags = e->item.type == ITEM_NONE ? EFFECT_CREATED : 0,
@@ -304,12 +312,12 @@ void elements_put_all(const struct command_call *call, struct bytes key,
 
     for (uint8_t flags = EFFECT_CREATED; get_blob(&in, &field) && get_blob(&in, &value);
          flags = 0)
-        call->view->emit(call->view->ctx, &(struct effect){.kind = EFFECT_PUT,
-                                                           .flags = flags,
-                                                           .type = type,
-                                                           .key = key,
-                                                           .field = field,
-                                                           .value = value});
+        emit_counted(call, &(struct effect){.kind = EFFECT_PUT,
+                                            .flags = flags,
+                                            .type = type,
+                                            .key = key,
+                                            .field = field,
+                                            .value = value});
 }
 
 /* ---- values ---- */
@@ -319,6 +327,7 @@ void elements_read(const struct elements *e, const struct element *element,
 {
     const struct view *view = e->call->view;
 
+    if (element->apart != 0) eval_spend(e->call, element->value.len);
     if (element->value.at != NULL || element->value.len == 0)
         buf_put(out, element->value.at, element->value.len);
     else

@@ -145,12 +145,18 @@ static bool entry_of(const struct page *p, struct bytes key, uint32_t *at,
     return page_entry(p, *at, out) && page_is_at(p, out, key);
 }
 
+static void count_work(const struct tree *t)
+{
+    if (UNLIKELY(t->work != NULL)) *t->work += TREE_WORK;
+}
+
 bool tree_find(const struct tree *t, struct bytes key, struct element *out)
 {
     struct tree_walk w;
     struct entry e;
     uint32_t at;
 
+    count_work(t);
     descend(&w, t, key);
     if (!entry_of(&w.step[w.depth].page, key, &at, &e)) return false;
     *out = element_of(t, &e);
@@ -513,6 +519,7 @@ static bool go_beside(struct tree_walk *w, bool forth)
 
 static void give(struct tree_walk *w, const struct entry *e, struct element *out)
 {
+    count_work(w->tree);
     w->key.len = 0;
     page_put_key(&w->step[w->depth].page, e, &w->key);
     *out = element_of(w->tree, e);

@@ -27,6 +27,7 @@ enum {
     TREE_PAGE_MAX = 1900,  /* bytes; a page with just one element may be larger */
     TREE_ROOT_MAX = 640,   /* of one that has pages: it is written with each change */
     TREE_APART_MIN = 1024, /* of a value */
+    TREE_WORK = 64,        /* bytes that take as long to copy */
     TREE_LEVELS_MAX = 40,  /* with the longest keys a page has two below it */
 };
 
@@ -45,6 +46,8 @@ struct tree {
     uint64_t last;  /* number given to a page; 0: it never had any */
     struct bytes root;
     struct buf own; /* where the root lies once it was changed */
+    /* Its owner may set it: grows by TREE_WORK for each element that is sought or walked over. */
+    uint64_t *work;
 };
 
 struct element {

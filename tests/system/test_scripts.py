@@ -142,6 +142,12 @@ SCRIPTS = [
         "LRANGE {s}l 0 -1", "LPOP {s}none 2", "LLEN {s}h")),
     "redis.setresp(3) return {redis.call('HGETALL', '{s}h').map.a, "
     "redis.call('SMEMBERS', '{s}s').set.a, redis.call('ZSCORE', '{s}z', 'a').double * 2}",
+    "redis.call('XADD', '{s}x', 1, 'a', 1) redis.call('XGROUP', 'CREATE', '{s}x', 'g', 0) "
+    "redis.setresp(3) return redis.call('XREADGROUP', 'GROUP', 'g', 'c', 'STREAMS', '{s}x', '>')",
+    "redis.setresp(3) local all = redis.call('XINFO', 'STREAM', '{s}x', 'FULL') "
+    "return all.map.groups[1].map.consumers[1].map.pending[1][1]",
+    "return {redis.call('PFADD', '{s}p', 1), redis.call('SETBIT', '{s}bits', 9, 1), "
+    "redis.call('GEOADD', '{s}g', 1, 2, 'a'), redis.call('SORT', '{s}l', 'DESC')}",
     # first lines
     "#!lua", *(f"#!{line}\nreturn redis.call('DEL', KEYS[1])" for line in (
         "lua", "js", "lua flags=", "lua flags=allow-oom,no-writes", "lua flags=x", "lua name=a")),
@@ -230,6 +236,19 @@ def test_a_script_that_is_stopped_leaves_nothing(one, script):
         assert c.transaction(("SET", "k", "mine"), ("APPEND", "k", "x" * 300_000), ("GET", "k"),
                              ("EVAL", script, 1, "k"), ("SET", "k", 1)).startswith(STOPPED)
         assert c("GET", "k") == b"before"
+
+
+@pytest.mark.parametrize("call", ["'LPOS', 'list', 'none'", "'SINTERCARD', 2, 'set', 'set'",
+                                  "'COPY', 'set', 'copy', 'REPLACE'"])
+def test_the_elements_that_commands_walk_count_as_steps(one, call):
+    """Short arguments and a short answer: as many calls of TYPE are far within the bound."""
+    loop = "for i = 1, 10000 do redis.call({}) end return 1"
+    members = [f"{i:0100}" for i in range(2000)]
+    with one[0].conn(timeout=60) as c:
+        c.pipeline([("RPUSH", "list", *members), ("SADD", "set", *members)])
+        assert c("EVAL", loop.format("'TYPE', 'set'"), 0) == 1
+        assert c("EVAL", loop.format(call), 0).startswith(STOPPED)
+        assert c("DEL", "list", "set", "copy") == 2
 
 
 @pytest.mark.parametrize("script,why", REFUSED.values(), ids=REFUSED)

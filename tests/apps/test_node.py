@@ -24,7 +24,7 @@ def run(cluster, program, *args):
 
 
 @pytest.mark.parametrize("app", ["bullmq.js mail", "sessions.js", "limiter.js", "chat.js",
-                                 "redlock.js redlock", "redlock.js redlock5"])
+                                 "cache.js", "redlock.js redlock", "redlock.js redlock5"])
 def test_the_application_outlives_the_leader(make_cluster, app):
     cluster = make_cluster(3)
     run(cluster, *app.split())

@@ -148,7 +148,7 @@ def test_unknown_commands(at):
     assert at("NOSUCH", "a", "b") == \
         "ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' "
     assert at("NOSUCH") == "ERR unknown command 'NOSUCH', with args beginning with: "
-    for missing in ("LPUSH", "HSET", "EVAL", "MONITOR", "VGET"):
+    for missing in ("SYNC", "PFDEBUG"):
         assert isinstance(at(missing, "a", "b", "c"), Error)
     assert at("PING") == "PONG"
 

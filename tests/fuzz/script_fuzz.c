@@ -59,7 +59,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct buf dump = buf_new(&mem), why = buf_new(&mem);
 
     buf_put(&dump, data, size);
-    dump_put_tail(&dump, crc64(0, input));
+    dump_put_tail(&dump, KIND_STRING, crc64(0, input));
     if (function_load(s, input, &s->functions, &why) ||
         function_undump(s, buf_bytes(&dump), &s->functions, &why) ||
         functions_put(&s->functions, input))

@@ -227,6 +227,14 @@ static void put_key_at(const struct elements *e, uint64_t rank, struct buf *out)
     tree_walk_end(&w);
 }
 
+bool elements_may_cut(struct elements *e, uint64_t n)
+{
+    if (!e->call->many_write || n <= MANY_REMOVED_MAX) return true;
+    eval_refuse(e->call, OUTCOME_MANY_LARGE);
+    elements_close(e);
+    return false;
+}
+
 void elements_cut(struct elements *e, uint64_t from, uint64_t to)
 {
     struct buf first = scratch_new(e->call), end = scratch_new(e->call);

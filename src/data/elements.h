@@ -61,6 +61,8 @@ void elements_reply_count(const struct command_call *call, enum item_type type);
 /* ---- by place: `key` is the element's in the tree, and not of `e` ---- */
 void elements_put_key(struct elements *e, struct bytes key, struct bytes value);
 void elements_remove_key(struct elements *e, struct bytes key); /* not the last one */
+/* False: so many can't go at once here.  That is answered, and `e` is closed. */
+bool elements_may_cut(struct elements *e, uint64_t n);
 /* Those of some ranks, from one to before another. */
 void elements_cut(struct elements *e, uint64_t from, uint64_t to);
 

@@ -113,6 +113,18 @@ bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms)
     return true;
 }
 
+/* False: the key is too large to be deleted at once, and that is answered. */
+static bool may_clear(const struct command_call *call, enum item_type type)
+{
+    struct elements e;
+
+    if (!call->many_write || type == ITEM_STRING) return true;
+    if (!elements_open(&e, call, call->args[1], type)) return false;
+    if (!elements_may_cut(&e, elements_count(&e))) return false;
+    elements_close(&e);
+    return true;
+}
+
 /* EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT. */
 void eval_expire(const struct command_call *call)
 {
@@ -128,6 +140,7 @@ void eval_expire(const struct command_call *call)
         reply_int(call->reply, 0);
         return;
     }
+    if (when_ms <= call->now.ms && !may_clear(call, item.type)) return;
     if (when_ms <= call->now.ms)
         eval_key_clear(call, key, item.type);
     else

@@ -94,6 +94,10 @@ enum { DATABASES = 16 }; /* that SELECT chooses from */
 struct reply;
 struct command_call;
 
+/* Elements that a command removes where many write, without naming or counting them: each is a write of its own,
+ * and all are one entry.  OUTCOME_MANY_LARGE names the number. */
+enum { MANY_REMOVED_MAX = 50000 };
+
 /* Of a shard that many write to (src/shard/site.h). */
 struct view_many {
     /* The answer to VGET: a context, and all values that were written side by side. */

@@ -392,6 +392,7 @@ void eval_zremrange(const struct command_call *call)
     struct span span;
 
     if (!open_span(&e, call, by, &span)) return;
+    if (!elements_may_cut(&e, span.to - span.from)) return;
     elements_cut(&e, span.from, span.to);
     elements_close(&e);
     reply_int(call->reply, (int64_t)(span.to - span.from));

@@ -407,7 +407,6 @@ static bool forget_bundle(struct shard *s, struct wall now, struct settled settl
     struct item item;
 
     if (!site_may_log(s) || !s->site->ready) return false;
-    if (s->config.bugs.forgets_early) settled = (struct settled){now.ms, s->applied};
     if (!store_due(s->store, (struct wall){settled.time_ms}, steps, &key)) return false;
     if (!store_find(s->store, key, &item) || !meta_is_bundle(item.meta)) return false;
     evaluation_begin(s, now);

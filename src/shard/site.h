@@ -142,7 +142,7 @@ void site_bundle_forget_again(struct shard *s, struct log_index index,
 enum outcome site_admit(void *ctx, const struct command_call *call);
 
 /* ---- site_write.c ---- */
-/* Makes an own effect one that travels, and returns its write.  What it sees of the cell is appended to
+/* Makes an own effect one that travels, and returns its write.  The cell as it sees it is appended to
  * site->seen, which becomes its meta. */
 struct write site_see(struct shard *s, const struct cell *c, struct effect *e);
 bool site_may_log(const struct shard *s);

@@ -4,11 +4,6 @@
 #include "shard/site.h"
 #include "store/bundles.h"
 
-/* The texts of OUTCOME_MANY_LARGE and OUTCOME_MANY_VALUE name them. */
-enum {
-    REMOVED_MAX = 50000, /* each is a write of its own, and all are one entry */
-};
-
 enum use {
     USE_REFUSED = 0,
     USE_NO_KEY,   /* it writes none by itself */
@@ -70,7 +65,7 @@ static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
         if (shown == ITEM_STRING || (type == shown && use == USE_WHOLE))
             n += bundle_count(&sb.bundle, type);
     bundle_close(&sb.bundle);
-    return n > REMOVED_MAX;
+    return n > MANY_REMOVED_MAX;
 }
 
 /* RESTORE ... AT brings further elements of a backup. */

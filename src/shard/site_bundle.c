@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Collections at a site.  Whatever a command does to one becomes writes of single cells (data/bundle.h),
+/* Collections at a site.  The effects of commands become writes of single cells (data/bundle.h),
  * and only those travel:
  *
  *   of an element   PUT, ADD or REMOVE with its field
@@ -85,6 +85,7 @@ static void write_cell(struct shard *s, struct store_bundle *sb, struct cell_nam
     struct write w = site_see(s, c, &e);
     (void)name_of(&e, &w);
     check(cell_write(c, &w, NULL));
+    if (s->config.bugs.forgets_early && name.field.len > 0) cell_forget(c, 0);
     bundle_put(&sb->bundle, name, c, causal_writers(site->causal));
     shard_log(s, &e);
 }

@@ -9,7 +9,7 @@ from sites import ARGS, alone, create, meet, outlive_logs
 from test_collections import KEYS, Draw, hashes, lists, others, sets, settled, zsets
 from wire import Conn, Error, text
 
-# What all have heard; what servers A, B and C write apart, in the order of time; what all show.
+# Writes that all have heard; those of servers A, B and C apart, in the order of time; the result.
 ROWS = {
     "fields": ("HSET k a 1 b 1", "A HSET k a 2; B HSET k b 3; C HSET k a 4", "hash a 4 b 3"),
     "field beats HDEL": ("HSET k a 1 b 1", "A HSET k a 2; B HDEL k a", "hash a 2 b 1"),
@@ -137,10 +137,17 @@ def test_one_writer_is_answered_as_by_redis(site, redis_port, kind, keyspace, na
 
 def test_what_cannot_be_merged_is_refused_and_changes_nothing(site):
     assert site.pipeline([("RPUSH", "crdt:l", "a"), ("HSET", "crdt:h", "f", 1)]) == [1, 1]
+    site.pipeline([("XADD", "stream", "*", "f", 1), ("HSET", "timed", "f", 1),
+                   ("HEXPIRE", "timed", 1000, "FIELDS", 1, "f")])
     for code, *command in [
         ("MODE", "LINSERT", "crdt:l", "BEFORE", "a", "b"),
         ("MODE", "EVAL", "return redis.pcall('LINSERT', KEYS[1], 'AFTER', 'a', 'b')", 1, "crdt:l"),
         ("MODE", "HSET", "crdt:h", "g", 1, "f", "x" * (8 * 2**20 + 1)),
+        ("MODE", "XADD", "crdt:x", "*", "f", 1),
+        ("MODE", "RESTORE", "crdt:h", 0, site("DUMP", "stream"), "REPLACE"),
+        ("MODE", "HEXPIRE", "crdt:h", 100, "FIELDS", 1, "f"),
+        ("MODE", "RESTORE", "crdt:h", 0, site("DUMP", "timed"), "REPLACE"),
+        ("MODE", "BLPOP", "crdt:l", 1),
         ("MODE", "HSETNX", "strict:h", "f", 1),
         ("WRONGTYPE", "VGET", "crdt:h"),
         ("WRONGTYPE", "VSET", "crdt:h", "", "v"),
@@ -155,8 +162,8 @@ def test_what_cannot_be_merged_is_refused_and_changes_nothing(site):
 def test_a_large_collection_goes_by_its_deadline_and_not_by_del(site):
     keys = site("DBSIZE")
     for first in range(0, 51_000, 1000):
-        assert site("SADD", "crdt:large", *range(first, first + 1000)) == 1000
-    for command in ("DEL", "crdt:large"), ("SET", "crdt:large", 1):
-        assert "at most 50000 elements" in str(site(*command))
+        assert site("RPUSH", "crdt:large", *range(1000)) == first + 1000
+    for name, *rest in ["DEL"], ["SET", 1], ["LTRIM", 0, 9], ["EXPIRE", 0]:
+        assert "at most 50000 elements" in site(name, "crdt:large", *rest)
     assert site("PEXPIRE", "crdt:large", 1) == 1
     wait_until(lambda: site("DBSIZE") == keys, 120, "it is freed")

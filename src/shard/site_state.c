@@ -461,6 +461,7 @@ static void replay(struct shard *s, struct site_taker *t)
     struct causal *const causal = s->site->causal;
 
     t->loads = false;
+    s->site->has_found = false; /* that was in the other store */
     s->store = t->next;
     s->site->causal = t->joined;
     for (uint32_t n = 0; n < REPLAY_PER_TURN && t->applied.v < s->applied.v; n++) {

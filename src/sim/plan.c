@@ -219,6 +219,15 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "queues-cut", .about = "they keep their connections, so that only UNCERTAIN can "
+                                       "explain a lost job, while replies between servers are held up",
+        .machines = 3, .shards = 1, .storm_ms = 30000, .workers = true,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
+        .faults = {{FAULT_CUT, 2, 5, 1500, 4000, 0, 0}, {FAULT_PAUSE, 3, 5, 2500, 4000, 1, 1}},
+        .marks = {MARK_jobs_got, MARK_elections},
+        .n_marks = 2,
+    },
+    {
         .name = "locks", .about = "one lock that four clients want, while its leader is killed, stands "
                                   "still, is cut off, and wall clocks jump",
         .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,

@@ -8,6 +8,7 @@
 #include "data/database.h"
 
 #include "client/client.h"
+#include "data/blocking.h"
 #include "store/workbench.h"
 
 /* ---- SELECT, SWAPDB ---- */
@@ -135,10 +136,14 @@ static void lookup_too_late(struct server *s, struct task *t)
 static bool needs_shard(const struct client *c, const struct command *command,
                         const struct bytes *args, uint32_t n_args)
 {
+    struct blocking call = {.command = command, .args = args, .n_args = n_args};
+    const struct server *s = c->asker.server;
+
     if (c->multi) return (command->flags & (CF_SHARD | CF_KEYLESS)) != 0;
     if (!(command->flags & CF_SHARD)) return command->id == COMMAND_WATCH;
-    return (command->flags & (CF_WRITE | CF_LOCK | CF_BLOCKING)) != 0 ||
-           command_is_script(command) || shard_patience(command, args, n_args) > 0;
+    return (command->flags & (CF_WRITE | CF_LOCK)) != 0 || command_is_script(command) ||
+           shard_patience(command, args, n_args) > 0 ||
+           blocking_read(&call, s->wall, s->mem);
 }
 
 static bool looks_at_keys(const struct command *command)

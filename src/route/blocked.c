@@ -80,7 +80,7 @@ static void leg_join(struct server *s, struct leg *leg, struct group_id group)
     shard->n_legs++;
 }
 
-static void leg_give_place(struct server *s, struct leg *leg)
+static void leg_unqueue(struct server *s, struct leg *leg)
 {
     if (leg->leader.v != 0)
         waiters_say(s, leg->leader, leg->shard->slot->group, WAITER_LEAVE, leg->ticket);
@@ -89,7 +89,7 @@ static void leg_give_place(struct server *s, struct leg *leg)
 
 static void leg_leave(struct server *s, struct leg *leg)
 {
-    leg_give_place(s, leg);
+    leg_unqueue(s, leg);
     chain_remove(&leg->shard->legs, &leg->link);
     leg->shard->n_legs--;
 }
@@ -256,7 +256,7 @@ static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
 
     leg->next = LEG_SLEEPS;
     if (s->meta.databases[b->database] == NULL) {
-        leg_give_place(s, leg); /* SWAPDB: it sleeps until a write makes a keyspace */
+        leg_unqueue(s, leg); /* SWAPDB: it sleeps until a write makes a keyspace */
         return;
     }
     if (!leg_follow(s, leg)) {
@@ -412,11 +412,14 @@ bool blocked_command(struct server *s, struct asker *c, const struct command *co
 {
     struct blocking call = {.command = command, .args = args, .n_args = n_args};
 
-    if (s->meta.cluster.feature < META_FEATURE_TYPES ||
-        !blocking_read(&call, s->wall, s->mem))
-        return false;
+    if (!blocking_read(&call, s->wall, s->mem)) return false;
     const uint32_t n_legs = count_legs(s, c, &call);
     if (n_legs == 0) return false;
+    if (s->meta.cluster.feature < META_FEATURE_TYPES) {
+        /* The leader may know a newer level already, and would answer null at once. */
+        asker_outcome(s, c, OUTCOME_NO_TYPES);
+        return true;
+    }
 
     struct blocked *b = mem_zero(s->mem, sizeof *b + n_legs * sizeof *b->legs);
     const bool ends = call.ms > 0 && call.ms < (NEVER - s->now.ns) / MS_NS;

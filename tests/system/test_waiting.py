@@ -75,7 +75,6 @@ AT_ONCE = """
     LMPOP 9 l LEFT; ZMPOP 1 z MIN COUNT 0 x; COMMAND GETKEYS BLMPOP 0 2 a b LEFT
     MULTI; BLPOP none 0; BRPOPLPUSH none m 0; BLMOVE none m LEFT LEFT 0; BZPOPMAX none 0
     BLMPOP 0 1 none LEFT; BRPOP none m 0; BLPOP m -1; EXEC
-    EVAL return(redis.call('blpop','none',0)) 0; EVAL return(redis.call('blpop','m',0)) 0
     CLIENT UNBLOCK 999999; CLIENT UNBLOCK x; CLIENT UNBLOCK 1 x
     XADD x 1-1 f v; XGROUP CREATE x g 0; XREAD BLOCK 0 STREAMS none x $ 0; XREAD BLOCK 9 STREAMS x $
     XREAD BLOCK 0 STREAMS x s $ $; XREAD BLOCK 0 STREAMS x y; XREAD BLOCK 0 STREAMS x >
@@ -121,6 +120,13 @@ def test_replies_are_those_of_redis(one, redis_port, resp):
     assert transcript(has_lists(one)[0].port, resp) == transcript(redis_port, resp)
 
 
+def test_a_script_does_not_wait(one):
+    """As in Redis 7.2; 7.0 refuses the command."""
+    pop = ("EVAL", "return redis.call('blpop', KEYS[1], 0)", 1, "e")
+    with has_lists(one)[0].conn() as c:
+        assert c.pipeline([pop, ("RPUSH", "e", "x"), pop]) == [None, 1, [b"e", b"x"]]
+
+
 def test_time_outs(cluster):
     for server in cluster.servers:
         began = time.monotonic()
@@ -153,6 +159,18 @@ def test_waiting_is_not_slow(one):
         assert c("CONFIG", "SET", "slowlog-log-slower-than", 300000) == c("SLOWLOG", "RESET")
         assert c("BLPOP", "none", 0.35) is None
         assert c("SLOWLOG", "GET") == []
+
+
+def test_push_and_pop_share_a_sync_and_have_their_events(one, block):
+    with has_lists(one)[0].conn() as c, one[0].conn() as hears:
+        c("CONFIG", "SET", "notify-keyspace-events", "Kl")
+        hears("SUBSCRIBE", "__keyspace@0__:h")
+        syncs = figure(one.servers, "log_syncs")
+        for _ in range(20):
+            waiter = block(one, one[0], "BRPOP", "h", 0)
+            assert c("LPUSH", "h", "x") == 1 and waiter.read() == [b"h", b"x"]
+            assert [hears.read()[2] for _ in range(2)] == [b"lpush", b"rpop"]
+        assert figure(one.servers, "log_syncs") - syncs < 30
 
 
 # ---- order ----
@@ -232,6 +250,13 @@ def test_keys_of_several_shards_and_of_a_new_keyspace(cluster, block):
             [[b"wide:a", [b"3"]], [b"wide:b", [b"1"]], None]
         assert "{hash tag}" in c("BLPOP", *keys * 22, 0)
         assert "{hash tag}" in c("BRPOPLPUSH", "here", "wide:a", 0)
+
+
+def test_xread_without_block_makes_no_keyspace(one):
+    with has_lists(one)[0].conn() as c:
+        before = len(c("KEYSPACE", "LIST"))
+        assert c.pipeline([("SELECT", 9), ("XREAD", "STREAMS", "x", 0)]) == ["OK", None]
+        assert len(c("KEYSPACE", "LIST")) == before
 
 
 def test_a_waiter_stays_with_the_number_of_its_database(cluster, block):

@@ -245,7 +245,7 @@ void eval_zrandmember(const struct command_call *call)
 
 /* ---- ranges ---- */
 
-/* What stands at an end of a range: exclusive, and how.  Scores and members alike become the key of the first
+/* An end of a range: whether it is exclusive, and how.  Scores and members alike become the key of the first
  * element behind it. */
 static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
 {
@@ -474,7 +474,7 @@ void zset_reply(struct elements *e, struct span span, bool reverse, bool scores,
     tree_walk_end(&w);
 }
 
-/* What lies there, under the key that the command names first. */
+/* Stores the span under the key that the command names first. */
 static void store_range(const struct elements *e, struct span span)
 {
     const struct command_call *call = e->call;

@@ -17,7 +17,7 @@
  *   there, or 2 and a stream's head as a blob, or 3 and struct timed as varints, then the tree.
  *   A name's place is that of its hash, so that a cursor of HSCAN can tell it.
  *
- * What a command did to elements travels as effects on them (effect.h): PUT, REMOVE and CUT with the
+ * Changes of elements travel as effects on them (effect.h): PUT, REMOVE and CUT with the
  * element's key as the field, for a sorted set the one in FIELDS.  collection_apply() is all that makes a
  * collection from them, so replicas have the same bytes.
  *

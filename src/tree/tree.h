@@ -16,7 +16,7 @@
  *   varint elements, varint the last number given to a page, then the root as a page (page.h)
  *   The value of an element that lies apart: varint number, varint length
  *
- * Owner    bytes that a tree gives are its pages': good until the next change.  What `find` of struct
+ * Owner    bytes that a tree gives are its pages': good until the next change.  A page that `find` of struct
  *          tree_pages gives has to stay until that page is put, or the call on the tree ends
  */
 #pragma once
@@ -61,7 +61,7 @@ MUST_USE bool tree_open(struct tree *t, struct bytes stored,
 void tree_encode(const struct tree *t, struct buf *out);
 void tree_close(struct tree *t);
 bool tree_is_whole(const struct tree *t); /* it has no page but the root */
-/* What is stored of a tree, or of one of its pages, can be read without harm. */
+/* Whether the stored form of a tree, or of one of its pages, can be read without harm. */
 MUST_USE bool tree_is_sound(struct bytes stored);
 
 /* `key` of what is found stays empty. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the commands on hashes, sets, sorted sets and lists emit, and what they refuse.  Their replies are
+/* Effects and refusals of the commands on hashes, sets, sorted sets and lists.  Their replies are
  * compared with those of Redis in tests/system/test_collections.py. */
 #include "unit.h"
 

@@ -180,7 +180,7 @@ static void act(struct world *w)
     uint32_t n = 0;
     static uint8_t large[5000];
 
-    /* What ends much comes seldom. */
+    /* Commands that end much come seldom. */
     uint64_t which = prng_below(&w->prng, 28);
     if (which >= 21 && !prng_chance(&w->prng, 150)) which = prng_below(&w->prng, 21);
     snprintf(line, sizeof line, "%s", lines[which]);
@@ -259,7 +259,7 @@ static void checkpoint(struct world *w, struct store *s, uint64_t index)
     } while (store_is_frozen(s));
 }
 
-/* What was in memory is gone; the log is there. */
+/* Memory is gone; the log is there. */
 static void crash(struct world *w)
 {
     store_free(w->store);

@@ -337,7 +337,7 @@ static void test_as_a_sorted_array(void **state)
     }
 }
 
-/* What grows at an end fills its pages, and what is taken from the other leaves none behind. */
+/* A tree that grows at an end fills its pages, and taking from the other leaves none behind. */
 static void test_a_queue_fills_its_pages(void **state)
 {
     (void)state;

@@ -37,10 +37,13 @@ static void open_again(struct elements *e)
 }
 
 /* Of what is written: names stand in the keys of elements, and each element has to fit into a DUMP. */
-static enum outcome too_long(const struct command_call *call, enum item_type type)
+static enum outcome too_long(const struct command_call *call, struct bytes key,
+                             enum item_type type)
 {
     const uint32_t writes = CF_WRITE | CF_DENYOOM;
 
+    if ((call->command->flags & CF_WRITE) && key.len * call->n_args > VALUE_MAX)
+        return OUTCOME_KEY_REPEATED;
     if ((call->command->flags & writes) != writes || type == ITEM_STREAM)
         return OUTCOME_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
@@ -56,7 +59,7 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
 {
     *e = (struct elements){.call = call, .key = key, .type = type};
     const enum outcome o = call->view->page == NULL ? OUTCOME_NO_TYPES
-                                                    : too_long(call, type);
+                                                    : too_long(call, key, type);
     if (UNLIKELY(o != OUTCOME_NONE)) {
         eval_refuse(call, o);
         return false;
@@ -94,6 +97,12 @@ bool elements_is_past(const struct elements *e, struct bytes key)
 }
 
 /* ---- changes ---- */
+
+bool elements_may_write(const struct command_call *call, struct bytes key, uint64_t n)
+{
+    if (n > ELEMENTS_WRITE_MAX) return eval_refused(call, OUTCOME_WRITES_MANY);
+    return key.len * n <= VALUE_MAX || eval_refused(call, OUTCOME_KEY_REPEATED);
+}
 
 static void emit_counted(const struct command_call *call, const struct effect *effect)
 {

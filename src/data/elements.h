@@ -37,6 +37,11 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
 void elements_close(struct elements *e);
 uint64_t elements_count(const struct elements *e);
 
+/* For a command that changes elements which it does not name, one by one: a leader that is busy for a second loses
+ * its followers, and the write.  False: so many are refused, and that is answered. */
+enum { ELEMENTS_WRITE_MAX = 1 << 17 };
+bool elements_may_write(const struct command_call *call, struct bytes key, uint64_t n);
+
 /* ---- by name: of a hash, set or sorted set ---- */
 bool elements_find(struct elements *e, struct bytes name,
                    struct element *out); /* but of a sorted set: */

@@ -245,6 +245,19 @@ void eval_rename(const struct command_call *call)
         reply_ok(call->reply);
 }
 
+/* It finds the source anew. */
+static bool may_copy(const struct command_call *call, struct item *item)
+{
+    struct elements e;
+
+    if (item->type == ITEM_STRING) return true;
+    if (!elements_open(&e, call, call->args[1], item->type)) return false;
+    const uint64_t n = elements_count(&e);
+    elements_close(&e);
+    eval_key_find(call, call->args[1], item);
+    return elements_may_write(call, call->args[2], n);
+}
+
 void eval_copy(const struct command_call *call)
 {
     const struct bytes source = call->args[1], target = call->args[2];
@@ -257,7 +270,7 @@ void eval_copy(const struct command_call *call)
         reply_int(call->reply, 0);
         return;
     }
-    if (!eval_room(call, eval_value_len(call, &item))) return;
+    if (!eval_room(call, eval_value_len(call, &item)) || !may_copy(call, &item)) return;
     put_under(call, target, &item, false);
     reply_int(call->reply, 1);
 }

@@ -368,14 +368,16 @@ void eval_lrem(const struct command_call *call)
         n++;
     }
     tree_walk_end(&w);
-    if (n == elements_count(&e))
+    const bool is_all = n == elements_count(&e);
+    const bool may = is_all || elements_may_write(call, e.key, n);
+    if (is_all)
         elements_cut(&e, 0, n);
-    else
+    else if (may)
         for (struct cursor in = cursor_of(buf_bytes(&keys)); get_blob(&in, &key);)
             elements_remove_key(&e, key);
     elements_close(&e);
     buf_free(&keys);
-    reply_int(call->reply, (int64_t)n);
+    if (may) reply_int(call->reply, (int64_t)n);
 }
 
 /* All elements once more, with numbers that follow one another. */

@@ -132,11 +132,13 @@ void eval_spop(const struct command_call *call)
     if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
     const uint64_t count = elements_count(&e);
     if ((uint64_t)n > count) n = (int64_t)count;
-    if (call->n_args == 3)
-        reply_set(call->reply, (uint64_t)n);
-    else if (count == 0)
-        reply_null(call->reply);
-    pop(&e, (uint64_t)n);
+    if (elements_may_write(call, e.key, (uint64_t)n)) {
+        if (call->n_args == 3)
+            reply_set(call->reply, (uint64_t)n);
+        else if (count == 0)
+            reply_null(call->reply);
+        pop(&e, (uint64_t)n);
+    }
     elements_close(&e);
 }
 
@@ -265,9 +267,9 @@ static void join_store(const struct command_call *call, enum joining how)
     struct sets s;
 
     if (!sets_open(&s, call, 2, call->n_args - 2)) return;
-    sets_join(&s, how, UINT64_MAX, &all);
+    const uint64_t n = sets_join(&s, how, ELEMENTS_WRITE_MAX + 1, &all);
     sets_close(&s);
-    store_members(call, buf_bytes(&all));
+    if (elements_may_write(call, call->args[1], n)) store_members(call, buf_bytes(&all));
     buf_free(&all);
 }
 

@@ -3,6 +3,7 @@
  * lent.  A function that returns false has answered. */
 #include <stdlib.h>
 
+#include "data/bundle.h"
 #include "data/list.h"
 #include "data/number.h"
 #include "data/zset.h"
@@ -336,11 +337,9 @@ static void answer(const struct sort *s, const struct text *results, size_t n)
 static bool suits_many(const struct command_call *call, const struct text *results,
                        size_t n)
 {
-    enum { ELEMENTS_MAX = 50000, ELEMENT_BYTES_MAX = 8 << 20 };
-
-    if (n > ELEMENTS_MAX) return eval_refused(call, OUTCOME_MANY_LARGE);
+    if (n > MANY_REMOVED_MAX) return eval_refused(call, OUTCOME_MANY_LARGE);
     for (size_t i = 0; i < n; i++)
-        if (results[i].len > ELEMENT_BYTES_MAX)
+        if (results[i].len > BUNDLE_ELEMENT_MAX)
             return eval_refused(call, OUTCOME_MANY_VALUE);
     return true;
 }
@@ -353,6 +352,7 @@ static void store(const struct sort *s, const struct text *results, size_t n)
     struct item old;
 
     if (call->many_write && !suits_many(call, results, n)) return;
+    if (!elements_may_write(call, key, n)) return;
     if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
     if (n > 0) {
         if (!list_open(&e, call, s->target)) return;

@@ -381,6 +381,12 @@ void eval_zcount(const struct command_call *call)
     reply_int(call->reply, (int64_t)(span.to - span.from));
 }
 
+/* A range goes at once from the order of scores, but from the names member by member. */
+static bool may_cut(const struct elements *e, uint64_t n)
+{
+    return n >= elements_count(e) || elements_may_write(e->call, e->key, n);
+}
+
 /* ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. */
 void eval_zremrange(const struct command_call *call)
 {
@@ -393,9 +399,11 @@ void eval_zremrange(const struct command_call *call)
 
     if (!open_span(&e, call, by, &span)) return;
     if (!elements_may_cut(&e, span.to - span.from)) return;
-    elements_cut(&e, span.from, span.to);
+    if (may_cut(&e, span.to - span.from)) {
+        elements_cut(&e, span.from, span.to);
+        reply_int(call->reply, (int64_t)(span.to - span.from));
+    }
     elements_close(&e);
-    reply_int(call->reply, (int64_t)(span.to - span.from));
 }
 
 /* ---- ZRANGE and its like ---- */
@@ -482,6 +490,7 @@ static void store_range(const struct elements *e, struct span span)
     struct tree_walk w;
     struct element element;
 
+    if (!elements_may_write(call, call->args[1], span.to - span.from)) return;
     tree_seek_rank(&w, &e->c.tree, span.from);
     for (uint64_t i = span.from; i < span.to; i++) {
         check(tree_next(&w, &element));
@@ -554,6 +563,7 @@ bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs)
     const uint64_t count = elements_count(e);
 
     if (n > count) n = count;
+    if (!may_cut(e, n)) return false;
     const struct span span = most ? (struct span){count - n, count} : (struct span){0, n};
     zset_reply(e, span, most, true, pairs);
     if (out->at[start] == '-') return false;
@@ -576,7 +586,7 @@ void eval_zmpop(const struct command_call *call)
     for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
         if (!elements_open(&e, call, call->args[i], ITEM_ZSET)) return;
         const bool any = elements_count(&e) > 0;
-        if (any) {
+        if (any && may_cut(&e, m.count)) {
             reply_array(call->reply, 2);
             reply_bulk(call->reply, call->args[i]);
             if (!zset_pop(&e, !m.low, m.count, true)) {

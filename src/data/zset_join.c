@@ -45,15 +45,18 @@ void zset_store(const struct command_call *call, struct bytes all)
     struct item old;
     struct bytes member;
     double score;
-    int64_t n = 0;
+    uint64_t n = 0;
 
+    for (struct cursor in = cursor_of(all); next_gathered(&in, &member, &score);)
+        n++;
+    if (!elements_may_write(call, call->args[1], n)) return;
     if (eval_key_find(call, call->args[1], &old))
         eval_key_clear(call, call->args[1], old.type);
     if (!zset_open(&e, call)) return;
-    for (struct cursor in = cursor_of(all); next_gathered(&in, &member, &score); n++)
+    for (struct cursor in = cursor_of(all); next_gathered(&in, &member, &score);)
         zset_put(&e, member, score);
     elements_close(&e);
-    reply_int(call->reply, n);
+    reply_int(call->reply, (int64_t)n);
 }
 
 struct scored {
@@ -146,7 +149,7 @@ static double aggregate(const struct join *j, double a, double b)
     return isnan(a + b) ? 0 : a + b; /* of infinities */
 }
 
-/* What the member of set `of` has in the result; false: nothing, or another set brings it. */
+/* The score that the member of set `of` has in the result; false: none, or another set brings it. */
 static bool joined(struct join *j, uint32_t of, struct bytes member, double *score)
 {
     double v = weighted(&j->at[of], *score), other;
@@ -162,7 +165,7 @@ static bool joined(struct join *j, uint32_t of, struct bytes member, double *sco
     return true;
 }
 
-/* What is in all of them is in the smallest one. */
+/* A member of all of them is in the smallest one. */
 static uint32_t smallest(const struct join *j)
 {
     uint32_t best = 0;
@@ -252,7 +255,8 @@ static void run(const struct command_call *call, enum joining how, bool stores)
 
     if (!keys_open(&j, at)) return;
     const enum outcome o = options_read(&j, at + 1 + j.n, stores);
-    const uint64_t n = o == OUTCOME_NONE ? join_run(&j, UINT64_MAX, &all) : 0;
+    const uint64_t most = stores ? ELEMENTS_WRITE_MAX + 1 : UINT64_MAX;
+    const uint64_t n = o == OUTCOME_NONE ? join_run(&j, most, &all) : 0;
     join_close(&j);
     if (o != OUTCOME_NONE)
         eval_refuse(call, o);

@@ -409,7 +409,8 @@ static bool parse_flag(struct config *c, int n, const char *const *args, int *i,
     snprintf(where, sizeof where, "--%s", at->name);
     const struct place place = {at, where};
     if (at == &settings[SETTING_DATA]) c->data_verbatim[0] = 0;
-    if (at->kind == SETTING_IS_SWITCH && equals == NULL)
+    const bool has_word = *i + 1 < n && args[*i + 1][0] != '-';
+    if (at->kind == SETTING_IS_SWITCH && equals == NULL && !has_word)
         return set_option(c, &place, BYTES_OF("yes"), why);
     if (equals != NULL) return set_option(c, &place, bytes_of_str(equals + 1), why);
     if (*i + 1 >= n) return refuse(why, "%s needs a value", where);

@@ -170,6 +170,10 @@ static void what_is_reachable_from_outside_wants_a_secret(void **state)
     assert_true(from_args(&c, &why,
                           ARGS("--client", "10.0.0.1:6379", "--password-file", "p",
                                "--cluster-secret-file", "s")));
+    assert_false(
+        from_args(&c, &why, ARGS("--insecure", "no", "--client", "10.0.0.1:6379")));
+    assert_true(
+        from_args(&c, &why, ARGS("--insecure", "yes", "--client", "10.0.0.1:6379")));
     assert_true(from_args(&c, &why, ARGS("--client", "10.0.0.1:6379", "--insecure")));
     assert_false(from_args(&c, &why, ARGS("--client", "127.example.org:6379")));
     assert_true(from_args(&c, &why, ARGS("--client", "127.0.0.5:6379")));

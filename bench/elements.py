@@ -84,7 +84,8 @@ def hand_over(cluster: Cluster, at_once: int, seconds: float) -> dict[str, float
             expect(taker, resp(b"jobs", b"job") * at_once)
             for _ in range(at_once):
                 pushed.readline()
-        return repeat(cluster, step, at_once, seconds)
+        figures = repeat(cluster, step, at_once, seconds)
+    return figures
 
 
 def publish(cluster: Cluster, at_once: int, seconds: float) -> dict[str, float]:
@@ -100,4 +101,5 @@ def publish(cluster: Cluster, at_once: int, seconds: float) -> dict[str, float]:
             expect(speaker, b":%d\r\n" % SUBSCRIBERS * at_once)
             for s in subscribers:
                 expect(s, heard)
-        return repeat(cluster, step, at_once, seconds)
+        figures = repeat(cluster, step, at_once, seconds)
+    return figures

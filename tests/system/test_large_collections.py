@@ -87,13 +87,17 @@ def test_a_command_that_would_change_too_many_is_refused_whole(one):
             c.pipeline([("SADD", "{m}s", *numbers), ("RPUSH", "{m}l", "other", *["x"] * 2048),
                         ("ZADD", "{m}z", *(x for i in numbers for x in (i, i)))])
         assert c("SET", "{m}to", "kept") == "OK"
-        state = [("SCARD", "{m}s"), ("LLEN", "{m}l"), ("ZCARD", "{m}z"), ("GET", "{m}to"), ("EXISTS", long_key)]
+        state = [("SCARD", "{m}s"), ("LLEN", "{m}l"), ("ZCARD", "{m}z"), ("GET", "{m}to"),
+                 ("EXISTS", long_key)]
         before = c.pipeline(state)
-        for command in ("COPY {m}s {m}to REPLACE", "SUNIONSTORE {m}to {m}s", "ZUNIONSTORE {m}to 2 {m}z {m}s",
-                        "ZRANGESTORE {m}to {m}z 0 -1", "SORT {m}s STORE {m}to", "SPOP {m}s 131073", "LREM {m}l 0 x",
-                        "ZREMRANGEBYRANK {m}z 0 131072", "ZPOPMIN {m}z 131073", "ZMPOP 1 {m}z MAX COUNT 131073"):
+        for command in ("COPY {m}s {m}to REPLACE", "SUNIONSTORE {m}to {m}s",
+                        "ZUNIONSTORE {m}to 2 {m}z {m}s", "ZRANGESTORE {m}to {m}z 0 -1",
+                        "SORT {m}s STORE {m}to", "SPOP {m}s 131073", "LREM {m}l 0 x",
+                        "ZREMRANGEBYRANK {m}z 0 131072", "ZPOPMIN {m}z 131073",
+                        "ZMPOP 1 {m}z MAX COUNT 131073"):
             assert "131072 elements" in str(c(*command.split())), command
-        for command in (("SADD", long_key, *range(10000)), ("ZRANGESTORE", long_key, "{m}z", 0, 9999)):
+        for command in (("SADD", long_key, *range(10000)),
+                        ("ZRANGESTORE", long_key, "{m}z", 0, 9999)):
             assert "512 MB" in str(c(*command))
         assert c.pipeline(state) == before
         assert c("ZREMRANGEBYRANK", "{m}z", 1, most) == most

@@ -613,7 +613,13 @@ static struct answer *first_take(struct client *c)
 
 static bool is_ready(const struct answer *a)
 {
-    return a != NULL && a->state == ANSWER_READY;
+    return a != NULL && a->state == ANSWER_READY && !a->hangs_up;
+}
+
+/* The answers before it have left, so that the client repeats no more than it must. */
+static bool is_to_hang_up(const struct client *c)
+{
+    return c->asker.answers != NULL && c->asker.answers->hangs_up;
 }
 
 /* The READY answers behind the first, as far as they are worth the copy. */
@@ -690,7 +696,7 @@ static void sent(struct server *s, struct client *c, size_t taken)
         return;
     }
     answer_free(s, first_take(c));
-    if (c->asker.choked || c->closing || is_ready(c->asker.answers))
+    if (c->asker.choked || c->closing || is_ready(c->asker.answers) || is_to_hang_up(c))
         asker_touch(s, &c->asker);
 }
 
@@ -785,7 +791,7 @@ static void client_turn_end(struct server *s, struct client *c)
         return;
     }
     client_flush(s, c);
-    if (c->closing && c->asker.answers == NULL && !c->send_busy) {
+    if (is_to_hang_up(c) || (c->closing && c->asker.answers == NULL && !c->send_busy)) {
         client_close(s, c, "closed as asked or after an error");
         return;
     }

@@ -53,6 +53,7 @@ struct server_limits {
     uint32_t events;           /* notify-keyspace-events: enum event_flag */
     uint32_t tracked_keys_max; /* CLIENT TRACKING; 0: bounded by their bytes alone */
     uint32_t cross_shard;      /* 1: transactions over several shards; 0: CROSSSLOT */
+    uint32_t hang_up;          /* 1: an outage closes connections; 0: it is answered */
 };
 struct server_limits server_limits_default(void);
 

@@ -142,6 +142,16 @@ static void to_request(struct server *s, struct answer *a, enum outcome o)
     answer_free(s, a);
 }
 
+static bool tells_of_outage(const struct answer *a)
+{
+    const struct bytes reply = buf_bytes(&a->bytes);
+
+    return outcome_is_reply(OUTCOME_UNCERTAIN, reply) ||
+           outcome_is_reply(OUTCOME_UNCERTAIN_LATE, reply) ||
+           outcome_is_reply(OUTCOME_NOLEADER, reply) ||
+           outcome_is_reply(OUTCOME_NOQUORUM, reply);
+}
+
 void answer_ready(struct server *s, struct answer *a)
 {
     check(a->state != ANSWER_READY);
@@ -158,6 +168,7 @@ void answer_ready(struct server *s, struct answer *a)
         answer_free(s, a);
         return;
     }
+    a->hangs_up = s->config.limits.hang_up != 0 && tells_of_outage(a);
     count(a);
     closed(s, a->asker);
     asker_touch(s, a->asker);

@@ -45,6 +45,7 @@ struct answer {
     uint64_t mark;    /* where the reply being written begins: answer_for_gate() */
     uint64_t command; /* the first that it answers, by its client's commands_total */
     bool mute;        /* CLIENT REPLY: the client is not told */
+    bool hangs_up;    /* READY, and never sent: the connection ends here */
     bool in_flight;   /* given to the world in a SEND: may not be grown or moved */
     struct shard_gate gate;
     struct slot *slot;        /* of the gate */

@@ -3,9 +3,6 @@
 import os
 
 import celery
-import redis.connection
-
-from outage import AS_CONNECTION_ERRORS
 
 
 def double(n, journal):
@@ -22,6 +19,5 @@ def celery_at(url):
 
 
 if "WORKER_URL" in os.environ:
-    redis.connection.BaseParser.EXCEPTION_CLASSES.update(AS_CONNECTION_ERRORS)
     REDIS_URL = os.environ["WORKER_URL"]
     app = celery_at(REDIS_URL)

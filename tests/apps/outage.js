@@ -8,7 +8,7 @@ const host = '127.0.0.1';
 const ports = process.env.PORTS.split(' ').map(Number);
 
 // Options of ioredis.  The first client loses its connection with the leader, and finds the next one; the
-// others keep theirs, and are answered UNCERTAIN for the writes that were on their way.
+// others lose theirs if a write was on its way, and come back to the same server.
 const connections = [
     { sentinels: ports.map((port) => ({ host, port })), name: 'default' },
     ...ports.slice(1).map((port) => ({ host, port })),
@@ -16,7 +16,7 @@ const connections = [
 
 // Any other error is a failure, also one that a library would only log.
 function tolerate(error) {
-    if (/UNCERTAIN|NOLEADER|NOQUORUM|ECONNRE|EPIPE|connection close/.test(error.message)) return;
+    if (/ECONNRE|EPIPE|connection close/.test(error.message)) return;
     console.error(error);
     process.exit(1);
 }

@@ -5,8 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import redis
 
-# The setting of docs/clients.md: libraries expect an outage to break the connection.
-AS_CONNECTION_ERRORS = dict.fromkeys(["UNCERTAIN", "NOLEADER", "NOQUORUM"], redis.ConnectionError)
+SERVER_FLAGS = ["--hang-up", "yes"]  # as docs/clients.md has it
 
 
 def retry(action):

@@ -8,7 +8,7 @@ from django.conf import settings
 from django.core.cache import CacheHandler
 from redis.exceptions import ConnectionError, LockError
 
-from outage import across_kill, retry
+from outage import SERVER_FLAGS, across_kill, retry
 
 settings.configure()
 
@@ -79,8 +79,8 @@ def test_a_django_lock_is_its_owners_until_its_lease_ends(ports):
     other.release()
 
 
-def test_counters_and_locks_outlive_the_leader(make_cluster, connection_errors):
-    cluster = make_cluster(3)
+def test_counters_and_locks_outlive_the_leader(make_cluster):
+    cluster = make_cluster(3, args=SERVER_FLAGS)
     leader = cluster.wait_leader()
     caches = [cache([s.port]) for s in cluster.others(leader)]
     held = caches[0].lock("held", timeout=100)

@@ -5,6 +5,8 @@ import subprocess
 
 import pytest
 
+from outage import SERVER_FLAGS
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 
@@ -26,13 +28,13 @@ def run(cluster, program, *args):
 @pytest.mark.parametrize("app", ["bullmq.js mail", "sessions.js", "limiter.js", "chat.js",
                                  "cache.js", "redlock.js redlock", "redlock.js redlock5"])
 def test_the_application_outlives_the_leader(make_cluster, app):
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, args=SERVER_FLAGS)
     run(cluster, *app.split())
     cluster.wait_equal_digests(replicas=2)
 
 
 @pytest.mark.long
 def test_a_queue_named_in_braces_lives_in_one_of_several_shards(make_cluster):
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, args=SERVER_FLAGS)
     assert cluster[0].ask("KEYSPACE", "CREATE", "bull", "MODE", "raft", "SHARDS", 4) == "OK"
     run(cluster, "bullmq.js", "{mail}")

@@ -19,11 +19,9 @@ import rq
 
 import jobs
 from cluster import wait_until
-from outage import across_kill
+from outage import SERVER_FLAGS, across_kill
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-
-pytestmark = pytest.mark.usefixtures("connection_errors")
 
 
 def url(server):
@@ -67,7 +65,7 @@ def produce(leader, submit, journal):
 
 
 def test_celery(make_cluster, start_worker, tmp_path):
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, args=SERVER_FLAGS)
     front, back = cluster.followers()
     start_worker(back, "celery", "-q", "-A", "jobs", "worker", "-c", "1", "--without-mingle")
     with jobs.celery_at(url(front)) as app:
@@ -83,7 +81,7 @@ def test_celery(make_cluster, start_worker, tmp_path):
 
 
 def test_rq(make_cluster, start_worker, tmp_path):
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, args=SERVER_FLAGS)
     front, back = cluster.followers()
     start_worker(back, "rq.cli", "worker", "--quiet", "--config", "jobs")
     queue = rq.Queue(connection=front.redis())

@@ -528,3 +528,19 @@ def test_wait_behind_uncertain_at_the_leader_itself(make_cluster):
         seen = c("GET", "a")
         assert c("WATCH", "a") == "OK"
         assert c.transaction(("GET", "a")) == [seen]
+
+
+def test_hang_up_closes_the_connection_behind_the_answers_that_are_known(make_cluster):
+    cluster = make_cluster(3)
+    last = cluster.wait_leader()
+    for server in cluster.others(last):
+        server.kill9()
+    with Conn(last.port) as c, Conn(last.port) as idle:
+        assert c("SET", "k", "v").code in ("UNCERTAIN", "NOLEADER", "NOQUORUM")
+        assert c("CONFIG", "SET", "hang-up", "yes") == "OK"
+        c.send_raw(b"ECHO before\r\nSET\r\nSET k v\r\nECHO behind\r\n")
+        assert c.read() == b"before"
+        assert c.read().code == "ERR"
+        with pytest.raises(Closed):
+            c.read()
+        assert idle("PING") == "PONG"

@@ -12,7 +12,7 @@ run(async () => {
     const limiters = connections.map((options) => new RateLimiterRedis({
         storeClient: connect(options), points: POINTS, duration: 600 }));
     const passed = [0]; // of each visitor, who asks until it is refused
-    let lost = 1; // ioredis sends one again without telling
+    let lost = limiters.length; // ioredis sends a request again without telling
     await acrossKill(limiters, 30, async (limiter) => {
         const visitor = passed.length - 1;
         try {

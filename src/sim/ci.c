@@ -253,16 +253,33 @@ struct hunt {
     const struct tally *tally;
     enum mutant mutant;
     uint32_t n_plans;
+    uint64_t seeds_skipped; /* they come last */
     bool caught;
     const struct plan *plan;
     uint64_t seed;
     char text[160];
 };
 
+/* A hint saves time while the code keeps its course.  One that is out of date changes only the order of runs. */
+static uint64_t seeds_before_hint(const struct ci_order *order, const char *mutant)
+{
+    FILE *file = fopen("tests/seeds/caught.txt", "r");
+    char name[64];
+    uint64_t seed, before = 0;
+
+    if (file == NULL) return 0;
+    while (fscanf(file, "%63s %" SCNu64, name, &seed) == 2)
+        if (strcmp(name, mutant) == 0 && seed >= order->first_seed)
+            before = seed - order->first_seed;
+    (void)fclose(file);
+    return before;
+}
+
 static bool hunt_next(void *ctx, uint32_t i, struct run_order *out)
 {
     const struct hunt *h = ctx;
 
+    i = (uint32_t)((i + h->seeds_skipped * h->n_plans) % mutants[h->mutant].runs_max);
     out->plan = plan_named(mutants[h->mutant].plans[i % h->n_plans]);
     check(out->plan != NULL);
     out->seed = h->tally->order->first_seed + i / h->n_plans;
@@ -302,6 +319,7 @@ static void run_mutants(struct tally *t)
         for (; h.n_plans < 4 && m->plans[h.n_plans] != NULL; h.n_plans++)
             wanted = wanted || strcmp(m->plans[h.n_plans], t->order->plan) == 0;
         if (!wanted) continue;
+        h.seeds_skipped = seeds_before_hint(t->order, m->name);
         const struct run_batch batch = {
             .n = m->runs_max,
             .jobs = t->order->jobs,

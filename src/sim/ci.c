@@ -132,7 +132,7 @@ static void plan_verdict(struct tally *t, uint32_t plan)
            t->marks[plan][MARK_answered], t->marks[plan][MARK_unknown],
            t->marks[plan][MARK_histories]);
     printf(" longest wait for an answer %" PRIu64 " ms\n", t->longest_ns[plan] / MS_NS);
-    for (uint32_t i = 0; i < p->n_marks && t->order->seeds >= 8; i++) {
+    for (uint32_t i = 0; i < p->n_marks && t->order->seeds >= CI_SEEDS; i++) {
         if (t->marks[plan][p->marks[i]] > 0) continue;
         printf("FAILED plan %s: never reached: %s\n", p->name, mark_text(p->marks[i]));
         ok = false;

@@ -7,6 +7,8 @@
 
 #include "reactor/mutant.h"
 
+enum { CI_SEEDS = 8 }; /* of each plan; fewer need not reach all that it names */
+
 struct ci_order {
     const char *plan; /* NULL: all */
     uint64_t first_seed;

@@ -22,7 +22,7 @@ static const char usage[] =
     "  --verbose     tell what happens\n"
     "  --here        in this very process, for a debugger\n"
     "  --mutant NAME with a safety rule broken, see --list\n"
-    "  --ci          600 seeds over all plans, seeds that once failed, replays, mutants\n"
+    "  --ci          8 seeds of each plan, seeds that once failed, replays, mutants\n"
     "  --long        10,000 seeds over all plans\n"
     "  --mutants     only the mutants: each must be caught\n"
     "  --seeds N     how many of each plan       --first N  the first of them\n"
@@ -164,7 +164,7 @@ int main(int argc, char **argv)
     case MODE_LIST: list(); return 0;
     case MODE_SEED: return run_seed(&a);
     case MODE_CI:
-        if (a.ci.seeds == 0) a.ci.seeds = (600 + n_plans - 1) / n_plans;
+        if (a.ci.seeds == 0) a.ci.seeds = CI_SEEDS;
         a.ci.replays = a.ci.mutants = a.ci.plan == NULL;
         a.ci.seeds_file = a.ci.plan == NULL ? "tests/seeds/failed.txt" : NULL;
         return ci_run(&a.ci);

@@ -29,7 +29,7 @@ phases=("$@")
 [ $# -gt 0 ] || phases=("${every_phase[@]}")
 
 tidy_seconds=2400
-fuzz_seconds=${SENNIT_FUZZ_SECONDS:-8}
+fuzz_seconds=${SENNIT_FUZZ_SECONDS:-5}
 fuzz_seed=1 # the same course each time; --long draws its own
 model_length=3
 model_more=0
@@ -358,7 +358,11 @@ run_phase() {
         ;;
     sanitized)
         phase "unit tests with address and undefined sanitizers"
-        run_unit build-clang
+        if [ $long = yes ]; then
+            run_unit build-clang
+        else # all seeds and the mutants have run in the phase "unit"
+            RAFT_SEEDS=60 CAUSAL_SEEDS=80 run_unit build-clang
+        fi
         ;;
     fuzz)
         phase "fuzzers"

@@ -145,7 +145,7 @@ static void group_close(struct reader *r, bool optional)
 
 static void word_add(struct reader *r)
 {
-    const bool token = is_upper(*r->at) || memchr("=~*$", *r->at, 4) != NULL;
+    const bool token = is_upper(*r->at) || strspn(r->at, "=~*$") > 0;
     struct synopsis_node node = {
         .kind = token ? SYNOPSIS_TOKEN : SYNOPSIS_ARG, .name = word_read(r), .size = 1};
 

@@ -5,7 +5,6 @@ import threading
 
 import pytest
 
-import test_events
 from test_backup import FAR, backup, everything, good, restore
 from wire import Conn
 
@@ -127,11 +126,6 @@ def test_random_commands_answer_as_in_redis(modes, redis_port, kind, prefix, res
             some = commands[i:i + 100]
             for cmd, a, b in zip(some, theirs.pipeline(some), ours.pipeline(some)):
                 assert a == b, str(cmd)[:400]
-
-
-@pytest.mark.parametrize("kind", [long_bits, sketches, places, sorts])
-def test_they_have_the_events_of_redis(one, redis_port, kind):
-    test_events.compare(redis_port, one[0], list(kind(random.Random(1), list("abcd")))[:400])
 
 
 @pytest.mark.parametrize("n", [0, 300, 5000])

@@ -384,7 +384,7 @@ def test_rename_and_copy(kit):
     assert c("COPY", a, b, "NOPE") == SYNTAX
     assert c("COPY", a, a) == "ERR source and destination objects are the same"
     assert c("COPY", a, b, "DB", "0", "REPLACE") == 1
-    assert c("COPY", a, b, "DB", "1", "REPLACE") == "ERR DB index is out of range"
+    assert c("COPY", a, b, "DB", "16", "REPLACE") == "ERR DB index is out of range"
 
 
 def scan_all(c, *args):

@@ -302,7 +302,8 @@ bool copy_source_next(struct copy_source *s, struct copy_record *out, bool *end)
 {
     *end = false;
     for (;;) {
-        const struct bytes in = {s->in.at + s->in_at, s->in.len - s->in_at};
+        const struct bytes in = {s->in_at > 0 ? s->in.at + s->in_at : s->in.at,
+                                 s->in.len - s->in_at};
         size_t used;
         switch (copy_read(&s->at.reader, in, out, &used)) {
         case COPY_READ:

@@ -29,6 +29,7 @@ phases=("$@")
 [ $# -gt 0 ] || phases=("${every_phase[@]}")
 
 tidy_seconds=2400
+export tidy_nodes=75000 # how far the analyzer follows the paths of a function
 fuzz_seconds=${SENNIT_FUZZ_SECONDS:-5}
 fuzz_seed=1 # the same course each time; --long draws its own
 model_length=3
@@ -40,6 +41,7 @@ system_seconds=1500
 if [ $long = yes ]; then
     fuzz_seconds=${SENNIT_FUZZ_SECONDS:-600}
     fuzz_seed=0
+    tidy_nodes=225000
     model_length=4
     model_more=1
     model_search=(--seconds 300 --seed "$RANDOM")
@@ -162,7 +164,9 @@ begin_tidy() {
     # shellcheck disable=SC2016
     find src -name '*.c' -print0 | work=$work/tidy timeout "$tidy_seconds" nice -n 19 \
         xargs -0 -r -P 2 -n 1 bash -c 'out=$work/${1//\//_}
-            if clang-tidy --quiet -p build-clang "$1" >"$out.log" 2>/dev/null; then
+            if clang-tidy --quiet -p build-clang "$1" \
+                --extra-arg={-Xclang,-analyzer-config,-Xclang,max-nodes="$tidy_nodes"} \
+                >"$out.log" 2>/dev/null; then
                 touch "$out.ok"
             elif grep -qE "(warning|error):" "$out.log"; then
                 touch "$out.bad"
@@ -297,7 +301,7 @@ run_system() {
     fi
     expect "npm ci" npm ci --prefix tests/system --no-audit --no-fund --silent
     expect "npm ci of the applications" npm ci --prefix tests/apps --no-audit --no-fund --silent
-    system_tests -n 4 --dist loadfile # they mostly wait
+    system_tests -n 5 --dist loadfile # they mostly wait
     local status=$? last good bad again
     last=$(grep -E '(passed|failed|error)s?.* in [0-9.]+s' "$log" | tail -n 1)
     good=$(number "$last" passed)

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "paxos/rig.h"
 
+#include "mem_test_alloc.h"
+#include "paxos/paxos_state.h"
 #include "unit.h"
 
 enum { SEEDS = 500, BROKEN_SEEDS = 1000 };
@@ -83,12 +85,68 @@ static void stories_end_well_with_their_rule_alone(void **state)
     }
 }
 
+static enum paxos_took note_promise(void *ctx, const struct paxos_stamp *s)
+{
+    *(uint64_t *)ctx = s->ballot.round;
+    return PAXOS_NOT_NOW;
+}
+
+/* The round that server 1 of three wants to log after this PREPARE; 0: none. */
+static uint64_t promise_for(struct server_id from, uint64_t round, bool is_sound)
+{
+    static const struct server_id ids[] = {{1}, {2}, {3}};
+    static const struct paxos_log log = {.promise = note_promise};
+    struct mem mem = mem_for_test();
+    struct buf letter = buf_new(&mem);
+    uint64_t promised = 0;
+    struct paxos *p = paxos_new(&(struct paxos_config){.mem = &mem,
+                                                       .self = ids[0],
+                                                       .resend_ns = 100,
+                                                       .pause_ns = 1,
+                                                       .log = &log,
+                                                       .ctx = &promised});
+
+    paxos_members(p, 1, ids, 3, NULL, 0);
+    buf_put_u8(&letter, SAY_PREPARE);
+    buf_put_varint(&letter, 1); /* epoch */
+    buf_put_varint(&letter, 0); /* bucket */
+    buf_put_varint(&letter, round);
+    assert_int_equal(
+        paxos_receive(p, from, buf_bytes(&letter), NULL, (struct instant){1}), is_sound);
+    paxos_free(p);
+    buf_free(&letter);
+    return promised;
+}
+
+static void the_last_round_is_not_given_away_and_has_no_next(void **state)
+{
+    const struct server_id member = {2};
+    const uint64_t first = round_after(0, member);
+    const uint64_t last = round_after(UINT64_MAX - (1 << ROUND_SERVER_BITS), member);
+
+    (void)state;
+    assert_true(last > first);
+    assert_int_equal(round_after(last, member), 0);
+    assert_int_equal(promise_for(member, first, true), first);
+    assert_int_equal(promise_for(member, last, false), 0);
+}
+
+static void a_server_that_is_no_member_gets_no_promise(void **state)
+{
+    const struct server_id removed = {4};
+
+    (void)state;
+    assert_int_equal(promise_for(removed, round_after(0, removed), true), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(members_agree),
         cmocka_unit_test(each_rule_is_needed),
         cmocka_unit_test(stories_end_well_with_their_rule_alone),
+        cmocka_unit_test(the_last_round_is_not_given_away_and_has_no_next),
+        cmocka_unit_test(a_server_that_is_no_member_gets_no_promise),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

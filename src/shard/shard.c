@@ -661,7 +661,7 @@ static struct instant sooner(struct instant a, struct instant b)
  * little, for others are served meanwhile. */
 static bool rest(struct shard *s)
 {
-    const bool rests = raft_rest(s->raft);
+    const bool rests = raft_rest(s->raft) && store_rest(s->store);
 
     if (s->n_held > 0 || s->n_pending > 0) return rests;
     mem_free(s->config.mem, s->held, s->held_cap * sizeof *s->held);

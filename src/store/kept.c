@@ -9,10 +9,13 @@ enum {
     KEPT_MIN_BYTES = 16 << 10, /* a store that holds less keeps nothing: there may be
                                 * thousands */
     DEAD_PART = 6,             /* of all */
+    RESTING_PART = 16,         /* the same, while nothing is written */
     WORTH_PART = 8,            /* of all, that could go */
     PATIENCE_PART = 16, /* beyond the bound, before what was read lately has to go, too */
     STEPS_PER_NODE = 4,
     STEPS_PER_CALL = 4096,
+    STEPS_PER_REST = 1024,
+    SMALL_CHUNKS_PER_REST = 8,
 };
 
 bool kept_is_changed(const struct store *s, const struct node *n)
@@ -122,6 +125,7 @@ void kept_die(struct store *s, struct node *n)
 {
     die(s, n);
     if (n->in_block) return;
+    if (kept_is_being_written(s, n)) s->kept.displaced += node_size(n);
     spares_put(&s->kept.spares, n);
     if (s->frozen == NULL) spares_release(&s->kept.spares);
 }
@@ -145,6 +149,8 @@ void kept_release(struct store *s)
 
 void kept_written(struct store *s)
 {
+    s->kept.displaced_last = s->kept.displaced;
+    s->kept.displaced = 0;
     if (s->table->n == 0 && (s->config.kept == NULL || s->kept.used < KEPT_MIN_BYTES))
         kept_forget(s);
     kept_release(s);
@@ -158,12 +164,19 @@ static bool is_too_much(const struct store *s)
     return s->kept.bytes > s->kept.used / WORTH_PART && all_bytes(s) > bytes_max(s);
 }
 
-/* Marks count once the engine has heard of them. */
+/* Marks count once the engine has heard of them.  Places that a checkpoint has displaced versions from are left
+ * for the next one, which will need as many. */
 static bool is_untidy(const struct store *s)
 {
     const uint64_t gone = without(s->kept.gone, s->table->gone,
                                   s->frozen != NULL ? s->frozen->gone : 0);
-    return s->kept.dead + gone > s->kept.used / DEAD_PART + KEPT_MIN_BYTES;
+    const struct kept *k = &s->kept;
+    const uint64_t needed = k->displaced > k->displaced_last ? k->displaced
+                                                             : k->displaced_last;
+    const uint64_t most = k->resting ? k->used / RESTING_PART
+                                     : k->used / DEAD_PART + needed;
+
+    return k->dead + gone > most + KEPT_MIN_BYTES;
 }
 
 static bool may_go(const struct store *s, const struct node *n)
@@ -238,6 +251,7 @@ static void tidy(struct store *s, uint32_t steps)
 void kept_turn(struct store *s, uint32_t nodes)
 {
     if (nodes == 0) return;
+    s->kept.resting = false;
     count(s);
     tidy(s, nodes * STEPS_PER_NODE);
 }
@@ -245,6 +259,17 @@ void kept_turn(struct store *s, uint32_t nodes)
 uint64_t store_kept_bytes(const struct store *s)
 {
     return s->kept.bytes;
+}
+
+bool store_rest(struct store *s)
+{
+    s->kept.resting = true;
+    count(s);
+    tidy(s, STEPS_PER_REST);
+    grave_empty(&s->grave, 1);
+    grave_empty(&s->grave_small, SMALL_CHUNKS_PER_REST);
+    grave_turn(s);
+    return !is_untidy(s) && s->grave.bytes + s->grave_small.bytes == 0;
 }
 
 bool store_trim(struct store *s)

@@ -102,6 +102,8 @@ void store_renew(struct store *s);
 /* Gives back a part of what it does not use, and of what it keeps, if the stores keep more
  * than they may.  So does each write.  False: that was all. */
 bool store_trim(struct store *s);
+/* Nothing is written for a while: gives back a part of the room that it has ready for writes.  True: that was all. */
+bool store_rest(struct store *s);
 /* Checks each numbered sentence of store_state.h that can be told from the state, and compares memory
  * with the engine; O(all). */
 void store_verify(const struct store *s);

@@ -155,6 +155,9 @@ struct store {
         uint64_t used;        /* bytes of the nodes in it, with their large values; */
         uint64_t dead;        /* of those that were replaced */
         uint64_t gone;        /* of marks that a key is gone */
+        uint64_t displaced,
+            displaced_last; /* of dead ones: while the frozen table had them; the one before */
+        bool resting;       /* nothing was written since store_rest() */
         size_t passed;  /* of the oldest chunk: bytes whose nodes have moved or gone */
         uint64_t bytes; /* of what the engine has, too; counted in config.kept */
         bool whole;     /* no key is in the engine alone */

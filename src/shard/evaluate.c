@@ -6,6 +6,7 @@
 #include "shard/site.h"
 
 enum {
+    STAGED_BYTES = 64 << 20,
     UNCHANGED_MS = 20,          /* a read over shards takes less mostly */
     ENTRY_KEPT_BYTES = 1 << 20, /* a larger buffer is given back after its entry */
     SHARED_BYTES = 16 << 10,    /* an entry that has so much gets no further requests */
@@ -296,6 +297,15 @@ static enum shard_refusal may_serve(const struct shard *s)
     return SHARD_NOT_LEADER;
 }
 
+/* The core bounds the bytes of entries that wait for their commit; but each few of them may have staged pages. */
+static bool stages_too_much(const struct shard *s)
+{
+    const uint64_t bytes = store_staged_bytes(s->store);
+
+    return bytes > STAGED_BYTES &&
+           bytes - STAGED_BYTES > 4 * raft_uncommitted_bytes(s->raft);
+}
+
 static enum shard_refusal may_write(const struct shard *s, const struct shard_request *q)
 {
     switch (raft_may_propose(s->raft)) {
@@ -306,6 +316,7 @@ static enum shard_refusal may_write(const struct shard *s, const struct shard_re
         return raft_is_answered(s->raft) ? SHARD_BUSY : SHARD_FULL;
     case RAFT_LONELY: return SHARD_LONELY;
     }
+    if (UNLIKELY(stages_too_much(s))) return SHARD_BUSY;
     if (q->clock_off && s->site != NULL && s->site->lww) return SHARD_CLOCK_OFF;
     const bool no_room = q->log_full || s->disk_full;
     if (q->log_full && !q->log_low) return SHARD_NO_ROOM;

@@ -60,7 +60,10 @@ static struct chunk *chunk_new(struct arena *a, size_t need)
     if (a->bytes / 8 >= CHUNK_HUGE) cap = CHUNK_HUGE;
     cap -= sizeof *chunk;
     if (cap < need) cap = need;
-    if (g->chunks != NULL && g->chunks->cap >= need && g->chunks->cap <= cap) {
+    const size_t most = a->passing && cap < CHUNK_HUGE ? CHUNK_HUGE : cap;
+    if (a->passing && g->chunks != NULL && g->chunks->cap < need)
+        grave_empty(g, 1); /* or it would hide all below it */
+    if (g->chunks != NULL && g->chunks->cap >= need && g->chunks->cap <= most) {
         chunk = dig_up(g);
     } else {
         check(cap <= UINT32_MAX);

@@ -8,7 +8,12 @@
 #include "store/store_state.h"
 
 /* Of what was let go a little is kept for what comes: fresh memory costs a fault for each page. */
-enum { GRAVE_CHUNKS_A_CALL = 2, GRAVE_PART = 8, GRAVE_SMALL_BYTES = 1 << 20 };
+enum {
+    GRAVE_CHUNKS_A_CALL = 2,
+    GRAVE_PART = 8,
+    GRAVE_SMALL_BYTES = 8 << 20,
+    GRAVE_LEFT_PART = 64
+};
 enum { COMMIT_AHEAD = 8 };
 
 static void read_root(struct store *s)
@@ -32,7 +37,7 @@ struct store *store_open(const struct store_config *config, bool *found)
     check(s->reader != NULL); /* the engine is set up for more readers than shards */
     s->grave.mem = mem;
     s->grave_small.mem = mem;
-    s->staging.grave = &s->grave_small;
+    s->staging = (struct arena){.grave = &s->grave_small, .passing = true};
     s->kept.nodes.grave = &s->grave;
     s->kept.limbo.grave = &s->grave;
     s->kept.spares.mem = mem;
@@ -162,6 +167,11 @@ uint64_t store_count_staged(const struct store *s)
     return s->staged - s->committed;
 }
 
+uint64_t store_staged_bytes(const struct store *s)
+{
+    return s->first_staged != NULL ? s->staging.bytes : 0;
+}
+
 uint64_t store_table_bytes(const struct store *s)
 {
     return table_bytes(s->table) + (s->frozen != NULL ? table_bytes(s->frozen) : 0);
@@ -172,7 +182,8 @@ void grave_turn(struct store *s)
     const uint64_t enough = s->kept.nodes.bytes / GRAVE_PART;
 
     if (s->grave.bytes > enough) grave_empty(&s->grave, GRAVE_CHUNKS_A_CALL);
-    if (s->grave_small.bytes > GRAVE_SMALL_BYTES)
+    if (s->grave_small.bytes > GRAVE_SMALL_BYTES ||
+        s->grave_small.bytes > mem_left(s->config.mem) / GRAVE_LEFT_PART)
         grave_empty(&s->grave_small, GRAVE_CHUNKS_A_CALL);
     count_unused(s, s->grave.bytes > enough ? s->grave.bytes - enough : 0);
 }
@@ -561,10 +572,10 @@ static bool stage_elements(struct store *s, struct log_index index,
 
 void store_stage(struct store *s, struct log_index index, const struct effect *e)
 {
+    grave_turn(s);
     if (UNLIKELY(is_of_elements(e)) && stage_elements(s, index, e)) return;
     struct node *n = make_node(s, index, e, place_of(e));
     if (n != NULL) stage(s, index, n);
-    grave_turn(s);
 }
 
 /* Takes a node out of the overlay, unless a later one of its key has its place.  Mostly it is the only one

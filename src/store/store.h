@@ -151,6 +151,7 @@ void store_drop_staged(struct store *s);
 void store_unstage(struct store *s, struct log_index from);
 bool store_has_staged(const struct store *s);
 uint64_t store_count_staged(const struct store *s); /* versions of items and pages */
+uint64_t store_staged_bytes(const struct store *s);
 void store_apply(struct store *s, struct log_index index, const struct effect *e);
 
 /* The earliest deadline that may be due and a key that has it; false: none.  A key that is

@@ -8,6 +8,8 @@ enum {
     JOB_RETRY_MS = 1000,
     SYNC_POLL_MS = 20,
     TABLE_PART = 4, /* of the data in memory */
+    LOGGED_TIMES = 2,
+    TABLE_TIMES = 8, /* pages go into the engine in one transaction */
 };
 
 void shard_want_checkpoint(struct shard *s)
@@ -65,12 +67,18 @@ static bool is_mixed(const struct shard *s)
     return store_mixed(s->store, &term).v != 0;
 }
 
+/* While its versions would be kept in memory anyway, writing a table frees none.  Then it waits for enough work to
+ * share the price: a few bytes of log change a whole page of a collection, or of the engine. */
 static bool is_table_large(const struct shard *s)
 {
-    const uint64_t part = store_kept_bytes(s->store) / TABLE_PART;
+    const struct store_kept *kept = s->config.kept;
+    const uint64_t bytes = store_table_bytes(s->store);
+    const uint64_t bound = checkpoint_bound(s->config.table_bytes_max,
+                                            store_kept_bytes(s->store) / TABLE_PART);
 
-    return store_table_bytes(s->store) >=
-           checkpoint_bound(s->config.table_bytes_max, part);
+    if (bytes < bound) return false;
+    if (kept == NULL || kept->bytes + bytes >= kept->bytes_max) return true;
+    return s->logged >= LOGGED_TIMES * bound || bytes >= TABLE_TIMES * bound;
 }
 
 static bool checkpoint_due(const struct shard *s)
@@ -95,6 +103,7 @@ static void freeze(struct shard *s)
     const struct store_base base = {s->applied, s->applied_term, buf_bytes(&s->extra)};
     store_freeze(s->store, &base);
     s->frozen_at = s->appended;
+    s->logged = 0;
     s->hold.frozen = s->hold.wanted.v != 0 && s->applied.v >= s->hold.wanted.v;
 }
 

@@ -441,6 +441,7 @@ static void apply_committed(struct shard *s, struct log_index commit)
                 if (!staged) expect_entry(s, e.index.v + STORE_EXPECTED);
                 apply_payload(s, &e, staged);
             }
+            s->logged += e.payload.len;
             s->entry_bytes_mean += (e.payload.len + 64) / 16;
             s->entry_bytes_mean -= s->entry_bytes_mean / 16;
         }

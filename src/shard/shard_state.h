@@ -194,6 +194,7 @@ struct shard {
     struct instant retry_at; /* after a failed job */
     struct lsn appended;     /* behind our last record in the log */
     struct lsn frozen_at;    /* the same, when the table was frozen */
+    uint64_t logged;         /* bytes of the entries that were applied since */
     bool disk_full;
     struct buf extra;             /* encoded membership for the base being written */
     struct shard_sender *senders; /* RAFT_SNAPSHOTS_MAX of them, or none yet */

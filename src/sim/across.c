@@ -509,10 +509,11 @@ static void add_version(struct across *x, uint32_t number, struct version v)
     struct key *k = &x->keys[number];
 
     check(number < x->n_keys && v.deed < x->n_deeds);
-    /* Nobody sees more than the last that an entry makes of a key. */
+    /* Nobody sees more than the last that a transaction makes of a key.  APPENDs share entries. */
     if (k->n > 0 && k->versions[k->n - 1].index == v.index &&
-        k->versions[k->n - 1].hash != 0)
+        k->versions[k->n - 1].hash != 0 && x->deeds[v.deed].form != FORM_APPEND)
         k->n--;
+    v.nth = k->n;
     k->versions = across_more(&x->world->mem, k->versions, k->n, &k->cap,
                               sizeof *k->versions);
     k->versions[k->n++] = v;

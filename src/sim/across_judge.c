@@ -42,7 +42,8 @@ static int by_index(const void *a, const void *b)
 {
     const struct version *x = a, *y = b;
 
-    return x->index < y->index ? -1 : x->index > y->index;
+    if (x->index == y->index) return x->nth < y->nth ? -1 : x->nth > y->nth;
+    return x->index < y->index ? -1 : 1;
 }
 
 static struct touch *touch_of(struct deed *d, uint32_t key)

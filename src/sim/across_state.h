@@ -60,6 +60,7 @@ struct deed {
 
 struct version {
     uint64_t index; /* in the log */
+    uint32_t nth;   /* orders those of one entry */
     uint32_t deed;
     uint64_t hash,
         before; /* of the value, and of what is under its last word; 0: nothing */

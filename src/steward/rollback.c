@@ -137,6 +137,17 @@ bool server_rollback_lines(struct cursor *in, uint32_t shard, struct buf *out)
     return true;
 }
 
+static uint64_t count_changes(struct bytes payload)
+{
+    struct cursor in = entry_effects(payload, NULL);
+    struct effect e;
+    uint64_t n = 0;
+
+    while (effect_decode(&in, &e) == EFFECT_OK)
+        n += (e.flags & EFFECT_SYSTEM) == 0;
+    return n;
+}
+
 void rollback_keep(struct server *s, struct slot *slot, const struct raft_entry *entries,
                    uint32_t n)
 {
@@ -149,6 +160,7 @@ void rollback_keep(struct server *s, struct slot *slot, const struct raft_entry 
         buf_put_u64(&raw, entries[i].index.v);
         buf_put_u32(&raw, (uint32_t)entries[i].payload.len);
         buf_put(&raw, entries[i].payload.at, entries[i].payload.len);
+        s->stats.discarded_entries += count_changes(entries[i].payload);
     }
     snprintf(name, sizeof name, "shard-%u-term-%llu-%llu-%llu.jsonl", slot->group.v,
              (unsigned long long)entries[n - 1].term.v,
@@ -161,7 +173,6 @@ void rollback_keep(struct server *s, struct slot *slot, const struct raft_entry 
                   s, (struct bytes){(const uint8_t *)name, strlen(name) + 1})
                   .at;
     slot->steward->n_keeping++;
-    s->stats.discarded_entries += n;
     server_log(
         s, LOG_WARNING,
         "shard %u goes on without %u entries of this copy, as far as is known here: "

@@ -22,6 +22,8 @@ ASYNC = f"MODE {CACHE}"
 WRITES_A_SECOND = 20000
 WRITTEN = ("key", "count")  # keyspaces for SET and INCR
 
+READ_TURN_S = 3  # reads bring no checkpoints, which longer turns are for
+
 T = TypeVar("T")
 
 
@@ -71,11 +73,11 @@ class Run:
 
 def measure_loads(run: Run) -> dict[Load, dict[str, list[dict[str, float]]]]:
     """The first, short run of each says how many requests a turn takes."""
-    turn_s = run.times(0.7, run.part.turn_s)
     found = {load: {name: [benchmark(cluster, load, run.keys, 20 * load.clients * load.at_once)]
                     for name, cluster in run.systems.items()} for load in run.part.loads}
     for number in range(run.times(3, 5)):
         for load, runs in found.items():
+            turn_s = run.times(0.7, READ_TURN_S if load.test == "get" else run.part.turn_s)
             for name, cluster in run.order(number):
                 n = max(4 * load.clients * load.at_once, int(runs[name][-1]["ops"] * turn_s))
                 runs[name].append(benchmark(cluster, load, run.keys, n))
@@ -428,7 +430,7 @@ PARTS = (
            keys=keys,
            loads=tuple(Load(f"{test.upper()}, 50 clients, pipeline {at_once}", test, 50, at_once)
                        for test in ("set", "get") for at_once in pipelines),
-           measures=(measure_loads,), turn_s=12)  # 60 s for each load, so checkpoints are in it
+           measures=(measure_loads,), turn_s=12)  # 60 s of writes, so checkpoints are in it
       for name, keys, pipelines in (("primary", (100000, 1000000), (1, 16, 64)),
                                     ("primary-few", (0, 100000), (1, 16, 64)),
                                     ("primary-many", (0, 5000000), (16, 64)))),

@@ -455,38 +455,40 @@ static void note_asked(struct client *c, size_t len)
     c->asker.asked_bytes += len;
 }
 
-/* The keys of the next commands are fetched while this one runs.  Most lie in the same shard; to look in
- * vain costs little. */
-struct ahead {
-    size_t at;  /* behind the last that was looked at */
-    uint32_t n; /* of them are still to come */
-    bool ended;
-};
-
-static void look_ahead(const struct server *s, struct ahead *a, struct bytes run,
-                       size_t at)
+/* The keys of the next commands are fetched together.  Returns the bytes that were looked at. */
+static size_t look_ahead(const struct server *s, struct bytes run)
 {
-    struct bytes key;
+    struct bytes keys[STORE_EXPECTED];
+    uint32_t n = 0;
+    size_t at = 0;
 
-    if (a->at < at) *a = (struct ahead){.at = at, .ended = a->ended};
-    if (a->n > 0) a->n--;
-    while (a->n < STORE_EXPECTED && !a->ended) {
-        const size_t used = resp_peek((struct bytes){run.at + a->at, run.len - a->at},
-                                      &key);
-        a->ended = used == 0 || !request_expect(s, key);
-        a->at += used;
-        a->n++;
+    for (size_t used; n < STORE_EXPECTED; n++, at += used) {
+        used = resp_peek((struct bytes){run.at + at, run.len - at}, &keys[n]);
+        if (used == 0) break;
+    }
+    if (n > 1) request_expect(s, keys, n);
+    return at;
+}
+
+void server_clients_expect(const struct server *s, const struct bytes *runs, uint32_t n)
+{
+    struct bytes keys[STORE_EXPECTED];
+    uint32_t found = 0;
+
+    for (uint32_t i = 0; i < n; i++) {
+        found += resp_peek(runs[i], &keys[found]) > 0;
+        if (found < STORE_EXPECTED && i + 1 < n) continue;
+        request_expect(s, keys, found);
+        found = 0;
     }
 }
 
 /* Carries out the commands of a run, within bounds; returns how many bytes were used. */
 static size_t commands_run(struct server *s, struct client *c, struct bytes run)
 {
-    struct ahead ahead = {.at = 0};
-    size_t at = 0;
+    size_t at = 0, ahead = 0;
 
     c->want = 0;
-    s->route->served = NULL;
     for (uint32_t n = 0; at < run.len && may_parse(c); n++) {
         if (n == TURN_COMMANDS_MAX || at >= TURN_BYTES_MAX) {
             asker_go_on(s, &c->asker);
@@ -501,6 +503,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         case RESP_BROKEN: protocol_error(s, c, parsed.error); return run.len;
         case RESP_COMMAND: break;
         }
+        if (at >= ahead && parsed.used < rest.len) ahead = at + look_ahead(s, rest);
         if (UNLIKELY(c->asker.n_open > 0) &&
             session_waits_for_all(c, parsed.args, parsed.n_args)) {
             c->asker.draining = true; /* and is parsed once more then */
@@ -522,7 +525,6 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         c->lookup = LOOKUP_NONE;
         calls_note(s, &c->asker, parsed.args, parsed.n_args);
         note_asked(c, parsed.used);
-        if (at < run.len) look_ahead(s, &ahead, run, at);
         if (UNLIKELY(is_past(s, c, 2))) c->asker.choked = true;
     }
     return at;

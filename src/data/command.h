@@ -105,10 +105,6 @@ const struct command *command_find(const struct bytes *args, uint32_t n_args,
                                    const struct command **container);
 const struct command *command_row(enum command_id id); /* 1 .. COMMAND_END - 1 */
 bool command_arity_ok(const struct command *c, uint32_t n_args);
-static inline bool command_is_of_collections(const struct command *c)
-{
-    return c->id >= COMMAND_HSET && c->id <= COMMAND_XINFO_CONSUMERS;
-}
 static inline bool command_is_script(const struct command *c)
 {
     return c->id >= COMMAND_EVAL && c->id <= COMMAND_FCALL_RO;

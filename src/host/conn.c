@@ -216,6 +216,17 @@ static void bound_turn(struct loop *loop, const struct burst_part *parts, uint32
                                           : (uint32_t)most;
 }
 
+static void expect_all(const struct loop *loop, const struct burst_part *parts,
+                       uint32_t n)
+{
+    struct bytes runs[BURST_MAX];
+
+    for (uint32_t i = 0; i < n; i++)
+        runs[i] = (struct bytes){parts[i].at,
+                                 parts[i].done > 0 ? (size_t)parts[i].done : 0};
+    server_clients_expect(loop->server, runs, n);
+}
+
 void conns_receive(struct loop *loop, struct host_conn *const *ready, uint32_t n)
 {
     struct burst_part parts[BURST_MAX];
@@ -228,6 +239,7 @@ void conns_receive(struct loop *loop, struct host_conn *const *ready, uint32_t n
                                        .len = SLICE_BYTES};
     burst_receive(loop->burst, parts, n);
     bound_turn(loop, parts, n);
+    expect_all(loop, parts, n);
     for (uint32_t i = 0; i < n; i++) {
         struct host_conn *c = ready[i];
         if (c->state == CONN_OPEN && !loop->exiting) take_slice(c, &parts[i]);

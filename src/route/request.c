@@ -823,7 +823,7 @@ bool request_command(struct server *s, struct asker *c, const struct command *co
         struct shard_gate gate;
         const enum shard_refusal refusal = shard_run(slot->shard, &q, &reply, &gate);
         if (refusal == SHARD_TAKEN) {
-            s->route->served = slot;
+            s->route->served = slot->group;
             slot_touch(s, slot);
             answer_gate(s, a, slot, &gate);
             return true;
@@ -844,13 +844,14 @@ bool request_command(struct server *s, struct asker *c, const struct command *co
     return true;
 }
 
-bool request_expect(const struct server *s, struct bytes key)
+void request_expect(const struct server *s, const struct bytes *keys, uint32_t n)
 {
-    const struct slot *slot = s->route->served;
+    const struct slot *slot = server_slot_find(s, s->route->served);
 
-    if (slot == NULL || slot->shard == NULL) return false;
-    store_expect(shard_store(slot->shard), key);
-    return true;
+    if (slot == NULL || slot->shard == NULL || s->route->served.v == 0) return;
+    for (uint32_t i = 0; i < n; i++)
+        store_expect(shard_store(slot->shard), keys[i]);
+    store_expected(shard_store(slot->shard));
 }
 
 /* ---- peers ---- */

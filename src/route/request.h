@@ -116,8 +116,8 @@ MUST_USE bool request_route(struct server *s, uint8_t database,
 MUST_USE bool request_command(struct server *s, struct asker *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args);
-/* A command with this key comes next.  False: the last one went elsewhere, and so will this. */
-bool request_expect(const struct server *s, struct bytes key);
+/* Commands with these keys come next.  Most lie in the shard of the last one; to look in vain costs little. */
+void request_expect(const struct server *s, const struct bytes *keys, uint32_t n);
 /* One that was prepared (body encoded, origin set): evaluated, forwarded or queued.  It is
  * request.c's from here on. */
 void request_submit(struct server *s, struct request *r);

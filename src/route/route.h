@@ -55,9 +55,9 @@ struct route {
     struct hmap peer_lanes;                 /* struct lane.key -> struct lane */
     uint32_t n_parked;                      /* lanes that are in a line */
     uint64_t next_request, next_serial;
-    struct block *lent;  /* the block that the present command came in, if that is much */
-    size_t lent_at;      /* where it begins there */
-    struct slot *served; /* of the last command that was carried out here; or NULL */
+    struct block *lent; /* the block that the present command came in, if that is much */
+    size_t lent_at;     /* where it begins there */
+    struct group_id served; /* of the last command that was carried out here; 0: none */
     struct answer *free_answers; /* kept for use again, with small buffers */
     uint32_t n_free_answers;
     struct tasks tasks;

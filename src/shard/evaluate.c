@@ -9,7 +9,6 @@ enum {
     STAGED_BYTES = 64 << 20,
     UNCHANGED_MS = 20,          /* a read over shards takes less mostly */
     ENTRY_KEPT_BYTES = 1 << 20, /* a larger buffer is given back after its entry */
-    SHARED_BYTES = 16 << 10,    /* an entry that has so much gets no further requests */
 };
 
 /* ---- the view that commands read and write through ---- */
@@ -600,22 +599,26 @@ static bool reaches_keys(const struct shard_request *q)
     return false;
 }
 
-/* It takes a few elements of one collection, and is never taken back. */
-static bool is_on_elements(const struct shard_request *q)
+/* It changes little, and is never taken back. */
+static bool is_plain(const struct shard_request *q)
 {
-    return !q->exec && q->n_commands == 1 && command_is_of_collections(q->commands[0]) &&
-           (q->commands[0]->flags & (CF_FAST | CF_BLOCKING)) == CF_FAST;
+    const uint32_t told = CF_FAST | CF_BLOCKING | CF_LOCK | CF_FANOUT;
+
+    if (q->exec || q->n_commands != 1) return false;
+    const struct command *c = q->commands[0];
+    return (c->flags & told) == CF_FAST || c->id == COMMAND_SET ||
+           c->id == COMMAND_SETEX || c->id == COMMAND_PSETEX;
 }
 
-/* The plain requests of a turn share one entry at a site, which all sites take in for less than one of each.
- * But an entry has one dot, and clients tell versions by their dots; who watches keys tells changes
- * by entries; and what a script did may have to be taken back alone.
+/* The plain requests of a turn share one entry: it is one record in the log and in messages, and stages each page
+ * of a collection once.  But who watches keys tells changes by entries, and what a script did may have to be taken
+ * back alone.
  *
- * Elsewhere requests on elements do, since an entry stages each page once. */
+ * At a site all others share it, too.  There an entry has one dot, and clients tell versions by their dots. */
 static bool may_share(struct shard *s, const struct shard_request *q)
 {
     if (q->lent != NULL || q->n_watches > 0) return false;
-    if (s->site == NULL) return is_on_elements(q);
+    if (s->site == NULL) return is_plain(q);
     return !reaches_keys(q) && lock_fences(s, q) == OUTCOME_NONE &&
            (!site_names_versions(q) || s->config.bugs.one_dot);
 }

@@ -11,7 +11,7 @@
  * one of these waits until it is applied, and all behind it too. */
 #include "shard/shard_internal.h"
 
-enum { AHEAD_MAX = 2000 }; /* entries that are staged at once */
+enum { AHEAD_MAX = 2000 }; /* entries that are staged at once, and by one call */
 
 void received_forget(struct shard *s)
 {
@@ -78,7 +78,8 @@ void shard_show(struct shard *s, enum policy_read read)
         return;
     }
     s->received.upto = shard_shown(s);
-    while (s->received.upto.v < last.v && may_stage(s)) {
+    for (uint32_t work = 0;
+         s->received.upto.v < last.v && work < AHEAD_MAX && may_stage(s);) {
         const struct log_index next = {s->received.upto.v + 1};
         const bool there = raft_entry_at(s->raft, next, &entry);
         check(there);
@@ -86,6 +87,7 @@ void shard_show(struct shard *s, enum policy_read read)
             s->received.waits = next;
             return;
         }
+        work += entry_weight(entry.payload);
         s->received.upto = next;
         s->received.bytes += entry.payload.len;
     }

@@ -378,6 +378,17 @@ void shard_decree(struct shard *s, uint32_t epoch, const struct raft_config *con
 
 /* ---- applying ---- */
 
+/* The processor fetches what the next effects will change.  Returns where they end. */
+static const uint8_t *expect_effects(struct shard *s, struct cursor in)
+{
+    struct effect e;
+
+    for (uint32_t i = 0; i < STORE_EXPECTED && effect_decode(&in, &e) == EFFECT_OK; i++)
+        store_expect(s->store, e.key);
+    store_expected(s->store);
+    return in.at;
+}
+
 static void apply_payload(struct shard *s, const struct raft_entry *entry, bool staged)
 {
     if (s->site != NULL) {
@@ -392,7 +403,10 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
     struct effect e;
     enum effect_result got;
     bool stages = false; /* elements are committed together: each page once */
+    const uint8_t *ahead = in.at;
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
+        if (in.at >= ahead && cursor_left(&in) > 0 && e.field.len == 0)
+            ahead = expect_effects(s, in);
         e.block = entry->block;
         if (s->config.bug_expires_alone && !staged && e.deadline_ms != 0 &&
             e.deadline_ms < s->wall.ms)
@@ -410,16 +424,19 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
     if (stages) store_commit(s->store, entry->index);
 }
 
-/* The processor fetches what an entry will change while those before it are applied. */
-static void expect_entry(struct shard *s, uint64_t index)
+/* Likewise of entries that have one effect each. */
+static void expect_entries(struct shard *s, uint64_t from)
 {
     struct raft_entry entry;
     struct effect e;
 
-    if (!raft_entry_at(s->raft, (struct log_index){index}, &entry)) return;
-    if (entry.kind != RAFT_COMMAND) return;
-    struct cursor in = entry_effects(entry.payload, NULL);
-    if (effect_decode(&in, &e) == EFFECT_OK) store_expect(s->store, e.key);
+    for (uint64_t i = from; i < from + STORE_EXPECTED; i++) {
+        if (!raft_entry_at(s->raft, (struct log_index){i}, &entry)) break;
+        if (entry.kind != RAFT_COMMAND) continue;
+        struct cursor in = entry_effects(entry.payload, NULL);
+        if (effect_decode(&in, &e) == EFFECT_OK) store_expect(s->store, e.key);
+    }
+    store_expected(s->store);
 }
 
 static void apply_committed(struct shard *s, struct log_index commit)
@@ -427,7 +444,7 @@ static void apply_committed(struct shard *s, struct log_index commit)
     struct log_index staged_upto = {0}; /* committed together, which is cheaper */
     uint32_t n = 0;
 
-    while (s->applied.v < commit.v && n++ < APPLY_PER_TURN) {
+    for (uint64_t work = 0; s->applied.v < commit.v && work < APPLY_PER_TURN; n++) {
         struct raft_entry e;
         const bool there = raft_entry_at(s->raft, (struct log_index){s->applied.v + 1},
                                          &e);
@@ -438,13 +455,14 @@ static void apply_committed(struct shard *s, struct log_index commit)
         if (e.kind == RAFT_COMMAND) {
             if (!staged || s->config.on_effect != NULL) {
                 store_commit(s->store, staged_upto);
-                if (!staged) expect_entry(s, e.index.v + STORE_EXPECTED);
+                if (!staged && n % STORE_EXPECTED == 0) expect_entries(s, e.index.v);
                 apply_payload(s, &e, staged);
             }
             s->logged += e.payload.len;
             s->entry_bytes_mean += (e.payload.len + 64) / 16;
             s->entry_bytes_mean -= s->entry_bytes_mean / 16;
         }
+        work += entry_weight(e.payload);
         if (staged) staged_upto = e.index;
         s->applied = e.index;
         s->applied_term = e.term;

@@ -97,6 +97,15 @@ void evaluation_mark(struct shard *s, struct log_index applied);
 struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now);
 /* Whether the key has a deadline, and that is over. */
 bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now);
+enum { SHARED_BYTES = 16 << 10 }; /* an entry that has so much gets no further requests */
+/* Where a turn takes only so many entries: as how many this one counts, which requests may have shared. */
+static inline uint32_t entry_weight(struct bytes payload)
+{
+    enum { REQUEST_BYTES = 256 };
+
+    return 1 + (uint32_t)(payload.len < SHARED_BYTES ? payload.len : SHARED_BYTES) /
+                   REQUEST_BYTES;
+}
 /* Proposes an entry that was left open; so does the next evaluation_begin(). */
 void evaluation_close(struct shard *s);
 /* The answer tells of this item, or that there is none: it waits until that is durable. */

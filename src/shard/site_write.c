@@ -279,6 +279,7 @@ static bool is_sound(struct shard *s, const struct causal_entry *entry)
             return false;
         store_expect(s->store, e.key);
     }
+    store_expected(s->store);
     return got == EFFECT_END;
 }
 

@@ -232,18 +232,29 @@ void index_expect(const struct index *x, uint64_t place)
     if (x->sets > 0) __builtin_prefetch(set_of(x, mix(place)));
 }
 
-void index_expect_node(const struct index *x, uint64_t place)
+/* The further set, if the node is not in this one; it is asked for, too. */
+static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
 {
-    if (x->sets == 0) return;
-
-    const uint64_t hash = mix(place);
-    const uint64_t tag = tag_of(hash);
-    const uint64_t *set = set_of(x, hash);
-
     for (uint32_t i = 0; i < WAYS; i++) {
         if ((set[i] ^ tag) >> TAG_SHIFT != 0) continue;
         node_expect(pointer_of(set[i])); /* perhaps of another key */
-        return;
+        return NULL;
     }
-    __builtin_prefetch(further_of(set));
+    const uint64_t *further = further_of(set);
+    if (further == NULL) return NULL;
+    __builtin_prefetch(further);
+    __builtin_prefetch(further + WAYS - 1); /* it may lie in two lines */
+    return further;
+}
+
+void index_expect_nodes(const struct index *x, const uint64_t *places, uint32_t n)
+{
+    const uint64_t *further[INDEX_EXPECTED];
+
+    check(n <= INDEX_EXPECTED);
+    if (x->sets == 0) return;
+    for (uint32_t i = 0; i < n; i++)
+        further[i] = expect_in(set_of(x, mix(places[i])), tag_of(mix(places[i])));
+    for (uint32_t i = 0; i < n; i++)
+        if (further[i] != NULL) (void)expect_in(further[i], tag_of(mix(places[i])));
 }

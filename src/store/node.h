@@ -92,6 +92,7 @@ static inline void node_expect(const void *n)
     __builtin_prefetch(n);
     __builtin_prefetch((const uint8_t *)n + CACHE_LINE);
     __builtin_prefetch((const uint8_t *)n + 2 * CACHE_LINE);
+    __builtin_prefetch((const uint8_t *)n + 3 * CACHE_LINE);
 }
 struct bytes node_key(const struct node *n);
 struct bytes node_record(const struct node *n); /* as the engine holds it */

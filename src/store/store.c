@@ -314,11 +314,16 @@ bool store_find(struct store *s, struct bytes key, struct item *out)
 void store_expect(struct store *s, struct bytes key)
 {
     const uint64_t place = key_place_of(key).v;
-    const uint32_t halfway = (s->expected_at + STORE_EXPECTED / 2) % STORE_EXPECTED;
 
+    if (s->n_expected == STORE_EXPECTED) store_expected(s);
     index_expect(&s->index, place);
-    index_expect_node(&s->index, s->expected[halfway]);
-    s->expected[s->expected_at++ % STORE_EXPECTED] = place;
+    s->expected[s->n_expected++] = place;
+}
+
+void store_expected(struct store *s)
+{
+    index_expect_nodes(&s->index, s->expected, s->n_expected);
+    s->n_expected = 0;
 }
 
 bool store_find_system(struct store *s, struct bytes key, struct item *out)

@@ -51,7 +51,7 @@
 #include "data/item.h"
 #include "store/kv.h"
 
-enum { STORE_EXPECTED = 8, STORE_KEY_INLINE = 400, STORE_PIECE_BYTES = 1 << 20 };
+enum { STORE_EXPECTED = 16, STORE_KEY_INLINE = 400, STORE_PIECE_BYTES = 1 << 20 };
 
 /* Memory that all stores of a server may use, and do, for data that are in the engine
  * already; and what they have no use for and did not give back yet. */
@@ -112,9 +112,10 @@ struct store_base store_base(const struct store *s);
 
 /* ---- state ---- */
 bool store_find(struct store *s, struct bytes key, struct item *out);
-/* This key will be looked for, STORE_EXPECTED such calls later at best: what was written lately of it is
- * fetched into the processor's caches meanwhile. */
+/* These keys will be looked for soon: the processor fetches what memory has of all of them at once, in place of
+ * waiting for one after the other.  store_expected() follows the last one; about STORE_EXPECTED are best. */
 void store_expect(struct store *s, struct bytes key);
+void store_expected(struct store *s);
 /* Appends part of a value that find or walk left out, as those in pieces are. */
 void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
                 struct buf *out);

@@ -146,8 +146,8 @@ struct store {
         uint64_t place;
         const void *entry, *node;
     } last_found;
-    uint64_t expected[STORE_EXPECTED]; /* places of keys, a ring */
-    uint32_t expected_at;
+    uint64_t expected[STORE_EXPECTED]; /* places of keys */
+    uint32_t n_expected;
     struct kept {
         struct arena nodes;   /* committed */
         struct arena limbo;   /* was in `nodes`; the frozen table may refer to it */

@@ -139,11 +139,11 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
     return (struct shard_position){index, half->term, index.v <= half->applied.v};
 }
 
-bool request_expect(const struct server *s, struct bytes key)
+void request_expect(const struct server *s, const struct bytes *keys, uint32_t n)
 {
     (void)s;
-    (void)key;
-    return false;
+    (void)keys;
+    (void)n;
 }
 
 void request_gate_result(struct server *s, struct request *r, struct answer *a,

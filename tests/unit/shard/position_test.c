@@ -214,6 +214,34 @@ static void the_end_that_a_watch_tells_is_logged(void **state)
     shards_free(w);
 }
 
+/* A watch ends the entry, or EXEC would find the key's change as it was. */
+static void writes_of_a_turn_share_an_entry_up_to_a_watch(void **state)
+{
+    static const char *const lines[] = {"SET a 3"};
+    struct shards *w = shards_new(3, 3);
+    const uint32_t id = shards_lead(w);
+    struct shard_watch watch = {.key = BYTES_OF("a")};
+    (void)state;
+
+    w->one_turn = true;
+    assert_int_equal(shards_ask(w, id, "SET a 1"), SHARD_TAKEN);
+    const uint64_t first = w->gate.index.v;
+    assert_int_equal(shards_ask(w, id, "HSET h f v"), SHARD_TAKEN);
+    assert_int_equal(w->gate.index.v, first);
+    assert_int_equal(shards_ask(w, id, "GET a"), SHARD_TAKEN);
+    assert_int_equal(w->gate.index.v, first); /* it waits for what it saw */
+    assert_int_equal(shards_watch(w, id, watch.key, &watch.change), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "INCR a"), SHARD_TAKEN);
+    assert_int_equal(w->gate.index.v, first + 1);
+    assert_int_equal(shards_exec(w, id, lines, 1, &watch, 1), SHARD_TAKEN);
+    assert_string_equal((const char *)w->reply.at, "*-1\r\n");
+    shards_run(w, 300);
+    assert_string_equal(shards_committed(w, shards_follower(w, id, 0), "a"),
+                        "$1\r\n2\r\n");
+    shards_assert_equal(w);
+    shards_free(w);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -224,6 +252,7 @@ int main(void)
         cmocka_unit_test(watches_hold_at_a_later_leader_that_has_their_log),
         cmocka_unit_test(what_the_log_no_longer_reaches_was_committed),
         cmocka_unit_test(the_end_that_a_watch_tells_is_logged),
+        cmocka_unit_test(writes_of_a_turn_share_an_entry_up_to_a_watch),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "shard/shard_world.h"
 
+#include "shard/shard_internal.h"
+
 #include <stdlib.h>
 #include <string.h>
 
@@ -457,6 +459,7 @@ enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const 
         w->txn == NULL
             ? shard_run(w->at[id].shard, &q, &reply, &w->gate)
             : shard_prepare(w->at[id].shard, &q, w->txn, &reply, &w->gate, &w->vote);
+    if (!w->one_turn && w->of_many == NULL) evaluation_close(w->at[id].shard);
     buf_put_u8(&w->reply, 0);
     return refusal;
 }

@@ -68,6 +68,8 @@ struct shards {
     struct instant since;           /* when it came; 0: now */
     uint64_t ticket;                /* of one that comes again */
     const struct hmap *lines;       /* who waits already */
+    bool
+        one_turn; /* asks are of one turn, and may share an entry; at sites they always are */
     /* Of the last ask. */
     struct buf reply;
     struct shard_gate gate;

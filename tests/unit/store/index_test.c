@@ -53,7 +53,7 @@ static void each_key_is_found_while_it_grows_and_keys_come_and_go(void **state)
 
         assert_ptr_equal(find(&index, probe), newest[key]);
         index_expect(&index, probe->place);
-        index_expect_node(&index, probe->place);
+        index_expect_nodes(&index, &probe->place, 1);
         if (newest[key] == NULL) {
             newest[key] = version_new(&arena, key, i);
             index_add(&index, newest[key]);

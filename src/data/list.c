@@ -8,8 +8,11 @@
 
 enum {
     NUMBER_BYTES = 8,
-    PLACE_MAX =
-        4096, /* bytes; so many elements were put in between, that all get new numbers */
+    /* Bytes; so many elements were put in between, that some get new places.  Twice as many of them are to get places
+     * that are shorter by PLACE_STEP, so that a large stretch is seldom due. */
+    PLACE_MAX = 256,
+    PLACE_STEP = 8,
+    STRETCH_LEAST = 16, /* elements on each side */
 };
 
 /* ---- places ---- */
@@ -35,7 +38,7 @@ static void put_end(const struct elements *e, bool left, struct buf *out)
 }
 
 /* Between two keys: what they share, then a byte between the next ones; where there is none, the lower one's,
- * and behind that anything that is higher. */
+ * and behind that anything that is higher.  All that begins so lies between them, too. */
 static void put_between(struct bytes low, struct bytes high, struct buf *out)
 {
     size_t at = 0;
@@ -48,11 +51,13 @@ static void put_between(struct bytes low, struct bytes high, struct buf *out)
         const unsigned to = bounded && at < high.len ? high.at[at] : 256;
         if (to - from >= 2) {
             buf_put_u8(out, (uint8_t)(from + (to - from) / 2));
-            return;
+            break;
         }
         buf_put_u8(out, (uint8_t)from);
         if (to != from) bounded = false;
     }
+    while (out->len < 1 + NUMBER_BYTES) /* it may be the first or last one day */
+        buf_put_u8(out, 0x80);
 }
 
 /* ---- one element ---- */
@@ -380,56 +385,84 @@ void eval_lrem(const struct command_call *call)
     if (may) reply_int(call->reply, (int64_t)n);
 }
 
-/* All elements once more, with numbers that follow one another. */
-static void number_anew(struct elements *e)
-{
-    const struct command_call *call = e->call;
-    struct buf values = scratch_new(call);
-    struct tree_walk w;
-    struct element element;
-    struct bytes value;
-
-    tree_seek_rank(&w, &e->c.tree, 0);
-    while (tree_next(&w, &element)) {
-        buf_put_varint(&values, element.value.len);
-        elements_read(e, &element, &values);
-    }
-    tree_walk_end(&w);
-    const int64_t deadline_ms = e->item.deadline_ms;
-    elements_cut(e, 0, elements_count(e));
-    for (struct cursor in = cursor_of(buf_bytes(&values)); get_blob(&in, &value);)
-        list_push(e, false, value);
-    if (deadline_ms != 0) eval_key_deadline(call, e->key, deadline_ms);
-    buf_free(&values);
-}
-
-/* Between the elements of rank - 1 and rank. */
-static void put_place_at(const struct elements *e, uint64_t rank, struct buf *out)
+/* A place behind the elements before one rank, and before those from another on. */
+static void put_place_in(const struct elements *e, uint64_t from, uint64_t to,
+                         struct buf *out)
 {
     struct buf low = scratch_new(e->call);
     struct tree_walk w;
     struct element element;
 
-    element_at(e, rank - 1, &w, &element);
+    if (from == 0 || to == elements_count(e)) {
+        out->len = 0;
+        put_end(e, from == 0, out);
+        return;
+    }
+    element_at(e, from - 1, &w, &element);
     buf_put(&low, element.key.at, element.key.len);
-    check(tree_next(&w, &element));
+    tree_walk_end(&w);
+    element_at(e, to, &w, &element);
     put_between(buf_bytes(&low), element.key, out);
     tree_walk_end(&w);
     buf_free(&low);
+}
+
+/* The elements of these ranks once more, at places that begin with `place`. */
+static void place_anew(struct elements *e, uint64_t from, uint64_t to, struct buf *place)
+{
+    const struct command_call *call = e->call;
+    const int64_t deadline_ms = e->item.deadline_ms;
+    const size_t stem = place->len;
+    struct buf values = scratch_new(call);
+    struct tree_walk w;
+    struct element element;
+    struct bytes value;
+    uint32_t nth = 0;
+
+    tree_seek_rank(&w, &e->c.tree, from);
+    for (uint64_t i = from; i < to && tree_next(&w, &element); i++) {
+        buf_put_varint(&values, element.value.len);
+        elements_read(e, &element, &values);
+    }
+    tree_walk_end(&w);
+    elements_cut(e, from, to);
+    for (struct cursor in = cursor_of(buf_bytes(&values)); get_blob(&in, &value);) {
+        place->len = stem;
+        store_u32be(buf_extend(place, sizeof nth), ++nth);
+        elements_put_key(e, buf_bytes(place), value);
+    }
+    if (e->item.deadline_ms != deadline_ms) /* it was all of the list */
+        eval_key_deadline(call, e->key, deadline_ms);
+    buf_free(&values);
+}
+
+/* In the least stretch around the rank that has room.  That holds about as many as were inserted there, however long
+ * the list is. */
+static void make_room(struct elements *e, uint64_t rank, struct buf *place)
+{
+    const uint64_t count = elements_count(e);
+    size_t most = PLACE_MAX;
+
+    for (uint64_t side = STRETCH_LEAST;; side *= 2) {
+        const uint64_t from = rank > side ? rank - side : 0;
+        const uint64_t to = count - rank > side ? rank + side : count;
+
+        most -= most > 2 * PLACE_STEP ? PLACE_STEP : 0;
+        put_place_in(e, from, to, place);
+        if (place->len + sizeof(uint32_t) > most) continue;
+        place_anew(e, from, to, place);
+        return;
+    }
 }
 
 static void insert(struct elements *e, uint64_t rank, struct bytes value)
 {
     struct buf place = scratch_new(e->call);
 
-    if (rank == 0 || rank == elements_count(e)) {
-        list_push(e, rank == 0, value);
-        return;
-    }
-    put_place_at(e, rank, &place);
+    put_place_in(e, rank, rank, &place);
     if (place.len > PLACE_MAX) {
-        number_anew(e);
-        put_place_at(e, rank, &place);
+        make_room(e, rank, &place);
+        put_place_in(e, rank, rank, &place);
     }
     elements_put_key(e, buf_bytes(&place), value);
     buf_free(&place);

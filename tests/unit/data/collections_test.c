@@ -119,21 +119,71 @@ static void names_are_bounded(void **state)
     free(name);
 }
 
-/* As often between the same two as it takes until all places are made anew. */
+static void expect_at(struct naive *n, int index, int number)
+{
+    char line[60], reply[60];
+
+    snprintf(line, sizeof line, "LINDEX l %d", index);
+    snprintf(reply, sizeof reply, "$5 %05d", number);
+    expect(n, line, reply, "");
+}
+
+/* Each comes between the last two, so that places are made anew again and again; but not for the many behind them. */
 static void there_is_always_a_place_between(void **state)
+{
+    enum { INSERTS = 6000, BEFORE = 100, BEHIND = 20000 };
+    struct naive *n = *state;
+    char line[60];
+
+    for (int i = 0; i < BEFORE; i++)
+        naive_run(n, "RPUSH l before");
+    naive_run(n, "RPUSH l 00000");
+    for (int i = 0; i < BEHIND; i++)
+        naive_run(n, "RPUSH l behind");
+    uint32_t cuts = 0;
+    for (int i = 1; i <= INSERTS; i++) {
+        snprintf(line, sizeof line, "LINSERT l %s %05d %05d",
+                 i % 2 != 0 ? "AFTER" : "BEFORE", i - 1, i);
+        naive_run(n, line);
+        cuts += strncmp(n->effects, "cut l", 5) == 0;
+        assert_null(strstr(n->effects, "clear"));
+    }
+    assert_in_range(cuts, 1, INSERTS / 20);
+    for (int i = 0; i <= INSERTS; i++)
+        expect_at(n, BEFORE + (i % 2 == 0 ? i / 2 : INSERTS - i / 2), i);
+    expect(n, "LLEN l", ":26101", "");
+}
+
+static void a_short_list_gets_new_places_and_keeps_its_deadline(void **state)
 {
     struct naive *n = *state;
     char line[60];
 
-    naive_run(n, "RPUSH l first last");
-    for (int i = 0; i < 2000; i++) {
-        snprintf(line, sizeof line, "LINSERT l %s %s%d",
-                 i % 2 == 0 ? "BEFORE last" : "AFTER first", "x", i);
+    naive_run(n, "RPUSH l first 00000");
+    naive_run(n, "PEXPIREAT l 9999999999999");
+    for (int i = 1; i <= 3000; i++) {
+        snprintf(line, sizeof line, "LINSERT l AFTER first %05d", i);
         naive_run(n, line);
+        naive_run(n, "RPOP l");
+        expect_at(n, 1, i);
     }
-    expect(n, "LLEN l", ":2002", "");
-    expect(n, "LRANGE l 0 2", "*3 $5 first $5 x1999 $5 x1997", "");
-    expect(n, "LRANGE l -3 -1", "*3 $5 x1996 $5 x1998 $4 last", "");
+    expect(n, "PEXPIRETIME l", ":9999999999999", "");
+}
+
+/* Between neighbours whose numbers are far apart a few bytes would do. */
+static void what_was_inserted_may_become_an_end(void **state)
+{
+    struct naive *n = *state;
+
+    naive_run(n, "RPUSH l first");
+    for (int i = 0; i < 1000; i++)
+        naive_run(n, "RPUSH l x");
+    naive_run(n, "RPUSH l last");
+    naive_run(n, "LREM l 0 x");
+    naive_run(n, "LINSERT l AFTER first between");
+    naive_run(n, "LPOP l");
+    naive_run(n, "LPUSH l new");
+    expect(n, "LRANGE l 0 -1", "*3 $3 new $7 between $4 last", "");
 }
 
 static void damaged_dumps_change_nothing(void **state)
@@ -174,6 +224,8 @@ int main(void)
         TEST(a_scan_gives_what_stays),
         TEST(names_are_bounded),
         TEST(there_is_always_a_place_between),
+        TEST(a_short_list_gets_new_places_and_keeps_its_deadline),
+        TEST(what_was_inserted_may_become_an_end),
         TEST(damaged_dumps_change_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

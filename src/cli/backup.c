@@ -9,6 +9,7 @@
 #include "base/text.h"
 #include "cli/copy_files.h"
 #include "cli/holds.h"
+#include "cli/libraries.h"
 #include "cli/progress.h"
 #include "cli/units.h"
 #include "host/memory.h"
@@ -26,7 +27,7 @@ static const char help[] =
     "  acknowledged before, and all or nothing of each transaction.\n"
     "  DIR/manifest is written last, so without it DIR is no backup.  `sennit restore`\n"
     "  brings it into another cluster.\n\n"
-    "  --keyspace NAME          this one only; may be given several times\n"
+    "  --keyspace NAME          this one only, and no functions; may be repeated\n"
     "  --verify                 check the copy in DIR, without any server\n"
     "  --json                   what was done, for programs\n"
     "  --server HOST:PORT       any server of the cluster (127.0.0.1:6379)\n"
@@ -524,6 +525,10 @@ static bool take_all(struct run *r)
     if (!choose(r) || !take_shards(r)) return false;
     progress_hide(&r->progress);
     if (!still_the_same(r)) return false;
+    if (r->wish->keyspaces.n == 0 && !libraries_take(&r->link, &r->copy.functions)) {
+        trouble("the libraries of functions can't be copied: %s", r->link.error);
+        return false;
+    }
     if (copy_dir_finish(&r->dir, &r->copy)) return true;
     trouble("%s", r->dir.error);
     return false;

@@ -2,6 +2,7 @@
 #include "cli/manifest.h"
 
 #include "base/hash.h"
+#include "base/hex.h"
 #include "base/text.h"
 
 enum { WORDS_MAX = 64 };
@@ -10,7 +11,7 @@ enum { WORDS_MAX = 64 };
 
 struct manifest manifest_new(struct mem *mem)
 {
-    return (struct manifest){.mem = mem};
+    return (struct manifest){.mem = mem, .functions = buf_new(mem)};
 }
 
 void manifest_free(struct manifest *m)
@@ -19,6 +20,7 @@ void manifest_free(struct manifest *m)
         mem_free(m->mem, m->keyspaces[i].policy, strlen(m->keyspaces[i].policy) + 1);
     mem_free(m->mem, m->keyspaces, m->keyspaces_cap * sizeof *m->keyspaces);
     mem_free(m->mem, m->shards, m->shards_cap * sizeof *m->shards);
+    buf_free(&m->functions);
     *m = manifest_new(m->mem);
 }
 
@@ -101,13 +103,19 @@ void manifest_print(const struct manifest *m, struct buf *out)
 {
     const size_t begin = out->len;
 
-    buf_putf(out, "sennit-backup %d\n", MANIFEST_FORMAT);
+    buf_putf(out, "sennit-backup %d\n",
+             m->functions.len > 0 ? MANIFEST_FORMAT_FUNCTIONS : MANIFEST_FORMAT);
     buf_putf(out, "cluster %016llx version %s time %lld\n", ull(m->cluster.v), m->version,
              (long long)m->time_ms);
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
         buf_putf(out, "keyspace %s %s\n", m->keyspaces[i].name, m->keyspaces[i].policy);
     for (uint32_t i = 0; i < m->n_shards; i++)
         print_shard(m, &m->shards[i], out);
+    if (m->functions.len > 0) {
+        buf_putf(out, "functions ");
+        hex_put(out, buf_bytes(&m->functions));
+        buf_put_u8(out, '\n');
+    }
     const struct bytes all = {out->at + begin, out->len - begin};
     buf_putf(out, "end xxh3 %016llx\n", ull(hash64(all)));
 }
@@ -267,6 +275,9 @@ static bool shard_line(const struct line *l, struct manifest *m)
 static bool body_line(const struct line *l, uint32_t n, struct manifest *m)
 {
     if (n == 0) return head_line(l, m);
+    if (m->functions.len > 0) return false; /* they come last */
+    if (is_word(l, 0, "functions"))
+        return l->n == 2 && hex_get(l->words[1], &m->functions);
     if (is_word(l, 0, "keyspace")) return keyspace_line(l, m);
     return shard_line(l, m);
 }
@@ -301,8 +312,10 @@ enum manifest_result manifest_parse(struct mem *mem, struct bytes text,
     if (!take_until(&rest, '\n', &first) || !split(first, &l)) return MANIFEST_FOREIGN;
     if (l.n != 2 || !field(&l, 0, "sennit-backup", INT64_MAX, &format))
         return MANIFEST_FOREIGN;
-    if (format > MANIFEST_FORMAT) return MANIFEST_NEWER;
-    if (format == MANIFEST_FORMAT && lines_read(text, out)) return MANIFEST_OK;
+    if (format > MANIFEST_FORMAT_FUNCTIONS) return MANIFEST_NEWER;
+    if (lines_read(text, out) &&
+        format == (out->functions.len > 0 ? MANIFEST_FORMAT_FUNCTIONS : MANIFEST_FORMAT))
+        return MANIFEST_OK;
     manifest_free(out);
     return MANIFEST_BROKEN;
 }

@@ -2,12 +2,13 @@
 /* manifest - what a backup holds, as text: the last of its files to be written, so that a
  * directory without it is none.
  *
- *   sennit-backup 1
+ *   sennit-backup 1                               2, if it has functions
  *   cluster <16 hex digits> version <text> time <ms>
  *   keyspace <name> <OPTION value>...             one line each, as KEYSPACE CREATE takes it, but
  *                                                 for SCRIPT, which is hexadecimal
  *   shard <n> keyspace <name> slots <a>-<b> epoch <n> term <n> index <n> time <ms> keys <n>
  *         bytes <n> size <n> xxh3 <16 hex digits>  one line each, of the file shard-<n>.copy
+ *   functions <hex digits>                        of FUNCTION DUMP, if there are libraries
  *   end xxh3 <16 hex digits>                      of all bytes before this line
  *
  * (epoch, term) and index are the position in the shard's log that its file is as of; bytes
@@ -24,6 +25,7 @@
 
 enum {
     MANIFEST_FORMAT = 1,
+    MANIFEST_FORMAT_FUNCTIONS = 2,
     MANIFEST_NAME_MAX = 64,
     MANIFEST_POLICY_MAX = 64 * 1024,
     MANIFEST_VERSION_MAX = 31,
@@ -51,6 +53,7 @@ struct manifest {
     int64_t time_ms;
     struct copy_keyspace *keyspaces;
     struct copy_shard *shards;
+    struct buf functions; /* empty: there are none */
     uint32_t n_keyspaces, n_shards, keyspaces_cap, shards_cap;
 };
 

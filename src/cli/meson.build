@@ -9,6 +9,7 @@ cli_sources = files(
     'holds.c',
     'json.c',
     'keyspace.c',
+    'libraries.c',
     'link.c',
     'load.c',
     'lock.c',

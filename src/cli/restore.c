@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/hex.h"
+#include "cli/libraries.h"
 #include "cli/load.h"
 #include "host/memory.h"
 
@@ -36,7 +37,7 @@ static const char help[] =
     "                           interrupted\n"
     "  --overwrite              a key that is there is replaced by that of the "
     "copy\n" HELP_YES
-    "  --keyspace NAME          this one only; may be given several times\n"
+    "  --keyspace NAME          this one only, and no functions; may be repeated\n"
     "  --json                   what was done, for programs\n"
     "  --server HOST:PORT       any server of the cluster (127.0.0.1:6379)\n"
     "  --password-file FILE\n\n"
@@ -486,6 +487,16 @@ static void tell_end(const struct run *r, double seconds)
            (unsigned long long)sum.expired, (unsigned long long)sum.conflicts, seconds);
 }
 
+static bool load_functions(struct run *r)
+{
+    if (r->copy.functions.len == 0 || r->wish->keyspaces.n > 0) return true;
+    if (libraries_give(&r->link, &r->copy.functions, r->wish->overwrite)) return true;
+    trouble("the libraries of functions: %s; --overwrite replaces those of the same "
+            "name, --keyspace leaves them out",
+            r->link.error);
+    return false;
+}
+
 static bool load_all(struct run *r)
 {
     for (uint32_t i = 0; i < r->copy.n_keyspaces; i++)
@@ -518,6 +529,7 @@ static int restore(struct run *r)
                   r->wish->dir))
         return 1;
     if (!each_shard(r, "checked", check_shard)) return trouble("nothing was restored");
+    if (!load_functions(r)) return trouble("no key was restored");
     if (!load_all(r)) {
         const struct load_tally sum = sum_of(r);
         progress_hide(&r->progress);

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from cluster import wait_until
+from cluster import SENNIT, wait_until
 from wire import Conn, Error, table
 
 
@@ -145,12 +145,37 @@ def test_libraries_outlive_servers(make_cluster):
     assert new.ask("FCALL", "f", 0) == 2
 
 
-def test_libraries_are_backed_up_as_the_manual_says(empty, one, tmp_path):
+def test_libraries_are_moved_as_the_manual_says(empty, one, tmp_path):
     empty[0].ask(*constant(7))
     subprocess.run(f"redis-cli -p {empty[0].port} -D '' FUNCTION DUMP > functions.dump && "
                    f"redis-cli -p {one[0].port} -x FUNCTION RESTORE < functions.dump",
                    shell=True, check=True, cwd=tmp_path)
     assert one[0].ask("FCALL", "f", 0) == 7
+
+
+def test_a_backup_has_the_libraries(make_cluster, tmp_path):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    copy = str(tmp_path / "copy")
+
+    def sennit(verb, server, *words):
+        return subprocess.run([SENNIT, verb, "--server", f"127.0.0.1:{server.port}", *words, copy],
+                              capture_output=True, text=True)
+    source.ask(*constant(7))
+    source.ask("SET", "a", 1)
+    assert sennit("backup", source).returncode == 0
+
+    target.ask(*constant(8))
+    refused = sennit("restore", target)
+    assert refused.returncode == 1 and "already exists" in refused.stderr
+    assert (target.ask("FCALL", "f", 0), target.ask("DBSIZE")) == (8, 0)
+    assert sennit("restore", target, "--keyspace", "default").returncode == 0
+    assert (target.ask("FCALL", "f", 0), target.ask("DBSIZE")) == (8, 1)
+    assert sennit("restore", target, "--overwrite", "--yes").returncode == 0
+    assert target.ask("FCALL", "f", 0) == 7
+    assert sennit("restore", target, "--continue").returncode == 0
+    target.ask("FUNCTION", "FLUSH")
+    assert sennit("restore", target, "--continue").returncode == 0
+    assert target.ask("FCALL", "f", 0) == 7
 
 
 @pytest.mark.parametrize("code,why", [

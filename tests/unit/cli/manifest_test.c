@@ -46,8 +46,10 @@ static void what_is_printed_is_read_back(void **state)
     struct manifest m = sample(), back;
     struct buf text = buf_new(&mem);
 
+    buf_put(&m.functions, "a \n\0b", 5);
     manifest_print(&m, &text);
     assert_int_equal(manifest_parse(&mem, buf_bytes(&text), &back), MANIFEST_OK);
+    assert_true(bytes_equal(buf_bytes(&back.functions), buf_bytes(&m.functions)));
     assert_int_equal(back.cluster.v, m.cluster.v);
     assert_string_equal(back.version, m.version);
     assert_int_equal(back.time_ms, m.time_ms);
@@ -145,7 +147,7 @@ static void other_formats_are_told_from_damage(void **state)
 {
     (void)state;
     mem = mem_for_test();
-    assert_int_equal(parse_lines("sennit-backup 2\nwhat may come\n"), MANIFEST_NEWER);
+    assert_int_equal(parse_lines("sennit-backup 3\nwhat may come\n"), MANIFEST_NEWER);
     assert_int_equal(parse_lines("sennit-backup 0\n"), MANIFEST_BROKEN);
     assert_int_equal(parse_lines("sennit-backup x\n"), MANIFEST_FOREIGN);
     assert_int_equal(parse_lines("something else\n"), MANIFEST_FOREIGN);

@@ -235,6 +235,11 @@ static int run_job(void *engine, struct kv_job *job)
     return kv_lmdb_run(engine, job);
 }
 
+static void rest_engine(void *engine)
+{
+    kv_lmdb_rest(engine);
+}
+
 static uint64_t boot_or_say(const struct host *h)
 {
     const uint64_t boot = entropy_boot();
@@ -329,8 +334,7 @@ static int run_loop(struct host *h, const char *version)
         .clients_max = h->clients_max,
         .log = &h->log,
         .wal_dir = h->dir.wal,
-        .engine = h->engine,
-        .run_job = run_job,
+        .engine = {run_job, rest_engine, h->engine},
         .rollback_dir = h->dir.rollback,
     };
 

@@ -4,8 +4,11 @@
 #include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
+#include <time.h>
 
 #include "host/priority.h"
+
+enum { REST_AFTER_S = 2 };
 
 /* First in, first out; jobs are few (one per store at most), so cells are moved down. */
 struct queue {
@@ -19,8 +22,7 @@ struct job_thread {
     struct queue todo, done;
     bool stopping;
 
-    int (*run)(void *engine, struct kv_job *job);
-    void *engine;
+    struct job_engine engine;
     void (*notify)(void *ctx);
     void *ctx;
     pthread_t thread;
@@ -46,6 +48,29 @@ static bool queue_take(struct queue *q, struct job_done *v)
     return true;
 }
 
+static bool is_idle(const struct job_thread *t)
+{
+    return t->todo.len == 0 && !t->stopping;
+}
+
+/* Under the lock, which is let go meanwhile. */
+static void wait_for_work(struct job_thread *t)
+{
+    struct timespec until;
+    int error = 0;
+
+    check(clock_gettime(CLOCK_MONOTONIC, &until) == 0);
+    until.tv_sec += REST_AFTER_S;
+    while (is_idle(t) && error == 0)
+        error = pthread_cond_clockwait(&t->work, &t->lock, CLOCK_MONOTONIC, &until);
+    if (!is_idle(t)) return;
+    check(pthread_mutex_unlock(&t->lock) == 0);
+    t->engine.rest(t->engine.ctx);
+    check(pthread_mutex_lock(&t->lock) == 0);
+    while (is_idle(t))
+        check(pthread_cond_wait(&t->work, &t->lock) == 0);
+}
+
 static void *work(void *arg)
 {
     struct job_thread *t = arg;
@@ -54,13 +79,12 @@ static void *work(void *arg)
     priority_lower();
     for (;;) {
         check(pthread_mutex_lock(&t->lock) == 0);
-        while (t->todo.len == 0 && !t->stopping)
-            check(pthread_cond_wait(&t->work, &t->lock) == 0);
+        wait_for_work(t);
         const bool found = queue_take(&t->todo, &next);
         check(pthread_mutex_unlock(&t->lock) == 0);
         if (!found) return NULL;
 
-        next.error = t->run(t->engine, next.job);
+        next.error = t->engine.run(t->engine.ctx, next.job);
         check(pthread_mutex_lock(&t->lock) == 0);
         queue_put(&t->done, next);
         check(pthread_mutex_unlock(&t->lock) == 0);
@@ -77,13 +101,12 @@ static void free_all(struct job_thread *t)
     free(t);
 }
 
-struct job_thread *job_thread_start(int (*run)(void *engine, struct kv_job *job),
-                                    void *engine, void (*notify)(void *ctx), void *ctx)
+struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(void *ctx),
+                                    void *ctx)
 {
     struct job_thread *t = calloc(1, sizeof *t);
 
     check(t != NULL);
-    t->run = run;
     t->engine = engine;
     t->notify = notify;
     t->ctx = ctx;

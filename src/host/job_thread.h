@@ -17,10 +17,16 @@ struct job_done {
     int error;
 };
 
-/* `run` performs a job, `notify` follows each; both are called on the thread.
+struct job_engine {
+    int (*run)(void *ctx, struct kv_job *job);
+    void (*rest)(void *ctx); /* once, when no job has come for some seconds */
+    void *ctx;
+};
+
+/* `notify` follows each job; it is called on the thread, as the engine is.
  * NULL: no thread could be made, errno says why. */
-struct job_thread *job_thread_start(int (*run)(void *engine, struct kv_job *job),
-                                    void *engine, void (*notify)(void *ctx), void *ctx);
+struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(void *ctx),
+                                    void *ctx);
 void job_thread_push(struct job_thread *t, struct kv_job *job);
 bool job_thread_take(struct job_thread *t,
                      struct job_done *done); /* false: none is done */

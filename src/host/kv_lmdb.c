@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <lmdb.h>
+#include <malloc.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -34,6 +35,7 @@ struct kv_txn {
     MDB_txn *txn;
     MDB_dbi dbi;
     MDB_cursor *cursor;
+    uint64_t changes;
 };
 
 struct kv_lmdb {
@@ -46,6 +48,7 @@ struct kv_lmdb {
     struct kv_reader
         *pool; /* closed: reset, so that they keep no pages; they keep their slot */
     uint32_t readers_open;
+    uint64_t changes_most; /* of one transaction, since kv_lmdb_rest() */
 };
 
 static MDB_val val_of(struct bytes b)
@@ -201,6 +204,7 @@ static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
 {
     MDB_val k = val_of(key), v = val_of(value);
 
+    txn->changes++;
     return errno_of(mdb_cursor_put(txn->cursor, &k, &v, 0));
 }
 
@@ -209,6 +213,7 @@ static int txn_remove(struct kv_txn *txn, struct bytes key)
     MDB_val k = val_of(key);
     const int rc = mdb_del(txn->txn, txn->dbi, &k, NULL);
 
+    txn->changes++;
     return rc == MDB_NOTFOUND ? 0 : errno_of(rc);
 }
 
@@ -283,6 +288,7 @@ static int run(struct kv_lmdb *l, struct kv_job *job)
     rc = errno_of(mdb_cursor_open(txn.txn, l->dbi, &txn.cursor));
     if (rc == 0) rc = job->run(job, &txn);
     if (txn.cursor != NULL) mdb_cursor_close(txn.cursor);
+    if (txn.changes > l->changes_most) l->changes_most = txn.changes;
     if (rc != 0) {
         mdb_txn_abort(txn.txn);
         return rc;
@@ -298,6 +304,55 @@ int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job)
     if (rc == 0) l->unexplained = 0;
     if (rc == EIO) rc = cause_of_eio(l);
     return trouble_passes(rc) && has_given_up(l) ? ENOTRECOVERABLE : rc;
+}
+
+/* ---- resting ----
+ *
+ * LMDB allocates a copy of each page that a transaction changes, and keeps them all for the next one: up to 512 MB,
+ * for ever.  It frees one only where a nested transaction has replaced it.  So that is done to values of a page each,
+ * in a transaction that is then given up; nothing is written. */
+
+enum { REST_PAGES = 256, DIRTY_PAGES_MAX = 1 << 17 };
+
+static int touch_pages(const struct kv_lmdb *l, MDB_txn *txn, size_t page_bytes)
+{
+    int rc = 0;
+
+    for (uint32_t i = 0; rc == 0 && i < REST_PAGES; i++) {
+        uint8_t name[] = {0xff, (uint8_t)i};
+        MDB_val k = {sizeof name, name}, v = {page_bytes / 4 * 3, NULL};
+        rc = mdb_put(txn, l->dbi, &k, &v, MDB_RESERVE);
+    }
+    return rc;
+}
+
+static int replace_pages(const struct kv_lmdb *l, MDB_txn *outer, size_t page_bytes)
+{
+    MDB_txn *txn;
+    int rc = mdb_txn_begin(l->env, outer, 0, &txn);
+
+    if (rc != 0) return rc;
+    rc = touch_pages(l, txn, page_bytes);
+    if (rc == 0) return mdb_txn_commit(txn);
+    mdb_txn_abort(txn);
+    return rc;
+}
+
+void kv_lmdb_rest(struct kv_lmdb *l)
+{
+    const uint64_t changes = l->changes_most;
+    MDB_txn *txn;
+    MDB_stat stat;
+
+    if (changes < 4 * REST_PAGES || mdb_env_stat(l->env, &stat) != 0) return;
+    if (mdb_txn_begin(l->env, NULL, 0, &txn) != 0) return;
+    l->changes_most = 0;
+    const uint64_t most = changes + stat.ms_branch_pages;
+    int rc = touch_pages(l, txn, stat.ms_psize);
+    for (uint64_t n = 0; rc == 0 && n < most && n < DIRTY_PAGES_MAX; n += REST_PAGES)
+        rc = replace_pages(l, txn, stat.ms_psize);
+    mdb_txn_abort(txn);
+    (void)malloc_trim(0);
 }
 
 /* ---- opening ---- */

@@ -40,6 +40,9 @@ struct kv kv_lmdb_kv(struct kv_lmdb *l);
  * returns 0 or the error. */
 int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job);
 
+/* On the same thread, when no job has come for a while: gives back the memory that large ones took. */
+void kv_lmdb_rest(struct kv_lmdb *l);
+
 struct kv_lmdb_stats {
     uint64_t map_bytes, used_bytes; /* of the file, pages to be used again included */
     uint64_t entries;

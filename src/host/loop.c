@@ -481,8 +481,7 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
         loop->syncer = wal_thread_start(config->wal_dir, true, notify, loop);
     if (loop->syncer != NULL)
         loop->maker = wal_thread_start(config->wal_dir, true, notify, loop);
-    if (loop->maker != NULL)
-        loop->jobs = job_thread_start(config->run_job, config->engine, notify, loop);
+    if (loop->maker != NULL) loop->jobs = job_thread_start(config->engine, notify, loop);
     if (loop->jobs != NULL) return loop;
     snprintf(why, LOOP_ERROR_MAX, "cannot start a thread: %s", strerror(errno));
     loop_free(loop);

@@ -18,6 +18,7 @@
 
 #include "host/config.h"
 #include "host/data_dir.h"
+#include "host/job_thread.h"
 #include "host/log.h"
 #include "server/server.h"
 
@@ -36,8 +37,7 @@ struct loop_config {
     uint32_t clients_max;
     const struct log *log;
     const char *wal_dir;
-    void *engine; /* of the jobs */
-    int (*run_job)(void *engine, struct kv_job *job);
+    struct job_engine engine;
     const char *rollback_dir;
 };
 

@@ -3,6 +3,7 @@
 #include "unit.h"
 
 #include <errno.h>
+#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -203,6 +204,36 @@ static void too_many_readers_are_refused_and_closed_ones_used_again(void **state
     kv_lmdb_close(l);
 }
 
+static int write_pages(struct kv_job *job, struct kv_txn *txn)
+{
+    static const uint8_t value[3000] = {1};
+    int rc = 0;
+
+    for (uint32_t i = 0; rc == 0 && i < 8000; i++)
+        rc = job->ops->put(txn, (struct bytes){(const uint8_t *)&i, sizeof i},
+                           (struct bytes){value, sizeof value});
+    return rc;
+}
+
+/* Sanitizers have a heap of their own, of which mallinfo2() tells 0. */
+static void resting_gives_memory_back_and_changes_nothing(void **state)
+{
+    (void)state;
+    remove_files();
+    struct kv_lmdb *l = must_open();
+    struct kv_job job = {.run = write_pages, .writes = true, .ops = kv_lmdb_kv(l).ops};
+
+    assert_int_equal(kv_lmdb_run(l, &job), 0);
+    const struct kv_lmdb_stats before = kv_lmdb_stats(l);
+    const size_t taken = mallinfo2().uordblks;
+    kv_lmdb_rest(l);
+    assert_true(mallinfo2().uordblks <= taken / 8);
+    assert_int_equal(kv_lmdb_stats(l).entries, before.entries);
+    assert_int_equal(kv_lmdb_stats(l).used_bytes, before.used_bytes);
+    assert_int_equal(kv_lmdb_run(l, &job), 0);
+    kv_lmdb_close(l);
+}
+
 int main(void)
 {
     const struct suite_engine engine = {
@@ -218,6 +249,7 @@ int main(void)
         cmocka_unit_test(a_full_map_is_told_and_nothing_is_lost),
         cmocka_unit_test(the_disk_is_full_before_the_map_is),
         cmocka_unit_test(a_write_that_was_cut_short_is_told_as_why),
+        cmocka_unit_test(resting_gives_memory_back_and_changes_nothing),
         cmocka_unit_test(too_many_readers_are_refused_and_closed_ones_used_again),
     };
 

@@ -127,6 +127,7 @@ bool write_is_sound(const struct write *w, bool lww)
 
     for (; cursor_left(&in) > 0; n++)
         if (!get_name(&in, w, &x) || !(may >> x.kind & 1)) return false;
+    if (w->only_seen && w->kind != WRITE_REMOVE) return false;
     if (w->kind == WRITE_ADD) return n == 1;
     return n > 0 || w->kind != WRITE_DEADLINE;
 }
@@ -249,6 +250,13 @@ static void replace(struct cell *c, const struct write *w, struct clash *clash)
             take(c, w, &x.row);
     }
     if (!lww && !puts) return;
+    if (w->only_seen) {
+        struct version *old = c->reg.at;
+        if (c->reg.n == 0 || !names(w, old->dot)) return;
+        *old = (struct version){.dot = old->dot, .time = old->time, .gone = true};
+        c->reg.deadlines.n = 0;
+        return;
+    }
 
     const struct version v = {w->dot, w->time, !puts,
                               puts ? w->value : (struct bytes){0}};

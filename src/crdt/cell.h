@@ -11,7 +11,8 @@
  *     cell_write(&cell, &w, NULL);                       there, and at every other site
  *
  *   PUT       a version, and all that was seen is replaced: versions, and what the rows had
- *   REMOVE    the same without a version; under `lww` a version that is gone
+ *   REMOVE    the same without a version; under `lww` a version that is gone, or with `only_seen` the
+ *             named one is gone from now on, and keeps its time
  *   ADD       to the writer's row, or to a new one if there is none that is alive
  *   DEADLINE  of each version and row that was alive
  *
@@ -50,6 +51,8 @@ struct write {
     int64_t deadline_ms; /* PUT, DEADLINE: the last with the value; 0: none.  ADD: of the
                           * row, if that begins with it */
     struct bytes seen;   /* what cell_see() wrote */
+    bool
+        only_seen; /* REMOVE that no client has asked for: it beats nothing by its time */
 };
 
 struct context { /* versions that a client had read */

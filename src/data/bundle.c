@@ -382,18 +382,18 @@ static bool takes_sums(struct cell_name name)
     return name.field.len > 0 && (name.type == ITEM_HASH || name.type == ITEM_ZSET);
 }
 
-bool bundle_takes_write(struct cell_name name, const struct write *w)
+bool bundle_takes_write(struct cell_name name, const struct write *w, bool lww)
 {
     if (!takes_name(name) || w->deadline_ms != 0) return false;
     if (w->kind == WRITE_PUT && !takes_value(name, w->value)) return false;
     if (w->kind == WRITE_ADD && !takes_sums(name)) return false;
-    return w->kind != WRITE_DEADLINE && write_is_sound(w, false);
+    return w->kind != WRITE_DEADLINE && write_is_sound(w, cell_name_is_lww(name, lww));
 }
 
 bool bundle_takes_cell(struct cell_name name, const struct cell *c)
 {
     if (!takes_name(name) || c->reg.deadlines.n + c->row_times.n > 0) return false;
     for (uint32_t i = 0; i < c->reg.n; i++)
-        if (!takes_value(name, c->reg.at[i].value)) return false;
+        if (!c->reg.at[i].gone && !takes_value(name, c->reg.at[i].value)) return false;
     return c->counter.n == 0 || takes_sums(name);
 }

@@ -12,7 +12,7 @@
  * Commands read no cells.  Beside the tree of cells lies an ordinary collection for each type:
  *
  * B1  a collection has exactly the elements whose cells have a value, each as its cell shows it.  Those
- *     cells have no deadlines and are never `lww`, so this needs no clock
+ *     cells have no deadlines, so this needs no clock
  * B2  clients see one type: of the collections that have elements and are not over, the one whose head
  *     was written last; else the string
  * B3  a cell with something to be forgotten, and a head that has a deadline or no elements, is listed
@@ -56,6 +56,12 @@ struct cell_name {
 static inline bool cell_name_is_head(struct cell_name name)
 {
     return name.type != ITEM_STRING && name.field.len == 0;
+}
+
+/* In a keyspace of CONFLICT lww: of heads all versions stay even so, for the longest deadline holds. */
+static inline bool cell_name_is_lww(struct cell_name name, bool lww)
+{
+    return lww && !cell_name_is_head(name);
 }
 
 struct cell_bytes { /* for cell_decode() */
@@ -139,5 +145,5 @@ void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
 void bundle_adopt(struct bundle *b, const struct item *item);
 
 /* Whether a write or a cell from another site is such as commands make them.  Not for the string. */
-MUST_USE bool bundle_takes_write(struct cell_name name, const struct write *w);
+MUST_USE bool bundle_takes_write(struct cell_name name, const struct write *w, bool lww);
 MUST_USE bool bundle_takes_cell(struct cell_name name, const struct cell *c);

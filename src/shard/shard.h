@@ -116,6 +116,8 @@ struct site_bugs {
     bool runs_ahead;  /* a checkpoint has what is not durable, and does not say so */
     bool unreplayed;  /* a state takes the place of the log that came meanwhile */
     bool joins_early; /* a new site serves before it has what the others have */
+    bool
+        sweeps_by_time; /* what has expired is removed as a client would, against later writes too */
     bool removes_all; /* the removal of an element takes versions that it has not seen */
     bool
         own_elements_lost; /* a state takes the place of elements that only this site has */

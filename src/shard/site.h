@@ -129,8 +129,10 @@ bool site_is_of_bundle(const struct effect *e); /* whatever its key has */
 enum item_type site_shown_type(const struct shard *s, struct item item);
 /* An effect of a command, on the key whose stored item this is. */
 void site_bundle_emit(struct shard *s, const struct effect *e, const struct item *item);
+/* Beside the type in the meta of such an effect: struct write's `only_seen`. */
+enum { SITE_ONLY_SEEN = 0x80 };
 /* An effect of an entry with a stamp, and its write.  The outcome is staged. */
-MUST_USE bool site_bundle_takes(const struct effect *e, struct write w);
+MUST_USE bool site_bundle_takes(const struct effect *e, struct write w, bool lww);
 void site_bundle_join(struct shard *s, struct log_index index, const struct effect *e,
                       struct write w, bool again);
 /* Some of what is due in a bundle, into an entry that has nothing else.  False: nothing is. */

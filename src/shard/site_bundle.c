@@ -4,7 +4,7 @@
  *
  *   of an element   PUT, ADD or REMOVE with its field
  *   of a head       PUT of ITEM_MARK, or REMOVE, without a field
- *   meta            u8 type, then what the write saw (crdt/cell.h)
+ *   meta            u8 type, plus SITE_ONLY_SEEN, then what the write saw (crdt/cell.h)
  *
  * So DEL names each element.  One effect with the site's vector would not do: a vector does not say how
  * much of a counter was seen.  For the same reason an expired collection is removed by writes.
@@ -27,14 +27,15 @@ static struct cell_name name_of(const struct effect *e, struct write *w)
 {
     if (!site_is_of_bundle(e)) return CELL_STRING;
     w->seen = (struct bytes){e->meta.at + 1, e->meta.len - 1};
-    return (struct cell_name){e->meta.at[0], e->field};
+    w->only_seen = (e->meta.at[0] & SITE_ONLY_SEEN) != 0;
+    return (struct cell_name){e->meta.at[0] & ~SITE_ONLY_SEEN, e->field};
 }
 
-bool site_bundle_takes(const struct effect *e, struct write w)
+bool site_bundle_takes(const struct effect *e, struct write w, bool lww)
 {
     if (e->meta.len == 0) return false;
     const struct cell_name name = name_of(e, &w);
-    return bundle_takes_write(name, &w);
+    return bundle_takes_write(name, &w, lww);
 }
 
 static struct cell *load(struct site *site, struct bundle *b, struct cell_name name)
@@ -43,6 +44,7 @@ static struct cell *load(struct site *site, struct bundle *b, struct cell_name n
     struct cell_bytes bytes;
 
     site->has_found = false;
+    c->reg.lww = cell_name_is_lww(name, site->lww);
     (void)bundle_get(b, name, &site->packed, &bytes);
     check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), c));
     return c;
@@ -64,24 +66,26 @@ void site_bundle_join(struct shard *s, struct log_index index, const struct effe
     store_bundle_open(&sb, s->store, e->key, index, s->site->now);
     struct cell *c = load(s->site, &sb.bundle, name);
     if (s->config.bugs.removes_all && e->kind == EFFECT_REMOVE) c->reg.n = 0;
+    if (s->config.bugs.sweeps_by_time) w.only_seen = false;
     check(cell_write(c, &w, &clash)); /* site_bundle_takes() */
     if (clash.any && !again && has_text(name)) site_clash(s, e->key, &c->reg, &clash);
     bundle_put(&sb.bundle, name, c, causal_writers(s->site->causal));
     store_bundle_stage(&sb);
 }
 
-/* An own write: `e` has all but key, field and meta. */
+/* An own write: `e` has all but key, field and meta.  A REMOVE that is EXPIRED was asked for by no client. */
 static void write_cell(struct shard *s, struct store_bundle *sb, struct cell_name name,
                        struct effect e)
 {
     struct site *site = s->site;
     struct cell *c = load(site, &sb->bundle, name);
+    const uint8_t only_seen = (e.flags & EFFECT_EXPIRED) != 0 ? SITE_ONLY_SEEN : 0;
 
     e.flags = 0;
     e.key = sb->key;
     e.field = name.field;
     site->seen.len = 0;
-    if (name.type != ITEM_STRING) buf_put_u8(&site->seen, (uint8_t)name.type);
+    if (name.type != ITEM_STRING) buf_put_u8(&site->seen, (uint8_t)name.type | only_seen);
     struct write w = site_see(s, c, &e);
     (void)name_of(&e, &w);
     check(cell_write(c, &w, NULL));
@@ -103,25 +107,32 @@ static void write_head(struct shard *s, struct store_bundle *sb, enum item_type 
     write_cell(s, sb, (struct cell_name){.type = type}, e);
 }
 
-/* The elements of a range as EFFECT_CUT has it, at most so many. */
+struct removal {
+    uint64_t most; /* elements */
+    bool asked;    /* by a client; else they are hidden, or over */
+};
+
+/* The elements of a range as EFFECT_CUT has it. */
 static void remove_range(struct shard *s, struct store_bundle *sb, enum item_type type,
-                         const struct effect *cut, uint64_t most)
+                         const struct effect *cut, struct removal how)
 {
     struct buf field = buf_new(s->config.mem);
 
-    while (most-- > 0 && bundle_first(&sb->bundle, type, cut->field, cut->value, &field))
+    while (how.most-- > 0 &&
+           bundle_first(&sb->bundle, type, cut->field, cut->value, &field))
         write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)},
-                   (struct effect){.kind = EFFECT_REMOVE});
+                   (struct effect){.kind = EFFECT_REMOVE,
+                                   .flags = how.asked ? 0 : EFFECT_EXPIRED});
     buf_free(&field);
 }
 
 /* The head goes last: until then its deadline hides what is left. */
 static void remove_type(struct shard *s, struct store_bundle *sb, enum item_type type,
-                        uint64_t most)
+                        struct removal how)
 {
     const struct bundle *b = &sb->bundle;
 
-    if (bundle_count(b, type) > 0) remove_range(s, sb, type, &(struct effect){0}, most);
+    if (bundle_count(b, type) > 0) remove_range(s, sb, type, &(struct effect){0}, how);
     if (bundle_count(b, type) == 0 && bundle_tree(b, type)->until_ms != 0)
         write_cell(s, sb, (struct cell_name){.type = type},
                    (struct effect){.kind = EFFECT_REMOVE});
@@ -129,12 +140,12 @@ static void remove_type(struct shard *s, struct store_bundle *sb, enum item_type
 
 /* A write removes all that its client was not shown: other types, and what is over. */
 static void remove_but(struct shard *s, struct store_bundle *sb, enum item_type kept,
-                       uint64_t most)
+                       struct removal how)
 {
     if (kept != ITEM_STRING && sb->bundle.string == STRING_VALUE)
         write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_CLEAR});
     for (enum item_type type = ITEM_HASH; bundle_has_type(type); type++)
-        if (type != kept) remove_type(s, sb, type, most);
+        if (type != kept) remove_type(s, sb, type, how);
 }
 
 /* Sites choose the same places in a list, so a new one ends in the dot of its entry. */
@@ -174,7 +185,8 @@ void site_bundle_emit(struct shard *s, const struct effect *e, const struct item
 
     store_bundle_open(&sb, s->store, e->key, s->next_index, s->site->now);
     remove_but(s, &sb, clears || begins ? ITEM_NONE : type,
-               clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX);
+               (struct removal){clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX,
+                                shown != ITEM_STRING && (clears || type == ITEM_STRING)});
     if (clears)
         s->cleared = s->next_index;
     else if (type == ITEM_STRING)
@@ -182,7 +194,7 @@ void site_bundle_emit(struct shard *s, const struct effect *e, const struct item
     else if (e->kind == EFFECT_DEADLINE)
         write_head(s, &sb, type, e->deadline_ms);
     else if (e->kind == EFFECT_CUT)
-        remove_range(s, &sb, type, e, UINT64_MAX);
+        remove_range(s, &sb, type, e, (struct removal){UINT64_MAX, true});
     else
         write_element(s, &sb, type, e);
     if (begins) write_head(s, &sb, type, 0);
@@ -246,7 +258,7 @@ bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settle
     store_bundle_open(&sb, s->store, key, s->next_index, s->site->now);
     const bool any = next_due(&sb.bundle, settled, &room, &due);
     if (any && cell_name_is_head(due.name))
-        remove_type(s, &sb, due.name.type, FORGET_CELLS);
+        remove_type(s, &sb, due.name.type, (struct removal){FORGET_CELLS, false});
     else if (any)
         forget_cells(s, &sb, settled, &room);
     if (sb.was_key && !bundle_is_key(&sb.bundle)) news_site_expired(s, sb.key);

@@ -259,6 +259,7 @@ static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_f
     struct store_bundle sb;
     struct item item;
 
+    joined->reg.lww = cell_name_is_lww(our->name, s->site->lww);
     t->mine.reg.lww = t->other.reg.lww = joined->reg.lww;
     if (!cell_decode(their.meta, their.value, causal_writers(t->theirs), &t->other))
         return false;

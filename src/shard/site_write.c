@@ -274,7 +274,7 @@ static bool is_sound(struct shard *s, const struct causal_entry *entry)
         if ((e.flags & EFFECT_SYSTEM) != 0) continue;
         const struct write w = write_of(&e, &entry->stamp);
         if (w.kind == 0) return false;
-        if (site_is_of_bundle(&e) ? !site_bundle_takes(&e, w)
+        if (site_is_of_bundle(&e) ? !site_bundle_takes(&e, w, s->site->lww)
                                   : !write_is_sound(&w, s->site->lww))
             return false;
         store_expect(s->store, e.key);

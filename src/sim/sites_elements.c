@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Y3 for keys with elements.  Every write is kept with what its site had seen.  It counts at a site until
- * that has seen a PUT or a removal of the same element whose writer had seen it.  Like the oracle, this
+ * that has seen a PUT or a removal of the same element whose writer had seen it; under `lww`, or one that is later.  Like the oracle, this
  * reads none of the dots that a write names, joins nothing and forgets nothing. */
 #include <inttypes.h>
 #include <stdio.h>
@@ -13,6 +13,7 @@
 struct element_write {
     uint32_t entry;
     enum effect_kind kind;
+    bool only_seen; /* a removal that is never one by time */
     struct buf text;
     int64_t number; /* that is added; or a head's deadline */
 };
@@ -48,9 +49,12 @@ void sites_tell_element(struct sites *s, uint32_t key, uint32_t entry,
                         const struct effect *e)
 {
     struct mem *mem = &s->world->mem;
-    const enum item_type type = site_is_of_bundle(e) ? e->meta.at[0] : ITEM_STRING;
+    const enum item_type type = site_is_of_bundle(e) ? e->meta.at[0] & ~SITE_ONLY_SEEN
+                                                     : ITEM_STRING;
     struct site_element *x = element_of(mem, &s->keys[key], type, e->field);
-    struct element_write w = {entry, e->kind, buf_new(mem), e->delta};
+    struct element_write w = {
+        entry, e->kind, site_is_of_bundle(e) && (e->meta.at[0] & SITE_ONLY_SEEN) != 0,
+        buf_new(mem), e->delta};
 
     if (e->type == ITEM_MARK)
         w.number = (int64_t)load_u64le(e->value.at);
@@ -81,11 +85,16 @@ static bool is_later(const struct oracle *o, uint32_t entry, uint32_t other)
     return oracle_writer_id(o, a->writer) < oracle_writer_id(o, b->writer);
 }
 
+static bool is_head(const struct site_element *x)
+{
+    return x->type != ITEM_STRING && x->field.len == 0;
+}
+
 static bool counts(const struct look *l, const struct site_element *x, uint32_t i)
 {
     const struct oracle *o = l->s->oracle;
     const struct sight *seen = &l->s->logs[l->machine].seen;
-    const bool by_time = l->s->lww && x->type == ITEM_STRING;
+    const bool by_time = l->s->lww && !is_head(x);
     const uint32_t entry = x->at[i].entry;
 
     if (x->at[i].kind != EFFECT_PUT && x->at[i].kind != EFFECT_ADD) return false;
@@ -95,8 +104,9 @@ static bool counts(const struct look *l, const struct site_element *x, uint32_t 
 
         if (x->at[k].kind == EFFECT_ADD || !oracle_sees(o, seen, other)) continue;
         if (other == entry ? k > i
-            : by_time      ? is_later(o, other, entry)
-                           : oracle_sees(o, oracle_write(o, other)->past, entry))
+            : by_time && !x->at[k].only_seen
+                ? is_later(o, other, entry)
+                : oracle_sees(o, oracle_write(o, other)->past, entry))
             return false;
     }
     return true;
@@ -124,11 +134,6 @@ static bool value_of(const struct look *l, const struct site_element *x)
     else if (latest != NULL)
         buf_put(out, latest->text.at, latest->text.len);
     return sum > 0 || latest != NULL;
-}
-
-static bool is_head(const struct site_element *x)
-{
-    return x->type != ITEM_STRING && x->field.len == 0;
 }
 
 struct typed {

@@ -9,12 +9,18 @@
 #include "shard/shard_world.h"
 #include "shard/site.h"
 
+static struct shards *sites_under(enum policy_conflict conflict)
+{
+    static struct policy policy;
+
+    policy = policy_default(MODE_MULTI);
+    policy.conflict = conflict;
+    return shards_new_sites(3, &policy);
+}
+
 static struct shards *three_sites(void)
 {
-    static struct policy crdt;
-
-    crdt = policy_default(MODE_MULTI);
-    return shards_new_sites(3, &crdt);
+    return sites_under(CONFLICT_CRDT);
 }
 
 __attribute__((format(printf, 3, 4))) static const char *ask(struct shards *w,
@@ -99,9 +105,9 @@ static void write_nth(struct shards *w, uint32_t id, uint32_t key, uint32_t n)
 }
 
 /* Each pair of writes after each beginning.  Sites 1 and 2 meet them in opposite orders. */
-static void play_pairs(bool by_state, struct buf *shown)
+static void play_pairs(enum policy_conflict conflict, bool by_state, struct buf *shown)
 {
-    struct shards *w = three_sites();
+    struct shards *w = sites_under(conflict);
 
     for (uint32_t k = 0; k < KEYS; k++)
         write_nth(w, 3, k, k / WRITES / WRITES);
@@ -130,20 +136,73 @@ static void play_pairs(bool by_state, struct buf *shown)
     shards_free(w);
 }
 
-static void writes_commute_and_a_join_is_as_good_as_the_logs(void **state)
+static void compare_plays(enum policy_conflict conflict)
 {
     struct mem mem = mem_for_test();
     struct buf shown[6];
-    (void)state;
 
     for (int i = 0; i < 6; i++)
         shown[i] = buf_new(&mem);
-    play_pairs(false, shown);
-    play_pairs(true, shown + 3);
+    play_pairs(conflict, false, shown);
+    play_pairs(conflict, true, shown + 3);
     for (int i = 6; i-- > 0;) {
         assert_true(bytes_equal(buf_bytes(&shown[i]), buf_bytes(&shown[0])));
         buf_free(&shown[i]);
     }
+}
+
+static void writes_commute_and_a_join_is_as_good_as_the_logs(void **state)
+{
+    (void)state;
+    compare_plays(CONFLICT_CRDT);
+    compare_plays(CONFLICT_LWW);
+}
+
+static void expect_everywhere(struct shards *w, const char *line, const char *reply)
+{
+    for (uint32_t id = 1; id <= w->n; id++)
+        assert_string_equal(ask(w, id, "%s", line), reply);
+}
+
+static void under_lww_the_later_of_a_write_and_a_removal_holds(void **state)
+{
+    struct shards *w = sites_under(CONFLICT_LWW);
+    (void)state;
+
+    ask(w, 3, "SADD s gone back stays");
+    ask(w, 3, "HSET h seen 1");
+    part(w, true);
+    ask(w, 1, "SADD s gone");
+    ask(w, 1, "SREM s back");
+    ask(w, 1, "HSET h seen 2 unseen 2");
+    ask(w, 2, "SREM s gone");
+    ask(w, 2, "SADD s back");
+    ask(w, 2, "DEL h");
+    part(w, false);
+    for (int i = 0; i < 2; i++) {
+        expect_everywhere(w, "SMISMEMBER s gone back stays", "*3\r\n:0\r\n:1\r\n:1\r\n");
+        expect_everywhere(w, "HKEYS h", "*1\r\n$6\r\nunseen\r\n");
+        forget(w, w->n);
+    }
+    expect_digests_equal(w);
+    shards_free(w);
+}
+
+/* Each site removes what has expired before it begins the key anew, site 2 later than site 1. */
+static void under_lww_what_has_expired_takes_no_new_element_along(void **state)
+{
+    struct shards *w = sites_under(CONFLICT_LWW);
+    (void)state;
+
+    ask(w, 3, "SADD s a b");
+    ask(w, 3, "PEXPIRE s 100");
+    part(w, true);
+    ask(w, 1, "SADD s a");
+    ask(w, 2, "SADD s c");
+    part(w, false);
+    expect_everywhere(w, "SMISMEMBER s a b c", "*3\r\n:1\r\n:0\r\n:1\r\n");
+    expect_digests_equal(w);
+    shards_free(w);
 }
 
 static void a_digest_tells_of_one_element(void **state)
@@ -198,7 +257,7 @@ static bool takes(uint8_t type, struct bytes field, struct write w)
 {
     const struct effect e = {.kind = EFFECT_REMOVE, .field = field, .meta = {&type, 1}};
 
-    return site_bundle_takes(&e, w);
+    return site_bundle_takes(&e, w, false);
 }
 
 static void writes_that_no_command_makes_are_refused(void **state)
@@ -220,11 +279,13 @@ static void writes_that_no_command_makes_are_refused(void **state)
     assert_false(takes(ITEM_SET, field, put));
     assert_false(takes(ITEM_LIST, field, put));
     assert_false(takes(ITEM_STRING, field, put));
+    assert_false(takes(ITEM_ZSET | SITE_ONLY_SEEN, field, put));
     assert_false(takes(ITEM_TYPE_END, field, put));
     assert_false(takes(ITEM_HASH, field, (struct write){.kind = WRITE_ADD}));
     assert_false(
         takes(ITEM_HASH, field, (struct write){.kind = WRITE_PUT, .deadline_ms = 1}));
-    assert_false(site_bundle_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty));
+    assert_false(
+        site_bundle_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
     score_store(score, NAN);
     assert_false(takes(ITEM_ZSET, field, put));
     buf_free(&name);
@@ -234,6 +295,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(writes_commute_and_a_join_is_as_good_as_the_logs),
+        cmocka_unit_test(under_lww_the_later_of_a_write_and_a_removal_holds),
+        cmocka_unit_test(under_lww_what_has_expired_takes_no_new_element_along),
         cmocka_unit_test(a_digest_tells_of_one_element),
         cmocka_unit_test(a_collection_that_never_rests_forgets_and_so_does_a_start),
         cmocka_unit_test(writes_that_no_command_makes_are_refused),

@@ -685,7 +685,7 @@ static void sweep_turn(struct server *s)
 static uint64_t log_growth_max(const struct server *s)
 {
     const uint64_t most = checkpoint_bound(s->config.limits.log_bytes_checkpoint,
-                                           s->kept.bytes / LOG_PART);
+                                           (s->kept.bytes + s->kept.changed) / LOG_PART);
     const uint64_t share = mem_left(s->mem) / TABLES_PART;
 
     if (s->wal_full || share == 0) return 1;

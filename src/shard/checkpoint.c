@@ -73,8 +73,8 @@ static bool is_table_large(const struct shard *s)
 {
     const struct store_kept *kept = s->config.kept;
     const uint64_t bytes = store_table_bytes(s->store);
-    const uint64_t bound = checkpoint_bound(s->config.table_bytes_max,
-                                            store_kept_bytes(s->store) / TABLE_PART);
+    const uint64_t bound = checkpoint_bound(
+        s->config.table_bytes_max, (store_kept_bytes(s->store) + bytes) / TABLE_PART);
 
     if (bytes < bound) return false;
     if (kept == NULL || kept->bytes + bytes >= kept->bytes_max) return true;

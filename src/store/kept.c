@@ -51,7 +51,11 @@ static void count(struct store *s)
     const uint64_t bytes = without(s->kept.used, s->table->bytes,
                                    s->frozen != NULL ? s->frozen->bytes : 0);
 
-    if (s->config.kept != NULL) s->config.kept->bytes += bytes - s->kept.bytes;
+    if (s->config.kept != NULL) {
+        s->config.kept->bytes += bytes - s->kept.bytes;
+        s->config.kept->changed += s->kept.used - bytes - s->kept.changed;
+    }
+    s->kept.changed = s->kept.used - bytes;
     s->config.mem->spare += bytes - s->kept.bytes; /* nobody is refused for it */
     s->kept.bytes = bytes;
 }

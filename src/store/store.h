@@ -57,6 +57,7 @@ enum { STORE_EXPECTED = 16, STORE_KEY_INLINE = 400, STORE_PIECE_BYTES = 1 << 20 
  * already; and what they have no use for and did not give back yet. */
 struct store_kept {
     uint64_t bytes_max, bytes, unused;
+    uint64_t changed; /* what they hold beside that, and the engine has not got yet */
 };
 
 /* Mutants of the simulator (reactor/mutant.def); false in the product. */

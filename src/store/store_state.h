@@ -158,9 +158,10 @@ struct store {
         uint64_t displaced,
             displaced_last; /* of dead ones: while the frozen table had them; the one before */
         bool resting;       /* nothing was written since store_rest() */
-        size_t passed;  /* of the oldest chunk: bytes whose nodes have moved or gone */
-        uint64_t bytes; /* of what the engine has, too; counted in config.kept */
-        bool whole;     /* no key is in the engine alone */
+        size_t passed;    /* of the oldest chunk: bytes whose nodes have moved or gone */
+        uint64_t bytes;   /* of what the engine has, too; counted in config.kept */
+        uint64_t changed; /* the rest of `used`; likewise */
+        bool whole;       /* no key is in the engine alone */
     } kept;
 
     struct buf long_key;

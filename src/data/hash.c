@@ -16,18 +16,16 @@ static bool open_hash(struct elements *e, const struct command_call *call)
 void eval_hset(const struct command_call *call)
 {
     struct elements e;
-    struct element old;
-    int64_t created = 0;
 
     if (call->n_args % 2 != 0) {
         eval_refuse_name(call, OUTCOME_ARITY);
         return;
     }
     if (!open_hash(&e, call)) return;
-    for (uint32_t i = 2; i < call->n_args; i += 2) {
-        created += !elements_find(&e, call->args[i], &old);
+    const uint64_t before = elements_count(&e);
+    for (uint32_t i = 2; i < call->n_args; i += 2)
         elements_put(&e, call->args[i], call->args[i + 1]);
-    }
+    const int64_t created = (int64_t)(elements_count(&e) - before);
     elements_close(&e);
     if (call->command->id == COMMAND_HMSET)
         reply_ok(call->reply);

@@ -53,6 +53,12 @@ void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number)
 }
 
 /* Those of a collection lie side by side, so they can be found and go together. */
+bool page_key_is(const uint8_t key[PAGE_KEY_BYTES], struct tree_id id, uint64_t number)
+{
+    return load_u64be(key) == id.entry && load_u32be(key + 8) == id.nth &&
+           load_u64be(key + 12) == number;
+}
+
 struct key_place page_place_of(struct bytes key)
 {
     check(key.len == PAGE_KEY_BYTES);

@@ -72,6 +72,7 @@ struct key_place system_agreed_place(uint32_t bucket); /* and of AGREED in a buc
 enum { PAGE_KEY_BYTES = 8 + 4 + 8 };
 void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
 enum { PAGE_NUMBER_BITS = 28 };
+bool page_key_is(const uint8_t key[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
 struct key_place page_place_of(struct bytes key);
 /* Two places that differ in the number alone are of one collection, or hardly ever of two. */
 static inline bool page_place_is_same(uint64_t a, uint64_t b)

@@ -15,6 +15,7 @@
 enum {
     ADVISE_BYTES = 8 << 20,
     MAPPED_BYTES = 128 << 10, /* from here on each is mapped by itself */
+    CACHED_BYTES = 1024,
     PAGES_READY = 3,
     SMALL_PAGE = 4 << 10,
     HEAP_SLACK = 16 << 20, /* free at its end, before it is given back */
@@ -182,7 +183,7 @@ static void *allocate(size_t size)
     return size == MEM_HUGE ? page_take() : malloc(size);
 }
 
-/* To a part or from one. */
+/* To a part or from one; and what is small, since realloc() passes by the thread's cache of such. */
 static void *move(void *old, size_t size_old, size_t size_new)
 {
     void *fresh = allocate(size_new);
@@ -204,7 +205,7 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
     }
     if (old == NULL)
         fresh = allocate(size_new);
-    else if (size_old == MEM_PART || size_new == MEM_PART)
+    else if (size_old == MEM_PART || size_new == MEM_PART || size_new <= CACHED_BYTES)
         fresh = move(old, size_old, size_new);
     else
         fresh = realloc(old, size_new);

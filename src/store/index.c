@@ -171,19 +171,29 @@ static void grow(struct index *x)
 
 /* ---- entries ---- */
 
+/* A bit for each entry with this tag.  All are looked at, since nobody could guess where a search would end. */
+static uint32_t ways_with(const uint64_t *set, uint64_t tag)
+{
+    uint32_t ways = 0;
+
+    for (uint32_t i = 0; i < WAYS; i++)
+        ways |= (uint32_t)((set[i] ^ tag) >> TAG_SHIFT == 0) << i;
+    return ways;
+}
+
 uint64_t *index_find(const struct index *x, uint64_t place, struct bytes key)
 {
     if (x->sets == 0) return NULL;
 
+    const bool is_page = key_place_kind((struct key_place){place}) == PLACE_PAGE;
     const uint64_t hash = mix(place);
-    const uint64_t tag = tag_of(hash);
     for (uint64_t *set = set_of(x, hash); set != NULL; set = further_of(set))
-        for (uint32_t i = 0; i < WAYS; i++) {
-            if ((set[i] ^ tag) >> TAG_SHIFT != 0 || set[i] == 0 ||
-                (set[i] & FURTHER) != 0)
-                continue;
-            const struct node *n = index_node(&set[i]);
-            if (n->place == place && bytes_equal(node_key(n), key)) return &set[i];
+        for (uint32_t ways = ways_with(set, tag_of(hash)); ways != 0; ways &= ways - 1) {
+            uint64_t *entry = &set[__builtin_ctz(ways)];
+            if (*entry == 0 || (*entry & FURTHER) != 0) continue;
+            const struct node *n = index_node(entry);
+            if (UNLIKELY(is_page)) node_expect_page(n);
+            if (n->place == place && bytes_equal(node_key(n), key)) return entry;
         }
     return NULL;
 }
@@ -235,9 +245,10 @@ void index_expect(const struct index *x, uint64_t place)
 /* The further set, if the node is not in this one; it is asked for, too. */
 static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
 {
-    for (uint32_t i = 0; i < WAYS; i++) {
-        if ((set[i] ^ tag) >> TAG_SHIFT != 0) continue;
-        node_expect(pointer_of(set[i])); /* perhaps of another key */
+    const uint32_t ways = ways_with(set, tag);
+
+    if (ways != 0) {
+        node_expect(pointer_of(set[__builtin_ctz(ways)])); /* perhaps of another key */
         return NULL;
     }
     const uint64_t *further = further_of(set);

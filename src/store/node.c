@@ -80,6 +80,13 @@ static size_t size_class(size_t size, enum item_type type)
     return (size + STEP - 1) / STEP * STEP;
 }
 
+bool node_is_of_tree(const struct node *n)
+{
+    const enum item_type type = (enum item_type)n->data[record_at(n)];
+
+    return type == ITEM_PAGE || item_has_fields(type);
+}
+
 size_t node_size(const struct node *n)
 {
     return size_class(size_of(n->key_len, n->meta_len, n->value_len, n->in_block),

@@ -94,6 +94,14 @@ static inline void node_expect(const void *n)
     __builtin_prefetch((const uint8_t *)n + 2 * CACHE_LINE);
     __builtin_prefetch((const uint8_t *)n + 3 * CACHE_LINE);
 }
+/* Likewise of a page, whose search would wait for one line after the other. */
+static inline void node_expect_page(const void *n)
+{
+    enum { CACHE_LINE = 64, USUAL_BYTES = 1024 };
+
+    for (size_t at = 0; at <= USUAL_BYTES; at += CACHE_LINE)
+        __builtin_prefetch((const uint8_t *)n + at);
+}
 struct bytes node_key(const struct node *n);
 struct bytes node_record(const struct node *n); /* as the engine holds it */
 struct bytes node_meta(const struct node *n);
@@ -101,6 +109,7 @@ struct bytes node_value(const struct node *n);
 int64_t node_due_ms(const struct node *n); /* as record_due_ms() */
 struct log_index node_change(const struct node *n);
 void node_item(const struct node *n, struct item *out);
+bool node_is_of_tree(const struct node *n); /* a collection's record, or a page */
 static inline bool node_is_system(const struct node *n)
 {
     return key_place_is_system((struct key_place){n->place});

@@ -5,6 +5,8 @@
 #include "data/collection.h"
 #include "store/store_state.h"
 
+enum { RECORD_GROWTH_BYTES = 64 }; /* by one change, as a rule */
+
 struct shelf {
     struct store *s;
     struct log_index index;
@@ -12,35 +14,53 @@ struct shelf {
     const struct effect *e; /* whose value may lie in a block */
 };
 
-static struct bytes page_find(struct store *s, const uint8_t key[PAGE_KEY_BYTES])
+static uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number)
 {
-    const struct bytes at = {key, PAGE_KEY_BYTES};
-    struct item item;
+    struct at_hand *h = &s->at_hand;
+    uint8_t key[PAGE_KEY_BYTES];
 
-    check(
-        find_at(s, page_place_of(at).v, at, &item)); /* a record or a page tells of it */
-    return item.value;
+    if (h->first == 0 || h->id.entry != id.entry || h->id.nth != id.nth) {
+        page_key(key, id, 0);
+        h->id = id;
+        h->first = page_place_of((struct bytes){key, sizeof key}).v;
+    }
+    return h->first | (number & ((UINT64_C(1) << PAGE_NUMBER_BITS) - 1));
+}
+
+/* Each command looks for several, so their keys are not even made. */
+static const struct node *page_at_hand(struct store *s, struct tree_id id,
+                                       uint64_t number)
+{
+    const struct node *n = hand_at(&s->at_hand, place_of_page(s, id, number));
+
+    return n != NULL && page_key_is(node_key(n).at, id, number) ? n : NULL;
 }
 
 struct bytes store_page(struct store *s, struct tree_id id, uint64_t number)
 {
+    const struct node *n = page_at_hand(s, id, number);
     uint8_t key[PAGE_KEY_BYTES];
+    struct item item;
 
+    if (n != NULL) return node_value(n);
     page_key(key, id, number);
-    return page_find(s, key);
+    const bool found = find_at(s, place_of_page(s, id, number),
+                               (struct bytes){key, sizeof key}, &item);
+    check(found); /* a record or a page tells of it */
+    return item.value;
 }
 
 void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct buf *out)
 {
+    const struct bytes value = store_page(s, id, number);
     uint8_t key[PAGE_KEY_BYTES];
 
     page_key(key, id, number);
-    const struct bytes value = page_find(s, key);
     if (value.at != NULL || value.len == 0)
         buf_put(out, value.at, value.len);
     else
-        read_at(s, page_place_of((struct bytes){key, sizeof key}).v,
-                (struct bytes){key, sizeof key}, 0, value.len, out);
+        read_at(s, place_of_page(s, id, number), (struct bytes){key, sizeof key}, 0,
+                value.len, out);
 }
 
 /* ---- staging ---- */
@@ -52,28 +72,42 @@ static struct bytes shelf_find(void *ctx, uint64_t number)
     return store_page(shelf->s, shelf->id, number);
 }
 
-static void shelf_stage(const struct shelf *shelf, uint64_t number, enum item_type type,
-                        struct bytes content)
+static struct node *shelf_stage(const struct shelf *shelf, uint64_t number,
+                                enum item_type type, struct bytes content)
 {
     const struct effect *e = shelf->e;
     uint8_t key[PAGE_KEY_BYTES];
 
     page_key(key, shelf->id, number);
     const struct bytes at = {key, sizeof key};
-    stage_node(shelf->s, &(struct node_content){
-                             .what = type != ITEM_NONE ? NODE_RECORD : NODE_GONE,
-                             .place = page_place_of(at).v,
-                             .key = at,
-                             .value = content,
-                             .block = content.at == e->value.at ? e->block : NULL,
-                             .type = type,
-                             .change = shelf->index,
-                         });
+    return stage_node(shelf->s, &(struct node_content){
+                                    .what = type != ITEM_NONE ? NODE_RECORD : NODE_GONE,
+                                    .place = place_of_page(shelf->s, shelf->id, number),
+                                    .key = at,
+                                    .value = content,
+                                    .block = content.at == e->value.at ? e->block : NULL,
+                                    .type = type,
+                                    .change = shelf->index,
+                                });
 }
 
 static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apart)
 {
     shelf_stage(ctx, number, apart ? ITEM_APART : ITEM_PAGE, content);
+}
+
+static void shelf_patch(void *ctx, uint64_t number, struct bytes page, size_t at,
+                        struct bytes with)
+{
+    const struct shelf *shelf = ctx;
+    const struct node *n = page_at_hand(shelf->s, shelf->id, number);
+
+    if (n == NULL || !hand_is_staged(&shelf->s->at_hand, n->place) ||
+        node_change(n).v != shelf->index.v)
+        n = shelf_stage(shelf, number, ITEM_PAGE, page);
+    const struct bytes own = node_value(n);
+    check(!n->in_block && at + with.len <= own.len);
+    if (with.len > 0) memmove((uint8_t *)(uintptr_t)own.at + at, with.at, with.len);
 }
 
 static void shelf_drop(void *ctx, uint64_t number)
@@ -92,7 +126,8 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
 {
     const uint64_t place = key_place_of(e->key).v;
     struct shelf shelf = {.s = s, .index = index, .e = e};
-    const struct tree_pages pages = {shelf_find, shelf_put, shelf_drop, &shelf};
+    const struct tree_pages pages = {shelf_find, shelf_put, shelf_drop, &shelf,
+                                     shelf_patch};
     struct collection c;
     struct item item = {0};
 
@@ -106,6 +141,7 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
     collection_apply(&c, type, e);
 
     struct buf value = buf_new(s->config.mem);
+    buf_reserve(&value, item.value.len + RECORD_GROWTH_BYTES);
     collection_encode(&c, &value);
     collection_close(&c);
     stage_node(s, &(struct node_content){

@@ -105,6 +105,25 @@ static void places_turn(struct store *s)
     p->from = s->staged;
 }
 
+/* ---- versions at hand ---- */
+
+static struct node *hand_find(const struct at_hand *h, uint64_t place, struct bytes key)
+{
+    struct node *n = hand_at(h, place);
+
+    return n != NULL && bytes_equal(node_key(n), key) ? n : NULL;
+}
+
+static void hand_put(struct at_hand *h, struct node *n, bool staged)
+{
+    const uint32_t at = hand_of(n->place);
+    const uint64_t bit = UINT64_C(1) << at;
+
+    h->known = node_is_of_tree(n) ? h->known | bit : h->known & ~bit;
+    h->staged = staged ? h->staged | bit : h->staged & ~bit;
+    h->node[at] = n;
+}
+
 /* ---- life ---- */
 
 /* Nobody is refused for it. */
@@ -287,12 +306,25 @@ void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
     }
 }
 
+static struct node *newest_find(struct store *s, uint64_t place, struct bytes key,
+                                bool *hidden)
+{
+    struct node *n = hand_find(&s->at_hand, place, key);
+
+    *hidden = true;
+    if (n != NULL) return n;
+    n = staged_find(s, place, key, hidden);
+    const bool staged = *hidden;
+    if (!staged) n = committed_find(s, place, key, hidden);
+    if (n != NULL && node_is_of_tree(n)) hand_put(&s->at_hand, n, staged);
+    return n;
+}
+
 bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out)
 {
     bool hidden;
-    struct node *n = staged_find(s, place, key, &hidden);
+    struct node *n = newest_find(s, place, key, &hidden);
 
-    if (!hidden) n = committed_find(s, place, key, &hidden);
     if (hidden) {
         if (n == NULL || n->what != NODE_RECORD) return false;
         if (!n->found) n->found = true;
@@ -439,6 +471,7 @@ static void table_wipe(struct store *s)
 static void take_down(struct store *s, const struct node *n)
 {
     s->committed++;
+    s->at_hand.known = 0;
     counts_add(&s->count, n);
     if (n->what == NODE_WIPE) {
         table_wipe(s);
@@ -480,6 +513,7 @@ static void overlay_wipe(struct store *s)
     chains_take_system(s->overlay, old);
     omap_free(old);
     s->wipes++;
+    s->at_hand.known = 0;
     s->draft.whole = false;
 }
 
@@ -500,6 +534,7 @@ static void enqueue(struct store *s, struct node *n)
         overlay_wipe(s);
         return;
     }
+    hand_put(&s->at_hand, n, true);
     places_begin(s);
     places_note(s, n->place);
     struct node *hidden = chain_put(omap_slot(s->overlay, n->place), n);
@@ -529,28 +564,37 @@ static void stage(struct store *s, struct log_index index, struct node *n)
     enqueue(s, n);
 }
 
-/* An entry that puts a million elements changes each page many times, and takes room for it once or twice. */
-static struct node *own_version(const struct store *s, const struct node_content *of)
+static struct node *staged_by(const struct store *s, struct log_index index,
+                              uint64_t place, struct bytes key)
 {
     bool hidden;
 
+    if (s->last_staged == NULL || node_change(s->last_staged).v != index.v) return NULL;
+    struct node *n = hand_find(&s->at_hand, place, key);
+    if (n == NULL)
+        n = staged_find(s, place, key, &hidden);
+    else if (!hand_is_staged(&s->at_hand, place))
+        return NULL;
+    return n != NULL && n->what == NODE_RECORD && node_change(n).v == index.v ? n : NULL;
+}
+
+/* An entry that puts a million elements changes each page many times, and takes room for it once or twice. */
+static struct node *own_version(const struct store *s, const struct node_content *of)
+{
     if (of->type != ITEM_PAGE && !item_has_fields(of->type) && !meta_is_bundle(of->meta))
         return NULL;
     if (of->more != 0 || of->block != NULL) return NULL;
-    if (s->last_staged == NULL || node_change(s->last_staged).v != of->change.v)
-        return NULL;
-    struct node *n = staged_find(s, of->place, of->key, &hidden);
-    return n != NULL && n->what == NODE_RECORD && node_change(n).v == of->change.v ? n
-                                                                                   : NULL;
+    return staged_by(s, of->change, of->place, of->key);
 }
 
-void stage_node(struct store *s, const struct node_content *of)
+struct node *stage_node(struct store *s, const struct node_content *of)
 {
     struct node *old = own_version(s, of);
     struct node *n = old != NULL ? node_stage_over(&s->staging, s->staged + 1, of, old)
                                  : node_stage(&s->staging, s->staged + 1, of);
 
     if (n != old) stage(s, of->change, n);
+    return n;
 }
 
 static bool is_of_elements(const struct effect *e)
@@ -709,6 +753,7 @@ void store_unstage(struct store *s, struct log_index from)
 
     const bool known = s->draft.whole && node_change(s->last_staged).v == from.v;
     const struct node *first = known ? draft_undo(s) : restage(s, from);
+    s->at_hand.known = 0;
     arena_rollback(&s->staging, node_links(first), s->staged);
     if (!known || s->draft.aside) {
         due_unpark(s);

@@ -113,6 +113,16 @@ struct draft {
     bool aside; /* deadlines were set aside since */
 };
 
+/* The newest versions of some collections and pages that were found or staged lately, by their places: a command
+ * looks for the same few again and again.  Forgotten whenever a node moves or goes. */
+enum { AT_HAND_BITS = 6 };
+struct at_hand {
+    struct node *node[1 << AT_HAND_BITS];
+    uint64_t known, staged; /* a bit for each */
+    struct tree_id id;      /* of the last page that was named, ... */
+    uint64_t first;         /* ... and the place of its number 0; 0: none was */
+};
+
 struct store {
     struct store_config config;
     struct kv_reader *reader;
@@ -142,6 +152,7 @@ struct store {
     uint64_t unused; /* bytes of it that nothing to come needs; counted in config.kept */
 
     struct index index;
+    struct at_hand at_hand;
     struct last_found { /* as they were: they may be gone */
         uint64_t place;
         const void *entry, *node;
@@ -182,10 +193,28 @@ struct store {
 
 /* ---- between the files of this folder ---- */
 
+static inline uint32_t hand_of(uint64_t place)
+{
+    return (uint32_t)(place * UINT64_C(0x9E3779B97F4A7C15) >> (64 - AT_HAND_BITS));
+}
+
+/* Perhaps of another key with this place. */
+static inline struct node *hand_at(const struct at_hand *h, uint64_t place)
+{
+    const uint32_t at = hand_of(place);
+
+    return (h->known >> at & 1) != 0 && h->node[at]->place == place ? h->node[at] : NULL;
+}
+
+static inline bool hand_is_staged(const struct at_hand *h, uint64_t place)
+{
+    return (h->staged >> hand_of(place) & 1) != 0;
+}
+
 bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out);
 void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
              uint64_t len, struct buf *out); /* as store_read() */
-void stage_node(struct store *s, const struct node_content *of);
+struct node *stage_node(struct store *s, const struct node_content *of);
 
 /* ---- collections: pages.c ---- */
 struct tree_id elements_new_id(struct store *s, struct log_index index);

@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "tree/page.h"
 
+enum {
+    ENDS_TRIED_MIN = 16, /* entries of a page */
+    ENTRY_USUAL_BYTES = 48,
+};
+
 static size_t end_bytes(size_t page_size)
 {
     return page_size > UINT16_MAX ? sizeof(uint32_t) : sizeof(uint16_t);
@@ -15,15 +20,25 @@ bool page_open(struct bytes in, struct page *out)
 {
     struct cursor c = cursor_of(in);
     uint8_t level;
-    struct bytes prefix;
+    uint64_t len;
 
-    if (in.len > UINT32_MAX || !get_u8(&c, &level) || !get_blob(&c, &prefix))
+    if (in.len > UINT32_MAX || !get_u8(&c, &level) || !get_varint(&c, &len) ||
+        len > cursor_left(&c))
         return false;
+    const struct bytes prefix = {c.at, (size_t)len};
+    c.at += len;
     const uint32_t n = load_u16le(in.at + in.len - sizeof(uint16_t));
     const size_t tail = n * end_bytes(in.len) + sizeof(uint16_t);
     if (tail > cursor_left(&c)) return false;
     *out = (struct page){level, n, (uint32_t)in.len, prefix, c.at, in.at + in.len - tail};
     return true;
+}
+
+struct bytes page_bytes(const struct page *p)
+{
+    const uint8_t *end = p->ends + p->n * end_bytes(p->size) + sizeof(uint16_t);
+
+    return (struct bytes){end - p->size, p->size};
 }
 
 static inline uint32_t end_of(const struct page *p, size_t at)
@@ -145,22 +160,60 @@ static inline int compare(struct bytes a, struct bytes b)
     return (len < a.len ? a.at[len] : -1) - (len < b.len ? b.at[len] : -1);
 }
 
-/* The number of entries before the key; `too`: with the one that has it. */
+struct sought {
+    struct bytes rest; /* of the key, behind the page's prefix */
+    uint64_t head;     /* its first eight bytes, filled up with zeros */
+    bool too;          /* an equal key counts as one before it */
+};
+
+static inline uint64_t head_at(const uint8_t *at, size_t len)
+{
+    static const uint64_t kept[] = {0,
+                                    ~(~0ULL >> 8),
+                                    ~(~0ULL >> 16),
+                                    ~(~0ULL >> 24),
+                                    ~(~0ULL >> 32),
+                                    ~(~0ULL >> 40),
+                                    ~(~0ULL >> 48),
+                                    ~(~0ULL >> 56),
+                                    ~0ULL};
+
+    return load_u64be(at) & kept[len < sizeof(uint64_t) ? len : sizeof(uint64_t)];
+}
+
+/* Eight bytes decide as a rule, and no branch has to be guessed for them.  They can be read behind any suffix of a
+ * page with three entries, whose ends take as many. */
+static inline bool is_before(const struct page *p, uint32_t place, const struct sought *s)
+{
+    const uint8_t *at = p->body + start_of(p, place);
+    const size_t len = (size_t)number_at(&at) / 2;
+    const uint64_t head = LIKELY(p->n >= 3) ? head_at(at, len) : s->head;
+
+    if (UNLIKELY(head == s->head))
+        return compare((struct bytes){at, len}, s->rest) < (int)s->too;
+    return head < s->head;
+}
+
+/* The number of entries before the key; `too`: with the one that has it.  The ends are tried first: queues ask for
+ * nothing else. */
 static inline uint32_t search(const struct page *p, struct bytes key, bool too)
 {
-    uint32_t low = 0, high = p->n;
+    uint32_t low = 0, n = p->n;
 
     if (shared(p->prefix, key) < p->prefix.len)
         return compare(key, p->prefix) < 0 ? 0 : p->n;
-    const struct bytes rest = behind(key, p->prefix.len);
-    while (low < high) {
-        const uint32_t at = (low + high) / 2;
-        if (compare(entry_at(p, at).suffix, rest) < (int)too)
-            low = at + 1;
-        else
-            high = at;
-    }
-    return low;
+    struct sought s = {.rest = behind(key, p->prefix.len), .too = too};
+    if (s.rest.len >= sizeof s.head)
+        s.head = load_u64be(s.rest.at);
+    else
+        for (size_t i = 0; i < s.rest.len; i++)
+            s.head |= (uint64_t)s.rest.at[i] << (56 - 8 * i);
+    if (n > ENDS_TRIED_MIN && is_before(p, n - 2, &s))
+        return n - !is_before(p, n - 1, &s);
+    if (n > ENDS_TRIED_MIN && !is_before(p, 1, &s)) return is_before(p, 0, &s);
+    for (; n > 1; n -= n / 2)
+        low += is_before(p, low + n / 2, &s) * (n / 2);
+    return low + (n == 1 && is_before(p, low, &s));
 }
 
 uint32_t page_seek(const struct page *p, struct bytes key)
@@ -209,6 +262,11 @@ struct bytes page_below_value(const struct page *p, struct below below,
     return (struct bytes){room, len + count_bytes(p)};
 }
 
+struct bytes page_count_at(const struct page *p, uint32_t at)
+{
+    return (struct bytes){p->body + end_of(p, at) - count_bytes(p), count_bytes(p)};
+}
+
 uint64_t page_count(const struct page *p, uint32_t upto)
 {
     uint64_t count = 0;
@@ -255,7 +313,7 @@ static void begin(struct writer *w, struct buf *out, const struct page *like,
     w->prefix_len = prefix.len + more.len;
     w->n = 0;
     out->len = 0;
-    buf_reserve(out, like->size);
+    buf_reserve(out, like->size + ENTRY_USUAL_BYTES);
     buf_put_u8(out, like->level);
     buf_put_varint(out, w->prefix_len);
     buf_put(out, prefix.at, prefix.len);
@@ -342,8 +400,7 @@ void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
 
     if (end == e.end && value.len == e.value.len &&
         apart == e.apart) { /* nothing moves */
-        const uint8_t *page = p->ends + p->n * end_bytes(p->size) + sizeof(uint16_t) -
-                              p->size;
+        const uint8_t *page = page_bytes(p).at;
         out->len = 0;
         buf_put(out, page, p->size);
         if (value.len > 0) memcpy(out->at + (e.value.at - page), value.at, value.len);

@@ -9,7 +9,7 @@
  *   there comes before its own, but for the first entry, under which all lies that is before the second.  Its
  *   value is varint number of the page, and the elements in it and below: u16 on level 1, else u64.
  *
- * A page is never changed: the functions that edit write another one.  Places in it count entries, from 0.
+ * The functions that edit write another page.  Places in it count entries, from 0.
  *
  * Errors   page_open() refuses what is none, and so for all entries does page_is_sound(); the others rest on that
  * Owner    what is found is borrowed from the page
@@ -35,6 +35,7 @@ struct entry {
 
 MUST_USE bool page_open(struct bytes in, struct page *out);
 MUST_USE bool page_is_sound(struct bytes in);
+struct bytes page_bytes(const struct page *p); /* that it was opened from */
 
 /* False: the place is the page's end; its beginning. */
 bool page_entry(const struct page *p, uint32_t at, struct entry *out);
@@ -54,6 +55,7 @@ enum { BELOW_BYTES_MAX = 10 + 8 };
 struct below page_below(const struct page *p, uint32_t at);
 struct bytes page_below_value(const struct page *p, struct below below,
                               uint8_t room[BELOW_BYTES_MAX]);
+struct bytes page_count_at(const struct page *p, uint32_t at); /* where that count lies */
 uint32_t page_find_below(const struct page *p, struct bytes key);
 /* The entry under which a rank lies, of `count` in all; *rank becomes the one in there. */
 uint32_t page_find_rank(const struct page *p, uint64_t count, uint64_t *rank);

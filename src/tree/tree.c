@@ -113,16 +113,9 @@ static struct element element_of(const struct tree *t, const struct entry *e)
 
 /* ---- finding ---- */
 
-/* A search would wait for one line of a leaf after the other: so all are asked for at once. */
 static struct page page_under(const struct tree *t, const struct tree_step *s)
 {
-    enum { CACHE_LINE = 64 };
-    const struct bytes content = t->pages->find(t->pages->ctx,
-                                                page_below(&s->page, s->below).number);
-
-    for (size_t at = 0; s->page.level == 1 && at < content.len; at += CACHE_LINE)
-        __builtin_prefetch(content.at + at);
-    return open_page(content);
+    return page_at(t, page_below(&s->page, s->below).number);
 }
 
 static void descend(struct tree_walk *w, const struct tree *t, struct bytes key)
@@ -213,6 +206,11 @@ static uint32_t entries_least(const struct page *p)
     return p->level == 0 ? 1 : 2;
 }
 
+static size_t page_max(const struct page *p)
+{
+    return p->n >= TREE_FINE_ENTRIES ? TREE_FINE_MAX : TREE_PAGE_MAX;
+}
+
 /* Into halves; but one that grows at an end leaves behind full pages. */
 static uint32_t middle(const struct page *p, uint32_t changed)
 {
@@ -275,7 +273,7 @@ static void split(struct change *c, uint64_t number, const struct page *up,
 /* With a page beside it, if both have little; then c->page is what stands above. */
 static bool join(struct change *c, uint64_t number, const struct page *up, uint32_t below)
 {
-    enum { JOINED_MAX = TREE_PAGE_MAX / 4 * 3 };
+    enum { JOINED_MAX = TREE_FINE_MAX / 4 * 3 };
 
     if (up->n < 2) return false;
     const bool behind = below + 1 < up->n;
@@ -294,7 +292,7 @@ static bool join(struct change *c, uint64_t number, const struct page *up, uint3
     c->next.len = 0;
     page_put_key(naming, &e, &c->next);
     page_join(&c->part, behind ? &ours : &theirs, second, buf_bytes(&c->next));
-    if (c->part.len > TREE_PAGE_MAX) return false; /* they share too little */
+    if (c->part.len > TREE_FINE_MAX) return false; /* they share too little */
     put_page(c, number, &c->part);
     c->t->pages->drop(c->t->pages->ctx, other.number);
     set_below(c, up, left, left + 2, (struct below){number, count});
@@ -330,7 +328,7 @@ static void write_root(struct change *c)
     t->root = buf_bytes(&t->own);
 }
 
-/* Whether the page above has to change, too; `page` is what it becomes then. */
+/* Whether the page above gets other entries; `page` is what it becomes then. */
 static bool write_page(struct change *c, const struct page *up, uint32_t below)
 {
     const struct below old = page_below(up, below);
@@ -342,19 +340,52 @@ static bool write_page(struct change *c, const struct page *up, uint32_t below)
         turn(c);
         return true;
     }
-    if (is_too_long(&now, TREE_PAGE_MAX)) {
+    if (c->more >= 0 && is_too_long(&now, page_max(&now))) {
         split(c, old.number, up, below);
         return true;
     }
-    if (c->more < 0 && now.size < TREE_PAGE_MAX / 4 && join(c, old.number, up, below))
+    if (c->more < 0 && now.size < TREE_FINE_MAX / 4 && join(c, old.number, up, below))
         return true;
     put_page(c, old.number, &c->page);
-    if (c->more == 0) return false;
-    set_below(c, up, below, below + 1,
-              (struct below){old.number, old.count + (uint64_t)c->more});
-    turn(c);
-    c->at = below;
-    return true;
+    return false;
+}
+
+/* Some bytes of the page at this depth become as many others. */
+static void patch(struct change *c, uint32_t depth, struct bytes old, const uint8_t *with)
+{
+    struct tree *t = c->t;
+    const struct bytes page = page_bytes(&c->path.step[depth].page);
+    const size_t at = (size_t)(old.at - page.at);
+    const struct tree_step *above = depth > 0 ? &c->path.step[depth - 1] : NULL;
+    const uint64_t number = above != NULL ? page_below(&above->page, above->below).number
+                                          : 0;
+    struct buf *copy = above != NULL ? &c->part : &t->own;
+
+    if (above != NULL && t->pages->patch != NULL) {
+        t->pages->patch(t->pages->ctx, number, page, at, (struct bytes){with, old.len});
+        return;
+    }
+    if (copy->at != page.at) {
+        copy->len = 0;
+        buf_put(copy, page.at, page.len);
+    }
+    if (old.len > 0) memmove(copy->at + at, with, old.len);
+    if (above != NULL)
+        put_page(c, number, copy);
+    else
+        t->root = buf_bytes(copy);
+}
+
+/* The pages above this depth count what has come or gone. */
+static void count_above(struct change *c, uint32_t depth)
+{
+    uint8_t count[sizeof(uint64_t)];
+
+    while (c->more != 0 && depth-- > 0) {
+        const struct tree_step *s = &c->path.step[depth];
+        store_u64le(count, page_below(&s->page, s->below).count + (uint64_t)c->more);
+        patch(c, depth, page_count_at(&s->page, s->below), count);
+    }
 }
 
 static void change_begin(struct change *c, struct tree *t, struct bytes key)
@@ -373,13 +404,17 @@ static void change_free(struct change *c)
 
 static void change_end(struct change *c)
 {
-    bool up = true;
+    const struct tree_step *step = c->path.step;
+    uint32_t d = c->path.depth;
 
-    for (uint32_t d = c->path.depth; up && d > 0; d--) {
-        const struct tree_step *above = &c->path.step[d - 1];
-        up = write_page(c, &above->page, above->below);
+    while (d > 0 && write_page(c, &step[d - 1].page, step[d - 1].below))
+        d--;
+    if (d > 0) count_above(c, d);
+    if (d > 0 && step->page.n == 1) { /* what is below may have room in the root by now */
+        c->page.len = 0;
+        buf_put(&c->page, c->t->root.at, c->t->root.len);
     }
-    if (up) write_root(c);
+    if (d == 0 || step->page.n == 1) write_root(c);
     c->t->count += (uint64_t)c->more;
     change_free(c);
 }
@@ -394,6 +429,11 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value)
     struct entry e;
     const bool found = entry_of(leaf, key, &c.at, &e);
 
+    if (found && !apart && !e.apart && value.len == e.value.len) {
+        patch(&c, c.path.depth, e.value, value.at);
+        change_free(&c);
+        return true;
+    }
     if (found) drop_apart(t, &e);
     if (apart) value = put_apart(t, value, room);
     if (found)

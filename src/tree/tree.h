@@ -24,7 +24,10 @@
 #include "tree/page.h"
 
 enum {
-    TREE_PAGE_MAX = 1900,  /* bytes; a page with just one element may be larger */
+    TREE_PAGE_MAX = 1900, /* bytes; a page with just one element may be larger */
+    TREE_FINE_MAX =
+        960, /* of one below the root with TREE_FINE_ENTRIES or more: each change copies it */
+    TREE_FINE_ENTRIES = 16,
     TREE_ROOT_MAX = 640,   /* of one that has pages: it is written with each change */
     TREE_APART_MIN = 1024, /* of a value */
     TREE_WORK = 64,        /* bytes that take as long to copy */
@@ -38,6 +41,10 @@ struct tree_pages {
     void (*put)(void *ctx, uint64_t number, struct bytes content, bool apart);
     void (*drop)(void *ctx, uint64_t number);
     void *ctx;
+    /* As put() of `page`, which find() has given, with other bytes from `at` on.  An owner that may change the page
+     * where it lies need not copy it.  NULL: put() is called. */
+    void (*patch)(void *ctx, uint64_t number, struct bytes page, size_t at,
+                  struct bytes with);
 };
 
 struct tree {

@@ -277,7 +277,7 @@ static void apply_element(struct naive *n, const struct effect *e)
 {
     struct naive_entry *entry = entry_find(n, e->key);
     struct shelf shelf = {.n = n};
-    const struct tree_pages pages = {shelf_find, shelf_put, shelf_drop, &shelf};
+    const struct tree_pages pages = {shelf_find, shelf_put, shelf_drop, &shelf, NULL};
     struct buf value = buf_new(&n->mem);
     struct collection c;
 

@@ -56,6 +56,17 @@ static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apa
     s->written += content.len;
 }
 
+static void shelf_patch(void *ctx, uint64_t number, struct bytes page, size_t at,
+                        struct bytes with)
+{
+    const struct bytes own = shelf_find(ctx, number);
+
+    assert_ptr_equal(own.at, page.at);
+    assert_true(own.len == page.len && at + with.len <= own.len);
+    if (with.len > 0)
+        memcpy(((struct shelf *)ctx)->page[number].at + at, with.at, with.len);
+}
+
 static void shelf_forget(struct shelf *s)
 {
     while (s->n_old > 0)
@@ -140,7 +151,8 @@ static struct pack *pack_new(uint64_t seed)
     p->shelf = calloc(1, sizeof *p->shelf);
     p->shelf->mem = &p->mem;
     p->model = calloc(1, sizeof *p->model);
-    p->pages = (struct tree_pages){shelf_find, shelf_put, shelf_drop, p->shelf};
+    p->pages = (struct tree_pages){shelf_find, shelf_put, shelf_drop, p->shelf,
+                                   seed % 2 == 0 ? shelf_patch : NULL};
     p->stored = buf_new(&p->mem);
     p->prng = prng_seed(seed);
     return p;
@@ -348,10 +360,10 @@ static void test_a_queue_fills_its_pages(void **state)
         store_u64be(pair.key, (UINT64_C(1) << 63) + i);
         put(p, &pair);
     }
-    assert_true(p->shelf->pages < 10000 * 21 / TREE_PAGE_MAX * 11 / 10 + 5);
+    assert_true(p->shelf->pages < 10000 * 21 / TREE_FINE_MAX * 11 / 10 + 5);
     cut(p, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, 9900);
     assert_same(p);
-    assert_true(p->shelf->pages <= 2);
+    assert_true(p->shelf->pages <= 100 * 21 / TREE_FINE_MAX + 2);
     pack_free(p);
 }
 

@@ -11,7 +11,9 @@
 
 enum { SHORT_BYTES = 16 << 10 }; /* some microseconds to copy */
 #define SLOW_NS (1 * MS_NS)
-#define SLOW_REST_NS (1 * SEC_NS)
+enum {
+    SLOW_REST_TIMES = 100
+}; /* so slow writes take a hundredth of the caller's time at most */
 
 struct ops {
     struct wal_op *at;
@@ -196,7 +198,7 @@ void wal_thread_perform(struct wal_thread *t)
         const struct wal_thread_done done = perform(t, &t->pushed.at[i]);
 
         if (done.took_ns > SLOW_NS)
-            t->slow_until_ns = clock_monotonic_ns() + SLOW_REST_NS;
+            t->slow_until_ns = clock_monotonic_ns() + SLOW_REST_TIMES * done.took_ns;
         check(pthread_mutex_lock(&t->lock) == 0);
         dones_put(&t->done, &done, 1);
         check(pthread_mutex_unlock(&t->lock) == 0);

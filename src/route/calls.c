@@ -153,14 +153,15 @@ static bool is_rejected(const struct asker *c, const struct command *command,
 
 /* ---- a command of a client ---- */
 
-/* Two looks at the clock cost as much as a few keys do; with a threshold below WORK_MS
+/* Two looks at the clock cost as much as a few keys or elements do; with a threshold below WORK_MS
  * every call is timed. */
 static bool is_timed(const struct server *s, const struct command *command,
                      uint32_t n_args)
 {
     enum { FEW_ARGS = 32 };
-    return (call_may_take_long[command->id] &&
-            (command->last_key >= 0 || n_args > FEW_ARGS)) ||
+    const bool goes_by_args = command->last_key < 0 || (command->flags & CF_FAST) != 0;
+
+    return (call_may_take_long[command->id] && (!goes_by_args || n_args > FEW_ARGS)) ||
            s->config.limits.slow_ns < WORK_MS * MS_NS;
 }
 

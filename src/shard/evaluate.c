@@ -602,12 +602,20 @@ static bool reaches_keys(const struct shard_request *q)
 /* It changes little, and is never taken back. */
 static bool is_plain(const struct shard_request *q)
 {
-    const uint32_t told = CF_FAST | CF_BLOCKING | CF_LOCK | CF_FANOUT;
-
     if (q->exec || q->n_commands != 1) return false;
     const struct command *c = q->commands[0];
-    return (c->flags & told) == CF_FAST || c->id == COMMAND_SET ||
-           c->id == COMMAND_SETEX || c->id == COMMAND_PSETEX;
+    switch ((int)c->id) {
+    case COMMAND_SET:
+    case COMMAND_SETEX:
+    case COMMAND_PSETEX:
+    case COMMAND_LMOVE:
+    case COMMAND_RPOPLPUSH:
+    case COMMAND_BLPOP:
+    case COMMAND_BRPOP:
+    case COMMAND_BLMOVE:
+    case COMMAND_BRPOPLPUSH: return true;
+    default: return (c->flags & (CF_FAST | CF_LOCK | CF_FANOUT)) == CF_FAST;
+    }
 }
 
 /* The plain requests of a turn share one entry: it is one record in the log and in messages, and stages each page
@@ -823,7 +831,7 @@ enum shard_refusal shard_may_run(struct shard *s, const struct shard_request *q)
 
 const struct view *shard_view(struct shard *s, struct wall now)
 {
-    evaluation_begin(s, now);
+    if (!s->open || s->site != NULL) evaluation_begin(s, now);
     return &s->view;
 }
 

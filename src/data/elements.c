@@ -44,6 +44,8 @@ static enum outcome too_long(const struct command_call *call, struct bytes key,
 
     if ((call->command->flags & CF_WRITE) && key.len * call->n_args > VALUE_MAX)
         return OUTCOME_KEY_REPEATED;
+    if ((call->command->flags & CF_WRITE) && call->n_args > 2 + 2 * ELEMENTS_WRITE_MAX)
+        return OUTCOME_NAMES_MANY;
     if ((call->command->flags & writes) != writes || type == ITEM_STREAM)
         return OUTCOME_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {

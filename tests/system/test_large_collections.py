@@ -99,6 +99,8 @@ def test_a_command_that_would_change_too_many_is_refused_whole(one):
         for command in (("SADD", long_key, *range(10000)),
                         ("ZRANGESTORE", long_key, "{m}z", 0, 9999)):
             assert "512 MB" in str(c(*command))
+        for verb, key in ("SADD", "{m}s"), ("SREM", "{m}s"), ("RPUSH", "{m}l"):
+            assert "262144 arguments" in str(c(verb, key, *range(2 * most + 1)))
         assert c.pipeline(state) == before
         assert c("ZREMRANGEBYRANK", "{m}z", 1, most) == most
 

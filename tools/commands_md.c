@@ -36,6 +36,17 @@ static const struct refusal refusals[] = {
 };
 enum { REFUSALS = sizeof refusals / sizeof *refusals };
 
+struct difference {
+    const char *names, *text;
+};
+
+static const struct difference differences[] = {
+#define DIFFERENCE(names_, text_) {" " names_ " ", text_},
+#include "differences.def"
+#undef DIFFERENCE
+};
+enum { DIFFERENCES = sizeof differences / sizeof *differences };
+
 /* ---- the index ---- */
 
 static_assert(ROWS <= UINT16_MAX, "an id has 16 bits");
@@ -106,6 +117,19 @@ static void upper_print(const char *name)
     }
 }
 
+static void differences_print(const struct row *r)
+{
+    const char *before = ". **Unlike Redis:** ";
+    char word[COMMAND_NAME_MAX * 2 + 4];
+
+    snprintf(word, sizeof word, " %s ", r->name);
+    for (uint32_t i = 0; i < DIFFERENCES; i++) {
+        if (strstr(differences[i].names, word) == NULL) continue;
+        printf("%s%s", before, differences[i].text);
+        before = ". ";
+    }
+}
+
 static void group_print(const char *group, const char *title)
 {
     printf("\n## %s\n\n", title);
@@ -121,6 +145,7 @@ static void group_print(const char *group, const char *title)
         cell_print(r->arguments);
         printf("` | ");
         cell_print(r->summary);
+        differences_print(r);
         printf(" | %s | %s |\n", r->complexity, r->since);
     }
 }
@@ -190,7 +215,7 @@ static int page_write(void)
         "do not edit. -->\n\n"
         "Arguments, replies and error texts are those of Redis 7.2 where Redis has the "
         "command.\n*Since* names the version of Redis that brought it, or that of "
-        "sennit.\n");
+        "sennit.\nKeyspaces of MODE paxos hold strings only.\n");
     for (size_t i = 0; i < sizeof groups / sizeof *groups; i++) {
         group_print(groups[i][0], groups[i][1]);
         if (strcmp(groups[i][0], "transactions") == 0) transactions_print();

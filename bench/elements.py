@@ -23,7 +23,7 @@ LOADS = tuple(
         ("HSET", "HSET hash __key__ __key__"), ("HGET", "HGET hash __key__"),
         ("SADD and SREM", "SADD set __key__; SREM set __key__"), ("ZADD", FILLS["sorted set"]),
         ("ZRANK", "ZRANK board __key__"),
-        ("ZRANGE of 10", "ZRANGE board __number__ +inf BYSCORE LIMIT 0 10"),
+        ("ZRANGE of 10", "ZRANGE board __number__ __ninth__"),
         ("LPUSH and RPOP", "LPUSH list __key__; RPOP list"), ("XADD", FILLS["stream"]),
         ("EVALSHA", f"EVALSHA {hashlib.sha1(LIMITER.encode()).hexdigest()} 1 rate__key__ 600000"))
     for at_once in (1, 16))

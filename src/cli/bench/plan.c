@@ -15,6 +15,7 @@ const char plan_help[] =
     "                           'MULTI; INCR {a}__key__; SET {b}__key__ __data__; "
     "EXEC'\n"
     "                           or 'ZADD board __number__ __key__'\n"
+    "                           or 'ZRANGE board __number__ __ninth__', for ten\n"
     "  --keys N                 how many, named key:000000000000 and so on (1000000)\n"
     "  --keyspace NAME,...      keys begin with NAME:; several are measured in turn\n"
     "  --distribution HOW       uniform, zipf[:THETA] or sequential (uniform; 0.99)\n"

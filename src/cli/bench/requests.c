@@ -217,10 +217,10 @@ static uint8_t *put_value(struct requests *r, uint8_t *out)
 }
 
 /* A number leaves the course of keys as it is. */
-static uint8_t *put_drawn(struct requests *r, uint8_t *out)
+static uint8_t *put_integer(int64_t number, uint8_t *out)
 {
     char text[I64_TEXT_MAX];
-    const size_t len = format_i64(text, (int64_t)prng_below(&r->prng, r->traffic->keys));
+    const size_t len = format_i64(text, number);
 
     out = put_length(out, '$', len);
     return put_line_end(put_bytes(out, (struct bytes){(const uint8_t *)text, len}));
@@ -233,7 +233,11 @@ static uint8_t *put_word(struct requests *r, uint8_t *out, struct bytes word)
                   *at = (const uint8_t *)strstr((const char *)word.at, key_word);
 
     if (bytes_equal(word, data_word)) return put_value(r, out);
-    if (bytes_equal(word, BYTES_OF("__number__"))) return put_drawn(r, out);
+    if (bytes_equal(word, BYTES_OF("__number__"))) {
+        r->drawn = (int64_t)prng_below(&r->prng, r->traffic->keys);
+        return put_integer(r->drawn, out);
+    }
+    if (bytes_equal(word, BYTES_OF("__ninth__"))) return put_integer(r->drawn + 9, out);
     if (at == NULL || at >= end)
         return put_line_end(put_bytes(put_length(out, '$', word.len), word));
 

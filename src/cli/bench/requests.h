@@ -10,7 +10,7 @@
  * In place of the mix there may be commands of the user's own, sent together as one
  * request: "MULTI; SET {a}__key__ __data__; EXEC".  A word with __key__ is a key, for
  * which one is drawn, and lies in the keyspace; the word __data__ is a value, and
- * __number__ any number below that of the keys.
+ * __number__ any number below that of the keys; __ninth__ is the last such one and nine.
  */
 #pragma once
 
@@ -53,6 +53,7 @@ struct requests {
     uint32_t replies; /* to each request */
     struct prng prng;
     struct keys keys;
+    int64_t drawn;  /* __number__ */
     uint8_t *value; /* value_max bytes of text */
     struct {
         uint8_t text[TRAFFIC_PREFIX_MAX + 48]; /* up to the number of the key */

@@ -64,7 +64,7 @@ def write_some(server):
     acked = []
     try:
         with Conn(server.port, timeout=10) as c:
-            for i in range(90):
+            for i in range(150):
                 if c("SET", f"k{i}", bytes(1000000)) != "OK":
                     break
                 acked.append(f"k{i}")

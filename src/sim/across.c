@@ -579,7 +579,18 @@ static bool is_numbered(struct bytes key, const char *prefix, uint32_t *number)
     return true;
 }
 
-static void note_effect(struct across *x, uint64_t index, const struct effect *e)
+static bool is_put_again(struct cursor rest, struct bytes key)
+{
+    struct effect e;
+
+    while (effect_decode(&rest, &e) == EFFECT_OK)
+        if (e.kind == EFFECT_PUT && bytes_equal(e.key, key)) return true;
+    return false;
+}
+
+/* A key that is deleted is written again at once, unless it gives way to a value that has ended: may_end_moved(). */
+static void note_effect(struct across *x, uint64_t index, const struct effect *e,
+                        struct cursor rest)
 {
     const bool ends = (e->flags & EFFECT_EXPIRED) != 0;
     uint32_t number;
@@ -587,7 +598,8 @@ static void note_effect(struct across *x, uint64_t index, const struct effect *e
 
     if (is_numbered(e->key, "own:k", &number)) {
         if (e->kind == EFFECT_PUT) note_version(x, number, index, e->value);
-        if (e->kind == EFFECT_CLEAR && ends) note_end(x, number, index);
+        if (e->kind == EFFECT_CLEAR && (ends || !is_put_again(rest, e->key)))
+            note_end(x, number, index);
     } else if (is_numbered(e->key, "own:s", &number)) {
         x->deeds[number].besides += e->kind == EFFECT_CLEAR && !ends;
     } else if (is_numbered(e->key, "stray:k", &number) && e->kind == EFFECT_PUT) {
@@ -606,7 +618,7 @@ void across_committed(struct world *w, struct group_id group, uint64_t index,
     struct cursor in = entry_effects(e->payload, NULL);
     while (effect_decode(&in, &effect) == EFFECT_OK)
         if ((effect.flags & EFFECT_SYSTEM) == 0)
-            note_effect(w->across, index, &effect);
+            note_effect(w->across, index, &effect, in);
         else if (effect.key.at[0] == SYSTEM_TXN)
             note_part(w, &effect);
 }

@@ -51,8 +51,7 @@ struct write {
     int64_t deadline_ms; /* PUT, DEADLINE: the last with the value; 0: none.  ADD: of the
                           * row, if that begins with it */
     struct bytes seen;   /* what cell_see() wrote */
-    bool
-        only_seen; /* REMOVE that no client has asked for: it beats nothing by its time */
+    bool only_seen;      /* REMOVE of no client: it beats nothing by its time */
 };
 
 struct context { /* versions that a client had read */

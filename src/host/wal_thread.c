@@ -11,9 +11,8 @@
 
 enum { SHORT_BYTES = 16 << 10 }; /* some microseconds to copy */
 #define SLOW_NS (1 * MS_NS)
-enum {
-    SLOW_REST_TIMES = 100
-}; /* so slow writes take a hundredth of the caller's time at most */
+/* So slow writes take a hundredth of the caller's time at most. */
+enum { SLOW_REST_TIMES = 100 };
 
 struct ops {
     struct wal_op *at;

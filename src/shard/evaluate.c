@@ -6,7 +6,8 @@
 #include "shard/site.h"
 
 enum {
-    STAGED_BYTES = 64 << 20,
+    STAGED_BYTES = 64 << 20,    /* beyond what plain values take: */
+    STAGED_TIMES = 4,           /* at most so many times their bytes in the log */
     UNCHANGED_MS = 20,          /* a read over shards takes less mostly */
     ENTRY_KEPT_BYTES = 1 << 20, /* a larger buffer is given back after its entry */
 };
@@ -302,7 +303,7 @@ static bool stages_too_much(const struct shard *s)
     const uint64_t bytes = store_staged_bytes(s->store);
 
     return bytes > STAGED_BYTES &&
-           bytes - STAGED_BYTES > 4 * raft_uncommitted_bytes(s->raft);
+           bytes - STAGED_BYTES > STAGED_TIMES * raft_uncommitted_bytes(s->raft);
 }
 
 static enum shard_refusal may_write(const struct shard *s, const struct shard_request *q)

@@ -108,16 +108,15 @@ struct lock_bugs {
 
 /* Rules of a site that the simulator has it break; all false in the product. */
 struct site_bugs {
-    bool halves;      /* of another's entry only the first effect is applied */
-    bool unnamed;     /* a SET or DEL does not say what it saw */
-    bool last_wins;   /* under lww, what comes last from elsewhere */
-    bool recounts;    /* a start counts the keys that there are by an entry anew */
-    bool one_dot;     /* versions that two clients write in one turn share a dot */
-    bool runs_ahead;  /* a checkpoint has what is not durable, and does not say so */
-    bool unreplayed;  /* a state takes the place of the log that came meanwhile */
-    bool joins_early; /* a new site serves before it has what the others have */
-    bool
-        sweeps_by_time; /* what has expired is removed as a client would, against later writes too */
+    bool halves;         /* of another's entry only the first effect is applied */
+    bool unnamed;        /* a SET or DEL does not say what it saw */
+    bool last_wins;      /* under lww, what comes last from elsewhere */
+    bool recounts;       /* a start counts the keys that there are by an entry anew */
+    bool one_dot;        /* versions that two clients write in one turn share a dot */
+    bool runs_ahead;     /* a checkpoint has what is not durable, and does not say so */
+    bool unreplayed;     /* a state takes the place of the log that came meanwhile */
+    bool joins_early;    /* a new site serves before it has what the others have */
+    bool sweeps_by_time; /* the removal of what has expired beats later writes */
     bool removes_all; /* the removal of an element takes versions that it has not seen */
     bool
         own_elements_lost; /* a state takes the place of elements that only this site has */

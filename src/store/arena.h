@@ -37,8 +37,7 @@ struct arena {
     struct chunk *head, *tail;
     struct held *held, *held_last; /* in the order of numbers */
     uint64_t bytes; /* of all chunks, used or not, and of blocks: what the arena costs */
-    bool
-        passing; /* it fills and empties in each turn: buried chunks of any size serve it */
+    bool passing;   /* it empties in each turn: buried chunks of any size serve it */
 };
 
 /* The room that a piece of this size takes; they lie one behind the other. */

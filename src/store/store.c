@@ -15,6 +15,7 @@ enum {
     GRAVE_LEFT_PART = 64
 };
 enum { COMMIT_AHEAD = 8 };
+static_assert((int)STORE_EXPECTED <= (int)INDEX_EXPECTED, "the index takes them at once");
 
 static void read_root(struct store *s)
 {
@@ -564,27 +565,23 @@ static void stage(struct store *s, struct log_index index, struct node *n)
     enqueue(s, n);
 }
 
-static struct node *staged_by(const struct store *s, struct log_index index,
-                              uint64_t place, struct bytes key)
-{
-    bool hidden;
-
-    if (s->last_staged == NULL || node_change(s->last_staged).v != index.v) return NULL;
-    struct node *n = hand_find(&s->at_hand, place, key);
-    if (n == NULL)
-        n = staged_find(s, place, key, &hidden);
-    else if (!hand_is_staged(&s->at_hand, place))
-        return NULL;
-    return n != NULL && n->what == NODE_RECORD && node_change(n).v == index.v ? n : NULL;
-}
-
 /* An entry that puts a million elements changes each page many times, and takes room for it once or twice. */
 static struct node *own_version(const struct store *s, const struct node_content *of)
 {
+    bool hidden;
+
     if (of->type != ITEM_PAGE && !item_has_fields(of->type) && !meta_is_bundle(of->meta))
         return NULL;
     if (of->more != 0 || of->block != NULL) return NULL;
-    return staged_by(s, of->change, of->place, of->key);
+    if (s->last_staged == NULL || node_change(s->last_staged).v != of->change.v)
+        return NULL;
+    struct node *n = hand_find(&s->at_hand, of->place, of->key);
+    if (n == NULL)
+        n = staged_find(s, of->place, of->key, &hidden);
+    else if (!hand_is_staged(&s->at_hand, of->place))
+        return NULL;
+    return n != NULL && n->what == NODE_RECORD && node_change(n).v == of->change.v ? n
+                                                                                   : NULL;
 }
 
 struct node *stage_node(struct store *s, const struct node_content *of)

@@ -210,6 +210,39 @@ def test_what_is_written_over_and_over_never_fills_memory(make_cluster, memory_m
         assert int(each.info()["used_memory"]) < memory_mb << 20
 
 
+def test_data_larger_than_memory_is_all_there(make_cluster):
+    s = make_cluster(1, args=["--memory", "64mb"])[0]
+    batches = [range(i, i + 1000) for i in range(0, 200000, 1000)]
+
+    def value(i):
+        return b"%010d" % i * 100
+
+    def write(sets):
+        """A writer that is faster than the checkpoints is refused until they have made room."""
+        return set(c.pipeline(sets)) == {"OK"}
+
+    with s.conn(timeout=60) as c:
+        for batch in batches:
+            wait_until(lambda: write([("SET", f"k{i}", value(i)) for i in batch]))
+        for batch in batches:
+            assert c.pipeline([("GET", f"k{i}") for i in batch]) == [value(i) for i in batch]
+        # Most keys have left the index: they are not new for that.
+        for batch in batches[::10]:
+            wait_until(lambda: write([("SET", f"k{i}", "again") for i in batch]))
+        assert c("DBSIZE") == 200000
+    wait_until(lambda: int(s.info()["used_memory"]) < 64 << 20)
+
+
+def test_what_writes_to_a_collection_staged_is_given_back(make_cluster):
+    """Each ZADD at a random score stages pages that are far larger than its entry."""
+    s = make_cluster(1)[0]
+    with s.conn(timeout=60) as c:
+        for first in range(0, 300000, 10000):
+            adds = [("ZADD", "z", i * 7919 % 1000003, f"m{i}") for i in range(first, first + 10000)]
+            assert set(c.pipeline(adds)) == {1}
+    wait_until(lambda: int(s.info()["used_memory"]) < 100 << 20, 20)
+
+
 def test_a_value_larger_than_memory_is_refused_not_fatal(make_cluster):
     s = make_cluster(1, args=["--memory", "64mb"])[0]
     with Conn(s.port, timeout=30) as c:

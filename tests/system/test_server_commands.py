@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Commands about the connection, the server, the cluster and keyspaces."""
+import re
 import subprocess
 import time
 
@@ -599,6 +600,28 @@ def test_latency_tells_what_was_very_slow(make_cluster):
         assert c("LATENCY", "RESET", "command") == 1
         assert c("LATENCY", "RESET") >= 1 and c("LATENCY", "LATEST") == []
         assert text(c("LATENCY", "DOCTOR")).startswith("Nothing is watched")
+
+
+def test_late_turns_are_counted_and_told_once(make_cluster):
+    s = make_cluster(1)[0]
+    bounds = ("100us", "1ms", "10ms", "100ms", "longer")
+
+    def turns():
+        info = s.info()
+        return [int(info[f"loop_turns_{bound}"]) for bound in bounds]
+
+    with s.conn() as c:
+        assert c("CONFIG", "SET", "latency-monitor-threshold", "10") == "OK"
+        before = turns()
+        for _ in range(3):
+            c.pipeline([("EVAL", "while true do end", 0)])
+        after = turns()
+        assert sum(after[:3]) > sum(before[:3])
+        assert sum(after[3:]) >= sum(before[3:]) + 3
+        assert c("LATENCY", "HISTORY", "eventloop")[-1][1] >= 10
+    line = re.compile(r"the loop was late: a turn took (\d+) ms.* for: \w")
+    told = wait_until(lambda: line.findall(s.log_text()), 5)
+    assert len(told) == 1 and int(told[0]) >= 10
 
 
 def test_info_tells_rates_and_the_most_memory(make_cluster):

@@ -113,6 +113,11 @@ struct view_many {
     enum outcome (*admit)(void *ctx, const struct command_call *call);
 };
 
+/* Mutants of the simulator (reactor/mutant.def); false in the product. */
+struct data_bugs {
+    bool stream_revives, stream_sleeps;
+};
+
 struct view {
     void *ctx;
     const struct view_many *many; /* NULL: there is one writer */
@@ -143,4 +148,5 @@ struct view {
     void (*lock)(void *ctx, const struct command_call *call);
     /* A script or SORT comes upon a key that its request does not name.  NONE, or why it is to be stopped. */
     enum outcome (*touch)(void *ctx, struct bytes key, bool writes);
+    struct data_bugs bugs;
 };

@@ -270,6 +270,7 @@ static void claim_named(struct stream *s)
     while (end < call->n_args && stream_id_parse(call->args[end], &id))
         end++;
     if (!claim_begin(call, &c) || !claim_options_read(call, end, &c)) return;
+    c.force |= call->view->bugs.stream_revives;
     for (uint32_t i = 5; i < end && stream_id_parse(call->args[i], &id); i++)
         claim_one(s, &c, id);
     if (claim_end(s, &c, start) && stream_id_less(s->group.last, c.last)) {

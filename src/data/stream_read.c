@@ -307,6 +307,7 @@ uint64_t stream_supply(const struct command_call *call, const struct demand *d,
                                              : SUPPLY_ALL;
     else if (stream_id_parse(d->detail, &seen) && count_behind(&s, seen) > 0)
         n = SUPPLY_ALL;
+    if (n == 1 && waited && call->view->bugs.stream_sleeps) n = 0;
     stream_close(&s);
     return n;
 }

@@ -280,6 +280,7 @@ void evaluation_open(struct shard *s)
         .database = view_database,
         .lock = lock_run,
         .touch = view_touch,
+        .bugs = s->config.data_bugs,
     };
 }
 

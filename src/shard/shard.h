@@ -183,6 +183,7 @@ struct shard_config {
     struct site_bugs bugs;
     struct lock_bugs lock_bugs;
     struct tree_bugs tree_bugs;
+    struct data_bugs data_bugs;
     struct txn_bugs txn_bugs;
 };
 

@@ -4,6 +4,7 @@
 #include <inttypes.h>
 
 #include "base/hash.h"
+#include "sim/crew.h"
 
 /* clang-format off */
 const struct plan plans[] = {
@@ -226,6 +227,32 @@ const struct plan plans[] = {
         .faults = {{FAULT_CUT, 2, 5, 1500, 4000, 0, 0}, {FAULT_PAUSE, 3, 5, 2500, 4000, 1, 1}},
         .marks = {MARK_jobs_got, MARK_elections},
         .n_marks = 2,
+    },
+    {
+        .name = "streams", .about = "groups share the entries of a stream: kills, power cuts, links cut, "
+                                    "and logs so short that snapshots are needed",
+        .machines = 3, .shards = 1, .storm_ms = 15000, .trade = &trade_streams,
+        .traits = PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_KILL_INSTALLED, 0, 2, 50, 500, 0, 0},
+            {FAULT_BREAK, 0, 3, 0, 0, 0, 0}, {FAULT_POWER_ALL, 0, 1, 0, 0, 0, 0},
+        },
+        .marks = {MARK_consumed, MARK_open, MARK_power_cuts, MARK_snapshots},
+        .n_marks = 4,
+    },
+    {
+        .name = "streams-cut", .about = "readers keep their connections, one at a server without a "
+                                        "replica, while leaders stand still, are cut off and hand over",
+        .machines = 4, .shards = 1, .storm_ms = 20000, .trade = &trade_streams,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
+        .faults = {
+            {FAULT_CUT, 2, 5, 1500, 4000, 0, 0}, {FAULT_PAUSE, 2, 4, 2500, 4000, 1, 1},
+            {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_consumed, MARK_unheard, MARK_elections},
+        .n_marks = 3,
     },
     {
         .name = "locks", .about = "one lock that four clients want, while its leader is killed, stands "

@@ -148,6 +148,8 @@ enum plan_trait {
     PLAN_STRAYS = 1 << 30,  /* ... and into a keyspace that comes and goes */
 };
 
+struct trade;
+
 struct plan {
     const char *name, *about;
     uint32_t machines;
@@ -172,6 +174,7 @@ struct plan {
     /* Of the log's files, which are then used again as soon as can be; 0: by seed. */
     uint32_t segment_bytes;
     bool collectors; /* clients of collections have "own" to themselves: collector.h */
+    const struct trade *trade; /* of further clients: crew.h; NULL: none */
 };
 
 extern const struct plan plans[];

@@ -13,6 +13,7 @@
 #include "sim/checks.h"
 #include "sim/client.h"
 #include "sim/collector.h"
+#include "sim/crew.h"
 #include "sim/disaster.h"
 #include "sim/hearer.h"
 #include "sim/holder.h"
@@ -124,6 +125,7 @@ static void storm(struct world *w)
     hearers_begin(w);
     many_begin(w);
     across_begin(w);
+    crew_begin(w);
     (void)world_run(w, w->time.now_ns + SEC_NS, NULL);
     world_say(w, "==== storm");
     faults_plan(w);
@@ -143,6 +145,10 @@ static void calm(struct world *w)
     wait_clients(w, many_finished, calm_ns, "in the calm, a client has no answer");
     workers_finish(w);
     wait_clients(w, workers_finished, calm_ns, "in the calm, a worker gets no job (Q4)");
+    if (w->crew != NULL) {
+        w->crew->ends = true;
+        wait_clients(w, crew_finished, calm_ns, w->plan->trade->stuck);
+    }
     lockers_finish(w);
     wait_clients(w, lockers_finished, calm_ns, "in the calm, a lock is not to be had");
     cachers_finish(w);

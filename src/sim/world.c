@@ -16,6 +16,7 @@
 #include "sim/client.h"
 #include "sim/collector.h"
 #include "sim/copies.h"
+#include "sim/crew.h"
 #include "sim/disaster.h"
 #include "sim/hearer.h"
 #include "sim/holder.h"
@@ -828,6 +829,8 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
             across_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE && w->collectors != NULL)
             collectors_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->crew != NULL)
+            crew_stream(w, s, kind);
         else if (s->ends[side].node >= ROAM_NODE)
             roamers_stream(w, s, kind);
         else

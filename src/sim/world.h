@@ -37,6 +37,7 @@ struct roamers;
 struct taker;
 struct holder;
 struct collectors;
+struct crew;
 struct probers;
 struct minder;
 struct workers;
@@ -194,6 +195,7 @@ struct world {
     struct sites *sites;     /* likewise */
 
     struct collectors *collectors; /* NULL: the plan has none */
+    struct crew *crew;             /* likewise, and before the storm */
     struct checks *checks;
     struct report report;
 };

@@ -104,6 +104,8 @@ static void cut_into_chunks(struct edit *e)
     edit_read_item(call, &e->old, 0, e->reached > 0 ? e->reached : 1, &value);
     eval_key_clear(call, call->args[1], ITEM_STRING);
     e->reached = 0;
+    if (call->view->bugs.chunks_half_cut && value.len > CHUNK_BYTES)
+        value.len -= value.len % CHUNK_BYTES;
     edit_write(e, 0, buf_bytes(&value));
     if (e->old.deadline_ms != 0)
         eval_key_deadline(call, call->args[1], e->old.deadline_ms);

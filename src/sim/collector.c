@@ -40,6 +40,7 @@ struct collector {
 
 struct collectors {
     struct world *world;
+    enum naive_kind kind;
     struct collector list[COLLECTORS];
     struct buf deeds; /* those that write, by their numbers */
     struct buf text, words;
@@ -112,7 +113,7 @@ static void act(struct collector *c)
     d->writes = prng_chance(&c->prng, 800);
     d->stopped = d->writes && prng_chance(&c->prng, 100);
     for (uint64_t n = prng_range(&c->prng, 1, 4); n > 0; n--)
-        d->n += naive_draw(&c->prng, d->writes, d->steps + d->n);
+        d->n += naive_draw(&c->prng, c->all->kind, d->writes, d->steps + d->n);
     ask(c);
 }
 
@@ -121,7 +122,7 @@ static void survey(struct collector *c)
     struct deed *d = &c->deed;
 
     *d = (struct deed){0};
-    while (naive_survey(c->surveyed, d->n, &d->steps[d->n]))
+    while (naive_survey(c->all->kind, c->surveyed, d->n, &d->steps[d->n]))
         check(++d->n < STEPS_MAX);
     c->surveys = true;
     ask(c);
@@ -280,6 +281,7 @@ struct collectors *collectors_new(struct world *w)
 
     struct collectors *all = mem_zero(&w->mem, sizeof *all);
     all->world = w;
+    all->kind = w->plan->long_strings ? NAIVE_STRINGS : NAIVE_COLLECTIONS;
     all->deeds = all->text = all->words = buf_new(&w->mem);
     all->states = hmap_new(&w->mem);
     for (uint32_t i = 0; i < COLLECTORS; i++) {

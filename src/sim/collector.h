@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* collector - clients that share some collections in the plan's keyspace, and write them by EXEC and scripts.
+/* collector - clients that share some collections, or long strings, in the plan's keyspace, and write them by EXEC and scripts.
  *
  * Each transaction reads the trail, a string, and one that writes appends its number to it.  So each answer
  * tells which writes its replica has had, in which order, whatever was lost or is uncertain; the model (naive.h)

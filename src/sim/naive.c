@@ -4,11 +4,14 @@
 #include <stdio.h>
 
 #include "base/check.h"
+#include "data/chunks.h"
+#include "data/edit.h"
 #include "data/outcome.h"
 #include "tree/tree.h"
 
 enum { AT_ONCE = 30, LIST_KEPT = NAIVE_NAMES - AT_ONCE, SCORES = 50, SOON_MS = 700 };
 enum { ENTRIES_KEPT = 20 };
+enum { PERIOD = 89 }; /* of the bytes of a piece: a prime, so no two chunks look alike */
 #define FAR_MS INT64_C(4000000000000) /* no run lasts until then */
 
 /* ---- texts ---- */
@@ -44,6 +47,31 @@ static void put_value(struct reply *r, uint32_t value)
         reply_null(r);
     else
         put_text(r, value, value % 23 == 0 ? TREE_APART_MIN + value % 500 : value % 90);
+}
+
+/* No byte is zero, as those of a gap are. */
+static struct naive_piece piece_of(const struct naive_step *step, uint32_t from)
+{
+    return (struct naive_piece){from, step->n, (uint8_t)('!' + step->value % 100)};
+}
+
+/* `n` bytes from `from` on, of a string that these pieces were written to. */
+static void paint(const struct naive_piece *pieces, uint32_t n_pieces, uint32_t from,
+                  uint32_t n, uint8_t *out)
+{
+    memset(out, 0, n);
+    for (const struct naive_piece *p = pieces; p < pieces + n_pieces; p++)
+        for (uint32_t at = p->from > from ? p->from : from;
+             at < p->from + p->n && at < from + n; at++)
+            out[at - from] = (uint8_t)(p->first + (at - p->from) % PERIOD);
+}
+
+static void put_pieces(struct reply *r, const struct naive_piece *pieces,
+                       uint32_t n_pieces, uint32_t from, uint32_t n)
+{
+    reply_bulk_begin(r, n);
+    if (n > 0) paint(pieces, n_pieces, from, n, buf_extend(r->out, n));
+    reply_bulk_end(r);
 }
 
 /* ---- what commands do ---- */
@@ -299,6 +327,76 @@ static void read_field_deadlines(const struct run *r)
                   deadline_told(r->key->values[name] != 0, r->key->deadlines[name]));
 }
 
+/* ---- what commands do to long strings ---- */
+
+static uint32_t length_of(const struct naive_key *key)
+{
+    uint32_t len = 0;
+
+    for (const struct naive_piece *p = key->pieces; p < key->pieces + key->count; p++)
+        if (len < p->from + p->n) len = p->from + p->n;
+    return len;
+}
+
+/* DEL and SET come so often that no string lives to get so many. */
+static void add_piece(struct naive_key *key, struct naive_piece piece)
+{
+    check(key->count < NAIVE_NAMES);
+    key->pieces[key->count++] = piece;
+}
+
+static void read_length(const struct run *r)
+{
+    reply_int(r->reply, length_of(r->key));
+}
+
+static void set_range(const struct run *r)
+{
+    add_piece(r->key, piece_of(r->step, r->step->from));
+    read_length(r);
+}
+
+static void append(const struct run *r)
+{
+    add_piece(r->key, piece_of(r->step, length_of(r->key)));
+    read_length(r);
+}
+
+static void set_bit(const struct run *r)
+{
+    const unsigned bit = 0x80u >> r->step->n % 8;
+    uint8_t old;
+
+    paint(r->key->pieces, r->key->count, r->step->from, 1, &old);
+    const uint8_t byte = (uint8_t)(r->step->value % 2 != 0 ? old | bit : old & ~bit);
+    add_piece(r->key, (struct naive_piece){r->step->from, 1, byte});
+    reply_int(r->reply, (old & bit) != 0);
+}
+
+static void set_long(const struct run *r)
+{
+    *r->key = (struct naive_key){.type = ITEM_STRING};
+    add_piece(r->key, piece_of(r->step, 0));
+    reply_ok(r->reply);
+}
+
+static void get_range(const struct run *r)
+{
+    const uint32_t len = length_of(r->key), from = r->step->from;
+    const uint32_t behind = len > from ? len - from : 0;
+
+    put_pieces(r->reply, r->key->pieces, r->key->count, from,
+               behind < r->step->n ? behind : r->step->n);
+}
+
+static void get_long(const struct run *r)
+{
+    if (r->key->count == 0)
+        reply_null(r->reply);
+    else
+        put_pieces(r->reply, r->key->pieces, r->key->count, 0, length_of(r->key));
+}
+
 /* ---- the commands ---- */
 
 /* A small letter in `words` stands for what put_argument() makes of it. */
@@ -334,6 +432,7 @@ static const struct verb {
     {"XRANGE k - +", read_entries, ITEM_STREAM, 0},
     {"SET k v", set_string, ITEM_NONE, 2},
     {"GET k", get_string, ITEM_STRING, 0},
+    /* Drawn with either kind: */
     {"DEL k", delete_key, ITEM_NONE, 4},
     {"RENAME k o", rename_key, ITEM_NONE, 4},
     {"COPY k o REPLACE", copy_key, ITEM_NONE, 2},
@@ -342,6 +441,14 @@ static const struct verb {
     /* Of the fleeting key alone: */
     {"PEXPIRE k s", NULL, ITEM_NONE, 1},
     {"HPEXPIRE k s FIELDS n m", NULL, ITEM_HASH, 8},
+    /* Of long strings: */
+    {"SETRANGE k i x", set_range, ITEM_STRING, 16},
+    {"APPEND k x", append, ITEM_STRING, 12},
+    {"SETBIT k b y", set_bit, ITEM_STRING, 10},
+    {"SET k x", set_long, ITEM_STRING, 4},
+    {"GETRANGE k i j", get_range, ITEM_STRING, 0},
+    {"STRLEN k", read_length, ITEM_STRING, 0},
+    {"GET k", get_long, ITEM_STRING, 0},
 };
 enum { VERBS = sizeof verbs / sizeof verbs[0], OFTEN_MAX = 16 };
 
@@ -374,6 +481,11 @@ static uint32_t put_argument(struct reply *r, char letter, const struct naive_st
     case 't': reply_bulk_int(r, FAR_MS + step->value); return 1;
     case 's': reply_bulk_int(r, 1 + step->value % SOON_MS); return 1;
     case 'v': put_value(r, step->value); return 1;
+    case 'b': reply_bulk_int(r, 8 * (int64_t)step->from + step->n % 8); return 1;
+    case 'y': reply_bulk_int(r, step->value % 2); return 1;
+    case 'x':
+        put_pieces(r, (struct naive_piece[]){piece_of(step, 0)}, 1, 0, step->n);
+        return 1;
     default: break; /* several: m names, w values, p both, z scores and names */
     }
     for (uint32_t i = 0; i < step->n; i++) {
@@ -409,10 +521,20 @@ static uint32_t verb_named(const char *name)
     return verb;
 }
 
-static uint32_t draw_verb(struct prng *p, bool writes)
+struct span { /* of verbs */
+    uint32_t first, end;
+};
+
+static struct span span_of(enum naive_kind kind)
+{
+    return kind == NAIVE_STRINGS ? (struct span){verb_named("DEL "), VERBS}
+                                 : (struct span){0, verb_named("SETRANGE ")};
+}
+
+static uint32_t draw_verb(struct prng *p, struct span span, bool writes)
 {
     for (;;) {
-        const uint32_t verb = (uint32_t)prng_below(p, VERBS);
+        const uint32_t verb = span.first + (uint32_t)prng_below(p, span.end - span.first);
         const uint32_t often = verbs[verb].often;
         if (writes ? prng_below(p, OFTEN_MAX) < often : often == 0) return verb;
     }
@@ -427,11 +549,30 @@ static uint32_t draw_key(struct prng *p, const struct verb *verb)
                                : (uint32_t)prng_below(p, NAIVE_KEYS + 1);
 }
 
-uint32_t naive_draw(struct prng *p, bool may_write,
+/* Often a byte more or less than whole chunks. */
+static uint32_t draw_bytes(struct prng *p, uint32_t most)
+{
+    const uint32_t n = (uint32_t)prng_range(p, 1, most);
+
+    if (n < CHUNK_BYTES || prng_chance(p, 600)) return n;
+    return n - n % CHUNK_BYTES + (uint32_t)prng_below(p, 3) - 1;
+}
+
+static void draw_range(struct prng *p, struct naive_step *step)
+{
+    const bool is_long = verbs[step->verb].run == set_long || prng_chance(p, 50);
+
+    step->from = draw_bytes(p, 3 * EDIT_WHOLE_MAX) - 1;
+    step->n = draw_bytes(p, is_long               ? 2 * EDIT_WHOLE_MAX
+                            : prng_chance(p, 500) ? 20
+                                                  : 3 * CHUNK_BYTES);
+}
+
+uint32_t naive_draw(struct prng *p, enum naive_kind kind, bool may_write,
                     struct naive_step out[NAIVE_DRAWN_MAX])
 {
     const bool writes = may_write && prng_chance(p, 750);
-    struct naive_step step = {.verb = draw_verb(p, writes)};
+    struct naive_step step = {.verb = draw_verb(p, span_of(kind), writes)};
     const struct verb *verb = &verbs[step.verb];
     uint32_t n = 0;
 
@@ -442,6 +583,7 @@ uint32_t naive_draw(struct prng *p, bool may_write,
     step.from = (uint32_t)prng_below(p, prng_chance(p, 300) ? AT_ONCE
                                                             : NAIVE_NAMES - step.n + 1);
     step.value = (uint32_t)prng_range(p, 1, 1000000);
+    if (kind == NAIVE_STRINGS && verb->type == ITEM_STRING) draw_range(p, &step);
     if (verb->run == NULL &&
         verb->type == ITEM_HASH) { /* the fields that are to expire */
         out[n] = step;
@@ -460,10 +602,14 @@ uint32_t naive_draw(struct prng *p, bool may_write,
     return n;
 }
 
-bool naive_survey(uint32_t key, uint32_t nth, struct naive_step *out)
+bool naive_survey(enum naive_kind kind, uint32_t key, uint32_t nth,
+                  struct naive_step *out)
 {
-    *out = (struct naive_step){.key = key, .other = key, .n = NAIVE_NAMES};
-    for (; out->verb < VERBS; out->verb++)
+    const struct span span = span_of(kind);
+
+    *out = (struct naive_step){
+        .verb = span.first, .key = key, .other = key, .n = NAIVE_NAMES};
+    for (; out->verb < span.end; out->verb++)
         if (verbs[out->verb].often == 0 && nth-- == 0) return true;
     return false;
 }

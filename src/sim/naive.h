@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* naive - a few keys with collections as plain arrays, and commands on them that are drawn blindly.
+/* naive - a few keys with collections or long strings as plain arrays, and commands on them that are drawn blindly.
  *
- *     const uint32_t n = naive_draw(&prng, true, steps);
+ *     const uint32_t n = naive_draw(&prng, NAIVE_COLLECTIONS, true, steps);
  *     naive_words(&steps[0], &words);             what a server is asked
  *     naive_run(&model, &steps[0], &reply);       what it has to answer
  *
@@ -22,6 +22,13 @@ enum {
     NAIVE_DRAWN_MAX = 3
 };
 
+enum naive_kind { NAIVE_COLLECTIONS = 0, NAIVE_STRINGS }; /* which commands are drawn */
+
+struct naive_piece { /* bytes that were written to a long string */
+    uint32_t from, n;
+    uint8_t first; /* the others follow from it */
+};
+
 struct naive_key {
     enum item_type type;
     uint32_t count;
@@ -29,6 +36,7 @@ struct naive_key {
     uint32_t values[NAIVE_NAMES]; /* by name, 0: absent; of a list or stream by index */
     uint32_t deadlines[NAIVE_NAMES]; /* of fields */
     uint32_t added;                  /* to a stream: the number of its next entry */
+    struct naive_piece pieces[NAIVE_NAMES]; /* of a long string, the oldest first */
 };
 
 struct naive {
@@ -37,15 +45,16 @@ struct naive {
 
 struct naive_step {
     uint32_t verb, key, other;
-    uint32_t from, n; /* names, or ranks */
+    uint32_t from, n; /* names, ranks or bytes */
     uint32_t value;
 };
 
 /* Commands that belong together; how many. */
-uint32_t naive_draw(struct prng *p, bool may_write,
+uint32_t naive_draw(struct prng *p, enum naive_kind kind, bool may_write,
                     struct naive_step out[NAIVE_DRAWN_MAX]);
 /* The steps that read all that a key may hold, from 0 on; false: there is no further one. */
-bool naive_survey(uint32_t key, uint32_t nth, struct naive_step *out);
+bool naive_survey(enum naive_kind kind, uint32_t key, uint32_t nth,
+                  struct naive_step *out);
 const char *naive_key_name(uint32_t key);
 /* As bulk strings; how many. */
 uint32_t naive_words(const struct naive_step *step, struct buf *out);

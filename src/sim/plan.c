@@ -108,6 +108,22 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
+        .name = "chunks", .about = "long strings that change in parts: kills, also as a checkpoint is "
+                                   "half written, power cuts, links cut, snapshots",
+        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true, .long_strings = true,
+        .traits = PLAN_SNAPSHOTS | PLAN_HALVES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_KILL_INSTALLED, 0, 2, 50, 500, 0, 0},
+            {FAULT_KILL_HALVED, 0, 3, 20, 500, 0, 1}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_collected, MARK_chunked, MARK_stopped, MARK_pages_dead, MARK_snapshots,
+                  MARK_halves},
+        .n_marks = 6,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
+    },
+    {
         .name = "pauses", .about = "leaders that stand still and wake with requests waiting",
         .machines = 3, .shards = 1, .storm_ms = 30000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,

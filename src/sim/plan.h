@@ -173,7 +173,8 @@ struct plan {
     uint32_t answer_ms; /* clients wait no longer than that; 0: they may */
     /* Of the log's files, which are then used again as soon as can be; 0: by seed. */
     uint32_t segment_bytes;
-    bool collectors; /* clients of collections have "own" to themselves: collector.h */
+    bool collectors;   /* clients of collections have "own" to themselves: collector.h */
+    bool long_strings; /* they change parts of long strings instead */
     const struct trade *trade; /* of further clients: crew.h; NULL: none */
 };
 

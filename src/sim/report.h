@@ -92,6 +92,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(collected, "transactions on collections answered as the model does")            \
     MARK(stopped, "scripts stopped, and what they did taken back")                       \
     MARK(values_apart, "values of elements seen to lie apart")                           \
+    MARK(chunked, "strings seen to lie in chunks")                                       \
     MARK(pages_dead, "pages seen that were to be swept")                                 \
     MARK(repeats, "requests repeated with their id")                                     \
     MARK(once, "requests with an id answered")                                           \

@@ -152,6 +152,7 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_site_joins_early] = &c->bugs.joins_early,
         [MUTANT_stream_revives] = &c->data_bugs.stream_revives,
         [MUTANT_stream_sleeps] = &c->data_bugs.stream_sleeps,
+        [MUTANT_chunks_half_cut] = &c->data_bugs.chunks_half_cut,
         [MUTANT_txn_unheld] = &c->txn_bugs.unheld,
         [MUTANT_txn_unmarked] = &c->txn_bugs.unmarked,
         [MUTANT_txn_overwrite] = &c->txn_bugs.overwrite,

@@ -51,4 +51,5 @@ void crew_begin(struct world *w); /* nothing, if the plan has no trade */
 void crew_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 bool crew_finished(struct world *w);
 
-extern const struct trade trade_streams;
+extern const struct trade trade_streams;   /* consumer.h */
+extern const struct trade trade_functions; /* librarian.c */

@@ -21,6 +21,7 @@ sim_sources = files(
     'faults.c',
     'hearer.c',
     'holder.c',
+    'librarian.c',
     'linear.c',
     'locker.c',
     'lost.c',

@@ -271,6 +271,19 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "functions", .about = "a library is replaced and called, with few faults, so that all "
+                                      "servers can often be reached",
+        .machines = 3, .shards = 1, .storm_ms = 20000, .trade = &trade_functions,
+        .traits = PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 0, 2, 50, 1000, 0, 0}, {FAULT_POWER, 0, 1, 50, 1000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 1, 500, 3000, 0, 0}, {FAULT_POWER_ALL, 0, 1, 50, 500, 0, 0},
+        },
+        .marks = {MARK_called, MARK_kills, MARK_power_cuts},
+        .n_marks = 3,
+    },
+    {
         .name = "locks", .about = "one lock that four clients want, while its leader is killed, stands "
                                   "still, is cut off, and wall clocks jump",
         .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,

@@ -20,6 +20,7 @@ static bool change_step(struct server *s, struct task *t)
     /* An error waits, too: a client that is told "already exists" goes on to call the library. */
     if (t->deadline.ns == 0)
         t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
+    if (s->config.mutant == MUTANT_function_unheard) return task_pass(t);
     if (reconcile_known(s).v < t->last.index.v || !hearing_is_done(s, &c->hearing))
         return false;
     return task_pass(t);

@@ -127,7 +127,9 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         const struct meta_keyspace *keyspace = m->keyspaces[k];
         if (keyspace->state != KEYSPACE_ACTIVE || ordinal_of(m, k) < from) continue;
-        if (only != NULL && keyspace != only) continue;
+        const bool spills = s->config.mutant == MUTANT_flush_spills &&
+                            meta_database_of(m, keyspace) != 0;
+        if (only != NULL && keyspace != only && !spills) continue;
         if (tells_keys && meta_database_of(m, keyspace) != f->database) continue;
         if (f->kind == FAN_LOCKS && keyspace->policy.mode != MODE_RAFT) continue;
         for (uint32_t i = 0; n < m->n_shards; i++) {

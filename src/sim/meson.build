@@ -44,6 +44,7 @@ sim_sources = files(
     'sites_asks.c',
     'sites_elements.c',
     'taker.c',
+    'tenant.c',
     'timeline.c',
     'trees.c',
     'worker.c',

@@ -284,6 +284,19 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "databases", .about = "ten numbered databases are created, flushed, and keys moved "
+                                      "between them: kills, power cuts, links cut, snapshots",
+        .machines = 3, .shards = 1, .storm_ms = 15000, .trade = &trade_databases,
+        .traits = PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_moved, MARK_open, MARK_power_cuts, MARK_snapshots},
+        .n_marks = 4,
+    },
+    {
         .name = "locks", .about = "one lock that four clients want, while its leader is killed, stands "
                                   "still, is cut off, and wall clocks jump",
         .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,

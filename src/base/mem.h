@@ -35,3 +35,11 @@ void mem_free(struct mem *mem, void *old, size_t size); /* NULL with size 0 is a
 bool mem_room(const struct mem *mem, size_t size);
 size_t mem_left(
     const struct mem *mem); /* the most that mem_room() has; SIZE_MAX: no bound */
+
+/* The processor fetches this line, which may be nobody's.  GCC drops the call of a function that does nothing but
+ * that; the empty instruction is an effect in its eyes. */
+static inline void mem_expect(const void *at)
+{
+    __builtin_prefetch(at);
+    __asm__ volatile("");
+}

@@ -166,7 +166,7 @@ static void grow(struct index *x)
             if (entries[i] != 0 && (entries[i] & FURTHER) == 0)
                 set_put(x, goes(entries[i], bit) ? set : elder, entries[i]);
     }
-    __builtin_prefetch(elder + WAYS);
+    mem_expect(elder + WAYS);
 }
 
 /* ---- entries ---- */
@@ -239,7 +239,7 @@ void index_remove(struct index *x, uint64_t *entry)
 
 void index_expect(const struct index *x, uint64_t place)
 {
-    if (x->sets > 0) __builtin_prefetch(set_of(x, mix(place)));
+    if (x->sets > 0) mem_expect(set_of(x, mix(place)));
 }
 
 /* The further set, if the node is not in this one; it is asked for, too. */
@@ -253,8 +253,8 @@ static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
     }
     const uint64_t *further = further_of(set);
     if (further == NULL) return NULL;
-    __builtin_prefetch(further);
-    __builtin_prefetch(further + WAYS - 1); /* it may lie in two lines */
+    mem_expect(further);
+    mem_expect(further + WAYS - 1); /* it may lie in two lines */
     return further;
 }
 

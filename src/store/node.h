@@ -89,10 +89,10 @@ static inline void node_expect(const void *n)
     enum { CACHE_LINE = 64 };
 
     if (n == NULL) return;
-    __builtin_prefetch(n);
-    __builtin_prefetch((const uint8_t *)n + CACHE_LINE);
-    __builtin_prefetch((const uint8_t *)n + 2 * CACHE_LINE);
-    __builtin_prefetch((const uint8_t *)n + 3 * CACHE_LINE);
+    mem_expect(n);
+    mem_expect((const uint8_t *)n + CACHE_LINE);
+    mem_expect((const uint8_t *)n + 2 * CACHE_LINE);
+    mem_expect((const uint8_t *)n + 3 * CACHE_LINE);
 }
 /* Likewise of a page, whose search would wait for one line after the other. */
 static inline void node_expect_page(const void *n)
@@ -100,7 +100,7 @@ static inline void node_expect_page(const void *n)
     enum { CACHE_LINE = 64, USUAL_BYTES = 1024 };
 
     for (size_t at = 0; at <= USUAL_BYTES; at += CACHE_LINE)
-        __builtin_prefetch((const uint8_t *)n + at);
+        mem_expect((const uint8_t *)n + at);
 }
 struct bytes node_key(const struct node *n);
 struct bytes node_record(const struct node *n); /* as the engine holds it */

@@ -644,7 +644,7 @@ static void unlink_staged(struct store *s, struct node *n)
 static const struct node *expect_commit(const struct node *n)
 {
     if (n == NULL) return NULL;
-    __builtin_prefetch(node_links(n)->entry);
+    mem_expect(node_links(n)->entry);
     node_expect(node_links(n)->before);
     return node_links(n)->later;
 }

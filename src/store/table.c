@@ -147,7 +147,7 @@ const struct node *table_march_next(struct table_march *m)
     m->next[m->at] = NULL;
     if (runs_next(&m->table->order, &m->walk, &item)) {
         m->next[m->at] = place_of(m->table, item.number);
-        __builtin_prefetch(m->next[m->at]);
+        mem_expect(m->next[m->at]);
     }
     m->at = (m->at + 1) % TABLE_AHEAD;
     return now != NULL ? *now : NULL;

@@ -9,13 +9,11 @@
 void *mem_resize(struct mem *mem, void *old, size_t size_old, size_t size_new)
 {
     check((old == NULL) == (size_old == 0));
+
+    if (size_old == 0) return mem_alloc(mem, size_new);
     check(mem->used >= size_old);
-
-    if (size_old == 0 && size_new == 0) return NULL;
-
     void *fresh = mem->resize(mem->ctx, old, size_old, size_new);
-    mem->used -= size_old;
-    mem->used += size_new;
+    mem->used += size_new - size_old;
     if (size_new == 0) return NULL;
     check(fresh != NULL);
     return fresh;
@@ -23,12 +21,17 @@ void *mem_resize(struct mem *mem, void *old, size_t size_old, size_t size_new)
 
 void *mem_alloc(struct mem *mem, size_t size)
 {
-    return mem_resize(mem, NULL, 0, size);
+    if (size == 0) return NULL;
+
+    void *fresh = mem->resize(mem->ctx, NULL, 0, size);
+    check(fresh != NULL);
+    mem->used += size;
+    return fresh;
 }
 
 void *mem_zero(struct mem *mem, size_t size)
 {
-    void *fresh = mem_resize(mem, NULL, 0, size);
+    void *fresh = mem_alloc(mem, size);
 
     if (size > 0) memset(fresh, 0, size);
     return fresh;
@@ -36,7 +39,12 @@ void *mem_zero(struct mem *mem, size_t size)
 
 void mem_free(struct mem *mem, void *old, size_t size)
 {
-    mem_resize(mem, old, size, 0);
+    check((old == NULL) == (size == 0));
+
+    if (size == 0) return;
+    check(mem->used >= size);
+    mem->used -= size;
+    mem->resize(mem->ctx, old, size, 0);
 }
 
 static size_t needed(const struct mem *mem)

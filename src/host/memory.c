@@ -15,7 +15,6 @@
 enum {
     ADVISE_BYTES = 8 << 20,
     MAPPED_BYTES = 128 << 10, /* from here on each is mapped by itself */
-    CACHED_BYTES = 1024,
     PAGES_READY = 3,
     SMALL_PAGE = 4 << 10,
     HEAP_SLACK = 16 << 20, /* free at its end, before it is given back */
@@ -167,11 +166,61 @@ static void part_put(uint8_t *part)
     if (goes && !page_put(page)) free(page);
 }
 
+/* ---- small pieces ----
+ *
+ * A command takes some buffers and frees them again, which through malloc() is a tenth of its time.  So each thread
+ * keeps a few of each size; but not where a sanitizer is to see them go. */
+
+enum { SMALL_BYTES = 2048, SMALL_STEP = 16, SMALL_SIZES = SMALL_BYTES / SMALL_STEP + 1 };
+#ifdef SENNIT_CHECK_SLOW
+enum { SMALL_KEPT = 0 };
+#else
+enum { SMALL_KEPT = 32 };
+#endif
+
+static _Thread_local struct small {
+    void *first; /* each begins with the next one's address */
+    int n;
+} smalls[SMALL_SIZES];
+
+/* The sizes of glibc's own pieces are 8 more than a multiple of 16, so no byte is wasted. */
+static struct small *small_of(size_t size)
+{
+    return &smalls[(size + 7) / SMALL_STEP];
+}
+
+static void *small_take(size_t size)
+{
+    struct small *s = small_of(size);
+    void *piece = s->first;
+
+    if (UNLIKELY(piece == NULL))
+        return malloc(SMALL_KEPT > 0 ? (size_t)(s - smalls) * SMALL_STEP + 8 : size);
+    memcpy(&s->first, piece, sizeof s->first);
+    s->n--;
+    return piece;
+}
+
+static void small_put(void *piece, size_t size)
+{
+    struct small *s = small_of(size);
+
+    if (UNLIKELY(s->n >= SMALL_KEPT)) {
+        free(piece);
+        return;
+    }
+    memcpy(piece, &s->first, sizeof s->first);
+    s->first = piece;
+    s->n++;
+}
+
 /* ---- all of it ---- */
 
 static void give_back(void *old, size_t size)
 {
-    if (size == MEM_PART)
+    if (size <= SMALL_BYTES)
+        small_put(old, size);
+    else if (size == MEM_PART)
         part_put(old);
     else if (size != MEM_HUGE || !page_put(old))
         free(old);
@@ -179,11 +228,12 @@ static void give_back(void *old, size_t size)
 
 static void *allocate(size_t size)
 {
+    if (size <= SMALL_BYTES) return small_take(size);
     if (size == MEM_PART) return part_take();
     return size == MEM_HUGE ? page_take() : malloc(size);
 }
 
-/* To a part or from one; and what is small, since realloc() passes by the thread's cache of such. */
+/* To a part or from one, and to what is small. */
 static void *move(void *old, size_t size_old, size_t size_new)
 {
     void *fresh = allocate(size_new);
@@ -194,18 +244,17 @@ static void *move(void *old, size_t size_old, size_t size_new)
     return fresh;
 }
 
-static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+static NOT_INLINED void *resize_any(void *old, size_t size_old, size_t size_new)
 {
     void *fresh;
 
-    (void)ctx;
     if (size_new == 0) {
         give_back(old, size_old);
         return NULL;
     }
     if (old == NULL)
         fresh = allocate(size_new);
-    else if (size_old == MEM_PART || size_new == MEM_PART || size_new <= CACHED_BYTES)
+    else if (size_old == MEM_PART || size_new == MEM_PART || size_new <= SMALL_BYTES)
         fresh = move(old, size_old, size_new);
     else
         fresh = realloc(old, size_new);
@@ -217,6 +266,17 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
     }
     if (size_new >= ADVISE_BYTES && size_new > size_old) advise(fresh, size_new);
     return fresh;
+}
+
+static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+{
+    (void)ctx;
+    if (size_old == 0 && size_new <= SMALL_BYTES && small_of(size_new)->n > 0)
+        return small_take(size_new);
+    if (size_new > 0 || size_old > SMALL_BYTES)
+        return resize_any(old, size_old, size_new);
+    small_put(old, size_old);
+    return NULL;
 }
 
 /* glibc would raise the size from which it maps as soon as such a piece is freed, and then keep

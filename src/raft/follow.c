@@ -6,7 +6,10 @@
  * has shown to be its own by matching, never the whole tail, which may be another
  * leader's.  The acknowledgement carries the mark of the write that holds the last of it.
  * A heartbeat or a new read round is also answered at once, with what is durable already:
- * neither contact nor reads need to wait for our disk. */
+ * neither contact nor reads need to wait for our disk.
+ *
+ * Where no answer waits for followers (ACK async), the entries of some milliseconds share an acknowledgement: one for each
+ * would double the messages.  A leader that is in a hurry begins a round: raft_hurry(). */
 #include "raft/raft_state.h"
 
 #include <string.h>
@@ -133,6 +136,7 @@ static void accepted(struct raft *raft, const struct raft_msg *msg, struct log_i
         log_term_at(&raft->log, msg->commit).v == msg->term.v)
         raft->once = msg->commit;
     raft->ack.due = true;
+    raft->ack.large |= msg->n_entries > 0 && msg->entries[0].block != NULL;
     if (raft->ack.reject && raft->ack.prev.v <= raft->verified.v)
         raft->ack.reject = false;
     if (msg->flags & RAFT_CLEARED) raft_trust_move(raft, RAFT_TRUST_ON_CLEARED);
@@ -328,6 +332,22 @@ static void emit_refusal(struct raft *raft)
     };
 }
 
+static bool may_wait(const struct raft *raft)
+{
+    if (raft->ack.at_once || raft->ack.reject || raft->ack.large) return false;
+    return raft->now.ns < raft->ack_sent.ns + RAFT_UNHURRIED_NS &&
+           raft->verified.v < raft->ack_of.v + RAFT_UNHURRIED_ENTRIES &&
+           raft_answers_at_once(raft);
+}
+
+/* Much later than it may leave, so that mostly another append comes first.  A sleep that is to end before the
+ * machine's next tick costs as much as the message. */
+struct instant raft_follow_wake(const struct raft *raft)
+{
+    return (struct instant){raft->ack.due ? raft->ack_sent.ns + 3 * RAFT_UNHURRIED_NS
+                                          : UINT64_MAX};
+}
+
 /* One answer for all the appends of this turn; called when the turn's write has its
  * mark. */
 void raft_follow_send(struct raft *raft)
@@ -335,6 +355,9 @@ void raft_follow_send(struct raft *raft)
     const struct raft_ack *ack = &raft->ack;
 
     if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0 && ack->due) {
+        if (may_wait(raft)) return;
+        raft->ack_sent = raft->now;
+        raft->ack_of = raft->verified;
         const uint64_t mark = raft_mark_of(raft, raft->verified);
         if (raft->settings.bug_ack_before_durable) {
             emit_ack(raft, raft->verified, 0);

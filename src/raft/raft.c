@@ -567,6 +567,7 @@ static struct instant next_wake(const struct raft *raft)
     if (raft->role == RAFT_LEADER && raft->held_back) return raft->now;
     if (raft->role == RAFT_LEADER) return raft_replicate_wake(raft);
     if (raft_elect_leads_at_once(raft)) return raft->now;
+    if (raft_follow_wake(raft).ns < at.ns) at = raft_follow_wake(raft);
     if (raft->read_asked != raft->read_answered) {
         const uint64_t refuse_at = raft->read_since.ns + raft->settings.election_ns;
         const uint64_t again_at = raft->read_sent.ns + raft->settings.heartbeat_ns;

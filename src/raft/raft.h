@@ -471,6 +471,9 @@ bool raft_gives_way(const struct raft *raft, struct log_index index, struct term
 bool raft_answers_early(const struct raft *raft);
 /* By each membership that may be in force: answers wait for nobody. */
 bool raft_answers_at_once(const struct raft *raft);
+/* Then acknowledgements and commits take their time.  Not so up to the leader's next entry: something else waits for
+ * them. */
+void raft_hurry(struct raft *raft);
 /* Index of the newest committed membership, if it names this replica; else 0. */
 struct log_index raft_placed_at(const struct raft *raft);
 /* Term of an index between base and last; 0 elsewhere. */

@@ -41,6 +41,9 @@ enum {
         10, /* a commit is told after this part of a heartbeat at latest */
     RAFT_NOTICES_NS =
         300000, /* where it is told at once, the next such message waits so long */
+    /* Where no answer waits for followers, they acknowledge after this time or so many entries. */
+    RAFT_UNHURRIED_NS = 4000000,
+    RAFT_UNHURRIED_ENTRIES = 16,
 };
 
 /* Every `next` is a promise of what to send; only `match` is a fact. */
@@ -137,6 +140,7 @@ struct raft_config_at {
 struct raft_ack {
     bool due, reject;            /* what was matched; what was refused */
     bool at_once;                /* a heartbeat or a new round: no waiting for the disk */
+    bool large;                  /* an entry that the leader sends nothing behind */
     struct log_index prev, hint; /* reject */
     struct term hint_term;
     uint64_t round, sent_ns;
@@ -225,6 +229,9 @@ struct raft {
     bool discarded_given;
 
     /* as follower */
+    struct log_index hurried; /* leader: commits up to here are told at once */
+    struct instant ack_sent;  /* follower: when it acknowledged last, ... */
+    struct log_index ack_of;  /* ... and what */
     struct raft_ack ack;
     uint64_t read_asked, read_answered; /* numbers: those in between wait */
     bool read_to_send;
@@ -370,7 +377,8 @@ void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg);
 void raft_follow_on_snapshot(struct raft *raft, const struct raft_msg *msg);
 void raft_follow_on_installed(struct raft *raft, const struct raft_event *event);
 void raft_follow_send(struct raft *raft);
-void raft_follow_applied(struct raft *raft); /* a stamp may count now */
+struct instant raft_follow_wake(const struct raft *raft); /* UINT64_MAX: not for that */
+void raft_follow_applied(struct raft *raft);              /* a stamp may count now */
 
 /* read.c */
 void raft_read_on_request(struct raft *raft, const struct raft_msg *msg);

@@ -460,15 +460,24 @@ static uint64_t heartbeat_due(const struct raft *raft, const struct raft_progres
 
 /* A commit rides on the next entries; when none come it is told after part of a
  * heartbeat; where followers answer reads by themselves, at once, but for the next ones of a
- * millisecond: under load there are entries to ride on. */
+ * millisecond: under load there are entries to ride on.  Under ACK async they show entries before their commit. */
 static uint64_t notify_due(const struct raft *raft, const struct raft_progress *peer)
 {
     const uint64_t known = min_u64(raft->commit.v, peer->match.v);
 
     if (peer->flow != RAFT_FLOW_PIPELINE || peer->told.v >= known) return UINT64_MAX;
-    if (raft_member_rules(raft)->early)
+    const bool shown = raft_answers_at_once(raft) && peer->told.v >= raft->hurried.v;
+    if (raft_member_rules(raft)->early && !shown)
         return max_u64(peer->sent.ns, peer->noticed.ns + RAFT_NOTICES_NS);
     return peer->sent.ns + raft->settings.heartbeat_ns / RAFT_NOTIFY_PARTS;
+}
+
+void raft_hurry(struct raft *raft)
+{
+    if (raft->role != RAFT_LEADER || raft->n_peers == 0 || !raft_answers_at_once(raft))
+        return;
+    raft->hurried.v = raft->log.last.v + 1;
+    if (!raft->quiet) raft->round_wanted = true;
 }
 
 /* An append without entries: prev is where the follower stands as far as we know, so that

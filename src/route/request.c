@@ -66,6 +66,7 @@ static enum shard_refusal run_wait(struct server *s, struct slot *slot, struct r
     heap_remove(&s->route->timers, &r->timer);
     r->target = s->identity.server;
     r->term = shard_term(slot->shard);
+    if (shard_copies(slot->shard, &wrote) < r->copies) shard_hurry(slot->shard);
     request_enter(s, r, REQUEST_COPIES);
     slot_touch(s, slot);
     return SHARD_TAKEN;

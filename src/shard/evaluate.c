@@ -143,6 +143,7 @@ void shard_log(struct shard *s, const struct effect *e)
 void shard_put(struct shard *s, const struct effect *e, const struct effect *staged)
 {
     close_note(s, staged);
+    if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) raft_hurry(s->raft);
     if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING)
         s->awaits(s->awaits_ctx, e);
     if (news_is_tracked(s)) news_note(s, staged);
@@ -970,6 +971,7 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     }
     /* The further fields of that hash are not seen to be due before these are committed. */
     if (gone == TIMED_CUT_MAX) s->tidying = s->next_index;
+    if (shard_is_tidying(s)) raft_hurry(s->raft);
     once_sweep(s);
     struct shard_gate gate;
     evaluation_end(s, READ_ANY, &gate);
@@ -1079,6 +1081,11 @@ bool shard_regained(const struct shard *s)
 
     raft_info(s->raft, &info);
     return info.regained;
+}
+
+void shard_hurry(struct shard *s)
+{
+    raft_hurry(s->raft);
 }
 
 uint32_t shard_copies(const struct shard *s, const struct shard_position *p)

@@ -143,6 +143,7 @@ void news_hold(struct shard *s, bool wrote)
     events->len = 0;
     if (h.len == 0 || s->held_events.len - s->held_at + h.len > HELD_BYTES_MAX) return;
     if (wrote) h.entry = (struct shard_position){s->next_index, s->lead_term, false};
+    if (wrote) raft_hurry(s->raft);
     if (wrote && s->acceptor != NULL) h.ticket = s->acceptor->ticket;
     if (h.ticket != 0) paxos_share(s->acceptor->core, h.ticket);
     buf_put(&s->held_events, &h, sizeof h);

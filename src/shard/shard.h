@@ -406,6 +406,8 @@ bool shard_regained(const struct shard *s);
 /* Replicas besides the leader that hold `index`, learners too: WAIT.  On disk; under DURABILITY
  * memory, written. */
 uint32_t shard_copies(const struct shard *s, const struct shard_position *p);
+/* Somebody waits for copies: followers that take their time are to acknowledge at once. */
+void shard_hurry(struct shard *s);
 
 /* ---- a site of a multi-master shard (site.h) ----
  * Each replica is a group of its own, which it leads alone; these tell it of the others. */

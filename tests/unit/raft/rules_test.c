@@ -213,7 +213,7 @@ static void followers_hear_of_a_commit_at_once(void **state)
 {
     struct rig rig;
     (void)state;
-    open_leader(&rig, 3, async);
+    open_leader(&rig, 3, ack_one);
     rig.now.ns += MS_NS;
     struct log_index at = rig_propose(&rig, "x");
     rig_turn(&rig);
@@ -236,6 +236,65 @@ static void followers_hear_of_a_commit_at_once(void **state)
     assert_non_null(m);
     assert_int_equal(m->n_entries, 0);
     assert_int_equal(m->commit.v, at.v);
+    rig_close(&rig);
+}
+
+static bool commit_is_told(struct rig *rig, struct log_index at)
+{
+    rig_turn(rig);
+    rig_durable(rig);
+    rig->now.ns += MS_NS;
+    rig_ack(rig, 2, at.v);
+    const struct raft_msg *m = rig_sent(rig, RAFT_APPEND, 2);
+    return m != NULL && m->commit.v == at.v;
+}
+
+static void an_async_commit_is_told_at_once_only_in_a_hurry(void **state)
+{
+    struct rig rig;
+    (void)state;
+    open_leader(&rig, 3, async);
+    assert_false(commit_is_told(&rig, rig_propose(&rig, "x")));
+    raft_hurry(rig.raft);
+    assert_true(commit_is_told(&rig, rig_propose(&rig, "y")));
+    assert_false(commit_is_told(&rig, rig_propose(&rig, "z")));
+    rig_close(&rig);
+}
+
+/* One more entry; returns what the follower acknowledges in that turn, or 0. */
+static uint64_t acknowledges(struct rig *rig)
+{
+    const uint64_t last = rig_info(rig).last.v;
+
+    rig_append(rig, 2, 1, last, last > 0, TERMS(1), 0);
+    const struct raft_msg *m = rig_sent(rig, RAFT_APPEND_REPLY, 2);
+    return m != NULL ? m->index.v : 0;
+}
+
+static void async_entries_share_an_acknowledgement(void **state)
+{
+    struct rig rig;
+    (void)state;
+    open_ruled(&rig, 3, async);
+    rig.now.ns += 10 * MS_NS;
+    assert_int_equal(acknowledges(&rig), 1);
+    for (uint32_t i = 0; i < 15; i++)
+        assert_int_equal(acknowledges(&rig), 0);
+    assert_int_equal(acknowledges(&rig), 17);
+
+    assert_int_equal(acknowledges(&rig), 0); /* the last one leaves by time */
+    assert_in_range(rig.out.wake.ns, rig.now.ns + MS_NS, rig.now.ns + 12 * MS_NS);
+    rig_tick_after(&rig, rig.out.wake.ns - rig.now.ns);
+    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->index.v, 18);
+
+    assert_int_equal(acknowledges(&rig), 0); /* ... or when the leader asks */
+    rig_append(&rig, 2, 1, 19, 1, NO_ENTRIES, 0);
+    assert_non_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
+    rig_close(&rig);
+
+    open_ruled(&rig, 3, ack_one);
+    assert_int_equal(acknowledges(&rig), 1);
+    assert_int_equal(acknowledges(&rig), 2);
     rig_close(&rig);
 }
 
@@ -714,6 +773,8 @@ int main(void)
         cmocka_unit_test(P33_the_stricter_rules_hold_while_they_change),
         cmocka_unit_test(a_leader_that_is_left_out_does_not_answer_early),
         cmocka_unit_test(followers_hear_of_a_commit_at_once),
+        cmocka_unit_test(an_async_commit_is_told_at_once_only_in_a_hurry),
+        cmocka_unit_test(async_entries_share_an_acknowledgement),
         cmocka_unit_test(P2_elections_meet_a_minority_of_copies),
         cmocka_unit_test(a_smaller_number_of_copies_comes_through_a_joint_phase),
         cmocka_unit_test(P12_a_longer_log_of_an_older_term_wins_nothing),

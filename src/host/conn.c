@@ -374,8 +374,9 @@ static void sending_end(struct loop *loop, struct sending *s)
 /* The server gives a connection nothing more before it was told what became of the last. */
 void conns_send(struct loop *loop, const struct server_actions *actions)
 {
-    struct sending s = {.n = 0};
+    struct sending s;
 
+    s.n = 0;
     for (uint32_t i = 0; i < actions->n; i++) {
         const struct server_action *a = &actions->at[i];
         struct host_conn *c = a->kind == SERVER_SEND ? hmap_find(&loop->conns, a->conn.v)

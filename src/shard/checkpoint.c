@@ -7,7 +7,8 @@
 enum {
     JOB_RETRY_MS = 1000,
     SYNC_POLL_MS = 20,
-    TABLE_PART = 4, /* of the data in memory */
+    SWEEP_LOOK_MS = 10, /* a look into the engine costs as much as a write */
+    TABLE_PART = 4,     /* of the data in memory */
     LOGGED_TIMES = 2,
     TABLE_TIMES = 8, /* pages go into the engine in one transaction */
 };
@@ -145,6 +146,8 @@ void checkpoint_turn(struct shard *s, const struct wal *wal, struct shard_out *o
         if (job != NULL) start(s, job, SHARD_JOB_DIGEST, out);
         return;
     }
+    if (s->now.ns < s->sweep_at.ns) return;
+    s->sweep_at.ns = s->now.ns + SWEEP_LOOK_MS * MS_NS;
     struct kv_job *sweep = store_sweep(s->store);
     if (sweep != NULL) start(s, sweep, SHARD_JOB_SWEEP, out);
 }
@@ -202,6 +205,7 @@ void shard_job_done(struct shard *s, struct kv_job *job, int error, struct insta
     const enum shard_job_kind kind = s->job_kind;
     s->job = NULL;
     s->job_kind = SHARD_JOB_NONE;
+    s->sweep_at.ns = 0;
     if (kind == SHARD_JOB_STATE) {
         site_state_job_done(s, error);
         return;

@@ -5,6 +5,7 @@
 /* Entries applied in one turn at most, so that a replica that catches up does not hold the
  * loop; the rest follows in the next turn at once. */
 enum { APPLY_PER_TURN = 2000 };
+enum { APPLIED_MS = 20 }; /* under load another turn comes sooner anyway */
 
 /* ---- life ---- */
 
@@ -766,8 +767,11 @@ void shard_turn_end(struct shard *s, struct wal *wal, struct instant now,
     if (!rests) out->wake = sooner(out->wake, (struct instant){now.ns + MS_NS});
     if (s->applied.v < r.commit.v && !s->install.active) out->wake = now;
     if (store_fill(s->store)) out->wake = now;
-    /* Applying told the core something (readiness, a deposed role's end): once more. */
-    if (s->applied.v != applied_before.v) out->wake = now;
+    /* Applying told the core something: once more.  That can wait, but for a leader that is or was not ready. */
+    const bool settled = s->lead_term.v == 0 || (s->ready && ready_before);
+    if (s->applied.v != applied_before.v)
+        out->wake = sooner(out->wake,
+                           (struct instant){now.ns + (settled ? APPLIED_MS * MS_NS : 0)});
     out->wake = sooner(out->wake, lock_wake(s));
     if (s->site != NULL) site_turn(s, out);
     if (s->acceptor != NULL) acceptor_turn(s, out);

@@ -192,6 +192,7 @@ struct shard {
     enum shard_job_kind job_kind;
     bool want_checkpoint, want_digest, digest_needs_checkpoint;
     struct instant retry_at; /* after a failed job */
+    struct instant sweep_at; /* of the next look for what is to be swept */
     struct lsn appended;     /* behind our last record in the log */
     struct lsn frozen_at;    /* the same, when the table was frozen */
     uint64_t logged;         /* bytes of the entries that were applied since */

@@ -14,6 +14,7 @@ core_sources += files(
     'kept.c',
     'kv_memory.c',
     'node.c',
+    'overlay.c',
     'pages.c',
     'record.c',
     'runs.c',

@@ -311,50 +311,9 @@ void counts_add(struct counts *c, const struct node *n)
     }
 }
 
-/* ---- chains ---- */
-
 int suffix_order(struct bytes key_a, struct bytes key_b)
 {
     uint8_t room_a[SUFFIX_MAX], room_b[SUFFIX_MAX];
 
     return bytes_compare(suffix_of(key_a, room_a), suffix_of(key_b, room_b));
-}
-
-struct node *chain_put(void **slot, struct node *n)
-{
-    struct node *before = NULL;
-    struct node *at = *slot;
-    const struct bytes key = node_key(n);
-
-    /* A place with more than one key is rare: 48 bits of hash within a slot. */
-    int order = -1;
-    while (at != NULL && (order = suffix_order(node_key(at), key)) < 0) {
-        before = at;
-        at = node_links(at)->next;
-    }
-    struct node *replaced = at != NULL && order == 0 ? at : NULL;
-    node_links(n)->next = replaced != NULL ? node_links(replaced)->next : at;
-    if (before != NULL)
-        node_links(before)->next = n;
-    else
-        *slot = n;
-    return replaced;
-}
-
-struct node *chain_find(void *chain, struct bytes key)
-{
-    for (struct node *n = chain; n != NULL; n = node_links(n)->next)
-        if (bytes_equal(node_key(n), key)) return n;
-    return NULL;
-}
-
-void chains_take_system(struct omap *to, const struct omap *from)
-{
-    struct omap_walk walk = omap_walk_from(from, system_kind_place(0).v);
-    uint64_t place;
-    void *chain;
-
-    while (omap_walk_next(&walk, &place, &chain) &&
-           key_place_is_system((struct key_place){place}))
-        *omap_slot(to, place) = chain;
 }

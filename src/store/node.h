@@ -129,11 +129,5 @@ static inline void counts_record(struct counts *c, uint64_t place, enum item_typ
 }
 void counts_add(struct counts *c, const struct node *n); /* what n makes of them */
 
-/* ---- chains: the nodes of one place, behind its pointer in a map ---- */
-/* Replaces the one of the same key, and returns it; NULL: there was none. */
-struct node *chain_put(void **slot, struct node *n);
-struct node *chain_find(void *chain, struct bytes key);
-/* The system items of one map of chains, put into another. */
-void chains_take_system(struct omap *to, const struct omap *from);
 /* < 0, 0, > 0: the order in which the engine holds keys of the same place. */
 int suffix_order(struct bytes key_a, struct bytes key_b);

@@ -43,7 +43,7 @@ struct store *store_open(const struct store_config *config, bool *found)
     s->kept.limbo.grave = &s->grave;
     s->kept.spares.mem = mem;
     s->index.mem = mem;
-    s->overlay = omap_new(mem);
+    s->overlay = overlay_new(mem);
     s->table = table_new(mem, &s->grave_small);
     s->long_key = buf_new(mem);
     s->due_key = buf_new(mem);
@@ -59,51 +59,6 @@ struct store *store_open(const struct store_config *config, bool *found)
     due_reset(s);
     *found = s->root.gen != 0;
     return s;
-}
-
-/* ---- places of what is staged ---- */
-
-static void places_note(struct store *s, uint64_t place)
-{
-    if (s->places == NULL) return;
-    s->places->fresh[place / 64 % PLACES_WORDS] |= UINT64_C(1) << place % 64;
-}
-
-static bool may_be_staged(const struct store *s, uint64_t place)
-{
-    const struct places *p = s->places;
-    const size_t at = place / 64 % PLACES_WORDS;
-
-    return p == NULL || ((p->old[at] | p->fresh[at]) >> place % 64 & 1) != 0;
-}
-
-/* Where few are staged, each key is looked for among them. */
-static void places_begin(struct store *s)
-{
-    enum { MANY = 32 };
-
-    if (s->places != NULL || s->staged - s->committed < MANY) return;
-    s->places = mem_zero(s->config.mem, sizeof *s->places);
-    s->places->from = s->staged;
-    for (const struct node *n = s->first_staged; n != NULL; n = node_links(n)->later)
-        places_note(s, n->place);
-}
-
-static void places_end(struct store *s)
-{
-    if (s->places != NULL) mem_free(s->config.mem, s->places, sizeof *s->places);
-    s->places = NULL;
-}
-
-/* The old ones are of no more use once all is committed that had been staged when the new ones began. */
-static void places_turn(struct store *s)
-{
-    struct places *p = s->places;
-
-    if (p == NULL || s->committed < p->from) return;
-    memcpy(p->old, p->fresh, sizeof p->old);
-    memset(p->fresh, 0, sizeof p->fresh);
-    p->from = s->staged;
 }
 
 /* ---- versions at hand ---- */
@@ -146,8 +101,7 @@ void store_free(struct store *s)
     kept_forget(s);
     kept_release(s);
     table_free(s->table);
-    omap_free(s->overlay);
-    places_end(s);
+    overlay_clear(&s->overlay);
     arena_release_all(&s->staging);
     grave_empty(&s->grave, UINT32_MAX);
     grave_empty(&s->grave_small, UINT32_MAX);
@@ -213,7 +167,7 @@ void store_renew(struct store *s)
     grave_turn(s);
     if (s->first_staged == NULL) {
         arena_release_all(&s->staging);
-        places_end(s);
+        overlay_clear(&s->overlay);
     }
     if (store_busy(s)) return; /* S4: our own job may be committed and not yet reported */
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->reader);
@@ -230,9 +184,8 @@ static bool is_key(uint64_t place)
 struct node *staged_find(const struct store *s, uint64_t place, struct bytes key,
                          bool *hidden)
 {
-    struct node *n = s->first_staged != NULL && may_be_staged(s, place)
-                         ? chain_find(omap_find(s->overlay, place), key)
-                         : NULL;
+    struct node *n = overlay_find(&s->overlay, place, key);
+
     *hidden = n != NULL || (s->wipes > 0 && is_key(place));
     return n;
 }
@@ -506,13 +459,9 @@ static uint64_t place_of(const struct effect *e)
     return key_place_of(e->key).v;
 }
 
-static void overlay_wipe(struct store *s)
+static void stage_wipe(struct store *s)
 {
-    struct omap *old = s->overlay;
-
-    s->overlay = omap_new(s->config.mem);
-    chains_take_system(s->overlay, old);
-    omap_free(old);
+    overlay_wipe(&s->overlay);
     s->wipes++;
     s->at_hand.known = 0;
     s->draft.whole = false;
@@ -532,13 +481,11 @@ static void enqueue(struct store *s, struct node *n)
         s->first_staged = n;
     s->last_staged = n;
     if (n->what == NODE_WIPE) {
-        overlay_wipe(s);
+        stage_wipe(s);
         return;
     }
     hand_put(&s->at_hand, n, true);
-    places_begin(s);
-    places_note(s, n->place);
-    struct node *hidden = chain_put(omap_slot(s->overlay, n->place), n);
+    struct node *hidden = overlay_put(&s->overlay, n);
     if (hidden == NULL) return;
     n->late |= hidden->late; /* that one may never come into the table */
     node_links(hidden)->hidden = node_change(n);
@@ -624,22 +571,6 @@ void store_stage(struct store *s, struct log_index index, const struct effect *e
     if (n != NULL) stage(s, index, n);
 }
 
-/* Takes a node out of the overlay, unless a later one of its key has its place.  Mostly it is the only one
- * there. */
-static void unlink_staged(struct store *s, struct node *n)
-{
-    struct node *first = omap_remove(s->overlay, n->place);
-    struct node *before = NULL;
-
-    for (struct node *at = first; at != NULL && at != n; at = node_links(at)->next)
-        before = at;
-    if (first == n)
-        first = node_links(n)->next;
-    else if (before != NULL && node_links(before)->next == n)
-        node_links(before)->next = node_links(n)->next;
-    if (first != NULL) *omap_slot(s->overlay, n->place) = first;
-}
-
 /* A commit comes some turns after the evaluation, and what that had looked at has left the caches. */
 static const struct node *expect_commit(const struct node *n)
 {
@@ -672,15 +603,14 @@ void store_commit(struct store *s, struct log_index upto)
         if (n->what == NODE_WIPE)
             s->wipes--;
         else if (hidden == 0)
-            unlink_staged(s, n);
+            overlay_remove(&s->overlay, n);
         take_down(s, n);
         taken++;
     }
-    places_turn(s);
     kept_turn(s, taken);
     if (s->first_staged == NULL) {
         arena_rewind(&s->staging);
-        check(omap_count(s->overlay) == 0);               /* S1 */
+        check(s->overlay.chains.count == 0);              /* S1 */
         check(s->wipes == 0);                             /* S1 */
         check(s->committed == s->staged);                 /* S2 */
         check(s->count.keys == s->count_newest.keys);     /* S5 */
@@ -711,10 +641,10 @@ static struct node *draft_undo(struct store *s)
     for (struct node *next, *n = d->hidden; n != NULL; n = next) {
         next = node_links(n)->next;
         node_links(n)->hidden.v = 0;
-        chain_put(omap_slot(s->overlay, n->place), n);
+        (void)overlay_put(&s->overlay, n);
     }
     for (struct node *n = first; n != NULL; n = node_links(n)->later)
-        unlink_staged(s, n);
+        overlay_remove(&s->overlay, n);
     queue_cut(s, d->before);
     s->count_newest = d->count_newest;
     s->staged = d->staged;
@@ -731,8 +661,7 @@ static struct node *restage(struct store *s, struct log_index from)
     s->wipes = 0;
     s->staged = s->committed;
     s->count_newest = s->count;
-    omap_free(s->overlay);
-    s->overlay = omap_new(s->config.mem);
+    overlay_clear(&s->overlay);
     while (n != NULL && node_change(n).v < from.v) {
         struct node *later = node_links(n)->later;
         node_links(n)->later = NULL;

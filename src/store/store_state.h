@@ -29,6 +29,7 @@
 
 #include "base/buf.h"
 #include "store/index.h"
+#include "store/overlay.h"
 #include "store/record.h"
 #include "store/spare.h"
 #include "store/store.h"
@@ -95,14 +96,6 @@ struct taken {
     bool last;
 };
 
-/* A bit is set for each place in the overlay: most keys that are looked for are not there.  The old ones are of what
- * was staged up to `from`. */
-enum { PLACES_WORDS = 512 };
-struct places {
-    uint64_t old[PLACES_WORDS], fresh[PLACES_WORDS];
-    uint64_t from;
-};
-
 /* All that is needed to take back the newest staged index. */
 struct draft {
     struct node *before; /* staged last before it, or NULL */
@@ -128,8 +121,7 @@ struct store {
     struct kv_reader *reader;
     struct root root;
 
-    struct omap *overlay;  /* place -> chain of the newest staged nodes */
-    struct places *places; /* NULL: few are staged */
+    struct overlay overlay;
     struct node *first_staged, *last_staged;
     uint32_t wipes;
     uint64_t staged, committed;

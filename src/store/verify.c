@@ -2,28 +2,9 @@
 #include "base/check.h"
 #include "store/store_state.h"
 
-static uint64_t chain_length(const struct omap *map, uint64_t *places)
-{
-    struct omap_walk walk = omap_walk_from(map, 0);
-    uint64_t place, nodes = 0;
-    void *chain;
-
-    *places = 0;
-    while (omap_walk_next(&walk, &place, &chain)) {
-        for (const struct node *n = chain; n != NULL; n = node_links(n)->next) {
-            check(n->place == place);
-            if (node_links(n)->next != NULL)
-                check(suffix_order(node_key(n), node_key(node_links(n)->next)) < 0);
-            nodes++;
-        }
-        ++*places;
-    }
-    return nodes;
-}
-
 static void verify_overlay(const struct store *s)
 {
-    uint64_t queued = 0, wipes = 0, places;
+    uint64_t queued = 0, wipes = 0;
     struct counts count = s->count;
 
     for (const struct node *n = s->first_staged; n != NULL; n = node_links(n)->later) {
@@ -37,12 +18,11 @@ static void verify_overlay(const struct store *s)
         bool hidden;
         check(staged_find(s, n->place, node_key(n), &hidden) != NULL); /* S1 */
     }
-    check(wipes == s->wipes);                           /* S1 */
-    check(chain_length(s->overlay, &places) <= queued); /* S1 */
-    check(queued > 0 || places == 0);                   /* S1 */
-    check(s->staged - s->committed == queued);          /* S2 */
-    check(count.keys == s->count_newest.keys);          /* S5 */
-    check(count.system == s->count_newest.system);      /* S5 */
+    check(wipes == s->wipes);                      /* S1 */
+    check(overlay_verify(&s->overlay) <= queued);  /* S1 */
+    check(s->staged - s->committed == queued);     /* S2 */
+    check(count.keys == s->count_newest.keys);     /* S5 */
+    check(count.system == s->count_newest.system); /* S5 */
 }
 
 /* S8 */
@@ -64,7 +44,7 @@ static void verify_draft(const struct store *s)
     check(staged == s->staged);
     check(count.keys == s->count_newest.keys && count.system == s->count_newest.system);
     for (const struct node *n = d->hidden; n != NULL; n = node_links(n)->next) {
-        const struct node *by = chain_find(omap_find(s->overlay, n->place), node_key(n));
+        const struct node *by = overlay_find(&s->overlay, n->place, node_key(n));
         check(by != NULL && by != n && node_change(by).v == index);
     }
 }

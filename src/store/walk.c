@@ -70,8 +70,9 @@ static void add_overlay(struct merge *m, uint64_t from)
     uint64_t place;
     void *chain;
 
+    if (m->s->first_staged == NULL) return;
     l->table = NULL;
-    l->rest = omap_walk_from(m->s->overlay, from);
+    l->rest = overlay_walk(&m->s->overlay, from);
     if (!omap_walk_next(&l->rest, &place, &chain)) return;
     show_node(l, chain);
     m->layers++;

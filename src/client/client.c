@@ -805,7 +805,7 @@ static void client_turn_end(struct server *s, struct client *c)
 }
 
 /* Those that must go on again wait for the next turn. */
-static void clients_go_on(struct server *s)
+void clients_go_on(struct server *s)
 {
     struct client *c = client_of(s->route->going_on);
 

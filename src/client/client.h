@@ -86,8 +86,8 @@ struct clients {
 /* At the end of this turn, without what is owed; logged.  `why` is a literal. */
 void client_drop(struct server *s, struct client *c, const char *why);
 void client_flush(struct server *s, struct client *c);
-/* Goes on with clients that have more to be parsed, reports, tasks and backups, then
- * flushes.  True: more is to be done at once. */
+void clients_go_on(struct server *s); /* those that have more to be parsed */
+/* Goes on with those, with reports, tasks and backups, then flushes.  True: more is to be done at once. */
 bool clients_turn_end(struct server *s);
 void clients_sweep(struct server *s);
 void clients_free(struct server *s); /* all, with what they own */

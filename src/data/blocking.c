@@ -227,17 +227,19 @@ static bool next_word(struct cursor *in, struct bytes *word)
 
 /* Read backwards, the words of a reply are what LPUSH and ZADD take: the element that was popped last
  * comes first, and a score before its member.  NX: a member that was added again keeps its newer score. */
-void blocking_undo(const struct blocking *b, struct bytes reply, struct mem *mem,
+void blocking_undo(struct popped from, struct bytes reply, struct mem *mem,
                    blocking_undo_fn *give, void *ctx)
 {
     enum { WORDS_MAX = 1024 }; /* in one command; an even number */
     struct bytes args[3 + WORDS_MAX], word;
     struct cursor in = cursor_of(reply);
     struct buf words = buf_new(mem);
-    const uint32_t head = b->type == ITEM_ZSET ? 3 : 2;
+    const uint32_t head = from.type == ITEM_ZSET ? 3 : 2;
 
     if (!next_word(&in, &args[1])) return;
-    args[0] = bytes_of_str(b->type == ITEM_ZSET ? "ZADD" : b->low ? "LPUSH" : "RPUSH");
+    args[0] = bytes_of_str(from.type == ITEM_ZSET ? "ZADD"
+                           : from.low             ? "LPUSH"
+                                                  : "RPUSH");
     args[2] = BYTES_OF("NX");
     while (next_word(&in, &word))
         buf_put(&words, &word, sizeof word);

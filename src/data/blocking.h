@@ -10,6 +10,11 @@
 
 #include "data/command.h"
 
+struct popped {          /* how to put back what a pop has taken */
+    enum item_type type; /* ITEM_NONE: it was no such pop */
+    bool low;
+};
+
 struct blocking {
     const struct command *command;
     const struct bytes *args;
@@ -57,5 +62,5 @@ uint32_t blocking_narrow(const struct blocking *b, uint32_t nth_key,
 
 /* Gives the commands that put the elements of a reply back where they were, in their order. */
 typedef void blocking_undo_fn(void *ctx, const struct bytes *args, uint32_t n_args);
-void blocking_undo(const struct blocking *b, struct bytes reply, struct mem *mem,
+void blocking_undo(struct popped from, struct bytes reply, struct mem *mem,
                    blocking_undo_fn *give, void *ctx);

@@ -165,9 +165,12 @@ void answer_ready(struct server *s, struct answer *a)
     filled(s, a);
     a->state = ANSWER_READY;
     if (a->asker == NULL) {
+        if (a->popped.type != ITEM_NONE) /* B3 */
+            pop_unheard(s, a->slot->group, a->popped, buf_bytes(&a->bytes));
         answer_free(s, a);
         return;
     }
+    a->popped.type = ITEM_NONE;
     a->hangs_up = s->config.limits.hang_up != 0 && tells_of_outage(a);
     count(a);
     closed(s, a->asker);
@@ -198,7 +201,7 @@ void answer_error(struct server *s, struct answer *a, enum outcome o)
 /* Whether one more reply may be written behind those of the client's last answer. */
 static bool may_extend(const struct asker *c, const struct answer *a)
 {
-    return !a->in_flight && a->mute == mutes(c) &&
+    return !a->in_flight && a->mute == mutes(c) && a->popped.type == ITEM_NONE &&
            answer_len(a) < ANSWER_EXTEND_BYTES_MAX;
 }
 

@@ -19,6 +19,7 @@
  */
 #pragma once
 
+#include "data/blocking.h"
 #include "reactor/reactor.h"
 #include "resp/reply.h"
 #include "wire/frame.h"
@@ -58,6 +59,7 @@ struct answer {
     struct call_wait *waits; /* the calls that it answers, until it is READY: calls.c */
     struct request *pending; /* of this client, which is to give it; NULL: none */
     struct buf said;         /* GATED: messages that leave when the gate opens */
+    struct popped popped;    /* GATED: put back if the client goes meanwhile */
     struct answer *next;     /* of the same client, in order */
     bool orphan;             /* the client has gone: free it when nothing points to it */
 };
@@ -210,3 +212,7 @@ static inline struct bytes asker_once(const struct asker *c)
 {
     return (struct bytes){c->once, c->once_len};
 }
+
+/* The client has gone before it heard this reply: unheard.c. */
+void pop_unheard(struct server *s, struct group_id group, struct popped from,
+                 struct bytes reply);

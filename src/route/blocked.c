@@ -169,6 +169,8 @@ static enum outcome trouble_of(const struct forward_reply *reply, enum outcome o
         OUTCOME_NOLEADER, OUTCOME_NOQUORUM,  OUTCOME_CLOSED,        OUTCOME_CLAIMED,
         OUTCOME_STALE,    OUTCOME_UNCERTAIN, OUTCOME_UNCERTAIN_LATE};
 
+    if (o == OUTCOME_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-'))
+        return OUTCOME_NONE;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
         if (o == OUTCOME_NONE ? outcome_is_reply(all[i], reply->bytes) : o == all[i])
             return all[i];
@@ -315,7 +317,8 @@ static void finish(struct server *s, struct blocked *b)
         else
             reply_null_array(&(struct reply){&a->bytes, b->resp});
     } else if (gone && b->call.pops && !b->once) { /* B3 */
-        pop_unheard(s, b->tried->shard->slot->group, &b->call, buf_bytes(&a->bytes));
+        pop_unheard(s, b->tried->shard->slot->group,
+                    (struct popped){b->call.type, b->call.low}, buf_bytes(&a->bytes));
     }
     let_go(s, b);
     command_free(s, b);
@@ -359,20 +362,18 @@ static bool step(struct server *s, struct blocked *b)
         return false;
     }
     /* So the pops of a pipeline share a write of the log. */
-    if (b->out != NULL && b->out->state == REQUEST_GATED && b->call.pops && !b->slept)
-        let_go(s, b);
+    if (b->out != NULL && b->out->state == REQUEST_GATED && b->call.pops) let_go(s, b);
     return true;
 }
 
-/* 0: it can't wait, and the ordinary way of commands says why. */
+/* 0: it can't wait, and the ordinary way of commands says why.  *slot is NULL if its keys lie apart. */
 static uint32_t count_legs(struct server *s, const struct asker *c,
-                           const struct blocking *call)
+                           const struct blocking *call, struct slot **slot)
 {
     const struct meta_keyspace *keyspace;
-    struct slot *slot;
     enum outcome o;
 
-    if (request_route(s, c->database, call->command, call->args, call->n_args, &slot,
+    if (request_route(s, c->database, call->command, call->args, call->n_args, slot,
                       &keyspace, &o))
         return 1;
     if (o != OUTCOME_CROSSSLOT || !call->pops || call->n_keys > LEGS_MAX ||
@@ -411,19 +412,25 @@ bool blocked_command(struct server *s, struct asker *c, const struct command *co
                      const struct bytes *args, uint32_t n_args)
 {
     struct blocking call = {.command = command, .args = args, .n_args = n_args};
+    struct slot *slot;
 
     if (!blocking_read(&call, s->wall, s->mem)) return false;
-    const uint32_t n_legs = count_legs(s, c, &call);
+    const uint32_t n_legs = count_legs(s, c, &call, &slot);
     if (n_legs == 0) return false;
     if (s->meta.cluster.feature < META_FEATURE_TYPES) {
         /* The leader may know a newer level already, and would answer null at once. */
         asker_outcome(s, c, OUTCOME_NO_TYPES);
         return true;
     }
+    struct answer *a = answer_open(c);
+    if (slot != NULL && c->once_len == 0 && request_pop(s, a, slot, &call)) {
+        c->waited_in_vain = false;
+        return true;
+    }
 
     struct blocked *b = mem_zero(s->mem, sizeof *b + n_legs * sizeof *b->legs);
     const bool ends = call.ms > 0 && call.ms < (NEVER - s->now.ns) / MS_NS;
-    b->answer = answer_open(c);
+    b->answer = a;
     b->call = call;
     b->resp = c->resp;
     b->database = c->database;
@@ -539,9 +546,10 @@ void blocked_sweep(struct server *s)
 
 /* ---- the turn ---- */
 
-void blocked_turn(struct server *s)
+bool blocked_turn(struct server *s)
 {
     struct blocked_room *room = &s->route->blocked;
+    const struct asker *going_on = s->route->going_on;
 
     for (uint32_t n = 0; n < STEPS_PER_TURN; n++) {
         struct heap_node *end = heap_min(&room->ends);
@@ -553,9 +561,10 @@ void blocked_turn(struct server *s)
         } else if (room->due.first != NULL) {
             (void)step(s, OWNER_OF(room->due.first, struct blocked, due));
         } else if (!waiters_serve(s)) {
-            return;
+            break;
         }
     }
+    return s->route->going_on != going_on;
 }
 
 struct instant blocked_wake(const struct server *s)

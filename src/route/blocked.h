@@ -11,7 +11,8 @@
  * The leader pops nothing of its own accord.  So this server alone decides that the time is over or the
  * client has gone, and the death of a leader leaves no doubt about those that sleep: they try at the next.
  * The price is a round trip, which passes while the push is committed.  Where the leader is this
- * server, push and pop are in one write of the log.
+ * server, push and pop are in one write of the log, and a pop that need not wait is evaluated as any command is:
+ * request_pop().
  *
  * Once a second this server renews its lease at each shard where it has waiters, however many.  If the
  * answer names another lease, their places are lost, and they ask for new ones in their order.
@@ -44,7 +45,7 @@ bool blocked_end(struct server *s, struct asker *c, enum unblock why);
 void blocked_call(struct server *s, uint64_t ticket); /* by the leader */
 
 void blocked_begin(struct server *s);
-void blocked_turn(struct server *s);
+bool blocked_turn(struct server *s); /* true: a client can go on with its commands */
 struct instant blocked_wake(const struct server *s); /* 0: not for these */
 void blocked_sweep(struct server *s);
 void blocked_free(struct server *s);

@@ -11,6 +11,7 @@
 #include "route/request_txn.h"
 #include "route/request_wait.h"
 #include "route/route.h"
+#include "route/waiters.h"
 
 static struct shard_position position_of(const struct request *r)
 {
@@ -780,6 +781,75 @@ static void refuse_command(struct server *s, const struct slot *slot, struct ans
     request_finish(s, r, NULL, o);
 }
 
+struct call_here { /* a client's command at the shard that leads here */
+    struct asker *asker;
+    struct slot *slot;
+    const struct policy *policy;
+    const struct command *command;
+    const struct bytes *args;
+    uint32_t n_args;
+};
+
+static bool may_run_here(struct server *s, struct asker *c, const struct slot *slot)
+{
+    return slot_leads(slot) && !request_is_too_soon(s, c, slot->group, NULL) &&
+           lane_may_go(lane_find(c, slot->group), NULL, way_here(s, slot, false));
+}
+
+static inline enum shard_refusal run_here(struct server *s, const struct call_here *call,
+                                          struct answer *a)
+{
+    struct asker *c = call->asker;
+    struct slot *slot = call->slot;
+    struct reply reply = {&a->bytes, c->resp};
+    struct shard_gate gate;
+    const struct shard_request q = {
+        .commands = &call->command,
+        .args = &call->args,
+        .n_args = &call->n_args,
+        .n_commands = 1,
+        .once = asker_once(c),
+        .position = asker_must_see(c, slot->group),
+        .now = s->wall,
+        .at = s->now,
+        .outbox = command_is_script(call->command) ? route_outbox(s) : NULL,
+        .writer.client = request_client_id(c),
+        .lent = s->route->lent,
+        .lent_at = s->route->lent_at,
+        .far = a->far.block == NULL ? &a->far : NULL,
+        .memory_full = !request_has_room(s, call->args, call->n_args),
+        .log_full = s->wal_full != 0,
+        .log_low = s->wal_low,
+        .log_behind = !wal_room(s->wal),
+        .clock_off = request_clock_off(s, call->policy),
+        .read = policy_read_at_leader(call->policy),
+        .no_locks = request_no_locks(s, call->policy),
+        .lines = &slot->route->lines,
+    };
+    const enum shard_refusal refusal = shard_run(slot->shard, &q, &reply, &gate);
+
+    if (refusal != SHARD_TAKEN) return refusal;
+    s->route->served = slot->group;
+    slot_touch(s, slot);
+    answer_gate(s, a, slot, &gate);
+    return SHARD_TAKEN;
+}
+
+bool request_pop(struct server *s, struct answer *a, struct slot *slot,
+                 const struct blocking *pop)
+{
+    const struct call_here call = {
+        a->asker,     slot,      policy_of_group(s, slot->group),
+        pop->command, pop->args, pop->n_args};
+
+    if (!may_run_here(s, a->asker, slot) || !waiters_may_pass(s, slot, pop)) return false;
+    a->asker->routed = s->meta.version;
+    a->popped = (struct popped){pop->pops ? pop->type : ITEM_NONE, pop->low};
+    if (run_here(s, &call, a) == SHARD_TAKEN) return true;
+    a->popped.type = ITEM_NONE;
+    return false;
+}
+
 bool request_command(struct server *s, struct asker *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
@@ -794,41 +864,11 @@ bool request_command(struct server *s, struct asker *c, const struct command *co
     c->routed = s->meta.version;
     struct answer *a = NULL;
     const bool asks = keyspace->policy.mode == MODE_PAXOS && !(command->flags & CF_WRITE);
-    if (slot_leads(slot) && !asks && !request_is_too_soon(s, c, slot->group, NULL) &&
-        lane_may_go(lane_find(c, slot->group), NULL, way_here(s, slot, false))) {
+    if (!asks && may_run_here(s, c, slot)) {
+        const struct call_here call = {c, slot, &keyspace->policy, command, args, n_args};
         a = answer_for_gate(c, slot);
-        struct reply reply = {&a->bytes, c->resp};
-        const struct shard_request q = {
-            .commands = &command,
-            .args = &args,
-            .n_args = &n_args,
-            .n_commands = 1,
-            .once = asker_once(c),
-            .position = asker_must_see(c, slot->group),
-            .now = s->wall,
-            .at = s->now,
-            .outbox = command_is_script(command) ? route_outbox(s) : NULL,
-            .writer.client = request_client_id(c),
-            .lent = s->route->lent,
-            .lent_at = s->route->lent_at,
-            .far = a->far.block == NULL ? &a->far : NULL,
-            .memory_full = !request_has_room(s, args, n_args),
-            .log_full = s->wal_full != 0,
-            .log_low = s->wal_low,
-            .log_behind = !wal_room(s->wal),
-            .clock_off = request_clock_off(s, &keyspace->policy),
-            .read = policy_read_at_leader(&keyspace->policy),
-            .no_locks = request_no_locks(s, &keyspace->policy),
-            .lines = &slot->route->lines,
-        };
-        struct shard_gate gate;
-        const enum shard_refusal refusal = shard_run(slot->shard, &q, &reply, &gate);
-        if (refusal == SHARD_TAKEN) {
-            s->route->served = slot->group;
-            slot_touch(s, slot);
-            answer_gate(s, a, slot, &gate);
-            return true;
-        }
+        const enum shard_refusal refusal = run_here(s, &call, a);
+        if (refusal == SHARD_TAKEN) return true;
         if (a->state != ANSWER_FILLING) a = NULL;
         o = outcome_of(s, refusal);
         if (o != OUTCOME_NONE) {

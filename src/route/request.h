@@ -116,6 +116,10 @@ MUST_USE bool request_route(struct server *s, uint8_t database,
 MUST_USE bool request_command(struct server *s, struct asker *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args);
+/* A command that may wait, if it need not: this server leads, and its keys have something that nobody waits for.  `a` is
+ * open.  False: nothing was done. */
+bool request_pop(struct server *s, struct answer *a, struct slot *slot,
+                 const struct blocking *pop);
 /* Commands with these keys come next.  Most lie in the shard of the last one; to look in vain costs little. */
 void request_expect(const struct server *s, const struct bytes *keys, uint32_t n);
 /* One that was prepared (body encoded, origin set): evaluated, forwarded or queued.  It is

@@ -45,8 +45,6 @@ void request_free(struct server *s, struct request *r);
 /* ---- unheard.c ---- */
 /* It was carried out, and its client has gone. */
 void request_unheard(struct server *s, const struct request *r, struct bytes reply);
-void pop_unheard(struct server *s, struct group_id group, const struct blocking *pop,
-                 struct bytes reply);
 
 /* ---- request.c ---- */
 /* Not in any list when called.  True: it is on its way, done, or gone. */

@@ -79,9 +79,9 @@ static void put_back(void *ctx, const struct bytes *args, uint32_t n_args)
     request_submit(way->server, r);
 }
 
-void pop_unheard(struct server *s, struct group_id group, const struct blocking *pop,
+void pop_unheard(struct server *s, struct group_id group, struct popped from,
                  struct bytes reply)
 {
     if (s->config.mutant == MUTANT_waiter_unheard) return;
-    blocking_undo(pop, reply, s->mem, put_back, &(struct way_back){s, group});
+    blocking_undo(from, reply, s->mem, put_back, &(struct way_back){s, group});
 }

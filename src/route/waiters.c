@@ -379,6 +379,24 @@ bool waiters_serve(struct server *s)
     return true;
 }
 
+bool waiters_may_pass(const struct server *s, const struct slot *slot,
+                      const struct blocking *b)
+{
+    const struct queues *all = slot->route->queues;
+
+    if (b->type == ITEM_STREAM || shard_is_site(slot->shard) ||
+        shard_is_acceptor(slot->shard))
+        return false;
+    const struct blocking_look look = look_at(s, slot, false);
+    for (uint32_t i = 0; i < b->n_keys; i++) {
+        const struct demand d = blocking_demand(b, i);
+        if (all != NULL && all->keys.count > 0 && rank_of(all, &d, NULL) > 0)
+            return false;
+        if (blocking_supply(&look, &d) > 0) return true;
+    }
+    return false;
+}
+
 /* ---- a try ---- */
 
 struct attempt {

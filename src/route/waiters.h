@@ -43,6 +43,9 @@ struct waiters {          /* of a server */
 enum shard_refusal run_block(struct server *s, struct slot *slot, struct request *r,
                              struct forward f, struct shard_position position,
                              struct answer *a, struct shard_gate *gate);
+/* Whether a newcomer would take an element at once, without passing anybody (W1). */
+bool waiters_may_pass(const struct server *s, const struct slot *slot,
+                      const struct blocking *b);
 /* To another server, or to this one. */
 void waiters_say(struct server *s, struct server_id to, struct group_id group,
                  enum waiter_word word, uint64_t ticket);

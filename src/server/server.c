@@ -748,9 +748,10 @@ void server_turn_end(struct server *s, struct server_actions *out)
         asks_turn(s);
         expiry_turn(s);
         reconcile_turn(s);
-        blocked_turn(s); /* pops go into the log with the pushes of this turn */
+        /* Pops go into the log with the pushes of this turn, and so does what follows them in a pipeline. */
+        if (blocked_turn(s)) clients_go_on(s);
         more = slots_turn(s);
-        blocked_turn(s); /* those whose gates have opened are answered */
+        (void)blocked_turn(s); /* those whose gates have opened are answered */
         /* Before another command is routed: waiting requests go first where their keys
          * are now. */
         reconcile_follow(s);

@@ -190,6 +190,31 @@ static void the_answer_of_a_client_that_went_is_freed_with_its_gate(void **state
     half_free(h); /* looks that nothing is left */
 }
 
+/* B3.  Other replies are no part of it, and one that has left is the client's. */
+static void a_pop_for_a_client_that_went_is_put_back(void **state)
+{
+    (void)state;
+    struct half *h = half_new();
+    struct client *c = half_client(h, 1);
+
+    for (uint64_t index = 1; index <= 2; index++) {
+        const struct shard_gate gate = gate_at(index, true);
+        struct answer *a = answer_open(&c->asker);
+        a->popped.type = ITEM_LIST;
+        reply_simple(&(struct reply){&a->bytes, 2}, "job");
+        answer_gate(&h->s, a, &h->slot, &gate);
+        reply_behind(c, "other", &gate);
+    }
+    h->applied.v = 1;
+    answers_check(&h->s, &h->slot);
+    expect_bytes(h, "+job\r\n+other\r\n");
+    server_client_closed(&h->s, (struct conn_id){1});
+    h->applied.v = 2;
+    answers_check(&h->s, &h->slot);
+    assert_int_equal(h->put_back, strlen("+job\r\n"));
+    half_free(h);
+}
+
 static void a_requests_answer_goes_to_the_request(void **state)
 {
     (void)state;
@@ -240,6 +265,7 @@ int main(void)
         cmocka_unit_test(answers_leave_in_the_order_of_the_requests),
         cmocka_unit_test(a_gate_past_its_deadline_is_told_as_what_it_is),
         cmocka_unit_test(the_answer_of_a_client_that_went_is_freed_with_its_gate),
+        cmocka_unit_test(a_pop_for_a_client_that_went_is_put_back),
         cmocka_unit_test(a_requests_answer_goes_to_the_request),
         cmocka_unit_test(a_muted_reply_is_not_told),
     };

@@ -179,6 +179,15 @@ bool session_wants_keys(const struct bytes *args, uint32_t n_args)
     return n_args > 0 && bytes_equal_nocase(args[0], "key");
 }
 
+void pop_unheard(struct server *s, struct group_id group, struct popped from,
+                 struct bytes reply)
+{
+    (void)s;
+    (void)group;
+    (void)from;
+    half->put_back += reply.len;
+}
+
 bool clocks_wait(struct server *s)
 {
     (void)s;

@@ -25,6 +25,7 @@ struct half {
     uint32_t n_results;
     struct request *result_of;
     enum outcome result;
+    size_t put_back; /* bytes of replies whose elements were */
     uint32_t n_commands;
     bool hold; /* the next command holds its client, and is answered by nobody */
     struct answer *held;

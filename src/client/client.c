@@ -260,12 +260,10 @@ static void extra_begin(struct server *s, struct client *c)
 }
 
 /* True: this was the last that was said to it. */
-static bool extra_is_refused(struct server *s, struct client *c, const struct bytes *args,
-                             uint32_t n_args)
+static bool extra_is_refused(struct server *s, struct client *c,
+                             const struct command *command)
 {
     const uint32_t serves = CF_SHARD | CF_FANOUT | CF_KEYLESS;
-    const struct command *container;
-    const struct command *command = command_find(args, n_args, &container);
 
     if (s->client->n - s->client->n_extra < s->config.limits.clients_max) {
         extra_end(s, c);
@@ -504,23 +502,23 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         case RESP_COMMAND: break;
         }
         if (at >= ahead && parsed.used < rest.len) ahead = at + look_ahead(s, rest);
-        if (UNLIKELY(c->asker.n_open > 0) &&
-            session_waits_for_all(c, parsed.args, parsed.n_args)) {
+        const struct command *container;
+        const struct command *command = command_find(parsed.args, parsed.n_args,
+                                                     &container);
+        if (c->asker.n_open > 0 && session_waits_for_all(c, command)) {
             c->asker.draining = true; /* and is parsed once more then */
             return at;
         }
-        if (UNLIKELY(s->keys_at.ns != 0) &&
-            session_wants_keys(parsed.args, parsed.n_args)) {
+        if (UNLIKELY(s->keys_at.ns != 0) && session_wants_keys(command)) {
             c->early = true; /* likewise */
             return at;
         }
         at += parsed.used;
-        if (UNLIKELY(c->extra) && extra_is_refused(s, c, parsed.args, parsed.n_args))
-            return at;
+        if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
         if (s->route->lent != NULL)
             s->route->lent_at = (size_t)(rest.at - s->route->lent->bytes.at);
         c->asker.last_command = NULL; /* until it is known to be one */
-        session_command(s, c, parsed.args, parsed.n_args);
+        session_command(s, c, command, parsed.args, parsed.n_args);
         if (UNLIKELY(c->lookup == LOOKUP_RUNS)) return at - parsed.used;
         c->lookup = LOOKUP_NONE;
         calls_note(s, &c->asker, parsed.args, parsed.n_args);

@@ -96,15 +96,14 @@ bool client_sent(struct server *s, struct conn_id conn,
 bool client_writable(struct server *s, struct conn_id conn);
 
 /* ---- session.c: one command of a client, answered or on its way when it returns ---- */
-void session_command(struct server *s, struct client *c, const struct bytes *args,
-                     uint32_t n_args);
+void session_command(struct server *s, struct client *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args);
 void session_reset(struct server *s, struct client *c);
 bool session_name_set(struct server *s, struct client *c,
                       struct bytes name); /* or an error */
 /* Whether this command must wait until everything before it is answered. */
-bool session_waits_for_all(const struct client *c, const struct bytes *args,
-                           uint32_t n_args);
-bool session_wants_keys(const struct bytes *args, uint32_t n_args);
+bool session_waits_for_all(const struct client *c, const struct command *command);
+bool session_wants_keys(const struct command *command);
 void session_client_command(struct server *s, struct client *c,
                             const struct command *command, const struct bytes *args,
                             uint32_t n_args); /* session_client.c */

@@ -765,12 +765,8 @@ static bool is_of_multi(const struct command *command)
     return false;
 }
 
-bool session_waits_for_all(const struct client *c, const struct bytes *args,
-                           uint32_t n_args)
+bool session_waits_for_all(const struct client *c, const struct command *command)
 {
-    const struct command *container;
-    const struct command *command = command_find(args, n_args, &container);
-
     if (command == NULL || c->multi) return false;
     if (command->flags & CF_FANOUT) return true;
     if (command->flags & CF_BLOCKING) return c->asker.lanes != NULL; /* it joins none */
@@ -805,11 +801,8 @@ bool session_waits_for_all(const struct client *c, const struct bytes *args,
     return false;
 }
 
-bool session_wants_keys(const struct bytes *args, uint32_t n_args)
+bool session_wants_keys(const struct command *command)
 {
-    const struct command *container;
-    const struct command *command = command_find(args, n_args, &container);
-
     return command != NULL && (command->flags & (CF_SHARD | CF_FANOUT)) != 0;
 }
 
@@ -839,12 +832,21 @@ static void refuse_once(struct server *s, struct client *c, const struct command
     asker_error(s, &c->asker, text);
 }
 
-void session_command(struct server *s, struct client *c, const struct bytes *args,
-                     uint32_t n_args)
+static void unknown(struct server *s, struct client *c, const struct bytes *args,
+                    uint32_t n_args)
 {
     const struct command *container;
-    const struct command *command = command_find(args, n_args, &container);
 
+    (void)command_find(args, n_args, &container);
+    if (container != NULL)
+        unknown_subcommand(s, c, container, args, n_args);
+    else
+        unknown_command(s, c, args, n_args);
+}
+
+void session_command(struct server *s, struct client *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
+{
     const bool may_lack = command != NULL && database_may_lack(s, c, command);
     if (UNLIKELY(may_lack) && database_waits(s, c, command, args, n_args)) return;
     c->asker.reply_skip = c->reply_skip_next;
@@ -853,10 +855,7 @@ void session_command(struct server *s, struct client *c, const struct bytes *arg
     c->asker.commands_total++;
     s->stats.commands++;
     if (UNLIKELY(command == NULL)) {
-        if (container != NULL)
-            unknown_subcommand(s, c, container, args, n_args);
-        else
-            unknown_command(s, c, args, n_args);
+        unknown(s, c, args, n_args);
         return;
     }
     c->asker.last_command = command;

@@ -142,14 +142,14 @@ static void a_command_that_needs_all_before_it_waits_for_them(void **state)
 
     half_client(h, 1);
     h->hold = true;
-    half_data(h, 1, BYTES_OF("one\r\nall\r\nthree\r\n"));
+    half_data(h, 1, BYTES_OF("one\r\nwait\r\nthree\r\n"));
     half_turn(h, &out, SIZE_MAX);
     assert_int_equal(h->n_commands, 1);
     buf_put(&h->held->bytes, "+done\r\n", 7);
     answer_ready(&h->s, h->held);
     half_turn(h, &out, SIZE_MAX);
     half_turn(h, &out, SIZE_MAX);
-    expect_out(&out, "+done\r\n$3\r\nall\r\n$5\r\nthree\r\n");
+    expect_out(&out, "+done\r\n$4\r\nwait\r\n$5\r\nthree\r\n");
     buf_free(&out);
     half_free(h);
 }

@@ -167,16 +167,15 @@ void lanes_asker_gone(struct asker *c)
     (void)c;
 }
 
-bool session_waits_for_all(const struct client *c, const struct bytes *args,
-                           uint32_t n_args)
+bool session_waits_for_all(const struct client *c, const struct command *command)
 {
     (void)c;
-    return n_args > 0 && bytes_equal_nocase(args[0], "all");
+    return command != NULL && command->id == COMMAND_WAIT;
 }
 
-bool session_wants_keys(const struct bytes *args, uint32_t n_args)
+bool session_wants_keys(const struct command *command)
 {
-    return n_args > 0 && bytes_equal_nocase(args[0], "key");
+    return command != NULL && command->id == COMMAND_GET;
 }
 
 void pop_unheard(struct server *s, struct group_id group, struct popped from,
@@ -195,9 +194,10 @@ bool clocks_wait(struct server *s)
 }
 
 /* Answers its first argument. */
-void session_command(struct server *s, struct client *c, const struct bytes *args,
-                     uint32_t n_args)
+void session_command(struct server *s, struct client *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
 {
+    (void)command;
     (void)n_args;
     half->n_commands++;
     c->asker.commands_total++;

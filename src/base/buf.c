@@ -11,17 +11,9 @@
 enum {
     BUF_CAP_MIN = 64,
     BUF_DOUBLES_TO = 16 << 20, /* then it grows by a quarter: memory is counted by cap */
-    VARINT_MAX = 10,
 };
 
-void buf_free(struct buf *b)
-{
-    mem_free(b->mem, b->at, b->cap);
-    *b = buf_new(b->mem);
-}
-
-/* Apart from buf_reserve(), so that the test before it stays small enough to inline. */
-static void grow(struct buf *b, size_t more)
+void buf_grow(struct buf *b, size_t more)
 {
     check(more <= SIZE_MAX / 4 - b->len);
 
@@ -32,21 +24,6 @@ static void grow(struct buf *b, size_t more)
     if (cap < need) cap = need - cap > cap / 4 ? need : cap + cap / 4;
     b->at = mem_resize(b->mem, b->at, b->cap, cap);
     b->cap = cap;
-}
-
-void buf_reserve(struct buf *b, size_t more)
-{
-    if (UNLIKELY(b->cap - b->len < more)) grow(b, more);
-}
-
-uint8_t *buf_extend(struct buf *b, size_t len)
-{
-    /* Never NULL, not even for nothing: callers do arithmetic on it. */
-    if (UNLIKELY(b->cap - b->len < len || b->at == NULL)) grow(b, len);
-
-    uint8_t *at = b->at + b->len;
-    b->len += len;
-    return at;
 }
 
 void buf_put(struct buf *b, const void *at, size_t len)
@@ -72,15 +49,12 @@ void buf_put_u64(struct buf *b, uint64_t v)
 
 void buf_put_varint_long(struct buf *b, uint64_t v)
 {
-    uint8_t text[VARINT_MAX];
-    size_t len = 0;
-
-    while (v >= 0x80) {
-        text[len++] = (uint8_t)(v | 0x80);
-        v >>= 7;
+    if (LIKELY(b->cap - b->len >= VARINT_MAX)) {
+        b->len += store_varint(b->at + b->len, v);
+        return;
     }
-    text[len++] = (uint8_t)v;
-    buf_put(b, text, len);
+    uint8_t text[VARINT_MAX]; /* room that was reserved to the byte must do */
+    buf_put(b, text, store_varint(text, v));
 }
 
 void buf_put_blob(struct buf *b, struct bytes v)

@@ -33,9 +33,27 @@ static inline struct bytes buf_bytes(const struct buf *b)
     return (struct bytes){b->at, b->len};
 }
 
-void buf_free(struct buf *b);                   /* empty again, memory given back */
-void buf_reserve(struct buf *b, size_t more);   /* room for `more` bytes past len */
-uint8_t *buf_extend(struct buf *b, size_t len); /* len grows; the new bytes are unset */
+void buf_grow(struct buf *b, size_t more); /* for the two below */
+
+static inline void buf_reserve(struct buf *b, size_t more) /* so much room past len */
+{
+    if (UNLIKELY(b->cap - b->len < more)) buf_grow(b, more);
+}
+
+/* len grows; the new bytes are unset.  Never NULL, not even for nothing: callers do arithmetic on it. */
+static inline uint8_t *buf_extend(struct buf *b, size_t len)
+{
+    if (UNLIKELY(b->cap - b->len < len || b->at == NULL)) buf_grow(b, len);
+    b->len += len;
+    return b->at + (b->len - len);
+}
+
+static inline void buf_free(struct buf *b) /* empty again, memory given back */
+{
+    if (b->cap > 0) mem_free(b->mem, b->at, b->cap);
+    *b = buf_new(b->mem);
+}
+
 void buf_put(struct buf *b, const void *at, size_t len);
 void buf_put_u16(struct buf *b, uint16_t v);
 void buf_put_u32(struct buf *b, uint32_t v);

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/bytes.h"
 
-enum { VARINT_MAX = 10 };
-
 int bytes_compare(struct bytes a, struct bytes b)
 {
     const size_t common = a.len < b.len ? a.len : b.len;
@@ -12,16 +10,17 @@ int bytes_compare(struct bytes a, struct bytes b)
     return (a.len > b.len) - (a.len < b.len);
 }
 
-static uint8_t lower(uint8_t c)
+static bool is_letter(uint8_t c)
 {
-    return c >= 'A' && c <= 'Z' ? (uint8_t)(c | 0x20) : c;
+    return (uint8_t)((c | 0x20) - 'a') <= 'z' - 'a';
 }
 
 bool bytes_equal_nocase(struct bytes a, const char *name)
 {
     for (size_t i = 0; i < a.len; i++) {
-        if (name[i] == '\0') return false;
-        if (lower(a.at[i]) != lower((uint8_t)name[i])) return false;
+        const uint8_t c = (uint8_t)name[i];
+        if (c == '\0') return false;
+        if (a.at[i] != c && ((a.at[i] ^ c) != 0x20 || !is_letter(c))) return false;
     }
     return name[a.len] == '\0';
 }

@@ -101,6 +101,33 @@ static inline uint32_t load_u32be(const uint8_t *p)
     return __builtin_bswap32(load_u32le(p));
 }
 
+enum { VARINT_MAX = 10 };
+
+/* As get_varint() reads it; returns how many bytes it took. */
+static inline size_t store_varint(uint8_t *p, uint64_t v)
+{
+    size_t len = 0;
+
+    for (; v >= 0x80; v >>= 7)
+        p[len++] = (uint8_t)(v | 0x80);
+    p[len++] = (uint8_t)v;
+    return len;
+}
+
+/* Of bytes that were found to be sound; *p moves behind it. */
+static inline uint64_t load_varint(const uint8_t **p)
+{
+    uint64_t v = *(*p)++;
+
+    if (LIKELY(v < 0x80)) return v;
+    v &= 0x7f;
+    for (uint32_t shift = 7;; shift += 7) {
+        const uint8_t byte = *(*p)++;
+        v |= (uint64_t)(byte & 0x7f) << shift;
+        if (byte < 0x80) return v;
+    }
+}
+
 static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__,
               "formats are stored as the machine holds them; port bytes.h first");
 

@@ -188,22 +188,15 @@ uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **o
 
 /* ---- encoding ---- */
 
-static uint8_t *store_varint(uint8_t *at, uint64_t v)
-{
-    for (; v >= 0x80; v >>= 7)
-        *at++ = (uint8_t)(v | 0x80);
-    *at++ = (uint8_t)v;
-    return at;
-}
-
 /* The way of every SET: so room is asked for once, and not for each field. */
 static void put_head(struct buf *out, const struct reg *r, const struct version *v,
                      struct writers *w)
 {
     const uint64_t place = (uint64_t)writers_place(w, v->dot.writer) * 2 + v->gone;
     uint8_t *const from = buf_extend(out, HEAD_MAX);
-    uint8_t *at = store_varint(store_varint(from, place), v->dot.n);
+    uint8_t *at = from + store_varint(from, place);
 
+    at += store_varint(at, v->dot.n);
     store_u64le(at, (uint64_t)v->time);
     out->len -= HEAD_MAX - (size_t)(at + sizeof(uint64_t) - from);
     for (uint32_t i = 0; i < r->deadlines.n; i++)

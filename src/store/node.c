@@ -22,11 +22,7 @@ static size_t blob_len(size_t len)
 
 static uint8_t *put_blob(uint8_t *at, struct bytes b)
 {
-    size_t v = b.len;
-
-    for (; v >= 0x80; v >>= 7)
-        *at++ = (uint8_t)(v | 0x80);
-    *at++ = (uint8_t)v;
+    at += store_varint(at, b.len);
     memcpy(at, b.at, b.len);
     return at + b.len;
 }

@@ -222,11 +222,7 @@ size_t root_encode(const struct root *root, uint8_t out[ROOT_MAX])
     store_u64le(out + 29, root->system);
 
     const struct bytes extra = root_base(root).extra;
-    size_t len = 37;
-    size_t rest = extra.len;
-    for (; rest >= 0x80; rest >>= 7)
-        out[len++] = (uint8_t)(rest | 0x80);
-    out[len++] = (uint8_t)rest;
+    size_t len = 37 + store_varint(out + 37, extra.len);
     if (extra.len > 0) memcpy(out + len, extra.at, extra.len);
     len += extra.len;
     if (root->towards.v == 0) return len;

@@ -456,7 +456,7 @@ static void note_asked(struct client *c, size_t len)
 /* The keys of the next commands are fetched together.  Returns the bytes that were looked at. */
 static size_t look_ahead(const struct server *s, struct bytes run)
 {
-    struct bytes keys[STORE_EXPECTED];
+    struct resp_peeked keys[STORE_EXPECTED];
     uint32_t n = 0;
     size_t at = 0;
 
@@ -470,7 +470,7 @@ static size_t look_ahead(const struct server *s, struct bytes run)
 
 void server_clients_expect(const struct server *s, const struct bytes *runs, uint32_t n)
 {
-    struct bytes keys[STORE_EXPECTED];
+    struct resp_peeked keys[STORE_EXPECTED];
     uint32_t found = 0;
 
     for (uint32_t i = 0; i < n; i++) {

@@ -64,7 +64,7 @@ static void open_tree(struct bundle *b, struct bundle_tree *t,
         .find = find_page, .put = put_page, .drop = drop_page, .ctx = t};
     t->head_time = (int64_t)s->head_time;
     t->until_ms = (int64_t)s->until_ms;
-    check(collection_open(&t->c, s->value, &t->pages, b->mem));
+    collection_open(&t->c, s->value, &t->pages, b->mem);
 }
 
 void bundle_open(struct bundle *b, struct bytes value, const struct bundle_pages *pages,

@@ -9,6 +9,39 @@
 
 enum { HAS_BOTH = 1, HAS_HEAD = 2, HAS_TIMED = 3 };
 
+/* Returns where the tree begins. */
+static inline const uint8_t *head_load(const uint8_t *at, struct collection *c)
+{
+    c->id.entry = load_varint(&at);
+    c->id.nth = (uint32_t)load_varint(&at);
+    const uint8_t flags = *at++;
+    c->both = flags == HAS_BOTH;
+    c->head = (struct bytes){NULL, 0};
+    c->timed = (struct timed){0};
+    if (flags == HAS_HEAD) {
+        c->head.len = (size_t)load_varint(&at);
+        c->head.at = at;
+        at += c->head.len;
+    } else if (flags == HAS_TIMED) {
+        c->timed.count = load_varint(&at);
+        c->timed.first_ms = (int64_t)load_varint(&at);
+        c->timed.end_ms = (int64_t)load_varint(&at);
+    }
+    return at;
+}
+
+void collection_open(struct collection *c, struct bytes value,
+                     const struct tree_pages *pages, struct mem *mem)
+{
+    static const uint8_t no_head[] = {0, 0, 0};
+
+    if (value.len == 0) value = (struct bytes){no_head, sizeof no_head};
+    const uint8_t *at = head_load(value.at, c), *end = value.at + value.len;
+    check(at <= end);
+    c->own_head = buf_new(mem);
+    tree_open(&c->tree, (struct bytes){at, (size_t)(end - at)}, pages, mem);
+}
+
 static bool get_timed(struct cursor *in, struct timed *t)
 {
     uint64_t count, first, end;
@@ -27,20 +60,9 @@ static bool head_decode(struct cursor *in, struct collection *c)
     if (!get_varint(in, &c->id.entry) || !get_varint(in, &nth) || !get_u8(in, &flags))
         return false;
     c->id.nth = (uint32_t)nth;
-    c->both = flags == HAS_BOTH;
     if (flags == HAS_HEAD && !get_blob(in, &c->head)) return false;
     if (flags == HAS_TIMED && !get_timed(in, &c->timed)) return false;
     return nth <= UINT32_MAX && flags <= HAS_TIMED;
-}
-
-bool collection_open(struct collection *c, struct bytes value,
-                     const struct tree_pages *pages, struct mem *mem)
-{
-    struct cursor in = cursor_of(value);
-
-    *c = (struct collection){.own_head = buf_new(mem)};
-    if (value.len > 0 && !head_decode(&in, c)) return false;
-    return tree_open(&c->tree, (struct bytes){in.at, cursor_left(&in)}, pages, mem);
 }
 
 bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages)
@@ -76,11 +98,14 @@ bool collection_is_sound(struct bytes value)
 
 void collection_encode(const struct collection *c, struct buf *out)
 {
-    buf_put_varint(out, c->id.entry);
-    buf_put_varint(out, c->id.nth);
-    buf_put_u8(out, c->head.len > 0      ? HAS_HEAD
-                    : c->timed.count > 0 ? HAS_TIMED
-                                         : c->both);
+    enum { NUMBERS_MAX = 8 };
+
+    buf_reserve(out, NUMBERS_MAX * VARINT_MAX + c->head.len + c->tree.root.len);
+    uint8_t *at = out->at + out->len;
+    at += store_varint(at, c->id.entry);
+    at += store_varint(at, c->id.nth);
+    *at++ = c->head.len > 0 ? HAS_HEAD : c->timed.count > 0 ? HAS_TIMED : c->both;
+    out->len = (size_t)(at - out->at);
     if (c->head.len > 0) buf_put_blob(out, c->head);
     if (c->timed.count > 0) {
         buf_put_varint(out, c->timed.count);
@@ -104,14 +129,20 @@ uint64_t collection_count(const struct collection *c, enum item_type type)
 
 /* ---- keys of elements ---- */
 
+struct bytes part_field_begin(uint8_t *out, size_t len, struct bytes name)
+{
+    if (len > PART_NAME_AT + name.len) len = PART_NAME_AT + name.len;
+    out[0] = PART_FIELDS;
+    store_u32be(out + 1, (uint32_t)(hash64(name) >> 32));
+    if (name.len > 0) memcpy(out + PART_NAME_AT, name.at, len - PART_NAME_AT);
+    return (struct bytes){out, len};
+}
+
 void part_put_field(struct buf *out, struct bytes name)
 {
-    uint8_t hash[PART_HASH_BYTES];
+    const size_t len = PART_NAME_AT + name.len;
 
-    store_u32be(hash, (uint32_t)(hash64(name) >> 32));
-    buf_put_u8(out, PART_FIELDS);
-    buf_put(out, hash, sizeof hash);
-    buf_put(out, name.at, name.len);
+    (void)part_field_begin(buf_extend(out, len), len, name);
 }
 
 /* Doubles in the order of their bytes: the sign's bit is turned, and of negative ones all the rest. */
@@ -263,8 +294,8 @@ static void remove_member(struct collection *c, struct bytes field)
     struct buf key = buf_new(c->tree.own.mem);
 
     if (find_score(c, field, &key)) {
-        tree_remove(&c->tree, buf_bytes(&key));
         if (c->both) tree_remove(&c->tree, field);
+        tree_remove(&c->tree, buf_bytes(&key));
     }
     buf_free(&key);
 }
@@ -274,16 +305,15 @@ static void put_member(struct collection *c, struct bytes field, struct bytes sc
     const struct bytes member = part_member(field);
     struct buf key = buf_new(c->tree.own.mem);
 
-    if (find_score(c, field, &key)) tree_remove(&c->tree, buf_bytes(&key));
+    const bool found = find_score(c, field, &key);
+    if (c->both) tree_put(&c->tree, field, score); /* while the finger is there */
+    if (found) tree_remove(&c->tree, buf_bytes(&key));
     key.len = 0;
     buf_put_u8(&key, PART_SCORES);
     buf_put(&key, score.at, score.len);
     buf_put(&key, member.at, member.len);
     tree_put(&c->tree, buf_bytes(&key), (struct bytes){NULL, 0});
-    if (c->both)
-        tree_put(&c->tree, field, score);
-    else if (!tree_is_whole(&c->tree))
-        put_fields(c);
+    if (!c->both && !tree_is_whole(&c->tree)) put_fields(c);
     buf_free(&key);
 }
 

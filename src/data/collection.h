@@ -21,7 +21,7 @@
  * element's key as the field, for a sorted set the one in FIELDS.  collection_apply() is all that makes a
  * collection from them, so replicas have the same bytes.
  *
- *     if (!collection_open(&c, value, &pages, mem)) ...   `value` may be empty: a new one
+ *     collection_open(&c, value, &pages, mem);            `value` may be empty: a new one
  *     collection_apply(&c, &effect);
  *     collection_encode(&c, &out); collection_close(&c);
  */
@@ -68,9 +68,9 @@ struct collection {
     struct buf own_head; /* where it lies once it was changed */
 };
 
-/* `id` of a new one is the caller's to set. */
-MUST_USE bool collection_open(struct collection *c, struct bytes value,
-                              const struct tree_pages *pages, struct mem *mem);
+/* `value` is sound.  `id` of a new one is the caller's to set. */
+void collection_open(struct collection *c, struct bytes value,
+                     const struct tree_pages *pages, struct mem *mem);
 /* The id alone; false: `value` is none. */
 MUST_USE bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages);
 /* Likewise; false: no field has a deadline. */
@@ -89,6 +89,8 @@ MUST_USE bool collection_takes(const struct effect *e);
 
 /* ---- keys of elements, appended ---- */
 void part_put_field(struct buf *out, struct bytes name);
+/* Only so many bytes of that, PART_NAME_AT at least. */
+struct bytes part_field_begin(uint8_t *out, size_t len, struct bytes name);
 void part_put_score(struct buf *out, double score); /* without the member */
 void part_put_place(struct buf *out,
                     uint64_t number); /* in a list; PART_MIDDLE is where it begins */

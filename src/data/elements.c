@@ -18,13 +18,21 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return view->page(view->ctx, e->c.id, number);
 }
 
+static struct bytes peek_page(void *ctx, uint64_t number)
+{
+    const struct elements *e = ctx;
+    const struct view *view = e->call->view;
+
+    return view->peek_page(view->ctx, e->c.id, number);
+}
+
 /* As it is now. */
 static void open_now(struct elements *e)
 {
     const struct bytes value = e->item.type != ITEM_NONE ? e->item.value
                                                          : (struct bytes){NULL, 0};
 
-    check(collection_open(&e->c, value, &e->pages, e->call->reply->out->mem));
+    collection_open(&e->c, value, &e->pages, e->call->reply->out->mem);
     e->c.tree.work = e->call->written;
     e->past = timed_count_past(&e->c, e->call->now);
 }
@@ -59,7 +67,10 @@ static enum outcome too_long(const struct command_call *call, struct bytes key,
 bool elements_open(struct elements *e, const struct command_call *call, struct bytes key,
                    enum item_type type)
 {
-    *e = (struct elements){.call = call, .key = key, .type = type};
+    e->call = call;
+    e->key = key;
+    e->type = type;
+    e->is_last = false;
     const enum outcome o = call->view->page == NULL ? OUTCOME_NO_TYPES
                                                     : too_long(call, key, type);
     if (UNLIKELY(o != OUTCOME_NONE)) {
@@ -71,6 +82,8 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
         return false;
     }
     e->pages = (struct tree_pages){.find = find_page, .ctx = e};
+    if (call->view->peek_page != NULL) e->pages.peek = peek_page;
+    if (call->view->finger != NULL) e->pages.finger = call->view->finger(call->view->ctx);
     e->field = scratch_new(call);
     open_now(e);
     if (UNLIKELY(e->past > 0) && call->may_write) {
@@ -116,7 +129,7 @@ static void emit_counted(const struct command_call *call, const struct effect *e
 static void emit(struct elements *e, const struct effect *effect)
 {
     emit_counted(e->call, effect);
-    open_again(e);
+    if (!e->is_last) open_again(e);
 }
 
 static struct bytes field_of(struct elements *e, struct bytes name)
@@ -270,8 +283,10 @@ void elements_remove_all(const struct command_call *call, enum item_type type)
     int64_t gone = 0;
 
     if (!elements_open(&e, call, call->args[1], type)) return;
-    for (uint32_t i = 2; i < call->n_args; i++)
+    for (uint32_t i = 2; i < call->n_args; i++) {
+        e.is_last = i + 1 == call->n_args;
         gone += elements_remove(&e, call->args[i]);
+    }
     elements_close(&e);
     reply_int(call->reply, gone);
 }

@@ -27,6 +27,7 @@ struct elements {
     struct collection c;
     uint64_t
         past; /* fields that have expired and are there yet; no find or count shows them */
+    bool is_last; /* the command's to set: nothing is asked of it after the next change */
     struct tree_pages pages;
     struct buf field; /* the key of the element at hand */
 };

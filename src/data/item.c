@@ -63,11 +63,9 @@ struct key_place page_place_of(struct bytes key)
 {
     check(key.len == PAGE_KEY_BYTES);
     const struct bytes id = {key.at, PAGE_KEY_BYTES - sizeof(uint64_t)};
-    const uint64_t number = load_u64be(id.at + id.len) &
-                            ((UINT64_C(1) << PAGE_NUMBER_BITS) - 1);
+    const uint64_t first = (uint64_t)PLACE_PAGE << KEY_PLACE_BITS |
+                           hash64(id) >> (64 - KEY_PLACE_BITS + PAGE_NUMBER_BITS)
+                                             << PAGE_NUMBER_BITS;
 
-    return (struct key_place){(uint64_t)PLACE_PAGE << KEY_PLACE_BITS |
-                              hash64(id) >> (64 - KEY_PLACE_BITS + PAGE_NUMBER_BITS)
-                                                << PAGE_NUMBER_BITS |
-                              number};
+    return (struct key_place){page_place_at(first, load_u64be(id.at + id.len))};
 }

@@ -74,6 +74,11 @@ void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
 enum { PAGE_NUMBER_BITS = 28 };
 bool page_key_is(const uint8_t key[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
 struct key_place page_place_of(struct bytes key);
+static inline uint64_t page_place_at(uint64_t first,
+                                     uint64_t number) /* by that of number 0 */
+{
+    return first | (number & ((UINT64_C(1) << PAGE_NUMBER_BITS) - 1));
+}
 /* Two places that differ in the number alone are of one collection, or hardly ever of two. */
 static inline bool page_place_is_same(uint64_t a, uint64_t b)
 {
@@ -93,6 +98,7 @@ static inline bool key_place_is_system(struct key_place place)
 enum { DATABASES = 16 }; /* that SELECT chooses from */
 
 struct reply;
+struct tree_finger;
 struct command_call;
 
 /* Elements that a command removes where many write, without naming or counting them: each is a write of its own,
@@ -140,6 +146,9 @@ struct view {
     /* The same of a string in chunks, which a server reads also before it has heard of the feature level. */
     struct bytes (*chunk)(void *ctx, struct tree_id id, uint64_t number);
     void (*read_page)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
+    /* Of struct tree_pages, for all trees; both may be NULL. */
+    struct tree_finger *(*finger)(void *ctx);
+    struct bytes (*peek_page)(void *ctx, struct tree_id id, uint64_t number);
     /* A reference to a block that will hold all of such a value, as it is now; NULL: it has
      * to be read. */
     struct block *(*share)(void *ctx, struct bytes key, const struct item *item);

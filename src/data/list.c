@@ -103,9 +103,12 @@ void eval_push(const struct command_call *call)
     struct elements e;
 
     if (!list_open(&e, call, 1)) return;
-    for (uint32_t i = 2; i < call->n_args; i++)
-        if (!only_there || e.item.type != ITEM_NONE) list_push(&e, left, call->args[i]);
-    reply_int(call->reply, (int64_t)elements_count(&e));
+    const uint32_t n = only_there && e.item.type == ITEM_NONE ? 0 : call->n_args - 2;
+    reply_int(call->reply, (int64_t)(elements_count(&e) + n));
+    for (uint32_t i = 0; i < n; i++) {
+        e.is_last = i + 1 == n;
+        list_push(&e, left, call->args[2 + i]);
+    }
     elements_close(&e);
 }
 
@@ -288,6 +291,7 @@ void eval_pop(const struct command_call *call)
         list_pop(&e, left, (uint64_t)n);
     } else {
         struct buf value = scratch_new(call);
+        e.is_last = true;
         list_take(&e, left, &value);
         reply_bulk(call->reply, buf_bytes(&value));
         buf_free(&value);

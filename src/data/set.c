@@ -15,6 +15,7 @@ void eval_sadd(const struct command_call *call)
     if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool found = elements_find(&e, call->args[i], &old);
+        e.is_last = i + 1 == call->n_args;
         /* Where many write it has to win over a removal elsewhere. */
         if (!found || call->many_write) elements_put(&e, call->args[i], no_value);
         added += !found;

@@ -27,7 +27,7 @@ bool stream_exists(const struct stream *s)
 void stream_put(struct stream *s, const struct stream_key *key, struct bytes value)
 {
     elements_put_key(&s->e, stream_key_encode(&s->e.field, key), value);
-    s->head = stream_head_decode(s->e.c.head);
+    if (!s->e.is_last) s->head = stream_head_decode(s->e.c.head);
 }
 
 bool stream_remove(struct stream *s, const struct stream_key *key)
@@ -310,6 +310,7 @@ void eval_xadd(const struct command_call *call)
     if (a.must_exist && !stream_exists(&s)) {
         reply_null(call->reply);
     } else if (id_choose(&s, &a)) {
+        s.e.is_last = a.trim.by == TRIM_NONE;
         stream_put(&s, &(struct stream_key){.part = PART_ENTRIES, .id = a.id},
                    fields_of_args(&s, a.fields_at));
         if (a.trim.by != TRIM_NONE) trim(&s, &a.trim);

@@ -130,6 +130,7 @@ static void add(const struct command_call *call, unsigned flags, uint32_t first)
         added += !found;
         changed += found && score != old;
         if (found && score == old && !call->many_write) continue;
+        e.is_last = i + 2 == call->n_args && (flags & ADD_INCR) == 0;
         if ((flags & ADD_INCR) != 0)
             increment(&e, call->args[i + 1], score, by);
         else

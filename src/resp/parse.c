@@ -371,7 +371,7 @@ static size_t peek_line(struct bytes in, size_t at, uint8_t first, uint32_t *len
     return 0;
 }
 
-size_t resp_peek(struct bytes in, struct bytes *argument)
+size_t resp_peek(struct bytes in, struct resp_peeked *out)
 {
     uint32_t n, length;
     size_t at = peek_line(in, 0, '*', &n);
@@ -380,7 +380,10 @@ size_t resp_peek(struct bytes in, struct bytes *argument)
     for (uint32_t i = 0; i < n; i++) {
         at = peek_line(in, at, '$', &length);
         if (at == 0 || in.len < at || in.len - at < length + 2) return 0;
-        if (i == 1) *argument = (struct bytes){in.at + at, length};
+        const struct bytes argument = {in.at + at, length};
+        if (i == 1) *out = (struct resp_peeked){.key = argument};
+        if (i == 2) out->next = argument;
+        if (i >= 2) out->last = argument;
         at += length + 2;
     }
     return at;

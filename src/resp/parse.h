@@ -68,9 +68,14 @@ struct resp_parsed {
     const char *error; /* RESP_BROKEN: without the leading "-ERR " */
 };
 
-/* The first argument behind the name of a command that will be parsed later.  The bytes that it takes;
- * 0: it is not whole, or in another form, of which nothing is to be known before its time. */
-size_t resp_peek(struct bytes in, struct bytes *argument);
+struct resp_peeked {
+    struct bytes key;        /* the argument behind the name */
+    struct bytes next, last; /* of those behind that one; empty: there are none */
+};
+
+/* Of a command that will be parsed later.  Returns the bytes that it takes; 0: it is not whole, or in another form,
+ * of which nothing is to be known before its time. */
+size_t resp_peek(struct bytes in, struct resp_peeked *out);
 
 void resp_parser_init(struct resp_parser *p, struct mem *mem);
 void resp_parser_free(struct resp_parser *p);

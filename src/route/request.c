@@ -885,13 +885,14 @@ bool request_command(struct server *s, struct asker *c, const struct command *co
     return true;
 }
 
-void request_expect(const struct server *s, const struct bytes *keys, uint32_t n)
+void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n)
 {
     const struct slot *slot = server_slot_find(s, s->route->served);
 
     if (slot == NULL || slot->shard == NULL || s->route->served.v == 0) return;
     for (uint32_t i = 0; i < n; i++)
-        store_expect(shard_store(slot->shard), keys[i]);
+        store_expect_command(shard_store(slot->shard), keys[i].key, keys[i].next,
+                             keys[i].last);
     store_expected(shard_store(slot->shard));
 }
 

@@ -16,6 +16,7 @@
 #pragma once
 
 #include "peer/peer.h"
+#include "resp/parse.h"
 #include "route/answer.h"
 #include "wire/order.h"
 
@@ -121,7 +122,7 @@ MUST_USE bool request_command(struct server *s, struct asker *c,
 bool request_pop(struct server *s, struct answer *a, struct slot *slot,
                  const struct blocking *pop);
 /* Commands with these keys come next.  Most lie in the shard of the last one; to look in vain costs little. */
-void request_expect(const struct server *s, const struct bytes *keys, uint32_t n);
+void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n);
 /* One that was prepared (body encoded, origin set): evaluated, forwarded or queued.  It is
  * request.c's from here on. */
 void request_submit(struct server *s, struct request *r);

@@ -218,6 +218,18 @@ static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct
     store_read_page(s->store, id, number, out);
 }
 
+static struct bytes view_peek_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    const struct shard *s = ctx;
+    return store_peek_page(s->store, id, number);
+}
+
+static struct tree_finger *view_finger(void *ctx)
+{
+    const struct shard *s = ctx;
+    return store_finger(s->store);
+}
+
 /* Not where servers agree on each key, nor before all know of collections. */
 static bool has_collections(const struct shard *s)
 {
@@ -277,6 +289,8 @@ void evaluation_open(struct shard *s)
         .read = view_read,
         .chunk = view_page,
         .read_page = view_read_page,
+        .finger = view_finger,
+        .peek_page = view_peek_page,
         .share = view_share,
         .database = view_database,
         .lock = lock_run,

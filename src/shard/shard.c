@@ -385,7 +385,7 @@ static const uint8_t *expect_effects(struct shard *s, struct cursor in)
     struct effect e;
 
     for (uint32_t i = 0; i < STORE_EXPECTED && effect_decode(&in, &e) == EFFECT_OK; i++)
-        store_expect(s->store, e.key);
+        store_expect_effect(s->store, &e);
     store_expected(s->store);
     return in.at;
 }
@@ -406,8 +406,7 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
     bool stages = false; /* elements are committed together: each page once */
     const uint8_t *ahead = in.at;
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
-        if (in.at >= ahead && cursor_left(&in) > 0 && e.field.len == 0)
-            ahead = expect_effects(s, in);
+        if (in.at >= ahead && cursor_left(&in) > 0) ahead = expect_effects(s, in);
         e.block = entry->block;
         if (s->config.bug_expires_alone && !staged && e.deadline_ms != 0 &&
             e.deadline_ms < s->wall.ms)
@@ -435,7 +434,7 @@ static void expect_entries(struct shard *s, uint64_t from)
         if (!raft_entry_at(s->raft, (struct log_index){i}, &entry)) break;
         if (entry.kind != RAFT_COMMAND) continue;
         struct cursor in = entry_effects(entry.payload, NULL);
-        if (effect_decode(&in, &e) == EFFECT_OK) store_expect(s->store, e.key);
+        if (effect_decode(&in, &e) == EFFECT_OK) store_expect_effect(s->store, &e);
     }
     store_expected(s->store);
 }

@@ -277,7 +277,7 @@ static bool is_sound(struct shard *s, const struct causal_entry *entry)
         if (site_is_of_bundle(&e) ? !site_bundle_takes(&e, w, s->site->lww)
                                   : !write_is_sound(&w, s->site->lww))
             return false;
-        store_expect(s->store, e.key);
+        store_expect_effect(s->store, &e);
     }
     store_expected(s->store);
     return got == EFFECT_END;

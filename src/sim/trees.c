@@ -54,7 +54,7 @@ static void visit_key(struct audit *a, struct bytes key, const struct item *item
 
     if (!item_has_fields(item->type)) return;
     a->digest = hash64_pair(key, item->value, a->digest + (uint64_t)item->deadline_ms);
-    check(collection_open(&c, item->value, &pages, last.mem));
+    collection_open(&c, item->value, &pages, last.mem);
     a->id = c.id;
     a->world->report.marks[MARK_chunked] += item->type == ITEM_CHUNKS;
     for (tree_seek(&walk, &c.tree, buf_bytes(&last)); tree_next(&walk, &e); n++) {

@@ -65,14 +65,13 @@ static uint64_t hash_elements(const struct page *p, struct tree_id id)
 static uint64_t hash_page(const struct look *l)
 {
     struct tree_id id = {load_u64be(l->at.suffix.at), load_u32be(l->at.suffix.at + 8)};
-    struct page page;
 
     if (l->r.type == ITEM_APART) {
         const uint64_t seed = id.entry ^ id.nth;
         return (l->r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->r.length, seed)
                                                  : hash64_seed(l->r.value, seed);
     }
-    check(page_open(l->r.value, &page));
+    const struct page page = page_open(l->r.value);
     return hash_elements(&page, id);
 }
 
@@ -80,9 +79,9 @@ static uint64_t hash_collection(const struct look *l, struct bytes at)
 {
     const struct bytes head = {l->value.at, RECORD_HEAD};
     struct collection c;
-    struct page root;
 
-    check(collection_open(&c, l->r.value, NULL, NULL) && page_open(c.tree.root, &root));
+    collection_open(&c, l->r.value, NULL, NULL);
+    const struct page root = page_open(c.tree.root);
     return hash64_pair(at, head, hash64_seed(c.head, c.tree.count)) +
            hash_elements(&root, c.id);
 }

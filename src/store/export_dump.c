@@ -49,7 +49,7 @@ void dump_out_open(struct dump_out *d, struct kv kv, struct kv_reader *reader,
     *d = (struct dump_out){
         .kv = kv, .reader = reader, .gen = gen, .type = r->type, .run = buf_new(mem)};
     d->pages = (struct tree_pages){.find = find_page, .ctx = d};
-    check(collection_open(&d->c, r->value, &d->pages, mem));
+    collection_open(&d->c, r->value, &d->pages, mem);
     tree_seek(&d->walk, &d->c.tree, (struct bytes){NULL, 0});
     d->all = collection_count(&d->c, d->type);
     d->made = buf_new(mem);

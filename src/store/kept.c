@@ -137,7 +137,7 @@ void kept_die(struct store *s, struct node *n)
 void kept_forget(struct store *s)
 {
     if (s->kept.used > 0) s->kept.whole = false;
-    s->at_hand.known = 0;
+    hand_forget(&s->at_hand);
     index_clear(&s->index);
     spares_forget(&s->kept.spares);
     arena_give_all(&s->kept.nodes, &s->kept.limbo);
@@ -196,7 +196,7 @@ static void pass(struct store *s, struct node *n)
 {
     const size_t size = node_size(n);
 
-    s->at_hand.known = 0;
+    hand_forget(&s->at_hand);
     if (!n->dead) {
         uint64_t *entry = index_entry(&s->index, n);
 

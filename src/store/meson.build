@@ -6,6 +6,7 @@ core_sources += files(
     'checkpoint.c',
     'digest.c',
     'due.c',
+    'expect.c',
     'export.c',
     'export_dump.c',
     'fill.c',

@@ -76,9 +76,14 @@ static size_t size_class(size_t size, enum item_type type)
     return (size + STEP - 1) / STEP * STEP;
 }
 
+enum item_type node_type(const struct node *n)
+{
+    return (enum item_type)n->data[record_at(n)];
+}
+
 bool node_is_of_tree(const struct node *n)
 {
-    const enum item_type type = (enum item_type)n->data[record_at(n)];
+    const enum item_type type = node_type(n);
 
     return type == ITEM_PAGE || item_has_fields(type);
 }
@@ -86,7 +91,7 @@ bool node_is_of_tree(const struct node *n)
 size_t node_size(const struct node *n)
 {
     return size_class(size_of(n->key_len, n->meta_len, n->value_len, n->in_block),
-                      (enum item_type)n->data[record_at(n)]);
+                      node_type(n));
 }
 
 static bool stays_in_block(const struct node_content *of)
@@ -187,6 +192,19 @@ struct node *node_stage_over(struct arena *arena, uint64_t number,
     return old;
 }
 
+bool node_set_value(struct node *n, struct bytes value)
+{
+    const enum item_type type = node_type(n);
+
+    if (n->value_len > STORE_PIECE_BYTES || value.len > STORE_PIECE_BYTES) return false;
+    const size_t at = value_at(n);
+    if (size_class(offsetof(struct node, data) + at + value.len, type) > n->room)
+        return false;
+    memmove(n->data + at, value.at, value.len);
+    n->value_len = (uint32_t)value.len;
+    return true;
+}
+
 static struct outside outside_of(const struct node *n)
 {
     struct outside outside = {NULL, 0};
@@ -284,7 +302,7 @@ void node_item(const struct node *n, struct item *out)
     check(n->what == NODE_RECORD);
 
     *out = (struct item){
-        .type = (enum item_type)n->data[record_at(n)],
+        .type = node_type(n),
         .deadline_ms = node_deadline_ms(n),
         .change = node_change(n),
         .meta = node_meta(n),

@@ -65,6 +65,8 @@ struct node *node_stage(struct arena *arena, uint64_t number,
  * node, with room for those to come. */
 struct node *node_stage_over(struct arena *arena, uint64_t number,
                              const struct node_content *of, struct node *old);
+/* The same where nothing else changes.  False: the staged node has no room for it. */
+bool node_set_value(struct node *n, struct bytes value);
 struct node_links {
     struct node *next;       /* others at the same place, in the order of suffixes */
     struct node *later;      /* the one that was staged next */
@@ -106,9 +108,14 @@ struct bytes node_key(const struct node *n);
 struct bytes node_record(const struct node *n); /* as the engine holds it */
 struct bytes node_meta(const struct node *n);
 struct bytes node_value(const struct node *n);
+static inline struct bytes node_page(const struct node *n) /* the value of an ITEM_PAGE */
+{
+    return (struct bytes){n->data + PAGE_KEY_BYTES + RECORD_HEAD, n->value_len};
+}
 int64_t node_due_ms(const struct node *n); /* as record_due_ms() */
 struct log_index node_change(const struct node *n);
 void node_item(const struct node *n, struct item *out);
+enum item_type node_type(const struct node *n);
 bool node_is_of_tree(const struct node *n); /* a collection's record, or a page */
 static inline bool node_is_system(const struct node *n)
 {

@@ -5,8 +5,6 @@
 #include "data/collection.h"
 #include "store/store_state.h"
 
-enum { RECORD_GROWTH_BYTES = 64 }; /* by one change, as a rule */
-
 struct shelf {
     struct store *s;
     struct log_index index;
@@ -14,31 +12,59 @@ struct shelf {
     const struct effect *e; /* whose value may lie in a block */
 };
 
-static uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number)
+static NOT_INLINED void turn_to(struct at_hand *h, struct tree_id id)
 {
-    struct at_hand *h = &s->at_hand;
     uint8_t key[PAGE_KEY_BYTES];
 
-    if (h->first == 0 || h->id.entry != id.entry || h->id.nth != id.nth) {
-        page_key(key, id, 0);
-        h->id = id;
-        h->first = page_place_of((struct bytes){key, sizeof key}).v;
-    }
-    return h->first | (number & ((UINT64_C(1) << PAGE_NUMBER_BITS) - 1));
+    page_key(key, id, 0);
+    h->id = id;
+    h->first = page_place_of((struct bytes){key, sizeof key}).v;
+}
+
+uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number)
+{
+    struct at_hand *h = &s->at_hand;
+
+    if (UNLIKELY(h->first == 0 || h->id.entry != id.entry || h->id.nth != id.nth))
+        turn_to(h, id);
+    return page_place_at(h->first, number);
 }
 
 /* Each command looks for several, so their keys are not even made. */
-static const struct node *page_at_hand(struct store *s, struct tree_id id,
-                                       uint64_t number)
+static inline struct node *page_at_hand(struct store *s, struct tree_id id,
+                                        uint64_t number)
 {
-    const struct node *n = hand_at(&s->at_hand, place_of_page(s, id, number));
+    struct node *n = hand_at(&s->at_hand, place_of_page(s, id, number));
 
-    return n != NULL && page_key_is(node_key(n).at, id, number) ? n : NULL;
+    return n != NULL && page_key_is(n->data, id, number) ? n : NULL;
 }
 
-struct bytes store_page(struct store *s, struct tree_id id, uint64_t number)
+/* Or a large value.  NULL: memory has none. */
+static NOT_INLINED const struct node *page_in_memory(struct store *s, struct tree_id id,
+                                                     uint64_t number)
+{
+    uint8_t key[PAGE_KEY_BYTES];
+    bool hidden;
+
+    page_key(key, id, number);
+    const struct node *n = newest_find(s, place_of_page(s, id, number),
+                                       (struct bytes){key, sizeof key}, &hidden);
+    return n != NULL && n->what == NODE_RECORD ? n : NULL;
+}
+
+struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number)
 {
     const struct node *n = page_at_hand(s, id, number);
+
+    if (n == NULL) n = page_in_memory(s, id, number);
+    return n != NULL && node_type(n) == ITEM_PAGE ? node_page(n)
+                                                  : (struct bytes){NULL, 0};
+}
+
+static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id,
+                                          uint64_t number)
+{
+    const struct node *n = page_in_memory(s, id, number);
     uint8_t key[PAGE_KEY_BYTES];
     struct item item;
 
@@ -48,6 +74,18 @@ struct bytes store_page(struct store *s, struct tree_id id, uint64_t number)
                                (struct bytes){key, sizeof key}, &item);
     check(found); /* a record or a page tells of it */
     return item.value;
+}
+
+struct bytes store_page(struct store *s, struct tree_id id, uint64_t number)
+{
+    const struct node *n = page_at_hand(s, id, number);
+
+    return n != NULL ? node_page(n) : page_find(s, id, number);
+}
+
+struct tree_finger *store_finger(struct store *s)
+{
+    return &s->finger;
 }
 
 void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct buf *out)
@@ -91,23 +129,29 @@ static struct node *shelf_stage(const struct shelf *shelf, uint64_t number,
                                 });
 }
 
-static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apart)
+/* Of a node at hand: this entry has staged it, and may change it where it lies. */
+static inline bool is_own(const struct shelf *shelf, const struct node *n)
 {
-    shelf_stage(ctx, number, apart ? ITEM_APART : ITEM_PAGE, content);
+    return n != NULL && hand_is_staged(&shelf->s->at_hand, n->place) &&
+           node_change(n).v == shelf->index.v;
 }
 
-static void shelf_patch(void *ctx, uint64_t number, struct bytes page, size_t at,
-                        struct bytes with)
+static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apart)
+{
+    const struct shelf *shelf = ctx;
+    struct node *n = page_at_hand(shelf->s, shelf->id, number);
+
+    if (!is_own(shelf, n) || !node_set_value(n, content))
+        shelf_stage(shelf, number, apart ? ITEM_APART : ITEM_PAGE, content);
+}
+
+static uint8_t *shelf_own(void *ctx, uint64_t number, struct bytes page)
 {
     const struct shelf *shelf = ctx;
     const struct node *n = page_at_hand(shelf->s, shelf->id, number);
 
-    if (n == NULL || !hand_is_staged(&shelf->s->at_hand, n->place) ||
-        node_change(n).v != shelf->index.v)
-        n = shelf_stage(shelf, number, ITEM_PAGE, page);
-    const struct bytes own = node_value(n);
-    check(!n->in_block && at + with.len <= own.len);
-    if (with.len > 0) memmove((uint8_t *)(uintptr_t)own.at + at, with.at, with.len);
+    if (!is_own(shelf, n)) n = shelf_stage(shelf, number, ITEM_PAGE, page);
+    return (uint8_t *)(uintptr_t)node_page(n).at;
 }
 
 static void shelf_drop(void *ctx, uint64_t number)
@@ -122,38 +166,49 @@ struct tree_id elements_new_id(struct store *s, struct log_index index)
     return (struct tree_id){index.v, s->born.nth++};
 }
 
+static void record_stage(const struct shelf *shelf, const struct item *item,
+                         struct bytes value)
+{
+    const struct effect *e = shelf->e;
+    const bool created = (e->flags & EFFECT_CREATED) != 0;
+    struct node *n = hand_record(&shelf->s->at_hand, e->key);
+
+    if (!created && is_own(shelf, n) && node_set_value(n, value)) return;
+    stage_node(shelf->s, &(struct node_content){
+                             .what = NODE_RECORD,
+                             .more = created,
+                             .place = key_place_of(e->key).v,
+                             .key = e->key,
+                             .value = value,
+                             .type = item->type,
+                             .deadline_ms = item->deadline_ms,
+                             .change = shelf->index,
+                         });
+}
+
 void elements_stage(struct store *s, struct log_index index, const struct effect *e)
 {
-    const uint64_t place = key_place_of(e->key).v;
     struct shelf shelf = {.s = s, .index = index, .e = e};
-    const struct tree_pages pages = {shelf_find, shelf_put, shelf_drop, &shelf,
-                                     shelf_patch};
+    const struct tree_pages pages = {.find = shelf_find,
+                                     .put = shelf_put,
+                                     .drop = shelf_drop,
+                                     .ctx = &shelf,
+                                     .own = shelf_own,
+                                     .finger = &s->finger};
+    struct buf value = buf_new(s->config.mem);
     struct collection c;
-    struct item item = {0};
+    struct item item;
 
-    const bool found = find_at(s, place, e->key, &item) && item_has_fields(item.type);
+    const bool found = store_find(s, e->key, &item) && item_has_fields(item.type);
     if (!found && e->kind != EFFECT_PUT) return;
-    const enum item_type type = found ? item.type : e->type;
-    check(collection_open(&c, found ? item.value : (struct bytes){NULL, 0}, &pages,
-                          s->config.mem));
+    if (!found) item = (struct item){.type = e->type};
+    collection_open(&c, item.value, &pages, s->config.mem);
     if (!found) c.id = elements_new_id(s, index);
     shelf.id = c.id;
-    collection_apply(&c, type, e);
-
-    struct buf value = buf_new(s->config.mem);
-    buf_reserve(&value, item.value.len + RECORD_GROWTH_BYTES);
+    collection_apply(&c, item.type, e);
     collection_encode(&c, &value);
     collection_close(&c);
-    stage_node(s, &(struct node_content){
-                      .what = NODE_RECORD,
-                      .more = (e->flags & EFFECT_CREATED) != 0,
-                      .place = place,
-                      .key = e->key,
-                      .value = buf_bytes(&value),
-                      .type = type,
-                      .deadline_ms = found ? item.deadline_ms : 0,
-                      .change = index,
-                  });
+    record_stage(&shelf, &item, buf_bytes(&value));
     buf_free(&value);
 }
 

@@ -15,7 +15,6 @@ enum {
     GRAVE_LEFT_PART = 64
 };
 enum { COMMIT_AHEAD = 8 };
-static_assert((int)STORE_EXPECTED <= (int)INDEX_EXPECTED, "the index takes them at once");
 
 static void read_root(struct store *s)
 {
@@ -73,10 +72,11 @@ static struct node *hand_find(const struct at_hand *h, uint64_t place, struct by
 static void hand_put(struct at_hand *h, struct node *n, bool staged)
 {
     const uint32_t at = hand_of(n->place);
-    const uint64_t bit = UINT64_C(1) << at;
+    const uint64_t bit = UINT64_C(1) << at % 64;
+    uint64_t *known = &h->known[at / 64];
 
-    h->known = node_is_of_tree(n) ? h->known | bit : h->known & ~bit;
-    h->staged = staged ? h->staged | bit : h->staged & ~bit;
+    *known = node_is_of_tree(n) ? *known | bit : *known & ~bit;
+    h->staged[at] = staged;
     h->node[at] = n;
 }
 
@@ -260,8 +260,7 @@ void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
     }
 }
 
-static struct node *newest_find(struct store *s, uint64_t place, struct bytes key,
-                                bool *hidden)
+struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool *hidden)
 {
     struct node *n = hand_find(&s->at_hand, place, key);
 
@@ -270,7 +269,9 @@ static struct node *newest_find(struct store *s, uint64_t place, struct bytes ke
     n = staged_find(s, place, key, hidden);
     const bool staged = *hidden;
     if (!staged) n = committed_find(s, place, key, hidden);
-    if (n != NULL && node_is_of_tree(n)) hand_put(&s->at_hand, n, staged);
+    if (n == NULL) return NULL;
+    if (!n->found) n->found = true;
+    if (node_is_of_tree(n)) hand_put(&s->at_hand, n, staged);
     return n;
 }
 
@@ -281,8 +282,8 @@ bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out
 
     if (hidden) {
         if (n == NULL || n->what != NODE_RECORD) return false;
-        if (!n->found) n->found = true;
         node_item(n, out);
+        if (item_has_fields(out->type)) s->at_hand.record = place;
         return true;
     }
     struct record r;
@@ -294,22 +295,11 @@ bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out
 
 bool store_find(struct store *s, struct bytes key, struct item *out)
 {
-    return find_at(s, key_place_of(key).v, key, out);
-}
+    const struct node *n = hand_record(&s->at_hand, key);
 
-void store_expect(struct store *s, struct bytes key)
-{
-    const uint64_t place = key_place_of(key).v;
-
-    if (s->n_expected == STORE_EXPECTED) store_expected(s);
-    index_expect(&s->index, place);
-    s->expected[s->n_expected++] = place;
-}
-
-void store_expected(struct store *s)
-{
-    index_expect_nodes(&s->index, s->expected, s->n_expected);
-    s->n_expected = 0;
+    if (n == NULL) return find_at(s, key_place_of(key).v, key, out);
+    node_item(n, out);
+    return true;
 }
 
 bool store_find_system(struct store *s, struct bytes key, struct item *out)
@@ -425,7 +415,7 @@ static void table_wipe(struct store *s)
 static void take_down(struct store *s, const struct node *n)
 {
     s->committed++;
-    s->at_hand.known = 0;
+    hand_forget(&s->at_hand);
     counts_add(&s->count, n);
     if (n->what == NODE_WIPE) {
         table_wipe(s);
@@ -463,7 +453,7 @@ static void stage_wipe(struct store *s)
 {
     overlay_wipe(&s->overlay);
     s->wipes++;
-    s->at_hand.known = 0;
+    hand_forget(&s->at_hand);
     s->draft.whole = false;
 }
 
@@ -566,7 +556,7 @@ static bool stage_elements(struct store *s, struct log_index index,
 void store_stage(struct store *s, struct log_index index, const struct effect *e)
 {
     grave_turn(s);
-    if (UNLIKELY(is_of_elements(e)) && stage_elements(s, index, e)) return;
+    if (is_of_elements(e) && stage_elements(s, index, e)) return;
     struct node *n = make_node(s, index, e, place_of(e));
     if (n != NULL) stage(s, index, n);
 }
@@ -679,7 +669,7 @@ void store_unstage(struct store *s, struct log_index from)
 
     const bool known = s->draft.whole && node_change(s->last_staged).v == from.v;
     const struct node *first = known ? draft_undo(s) : restage(s, from);
-    s->at_hand.known = 0;
+    hand_forget(&s->at_hand);
     arena_rollback(&s->staging, node_links(first), s->staged);
     if (!known || s->draft.aside) {
         due_unpark(s);

@@ -115,7 +115,10 @@ struct store_base store_base(const struct store *s);
 bool store_find(struct store *s, struct bytes key, struct item *out);
 /* These keys will be looked for soon: the processor fetches what memory has of all of them at once, in place of
  * waiting for one after the other.  store_expected() follows the last one; about STORE_EXPECTED are best. */
-void store_expect(struct store *s, struct bytes key);
+void store_expect_effect(struct store *s, const struct effect *e);
+/* With the argument behind the key and the last one, which may name an element. */
+void store_expect_command(struct store *s, struct bytes key, struct bytes next,
+                          struct bytes last);
 void store_expected(struct store *s);
 /* Appends part of a value that find or walk left out, as those in pieces are. */
 void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
@@ -136,6 +139,8 @@ uint64_t store_count_system(const struct store *s);
 bool store_dead(struct store *s, struct bytes *key);
 /* Of struct view. */
 struct bytes store_page(struct store *s, struct tree_id id, uint64_t number);
+struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number);
+struct tree_finger *store_finger(struct store *s);
 void store_read_page(struct store *s, struct tree_id id, uint64_t number,
                      struct buf *out);
 

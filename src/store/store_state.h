@@ -34,6 +34,7 @@
 #include "store/spare.h"
 #include "store/store.h"
 #include "store/table.h"
+#include "tree/tree.h"
 
 enum job_kind {
     JOB_NONE = 0,
@@ -108,12 +109,14 @@ struct draft {
 
 /* The newest versions of some collections and pages that were found or staged lately, by their places: a command
  * looks for the same few again and again.  Forgotten whenever a node moves or goes. */
-enum { AT_HAND_BITS = 6 };
+enum { AT_HAND_BITS = 8 };
 struct at_hand {
     struct node *node[1 << AT_HAND_BITS];
-    uint64_t known, staged; /* a bit for each */
-    struct tree_id id;      /* of the last page that was named, ... */
-    uint64_t first;         /* ... and the place of its number 0; 0: none was */
+    uint64_t known[(1 << AT_HAND_BITS) / 64]; /* a bit for each */
+    bool staged[1 << AT_HAND_BITS];
+    struct tree_id id; /* of the last page that was named, ... */
+    uint64_t first;    /* ... and the place of its number 0; 0: none was */
+    uint64_t record;   /* place of the last collection */
 };
 
 struct store {
@@ -145,6 +148,7 @@ struct store {
 
     struct index index;
     struct at_hand at_hand;
+    struct tree_finger finger;
     struct last_found { /* as they were: they may be gone */
         uint64_t place;
         const void *entry, *node;
@@ -195,20 +199,38 @@ static inline struct node *hand_at(const struct at_hand *h, uint64_t place)
 {
     const uint32_t at = hand_of(place);
 
-    return (h->known >> at & 1) != 0 && h->node[at]->place == place ? h->node[at] : NULL;
+    return (h->known[at / 64] >> at % 64 & 1) != 0 && h->node[at]->place == place
+               ? h->node[at]
+               : NULL;
 }
 
 static inline bool hand_is_staged(const struct at_hand *h, uint64_t place)
 {
-    return (h->staged >> hand_of(place) & 1) != 0;
+    return h->staged[hand_of(place)];
 }
 
+static inline void hand_forget(struct at_hand *h)
+{
+    memset(h->known, 0, sizeof h->known);
+}
+
+/* The collection that was found last, if it is this one: then the key need not be hashed. */
+static inline struct node *hand_record(const struct at_hand *h, struct bytes key)
+{
+    struct node *n = hand_at(h, h->record);
+
+    return n != NULL && bytes_equal(node_key(n), key) ? n : NULL;
+}
+
+/* The newest version in memory, or NULL; *hidden: the engine need not be asked. */
+struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool *hidden);
 bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out);
 void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
              uint64_t len, struct buf *out); /* as store_read() */
 struct node *stage_node(struct store *s, const struct node_content *of);
 
 /* ---- collections: pages.c ---- */
+uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number);
 struct tree_id elements_new_id(struct store *s, struct log_index index);
 void elements_stage(struct store *s, struct log_index index, const struct effect *e);
 void elements_bury(struct store *s, struct log_index index, struct bytes key);

@@ -1,44 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "tree/page.h"
 
-enum {
-    ENDS_TRIED_MIN = 16, /* entries of a page */
-    ENTRY_USUAL_BYTES = 48,
-};
-
-static size_t end_bytes(size_t page_size)
-{
-    return page_size > UINT16_MAX ? sizeof(uint32_t) : sizeof(uint16_t);
-}
+enum { ENTRY_USUAL_BYTES = 48 };
 
 static size_t count_bytes(const struct page *p)
 {
     return p->level == 1 ? sizeof(uint16_t) : sizeof(uint64_t);
-}
-
-bool page_open(struct bytes in, struct page *out)
-{
-    struct cursor c = cursor_of(in);
-    uint8_t level;
-    uint64_t len;
-
-    if (in.len > UINT32_MAX || !get_u8(&c, &level) || !get_varint(&c, &len) ||
-        len > cursor_left(&c))
-        return false;
-    const struct bytes prefix = {c.at, (size_t)len};
-    c.at += len;
-    const uint32_t n = load_u16le(in.at + in.len - sizeof(uint16_t));
-    const size_t tail = n * end_bytes(in.len) + sizeof(uint16_t);
-    if (tail > cursor_left(&c)) return false;
-    *out = (struct page){level, n, (uint32_t)in.len, prefix, c.at, in.at + in.len - tail};
-    return true;
-}
-
-struct bytes page_bytes(const struct page *p)
-{
-    const uint8_t *end = p->ends + p->n * end_bytes(p->size) + sizeof(uint16_t);
-
-    return (struct bytes){end - p->size, p->size};
 }
 
 static inline uint32_t end_of(const struct page *p, size_t at)
@@ -67,12 +34,25 @@ static bool entry_is_sound(const struct page *p, uint32_t at, struct bytes *suff
     return head % 2 == 0 || (get_varint(&c, &number) && get_varint(&c, &length));
 }
 
+static bool frame_is_sound(struct bytes in)
+{
+    struct cursor c = cursor_of(in);
+    struct bytes prefix;
+    uint8_t level;
+
+    if (in.len > UINT32_MAX || !get_u8(&c, &level) || !get_blob(&c, &prefix))
+        return false;
+    const uint32_t n = load_u16le(in.at + in.len - sizeof(uint16_t));
+    return n < PAGE_ENTRIES_MAX &&
+           n * page_end_bytes(in.len) + sizeof(uint16_t) <= cursor_left(&c);
+}
+
 bool page_is_sound(struct bytes in)
 {
-    struct page p;
     struct bytes suffix = {NULL, 0};
 
-    if (!page_open(in, &p) || p.n >= PAGE_ENTRIES_MAX) return false;
+    if (!frame_is_sound(in)) return false;
+    const struct page p = page_open(in);
     for (uint32_t i = 0; i < p.n; i++) {
         const struct bytes before = suffix;
         if (!entry_is_sound(&p, i, &suffix)) return false;
@@ -81,24 +61,10 @@ bool page_is_sound(struct bytes in)
     return p.body + start_of(&p, p.n) == p.ends && (p.level == 0 || p.n > 0);
 }
 
-/* Pages were found to be sound, and are searched by each command: so nothing is looked at twice. */
-static inline uint64_t number_at(const uint8_t **at)
-{
-    uint64_t v = *(*at)++;
-
-    if (LIKELY(v < 0x80)) return v;
-    v &= 0x7f;
-    for (uint32_t shift = 7;; shift += 7) {
-        const uint8_t byte = *(*at)++;
-        v |= (uint64_t)(byte & 0x7f) << shift;
-        if (byte < 0x80) return v;
-    }
-}
-
 static inline struct entry entry_at(const struct page *p, uint32_t place)
 {
     const uint8_t *at = p->body + start_of(p, place);
-    const uint64_t head = number_at(&at);
+    const uint64_t head = load_varint(&at);
     const uint8_t *value = at + head / 2;
 
     return (struct entry){.suffix = {at, (size_t)(head / 2)},
@@ -160,12 +126,7 @@ static inline int compare(struct bytes a, struct bytes b)
     return (len < a.len ? a.at[len] : -1) - (len < b.len ? b.at[len] : -1);
 }
 
-struct sought {
-    struct bytes rest; /* of the key, behind the page's prefix */
-    uint64_t head;     /* its first eight bytes, filled up with zeros */
-    bool too;          /* an equal key counts as one before it */
-};
-
+/* The first `len` of eight bytes, as a number that orders as they do. */
 static inline uint64_t head_at(const uint8_t *at, size_t len)
 {
     static const uint64_t kept[] = {0,
@@ -181,56 +142,112 @@ static inline uint64_t head_at(const uint8_t *at, size_t len)
     return load_u64be(at) & kept[len < sizeof(uint64_t) ? len : sizeof(uint64_t)];
 }
 
-/* Eight bytes decide as a rule, and no branch has to be guessed for them.  They can be read behind any suffix of a
- * page with three entries, whose ends take as many. */
-static inline bool is_before(const struct page *p, uint32_t place, const struct sought *s)
+/* Eight bytes can be read behind the prefix and each suffix of a page with three entries, whose ends take as many. */
+static inline bool has_heads(const struct page *p)
 {
-    const uint8_t *at = p->body + start_of(p, place);
-    const size_t len = (size_t)number_at(&at) / 2;
-    const uint64_t head = LIKELY(p->n >= 3) ? head_at(at, len) : s->head;
-
-    if (UNLIKELY(head == s->head))
-        return compare((struct bytes){at, len}, s->rest) < (int)s->too;
-    return head < s->head;
+    return p->n >= 3 && p->size <= UINT16_MAX;
 }
 
-/* The number of entries before the key; `too`: with the one that has it.  The ends are tried first: queues ask for
- * nothing else. */
-static inline uint32_t search(const struct page *p, struct bytes key, bool too)
+static inline bool has_prefix(const struct page *p, struct bytes key)
 {
-    uint32_t low = 0, n = p->n;
+    const size_t len = p->prefix.len;
 
-    if (shared(p->prefix, key) < p->prefix.len)
-        return compare(key, p->prefix) < 0 ? 0 : p->n;
-    struct sought s = {.rest = behind(key, p->prefix.len), .too = too};
+    if (LIKELY(has_heads(p) && len <= sizeof(uint64_t) && key.len >= sizeof(uint64_t)))
+        return head_at(p->prefix.at, len) == head_at(key.at, len);
+    return shared(p->prefix, key) == len;
+}
+
+struct sought {
+    struct bytes rest; /* of the key, behind the page's prefix */
+    uint64_t head;     /* its first eight bytes, filled up with zeros */
+    bool too;          /* an equal key counts as one before it */
+};
+
+static inline struct sought sought_of(struct bytes key, size_t prefix_len, bool too)
+{
+    struct sought s = {.rest = behind(key, prefix_len), .too = too};
+
     if (s.rest.len >= sizeof s.head)
         s.head = load_u64be(s.rest.at);
+    else if (key.len >= sizeof s.head && s.rest.len > 0)
+        s.head = load_u64be(key.at + key.len - sizeof s.head) << (64 - 8 * s.rest.len);
     else
         for (size_t i = 0; i < s.rest.len; i++)
             s.head |= (uint64_t)s.rest.at[i] << (56 - 8 * i);
-    if (n > ENDS_TRIED_MIN && is_before(p, n - 2, &s))
-        return n - !is_before(p, n - 1, &s);
-    if (n > ENDS_TRIED_MIN && !is_before(p, 1, &s)) return is_before(p, 0, &s);
+    return s;
+}
+
+static NOT_INLINED uint32_t is_before_by_rest(struct bytes suffix, struct bytes rest,
+                                              bool too)
+{
+    if (suffix.len <= sizeof(uint64_t) || rest.len <= sizeof(uint64_t))
+        return suffix.len < rest.len + too;
+    return bytes_compare(suffix, rest) < (int)too;
+}
+
+/* 1 or 0, of the entry that begins here.  Eight bytes decide as a rule, and no branch has to be guessed for them. */
+static inline uint32_t is_before(const uint8_t *at, const struct sought *s)
+{
+    const size_t len = (size_t)load_varint(&at) / 2;
+    const uint64_t head = head_at(at, len);
+
+    if (UNLIKELY(head == s->head))
+        return is_before_by_rest((struct bytes){at, len}, s->rest, s->too);
+    return head < s->head;
+}
+
+static inline const uint8_t *entry_begin(const struct page *p, size_t place)
+{
+    return p->body +
+           (place > 0 ? load_u16le(p->ends + (place - 1) * sizeof(uint16_t)) : 0);
+}
+
+static NOT_INLINED uint32_t search_slowly(const struct page *p, struct bytes key,
+                                          bool too)
+{
+    uint32_t at = 0;
+
+    if (!has_prefix(p, key)) return compare(key, p->prefix) < 0 ? 0 : p->n;
+    const struct bytes rest = behind(key, p->prefix.len);
+    while (at < p->n && compare(entry_at(p, at).suffix, rest) < (int)too)
+        at++;
+    return at;
+}
+
+/* The number of entries before the key; `too`: with the one that has it. */
+static inline uint32_t search(const struct page *p, struct bytes key, bool too,
+                              uint32_t guess)
+{
+    uint32_t low = 0, n = p->n;
+
+    if (UNLIKELY(!has_heads(p) || !has_prefix(p, key))) return search_slowly(p, key, too);
+    const struct sought s = sought_of(key, p->prefix.len, too);
+    if (guess != PAGE_NO_GUESS) {
+        const uint32_t at = guess < n ? guess : n;
+        const uint32_t here = at < n && is_before(entry_begin(p, at), &s);
+        const uint32_t before = at == 0 || is_before(entry_begin(p, at - 1), &s);
+        if (before > here) return at;
+    }
     for (; n > 1; n -= n / 2)
-        low += is_before(p, low + n / 2, &s) * (n / 2);
-    return low + (n == 1 && is_before(p, low, &s));
+        low += n / 2 & -is_before(entry_begin(p, low + n / 2), &s);
+    return low > 0 ? low + 1 : is_before(p->body, &s);
 }
 
-uint32_t page_seek(const struct page *p, struct bytes key)
+uint32_t page_seek(const struct page *p, struct bytes key, uint32_t guess)
 {
-    return search(p, key, false);
+    return search(p, key, false, guess);
 }
 
-uint32_t page_find_below(const struct page *p, struct bytes key)
+uint32_t page_find_below(const struct page *p, struct bytes key, uint32_t guess)
 {
-    const uint32_t end = search(p, key, true);
+    const uint32_t end = search(p, key, true, guess + (guess != PAGE_NO_GUESS));
 
     return end > 0 ? end - 1 : 0;
 }
 
 bool page_is_at(const struct page *p, const struct entry *e, struct bytes key)
 {
-    return shared(p->prefix, key) == p->prefix.len &&
+    return key.len == p->prefix.len + e->suffix.len && has_prefix(p, key) &&
            bytes_equal(e->suffix, behind(key, p->prefix.len));
 }
 
@@ -243,21 +260,25 @@ static inline uint64_t count_at(const struct page *p, uint32_t at)
     return p->level == 1 ? load_u16le(count) : load_u64le(count);
 }
 
-struct below page_below(const struct page *p, uint32_t at)
+uint64_t page_below_number(const struct page *p, uint32_t at)
 {
-    const uint8_t *value = entry_at(p, at).value.at;
+    const uint8_t *value = p->body + start_of(p, at);
+    const size_t suffix_len = (size_t)load_varint(&value) / 2;
 
-    return (struct below){number_at(&value), count_at(p, at)};
+    value += suffix_len;
+    return load_varint(&value);
+}
+
+uint64_t page_below_count(const struct page *p, uint32_t at)
+{
+    return count_at(p, at);
 }
 
 struct bytes page_below_value(const struct page *p, struct below below,
                               uint8_t room[BELOW_BYTES_MAX])
 {
-    size_t len = 0;
+    const size_t len = store_varint(room, below.number);
 
-    for (; below.number >= 0x80; below.number >>= 7)
-        room[len++] = (uint8_t)(below.number | 0x80);
-    room[len++] = (uint8_t)below.number;
     store_u64le(room + len, below.count);
     return (struct bytes){room, len + count_bytes(p)};
 }
@@ -359,7 +380,8 @@ static void copy(struct writer *w, const struct page *source, uint32_t from, uin
 
 static void finish(const struct writer *w)
 {
-    const size_t n = w->n, each = end_bytes(w->out->len + (n + 1) * sizeof(uint16_t));
+    const size_t n = w->n,
+                 each = page_end_bytes(w->out->len + (n + 1) * sizeof(uint16_t));
     uint8_t *ends = buf_extend(w->out, n * each);
 
     if (each == sizeof(uint16_t))
@@ -369,6 +391,51 @@ static void finish(const struct writer *w)
         for (size_t i = 0; i < n; i++)
             store_u32le(ends + i * sizeof(uint32_t), w->ends[i]);
     buf_put_u16(w->out, (uint16_t)n);
+}
+
+/* Most edits keep the prefix, and then whole runs of bytes move.  The entries from `at` to `end` give way to one of
+ * `len` bytes, or to none; returns where it is to be written. */
+static uint8_t *splice(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
+                       size_t len)
+{
+    const size_t each = sizeof(uint16_t);
+    const uint32_t from = start_of(p, at), to = start_of(p, end), later = p->n - end;
+    const uint32_t n = at + (len > 0) + later;
+    const uint16_t shift = (uint16_t)(from + len - to);
+    const uint8_t *page = page_bytes(p).at;
+    const size_t before = (size_t)(p->body - page) + from;
+    const size_t behind = (size_t)(p->ends - p->body) - to + at * each;
+
+    check(n < PAGE_ENTRIES_MAX);
+    out->len = 0;
+    uint8_t *entry = buf_extend(out, before + len + behind + (n - at + 1) * each) +
+                     before;
+    uint8_t *restrict ends = entry + len + behind;
+    const uint8_t *restrict old = p->ends + end * each;
+    memcpy(entry - before, page, before);
+    memcpy(entry + len, p->body + to, behind);
+    if (len > 0) store_u16le(ends, (uint16_t)(from + len));
+    if (len > 0) ends += each;
+    for (size_t i = 0; i < later; i++)
+        store_u16le(ends + i * each, (uint16_t)(load_u16le(old + i * each) + shift));
+    store_u16le(ends + later * each, (uint16_t)n);
+    return entry;
+}
+
+/* False: the page is or becomes one of the few with long ends. */
+static bool splice_entry(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
+                         const struct entry *e)
+{
+    uint8_t head[VARINT_MAX];
+    const size_t head_len = store_varint(head, e->suffix.len * 2 + e->apart);
+    const size_t len = head_len + e->suffix.len + e->value.len;
+
+    if (p->size + len + sizeof(uint16_t) > UINT16_MAX) return false;
+    uint8_t *to = splice(out, p, at, end, len);
+    to += store_varint(to, e->suffix.len * 2 + e->apart);
+    if (e->suffix.len > 0) memcpy(to, e->suffix.at, e->suffix.len);
+    if (e->value.len > 0) memcpy(to + e->suffix.len, e->value.at, e->value.len);
+    return true;
 }
 
 void page_new(struct buf *out, uint8_t level)
@@ -382,12 +449,15 @@ void page_new(struct buf *out, uint8_t level)
 void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
               struct bytes key, struct bytes value, bool apart)
 {
-    const size_t len = at == 0 && end == p->n ? key.len : shared(p->prefix, key);
+    const bool alone = at == 0 && end == p->n, keeps = !alone && has_prefix(p, key);
+    const size_t len = alone ? key.len : keeps ? p->prefix.len : shared(p->prefix, key);
+    const struct entry e = {.suffix = behind(key, len), .value = value, .apart = apart};
     struct writer w;
 
+    if (keeps && splice_entry(out, p, at, end, &e)) return;
     begin(&w, out, p, (struct bytes){key.at, len}, nothing);
     copy(&w, p, 0, at);
-    put_entry(&w, behind(key, len), nothing, value, apart);
+    put_entry(&w, e.suffix, nothing, value, apart);
     copy(&w, p, end, p->n);
     finish(&w);
 }
@@ -395,17 +465,11 @@ void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
 void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
               struct bytes value, bool apart)
 {
-    const struct entry e = entry_at(p, at);
+    const struct entry e = {
+        .suffix = entry_at(p, at).suffix, .value = value, .apart = apart};
     struct writer w;
 
-    if (end == e.end && value.len == e.value.len &&
-        apart == e.apart) { /* nothing moves */
-        const uint8_t *page = page_bytes(p).at;
-        out->len = 0;
-        buf_put(out, page, p->size);
-        if (value.len > 0) memcpy(out->at + (e.value.at - page), value.at, value.len);
-        return;
-    }
+    if (splice_entry(out, p, at, end, &e)) return;
     begin(&w, out, p, p->prefix, nothing);
     copy(&w, p, 0, at);
     put_entry(&w, e.suffix, nothing, value, apart);
@@ -417,6 +481,10 @@ void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end)
 {
     struct writer w;
 
+    if (p->size <= UINT16_MAX) {
+        (void)splice(out, p, at, end, 0);
+        return;
+    }
     begin(&w, out, p, p->prefix, nothing);
     copy(&w, p, 0, at);
     copy(&w, p, end, p->n);

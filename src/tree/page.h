@@ -11,14 +11,14 @@
  *
  * The functions that edit write another page.  Places in it count entries, from 0.
  *
- * Errors   page_open() refuses what is none, and so for all entries does page_is_sound(); the others rest on that
+ * Errors   page_is_sound() refuses what is none; the others rest on that
  * Owner    what is found is borrowed from the page
  */
 #pragma once
 
 #include "base/buf.h"
 
-enum { PAGE_ENTRIES_MAX = 1024 };
+enum { PAGE_ENTRIES_MAX = 1024, PAGE_NO_GUESS = UINT16_MAX };
 
 struct page {
     uint8_t level;
@@ -33,15 +33,36 @@ struct entry {
     uint32_t at, end; /* its place, and the next one's */
 };
 
-MUST_USE bool page_open(struct bytes in, struct page *out);
 MUST_USE bool page_is_sound(struct bytes in);
-struct bytes page_bytes(const struct page *p); /* that it was opened from */
+
+static inline size_t page_end_bytes(size_t size)
+{
+    return size > UINT16_MAX ? sizeof(uint32_t) : sizeof(uint16_t);
+}
+
+static inline struct page page_open(struct bytes in)
+{
+    const uint8_t *at = in.at + 1, *count = in.at + in.len - sizeof(uint16_t);
+    const size_t len = (size_t)load_varint(&at);
+    const uint32_t n = load_u16le(count);
+    const uint8_t *ends = count - n * page_end_bytes(in.len);
+
+    check(at + len <= ends);
+    return (struct page){in.at[0], n, (uint32_t)in.len, {at, len}, at + len, ends};
+}
+
+static inline struct bytes page_bytes(const struct page *p) /* that it was opened from */
+{
+    const uint8_t *end = p->ends + p->n * page_end_bytes(p->size) + sizeof(uint16_t);
+
+    return (struct bytes){end - p->size, p->size};
+}
 
 /* False: the place is the page's end; its beginning. */
 bool page_entry(const struct page *p, uint32_t at, struct entry *out);
 bool page_entry_before(const struct page *p, uint32_t end, struct entry *out);
-/* The place of the first entry that does not come before `key`. */
-uint32_t page_seek(const struct page *p, struct bytes key);
+/* The place of the first entry that does not come before `key`.  `guess` is tried first, and may be any number. */
+uint32_t page_seek(const struct page *p, struct bytes key, uint32_t guess);
 uint32_t page_middle(const struct page *p); /* by bytes; of two entries or more */
 bool page_is_at(const struct page *p, const struct entry *e, struct bytes key);
 void page_put_key(const struct page *p, const struct entry *e, struct buf *out);
@@ -51,12 +72,13 @@ uint64_t page_count(const struct page *p, uint32_t upto); /* elements before thi
 struct below {
     uint64_t number, count;
 };
-enum { BELOW_BYTES_MAX = 10 + 8 };
-struct below page_below(const struct page *p, uint32_t at);
+enum { BELOW_BYTES_MAX = VARINT_MAX + 8 };
+uint64_t page_below_number(const struct page *p, uint32_t at);
+uint64_t page_below_count(const struct page *p, uint32_t at);
 struct bytes page_below_value(const struct page *p, struct below below,
                               uint8_t room[BELOW_BYTES_MAX]);
 struct bytes page_count_at(const struct page *p, uint32_t at); /* where that count lies */
-uint32_t page_find_below(const struct page *p, struct bytes key);
+uint32_t page_find_below(const struct page *p, struct bytes key, uint32_t guess);
 /* The entry under which a rank lies, of `count` in all; *rank becomes the one in there. */
 uint32_t page_find_rank(const struct page *p, uint64_t count, uint64_t *rank);
 

@@ -3,21 +3,21 @@
 
 /* ---- as it is stored ---- */
 
-bool tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
+void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
                struct mem *mem)
 {
-    struct cursor in = cursor_of(stored);
-    struct page root;
+    static const uint8_t empty[] = {0, 0, 0,
+                                    0, 0, 0}; /* no elements, in a page of none */
 
-    *t = (struct tree){.pages = pages, .own = buf_new(mem)};
-    if (stored.len == 0) {
-        page_new(&t->own, 0);
-        t->root = buf_bytes(&t->own);
-        return true;
-    }
-    if (!get_varint(&in, &t->count) || !get_varint(&in, &t->last)) return false;
-    t->root = (struct bytes){in.at, cursor_left(&in)};
-    return page_open(t->root, &root);
+    if (stored.len == 0) stored = (struct bytes){empty, sizeof empty};
+    const uint8_t *at = stored.at, *end = at + stored.len;
+    t->count = load_varint(&at);
+    t->last = load_varint(&at);
+    check(at < end);
+    t->root = (struct bytes){at, (size_t)(end - at)};
+    t->pages = pages;
+    t->own = buf_new(mem);
+    t->work = NULL;
 }
 
 bool tree_is_sound(struct bytes stored)
@@ -41,37 +41,23 @@ void tree_close(struct tree *t)
     buf_free(&t->own);
 }
 
-static struct page open_page(struct bytes content)
-{
-    struct page page;
-
-    check(page_open(content, &page)); /* we wrote it, or it was found to be sound */
-    return page;
-}
-
 static struct page page_at(const struct tree *t, uint64_t number)
 {
-    return open_page(t->pages->find(t->pages->ctx, number));
+    return page_open(t->pages->find(t->pages->ctx, number));
 }
 
 bool tree_is_whole(const struct tree *t)
 {
-    return open_page(t->root).level == 0;
+    return page_open(t->root).level == 0;
 }
 
 /* Two numbers as the value of an entry. */
-enum { PAIR_MAX = 20 };
+enum { PAIR_MAX = 2 * VARINT_MAX };
 static struct bytes pair(uint8_t room[PAIR_MAX], uint64_t a, uint64_t b)
 {
-    size_t len = 0;
+    const size_t len = store_varint(room, a);
 
-    for (; a >= 0x80; a >>= 7)
-        room[len++] = (uint8_t)(a | 0x80);
-    room[len++] = (uint8_t)a;
-    for (; b >= 0x80; b >>= 7)
-        room[len++] = (uint8_t)(b | 0x80);
-    room[len++] = (uint8_t)b;
-    return (struct bytes){room, len};
+    return (struct bytes){room, len + store_varint(room + len, b)};
 }
 
 /* ---- large values ---- */
@@ -113,29 +99,79 @@ static struct element element_of(const struct tree *t, const struct entry *e)
 
 /* ---- finding ---- */
 
-static struct page page_under(const struct tree *t, const struct tree_step *s)
+/* From a step whose `below` is chosen to the next one. */
+static inline void step_down(const struct tree *t, struct tree_step *s)
 {
-    return page_at(t, page_below(&s->page, s->below).number);
+    s[1].number = page_below_number(&s->page, s->below);
+    s[1].page = page_at(t, s[1].number);
+    check(s[1].page.level + 1 == s->page.level);
 }
 
-static void descend(struct tree_walk *w, const struct tree *t, struct bytes key)
+static struct tree_step *step_first(struct tree_walk *w, const struct tree *t)
 {
-    w->depth = 0;
-    w->step[0].page = open_page(t->root);
-    while (w->step[w->depth].page.level > 0) {
-        struct tree_step *s = &w->step[w->depth];
-        check(w->depth + 1 < TREE_LEVELS_MAX);
-        s->below = page_find_below(&s->page, key);
-        w->step[++w->depth].page = page_under(t, s);
+    w->step->page = page_open(t->root);
+    w->step->number = 0;
+    w->depth = w->step->page.level;
+    check(w->depth < TREE_LEVELS_MAX);
+    return w->step;
+}
+
+static inline uint16_t *way_at(struct tree_way *way, uint32_t level)
+{
+    return &way->at[level % (sizeof way->at / sizeof *way->at)];
+}
+
+static inline uint64_t head_of(struct bytes key)
+{
+    return key.len >= sizeof(uint64_t) ? load_u64le(key.at) : 0;
+}
+
+static inline struct tree_way *way_expected(struct tree_finger *f, uint64_t head)
+{
+    return &f->expected[(head * UINT64_C(0x9E3779B97F4A7C15) >> 32) %
+                        (sizeof f->expected / sizeof *f->expected)];
+}
+
+uint64_t tree_expect(const struct tree *t, struct bytes key)
+{
+    struct tree_way *way = way_expected(t->pages->finger, head_of(key));
+
+    *way = (struct tree_way){head_of(key), 0, {PAGE_NO_GUESS}};
+    for (struct page p = page_open(t->root); p.level > 0;) {
+        const uint32_t below = page_find_below(&p, key, PAGE_NO_GUESS);
+        *way_at(way, p.level) = (uint16_t)below;
+        if (p.level == 1) return way->number = page_below_number(&p, below);
+        p = page_at(t, page_below_number(&p, below));
     }
+    return 0;
 }
 
-/* The element's entry; false: it is not there, and *at is where it would be. */
-static bool entry_of(const struct page *p, struct bytes key, uint32_t *at,
+/* To the place of a key, there or not.  Returns the page with the elements. */
+static const struct page *descend(struct tree_walk *w, const struct tree *t,
+                                  struct bytes key)
+{
+    struct tree_finger *f = t->pages->finger;
+    struct tree_way none = {0}, *way = f != NULL ? &f->last : &none;
+    struct tree_step *s = step_first(w, t);
+    const uint64_t head = head_of(key);
+
+    if (f != NULL && way->head != head && way_expected(f, head)->head == head)
+        *way = *way_expected(f, head);
+    way->head = head;
+    for (uint32_t level = w->depth; level > 0; level--, s++) {
+        s->below = page_find_below(&s->page, key, *way_at(way, level));
+        *way_at(way, level) = (uint16_t)s->below;
+        step_down(t, s);
+    }
+    w->at = page_seek(&s->page, key, way->at[0]);
+    way->at[0] = (uint16_t)w->at;
+    return &s->page;
+}
+
+static bool entry_of(const struct page *p, struct bytes key, uint32_t at,
                      struct entry *out)
 {
-    *at = page_seek(p, key);
-    return page_entry(p, *at, out) && page_is_at(p, out, key);
+    return page_entry(p, at, out) && page_is_at(p, out, key);
 }
 
 static void count_work(const struct tree *t)
@@ -143,15 +179,32 @@ static void count_work(const struct tree *t)
     if (UNLIKELY(t->work != NULL)) *t->work += TREE_WORK;
 }
 
+/* Any page of the tree knows all about the keys from its first to its last: so it does no harm if the one that was
+ * expected is the wrong one by now.  False: it is. */
+static bool expected_page(const struct tree *t, struct bytes key, struct page *leaf,
+                          uint32_t *at)
+{
+    if (t->pages->finger == NULL || t->pages->peek == NULL) return false;
+    struct tree_way *way = way_expected(t->pages->finger, head_of(key));
+    if (way->head != head_of(key) || way->number == 0) return false;
+    const struct bytes content = t->pages->peek(t->pages->ctx, way->number);
+    if (content.len == 0) return false;
+    *leaf = page_open(content);
+    if (leaf->level > 0) return false;
+    *at = page_seek(leaf, key, way->at[0]);
+    way->at[0] = (uint16_t)*at;
+    return *at > 0 && *at < leaf->n;
+}
+
 bool tree_find(const struct tree *t, struct bytes key, struct element *out)
 {
     struct tree_walk w;
     struct entry e;
-    uint32_t at;
+    const struct page *leaf = &w.step->page;
 
     count_work(t);
-    descend(&w, t, key);
-    if (!entry_of(&w.step[w.depth].page, key, &at, &e)) return false;
+    if (!expected_page(t, key, &w.step->page, &w.at)) leaf = descend(&w, t, key);
+    if (!entry_of(leaf, key, w.at, &e)) return false;
     *out = element_of(t, &e);
     return true;
 }
@@ -164,8 +217,7 @@ uint64_t tree_rank(const struct tree *t, struct bytes key)
     descend(&w, t, key);
     for (uint32_t i = 0; i < w.depth; i++)
         rank += page_count(&w.step[i].page, w.step[i].below);
-    const struct page *leaf = &w.step[w.depth].page;
-    return rank + page_count(leaf, page_seek(leaf, key));
+    return rank + w.at;
 }
 
 /* ---- changing ---- */
@@ -242,7 +294,7 @@ static void put_border(const struct page *p, uint32_t at, struct buf *out)
 static void split(struct change *c, uint64_t number, const struct page *up,
                   uint32_t below)
 {
-    const struct page whole = open_page(buf_bytes(&c->page));
+    const struct page whole = page_open(buf_bytes(&c->page));
     const uint32_t at = middle(&whole, c->at);
     const struct below first = {number, page_count(&whole, at)};
     const struct below second = {++c->t->last, page_count(&whole, whole.n) - first.count};
@@ -263,7 +315,7 @@ static void split(struct change *c, uint64_t number, const struct page *up,
     else
         set_below(c, up, below, below + 1, first);
 
-    const struct page above = open_page(buf_bytes(&c->next));
+    const struct page above = page_open(buf_bytes(&c->next));
     c->at = below + 1;
     page_put(&c->page, &above, c->at, c->at, key, page_below_value(up, second, room),
              false);
@@ -278,12 +330,13 @@ static bool join(struct change *c, uint64_t number, const struct page *up, uint3
     if (up->n < 2) return false;
     const bool behind = below + 1 < up->n;
     const uint32_t left = behind ? below : below - 1;
-    const struct below other = page_below(up, behind ? below + 1 : left);
-    const struct page theirs = page_at(c->t, other.number);
-    const struct page ours = open_page(buf_bytes(&c->page));
+    const uint64_t other = page_below_number(up, behind ? below + 1 : left);
+    const struct page theirs = page_at(c->t, other);
+    const struct page ours = page_open(buf_bytes(&c->page));
     if (theirs.size + ours.size > JOINED_MAX) return false;
 
-    const uint64_t count = page_below(up, below).count + other.count + (uint64_t)c->more;
+    const uint64_t count = page_below_count(up, left) + page_below_count(up, left + 1) +
+                           (uint64_t)c->more;
     const struct page *second = behind ? &theirs : &ours;
     const struct page *naming = ours.level > 0 ? up : second;
     struct entry e;
@@ -294,7 +347,7 @@ static bool join(struct change *c, uint64_t number, const struct page *up, uint3
     page_join(&c->part, behind ? &ours : &theirs, second, buf_bytes(&c->next));
     if (c->part.len > TREE_FINE_MAX) return false; /* they share too little */
     put_page(c, number, &c->part);
-    c->t->pages->drop(c->t->pages->ctx, other.number);
+    c->t->pages->drop(c->t->pages->ctx, other);
     set_below(c, up, left, left + 2, (struct below){number, count});
     turn(c);
     return true;
@@ -304,22 +357,22 @@ static bool join(struct change *c, uint64_t number, const struct page *up, uint3
 static void write_root(struct change *c)
 {
     struct tree *t = c->t;
-    struct page root = open_page(buf_bytes(&c->page));
+    struct page root = page_open(buf_bytes(&c->page));
 
     while (root.level > 0 && root.n == 1) {
-        const uint64_t number = page_below(&root, 0).number;
+        const uint64_t number = page_below_number(&root, 0);
         const struct bytes content = t->pages->find(t->pages->ctx, number);
         if (root.level > 1 && content.len > TREE_ROOT_MAX) break;
         c->page.len = 0;
         buf_put(&c->page, content.at, content.len);
         t->pages->drop(t->pages->ctx, number);
-        root = open_page(buf_bytes(&c->page));
+        root = page_open(buf_bytes(&c->page));
     }
     if (root.n == 0) {
         page_new(&c->page, 0);
     } else if (is_too_long(&root, root.level == 0 ? TREE_PAGE_MAX : TREE_ROOT_MAX)) {
         page_new(&t->own, (uint8_t)(root.level + 1));
-        const struct page up = open_page(buf_bytes(&t->own));
+        const struct page up = page_open(buf_bytes(&t->own));
         split(c, ++t->last, &up, 0);
     }
     const struct buf own = t->own;
@@ -329,51 +382,47 @@ static void write_root(struct change *c)
 }
 
 /* Whether the page above gets other entries; `page` is what it becomes then. */
-static bool write_page(struct change *c, const struct page *up, uint32_t below)
+static bool write_page(struct change *c, uint64_t number, const struct page *up,
+                       uint32_t below)
 {
-    const struct below old = page_below(up, below);
-    const struct page now = open_page(buf_bytes(&c->page));
+    const struct page now = page_open(buf_bytes(&c->page));
 
     if (now.n == 0) {
-        c->t->pages->drop(c->t->pages->ctx, old.number);
+        c->t->pages->drop(c->t->pages->ctx, number);
         page_cut(&c->next, up, below, below + 1);
         turn(c);
         return true;
     }
     if (c->more >= 0 && is_too_long(&now, page_max(&now))) {
-        split(c, old.number, up, below);
+        split(c, number, up, below);
         return true;
     }
-    if (c->more < 0 && now.size < TREE_FINE_MAX / 4 && join(c, old.number, up, below))
+    if (c->more < 0 && now.size < TREE_FINE_MAX / 4 && join(c, number, up, below))
         return true;
-    put_page(c, old.number, &c->page);
+    put_page(c, number, &c->page);
     return false;
 }
 
 /* Some bytes of the page at this depth become as many others. */
-static void patch(struct change *c, uint32_t depth, struct bytes old, const uint8_t *with)
+static inline void patch(struct change *c, uint32_t depth, struct bytes old,
+                         const uint8_t *with)
 {
     struct tree *t = c->t;
     const struct bytes page = page_bytes(&c->path.step[depth].page);
-    const size_t at = (size_t)(old.at - page.at);
-    const struct tree_step *above = depth > 0 ? &c->path.step[depth - 1] : NULL;
-    const uint64_t number = above != NULL ? page_below(&above->page, above->below).number
-                                          : 0;
-    struct buf *copy = above != NULL ? &c->part : &t->own;
+    const uint64_t number = c->path.step[depth].number;
+    const bool in_place = depth > 0 && t->pages->own != NULL;
+    struct buf *copy = depth > 0 ? &c->part : &t->own;
 
-    if (above != NULL && t->pages->patch != NULL) {
-        t->pages->patch(t->pages->ctx, number, page, at, (struct bytes){with, old.len});
-        return;
-    }
-    if (copy->at != page.at) {
+    if (!in_place && copy->at != page.at) {
         copy->len = 0;
         buf_put(copy, page.at, page.len);
     }
-    if (old.len > 0) memmove(copy->at + at, with, old.len);
-    if (above != NULL)
-        put_page(c, number, copy);
-    else
+    uint8_t *at = in_place ? t->pages->own(t->pages->ctx, number, page) : copy->at;
+    if (old.len > 0) memmove(at + (old.at - page.at), with, old.len);
+    if (depth == 0)
         t->root = buf_bytes(copy);
+    else if (!in_place)
+        put_page(c, number, copy);
 }
 
 /* The pages above this depth count what has come or gone. */
@@ -383,16 +432,18 @@ static void count_above(struct change *c, uint32_t depth)
 
     while (c->more != 0 && depth-- > 0) {
         const struct tree_step *s = &c->path.step[depth];
-        store_u64le(count, page_below(&s->page, s->below).count + (uint64_t)c->more);
+        store_u64le(count, page_below_count(&s->page, s->below) + (uint64_t)c->more);
         patch(c, depth, page_count_at(&s->page, s->below), count);
     }
 }
 
-static void change_begin(struct change *c, struct tree *t, struct bytes key)
+static const struct page *change_begin(struct change *c, struct tree *t, struct bytes key)
 {
     c->t = t;
     c->page = c->next = c->part = buf_new(t->own.mem);
-    descend(&c->path, t, key);
+    const struct page *leaf = descend(&c->path, t, key);
+    c->at = c->path.at;
+    return leaf;
 }
 
 static void change_free(struct change *c)
@@ -407,7 +458,7 @@ static void change_end(struct change *c)
     const struct tree_step *step = c->path.step;
     uint32_t d = c->path.depth;
 
-    while (d > 0 && write_page(c, &step[d - 1].page, step[d - 1].below))
+    while (d > 0 && write_page(c, step[d].number, &step[d - 1].page, step[d - 1].below))
         d--;
     if (d > 0) count_above(c, d);
     if (d > 0 && step->page.n == 1) { /* what is below may have room in the root by now */
@@ -422,12 +473,11 @@ static void change_end(struct change *c)
 bool tree_put(struct tree *t, struct bytes key, struct bytes value)
 {
     struct change c;
-    change_begin(&c, t, key);
-    const struct page *leaf = &c.path.step[c.path.depth].page;
+    const struct page *leaf = change_begin(&c, t, key);
     const bool apart = value.len >= TREE_APART_MIN;
     uint8_t room[PAIR_MAX];
     struct entry e;
-    const bool found = entry_of(leaf, key, &c.at, &e);
+    const bool found = entry_of(leaf, key, c.at, &e);
 
     if (found && !apart && !e.apart && value.len == e.value.len) {
         patch(&c, c.path.depth, e.value, value.at);
@@ -441,6 +491,8 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value)
     else
         page_put(&c.page, leaf, c.at, c.at, key, value, apart);
     c.more = !found;
+    if (!found && t->pages->finger != NULL)
+        t->pages->finger->last.at[0]++; /* keys may rise */
     change_end(&c);
     return found;
 }
@@ -449,7 +501,7 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value)
 static uint64_t cut_here(struct change *c, struct bytes to, uint64_t most, bool *rest)
 {
     const struct page *leaf = &c->path.step[c->path.depth].page;
-    const uint32_t end = to.len > 0 ? page_seek(leaf, to) : leaf->n;
+    const uint32_t end = to.len > 0 ? page_seek(leaf, to, c->at + 1) : leaf->n;
     struct entry e = {.end = c->at};
     uint64_t n = 0;
 
@@ -472,12 +524,15 @@ static uint64_t cut_here(struct change *c, struct bytes to, uint64_t most, bool 
 bool tree_remove(struct tree *t, struct bytes key)
 {
     struct change c;
-    change_begin(&c, t, key);
+    const struct page *leaf = change_begin(&c, t, key);
     struct entry e;
-    bool rest;
-    const bool found = entry_of(&c.path.step[c.path.depth].page, key, &c.at, &e);
 
-    return cut_here(&c, (struct bytes){NULL, 0}, found, &rest) == 1;
+    if (!entry_of(leaf, key, c.at, &e)) return false;
+    drop_apart(t, &e);
+    page_cut(&c.page, leaf, e.at, e.end);
+    c.more = -1;
+    change_end(&c);
+    return true;
 }
 
 /* The first element that is not before this key: its key instead. */
@@ -504,7 +559,6 @@ uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t m
     while (gone < most && !rest) {
         struct change c;
         change_begin(&c, t, buf_bytes(&first));
-        c.at = page_seek(&c.path.step[c.path.depth].page, buf_bytes(&first));
         gone += cut_here(&c, to, most - gone, &rest);
         if (!rest && !go_on(t, &first)) break;
     }
@@ -519,24 +573,26 @@ void tree_seek(struct tree_walk *w, const struct tree *t, struct bytes key)
     w->tree = t;
     w->key = buf_new(t->own.mem);
     descend(w, t, key);
-    w->at = page_seek(&w->step[w->depth].page, key);
 }
 
 void tree_seek_rank(struct tree_walk *w, const struct tree *t, uint64_t rank)
 {
+    struct tree_way none,
+        *way = t->pages->finger != NULL ? &t->pages->finger->last : &none;
+    struct tree_step *s = step_first(w, t);
+    uint64_t count = t->count;
+
     w->tree = t;
     w->key = buf_new(t->own.mem);
-    w->depth = 0;
-    w->step[0].page = open_page(t->root);
-    if (rank > t->count) rank = t->count;
-    for (uint64_t count = t->count; w->step[w->depth].page.level > 0;) {
-        struct tree_step *s = &w->step[w->depth];
-        check(w->depth + 1 < TREE_LEVELS_MAX);
+    if (rank > count) rank = count;
+    for (uint32_t level = w->depth; level > 0; level--, s++) {
         s->below = page_find_rank(&s->page, count, &rank);
-        count = page_below(&s->page, s->below).count;
-        w->step[++w->depth].page = page_under(t, s);
+        *way_at(way, level) = (uint16_t)s->below;
+        count = page_below_count(&s->page, s->below);
+        step_down(t, s);
     }
     w->at = (uint32_t)rank;
+    way->at[0] = (uint16_t)rank;
 }
 
 /* To the page with elements beside this one; false: there is none. */
@@ -550,7 +606,7 @@ static bool go_beside(struct tree_walk *w, bool forth)
     } while (s->below == (forth ? s->page.n - 1 : 0));
     s->below = forth ? s->below + 1 : s->below - 1;
     for (; s < leaf; s++) {
-        s[1].page = page_under(w->tree, s);
+        step_down(w->tree, s);
         s[1].below = forth ? 0 : s[1].page.n - 1;
     }
     w->at = forth ? 0 : leaf->page.n;

@@ -26,12 +26,22 @@
 enum {
     TREE_PAGE_MAX = 1900, /* bytes; a page with just one element may be larger */
     TREE_FINE_MAX =
-        960, /* of one below the root with TREE_FINE_ENTRIES or more: each change copies it */
+        1024, /* of one below the root with TREE_FINE_ENTRIES or more: each change copies it */
     TREE_FINE_ENTRIES = 16,
     TREE_ROOT_MAX = 640,   /* of one that has pages: it is written with each change */
     TREE_APART_MIN = 1024, /* of a value */
     TREE_WORK = 64,        /* bytes that take as long to copy */
     TREE_LEVELS_MAX = 40,  /* with the longest keys a page has two below it */
+};
+
+/* Where searches on each level have ended, in any tree: the next one looks there first.  A command finds an element and
+ * then changes it, and queues ask for their ends again and again.  It changes no result. */
+struct tree_finger {
+    struct tree_way {
+        uint64_t head;   /* the key's first bytes */
+        uint64_t number; /* of an expected one: its page, perhaps of another tree */
+        uint16_t at[4];
+    } last, expected[64];
 };
 
 struct tree_pages {
@@ -41,10 +51,12 @@ struct tree_pages {
     void (*put)(void *ctx, uint64_t number, struct bytes content, bool apart);
     void (*drop)(void *ctx, uint64_t number);
     void *ctx;
-    /* As put() of `page`, which find() has given, with other bytes from `at` on.  An owner that may change the page
-     * where it lies need not copy it.  NULL: put() is called. */
-    void (*patch)(void *ctx, uint64_t number, struct bytes page, size_t at,
-                  struct bytes with);
+    /* As put() of `page`, which find() has given; returns where it lies then, to be changed there.  An owner that
+     * has such a copy already need not make another.  NULL: put() is called. */
+    uint8_t *(*own)(void *ctx, uint64_t number, struct bytes page);
+    struct tree_finger *finger; /* or NULL */
+    /* As find(), of any number; empty: that is no page now, or none at hand.  May be NULL. */
+    struct bytes (*peek)(void *ctx, uint64_t number);
 };
 
 struct tree {
@@ -62,9 +74,9 @@ struct element {
     uint64_t apart; /* the number under which the value lies; 0: among the elements */
 };
 
-/* Empty `stored`: a new tree.  False: it is none. */
-MUST_USE bool tree_open(struct tree *t, struct bytes stored,
-                        const struct tree_pages *pages, struct mem *mem);
+/* `stored` is sound; empty: a new tree. */
+void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
+               struct mem *mem);
 void tree_encode(const struct tree *t, struct buf *out);
 void tree_close(struct tree *t);
 bool tree_is_whole(const struct tree *t); /* it has no page but the root */
@@ -73,6 +85,9 @@ MUST_USE bool tree_is_sound(struct bytes stored);
 
 /* `key` of what is found stays empty. */
 bool tree_find(const struct tree *t, struct bytes key, struct element *out);
+/* The key will be sought soon; its first eight bytes will do.  Returns the number of its page, which is not read;
+ * 0: the root. */
+uint64_t tree_expect(const struct tree *t, struct bytes key);
 uint64_t tree_rank(const struct tree *t, struct bytes key); /* elements before it */
 
 /* False: there was no such element before. */
@@ -88,7 +103,8 @@ struct tree_walk {
     const struct tree *tree;
     struct tree_step {
         struct page page;
-        uint32_t below; /* of a level above 0: the one that was taken */
+        uint64_t number; /* 0: the root */
+        uint32_t below;  /* of a level above 0: the one that was taken */
     } step[TREE_LEVELS_MAX];
     uint32_t depth; /* of the page with elements */
     uint32_t at;    /* in it */

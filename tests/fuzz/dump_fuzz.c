@@ -36,18 +36,18 @@ static void restore(struct mem *mem, struct bytes input)
 
 static void walk(struct bytes content)
 {
-    struct page page;
     struct entry e = {0}, back;
 
     if (!page_is_sound(content)) return;
-    check(page_open(content, &page));
+    const struct page page = page_open(content);
     while (page_entry(&page, e.end, &e)) {
         check(page_entry_before(&page, e.end, &back) && back.at == e.at);
-        if (page.level > 0) (void)page_below(&page, e.at);
+        if (page.level > 0) (void)page_below_number(&page, e.at);
     }
     check(e.end == page.n);
     (void)page_count(&page, e.end);
-    check(page_seek(&page, content) <= e.end);
+    const uint32_t at = page_seek(&page, content, 0);
+    check(at <= e.end && page_seek(&page, content, content.at[content.len / 2]) == at);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Collections with many pages and large values: through kill -9, snapshots, and DEL."""
+import random
 import time
 
 import pytest
@@ -69,6 +70,38 @@ def test_elements_behind_a_large_one_go_to_the_same_key(one):
         assert c("HGETALL", "h") == {b"a": large, b"b": b"small"}
         assert c("LRANGE", "l", 0, -1) == [b"first", large, b"last"]
         assert c("DBSIZE") == keys + 2
+
+
+def test_pipelines_on_large_collections_whose_pages_are_fetched_ahead(three):
+    """Runs of commands on one key: pages split, join and go before their command's turn."""
+    draw, n = random.Random(1), 30000
+    model = {key: {b"%d" % i: 1 for i in range(n)} for key in ("hash", "twin", "set", "zset")}
+
+    def step(key, name, grows):
+        of, verb, value = model[key], draw.random(), draw.randrange(1, 10 ** draw.randrange(1, 15))
+        there = name in of
+        if verb < 0.3 and key == "set":
+            return ("SISMEMBER", key, name), int(there)
+        if verb < 0.3:
+            return (("ZSCORE" if key == "zset" else "HGET", key, name),
+                    b"%d" % of[name] if there else None)
+        if verb < (0.9 if grows else 0.35):
+            of[name] = value
+            return {"set": ("SADD", key, name), "zset": ("ZADD", key, value, name)}.get(
+                key, ("HSET", key, name, value)), int(not there)
+        of.pop(name, None)
+        return ({"set": "SREM", "zset": "ZREM"}.get(key, "HDEL"), key, name), int(there)
+
+    with Conn(three.leader().port, timeout=60) as c:
+        pairs = [x for i in range(n) for x in (i, 1)]
+        assert c.pipeline([("HSET", "hash", *pairs), ("HSET", "twin", *pairs),
+                           ("SADD", "set", *range(n)), ("ZADD", "zset", *pairs[::-1])]) == [n] * 4
+        for turn in range(60):
+            steps = [step(key, b"%d" % draw.randrange(2 * n), turn < 30)
+                     for key in draw.choices(list(model), k=40) for _ in range(draw.randrange(80))]
+            assert c.pipeline([command for command, _ in steps]) == [reply for _, reply in steps]
+        assert set(c("SMEMBERS", "set")) == set(model["set"])
+    three.wait_equal_digests()
 
 
 def test_sweeping_keeps_up_with_many_that_are_deleted(one):

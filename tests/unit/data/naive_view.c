@@ -277,7 +277,8 @@ static void apply_element(struct naive *n, const struct effect *e)
 {
     struct naive_entry *entry = entry_find(n, e->key);
     struct shelf shelf = {.n = n};
-    const struct tree_pages pages = {shelf_find, shelf_put, shelf_drop, &shelf, NULL};
+    const struct tree_pages pages = {
+        .find = shelf_find, .put = shelf_put, .drop = shelf_drop, .ctx = &shelf};
     struct buf value = buf_new(&n->mem);
     struct collection c;
 
@@ -286,7 +287,7 @@ static void apply_element(struct naive *n, const struct effect *e)
         entry = entry_add(n, e->key);
         entry->type = e->type;
     }
-    check(collection_open(&c, entry->value, &pages, &n->mem));
+    collection_open(&c, entry->value, &pages, &n->mem);
     if (entry->value.len == 0) c.id.entry = ++n->entry;
     shelf.id = c.id;
     collection_apply(&c, entry->type, e);

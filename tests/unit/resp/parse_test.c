@@ -233,10 +233,19 @@ static void large_commands_leave_no_large_table(void **state)
 
 static void peek(const char *in, size_t used, const char *argument)
 {
-    struct bytes got = {NULL, 0};
+    struct resp_peeked got = {0};
 
     assert_int_equal(resp_peek(bytes_of_str(in), &got), used);
-    if (used > 0) assert_true(bytes_equal(got, bytes_of_str(argument)));
+    if (used > 0) assert_true(bytes_equal(got.key, bytes_of_str(argument)));
+}
+
+static void peek_behind(const char *in, const char *next, const char *last)
+{
+    struct resp_peeked got;
+
+    assert_int_equal(resp_peek(bytes_of_str(in), &got), strlen(in));
+    assert_true(bytes_equal(got.next, bytes_of_str(next)));
+    assert_true(bytes_equal(got.last, bytes_of_str(last)));
 }
 
 static void what_comes_next_is_known_by_its_first_argument(void **state)
@@ -257,6 +266,9 @@ static void what_comes_next_is_known_by_its_first_argument(void **state)
     peek("*2\r\n$3\r\nGET\r\n$9999999\r\nk\r\n", 0, NULL);
     peek("*2\r\n$-1\r\n$1\r\nk\r\n", 0, NULL);
     peek("*2\r\n$\r\n", 0, NULL);
+    peek_behind("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", "", "");
+    peek_behind("*3\r\n$4\r\nHGET\r\n$1\r\nk\r\n$1\r\nf\r\n", "f", "f");
+    peek_behind("*4\r\n$4\r\nZADD\r\n$1\r\nk\r\n$1\r\n7\r\n$1\r\nm\r\n", "7", "m");
 }
 
 int main(void)

@@ -139,7 +139,7 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
     return (struct shard_position){index, half->term, index.v <= half->applied.v};
 }
 
-void request_expect(const struct server *s, const struct bytes *keys, uint32_t n)
+void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n)
 {
     (void)s;
     (void)keys;

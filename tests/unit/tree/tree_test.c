@@ -17,6 +17,7 @@ enum { PAGES_MAX = 1 << 16, OLD_MAX = 1 << 12 };
 
 struct shelf {
     struct buf page[PAGES_MAX];
+    bool apart[PAGES_MAX];
     struct buf old[OLD_MAX];
     uint32_t n_old;
     uint64_t pages, written;
@@ -52,19 +53,25 @@ static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apa
     if (s->page[number].at != NULL) shelf_drop(ctx, number);
     s->page[number] = buf_new(s->mem);
     buf_put(&s->page[number], content.at, content.len);
+    s->apart[number] = apart;
     s->pages++;
     s->written += content.len;
 }
 
-static void shelf_patch(void *ctx, uint64_t number, struct bytes page, size_t at,
-                        struct bytes with)
+static uint8_t *shelf_own(void *ctx, uint64_t number, struct bytes page)
 {
     const struct bytes own = shelf_find(ctx, number);
 
     assert_ptr_equal(own.at, page.at);
-    assert_true(own.len == page.len && at + with.len <= own.len);
-    if (with.len > 0)
-        memcpy(((struct shelf *)ctx)->page[number].at + at, with.at, with.len);
+    assert_int_equal(own.len, page.len);
+    return ((struct shelf *)ctx)->page[number].at;
+}
+
+static struct bytes shelf_peek(void *ctx, uint64_t number)
+{
+    const struct shelf *s = ctx;
+
+    return s->apart[number] ? (struct bytes){NULL, 0} : buf_bytes(&s->page[number]);
 }
 
 static void shelf_forget(struct shelf *s)
@@ -138,6 +145,7 @@ struct pack {
     struct mem mem;
     struct shelf *shelf;
     struct tree_pages pages;
+    struct tree_finger finger;
     struct model *model;
     struct buf stored; /* the tree, between changes */
     struct prng prng;
@@ -151,8 +159,13 @@ static struct pack *pack_new(uint64_t seed)
     p->shelf = calloc(1, sizeof *p->shelf);
     p->shelf->mem = &p->mem;
     p->model = calloc(1, sizeof *p->model);
-    p->pages = (struct tree_pages){shelf_find, shelf_put, shelf_drop, p->shelf,
-                                   seed % 2 == 0 ? shelf_patch : NULL};
+    p->pages = (struct tree_pages){shelf_find,
+                                   shelf_put,
+                                   shelf_drop,
+                                   p->shelf,
+                                   seed % 2 == 0 ? shelf_own : NULL,
+                                   seed % 3 != 0 ? &p->finger : NULL,
+                                   shelf_peek};
     p->stored = buf_new(&p->mem);
     p->prng = prng_seed(seed);
     return p;
@@ -162,7 +175,7 @@ static struct tree tree_of(struct pack *p)
 {
     struct tree t;
 
-    assert_true(tree_open(&t, buf_bytes(&p->stored), &p->pages, &p->mem));
+    tree_open(&t, buf_bytes(&p->stored), &p->pages, &p->mem);
     return t;
 }
 
@@ -310,9 +323,22 @@ static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
     return pair;
 }
 
+/* Keys are expected some changes before they are looked for, so their pages may have split or gone by then. */
+static void look_ahead(struct pack *p, struct pair *due, struct pair next)
+{
+    struct tree t = tree_of(p);
+
+    assert_finds(p, key_of(due));
+    *due = next;
+    if (p->pages.finger != NULL) (void)tree_expect(&t, key_of(due));
+    tree_close(&t);
+}
+
 static void play(uint64_t seed, uint32_t kind, uint32_t steps, uint64_t range)
 {
+    enum { AHEAD = 24 };
     struct pack *p = pack_new(seed);
+    struct pair ahead[AHEAD] = {0};
 
     for (uint32_t i = 0; i < steps; i++) {
         /* It grows and shrinks by turns. */
@@ -334,6 +360,7 @@ static void play(uint64_t seed, uint32_t kind, uint32_t steps, uint64_t range)
             cut(p, key_of(&pair), key_of(&to), prng_below(&p->prng, grows ? 30 : 3000));
         }
         assert_finds(p, key_of(&pair));
+        look_ahead(p, &ahead[i % AHEAD], draw(p, kind, range));
         if (i % 512 == 0) assert_same(p);
     }
     assert_same(p);

@@ -247,7 +247,7 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     if (retire_job_done(s, slot, job, error)) return;
     check(slot->shard != NULL && shard_owns_job(slot->shard, job));
     shard_job_done(slot->shard, job, error, s->now);
-    slot_touch(s, slot);
+    slot_retry(s, slot); /* writes may wait for the memory */
 }
 
 /* Leaders first hand over; a server alone just ends. */

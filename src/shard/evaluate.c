@@ -6,8 +6,10 @@
 #include "shard/site.h"
 
 enum {
-    STAGED_BYTES = 64 << 20,    /* beyond what plain values take: */
-    STAGED_TIMES = 4,           /* at most so many times their bytes in the log */
+    STAGED_BYTES = 64 << 20, /* beyond what plain values take: */
+    STAGED_TIMES = 4,        /* at most so many times their bytes in the log */
+    MEMORY_WAIT_MS = 2000,
+    MEMORY_WORTH_PART = 16,     /* of the bound, that changed versions take */
     UNCHANGED_MS = 20,          /* a read over shards takes less mostly */
     ENTRY_KEPT_BYTES = 1 << 20, /* a larger buffer is given back after its entry */
 };
@@ -322,6 +324,13 @@ static bool stages_too_much(const struct shard *s)
            bytes - STAGED_BYTES > STAGED_TIMES * raft_uncommitted_bytes(s->raft);
 }
 
+/* A checkpoint follows when memory is full.  A writer that is faster than they are is held up, for a while. */
+static bool frees_memory_soon(const struct shard *s, const struct shard_request *q)
+{
+    if (q->since.ns != 0 && q->at.ns > q->since.ns + MEMORY_WAIT_MS * MS_NS) return false;
+    return store_table_bytes(s->store) > s->config.mem->limit / MEMORY_WORTH_PART;
+}
+
 static enum shard_refusal may_write(const struct shard *s, const struct shard_request *q)
 {
     switch (raft_may_propose(s->raft)) {
@@ -340,7 +349,9 @@ static enum shard_refusal may_write(const struct shard *s, const struct shard_re
     if (!q->memory_full && !no_room) return SHARD_TAKEN;
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (q->commands[i]->flags & CF_DENYOOM)
-            return no_room ? SHARD_NO_ROOM : SHARD_NO_MEMORY;
+            return no_room                   ? SHARD_NO_ROOM
+                   : frees_memory_soon(s, q) ? SHARD_BUSY
+                                             : SHARD_NO_MEMORY;
     return SHARD_TAKEN;
 }
 

@@ -40,12 +40,13 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return store_page(a->s, a->c.id, number);
 }
 
-/* Either is given. */
+/* By its key in the tree; if that is empty, by its name. */
 static void expect_element(struct store *s, const struct node *record, struct bytes field,
                            struct bytes name)
 {
     struct ahead a;
-    const struct tree_pages pages = {.find = find_page, .ctx = &a, .finger = &s->finger};
+    const struct tree_pages pages = {
+        .find = find_page, .ctx = &a, .finger = store_finger(s)};
     uint8_t room[sizeof(uint64_t)];
 
     a.s = s;

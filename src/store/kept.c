@@ -270,6 +270,7 @@ uint64_t store_kept_bytes(const struct store *s)
 bool store_rest(struct store *s)
 {
     s->kept.resting = true;
+    hand_close(s);
     count(s);
     tidy(s, STEPS_PER_REST);
     grave_empty(&s->grave, 1);

@@ -85,7 +85,7 @@ struct bytes store_page(struct store *s, struct tree_id id, uint64_t number)
 
 struct tree_finger *store_finger(struct store *s)
 {
-    return &s->finger;
+    return &hand_open(s)->finger;
 }
 
 void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct buf *out)
@@ -194,7 +194,7 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
                                      .drop = shelf_drop,
                                      .ctx = &shelf,
                                      .own = shelf_own,
-                                     .finger = &s->finger};
+                                     .finger = store_finger(s)};
     struct buf value = buf_new(s->config.mem);
     struct collection c;
     struct item item;

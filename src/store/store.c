@@ -69,15 +69,34 @@ static struct node *hand_find(const struct at_hand *h, uint64_t place, struct by
     return n != NULL && bytes_equal(node_key(n), key) ? n : NULL;
 }
 
-static void hand_put(struct at_hand *h, struct node *n, bool staged)
+struct hand *hand_open(struct store *s)
+{
+    struct at_hand *h = &s->at_hand;
+
+    if (UNLIKELY(h->hand == NULL)) h->hand = mem_zero(s->config.mem, sizeof *h->hand);
+    return h->hand;
+}
+
+void hand_close(struct store *s)
+{
+    struct at_hand *h = &s->at_hand;
+
+    hand_forget(h);
+    if (h->hand != NULL) mem_free(s->config.mem, h->hand, sizeof *h->hand);
+    h->hand = NULL;
+}
+
+static void hand_put(struct store *s, struct node *n, bool staged)
 {
     const uint32_t at = hand_of(n->place);
     const uint64_t bit = UINT64_C(1) << at % 64;
-    uint64_t *known = &h->known[at / 64];
 
-    *known = node_is_of_tree(n) ? *known | bit : *known & ~bit;
-    h->staged[at] = staged;
-    h->node[at] = n;
+    s->at_hand.known[at / 64] &= ~bit;
+    if (!node_is_of_tree(n)) return;
+    struct hand *hand = hand_open(s);
+    s->at_hand.known[at / 64] |= bit;
+    hand->staged[at] = staged;
+    hand->node[at] = n;
 }
 
 /* ---- life ---- */
@@ -95,6 +114,7 @@ void store_free(struct store *s)
     struct mem *mem = s->config.mem;
 
     fills_free(s);
+    hand_close(s);
     s->config.kv.ops->reader_close(s->config.kv.engine, s->reader);
     install_free(s);
     frozen_drop(s);
@@ -271,7 +291,7 @@ struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool
     if (!staged) n = committed_find(s, place, key, hidden);
     if (n == NULL) return NULL;
     if (!n->found) n->found = true;
-    if (node_is_of_tree(n)) hand_put(&s->at_hand, n, staged);
+    if (node_is_of_tree(n)) hand_put(s, n, staged);
     return n;
 }
 
@@ -474,7 +494,7 @@ static void enqueue(struct store *s, struct node *n)
         stage_wipe(s);
         return;
     }
-    hand_put(&s->at_hand, n, true);
+    hand_put(s, n, true);
     struct node *hidden = overlay_put(&s->overlay, n);
     if (hidden == NULL) return;
     n->late |= hidden->late; /* that one may never come into the table */

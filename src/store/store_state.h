@@ -110,13 +110,17 @@ struct draft {
 /* The newest versions of some collections and pages that were found or staged lately, by their places: a command
  * looks for the same few again and again.  Forgotten whenever a node moves or goes. */
 enum { AT_HAND_BITS = 8 };
-struct at_hand {
+struct hand {
     struct node *node[1 << AT_HAND_BITS];
-    uint64_t known[(1 << AT_HAND_BITS) / 64]; /* a bit for each */
     bool staged[1 << AT_HAND_BITS];
-    struct tree_id id; /* of the last page that was named, ... */
-    uint64_t first;    /* ... and the place of its number 0; 0: none was */
-    uint64_t record;   /* place of the last collection */
+    struct tree_finger finger;
+};
+struct at_hand {
+    struct hand *hand; /* NULL: no collection was used since the shard last rested */
+    uint64_t known[(1 << AT_HAND_BITS) / 64]; /* a bit for each */
+    struct tree_id id;                        /* of the last page that was named, ... */
+    uint64_t first;  /* ... and the place of its number 0; 0: none was */
+    uint64_t record; /* place of the last collection */
 };
 
 struct store {
@@ -148,7 +152,6 @@ struct store {
 
     struct index index;
     struct at_hand at_hand;
-    struct tree_finger finger;
     struct last_found { /* as they were: they may be gone */
         uint64_t place;
         const void *entry, *node;
@@ -199,20 +202,23 @@ static inline struct node *hand_at(const struct at_hand *h, uint64_t place)
 {
     const uint32_t at = hand_of(place);
 
-    return (h->known[at / 64] >> at % 64 & 1) != 0 && h->node[at]->place == place
-               ? h->node[at]
+    return (h->known[at / 64] >> at % 64 & 1) != 0 && h->hand->node[at]->place == place
+               ? h->hand->node[at]
                : NULL;
 }
 
 static inline bool hand_is_staged(const struct at_hand *h, uint64_t place)
 {
-    return h->staged[hand_of(place)];
+    return h->hand->staged[hand_of(place)];
 }
 
 static inline void hand_forget(struct at_hand *h)
 {
     memset(h->known, 0, sizeof h->known);
 }
+
+struct hand *hand_open(struct store *s);
+void hand_close(struct store *s);
 
 /* The collection that was found last, if it is this one: then the key need not be hashed. */
 static inline struct node *hand_record(const struct at_hand *h, struct bytes key)

@@ -22,7 +22,7 @@
 enum {
     DUMP_VERSION_MAX = 12,
     DUMP_TAIL = 2 + 8,
-    UNDUMP_ELEMENTS_MAX = 1 << 20, /* they are one entry, and the loop waits for it */
+    UNDUMP_ELEMENTS_MAX = 1 << 18, /* they are one entry, and the loop waits for it */
 };
 
 /* The first byte; the numbers are Redis'. */

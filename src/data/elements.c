@@ -4,6 +4,7 @@
 #include <math.h>
 
 #include "base/check.h"
+#include "base/hash.h"
 #include "base/text.h"
 #include "data/stream.h"
 
@@ -117,6 +118,11 @@ bool elements_may_write(const struct command_call *call, struct bytes key, uint6
 {
     if (n > ELEMENTS_WRITE_MAX) return eval_refused(call, OUTCOME_WRITES_MANY);
     return key.len * n <= VALUE_MAX || eval_refused(call, OUTCOME_KEY_REPEATED);
+}
+
+bool elements_may_read(const struct command_call *call, uint64_t n)
+{
+    return n <= ELEMENTS_READ_MAX || eval_refused(call, OUTCOME_READS_MANY);
 }
 
 static void emit_counted(const struct command_call *call, const struct effect *effect)
@@ -384,6 +390,25 @@ bool elements_room(const struct elements *e, size_t start, uint64_t bytes)
     e->call->reply->out->len = start;
     eval_refuse(e->call, o);
     return false;
+}
+
+/* Members with the same hash take the next numbers. */
+size_t elements_unite(const struct command_call *call, struct hmap *index,
+                      struct buf *all, struct bytes member, bool *known)
+{
+    uint64_t hash = hash64_seed(member, (uint64_t)call->now.ms);
+    struct bytes other;
+
+    *known = true;
+    for (uintptr_t at; (at = (uintptr_t)hmap_find(index, hash)) != 0; hash++) {
+        struct cursor in = {all->at + at - 1, all->at + all->len};
+        check(get_blob(&in, &other));
+        if (bytes_equal(other, member)) return (size_t)(in.at - all->at);
+    }
+    *known = false;
+    hmap_put(index, hash, (void *)(uintptr_t)(all->len + 1));
+    buf_put_blob(all, member);
+    return all->len;
 }
 
 /* ---- scans ---- */

@@ -11,6 +11,7 @@
  */
 #pragma once
 
+#include "base/hmap.h"
 #include "data/collection.h"
 #include "data/eval.h"
 #include "data/timed.h"
@@ -42,6 +43,10 @@ uint64_t elements_count(const struct elements *e);
  * its followers, and the write.  False: so many are refused, and that is answered. */
 enum { ELEMENTS_WRITE_MAX = 1 << 17 };
 bool elements_may_write(const struct command_call *call, struct bytes key, uint64_t n);
+
+/* The same for one that walks over elements or looks for them. */
+enum { ELEMENTS_READ_MAX = 3000000 };
+bool elements_may_read(const struct command_call *call, uint64_t n);
 
 /* ---- by name: of a hash, set or sorted set ---- */
 bool elements_find(struct elements *e, struct bytes name,
@@ -87,6 +92,10 @@ void elements_read(const struct elements *e, const struct element *element,
 
 /* Whether the reply may get so much longer; else it is an error instead of all behind `start`. */
 bool elements_room(const struct elements *e, size_t start, uint64_t bytes);
+
+/* Appends a member to `all` as a blob, unless `index` knows it there.  Returns the place in `all` behind it. */
+size_t elements_unite(const struct command_call *call, struct hmap *index,
+                      struct buf *all, struct bytes member, bool *known);
 
 /* HSCAN, SSCAN, ZSCAN: `give` replies what there is of an element, as so many values. */
 typedef void elements_give(struct elements *e, struct reply *reply,

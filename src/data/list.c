@@ -196,6 +196,7 @@ static bool reply_range(struct elements *e, uint64_t from, uint64_t to, bool rev
     struct element element;
     bool room = true;
 
+    if (!elements_may_read(call, to - from)) return false;
     reply_array(call->reply, to - from);
     tree_seek_rank(&w, &e->c.tree, reverse ? to : from);
     for (uint64_t i = from; i < to && room; i++) {
@@ -589,9 +590,11 @@ void eval_lmpop(const struct command_call *call)
         if (any) {
             reply_array(call->reply, 2);
             reply_bulk(call->reply, call->args[i]);
-            if (!list_pop(&e, m.low, m.count)) {
-                call->reply->out->len = start;
-                eval_refuse(call, OUTCOME_REPLY_LONG);
+            struct buf *out = call->reply->out;
+            const size_t at = out->len;
+            if (!list_pop(&e, m.low, m.count)) { /* the error is all of the answer */
+                memmove(out->at + start, out->at + at, out->len - at);
+                out->len -= at - start;
             }
         }
         elements_close(&e);

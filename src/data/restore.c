@@ -52,6 +52,10 @@ static bool put_collection(const struct command_call *call, enum item_type type,
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], type)) return false;
+    if (!elements_may_read(call, elements_count(&e))) {
+        elements_close(&e);
+        return false;
+    }
     const bool whole = type == ITEM_STREAM ? put_stream(&e, most, out)
                                            : put_elements(&e, most, out);
     elements_close(&e);

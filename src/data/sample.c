@@ -54,16 +54,21 @@ static uint64_t draw(const struct elements *e, struct hmap *drawn)
     }
 }
 
+static uint64_t draws_of(const struct elements *e, int64_t n)
+{
+    const uint64_t count = elements_count(e);
+
+    if (n < 0) return count > 0 ? (uint64_t)-n : 0;
+    return (uint64_t)n < count ? (uint64_t)n : count;
+}
+
 /* Too many draws would meet fields that have expired. */
 static bool takes_too_long(const struct elements *e, int64_t n)
 {
     enum { IN_VAIN_MAX = 50000 };
-    const uint64_t count = elements_count(e);
-    const uint64_t draws = n < 0                 ? (uint64_t)-n
-                           : (uint64_t)n < count ? (uint64_t)n
-                                                 : count;
+    const uint64_t draws = draws_of(e, n);
 
-    return count > 0 && draws > 0 && e->past / count > IN_VAIN_MAX / draws;
+    return draws > 0 && e->past / elements_count(e) > IN_VAIN_MAX / draws;
 }
 
 static void reply_drawn(struct elements *e, elements_give *give, uint64_t n, bool again)
@@ -132,11 +137,9 @@ void elements_random(const struct command_call *call, enum item_type type,
         eval_refuse(call, OUTCOME_FIELDS_PAST);
     else if (call->n_args == 2)
         reply_one(&e);
-    else if (n >= 0 || count == 0)
-        reply_drawn(&e, give, (uint64_t)n < count ? (uint64_t)n : count, false);
-    else if (-n > EVAL_ELEMENTS_MAX)
+    else if (draws_of(&e, n) > EVAL_ELEMENTS_MAX)
         eval_refuse(call, OUTCOME_DRAWS_MANY);
     else
-        reply_drawn(&e, give, (uint64_t)-n, true);
+        reply_drawn(&e, give, draws_of(&e, n), n < 0);
     elements_close(&e);
 }

@@ -151,6 +151,7 @@ struct sets {
     const struct command_call *call;
     struct elements *at;
     uint32_t n, opened;
+    uint64_t looks; /* at members */
 };
 
 static void sets_close(struct sets *s)
@@ -163,7 +164,8 @@ static void sets_close(struct sets *s)
 static bool sets_open(struct sets *s, const struct command_call *call, uint32_t first,
                       uint32_t n)
 {
-    *s = (struct sets){call, mem_alloc(call->reply->out->mem, n * sizeof *s->at), n, 0};
+    *s = (struct sets){call, mem_alloc(call->reply->out->mem, n * sizeof *s->at), n, 0,
+                       0};
     while (s->opened < n && elements_open(&s->at[s->opened], call,
                                           call->args[first + s->opened], ITEM_SET))
         s->opened++;
@@ -172,49 +174,61 @@ static bool sets_open(struct sets *s, const struct command_call *call, uint32_t 
     return false;
 }
 
-static bool is_in(struct elements *e, struct bytes key)
+/* Whether a member of set `of` is in all the others, or in none. */
+static bool is_in_others(struct sets *s, uint32_t of, struct bytes key, bool all)
 {
     struct element found;
 
-    return tree_find(&e->c.tree, key, &found);
-}
-
-/* Whether a member of set `of` belongs to the result. */
-static bool joins(struct sets *s, enum joining how, uint32_t of, struct bytes key)
-{
     for (uint32_t i = 0; i < s->n; i++) {
         if (i == of) continue;
-        const bool before = i < of;
-        if (how == JOIN_UNION && !before) continue; /* the first that has it gives it */
-        if (is_in(&s->at[i], key) != (how == JOIN_INTER)) return false;
+        s->looks++;
+        if (tree_find(&s->at[i].c.tree, key, &found) != all) return false;
     }
     return true;
 }
 
-/* The members, each as a blob; at most so many. */
-static uint64_t sets_join(struct sets *s, enum joining how, uint64_t most,
-                          struct buf *out)
+static bool joins(struct sets *s, enum joining how, uint32_t of, struct bytes key,
+                  struct hmap *united, struct buf *out)
 {
-    uint32_t first = 0, end = 1;
-    uint64_t n = 0;
+    bool known;
 
-    if (how == JOIN_UNION) end = s->n;
+    if (how == JOIN_UNION && s->n > 1) {
+        (void)elements_unite(s->call, united, out, part_member(key), &known);
+        return !known;
+    }
+    if (!is_in_others(s, of, key, how == JOIN_INTER)) return false;
+    if (out != NULL) buf_put_blob(out, part_member(key));
+    return true;
+}
+
+/* The members, each as a blob; *n of them, at most so many.  False: there are too many to look at, which is answered. */
+static bool sets_join(struct sets *s, enum joining how, uint64_t most, struct buf *out,
+                      uint64_t *n)
+{
+    struct hmap united = hmap_new(s->call->reply->out->mem);
+    uint32_t first = 0, end = how == JOIN_UNION ? s->n : 1;
+    uint64_t walked = 0;
+
     for (uint32_t i = 0; how == JOIN_INTER && i < s->n; i++)
         if (elements_count(&s->at[i]) < elements_count(&s->at[first])) first = i;
     if (how == JOIN_INTER) end = first + 1;
+    for (uint32_t i = first; i < end; i++)
+        walked += elements_count(&s->at[i]);
+    if (most == UINT64_MAX && !elements_may_read(s->call, walked)) return false;
+    *n = 0;
     for (uint32_t i = first; i < end; i++) {
         struct tree_walk w;
         struct element element;
 
         tree_seek(&w, &s->at[i].c.tree, no_value);
-        while (n < most && tree_next(&w, &element)) {
-            if (!joins(s, how, i, element.key)) continue;
-            if (out != NULL) buf_put_blob(out, part_member(element.key));
-            n++;
+        while (*n < most && s->looks <= ELEMENTS_READ_MAX && tree_next(&w, &element)) {
+            s->looks++;
+            *n += joins(s, how, i, element.key, &united, out);
         }
         tree_walk_end(&w);
     }
-    return n;
+    hmap_free(&united);
+    return elements_may_read(s->call, s->looks);
 }
 
 static void reply_members(const struct command_call *call, uint64_t n, struct bytes all)
@@ -256,9 +270,9 @@ static void join_reply(const struct command_call *call, enum joining how)
     struct sets s;
 
     if (!sets_open(&s, call, 1, call->n_args - 1)) return;
-    const uint64_t n = sets_join(&s, how, UINT64_MAX, &all);
+    uint64_t n;
+    if (sets_join(&s, how, UINT64_MAX, &all, &n)) reply_members(call, n, buf_bytes(&all));
     sets_close(&s);
-    reply_members(call, n, buf_bytes(&all));
     buf_free(&all);
 }
 
@@ -268,9 +282,11 @@ static void join_store(const struct command_call *call, enum joining how)
     struct sets s;
 
     if (!sets_open(&s, call, 2, call->n_args - 2)) return;
-    const uint64_t n = sets_join(&s, how, ELEMENTS_WRITE_MAX + 1, &all);
+    uint64_t n;
+    const bool whole = sets_join(&s, how, ELEMENTS_WRITE_MAX + 1, &all, &n);
     sets_close(&s);
-    if (elements_may_write(call, call->args[1], n)) store_members(call, buf_bytes(&all));
+    if (whole && elements_may_write(call, call->args[1], n))
+        store_members(call, buf_bytes(&all));
     buf_free(&all);
 }
 
@@ -319,7 +335,7 @@ void eval_sintercard(const struct command_call *call)
     if (!eval_numkeys(call, 1, &n_keys)) return;
     if (!eval_limit(call, 2 + n_keys, &limit)) return;
     if (!sets_open(&s, call, 2, n_keys)) return;
-    const uint64_t n = sets_join(&s, JOIN_INTER, limit, NULL);
+    uint64_t n;
+    if (sets_join(&s, JOIN_INTER, limit, NULL, &n)) reply_int(call->reply, (int64_t)n);
     sets_close(&s);
-    reply_int(call->reply, (int64_t)n);
 }

@@ -10,6 +10,7 @@ bool stream_open(struct stream *s, const struct command_call *call, struct bytes
     s->head = stream_head_decode(s->e.c.head);
     s->value = scratch_new(call);
     s->refusal = OUTCOME_NONE;
+    s->given = 0;
     return true;
 }
 

@@ -31,6 +31,7 @@ struct stream {
     struct bytes group_name; /* of the last stream_group_find() */
     struct stream_group group;
     struct buf value;     /* room to encode one */
+    uint64_t given;       /* parts of the reply */
     enum outcome refusal; /* why the reply could not get longer */
 };
 

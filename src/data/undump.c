@@ -58,6 +58,7 @@ static bool put_scored(struct reading *r, double score)
     uint8_t bytes[SCORE_BYTES];
 
     if (isnan(score)) return false;
+    r->n++; /* it lies in the tree twice */
     score_store(bytes, score);
     return put_named(r, (struct bytes){bytes, sizeof bytes});
 }

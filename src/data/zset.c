@@ -469,6 +469,7 @@ void zset_reply(struct elements *e, struct span span, bool reverse, bool scores,
     struct tree_walk w;
     struct element element;
 
+    if (!elements_may_read(call, n)) return;
     reply_array(call->reply, scores && !pairs ? 2 * n : n);
     tree_seek_rank(&w, &e->c.tree, reverse ? span.to : span.from);
     for (uint64_t i = 0; i < n; i++) {

@@ -7,6 +7,9 @@
 #include "base/text.h"
 #include "data/zset.h"
 
+/* Members are looked for in no order, and those of an answer are sorted: that counts as a look, too. */
+enum { LOOKS_MAX = ELEMENTS_READ_MAX / 3 };
+
 enum aggregate { TAKE_SUM = 0, TAKE_MIN, TAKE_MAX };
 enum joining { JOIN_UNION, JOIN_INTER, JOIN_DIFF };
 
@@ -16,6 +19,8 @@ struct join {
     enum aggregate aggregate;
     bool scores;
     uint32_t n, opened;
+    uint64_t looks;
+    struct hmap united;
     struct source {
         struct elements e;
         double weight;
@@ -149,19 +154,38 @@ static double aggregate(const struct join *j, double a, double b)
     return isnan(a + b) ? 0 : a + b; /* of infinities */
 }
 
-/* The score that the member of set `of` has in the result; false: none, or another set brings it. */
-static bool joined(struct join *j, uint32_t of, struct bytes member, double *score)
+/* A member of set `of`.  False: it is not new to the result. */
+static bool unite(struct join *j, uint32_t of, struct bytes member, double score,
+                  struct buf *out)
 {
-    double v = weighted(&j->at[of], *score), other;
+    double v = weighted(&j->at[of], score), before;
+    bool known;
+    const size_t at = elements_unite(j->call, &j->united, out, member, &known);
 
+    if (known) {
+        memcpy(&before, out->at + at, sizeof before);
+        v = aggregate(j, before, v);
+    } else {
+        (void)buf_extend(out, sizeof v);
+    }
+    memcpy(out->at + at, &v, sizeof v);
+    return !known;
+}
+
+/* Likewise. */
+static bool joins(struct join *j, uint32_t of, struct bytes member, double score,
+                  struct buf *out)
+{
+    double v = weighted(&j->at[of], score), other;
+
+    if (j->how == JOIN_UNION) return unite(j, of, member, score, out);
     for (uint32_t i = 0; i < j->n; i++) {
         if (i == of) continue;
-        const bool there = score_in(&j->at[i], member, &other);
-        if (j->how == JOIN_UNION ? there && i < of : there != (j->how == JOIN_INTER))
-            return false;
-        if (there) v = aggregate(j, v, weighted(&j->at[i], other));
+        j->looks++;
+        if (score_in(&j->at[i], member, &other) != (j->how == JOIN_INTER)) return false;
+        if (j->how == JOIN_INTER) v = aggregate(j, v, weighted(&j->at[i], other));
     }
-    *score = v;
+    if (out != NULL) zset_gather(out, member, v);
     return true;
 }
 
@@ -181,6 +205,7 @@ static uint64_t join_run(struct join *j, uint64_t most, struct buf *out)
     const uint32_t end = j->how == JOIN_UNION ? j->n : first + 1;
     uint64_t n = 0;
 
+    j->united = hmap_new(j->call->reply->out->mem);
     for (uint32_t i = first; i < end; i++) {
         struct elements *e = &j->at[i].e;
         uint64_t left = elements_count(e);
@@ -188,16 +213,17 @@ static uint64_t join_run(struct join *j, uint64_t most, struct buf *out)
         struct element element;
 
         tree_seek(&w, &e->c.tree, (struct bytes){NULL, 0});
-        for (; left > 0 && n < most; left--) {
+        for (; left > 0 && n < most && j->looks <= LOOKS_MAX; left--) {
             check(tree_next(&w, &element));
             const struct bytes member = part_member(element.key);
-            double score = e->type == ITEM_SET ? 1 : part_score(element.key);
-            if (!joined(j, i, member, &score)) continue;
-            if (out != NULL) zset_gather(out, member, score);
-            n++;
+            const double score = e->type == ITEM_SET ? 1 : part_score(element.key);
+            const bool is_new = joins(j, i, member, score, out);
+            n += is_new;
+            j->looks += 1U + (is_new && most == UINT64_MAX && out != NULL);
         }
         tree_walk_end(&w);
     }
+    hmap_free(&j->united);
     return n;
 }
 
@@ -258,8 +284,8 @@ static void run(const struct command_call *call, enum joining how, bool stores)
     const uint64_t most = stores ? ELEMENTS_WRITE_MAX + 1 : UINT64_MAX;
     const uint64_t n = o == OUTCOME_NONE ? join_run(&j, most, &all) : 0;
     join_close(&j);
-    if (o != OUTCOME_NONE)
-        eval_refuse(call, o);
+    if (o != OUTCOME_NONE || j.looks > LOOKS_MAX)
+        eval_refuse(call, o != OUTCOME_NONE ? o : OUTCOME_READS_MANY);
     else if (stores)
         zset_store(call, buf_bytes(&all));
     else
@@ -288,7 +314,12 @@ void eval_zintercard(const struct command_call *call)
     uint64_t limit;
 
     if (!keys_open(&j, 1)) return;
-    if (eval_limit(call, 2 + j.n, &limit))
-        reply_int(call->reply, (int64_t)join_run(&j, limit, NULL));
+    if (eval_limit(call, 2 + j.n, &limit)) {
+        const uint64_t n = join_run(&j, limit, NULL);
+        if (j.looks > LOOKS_MAX)
+            eval_refuse(call, OUTCOME_READS_MANY);
+        else
+            reply_int(call->reply, (int64_t)n);
+    }
     join_close(&j);
 }

@@ -138,6 +138,38 @@ def test_a_command_that_would_change_too_many_is_refused_whole(one):
         assert c("ZREMRANGEBYRANK", "{m}z", 1, most) == most
 
 
+def test_a_union_of_many_sets_looks_at_each_member_once(one):
+    """Were each looked for in the other sets, that would be 300 million times."""
+    keys = [f"{{u}}{i}" for i in range(1000)]
+    with Conn(one[0].port, timeout=60) as c:
+        c.pipeline([("SADD", key, "all", *range(300 * i, 300 * i + 300))
+                    for i, key in enumerate(keys)])
+        assert len(set(c("SUNION", *keys))) == 300001
+        assert c("ZUNION", 1000, *keys, "WITHSCORES")[-4:] == [b"99999", b"1", b"all", b"1000"]
+
+
+def test_a_read_that_would_cost_the_leader_its_place_is_refused(three):
+    most, leader = 3000000, three.leader()
+    with Conn(leader.port, timeout=60) as c:
+        c("RPUSH", "{r}l", *range(100000))
+        piece = c("DUMP", "{r}l")
+        for at in range(100000, most + 1, 100000):
+            assert c("RESTORE", "{r}l", 0, piece, "AT", at) == "OK"
+        c("SADD", "{r}s", *range(100000))
+        sets = ["{r}s"] * 31
+        for command in (("LRANGE", "{r}l", 0, most), ("LPOP", "{r}l", most + 1), ("DUMP", "{r}l"),
+                        ("LMPOP", 1, "{r}l", "LEFT", "COUNT", most + 1), ("SUNION", *sets),
+                        ("SINTER", *sets), ("SINTERSTORE", "{r}to", *sets),
+                        ("SINTERCARD", 31, *sets), ("ZUNION", 11, *sets[:11]),
+                        ("ZINTERSTORE", "{r}to", 11, *sets[:11]), ("ZINTERCARD", 11, *sets[:11])):
+            assert str(c(*command)).startswith("ERR one command looks at"), command[0]
+        assert c.pipeline([("LLEN", "{r}l"), ("EXISTS", "{r}to")]) == [most + 100000, 0]
+        assert c("SINTERCARD", 31, *sets, "LIMIT", 10) == 10
+        assert c("LTRIM", "{r}l", 0, 262144) == "OK"
+        assert "262144 elements" in c("RESTORE", "{r}to", 0, c("DUMP", "{r}l"))
+        assert c("DEL", "{r}l", "{r}s") == 2
+
+
 @pytest.mark.long
 def test_del_of_ten_million_elements_answers_at_once(make_cluster):
     server = make_cluster(1)[0]

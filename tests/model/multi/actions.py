@@ -42,6 +42,8 @@ def run(world: World, site: Site, dot: Dot, words: list[str]) -> Write | None:
         return command.set_(site, key, given or 100 * number)
     if name == "DEL":
         return command.delete(site, key, clock)
+    if name == "SWEEP":
+        return command.sweep(site, key)
     if name == "INCR":
         return command.incr(site, key, given or number, dot, clock)
     if name == "EXPIRE":
@@ -241,4 +243,4 @@ ACTIONS: dict[str, Action] = {
     "adds a site": adds,
     "follows the next list": follows,
 }
-COMMANDS = ("MULTI", "SET", "DEL", "INCR", "EXPIRE", "PERSIST", "VSET", "VDEL")
+COMMANDS = ("MULTI", "SET", "DEL", "SWEEP", "INCR", "EXPIRE", "PERSIST", "VSET", "VDEL")

@@ -132,6 +132,12 @@ CASES = [
          "A sets k, and B sets it for a short time. When that is over, A frees B's value and shows"
          " its own again; B shows nothing.",
          ["A SET k", "B SET k", "B EXPIRE k 10"]),
+    Case("only seen", "lww",
+         "B, whose clock is ahead, sweeps the k that it has from C. A sets k meanwhile.",
+         ["C SET k", "B hears C", "B SWEEP k", "A SET k"]),
+    Case("swept by dot", "lww",
+         "B has k from A, sweeps it, and takes the state of A. Then an older write of C arrives.",
+         ["A SET k", "B hears A", "C SET k", "B SWEEP k", "B takes the state of A"]),
 ]
 
 

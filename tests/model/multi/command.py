@@ -7,7 +7,7 @@ that the oracle judges by; None: there is nothing to do, and no entry.
 from typing import NamedTuple
 
 from entry import Add, Effect, Expire, Put, Remove, Take
-from oracle import Added, Cleared, Deed, Expired, Replaced, Wrote
+from oracle import Added, Cleared, Deed, Expired, Replaced, Swept, Wrote
 from sites import Site
 from state import FOREVER, Dot, Item, shown
 
@@ -49,6 +49,18 @@ def delete(site: Site, key: str, clock: int) -> Write | None:
     if site.policy == "lww":
         return Write((Put(key, None),), (Cleared(key), Wrote(key, None)))
     return Write((*take_rows(item, key), Remove(key, dots(item))), (Cleared(key),))
+
+
+def sweep(site: Site, key: str) -> Write | None:
+    """No client asks for it: a site removes an element of a collection that has expired.
+
+    So it must not win against a write that it has not seen, however old that is.
+    """
+    seen = frozenset(v.dot for v in held(site, key).versions if v.value is not None)
+    if site.policy != "lww" or not seen:
+        return None  # elsewhere a delete takes only what it has seen anyway
+    return Write((Remove(key, seen) if "only seen" in site.rules else Put(key, None),),
+                 (Swept(key, seen),))
 
 
 def incr(site: Site, key: str, amount: int, dot: Dot, clock: int) -> Write:

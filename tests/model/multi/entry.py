@@ -18,6 +18,7 @@ class Put(NamedTuple):
 
 
 class Remove(NamedTuple):
+    """Under `lww` only a sweep names what it removes."""
     key: str
     replaces: frozenset[Dot]
 
@@ -68,7 +69,9 @@ def may_apply(entry: Entry, seen: Vector, rules: Rules) -> bool:
 
 def apply(item: Item, effect: Effect, entry: Entry, policy: str, rules: Rules) -> Item:
     """The item after one effect on it."""
-    if isinstance(effect, (Put, Remove)):
+    if isinstance(effect, Remove) and policy == "lww":
+        item = item.swept(effect.replaces)
+    elif isinstance(effect, (Put, Remove)):
         left = frozenset(v for v in item.versions if v.dot not in effect.replaces)
         if isinstance(effect, Put):
             left = put(left, Version(entry.dot, entry.time, effect.value), policy, rules)

@@ -25,6 +25,12 @@ class Replaced(NamedTuple):
     context: frozenset[Dot]
 
 
+class Swept(NamedTuple):
+    """These versions have no value any more; they still beat older ones."""
+    key: str
+    versions: frozenset[Dot]
+
+
 class Wrote(NamedTuple):
     key: str
     value: int | None
@@ -43,8 +49,8 @@ class Expired(NamedTuple):
     at: int
 
 
-Deed = Cleared | Replaced | Wrote | Added | Expired
-T = TypeVar("T", Cleared, Replaced, Wrote, Added, Expired)
+Deed = Cleared | Replaced | Swept | Wrote | Added | Expired
+T = TypeVar("T", Cleared, Replaced, Swept, Wrote, Added, Expired)
 
 
 class Event(NamedTuple):
@@ -88,8 +94,10 @@ class Oracle:
             Version(event.entry.dot, event.entry.time, wrote.value)
             for event, wrote in deeds(Wrote, key, events)
             if event.entry.id not in past and event.entry.dot not in read)
+        swept: frozenset[Dot] = frozenset().union(
+            *(deed.versions for _, deed in deeds(Swept, key, events)))
         item = Item(kept(versions, self.policy), frozenset(rows(key, events, past)),
-                    frozenset(deadlines(key, events))).tidy()
+                    frozenset(deadlines(key, events))).swept(swept).tidy()
         return item._replace(deadlines=kept(item.deadlines, self.policy))
 
 

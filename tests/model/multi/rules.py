@@ -65,6 +65,11 @@ RULES = {
                           " its own time is still ahead of a clock. An older write then shows."),
     "over alone": Rule("new", "A version that is over hides those beside it, until it is freed;"
                        " and sites free it at different times."),
+    "only seen": Rule("new", "Under `lww` the removal of an expired collection takes an element"
+                      " that another site has written meanwhile."),
+    "swept by dot": Rule("new", "Two sites have one version, and one of them has swept it. The"
+                         " join takes them for two that each side has replaced, so an older write"
+                         " shows."),
 }
 
 

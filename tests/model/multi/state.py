@@ -98,11 +98,16 @@ class Item(NamedTuple):
         """Of several deadlines that nobody replaced the longest holds."""
         return max((d.at for d in self.deadlines if d.of == dot), default=FOREVER)
 
+    def swept(self, dots: frozenset[Dot]) -> "Item":
+        """Under `lww` these versions are deletes from now on, and keep their times."""
+        return self._replace(versions=frozenset(v._replace(value=None) if v.dot in dots else v
+                                                for v in self.versions))
+
     def tidy(self) -> "Item":
         """A deadline goes with the version or row that it belongs to."""
         if not self.deadlines:
             return self
-        dots = {part.dot for part in self.parts}
+        dots = {part.dot for part in self.parts if part.value is not None}
         return self._replace(deadlines=frozenset(d for d in self.deadlines if d.of in dots))
 
     def alive(self, clock: int) -> "Item":
@@ -186,6 +191,9 @@ def join_rows(a: Item, seen_a: Vector, b: Item, seen_b: Vector) -> Iterator[Row]
 def join(a: Item, seen_a: Vector, b: Item, seen_b: Vector, policy: str, rules: Rules) -> Item:
     if "join by vectors" not in rules:
         seen_a = seen_b = Vector()
+    if "swept by dot" in rules:
+        gone = frozenset(v.dot for v in a.versions | b.versions if v.value is None)
+        a, b = a.swept(gone), b.swept(gone)
     joined = Item(kept(survivors(a.versions, seen_a, b.versions, seen_b), policy),
                   frozenset(join_rows(a, seen_a, b, seen_b)),
                   survivors(a.deadlines, seen_a, b.deadlines, seen_b)).tidy()

@@ -515,6 +515,15 @@ static void look_serving(struct sites *s, uint32_t machine)
                    machine + 1);
 }
 
+void sites_after_job(struct world *w, uint32_t machine)
+{
+    const struct shard *shard = w->sites != NULL ? sites_replica(w, machine) : NULL;
+
+    if (shard == NULL || !shard_is_site(shard) || !shard_leads(shard)) return;
+    if (w->sites->logs[machine].core != shard->site->causal)
+        check_vector(w->sites, machine, shard);
+}
+
 bool sites_after_turn(struct world *w, uint32_t machine, struct shard *shard)
 {
     struct sites *s = w->sites;

@@ -265,7 +265,10 @@ static void hand_in(struct machine *m, const struct input *in)
 
     switch (in->kind) {
     case INPUT_WAL_DONE: server_wal_done(l->server, in->a, in->error, in->b); break;
-    case INPUT_JOB_DONE: server_job_done(l->server, in->job, in->error); break;
+    case INPUT_JOB_DONE:
+        server_job_done(l->server, in->job, in->error);
+        sites_after_job(m->world, m->index);
+        break;
     case INPUT_ROLLBACK_DONE:
         server_rollback_done(l->server, (struct group_id){(uint32_t)in->a});
         break;

@@ -42,6 +42,7 @@ static inline size_t page_end_bytes(size_t size)
 
 static inline struct page page_open(struct bytes in)
 {
+    check(in.len > sizeof(uint16_t));
     const uint8_t *at = in.at + 1, *count = in.at + in.len - sizeof(uint16_t);
     const size_t len = (size_t)load_varint(&at);
     const uint32_t n = load_u16le(count);

@@ -498,9 +498,9 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value)
 }
 
 /* From the place at hand on, as far as this page goes; *rest: it has elements behind that. */
-static uint64_t cut_here(struct change *c, struct bytes to, uint64_t most, bool *rest)
+static uint64_t cut_here(struct change *c, const struct page *leaf, struct bytes to,
+                         uint64_t most, bool *rest)
 {
-    const struct page *leaf = &c->path.step[c->path.depth].page;
     const uint32_t end = to.len > 0 ? page_seek(leaf, to, c->at + 1) : leaf->n;
     struct entry e = {.end = c->at};
     uint64_t n = 0;
@@ -558,8 +558,8 @@ uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t m
     buf_put(&first, from.at, from.len);
     while (gone < most && !rest) {
         struct change c;
-        change_begin(&c, t, buf_bytes(&first));
-        gone += cut_here(&c, to, most - gone, &rest);
+        const struct page *leaf = change_begin(&c, t, buf_bytes(&first));
+        gone += cut_here(&c, leaf, to, most - gone, &rest);
         if (!rest && !go_on(t, &first)) break;
     }
     buf_free(&first);

@@ -293,8 +293,8 @@ static struct plan_call next_call(struct forward *f, struct buf *room)
     const uint32_t n = forward_peek_args(f);
     const struct command *container;
 
-    buf_reserve(room, n * sizeof(struct bytes));
-    struct bytes *args = (struct bytes *)(void *)room->at;
+    room->len = 0;
+    struct bytes *args = (void *)buf_extend(room, n * sizeof *args);
     forward_next_command(f, args);
     return (struct plan_call){command_find(args, n, &container), args, n};
 }

@@ -802,7 +802,7 @@ static void client_turn_end(struct server *s, struct client *c)
     reading_adjust(s, c);
 }
 
-/* Those that must go on again wait for the next turn. */
+/* Those that must go on again wait for the next call. */
 void clients_go_on(struct server *s)
 {
     struct client *c = client_of(s->route->going_on);

@@ -9,7 +9,7 @@
 
 enum { HAS_BOTH = 1, HAS_HEAD = 2, HAS_TIMED = 3 };
 
-/* Returns where the tree begins. */
+/* As head_decode(), of what is sound: each command opens its collection twice or more.  Returns where the tree begins. */
 static inline const uint8_t *head_load(const uint8_t *at, struct collection *c)
 {
     c->id.entry = load_varint(&at);
@@ -101,11 +101,11 @@ void collection_encode(const struct collection *c, struct buf *out)
     enum { NUMBERS_MAX = 8 };
 
     buf_reserve(out, NUMBERS_MAX * VARINT_MAX + c->head.len + c->tree.root.len);
-    uint8_t *at = out->at + out->len;
-    at += store_varint(at, c->id.entry);
-    at += store_varint(at, c->id.nth);
-    *at++ = c->head.len > 0 ? HAS_HEAD : c->timed.count > 0 ? HAS_TIMED : c->both;
-    out->len = (size_t)(at - out->at);
+    buf_put_varint(out, c->id.entry);
+    buf_put_varint(out, c->id.nth);
+    buf_put_u8(out, c->head.len > 0      ? HAS_HEAD
+                    : c->timed.count > 0 ? HAS_TIMED
+                                         : c->both);
     if (c->head.len > 0) buf_put_blob(out, c->head);
     if (c->timed.count > 0) {
         buf_put_varint(out, c->timed.count);

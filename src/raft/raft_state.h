@@ -227,11 +227,11 @@ struct raft {
     uint32_t n_discarded, discarded_cap;
     struct buf discarded_bytes;
     bool discarded_given;
+    struct log_index hurried; /* commits up to here are told at once */
 
     /* as follower */
-    struct log_index hurried; /* leader: commits up to here are told at once */
-    struct instant ack_sent;  /* follower: when it acknowledged last, ... */
-    struct log_index ack_of;  /* ... and what */
+    struct instant ack_sent; /* when it acknowledged last, ... */
+    struct log_index ack_of; /* ... and what */
     struct raft_ack ack;
     uint64_t read_asked, read_answered; /* numbers: those in between wait */
     bool read_to_send;

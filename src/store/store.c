@@ -62,13 +62,6 @@ struct store *store_open(const struct store_config *config, bool *found)
 
 /* ---- versions at hand ---- */
 
-static struct node *hand_find(const struct at_hand *h, uint64_t place, struct bytes key)
-{
-    struct node *n = hand_at(h, place);
-
-    return n != NULL && bytes_equal(node_key(n), key) ? n : NULL;
-}
-
 struct hand *hand_open(struct store *s)
 {
     struct at_hand *h = &s->at_hand;

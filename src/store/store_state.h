@@ -220,12 +220,18 @@ static inline void hand_forget(struct at_hand *h)
 struct hand *hand_open(struct store *s);
 void hand_close(struct store *s);
 
+static inline struct node *hand_find(const struct at_hand *h, uint64_t place,
+                                     struct bytes key)
+{
+    struct node *n = hand_at(h, place);
+
+    return n != NULL && bytes_equal(node_key(n), key) ? n : NULL;
+}
+
 /* The collection that was found last, if it is this one: then the key need not be hashed. */
 static inline struct node *hand_record(const struct at_hand *h, struct bytes key)
 {
-    struct node *n = hand_at(h, h->record);
-
-    return n != NULL && bytes_equal(node_key(n), key) ? n : NULL;
+    return hand_find(h, h->record, key);
 }
 
 /* The newest version in memory, or NULL; *hidden: the engine need not be asked. */

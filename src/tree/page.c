@@ -432,7 +432,8 @@ static bool splice_entry(struct buf *out, const struct page *p, uint32_t at, uin
 
     if (p->size + len + sizeof(uint16_t) > UINT16_MAX) return false;
     uint8_t *to = splice(out, p, at, end, len);
-    to += store_varint(to, e->suffix.len * 2 + e->apart);
+    memcpy(to, head, head_len);
+    to += head_len;
     if (e->suffix.len > 0) memcpy(to, e->suffix.at, e->suffix.len);
     if (e->value.len > 0) memcpy(to + e->suffix.len, e->value.at, e->value.len);
     return true;

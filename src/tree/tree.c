@@ -6,8 +6,7 @@
 void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
                struct mem *mem)
 {
-    static const uint8_t empty[] = {0, 0, 0,
-                                    0, 0, 0}; /* no elements, in a page of none */
+    static const uint8_t empty[6] = {0}; /* no elements, in a page of none */
 
     if (stored.len == 0) stored = (struct bytes){empty, sizeof empty};
     const uint8_t *at = stored.at, *end = at + stored.len;

@@ -43,6 +43,7 @@ sim_sources = files(
     'sites_answers.c',
     'sites_asks.c',
     'sites_elements.c',
+    'story.c',
     'taker.c',
     'tenant.c',
     'timeline.c',

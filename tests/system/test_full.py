@@ -217,13 +217,17 @@ def test_data_larger_than_memory_is_all_there(make_cluster):
     def value(i):
         return b"%010d" % i * 100
 
+    taken = []
+
     def write(sets):
-        """A writer that is faster than the checkpoints is refused until they have made room."""
-        return set(c.pipeline(sets)) == {"OK"}
+        """It waits for the checkpoints, and is refused only if one takes seconds."""
+        taken.append(set(c.pipeline(sets)) == {"OK"})
+        return taken[-1]
 
     with s.conn(timeout=60) as c:
         for batch in batches:
             wait_until(lambda: write([("SET", f"k{i}", value(i)) for i in batch]))
+        assert taken.count(False) < 5
         for batch in batches:
             assert c.pipeline([("GET", f"k{i}") for i in batch]) == [value(i) for i in batch]
         # Most keys have left the index: they are not new for that.

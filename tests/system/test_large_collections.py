@@ -148,9 +148,9 @@ def test_a_union_of_many_sets_looks_at_each_member_once(one):
         assert c("ZUNION", 1000, *keys, "WITHSCORES")[-4:] == [b"99999", b"1", b"all", b"1000"]
 
 
-def test_a_read_that_would_cost_the_leader_its_place_is_refused(three):
-    most, leader = 3000000, three.leader()
-    with Conn(leader.port, timeout=60) as c:
+def test_a_read_that_would_cost_the_leader_its_place_is_refused(one):
+    most = 3000000
+    with Conn(one[0].port, timeout=60) as c:
         c("RPUSH", "{r}l", *range(100000))
         piece = c("DUMP", "{r}l")
         for at in range(100000, most + 1, 100000):

@@ -16,7 +16,7 @@ const connections = [
 
 // Any other error is a failure, also one that a library would only log.
 function tolerate(error) {
-    if (/ECONNRE|EPIPE|connection close/.test(error.message)) return;
+    if (/ECONNRE|EPIPE|connection close|Socket closed/.test(error.message)) return;
     console.error(error);
     process.exit(1);
 }

@@ -127,6 +127,14 @@ uint64_t collection_count(const struct collection *c, enum item_type type)
                                         : c->tree.count - 2 * c->timed.count;
 }
 
+bool collection_page_is_of_queue(struct bytes page)
+{
+    const struct page p = page_open(page);
+
+    return p.level == 0 && p.prefix.len > 0 &&
+           (p.prefix.at[0] == PART_LIST || p.prefix.at[0] == PART_ENTRIES);
+}
+
 /* ---- keys of elements ---- */
 
 struct bytes part_field_begin(uint8_t *out, size_t len, struct bytes name)

@@ -84,6 +84,9 @@ void collection_close(struct collection *c);
 MUST_USE bool collection_is_sound(struct bytes value);
 uint64_t collection_count(const struct collection *c, enum item_type type);
 
+/* A page with elements of a list or entries of a stream: as a rule it is written once, and read once, much later. */
+bool collection_page_is_of_queue(struct bytes page);
+
 /* Whether the effect's field and value are such as commands make them. */
 MUST_USE bool collection_takes(const struct effect *e);
 

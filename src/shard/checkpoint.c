@@ -10,7 +10,9 @@ enum {
     SWEEP_LOOK_MS = 10, /* a look into the engine costs as much as a write */
     TABLE_PART = 4,     /* of the data in memory */
     LOGGED_TIMES = 2,
-    TABLE_TIMES = 8, /* pages go into the engine in one transaction */
+    TABLE_TIMES = 8,          /* pages go into the engine in one transaction */
+    FLEETING_PART = 16,       /* of the table, for a silent shard to write it, ... */
+    FLEETING_LEAST_PART = 32, /* ... and of table-bytes-max */
 };
 
 void shard_want_checkpoint(struct shard *s)
@@ -80,6 +82,16 @@ static bool is_table_large(const struct shard *s)
     if (bytes < bound) return false;
     if (kept == NULL || kept->bytes + bytes >= kept->bytes_max) return true;
     return s->logged >= LOGGED_TIMES * bound || bytes >= TABLE_TIMES * bound;
+}
+
+/* A backlog need not wait in memory until the table is large. */
+void checkpoint_rest(struct shard *s)
+{
+    const uint64_t bytes = store_fleeting_bytes(s->store);
+
+    if (bytes >= s->config.table_bytes_max / FLEETING_LEAST_PART &&
+        bytes >= store_table_bytes(s->store) / FLEETING_PART)
+        s->want_checkpoint = true;
 }
 
 static bool checkpoint_due(const struct shard *s)

@@ -744,6 +744,7 @@ void shard_turn_end(struct shard *s, struct wal *wal, struct instant now,
 
     transfer_turn(s);
     transfer_install_turn(s, out);
+    if (r.quiet) checkpoint_rest(s);
     checkpoint_turn(s, wal, out);
     release_messages(s, out);
     const bool rests = !r.quiet || rest(s);

@@ -59,6 +59,7 @@ bool hold_is_due(const struct shard *s); /* the table is to be frozen for it */
 void hold_copy(struct shard *s);         /* a checkpoint has been made */
 
 /* checkpoint.c */
+void checkpoint_rest(struct shard *s); /* it is silent */
 void checkpoint_turn(struct shard *s, const struct wal *wal, struct shard_out *out);
 void checkpoint_done(struct shard *s, int error);
 struct log_index log_floor(const struct shard *s); /* what lies before it may go */

@@ -74,7 +74,7 @@ struct node *kept_put(struct store *s, const struct node *n)
         copy = node_copy(&s->kept.nodes, n);
         s->kept.used += node_cost(copy);
     }
-    if (copy->what == NODE_GONE) s->kept.gone += node_size(copy);
+    if (copy->fleeting) s->kept.fleeting += node_size(copy);
     return copy;
 }
 
@@ -96,6 +96,7 @@ void kept_remember(struct store *s, uint64_t place, struct bytes key,
                                                      .deadline_ms = r->deadline_ms,
                                                      .change = r->change});
     s->kept.used += node_cost(n);
+    if (n->fleeting) s->kept.fleeting += node_size(n);
     index_add(&s->index, n);
     count(s);
 }
@@ -120,7 +121,7 @@ static void die(struct store *s, struct node *n)
 
     n->dead = true;
     s->kept.dead += size;
-    if (n->what == NODE_GONE) s->kept.gone -= size;
+    if (n->fleeting) s->kept.fleeting -= size;
     let_go_block(s, n);
 }
 
@@ -141,7 +142,7 @@ void kept_forget(struct store *s)
     index_clear(&s->index);
     spares_forget(&s->kept.spares);
     arena_give_all(&s->kept.nodes, &s->kept.limbo);
-    s->kept.used = s->kept.dead = s->kept.gone = 0;
+    s->kept.used = s->kept.dead = s->kept.fleeting = 0;
     s->kept.passed = 0;
 }
 
@@ -169,25 +170,25 @@ static bool is_too_much(const struct store *s)
     return s->kept.bytes > s->kept.used / WORTH_PART && all_bytes(s) > bytes_max(s);
 }
 
-/* Marks count once the engine has heard of them.  Places that a checkpoint has displaced versions from are left
+/* Fleeting nodes count once the engine has heard of them.  Places that a checkpoint has displaced versions from are left
  * for the next one, which will need as many. */
 static bool is_untidy(const struct store *s)
 {
-    const uint64_t gone = without(s->kept.gone, s->table->gone,
-                                  s->frozen != NULL ? s->frozen->gone : 0);
+    const uint64_t fleeting = without(s->kept.fleeting, s->table->fleeting,
+                                      s->frozen != NULL ? s->frozen->fleeting : 0);
     const struct kept *k = &s->kept;
     const uint64_t needed = k->displaced > k->displaced_last ? k->displaced
                                                              : k->displaced_last;
     const uint64_t most = k->resting ? k->used / RESTING_PART
                                      : k->used / DEAD_PART + needed;
 
-    return k->dead + gone > most + KEPT_MIN_BYTES;
+    return k->dead + fleeting > most + KEPT_MIN_BYTES;
 }
 
 static bool may_go(const struct store *s, const struct node *n)
 {
     if (node_change(n).v > s->root.index.v) return false;
-    if (n->what == NODE_GONE) return true;
+    if (n->fleeting) return true;
     if (!is_too_much(s)) return false;
     return !n->found || all_bytes(s) - bytes_max(s) > bytes_max(s) / PATIENCE_PART;
 }
@@ -202,7 +203,7 @@ static void pass(struct store *s, struct node *n)
 
         if (may_go(s, n)) {
             index_remove(&s->index, entry);
-            if (n->what != NODE_GONE) s->kept.whole = false;
+            if (!n->fleeting) s->kept.whole = false;
             count(s);
         } else {
             struct node *copy = kept_put(s, n);
@@ -265,6 +266,11 @@ void kept_turn(struct store *s, uint32_t nodes)
 uint64_t store_kept_bytes(const struct store *s)
 {
     return s->kept.bytes;
+}
+
+uint64_t store_fleeting_bytes(const struct store *s)
+{
+    return s->table->fleeting;
 }
 
 bool store_rest(struct store *s)

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "data/collection.h"
 #include "data/timed.h"
 
 static size_t varint_len(uint64_t v)
@@ -109,6 +110,15 @@ static size_t size_for(const struct node_content *of)
         size_of(of->key.len, of->meta.len, of->value.len, stays_in_block(of)), of->type);
 }
 
+/* The backlog of a queue would push out what is read again and again.  Beside the bytes of a large element a descent in
+ * the engine is little. */
+static bool is_fleeting(const struct node_content *of)
+{
+    if (LIKELY(of->type != ITEM_PAGE))
+        return of->what == NODE_GONE || (of->type == ITEM_APART && !stays_in_block(of));
+    return collection_page_is_of_queue(of->value);
+}
+
 static struct node *fill(struct node *n, struct arena *arena, uint64_t number,
                          const struct node_content *of)
 {
@@ -123,6 +133,7 @@ static struct node *fill(struct node *n, struct arena *arena, uint64_t number,
     n->what = (uint8_t)of->what;
     n->more = of->more;
     n->in_block = in_block;
+    n->fleeting = is_fleeting(of);
     n->dead = false;
     n->found = false;
     n->late = of->late || (of->what == NODE_RECORD && item_has_fields(of->type));
@@ -243,7 +254,7 @@ bool node_renew(struct node *old, const struct node *n)
     const uint32_t number = old->number;
 
     if (old->what != n->what || old->in_block || n->in_block) return false;
-    if (node_size(old) != size) return false;
+    if (old->fleeting != n->fleeting || node_size(old) != size) return false;
     const uint8_t late = old->late | n->late;
     memcpy(old, n, size);
     old->number = number;

@@ -29,13 +29,14 @@ struct node {
     uint32_t key_len : NODE_KEY_BITS;
     uint32_t meta_len : NODE_META_BITS;
     uint32_t value_len;
-    uint8_t what;     /* enum node_what */
-    int8_t more;      /* keys that there are by it: 1, 0 or -1 */
-    uint8_t in_block; /* the value is not here: struct outside lies in its place */
-    uint8_t dead;     /* committed: another has taken its place */
-    uint8_t found;    /* committed: somebody has read it lately */
-    uint8_t late;     /* it belongs into the last part of a checkpoint */
-    uint8_t data[];   /* a short key, then the record; the whole value follows even if the
+    uint8_t what;         /* enum node_what */
+    int8_t more;          /* keys that there are by it: 1, 0 or -1 */
+    uint8_t in_block : 1; /* the value is not here: struct outside lies in its place */
+    uint8_t fleeting : 1; /* not worth its memory once the engine has heard of it */
+    uint8_t dead;         /* committed: another has taken its place */
+    uint8_t found;        /* committed: somebody has read it lately */
+    uint8_t late;         /* it belongs into the last part of a checkpoint */
+    uint8_t data[]; /* a short key, then the record; the whole value follows even if the
                        * record is the head of one in pieces, but for one in a block */
 };
 

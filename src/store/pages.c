@@ -39,7 +39,7 @@ static inline struct node *page_at_hand(struct store *s, struct tree_id id,
     return n != NULL && page_key_is(n->data, id, number) ? n : NULL;
 }
 
-/* Or a large value.  NULL: memory has none. */
+/* Or a large value, or the mark that it is gone.  NULL: memory has none. */
 static NOT_INLINED const struct node *page_in_memory(struct store *s, struct tree_id id,
                                                      uint64_t number)
 {
@@ -47,9 +47,8 @@ static NOT_INLINED const struct node *page_in_memory(struct store *s, struct tre
     bool hidden;
 
     page_key(key, id, number);
-    const struct node *n = newest_find(s, place_of_page(s, id, number),
-                                       (struct bytes){key, sizeof key}, &hidden);
-    return n != NULL && n->what == NODE_RECORD ? n : NULL;
+    return newest_find(s, place_of_page(s, id, number), (struct bytes){key, sizeof key},
+                       &hidden);
 }
 
 struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number)
@@ -61,6 +60,7 @@ struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number
                                                   : (struct bytes){NULL, 0};
 }
 
+/* A record or a page tells of it, so it is there: in the engine also while kept.whole, if it is a fleeting one. */
 static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id,
                                           uint64_t number)
 {
@@ -68,11 +68,12 @@ static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id,
     uint8_t key[PAGE_KEY_BYTES];
     struct item item;
 
+    check(n == NULL || n->what == NODE_RECORD);
     if (n != NULL) return node_value(n);
     page_key(key, id, number);
-    const bool found = find_at(s, place_of_page(s, id, number),
-                               (struct bytes){key, sizeof key}, &item);
-    check(found); /* a record or a page tells of it */
+    const bool found = engine_find_item(s, place_of_page(s, id, number),
+                                        (struct bytes){key, sizeof key}, &item);
+    check(found);
     return item.value;
 }
 

@@ -288,21 +288,25 @@ struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool
     return n;
 }
 
+bool engine_find_item(struct store *s, uint64_t place, struct bytes key, struct item *out)
+{
+    struct record r;
+
+    if (!engine_find(s, place, key, &r)) return false;
+    kept_remember(s, place, key, &r);
+    engine_item(&r, out);
+    return true;
+}
+
 bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out)
 {
     bool hidden;
     struct node *n = newest_find(s, place, key, &hidden);
 
-    if (hidden) {
-        if (n == NULL || n->what != NODE_RECORD) return false;
-        node_item(n, out);
-        if (item_has_fields(out->type)) s->at_hand.record = place;
-        return true;
-    }
-    struct record r;
-    if (!engine_find(s, place, key, &r)) return false;
-    kept_remember(s, place, key, &r);
-    engine_item(&r, out);
+    if (!hidden) return engine_find_item(s, place, key, out);
+    if (n == NULL || n->what != NODE_RECORD) return false;
+    node_item(n, out);
+    if (item_has_fields(out->type)) s->at_hand.record = place;
     return true;
 }
 

@@ -173,6 +173,9 @@ uint64_t store_count_due(struct store *s, struct wall now, uint64_t most);
 
 /* ---- checkpoint ---- */
 uint64_t store_table_bytes(const struct store *s); /* without kept nodes */
+/* Of these, what memory need not keep after a checkpoint: the elements of lists and streams, large ones of any
+ * collection, and the marks of keys that are gone. */
+uint64_t store_fleeting_bytes(const struct store *s);
 /* Freezes the table as of base (everything applied), unless one is frozen already. */
 void store_freeze(struct store *s, const struct store_base *base);
 bool store_is_frozen(const struct store *s);

@@ -22,7 +22,8 @@
  *     of them takes no room
  * S9  a committed node's change tells where it is: in the table if it is later than the base that was frozen
  *     last, else in the frozen one if it is later than the root, else in the engine alone
- * S10 while kept.whole each key that the engine has and a find may show has a node in `index`
+ * S10 while kept.whole each key that the engine has and a find may show has a node in `index`; pages of
+ *     collections need not
  * S11 kept.spares are dead, and those that can be taken no table refers to
  */
 #pragma once
@@ -164,14 +165,14 @@ struct store {
         struct spares spares; /* in `nodes`, behind what was passed */
         uint64_t used;        /* bytes of the nodes in it, with their large values; */
         uint64_t dead;        /* of those that were replaced */
-        uint64_t gone;        /* of marks that a key is gone */
+        uint64_t fleeting;    /* of such nodes */
         uint64_t displaced,
             displaced_last; /* of dead ones: while the frozen table had them; the one before */
         bool resting;       /* nothing was written since store_rest() */
         size_t passed;    /* of the oldest chunk: bytes whose nodes have moved or gone */
         uint64_t bytes;   /* of what the engine has, too; counted in config.kept */
         uint64_t changed; /* the rest of `used`; likewise */
-        bool whole;       /* no key is in the engine alone */
+        bool whole;       /* nothing is in the engine alone but what is fleeting */
     } kept;
 
     struct buf long_key;
@@ -237,6 +238,8 @@ static inline struct node *hand_record(const struct at_hand *h, struct bytes key
 /* The newest version in memory, or NULL; *hidden: the engine need not be asked. */
 struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool *hidden);
 bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out);
+bool engine_find_item(struct store *s, uint64_t place, struct bytes key,
+                      struct item *out);
 void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
              uint64_t len, struct buf *out); /* as store_read() */
 struct node *stage_node(struct store *s, const struct node_content *of);

@@ -64,7 +64,7 @@ uint64_t table_bytes(const struct table *t)
 static void count(struct table *t, const struct node *n)
 {
     t->bytes += node_cost(n);
-    if (n->what == NODE_GONE) t->gone += node_size(n);
+    if (n->fleeting) t->fleeting += node_size(n);
 }
 
 void table_replace(struct table *t, const struct node *old, struct node *n)
@@ -73,7 +73,7 @@ void table_replace(struct table *t, const struct node *old, struct node *n)
     *place_of(t, n->number) = n;
     count(t, n);
     t->bytes -= node_cost(old);
-    if (old->what == NODE_GONE) t->gone -= node_size(old);
+    if (old->fleeting) t->fleeting -= node_size(old);
 }
 
 /* ---- order ---- */

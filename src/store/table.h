@@ -29,8 +29,8 @@ struct table {
     struct runs order;      /* place -> number */
     struct runs_item *tail; /* those that it lacks: the last ones */
     uint32_t n_tail, tail_cap;
-    uint64_t bytes; /* of nodes and large values */
-    uint64_t gone;  /* of nodes that are marks */
+    uint64_t bytes;    /* of nodes and large values */
+    uint64_t fleeting; /* of such nodes */
 
     struct arena_mem hints;
     struct omap *due;    /* deadline -> chain of hints */

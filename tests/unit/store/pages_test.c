@@ -371,6 +371,66 @@ static void assert_same_digest(struct world *w, struct world *other)
     assert_int_equal(digest_of(w, w->store).hash, digest_of(other, other->store).hash);
 }
 
+/* ---- backlogs ---- */
+
+/* Committed at once.  The reply has to begin so. */
+static void expect(struct world *w, const char *reply, uint32_t n,
+                   const struct bytes *args)
+{
+    struct buf out = buf_new(&w->mem);
+
+    w->index++;
+    w->made.len = 0;
+    run(w, n, args, &out);
+    store_commit(w->store, (struct log_index){w->index});
+    assert_true(out.len >= strlen(reply));
+    assert_memory_equal(out.at, reply, strlen(reply));
+    buf_free(&out);
+}
+
+static uint64_t kept_at_rest(struct world *w)
+{
+    checkpoint(w, w->store, w->index);
+    while (!store_rest(w->store))
+        continue;
+    store_verify(w->store);
+    return store_kept_bytes(w->store);
+}
+
+static void memory_keeps_a_set_and_leaves_a_backlog_to_the_engine(void **state)
+{
+    enum { N = 20000 };
+    struct world *w = world_new(1);
+    char room[40], reply[60];
+    (void)state;
+
+    w->kept.bytes_max = 1 << 30;
+    for (uint32_t i = 0; i < N; i++)
+        expect(
+            w, ":1", 3,
+            (struct bytes[]){BYTES_OF("SADD"), BYTES_OF("s"), words(room, "%016d", i)});
+    const uint64_t set = kept_at_rest(w);
+    assert_true(set > N * 16);
+    for (uint32_t i = 0; i < N; i++) {
+        const struct bytes value = words(room, "%016d", i);
+        expect(w, ":", 3, (struct bytes[]){BYTES_OF("LPUSH"), BYTES_OF("l"), value});
+        expect(w, "$", 5,
+               (struct bytes[]){BYTES_OF("XADD"), BYTES_OF("x"), BYTES_OF("*"),
+                                BYTES_OF("f"), value});
+    }
+    assert_true(store_fleeting_bytes(w->store) > 2 * N * 16);
+    assert_in_range(kept_at_rest(w), N * 16, set + 2 * N * 4);
+    for (uint32_t i = 0; i < N; i++) {
+        snprintf(reply, sizeof reply, "$16\r\n%016d", (int)i);
+        expect(w, reply, 2, (struct bytes[]){BYTES_OF("RPOP"), BYTES_OF("l")});
+    }
+    expect(w, "*20000", 4,
+           (struct bytes[]){BYTES_OF("XRANGE"), BYTES_OF("x"), BYTES_OF("-"),
+                            BYTES_OF("+")});
+    assert_in_range(kept_at_rest(w), N * 16, set + 2 * N * 4);
+    world_free(w);
+}
+
 static void play(uint64_t seed)
 {
     struct world *w = world_new(seed), *plain = world_new(seed);
@@ -455,6 +515,7 @@ static void a_sweep_that_is_lost_is_due_again(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(memory_keeps_a_set_and_leaves_a_backlog_to_the_engine),
         cmocka_unit_test(collections_outlive_crashes),
         cmocka_unit_test(one_entry_takes_room_by_its_elements),
         cmocka_unit_test(a_sweep_that_is_lost_is_due_again),

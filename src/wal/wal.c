@@ -425,7 +425,7 @@ static void on_beside_synced(struct wal *wal, int error)
         lack(wal, error);
         return;
     }
-    wal_batch_empty(wal, &wal->syncing);
+    wal_batch_synced(wal);
     if (wal->durable < done.written) wal->durable = done.written;
     if (wal->second_durable < done.second) wal->second_durable = done.second;
     if (wal->synced.ns < done.begun.ns) wal->synced = done.begun;
@@ -455,7 +455,7 @@ static void all_synced(struct wal *wal)
     wal->second_durable = wal->second_written;
     wal->synced = wal->now;
     wal_batch_empty(wal, &wal->unsynced);
-    wal_batch_empty(wal, &wal->syncing);
+    wal_batch_synced(wal);
 }
 
 static void flight_done(struct wal *wal)

@@ -11,7 +11,7 @@
 
 /* A batch's memory that an unusual batch has made this many times too large is given
  * back. */
-enum { BATCH_SLACK = 4 };
+enum { BATCH_SLACK = 4, IDLE_BYTES = 1 << 20 };
 
 static void blocks_let_go(struct wal_batch *batch)
 {
@@ -27,6 +27,15 @@ void wal_batch_empty(struct wal *wal, struct wal_batch *batch)
     batch->bytes.len = 0;
     if (batch->bytes.cap / BATCH_SLACK > wal->config.batch_bytes_max)
         buf_free(&batch->bytes);
+}
+
+/* A second of writes may have been many MB.  While they go on the room is needed again. */
+void wal_batch_synced(struct wal *wal)
+{
+    wal_batch_empty(wal, &wal->syncing);
+    if (wal->unsynced.n_parts > 0) return;
+    if (wal->syncing.bytes.cap > IDLE_BYTES) buf_free(&wal->syncing.bytes);
+    if (wal->unsynced.bytes.cap > IDLE_BYTES) buf_free(&wal->unsynced.bytes);
 }
 
 void wal_batch_free(struct wal *wal, struct wal_batch *batch)

@@ -284,6 +284,7 @@ void wal_fail(struct wal *wal, const struct wal_op *op, int error);
 
 /* ---- wal_batch.c: what was given out is held until it is durable ---- */
 void wal_batch_empty(struct wal *wal, struct wal_batch *batch);
+void wal_batch_synced(struct wal *wal); /* `syncing` is durable */
 void wal_batch_free(struct wal *wal, struct wal_batch *batch);
 /* A lazy batch was written. */
 void wal_batch_hold(struct wal *wal, const struct wal_batch *batch);

@@ -532,11 +532,13 @@ bool sites_after_turn(struct world *w, uint32_t machine, struct shard *shard)
     if (shard_is_acceptor(shard)) return true; /* clients judge those */
     if (!shard_is_site(shard)) /* or what is left of one that was given up */
         return s != NULL && s->group.v != 0 && s->group.v == shard_group(shard).v;
-    if (!shard_leads(shard)) return true; /* a start has not read its log yet */
-    struct site_log *log = &s->logs[machine];
     raft_info(shard_raft(shard), &info);
+    if (!info.ready) return true; /* a start has not read its log yet */
+    struct site_log *log = &s->logs[machine];
     s->group = shard_group(shard);
-    begin_life(s, machine, shard, &info);
+    begin_life(s, machine, shard,
+               &info); /* before a checkpoint hides where the log was cut */
+    if (!shard_leads(shard)) return true;
     look_halved(s, machine, shard);
     const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];
     w->report.marks[MARK_clashes] += clashes - log->clashes;

@@ -42,6 +42,8 @@ def run(world: World, site: Site, dot: Dot, words: list[str]) -> Write | None:
         return command.set_(site, key, given or 100 * number)
     if name == "DEL":
         return command.delete(site, key, clock)
+    if name == "CLEAR":
+        return command.clear(site, key, clock)
     if name == "SWEEP":
         return command.sweep(site, key)
     if name == "INCR":
@@ -120,6 +122,10 @@ def settles(world: World, site: Site) -> bool:
         for name in sorted(world.members(site) - {site.name}):
             hears_beat(world, site, name)
     return True
+
+
+def sweeps(world: World, site: Site) -> bool:
+    return any([write(world, site, "SWEEP", key) for key in settled.to_sweep(site)])
 
 
 # ---- disks and starts ----
@@ -231,6 +237,7 @@ ACTIONS: dict[str, Action] = {
     "hears only the last of": hears_last,
     "hears a beat of": hears_beat,
     "settles": settles,
+    "sweeps": sweeps,
     "copies its disk": copies,
     "restarts": restarts,
     "is restored from its copy": restored,
@@ -243,4 +250,4 @@ ACTIONS: dict[str, Action] = {
     "adds a site": adds,
     "follows the next list": follows,
 }
-COMMANDS = ("MULTI", "SET", "DEL", "SWEEP", "INCR", "EXPIRE", "PERSIST", "VSET", "VDEL")
+COMMANDS = ("MULTI", "SET", "DEL", "CLEAR", "SWEEP", "INCR", "EXPIRE", "PERSIST", "VSET", "VDEL")

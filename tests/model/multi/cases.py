@@ -138,6 +138,9 @@ CASES = [
     Case("swept by dot", "lww",
          "B has k from A, sweeps it, and takes the state of A. Then an older write of C arrives.",
          ["A SET k", "B hears A", "C SET k", "B SWEEP k", "B takes the state of A"]),
+    Case("left behind", "lww",
+         "A adds k to a collection. B, whose clock is ahead, deletes that before it hears of k.",
+         ["A SET k", "B CLEAR j"]),
 ]
 
 

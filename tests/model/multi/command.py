@@ -9,7 +9,7 @@ from typing import NamedTuple
 from entry import Add, Effect, Expire, Put, Remove, Take
 from oracle import Added, Cleared, Deed, Expired, Replaced, Swept, Wrote
 from sites import Site
-from state import FOREVER, Dot, Item, shown
+from state import CLEARED, FOREVER, Dot, Item, shown
 
 
 class Write(NamedTuple):
@@ -51,8 +51,17 @@ def delete(site: Site, key: str, clock: int) -> Write | None:
     return Write((*take_rows(item, key), Remove(key, dots(item))), (Cleared(key),))
 
 
+def clear(site: Site, key: str, clock: int) -> Write | None:
+    """DEL of the collection that has this element.  Under `lww` it leaves a mark with its time."""
+    if site.policy != "lww":
+        return delete(site, key, clock)
+    mark = Write((Put(CLEARED, None),), (Wrote(CLEARED, None),))
+    return (delete(site, key, clock) or Write((), ())) + mark
+
+
 def sweep(site: Site, key: str) -> Write | None:
-    """No client asks for it: a site removes an element of a collection that has expired.
+    """No client asks for it: a site removes an element of a collection that has expired, or one
+    that a DEL has left behind.
 
     So it must not win against a write that it has not seen, however old that is.
     """

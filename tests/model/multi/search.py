@@ -14,7 +14,7 @@ from rules import POLICIES, RULES, Rules
 from story import play
 
 COMMANDS = {
-    "lww": ["SET", "SET", "DEL", "DEL", "SWEEP", "INCR"],
+    "lww": ["SET", "SET", "DEL", "DEL", "CLEAR", "SWEEP", "INCR"],
     "siblings": ["SET", "VGET", "VSET", "VSET", "VDEL", "DEL"],
     "merge": ["SET", "VGET", "VSET", "INCR", "DEL"],
     "crdt": ["SET", "DEL", "INCR", "INCR", "INCR"],

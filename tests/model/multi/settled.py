@@ -9,7 +9,7 @@ So nothing can come any more that is older than X, or that has not seen what was
 from collections.abc import Iterable
 
 from sites import Beat, Over, Site
-from state import Item
+from state import CLEARED, Item, Version, left_behind
 
 
 def beat(site: Site, clock: int) -> Beat:
@@ -50,9 +50,17 @@ def look(site: Site, members: Iterable[str], clock: int) -> None:
     site.log = [entry for entry in site.log if not marked_vector.sees(entry.dot)]
 
 
+def to_sweep(site: Site) -> list[str]:
+    """Once the mark of a DEL is due, all that is older has come."""
+    return [element for (key, thing), at in site.due.items()
+            if key == CLEARED and isinstance(thing, Version) and at < site.settled
+            and "left behind" in site.rules for element in left_behind(site.data, thing)]
+
+
 def forget(site: Site) -> None:
     """Frees what is due.  This makes no entry: each site does it in its own time."""
-    gone = [(key, thing) for (key, thing), at in site.due.items() if at < site.settled]
+    gone = [(key, thing) for (key, thing), at in site.due.items()
+            if at < site.settled and not (key == CLEARED and to_sweep(site))]
     for key, thing in gone:
         del site.due[key, thing]
         item = site.data.get(key, Item())

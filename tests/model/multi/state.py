@@ -124,6 +124,15 @@ class Item(NamedTuple):
 
 Data = dict[str, Item]
 
+CLEARED = "cleared"  # all other keys are elements of one collection, and this one marks its DEL
+
+
+def left_behind(data: Data, mark: Version) -> list[str]:
+    """Under `lww`, the elements that are older than a DEL which had not seen them."""
+    return [key for key, item in data.items()
+            if any(v.value is not None and latest(frozenset([v, mark])) != v and v.dot != mark.dot
+                   for v in item.versions)]
+
 
 L = TypeVar("L", Version, Deadline)
 

@@ -13,10 +13,11 @@ everybody.
 from collections.abc import Iterable
 from functools import lru_cache
 
-from actions import (ACTIONS, COMMANDS, Action, follows, has_state, hears, hears_beat, takes_state,
-                     write)
+from actions import (ACTIONS, COMMANDS, Action, follows, has_state, hears, hears_beat, sweeps,
+                     takes_state, write)
 from rules import Rules
 from sites import MAX_CLOCK_SKEW
+from state import CLEARED, Item, left_behind
 from world import World, Wrong
 
 
@@ -70,6 +71,7 @@ def catch_up(world: World) -> None:
         while follows(world, site):
             pass
         has_state(world, site)
+        sweeps(world, site)
     for site in world.present():
         for other in world.present():
             hears(world, site, other.name)
@@ -92,6 +94,9 @@ def differences(world: World) -> str:
     for site in world.present():
         if site.due or site.log:
             return f"{site.name} never forgets what is of no use"
+    for mark in world.oracle.says(first.seen).get(CLEARED, Item()).versions:
+        for key in left_behind(first.data, mark):
+            return f"{key} outlives a later DEL of its collection"
     return ""
 
 

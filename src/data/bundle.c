@@ -34,7 +34,7 @@ static void drop_page(void *ctx, uint64_t number)
 }
 
 struct stored_tree {
-    uint64_t head_time, until_ms;
+    uint64_t begun, until_ms;
     struct bytes value;
 };
 
@@ -51,7 +51,7 @@ static struct stored stored_of(struct bytes value)
     struct cursor in = cursor_of(value);
     check(get_u8(&in, &s.string) && get_blob(&in, &s.cells.value)); /* it never travels */
     for (struct stored_tree *t = s.types; t < s.types + BUNDLE_TYPES; t++)
-        check(get_varint(&in, &t->head_time) && get_varint(&in, &t->until_ms) &&
+        check(get_varint(&in, &t->begun) && get_varint(&in, &t->until_ms) &&
               get_blob(&in, &t->value));
     return s;
 }
@@ -62,7 +62,7 @@ static void open_tree(struct bundle *b, struct bundle_tree *t,
     t->all = &b->pages;
     t->pages = (struct tree_pages){
         .find = find_page, .put = put_page, .drop = drop_page, .ctx = t};
-    t->head_time = (int64_t)s->head_time;
+    t->begun = (int64_t)s->begun;
     t->until_ms = (int64_t)s->until_ms;
     collection_open(&t->c, s->value, &t->pages, b->mem);
 }
@@ -94,7 +94,7 @@ void bundle_encode(const struct bundle *b, struct buf *out)
     buf_put_u8(out, (uint8_t)b->string);
     put_tree(&b->cells, &room, out);
     for (uint32_t i = 0; i < BUNDLE_TYPES; i++) {
-        buf_put_varint(out, (uint64_t)b->types[i].head_time);
+        buf_put_varint(out, (uint64_t)b->types[i].begun);
         buf_put_varint(out, (uint64_t)b->types[i].until_ms);
         put_tree(&b->types[i], &room, out);
     }
@@ -119,7 +119,7 @@ bool bundle_show(struct item *item, int64_t now_ms)
     for (const struct stored_tree *t = s.types; t < s.types + BUNDLE_TYPES; t++) {
         if (t->value.len == 0 || (t->until_ms != 0 && now_ms > (int64_t)t->until_ms))
             continue;
-        if (shown == NULL || t->head_time > shown->head_time) shown = t;
+        if (shown == NULL || t->begun > shown->begun) shown = t;
     }
     if (shown == NULL) return false;
     item->type = (enum item_type)(ITEM_HASH + (shown - s.types));
@@ -205,6 +205,11 @@ bool bundle_at(const struct bundle *b, uint64_t rank, struct buf *room,
     return found;
 }
 
+uint64_t bundle_rank(struct bundle *b, struct cell_name name)
+{
+    return tree_rank(&b->cells.c.tree, key_of(b, name, 0));
+}
+
 bool bundle_first(const struct bundle *b, enum item_type type, struct bytes from,
                   struct bytes to, struct buf *field)
 {
@@ -275,12 +280,15 @@ static void put_cell(struct bundle *b, struct cell_name name, struct cell_bytes 
 
 static void note_head(struct bundle_tree *t, const struct reg *r)
 {
-    t->head_time = t->until_ms = 0;
+    t->begun = t->until_ms = 0;
     for (uint32_t i = 0; i < r->n; i++) {
         const int64_t ms = (int64_t)load_u64le(r->at[i].value.at);
+        const int64_t begun = r->at[i].value.len > sizeof ms
+                                  ? (int64_t)load_u64le(r->at[i].value.at + sizeof ms)
+                                  : r->at[i].time;
 
         if (ms == 0 || ms > t->until_ms) t->until_ms = ms == 0 ? INT64_MAX : ms;
-        if (r->at[i].time > t->head_time) t->head_time = r->at[i].time;
+        if (begun > t->begun) t->begun = begun;
     }
 }
 
@@ -340,7 +348,7 @@ void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
     } else if (cell_name_is_head(name)) {
         note_head(&b->types[name.type - ITEM_HASH], &c->reg);
         due_ms = head_due_ms(bundle_tree(b, name.type));
-    } else {
+    } else if (name.type != ITEM_MARK) {
         show_element(b, name, c);
     }
     put_cell(b, name, (struct cell_bytes){buf_bytes(&meta), value}, due_ms);
@@ -361,6 +369,7 @@ static bool takes_name(struct cell_name name)
 {
     const struct effect e = {.kind = EFFECT_REMOVE, .field = name.field};
 
+    if (name.type == ITEM_MARK) return name.field.len == 0;
     if (!bundle_has_type(name.type) || name.field.len > FIELD_MAX) return false;
     if (cell_name_is_head(name)) return true;
     if (name.type == ITEM_LIST)
@@ -370,8 +379,11 @@ static bool takes_name(struct cell_name name)
 
 static bool takes_value(struct cell_name name, struct bytes value)
 {
+    if (name.type == ITEM_MARK) return false;
     if (cell_name_is_head(name))
-        return value.len == sizeof(int64_t) && load_u64le(value.at) <= INT64_MAX;
+        return (value.len == sizeof(int64_t) || value.len == 2 * sizeof(int64_t)) &&
+               load_u64le(value.at) <= INT64_MAX &&
+               load_u64le(value.at + value.len - sizeof(int64_t)) <= INT64_MAX;
     if (name.type == ITEM_ZSET)
         return value.len == SCORE_BYTES && !isnan(score_load(value.at));
     return name.type != ITEM_SET || value.len == 0;

@@ -7,19 +7,21 @@
  *   type             field                       a version's value
  *   string           none                        the string
  *   a collection's   the element's key           the element's value or score (collection.h)
- *   a collection's   none: the type's *head*     i64 deadline, 0: none.  The longest holds
+ *   a collection's   none: the type's *head*     i64 deadline, 0: none.  The longest holds.  Then, unless this
+ *                                                version began the collection, i64 when that was
+ *   mark             none                        under `lww` alone, and always gone: the last DEL of a collection
  *
  * Commands read no cells.  Beside the tree of cells lies an ordinary collection for each type:
  *
  * B1  a collection has exactly the elements whose cells have a value, each as its cell shows it.  Those
  *     cells have no deadlines, so this needs no clock
- * B2  clients see one type: of the collections that have elements and are not over, the one whose head
- *     was written last; else the string
+ * B2  clients see one type: of the collections that have elements and are not over, the one that was
+ *     begun last; else the string
  * B3  a cell with something to be forgotten, and a head that has a deadline or no elements, is listed
  *     once under the time at which it is due
  *
  *   item      meta BUNDLE_META; value: u8 enum bundle_string, blob tree of cells, then for each type:
- *             varint time of its head, varint its deadline, blob collection
+ *             varint when it was begun, varint its deadline, blob collection
  *   cells     u8 type, field                     ->  varint due, blob meta, value (cell_encode)
  *   B3        u8 255, u64be due, u8 type, field  ->  u64 index of the entry that listed it
  *
@@ -52,10 +54,11 @@ struct cell_name {
     struct bytes field;
 };
 #define CELL_STRING ((struct cell_name){.type = ITEM_STRING})
+#define CELL_CLEARED ((struct cell_name){.type = ITEM_MARK})
 
 static inline bool cell_name_is_head(struct cell_name name)
 {
-    return name.type != ITEM_STRING && name.field.len == 0;
+    return bundle_has_type(name.type) && name.field.len == 0;
 }
 
 /* In a keyspace of CONFLICT lww: of heads all versions stay even so, for the longest deadline holds. */
@@ -83,7 +86,7 @@ struct bundle_tree {
     struct collection c;
     struct tree_pages pages;
     const struct bundle_pages *all;
-    int64_t head_time;
+    int64_t begun;    /* as the times of versions */
     int64_t until_ms; /* INT64_MAX: for ever; 0: likewise, and there is no head */
 };
 
@@ -125,6 +128,8 @@ bool bundle_get(struct bundle *b, struct cell_name name, struct buf *room,
 /* All cells, by ranks from 0; false behind the last. */
 bool bundle_at(const struct bundle *b, uint64_t rank, struct buf *room,
                struct cell_name *name, struct cell_bytes *out);
+/* The rank of a cell, there or not. */
+uint64_t bundle_rank(struct bundle *b, struct cell_name name);
 /* The first element of a range as EFFECT_CUT has it; an empty `to` is the end.  False: there is none. */
 bool bundle_first(const struct bundle *b, enum item_type type, struct bytes from,
                   struct bytes to, struct buf *field);

@@ -92,7 +92,9 @@ struct effect {
     int64_t
         delta;   /* of a CLEAR where many write, not encoded: so many elements; 0: all */
     double part; /* ADD, not encoded: the same of INCRBYFLOAT; delta is 0 then */
-    bool by_fields;  /* CUT, CLEAR, not encoded: because fields have expired */
+    bool by_fields; /* CUT, CLEAR, not encoded: because fields have expired */
+    bool
+        emptied; /* CLEAR, not encoded: its last elements were removed, and no DEL was meant */
     bool by_context; /* PUT, CLEAR, not encoded: VSET or VDEL names the versions ... */
     struct bytes context; /* ... that it is in place of */
     struct bytes meta;    /* beside the value; DEADLINE without any leaves the old one */

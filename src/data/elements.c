@@ -220,8 +220,10 @@ void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadli
 
 static void clear(struct elements *e)
 {
-    emit(e,
-         &(struct effect){.kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key});
+    emit(e, &(struct effect){.kind = EFFECT_CLEAR,
+                             .flags = EFFECT_ELEMENTS,
+                             .key = e->key,
+                             .emptied = true});
 }
 
 bool elements_remove(struct elements *e, struct bytes name)

@@ -15,6 +15,7 @@ core_sources += files(
     'site_admit.c',
     'site_bundle.c',
     'site_cell.c',
+    'site_forget.c',
     'site_info.c',
     'site_state.c',
     'site_versions.c',

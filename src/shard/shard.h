@@ -117,7 +117,9 @@ struct site_bugs {
     bool unreplayed;     /* a state takes the place of the log that came meanwhile */
     bool joins_early;    /* a new site serves before it has what the others have */
     bool sweeps_by_time; /* the removal of what has expired beats later writes */
-    bool removes_all; /* the removal of an element takes versions that it has not seen */
+    bool
+        leaves_behind; /* under lww an element outlives a later DEL that has not seen it */
+    bool removes_all;  /* the removal of an element takes versions that it has not seen */
     bool
         own_elements_lost; /* a state takes the place of elements that only this site has */
     bool forgets_early;    /* a bundle forgets what is not settled */

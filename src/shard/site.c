@@ -47,6 +47,7 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
     site->meta = buf_new(mem);
     site->packed = buf_new(mem);
     site->seen = buf_new(mem);
+    site->search.key = site->search.field = buf_new(mem);
     site->shown = buf_new(mem);
     site->said = buf_new(mem);
     site->script = buf_new(mem);
@@ -86,6 +87,8 @@ void site_free(struct shard *s)
     buf_free(&site->meta);
     buf_free(&site->packed);
     buf_free(&site->seen);
+    buf_free(&site->search.key);
+    buf_free(&site->search.field);
     buf_free(&site->shown);
     mem_free(s->config.mem, site, sizeof *site);
     s->site = NULL;

@@ -24,6 +24,7 @@
 #include "crdt/cell.h"
 #include "script/merge.h"
 #include "shard/shard_internal.h"
+#include "store/bundles.h"
 #include "store/cells.h"
 
 /* Entries of the log that are not in memory any more, read back for a site that lacks them. */
@@ -84,6 +85,14 @@ struct site {
     struct item found;
     bool has_found, has_cell; /* and `cell` is of it */
 
+    /* The search for elements that a DEL has left behind: site_forget.c. */
+    struct site_search {
+        struct dot of; /* that DEL */
+        struct buf key;
+        enum item_type type; /* of the cell at which it goes on, ... */
+        struct buf field;    /* ... and its name */
+    } search;
+
     /* The entry that is being made. */
     struct wall now;
     struct stamp stamp;
@@ -135,6 +144,15 @@ enum { SITE_ONLY_SEEN = 0x80 };
 MUST_USE bool site_bundle_takes(const struct effect *e, struct write w, bool lww);
 void site_bundle_join(struct shard *s, struct log_index index, const struct effect *e,
                       struct write w, bool again);
+/* Into site->cell or site->element. */
+struct cell *site_bundle_load(struct site *site, struct bundle *b, struct cell_name name);
+/* Removals that no client has asked for: of an element, and of so many of a collection that is over. */
+void site_bundle_sweep(struct shard *s, struct store_bundle *sb, struct cell_name name);
+void site_bundle_sweep_type(struct shard *s, struct store_bundle *sb, enum item_type type,
+                            uint64_t most);
+
+/* ---- site_forget.c: what is due in such keys ---- */
+
 /* Some of what is due in a bundle, into an entry that has nothing else.  False: nothing is. */
 bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settled);
 void site_bundle_forget_again(struct shard *s, struct log_index index,

@@ -4,16 +4,14 @@
  *
  *   of an element   PUT, ADD or REMOVE with its field
  *   of a head       PUT of ITEM_MARK, or REMOVE, without a field
+ *   of a DEL's mark REMOVE without a field
  *   meta            u8 type, plus SITE_ONLY_SEEN, then what the write saw (crdt/cell.h)
  *
  * So DEL names each element.  One effect with the site's vector would not do: a vector does not say how
  * much of a counter was seen.  For the same reason an expired collection is removed by writes.
- *
- * In an entry without a stamp, a REMOVE has its cell forget.  Its meta is u8 type, i64 settled time. */
+ * Under `lww` DEL also leaves a mark with its time, for the elements that it has not seen (site_forget.c). */
+#include "data/eval.h"
 #include "shard/site.h"
-#include "store/bundles.h"
-
-enum { FORGET_CELLS = 16 }; /* in one entry */
 
 /* ---- one write ---- */
 
@@ -38,7 +36,7 @@ bool site_bundle_takes(const struct effect *e, struct write w, bool lww)
     return bundle_takes_write(name, &w, lww);
 }
 
-static struct cell *load(struct site *site, struct bundle *b, struct cell_name name)
+struct cell *site_bundle_load(struct site *site, struct bundle *b, struct cell_name name)
 {
     struct cell *c = name.type == ITEM_STRING ? &site->cell : &site->element;
     struct cell_bytes bytes;
@@ -53,7 +51,28 @@ static struct cell *load(struct site *site, struct bundle *b, struct cell_name n
 /* Members and heads have no value to lose, and a score is no text to be listed. */
 static bool has_text(struct cell_name name)
 {
-    return !cell_name_is_head(name) && name.type != ITEM_SET && name.type != ITEM_ZSET;
+    return name.type == ITEM_STRING ||
+           (name.field.len > 0 && (name.type == ITEM_HASH || name.type == ITEM_LIST));
+}
+
+/* For CONFLICTS, if the key has several types now: their names stand for values. */
+static void tell_types(struct shard *s, struct store_bundle *sb)
+{
+    struct bundle *b = &sb->bundle;
+    struct reg types = reg_new(s->config.mem, false);
+
+    for (enum item_type type = ITEM_STRING; type <= ITEM_LIST; type++) {
+        const bool has = bundle_has_type(type) && bundle_count(b, type) > 0;
+        if (!has && (type != ITEM_STRING || b->string != STRING_VALUE)) continue;
+        const struct reg *r =
+            &site_bundle_load(s->site, b, (struct cell_name){.type = type})->reg;
+        const struct version v = {.dot = {r->n > 0 ? r->at[0].dot.writer : 0, type},
+                                  .time = has ? bundle_tree(b, type)->begun : -1,
+                                  .value = bytes_of_str(eval_type_name(type))};
+        reg_put(&types, &v, NULL, 0);
+    }
+    if (types.n > 1) site_clash(s, sb->key, &types, &(struct clash){.any = true});
+    reg_free(&types);
 }
 
 void site_bundle_join(struct shard *s, struct log_index index, const struct effect *e,
@@ -64,12 +83,13 @@ void site_bundle_join(struct shard *s, struct log_index index, const struct effe
     struct clash clash;
 
     store_bundle_open(&sb, s->store, e->key, index, s->site->now);
-    struct cell *c = load(s->site, &sb.bundle, name);
+    struct cell *c = site_bundle_load(s->site, &sb.bundle, name);
     if (s->config.bugs.removes_all && e->kind == EFFECT_REMOVE) c->reg.n = 0;
     if (s->config.bugs.sweeps_by_time) w.only_seen = false;
     check(cell_write(c, &w, &clash)); /* site_bundle_takes() */
     if (clash.any && !again && has_text(name)) site_clash(s, e->key, &c->reg, &clash);
     bundle_put(&sb.bundle, name, c, causal_writers(s->site->causal));
+    if (!again && w.kind == WRITE_PUT && name.field.len == 0) tell_types(s, &sb);
     store_bundle_stage(&sb);
 }
 
@@ -78,7 +98,7 @@ static void write_cell(struct shard *s, struct store_bundle *sb, struct cell_nam
                        struct effect e)
 {
     struct site *site = s->site;
-    struct cell *c = load(site, &sb->bundle, name);
+    struct cell *c = site_bundle_load(site, &sb->bundle, name);
     const uint8_t only_seen = (e.flags & EFFECT_EXPIRED) != 0 ? SITE_ONLY_SEEN : 0;
 
     e.flags = 0;
@@ -96,14 +116,19 @@ static void write_cell(struct shard *s, struct store_bundle *sb, struct cell_nam
 
 /* ---- what commands emit ---- */
 
+/* A deadline leaves the collection the time at which it was begun. */
 static void write_head(struct shard *s, struct store_bundle *sb, enum item_type type,
-                       int64_t deadline_ms)
+                       int64_t deadline_ms, bool begins)
 {
-    uint8_t value[sizeof deadline_ms];
+    uint8_t value[2 * sizeof deadline_ms];
     const struct effect e = {
-        .kind = EFFECT_PUT, .type = ITEM_MARK, .value = {value, sizeof value}};
+        .kind = EFFECT_PUT,
+        .type = ITEM_MARK,
+        .value = {value, begins ? sizeof deadline_ms : sizeof value}};
 
     store_u64le(value, (uint64_t)deadline_ms);
+    store_u64le(value + sizeof deadline_ms,
+                (uint64_t)bundle_tree(&sb->bundle, type)->begun);
     write_cell(s, sb, (struct cell_name){.type = type}, e);
 }
 
@@ -181,93 +206,37 @@ void site_bundle_emit(struct shard *s, const struct effect *e, const struct item
     const enum item_type type = e->type != ITEM_NONE ? e->type : shown;
     const bool clears = e->kind == EFFECT_CLEAR && !e->by_context;
     const bool begins = type != shown && type != ITEM_STRING;
+    const bool asked = shown != ITEM_STRING && (clears || type == ITEM_STRING);
     struct store_bundle sb;
 
     store_bundle_open(&sb, s->store, e->key, s->next_index, s->site->now);
     remove_but(s, &sb, clears || begins ? ITEM_NONE : type,
                (struct removal){clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX,
-                                shown != ITEM_STRING && (clears || type == ITEM_STRING)});
+                                asked});
+    if (asked && s->site->lww && !e->emptied)
+        write_cell(s, &sb, CELL_CLEARED, (struct effect){.kind = EFFECT_REMOVE});
     if (clears)
         s->cleared = s->next_index;
     else if (type == ITEM_STRING)
         write_cell(s, &sb, CELL_STRING, *e);
     else if (e->kind == EFFECT_DEADLINE)
-        write_head(s, &sb, type, e->deadline_ms);
+        write_head(s, &sb, type, e->deadline_ms, false);
     else if (e->kind == EFFECT_CUT)
         remove_range(s, &sb, type, e, (struct removal){UINT64_MAX, true});
     else
         write_element(s, &sb, type, e);
-    if (begins) write_head(s, &sb, type, 0);
+    if (begins) write_head(s, &sb, type, 0, true);
     store_bundle_stage(&sb);
 }
 
-/* ---- forgetting ---- */
-
-static void forget(struct site *site, struct bundle *b, const struct effect *e)
+void site_bundle_sweep(struct shard *s, struct store_bundle *sb, struct cell_name name)
 {
-    const struct cell_name name = {e->meta.at[0], e->field};
-    struct cell *c = load(site, b, name);
-
-    cell_forget(c, (int64_t)load_u64le(e->meta.at + 1));
-    bundle_put(b, name, c, causal_writers(site->causal));
+    write_cell(s, sb, name,
+               (struct effect){.kind = EFFECT_REMOVE, .flags = EFFECT_EXPIRED});
 }
 
-void site_bundle_forget_again(struct shard *s, struct log_index index,
-                              const struct effect *e)
+void site_bundle_sweep_type(struct shard *s, struct store_bundle *sb, enum item_type type,
+                            uint64_t most)
 {
-    struct store_bundle sb;
-
-    store_bundle_open(&sb, s->store, e->key, index, s->site->now);
-    forget(s->site, &sb.bundle, e);
-    store_bundle_stage(&sb);
-    store_commit(s->store, index);
-}
-
-static bool next_due(const struct bundle *b, struct settled settled, struct buf *room,
-                     struct bundle_due *due)
-{
-    return bundle_due(b, room, due) && due->ms < settled.time_ms &&
-           due->index.v <= settled.index.v;
-}
-
-static void forget_cells(struct shard *s, struct store_bundle *sb, struct settled settled,
-                         struct buf *room)
-{
-    uint8_t meta[1 + sizeof(int64_t)];
-    struct effect e = {
-        .kind = EFFECT_REMOVE, .key = sb->key, .meta = {meta, sizeof meta}};
-    struct bundle_due due;
-
-    store_u64le(meta + 1, (uint64_t)settled.time_ms);
-    for (uint32_t n = 0; n < FORGET_CELLS; n++) {
-        if (!next_due(&sb->bundle, settled, room, &due) || cell_name_is_head(due.name))
-            return;
-        meta[0] = (uint8_t)due.name.type;
-        e.field = due.name.field;
-        forget(s->site, &sb->bundle, &e);
-        shard_log(s, &e);
-    }
-}
-
-bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settled)
-{
-    struct buf room = buf_new(s->config.mem);
-    struct store_bundle sb;
-    struct bundle_due due;
-
-    store_bundle_open(&sb, s->store, key, s->next_index, s->site->now);
-    const bool any = next_due(&sb.bundle, settled, &room, &due);
-    if (any && cell_name_is_head(due.name))
-        remove_type(s, &sb, due.name.type, (struct removal){FORGET_CELLS, false});
-    else if (any)
-        forget_cells(s, &sb, settled, &room);
-    if (sb.was_key && !bundle_is_key(&sb.bundle)) news_site_expired(s, sb.key);
-    if (sb.was_key && !bundle_is_key(&sb.bundle) && s->config.counts != NULL)
-        s->config.counts->expired++;
-    if (any)
-        store_bundle_stage(&sb);
-    else
-        bundle_close(&sb.bundle);
-    buf_free(&room);
-    return any;
+    remove_type(s, sb, type, (struct removal){most, false});
 }

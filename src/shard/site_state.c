@@ -288,8 +288,8 @@ static bool take_item(struct shard *s, struct site_taker *t, struct cursor *in)
 
     if (!get_u8(in, &type) || !get_blob(in, &our.key)) return false;
     our.name.type = type;
-    if (type != ITEM_STRING && (!bundle_has_type(type) || !get_blob(in, &our.name.field)))
-        return false;
+    if (type != ITEM_STRING && type != ITEM_MARK && !bundle_has_type(type)) return false;
+    if (type != ITEM_STRING && !get_blob(in, &our.name.field)) return false;
     if (!get_blob(in, &their.meta) || !get_blob(in, &their.value)) return false;
     if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
     (void)store_cell(t->own, our.key, our.name, &t->whole, &our.bytes);

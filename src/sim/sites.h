@@ -19,6 +19,7 @@
  * Y10 after the storm all sites have seen the same, each answered write is there unless its site was
  *     lost, and nothing is kept of what is gone
  * Y11 a site that joins serves nothing before it has what all others had then
+ * Y12 under `lww`, after the storm no element is left that is older than a DEL of its key
  */
 #pragma once
 

@@ -186,6 +186,7 @@ void sites_judge(struct world *w)
         for (uint32_t k = 0; k < s->n_keys; k++) {
             struct oracle_item item;
             sites_look_at(s, i, shard, k);
+            if (s->keys[k].has_elements) sites_judge_cleared(s, i, k);
             there += s->keys[k].has_elements ? sites_look_at_elements(s, i, shard, k)
                                              : oracle_item(s->oracle, k, &s->logs[i].seen,
                                                            shard->wall.ms, &item);

@@ -15,7 +15,8 @@ struct element_write {
     enum effect_kind kind;
     bool only_seen; /* a removal that is never one by time */
     struct buf text;
-    int64_t number; /* that is added; or a head's deadline */
+    int64_t number;   /* that is added; or a head's deadline */
+    int64_t begun_us; /* of a head that changes a deadline alone; else -1 */
 };
 
 struct site_element {
@@ -53,9 +54,15 @@ void sites_tell_element(struct sites *s, uint32_t key, uint32_t entry,
                                                      : ITEM_STRING;
     struct site_element *x = element_of(mem, &s->keys[key], type, e->field);
     struct element_write w = {
-        entry, e->kind, site_is_of_bundle(e) && (e->meta.at[0] & SITE_ONLY_SEEN) != 0,
-        buf_new(mem), e->delta};
+        entry,
+        e->kind,
+        site_is_of_bundle(e) && (e->meta.at[0] & SITE_ONLY_SEEN) != 0,
+        buf_new(mem),
+        e->delta,
+        -1};
 
+    if (e->type == ITEM_MARK && e->value.len > sizeof w.number)
+        w.begun_us = (int64_t)load_u64le(e->value.at + sizeof w.number);
     if (e->type == ITEM_MARK)
         w.number = (int64_t)load_u64le(e->value.at);
     else if (e->type == ITEM_ZSET && e->kind == EFFECT_ADD)
@@ -154,7 +161,10 @@ static struct typed typed_of(const struct look *l, enum item_type type)
         if (!is_head(x)) t.count += value_of(l, x);
         for (uint32_t i = 0; is_head(x) && i < x->n; i++) {
             if (!counts(l, x, i)) continue;
-            const int64_t time_us = oracle_write(l->s->oracle, x->at[i].entry)->time_us;
+            const int64_t time_us =
+                x->at[i].begun_us >= 0
+                    ? x->at[i].begun_us
+                    : oracle_write(l->s->oracle, x->at[i].entry)->time_us;
             if (time_us > t.time_us) t.time_us = time_us;
             if (x->at[i].number > t.until_ms) t.until_ms = x->at[i].number;
             for_ever = for_ever || x->at[i].number == 0;
@@ -176,6 +186,28 @@ static struct typed shown_of(const struct look *l)
     }
     if (shown.count == 0) shown.until_ms = -2;
     return shown;
+}
+
+/* In the end, when all is settled. */
+void sites_judge_cleared(struct sites *s, uint32_t machine, uint32_t key)
+{
+    const struct look l = {s, &s->keys[key], machine, NULL};
+    const struct site_element *marks = NULL, *end = l.key->elements + l.key->n_elements;
+
+    for (const struct site_element *x = l.key->elements; x < end; x++)
+        if (x->type == ITEM_MARK) marks = x;
+    for (uint32_t m = 0; marks != NULL && m < marks->n; m++) {
+        const uint32_t del = marks->at[m].entry;
+
+        if (!oracle_sees(s->oracle, &s->logs[machine].seen, del)) continue;
+        for (const struct site_element *x = l.key->elements; x < end; x++)
+            for (uint32_t i = 0; x->field.len > 0 && i < x->n; i++)
+                if (is_later(s->oracle, del, x->at[i].entry) && counts(&l, x, i))
+                    world_fail(s->world,
+                               "at s%" PRIu32
+                               " an element of %s outlives a later DEL (Y12)",
+                               machine + 1, l.key->name);
+    }
 }
 
 /* ---- what the site answers ---- */

@@ -114,6 +114,7 @@ void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
 /* ---- sites_elements.c ---- */
 void sites_tell_element(struct sites *s, uint32_t key, uint32_t entry,
                         const struct effect *e);
+void sites_judge_cleared(struct sites *s, uint32_t machine, uint32_t key); /* Y12 */
 /* False: there is no key. */
 bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,
                             uint32_t key);

@@ -145,6 +145,7 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_site_one_dot] = &c->bugs.one_dot,
         [MUTANT_site_runs_ahead] = &c->bugs.runs_ahead,
         [MUTANT_site_unreplayed] = &c->bugs.unreplayed,
+        [MUTANT_site_leaves_behind] = &c->bugs.leaves_behind,
         [MUTANT_site_sweeps_by_time] = &c->bugs.sweeps_by_time,
         [MUTANT_site_removes_all] = &c->bugs.removes_all,
         [MUTANT_site_own_elements_lost] = &c->bugs.own_elements_lost,

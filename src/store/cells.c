@@ -116,7 +116,7 @@ uint64_t cells_digest(struct cells *c, const struct kv_ops *ops, struct kv_reade
 
     open_bundle(&b, c, &from, r);
     for (uint64_t rank = 0; bundle_at(&b, rank, &c->whole, &name, &bytes); rank++) {
-        if (name.type == ITEM_STRING || bundle_count(&b, name.type) == 0) continue;
+        if (!bundle_has_type(name.type) || bundle_count(&b, name.type) == 0) continue;
         c->element.reg.lww = cell_name_is_lww(name, c->cell.reg.lww);
         check(cell_decode(bytes.meta, bytes.value, &c->writers, &c->element));
         const uint64_t h = cell_digest(&c->element, d);

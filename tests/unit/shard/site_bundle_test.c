@@ -170,21 +170,77 @@ static void under_lww_the_later_of_a_write_and_a_removal_holds(void **state)
     (void)state;
 
     ask(w, 3, "SADD s gone back stays");
-    ask(w, 3, "HSET h seen 1");
     part(w, true);
     ask(w, 1, "SADD s gone");
     ask(w, 1, "SREM s back");
-    ask(w, 1, "HSET h seen 2 unseen 2");
     ask(w, 2, "SREM s gone");
     ask(w, 2, "SADD s back");
-    ask(w, 2, "DEL h");
     part(w, false);
     for (int i = 0; i < 2; i++) {
         expect_everywhere(w, "SMISMEMBER s gone back stays", "*3\r\n:0\r\n:1\r\n:1\r\n");
-        expect_everywhere(w, "HKEYS h", "*1\r\n$6\r\nunseen\r\n");
         forget(w, w->n);
     }
     expect_digests_equal(w);
+    shards_free(w);
+}
+
+static void play_del(bool by_state)
+{
+    struct shards *w = sites_under(CONFLICT_LWW);
+
+    ask(w, 3, "SADD gone a");
+    ask(w, 3, "SADD text a");
+    ask(w, 3, "SADD emptied a");
+    ask(w, 3, "SADD s a");
+    part(w, true);
+    for (int i = 0; i < 500; i++)
+        ask(w, 1, "SADD s older%d", i);
+    ask(w, 1, "SADD gone older");
+    ask(w, 1, "SADD text older");
+    ask(w, 1, "SADD emptied older");
+    shards_run(w, 500);
+    ask(w, 2, "DEL s gone");
+    ask(w, 2, "SET text t");
+    ask(w, 2, "SREM emptied a");
+    shards_run(w, 500);
+    ask(w, 1, "SADD s older7 later");
+    if (by_state) outlive_logs(w);
+    part(w, false);
+    shards_crash(w, 3);
+    shards_start(w, 3, false);
+    forget(w, w->n);
+    expect_everywhere(w, "SCARD s", ":2\r\n");
+    expect_everywhere(w, "SMISMEMBER s older7 later", "*2\r\n:1\r\n:1\r\n");
+    expect_everywhere(w, "EXISTS gone", ":0\r\n");
+    expect_everywhere(w, "GET text", "$1\r\nt\r\n");
+    expect_everywhere(w, "SISMEMBER emptied older", ":1\r\n");
+    assert_int_equal(w->at[1].counts.expired, 0);
+    expect_digests_equal(w);
+    shards_free(w);
+}
+
+static void under_lww_a_del_takes_older_elements_that_it_has_not_seen(void **state)
+{
+    (void)state;
+    play_del(false);
+    play_del(true);
+}
+
+static void the_type_begun_last_shows_whichever_has_got_a_deadline(void **state)
+{
+    struct shards *w = three_sites();
+    (void)state;
+
+    part(w, true);
+    ask(w, 1, "HSET k a 1");
+    shards_run(w, 500);
+    ask(w, 2, "SADD k b");
+    shards_run(w, 500);
+    ask(w, 1, "EXPIRE k 1000");
+    part(w, false);
+    expect_everywhere(w, "TYPE k", "+set\r\n");
+    for (uint32_t id = 1; id <= w->n; id++)
+        assert_true(w->at[id].counts.conflicts[CONFLICT_CRDT] > 0);
     shards_free(w);
 }
 
@@ -280,6 +336,8 @@ static void writes_that_no_command_makes_are_refused(void **state)
     assert_false(takes(ITEM_LIST, field, put));
     assert_false(takes(ITEM_STRING, field, put));
     assert_false(takes(ITEM_ZSET | SITE_ONLY_SEEN, field, put));
+    assert_false(takes(ITEM_MARK, head, put));
+    assert_false(takes(ITEM_MARK, field, (struct write){.kind = WRITE_REMOVE}));
     assert_false(takes(ITEM_TYPE_END, field, put));
     assert_false(takes(ITEM_HASH, field, (struct write){.kind = WRITE_ADD}));
     assert_false(
@@ -296,6 +354,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(writes_commute_and_a_join_is_as_good_as_the_logs),
         cmocka_unit_test(under_lww_the_later_of_a_write_and_a_removal_holds),
+        cmocka_unit_test(under_lww_a_del_takes_older_elements_that_it_has_not_seen),
+        cmocka_unit_test(the_type_begun_last_shows_whichever_has_got_a_deadline),
         cmocka_unit_test(under_lww_what_has_expired_takes_no_new_element_along),
         cmocka_unit_test(a_digest_tells_of_one_element),
         cmocka_unit_test(a_collection_that_never_rests_forgets_and_so_does_a_start),

@@ -136,8 +136,10 @@ int64_t site_due_ms(const struct site *site, bool alone); /* of that item */
 bool site_is_of_bundle(const struct effect *e); /* whatever its key has */
 /* Of the collection that clients see of a stored item; else ITEM_STRING. */
 enum item_type site_shown_type(const struct shard *s, struct item item);
-/* An effect of a command, on the key whose stored item this is. */
-void site_bundle_emit(struct shard *s, const struct effect *e, const struct item *item);
+/* An effect of a command, on the key whose stored item this is.  False: it is of the string, and the key is no bundle
+ * any more: the effect is still to be carried out. */
+MUST_USE bool site_bundle_emit(struct shard *s, const struct effect *e,
+                               const struct item *item);
 /* Beside the type in the meta of such an effect: struct write's `only_seen`. */
 enum { SITE_ONLY_SEEN = 0x80 };
 /* An effect of an entry with a stamp, and its write.  The outcome is staged. */

@@ -200,7 +200,7 @@ enum item_type site_shown_type(const struct shard *s, struct item item)
 
 /* It is staged even where the request stands: a commit would move the pages of collections that the
  * command has open. */
-void site_bundle_emit(struct shard *s, const struct effect *e, const struct item *item)
+bool site_bundle_emit(struct shard *s, const struct effect *e, const struct item *item)
 {
     const enum item_type shown = site_shown_type(s, *item);
     const enum item_type type = e->type != ITEM_NONE ? e->type : shown;
@@ -215,6 +215,11 @@ void site_bundle_emit(struct shard *s, const struct effect *e, const struct item
                                 asked});
     if (asked && s->site->lww && !e->emptied)
         write_cell(s, &sb, CELL_CLEARED, (struct effect){.kind = EFFECT_REMOVE});
+    /* A start joins effect by effect, and finds no bundle then: it counts by what is noted of a plain string (W1). */
+    if (!clears && type == ITEM_STRING && sb.bundle.cells.c.tree.count == 0) {
+        store_bundle_stage(&sb);
+        return false;
+    }
     if (clears)
         s->cleared = s->next_index;
     else if (type == ITEM_STRING)
@@ -227,6 +232,7 @@ void site_bundle_emit(struct shard *s, const struct effect *e, const struct item
         write_element(s, &sb, type, e);
     if (begins) write_head(s, &sb, type, 0, true);
     store_bundle_stage(&sb);
+    return true;
 }
 
 void site_bundle_sweep(struct shard *s, struct store_bundle *sb, struct cell_name name)

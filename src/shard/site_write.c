@@ -118,12 +118,12 @@ static void emit(struct shard *s, struct effect *e)
 {
     struct site *site = s->site;
     struct item item;
-    const bool was_key = site_load(s, e->key, &item);
+    bool was_key = site_load(s, e->key, &item);
 
     if (UNLIKELY(e->field.len > 0 || meta_is_bundle(item.meta))) {
         if (news_is_tracked(s)) news_note(s, e);
-        site_bundle_emit(s, e, &item);
-        return;
+        if (site_bundle_emit(s, e, &item)) return;
+        was_key = site_load(s, e->key, &item);
     }
     site->seen.len = 0;
     const struct site_write w = {

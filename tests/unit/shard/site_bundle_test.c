@@ -309,6 +309,25 @@ static void a_collection_that_never_rests_forgets_and_so_does_a_start(void **sta
     shards_free(w);
 }
 
+/* W1 */
+static void a_start_counts_a_string_that_took_the_place_of_a_collection(void **state)
+{
+    struct shards *w = three_sites();
+    (void)state;
+
+    ask(w, 1, "RPUSH k a b");
+    ask(w, 1, "PEXPIRE k 100");
+    shards_run(w, 500);
+    ask(w, 1, "SET k text");
+    shards_run(w, 500);
+    shards_crash(w, 1);
+    shards_start(w, 1, false);
+    shards_run(w, 3000);
+    assert_int_equal(store_count(shard_store(w->at[1].shard)), 1);
+    assert_string_equal(ask(w, 1, "DEL k"), ":1\r\n");
+    shards_free(w);
+}
+
 static bool takes(uint8_t type, struct bytes field, struct write w)
 {
     const struct effect e = {.kind = EFFECT_REMOVE, .field = field, .meta = {&type, 1}};
@@ -359,6 +378,7 @@ int main(void)
         cmocka_unit_test(under_lww_what_has_expired_takes_no_new_element_along),
         cmocka_unit_test(a_digest_tells_of_one_element),
         cmocka_unit_test(a_collection_that_never_rests_forgets_and_so_does_a_start),
+        cmocka_unit_test(a_start_counts_a_string_that_took_the_place_of_a_collection),
         cmocka_unit_test(writes_that_no_command_makes_are_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -412,7 +412,8 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
             e.deadline_ms < s->wall.ms)
             continue;
         stages |= !staged && e.field.len > 0;
-        if (!staged) (stages ? store_stage : store_apply)(s->store, entry->index, &e);
+        if (!staged)
+            (stages ? store_stage_final : store_apply)(s->store, entry->index, &e);
         if (!staged) close_note(s, &e);
         if (!staged) txn_note(s, entry->index, &e, true);
         if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)

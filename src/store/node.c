@@ -216,6 +216,26 @@ bool node_set_value(struct node *n, struct bytes value)
     return true;
 }
 
+bool node_page_fits(const struct node *n, struct bytes value)
+{
+    const size_t head = (size_t)(node_page(n).at - (const uint8_t *)n);
+
+    return size_class(head + value.len, ITEM_PAGE) ==
+               size_class(head + n->value_len, ITEM_PAGE) &&
+           n->fleeting == collection_page_is_of_queue(value);
+}
+
+void node_set_page(struct node *n, struct bytes value)
+{
+    memmove((uint8_t *)(uintptr_t)node_page(n).at, value.at, value.len);
+    n->value_len = (uint32_t)value.len;
+}
+
+void node_set_change(struct node *n, struct log_index change)
+{
+    store_u64le(n->data + record_at(n) + 10, change.v);
+}
+
 static struct outside outside_of(const struct node *n)
 {
     struct outside outside = {NULL, 0};

@@ -68,6 +68,10 @@ struct node *node_stage_over(struct arena *arena, uint64_t number,
                              const struct node_content *of, struct node *old);
 /* The same where nothing else changes.  False: the staged node has no room for it. */
 bool node_set_value(struct node *n, struct bytes value);
+/* A committed page that takes this value is as large and as fleeting as before. */
+bool node_page_fits(const struct node *n, struct bytes value);
+void node_set_page(struct node *n, struct bytes value);
+void node_set_change(struct node *n, struct log_index change);
 struct node_links {
     struct node *next;       /* others at the same place, in the order of suffixes */
     struct node *later;      /* the one that was staged next */

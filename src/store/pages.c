@@ -137,21 +137,38 @@ static inline bool is_own(const struct shelf *shelf, const struct node *n)
            node_change(n).v == shelf->index.v;
 }
 
+/* Of a page at hand that is committed: an entry that is committed too may change it where it lies, which saves two
+ * copies.  It belongs to the table from now on. */
+static inline bool take_over(const struct shelf *shelf, struct node *n,
+                             struct bytes content)
+{
+    struct store *s = shelf->s;
+
+    if (!s->is_final || n == NULL || hand_is_staged(&s->at_hand, n->place)) return false;
+    if (kept_is_being_written(s, n) || !node_page_fits(n, content)) return false;
+    if (!kept_is_changed(s, n)) table_put(s->table, n);
+    node_set_change(n, shelf->index);
+    return true;
+}
+
 static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apart)
 {
     const struct shelf *shelf = ctx;
     struct node *n = page_at_hand(shelf->s, shelf->id, number);
 
-    if (!is_own(shelf, n) || !node_set_value(n, content))
+    if (take_over(shelf, n, content))
+        node_set_page(n, content);
+    else if (!is_own(shelf, n) || !node_set_value(n, content))
         shelf_stage(shelf, number, apart ? ITEM_APART : ITEM_PAGE, content);
 }
 
 static uint8_t *shelf_own(void *ctx, uint64_t number, struct bytes page)
 {
     const struct shelf *shelf = ctx;
-    const struct node *n = page_at_hand(shelf->s, shelf->id, number);
+    struct node *n = page_at_hand(shelf->s, shelf->id, number);
 
-    if (!is_own(shelf, n)) n = shelf_stage(shelf, number, ITEM_PAGE, page);
+    if (!take_over(shelf, n, page) && !is_own(shelf, n))
+        n = shelf_stage(shelf, number, ITEM_PAGE, page);
     return (uint8_t *)(uintptr_t)node_page(n).at;
 }
 

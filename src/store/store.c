@@ -578,6 +578,13 @@ void store_stage(struct store *s, struct log_index index, const struct effect *e
     if (n != NULL) stage(s, index, n);
 }
 
+void store_stage_final(struct store *s, struct log_index index, const struct effect *e)
+{
+    s->is_final = true;
+    store_stage(s, index, e);
+    s->is_final = false;
+}
+
 /* A commit comes some turns after the evaluation, and what that had looked at has left the caches. */
 static const struct node *expect_commit(const struct node *n)
 {
@@ -706,7 +713,7 @@ void store_apply(struct store *s, struct log_index index, const struct effect *e
     check(s->first_staged == NULL);
 
     if (UNLIKELY(is_of_elements(e))) {
-        store_stage(s, index, e);
+        store_stage_final(s, index, e);
         store_commit(s, index);
         return;
     }

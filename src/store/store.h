@@ -150,6 +150,9 @@ struct block *store_share(struct store *s, struct bytes key, const struct item *
 bool store_fill(struct store *s);
 
 void store_stage(struct store *s, struct log_index index, const struct effect *e);
+/* The same of a committed entry, with nothing of another one staged.  store_commit() has to follow before anybody looks:
+ * pages may have changed where they lie. */
+void store_stage_final(struct store *s, struct log_index index, const struct effect *e);
 void store_commit(struct store *s, struct log_index upto);
 void store_drop_staged(struct store *s);
 /* Takes back what was staged as of this index and later ones.  O(what is taken back), if that is the

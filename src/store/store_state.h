@@ -135,6 +135,7 @@ struct store {
     uint64_t staged, committed;
     struct counts count, count_newest;
     struct draft draft;
+    bool is_final;            /* within store_stage_final() */
     struct tree_id born;      /* the next collection of the newest entry that began one */
     bool may_be_dead;         /* false: no collection that is gone has pages */
     struct key_place dead_at; /* of the last such one that was found; 0: none */

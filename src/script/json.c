@@ -11,12 +11,92 @@
 #include "script/box.h"
 #include "script/output.h"
 
-enum {
-    NESTED_MAX = 1000,
-    SPARSE_MAX = 10, /* a longer list must have a value at every second place at least */
-    BYTES_PER_STEP = 8,
-    STEPS_PER_VALUE = 16,
+enum { BYTES_PER_STEP = 8, STEPS_PER_VALUE = 16 };
+
+/* ---- settings ---- */
+
+enum setting {
+    SPARSE_CONVERT, /* a list with too many holes becomes an object, and no error */
+    SPARSE_RATIO,   /* places for each value that are not too many; 0: any number */
+    SPARSE_SAFE,    /* a list of this length may have any holes */
+    ENCODE_DEPTH,
+    DECODE_DEPTH,
+    PRECISION,
+    KEEP_BUFFER, /* without effect */
+    ENCODE_INVALID,
+    DECODE_INVALID,
+    SETTINGS,
 };
+enum { OFF, ON, AS_NULL };
+
+static const struct {
+    const char *function; /* NULL: a further argument of the one above */
+    int at_first, least, most;
+    bool is_switch;
+} settings[SETTINGS] = {
+    [SPARSE_CONVERT] = {"encode_sparse_array", OFF, OFF, ON, true},
+    [SPARSE_RATIO] = {NULL, 2, 0, INT32_MAX, false},
+    [SPARSE_SAFE] = {NULL, 10, 0, INT32_MAX, false},
+    [ENCODE_DEPTH] = {"encode_max_depth", 1000, 1, INT32_MAX, false},
+    [DECODE_DEPTH] = {"decode_max_depth", 1000, 1, INT32_MAX, false},
+    [PRECISION] = {"encode_number_precision", 14, 1, 14, false},
+    [KEEP_BUFFER] = {"encode_keep_buffer", ON, OFF, ON, true},
+    [ENCODE_INVALID] = {"encode_invalid_numbers", OFF, OFF, AS_NULL, true},
+    [DECODE_INVALID] = {"decode_invalid_numbers", ON, OFF, ON, true},
+};
+
+/* The values are the first upvalue of all functions of one `cjson`.  They lie in the box, which puts
+ * them back after each run. */
+static int *setting(lua_State *L, enum setting which)
+{
+    return (int *)lua_touserdata(L, lua_upvalueindex(1)) + which;
+}
+
+static int setting_read(lua_State *L, enum setting which, int at)
+{
+    const int least = settings[which].least, most = settings[which].most;
+    const char *const words[] = {"off", "on", most == AS_NULL ? "null" : NULL, NULL};
+
+    if (settings[which].is_switch)
+        return lua_isboolean(L, at) ? lua_toboolean(L, at)
+                                    : luaL_checkoption(L, at, NULL, words);
+    const lua_Number n = trunc(luaL_checknumber(L, at));
+    if (n >= least && n <= most) return (int)n;
+    /* Redis blames the first argument, whichever it was. */
+    return luaL_argerror(
+        L, 1, lua_pushfstring(L, "expected integer between %d and %d", least, most));
+}
+
+static void setting_push(lua_State *L, enum setting which)
+{
+    const int value = *setting(L, which);
+
+    if (!settings[which].is_switch)
+        lua_pushinteger(L, value);
+    else if (value == AS_NULL)
+        lua_pushliteral(L, "null");
+    else
+        lua_pushboolean(L, value);
+}
+
+/* Sets those that are given, and answers all.  Its second upvalue names the first of them. */
+static int configure(lua_State *L)
+{
+    const enum setting first = (enum setting)lua_tointeger(L, lua_upvalueindex(2));
+    enum setting end = first + 1;
+
+    while (end < SETTINGS && settings[end].function == NULL)
+        end++;
+    const int n = (int)(end - first);
+    luaL_argcheck(L, lua_gettop(L) <= n, n + 1, "found too many arguments");
+    lua_settop(L, n);
+    for (enum setting which = first; which < end; which++) {
+        const int at = (int)(which - first) + 1;
+        if (!lua_isnil(L, at)) *setting(L, which) = setting_read(L, which, at);
+        setting_push(L, which);
+    }
+    return n;
+}
 
 /* ---- encode ---- */
 
@@ -58,10 +138,18 @@ static int refuse(lua_State *L, int type, const char *why)
 static void put_number(struct output *t, int at)
 {
     const lua_Number n = lua_tonumber(t->L, at);
+    const int invalid = *setting(t->L, ENCODE_INVALID);
+    const int digits = *setting(t->L, PRECISION);
     char text[32];
 
-    if (!isfinite(n)) refuse(t->L, LUA_TNUMBER, "must not be NaN or Inf");
-    output_put(t, text, (size_t)snprintf(text, sizeof text, "%.14g", n));
+    if (!isfinite(n) && invalid == OFF)
+        refuse(t->L, LUA_TNUMBER, "must not be NaN or Inf");
+    if (!isfinite(n) && invalid == AS_NULL)
+        output_put(t, "null", 4);
+    else if (isnan(n))
+        output_put(t, "nan", 3); /* printf() would show its sign */
+    else
+        output_put(t, text, (size_t)snprintf(text, sizeof text, "%.*g", digits, n));
 }
 
 static void put_plain(struct output *t)
@@ -98,15 +186,18 @@ static uint32_t list_length(lua_State *L)
         if (key > most) most = key;
     }
     box_count(L, (size_t)n);
-    if (most > SPARSE_MAX && most > n * 2)
+    const int ratio = *setting(L, SPARSE_RATIO);
+    if (ratio == 0 || most <= n * ratio || most <= *setting(L, SPARSE_SAFE))
+        return (uint32_t)most;
+    if (*setting(L, SPARSE_CONVERT) == OFF)
         refuse(L, LUA_TTABLE, "excessively sparse array");
-    return (uint32_t)most;
+    return 0;
 }
 
 /* A table that is being written has its length as a list and the last key above it on the stack. */
 static void begin_table(struct output *t, int depth)
 {
-    if (depth > NESTED_MAX)
+    if (depth > *setting(t->L, ENCODE_DEPTH))
         luaL_error(t->L, "Cannot serialise, excessive nesting (%d)", depth);
     luaL_checkstack(t->L, 8, "too many nested tables");
     const uint32_t n = list_length(t->L);
@@ -308,20 +399,33 @@ static bool take_word(struct source *s, const char *word)
     return true;
 }
 
-/* As Lua reads numbers: `NaN` and `0x10` are some for lua-cjson, too. */
+static bool is_digit(char c)
+{
+    return c >= '0' && c <= '9';
+}
+
+/* JSON has no words for numbers, no hexadecimal ones, and no zeros in front. */
+static bool begins_as_json(const char *at)
+{
+    at += *at == '-';
+    return is_digit(*at) && (*at != '0' || (!is_digit(at[1]) && (at[1] | 0x20) != 'x'));
+}
+
+/* As Lua reads numbers: `NaN` and `0x10` are some for lua-cjson too, unless it is told otherwise. */
 static enum token take_number(struct source *s)
 {
     const char *at = s->at;
-    const bool word = strchr("iInN", *at) != NULL;
+    const bool word = strchr("iInN+", *at) != NULL;
+    const char *why = word ? "invalid token" : "invalid number";
 
-    if (!word && *at != '-' && (*at < '0' || *at > '9'))
-        return breaks(s, at, "invalid token");
-    while ((*at >= '0' && *at <= '9') || ((*at | 0x20) >= 'a' && (*at | 0x20) <= 'z') ||
-           *at == '.' || *at == '-' || *at == '+')
+    if (!word && *at != '-' && !is_digit(*at)) return breaks(s, at, "invalid token");
+    if (*setting(s->L, DECODE_INVALID) == OFF && !begins_as_json(at))
+        return breaks(s, at, why);
+    while (is_digit(*at) || ((*at | 0x20) >= 'a' && (*at | 0x20) <= 'z') || *at == '.' ||
+           *at == '-' || *at == '+')
         at++;
     lua_pushlstring(s->L, s->at, (size_t)(at - s->at));
-    if (!lua_isnumber(s->L, -1))
-        return breaks(s, s->at, word ? "invalid token" : "invalid number");
+    if (!lua_isnumber(s->L, -1)) return breaks(s, s->at, why);
     lua_pushnumber(s->L, lua_tonumber(s->L, -1));
     lua_remove(s->L, -2);
     s->at = at;
@@ -365,7 +469,7 @@ static void take_key(struct source *s, enum token key)
  * list, else a text.  True: it is empty, and whole. */
 static bool open_table(struct source *s, bool is_list, int depth)
 {
-    if (depth > NESTED_MAX)
+    if (depth > *setting(s->L, DECODE_DEPTH))
         luaL_error(s->L, "Found too many nested data structures (%d) at character %d",
                    depth, (int)(s->token - s->text) + 1);
     luaL_checkstack(s->L, 8, "too many nested tables");
@@ -425,15 +529,41 @@ static int decode(lua_State *L)
     return t == END ? 1 : fail(&s, "the end", t);
 }
 
-int json_open(lua_State *L)
+/* ---- the table ---- */
+
+/* cjson.new(): a `cjson` with settings of its own. */
+static int create(lua_State *L)
 {
+    static const luaL_Reg functions[] = {
+        {"encode", encode}, {"decode", decode}, {"new", create}};
+    int *values = lua_newuserdata(L, SETTINGS * sizeof *values);
+
     lua_newtable(L);
-    lua_pushcfunction(L, encode);
-    lua_setfield(L, -2, "encode");
-    lua_pushcfunction(L, decode);
-    lua_setfield(L, -2, "decode");
+    for (size_t i = 0; i < sizeof functions / sizeof *functions; i++) {
+        lua_pushvalue(L, -2);
+        lua_pushcclosure(L, functions[i].func, 1);
+        lua_setfield(L, -2, functions[i].name);
+    }
+    for (int i = 0; i < SETTINGS; i++) {
+        values[i] = settings[i].at_first;
+        if (settings[i].function == NULL) continue;
+        lua_pushvalue(L, -2);
+        lua_pushinteger(L, i);
+        lua_pushcclosure(L, configure, 2);
+        lua_setfield(L, -2, settings[i].function);
+    }
     lua_pushlightuserdata(L, NULL);
     lua_setfield(L, -2, "null");
+    lua_pushliteral(L, "cjson");
+    lua_setfield(L, -2, "_NAME");
+    lua_pushliteral(L, "2.1.0");
+    lua_setfield(L, -2, "_VERSION");
+    return 1;
+}
+
+int json_open(lua_State *L)
+{
+    create(L);
     lua_setglobal(L, "cjson");
     return 0;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* json - `cjson` as scripts of Redis use it: encode(), decode() and null.
+/* json - `cjson` as scripts of Redis use it: encode(), decode(), null, the settings, and new().
  *
  * It answers and refuses in the words of lua-cjson, which Redis has.  That one is not used here: it
  * takes memory that the box can neither count nor put back, and writes a table that is in itself many

@@ -107,6 +107,7 @@ unit_tests = [
     ['tree/tree', ['tree/tree_test.c']],
     ['txn/plan', ['txn/plan_test.c']],
     ['script/box', ['script/box_test.c']],
+    ['script/library', ['script/library_test.c']],
     ['script/merge', ['script/merge_test.c']],
     ['script/pattern', ['script/pattern_test.c']],
     ['script/texts', ['script/texts_test.c']],

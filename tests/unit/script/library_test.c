@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What scripts find beyond the functions of a merge. */
+#include "unit.h"
+
+#include "mem_test_alloc.h"
+#include "script/box.h"
+#include "script/json.h"
+#include "script/library.h"
+
+static const struct box_bound bound = {1000 * 1000, 16 << 20};
+
+struct fixture {
+    struct mem mem;
+    struct box *box;
+    struct buf said; /* the program's answer, or its error */
+};
+
+static int begin(void **state)
+{
+    struct fixture *f = test_malloc(sizeof *f);
+
+    f->mem = mem_for_test();
+    f->said = buf_new(&f->mem);
+    f->box = box_new(&f->mem);
+    box_add(f->box, library_open_rest);
+    box_add(f->box, json_open);
+    *state = f;
+    return 0;
+}
+
+static int end(void **state)
+{
+    struct fixture *f = *state;
+
+    box_free(f->box);
+    buf_free(&f->said);
+    assert_int_equal(f->mem.used, 0);
+    test_free(f);
+    return 0;
+}
+
+static int call(lua_State *L)
+{
+    struct buf *said = lua_touserdata(L, 1);
+
+    lua_getfield(L, LUA_REGISTRYINDEX, "test");
+    lua_call(L, 0, LUA_MULTRET);
+    for (int i = 2; i <= lua_gettop(L); i++) {
+        lua_getglobal(L, "tostring");
+        lua_pushvalue(L, i);
+        lua_call(L, 1, 1);
+        buf_putf(said, "%s%s", i > 2 ? " " : "", lua_tostring(L, -1));
+        lua_pop(L, 1);
+    }
+    return 0;
+}
+
+/* All programs of a test run in one box. */
+static const char *run(struct fixture *f, const char *text)
+{
+    f->said.len = 0;
+    assert_true(box_load(f->box, "test", bytes_of_str(text), &f->said));
+    assert_true(box_run(f->box, bound, call, &f->said, &f->said) || f->said.len > 0);
+    buf_put_u8(&f->said, 0);
+    return (const char *)f->said.at;
+}
+
+#define expect(f, text, answer) assert_string_equal(run(f, text), answer)
+
+static void expect_stop(struct fixture *f, const char *text, const char *why)
+{
+    if (strstr(run(f, text), why) == NULL) fail_msg("%s", (const char *)f->said.at);
+    assert_true(box_was_stopped(f->box));
+}
+
+static void settings_of_json_last_for_one_run(void **state)
+{
+    struct fixture *f = *state;
+    expect(f, "cjson.encode_number_precision(3) return cjson.encode(1 / 3)", "0.333");
+    expect(f, "return cjson.encode(1 / 3)", "0.33333333333333");
+    expect(f, "cjson.decode_max_depth(1) error('x', 0)", "x");
+    expect(f, "return cjson.decode_max_depth()", "1000");
+}
+
+static void a_new_cjson_has_settings_of_its_own(void **state)
+{
+    struct fixture *f = *state;
+    expect(f,
+           "cjson.encode_max_depth(5) local c = cjson.new() c.decode_max_depth(7) "
+           "return c.encode_max_depth(), c.decode_max_depth(), cjson.decode_max_depth()",
+           "1000 7 1000");
+}
+
+static void lists_with_holes_are_written_as_set(void **state)
+{
+    struct fixture *f = *state;
+    expect(f, "cjson.encode_sparse_array(true) return cjson.encode({[11] = 1})",
+           "{\"11\":1}");
+    expect(f, "cjson.encode_sparse_array(true, 3, 0) return cjson.encode({[3] = 1})",
+           "[null,null,1]");
+    expect(f, "cjson.encode_sparse_array(nil, 2, 0) return cjson.encode({[3] = 1})",
+           "test:1: Cannot serialise table: excessively sparse array");
+}
+
+static void no_setting_of_json_lifts_a_bound(void **state)
+{
+    struct fixture *f = *state;
+    expect_stop(f, "cjson.encode_sparse_array(false, 0) cjson.encode({[2^31 - 1] = 1})",
+                "too many steps");
+    expect_stop(f, "cjson.encode_max_depth(1e9) local t = {} t[1] = t cjson.encode(t)",
+                "too many steps");
+    expect(f, "cjson.decode_max_depth(2^31 - 1) cjson.decode(('['):rep(1e5))",
+           "test:1: stack overflow (too many nested tables)");
+    expect_stop(f, "while true do cjson.new() end", "not enough memory");
+}
+
+#define TEST(f) cmocka_unit_test_setup_teardown(f, begin, end)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(settings_of_json_last_for_one_run),
+        TEST(a_new_cjson_has_settings_of_its_own),
+        TEST(lists_with_holes_are_written_as_set),
+        TEST(no_setting_of_json_lifts_a_bound),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

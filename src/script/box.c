@@ -9,8 +9,9 @@
 enum {
     PIECE_SIZE = 64 * 1024, /* holds the library, and what a small run needs */
     STEPS_AT_ONCE = 1000,
-    WALKED_PER_STEP = 256, /* bytes, of 16 for each value */
-    STEPS_PER_PCALL = 20,  /* with an error that it catches */
+    WALKED_PER_STEP = 256,   /* bytes, of 16 for each value */
+    STEPS_PER_PCALL = 20,    /* with an error that it catches */
+    HANDLER_CALLS_MAX = 200, /* about as often as Lua calls one that keeps failing */
     LOAD_BYTES_MAX = 16 << 20,
     WHY_MAX = 250,
 };
@@ -110,14 +111,47 @@ static void on_steps(lua_State *L, lua_Debug *at)
     box_count(L, STEPS_AT_ONCE);
 }
 
+/* False: the error is on top.  The end of the run is raised again. */
+static bool attempt(lua_State *L, int n_args, int n_results)
+{
+    box_count(L, STEPS_PER_PCALL);
+    const bool done = lua_pcall(L, n_args, n_results, 0) == 0;
+    if (!done && box_was_stopped(box_of(L))) lua_error(L);
+    return done;
+}
+
 int box_pcall(lua_State *L)
 {
     luaL_checkany(L, 1);
-    box_count(L, STEPS_PER_PCALL);
-    const int status = lua_pcall(L, lua_gettop(L) - 1, LUA_MULTRET, 0);
-    if (status != 0 && box_was_stopped(box_of(L))) return lua_error(L);
-    lua_pushboolean(L, status == 0);
+    lua_pushboolean(L, attempt(L, lua_gettop(L) - 1, LUA_MULTRET));
     lua_insert(L, 1);
+    return lua_gettop(L);
+}
+
+/* Replaces the error on top by the handler's answer.  As in Lua, a handler is given its own errors too. */
+static void handle(lua_State *L, int handler)
+{
+    for (int i = 0; i < HANDLER_CALLS_MAX; i++) {
+        lua_pushvalue(L, handler);
+        lua_insert(L, -2);
+        if (attempt(L, 1, 1)) return;
+    }
+    lua_pop(L, 1);
+    lua_pushliteral(L, "error in error handling");
+}
+
+/* The handler is called once the stack is unwound.  Lua would call it where the error is raised: for the
+ * last step that is inside the hook, where no steps are counted.  Programs have no `debug` to look at
+ * the stack with. */
+int box_xpcall(lua_State *L)
+{
+    luaL_checkany(L, 2);
+    lua_settop(L, 2);
+    lua_insert(L, 1);
+    const bool done = attempt(L, 0, LUA_MULTRET);
+    if (!done) handle(L, 1);
+    lua_pushboolean(L, done);
+    lua_replace(L, 1);
     return lua_gettop(L);
 }
 

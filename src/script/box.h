@@ -56,6 +56,6 @@ void box_count_walk(lua_State *L);
 /* Raises an error that ends the run, as a bound does. */
 int box_stop(lua_State *L, const char *why);
 
-/* Lua's pcall, which doesn't catch the end of the run.  There is no xpcall: a handler runs before that
- * is known, and without a bound. */
+/* Lua's pcall and xpcall, which don't catch the end of the run. */
 int box_pcall(lua_State *L);
+int box_xpcall(lua_State *L);

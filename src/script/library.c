@@ -304,6 +304,7 @@ int library_open_rest(lua_State *L)
     lua_setglobal(L, "next");
     lua_pushcclosure(L, pairs_as_they_lie, 1);
     lua_setglobal(L, "pairs");
+    lua_register(L, "xpcall", box_xpcall);
     lua_getglobal(L, LUA_TABLIBNAME);
     add(L, LUA_TABLIBNAME, rest_of_table);
     lua_getglobal(L, LUA_MATHLIBNAME);

@@ -25,8 +25,15 @@ SETTINGS = [
     "c.encode_max_depth(2) return c.encode({{1}}) .. select(2, pcall(c.encode, {{{}}}))",
     "c.decode_max_depth(2) return #c.decode('[[]]') .. select(2, pcall(c.decode, '[[[]]]'))",
 ]
+XPCALL = [f"return {{xpcall({args})}}" for args in (
+    "function() return 1, 2 end, error", "function(...) return select('#', ...) end, type, 1",
+    "function() error('x') end, function(e) return 'heard ' .. e, 2 end",
+    "function() redis.call('nosuch') end, function(e) return e.err end",
+    "function() error({}) end, function(e) return 'heard ' .. e end",
+    "error", "error, nil", "error, error", "nil, type")]
 GROUPS = {
     "cjson": [f"local c = cjson.new() {script}" for script in SETTINGS],
+    "xpcall": XPCALL,
 }
 
 

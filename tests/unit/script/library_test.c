@@ -114,6 +114,28 @@ static void no_setting_of_json_lifts_a_bound(void **state)
     expect_stop(f, "while true do cjson.new() end", "not enough memory");
 }
 
+static void xpcall_hands_errors_to_its_handler(void **state)
+{
+    struct fixture *f = *state;
+    expect(f, "return xpcall(function() return 1, nil, 3 end, error)", "true 1 nil 3");
+    expect(f, "return xpcall(function() error({}) end, type)", "false table");
+    expect(f, "return xpcall(error, error)", "false error in error handling");
+}
+
+static void xpcall_neither_catches_nor_delays_the_end(void **state)
+{
+    struct fixture *f = *state;
+    expect_stop(f, "local function loop() while true do end end xpcall(loop, loop)",
+                "too many steps");
+    expect_stop(f, "xpcall(error, function() while true do end end)", "too many steps");
+    expect_stop(f, "while true do xpcall(error, error) end", "too many steps");
+    expect_stop(f, "local function f() xpcall(f, f) error() end f()", "too many steps");
+    expect_stop(f, "xpcall(function() return ('x'):rep(1e4):rep(1e4) end, type)",
+                "not enough memory");
+    expect_stop(f, "xpcall(error, function() return ('x'):rep(1e4):rep(1e4) end)",
+                "not enough memory");
+}
+
 #define TEST(f) cmocka_unit_test_setup_teardown(f, begin, end)
 
 int main(void)
@@ -123,6 +145,8 @@ int main(void)
         TEST(a_new_cjson_has_settings_of_its_own),
         TEST(lists_with_holes_are_written_as_set),
         TEST(no_setting_of_json_lifts_a_bound),
+        TEST(xpcall_hands_errors_to_its_handler),
+        TEST(xpcall_neither_catches_nor_delays_the_end),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

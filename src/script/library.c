@@ -278,6 +278,32 @@ static int pairs_as_they_lie(lua_State *L)
     return 3;
 }
 
+static int kilobytes_used(lua_State *L)
+{
+    lua_pushinteger(L, lua_gc(L, LUA_GCCOUNT, 0));
+    return 1;
+}
+
+/* A box has no collector, so this only answers as if there had been nothing to collect. */
+static int collect(lua_State *L)
+{
+    enum { COUNT, STEP, SET_PAUSE, SET_STEP_SIZE, LUAS_PERCENT = 200 };
+    static const char *const options[] = {"count",   "step", "setpause", "setstepmul",
+                                          "collect", "stop", "restart",  NULL};
+
+    switch (luaL_checkoption(L, 1, "collect", options)) {
+    case COUNT:
+        lua_pushnumber(L,
+                       lua_gc(L, LUA_GCCOUNT, 0) + lua_gc(L, LUA_GCCOUNTB, 0) / 1024.0);
+        break;
+    case STEP: lua_pushboolean(L, true); break; /* a loop may wait for the cycle's end */
+    case SET_PAUSE:
+    case SET_STEP_SIZE: lua_pushinteger(L, LUAS_PERCENT); break;
+    default: lua_pushinteger(L, 0);
+    }
+    return 1;
+}
+
 /* Lua's whole library `part` is in the registry still; the table on top gets these of it. */
 static void add(lua_State *L, const char *part, const char *const *names)
 {
@@ -305,6 +331,8 @@ int library_open_rest(lua_State *L)
     lua_pushcclosure(L, pairs_as_they_lie, 1);
     lua_setglobal(L, "pairs");
     lua_register(L, "xpcall", box_xpcall);
+    lua_register(L, "collectgarbage", collect);
+    lua_register(L, "gcinfo", kilobytes_used);
     lua_getglobal(L, LUA_TABLIBNAME);
     add(L, LUA_TABLIBNAME, rest_of_table);
     lua_getglobal(L, LUA_MATHLIBNAME);

@@ -31,9 +31,14 @@ XPCALL = [f"return {{xpcall({args})}}" for args in (
     "function() redis.call('nosuch') end, function(e) return e.err end",
     "function() error({}) end, function(e) return 'heard ' .. e end",
     "error", "error, nil", "error, error", "nil, type")]
+GARBAGE = [
+    *(f"return collectgarbage({args})" for args in ("", "'restart'", "'setpause', 200", "'x'")),
+    "return collectgarbage('count') > 1 and gcinfo() > 1",
+]
 GROUPS = {
     "cjson": [f"local c = cjson.new() {script}" for script in SETTINGS],
     "xpcall": XPCALL,
+    "collectgarbage": GARBAGE,
 }
 
 

@@ -136,6 +136,18 @@ static void xpcall_neither_catches_nor_delays_the_end(void **state)
                 "not enough memory");
 }
 
+static void collectgarbage_counts_and_frees_nothing(void **state)
+{
+    struct fixture *f = *state;
+    expect(f,
+           "local before = gcinfo() ; ('x'):rep(1e6) collectgarbage('restart') "
+           "collectgarbage() repeat until collectgarbage('step') "
+           "return collectgarbage('count') - before > 900",
+           "true");
+    expect_stop(f, "for i = 1, 99 do ('x'):rep(1e3 + i):rep(1e3) collectgarbage() end",
+                "not enough memory");
+}
+
 #define TEST(f) cmocka_unit_test_setup_teardown(f, begin, end)
 
 int main(void)
@@ -147,6 +159,7 @@ int main(void)
         TEST(no_setting_of_json_lifts_a_bound),
         TEST(xpcall_hands_errors_to_its_handler),
         TEST(xpcall_neither_catches_nor_delays_the_end),
+        TEST(collectgarbage_counts_and_frees_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -278,6 +278,22 @@ static int pairs_as_they_lie(lua_State *L)
     return 3;
 }
 
+/* Lua's own counts no steps. */
+static int largest_index(lua_State *L)
+{
+    lua_Number most = 0;
+
+    luaL_checktype(L, 1, LUA_TTABLE);
+    box_count_walk(L);
+    for (lua_pushnil(L); lua_next(L, 1) != 0; lua_pop(L, 1)) {
+        box_count(L, 1);
+        if (lua_type(L, -2) == LUA_TNUMBER && lua_tonumber(L, -2) > most)
+            most = lua_tonumber(L, -2);
+    }
+    lua_pushnumber(L, most);
+    return 1;
+}
+
 static int kilobytes_used(lua_State *L)
 {
     lua_pushinteger(L, lua_gc(L, LUA_GCCOUNT, 0));
@@ -333,7 +349,13 @@ int library_open_rest(lua_State *L)
     lua_register(L, "xpcall", box_xpcall);
     lua_register(L, "collectgarbage", collect);
     lua_register(L, "gcinfo", kilobytes_used);
+    lua_pushvalue(L, LUA_GLOBALSINDEX);
+    lua_setglobal(L, "_G");
+    lua_pushliteral(L, LUA_VERSION);
+    lua_setglobal(L, "_VERSION");
     lua_getglobal(L, LUA_TABLIBNAME);
+    lua_pushcfunction(L, largest_index);
+    lua_setfield(L, -2, "maxn");
     add(L, LUA_TABLIBNAME, rest_of_table);
     lua_getglobal(L, LUA_MATHLIBNAME);
     add(L, LUA_MATHLIBNAME, rest_of_math);

@@ -35,10 +35,15 @@ GARBAGE = [
     *(f"return collectgarbage({args})" for args in ("", "'restart'", "'setpause', 200", "'x'")),
     "return collectgarbage('count') > 1 and gcinfo() > 1",
 ]
+GLOBALS = [
+    "return {_VERSION, _G.KEYS, rawget(_G, 'none') == nil}", "_G.x = 1",
+    "return table.maxn({1, [9] = 2})", "return table.maxn()",
+]
 GROUPS = {
     "cjson": [f"local c = cjson.new() {script}" for script in SETTINGS],
     "xpcall": XPCALL,
     "collectgarbage": GARBAGE,
+    "globals": GLOBALS,
 }
 
 

@@ -148,6 +148,23 @@ static void collectgarbage_counts_and_frees_nothing(void **state)
                 "not enough memory");
 }
 
+static void the_table_of_globals_is_put_back(void **state)
+{
+    struct fixture *f = *state;
+    expect(f, "_G.type = nil return type, _G._VERSION", "nil Lua 5.1");
+    expect(f, "return type(_G.loadstring)", "nil");
+}
+
+static void maxn_counts_its_walk(void **state)
+{
+    struct fixture *f = *state;
+    expect(f, "return table.maxn({1, [7.5] = 2, ['9'] = 3}), table.maxn({})", "7.5 0");
+    expect_stop(f,
+                "local t = {} for i = 1, 1e4 do t[i] = i end "
+                "for i = 1, 100 do table.maxn(t) end",
+                "too many steps");
+}
+
 #define TEST(f) cmocka_unit_test_setup_teardown(f, begin, end)
 
 int main(void)
@@ -160,6 +177,8 @@ int main(void)
         TEST(xpcall_hands_errors_to_its_handler),
         TEST(xpcall_neither_catches_nor_delays_the_end),
         TEST(collectgarbage_counts_and_frees_nothing),
+        TEST(the_table_of_globals_is_put_back),
+        TEST(maxn_counts_its_walk),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -80,8 +80,18 @@ static enum outcome args_refusal(lua_State *L, int n)
     return n == 0 ? OUTCOME_LUA_NO_ARGS : OUTCOME_NONE;
 }
 
+/* Of XREAD and XREADGROUP.  A group, a consumer or a key may be called "block" too. */
+static bool has_block_option(const struct bytes *args, uint32_t n_args)
+{
+    for (uint32_t i = 1; i + 1 < n_args && !bytes_equal_nocase(args[i], "streams"); i++) {
+        if (bytes_equal_nocase(args[i], "block")) return true;
+        if (bytes_equal_nocase(args[i], "group")) i += 2;
+    }
+    return false;
+}
+
 static enum outcome refusal(const struct script_run *r, const struct command *c,
-                            uint32_t n_args)
+                            const struct bytes *args, uint32_t n_args)
 {
     if (c == NULL) return OUTCOME_LUA_UNKNOWN;
     if (!command_arity_ok(c, n_args)) return OUTCOME_LUA_ARITY;
@@ -91,6 +101,9 @@ static enum outcome refusal(const struct script_run *r, const struct command *c,
         return OUTCOME_LUA_REFUSED;
     if (r->reads_only && (c->flags & CF_WRITE)) return OUTCOME_LUA_READS_ONLY;
     if (r->call->full && (c->flags & CF_DENYOOM)) return OUTCOME_FULL_MEMORY;
+    if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) &&
+        has_block_option(args, n_args))
+        return OUTCOME_LUA_BLOCK;
     return OUTCOME_NONE;
 }
 
@@ -154,10 +167,15 @@ static void call_command(lua_State *L, struct script_run *r)
     if (o == OUTCOME_NONE) {
         take_args(L, args, n);
         c = command_find(args, (uint32_t)n, &container);
-        o = refusal(r, c, (uint32_t)n);
+        o = refusal(r, c, args, (uint32_t)n);
     }
     if (o != OUTCOME_NONE) {
-        reply_error(&(struct reply){&r->heard, 2}, outcome_row(o)->text);
+        struct reply reply = {&r->heard, 2};
+        if (o == OUTCOME_LUA_BLOCK)
+            reply_errorf(&reply, outcome_row(o)->text, (int)args[0].len,
+                         (const char *)args[0].at);
+        else
+            reply_error(&reply, outcome_row(o)->text);
         return;
     }
     check_keys(L, r, c, args, (uint32_t)n);

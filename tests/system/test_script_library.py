@@ -39,11 +39,19 @@ GLOBALS = [
     "return {_VERSION, _G.KEYS, rawget(_G, 'none') == nil}", "_G.x = 1",
     "return table.maxn({1, [9] = 2})", "return table.maxn()",
 ]
+BLOCK = [
+    "return redis.call('XGROUP', 'CREATE', KEYS[1], 'block', 0, 'MKSTREAM')",
+    *(f"return redis.call({str(call.split())[1:-1]})" for call in (
+        "XREAD BLOCK 0 STREAMS block $", "xread COUNT 1 block x STREAMS block 0",
+        "XREADGROUP GROUP block c NOACK BLOCK 5 STREAMS block >", "XREAD STREAMS block 0",
+        "XREADGROUP GROUP block block STREAMS block >", "XREAD COUNT 1 BLOCK")),
+]
 GROUPS = {
     "cjson": [f"local c = cjson.new() {script}" for script in SETTINGS],
     "xpcall": XPCALL,
     "collectgarbage": GARBAGE,
     "globals": GLOBALS,
+    "block": BLOCK,
 }
 
 

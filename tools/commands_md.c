@@ -150,14 +150,6 @@ static void group_print(const char *group, const char *title)
     }
 }
 
-static void transactions_print(void)
-{
-    printf(
-        "\nBetween MULTI and EXEC stand commands on keys, and PING, ECHO, SELECT, TIME,\n"
-        "UNWATCH and HELP. Any other, as DBSIZE, SCAN, INFO or CONFIG "
-        "GET, is refused there, and EXEC then\ncarries out nothing.\n");
-}
-
 static void server_print(void)
 {
     printf(
@@ -171,6 +163,135 @@ static void server_print(void)
         "in: they are answered all but\ncommands on keys, PING and their like, and the "
         "one silent for longest makes way for the next.\n");
 }
+
+/* The reasons that differences.def links to. */
+static const char about_work[] =
+    "\n"
+    "## Limits of one command\n"
+    "\n"
+    "The loop that runs a command also sends the server's heartbeats, and a leader\n"
+    "that is silent for a second is replaced. So commands that could take that long\n"
+    "have limits, at which they take some tenths of a second. A command over its\n"
+    "limit is refused and changes nothing.\n"
+    "\n"
+    "The size of what is stored has limits too. A key has at most 65536 bytes. A\n"
+    "field or member is stored as a key of its own with a prefix, which leaves it\n"
+    "65520. The log repeats the key for each element that a command writes, up to\n"
+    "512 MB in all, so a key of more than 2 KB can lower the limits on arguments\n"
+    "and elements.\n";
+
+static const char about_shards[] =
+    "\n"
+    "## Keys of several shards\n"
+    "\n"
+    "Keys lie in one shard if they have the same keyspace and {hash tag}, or if\n"
+    "their keyspace has only one shard. Another database is always another shard.\n"
+    "Across shards a command is a [transaction](guarantees.md#writes) that carries\n"
+    "whole values through one server, which limits their size. Keyspaces of MODE\n"
+    "multi and paxos have no leader that could hold their keys for such a\n"
+    "transaction.\n";
+
+static const char about_alone[] =
+    "\n"
+    "## Inside MULTI and scripts\n"
+    "\n"
+    "A transaction or script is evaluated by the shards of its keys.\n"
+    "It can't visit all other shards as KEYS, SCAN, DBSIZE and FLUSHDB do, or ask\n"
+    "the client's connection and server as SUBSCRIBE, PUBSUB, WAIT, INFO and\n"
+    "CONFIG do. Send these before or after it, and give a script their results as\n"
+    "arguments.\n"
+    "\n"
+    "Both take the commands on keys, and PING, ECHO, TIME, PUBLISH and SPUBLISH.\n"
+    "MULTI also takes SELECT, UNWATCH, HELP, SCRIPT, and the subcommands of\n"
+    "FUNCTION that change nothing; after a refused command EXEC carries out\n"
+    "nothing. A script also takes RANDOMKEY, which picks from its own shard. It\n"
+    "can't use LOCK or FENCE.\n";
+
+static const char about_waiting[] =
+    "\n"
+    "## Commands that wait\n"
+    "\n"
+    "The leader of a shard keeps the order of its waiters in memory, and the pop\n"
+    "is a write of its own that follows the push. So:\n"
+    "\n"
+    "- Another command can come between the push and the pop. The waiter keeps its\n"
+    "  place.\n"
+    "- After a change of leader the clients of each server keep their order, but\n"
+    "  the order between servers is new.\n"
+    "- If a client leaves while its pop is being committed, its server puts the\n"
+    "  element back. A key that the pop emptied has lost its deadline then.\n"
+    "- The element is lost if putting it back fails, or if the client's server\n"
+    "  dies before it has replied. It may be lost if the answer is UNCERTAIN.\n"
+    "  BLMOVE and XREADGROUP keep it where another worker can find it.\n"
+    "- BLMOVE, BRPOPLPUSH, and XREAD and XREADGROUP with BLOCK wait at one leader,\n"
+    "  so keys of several shards are refused with CROSSSLOT.\n"
+    "\n"
+    "[guarantees.md](guarantees.md#waiting-for-elements) has the details.\n";
+
+static const char about_modes[] =
+    "\n"
+    "## MODE multi\n"
+    "\n"
+    "Each site writes without asking the others, and the writes are [merged\n"
+    "later](multi-master.md). Use MODE raft or primary for what that rules out:\n"
+    "\n"
+    "| Difference | Reason |\n"
+    "| --- | --- |\n"
+    "| no streams | sites agree on no order of ids |\n"
+    "| no LINSERT | sites merge only pushes to the ends of a list |\n"
+    "| no deadlines of fields | sites merge only the deadlines of keys |\n"
+    "| no commands that wait | there is no leader to choose one waiter |\n"
+    "| no SWAPDB | a site that is cut off would go on writing under the old "
+    "number |\n"
+    "| pops and NX can succeed at two sites; STRICT refuses SET NX, SETNX, "
+    "MSETNX, HSETNX and RENAMENX | a site decides by what it has seen |\n"
+    "| an element has at most 8 MB | the versions of all sites have to fit into "
+    "one record |\n"
+    "\n"
+    "Removing a collection logs each of its elements, so one command may remove,\n"
+    "replace or copy at most 50000. This limits the range that LTRIM and the\n"
+    "ZREMRANGE commands remove. These commands refuse a larger collection as any\n"
+    "of their keys: DEL, UNLINK, RENAME, RENAMENX, COPY, RESTORE, SET and the\n"
+    "other writes of strings, bits and HyperLogLogs, SORT, GEORADIUS,\n"
+    "GEORADIUSBYMEMBER, every command whose name ends in STORE, and the EXPIRE\n"
+    "commands with a time in the past. Remove the elements in parts, or use\n"
+    "`PEXPIRE key 1`, which frees them in the background.\n"
+    "\n"
+    "## MODE paxos\n"
+    "\n"
+    "These keyspaces hold only strings, bits and HyperLogLogs. Their servers agree\n"
+    "on whole values, and the changes of single elements that collections need are\n"
+    "not built for them. Keep collections in MODE raft, which is linearizable too.\n"
+    "Each group of keys is agreed on separately, so the keys of one command,\n"
+    "transaction or script need one {hash tag}.\n";
+
+static const char about_absent[] =
+    "\n"
+    "## Commands of Redis that are absent\n"
+    "\n"
+    "| Commands | Why | Instead |\n"
+    "| --- | --- | --- |\n"
+    "| MIGRATE, RESTORE-ASKING, ASKING, the other subcommands of CLUSTER | the "
+    "cluster places its shards itself, and every server takes every key | SHARD "
+    "LIST, SERVER DRAIN, FAILOVER; DUMP and RESTORE to move a key to another "
+    "cluster |\n"
+    "| REPLICAOF, SLAVEOF, SYNC, PSYNC, REPLCONF | servers replicate by a "
+    "protocol of their own | `sennit server --join` |\n"
+    "| SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE | there are no RDB or AOF files; "
+    "writes are logged and checkpointed all the time | `sennit backup` |\n"
+    "| WAITAOF | the keyspace decides when a write is synced | DURABILITY fsync, "
+    "with WAIT for more replicas |\n"
+    "| ACL | there are no users, only one password | `--password-file` |\n"
+    "| MODULE LOAD, LOADEX, UNLOAD | there is no interface for modules | FUNCTION"
+    " LOAD |\n"
+    "| SHUTDOWN, CLIENT PAUSE, CLIENT UNPAUSE | not built; a server hands its "
+    "shards over when it is stopped | SIGTERM, FAILOVER |\n"
+    "| CONFIG REWRITE | a server does not write its config file | edit the file |\n"
+    "| DEBUG, PFDEBUG, PFSELFTEST, LOLWUT, MEMORY DOCTOR, MALLOC-STATS, PURGE, "
+    "STATS | they are about the internals of Redis | INFO, MEMORY USAGE; DUMP a "
+    "HyperLogLog to inspect it in a Redis |\n"
+    "| LATENCY GRAPH, COMMAND GETKEYSANDFLAGS | not built | LATENCY HISTORY, "
+    "COMMAND GETKEYS |\n";
 
 static void refusals_print(void)
 {
@@ -211,20 +332,25 @@ static int page_write(void)
 
     printf(
         "# Commands\n\n"
-        "<!-- Made by commands-md from src/data/command.def and outcome.def; "
-        "do not edit. -->\n\n"
+        "<!-- Made by commands-md from src/data/command.def, outcome.def and "
+        "tools/differences.def; do not edit. -->\n\n"
         "Arguments, replies and error texts are those of Redis 7.2 where Redis has the "
         "command.\n*Since* names the version of Redis that brought it, or that of "
-        "sennit.\nKeyspaces of MODE paxos hold strings only.\n");
+        "sennit.\nKeyspaces of [MODE paxos](#mode-paxos) hold strings only.\n"
+        "Some commands of Redis are [absent](#commands-of-redis-that-are-absent).\n");
     for (size_t i = 0; i < sizeof groups / sizeof *groups; i++) {
         group_print(groups[i][0], groups[i][1]);
-        if (strcmp(groups[i][0], "transactions") == 0) transactions_print();
+        if (strcmp(groups[i][0], "transactions") == 0)
+            printf("\nSome commands are refused "
+                   "[inside MULTI](#inside-multi-and-scripts).\n");
         if (strcmp(groups[i][0], "lock") == 0)
             printf("\nOnly in keyspaces of MODE raft; [locks.md](locks.md) shows how "
                    "they are "
                    "used.\n");
         if (strcmp(groups[i][0], "server") == 0) server_print();
     }
+    printf("%s%s%s%s%s%s", about_work, about_shards, about_alone, about_waiting,
+           about_modes, about_absent);
     refusals_print();
     return 0;
 }

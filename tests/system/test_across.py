@@ -42,7 +42,8 @@ def test_they_answer_as_redis_does(cluster, redis_port, monkeypatch, kind, seed)
             if c[0] in ("SADD", "ZADD", "RPUSH", "SET", "EXPIRE") or len(set(c) & set(KEYS)) > 1:
                 return c
     resp = 2 + seed % 2
-    with Conn(redis_port, resp) as theirs, cluster[seed % 3].conn(resp) as ours:
+    with Conn(redis_port, resp, exact=True) as theirs, \
+            cluster[seed % 3].conn(resp, exact=True) as ours:
         compare(ours, theirs, [[command() for _ in range(d.r.choice([1, 1, 1, 4]))]
                                for _ in range(150)])
         assert plain.content(ours) == plain.content(theirs)
@@ -77,7 +78,7 @@ STORIES = {
 @pytest.mark.parametrize("story", STORIES)
 @pytest.mark.parametrize("resp", [2, 3])
 def test_so_do_the_other_commands_on_several_keys(cluster, redis_port, story, resp):
-    with Conn(redis_port, resp) as theirs, cluster[2].conn(resp) as ours:
+    with Conn(redis_port, resp, exact=True) as theirs, cluster[2].conn(resp, exact=True) as ours:
         compare(ours, theirs, [[c.split() for c in group.split(",")]
                                for group in STORIES[story].split(";")])
 

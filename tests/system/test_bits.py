@@ -119,7 +119,8 @@ def test_random_commands_answer_as_in_redis(modes, redis_port, kind, prefix, res
     keys = [f"{prefix}{{b}}{i}" for i in range(4)]
     commands = list(kind(random.Random(f"{prefix}{resp}"), keys))
     server = modes[0 if prefix else resp - 1]
-    with Conn(redis_port, resp, timeout=60) as theirs, server.conn(resp, timeout=60) as ours:
+    with Conn(redis_port, resp, timeout=60, exact=True) as theirs, \
+            server.conn(resp, timeout=60, exact=True) as ours:
         theirs("DEL", *keys)
         ours("DEL", *keys)
         for i in range(0, len(commands), 100):

@@ -138,7 +138,7 @@ def test_replies_are_those_of_redis(one, redis_port):
              ("GET", "k")]
     several = ("SUBSCRIBE", "PSUBSCRIBE")
     for resp in (2, 3):
-        with one[0].conn(resp=resp) as ours, Conn(redis_port, resp=resp) as theirs:
+        with one[0].conn(resp, exact=True) as ours, Conn(redis_port, resp, exact=True) as theirs:
             for words in asked:
                 n = max(1, len(words) - 1) if words[0] in several else 1
                 if words == ("UNSUBSCRIBE", "a", "no"):

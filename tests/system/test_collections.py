@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from wire import Conn, Error
+from wire import Conn, Error, Marked
 
 KEYS = [f"{{d}}{i}" for i in range(5)]
 SCORES = ["0", "1", "-1", "2", "3", "1.5", "-2.5", "100", "1e10", "inf", "-inf", "(1", "nan", "x",
@@ -186,13 +186,13 @@ def settled(cmd, reply):
     than 7.2."""
     if cmd[0].startswith("Z") and isinstance(reply, list):
         reply = [settled(cmd, part) for part in reply]
+    if cmd[0].startswith("Z") and isinstance(reply, Marked):
+        return Marked(reply.mark, settled(cmd, reply.value))
     if cmd[0].startswith("Z") and isinstance(reply, bytes) and LARGE.fullmatch(reply):
         return float(reply)
     if cmd[0] in UNORDERED and isinstance(reply, list):
         pairs = cmd[0] == "HGETALL" and reply and not isinstance(reply[0], (list, tuple))
         return sorted(zip(reply[::2], reply[1::2])) if pairs else sorted(reply, key=repr)
-    if isinstance(reply, dict):
-        return sorted(reply.items())
     return reply
 
 
@@ -219,7 +219,8 @@ def test_collections_answer_as_those_of_redis(three, redis_port, kind, names, se
         k = draw.r.choice(KEYS)
         commands.append(others(draw, k) if draw.r.random() < 0.06 else kind(draw, k))
     resp = 2 + seed % 2
-    with Conn(redis_port, resp, timeout=60) as theirs, three[seed].conn(resp) as ours:
+    with Conn(redis_port, resp, timeout=60, exact=True) as theirs, \
+            three[seed].conn(resp, exact=True) as ours:
         for i, (cmd, a, b) in enumerate(zip(commands, theirs.pipeline(commands),
                                             ours.pipeline(commands))):
             a, b = settled(cmd, a), settled(cmd, b)

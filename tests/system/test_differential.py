@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The same random commands to redis-server and to sennit give the same replies."""
 import random
+import socket
 
 import pytest
 
@@ -168,7 +169,7 @@ def test_random_commands_are_answered_as_redis_answers_them(request, redis_port,
     server = request.getfixturevalue(where)[entry]
     replies = []
     for port in (redis_port, server.port):
-        with Conn(port, resp, timeout=60) as c:
+        with Conn(port, resp, timeout=60, exact=True) as c:
             replies.append(c.pipeline(commands) if seed % 2 else [c(*cmd) for cmd in commands])
     compare(commands, *replies)
 
@@ -188,7 +189,7 @@ def test_so_they_are_where_their_keys_lie_in_several_shards(apart, redis_port, r
     commands = [["FLUSHALL"]] + [c for c in commands if c[0] != "SCAN"]  # it takes several calls
     replies = []
     for port in (redis_port, apart[seed % 3].port):
-        with Conn(port, resp, timeout=60) as c:
+        with Conn(port, resp, timeout=60, exact=True) as c:
             replies.append([c(*cmd) for cmd in commands])
     compare(commands, *replies)
 
@@ -208,7 +209,7 @@ def test_so_they_are_where_servers_agree_without_a_leader(agreed, redis_port, re
     commands = [["FLUSHALL"]] + script(random.Random(seed), 600, keys, transactions=0.3)
     replies = []
     for port in (redis_port, agreed[seed % 3].port):
-        with Conn(port, resp, timeout=60) as c:
+        with Conn(port, resp, timeout=60, exact=True) as c:
             replies.append(c.pipeline(commands) if seed % 2 else [c(*cmd) for cmd in commands])
     compare(commands, *replies)
 
@@ -221,6 +222,16 @@ def test_the_comparison_notices_a_difference():
                   [Error("1"), "OK", "QUEUED", [b"2"]]):
         with pytest.raises(AssertionError):
             compare(commands, theirs, wrong)
+
+
+def test_an_exact_connection_tells_all_kinds_of_replies_apart():
+    replies = ["$-1", "*-1", "_", "*0", "~0", ">0", "%0", "*1 $-1", "*1 _", ":1", ",1", ",1.0",
+               "#t", "(1", "$1 1", "=5 txt:1", "+1"]
+    with socket.create_server(("127.0.0.1", 0)) as listener, \
+            Conn(listener.getsockname()[1], exact=True) as c, listener.accept()[0] as server:
+        server.sendall(" ".join(replies + [""]).replace(" ", "\r\n").encode())
+        got = [c.read() for _ in replies]
+    assert [got.count(reply) for reply in got] == [1] * len(replies)
 
 
 def info_of(conn):

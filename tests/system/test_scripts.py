@@ -181,7 +181,7 @@ CALLS = [
 def test_scripts_are_answered_as_redis_answers_them(request, redis_port, where, entry, resp):
     server = request.getfixturevalue(where)[entry]
     differ = []
-    with Conn(redis_port, resp) as theirs, Conn(server.port, resp) as ours:
+    with Conn(redis_port, resp, exact=True) as theirs, server.conn(resp, exact=True) as ours:
         calls = [["EVAL", s, "2", "{s}a", "{s}b", "1", "two"] for s in SCRIPTS]
         for call in [["FLUSHALL"], ["SCRIPT", "FLUSH"], *calls, *CALLS]:
             wanted, got = theirs(*call), ours(*call)

@@ -111,13 +111,14 @@ class Draw:
 
 
 def is_old(redis):
-    return b"redis_version:7.0." in redis("INFO", "server")
+    return "redis_version:7.0." in str(redis("INFO", "server"))
 
 
 def timeless(info, old):
     """An answer of XINFO without what depends on clocks, on layout or on Redis' version."""
     unlike = UNLIKE | MENDED_IN_7_2 if old else UNLIKE
     found = {k: v for k, v in table(info).items() if k not in unlike}
+    found["is a map"] = isinstance(info, dict)
     for name in SINCE_7_2 & found.keys():
         never = found.pop(name) == -1
         if not old:
@@ -158,7 +159,8 @@ def full(key):
 
 def compare(server, redis_port, commands, resp=2):
     commands = [["FLUSHALL"], *commands]
-    with Conn(redis_port, resp, timeout=60) as theirs, server.conn(resp, timeout=60) as ours:
+    with Conn(redis_port, resp, timeout=60, exact=True) as theirs, \
+            server.conn(resp, timeout=60, exact=True) as ours:
         old = is_old(theirs)
         for at in range(0, len(commands), 500):
             part = commands[at:at + 500]

@@ -3,7 +3,8 @@
 reply and leave Redis' content."""
 import pytest
 
-from wire import Conn, Error, table
+from test_streams import is_old
+from wire import Conn, Error, Marked, table
 
 MAX, MIN = str(2**63 - 1), str(-2**63)
 WORDS = ["", "x", "0", "-1", "7", "1.5", " 1", "nan", "-inf", "1e400", "(", MAX, MIN, str(2**63)]
@@ -75,12 +76,14 @@ def spoilt(words):
 
 def settled(cmd, reply):
     """Without the order that nobody promises, what is drawn, and the form of large scores."""
-    if cmd[0] == "ZRANDMEMBER" and not isinstance(reply, Error):
-        return reply and len(reply)
+    if cmd[0] == "ZRANDMEMBER" and isinstance(reply, (list, bytes)):
+        return type(reply), len(reply)
     if cmd[0] in ("HGETALL", "SMEMBERS") and isinstance(reply, list):
         return sorted(reply)
     if isinstance(reply, list):
         return [settled(cmd, part) for part in reply]
+    if isinstance(reply, Marked):
+        return Marked(reply.mark, settled(cmd, reply.value))
     if cmd[0][0] == "Z" and isinstance(reply, bytes) and reply[1:2] and reply[-1:].isdigit():
         return float(reply)
     return reply
@@ -111,10 +114,11 @@ def is_new_in_7_2(cmd):
 @pytest.mark.parametrize("resp", [2, 3])
 @pytest.mark.parametrize("group", EXAMPLES)
 def test_spoilt_commands_do_what_they_do_in_redis(one, redis_port, group, resp):
-    with Conn(redis_port, resp, timeout=60) as theirs, one[0].conn(resp, timeout=60) as ours:
-        is_old = b"redis_version:7.0" in theirs("INFO", "server")
+    with Conn(redis_port, resp, timeout=60, exact=True) as theirs, \
+            one[0].conn(resp, timeout=60, exact=True) as ours:
+        old = is_old(theirs)
         cases = [cmd for words in examples(group) for cmd in spoilt(words)
-                 if not (is_old and is_new_in_7_2(cmd))]
+                 if not (old and is_new_in_7_2(cmd))]
         wrong = [f"{cmd}: redis {a}, sennit {b}" for cmd, a, b in
                  zip(cases, outcomes(theirs, cases), outcomes(ours, cases))
                  if a != b and not is_undefined(cmd)]

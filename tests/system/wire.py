@@ -5,9 +5,15 @@
     bulk string     bytes          array     list          error       Error
     map             dict           set       list          double      float
     boolean         bool           verbatim  bytes         big number  int
+
+An `exact` connection gives as Marked what these types would mix up with something else: the three
+nulls, sets, pushes, doubles, booleans, big numbers and verbatim strings.
 """
+import collections
 import socket
 import time
+
+Marked = collections.namedtuple("Marked", "mark value")  # its first byte; its text or its parts
 
 
 class Error(str):
@@ -35,7 +41,8 @@ def encode(*args):
 
 class Conn:
     def __init__(self, port, resp=2, timeout=15.0, password=None, receive_bytes=None,
-                 host="127.0.0.1"):
+                 host="127.0.0.1", exact=False):
+        self.exact = exact
         self.sock = socket.socket()
         if receive_bytes is not None:
             self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_bytes)
@@ -109,6 +116,16 @@ class Conn:
     def read(self):
         line = self._line()
         kind, rest = line[:1], line[1:]
+        if not self.exact:
+            return self._value(kind, rest)
+        if kind in b"_,#(" or line in (b"$-1", b"*-1"):
+            return Marked(kind, rest)
+        value = self._value(kind, rest)
+        if kind == b"~":
+            value.sort(key=repr)
+        return Marked(kind, value) if kind in b"~>=" else value
+
+    def _value(self, kind, rest):
         if kind == b"+":
             return rest.decode()
         if kind == b"-":
@@ -132,7 +149,7 @@ class Conn:
             return [self.read() for _ in range(n)]
         if kind == b"%":
             return {self.read(): self.read() for _ in range(n)}
-        raise AssertionError(f"not RESP: {line!r}")
+        raise AssertionError(f"not RESP: {kind + rest!r}")
 
     def is_closed(self, within_s=5.0):
         """Whether the server closes the connection, whatever it says before."""

@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from test_streams import is_old
 from wire import Conn, Error, Marked
 
 KEYS = [f"{{d}}{i}" for i in range(5)]
@@ -181,15 +182,16 @@ def others(d, k):
     ])()
 
 
-def settled(cmd, reply):
-    """Replies in no order are compared without one.  Redis 7.0 writes large scores in another way
-    than 7.2."""
-    if cmd[0].startswith("Z") and isinstance(reply, list):
-        reply = [settled(cmd, part) for part in reply]
-    if cmd[0].startswith("Z") and isinstance(reply, Marked):
-        return Marked(reply.mark, settled(cmd, reply.value))
-    if cmd[0].startswith("Z") and isinstance(reply, bytes) and LARGE.fullmatch(reply):
-        return float(reply)
+def settled(cmd, reply, old=True):
+    """Replies in no order are compared without one.  An `old` Redis, 7.0, writes large scores in
+    another way than 7.2."""
+    if old and cmd[0].startswith("Z"):
+        if isinstance(reply, list):
+            reply = [settled(cmd, part) for part in reply]
+        if isinstance(reply, Marked):
+            return Marked(reply.mark, settled(cmd, reply.value))
+        if isinstance(reply, bytes) and LARGE.fullmatch(reply):
+            return float(reply)
     if cmd[0] in UNORDERED and isinstance(reply, list):
         pairs = cmd[0] == "HGETALL" and reply and not isinstance(reply[0], (list, tuple))
         return sorted(zip(reply[::2], reply[1::2])) if pairs else sorted(reply, key=repr)
@@ -221,9 +223,10 @@ def test_collections_answer_as_those_of_redis(three, redis_port, kind, names, se
     resp = 2 + seed % 2
     with Conn(redis_port, resp, timeout=60, exact=True) as theirs, \
             three[seed].conn(resp, exact=True) as ours:
+        old = is_old(theirs)
         for i, (cmd, a, b) in enumerate(zip(commands, theirs.pipeline(commands),
                                             ours.pipeline(commands))):
-            a, b = settled(cmd, a), settled(cmd, b)
+            a, b = settled(cmd, a, old), settled(cmd, b, old)
             if isinstance(a, Error) and isinstance(b, Error):
                 assert str(a) == str(b), f"{cmd}, number {i}"
             assert a == b, f"{cmd}, number {i}: redis {a!r}, sennit {b!r}"

@@ -74,22 +74,22 @@ def spoilt(words):
             yield words[:i] + [other] + words[i + 1:]
 
 
-def settled(cmd, reply):
-    """Without the order that nobody promises, what is drawn, and the form of large scores."""
+def settled(cmd, reply, old):
+    """Without the order that nobody promises, what is drawn, and the form of scores in 7.0."""
     if cmd[0] == "ZRANDMEMBER" and isinstance(reply, (list, bytes)):
         return type(reply), len(reply)
     if cmd[0] in ("HGETALL", "SMEMBERS") and isinstance(reply, list):
         return sorted(reply)
     if isinstance(reply, list):
-        return [settled(cmd, part) for part in reply]
+        return [settled(cmd, part, old) for part in reply]
     if isinstance(reply, Marked):
-        return Marked(reply.mark, settled(cmd, reply.value))
-    if cmd[0][0] == "Z" and isinstance(reply, bytes) and reply[1:2] and reply[-1:].isdigit():
+        return Marked(reply.mark, settled(cmd, reply.value, old))
+    if old and cmd[0][0] == "Z" and isinstance(reply, bytes) and reply[1:2] and reply[-1:].isdigit():
         return float(reply)
     return reply
 
 
-def outcomes(c, cases):
+def outcomes(c, cases, old):
     """Of each case its reply, and then what the keys hold that it names."""
     runs = []
     for cmd in cases:
@@ -97,7 +97,8 @@ def outcomes(c, cases):
         runs.append(([["DEL", *cmd]] + [KEYS[k][0].split() for k in keys],
                      [cmd] + [KEYS[k][1].split() for k in keys]))
     replies = iter(c.pipeline([cmd for make, look in runs for cmd in make + look]))
-    return [[settled(cmd, next(replies)) for cmd in make + look][len(make):] for make, look in runs]
+    return [[settled(cmd, next(replies), old) for cmd in make + look][len(make):]
+            for make, look in runs]
 
 
 def is_undefined(cmd):
@@ -120,7 +121,7 @@ def test_spoilt_commands_do_what_they_do_in_redis(one, redis_port, group, resp):
         cases = [cmd for words in examples(group) for cmd in spoilt(words)
                  if not (old and is_new_in_7_2(cmd))]
         wrong = [f"{cmd}: redis {a}, sennit {b}" for cmd, a, b in
-                 zip(cases, outcomes(theirs, cases), outcomes(ours, cases))
+                 zip(cases, outcomes(theirs, cases, old), outcomes(ours, cases, old))
                  if a != b and not is_undefined(cmd)]
     assert not wrong, "\n".join(wrong)
 

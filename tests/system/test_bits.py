@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from test_backup import FAR, backup, everything, good, restore
+from test_collections import content
 from wire import Conn
 
 
@@ -111,6 +112,12 @@ def modes(three):
     return three
 
 
+def registers(redis, sketch):
+    """Servers may lay out the same registers in different ways."""
+    redis("SET", "sketch", sketch)
+    return redis("PFDEBUG", "GETREG", "sketch")
+
+
 @pytest.mark.parametrize("kind,prefix,resp", [
     (bits, "", 2), (long_bits, "", 3), (sketches, "", 2), (places, "multi:", 3),
     *[(kind, "", resp) for kind in (subsequences, places, sorts) for resp in (2, 3)],
@@ -127,6 +134,10 @@ def test_random_commands_answer_as_in_redis(modes, redis_port, kind, prefix, res
             some = commands[i:i + 100]
             for cmd, a, b in zip(some, theirs.pipeline(some), ours.pipeline(some)):
                 assert a == b, str(cmd)[:400]
+        a, b = content(theirs, keys), content(ours, keys)
+        if kind is sketches:
+            a, b = ({k: registers(theirs, v) for k, (_, v, _) in c.items()} for c in (a, b))
+        assert a and a == b
 
 
 @pytest.mark.parametrize("n", [0, 300, 5000])

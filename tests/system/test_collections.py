@@ -13,7 +13,7 @@ KEYS = [f"{{d}}{i}" for i in range(5)]
 SCORES = ["0", "1", "-1", "2", "3", "1.5", "-2.5", "100", "1e10", "inf", "-inf", "(1", "nan", "x",
           "9007199254740991"]
 NUMBERS = ["0", "1", "-1", "2", "3", "-2", "-3", "5", "10", "-10", "100", "-100"]
-LARGE = re.compile(rb"-?(\d{16,}|[\d.]+e\+\d+)")
+LARGE = re.compile(rb"-?([\d.]{16,}|[\d.]+e\+\d+)")
 UNORDERED = {"HGETALL", "HKEYS", "HVALS", "SMEMBERS", "SINTER", "SUNION", "SDIFF", "HRANDFIELD",
              "SRANDMEMBER", "ZRANDMEMBER"}
 
@@ -198,12 +198,12 @@ def settled(cmd, reply, old=True):
     return reply
 
 
-def content(c):
+def content(c, keys=KEYS):
     """All of a server, by reads that say what is in what order."""
     read = {"hash": ["HGETALL"], "set": ["SMEMBERS"], "zset": ["ZRANGE", "0", "-1", "WITHSCORES"],
             "list": ["LRANGE", "0", "-1"], "string": ["GET"]}
     found = {}
-    for key in KEYS:
+    for key in keys:
         kind = c("TYPE", key)
         if kind != "none":
             name, *rest = read[kind]

@@ -71,6 +71,14 @@ def three():
         yield cluster
 
 
+@pytest.fixture(scope="module")
+def databases(three):
+    """The number of a database of `three` for each MODE that has all types."""
+    assert three[0].ask("KEYSPACE", "CREATE", "p", "MODE", "primary", "DATABASE", 1) == "OK"
+    three.wait_ready()
+    return {"raft": 0, "primary": 1}
+
+
 class WallClock:
     """The time of day of one server: clock.c reads the offset from a file that it keeps."""
 

@@ -118,18 +118,14 @@ def registers(redis, sketch):
     return redis("PFDEBUG", "GETREG", "sketch")
 
 
-@pytest.mark.parametrize("kind,prefix,resp", [
-    (bits, "", 2), (long_bits, "", 3), (sketches, "", 2), (places, "multi:", 3),
-    *[(kind, "", resp) for kind in (subsequences, places, sorts) for resp in (2, 3)],
-    *[(kind, prefix, 3) for kind in (bits, sketches) for prefix in ("multi:", "paxos:")]])
-def test_random_commands_answer_as_in_redis(modes, redis_port, kind, prefix, resp):
+def compare(server, redis_port, kind, resp, prefix="", database=0):
     keys = [f"{prefix}{{b}}{i}" for i in range(4)]
     commands = list(kind(random.Random(f"{prefix}{resp}"), keys))
-    server = modes[0 if prefix else resp - 1]
     with Conn(redis_port, resp, timeout=60, exact=True) as theirs, \
             server.conn(resp, timeout=60, exact=True) as ours:
-        theirs("DEL", *keys)
-        ours("DEL", *keys)
+        for c in theirs, ours:
+            assert c("SELECT", database) == "OK"
+            c("DEL", *keys)
         for i in range(0, len(commands), 100):
             some = commands[i:i + 100]
             for cmd, a, b in zip(some, theirs.pipeline(some), ours.pipeline(some)):
@@ -138,6 +134,19 @@ def test_random_commands_answer_as_in_redis(modes, redis_port, kind, prefix, res
         if kind is sketches:
             a, b = ({k: registers(theirs, v) for k, (_, v, _) in c.items()} for c in (a, b))
         assert a and a == b
+
+
+@pytest.mark.parametrize("kind,prefix,resp", [
+    (bits, "", 2), (long_bits, "", 3), (sketches, "", 2), (places, "multi:", 3),
+    *[(kind, "", resp) for kind in (subsequences, places, sorts) for resp in (2, 3)],
+    *[(kind, prefix, 3) for kind in (bits, sketches) for prefix in ("multi:", "paxos:")]])
+def test_random_commands_answer_as_in_redis(modes, redis_port, kind, prefix, resp):
+    compare(modes[0 if prefix else resp - 1], redis_port, kind, resp, prefix)
+
+
+@pytest.mark.parametrize("kind", [bits, long_bits, sketches, subsequences, places, sorts])
+def test_a_primary_answers_them_as_redis_does(three, databases, redis_port, kind):
+    compare(three[1], redis_port, kind, 2, database=databases["primary"])
 
 
 @pytest.mark.parametrize("n", [0, 300, 5000])

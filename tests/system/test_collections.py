@@ -213,16 +213,17 @@ def content(c, keys=KEYS):
 
 @pytest.mark.parametrize("names", [6, 400], ids=["small", "large"])
 @pytest.mark.parametrize("kind", [hashes, sets, zsets, members, lists])
-@pytest.mark.parametrize("seed", range(3))
-def test_collections_answer_as_those_of_redis(three, redis_port, kind, names, seed):
+@pytest.mark.parametrize("mode,seed", [("raft", 0), ("raft", 1), ("raft", 2), ("primary", 3)])
+def test_collections_answer_as_those_of_redis(three, databases, redis_port, kind, names, mode,
+                                              seed):
     draw = Draw(f"{kind.__name__} {names} {seed}", names)
-    commands = [["FLUSHALL"]]
+    commands = [["FLUSHALL"], ["SELECT", databases[mode]]]
     for _ in range(2500 if names > 100 else 1200):
         k = draw.r.choice(KEYS)
         commands.append(others(draw, k) if draw.r.random() < 0.06 else kind(draw, k))
     resp = 2 + seed % 2
     with Conn(redis_port, resp, timeout=60, exact=True) as theirs, \
-            three[seed].conn(resp, exact=True) as ours:
+            three[seed % 3].conn(resp, exact=True) as ours:
         old = is_old(theirs)
         for i, (cmd, a, b) in enumerate(zip(commands, theirs.pipeline(commands),
                                             ours.pipeline(commands))):

@@ -169,13 +169,14 @@ def compare(server, redis_port, commands, resp=2):
 
 
 @pytest.mark.parametrize("span", [8, 200], ids=["small", "large"])
-@pytest.mark.parametrize("seed", [0, 1] + [pytest.param(n, marks=pytest.mark.long)
-                                           for n in range(2, 12)])
-def test_streams_answer_as_those_of_redis(three, redis_port, span, seed):
+@pytest.mark.parametrize("mode,seed", [("raft", 0), ("raft", 1), ("primary", 2)] + [
+    pytest.param("raft", n, marks=pytest.mark.long) for n in range(3, 12)])
+def test_streams_answer_as_those_of_redis(three, databases, redis_port, span, mode, seed):
     draw = Draw(seed, span)
-    commands = [["SET", "{s}text", "v"], *[draw.command() for _ in range(4000)], *map(full, KEYS)]
+    commands = [["SELECT", databases[mode]], ["SET", "{s}text", "v"],
+                *[draw.command() for _ in range(4000)], *map(full, KEYS)]
     compare(three[seed % 3], redis_port, commands, 2 + seed % 2)
-    three.wait_equal_digests()
+    three.wait_equal_digests("p" if mode == "primary" else "default")
 
 
 def test_edges_are_those_of_redis(three, redis_port):

@@ -4,7 +4,7 @@ reply and leave Redis' content."""
 import pytest
 
 from test_streams import is_old
-from wire import Conn, Error, Marked, table
+from wire import Conn, Marked
 
 MAX, MIN = str(2**63 - 1), str(-2**63)
 WORDS = ["", "x", "0", "-1", "7", "1.5", " 1", "nan", "-inf", "1e400", "(", MAX, MIN, str(2**63)]
@@ -58,7 +58,11 @@ EXAMPLES = {
         GEOSEARCH @g DESC DESC BYRADIUS 9 km FROMLONLAT 15 37 FROMMEMBER a;
         GEOSEARCHSTORE @g @g FROMMEMBER a BYRADIUS 900 km STOREDIST WITHHASH""",
 }
-FOR_REDIS_ITSELF = {b"pfdebug", b"pfselftest"}
+LEFT_OUT = {b"pfdebug", b"pfselftest", b"waitaof"}  # about Redis' own insides and files
+KEYS_AMONG_WORDS = """XREAD COUNT 1 STREAMS a b 0 0; XREADGROUP GROUP g c BLOCK 0 STREAMS a b > >;
+    XGROUP CREATE a g 0; XINFO STREAM a FULL; BLPOP a b 0; BLMOVE a b LEFT LEFT 0; BZPOPMAX a b 0;
+    BLMPOP 0 2 a b LEFT; BZMPOP 0 1 a MIN; EVAL s 2 a b c; EVALSHA s 1 a b; EVAL_RO s 0 a;
+    EVALSHA_RO s 1 a; FCALL f 2 a b c; FCALL_RO f 1 a b"""
 
 
 def examples(group):
@@ -84,7 +88,7 @@ def settled(cmd, reply, old):
         return [settled(cmd, part, old) for part in reply]
     if isinstance(reply, Marked):
         return Marked(reply.mark, settled(cmd, reply.value, old))
-    if old and cmd[0][0] == "Z" and isinstance(reply, bytes) and reply[1:2] and reply[-1:].isdigit():
+    if old and cmd[0][0] == "Z" and isinstance(reply, bytes) and reply[1:][-1:].isdigit():
         return float(reply)
     return reply
 
@@ -127,7 +131,7 @@ def test_spoilt_commands_do_what_they_do_in_redis(one, redis_port, group, resp):
 
 
 @pytest.mark.parametrize("group", EXAMPLES)
-def test_all_commands_are_there_and_tell_their_keys(one, redis_port, group):
+def test_commands_tell_their_flags_and_keys(one, redis_port, group):
     def told(c, words):
         _, arity, flags, *places = c("COMMAND", "INFO", words[0])[0][:6]
         return (is_new_in_7_2(words) or (arity, c("COMMAND", "GETKEYS", *words)),
@@ -137,8 +141,26 @@ def test_all_commands_are_there_and_tell_their_keys(one, redis_port, group):
         wrong = [f"{words}: redis {told(theirs, words)}, sennit {told(ours, words)}"
                  for words in examples(group) if told(theirs, words) != told(ours, words)]
         assert not wrong, "\n".join(wrong)
-        names = set(theirs("ACL", "CAT", group)) - set(theirs("ACL", "CAT", "blocking"))
-        assert names - {n.encode() for n in table(ours("COMMAND", "DOCS"))} <= FOR_REDIS_ITSELF
+
+
+@pytest.mark.parametrize("group", [*EXAMPLES, "stream", "pubsub", "scripting", "blocking"])
+def test_all_commands_are_there(one, redis_port, group):
+    """With their arity and the places of their keys.  A shard channel is no key here."""
+    def told(c, name):
+        info = c("COMMAND", "INFO", name)[0]
+        return info and (info[1], group == "pubsub" or info[3:6])
+
+    with Conn(redis_port) as theirs, one[0].conn() as ours:
+        names = set(theirs("ACL", "CAT", group)) - LEFT_OUT
+        if is_old(theirs):
+            names -= {b"zrank", b"zrevrank"}  # they have a word more in 7.2
+        assert names and {n: told(ours, n) for n in names} == {n: told(theirs, n) for n in names}
+
+
+def test_keys_are_found_among_other_words(one, redis_port):
+    commands = [["COMMAND", "GETKEYS", *line.split()] for line in KEYS_AMONG_WORDS.split(";")]
+    with Conn(redis_port) as theirs, one[0].conn() as ours:
+        assert ours.pipeline(commands) == theirs.pipeline(commands)
 
 
 @pytest.mark.parametrize("name,key", [("HRANDFIELD", "@h"), ("SRANDMEMBER", "@s"),

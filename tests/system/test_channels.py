@@ -3,8 +3,10 @@
 import random
 import time
 
+import pytest
+
 from cluster import wait_until
-from wire import Conn, Error
+from wire import Conn, Error, Marked
 
 
 def listen(server, *names, how="SUBSCRIBE", resp=2):
@@ -30,6 +32,31 @@ def test_a_message_reaches_all_who_listen_anywhere(three):
     for conn in [*conns, by_pattern]:
         conn.close()
     wait_until(lambda: three[2].ask("PUBLISH", "news", "x") == 0)
+
+
+@pytest.mark.parametrize("resp", [2, 3])
+def test_so_does_one_on_a_shard_channel(three, resp):
+    """A plain channel of the same name is another one, and no pattern matches it."""
+    def pushed(*parts):
+        return list(parts) if resp == 2 else Marked(b">", list(parts))
+
+    name = b"shard-%d" % resp
+    conns = [s.conn(resp, exact=True) for s in three.servers]
+    for conn in conns:
+        assert conn("SSUBSCRIBE", name) == pushed(b"ssubscribe", name, 1)
+    with listen(three[1], name.decode()) as plain, \
+            listen(three[2], "shard-*", how="PSUBSCRIBE") as by_pattern:
+        for server in three.servers:
+            assert server.ask("SPUBLISH", name, server.name) == 3
+            for conn in conns:
+                assert conn.read() == pushed(b"smessage", name, server.name.encode())
+        assert three[0].ask("PUBLISH", name, "plain") == 2
+        assert plain.read()[-1] == by_pattern.read()[-1] == b"plain"
+    for conn in conns:
+        assert conn("SUNSUBSCRIBE") == pushed(b"sunsubscribe", name, 0)
+        conn.close()
+    wait_until(lambda: three[0].ask("SPUBLISH", name, "x") == 0)
+    wait_until(lambda: all(s.ask("PUBLISH", name, "x") == 0 for s in three.servers))
 
 
 def test_what_follows_an_answer_is_heard(three):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Collections with many pages and large values: through kill -9, snapshots, and DEL."""
+"""Collections with many pages and large values: kill -9, snapshots, draws, walks and DEL."""
 import random
 import time
 
@@ -168,6 +168,73 @@ def test_a_read_that_would_cost_the_leader_its_place_is_refused(one):
         assert c("LTRIM", "{r}l", 0, 262144) == "OK"
         assert "262144 elements" in c("RESTORE", "{r}to", 0, c("DUMP", "{r}l"))
         assert c("DEL", "{r}l", "{r}s") == 2
+
+
+# ---- draws and walks, through several levels of pages ----
+
+MEMBERS = {b"%032d" % i: b"%d" % i for i in range(20000)}  # with their values or scores
+
+
+def filled(server, add):
+    c = server.conn(timeout=60)
+    c("DEL", "k")
+    words = {"HSET": lambda m, v: (m, v), "ZADD": lambda m, v: (v, m), "SADD": lambda m, v: (m,)}
+    assert c(add, "k", *(x for pair in MEMBERS.items() for x in words[add](*pair))) == len(MEMBERS)
+    return c
+
+
+def is_spread(drawn):
+    """Of 600 or more: every tenth of the members has its part, but for once in 10^26."""
+    return len({int(m) * 10 // len(MEMBERS) for m in drawn}) == 10 and len(set(drawn)) > 400
+
+
+@pytest.mark.parametrize("add,draw,option", [("HSET", "HRANDFIELD", "WITHVALUES"),
+                                             ("SADD", "SRANDMEMBER", None),
+                                             ("ZADD", "ZRANDMEMBER", "WITHSCORES")])
+def test_draws_give_members_from_everywhere(one, add, draw, option):
+    with filled(one[0], add) as c:
+        for count in (600, 15000):
+            drawn = c(draw, "k", count)
+            assert len(drawn) == len(MEMBERS.keys() & drawn) == count and is_spread(drawn)
+        assert sorted(c(draw, "k", 30000)) == list(MEMBERS)
+        assert is_spread(c.pipeline([(draw, "k")] * 600))
+        drawn = c(draw, "k", -30000)  # even draws reach 78 % of them
+        assert len(drawn) == 30000 and len(MEMBERS.keys() & drawn) == len(set(drawn)) > 15000
+        for count in (600, -600) if option else ():
+            drawn = c(draw, "k", count, option)
+            assert len(drawn) == 1200 and [MEMBERS[m] for m in drawn[::2]] == drawn[1::2]
+
+
+def test_spop_takes_each_member_once(one):
+    with filled(one[0], "SADD") as c:
+        singly = c.pipeline([("SPOP", "k")] * 600)
+        some, most = c("SPOP", "k", 600), c("SPOP", "k", 15000)
+        assert is_spread(singly) and is_spread(some) and (len(some), len(most)) == (600, 15000)
+        left = sorted(c("SMEMBERS", "k"))
+        assert sorted(singly + some + most + left) == list(MEMBERS)
+        assert sorted(c("SPOP", "k", 30000)) == left and c("EXISTS", "k") == 0
+
+
+@pytest.mark.parametrize("add,scan,remove", [("HSET", "HSCAN", "HDEL"), ("SADD", "SSCAN", "SREM"),
+                                             ("ZADD", "ZSCAN", "ZREM")])
+def test_a_walk_gives_each_member_once(one, add, scan, remove):
+    def walk(*options, removes=False):
+        cursor, found = 0, []
+        while cursor != b"0":
+            cursor, words = c(scan, "k", cursor, "COUNT", 300, *options)
+            members = words if add == "SADD" else words[::2]
+            assert len(members) < 600
+            assert add == "SADD" or words[1::2] == [MEMBERS[m] for m in members]
+            found += members
+            if removes and members:
+                assert c(remove, "k", *members) == len(members)
+        return sorted(found)
+
+    with filled(one[0], add) as c:
+        assert walk() == list(MEMBERS)
+        assert walk("MATCH", "*77") == [m for m in MEMBERS if m.endswith(b"77")]
+        assert walk(removes=True) == list(MEMBERS)  # pages merge under the cursor
+        assert c("EXISTS", "k") == 0
 
 
 @pytest.mark.long

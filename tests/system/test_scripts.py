@@ -215,10 +215,13 @@ TOO_MUCH = {
 }
 ELSEWHERE = "ERR Script attempted to access a non local key in a cluster node; nothing was " \
             "applied; give all its keys one {hash tag}: user_script:1: "
-REFUSED = {
+FAILING = {
+    "an error": ("error('its own')", "its own"),
     "recursion": ("local function f() return 1 + f() end return f()", "stack overflow"),
     "a table in itself": ("local t = {} t[1] = t return t", "reached lua stack limit"),
     "deep MessagePack": (r"return cmsgpack.unpack(('\145'):rep(1e5))", "stack overflow"),
+}
+REFUSED = {
     "compiled": (b"\x1bLuaQ\0\1\4\x08\4\x08\0", "it is compiled"),
     "a long text": ("--" + "x" * 200_000, "longer than 131072 bytes"),
 }
@@ -236,6 +239,35 @@ def test_a_script_that_is_stopped_leaves_nothing(one, script):
         assert c.transaction(("SET", "k", "mine"), ("APPEND", "k", "x" * 300_000), ("GET", "k"),
                              ("EVAL", script, 1, "k"), ("SET", "k", 1)).startswith(STOPPED)
         assert c("GET", "k") == b"before"
+
+
+FILLS = """HSET h @ v; SADD s @; ZADD z @ @; RPUSH l @; XADD x @ f v; PFADD p @; GEOADD g 1 2 @;
+    SETBIT b @00 1"""
+CHANGES = """HSET h 1 w new v; HDEL h 2; HEXPIRE h 1000 FIELDS 1 3; SADD s new; SPOP s 2;
+    ZINCRBY z 9 1; ZREMRANGEBYRANK z 1 -2; LINSERT l AFTER 2 new; LSET l 0 w; LTRIM l 0 2;
+    XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; XADD x MAXLEN 2 * f v; PFADD p new;
+    GEOADD g 3 4 1; SETBIT b 1 1; SUNIONSTORE made s; EXPIRE z 1000; RENAME l moved; DEL h"""
+
+
+@pytest.mark.parametrize("n", [4, 2000], ids=["whole", "in pages"])
+def test_so_it_does_of_every_type(one, n):
+    def calls(commands):
+        return " ".join(f"redis.call({str(line.split())[1:-1]})" for line in commands.split(";"))
+
+    def held():
+        return {k: (c("DUMP", k), c("PEXPIRETIME", k)) for k in c("KEYS", "*")}
+
+    with one[0].conn(timeout=60) as c:
+        c("FLUSHALL")
+        c.pipeline([line.split() for i in range(1, n + 1)
+                    for line in FILLS.replace("@", str(i)).split(";")])
+        before = held()
+        assert len(before) == 8
+        assert c("EVAL", f"{calls(CHANGES)} while true do end", 0).startswith(STOPPED)
+        assert held() == before
+        assert c("EVAL", f"{calls(CHANGES)} return 1", 0) == 1
+        assert not held().items() & before.items()
+        c("FLUSHALL")
 
 
 @pytest.mark.parametrize("call", ["'LPOS', 'list', 'none'", "'SINTERCARD', 2, 'set', 'set'",
@@ -259,10 +291,15 @@ def test_other_bad_scripts_get_a_clear_error(one, script, why):
         assert c("EVAL", "return 1", 0) == 1
 
 
-def test_a_script_that_fails_by_itself_keeps_its_writes(one):
+@pytest.mark.parametrize("script,why", FAILING.values(), ids=FAILING)
+def test_a_script_that_fails_by_itself_keeps_its_writes(one, script, why):
+    """As in Redis."""
     with one[0].conn() as c:
-        assert c("EVAL", "redis.call('SET', KEYS[1], 'kept') error('x')", 1, "k").code == "ERR"
-        assert c("GET", "k") == b"kept"
+        c("SET", "k", "before")
+        answer = c("EVAL", f"redis.call('APPEND', KEYS[1], ', kept') {script}", 1, "k")
+        assert isinstance(answer, Error) and why in answer
+        assert c("GET", "k") == b"before, kept"
+        assert c("EVAL", "return 1", 0) == 1
 
 
 def test_a_run_leaves_nothing_to_the_next(one):

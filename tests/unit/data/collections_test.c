@@ -212,6 +212,143 @@ static void damaged_dumps_change_nothing(void **state)
     assert_string_equal(n->effects, "");
 }
 
+/* ---- sizes and costs ---- */
+
+enum { SMALL = 5, FEW = 300, MANY = 30000, PROBES = 200, COMMANDS = 3 };
+
+/* In commands `#` stands for a name of 16 bytes, and `@` for a number. */
+static const struct type {
+    const char *commands[COMMANDS]; /* the first adds an element, the others read */
+    const char *small, *large;      /* its encodings */
+    uint32_t element_bytes;         /* stored for each, at most */
+} types[] = {
+    {{"HSET k # #", "HGET k #"}, "listpack", "hashtable", 42},
+    {{"SADD k #", "SISMEMBER k #"}, "listpack", "hashtable", 25},
+    {{"ZADD k @ #", "ZRANK k #", "ZRANGE k @ @"}, "listpack", "skiplist", 60},
+    {{"LPUSH k #", "LINDEX k @"}, "listpack", "quicklist", 21},
+    {{"XADD k * f #", "XREVRANGE k + - COUNT 1"}, "stream", "stream", 24},
+};
+enum { TYPES = sizeof types / sizeof *types };
+
+/* The command for the i-th element.  Names have little in common, and numbers come in no order. */
+static void run_for(struct naive *n, const char *command, uint32_t i, uint32_t size)
+{
+    const uint64_t name = (i + 1) * UINT64_C(0x9e3779b97f4a7c15);
+    struct buf line = buf_new(&n->mem);
+
+    for (const char *at = command; *at != 0; at++) {
+        if (*at == '#')
+            buf_putf(&line, "%016llx", (unsigned long long)name);
+        else if (*at == '@')
+            buf_putf(&line, "%u", (unsigned)((name >> 32) % size));
+        else
+            buf_put_u8(&line, (uint8_t)*at);
+    }
+    buf_put_u8(&line, 0);
+    naive_run(n, (const char *)line.at);
+    buf_free(&line);
+    assert_int_not_equal(n->reply[0], '-');
+    assert_string_not_equal(n->reply, "$-1");
+    assert_string_not_equal(n->reply, "*0");
+}
+
+static void fill(struct naive *n, const struct type *t, uint32_t size)
+{
+    naive_run(n, "DEL k");
+    for (uint32_t i = 0; i < size; i++) {
+        n->now.ms += i % 10 == 0;
+        run_for(n, t->commands[0], i, size);
+    }
+}
+
+static void expect_encoding(struct naive *n, const char *name)
+{
+    naive_run(n, "OBJECT ENCODING k");
+    assert_string_equal(strchr(n->reply, ' ') + 1, name);
+}
+
+static void small_ones_lie_whole_in_their_record(void **state)
+{
+    struct naive *n = *state;
+
+    for (const struct type *t = types; t < types + TYPES; t++) {
+        fill(n, t, SMALL);
+        assert_int_equal(n->n_pages, 0);
+        expect_encoding(n, t->small);
+        fill(n, t, FEW);
+        assert_true(n->n_pages > 0);
+        expect_encoding(n, t->large);
+    }
+}
+
+static void an_element_takes_few_bytes(void **state)
+{
+    enum { ELEMENTS = 5000 };
+    struct naive *n = *state;
+
+    for (const struct type *t = types; t < types + TYPES; t++) {
+        fill(n, t, ELEMENTS);
+        size_t bytes = n->entries[0].value.len;
+        for (size_t i = 0; i < n->n_pages; i++)
+            bytes += n->pages[i].value.len;
+        assert_in_range(bytes, ELEMENTS * 16, ELEMENTS * t->element_bytes);
+    }
+}
+
+static void raise_to(uint64_t *most, uint64_t v)
+{
+    if (v > *most) *most = v;
+}
+
+/* The most that the command takes, for elements from `first` on. */
+static struct naive_cost cost_of(struct naive *n, const char *command, uint32_t first,
+                                 uint32_t size)
+{
+    struct naive_cost most = {0};
+
+    for (uint32_t i = first; i < first + PROBES; i++) {
+        run_for(n, command, i, size);
+        raise_to(&most.pages_read, n->cost.pages_read);
+        raise_to(&most.pages_written, n->cost.pages_written);
+        raise_to(&most.written_bytes, n->cost.written_bytes);
+        raise_to(&most.effect_bytes, n->cost.effect_bytes);
+    }
+    return most;
+}
+
+static void measure(struct naive *n, const struct type *t, uint32_t size,
+                    struct naive_cost out[COMMANDS])
+{
+    fill(n, t, size);
+    for (int i = 0; i < COMMANDS && t->commands[i] != NULL; i++)
+        out[i] = cost_of(n, t->commands[i], i == 0 ? size : 0, size);
+}
+
+/* A hundred times the elements add two levels of pages at most.  A command descends four times at most: ZADD
+ * looks for the member and for its place, and changes both parts. */
+static void costs_grow_with_the_logarithm(void **state)
+{
+    enum { LEVELS_MORE = 2, READS_MORE = 4 * LEVELS_MORE, WRITES_MORE = 2 * LEVELS_MORE };
+    struct naive *n = *state;
+
+    for (const struct type *t = types; t < types + TYPES; t++) {
+        struct naive_cost few[COMMANDS], many[COMMANDS];
+
+        measure(n, t, FEW, few);
+        measure(n, t, MANY, many);
+        for (int i = 0; i < COMMANDS && t->commands[i] != NULL; i++) {
+            assert_in_range(few[i].pages_read, 1, READS_MORE);
+            assert_in_range(many[i].pages_read, 1, few[i].pages_read + READS_MORE);
+        }
+        assert_in_range(few->pages_written, 1, 6);
+        assert_in_range(many->pages_written, 1, few->pages_written + WRITES_MORE);
+        assert_in_range(many->written_bytes, 1,
+                        few->written_bytes + WRITES_MORE * TREE_FINE_MAX);
+        assert_in_range(few->effect_bytes, 16, 60);
+        assert_int_equal(many->effect_bytes, few->effect_bytes);
+    }
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, naive_setup, naive_teardown)
 
 int main(void)
@@ -227,6 +364,9 @@ int main(void)
         TEST(a_short_list_gets_new_places_and_keeps_its_deadline),
         TEST(what_was_inserted_may_become_an_end),
         TEST(damaged_dumps_change_nothing),
+        TEST(small_ones_lie_whole_in_their_record),
+        TEST(an_element_takes_few_bytes),
+        TEST(costs_grow_with_the_logarithm),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -189,8 +189,9 @@ static void put(struct naive *n, const struct effect *e)
 
 static struct naive_page *page_find(struct naive *n, struct tree_id id, uint64_t number)
 {
+    /* The pages of a single collection that has only grown lie about in the order of their numbers. */
     for (size_t i = 0; i < n->n_pages; i++) {
-        struct naive_page *p = &n->pages[i];
+        struct naive_page *p = &n->pages[(number - 1 + i) % n->n_pages];
         if (p->id.entry == id.entry && p->id.nth == id.nth && p->number == number)
             return p;
     }
@@ -199,18 +200,19 @@ static struct naive_page *page_find(struct naive *n, struct tree_id id, uint64_t
 
 static struct bytes on_page(void *ctx, struct tree_id id, uint64_t number)
 {
-    const struct naive_page *p = page_find(ctx, id, number);
+    struct naive *n = ctx;
+    const struct naive_page *p = page_find(n, id, number);
 
     check(p != NULL);
+    n->cost.pages_read++;
     return p->value;
 }
 
 static void on_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
-    const struct naive_page *p = page_find(ctx, id, number);
+    const struct bytes page = on_page(ctx, id, number);
 
-    check(p != NULL);
-    buf_put(out, p->value.at, p->value.len);
+    buf_put(out, page.at, page.len);
 }
 
 struct shelf {
@@ -239,6 +241,8 @@ static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apa
     struct naive_page *p = page_find(n, s->id, number);
 
     (void)apart;
+    n->cost.pages_written++;
+    n->cost.written_bytes += content.len;
     if (p != NULL) {
         retire(n, p->value);
     } else {
@@ -298,6 +302,7 @@ static void apply_element(struct naive *n, const struct effect *e)
         free(n->old[--n->n_old]);
     free((void *)(uintptr_t)entry->value.at);
     entry->value = owned(buf_bytes(&value));
+    n->cost.written_bytes += value.len;
     buf_free(&value);
 
     static const char *const words[EFFECT_KIND_END] = {
@@ -374,6 +379,7 @@ static void on_emit(void *ctx, const struct effect *effect)
     take_back(n);
     check(!n->replica);
     effect_encode(&coded, effect);
+    n->cost.effect_bytes += coded.len;
     struct cursor in = cursor_of(buf_bytes(&coded));
     check(effect_decode(&in, &back) == EFFECT_OK);
     check(effect_decode(&in, &back) == EFFECT_END);
@@ -459,6 +465,7 @@ void naive_run_args(struct naive *n, const struct bytes *args, uint32_t n_args)
 
     check(c != NULL);
     n->effects[0] = 0;
+    n->cost = (struct naive_cost){0};
     n->stopped = false;
     if (c->flags & (CF_SHARD | CF_FANOUT | CF_KEYLESS)) {
         const struct command_call call = {

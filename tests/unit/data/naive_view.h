@@ -26,6 +26,12 @@ struct naive_page {
     struct bytes value; /* owned */
 };
 
+struct naive_cost {
+    uint64_t pages_read, pages_written;
+    uint64_t written_bytes; /* of these pages, and of the keys' records */
+    uint64_t effect_bytes;
+};
+
 struct naive {
     struct mem mem;
     struct naive_entry *entries; /* in no order */
@@ -53,6 +59,7 @@ struct naive {
 
     char reply[NAIVE_TEXT_MAX];   /* of the last call, CR LF as one space */
     char effects[NAIVE_TEXT_MAX]; /* of the last call: "put k v new; clear k" */
+    struct naive_cost cost;       /* of the last call */
 };
 
 void naive_init(struct naive *n);

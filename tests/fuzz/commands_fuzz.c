@@ -2,8 +2,9 @@
 /* Any command on keys, on a real store whose keys have all types: it gives exactly one reply, a command that is
  * refused or only reads emits nothing, and no memory is left behind.
  *
- * Two bytes choose a command, one how many arguments it gets, and one each of these: a word of the command's own
- * synopsis, or one that is often wrong. */
+ * A command is chosen by its name and a space, so that the corpus outlives changes of the table; else by two bytes.
+ * One byte chooses how many arguments it gets, and one each of these: a word of the command's own synopsis, or one
+ * that is often wrong. */
 #include <stdint.h>
 
 #include "data/command.h"
@@ -65,6 +66,26 @@ static void run(struct workbench *w, const struct bytes *args, uint32_t n,
         check(workbench_effects(w) == effects);
 }
 
+static const struct command *choose(struct cursor *in)
+{
+    uint16_t id;
+
+    for (id = 1; id < COMMAND_MULTI; id++) {
+        const struct command *c = command_row((enum command_id)id);
+        const struct bytes name = bytes_of_str(c->name);
+        struct cursor after = *in;
+        struct bytes word;
+
+        if (get_bytes(&after, name.len + 1, &word) && word.at[name.len] == ' ' &&
+            bytes_equal((struct bytes){word.at, name.len}, name)) {
+            *in = after;
+            return c;
+        }
+    }
+    if (!get_u16(in, &id)) return NULL;
+    return command_row((enum command_id)(1 + id % (COMMAND_MULTI - 1)));
+}
+
 static uint32_t draw(struct cursor *in, const struct command *c, struct bytes *args)
 {
     struct bytes words[WORDS_MAX], own[WORDS_MAX];
@@ -94,16 +115,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct buf out = buf_new(&mem);
     struct reply reply = {&out, size % 2 == 0 ? 2 : 3};
     struct bytes args[WORDS_MAX];
-    uint16_t id;
+    const struct command *c;
 
     mem.limit = MEMORY_BYTES;
     for (size_t i = 0; i < sizeof beginning / sizeof *beginning; i++)
         run(w, args, split(beginning[i], " ", args), &reply);
-    for (uint32_t i = 0; i < COMMANDS_MAX && get_u16(&in, &id); i++) {
-        const struct command *c = command_row(
-            (enum command_id)(1 + id % (COMMAND_MULTI - 1)));
+    for (uint32_t i = 0; i < COMMANDS_MAX && (c = choose(&in)) != NULL; i++)
         if ((c->flags & CF_SHARD) != 0) run(w, args, draw(&in, c, args), &reply);
-    }
     buf_free(&out);
     workbench_free(w);
     check(mem.used == 0);

@@ -13,6 +13,7 @@ enum {
     STEPS_PER_PCALL = 20,    /* with an error that it catches */
     HANDLER_CALLS_MAX = 200, /* about as often as Lua calls one that keeps failing */
     LOAD_BYTES_MAX = 16 << 20,
+    JUMPS_MAX = 8192, /* in a text */
     WHY_MAX = 250,
 };
 
@@ -237,6 +238,28 @@ struct load {
     struct bytes text;
 };
 
+static bool is_in_name(uint8_t c)
+{
+    return c == '_' || (c >= '0' && c <= '9') || ((c | 0x20) >= 'a' && (c | 0x20) <= 'z');
+}
+
+/* Lua's compiler walks a chain of these once for each link, and can't be interrupted: 20,000 take half a second.
+ * Those in comments and strings count too, which spares a second lexer. */
+static size_t count_jumps(struct bytes text)
+{
+    size_t n = 0;
+
+    for (size_t at = 0, from = 0; at <= text.len; at++) {
+        if (at < text.len && is_in_name(text.at[at])) continue;
+        const struct bytes word = {text.at + from, at - from};
+        n += bytes_equal(word, BYTES_OF("or")) || bytes_equal(word, BYTES_OF("and")) ||
+             bytes_equal(word, BYTES_OF("elseif")) ||
+             bytes_equal(word, BYTES_OF("break"));
+        from = at + 1;
+    }
+    return n;
+}
+
 static int load(lua_State *L)
 {
     const struct load *l = lua_touserdata(L, 1);
@@ -245,6 +268,10 @@ static int load(lua_State *L)
     /* Lua trusts compiled programs, which can break out. */
     if (l->text.len > 0 && text[0] == LUA_SIGNATURE[0])
         return luaL_error(L, "%s: it is compiled; give its text", l->name);
+    if (l->text.len > 0 && count_jumps(l->text) > JUMPS_MAX)
+        return luaL_error(
+            L, "%s: more than %d of the words and, or, elseif and break; split it",
+            l->name, (int)JUMPS_MAX);
     lua_pushfstring(L, "=%s", l->name);
     if (luaL_loadbuffer(L, text, l->text.len, lua_tostring(L, -1)) != 0)
         return lua_error(L);

@@ -125,6 +125,25 @@ static void programs_are_added_to_those_there(void **state)
     end(&f);
 }
 
+static void a_text_that_takes_too_long_to_compile_is_refused(void **state)
+{
+    (void)state;
+    struct fixture f;
+
+    begin(&f, "return 1");
+    struct buf text = buf_new(&f.mem);
+    buf_putf(&text, "local floor return floor");
+    for (int i = 0; i < 8192; i++)
+        buf_putf(&text, " or floor");
+    assert_true(box_load(f.box, "most", buf_bytes(&text), &f.why));
+    buf_putf(&text, " or(1)");
+    assert_false(box_load(f.box, "more", buf_bytes(&text), &f.why));
+    buf_put_u8(&f.why, 0);
+    assert_non_null(strstr((const char *)f.why.at, "more than 8192"));
+    buf_free(&text);
+    end(&f);
+}
+
 /* Lua has an error of its own for it, and makes the text where nothing is caught any more: also
  * with the least memory that gets there. */
 static void an_overflow_within_an_overflow_is_an_error(void **state)
@@ -161,6 +180,7 @@ int main(void)
         cmocka_unit_test(any_allocation_may_fail),
         cmocka_unit_test(steps_are_counted),
         cmocka_unit_test(programs_are_added_to_those_there),
+        cmocka_unit_test(a_text_that_takes_too_long_to_compile_is_refused),
         cmocka_unit_test(an_overflow_within_an_overflow_is_an_error),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -48,6 +48,21 @@ def test_django_caches(ports):
         assert one.delete_many(["n", "new"]) == 2
 
 
+def test_clear_empties_the_database_of_the_cache_alone(three, ports):
+    one, other = (CacheHandler({"default": {
+        "BACKEND": "django_redis.cache.RedisCache",
+        "LOCATION": f"redis://127.0.0.1:{three[n].port}/{n}"}})["default"] for n in (0, 1))
+    shop = cache(ports[0])
+    for c in one, other, shop:
+        c.set("k", 1)
+    other.clear()
+    assert (one.get("k"), other.get("k"), shop.get("k")) == (1, None, 1)
+    other.set("k", 2)
+    one.clear()
+    assert (one.get("k"), other.get("k"), shop.get("k")) == (None, 2, 1)
+    shop.delete("k")
+
+
 def count(ports):
     """Counts are lost if two processes are inside at once."""
     one = cache(ports)

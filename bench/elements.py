@@ -17,6 +17,7 @@ SUBSCRIBERS = 100
 FILLS = {"hash": "HSET hash __key__ 0123456789abcdef", "set": "SADD set __key__",
          "sorted set": "ZADD board __number__ __key__", "list": "LPUSH list __key__",
          "stream": "XADD stream * f __key__"}
+SMALL_HASHES = "HSET h__key__" + "".join(f" field-{i:010} 0123456789abcdef" for i in range(5))
 LOADS = tuple(
     Load(f"{title}, pipeline {at_once}", commands, 50, at_once, drawn_keys=True)
     for title, commands in (
@@ -39,7 +40,7 @@ def fill_bytes(cluster: Cluster, commands: str, n: int) -> float:
     leader = cluster.wait_leader()
 
     def settled() -> int:
-        time.sleep(4)  # a shard gives its log's memory back once it is silent
+        time.sleep(7)  # a silent shard gives its log's memory back, then that of its checkpoint
         return leader.resident_bytes()[0]
     before = settled()
     sennit_bench(cluster, [leader], Load("", commands, 4, 16), n, n)

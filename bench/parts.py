@@ -37,6 +37,7 @@ class Part:
     measures: tuple[Callable[["Run"], object], ...]
     loads: tuple[Load, ...] = ()
     turn_s: int = 5  # in the full form
+    counts_pauses: bool = False  # processor time until a system's next turn belongs to its last one
 
 
 @dataclass
@@ -75,12 +76,17 @@ def measure_loads(run: Run) -> dict[Load, dict[str, list[dict[str, float]]]]:
     """The first, short run of each says how many requests a turn takes."""
     found = {load: {name: [benchmark(cluster, load, run.keys, 20 * load.clients * load.at_once)]
                     for name, cluster in run.systems.items()} for load in run.part.loads}
+    last: dict[str, tuple[dict[str, float], int, float]] = {}
     for number in range(run.times(3, 5)):
         for load, runs in found.items():
             turn_s = run.times(0.7, READ_TURN_S if load.test == "get" else run.part.turn_s)
             for name, cluster in run.order(number):
                 n = max(4 * load.clients * load.at_once, int(runs[name][-1]["ops"] * turn_s))
+                if run.part.counts_pauses and name in last:
+                    turn, requests, ended_s = last[name]
+                    turn["cpu"] += (cluster.cpu_s() - ended_s) * 1e6 / requests
                 runs[name].append(benchmark(cluster, load, run.keys, n))
+                last[name] = runs[name][-1], n, cluster.cpu_s()
     for load, runs in found.items():
         for what, unit, better in (("ops", "op/s", MORE), ("p50", "p50 ms", LESS),
                                    ("p99", "p99 ms", LESS), ("cpu", "CPU us/op", LESS),
@@ -341,6 +347,9 @@ def measure_elements(run: Run) -> None:
             found = run.each(run.times(3, 5), lambda cluster:
                              load(cluster, at_once, run.times(0.7, run.part.turn_s)))
             add_rates(run, f"{title}, pipeline {at_once}", found)
+    run.add("memory for a hash of five fields", "bytes", LESS,
+            run.each(1, lambda cluster:
+                     elements.fill_bytes(cluster, elements.SMALL_HASHES, run.keys)))
 
 
 # ---- leaders that are lost ----
@@ -442,10 +451,12 @@ PARTS = (
          measures=(measure_followers,)),
     Part("types", "primary", f"collections: {CACHE} on one server; redis, appendfsync everysec",
          {"sennit": lambda d: Sennit(d, 1, ASYNC), "redis": lambda d: Redis(d, 1, "everysec")},
-         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=3),
+         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=3,
+         counts_pauses=True),
     Part("types-followers", "primary", "collections: the same with two followers, two replicas",
          {"sennit": lambda d: Sennit(d, 3, ASYNC), "redis": lambda d: Redis(d, 3, "everysec")},
-         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=3),
+         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=3,
+         counts_pauses=True),
     Part("lost-primary", "primary", "primary ACK 1 on three servers, the primary lost; redis with "
          "two replicas and three sentinels",
          {"sennit": lambda d: Sennit(d, 3, "MODE primary ACK 1"),

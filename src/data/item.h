@@ -122,6 +122,7 @@ struct view_many {
 /* Mutants of the simulator (reactor/mutant.def); false in the product. */
 struct data_bugs {
     bool stream_revives, stream_sleeps, chunks_half_cut;
+    bool script_stays, script_undone, script_halves;
 };
 
 struct view {

@@ -89,6 +89,7 @@ static void run_script(struct script_run *r, struct box *box)
                          : "ERR the script was stopped, and nothing is applied",
                      (int)why.len, (const char *)why.at);
     } else if (!done) {
+        if (call->view->bugs.script_undone) *call->stopped = true;
         if (r->error.len == 0) /* not even on_error() had room */
             buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
         buf_put_u8(&r->error, 0);

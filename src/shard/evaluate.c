@@ -273,6 +273,10 @@ static enum outcome view_touch(void *ctx, struct bytes key, bool writes)
         return OUTCOME_LUA_KEY_APART;
     if (q->claims) return OUTCOME_LUA_KEY_TXN; /* it has claimed what it names */
     if (close_refuses_key(s, key, writes)) return OUTCOME_CLOSED;
+    if (s->config.data_bugs.script_halves && s->entry.len > 0) {
+        s->open = true;
+        evaluation_begin(s, q->now);
+    }
     if (txn_meets(s, key, writes))
         s->refused = SHARD_CLAIMED;
     else if (q->read != READ_ANY && s->site == NULL && evaluation_is_past(s, key, q->now))
@@ -432,10 +436,12 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
 static void undo(struct shard *s, const struct shard_request *q, struct buf *out,
                  size_t start, size_t at)
 {
-    store_unstage(s->store, s->next_index);
-    s->entry.len = s->entry_lent.len = 0;
-    block_unref(s->entry_block);
-    s->entry_block = NULL;
+    if (!s->config.data_bugs.script_stays) {
+        store_unstage(s->store, s->next_index);
+        s->entry.len = s->entry_lent.len = 0;
+        block_unref(s->entry_block);
+        s->entry_block = NULL;
+    }
     if (s->site != NULL) site_begin(s, q->now);
     lock_undone(s, q);
     news_begin(s);

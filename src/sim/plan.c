@@ -79,8 +79,9 @@ const struct plan plans[] = {
             {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_KILL_INSTALLED, 0, 2, 50, 500, 0, 0},
             {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
         },
-        .marks = {MARK_collected, MARK_stopped, MARK_values_apart, MARK_pages_dead, MARK_snapshots},
-        .n_marks = 5,
+        .marks = {MARK_collected, MARK_stopped, MARK_spent, MARK_failed, MARK_values_apart,
+                  MARK_pages_dead, MARK_snapshots},
+        .n_marks = 7,
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
@@ -103,6 +104,17 @@ const struct plan plans[] = {
         .marks = {MARK_collected, MARK_discarded, MARK_ahead},
         .n_marks = 3,
         .policies = {"MODE primary ACK async READ any"},
+    },
+    {
+        .name = "scripts", .about = "the same where each entry travels alone and frames are lost, so that "
+                                    "followers and new leaders have one entry without the next",
+        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true,
+        .traits = PLAN_SINGLE_ENTRIES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_FRAMES, 3, 5, 3000, 8000, 0, 0}, {FAULT_KILL, 1, 4, 50, 1000, 0, 0}},
+        .marks = {MARK_collected, MARK_spent, MARK_failed, MARK_frames_dropped},
+        .n_marks = 4,
+        .policies = {"MODE raft READ any", "MODE primary ACK 1 READ any"},
     },
     {
         .name = "chunks", .about = "long strings that change in parts: kills, also as a checkpoint is "

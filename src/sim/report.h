@@ -91,6 +91,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(minded, "keys that went when their deadline had passed, and not before")        \
     MARK(collected, "transactions on collections answered as the model does")            \
     MARK(stopped, "scripts stopped, and what they did taken back")                       \
+    MARK(spent, "scripts that used up their steps")                                      \
+    MARK(failed, "scripts that failed by themselves, and whose writes were seen")        \
     MARK(values_apart, "values of elements seen to lie apart")                           \
     MARK(chunked, "strings seen to lie in chunks")                                       \
     MARK(pages_dead, "pages seen that were to be swept")                                 \

@@ -498,7 +498,8 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
 
     const struct blocking_look look = look_at(s, t->slot, false);
     struct buf ids = buf_new(s->mem);
-    blocking_pin(&look, &t->call, t->args, &ids);
+    if (s->config.mutant != MUTANT_waiter_unpinned)
+        blocking_pin(&look, &t->call, t->args, &ids);
     refusal = stand(s, t, false);
     forward_encode(out,
                    &(struct forward){.kind = FORWARD_BLOCK, .resp = 2, .n_commands = 1});

@@ -228,8 +228,8 @@ const struct plan plans[] = {
         .name = "queues", .about = "workers wait for jobs, give up and hang up, and nothing fails",
         .machines = 3, .shards = 1, .storm_ms = 15000, .workers = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
-        .marks = {MARK_jobs_got},
-        .n_marks = 1,
+        .marks = {MARK_jobs_got, MARK_jobs_moved, MARK_news_read},
+        .n_marks = 3,
     },
     {
         .name = "queues-lost", .about = "they wait, one at a server without a replica, while servers "

@@ -105,6 +105,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(resumed, "sessions resumed elsewhere")                                          \
     MARK(sessions_lost, "sessions told that what they saw is lost")                      \
     MARK(jobs_got, "jobs that workers got")                                              \
+    MARK(jobs_moved, "jobs that workers moved to the other list")                        \
+    MARK(news_read, "entries of a stream that workers read")                             \
     MARK(open, "requests of a crew whose outcome stayed open")                           \
     MARK(consumed, "entries of a stream that a reader was told as new")                  \
     MARK(unheard, "entries delivered by a read whose outcome stayed open")               \

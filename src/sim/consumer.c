@@ -90,33 +90,35 @@ static void errand_send(struct member *m, struct step step, uint64_t id)
     const uint32_t n = (uint32_t)prng_below(&m->prng, 400);
 
     switch (step.kind) {
-    case ERRAND_CREATE: member_ask(m, "XGROUP CREATE events g%u 0 MKSTREAM", g); break;
+    case ERRAND_CREATE:
+        member_ask(m, "XGROUP CREATE own:events g%u 0 MKSTREAM", g);
+        break;
     case ERRAND_ADD:
-        member_ask(m, "XADD events * %u %0*d", all->list[m->number].errand,
+        member_ask(m, "XADD own:events * %u %0*d", all->list[m->number].errand,
                    n % 23 == 0 ? TREE_APART_MIN : (int)n % 90, 0);
         break;
     case ERRAND_READ:
-        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d STREAMS events >", g, name,
+        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d STREAMS own:events >", g, name,
                    ENTRIES_AT_ONCE);
         break;
     case ERRAND_WAIT:
         m->sleeps = n % 2 == 0;
-        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u STREAMS events >", g,
+        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u STREAMS own:events >", g,
                    name, ENTRIES_AT_ONCE, m->sleeps ? 0 : n);
         break;
     case ERRAND_CLAIM:
         if (id != 0)
-            member_ask(m, "XCLAIM events g%u %u 0 " ID_FORMAT, g, name, ID_PARTS(id));
+            member_ask(m, "XCLAIM own:events g%u %u 0 " ID_FORMAT, g, name, ID_PARTS(id));
         else
-            member_ask(m, "XAUTOCLAIM events g%u %u %u 0 COUNT %d", g, name, 5 * n,
+            member_ask(m, "XAUTOCLAIM own:events g%u %u %u 0 COUNT %d", g, name, 5 * n,
                        ENTRIES_AT_ONCE);
         break;
     case ERRAND_ACK:
         mention(m, (struct mention){.id = id, .added_by = -1});
-        member_ask(m, "XACK events g%u " ID_FORMAT, g, ID_PARTS(id));
+        member_ask(m, "XACK own:events g%u " ID_FORMAT, g, ID_PARTS(id));
         break;
-    case ERRAND_PENDING: member_ask(m, "XPENDING events g%u - + 1000000", g); break;
-    case ERRAND_RANGE: member_ask(m, "XRANGE events - +"); break;
+    case ERRAND_PENDING: member_ask(m, "XPENDING own:events g%u - + 1000000", g); break;
+    case ERRAND_RANGE: member_ask(m, "XRANGE own:events - +"); break;
     }
 }
 

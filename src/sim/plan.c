@@ -257,7 +257,7 @@ const struct plan plans[] = {
         .name = "streams", .about = "groups share the entries of a stream: kills, power cuts, links cut, "
                                     "and logs so short that snapshots are needed",
         .machines = 3, .shards = 1, .storm_ms = 15000, .trade = &trade_streams,
-        .traits = PLAN_SNAPSHOTS,
+        .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
@@ -266,11 +266,13 @@ const struct plan plans[] = {
         },
         .marks = {MARK_consumed, MARK_open, MARK_power_cuts, MARK_snapshots},
         .n_marks = 4,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
     },
     {
         .name = "streams-cut", .about = "readers keep their connections, one at a server without a "
                                         "replica, while leaders stand still, are cut off and hand over",
         .machines = 4, .shards = 1, .storm_ms = 20000, .trade = &trade_streams,
+        .traits = PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
         .faults = {
             {FAULT_CUT, 2, 5, 1500, 4000, 0, 0}, {FAULT_PAUSE, 2, 4, 2500, 4000, 1, 1},
@@ -278,6 +280,7 @@ const struct plan plans[] = {
         },
         .marks = {MARK_consumed, MARK_unheard, MARK_elections},
         .n_marks = 3,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
     },
     {
         .name = "functions", .about = "a library is replaced and called, with few faults, so that all "

@@ -82,13 +82,16 @@ static const struct errand *errand_begin(struct member *m, struct step step)
     return errand_of(m);
 }
 
-/* `id` is for XACK, and for a claim, which is XAUTOCLAIM without one. */
+/* `id` is for XACK and XDEL, and for a claim, which is XAUTOCLAIM without one. */
 static void errand_send(struct member *m, struct step step, uint64_t id)
 {
     const struct consumers *all = m->crew->state;
     const uint32_t g = step.group, name = errand_begin(m, step)->consumer;
     const uint32_t n = (uint32_t)prng_below(&m->prng, 400);
+    struct errand *e = errand_of(m);
 
+    e->noack = errand_reads(e) && g == 1 && prng_chance(&m->prng, 200);
+    const char *noack = e->noack ? " NOACK" : "";
     switch (step.kind) {
     case ERRAND_CREATE:
         member_ask(m, "XGROUP CREATE own:events g%u 0 MKSTREAM", g);
@@ -98,13 +101,13 @@ static void errand_send(struct member *m, struct step step, uint64_t id)
                    n % 23 == 0 ? TREE_APART_MIN : (int)n % 90, 0);
         break;
     case ERRAND_READ:
-        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d STREAMS own:events >", g, name,
-                   ENTRIES_AT_ONCE);
+        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d%s STREAMS own:events >", g, name,
+                   ENTRIES_AT_ONCE, noack);
         break;
     case ERRAND_WAIT:
         m->sleeps = n % 2 == 0;
-        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u STREAMS own:events >", g,
-                   name, ENTRIES_AT_ONCE, m->sleeps ? 0 : n);
+        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u%s STREAMS own:events >",
+                   g, name, ENTRIES_AT_ONCE, m->sleeps ? 0 : n, noack);
         break;
     case ERRAND_CLAIM:
         if (id != 0)
@@ -116,6 +119,10 @@ static void errand_send(struct member *m, struct step step, uint64_t id)
     case ERRAND_ACK:
         mention(m, (struct mention){.id = id, .added_by = -1});
         member_ask(m, "XACK own:events g%u " ID_FORMAT, g, ID_PARTS(id));
+        break;
+    case ERRAND_DELETE:
+        mention(m, (struct mention){.id = id, .added_by = -1});
+        member_ask(m, "XDEL own:events " ID_FORMAT, ID_PARTS(id));
         break;
     case ERRAND_PENDING: member_ask(m, "XPENDING own:events g%u - + 1000000", g); break;
     case ERRAND_RANGE: member_ask(m, "XRANGE own:events - +"); break;
@@ -140,6 +147,10 @@ static void work(struct member *m)
         id = c->held[--c->n_held];
     }
     if (step.kind == ERRAND_ACK && id == 0) return;
+    if (step.kind == ERRAND_ADD && id != 0 && prng_chance(&m->prng, 200)) {
+        step.kind = ERRAND_DELETE;
+        if (all->newest != 0 && prng_chance(&m->prng, 500)) id = all->newest;
+    }
     if (step.kind == ERRAND_CLAIM && prng_chance(&m->prng, 500)) id = 0;
     if (step.kind == ERRAND_WAIT && m->number == FOREMAN) step.kind = ERRAND_ADD;
     errand_send(m, step, id);
@@ -273,7 +284,8 @@ static void take_reply(const struct member *m, struct cursor in)
     struct bytes text;
 
     switch (e->kind) {
-    case ERRAND_CREATE: break;
+    case ERRAND_CREATE:
+    case ERRAND_DELETE: break;
     case ERRAND_ADD: {
         const uint64_t id = take_id(&in);
         mention(m, (struct mention){.id = id, .added_by = all->list[m->number].errand});

@@ -9,6 +9,9 @@
  *   G4  an entry whose XACK was answered is never pending again
  *   G5  owner and count of deliveries are those that reads and claims can have left
  *   G6  in the calm, no reader sleeps beside an entry that its group has not delivered
+ *   G7  an entry that a read with NOACK has delivered is never pending
+ *   G8  an entry whose XDEL was answered is not read or claimed any more.  From its XDEL on, G1 to G3 allow that
+ *       it is missing
  *
  * consumer.c asks, keeps the history and minds G6.  consumer_judge.c holds the history against the stream as
  * it is read last.  The history is private to the two. */
@@ -32,6 +35,7 @@ enum errand_kind {
     ERRAND_WAIT, /* a read with BLOCK, whose null proves nothing */
     ERRAND_CLAIM,
     ERRAND_ACK,
+    ERRAND_DELETE,
     ERRAND_PENDING,
     ERRAND_RANGE,
 };
@@ -52,8 +56,14 @@ struct errand { /* a request */
     uint64_t asked_ns;
     uint64_t told_ns;  /* NEVER_NS unless it is done */
     uint32_t first, n; /* its mentions */
+    bool noack;        /* a read with NOACK */
     bool removed;      /* XACK has answered 1 */
 };
+
+static inline bool errand_reads(const struct errand *e)
+{
+    return e->kind == ERRAND_READ || e->kind == ERRAND_WAIT;
+}
 
 struct history {
     struct buf errands, mentions;

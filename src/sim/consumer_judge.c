@@ -7,18 +7,20 @@ struct judge {
     struct world *world;
     const struct errand *errands, *end;
     const struct mention *mentions;
-    const struct mention *entries; /* of the stream */
+    const struct mention *entries; /* of the stream, with those that were deleted */
     uint32_t n_entries;
     struct course *courses; /* of each entry */
     uint32_t group;
 };
 
 struct course {
-    uint64_t added_by_ns; /* the stream had it at that time */
+    uint64_t added_by_ns;                    /* the stream had it at that time */
+    uint64_t deleted_from_ns, deleted_by_ns; /* NEVER_NS: it can't be, or need not be */
     /* In the group at hand: */
     uint64_t delivered_by_ns;
-    uint64_t acked_from_ns, acked_by_ns; /* NEVER_NS: it can't be, or need not be */
+    uint64_t acked_from_ns, acked_by_ns; /* likewise */
     uint32_t n_reads, n_removals;        /* that were told so */
+    bool noack;                          /* such a read has delivered it */
 };
 
 static _Noreturn void fail(const struct judge *j, uint64_t id, const struct errand *e,
@@ -35,15 +37,10 @@ static void lower(uint64_t *bound_ns, uint64_t ns)
     if (ns < *bound_ns) *bound_ns = ns;
 }
 
-static bool is_read(const struct errand *e)
-{
-    return e->kind == ERRAND_READ || e->kind == ERRAND_WAIT;
-}
-
 static bool is_of_group(const struct judge *j, const struct errand *e)
 {
     return e->group == j->group && e->fate != FATE_REFUSED && e->kind != ERRAND_ADD &&
-           e->kind != ERRAND_RANGE;
+           e->kind != ERRAND_DELETE && e->kind != ERRAND_RANGE;
 }
 
 /* Its place among `n` in the order of ids, or that of the next greater one. */
@@ -84,14 +81,51 @@ static struct course *course_of(const struct judge *j, const struct errand *e,
 
 /* ---- the stream ---- */
 
+/* The XRANGE has the entries that are left.  One that XDEL names has been in an earlier reply. */
+static void find_entries(struct judge *j)
+{
+    const struct errand *range = j->end - 1;
+    struct mention *all = mem_zero(
+        &j->world->mem, (range->n + (size_t)(j->end - j->errands)) * sizeof *all);
+    uint32_t n = range->n;
+
+    memcpy(all, j->mentions + range->first, n * sizeof *all);
+    for (const struct errand *e = j->errands; e < j->end; e++) {
+        if (e->kind != ERRAND_DELETE || e->fate == FATE_REFUSED) continue;
+        const uint64_t id = j->mentions[e->first].id;
+        const uint32_t at = place_of(all, n, id);
+        if (at < n && all[at].id == id) continue;
+        const struct mention *m = j->mentions;
+        while (m->id != id || m->added_by < 0)
+            m++;
+        memmove(all + at + 1, all + at, (n++ - at) * sizeof *all);
+        all[at] = *m;
+    }
+    j->entries = all;
+    j->n_entries = n;
+}
+
+static void judge_deleted(const struct judge *j)
+{
+    for (struct course *c = j->courses; c < j->courses + j->n_entries; c++)
+        c->deleted_from_ns = c->deleted_by_ns = NEVER_NS;
+    for (const struct errand *e = j->errands; e < j->end; e++)
+        for (uint32_t i = 0; i < e->n; i++) {
+            const struct mention *m = &j->mentions[e->first + i];
+            struct course *c = course_of(j, e, i);
+            if (m->added_by >= 0 && c->deleted_by_ns < e->asked_ns)
+                fail(j, m->id, e, "is there after its XDEL (G8)");
+            if (e->kind != ERRAND_DELETE || e->fate == FATE_REFUSED) continue;
+            lower(&c->deleted_from_ns, e->asked_ns);
+            lower(&c->deleted_by_ns, e->told_ns);
+        }
+}
+
 static void judge_stream(const struct judge *j)
 {
     struct hmap seen = hmap_new(&j->world->mem);
     uint64_t by_ns = NEVER_NS;
 
-    for (const struct errand *e = j->errands; e < j->end; e++)
-        for (uint32_t i = 0; i < e->n; i++)
-            (void)course_of(j, e, i);
     for (uint32_t i = j->n_entries; i-- > 0;) {
         const struct mention *entry = &j->entries[i];
         check(entry->added_by < j->end - j->errands);
@@ -125,21 +159,45 @@ static void note_dry(const struct judge *j, const struct errand *e)
         lower(&j->courses[i].delivered_by_ns, e->told_ns);
 }
 
+/* The group may have passed over it. */
+static bool may_be_skipped(const struct course *c)
+{
+    return c->n_reads == 0 && c->deleted_from_ns != NEVER_NS;
+}
+
+/* No XACK is needed for an entry that was never pending.  A claim removes one that was deleted. */
+static void note_unacked(struct course *c, bool open_noack)
+{
+    lower(&c->acked_from_ns, c->deleted_from_ns);
+    if (c->noack || may_be_skipped(c) || (c->n_reads == 0 && open_noack))
+        c->acked_from_ns = 0;
+}
+
 static void find_bounds(const struct judge *j)
 {
-    for (struct course *c = j->courses; c < j->courses + j->n_entries; c++)
-        *c = (struct course){c->added_by_ns, NEVER_NS, NEVER_NS, NEVER_NS, 0, 0};
+    bool open_noack = false;
+
+    for (struct course *c = j->courses; c < j->courses + j->n_entries; c++) {
+        c->delivered_by_ns = c->acked_from_ns = c->acked_by_ns = NEVER_NS;
+        c->n_reads = c->n_removals = 0;
+        c->noack = false;
+    }
     for (const struct errand *e = j->errands; e < j->end; e++) {
         if (!is_of_group(j, e)) continue;
-        if (is_read(e) && e->n < ENTRIES_AT_ONCE && (e->n > 0 || e->kind == ERRAND_READ))
+        open_noack |= e->noack && e->fate == FATE_OPEN;
+        if (errand_reads(e) && e->n < ENTRIES_AT_ONCE &&
+            (e->n > 0 || e->kind == ERRAND_READ))
             note_dry(j, e);
         for (uint32_t i = 0; i < e->n; i++) {
             struct course *c = course_of(j, e, i);
             lower(&c->delivered_by_ns, e->told_ns);
-            c->n_reads += is_read(e);
+            c->n_reads += errand_reads(e);
+            c->noack |= e->noack;
             if (e->kind == ERRAND_ACK) note_ack(c, e);
         }
     }
+    for (uint32_t i = 0; i < j->n_entries; i++)
+        note_unacked(&j->courses[i], open_noack);
     for (uint32_t i = j->n_entries; i-- > 1;)
         lower(&j->courses[i - 1].delivered_by_ns, j->courses[i].delivered_by_ns);
 }
@@ -154,11 +212,11 @@ static void judge_owner(const struct judge *j, const struct errand *pending,
 
     for (const struct errand *e = j->errands;
          e < j->end && e->asked_ns <= pending->told_ns; e++) {
-        if (!is_of_group(j, e) || (!is_read(e) && e->kind != ERRAND_CLAIM)) continue;
+        if (!is_of_group(j, e) || (!errand_reads(e) && e->kind != ERRAND_CLAIM)) continue;
         if (e->fate == FATE_DONE && !names(j, e, m->id)) continue;
         owned |= e->consumer == m->owner;
-        most += !is_read(e);
-        least += !is_read(e) && e->told_ns < pending->asked_ns;
+        most += !errand_reads(e);
+        least += !errand_reads(e) && e->told_ns < pending->asked_ns;
     }
     if (!owned) fail(j, m->id, pending, "has an owner that never got it (G5)");
     if (m->deliveries < least || m->deliveries > most)
@@ -170,11 +228,15 @@ static void judge_mention(const struct judge *j, const struct errand *e, uint32_
     const struct mention *m = &j->mentions[e->first + nth];
     const struct course *c = course_of(j, e, nth);
 
-    if (is_read(e) && c->n_reads > 1) fail(j, m->id, e, "is new to two reads (G2)");
-    if (is_read(e) && c->delivered_by_ns < e->asked_ns)
+    if (errand_reads(e) && c->n_reads > 1) fail(j, m->id, e, "is new to two reads (G2)");
+    if (errand_reads(e) && c->delivered_by_ns < e->asked_ns)
         fail(j, m->id, e, "is new after the group has passed it (G2)");
-    if (is_read(e) && nth > 0 && course_of(j, e, nth - 1) + 1 != c)
-        fail(j, m->id, e, "is delivered, and not the one before it (G2)");
+    if (errand_reads(e) && nth > 0)
+        for (const struct course *over = course_of(j, e, nth - 1) + 1; over < c; over++)
+            if (over->deleted_from_ns > e->told_ns)
+                fail(j, m->id, e, "is delivered, and not the one before it (G2)");
+    if (c->noack && !errand_reads(e) && (e->kind != ERRAND_ACK || e->removed))
+        fail(j, m->id, e, "is pending after a read with NOACK (G7)");
     if ((e->kind != ERRAND_ACK || e->removed) && c->acked_by_ns < e->asked_ns)
         fail(j, m->id, e, "is pending after its XACK (G4)");
     if (e->removed && c->n_removals > 1) fail(j, m->id, e, "is removed twice (G4)");
@@ -204,12 +266,14 @@ static void judge_unheard(const struct judge *j)
     for (uint32_t i = 0; i < j->n_entries; i++) {
         const struct course *c = &j->courses[i];
         if (c->delivered_by_ns == NEVER_NS) return; /* of an open XADD that came late */
+        if (may_be_skipped(c)) continue;
         j->world->report.marks[c->n_reads > 0 ? MARK_consumed : MARK_unheard]++;
         if (c->n_reads > 0 || left > 0) {
             left = c->n_reads > 0 ? 0 : left - 1;
             continue;
         }
-        while (e < j->end && !(is_of_group(j, e) && is_read(e) && e->fate == FATE_OPEN))
+        while (e < j->end &&
+               !(is_of_group(j, e) && errand_reads(e) && e->fate == FATE_OPEN))
             e++;
         if (e == j->end || e->asked_ns > c->delivered_by_ns)
             world_fail(j->world, "entry " ID_FORMAT " went to nobody of g%u (G3)",
@@ -226,9 +290,9 @@ void consumers_judge(struct world *w, const struct history *h)
                       .end = (const void *)(h->errands.at + h->errands.len),
                       .mentions = (const void *)h->mentions.at};
 
-    j.entries = j.mentions + j.end[-1].first;
-    j.n_entries = j.end[-1].n;
+    find_entries(&j);
     j.courses = mem_zero(&w->mem, (j.n_entries + 1) * sizeof *j.courses);
+    judge_deleted(&j);
     judge_stream(&j);
     for (; j.group < GROUPS; j.group++) {
         find_bounds(&j);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What is due in a key with elements once all sites have settled it, a few cells in each entry:
+/* Keys with elements are tidied once all sites have settled what is due there, a few cells in each entry:
  *
  *   marks of removals        are forgotten.  That stays here: in an entry without a stamp a REMOVE has its cell
  *                            forget, and its meta is u8 type, i64 settled time

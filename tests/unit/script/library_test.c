@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What scripts find beyond the functions of a merge. */
+/* The functions that scripts have beyond those of a merge. */
 #include "unit.h"
 
 #include "mem_test_alloc.h"

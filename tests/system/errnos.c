@@ -35,12 +35,14 @@ static int fails(const char *call, int fd)
 {
     char link[32], path[4096] = "";
 
-    if (order == NULL || order->error == 0) return 0;
+    /* Read once: with errno 0 a write that fails would pass for done. */
+    const int error = order != NULL ? order->error : 0;
+    if (error == 0) return 0;
     if (strcmp((const char *)order->call, call) != 0) return 0;
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     if (readlink(link, path, sizeof path - 1) < 0) return 0;
     if (strstr(path, (const char *)order->part) == NULL) return 0;
-    errno = order->error;
+    errno = error;
     return 1;
 }
 

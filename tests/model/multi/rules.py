@@ -67,8 +67,8 @@ RULES = {
                        " and sites free it at different times."),
     "only seen": Rule("new", "Under `lww` the removal of an expired collection takes an element"
                       " that another site has written meanwhile."),
-    "left behind": Rule("section 4", "Under `lww` an element outlives a later DEL of its collection,"
-                        " which has not seen it."),
+    "left behind": Rule("section 4", "Under `lww` an element outlives a later DEL of its"
+                        " collection, which has not seen it."),
     "swept by dot": Rule("new", "Two sites have one version, and one of them has swept it. The"
                          " join takes them for two that each side has replaced, so an older write"
                          " shows."),

@@ -61,6 +61,22 @@ def test_they_survive_kill_9_and_reach_new_servers_by_snapshot(make_cluster):
         assert content(server) == before
 
 
+def test_a_backlog_leaves_the_memory_of_every_server_and_comes_back_in_order(make_cluster):
+    cluster = make_cluster(3)
+    jobs = [b"%0100d" % i for i in range(100000)]
+    with cluster[0].conn(timeout=60) as c:
+        for at in range(0, len(jobs), 1000):
+            c("RPUSH", "list", *jobs[at:at + 1000])
+            c.pipeline([("XADD", "stream", "*", "f", job) for job in jobs[at:at + 500]])
+        wait_until(lambda: all(int(s.info()["used_memory"]) < 8 << 20 for s in cluster), 60,
+                   "15 MB of jobs have left the memory")
+        assert c("LINDEX", "list", 54321) == jobs[54321]
+        assert [fields[1] for _, fields in c("XRANGE", "stream", "-", "+")] == [
+            job for i, job in enumerate(jobs) if i % 1000 < 500]
+        assert sum(c.pipeline([("LPOP", "list", 1000)] * 100), []) == jobs
+    cluster.wait_equal_digests()
+
+
 def test_elements_behind_a_large_one_go_to_the_same_key(one):
     large = b"x" * 300000
     with Conn(one[0].port, 3, timeout=60) as c:

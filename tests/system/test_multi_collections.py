@@ -104,6 +104,25 @@ def test_what_was_written_apart_survives_kills_and_a_backup(make_cluster, tmp_pa
     wait_until(lambda: all(server.ask("DBSIZE") == 0 for server in cluster), what="all is gone")
 
 
+def test_under_lww_a_del_takes_older_elements_from_behind_a_partition(make_cluster):
+    cluster = make_cluster(3, args=(*ARGS[:2], "--request-timeout", "30s"), partitions=True)
+    create(cluster, "m", "CONFLICT", "lww")
+    assert cluster[0].ask("SADD", "m:k", "seen") == 1
+    meet(cluster, ["m"])
+    alone(cluster)
+    for server, command in ((cluster[0], ["SADD", "m:k", *range(20000)]),
+                            (cluster[1], ["DEL", "m:k"]), (cluster[2], ["SADD", "m:k", "later"])):
+        time.sleep(0.2)  # more than the servers' clocks differ
+        assert server.ask(*command) > 0
+    cluster.heal()
+    meet(cluster, ["m"], 90)
+    cluster[0].kill9()
+    cluster.restart(cluster[0])
+    wait_until(lambda: all(server.ask("SMEMBERS", "m:k") == [b"later"] for server in cluster),
+               60, "the older elements are gone")
+    cluster.wait_equal_digests("m")
+
+
 @pytest.fixture(scope="module")
 def site():
     with Cluster(1, args=("--request-timeout", "60s")) as cluster:

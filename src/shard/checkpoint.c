@@ -11,7 +11,7 @@ enum {
     TABLE_PART = 4,     /* of the data in memory */
     LOGGED_TIMES = 2,
     TABLE_TIMES = 8,          /* pages go into the engine in one transaction */
-    FLEETING_PART = 16,       /* of the table, for a silent shard to write it, ... */
+    FLEETING_PART = 2,        /* of the table, for a silent shard to write it, ... */
     FLEETING_LEAST_PART = 32, /* ... and of table-bytes-max */
 };
 
@@ -84,7 +84,7 @@ static bool is_table_large(const struct shard *s)
     return s->logged >= LOGGED_TIMES * bound || bytes >= TABLE_TIMES * bound;
 }
 
-/* A backlog need not wait in memory until the table is large. */
+/* A backlog need not wait in memory until the table is large; but not much else is written for its sake. */
 void checkpoint_rest(struct shard *s)
 {
     const uint64_t bytes = store_fleeting_bytes(s->store);

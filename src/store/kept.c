@@ -75,6 +75,7 @@ struct node *kept_put(struct store *s, const struct node *n)
         s->kept.used += node_cost(copy);
     }
     if (copy->fleeting) s->kept.fleeting += node_size(copy);
+    if (copy->what == NODE_GONE) s->kept.gone += node_size(copy);
     return copy;
 }
 
@@ -122,6 +123,7 @@ static void die(struct store *s, struct node *n)
     n->dead = true;
     s->kept.dead += size;
     if (n->fleeting) s->kept.fleeting -= size;
+    if (n->what == NODE_GONE) s->kept.gone -= size;
     let_go_block(s, n);
 }
 
@@ -142,7 +144,7 @@ void kept_forget(struct store *s)
     index_clear(&s->index);
     spares_forget(&s->kept.spares);
     arena_give_all(&s->kept.nodes, &s->kept.limbo);
-    s->kept.used = s->kept.dead = s->kept.fleeting = 0;
+    s->kept.used = s->kept.dead = s->kept.fleeting = s->kept.gone = 0;
     s->kept.passed = 0;
 }
 
@@ -170,19 +172,22 @@ static bool is_too_much(const struct store *s)
     return s->kept.bytes > s->kept.used / WORTH_PART && all_bytes(s) > bytes_max(s);
 }
 
-/* Fleeting nodes count once the engine has heard of them.  Places that a checkpoint has displaced versions from are left
+/* Marks count once the engine has heard of them, other fleeting nodes only at rest: a busy queue would have all the
+ * rest moved again and again.  Places that a checkpoint has displaced versions from are left
  * for the next one, which will need as many. */
 static bool is_untidy(const struct store *s)
 {
     const uint64_t fleeting = without(s->kept.fleeting, s->table->fleeting,
                                       s->frozen != NULL ? s->frozen->fleeting : 0);
+    const uint64_t gone = without(s->kept.gone, s->table->gone,
+                                  s->frozen != NULL ? s->frozen->gone : 0);
     const struct kept *k = &s->kept;
     const uint64_t needed = k->displaced > k->displaced_last ? k->displaced
                                                              : k->displaced_last;
     const uint64_t most = k->resting ? k->used / RESTING_PART
                                      : k->used / DEAD_PART + needed;
 
-    return k->dead + fleeting > most + KEPT_MIN_BYTES;
+    return k->dead + (k->resting ? fleeting : gone) > most + KEPT_MIN_BYTES;
 }
 
 static bool may_go(const struct store *s, const struct node *n)

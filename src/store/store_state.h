@@ -166,7 +166,8 @@ struct store {
         struct spares spares; /* in `nodes`, behind what was passed */
         uint64_t used;        /* bytes of the nodes in it, with their large values; */
         uint64_t dead;        /* of those that were replaced */
-        uint64_t fleeting;    /* of such nodes */
+        uint64_t fleeting;    /* of such nodes, ... */
+        uint64_t gone;        /* ... and of the marks among them */
         uint64_t displaced,
             displaced_last; /* of dead ones: while the frozen table had them; the one before */
         bool resting;       /* nothing was written since store_rest() */

@@ -65,6 +65,7 @@ static void count(struct table *t, const struct node *n)
 {
     t->bytes += node_cost(n);
     if (n->fleeting) t->fleeting += node_size(n);
+    if (n->what == NODE_GONE) t->gone += node_size(n);
 }
 
 void table_replace(struct table *t, const struct node *old, struct node *n)
@@ -74,6 +75,7 @@ void table_replace(struct table *t, const struct node *old, struct node *n)
     count(t, n);
     t->bytes -= node_cost(old);
     if (old->fleeting) t->fleeting -= node_size(old);
+    if (old->what == NODE_GONE) t->gone -= node_size(old);
 }
 
 /* ---- order ---- */

@@ -30,7 +30,8 @@ struct table {
     struct runs_item *tail; /* those that it lacks: the last ones */
     uint32_t n_tail, tail_cap;
     uint64_t bytes;    /* of nodes and large values */
-    uint64_t fleeting; /* of such nodes */
+    uint64_t fleeting; /* of such nodes, ... */
+    uint64_t gone;     /* ... and of the marks among them */
 
     struct arena_mem hints;
     struct omap *due;    /* deadline -> chain of hints */

@@ -14,9 +14,11 @@ if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
 return {n, redis.call('PTTL', KEYS[1])}"""
 SUBSCRIBERS = 100
 
-FILLS = {"hash": "HSET hash __key__ 0123456789abcdef", "set": "SADD set __key__",
-         "sorted set": "ZADD board __number__ __key__", "list": "LPUSH list __key__",
-         "stream": "XADD stream * f __key__"}
+# A backlog leaves memory at once only if it is most of what has changed, so these come first.
+FILLS = {"list": "LPUSH list __key__", "stream": "XADD stream * f __key__",
+         "hash": "HSET hash __key__ 0123456789abcdef", "set": "SADD set __key__",
+         "sorted set": "ZADD board __number__ __key__"}
+WARM_UP = "LPUSH other __key__"  # a server's first load makes buffers of some 20 MB that stay
 SMALL_HASHES = "HSET h__key__" + "".join(f" field-{i:010} 0123456789abcdef" for i in range(5))
 LOADS = tuple(
     Load(f"{title}, pipeline {at_once}", commands, 50, at_once, drawn_keys=True)

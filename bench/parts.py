@@ -336,6 +336,7 @@ def measure_sites(run: Run) -> None:
 
 def measure_elements(run: Run) -> None:
     """Each collection has as many elements as there are keys."""
+    run.each(1, lambda cluster: elements.fill_bytes(cluster, elements.WARM_UP, run.keys))
     for kind, commands in elements.FILLS.items():
         run.add(f"memory for an element of a {kind}", "bytes", LESS,
                 run.each(1, lambda cluster: elements.fill_bytes(cluster, commands, run.keys)))

@@ -46,7 +46,7 @@ def fill_bytes(cluster: Cluster, commands: str, n: int) -> float:
         return leader.resident_bytes()[0]
     before = settled()
     sennit_bench(cluster, [leader], Load("", commands, 4, 16), n, n)
-    return (settled() - before) / n
+    return max(1.0, (settled() - before) / n)  # less is noise, and makes no ratio
 
 
 def expect(s: socket.socket, reply: bytes) -> None:

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Hashes, sets, sorted sets and lists that every server writes (MODE multi)."""
+import re
 import time
 
 import pytest
@@ -91,6 +92,9 @@ def test_what_was_written_apart_survives_kills_and_a_backup(make_cluster, tmp_pa
         expect_rows(server)
         assert by == "logs" or int(server.info()["snapshots_installed"]) > 0
     cluster.wait_equal_digests("m")
+    if by == "logs":  # the join of a state tells no conflicts
+        told = [c for c in cluster[0].ask("CONFLICTS", "m", "COUNT", 128) if b"m:types:k" in c]
+        assert re.findall(r"b'(set|hash|string)'", str(told[0])) == ["set", "hash", "string"]
 
     copy = make_cluster(1)[0]
     for verb, server in ("backup", cluster[0]), ("restore", copy):

@@ -11,7 +11,8 @@
 
 /* A batch's memory that an unusual batch has made this many times too large is given
  * back. */
-enum { BATCH_SLACK = 4, IDLE_BYTES = 1 << 20 };
+enum { BATCH_SLACK = 4 };
+enum { IDLE_BYTES = 1 << 20 }; /* of each batch that waits for a sync, while none does */
 
 static void blocks_let_go(struct wal_batch *batch)
 {

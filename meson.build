@@ -61,15 +61,54 @@ commands_md = executable('commands-md', 'tools/commands_md.c',
 subdir('src')
 
 # The executables are defined here and not in src/, so that they land in the build root.
-executable('sennit',
-    [main_sources, host_sources, cli_sources],
-    include_directories: src_inc,
-    c_args: whole + ['-D_GNU_SOURCE',
-        '-DSENNIT_VERSION="@0@"'.format(meson.project_version())],
-    link_args: whole,
+server_sources = [main_sources, host_sources, cli_sources]
+server_args = ['-D_GNU_SOURCE', '-DSENNIT_VERSION="@0@"'.format(meson.project_version())]
+server = {
+    'include_directories': src_inc,
+    'dependencies': [libuv, liburing, lmdb, libcrypto, threads, libm],
+}
+
+# The server is optimized as a whole, and by what a first build of it has counted at work.  That takes
+# a tenth or more off each request, and two minutes to build; the tests, which are many, link what is
+# compiled once.
+server_core = sennit_core
+whole = []
+whole_link = []
+by_profile = []
+profile = []
+if cc.get_id() == 'gcc' and get_option('b_sanitize') == 'none' and get_option('whole')
+    whole = ['-O3', '-flto=auto']
+    whole_link = whole
+    if get_option('trained') and meson.can_run_host_binaries()
+        counts = ['-dumpdir', 'profile/'] # both builds must give their functions the same names
+        counting = counts + ['-O3', '-g0', '-w', '-fprofile-generate', '-fprofile-update=single']
+        learner = executable('sennit-learner', server_sources,
+            c_args: server_args + counting,
+            link_args: '-fprofile-generate',
+            link_whole: static_library('learner_core', core_sources, c_args: counting, kwargs: core),
+            kwargs: server,
+        )
+        profile = custom_target('training',
+            output: 'trained.h',
+            command: [files('tools/train.sh'), learner, '@OUTPUT@'],
+        )
+        # Threads count without locks, so their counts need correction.
+        by_profile = counts + ['-fprofile-use', '-fprofile-partial-training',
+            '-fprofile-correction', '-include', 'trained.h']
+        whole_link += '-w' # what it would suspect of ways never taken differs from run to run
+    endif
+    server_core = static_library('server_core', core_sources, profile,
+        c_args: whole + by_profile,
+        kwargs: core,
+    )
+endif
+
+executable('sennit', server_sources, profile,
+    c_args: server_args + whole + by_profile,
+    link_args: whole_link,
     link_with: server_core,
-    dependencies: [libuv, liburing, lmdb, libcrypto, threads, libm],
     install: true,
+    kwargs: server,
 )
 
 executable('sennit-sim',

@@ -3,7 +3,7 @@
 # build.sh [release|asan|tsan|clang] [TARGET...] - configure (once) and build one of the build
 # trees, or only these targets of it.
 #
-#   release  build/        what is shipped: -O2 -g
+#   release  build/        what is shipped; the server is optimized as a whole, by a profile
 #   asan     build-asan/   address and undefined sanitizers, slow checks
 #   tsan     build-tsan/   thread sanitizer; the server only
 #   clang    build-clang/  by the second compiler: as asan, and the fuzz targets

@@ -1,0 +1,108 @@
+#!/usr/bin/env bash
+# SPDX-License-Identifier: Apache-2.0
+# train.sh PROGRAM STAMP - gives servers of PROGRAM some usual work, so that the compiler learns
+# which ways through the code are taken.  The build calls it, in its directory: PROGRAM counts into
+# profile/ there, and STAMP is written when that is complete.  Code that does not run here is
+# compiled as it would be without a profile.
+set -uo pipefail
+
+sennit=$(realpath "${1:?usage: train.sh PROGRAM STAMP}")
+stamp=${2:?usage: train.sh PROGRAM STAMP}
+work=$PWD/training
+keys=30000 # enough for trees with pages on three levels
+cluster=
+
+stop() {
+    [ -z "$cluster" ] || kill -TERM "$cluster" 2>/dev/null || true
+    wait
+    cluster=
+    rm -rf "$work"
+}
+
+# start NODES.  Nothing is sent before our own servers have the ports.
+start() {
+    local port=$((12000 + RANDOM % 9000))
+    mkdir "$work"
+    "$sennit" up --nodes "$1" --dir "$work/data" --port $port >"$work/said" &
+    cluster=$!
+    until grep -qs ready "$work/said"; do
+        kill -0 $cluster
+        sleep 0.1
+    done
+    servers=$(seq -s , -f '127.0.0.1:%g' $port $((port + $1 - 1)))
+    "$sennit" keyspace alter cache DURABILITY memory --server "${servers%%,*}"
+}
+
+ask() {
+    timeout --foreground 120 "$sennit" bench --server "$servers" --keys $keys "$@"
+}
+
+# load REQUESTS OPTION...: in pipelines, and a few of them one by one.
+load() {
+    ask --pipeline 16 --requests "$1" "${@:2}"
+    ask --requests $(($1 / 8)) "${@:2}"
+}
+
+strings() {
+    local keyspace
+    ask --keyspace cache --fill --pipeline 16 --requests 1
+    load $((4 * $1)) --keyspace cache --mix get=3,set=3,incr,del
+    for keyspace in bank config cart; do
+        load $(($1 / 2)) --keyspace $keyspace --mix get,set
+    done
+    load $(($1 / 4)) --keyspace cache --commands 'SET __key__ __data__ EX 600; TTL __key__'
+    load $(($1 / 8)) --commands 'MULTI; INCR {a}__key__; SET {a}x__key__ __data__; EXEC'
+}
+
+collections() {
+    local commands
+    while read -r commands; do
+        load "$1" --commands "${commands//@/cache:}"
+    done <<'END'
+HSET @hash __key__ __key__; HGET @hash __key__
+HSET @h__key__ a __key__ b __number__; HINCRBY @h__key__ n 1; HGETALL @h__key__
+SADD @set __key__; SISMEMBER @set __key__
+SREM @set __key__; SADD @set __key__
+ZADD @board __number__ __key__; ZRANK @board __key__; ZRANGE @board __number__ __ninth__
+LPUSH @list __key__
+LPUSH @list __key__; RPOP @list
+XADD @stream * f __key__
+END
+}
+
+waiting() {
+    local at_once
+    for at_once in 1 16; do
+        ask --clients 2 --pipeline $at_once --requests $(($1 / 8)) --commands 'BLPOP cache:q 0' &
+        ask --clients 1 --pipeline $at_once --requests $(($1 / 8)) --commands 'LPUSH cache:q job'
+        wait $!
+    done
+}
+
+train() (
+    set -e
+    trap stop EXIT
+    rm -rf profile "$work"
+    for nodes in 1 3; do
+        start $nodes
+        strings $((keys / nodes / nodes))
+        collections $((keys / nodes))
+        waiting $((keys / nodes))
+        stop
+    done
+)
+
+trap 'exit 130' INT TERM
+
+# A port may be taken, and a busy machine may make a server lose its lead.
+for _ in 1 2 3; do
+    train >training.log 2>&1 # not as a condition, where set -e would not hold
+    if [ $? -eq 0 ]; then
+        echo "/* The server is compiled anew whenever its profile is. */" >"$stamp"
+        exit 0
+    fi
+done
+tail -n 20 training.log >&2
+echo "train.sh: the servers could not be run here; to build without that:" \
+    "meson configure $PWD -Dtrained=false" >&2
+exit 1

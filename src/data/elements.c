@@ -125,6 +125,11 @@ bool elements_may_read(const struct command_call *call, uint64_t n)
     return n <= ELEMENTS_READ_MAX || eval_refused(call, OUTCOME_READS_MANY);
 }
 
+bool elements_may_trim(const struct command_call *call, uint64_t n)
+{
+    return n <= ELEMENTS_READ_MAX || eval_refused(call, OUTCOME_TRIMS_MANY);
+}
+
 static void emit_counted(const struct command_call *call, const struct effect *effect)
 {
     eval_spend(call,

@@ -47,6 +47,8 @@ bool elements_may_write(const struct command_call *call, struct bytes key, uint6
 /* The same for one that walks over elements or looks for them. */
 enum { ELEMENTS_READ_MAX = 3000000 };
 bool elements_may_read(const struct command_call *call, uint64_t n);
+/* And for one that cuts a range out of a list or stream, which each replica does page by page. */
+bool elements_may_trim(const struct command_call *call, uint64_t n);
 
 /* ---- by name: of a hash, set or sorted set ---- */
 bool elements_find(struct elements *e, struct bytes name,

@@ -229,10 +229,12 @@ void eval_ltrim(const struct command_call *call)
     if (!range_read(call, &first, &last) || !list_open(&e, call, 1)) return;
     range_bound(&e, first, last, &from, &to);
     if (!elements_may_cut(&e, elements_count(&e) - (to - from))) return;
-    elements_cut(&e, to, elements_count(&e));
-    elements_cut(&e, 0, from);
+    if (from == to || elements_may_trim(call, elements_count(&e) - (to - from))) {
+        elements_cut(&e, to, elements_count(&e));
+        elements_cut(&e, 0, from);
+        reply_ok(call->reply);
+    }
     elements_close(&e);
-    reply_ok(call->reply);
 }
 
 /* ---- popping ---- */
@@ -356,6 +358,13 @@ static bool is_value(const struct elements *e, const struct element *element,
     return same;
 }
 
+/* The next element of a search.  False: there is none, or *looked has become too many. */
+static bool look_on(struct tree_walk *w, bool back, uint64_t *looked, struct element *out)
+{
+    return (back ? tree_before(w, out) : tree_next(w, out)) &&
+           ++*looked <= ELEMENTS_READ_MAX;
+}
+
 void eval_lrem(const struct command_call *call)
 {
     struct buf keys = scratch_new(call);
@@ -364,7 +373,7 @@ void eval_lrem(const struct command_call *call)
     struct tree_walk w;
     struct bytes key;
     int64_t most;
-    uint64_t n = 0;
+    uint64_t n = 0, looked = 0;
 
     if (!eval_arg_i64(call, 2, &most) || !list_open(&e, call, 1)) return;
     const bool back = most < 0;
@@ -372,14 +381,15 @@ void eval_lrem(const struct command_call *call)
                            : back    ? -(uint64_t)most
                                      : (uint64_t)most;
     tree_seek_rank(&w, &e.c.tree, back ? elements_count(&e) : 0);
-    while (n < limit && (back ? tree_before(&w, &element) : tree_next(&w, &element))) {
+    while (n < limit && look_on(&w, back, &looked, &element)) {
         if (!is_value(&e, &element, call->args[3])) continue;
         buf_put_blob(&keys, element.key);
         n++;
     }
     tree_walk_end(&w);
     const bool is_all = n == elements_count(&e);
-    const bool may = is_all || elements_may_write(call, e.key, n);
+    const bool may = elements_may_read(call, looked) &&
+                     (is_all || elements_may_write(call, e.key, n));
     if (is_all)
         elements_cut(&e, 0, n);
     else if (may)
@@ -479,7 +489,7 @@ void eval_linsert(const struct command_call *call)
     struct elements e;
     struct element element;
     struct tree_walk w;
-    uint64_t rank = 0;
+    uint64_t looked = 0;
     bool found = false;
 
     if (!behind && !bytes_equal_nocase(call->args[2], "before")) {
@@ -488,13 +498,14 @@ void eval_linsert(const struct command_call *call)
     }
     if (!list_open(&e, call, 1)) return;
     tree_seek_rank(&w, &e.c.tree, 0);
-    for (; !found && tree_next(&w, &element); rank++)
+    while (!found && look_on(&w, false, &looked, &element))
         found = is_value(&e, &element, call->args[3]);
     tree_walk_end(&w);
-    if (found) insert(&e, rank - !behind, call->args[4]);
-    reply_int(call->reply, e.item.type == ITEM_NONE ? 0
-                           : found                  ? (int64_t)elements_count(&e)
-                                                    : -1);
+    if (found) insert(&e, looked - !behind, call->args[4]);
+    if (elements_may_read(call, looked))
+        reply_int(call->reply, e.item.type == ITEM_NONE ? 0
+                               : found                  ? (int64_t)elements_count(&e)
+                                                        : -1);
     elements_close(&e);
 }
 
@@ -552,8 +563,7 @@ void eval_lpos(const struct command_call *call)
     uint64_t skip = (uint64_t)(back ? -s.rank : s.rank) - 1;
     tree_seek_rank(&w, &e.c.tree, back ? count : 0);
     while (n_found < limit && (s.most == 0 || looked < (uint64_t)s.most) &&
-           (back ? tree_before(&w, &element) : tree_next(&w, &element))) {
-        looked++;
+           look_on(&w, back, &looked, &element)) {
         if (!is_value(&e, &element, call->args[2])) continue;
         if (skip > 0) {
             skip--;
@@ -564,11 +574,13 @@ void eval_lpos(const struct command_call *call)
     }
     tree_walk_end(&w);
     elements_close(&e);
-    if (s.many)
-        reply_array(call->reply, n_found);
-    else if (n_found == 0)
-        reply_null(call->reply);
-    buf_put(call->reply->out, found_buf.at, found_buf.len);
+    if (elements_may_read(call, looked)) {
+        if (s.many)
+            reply_array(call->reply, n_found);
+        else if (n_found == 0)
+            reply_null(call->reply);
+        buf_put(call->reply->out, found_buf.at, found_buf.len);
+    }
     buf_free(&found_buf);
 }
 

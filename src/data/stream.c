@@ -198,10 +198,22 @@ static uint64_t whole_nodes(const struct stream *s, const struct trim *t, uint64
     return node > 0 ? n - n % node : n;
 }
 
+static uint64_t trimmed(struct stream *s, const struct trim *t)
+{
+    return t->approximate ? whole_nodes(s, t, excess(s, t)) : excess(s, t);
+}
+
+/* False: that is answered. */
+static bool may_trim(struct stream *s, const struct trim *t)
+{
+    return t->by == TRIM_NONE || s->head.length <= ELEMENTS_READ_MAX ||
+           elements_may_trim(s->call, trimmed(s, t));
+}
+
 static uint64_t trim(struct stream *s, const struct trim *t)
 {
     const uint64_t first = s->tree->count - s->head.length;
-    const uint64_t n = t->approximate ? whole_nodes(s, t, excess(s, t)) : excess(s, t);
+    const uint64_t n = trimmed(s, t);
 
     elements_cut(&s->e, first, first + n);
     s->head = stream_head_decode(s->e.c.head);
@@ -220,7 +232,7 @@ void eval_xtrim(const struct command_call *call)
         return;
     }
     if (!trim_is_sound(call, &t) || !stream_open(&s, call, call->args[1])) return;
-    reply_int(call->reply, (int64_t)trim(&s, &t));
+    if (may_trim(&s, &t)) reply_int(call->reply, (int64_t)trim(&s, &t));
     stream_close(&s);
 }
 
@@ -310,7 +322,7 @@ void eval_xadd(const struct command_call *call)
     if (!add_read(call, &a) || !stream_open(&s, call, call->args[1])) return;
     if (a.must_exist && !stream_exists(&s)) {
         reply_null(call->reply);
-    } else if (id_choose(&s, &a)) {
+    } else if (id_choose(&s, &a) && may_trim(&s, &a.trim)) {
         s.e.is_last = a.trim.by == TRIM_NONE;
         stream_put(&s, &(struct stream_key){.part = PART_ENTRIES, .id = a.id},
                    fields_of_args(&s, a.fields_at));

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Collections with many pages and large values: kill -9, snapshots, draws, walks and DEL."""
 import random
+import subprocess
 import time
 
 import pytest
 
-from cluster import wait_until
+from cluster import SENNIT, wait_until
 from wire import Conn
 
 READS = [("HGETALL", "hash"), ("SMEMBERS", "set"), ("LRANGE", "list", 0, -1),
@@ -177,13 +178,32 @@ def test_a_read_that_would_cost_the_leader_its_place_is_refused(one):
                         ("LMPOP", 1, "{r}l", "LEFT", "COUNT", most + 1), ("SUNION", *sets),
                         ("SINTER", *sets), ("SINTERSTORE", "{r}to", *sets),
                         ("SINTERCARD", 31, *sets), ("ZUNION", 11, *sets[:11]),
-                        ("ZINTERSTORE", "{r}to", 11, *sets[:11]), ("ZINTERCARD", 11, *sets[:11])):
+                        ("ZINTERSTORE", "{r}to", 11, *sets[:11]), ("ZINTERCARD", 11, *sets[:11]),
+                        ("LPOS", "{r}l", "none"), ("LPOS", "{r}l", 5, "COUNT", 0),
+                        ("LREM", "{r}l", 0, 5), ("LINSERT", "{r}l", "BEFORE", "none", "x")):
             assert str(c(*command)).startswith("ERR one command looks at"), command[0]
+        assert str(c("LTRIM", "{r}l", 1, 99999)).startswith("ERR one command trims")
+        assert c("LPOS", "{r}l", "none", "MAXLEN", most) is None
+        assert c("LPOS", "{r}l", 5, "RANK", -1) == most + 5
         assert c.pipeline([("LLEN", "{r}l"), ("EXISTS", "{r}to")]) == [most + 100000, 0]
         assert c("SINTERCARD", 31, *sets, "LIMIT", 10) == 10
         assert c("LTRIM", "{r}l", 0, 262144) == "OK"
         assert "262144 elements" in c("RESTORE", "{r}to", 0, c("DUMP", "{r}l"))
         assert c("DEL", "{r}l", "{r}s") == 2
+
+
+def test_a_long_stream_is_trimmed_in_steps(one):
+    most, port = 3000000, one[0].port
+    subprocess.run([SENNIT, "bench", "--server", f"127.0.0.1:{port}", "--pipeline", "256",
+                    "--clients", "8", "--commands", "XADD long * f v", "--requests", str(most + 2)],
+                   check=True, capture_output=True, timeout=300)
+    with Conn(port, timeout=60) as c:
+        for command in ("XTRIM long MAXLEN 1", "XTRIM long MINID 99999999999999",
+                        "XTRIM long MAXLEN ~ 0 LIMIT 0", "XADD long MAXLEN 1 * f v"):
+            assert str(c(*command.split())).startswith("ERR one command trims"), command
+        assert c("XLEN", "long") == most + 2
+        assert c("XTRIM", "long", "MAXLEN", "~", 1) == 10000
+        assert c("XTRIM", "long", "MAXLEN", 1) == most + 1 - 10000
 
 
 # ---- draws and walks, through several levels of pages ----

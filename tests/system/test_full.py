@@ -86,6 +86,7 @@ def fill_up(server, limit_mb=2000):
 
 def check_full_and_recovery(cluster, free_some, reason):
     server = cluster[0]
+    has_reserve = os.path.exists(os.path.join(server.data, "wal", "reserve"))
     with server.conn() as c:
         assert c("SET", "early", "1") == "OK"
     n, reply = fill_up(server)
@@ -100,9 +101,10 @@ def check_full_and_recovery(cluster, free_some, reason):
         assert c("PING") == "PONG"
         again = c("SET", "fill-more", b"x" * 1000000)
         assert isinstance(again, Error) and again.code == "FULL"
-        # A way to make room; at a quota's end btrfs may want some first.
+        # A way to make room.  At a quota's end btrfs may want some first, and tmpfs has no reserve.
         deleted = c("DEL", "early")
-        assert deleted == 1 or reason == "quota" and deleted.code in ("FULL", "UNCERTAIN"), deleted
+        is_sure = reason != "quota" and has_reserve
+        assert deleted == 1 or not is_sure and deleted.code in ("FULL", "UNCERTAIN"), deleted
     if reason == "quota":  # at its very end btrfs has no room for a start
         free_some()
     server.kill9()

@@ -10,6 +10,7 @@ struct shelf {
     struct log_index index;
     struct tree_id id;
     const struct effect *e; /* whose value may lie in a block */
+    bool is_final;          /* store_stage_final() */
 };
 
 static NOT_INLINED void turn_to(struct at_hand *h, struct tree_id id)
@@ -144,7 +145,8 @@ static inline bool take_over(const struct shelf *shelf, struct node *n,
 {
     struct store *s = shelf->s;
 
-    if (!s->is_final || n == NULL || hand_is_staged(&s->at_hand, n->place)) return false;
+    if (!shelf->is_final || n == NULL || hand_is_staged(&s->at_hand, n->place))
+        return false;
     if (kept_is_being_written(s, n) || !node_page_fits(n, content)) return false;
     if (!kept_is_changed(s, n)) table_put(s->table, n);
     node_set_change(n, shelf->index);
@@ -204,9 +206,10 @@ static void record_stage(const struct shelf *shelf, const struct item *item,
                          });
 }
 
-void elements_stage(struct store *s, struct log_index index, const struct effect *e)
+void elements_stage(struct store *s, struct log_index index, const struct effect *e,
+                    bool is_final)
 {
-    struct shelf shelf = {.s = s, .index = index, .e = e};
+    struct shelf shelf = {.s = s, .index = index, .e = e, .is_final = is_final};
     const struct tree_pages pages = {.find = shelf_find,
                                      .put = shelf_put,
                                      .drop = shelf_drop,

@@ -556,7 +556,7 @@ static bool is_of_elements(const struct effect *e)
 
 /* False: there is more to do. */
 static bool stage_elements(struct store *s, struct log_index index,
-                           const struct effect *e)
+                           const struct effect *e, bool is_final)
 {
     if (s->config.bugs.unburied && (e->flags & EFFECT_EXPIRED) != 0) return false;
     if (e->kind == EFFECT_CLEAR)
@@ -566,23 +566,27 @@ static bool stage_elements(struct store *s, struct log_index index,
     else if (e->kind == EFFECT_RENAME)
         elements_rename(s, index, e->key, e->value);
     else
-        elements_stage(s, index, e);
+        elements_stage(s, index, e, is_final);
     return e->kind != EFFECT_CLEAR;
 }
 
-void store_stage(struct store *s, struct log_index index, const struct effect *e)
+static void stage_effect(struct store *s, struct log_index index, const struct effect *e,
+                         bool is_final)
 {
     grave_turn(s);
-    if (is_of_elements(e) && stage_elements(s, index, e)) return;
+    if (is_of_elements(e) && stage_elements(s, index, e, is_final)) return;
     struct node *n = make_node(s, index, e, place_of(e));
     if (n != NULL) stage(s, index, n);
 }
 
+void store_stage(struct store *s, struct log_index index, const struct effect *e)
+{
+    stage_effect(s, index, e, false);
+}
+
 void store_stage_final(struct store *s, struct log_index index, const struct effect *e)
 {
-    s->is_final = true;
-    store_stage(s, index, e);
-    s->is_final = false;
+    stage_effect(s, index, e, true);
 }
 
 /* A commit comes some turns after the evaluation, and what that had looked at has left the caches. */

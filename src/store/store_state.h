@@ -135,7 +135,6 @@ struct store {
     uint64_t staged, committed;
     struct counts count, count_newest;
     struct draft draft;
-    bool is_final;            /* within store_stage_final() */
     struct tree_id born;      /* the next collection of the newest entry that began one */
     bool may_be_dead;         /* false: no collection that is gone has pages */
     struct key_place dead_at; /* of the last such one that was found; 0: none */
@@ -249,7 +248,8 @@ struct node *stage_node(struct store *s, const struct node_content *of);
 /* ---- collections: pages.c ---- */
 uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number);
 struct tree_id elements_new_id(struct store *s, struct log_index index);
-void elements_stage(struct store *s, struct log_index index, const struct effect *e);
+void elements_stage(struct store *s, struct log_index index, const struct effect *e,
+                    bool is_final);
 void elements_bury(struct store *s, struct log_index index, struct bytes key);
 void elements_rename(struct store *s, struct log_index index, struct bytes from,
                      struct bytes to);

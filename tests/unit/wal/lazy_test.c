@@ -125,6 +125,30 @@ static void nothing_waits_for_a_sync_beside(void **state)
     world_free(w);
 }
 
+static void the_room_of_a_burst_is_given_back_once_it_is_synced(void **state)
+{
+    static const uint8_t body[10000];
+    struct world *w = world_new(1, 16 << 20);
+    struct wal_record record = {.kind = WAL_ENTRY,
+                                .group = {1},
+                                .term = {1},
+                                .lazy = true,
+                                .body = {body, sizeof body}};
+    (void)state;
+    w->config.sync_every_ns = SEC_NS;
+    world_start(w);
+    put(w, 1, false);
+    const size_t before = w->mem.used;
+    for (record.index.v = 2; record.index.v < 400; record.index.v++) {
+        world_append(w, &record);
+        world_run(w);
+    }
+    assert_true(w->mem.used > before + (3 << 20));
+    world_idle(w);
+    assert_true(w->mem.used < before + (1 << 20));
+    world_free(w);
+}
+
 static void an_idle_log_is_synced_by_its_mark(void **state)
 {
     struct world *w = world_lazy();
@@ -227,6 +251,7 @@ int main(void)
         cmocka_unit_test(what_must_be_synced_takes_along_what_need_not),
         cmocka_unit_test(nothing_waits_longer_than_it_may),
         cmocka_unit_test(nothing_waits_for_a_sync_beside),
+        cmocka_unit_test(the_room_of_a_burst_is_given_back_once_it_is_synced),
         cmocka_unit_test(an_idle_log_is_synced_by_its_mark),
         cmocka_unit_test(a_segment_is_synced_before_the_next_one_begins),
         cmocka_unit_test(what_is_written_is_synced_though_the_disk_is_full),

@@ -8,6 +8,7 @@ import pytest
 from cluster import Cluster, run, wait_until
 from sites import ARGS, alone, create, meet, outlive_logs
 from test_collections import KEYS, Draw, hashes, lists, others, sets, settled, zsets
+from test_tracking import Cache
 from wire import Conn, Error, text
 
 # Writes that all have heard; those of servers A, B and C apart, in the order of time; the result.
@@ -118,12 +119,15 @@ def test_under_lww_a_del_takes_older_elements_from_behind_a_partition(make_clust
                             (cluster[1], ["DEL", "m:k"]), (cluster[2], ["SADD", "m:k", "later"])):
         time.sleep(0.2)  # more than the servers' clocks differ
         assert server.ask(*command) > 0
+    cache = Cache(cluster[2])
     cluster.heal()
     meet(cluster, ["m"], 90)
+    cache.get(b"m:k", "SCARD")
     cluster[0].kill9()
     cluster.restart(cluster[0])
     wait_until(lambda: all(server.ask("SMEMBERS", "m:k") == [b"later"] for server in cluster),
                60, "the older elements are gone")
+    wait_until(lambda: cache.get(b"m:k", "SCARD") == 1, what="a client's cache is told")
     cluster.wait_equal_digests("m")
 
 

@@ -31,10 +31,10 @@ class Cache:
                 self.values.pop(key, None)
         return reply
 
-    def get(self, key):
+    def get(self, key, command="GET"):
         self("PING")
         if key not in self.values:
-            self.values[key] = self("GET", key)
+            self.values[key] = self(command, key)
         return self.values[key]
 
 

@@ -25,7 +25,7 @@ start() {
     mkdir "$work"
     "$sennit" up --nodes "$1" --dir "$work/data" --port $port >"$work/said" &
     cluster=$!
-    until grep -qs ready "$work/said"; do
+    until grep -qsw ready "$work/said"; do
         kill -0 $cluster
         sleep 0.1
     done

@@ -69,8 +69,8 @@ server = {
 }
 
 # The server is optimized as a whole, and by what a first build of it has counted at work.  That takes
-# a tenth or more off each request, and two minutes to build; the tests, which are many, link what is
-# compiled once.
+# a tenth or more off requests in pipelines, and two minutes to build; the tests, which are many, link
+# what is compiled once.
 server_core = sennit_core
 whole = []
 whole_link = []

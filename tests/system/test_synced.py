@@ -8,7 +8,8 @@ import subprocess
 
 import pytest
 
-from cluster import SENNIT, free_port, run, wait_until
+from cluster import SENNIT, run, wait_until
+from test_cli import ports_for
 from test_primary import acked_alone, wait_whole, with_primary
 
 
@@ -56,7 +57,7 @@ def test_what_lies_above_new_data_is_synced_too(unsynced, tmp_path):
     """sennit up makes a directory for its servers' directories."""
     folder = tmp_path / "cluster"
     with subprocess.Popen([SENNIT, "up", "--nodes", "1", "--dir", folder, "--port",
-                           str(free_port())], stdout=subprocess.DEVNULL) as up:
+                           str(ports_for(1))], stdout=subprocess.DEVNULL) as up:
         wait_until(lambda: (folder / "s1" / "wal").exists() and not unsynced(folder), 20)
         up.send_signal(signal.SIGINT)
         assert up.wait(20) == 0

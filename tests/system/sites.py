@@ -17,6 +17,14 @@ def alone(cluster):
         cluster.isolate(server)
 
 
+def let_time_pass(servers):
+    """Until it is later at each than it is at any now."""
+    def times_ms():
+        return [int(s) * 1000 + int(us) // 1000 for s, us in (x.ask("TIME") for x in servers)]
+    latest = max(times_ms())
+    wait_until(lambda: min(times_ms()) > latest + 10)
+
+
 def outlive_logs(cluster, keyspaces):
     """Their logs no longer have what they wrote before this."""
     for server in cluster:

@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Hashes, sets, sorted sets and lists that every server writes (MODE multi)."""
 import re
-import time
 
 import pytest
 
 from cluster import Cluster, run, wait_until
-from sites import ARGS, alone, create, meet, outlive_logs
+from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from test_collections import KEYS, Draw, hashes, lists, others, sets, settled, zsets
 from test_tracking import Cache
 from wire import Conn, Error, text
@@ -68,7 +67,7 @@ def write_apart(cluster):
     meet(cluster, ["m"])
     alone(cluster)
     for step in range(3):
-        time.sleep(0.2)  # more than the servers' clocks differ
+        let_time_pass(cluster)
         for row, (_, apart, _) in ROWS.items():
             for line in apart.split("; ")[step:step + 1]:
                 write(cluster["ABC".index(line[0])], row, line[2:])
@@ -117,7 +116,7 @@ def test_under_lww_a_del_takes_older_elements_from_behind_a_partition(make_clust
     alone(cluster)
     for server, command in ((cluster[0], ["SADD", "m:k", *range(20000)]),
                             (cluster[1], ["DEL", "m:k"]), (cluster[2], ["SADD", "m:k", "later"])):
-        time.sleep(0.2)  # more than the servers' clocks differ
+        let_time_pass(cluster)
         assert server.ask(*command) > 0
     cache = Cache(cluster[2])
     cluster.heal()

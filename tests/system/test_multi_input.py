@@ -7,7 +7,7 @@ import time
 import pytest
 
 from cluster import Cluster, wait_until
-from sites import ARGS, alone, create, meet
+from sites import ARGS, alone, create, let_time_pass, meet
 from wire import Error, table, text
 
 POLICIES = {"lww": ("lww",), "siblings": ("siblings",), "crdt": ("crdt",),
@@ -112,7 +112,7 @@ def test_what_is_set_aside_is_told(three):
     meet(three, ["lww"])
     alone(three)
     a("APPEND", "lww:lost", "a")
-    time.sleep(0.03)
+    let_time_pass(three)
     b("APPEND", "lww:lost", "b")
     three.heal()
     meet(three, ["lww"])

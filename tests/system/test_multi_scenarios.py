@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import pytest
 
-from cluster import Cluster, wait_until
-from sites import ARGS, alone, create, meet, outlive_logs
+from cluster import Cluster
+from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from wire import Error, text
 
 UNION = """
@@ -165,16 +165,6 @@ def word(answer):
     return NONE if answer is None else str(text(answer))
 
 
-def let_time_pass(sites):
-    """Until it is later at each than it is at any now.  One that has just begun is behind by as
-    much as the first word of the others was late."""
-    def times_ms():
-        return [int(s) * 1000 + int(us) // 1000
-                for s, us in (site.server.ask("TIME") for site in sites)]
-    latest = max(times_ms())
-    wait_until(lambda: min(times_ms()) > latest + 10)
-
-
 def carry_out(sites, stories, between):
     """A line of each row at a time.  Later ones have a later time."""
     stories = [[line.strip() for line in story.split(";") if line.strip()] for story in stories]
@@ -183,7 +173,7 @@ def carry_out(sites, stories, between):
         for name, site in sites.items():
             site.carry_out([(f"{keyspace}:{row}", line[2:]) for row, line in lines
                             if line[0] == name for keyspace in KEYSPACES])
-        let_time_pass(sites.values())
+        let_time_pass([site.server for site in sites.values()])
         between()
 
 

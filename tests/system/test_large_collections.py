@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Collections with many pages and large values: kill -9, snapshots, draws, walks and DEL."""
 import random
-import subprocess
 import time
 
 import pytest
 
-from cluster import SENNIT, wait_until
+from cluster import run, wait_until
 from wire import Conn
 
 READS = [("HGETALL", "hash"), ("SMEMBERS", "set"), ("LRANGE", "list", 0, -1),
@@ -170,8 +169,10 @@ def test_a_read_that_would_cost_the_leader_its_place_is_refused(one):
     with Conn(one[0].port, timeout=60) as c:
         c("RPUSH", "{r}l", *range(100000))
         piece = c("DUMP", "{r}l")
+        c("RESTORE", "{r}all", 0, piece)
         for at in range(100000, most + 1, 100000):
-            assert c("RESTORE", "{r}l", 0, piece, "AT", at) == "OK"
+            for key in "{r}l", "{r}all":
+                assert c("RESTORE", key, 0, piece, "AT", at) == "OK"
         c("SADD", "{r}s", *range(100000))
         sets = ["{r}s"] * 31
         for command in (("LRANGE", "{r}l", 0, most), ("LPOP", "{r}l", most + 1), ("DUMP", "{r}l"),
@@ -183,6 +184,7 @@ def test_a_read_that_would_cost_the_leader_its_place_is_refused(one):
                         ("LREM", "{r}l", 0, 5), ("LINSERT", "{r}l", "BEFORE", "none", "x")):
             assert str(c(*command)).startswith("ERR one command looks at"), command[0]
         assert str(c("LTRIM", "{r}l", 1, 99999)).startswith("ERR one command trims")
+        assert c.pipeline([("LTRIM", "{r}all", 1, 0), ("EXISTS", "{r}all")]) == ["OK", 0]
         assert c("LPOS", "{r}l", "none", "MAXLEN", most) is None
         assert c("LPOS", "{r}l", 5, "RANK", -1) == most + 5
         assert c.pipeline([("LLEN", "{r}l"), ("EXISTS", "{r}to")]) == [most + 100000, 0]
@@ -194,9 +196,8 @@ def test_a_read_that_would_cost_the_leader_its_place_is_refused(one):
 
 def test_a_long_stream_is_trimmed_in_steps(one):
     most, port = 3000000, one[0].port
-    subprocess.run([SENNIT, "bench", "--server", f"127.0.0.1:{port}", "--pipeline", "256",
-                    "--clients", "8", "--commands", "XADD long * f v", "--requests", str(most + 2)],
-                   check=True, capture_output=True, timeout=300)
+    assert run("bench", "--server", f"127.0.0.1:{port}", "--pipeline", 256, "--clients", 8,
+               "--commands", "XADD long * f v", "--requests", most + 2, timeout=300).returncode == 0
     with Conn(port, timeout=60) as c:
         for command in ("XTRIM long MAXLEN 1", "XTRIM long MINID 99999999999999",
                         "XTRIM long MAXLEN ~ 0 LIMIT 0", "XADD long MAXLEN 1 * f v"):

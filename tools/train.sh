@@ -13,7 +13,7 @@ keys=30000 # enough for trees with pages on three levels
 cluster=
 
 stop() {
-    [ -z "$cluster" ] || kill -TERM "$cluster" 2>/dev/null || true
+    [ -z "$cluster" ] || kill -TERM "$cluster" 2>/dev/null || true # it may have ended by itself
     wait
     cluster=
     rm -rf "$work"

@@ -39,7 +39,7 @@ enum {
     META_NAME_MAX = 64,
     META_ADDRESS_MAX = 255,
     META_GROUP = 0,
-    META_FEATURE = 3,          /* the newest feature level that this version speaks */
+    META_FEATURE = 4,          /* the newest feature level that this version speaks */
     META_FEATURE_MULTI = 3,    /* from this one on there may be MODE multi, */
     META_FEATURE_PAXOS = 3,    /* MODE paxos, */
     META_FEATURE_TXN = 3,      /* transactions over several shards, */

@@ -14,11 +14,14 @@
  * ends there.  RANDOMKEY picks of all keys, since clients ask one node for it, which may have none;
  * FLUSHALL empties all.
  *
+ * KEYS and SCAN MATCH skip the shards and hash slots that cannot contain a match.
+ *
  * When its client goes a FLUSHALL is carried through; all others end. */
 #include <stdio.h>
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "meta/pattern.h"
 #include "route/route.h"
 
 enum {
@@ -148,6 +151,28 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
     f->shards = mem_resize(s->mem, f->shards, m->n_shards * sizeof *f->shards,
                            n * sizeof *f->shards);
     f->n_shards = n;
+}
+
+/* Removes the shards and hash slots that cannot contain a match of `glob`. */
+static void shards_filter(struct server *s, struct fanout *f, struct bytes glob)
+{
+    struct key_pattern pattern;
+    uint32_t n = 0;
+
+    key_pattern_parse(&pattern, glob);
+    const bool in_our_slots = !pattern.has_slot || (pattern.slot >= f->slots.first &&
+                                                    pattern.slot < f->slots.end);
+    for (uint32_t i = 0; in_our_slots && i < f->n_shards; i++) {
+        const struct meta_shard *shard = meta_shard(&s->meta, f->shards[i].group);
+        if (key_pattern_may_match(&pattern, &s->meta, f->database, shard))
+            f->shards[n++] = f->shards[i];
+    }
+    f->shards = mem_resize(s->mem, f->shards, f->n_shards * sizeof *f->shards,
+                           n * sizeof *f->shards);
+    f->n_shards = n;
+    if (!pattern.has_slot) return;
+    f->slots = (struct slot_range){pattern.slot, pattern.slot + 1u};
+    f->place = place_of_slot(pattern.slot);
 }
 
 /* ---- one part ---- */
@@ -459,30 +484,56 @@ static void scan_skip(struct server *s, struct fanout *f, uint32_t ordinal,
     }
 }
 
-static uint64_t scan_count(const struct bytes *args, uint32_t n_args)
+/* Reads the COUNT and MATCH options of SCAN.  Returns the error if an option is invalid. */
+static enum outcome scan_options_parse(struct fanout *f, struct bytes *glob)
 {
     int64_t count = 10;
 
-    for (uint32_t i = 2; i + 1 < n_args; i += 2)
-        if (bytes_equal_nocase(args[i], "count") && !parse_i64(args[i + 1], &count))
-            break;
-    return count > 0 ? (uint64_t)count : 1;
+    *glob = BYTES_OF("*");
+    for (uint32_t i = 2; i < f->n_args; i += 2) {
+        if (i + 1 == f->n_args) return OUTCOME_SYNTAX;
+        if (bytes_equal_nocase(f->args[i], "count")) {
+            if (!parse_i64(f->args[i + 1], &count)) return OUTCOME_NOT_INT;
+            if (count < 1) return OUTCOME_SYNTAX;
+        } else if (bytes_equal_nocase(f->args[i], "match")) {
+            *glob = f->args[i + 1];
+        } else if (!bytes_equal_nocase(f->args[i], "type")) {
+            return OUTCOME_SYNTAX;
+        }
+    }
+    f->count = (uint64_t)count;
+    return OUTCOME_NONE;
 }
 
 /* Of this and the next ones.  True: there is nothing to ask, and it is answered. */
 static bool scan_begin(struct server *s, struct fanout *f)
 {
     uint64_t cursor;
+    struct bytes glob;
 
     if (!cursor_parse(f->args[1], &cursor)) return task_fail(&f->task, OUTCOME_CURSOR);
     const uint32_t ordinal = (uint32_t)(cursor >> CURSOR_PLACE_BITS);
     const uint64_t mask = (UINT64_C(1) << CURSOR_PLACE_BITS) - 1;
-    f->count = scan_count(f->args, f->n_args);
+    const enum outcome invalid = scan_options_parse(f, &glob);
+    if (invalid != OUTCOME_NONE) return task_fail(&f->task, invalid);
     shards_list(s, f, ordinal, NULL);
+    if (f->n_shards == 0 && cursor == 0)
+        return task_fail(&f->task, OUTCOME_NOLEADER); /* the meta view is not here yet */
+    shards_filter(s, f, glob);
     if (cursor != 0) scan_skip(s, f, ordinal, (cursor & mask) << KEY_PLACE_CURSOR_CUT);
-    if (f->at < f->n_shards) return false;
-    if (cursor != 0) return scan_end(f, 0);
-    return task_fail(&f->task, OUTCOME_NOLEADER); /* the meta view is not here yet */
+    return f->at < f->n_shards ? false : scan_end(f, 0);
+}
+
+static bool keys_begin(struct server *s, struct fanout *f)
+{
+    struct reply r = reply_of(f);
+
+    shards_list(s, f, 0, NULL);
+    if (f->n_shards == 0) return task_fail(&f->task, OUTCOME_NOLEADER);
+    shards_filter(s, f, f->args[1]);
+    if (f->n_shards > 0) return false;
+    reply_array(&r, 0);
+    return true;
 }
 
 /* FLUSHALL [ASYNC | SYNC], FLUSHDB [...], KEYSPACE FLUSH name [...].  FLUSHDB empties what is in no
@@ -537,7 +588,7 @@ static bool fanout_prepare(struct server *s, struct fanout *f)
     case FAN_FLUSH:
         if (flush_begin(s, f)) return true;
         break;
-    case FAN_KEYS:
+    case FAN_KEYS: return keys_begin(s, f);
     case FAN_DBSIZE:
     case FAN_RANDOMKEY: shards_list(s, f, 0, NULL); break;
     }

@@ -135,6 +135,7 @@ unit_tests = [
     ['meta/force', ['meta/meta_world.c', 'meta/force_test.c']],
     ['meta/join', ['meta/meta_world.c', 'meta/join_test.c']],
     ['meta/meta', ['meta/meta_world.c', 'meta/meta_test.c']],
+    ['meta/pattern', ['meta/meta_world.c', 'meta/pattern_test.c']],
     ['meta/plan', ['meta/meta_world.c', 'meta/plan_test.c']],
     ['meta/policy', ['meta/policy_test.c']],
     ['meta/record', ['meta/record_test.c']],

@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* pattern - applies the routing rules of meta_route() to the literal prefix of a glob. */
+#include "meta/pattern.h"
+
+#include <string.h>
+
+#include "base/hash.h"
+
+static struct bytes prefix_of(const struct key_pattern *pattern)
+{
+    return (struct bytes){pattern->prefix, pattern->prefix_len};
+}
+
+/* Returns whether `prefix` contains a complete hash tag, by the rules of key_slot(). */
+static bool has_hash_tag(struct bytes prefix)
+{
+    const uint8_t *open = memchr(prefix.at, '{', prefix.len);
+
+    if (open == NULL) return false;
+    const uint8_t *close = memchr(open, '}', prefix.len - (size_t)(open - prefix.at));
+    return close != NULL && close > open + 1;
+}
+
+void key_pattern_parse(struct key_pattern *out, struct bytes glob)
+{
+    size_t i = 0;
+
+    out->prefix_len = 0;
+    while (i < glob.len && out->prefix_len < KEY_PATTERN_PREFIX_MAX) {
+        if (glob.at[i] == '*' || glob.at[i] == '?' || glob.at[i] == '[') break;
+        if (glob.at[i] == '\\' && i + 1 < glob.len) i++;
+        out->prefix[out->prefix_len++] = glob.at[i++];
+    }
+    out->is_literal = i == glob.len;
+    out->has_slot = out->is_literal || has_hash_tag(prefix_of(out));
+    out->slot = out->has_slot ? key_slot(prefix_of(out)) : 0;
+}
+
+/* Returns whether a key that begins with `prefix` can continue with the rest of `name`. */
+static bool may_complete_name(struct bytes prefix, const struct meta_text *name)
+{
+    const size_t brace = prefix.len > 0 && prefix.at[0] == '{';
+    const size_t len = prefix.len - brace;
+
+    return len <= name->len && memcmp(prefix.at + brace, name->at, len) == 0;
+}
+
+bool key_pattern_may_match(const struct key_pattern *pattern, const struct meta *m,
+                           uint8_t database, const struct meta_shard *shard)
+{
+    const struct meta_keyspace *k = meta_keyspace(m, shard->keyspace);
+
+    if (k == NULL || meta_database_of(m, k) != database) return false;
+    if (pattern->has_slot &&
+        (pattern->slot < shard->slot_first || pattern->slot > shard->slot_last))
+        return false;
+    if (meta_keyspace_of(m, database, prefix_of(pattern)) == k) return true;
+    return !pattern->is_literal && may_complete_name(prefix_of(pattern), &k->name);
+}

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "cli/cli.h"
+#include "cli/cluster_wait.h"
 #include "cli/grid.h"
 #include "cli/json.h"
 #include "cli/link.h"
@@ -56,6 +57,8 @@ static const struct subcommand subcommands[] = {
      "  acknowledged writes may be lost by that; see docs/guarantees.md first.\n\n"
      "example: before a machine is restarted\n"
      "  sennit cluster failover orders s2\n"},
+    {"wait", 0, 0, "wait [--timeout TIME] [--max-lag TIME] [--json]",
+     "waits until it is safe to stop one server", CLUSTER_WAIT_HELP},
     {"join", 0, 1, "join [MEMBER-HOST:PEER-PORT]",
      "tells how a server becomes a member of another one's cluster",
      "  A server joins when it is started for the first time, never later.\n\n"
@@ -69,6 +72,8 @@ static const struct family family = {
     "                           take the place\n"
     "  --no-wait                do not wait until it is done; Ctrl-C stops the waiting\n"
     "                           only\n"
+    "  --timeout TIME           wait: how long to wait (5m); 0 checks once\n"
+    "  --max-lag TIME           wait: how far a replica may lag (1s)\n"
     "  --json                   for programs\n" HELP_YES HELP_COLOR HELP_SERVER,
     "example: see the servers, move all off one of them\n"
     "  sennit cluster list\n"
@@ -78,6 +83,7 @@ struct order {
     const struct subcommand *sub;
     struct words words; /* the first is the subcommand's name */
     bool shrink, no_wait, force, yes, json, coloured;
+    struct wait_options wait;
 };
 
 static bool is_sub(const struct order *o, const char *name)
@@ -461,6 +467,9 @@ static int check_order(const struct order *o)
         return wrong_use("cluster %s: --shrink is for drain and remove", o->sub->name);
     if (o->force && !is_sub(o, "failover"))
         return wrong_use("cluster %s: --force is for failover", o->sub->name);
+    if ((o->wait.timeout != NULL || o->wait.max_lag != NULL) && !is_sub(o, "wait"))
+        return wrong_use("cluster %s: --timeout and --max-lag are for wait",
+                         o->sub->name);
     return 0;
 }
 
@@ -475,8 +484,11 @@ int command_cluster(int n, const char *const *args)
         {"--force", .set = &o.force},
         {"--yes", .set = &o.yes},
         {"--json", .set = &o.json},
+        {"--timeout", .value = &o.wait.timeout, .wants = "a time"},
+        {"--max-lag", .value = &o.wait.max_lag, .wants = "a time"},
         {"--color", .value = &color, .wants = "auto, always or never"}};
-    const struct grammar grammar = {"cluster", options, 6, &target};
+    const struct grammar grammar = {"cluster", options, sizeof options / sizeof *options,
+                                    &target};
     static struct link link; /* large */
 
     if (family_help(&family, n, args)) return 0;
@@ -486,6 +498,8 @@ int command_cluster(int n, const char *const *args)
     o.sub = family_find(&family, &o.words);
     if (o.sub == NULL || check_order(&o) != 0) return 2;
     if (is_sub(&o, "join")) return join(o.words.n == 2 ? o.words.all[1] : NULL);
+    o.wait.json = o.json;
+    if (is_sub(&o, "wait")) return cluster_wait(&target, &o.wait);
 
     if (!link_open(&link, &target, CALL_TIMEOUT_MS)) return trouble("%s", link.error);
     const int code = carry_out(&link, &o);

@@ -1,0 +1,148 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* cluster_wait - the options, polling loop and output of `sennit cluster wait`. */
+#include "cli/cluster_wait.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/text.h"
+#include "cli/json.h"
+#include "cli/safe_stop.h"
+#include "cli/units.h"
+
+enum { POLL_MS = 200, PROGRESS_MS = 2000, REPLY_TIMEOUT_MS = 3000 };
+enum wait_code { WAIT_SAFE = 0, WAIT_TIMED_OUT = 1, WAIT_NO_REPLY = 3 };
+
+struct waiter {
+    struct link link;
+    struct safe_stop state;
+    uint64_t started_ms, timeout_ms;
+    bool json;
+    char progress[MESSAGE_TEXT_MAX]; /* the obstacle that was printed last */
+    uint64_t progress_ms;
+};
+
+static bool read_time(const char *flag, const char *text, uint64_t *ms)
+{
+    uint64_t ns;
+
+    if (text == NULL) return true;
+    if (!parse_duration(bytes_of_str(text), &ns)) {
+        wrong_use("cluster wait: %s must be a time such as 500ms, 30s or 10m, not '%s'",
+                  flag, text);
+        return false;
+    }
+    *ms = ns / MS_NS;
+    return true;
+}
+
+/* The server that was named may still be starting, so a failed connection is tried again. */
+static bool connect_link(struct link *link, const struct target *target)
+{
+    if (link->n_servers <= 1) {
+        link_close(link);
+        return link_open(link, target, REPLY_TIMEOUT_MS);
+    }
+    return link->open || link_again(link);
+}
+
+/* Returns whether the link failed for a reason that waiting cannot fix. */
+static bool is_password_error(const struct link *link)
+{
+    return strstr(link->error, "--password-file") != NULL;
+}
+
+static void print_progress(struct waiter *w)
+{
+    const struct messages *m = &w->state.obstacles;
+    const uint32_t more = m->n - 1 + m->omitted;
+
+    if (w->json || strcmp(w->progress, m->text[0]) == 0) return;
+    if (w->progress[0] != 0 && clock_ms() < w->progress_ms + PROGRESS_MS) return;
+    memcpy(w->progress, m->text[0], sizeof w->progress);
+    w->progress_ms = clock_ms();
+    printf("waiting: %s", m->text[0]);
+    if (more > 0) printf(" (and %u more)", more);
+    putchar('\n');
+    fflush(stdout);
+}
+
+static enum wait_code poll_until_safe(struct waiter *w, const struct target *target)
+{
+    for (;; sleep_ms(POLL_MS)) {
+        const enum safe_stop_result result = connect_link(&w->link, target)
+                                                 ? safe_stop_check(&w->state, &w->link)
+                                                 : SAFE_STOP_NO_REPLY;
+        if (result == SAFE_STOP_SAFE) return WAIT_SAFE;
+        if (result == SAFE_STOP_PENDING) continue;
+        w->state.warnings.n = w->state.warnings.omitted = 0;
+        if (result == SAFE_STOP_NO_REPLY) {
+            w->state.obstacles.n = w->state.obstacles.omitted = 0;
+            messages_add(&w->state.obstacles, "%s", w->link.error);
+            if (is_password_error(&w->link)) return WAIT_NO_REPLY;
+        }
+        if (clock_ms() - w->started_ms >= w->timeout_ms)
+            return result == SAFE_STOP_NO_REPLY ? WAIT_NO_REPLY : WAIT_TIMED_OUT;
+        print_progress(w);
+    }
+}
+
+static void print_json_list(const char *name, const struct messages *m)
+{
+    printf(",\"%s\":[", name);
+    for (uint32_t i = 0; i < m->n; i++) {
+        if (i > 0) putchar(',');
+        json_text(stdout, bytes_of_str(m->text[i]));
+    }
+    if (m->omitted > 0) printf(",\"and %u more\"", m->omitted);
+    putchar(']');
+}
+
+static void print_list(FILE *out, const char *prefix, const struct messages *m)
+{
+    for (uint32_t i = 0; i < m->n; i++)
+        fprintf(out, "%s%s\n", prefix, m->text[i]);
+    if (m->omitted > 0) fprintf(out, "%sand %u more\n", prefix, m->omitted);
+}
+
+static void print_result(const struct waiter *w, enum wait_code code)
+{
+    const uint64_t waited_ms = clock_ms() - w->started_ms;
+    char waited[UNIT_TEXT_MAX];
+
+    if (w->json) {
+        printf("{\"ok\":%s,\"code\":%d,\"waited_ms\":%llu",
+               code == WAIT_SAFE ? "true" : "false", (int)code,
+               (unsigned long long)waited_ms);
+        print_json_list("waiting_for", &w->state.obstacles);
+        print_json_list("warnings", &w->state.warnings);
+        puts("}");
+    } else if (code == WAIT_SAFE) {
+        print_list(stdout, "warning: ", &w->state.warnings);
+        puts("safe to stop one server: all servers are connected and all replicas have "
+             "caught up");
+    } else if (code == WAIT_NO_REPLY) {
+        trouble("cannot query the cluster: %s", w->link.error);
+    } else {
+        trouble("not safe to stop a server after %s:", time_text(waited_ms, waited));
+        print_list(stderr, "  ", &w->state.obstacles);
+    }
+}
+
+int cluster_wait(const struct target *target, const struct wait_options *options)
+{
+    static struct waiter w; /* too large for the stack */
+
+    w.json = options->json;
+    w.timeout_ms = UINT64_C(5) * 60 * 1000;
+    w.state.round_ms = 1000;
+    if (!read_time("--timeout", options->timeout, &w.timeout_ms) ||
+        !read_time("--max-lag", options->max_lag, &w.state.round_ms))
+        return 2;
+    w.started_ms = clock_ms();
+    const enum wait_code code = poll_until_safe(&w, target);
+    print_result(&w, code);
+    link_close(&w.link);
+    safe_stop_free(&w.state);
+    return (int)code;
+}

@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* cluster_wait - `sennit cluster wait`: polls a cluster until a server can be stopped safely,
+ * and reports what it is waiting for.  safe_stop.h defines what is safe. */
+#pragma once
+
+#include "cli/cli.h"
+
+struct wait_options {
+    const char *timeout, *max_lag; /* as on the command line; NULL: the default */
+    bool json;
+};
+
+#define CLUSTER_WAIT_HELP                                                                \
+    "  Waits until all servers are connected and all replicas have caught up.  Run it\n" \
+    "  before each stop of a rolling restart or upgrade.\n\n"                            \
+    "  Exit codes: 0 safe; 1 not safe at the timeout; 2 usage error; 3 no server\n"      \
+    "  replied, or the password was refused.\n\n"                                        \
+    "example:\n"                                                                         \
+    "  sennit cluster wait --timeout 10m && systemctl restart sennit\n"
+
+/* Runs the command and returns its exit code. */
+int cluster_wait(const struct target *target, const struct wait_options *options);

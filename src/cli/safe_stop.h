@@ -1,0 +1,56 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* safe_stop - decides whether any one server of a cluster can be stopped safely.
+ *
+ * A stop is safe when the cluster has all the redundancy that its policies provide:
+ *
+ *   1. Every server that is not drained replies, and reaches every other such server.
+ *   2. No replica reports trouble, and no membership change is in progress.
+ *   3. MODE raft and primary: each shard has a leader that all of its replicas follow.
+ *      MODE paxos: each acceptor reaches the other voters.
+ *   4. Every replica has caught up.
+ *
+ * Under load the lag is never zero, so rule 4 is checked in rounds.  A round starts by
+ * recording a baseline: how far each log has been written.  The replicas have caught up if
+ * they all reach the baseline before the round ends.  Otherwise a new round starts.  Raft
+ * uses the same method to decide when a new member has caught up.
+ *
+ * Rule 4 does not apply to MODE paxos.  Each write is on a majority of the acceptors, and
+ * every later majority includes one of them.
+ *
+ * The checks use only commands that released versions support, because they run during an
+ * upgrade.
+ */
+#pragma once
+
+#include "cli/link.h"
+
+enum { MESSAGES_MAX = 8, MESSAGE_TEXT_MAX = 1024 };
+
+struct messages {
+    char text[MESSAGES_MAX][MESSAGE_TEXT_MAX];
+    uint32_t n, omitted; /* stored in `text`; counted only */
+};
+
+/* Adds a message to the list, or counts it as omitted if the list is full. */
+PRINTF_LIKE(2, 3) void messages_add(struct messages *m, const char *format, ...);
+
+enum safe_stop_result {
+    SAFE_STOP_SAFE = 1,
+    SAFE_STOP_UNSAFE,
+    SAFE_STOP_PENDING,  /* a round is in progress */
+    SAFE_STOP_NO_REPLY, /* link->error has the reason */
+};
+
+struct safe_stop {
+    uint64_t round_ms;         /* the length of a round; set by the caller */
+    struct messages obstacles; /* UNSAFE: why a stop is not safe yet */
+    struct messages warnings;  /* SAFE: what a stop costs, and what was not checked */
+    struct replica_baseline *baseline; /* one for each row of SHARD LIST */
+    uint32_t n_baseline;               /* 0: no round is in progress */
+    uint64_t baseline_ms;              /* when the round started */
+};
+
+/* Queries the cluster once through an open link.  Call it again unless the result is SAFE. */
+enum safe_stop_result safe_stop_check(struct safe_stop *s, struct link *link);
+/* Frees the baseline. */
+void safe_stop_free(struct safe_stop *s);

@@ -1,0 +1,15 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* slow_disk - for LD_PRELOAD: fdatasync() blocks while the file SLOW_DISK_FILE exists. */
+#define _GNU_SOURCE
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+int fdatasync(int fd)
+{
+    const char *path = getenv("SLOW_DISK_FILE");
+
+    while (path != NULL && access(path, F_OK) == 0)
+        usleep(10000);
+    return (int)syscall(SYS_fdatasync, fd);
+}

@@ -1,14 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* client - connections of clients: commands are parsed, and the answers that are owed are
- * sent.
- *
- *   client.c          parse, flush, and when to read on
- *   session.c         commands about the connection: HELLO, AUTH, MULTI, WATCH ...; all others go to
- *                     their rooms from here
- *   session_client.c  CLIENT
- *   database.c        SELECT, SWAPDB, and databases that have no keyspace yet
- *   token.c           SESSION: what a connection has seen, as a text
- *   wait.c            WAIT
+ * sent. README.md lists the files.
  *
  *     server_client_data(s, conn, len);      events.h: bytes have come, and are parsed
  *     clients_turn_end(s);                   the turn's answers leave
@@ -107,6 +99,11 @@ bool session_wants_keys(const struct command *command);
 void session_client_command(struct server *s, struct client *c,
                             const struct command *command, const struct bytes *args,
                             uint32_t n_args); /* session_client.c */
+
+/* ---- unknown.c ---- */
+/* Replies with an error to a command that is not in the command table. */
+void unknown_reply(struct server *s, struct client *c, const struct bytes *args,
+                   uint32_t n_args);
 
 /* ---- session_tracking.c ---- */
 void session_tracking_command(struct server *s, struct asker *c,

@@ -1,0 +1,265 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "client/multi.h"
+
+#include <stdio.h>
+
+#include "data/database.h"
+
+enum { QUEUE_KEPT_BYTES = 16 * 1024 };
+
+void multi_unwatch(struct client *c)
+{
+    c->watches.len = c->watched_in.len = 0;
+    c->asker.n_watches = 0;
+    c->asker.watches_apart = false;
+}
+
+void multi_reset(struct client *c)
+{
+    c->multi = c->asker.failed = false;
+    c->queue_writes = c->queue_keys = c->queue_apart = false;
+    c->n_queued = 0;
+    c->asker.once_len = 0;
+    c->queue.len = 0;
+    if (c->queue.cap > QUEUE_KEPT_BYTES) buf_free(&c->queue);
+    multi_unwatch(c);
+}
+
+bool multi_may_span_shards(const struct server *s)
+{
+    return s->meta.cluster.feature >= META_FEATURE_TXN &&
+           s->config.limits.cross_shard != 0;
+}
+
+bool multi_joins_group(const struct client *c, struct group_id group)
+{
+    return (!c->queue_keys && c->asker.n_watches == 0) ||
+           c->asker.queue_group.v == group.v;
+}
+
+const char *multi_size_error(const struct server *s, const struct client *c,
+                             const struct bytes *args, uint32_t n_args, uint32_t flags)
+{
+    enum { BEFORE_ARG = 16, FREE_BYTES = 1 << 20 };
+    const uint64_t before = c->queue.len + c->watches.len;
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; i < n_args; i++)
+        bytes += args[i].len + BEFORE_ARG;
+    if (before + bytes > s->config.limits.client_input_bytes_max)
+        return "ERR what is watched and queued is longer than client-query-buffer-limit";
+    const bool needs_room = (flags & CF_DENYOOM) != 0 || before + bytes > FREE_BYTES;
+    if (needs_room && !mem_room(s->mem, bytes))
+        return outcome_row(OUTCOME_FULL_MEMORY)->text;
+    return NULL;
+}
+
+/* A command without keys goes where the others do; while it is alone, to any shard.  0: the
+ * meta view is not here yet. */
+static struct group_id keyless_group(const struct server *s, const struct client *c)
+{
+    if (c->n_queued > 0 || c->asker.n_watches > 0) return c->asker.queue_group;
+    const struct meta_shard *shard = meta_route(&s->meta, c->queue_database,
+                                                BYTES_OF(""));
+    return shard == NULL ? (struct group_id){0} : shard->group;
+}
+
+/* The shard of a command to be queued; 0: it was answered with an error. */
+static struct group_id queue_route(struct server *s, struct client *c,
+                                   const struct command *command,
+                                   const struct bytes *args, uint32_t n_args)
+{
+    const struct group_id none = {0};
+    struct slot *slot;
+    const struct meta_keyspace *keyspace;
+    enum outcome o;
+
+    if (command_next_key(command, 0, args, n_args) == 0) {
+        const struct group_id group = keyless_group(s, c);
+        if (group.v == 0) asker_outcome(s, &c->asker, OUTCOME_NOLEADER);
+        return group;
+    }
+    const bool together = request_route(s, c->queue_database, command, args, n_args,
+                                        &slot, &keyspace, &o);
+    if (together && multi_joins_group(c, slot->group)) return slot->group;
+    if (together) o = OUTCOME_CROSSSLOT;
+    if (o != OUTCOME_CROSSSLOT || !multi_may_span_shards(s) ||
+        (!together && !plan_splits(command))) {
+        asker_outcome(s, &c->asker, o == OUTCOME_NONE ? OUTCOME_SYNTAX : o);
+        return none;
+    }
+    c->queue_apart = true;
+    return meta_route(&s->meta, c->queue_database, args[1])
+        ->group; /* EXEC makes a plan */
+}
+
+/* A number that is wrong is refused by EXEC, as in Redis. */
+static void queue_select(struct client *c, struct bytes number)
+{
+    if (database_read(number, &c->queue_database) == OUTCOME_NONE)
+        c->queue_apart |= c->queue_database != c->asker.database;
+}
+
+void multi_queue(struct server *s, struct client *c, const struct command *command,
+                 const struct bytes *args, uint32_t n_args)
+{
+    if (!(command->flags & (CF_SHARD | CF_KEYLESS)) || (command->flags & CF_NOMULTI)) {
+        char text[160];
+        snprintf(text, sizeof text,
+                 "ERR '%s' can't be part of a transaction, only commands on keys can",
+                 command->name);
+        asker_error(s, &c->asker, text);
+        return;
+    }
+    const struct group_id group = queue_route(s, c, command, args, n_args);
+    if (group.v == 0) return;
+    const char *why = multi_size_error(s, c, args, n_args, command->flags);
+    if (c->n_queued == FORWARD_COMMANDS_MAX) why = "ERR too many commands are queued";
+    if (why != NULL) {
+        asker_error(s, &c->asker, why);
+        return;
+    }
+    if (!c->queue_keys && c->asker.n_watches == 0) c->queue_routed = s->meta.version;
+    c->asker.queue_group = group;
+    c->queue_keys |= command_next_key(command, 0, args, n_args) != 0;
+    forward_put_command(&c->queue, args, n_args);
+    c->n_queued++;
+    if (command->id == COMMAND_SELECT) queue_select(c, args[1]);
+    c->queue_writes |= (command->flags & CF_WRITE) != 0;
+    asker_simple(s, &c->asker, "QUEUED");
+}
+
+void multi_begin(struct server *s, struct client *c)
+{
+    if (c->multi) {
+        asker_plain_error(s, &c->asker, "ERR MULTI calls can not be nested");
+        return;
+    }
+    c->multi = true;
+    c->queue_database = c->asker.database;
+    c->asker.failed = false;
+    asker_simple(s, &c->asker, "OK");
+}
+
+static enum policy_read read_of(const struct server *s, struct group_id group)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+    const struct meta_keyspace *k = shard == NULL
+                                        ? NULL
+                                        : meta_keyspace(&s->meta, shard->keyspace);
+    return k == NULL ? READ_LINEARIZABLE : k->policy.read;
+}
+
+static void exec_submit(struct server *s, struct client *c)
+{
+    struct request *r = request_new(s, FORWARD_EXEC, c->asker.queue_group, c->asker.resp);
+    const struct forward f = {
+        .kind = FORWARD_EXEC,
+        .resp = c->asker.resp,
+        .once = asker_once(&c->asker),
+        .n_watches = c->asker.n_watches,
+        .n_commands = c->n_queued,
+    };
+
+    forward_encode(&r->body, &f);
+    buf_put(&r->body, c->watches.at, c->watches.len);
+    buf_put(&r->body, c->queue.at, c->queue.len);
+    r->origin = FROM_CLIENT;
+    r->client = c->asker.conn;
+    r->writes = c->queue_writes;
+    r->reads_only = !c->queue_writes;
+    r->by_sha = true;
+    r->read = read_of(s, c->asker.queue_group);
+    r->routed = c->queue_routed;
+    r->database = c->asker.database;
+    if (c->asker.n_watches > 0) r->position = asker_must_see(&c->asker, r->group);
+    r->answer = answer_open(&c->asker);
+    r->answer->pending = r;
+    if (r->routed < s->meta.version_keyspaces) c->asker.none_older = r->routed;
+    multi_reset(c);
+    request_submit(s, r);
+    c->asker.routed = s->meta.version;
+}
+
+static void exec_apart(struct server *s, struct client *c)
+{
+    struct plan *p = plan_new(s, &c->asker, true);
+
+    p->n_watches = c->asker.n_watches;
+    p->watches = c->watches;
+    buf_put(&p->watched_in, c->watched_in.at, c->watched_in.len);
+    p->n_commands = c->n_queued;
+    p->commands = c->queue;
+    p->routed = c->queue_routed;
+    c->watches = buf_new(s->mem);
+    c->queue = buf_new(s->mem);
+    const enum outcome o = multi_may_span_shards(s) ? plan_make(p, &c->asker)
+                                                    : OUTCOME_CROSSSLOT;
+    multi_reset(c);
+    if (o == OUTCOME_NONE) {
+        transact(s, &c->asker, p);
+        return;
+    }
+    plan_free(p);
+    asker_outcome(s, &c->asker, o);
+}
+
+void multi_across_shards(struct server *s, struct client *c, const struct bytes *args,
+                         uint32_t n_args)
+{
+    if (!multi_may_span_shards(s)) {
+        asker_outcome(s, &c->asker, OUTCOME_CROSSSLOT);
+        return;
+    }
+    struct plan *p = plan_new(s, &c->asker, false);
+    forward_put_command(&p->commands, args, n_args);
+    p->n_commands = 1;
+    const enum outcome o = plan_make(p, &c->asker);
+    if (o == OUTCOME_NONE) {
+        transact(s, &c->asker, p);
+        return;
+    }
+    plan_free(p);
+    asker_outcome(s, &c->asker, o);
+}
+
+static bool watches_elsewhere(const struct client *c)
+{
+    for (size_t i = 0; i < c->watched_in.len; i++)
+        if (c->watched_in.at[i] != c->asker.database) return true;
+    return false;
+}
+
+void multi_exec(struct server *s, struct client *c)
+{
+    if (!c->multi) {
+        asker_plain_error(s, &c->asker, "ERR EXEC without MULTI");
+        return;
+    }
+    if (c->asker.failed) {
+        multi_reset(c);
+        asker_plain_error(s, &c->asker, outcome_row(OUTCOME_EXECABORT)->text);
+        return;
+    }
+    if (c->n_queued == 0 && c->asker.n_watches == 0) {
+        multi_reset(c);
+        struct reply r = answer_now(&c->asker);
+        reply_array(&r, 0);
+        answer_now_done(s, &c->asker);
+        return;
+    }
+    if (c->queue_apart || c->asker.watches_apart || watches_elsewhere(c))
+        exec_apart(s, c);
+    else
+        exec_submit(s, c);
+}
+
+void multi_discard(struct server *s, struct client *c)
+{
+    if (!c->multi) {
+        asker_plain_error(s, &c->asker, "ERR DISCARD without MULTI");
+        return;
+    }
+    multi_reset(c);
+    asker_simple(s, &c->asker, "OK");
+}

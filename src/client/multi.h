@@ -1,0 +1,40 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* multi - the queue of a transaction: MULTI, EXEC, DISCARD and WATCH.
+ *
+ * A queued command is routed immediately, so that a wrong key fails before EXEC. If all keys
+ * are in one shard, EXEC is one request to that shard and one entry in its log. Otherwise EXEC
+ * is a two-phase commit (txn/transact.h). */
+#pragma once
+
+#include "client/client.h"
+
+/* ---- multi.c ---- */
+
+/* These functions execute MULTI, EXEC and DISCARD, and send the reply. */
+void multi_begin(struct server *s, struct client *c);
+void multi_exec(struct server *s, struct client *c);
+void multi_discard(struct server *s, struct client *c);
+/* Queues a command that was sent after MULTI, and replies QUEUED or with an error. */
+void multi_queue(struct server *s, struct client *c, const struct command *command,
+                 const struct bytes *args, uint32_t n_args);
+/* Executes a single command whose keys are in several shards, as a transaction. */
+void multi_across_shards(struct server *s, struct client *c, const struct bytes *args,
+                         uint32_t n_args);
+/* Drops the watched keys. */
+void multi_unwatch(struct client *c);
+/* Leaves MULTI and drops the queue, the watched keys and the id of CLIENT REQUEST. */
+void multi_reset(struct client *c);
+/* Returns whether the settings and all servers allow transactions over several shards. */
+bool multi_may_span_shards(const struct server *s);
+/* Returns whether all keys that are queued or watched so far are in `group`. */
+bool multi_joins_group(const struct client *c, struct group_id group);
+/* Returns the error if the queue and the watched keys cannot grow by `args`, or NULL. `flags`
+ * are those of the command. */
+const char *multi_size_error(const struct server *s, const struct client *c,
+                             const struct bytes *args, uint32_t n_args, uint32_t flags);
+
+/* ---- watch.c ---- */
+
+/* Executes WATCH. The client is held until all shards have replied. */
+void watch_command(struct server *s, struct client *c, const struct command *command,
+                   const struct bytes *args, uint32_t n_args);

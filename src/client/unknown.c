@@ -1,0 +1,75 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* unknown - the error replies to commands that are not in the command table. */
+#include <stdio.h>
+
+#include "client/client.h"
+
+enum { UNKNOWN_TEXT_MAX = 128 };
+
+static void unknown_subcommand(struct server *s, struct client *c,
+                               const struct command *container, const struct bytes *args,
+                               uint32_t n_args)
+{
+    char text[320], upper[32];
+    size_t len = 0;
+
+    for (; container->name[len] != 0 && len + 1 < sizeof upper; len++) {
+        const char l = container->name[len];
+        upper[len] = l >= 'a' && l <= 'z' ? (char)(l - 'a' + 'A') : l;
+    }
+    upper[len] = 0;
+    if (n_args < 2) {
+        snprintf(text, sizeof text, "ERR wrong number of arguments for '%s' command",
+                 container->name);
+    } else {
+        const int n = (int)(args[1].len < UNKNOWN_TEXT_MAX ? args[1].len
+                                                           : UNKNOWN_TEXT_MAX);
+        snprintf(text, sizeof text, "ERR unknown subcommand '%.*s'. Try %s HELP.", n,
+                 (const char *)args[1].at, upper);
+    }
+    asker_error(s, &c->asker, text);
+}
+
+/* A browser was made to send an HTTP request here: its body must not be taken for
+ * commands. */
+static bool is_http(const struct bytes *args)
+{
+    return bytes_equal_nocase(args[0], "post") || bytes_equal_nocase(args[0], "host:");
+}
+
+static void unknown_command(struct server *s, struct client *c, const struct bytes *args,
+                            uint32_t n_args)
+{
+    if (is_http(args)) {
+        client_drop(s, c,
+                    "it speaks HTTP; somebody may be using a browser of yours to send "
+                    "commands here (cross-protocol scripting)");
+        return;
+    }
+    struct buf text = buf_new(s->mem);
+    const size_t len = args[0].len < UNKNOWN_TEXT_MAX ? args[0].len : UNKNOWN_TEXT_MAX;
+    buf_putf(&text, "ERR unknown command '%.*s', with args beginning with: ", (int)len,
+             (const char *)args[0].at);
+    size_t used = 0;
+    for (uint32_t i = 1; i < n_args && used < UNKNOWN_TEXT_MAX; i++) {
+        const size_t room = UNKNOWN_TEXT_MAX - used;
+        const size_t take = args[i].len < room ? args[i].len : room;
+        buf_putf(&text, "'%.*s' ", (int)take, (const char *)args[i].at);
+        used += take + 3;
+    }
+    buf_put_u8(&text, 0);
+    asker_error(s, &c->asker, (const char *)text.at);
+    buf_free(&text);
+}
+
+void unknown_reply(struct server *s, struct client *c, const struct bytes *args,
+                   uint32_t n_args)
+{
+    const struct command *container;
+
+    (void)command_find(args, n_args, &container);
+    if (container != NULL)
+        unknown_subcommand(s, c, container, args, n_args);
+    else
+        unknown_command(s, c, args, n_args);
+}

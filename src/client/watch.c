@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* watch - WATCH asks the shard of each key for the position of the key's last change. The
+ * connection keeps these positions for the next EXEC. */
+#include "client/multi.h"
+
+static bool is_error(struct bytes reply)
+{
+    /* A position that ends in this byte would be the 2^59th entry. */
+    return reply.len > 0 && reply.at[reply.len - 1] == '\n';
+}
+
+struct watch {
+    struct task task;
+    struct plan *plan; /* a call for each of its shards */
+};
+
+/* If the keys have meanwhile become another shard's than those watched before, EXEC is answered that
+ * they have changed. */
+static void watches_keep(struct client *c, const struct task_result *last,
+                         const struct plan_part *part)
+{
+    struct cursor in = cursor_of(last->bytes);
+    struct forward f = {.n_watches = part->n_watches,
+                        .watches = cursor_of(buf_bytes(&part->watches))};
+
+    if (c->asker.n_watches == 0) {
+        c->queue_routed = last->routed;
+        c->asker.queue_group = last->group;
+    }
+    if (c->asker.queue_group.v != last->group.v) c->asker.watches_apart = true;
+    for (uint32_t i = 0; i < f.n_watches; i++) {
+        struct forward_watch w;
+        uint64_t change;
+        forward_next_watch(&f, &w);
+        if (!get_u64(&in, &change)) return;
+        w.change.v = change;
+        forward_put_watch(&c->watches, &w);
+        buf_put_u8(&c->watched_in, c->asker.database);
+        c->asker.n_watches++;
+    }
+}
+
+static void watch_call(struct server *s, struct watch *w, const struct plan_part *part)
+{
+    struct request *r = request_new(s, FORWARD_WATCH, part->group, 2);
+    const struct forward f = {
+        .kind = FORWARD_WATCH, .resp = 2, .n_watches = part->n_watches};
+
+    forward_encode(&r->body, &f);
+    buf_put(&r->body, part->watches.at, part->watches.len);
+    r->reads_only = true;
+    r->read = READ_LINEARIZABLE;
+    r->position = part->position;
+    task_call(s, &w->task, r);
+}
+
+static bool watch_step(struct server *s, struct task *t)
+{
+    struct watch *w = (struct watch *)(void *)t;
+    struct client *c = client_of(t->answer->asker);
+    struct reply reply = {&t->answer->bytes, t->resp};
+
+    if (t->n_calls > 0) {
+        const struct plan_part *part = &w->plan->parts[t->n_calls - 1];
+        if (t->last.outcome != OUTCOME_NONE || is_error(t->last.bytes))
+            return task_pass(t);
+        if (t->last.bytes.len != part->n_watches * sizeof(uint64_t))
+            return task_fail(t, OUTCOME_NOLEADER);
+        asker_note(&c->asker, t->last.group, t->last.seen, false);
+        watches_keep(c, &t->last, part);
+    }
+    if (t->n_calls < w->plan->n_parts) {
+        watch_call(s, w, &w->plan->parts[t->n_calls]);
+        return false;
+    }
+    reply_ok(&reply);
+    return true;
+}
+
+static void watch_end(struct server *s, struct task *t)
+{
+    (void)s;
+    plan_free(((struct watch *)(void *)t)->plan);
+}
+
+static const struct task_kind watch_kind = {
+    .size = sizeof(struct watch), .step = watch_step, .end = watch_end};
+
+static enum outcome watch_plan(const struct server *s, const struct client *c,
+                               struct plan *p, const struct bytes *args, uint32_t n_args)
+{
+    for (uint32_t i = 1; i < n_args; i++) {
+        const struct forward_watch w = {.key = args[i]};
+        const enum outcome o = plan_watch(p, &w);
+        if (o != OUTCOME_NONE) return o;
+    }
+    const bool together = p->n_parts == 1 && multi_joins_group(c, p->parts[0].group);
+    if (!together && !multi_may_span_shards(s)) return OUTCOME_CROSSSLOT;
+    for (uint32_t i = 0; i < p->n_parts; i++)
+        p->parts[i].position = asker_must_see(&c->asker, p->parts[i].group);
+    return OUTCOME_NONE;
+}
+
+void watch_command(struct server *s, struct client *c, const struct command *command,
+                   const struct bytes *args, uint32_t n_args)
+{
+    if (c->multi) {
+        asker_plain_error(s, &c->asker, "ERR WATCH inside MULTI is not allowed");
+        return;
+    }
+    if (n_args - 1 > FORWARD_COMMANDS_MAX - c->asker.n_watches) {
+        asker_error(s, &c->asker, "ERR too many keys are watched");
+        return;
+    }
+    const char *why = multi_size_error(s, c, args + 1, n_args - 1, command->flags);
+    if (why != NULL) {
+        asker_error(s, &c->asker, why);
+        return;
+    }
+    struct plan *p = plan_new(s, &c->asker, false);
+    const enum outcome o = watch_plan(s, c, p, args, n_args);
+    if (o != OUTCOME_NONE) {
+        plan_free(p);
+        asker_outcome(s, &c->asker, o);
+        return;
+    }
+    struct watch *w = task_new(s, &c->asker, &watch_kind);
+    w->plan = p;
+    task_start(s, &w->task);
+}

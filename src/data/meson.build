@@ -59,6 +59,7 @@ core_sources += files(
     'versions.c',
     'zset.c',
     'zset_join.c',
+    'zset_lex.c',
 )
 
 core_sources += custom_target('command_index',

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on one sorted set.  A range, by whatever it is told, is one of ranks: its ends cost two descents,
- * and what lies between is walked over or cut away. */
+/* The commands on one sorted set.  Every range is first converted to spans of ranks, which are
+ * then read or removed.  Only a BYLEX range over unequal scores has more than one span. */
 #include "data/zset.h"
 
 #include <math.h>
@@ -246,8 +246,7 @@ void eval_zrandmember(const struct command_call *call)
 
 /* ---- ranges ---- */
 
-/* An end of a range: whether it is exclusive, and how.  Scores and members alike become the key of the first
- * element behind it. */
+/* Parses a bound of a score range, and appends the key of the first element after that bound. */
 static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
 {
     const bool open = text.len > 0 && text.at[0] == '(';
@@ -263,32 +262,8 @@ static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
     return true;
 }
 
-static bool is_member_end(struct bytes text)
-{
-    if (text.len == 1 && (text.at[0] == '-' || text.at[0] == '+')) return true;
-    return text.len > 0 && (text.at[0] == '[' || text.at[0] == '(');
-}
-
-/* All members are taken to have the score of the first one, as in Redis. */
-static void put_member_end(const struct elements *e, struct bytes text, bool is_last,
-                           struct buf *key)
-{
-    struct tree_walk w;
-    struct element first;
-
-    if (text.at[0] == '-' || text.at[0] == '+') {
-        buf_put_u8(key, text.at[0] == '-' ? PART_SCORES : PART_SCORES + 1);
-        return;
-    }
-    tree_seek(&w, &e->c.tree, (struct bytes){NULL, 0});
-    if (tree_next(&w, &first)) buf_put(key, first.key.at, 1 + SCORE_BYTES);
-    tree_walk_end(&w);
-    buf_put(key, text.at + 1, text.len - 1);
-    if ((text.at[0] == '(') != is_last) buf_put_u8(key, 0);
-}
-
-enum outcome zset_ends(const struct command_call *call, enum zset_by by,
-                       struct bytes first, struct bytes last)
+static enum outcome zset_ends(const struct command_call *call, enum zset_by by,
+                              struct bytes first, struct bytes last)
 {
     struct buf key = scratch_new(call);
     int64_t rank;
@@ -303,7 +278,8 @@ enum outcome zset_ends(const struct command_call *call, enum zset_by by,
             o = OUTCOME_RANGE_FLOAT;
         break;
     case BY_MEMBER:
-        if (!is_member_end(first) || !is_member_end(last)) o = OUTCOME_RANGE_STRING;
+        if (!zset_lex_is_bound(first) || !zset_lex_is_bound(last))
+            o = OUTCOME_RANGE_STRING;
         break;
     }
     buf_free(&key);
@@ -336,37 +312,84 @@ static struct span span_by_rank(const struct elements *e, struct bytes first,
     return (struct span){count - span.to, count - span.from};
 }
 
-struct span zset_span(const struct elements *e, enum zset_by by, struct bytes first,
-                      struct bytes last, bool reverse)
+static struct span span_by_score(const struct elements *e, struct bytes low,
+                                 struct bytes high)
 {
-    if (by == BY_RANK) return span_by_rank(e, first, last, reverse);
+    struct buf key = scratch_new(e->call);
+    struct span span;
 
-    struct buf from = scratch_new(e->call), to = scratch_new(e->call);
-    const struct bytes low = reverse ? last : first, high = reverse ? first : last;
-
-    if (by == BY_SCORE) {
-        check(score_end_read(low, false, &from) && score_end_read(high, true, &to));
-    } else {
-        put_member_end(e, low, false, &from);
-        put_member_end(e, high, true, &to);
-    }
-    struct span span = {tree_rank(&e->c.tree, buf_bytes(&from)),
-                        tree_rank(&e->c.tree, buf_bytes(&to))};
-    if (span.to < span.from) span.to = span.from;
-    buf_free(&from);
-    buf_free(&to);
+    check(score_end_read(low, false, &key));
+    span.from = tree_rank(&e->c.tree, buf_bytes(&key));
+    key.len = 0;
+    check(score_end_read(high, true, &key));
+    span.to = tree_rank(&e->c.tree, buf_bytes(&key));
+    buf_free(&key);
     return span;
 }
 
-/* Of a command on a key and a range; false: it is answered. */
-static bool open_span(struct elements *e, const struct command_call *call,
-                      enum zset_by by, struct span *span)
-{
-    const enum outcome o = zset_ends(call, by, call->args[2], call->args[3]);
+struct spans { /* in ascending order */
+    struct span *at;
+    size_t n;
+};
 
-    if (o != OUTCOME_NONE) eval_refuse(call, o);
-    if (o != OUTCOME_NONE || !zset_open(e, call)) return false;
-    *span = zset_span(e, by, call->args[2], call->args[3], false);
+static struct spans spans_in(const struct buf *array)
+{
+    return (struct spans){(struct span *)(void *)array->at,
+                          array->len / sizeof(struct span)};
+}
+
+static uint64_t count_members(struct spans spans)
+{
+    uint64_t n = 0;
+
+    for (size_t i = 0; i < spans.n; i++)
+        n += spans.at[i].to - spans.at[i].from;
+    return n;
+}
+
+void zset_add_span(struct buf *spans, struct span span)
+{
+    const struct spans known = spans_in(spans);
+
+    if (span.to <= span.from) return;
+    if (known.n > 0 && known.at[known.n - 1].to == span.from)
+        known.at[known.n - 1].to = span.to;
+    else
+        memcpy(buf_extend(spans, sizeof span), &span, sizeof span);
+}
+
+/* A sorted set, and the spans of a range in that set. */
+struct selection {
+    struct elements set;
+    struct buf spans;
+};
+
+static void selection_close(struct selection *s)
+{
+    buf_free(&s->spans);
+    elements_close(&s->set);
+}
+
+/* Opens the key in argument `at` and finds the range that the next two arguments give.  With
+ * `reverse` the upper bound comes first.  Returns false after replying with an error. */
+static bool selection_open(struct selection *s, const struct command_call *call,
+                           uint32_t at, enum zset_by by, bool reverse)
+{
+    const struct bytes first = call->args[at + 1], last = call->args[at + 2];
+    const struct bytes low = reverse ? last : first, high = reverse ? first : last;
+    const enum outcome o = zset_ends(call, by, first, last);
+
+    if (o != OUTCOME_NONE) return eval_refused(call, o);
+    if (!elements_open(&s->set, call, call->args[at], ITEM_ZSET)) return false;
+    s->spans = scratch_new(call);
+    if (by == BY_RANK) {
+        zset_add_span(&s->spans, span_by_rank(&s->set, first, last, reverse));
+    } else if (by == BY_SCORE) {
+        zset_add_span(&s->spans, span_by_score(&s->set, low, high));
+    } else if (!zset_lex_spans(&s->set, low, high, &s->spans)) {
+        selection_close(s);
+        return false;
+    }
     return true;
 }
 
@@ -374,12 +397,11 @@ static bool open_span(struct elements *e, const struct command_call *call,
 void eval_zcount(const struct command_call *call)
 {
     const enum zset_by by = call->command->id == COMMAND_ZCOUNT ? BY_SCORE : BY_MEMBER;
-    struct elements e;
-    struct span span;
+    struct selection s;
 
-    if (!open_span(&e, call, by, &span)) return;
-    elements_close(&e);
-    reply_int(call->reply, (int64_t)(span.to - span.from));
+    if (!selection_open(&s, call, 1, by, false)) return;
+    reply_int(call->reply, (int64_t)count_members(spans_in(&s.spans)));
+    selection_close(&s);
 }
 
 /* A range goes at once from the order of scores, but from the names member by member. */
@@ -395,16 +417,22 @@ void eval_zremrange(const struct command_call *call)
     const enum zset_by by = id == COMMAND_ZREMRANGEBYRANK    ? BY_RANK
                             : id == COMMAND_ZREMRANGEBYSCORE ? BY_SCORE
                                                              : BY_MEMBER;
-    struct elements e;
-    struct span span;
+    struct selection s;
 
-    if (!open_span(&e, call, by, &span)) return;
-    if (!elements_may_cut(&e, span.to - span.from)) return;
-    if (may_cut(&e, span.to - span.from)) {
-        elements_cut(&e, span.from, span.to);
-        reply_int(call->reply, (int64_t)(span.to - span.from));
+    if (!selection_open(&s, call, 1, by, false)) return;
+    const struct spans spans = spans_in(&s.spans);
+    const uint64_t n = count_members(spans);
+    if (!elements_may_cut(&s.set, n)) { /* This has closed the set. */
+        buf_free(&s.spans);
+        return;
     }
-    elements_close(&e);
+    if (may_cut(&s.set, n)) {
+        /* Removing the last span first leaves the ranks of the others unchanged. */
+        for (size_t i = spans.n; i-- > 0;)
+            elements_cut(&s.set, spans.at[i].from, spans.at[i].to);
+        reply_int(call->reply, (int64_t)n);
+    }
+    selection_close(&s);
 }
 
 /* ---- ZRANGE and its like ---- */
@@ -444,61 +472,77 @@ static enum outcome range_options(const struct command_call *call, uint32_t at,
     return r->scores && r->by == BY_MEMBER ? OUTCOME_SCORES_WITH : OUTCOME_NONE;
 }
 
-static void limit(const struct range *r, struct span *span)
+/* Shrinks the spans to the members that LIMIT selects.  Spans may become empty. */
+static void limit(const struct range *r, struct spans spans)
 {
-    const uint64_t n = span->to - span->from;
-    uint64_t skip = r->offset < 0 ? n : (uint64_t)r->offset;
+    uint64_t skip = r->offset < 0 ? UINT64_MAX : (uint64_t)r->offset;
+    uint64_t take = r->count < 0 ? UINT64_MAX : (uint64_t)r->count;
 
     if (!r->limited || r->by == BY_RANK) return;
-    if (skip > n) skip = n;
-    const uint64_t left = n - skip;
-    const uint64_t take = r->count < 0 || (uint64_t)r->count > left ? left
-                                                                    : (uint64_t)r->count;
-    if (r->reverse)
-        *span = (struct span){span->to - skip - take, span->to - skip};
-    else
-        *span = (struct span){span->from + skip, span->from + skip + take};
+    for (size_t i = 0; i < spans.n; i++) {
+        struct span *span = &spans.at[r->reverse ? spans.n - 1 - i : i];
+        const uint64_t n = span->to - span->from, skipped = skip < n ? skip : n;
+        const uint64_t taken = take < n - skipped ? take : n - skipped;
+
+        span->from = r->reverse ? span->to - skipped - taken : span->from + skipped;
+        span->to = span->from + taken;
+        skip -= skipped;
+        take -= taken;
+    }
 }
 
-void zset_reply(struct elements *e, struct span span, bool reverse, bool scores,
-                bool pairs)
+/* Replies with the members of the spans.  With `pairs` each member and its score form an array. */
+static void reply_spans(struct elements *e, struct spans spans, bool reverse, bool scores,
+                        bool pairs)
 {
     const struct command_call *call = e->call;
     const size_t start = call->reply->out->len;
-    const uint64_t n = span.to - span.from;
+    const uint64_t n = count_members(spans);
     struct tree_walk w;
     struct element element;
+    bool fits = true;
 
     if (!elements_may_read(call, n)) return;
     reply_array(call->reply, scores && !pairs ? 2 * n : n);
-    tree_seek_rank(&w, &e->c.tree, reverse ? span.to : span.from);
-    for (uint64_t i = 0; i < n; i++) {
-        check(reverse ? tree_before(&w, &element) : tree_next(&w, &element));
-        if (!elements_room(e, start, element.key.len)) break;
-        if (pairs) reply_array(call->reply, 2);
-        if (scores)
-            zset_give(e, call->reply, &element);
-        else
-            reply_bulk(call->reply, part_member(element.key));
+    for (size_t i = 0; i < spans.n && fits; i++) {
+        const struct span span = spans.at[reverse ? spans.n - 1 - i : i];
+
+        if (span.from == span.to) continue;
+        tree_seek_rank(&w, &e->c.tree, reverse ? span.to : span.from);
+        for (uint64_t rank = span.from; rank < span.to; rank++) {
+            check(reverse ? tree_before(&w, &element) : tree_next(&w, &element));
+            fits = elements_room(e, start, element.key.len);
+            if (!fits) break;
+            if (pairs) reply_array(call->reply, 2);
+            if (scores)
+                zset_give(e, call->reply, &element);
+            else
+                reply_bulk(call->reply, part_member(element.key));
+        }
+        tree_walk_end(&w);
     }
-    tree_walk_end(&w);
 }
 
-/* Stores the span under the key that the command names first. */
-static void store_range(const struct elements *e, struct span span)
+/* Stores the members of the spans under the key that the command names first. */
+static void store_spans(const struct elements *e, struct spans spans)
 {
     const struct command_call *call = e->call;
     struct buf all = scratch_new(call);
     struct tree_walk w;
     struct element element;
 
-    if (!elements_may_write(call, call->args[1], span.to - span.from)) return;
-    tree_seek_rank(&w, &e->c.tree, span.from);
-    for (uint64_t i = span.from; i < span.to; i++) {
-        check(tree_next(&w, &element));
-        zset_gather(&all, part_member(element.key), part_score(element.key));
+    if (!elements_may_write(call, call->args[1], count_members(spans))) return;
+    for (size_t i = 0; i < spans.n; i++) {
+        const struct span span = spans.at[i];
+
+        if (span.from == span.to) continue;
+        tree_seek_rank(&w, &e->c.tree, span.from);
+        for (uint64_t rank = span.from; rank < span.to; rank++) {
+            check(tree_next(&w, &element));
+            zset_gather(&all, part_member(element.key), part_score(element.key));
+        }
+        tree_walk_end(&w);
     }
-    tree_walk_end(&w);
     zset_store(call, buf_bytes(&all));
     buf_free(&all);
 }
@@ -516,24 +560,23 @@ void eval_zrange(const struct command_call *call)
         .reverse = id == COMMAND_ZREVRANGE || id == COMMAND_ZREVRANGEBYSCORE ||
                    id == COMMAND_ZREVRANGEBYLEX,
     };
-    const struct bytes first = call->args[key + 1], last = call->args[key + 2];
-    struct elements e;
+    struct selection s;
 
     enum outcome o = range_options(call, key + 3, stores || id == COMMAND_ZRANGE, &r);
     if (o == OUTCOME_NONE && stores && r.scores) o = OUTCOME_SYNTAX;
-    if (o == OUTCOME_NONE) o = zset_ends(call, r.by, first, last);
     if (o != OUTCOME_NONE) {
         eval_refuse(call, o);
         return;
     }
-    if (!elements_open(&e, call, call->args[key], ITEM_ZSET)) return;
-    struct span span = zset_span(&e, r.by, first, last, r.reverse);
-    limit(&r, &span);
+    if (!selection_open(&s, call, key, r.by, r.reverse)) return;
+    const struct spans spans = spans_in(&s.spans);
+    limit(&r, spans);
     if (stores)
-        store_range(&e, span);
+        store_spans(&s.set, spans);
     else
-        zset_reply(&e, span, r.reverse, r.scores, r.scores && call->reply->version > 2);
-    elements_close(&e);
+        reply_spans(&s.set, spans, r.reverse, r.scores,
+                    r.scores && call->reply->version > 2);
+    selection_close(&s);
 }
 
 /* ---- popping ---- */
@@ -566,8 +609,8 @@ bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs)
 
     if (n > count) n = count;
     if (!may_cut(e, n)) return false;
-    const struct span span = most ? (struct span){count - n, count} : (struct span){0, n};
-    zset_reply(e, span, most, true, pairs);
+    struct span span = most ? (struct span){count - n, count} : (struct span){0, n};
+    reply_spans(e, (struct spans){&span, 1}, most, true, pairs);
     if (out->at[start] == '-') return false;
     elements_cut(e, span.from, span.to);
     return true;

@@ -14,16 +14,18 @@ MUST_USE bool zset_score_read(struct bytes text, double *out);
 void zset_put(struct elements *e, struct bytes member, double score);
 /* Member and score, also of a set's member, which has 1. */
 void zset_give(struct elements *e, struct reply *reply, const struct element *element);
-/* Whether these are ends of a range. */
-enum outcome zset_ends(const struct command_call *call, enum zset_by by,
-                       struct bytes first, struct bytes last);
-/* With `reverse` the first of them is the upper one. */
-struct span zset_span(const struct elements *e, enum zset_by by, struct bytes first,
-                      struct bytes last, bool reverse);
-void zset_reply(struct elements *e, struct span span, bool reverse, bool scores,
-                bool pairs);
 /* False: there is no room for the answer, which says so, and nothing is taken. */
 bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs);
+
+/* Appends a span to an array of ascending spans.  Empty spans are dropped and adjacent ones
+ * are merged. */
+void zset_add_span(struct buf *spans, struct span span);
+/* Returns whether the text is a valid bound of a BYLEX range. */
+bool zset_lex_is_bound(struct bytes text);
+/* Appends the spans of all members between two valid BYLEX bounds.  Returns false after
+ * replying with an error if that takes too many reads. */
+MUST_USE bool zset_lex_spans(const struct elements *set, struct bytes low,
+                             struct bytes high, struct buf *spans);
 
 /* Members with their scores, to be put under the first key in place of what it has. */
 void zset_gather(struct buf *all, struct bytes member, double score);

@@ -22,27 +22,56 @@ static bool mantissa_nonzero(const char *text)
     return false;
 }
 
-/* A number that is too large or too small is told without errno, which lies outside what a core may touch: an
- * infinity that was not spelled as one, and a zero made of other digits. */
+/* Copies the bytes into a C string.  Returns false if they cannot be a number. */
+static bool copy_text(struct bytes b, char text[NUMBER_TEXT_MAX])
+{
+    if (b.len == 0 || b.len >= NUMBER_TEXT_MAX) return false;
+    if (b.at[0] == ' ' || (b.at[0] >= '\t' && b.at[0] <= '\r')) return false;
+    memcpy(text, b.at, b.len);
+    text[b.len] = 0;
+    return true;
+}
+
+/* Returns whether parsing the text overflowed to infinity or underflowed to zero.  The usual
+ * test needs errno, which is global state and so not available here. */
+static bool is_out_of_range(const char *text, int float_class)
+{
+    const char first = text[0] == '-' || text[0] == '+' ? text[1] : text[0];
+
+    if (float_class == FP_INFINITE) return (first | 0x20) != 'i';
+    return float_class == FP_ZERO && mantissa_nonzero(text);
+}
+
 bool number_parse(struct bytes b, long double *out)
 {
     char text[NUMBER_TEXT_MAX], *end;
     int64_t whole;
 
-    if (parse_i64(b, &whole)) { /* as most scores are, and ten times as fast */
+    if (parse_i64(b, &whole)) { /* Integers are common, and this is ten times as fast. */
         *out = (long double)whole;
         return true;
     }
-    if (b.len == 0 || b.len >= sizeof text) return false;
-    if (b.at[0] == ' ' || (b.at[0] >= '\t' && b.at[0] <= '\r')) return false;
-    memcpy(text, b.at, b.len);
-    text[b.len] = 0;
-
+    if (!copy_text(b, text)) return false;
     const long double v = strtold(text, &end);
-    if ((size_t)(end - text) != b.len || isnan(v)) return false;
-    const char first = text[0] == '-' || text[0] == '+' ? text[1] : text[0];
-    if (isinf(v) && (first | 0x20) != 'i') return false;
-    if (fpclassify(v) == FP_ZERO && mantissa_nonzero(text)) return false;
+    if (end != text + b.len || isnan(v) || is_out_of_range(text, fpclassify(v)))
+        return false;
+    *out = v;
+    return true;
+}
+
+bool number_parse_double(struct bytes b, enum number_range range, double *out)
+{
+    char text[NUMBER_TEXT_MAX], *end;
+    int64_t whole;
+
+    if (parse_i64(b, &whole)) {
+        *out = (double)whole;
+        return true;
+    }
+    if (!copy_text(b, text)) return false;
+    const double v = strtod(text, &end);
+    if (end != text + b.len || isnan(v)) return false;
+    if (range == NUMBER_IN_RANGE && is_out_of_range(text, fpclassify(v))) return false;
     *out = v;
     return true;
 }

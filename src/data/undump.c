@@ -65,9 +65,9 @@ static bool put_scored(struct reading *r, double score)
 
 static bool take_scored(struct reading *r, struct bytes text)
 {
-    long double score;
+    double score;
 
-    return number_parse(text, &score) && put_scored(r, (double)score);
+    return number_parse_double(text, NUMBER_ANY_SIZE, &score) && put_scored(r, score);
 }
 
 /* The next string of a collection: an element, or half of one. */

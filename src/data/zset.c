@@ -16,13 +16,7 @@ bool zset_open(struct elements *e, const struct command_call *call)
 
 bool zset_score_read(struct bytes text, double *out)
 {
-    long double v;
-
-    if (!number_parse(text, &v)) return false;
-    const double score = (double)v;
-    if ((isinf(score) && !isinf(v)) || (score == 0 && v != 0)) return false;
-    *out = score;
-    return true;
+    return number_parse_double(text, NUMBER_IN_RANGE, out);
 }
 
 void zset_give(struct elements *e, struct reply *reply, const struct element *element)
@@ -251,11 +245,11 @@ static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
 {
     const bool open = text.len > 0 && text.at[0] == '(';
     uint8_t bytes[SCORE_BYTES];
-    long double score;
+    double score;
 
     if (open) text = (struct bytes){text.at + 1, text.len - 1};
-    if (!number_parse(number_loose(text), &score)) return false;
-    score_store(bytes, (double)score);
+    if (!number_parse_double(number_loose(text), NUMBER_ANY_SIZE, &score)) return false;
+    score_store(bytes, score);
     if (open != is_last) store_u64be(bytes, load_u64be(bytes) + 1);
     buf_put_u8(key, PART_SCORES);
     buf_put(key, bytes, sizeof bytes);

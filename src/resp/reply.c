@@ -168,11 +168,11 @@ void reply_push(struct reply *r, uint64_t n)
 static int shortest_digits(double v, char digits[DIGITS_MAX + 1], int *point)
 {
     char text[DOUBLE_TEXT_MAX];
-    int n = DIGITS_LEAST;
+    int n = isnormal(v) ? DIGITS_LEAST : 1; /* Subnormal numbers have less precision. */
 
     for (;; n++) {
-        snprintf(text, sizeof text, "%.*e", n - 1, v);
-        if (n == DIGITS_MAX || (double)strtold(text, NULL) == v) break;
+        snprintf(text, sizeof text, "%#.*e", n - 1, v);
+        if (n == DIGITS_MAX || strtod(text, NULL) == v) break;
     }
     digits[0] = text[0];
     memcpy(digits + 1, text + 2, (size_t)n - 1);

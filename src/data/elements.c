@@ -59,7 +59,10 @@ static enum outcome too_long(const struct command_call *call, struct bytes key,
         return OUTCOME_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || i % 2 == 0);
-        if (is_name && call->args[i].len > NAME_MAX) return OUTCOME_NAME_LONG;
+        /* HSETEX checks its names itself, because its options shift their positions. */
+        if (is_name && call->args[i].len > NAME_MAX &&
+            call->command->id != COMMAND_HSETEX)
+            return OUTCOME_NAME_LONG;
         if (call->args[i].len > ELEMENT_MAX) return OUTCOME_STRING_LONG;
     }
     return OUTCOME_NONE;
@@ -221,6 +224,17 @@ void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadli
     else
         elements_remove_key(e, buf_bytes(&key));
     buf_free(&key);
+}
+
+bool elements_check_fields(const struct command_call *call, uint32_t at,
+                           enum outcome too_few)
+{
+    int64_t n;
+
+    if (!bytes_equal_nocase(call->args[at], "fields"))
+        return eval_refused(call, OUTCOME_FIELDS_WORD);
+    if (!parse_i64(call->args[at + 1], &n) || n < 1) return eval_refused(call, too_few);
+    return n == call->n_args - at - 2 || eval_refused(call, OUTCOME_FIELDS_COUNT);
 }
 
 static void clear(struct elements *e)
@@ -444,6 +458,9 @@ static bool options_read(const struct command_call *call, struct scan_options *o
             o->count = (uint64_t)count;
         } else if (bytes_equal_nocase(call->args[i], "novalues")) {
             if (call->command->id != COMMAND_HSCAN) wrong = OUTCOME_NOVALUES;
+            o->names_only = true;
+        } else if (bytes_equal_nocase(call->args[i], "noscores")) {
+            if (call->command->id != COMMAND_ZSCAN) wrong = OUTCOME_NOSCORES;
             o->names_only = true;
         } else {
             wrong = OUTCOME_SYNTAX;

@@ -64,6 +64,10 @@ bool elements_remove(struct elements *e, struct bytes name);
 /* Of a field that is there; 0: none.  elements_put() takes it away, elements_add() does not. */
 int64_t elements_deadline_ms(struct elements *e, struct bytes name);
 void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadline_ms);
+/* Checks that the arguments from `at` on are "FIELDS numfields field [field ...]".  Returns false
+ * after replying with an error, which is `too_few` if numfields is not a positive integer. */
+bool elements_check_fields(const struct command_call *call, uint32_t at,
+                           enum outcome too_few);
 /* For a walk over a hash, by an element's key. */
 bool elements_is_past(const struct elements *e, struct bytes key);
 

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "data/elements.h"
+#include "data/hash_ex.h"
 #include "data/stream_tree.h"
 
 /* The sum of a command's consecutive effects on one key. */
@@ -209,6 +210,25 @@ static void fields_timed(struct events *all, const struct row *row,
                          const struct change *c)
 {
     tell(all, row->class, c->has_shrunk ? "hdel" : row->name, c);
+}
+
+/* HGETEX publishes the event of HPERSIST or of HEXPIRE. */
+static void fields_read(struct events *all, const struct row *row, const struct change *c)
+{
+    if (hash_ex_ttl_option(all->call) == FIELD_TTL_PERSIST)
+        tell(all, row->class, "hpersist", c);
+    else
+        fields_timed(all, row, c);
+}
+
+/* HSETEX publishes the events of HSET, followed by those of HEXPIRE if it sets a TTL. */
+static void fields_set(struct events *all, const struct row *row, const struct change *c)
+{
+    struct change set = *c, expired = *c;
+
+    set.is_gone = expired.is_new = false;
+    tell(all, row->class, "hset", &set);
+    if (hash_ex_ttl_option(all->call) == FIELD_TTL_SET) fields_timed(all, row, &expired);
 }
 
 static void assigned(struct events *all, const struct row *row, const struct change *c)

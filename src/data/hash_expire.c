@@ -10,19 +10,9 @@ enum { NO_FIELD = -2, NO_DEADLINE = -1, NOT_MET = 0, CHANGED = 1, DELETED = 2 };
 static bool fields_read(const struct command_call *call, uint32_t at,
                         enum outcome too_few)
 {
-    int64_t n;
-
-    if (!bytes_equal_nocase(call->args[at], "fields")) {
-        eval_refuse(call, OUTCOME_FIELDS_WORD);
-    } else if (!parse_i64(call->args[at + 1], &n) || n < 1) {
-        eval_refuse(call, too_few);
-    } else if (n != call->n_args - at - 2) {
-        eval_refuse(call, OUTCOME_FIELDS_COUNT);
-    } else {
-        reply_array(call->reply, (uint64_t)n);
-        return true;
-    }
-    return false;
+    if (!elements_check_fields(call, at, too_few)) return false;
+    reply_array(call->reply, call->n_args - at - 2);
+    return true;
 }
 
 static bool time_read(const struct command_call *call, int64_t *when_ms)
@@ -31,19 +21,10 @@ static bool time_read(const struct command_call *call, int64_t *when_ms)
     const int64_t unit_ms = id == COMMAND_HEXPIRE || id == COMMAND_HEXPIREAT ? 1000 : 1;
     const int64_t from_ms = id == COMMAND_HEXPIRE || id == COMMAND_HPEXPIRE ? call->now.ms
                                                                             : 0;
-    int64_t when;
+    const enum outcome o = timed_parse(call->args[2], unit_ms, from_ms, when_ms);
 
-    if (!eval_arg_i64(call, 2, &when)) return false;
-    if (when < 0) {
-        eval_refuse(call, OUTCOME_EXPIRE_BELOW);
-        return false;
-    }
-    if (when > (TIMED_MS_MAX - from_ms) / unit_ms) {
-        eval_refuse_name(call, OUTCOME_EXPIRE_TIME);
-        return false;
-    }
-    *when_ms = from_ms + when * unit_ms;
-    return true;
+    if (o != OUTCOME_NONE) eval_refuse_name(call, o);
+    return o == OUTCOME_NONE;
 }
 
 /* Or NO_FIELD, NO_DEADLINE. */

@@ -22,6 +22,7 @@ core_sources += files(
     'geo_search.c',
     'geohash.c',
     'hash.c',
+    'hash_ex.c',
     'hash_expire.c',
     'hll.c',
     'hyperloglog.c',

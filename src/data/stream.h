@@ -66,6 +66,8 @@ bool stream_arg_name(const struct command_call *call, uint32_t at);
 /* Whether an argument is this word, and another one follows. */
 bool stream_is_option(const struct command_call *call, uint32_t at, const char *word);
 bool stream_id_next(struct stream_id *id); /* false: it is the greatest */
+/* Decrements the ID.  Returns false and leaves it unchanged if it is 0-0. */
+bool stream_id_previous(struct stream_id *id);
 
 /* ---- replies ---- */
 struct stream_range {

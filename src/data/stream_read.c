@@ -90,6 +90,20 @@ static bool options_read(struct read *r)
     return keys_read(r, i);
 }
 
+static bool is_last_entry(struct bytes id)
+{
+    return bytes_equal(id, BYTES_OF("+"));
+}
+
+/* Returns the ID just before the last entry, or 0-0 if the stream is empty. */
+static struct stream_id before_last_entry(const struct stream *s)
+{
+    struct stream_id id = stream_last(s->tree, STREAM_ENTRIES);
+
+    stream_id_previous(&id);
+    return id;
+}
+
 /* The id behind which a stream is read; ">" is the greatest, as in Redis. */
 static bool position_read(const struct read *r, struct stream *s, uint32_t at,
                           struct stream_id *after)
@@ -102,6 +116,10 @@ static bool position_read(const struct read *r, struct stream *s, uint32_t at,
     if (bytes_equal(call->args[at], BYTES_OF("$"))) {
         *after = s->head.last;
         return !r->of_group || stream_refuse(call, OUTCOME_X_ID_LAST);
+    }
+    if (is_last_entry(call->args[at])) {
+        *after = before_last_entry(s);
+        return !r->of_group || stream_refuse(call, OUTCOME_X_ID_PLUS);
     }
     if (bytes_equal(call->args[at], BYTES_OF(">"))) {
         *after = STREAM_ID_MAX;
@@ -270,6 +288,7 @@ bool stream_blocks(const struct command_call *call, struct blocking *b)
     if (!options_read(&r) || !r.blocks) return false;
     for (uint32_t at = r.keys_at + r.n_keys; at < call->n_args; at++) {
         if (bytes_equal_nocase(call->args[at], r.of_group ? ">" : "$")) continue;
+        if (!r.of_group && is_last_entry(call->args[at])) continue;
         /* A consumer's history is answered at once, even when it is empty. */
         if (r.of_group || !stream_id_parse(call->args[at], &id)) return false;
     }
@@ -305,6 +324,8 @@ uint64_t stream_supply(const struct command_call *call, const struct demand *d,
     if (d->takes)
         n = stream_group_find(&s, d->detail) ? count_behind(&s, s.group.last)
                                              : SUPPLY_ALL;
+    else if (is_last_entry(d->detail))
+        n = count_behind(&s, STREAM_ID_MIN) > 0 ? SUPPLY_ALL : 0;
     else if (stream_id_parse(d->detail, &seen) && count_behind(&s, seen) > 0)
         n = SUPPLY_ALL;
     if (n == 1 && waited && call->view->bugs.stream_sleeps) n = 0;

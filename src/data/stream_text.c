@@ -57,7 +57,7 @@ bool stream_id_next(struct stream_id *id)
     return true;
 }
 
-static bool id_previous(struct stream_id *id)
+bool stream_id_previous(struct stream_id *id)
 {
     if (stream_id_equal(*id, STREAM_ID_MIN)) return false;
     if (id->seq-- == 0) id->ms--;
@@ -82,7 +82,7 @@ bool stream_arg_bound(const struct command_call *call, uint32_t at, bool is_end,
     if (excluded) text = (struct bytes){text.at + 1, text.len - 1};
     if (!id_parse(text, is_end ? UINT64_MAX : 0, id))
         return stream_refuse(call, OUTCOME_X_ID);
-    if (!excluded || (is_end ? id_previous(id) : stream_id_next(id))) return true;
+    if (!excluded || (is_end ? stream_id_previous(id) : stream_id_next(id))) return true;
     return stream_refuse(call, is_end ? OUTCOME_X_END : OUTCOME_X_START);
 }
 

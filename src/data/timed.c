@@ -2,9 +2,22 @@
 #include "data/timed.h"
 
 #include "base/check.h"
+#include "base/text.h"
 
 static const uint8_t due_part[] = {PART_DUE};
 #define DUE_BEGIN ((struct bytes){due_part, sizeof due_part})
+
+enum outcome timed_parse(struct bytes text, int64_t unit_ms, int64_t from_ms,
+                         int64_t *expiry_ms)
+{
+    int64_t n;
+
+    if (!parse_i64(text, &n)) return OUTCOME_NOT_INT;
+    if (n < 0) return OUTCOME_EXPIRE_BELOW;
+    if (n > (TIMED_MS_MAX - from_ms) / unit_ms) return OUTCOME_EXPIRE_TIME;
+    *expiry_ms = from_ms + n * unit_ms;
+    return OUTCOME_NONE;
+}
 
 /* ---- keys ---- */
 

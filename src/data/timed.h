@@ -26,6 +26,10 @@ static inline bool part_is_timed(uint8_t part)
     return part == PART_TIMES || part == PART_DUE;
 }
 
+/* Parses a number of `unit_ms` after `from_ms` as the expiry time of a field. */
+MUST_USE enum outcome timed_parse(struct bytes text, int64_t unit_ms, int64_t from_ms,
+                                  int64_t *expiry_ms);
+
 /* `field`: its key in FIELDS. */
 void timed_put_key(struct buf *out, struct bytes field); /* that in TIMES */
 int64_t timed_deadline_ms(const struct collection *c, struct bytes field); /* 0: none */

@@ -105,6 +105,7 @@ static void subscribe(struct server *s, struct asker *c, enum channel_kind kind,
     }
     struct subscribe *t = task_new(s, c, &subscribe_kind);
 
+    t->task.answer->mute = false; /* CLIENT REPLY does not suppress push messages */
     t->n = n_args - 1;
     t->at = mem_alloc(s->mem, t->n * sizeof(struct listener *));
     for (uint32_t i = 0; i < t->n; i++) {
@@ -187,8 +188,10 @@ static void leave_all(struct server *s, struct reply *r, struct asker *c,
 static void unsubscribe(struct server *s, struct asker *c, enum channel_kind kind,
                         const struct bytes *args, uint32_t n_args)
 {
-    struct reply r = answer_now(c);
+    struct answer *a = answer_open(c);
+    struct reply r = {&a->bytes, c->resp};
 
+    a->mute = false; /* CLIENT REPLY does not suppress push messages */
     if (n_args == 1) leave_all(s, &r, c, kind);
     for (uint32_t i = 1; i < n_args; i++) {
         struct listener *l = listener_find(s, c, kind, args[i]);
@@ -197,7 +200,7 @@ static void unsubscribe(struct server *s, struct asker *c, enum channel_kind kin
         else
             unsubscribe_reply(&r, c, kind, args[i]);
     }
-    answer_now_done(s, c);
+    answer_ready(s, a);
 }
 
 /* ---- PUBSUB ---- */

@@ -143,7 +143,7 @@ void session_reset(struct server *s, struct client *c)
     c->asker.resp = 2;
     c->asker.database = 0;
     c->asker.authenticated = s->config.password.len == 0;
-    c->asker.reply_off = c->asker.reply_skip = c->reply_skip_next = false;
+    c->asker.reply_off = c->reply_skip_next = false;
     c->no_evict = c->no_touch = false;
     c->asker.shown = SHOWN_NOTHING;
     c->asker.session = false;

@@ -73,6 +73,8 @@ struct present {
     bool replica;     /* of `master`; else a master */
     struct server_id master;
 };
+/* Returns the Redis version that HELLO and INFO report. */
+const char *present_version(const struct server *s);
 struct present present_to(const struct server *s, const struct asker *c);
 /* Masters under --present cluster: the members that can be reached from here, by their ids.  The
  * slots are dealt out evenly in this order.  So servers that reach the same ones tell the same. */

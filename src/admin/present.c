@@ -79,6 +79,11 @@ struct slot_range deal_slots(const struct deal *d, uint32_t i)
     return (struct slot_range){i * SLOTS / d->n, (i + 1) * SLOTS / d->n};
 }
 
+const char *present_version(const struct server *s)
+{
+    return s->config.limits.redis_compatibility ? "7.4.0" : REDIS_VERSION;
+}
+
 struct slot_range present_slots(const struct server *s, const struct asker *c)
 {
     struct deal d = {0};

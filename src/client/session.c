@@ -122,8 +122,9 @@ static void hello(struct server *s, struct client *c, const struct bytes *args,
     const struct present as = present_to(s, &c->asker);
     struct reply r = answer_now(&c->asker);
     reply_map(&r, 7);
-    reply_pair_str(&r, "server", "sennit");
-    reply_pair_str(&r, "version", REDIS_VERSION);
+    reply_pair_str(&r, "server",
+                   s->config.limits.redis_compatibility ? "redis" : "sennit");
+    reply_pair_str(&r, "version", present_version(s));
     reply_bulk_str(&r, "proto");
     reply_int(&r, c->asker.resp);
     reply_bulk_str(&r, "id");

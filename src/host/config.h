@@ -44,7 +44,7 @@ struct config {
     struct endpoint client, peer, http, join, advertise_client, advertise_peer;
     char machine[CONFIG_HOST_MAX + 1]; /* its name, not an option; empty: not known */
     bool http_off;                     /* said so; an empty `http` is off, too */
-    bool insecure, cross_shard, hang_up;
+    bool insecure, cross_shard, hang_up, redis_compatibility;
     uint64_t memory_bytes; /* 0: no bound */
     uint64_t clients_max;
     uint64_t request_timeout_ns;

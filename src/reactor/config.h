@@ -48,12 +48,13 @@ struct server_limits {
     uint64_t transfer_bytes_per_s; /* of snapshots to others, all shards; 0: no bound */
     uint64_t max_clock_skew_ms;
     uint64_t slow_ns; /* SLOWLOG has calls that took so long; UINT64_MAX: none; 10 ms */
-    uint32_t slow_calls_max;   /* the last 128 of them */
-    uint64_t latency_ns;       /* LATENCY likewise, 100 ms; 0: nothing */
-    uint32_t events;           /* notify-keyspace-events: enum event_flag */
-    uint32_t tracked_keys_max; /* CLIENT TRACKING; 0: bounded by their bytes alone */
-    uint32_t cross_shard;      /* 1: transactions over several shards; 0: CROSSSLOT */
-    uint32_t hang_up;          /* 1: an outage closes connections; 0: it is answered */
+    uint32_t slow_calls_max;      /* the last 128 of them */
+    uint64_t latency_ns;          /* LATENCY likewise, 100 ms; 0: nothing */
+    uint32_t events;              /* notify-keyspace-events: enum event_flag */
+    uint32_t tracked_keys_max;    /* CLIENT TRACKING; 0: bounded by their bytes alone */
+    uint32_t redis_compatibility; /* 1: HELLO and INFO report Redis 7.4 */
+    uint32_t cross_shard;         /* 1: transactions over several shards; 0: CROSSSLOT */
+    uint32_t hang_up;             /* 1: an outage closes connections; 0: it is answered */
 };
 struct server_limits server_limits_default(void);
 

@@ -265,33 +265,20 @@ static const char about_modes[] =
     "Each group of keys is agreed on separately, so the keys of one command,\n"
     "transaction or script need one {hash tag}.\n";
 
-static const char about_absent[] =
-    "\n"
-    "## Commands of Redis that are absent\n"
-    "\n"
-    "| Commands | Why | Instead |\n"
-    "| --- | --- | --- |\n"
-    "| MIGRATE, RESTORE-ASKING, ASKING, the other subcommands of CLUSTER | the "
-    "cluster places its shards itself, and every server takes every key | SHARD "
-    "LIST, SERVER DRAIN, FAILOVER; DUMP and RESTORE to move a key to another "
-    "cluster |\n"
-    "| REPLICAOF, SLAVEOF, SYNC, PSYNC, REPLCONF | servers replicate by a "
-    "protocol of their own | `sennit server --join` |\n"
-    "| SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE | there are no RDB or AOF files; "
-    "writes are logged and checkpointed all the time | `sennit backup` |\n"
-    "| WAITAOF | the keyspace decides when a write is synced | DURABILITY fsync, "
-    "with WAIT for more replicas |\n"
-    "| ACL | there are no users, only one password | `--password-file` |\n"
-    "| MODULE LOAD, LOADEX, UNLOAD | there is no interface for modules | FUNCTION"
-    " LOAD |\n"
-    "| SHUTDOWN, CLIENT PAUSE, CLIENT UNPAUSE | not built; a server hands its "
-    "shards over when it is stopped | SIGTERM, FAILOVER |\n"
-    "| CONFIG REWRITE | a server does not write its config file | edit the file |\n"
-    "| DEBUG, PFDEBUG, PFSELFTEST, LOLWUT, MEMORY DOCTOR, MALLOC-STATS, PURGE, "
-    "STATS | they are about the internals of Redis | INFO, MEMORY USAGE; DUMP a "
-    "HyperLogLog to inspect it in a Redis |\n"
-    "| LATENCY GRAPH, COMMAND GETKEYSANDFLAGS | not built | LATENCY HISTORY, "
-    "COMMAND GETKEYS |\n";
+static void absent_print(void)
+{
+    static const char *const absent[][3] = {
+#define ABSENT(names_, reason_, replacement_) {names_, reason_, replacement_},
+#include "data/absent.def"
+#undef ABSENT
+    };
+
+    printf("\n## Commands of Redis that are absent\n\n"
+           "These commands reply with an error that names the replacement.\n\n"
+           "| Commands | Why | Instead |\n| --- | --- | --- |\n");
+    for (size_t i = 0; i < sizeof absent / sizeof *absent; i++)
+        printf("| %s | %s | %s |\n", absent[i][0], absent[i][1], absent[i][2]);
+}
 
 static void refusals_print(void)
 {
@@ -349,8 +336,9 @@ static int page_write(void)
                    "used.\n");
         if (strcmp(groups[i][0], "server") == 0) server_print();
     }
-    printf("%s%s%s%s%s%s", about_work, about_shards, about_alone, about_waiting,
-           about_modes, about_absent);
+    printf("%s%s%s%s%s", about_work, about_shards, about_alone, about_waiting,
+           about_modes);
+    absent_print();
     refusals_print();
     return 0;
 }

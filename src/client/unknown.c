@@ -6,6 +6,47 @@
 
 enum { UNKNOWN_TEXT_MAX = 128 };
 
+static const struct absent {
+    const char *names, *reason, *replacement;
+} absent[] = {
+#define ABSENT(names, reason, replacement) {names, reason, replacement},
+#include "data/absent.def"
+#undef ABSENT
+};
+
+/* Returns whether `name`, which is "COMMAND" or "COMMAND SUBCOMMAND", begins the call. */
+static bool call_begins_with(const char *name, const struct bytes *args, uint32_t n_args)
+{
+    char words[UNKNOWN_TEXT_MAX];
+
+    if (bytes_equal_nocase(args[0], name)) return true;
+    if (n_args < 2 || args[0].len + args[1].len + 1 >= sizeof words) return false;
+    snprintf(words, sizeof words, "%.*s %.*s", (int)args[0].len, (const char *)args[0].at,
+             (int)args[1].len, (const char *)args[1].at);
+    return bytes_equal_nocase(bytes_of_str(words), name);
+}
+
+/* Replies with the replacement and returns true if the call is one of the row's commands. */
+static bool reply_absent(struct server *s, struct client *c, const struct absent *row,
+                         const struct bytes *args, uint32_t n_args)
+{
+    for (const char *at = row->names; *at != 0;) {
+        char name[UNKNOWN_TEXT_MAX], text[4 * UNKNOWN_TEXT_MAX];
+        size_t len = 0;
+        for (; *at != 0 && *at != ','; at++)
+            name[len++] = *at >= 'A' && *at <= 'Z' ? (char)(*at - 'A' + 'a') : *at;
+        name[len] = 0;
+        if (call_begins_with(name, args, n_args)) {
+            snprintf(text, sizeof text, "ERR %.*s is not supported: %s; %s", (int)len,
+                     at - len, row->reason, row->replacement);
+            asker_error(s, &c->asker, text);
+            return true;
+        }
+        if (*at == ',') at += strlen(", ");
+    }
+    return false;
+}
+
 static void unknown_subcommand(struct server *s, struct client *c,
                                const struct command *container, const struct bytes *args,
                                uint32_t n_args)
@@ -67,6 +108,8 @@ void unknown_reply(struct server *s, struct client *c, const struct bytes *args,
 {
     const struct command *container;
 
+    for (size_t i = 0; i < sizeof absent / sizeof *absent; i++)
+        if (reply_absent(s, c, &absent[i], args, n_args)) return;
     (void)command_find(args, n_args, &container);
     if (container != NULL)
         unknown_subcommand(s, c, container, args, n_args);

@@ -20,6 +20,8 @@
 struct clients_figures { /* by the room of connections, for INFO */
     uint32_t n, blocked;
     uint64_t in_most, out_most; /* bytes of one, not parsed yet and owed */
+    const char *paused;         /* CLIENT PAUSE: "none", "write" or "all" */
+    uint64_t pause_left_ms;
 };
 typedef void clients_figures_fn(const struct server *s, struct clients_figures *out);
 

@@ -180,11 +180,13 @@ static uint32_t collect(struct up *up, bool told)
         if (told && WIFSIGNALED(s->status))
             trouble("%s (process %ld) was ended by signal %d", s->name, (long)s->pid,
                     WTERMSIG(s->status));
+        else if (told && s->status == 0)
+            trouble("%s (process %ld) was shut down", s->name, (long)s->pid);
         else if (told)
             trouble("%s (process %ld) ended with code %d", s->name, (long)s->pid,
                     WEXITSTATUS(s->status));
         s->pid = 0;
-        if (told) print_log_tail(up, s);
+        if (told && s->status != 0) print_log_tail(up, s);
         ended++;
     }
     return ended;
@@ -241,6 +243,13 @@ static bool is_stop(int number)
     return number == SIGINT || number == SIGTERM || number == SIGHUP;
 }
 
+static bool all_exited_cleanly(const struct up *up)
+{
+    for (uint32_t i = 0; i < up->n; i++)
+        if (up->servers[i].status != 0) return false;
+    return true;
+}
+
 static int stop_all(struct up *up)
 {
     const uint64_t give_up_ns = clock_monotonic_ns() + UP_STOP_MS * MS_NS;
@@ -265,10 +274,7 @@ static int stop_all(struct up *up)
             collect(up, false);
         }
     }
-    for (uint32_t i = 0; i < up->n; i++)
-        clean = clean && WIFEXITED(up->servers[i].status) &&
-                WEXITSTATUS(up->servers[i].status) == 0;
-    return clean ? 0 : 1;
+    return clean && all_exited_cleanly(up) ? 0 : 1;
 }
 
 /* ---- the directory ---- */
@@ -817,7 +823,7 @@ static int run(struct up *up)
             trouble("up: %u of %u servers go on; start `sennit up` again for all of them",
                     running(up), up->n);
         if (running(up) > 0) continue;
-        return trouble("up: no server is left");
+        return all_exited_cleanly(up) ? 0 : trouble("up: no server is left");
     }
     printf("\nstopping %u servers\n", running(up));
     fflush(stdout);

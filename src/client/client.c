@@ -166,9 +166,16 @@ void clients_prepare(struct server *s)
 
 void clients_add_up(const struct server *s, struct clients_figures *out)
 {
-    *out = (struct clients_figures){.n = s->client->n};
+    static const char *const paused[] = {"none", "write", "all"};
+    const uint64_t until_ns = s->client->pause_until.ns;
+
+    *out = (struct clients_figures){
+        .n = s->client->n,
+        .paused = paused[s->client->pause],
+        .pause_left_ms = until_ns > s->now.ns ? (until_ns - s->now.ns) / MS_NS : 0,
+    };
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
-        out->blocked += c->asker.held || c->asker.draining;
+        out->blocked += c->asker.held || c->asker.draining || c->postponed;
         if (c->in.len - c->in_at > out->in_most) out->in_most = c->in.len - c->in_at;
         if (c->asker.owed_bytes > out->out_most) out->out_most = c->asker.owed_bytes;
     }
@@ -363,8 +370,8 @@ static size_t unread(const struct client *c)
 
 static bool may_parse(const struct client *c)
 {
-    return !(c->asker.held || c->asker.draining || c->early || c->asker.choked ||
-             c->closing || c->dropped || c->asker.gone);
+    return !(c->asker.held || c->asker.draining || c->early || c->postponed ||
+             c->asker.choked || c->closing || c->dropped || c->asker.gone);
 }
 
 /* Room for what is missing of a large value, but no more at once than has come already:
@@ -481,6 +488,23 @@ void server_clients_expect(const struct server *s, const struct bytes *runs, uin
     }
 }
 
+/* Returns whether the command cannot start yet. If so, the client is marked with the reason, and
+ * the command is parsed again later. */
+static inline bool must_wait(const struct server *s, struct client *c,
+                             const struct command *command, uint32_t n_args)
+{
+    if (c->asker.n_open > 0 && session_waits_for_all(c, command))
+        c->asker.draining = true;
+    else if (UNLIKELY(s->keys_at.ns != 0) && session_wants_keys(command))
+        c->early = true;
+    else if (UNLIKELY(s->client->pause != PAUSE_NONE) &&
+             pause_postpones(s, c, command, n_args))
+        c->postponed = true;
+    else
+        return false;
+    return true;
+}
+
 /* Carries out the commands of a run, within bounds; returns how many bytes were used. */
 static size_t commands_run(struct server *s, struct client *c, struct bytes run)
 {
@@ -505,14 +529,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         const struct command *container;
         const struct command *command = command_find(parsed.args, parsed.n_args,
                                                      &container);
-        if (c->asker.n_open > 0 && session_waits_for_all(c, command)) {
-            c->asker.draining = true; /* and is parsed once more then */
-            return at;
-        }
-        if (UNLIKELY(s->keys_at.ns != 0) && session_wants_keys(command)) {
-            c->early = true; /* likewise */
-            return at;
-        }
+        if (must_wait(s, c, command, parsed.n_args)) return at;
         at += parsed.used;
         if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
         if (s->route->lent != NULL)
@@ -849,6 +866,7 @@ bool clients_turn_end(struct server *s)
     clients_go_on(s);
     reports_turn(s);
     tasks_turn(s);
+    if (UNLIKELY(s->client->pause != PAUSE_NONE)) pause_turn(s);
     backups_turn(s);
     calls_turn_end(s);
     tracking_turn_end(s);

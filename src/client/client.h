@@ -28,6 +28,7 @@ struct client {
     bool closing;    /* flush what is owed, then close; read nothing more */
     bool paused;     /* reading is paused: backpressure */
     bool early;      /* commands are not parsed until keys are served */
+    bool postponed;  /* its next command waits for the end of CLIENT PAUSE */
     bool dropped;    /* to be removed at the end of the turn */
     bool extra;      /* in server->client->extra */
     const char *why; /* dropped: for the log */
@@ -35,6 +36,7 @@ struct client {
     bool reply_skip_next;
     bool no_evict, no_touch;
     struct instant born, active;
+    uint64_t commands_before_pause; /* asker.commands_total at the last CLIENT PAUSE */
 
     /* Its next command needs a keyspace that the view lacks: database.c. */
     enum { LOOKUP_NONE = 0, LOOKUP_RUNS, LOOKUP_DONE } lookup;
@@ -45,7 +47,7 @@ struct client {
     struct buf queue; /* forward_put_command() form */
     uint32_t n_queued;
     uint8_t queue_database; /* behind the SELECTs that are queued */
-    bool queue_writes;
+    bool queue_writes, queue_publishes;
     bool queue_keys;       /* some of it is on keys: of asker.queue_group */
     bool queue_apart;      /* ... or not of that group alone */
     uint64_t queue_routed; /* version of the meta view that this group comes from */
@@ -62,6 +64,10 @@ static inline struct client *client_of(struct asker *a) /* NULL: NULL */
     return (struct client *)(void *)a;
 }
 
+enum pause_mode { PAUSE_NONE = 0, PAUSE_WRITE, PAUSE_ALL }; /* from lenient to strict */
+
+enum stop_cause { STOP_NONE = 0, STOP_COMMAND, STOP_SIGNAL };
+
 struct clients {
     struct hmap by_conn; /* conn -> struct client */
     struct client *first, *last;
@@ -72,6 +78,9 @@ struct clients {
     bool want_memory;         /* the next sweep looks at those whose reading is paused */
     uint8_t *receive;         /* shared by clients with nothing left over */
     struct client *receiving; /* whom it was given to; its data comes next */
+    enum pause_mode pause;
+    struct instant pause_until;
+    enum stop_cause stop; /* why the server is stopping: shutdown.c */
 };
 
 /* ---- client.c ---- */
@@ -99,6 +108,23 @@ bool session_wants_keys(const struct command *command);
 void session_client_command(struct server *s, struct client *c,
                             const struct command *command, const struct bytes *args,
                             uint32_t n_args); /* session_client.c */
+
+/* ---- pause.c ---- */
+/* Executes CLIENT PAUSE. */
+void pause_command(struct server *s, struct client *c, const struct bytes *args,
+                   uint32_t n_args);
+/* Ends the pause, if there is one, and resumes the postponed clients. */
+void pause_end(struct server *s);
+/* Returns whether the current pause postpones this command. */
+bool pause_postpones(const struct server *s, const struct client *c,
+                     const struct command *command, uint32_t n_args);
+/* Ends the current pause if its time is over, or schedules a wake-up for that time. */
+void pause_turn(struct server *s);
+
+/* ---- shutdown.c ---- */
+/* Executes SHUTDOWN. */
+void shutdown_command(struct server *s, struct client *c, const struct bytes *args,
+                      uint32_t n_args);
 
 /* ---- unknown.c ---- */
 /* Replies with an error to a command that is not in the command table. */

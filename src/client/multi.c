@@ -17,7 +17,7 @@ void multi_unwatch(struct client *c)
 void multi_reset(struct client *c)
 {
     c->multi = c->asker.failed = false;
-    c->queue_writes = c->queue_keys = c->queue_apart = false;
+    c->queue_writes = c->queue_publishes = c->queue_keys = c->queue_apart = false;
     c->n_queued = 0;
     c->asker.once_len = 0;
     c->queue.len = 0;
@@ -126,6 +126,8 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
     c->n_queued++;
     if (command->id == COMMAND_SELECT) queue_select(c, args[1]);
     c->queue_writes |= (command->flags & CF_WRITE) != 0;
+    c->queue_publishes |= command->id == COMMAND_PUBLISH ||
+                          command->id == COMMAND_SPUBLISH;
     asker_simple(s, &c->asker, "QUEUED");
 }
 

@@ -252,6 +252,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_SWAPDB: database_swap(s, c, args); return;
     case COMMAND_WAIT: wait_begin(s, &c->asker, args); return;
     case COMMAND_MONITOR: monitor_begin(s, &c->asker); return;
+    case COMMAND_SHUTDOWN: shutdown_command(s, c, args, n_args); return;
     case COMMAND_READONLY:
     case COMMAND_READWRITE: asker_simple(s, &c->asker, "OK"); return;
     case COMMAND_QUIT:
@@ -322,6 +323,8 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     case COMMAND_PUBLISH: /* who hears of a write finds it */
     case COMMAND_SPUBLISH:
     case COMMAND_WAIT:
+    case COMMAND_CLIENT_PAUSE:
+    case COMMAND_SHUTDOWN:
     case COMMAND_SWAPDB:
     case COMMAND_FAILOVER:
     case COMMAND_KEYSPACE_CREATE:

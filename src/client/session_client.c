@@ -80,7 +80,7 @@ static void line(const struct server *s, const struct client *c, struct buf *out
         flags[0] = 'O';
     else if (c->multi)
         flags[0] = 'x';
-    else if (c->asker.held || c->asker.draining)
+    else if (c->asker.held || c->asker.draining || c->postponed)
         flags[0] = 'b';
     else if (c->closing)
         flags[0] = 'c';
@@ -403,6 +403,11 @@ void session_client_command(struct server *s, struct client *c,
     case COMMAND_CLIENT_LIST: list(s, c, args, n_args); return;
     case COMMAND_CLIENT_KILL: kill_clients(s, c, args, n_args); return;
     case COMMAND_CLIENT_UNBLOCK: unblock(s, c, args, n_args); return;
+    case COMMAND_CLIENT_PAUSE: pause_command(s, c, args, n_args); return;
+    case COMMAND_CLIENT_UNPAUSE:
+        pause_end(s);
+        asker_simple(s, &c->asker, "OK");
+        return;
     case COMMAND_CLIENT_REPLY: set_reply(s, c, args[2]); return;
     case COMMAND_CLIENT_NO_EVICT: set_flag(s, c, &c->no_evict, args[2]); return;
     case COMMAND_CLIENT_NO_TOUCH: set_flag(s, c, &c->no_touch, args[2]); return;

@@ -33,12 +33,12 @@ static bool reply_absent(struct server *s, struct client *c, const struct absent
     for (const char *at = row->names; *at != 0;) {
         char name[UNKNOWN_TEXT_MAX], text[4 * UNKNOWN_TEXT_MAX];
         size_t len = 0;
-        for (; *at != 0 && *at != ','; at++)
-            name[len++] = *at >= 'A' && *at <= 'Z' ? (char)(*at - 'A' + 'a') : *at;
+        while (*at != 0 && *at != ',')
+            name[len++] = *at++;
         name[len] = 0;
         if (call_begins_with(name, args, n_args)) {
-            snprintf(text, sizeof text, "ERR %.*s is not supported: %s; %s", (int)len,
-                     at - len, row->reason, row->replacement);
+            snprintf(text, sizeof text, "ERR %s is not supported: %s; %s", name,
+                     row->reason, row->replacement);
             asker_error(s, &c->asker, text);
             return true;
         }

@@ -251,7 +251,7 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
 }
 
 /* Leaders first hand over; a server alone just ends. */
-void server_stop(struct server *s)
+static void stop_begin(struct server *s)
 {
     if (s->phase == PHASE_ENDED || s->phase == PHASE_STOPPING) return;
     if (s->phase != PHASE_RUNNING) {
@@ -260,7 +260,14 @@ void server_stop(struct server *s)
     }
     s->phase = PHASE_STOPPING;
     s->life->stop_at.ns = s->now.ns + STOP_MS * MS_NS;
+    s->life->stop_noted = false; /* an earlier stop may have been aborted */
     server_log(s, LOG_INFO, "stopping: handing leadership over");
+}
+
+void server_stop(struct server *s)
+{
+    s->client->stop = STOP_SIGNAL;
+    stop_begin(s);
 }
 
 /* False: there is nothing to hand over.  Asked again until it is done: a hand-over is given up when the
@@ -766,6 +773,7 @@ void server_turn_end(struct server *s, struct server_actions *out)
         server_take_wal(s, &wal);
     }
     if (s->phase == PHASE_JOINING) start_join_turn(s);
+    if (s->client->stop == STOP_COMMAND) stop_begin(s);
     if (s->phase == PHASE_STOPPING) {
         stop_turn(s);
         more = more || s->n_dirty > 0;

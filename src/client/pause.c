@@ -1,0 +1,131 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* pause - CLIENT PAUSE and CLIENT UNPAUSE.
+ *
+ * A pause postpones commands from the clients of this server. A postponed command stays in the
+ * input buffer and is parsed again when the pause ends. Nothing else stops: the server still
+ * replicates, votes, expires keys and executes the requests that other servers forward. So a
+ * pause never causes an election.
+ *
+ * In Redis, no write completes after CLIENT PAUSE has replied. Here writes may be waiting for
+ * their commit, so the reply waits for the commands that had already started. */
+#include "base/text.h"
+#include "client/client.h"
+
+#define PAUSE_MS_MAX (INT64_C(1) << 42) /* 139 years; keeps nanoseconds within 64 bits */
+
+/* ---- which commands wait ---- */
+
+static bool is_write(const struct client *c, const struct command *command)
+{
+    if (command->id == COMMAND_EXEC) return c->queue_writes || c->queue_publishes;
+    return (command->flags & CF_WRITE) != 0 || command->id == COMMAND_PUBLISH ||
+           command->id == COMMAND_SPUBLISH || command->id == COMMAND_KEYSPACE_DROP;
+}
+
+bool pause_postpones(const struct server *s, const struct client *c,
+                     const struct command *command, uint32_t n_args)
+{
+    if (command == NULL || !command_arity_ok(command, n_args)) return false;
+    if (!c->asker.authenticated && (command->flags & CF_NOAUTH) == 0) return false;
+    if (s->client->pause == PAUSE_WRITE) return is_write(c, command);
+    /* An operator can always end a pause that was made too long by mistake. */
+    return command->id != COMMAND_CLIENT_UNPAUSE && command->id != COMMAND_AUTH;
+}
+
+void pause_end(struct server *s)
+{
+    s->client->pause = PAUSE_NONE;
+    s->client->pause_until.ns = 0;
+    for (struct client *c = s->client->first; c != NULL; c = c->next) {
+        if (!c->postponed) continue;
+        c->postponed = false;
+        asker_go_on(s, &c->asker);
+    }
+}
+
+void pause_turn(struct server *s)
+{
+    if (s->now.ns >= s->client->pause_until.ns)
+        pause_end(s);
+    else
+        task_pause(s, s->client->pause_until);
+}
+
+/* ---- the reply to CLIENT PAUSE ---- */
+
+/* Returns whether the client's last command may wait for as long as the client likes. */
+static bool waits_on_purpose(const struct client *c)
+{
+    const struct command *last = c->asker.last_command;
+
+    if (c->asker.blocked != NULL) return true;
+    return last != NULL &&
+           (last->id == COMMAND_WAIT || last->id == COMMAND_CLIENT_PAUSE ||
+            last->id == COMMAND_SHUTDOWN);
+}
+
+static bool has_running_command(const struct client *c)
+{
+    const uint64_t first = answers_first_open(&c->asker);
+
+    if (first > c->commands_before_pause) return false;
+    return first < c->asker.commands_total || !waits_on_purpose(c);
+}
+
+static void reply_paused(struct server *s, struct task *t)
+{
+    (void)s;
+    reply_ok(&(struct reply){&t->answer->bytes, t->resp});
+}
+
+static bool drain_step(struct server *s, struct task *t)
+{
+    for (const struct client *c = s->client->first; c != NULL; c = c->next)
+        if (s->client->pause != PAUSE_NONE && &c->asker != t->answer->asker &&
+            has_running_command(c))
+            return false;
+    reply_paused(s, t);
+    return true;
+}
+
+/* An earlier pause that is longer or stricter stays in force, as in Redis. */
+static void pause_begin(struct server *s, struct client *c, enum pause_mode mode,
+                        int64_t ms)
+{
+    static const struct task_kind drain = {
+        .size = sizeof(struct task), .step = drain_step, .too_late = reply_paused};
+    struct clients *all = s->client;
+    const uint64_t until_ns = s->now.ns + (uint64_t)ms * MS_NS;
+
+    if (mode > all->pause) all->pause = mode;
+    if (until_ns > all->pause_until.ns) all->pause_until.ns = until_ns;
+    for (struct client *other = all->first; other != NULL; other = other->next)
+        other->commands_before_pause = other->asker.commands_total;
+
+    struct task *t = task_new(s, &c->asker, &drain);
+    t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
+    task_start(s, t);
+}
+
+void pause_command(struct server *s, struct client *c, const struct bytes *args,
+                   uint32_t n_args)
+{
+    const bool writes = n_args == 4 && bytes_equal_nocase(args[3], "write");
+    const char *error = NULL;
+    int64_t ms = 0;
+
+    if (n_args > 4)
+        error = outcome_row(OUTCOME_SYNTAX)->text;
+    else if (n_args == 4 && !writes && !bytes_equal_nocase(args[3], "all"))
+        error = "ERR CLIENT PAUSE mode must be WRITE or ALL";
+    else if (!parse_i64(args[2], &ms))
+        error = "ERR timeout is not an integer or out of range";
+    else if (ms < 0)
+        error = "ERR timeout is negative";
+    else if (ms > PAUSE_MS_MAX)
+        error = "ERR timeout is out of range";
+    if (error != NULL)
+        asker_error(s, &c->asker, error);
+    else
+        pause_begin(s, c, writes ? PAUSE_WRITE : PAUSE_ALL, ms);
+}

@@ -1,0 +1,83 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* shutdown - the SHUTDOWN command.
+ *
+ * The command only records the request. server_turn_end() then begins the same stop as for
+ * SIGTERM. As in Redis, a successful SHUTDOWN has no reply: the connection closes when the
+ * process exits.
+ *
+ * SAVE, NOSAVE, NOW and FORCE have no effect. Acknowledged writes are already in the log, and
+ * the leadership transfer has a time limit. */
+#include "client/client.h"
+
+enum {
+    OPTION_NOSAVE = 1 << 0,
+    OPTION_SAVE = 1 << 1,
+    OPTION_NOW = 1 << 2,
+    OPTION_FORCE = 1 << 3,
+    OPTION_ABORT = 1 << 4,
+    OPTION_UNKNOWN = 1 << 5,
+};
+
+static uint32_t option_of(struct bytes word)
+{
+    if (bytes_equal_nocase(word, "nosave")) return OPTION_NOSAVE;
+    if (bytes_equal_nocase(word, "save")) return OPTION_SAVE;
+    if (bytes_equal_nocase(word, "now")) return OPTION_NOW;
+    if (bytes_equal_nocase(word, "force")) return OPTION_FORCE;
+    return bytes_equal_nocase(word, "abort") ? OPTION_ABORT : OPTION_UNKNOWN;
+}
+
+static bool options_are_valid(uint32_t options)
+{
+    if ((options & OPTION_ABORT) != 0) return options == OPTION_ABORT;
+    if ((options & OPTION_NOSAVE) != 0 && (options & OPTION_SAVE) != 0) return false;
+    return (options & OPTION_UNKNOWN) == 0;
+}
+
+/* Holds the client until the process exits or another client aborts the shutdown. */
+static bool shutdown_step(struct server *s, struct task *t)
+{
+    if (s->client->stop != STOP_NONE) return false;
+    reply_error(&(struct reply){&t->answer->bytes, t->resp},
+                "ERR Errors trying to SHUTDOWN. Check logs.");
+    return true;
+}
+
+static void shutdown_abort(struct server *s, struct asker *c)
+{
+    switch (s->client->stop) {
+    case STOP_NONE: asker_error(s, c, "ERR No shutdown in progress."); return;
+    case STOP_SIGNAL:
+        asker_error(s, c, "ERR a shutdown by SIGTERM or SIGINT cannot be aborted");
+        return;
+    case STOP_COMMAND: break;
+    }
+    s->client->stop = STOP_NONE;
+    if (s->phase == PHASE_STOPPING) s->phase = PHASE_RUNNING;
+    server_log(s, LOG_INFO, "shutdown aborted by client %llu at %s",
+               (unsigned long long)c->number, c->address);
+    asker_simple(s, c, "OK");
+}
+
+void shutdown_command(struct server *s, struct client *c, const struct bytes *args,
+                      uint32_t n_args)
+{
+    static const struct task_kind kind = {.size = sizeof(struct task),
+                                          .step = shutdown_step};
+    uint32_t options = 0;
+
+    for (uint32_t i = 1; i < n_args; i++)
+        options |= option_of(args[i]);
+    if (!options_are_valid(options)) {
+        asker_outcome(s, &c->asker, OUTCOME_SYNTAX);
+        return;
+    }
+    if (options == OPTION_ABORT) {
+        shutdown_abort(s, &c->asker);
+        return;
+    }
+    server_log(s, LOG_INFO, "shutdown requested by client %llu at %s",
+               (unsigned long long)c->asker.number, c->asker.address);
+    if (s->client->stop == STOP_NONE) s->client->stop = STOP_COMMAND;
+    task_start(s, task_new(s, &c->asker, &kind));
+}

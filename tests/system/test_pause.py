@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: Apache-2.0
+"""CLIENT PAUSE postpones the commands of one server's clients, and nothing else."""
+import select
+import time
+
+import pytest
+
+from cluster import wait_until
+from wire import Conn
+
+LONG_MS = 600000
+
+
+@pytest.fixture
+def leader(three):
+    yield three.wait_leader()
+    for server in three.servers:
+        assert server.ask("CLIENT", "UNPAUSE") == "OK"
+
+
+def has_reply(conn, within_s=0.0):
+    return bool(select.select([conn.sock], [], [], within_s)[0])
+
+
+def wait_postponed(server, count):
+    wait_until(lambda: server.info()["blocked_clients"] == str(count), 10)
+
+
+@pytest.mark.parametrize("args", ["x", "-1", "1 x", "1.5 WRITE", "0", "0 write", "0 ALL"])
+def test_arguments_are_checked_as_in_redis(one, redis_port, args):
+    with Conn(redis_port) as redis:
+        expected = redis("CLIENT", "PAUSE", *args.split())
+    assert one[0].ask("CLIENT", "PAUSE", *args.split()) == expected
+
+
+def test_a_timeout_that_would_overflow_is_refused(one):
+    assert one[0].ask("CLIENT", "PAUSE", 2 ** 63 - 1) == "ERR timeout is out of range"
+    assert one[0].info()["paused_actions"] == "none"
+
+
+def test_a_write_pause_postpones_writes_and_serves_reads(leader):
+    writes = [("SET", "w", 1), ("PUBLISH", "ch", "m"), ("EVAL", "return 1", 0),
+              ("MSET", "w1", 1, "w2", 2), ("BLPOP", "list", 0), ("FUNCTION", "FLUSH")]
+    conns = [leader.conn() for _ in writes]
+    with leader.conn() as admin, leader.conn() as multi:
+        assert admin("RPUSH", "list", "a") == 1
+        assert multi.pipeline([("MULTI",), ("INCR", "n")]) == ["OK", "QUEUED"]
+        assert admin("CLIENT", "PAUSE", LONG_MS, "WRITE") == "OK"
+        multi.send("EXEC")
+        for conn, write in zip(conns, writes):
+            conn.send(*write)
+        conns[0].send("GET", "w")
+        wait_postponed(leader, len(writes) + 1)
+        assert admin.transaction(("MGET", "w", "n"), ("LLEN", "list")) == [[None, None], 1]
+        assert admin("SET", "too-few-arguments").code == "ERR"
+        assert not any(map(has_reply, [multi, *conns]))
+
+        assert admin("CLIENT", "UNPAUSE") == "OK"
+        assert [c.read() for c in conns] == ["OK", 0, 1, "OK", [b"list", b"a"], "OK"]
+        assert conns[0].read() == b"1" and multi.read() == [1]
+    for conn in conns:
+        conn.close()
+
+
+def test_a_full_pause_ends_by_timeout_or_unpause(leader):
+    with leader.conn() as c:
+        begin = time.monotonic()
+        assert c.pipeline([("CLIENT", "PAUSE", 300), ("PING",)]) == ["OK", "PONG"]
+        assert time.monotonic() - begin >= 0.29
+        assert c("CLIENT", "PAUSE", LONG_MS, "ALL") == "OK"
+        c.send("PING")
+        assert not has_reply(c, 0.2)
+        assert leader.ask("CLIENT", "UNPAUSE") == "OK"
+        assert c.read() == "PONG"
+
+
+def test_a_shorter_pause_does_not_end_a_longer_one(leader):
+    with leader.conn() as c:
+        assert c("CLIENT", "PAUSE", LONG_MS, "WRITE") == c("CLIENT", "PAUSE", 0, "WRITE") == "OK"
+    info = leader.info()
+    assert info["paused_actions"] == "write"
+    assert LONG_MS / 2 < int(info["paused_timeout_milliseconds"]) <= LONG_MS
+
+
+def test_the_write_of_a_client_that_disconnects_is_dropped(leader):
+    assert leader.ask("CLIENT", "PAUSE", LONG_MS, "WRITE") == "OK"
+    with leader.conn() as c:
+        c.send("SET", "dropped", 1)
+        wait_postponed(leader, 1)
+    wait_postponed(leader, 0)
+    assert leader.ask("CLIENT", "UNPAUSE") == "OK"
+    assert leader.ask("GET", "dropped") is None
+
+
+def test_a_paused_leader_replicates_and_stays_leader(three, leader):
+    follower = three.others(leader)[0]
+    terms = {row["term"] for row in three.shard_rows(follower, "default")}
+    assert leader.ask("CLIENT", "PAUSE", LONG_MS, "ALL") == "OK"
+    time.sleep(2.5)  # longer than the election timeout
+    with follower.conn() as c:
+        assert c("SET", "through-follower", 1) == "OK"
+        assert c("WAIT", 2, 10000) == 2
+    assert {row["term"] for row in three.shard_rows(follower, "default")} == terms
+
+
+def test_pause_replies_after_running_writes_and_ignores_blocked_clients(make_cluster):
+    cluster = make_cluster(3, args=["--request-timeout", "60s"])
+    leader = cluster.wait_leader()
+    follower = cluster.others(leader)[0]
+    with follower.conn() as writer, follower.conn() as worker, follower.conn() as admin:
+        worker.send("BLPOP", "empty", 0)
+        wait_postponed(follower, 1)
+        leader.pause()
+        writer.send("SET", "running", 1)
+        wait_until(lambda: b"cmd=set" in admin("CLIENT", "LIST"))
+        admin.send("CLIENT", "PAUSE", LONG_MS, "WRITE")
+        replied_early = has_reply(admin, 0.1) and not has_reply(writer)
+        leader.resume()
+        assert not replied_early
+        assert admin.read() == "OK" and has_reply(writer, 5)

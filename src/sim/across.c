@@ -66,6 +66,15 @@ static void draw_move(struct one *c, struct deed *d)
     to->under = from->key;
 }
 
+/* Returns 0 for no TTL.  With PLAN_DEADLINES many TTLs are as short as the differences between clocks. */
+static uint32_t draw_ttl_ms(struct one *c)
+{
+    const bool many = (c->all->world->plan->traits & PLAN_DEADLINES) != 0;
+
+    if (!prng_chance(&c->prng, many ? 400 : 100)) return 0;
+    return (uint32_t)prng_range(&c->prng, 20, many ? 500 : 2000);
+}
+
 static void draw_touches(struct one *c, struct deed *d)
 {
     const bool busy = prng_chance(&c->prng, 500); /* some keys are wanted most */
@@ -86,10 +95,7 @@ static void draw_touches(struct one *c, struct deed *d)
         if (only_reads) d->of[i] = (struct touch){.key = d->of[i].key, .reads = true};
     }
     if (exec && !only_reads && d->n > 1 && prng_chance(&c->prng, 250)) draw_move(c, d);
-    if ((exec && d->of[0].writes) || form_moves(d->form))
-        d->lives_ms = prng_chance(&c->prng, 100)
-                          ? (uint32_t)prng_range(&c->prng, 20, 2000)
-                          : 0;
+    if ((exec && d->of[0].writes) || form_moves(d->form)) d->lives_ms = draw_ttl_ms(c);
     d->lacks = d->lives_ms > 0;
     d->strays = exec && (c->all->world->plan->traits & PLAN_STRAYS) != 0 &&
                 prng_chance(&c->prng, 300);
@@ -579,18 +585,8 @@ static bool is_numbered(struct bytes key, const char *prefix, uint32_t *number)
     return true;
 }
 
-static bool is_put_again(struct cursor rest, struct bytes key)
-{
-    struct effect e;
-
-    while (effect_decode(&rest, &e) == EFFECT_OK)
-        if (e.kind == EFFECT_PUT && bytes_equal(e.key, key)) return true;
-    return false;
-}
-
-/* A key that is deleted is written again at once, unless it gives way to a value that has ended: may_end_moved(). */
-static void note_effect(struct across *x, uint64_t index, const struct effect *e,
-                        struct cursor rest)
+/* Only expiry ends a key: every workload that deletes a key writes it again in the same entry. */
+static void note_effect(struct across *x, uint64_t index, const struct effect *e)
 {
     const bool ends = (e->flags & EFFECT_EXPIRED) != 0;
     uint32_t number;
@@ -598,8 +594,7 @@ static void note_effect(struct across *x, uint64_t index, const struct effect *e
 
     if (is_numbered(e->key, "own:k", &number)) {
         if (e->kind == EFFECT_PUT) note_version(x, number, index, e->value);
-        if (e->kind == EFFECT_CLEAR && (ends || !is_put_again(rest, e->key)))
-            note_end(x, number, index);
+        if (e->kind == EFFECT_CLEAR && ends) note_end(x, number, index);
     } else if (is_numbered(e->key, "own:s", &number)) {
         x->deeds[number].besides += e->kind == EFFECT_CLEAR && !ends;
     } else if (is_numbered(e->key, "stray:k", &number) && e->kind == EFFECT_PUT) {
@@ -618,7 +613,7 @@ void across_committed(struct world *w, struct group_id group, uint64_t index,
     struct cursor in = entry_effects(e->payload, NULL);
     while (effect_decode(&in, &effect) == EFFECT_OK)
         if ((effect.flags & EFFECT_SYSTEM) == 0)
-            note_effect(w->across, index, &effect, in);
+            note_effect(w->across, index, &effect);
         else if (effect.key.at[0] == SYSTEM_TXN)
             note_part(w, &effect);
 }

@@ -82,15 +82,6 @@ static void judge_key(struct across *x, uint32_t number)
     }
 }
 
-/* A time to live counts by the clock of the source's leader.  By that of the destination's it may be over when the
- * value comes, and then nothing is written. */
-static bool may_end_moved(const struct deed *d)
-{
-    if (d->lives_ms == 0) return false;
-    return form_moves(d->form) ? d->of[0].version == 0
-                               : d->moves != 0 && d->of[1].version == 0;
-}
-
 static void judge_deed(struct across *x, uint32_t number)
 {
     const struct deed *d = &x->deeds[number];
@@ -103,7 +94,7 @@ static void judge_deed(struct across *x, uint32_t number)
         there += d->of[i].version > 0;
     }
     const bool refused = d->state == DEED_REFUSED || d->declined;
-    const bool whole = there + may_end_moved(d) == writes;
+    const bool whole = there == writes;
     const bool right = refused ? there == 0
                                : whole || (there == 0 && d->state != DEED_DONE);
     if (!right)

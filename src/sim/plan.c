@@ -1238,6 +1238,20 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 6 READ lease"},
     },
     {
+        .name = "apart-clocks", .about = "transactions that move keys with a TTL between shards whose "
+                                         "leaders' clocks differ",
+        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_DEADLINES,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_CLOCK_RATE, 6, 12, 1000, 4000, -300000, 300000}, {FAULT_FAILOVER, 0, 1, 0, 0, 0, 0},
+            {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_transactions, MARK_clock_changes, MARK_moved, MARK_lapsed, MARK_serial},
+        .n_marks = 5,
+        .policies = {"MODE raft SHARDS 6"},
+    },
+    {
         .name = "begin", .about = "shards that begin while a server goes that should lead them",
         .machines = 3, .shards = 6, .storm_ms = 8000, .traits = PLAN_BEGIN_SHORT,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,

@@ -61,7 +61,8 @@ static bool copy_in(struct workbench *w, struct bytes key, struct bytes dump,
 static struct workbench *run_on_copies(const struct plan *p, const struct plan_call *call,
                                        const struct bytes *dumps, struct reply *out)
 {
-    struct workbench *w = workbench_new(p->server->mem, p->server->wall);
+    /* The sources' leaders have found the values alive, so no hash field expires here. */
+    struct workbench *w = workbench_new(p->server->mem, (struct wall){1});
     uint64_t bytes = 0;
 
     for (uint32_t at = 0; (at = next_key(call, at)) != 0; dumps++)

@@ -3,6 +3,7 @@
 
 #include "base/text.h"
 #include "data/database.h"
+#include "data/undump.h"
 
 bool move_is(const struct command *c)
 {
@@ -30,12 +31,46 @@ static void set_all_new(struct plan *p, const struct bytes *args, uint32_t n_arg
     reply_int(told, !taken);
 }
 
+static void note_expiry(struct plan *p, int64_t ms)
+{
+    if (ms > 0 && (p->first_expiry.ms == 0 || ms < p->first_expiry.ms))
+        p->first_expiry.ms = ms;
+}
+
+/* Notes the expiry time of each field of a dumped hash.  The time in the dump's header is not used, because
+ * it may belong to an expired field that the dump omits. */
+static void note_field_expiries(struct plan *p, struct bytes dump)
+{
+    struct cursor in = cursor_of(dump);
+    struct buf unpacked = buf_new(p->server->mem);
+    struct bytes name, value;
+    uint64_t base_ms, n, offset;
+    uint8_t kind;
+
+    if (!get_u8(&in, &kind) || kind != KIND_HASH_TIMED) return;
+    if (!get_u64(&in, &base_ms) || !undump_count(&in, &n)) return;
+    while (n-- > 0 && undump_count(&in, &offset) &&
+           undump_string(&in, &unpacked, &name) && undump_string(&in, &unpacked, &value))
+        if (offset > 0) note_expiry(p, (int64_t)(base_ms + offset - 1));
+    buf_free(&unpacked);
+}
+
+struct wall move_latest_time(const struct plan *p, struct wall begun)
+{
+    const bool ignored = p->server->config.mutant == MUTANT_txn_move_expires;
+
+    if (p->first_expiry.ms == 0 || ignored) return begun;
+    return p->first_expiry.ms < begun.ms ? p->first_expiry : begun;
+}
+
 void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes until)
 {
     char text[I64_TEXT_MAX];
     int64_t ms;
 
     if (!reply_read_int(until, &ms) || ms < 0) ms = 0;
+    note_expiry(p, ms);
+    note_field_expiries(p, value);
     const struct bytes deadline = {(const uint8_t *)text, format_i64(text, ms)};
     plan_require(p, PLAN_ARGS(BYTES_OF("RESTORE"), key, deadline, value,
                               BYTES_OF("REPLACE"), BYTES_OF("ABSTTL")));

@@ -16,3 +16,11 @@ bool move_is(const struct command *command);
 plan_fn move_plan;
 /* Gives a key a value as DUMP has it, and a deadline as PEXPIRETIME replies it. */
 void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes until);
+
+/* Returns the latest time at which a shard may evaluate its part of a transaction that began at `begun`.
+ * A shard whose clock is earlier uses its clock.
+ *
+ * The source's leader decides whether a key has expired.  The destination's clock may be ahead, so the
+ * result is never after the expiry time of a key or hash field that the plan moves.  Otherwise RESTORE
+ * would drop a live value, and the rest of the EXEC would not find the value. */
+struct wall move_latest_time(const struct plan *p, struct wall begun);

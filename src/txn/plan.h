@@ -43,6 +43,8 @@ struct plan {
     struct buf watched_in; /* u8 database of each watch */
     uint64_t routed;       /* version of the meta view by which the watches were */
     struct buf once;       /* id of CLIENT REQUEST; empty: none */
+    /* The earliest expiry time of a key or hash field that any try has moved; 0: none. */
+    struct wall first_expiry;
 
     /* ---- made of these ---- */
     enum outcome failure; /* why there can be no such transaction */

@@ -8,6 +8,7 @@
 #include "route/outage.h"
 #include "route/request_wait.h"
 #include "route/route.h"
+#include "txn/move.h"
 
 enum { READS_MAX = 2, PAUSE_MS = 1, DOUBLED_MAX = 6, OUT_OF_ORDER_MS = 30 };
 
@@ -145,6 +146,7 @@ struct transaction {
     enum outcome last;        /* why the last try came to nothing */
     struct instant begins, ends;
     struct wall wall; /* when it began: times to live are the same in each try */
+    bool unstable; /* a reply that the plan rests on has differed from the expected one */
 };
 
 static struct transaction *transaction_of(struct task *t)
@@ -186,12 +188,22 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
     if (r->kind == FORWARD_LOOK) buf_put(&r->body, part->keys.at, part->keys.len);
 }
 
+/* Returns the latest time at which the shards may evaluate this try; 0 lets each leader use its own clock.
+ * A fixed time makes replies repeatable, and keeps moved values alive.  It is sent only where one of these
+ * matters, because it shortens the TTLs that the transaction sets if this server's clock is behind. */
+static int64_t evaluation_limit_ms(const struct transaction *x)
+{
+    const struct plan *p = x->plan;
+    const bool fixed = p->unknown || x->unstable || p->first_expiry.ms != 0;
+
+    return fixed ? move_latest_time(p, x->wall).ms : 0;
+}
+
 static void put_head(struct server *s, struct request *r, const struct transaction *x,
                      uint32_t i)
 {
     char ms[24];
     uint8_t asked[2 * sizeof(uint64_t)];
-    const bool rests = x->plan->rests.len > 0;
     struct buf txn = buf_new(s->mem), expects = buf_new(s->mem);
     const uint32_t group = x->plan->parts[i].group.v;
     const unsigned long long wait = patience_ms(s, x, group);
@@ -201,7 +213,7 @@ static void put_head(struct server *s, struct request *r, const struct transacti
     if (group != x->round->first.v || x->plan->unknown)
         plan_expects(x->plan, i, &expects);
     store_u64le(asked, plan_hash(x->plan));
-    store_u64le(asked + sizeof(uint64_t), rests ? (uint64_t)x->wall.ms : 0);
+    store_u64le(asked + sizeof(uint64_t), (uint64_t)evaluation_limit_ms(x));
     const struct bytes head[TXN_HEAD_ARGS] = {buf_bytes(&txn),
                                               {(const uint8_t *)ms, (size_t)len},
                                               {asked, sizeof asked},
@@ -525,7 +537,8 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
     }
     if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
     if (votes && reply.at[0] == TXN_OTHER) {
-        x->in_turn |= !x->plan->unknown;
+        x->unstable |= !x->plan->unknown;
+        x->in_turn |= x->unstable;
         x->restless = x->round->txn.groups[no - x->round->of];
         learn_others(x);
         return goes_on(s, x);

@@ -7,6 +7,8 @@
 
 #include "mem_test_alloc.h"
 #include "route/route.h"
+#include "store/workbench.h"
+#include "txn/move.h"
 #include "unit.h"
 
 /* ---- what the other files would do ---- */
@@ -254,6 +256,101 @@ static void of_a_list_only_the_element_travels(void **state)
     rig_free(r);
 }
 
+/* ---- leaders whose clocks differ ---- */
+
+/* The leader of shard `a` is 300 ms behind the coordinator and the leader of shard `b`. */
+enum { SOURCE_MS = 10000, DESTINATION_MS = 10300 };
+
+static void evaluate_all(struct workbench *w, struct bytes commands, uint32_t n,
+                         struct buf *replies)
+{
+    struct forward f = {.commands = cursor_of(commands)};
+
+    while (n-- > 0) {
+        struct bytes args[16];
+        const struct command *container;
+        const uint32_t n_args = forward_peek_args(&f);
+        forward_next_command(&f, args);
+        workbench_run(w, command_find(args, n_args, &container), args, n_args,
+                      &(struct reply){replies, 2});
+    }
+}
+
+/* Evaluates one part on an empty shard, at the time that its leader would use. */
+static void run_part(struct rig *r, const struct plan_part *part, struct buf *replies)
+{
+    struct wall now = move_latest_time(r->plan, (struct wall){DESTINATION_MS});
+
+    if (part->group.v == 1 && now.ms > SOURCE_MS) now.ms = SOURCE_MS;
+    struct workbench *w = workbench_new(&r->mem, now);
+    replies->len = 0;
+    evaluate_all(w, buf_bytes(&part->commands), part->n_commands, replies);
+    workbench_free(w);
+}
+
+/* Runs `lines` as one EXEC, with as many tries as the plan needs, and compares its reply. */
+static void expect_with_skew(const char *const *lines, const char *reply)
+{
+    struct rig *r = rig_new();
+    struct buf replies[2] = {buf_new(&r->mem), buf_new(&r->mem)};
+
+    r->server.wall.ms = DESTINATION_MS;
+    for (; *lines != NULL; lines++)
+        queue(r, *lines);
+    for (bool again = true; again;) {
+        make(r, 2);
+        again = false;
+        for (uint32_t i = 0; i < 2; i++) {
+            run_part(r, &r->plan->parts[i], &replies[i]);
+            again |= plan_learn(r->plan, i, buf_bytes(&replies[i]));
+        }
+    }
+    const struct bytes parts[] = {buf_bytes(&replies[0]), buf_bytes(&replies[1])};
+    assert_true(plan_join(r->plan, parts, &r->text));
+    buf_put_u8(&r->text, 0);
+    assert_string_equal((const char *)r->text.at, reply);
+    buf_free(&replies[0]);
+    buf_free(&replies[1]);
+    rig_free(r);
+}
+
+#define LINES(...) ((const char *const[]){__VA_ARGS__, NULL})
+
+static void a_moved_key_survives_a_destination_clock_that_is_ahead(void **state)
+{
+    (void)state;
+    expect_with_skew(LINES("SET a v PXAT 10100", "RENAME a b", "PERSIST b", "GET b"),
+                     "*4\r\n+OK\r\n+OK\r\n:1\r\n$1\r\nv\r\n");
+    expect_with_skew(LINES("SET a v PX 100", "RENAMENX a b", "PEXPIRETIME b"),
+                     "*3\r\n+OK\r\n:1\r\n:10100\r\n");
+    expect_with_skew(LINES("RPUSH a x y", "PEXPIRE a 1", "COPY a b", "LLEN b"),
+                     "*4\r\n:2\r\n:1\r\n:1\r\n:2\r\n");
+}
+
+static void moved_hash_fields_survive_a_destination_clock_that_is_ahead(void **state)
+{
+    (void)state;
+    expect_with_skew(LINES("HSET a f 1 g 2 h 3", "HPEXPIRE a 200 FIELDS 1 f",
+                           "HPEXPIRE a 100 FIELDS 1 g", "RENAME a b", "HLEN b"),
+                     "*5\r\n:3\r\n*1\r\n:1\r\n*1\r\n:1\r\n+OK\r\n:3\r\n");
+}
+
+static void the_coordinators_clock_does_not_expire_a_source_of_a_store(void **state)
+{
+    (void)state;
+    expect_with_skew(
+        LINES("HSET a f 1", "HPEXPIRE a 100 FIELDS 1 f", "SUNIONSTORE b a", "EXISTS b"),
+        "*4\r\n:1\r\n*1\r\n:1\r\n"
+        "-WRONGTYPE Operation against a key holding the wrong kind of value\r\n:0\r\n");
+}
+
+static void a_later_expiry_time_does_not_change_the_evaluation_time(void **state)
+{
+    (void)state;
+    expect_with_skew(LINES("SET a v PXAT 20000", "RENAME a b", "PTTL b"),
+                     "*3\r\n+OK\r\n+OK\r\n:9700\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -262,6 +359,10 @@ int main(void)
         cmocka_unit_test(an_error_of_one_command_is_its_reply),
         cmocka_unit_test(a_source_stays_if_its_destination_refuses_the_value),
         cmocka_unit_test(of_a_list_only_the_element_travels),
+        cmocka_unit_test(a_moved_key_survives_a_destination_clock_that_is_ahead),
+        cmocka_unit_test(moved_hash_fields_survive_a_destination_clock_that_is_ahead),
+        cmocka_unit_test(the_coordinators_clock_does_not_expire_a_source_of_a_store),
+        cmocka_unit_test(a_later_expiry_time_does_not_change_the_evaluation_time),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

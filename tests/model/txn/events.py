@@ -2,7 +2,7 @@
 """The lines of messages, shards and backups."""
 from shard import Shard
 from state import Entry, Message, State
-from world import LOCK, World
+from world import LOCK, World, Wrong
 
 
 # ---- messages and time ----
@@ -57,6 +57,24 @@ def new_leader(world: World, name: str, keeps: str | None) -> bool:
     world.flush(shard)
     if shard.held:
         end_backup(world)
+    return True
+
+
+def begins_transfer(world: World, name: str) -> bool:
+    """The leader logs the remaining times.  Any event may follow, including a crash."""
+    return world.shards[name].log_remainders()
+
+
+def transfers(world: World, name: str) -> bool:
+    """A planned transfer succeeds, and must not extend any lease that is still running."""
+    shard = world.shards[name]
+    shard.log_remainders()
+    commits(world, name)
+    before = dict(shard.leases)
+    new_leader(world, name, None)
+    for key, ends in shard.leases:
+        if ends > max(before[key], world.now + 1):
+            raise Wrong(f"the transfer extends the lock by {ends - before[key]}")
     return True
 
 

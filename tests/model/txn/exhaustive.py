@@ -40,6 +40,8 @@ PLANS = {
     "backup": Plan(0, (BOTH, "the backup holds A", "the backup holds B", "the backup copies A",
                        "the backup copies B", "all is restored")),
     "lock": Plan(2, ("O ACQUIRE 2", "P ACQUIRE 2", "O RENEW 4", "O ACQUIRE 2", "O RELEASE")),
+    "transfer": Plan(2, ("time passes 1", "A begins a transfer", "O RENEW 3", "P ACQUIRE 2"),
+                     before=("O ACQUIRE 3", "A commits")),
     "fence": Plan(0, ("P ACQUIRE 2", "time passes 2", "S EXEC FENCE O, ADD b",
                       "T EXEC FENCE P, ADD b"), before=("O ACQUIRE 2", "A commits")),
 }

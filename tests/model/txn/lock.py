@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """LOCK ACQUIRE, RENEW and RELEASE at the leader of the lock's shard (26 to 31).
 
-The log knows token, ttl and owner.  The end of the lease is in the leader's memory, by its own
-clock.  Every ACQUIRE has an OWNER and WAITs.
+The log knows token, ttl, owner and the remaining time that a new leader grants.  The end of the
+lease is in the leader's memory, by its own clock.  Every ACQUIRE has an OWNER and WAITs.
 """
 from collections.abc import Mapping
 from typing import Any, NamedTuple
@@ -39,9 +39,11 @@ def run(data: Mapping[str, Any], command: Command, owner: str, ends: int, now: i
         return Answer(0, 0, ((key, None),))
     if verb == "ACQUIRE" and "owner renews" not in rules:
         return Answer(lock.token, ends)
-    longer = ttl > lock.ttl and "ttl logged" in rules
+    logged = lock.remaining if "renewal replaces remainder" in rules else lock.ttl
+    longer = ttl > logged and "ttl logged" in rules
+    renewed = lock._replace(ttl=max(ttl, lock.ttl), remaining=ttl)
     return Answer(lock.token, max(ends, now + ttl) if "never shorter" in rules else now + ttl,
-                  ((key, lock._replace(ttl=ttl)),) if longer else ())
+                  ((key, renewed),) if longer else ())
 
 
 def grant(data: Mapping[str, Any], key: str, owner: str, ttl: int, now: int,
@@ -49,4 +51,11 @@ def grant(data: Mapping[str, Any], key: str, owner: str, ttl: int, now: int,
     token = data.get(LAST, 0) + 1
     if "token by clock" in rules:
         token = max(token, GRANTS * now)
-    return Answer(token, now + ttl, ((key, Lock(token, ttl, owner)), (LAST, token)))
+    return Answer(token, now + ttl, ((key, Lock(token, ttl, owner, ttl)), (LAST, token)))
+
+
+def remainders(data: Mapping[str, Any], leases: Mapping[str, int], now: int) -> Effects:
+    """Returns the effects that log the remaining time of each lock before a planned transfer."""
+    left = {key: max(ends - now, 1) for key, ends in leases.items() if key in data}
+    return tuple((key, data[key]._replace(remaining=time))
+                 for key, time in left.items() if time < data[key].remaining)

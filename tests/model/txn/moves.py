@@ -85,6 +85,8 @@ def troubles(world: World) -> Iterator[str]:
             yield f"{shard.name} gets a new leader that keeps {keeps}"
         for message in shard.waiting:
             yield f"{shard.name} lets {message.id} wait no longer"
+    if LOCK in world.shards["A"].newest.data:
+        yield from ("A begins a transfer", "A transfers leadership")
     yield from doubts(world)
     yield from deposed(world)
     yield from silence(world)

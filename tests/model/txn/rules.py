@@ -64,6 +64,9 @@ RULES = {
     "restore frees": Rule("new", "A lock comes back with the backup, and its owner gets the old"
                           " token when others have had later ones."),
     "ttl logged": Rule("29, L2", "A new leader knows only the first, shorter time to live."),
+    "remainder logged": Rule("new", "Each planned leader transfer restarts a dead owner's lock."),
+    "renewal replaces remainder": Rule("new", "A transfer fails, the owner renews, and the next"
+                                       " leader grants only the time that the transfer logged."),
     "fence is claimed": Rule("30, L3", "The lock goes to another between PREPARED and COMMIT."),
     "renew confirmed": Rule("29, L4", "A deposed leader renews what the new one lets end."),
     "never shorter": Rule("29, L5", "A second RENEW moves the end back, and its owner counts on the"

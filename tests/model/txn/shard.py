@@ -35,8 +35,16 @@ class Shard(Log):
             self.say(message, "NO", "TERM")
         self.elect(keeps)
         self.marks, self.waiting, self.heard = (), (), frozenset()
-        self.leases = tuple((key, self.now + held.ttl) for key, held in self.newest.data.items()
-                            if key.endswith("lock"))
+        self.leases = tuple((key, self.now + held.remaining)
+                            for key, held in self.newest.data.items() if key.endswith("lock"))
+
+    def log_remainders(self) -> bool:
+        """Starts a planned transfer, which may still fail.  Returns whether an entry was logged."""
+        effects = lock.remainders(self.newest.data, dict(self.leases), self.now)
+        if not effects or "remainder logged" not in self.rules:
+            return False
+        self.log(Entry(effects))
+        return True
 
     # ---- requests ----
 

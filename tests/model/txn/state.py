@@ -16,6 +16,7 @@ class Lock(NamedTuple):
     token: int
     ttl: int
     owner: str
+    remaining: int  # a new leader restarts the lease with this time
 
 
 class Ask(NamedTuple):

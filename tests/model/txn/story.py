@@ -35,6 +35,8 @@ ACTIONS: dict[str, Callable[..., bool]] = {
     r"time passes (\d+)": events.passes,
     r"(\w) commits": events.commits,
     r"(\w) gets a new leader(?: that keeps (\d))?": events.new_leader,
+    r"(\w) begins a transfer": events.begins_transfer,
+    r"(\w) transfers leadership": events.transfers,
     r"the deposed leader of (\w) refuses (\w+)": events.deposed_refuses,
     r"(\w) asks (\w) about (\w+)": events.asks,
     r"(\w) asks the deposed leader of (\w) about (\w+)": events.asks_deposed,

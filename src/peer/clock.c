@@ -7,6 +7,8 @@ enum {
     SET_MS = 20,            /* a clock that moved so far between two words was set */
     SLEW = 100,             /* C1: one ms in so many */
     FAR_MS = 60000,         /* C2 */
+    SETTLE_MS = 10000,      /* C6 */
+    ROUNDING_MS = 2,        /* C6: a smaller difference may come from rounding alone */
 };
 
 static int64_t to_ms(struct instant now)
@@ -154,6 +156,24 @@ static void agree_first(struct clock *c, struct instant now, const struct clock_
          p->n_times > 0 ? middle_time(p)
          : in_middle    ? middle_ms
                         : earliest(c, now, p));
+    c->from_walls = p->n_times == 0 && in_middle;
+    if (c->agreed) c->settled.ns = now.ns + SETTLE_MS * MS_NS;
+}
+
+static void jump_forward(struct clock *c, struct instant now, int64_t offset_ms,
+                         int64_t bound_ms)
+{
+    const int64_t behind_ms = offset_ms - c->offset_ms;
+
+    if (behind_ms > ROUNDING_MS && behind_ms <= bound_ms) leap(c, now, offset_ms);
+}
+
+/* C6.  Moves the time to where the first agreement would have put it with the fastest messages so far. */
+static void settle(struct clock *c, struct instant now, const struct clock_poll *p,
+                   int64_t bound_ms)
+{
+    if (c->from_walls) jump_forward(c, now, middle_wall(p, c->offset_ms), bound_ms);
+    if (p->n_times > 0) jump_forward(c, now, middle_time(p), bound_ms);
 }
 
 /* C1 */
@@ -185,6 +205,7 @@ void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
     if (!c->agreed && most) agree_first(c, now, p, members, bound_ms);
     if (clock_waits(c, now)) return;
 
+    if (most && clock_settles(c, now)) settle(c, now, p, bound_ms);
     if (most) {
         put_in_order(p->times, &p->n_times, c->offset_ms);
         if (apart(middle_time(p), c->offset_ms) > bound_ms)

@@ -26,6 +26,8 @@
  *     the earliest counts that is not before what had been agreed on when this server
  *     ended: a key that is removed late does no harm.
  * C5  Without a majority the time goes on, and follows the own wall clock slowly, within the bound.
+ * C6  The first messages may have been delayed, so the first agreed time may be too early.  For ten
+ *     seconds after that agreement the time jumps forward when faster messages show a later time.
  *
  * How a word is judged.  It is late when it comes, so the clock seems behind by the time that it
  * was under way: the best one of the last minute counts, which was the fastest.  That a clock was
@@ -81,9 +83,11 @@ struct clock {
     int64_t last_ms;   /* the time that was told last */
     int64_t past_ms;   /* it was as late before this server started; 0: not known */
     struct instant turned;
-    struct instant until; /* more clocks are waited for; once agreed it means nothing */
+    struct instant until;   /* more clocks are waited for; once agreed it means nothing */
+    struct instant settled; /* C6 applies until then; 0: nothing was agreed on yet */
     bool agreed;
-    bool many; /* a majority was heard */
+    bool from_walls; /* no other server knew the time at the first agreement */
+    bool many;       /* a majority was heard */
     enum clock_state state;
     int64_t ahead_ms; /* the own wall clock, of the middle one */
     int64_t apart_ms; /* the time, of the same */
@@ -116,6 +120,12 @@ static inline int64_t clock_heard_wall(const struct clock_heard *h)
 void clock_poll_add(struct clock_poll *p, const struct clock_heard *h);
 void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
                  uint32_t members, int64_t bound_ms);
+
+/* Returns whether the agreed time may still jump forward (C6). */
+static inline bool clock_settles(const struct clock *c, struct instant now)
+{
+    return now.ns < c->settled.ns;
+}
 
 /* Whether it is too early to say that a deadline has passed. */
 static inline bool clock_waits(const struct clock *c, struct instant now)

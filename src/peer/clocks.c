@@ -156,10 +156,10 @@ bool clocks_message(struct server *s, struct server_id from, struct bytes body)
     struct peer *p = peer_find(s, from);
     if (p == NULL) return true;
     clock_hear(&p->clock, s->now, &word);
-    if (!s->peer->clock.agreed)
+    const bool agreed = s->peer->clock.agreed;
+    if (!agreed || clock_settles(&s->peer->clock, s->now))
         agree(s); /* before anything is asked that comes behind it */
-    else if (!word.agreed)
-        clocks_tell(s, from);
+    if (agreed && !word.agreed) clocks_tell(s, from);
     return true;
 }
 

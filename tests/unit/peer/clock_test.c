@@ -273,6 +273,53 @@ static void late_words_count_for_no_more_than_the_fastest(void **state)
     assert_right(5);
 }
 
+static void a_server_that_starts_catches_up_after_delayed_first_messages(void **state)
+{
+    (void)state;
+    for (uint32_t n = 2; n <= MEMBERS; n++) {
+        world_of(n);
+        for (uint32_t i = 0; i < n; i++)
+            start(i);
+        pass(60);
+        start(0);
+        for (uint32_t i = 1; i < n; i++)
+            all[i].under_way_ms = 400;
+        pass(1);
+        assert_true(all[0].clock.agreed);
+        for (uint32_t i = 1; i < n; i++)
+            all[i].under_way_ms = 0;
+        pass(1);
+        assert_right(10);
+    }
+}
+
+static void servers_that_start_together_catch_up_after_delayed_messages(void **state)
+{
+    (void)state;
+    world_of(3);
+    for (uint32_t i = 0; i < 3; i++) {
+        start(i);
+        all[i].under_way_ms = 400;
+    }
+    pass(1);
+    for (uint32_t i = 0; i < 3; i++)
+        all[i].under_way_ms = 0;
+    pass(1);
+    assert_right(10);
+}
+
+static void a_server_that_has_run_for_long_catches_up_slowly(void **state)
+{
+    (void)state;
+    world_of(3);
+    for (uint32_t i = 0; i < 3; i++)
+        start(i);
+    pass(60);
+    all[0].behind_ms = 400;
+    pass(2);
+    assert_in_range(-error_of(&all[0]), 380, 400);
+}
+
 static void words_stay_within_what_may_be_said(void **state)
 {
     struct clock c;
@@ -296,6 +343,9 @@ int main(void)
         cmocka_unit_test(all_clocks_that_jump_are_not_followed_but_by_a_new_start),
         cmocka_unit_test(one_that_stood_still_leaps_to_the_time),
         cmocka_unit_test(late_words_count_for_no_more_than_the_fastest),
+        cmocka_unit_test(a_server_that_starts_catches_up_after_delayed_first_messages),
+        cmocka_unit_test(servers_that_start_together_catch_up_after_delayed_messages),
+        cmocka_unit_test(a_server_that_has_run_for_long_catches_up_slowly),
         cmocka_unit_test(words_stay_within_what_may_be_said),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -156,6 +156,9 @@ void once_age(struct shard *s, struct instant now)
     struct shard_ages *a = &s->ages;
     const uint64_t keep_ns = s->config.once_keep_ns;
 
+    /* An idle follower is not stepped, so its next sample may be taken minutes after the last entry. */
+    if (a->newest.applied.v != s->applied.v)
+        a->newest = (struct shard_age){now, s->applied};
     while (a->n > 0 && a->at[a->first].when.ns + keep_ns <= now.ns) {
         a->older = a->old;
         a->old = a->at[a->first].applied;
@@ -164,7 +167,9 @@ void once_age(struct shard *s, struct instant now)
     }
     if (now.ns < a->next.ns || a->n == SHARD_AGES_MAX) return;
     const uint32_t last = (a->first + a->n++) % SHARD_AGES_MAX;
-    a->at[last] = (struct shard_age){now, s->applied};
+    a->at[last] = (struct shard_age){a->newest.when.ns != 0 ? a->newest.when : now,
+                                     s->applied};
+    a->newest.when.ns = 0;
     a->next.ns = now.ns + keep_ns / (SHARD_AGES_MAX - 2);
 }
 

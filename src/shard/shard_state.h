@@ -74,9 +74,23 @@ struct shard_age {
 struct shard_ages {
     struct shard_age at[SHARD_AGES_MAX]; /* a ring, the oldest at `first` */
     uint32_t first, n;
-    struct instant next;    /* when the next is due */
-    struct log_index old;   /* entries up to here were applied `once_keep_ns` ago, */
-    struct log_index older; /* ... and these some time before */
+    struct shard_age newest; /* when `applied` last changed; 0 once that is in the ring */
+    struct instant next;     /* when the next is due */
+    struct log_index old;    /* entries up to here were applied `once_keep_ns` ago, */
+    struct log_index older;  /* ... and these some time before */
+};
+
+/* A pass over all locks that logs their remaining times: lock_carry.c. */
+struct lock_carry {
+    bool active;
+    bool transfers;         /* a leader transfer starts when the pass ends */
+    struct server_id to;    /* the target of that transfer; 0: any voter */
+    struct key_place place; /* with `skip`, the position of the next lock */
+    uint32_t skip;
+    uint32_t batches;
+    struct log_index awaited; /* the next batch waits until this entry is applied */
+    struct instant give_up;   /* the pass ends then, unless it logs another batch */
+    struct instant ended;     /* the end of the last pass; 0: there was none */
 };
 
 /* Locks, as their leader knows them: lock.c. */

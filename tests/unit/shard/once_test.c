@@ -267,12 +267,36 @@ static void the_young_stay_while_the_old_are_forgotten(void **state)
     shards_free(w);
 }
 
+/* The servers do not step an idle follower, so it must date an id by when it applied the entry. */
+static void a_transfer_to_an_idle_follower_does_not_restart_the_retention(void **state)
+{
+    struct shards *w = shards_new(3, 3);
+    const uint32_t old = shards_lead(w), next = shards_follower(w, old, 0);
+    struct shard *follower = w->at[next].shard;
+    (void)state;
+
+    /* This world steps every replica, so the sample is postponed as if the follower were idle. */
+    follower->ages.next.ns = w->now.ns + w->once_keep_ns - 1100 * MS_NS;
+    expect_once(w, old, "id", "INCR n", ":1\r\n");
+    shards_run(w, w->once_keep_ns / MS_NS - 1000);
+    shard_transfer(w->at[old].shard, (struct server_id){next}, w->now);
+    shards_run(w, 100);
+    expect_once(w, next, "id", "INCR n", ":1\r\n");
+    for (int i = 0; i < 20; i++) {
+        shard_expire(follower, w->wall, w->now);
+        shards_run(w, 100);
+    }
+    assert_int_equal(shard_remembered(follower), 0);
+    shards_free(w);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_repeat_gets_the_first_answer_and_changes_nothing),
         cmocka_unit_test(an_answer_that_says_no_is_not_remembered),
         cmocka_unit_test(an_id_is_good_for_one_command),
+        cmocka_unit_test(a_transfer_to_an_idle_follower_does_not_restart_the_retention),
         cmocka_unit_test(R65_flush_snapshot_and_restart_keep_what_was_carried_out),
         cmocka_unit_test(R63_a_repeat_at_the_next_leader_is_not_carried_out_again),
         cmocka_unit_test(what_a_deposed_leader_carried_out_is_carried_out_again),

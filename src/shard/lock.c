@@ -5,11 +5,13 @@
  * or, once its lease has ended, by the leader.  The same entry writes the shard's last token.
  *
  *   key   u8 SYSTEM_LOCK, name      value   u8 format 1, u64 token, u32 time to live in ms, owner
+ *                                   or      u8 format 2, u64 token, u32 time to live, u32 ms used, owner
  *   key   u8 SYSTEM_TOKEN           value   u8 format 1, u64 token, u32 epoch in which it was given
  *
  * Leases run on the leader's monotonic clock and are in its memory alone, so no wall clock ends one.
- * A new leader does not know how much was left, and begins each in full.  That is why a time to live
- * that is longer than the item's is logged before anybody counts on it.
+ * A new leader restarts each lease with the item's remaining time: the TTL minus the part that a planned
+ * leader transfer has logged as used (lock_carry.c).  That is why a renewal for longer than the item's
+ * remaining time is logged before the owner gets the reply.
  *
  * Tokens.  The next one is the last plus 1, or the time in us since 1970 if that is more: it is below
  * 2^53, the most that JavaScript reads exactly, until 2255.  The last token is lost with the log (FORCE,
@@ -21,10 +23,12 @@
  * ago the lease ended. */
 #include "base/hash.h"
 #include "base/text.h"
+#include "meta/meta.h"
 #include "shard/shard_internal.h"
 
 enum {
     LOCK_FORMAT = 1,
+    LOCK_FORMAT_USED = 2,
     NAME_MAX_BYTES = SYSTEM_KEY_MAX - 1,
     LOCKS_MAX = 65536,
     DAY_MS = 86400000,
@@ -48,6 +52,7 @@ struct lock {
     uint64_t token;
     uint32_t ttl_ms;
     struct bytes owner; /* borrowed, as what store_find_system() gives */
+    uint32_t used_ms;   /* less than ttl_ms, or 0 */
 };
 
 struct ask { /* LOCK ACQUIRE */
@@ -72,6 +77,11 @@ static struct instant after(const struct shard *s, uint64_t ms)
 
 /* ---- items ---- */
 
+static uint32_t remaining_ms(const struct lock *lock)
+{
+    return lock->ttl_ms - lock->used_ms;
+}
+
 struct item_key {
     uint8_t at[SYSTEM_KEY_MAX];
     size_t len;
@@ -89,11 +99,13 @@ static struct bytes key_of(struct item_key *room, enum system_kind kind,
 static struct lock read_lock(struct bytes value)
 {
     struct cursor in = cursor_of(value);
-    struct lock lock;
+    struct lock lock = {.used_ms = 0};
     uint8_t format;
 
-    const bool ok = get_u8(&in, &format) && format == LOCK_FORMAT &&
-                    get_u64(&in, &lock.token) && get_u32(&in, &lock.ttl_ms);
+    const bool ok = get_u8(&in, &format) && get_u64(&in, &lock.token) &&
+                    get_u32(&in, &lock.ttl_ms) &&
+                    (format == LOCK_FORMAT ||
+                     (format == LOCK_FORMAT_USED && get_u32(&in, &lock.used_ms)));
     check(ok);
     lock.owner = (struct bytes){in.at, cursor_left(&in)};
     return lock;
@@ -111,16 +123,28 @@ static bool find(struct shard *s, enum system_kind kind, struct bytes name,
     return found;
 }
 
+/* While older servers remain, the remaining time replaces the TTL.  They restart a lease with that field. */
+static void encode(const struct shard *s, const struct lock *lock, struct buf *out)
+{
+    const struct meta *m = s->config.meta;
+    const bool has_used = lock->used_ms > 0 &&
+                          (m == NULL ||
+                           m->cluster.feature >= META_FEATURE_LOCK_REMAINDER);
+
+    buf_put_u8(out, has_used ? LOCK_FORMAT_USED : LOCK_FORMAT);
+    buf_put_u64(out, lock->token);
+    buf_put_u32(out, has_used ? lock->ttl_ms : remaining_ms(lock));
+    if (has_used) buf_put_u32(out, lock->used_ms);
+    if (lock->owner.len > 0) buf_put(out, lock->owner.at, lock->owner.len);
+}
+
 static void put(struct shard *s, enum system_kind kind, struct bytes name,
                 const struct lock *lock, bool is_new)
 {
     struct buf value = buf_new(s->config.mem);
     struct item_key key;
 
-    buf_put_u8(&value, LOCK_FORMAT);
-    buf_put_u64(&value, lock->token);
-    buf_put_u32(&value, lock->ttl_ms);
-    if (lock->owner.len > 0) buf_put(&value, lock->owner.at, lock->owner.len);
+    encode(s, lock, &value);
     const struct effect e = {
         .kind = EFFECT_PUT,
         .flags = EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0),
@@ -237,8 +261,28 @@ static void take_over(struct shard *s)
     s->locks.term = s->lead_term;
     s->locks.begun = s->now;
     while (next_lock(s, &from, &skip, &name, &lock))
-        lease_set(s, lease_new(s, name), lock.ttl_ms);
+        lease_set(s, lease_new(s, name), remaining_ms(&lock));
     s->locks.has_last = find(s, SYSTEM_TOKEN, (struct bytes){NULL, 0}, &lock);
+}
+
+bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip,
+                         uint32_t most)
+{
+    struct bytes name;
+    struct lock lock;
+
+    for (; most > 0; most--) {
+        if (!next_lock(s, place, skip, &name, &lock)) return false;
+        const struct lease *lease = lease_find(s, name);
+        if (lease->granted.v > s->applied.v) continue; /* the lease has not begun */
+        const uint64_t left_ns = lease->end.key > s->now.ns ? lease->end.key - s->now.ns
+                                                            : 1;
+        const uint64_t left_ms = (left_ns + MS_NS - 1) / MS_NS;
+        if (left_ms >= remaining_ms(&lock)) continue;
+        lock.used_ms = lock.ttl_ms - (uint32_t)left_ms;
+        put(s, SYSTEM_LOCK, name, &lock, false);
+    }
+    return true;
 }
 
 bool lock_is_sound(const struct shard *s)
@@ -462,7 +506,7 @@ static void grant(struct shard *s, const struct ask *ask, struct wall now,
         reply_error(reply, outcome_row(OUTCOME_LOCK_FULL)->text);
         return;
     }
-    const struct lock lock = {next_token(s, now), (uint32_t)ask->ttl_ms, ask->owner};
+    const struct lock lock = {next_token(s, now), (uint32_t)ask->ttl_ms, ask->owner, 0};
     put(s, SYSTEM_LOCK, ask->name, &lock, is_new);
     if (is_new) lease = lease_new(s, ask->name);
     lease->granted = s->next_index;
@@ -477,8 +521,10 @@ static void prolong(struct shard *s, struct bytes name, struct lock *lock,
     const struct lock_bugs *bugs = &s->config.lock_bugs;
     struct lease *lease = lease_find(s, name);
 
-    if (ttl_ms > lock->ttl_ms && !bugs->unlogged) {
-        lock->ttl_ms = ttl_ms;
+    const uint32_t logged_ms = bugs->stale_remainder ? lock->ttl_ms : remaining_ms(lock);
+    if (ttl_ms > logged_ms && !bugs->unlogged) {
+        if (ttl_ms > lock->ttl_ms) lock->ttl_ms = ttl_ms;
+        lock->used_ms = lock->ttl_ms - ttl_ms;
         put(s, SYSTEM_LOCK, name, lock, false);
     }
     if (after(s, ttl_ms).ns > lease->end.key || bugs->shortens)
@@ -556,7 +602,7 @@ void lock_undone(struct shard *s, const struct shard_request *q)
         const struct bytes name = q->args[i][2];
         if (is_name(name) && find(s, SYSTEM_LOCK, name, &lock) &&
             lease_find(s, name) == NULL)
-            lease_set(s, lease_new(s, name), lock.ttl_ms);
+            lease_set(s, lease_new(s, name), remaining_ms(&lock));
     }
 }
 

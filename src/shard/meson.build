@@ -7,6 +7,7 @@ core_sources += files(
     'evaluate.c',
     'hold.c',
     'lock.c',
+    'lock_carry.c',
     'news.c',
     'once.c',
     'received.c',

@@ -341,6 +341,7 @@ void shard_change_config(struct shard *s, const struct raft_config *next,
                          struct instant now)
 {
     s->now = now;
+    if (lock_carry_delays_change(s, next)) return;
     struct raft_event ev = event_of(s, RAFT_CHANGE);
     ev.config = next;
     raft_step(s->raft, &ev);
@@ -349,6 +350,7 @@ void shard_change_config(struct shard *s, const struct raft_config *next,
 void shard_transfer(struct shard *s, struct server_id to, struct instant now)
 {
     s->now = now;
+    if (lock_carry_delays_transfer(s, to)) return;
     struct raft_event ev = event_of(s, RAFT_TRANSFER_TO);
     ev.peer = to;
     raft_step(s->raft, &ev);
@@ -710,6 +712,7 @@ void shard_turn_end(struct shard *s, struct wal *wal, struct instant now,
         return;
     }
     lock_turn(s);
+    lock_carry_turn(s);
     evaluation_close(s);
     const struct log_index applied_before = s->applied, acked_before = s->acked;
     const bool ready_before = s->ready;
@@ -773,7 +776,7 @@ void shard_turn_end(struct shard *s, struct wal *wal, struct instant now,
     if (s->applied.v != applied_before.v)
         out->wake = sooner(out->wake,
                            (struct instant){now.ns + (settled ? APPLIED_MS * MS_NS : 0)});
-    out->wake = sooner(out->wake, lock_wake(s));
+    out->wake = sooner(out->wake, sooner(lock_wake(s), lock_carry_wake(s)));
     if (s->site != NULL) site_turn(s, out);
     if (s->acceptor != NULL) acceptor_turn(s, out);
 }
@@ -790,6 +793,7 @@ struct raft_info shard_status(const struct shard *s)
     struct raft_info info;
 
     raft_info(s->raft, &info);
+    info.transferring |= s->locks.carry.active;
     return info;
 }
 

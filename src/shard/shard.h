@@ -100,10 +100,12 @@ struct shard_counts {
 
 /* Rules of locks that the simulator has a shard break; all false in the product. */
 struct lock_bugs {
-    bool unlogged; /* a longer time to live is known to this leader alone */
-    bool unproved; /* LOCK RENEW is answered by who only believes to lead */
-    bool shortens; /* so does a LOCK RENEW for less than is left */
-    bool forgets;  /* which token was the last */
+    bool unlogged;        /* a longer time to live is known to this leader alone */
+    bool unproved;        /* LOCK RENEW is answered by who only believes to lead */
+    bool shortens;        /* so does a LOCK RENEW for less than is left */
+    bool forgets;         /* which token was the last */
+    bool restarts;        /* a planned leader transfer does not log the remaining times */
+    bool stale_remainder; /* a renewal leaves the logged remaining time unchanged */
 };
 
 /* Rules of a site that the simulator has it break; all false in the product. */
@@ -491,6 +493,8 @@ void shard_tick(struct shard *s, struct instant now, struct wall wall);
 void shard_job_done(struct shard *s, struct kv_job *job, int error, struct instant now);
 bool shard_owns_job(const struct shard *s, const struct kv_job *job);
 void shard_loaded(struct shard *s, const struct wal_read_done *done, struct instant now);
+/* A transfer, and a change that removes this leader, first log the locks' remaining times (lock_carry.c).
+ * shard_status() reports `transferring` meanwhile.  The change must then be requested again. */
 void shard_change_config(struct shard *s, const struct raft_config *next,
                          struct instant now);
 void shard_transfer(struct shard *s, struct server_id to,

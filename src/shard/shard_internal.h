@@ -202,6 +202,22 @@ void lock_undone(struct shard *s, const struct shard_request *q);
 enum outcome lock_fences(struct shard *s, const struct shard_request *q);
 void lock_run(void *ctx,
               const struct command_call *call); /* view.lock, of a struct shard */
+/* Emits the remaining time of at most `most` locks from the position (`place`, `skip`) on, and advances
+ * the position.  Returns false after the last lock. */
+bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip,
+                         uint32_t most);
+
+/* lock_carry.c */
+/* Returns true if a transfer to `to` must wait for the locks' remaining times to be logged.  The transfer
+ * then starts by itself. */
+bool lock_carry_delays_transfer(struct shard *s, struct server_id to);
+/* Returns true if the membership `next` removes this leader and must wait for the same reason.  The caller
+ * requests the change again later. */
+bool lock_carry_delays_change(struct shard *s, const struct raft_config *next);
+/* Logs the next batch of remaining times.  It is called before Raft's output is collected. */
+void lock_carry_turn(struct shard *s);
+/* Returns when lock_carry_turn() must run again; 0 if no pass is active. */
+struct instant lock_carry_wake(const struct shard *s);
 
 /* received.c */
 void received_forget(struct shard *s); /* what is committed is shown, and no more */

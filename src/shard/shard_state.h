@@ -103,6 +103,7 @@ struct shard_locks {
     struct instant early; /* requests wait for this time to give tokens; 0: none does */
     struct buf freed;     /* u64 each */
     struct shard_parking parking;
+    struct lock_carry carry;
 };
 
 /* One who copies this shard together with others; see hold.h. */

@@ -10,6 +10,9 @@
 enum {
     LOCKERS = 4,
     DRIFT = 1000, /* clocks of machines differ by less than one in so many */
+    ABANDONED_TTL_MS = 6000,
+    /* K5 allows for the transfers themselves, and for one that ends in an election. */
+    ABANDONED_LATE_MS = 4000,
 };
 
 enum locker_state {
@@ -19,7 +22,8 @@ enum locker_state {
     RENEWS,
     WRITES,
     RELEASES,
-    READS
+    READS,
+    ABANDONS /* acquires a lock that it never renews or releases */
 };
 
 struct locker {
@@ -43,6 +47,7 @@ struct lockers {
     struct locker list[LOCKERS];
     uint64_t newest; /* the largest token that anybody was told */
     bool ends, judged;
+    uint64_t free_by_ns; /* the abandoned lock must have ended by then; 0: unknown */
 };
 
 /* ---- judging ---- */
@@ -130,6 +135,25 @@ static void judge_writes(struct lockers *all, struct bytes text)
     all->judged = true;
 }
 
+/* Checks K2 and K5 against a reply to the request for the abandoned lock. */
+static void judge_abandoned(struct locker *l, char type)
+{
+    struct lockers *all = l->all;
+
+    if (type == ':') {
+        lose(l, "to its next request");
+        count_on(l);
+    }
+    if (type == '_' && all->free_by_ns != 0 && l->caller.asked_ns > all->free_by_ns)
+        world_fail(all->world,
+                   "an abandoned lock is still held %d ms after its TTL has passed (K5)",
+                   ABANDONED_LATE_MS);
+    if (type == ':')
+        all->free_by_ns = now_of(l) + (ABANDONED_TTL_MS + ABANDONED_LATE_MS) * MS_NS;
+    else if (type == '-')
+        all->free_by_ns = 0; /* the lock may have been granted again */
+}
+
 /* ---- asking ---- */
 
 static void ask(struct locker *l, enum locker_state state, const char *text)
@@ -149,6 +173,26 @@ static void try_tokens(struct locker *l)
     snprintf(text, sizeof text,
              "LOCK ACQUIRE {lock}a%u 1\r\nLOCK ACQUIRE {lock}b%u 1\r\n", number, number);
     ask(l, TRIES, text);
+}
+
+/* Returns whether this client is the one that abandons a lock.  K5 holds only without unplanned failovers. */
+static bool abandons(const struct locker *l)
+{
+    const struct plan_fault *faults = l->all->world->plan->faults;
+
+    for (uint32_t i = 0; i < PLAN_FAULTS_MAX && faults[i].kind != 0; i++)
+        if (faults[i].kind != FAULT_FAILOVER && faults[i].kind != FAULT_STOP)
+            return false;
+    return l == &l->all->list[LOCKERS - 1];
+}
+
+static void ask_for_abandoned(struct locker *l)
+{
+    char text[60];
+
+    l->ttl_ms = ABANDONED_TTL_MS;
+    snprintf(text, sizeof text, "LOCK ACQUIRE {lock}abandoned %d\r\n", ABANDONED_TTL_MS);
+    ask(l, ABANDONS, text);
 }
 
 static void ask_for_lock(struct locker *l)
@@ -208,7 +252,9 @@ static void take_answer(void *ctx, const struct answer_read *a)
     if (l->state == RESTS) world_fail(l->all->world, "an answer to nothing");
     if (l->state == TRIES && first->type == ':') grow(l, (uint64_t)first->n);
     if (--l->answers > 0) return;
-    if (first->type == '-')
+    if (l->state == ABANDONS)
+        judge_abandoned(l, first->type);
+    else if (first->type == '-')
         take_error(l, first->b);
     else if (l->state == ACQUIRES && first->type == ':')
         take_token(l, (uint64_t)first->n);
@@ -223,7 +269,8 @@ static void take_answer(void *ctx, const struct answer_read *a)
     else if (l->state == READS)
         judge_writes(l->all, first->b);
     l->state = RESTS;
-    l->slept = prng_chance(&l->prng, 150); /* perhaps through the end of its lease */
+    /* It may sleep through the end of its lease. */
+    l->slept = !abandons(l) && prng_chance(&l->prng, 150);
     l->next_ns = now_of(l) + prng_below(&l->prng, l->slept ? 5 * SEC_NS : 50 * MS_NS);
 }
 
@@ -233,6 +280,7 @@ static void lose_answer(void *ctx)
 
     /* The lock may have been granted or released all the same. */
     if (l->state == ACQUIRES || l->state == RELEASES) l->until_ns = 0;
+    if (l->state == ABANDONS) l->all->free_by_ns = 0;
     l->state = RESTS;
 }
 
@@ -254,6 +302,8 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
         now_of(l) >= l->next_ns) {
         if (all->ends && number == 0 && !all->judged)
             ask(l, READS, "GET {lock}text\r\n");
+        else if (!all->ends && abandons(l))
+            ask_for_abandoned(l);
         else if (!all->ends && l->token == 0 && prng_chance(&l->prng, 100))
             try_tokens(l);
         else if (!all->ends && l->token == 0)

@@ -7,6 +7,7 @@
  *       until the time to live is over
  *   K3  once a later token was told, neither RENEW nor a write behind the fence of an earlier one succeeds
  *   K4  the writes that took effect lie in the order of their tokens
+ *   K5  if all leader changes are planned, a lock that is never renewed ends soon after its TTL
  */
 #pragma once
 

@@ -323,6 +323,30 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
+        .name = "lock-transfers", .about = "locks, one of them abandoned, during planned leader transfers",
+        .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_FAILOVER, 12, 24, 0, 0, 0, 0}, {FAULT_STOP, 0, 1, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_locked, MARK_fenced, MARK_failovers},
+        .n_marks = 3,
+    },
+    {
+        .name = "lock-transfer-faults", .about = "locks during leader transfers that fail, are delayed or "
+                                                 "meet a crash, with drifting clocks",
+        .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,
+        .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 10000,
+        .faults = {
+            {FAULT_FAILOVER, 8, 16, 0, 0, 0, 0}, {FAULT_DEAF_AT_FAILOVER, 2, 6, 300, 1500, 0, 0},
+            {FAULT_KILL_NEW_LEADER, 1, 4, 50, 2000, 0, 1}, {FAULT_KILL, 1, 5, 50, 3000, 0, 0},
+            {FAULT_STOP, 0, 3, 50, 2000, 0, 0}, {FAULT_PAUSE, 0, 3, 200, 3000, 0, 0},
+            {FAULT_SLOW_LINKS, 0, 3, 500, 5000, 3, 30}, {FAULT_CLOCK_RATE, 2, 6, 1000, 9000, -500, 500},
+        },
+        .marks = {MARK_locked, MARK_fenced, MARK_failovers, MARK_kills, MARK_clock_changes},
+        .n_marks = 5,
+    },
+    {
         .name = "channels", .about = "clients that listen to a channel, and that leave it, while others "
                                      "send messages there, and nothing fails",
         .machines = 3, .shards = 1, .storm_ms = 15000, .hearers = true,
@@ -1208,6 +1232,20 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 8"},
     },
     {
+        .name = "apart-clocks", .about = "transactions that move keys with a TTL between shards whose "
+                                         "leaders' clocks differ",
+        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_DEADLINES,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_CLOCK_RATE, 6, 12, 1000, 4000, -300000, 300000}, {FAULT_FAILOVER, 0, 1, 0, 0, 0, 0},
+            {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_transactions, MARK_clock_changes, MARK_moved, MARK_lapsed, MARK_serial},
+        .n_marks = 5,
+        .policies = {"MODE raft SHARDS 6"},
+    },
+    {
         .name = "apart-strays", .about = "the same, with keys in a keyspace that comes and goes",
         .machines = 3, .shards = 1, .storm_ms = 25000,
         .traits = PLAN_APART | PLAN_STRAYS | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
@@ -1236,20 +1274,6 @@ const struct plan plans[] = {
         .marks = {MARK_answered, MARK_transactions, MARK_server_orders, MARK_serial},
         .n_marks = 4,
         .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 6 READ lease"},
-    },
-    {
-        .name = "apart-clocks", .about = "transactions that move keys with a TTL between shards whose "
-                                         "leaders' clocks differ",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
-        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_DEADLINES,
-        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
-        .faults = {
-            {FAULT_CLOCK_RATE, 6, 12, 1000, 4000, -300000, 300000}, {FAULT_FAILOVER, 0, 1, 0, 0, 0, 0},
-            {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
-        },
-        .marks = {MARK_transactions, MARK_clock_changes, MARK_moved, MARK_lapsed, MARK_serial},
-        .n_marks = 5,
-        .policies = {"MODE raft SHARDS 6"},
     },
     {
         .name = "begin", .about = "shards that begin while a server goes that should lead them",

@@ -137,6 +137,8 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_lock_unlogged] = &c->lock_bugs.unlogged,
         [MUTANT_lock_unproved] = &c->lock_bugs.unproved,
         [MUTANT_lock_shortens] = &c->lock_bugs.shortens,
+        [MUTANT_lock_restarts] = &c->lock_bugs.restarts,
+        [MUTANT_lock_stale_remainder] = &c->lock_bugs.stale_remainder,
         [MUTANT_lock_forgets] = &c->lock_bugs.forgets,
         [MUTANT_site_halves] = &c->bugs.halves,
         [MUTANT_site_unnamed] = &c->bugs.unnamed,

@@ -98,6 +98,8 @@ unit_tests = [
     ['shard/site_bundle', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/site_bundle_test.c']],
     ['shard/hold', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/hold_test.c']],
     ['shard/lock', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/lock_test.c']],
+    ['shard/lock_carry', ['wal/wal_disk.c', 'shard/shard_world.c',
+                          'shard/lock_carry_test.c']],
     ['shard/once', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/once_test.c']],
     ['shard/received', ['wal/wal_disk.c', 'shard/shard_world.c',
                         'shard/received_test.c']],

@@ -1,0 +1,119 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* lock_carry - logs the remaining time of each lock before a planned leader transfer.
+ *
+ * Only the leader knows when a lease ends.  A new leader restarts each lease with the time in the lock's
+ * item (lock.c).  If that were always the full TTL, frequent transfers would keep a dead owner's lock
+ * forever.  So a leader that is asked to transfer leadership, or to remove itself from the voters, first
+ * makes a "pass": it visits all locks and rewrites each item with the time that remains.
+ *
+ * Safety does not depend on the transfer.  An item's time is a duration that is never less than what is
+ * left of the lease, and any renewal for longer rewrites the item before the owner gets the reply.  So the
+ * transfer may fail, the pass may stop halfway, and either server may crash.  The lock then ends late, but
+ * never early.
+ *
+ * The shard keeps serving during a pass, which logs one batch per event loop iteration.  A pass that cannot
+ * log anything for half an election timeout is abandoned, so that locks never prevent a transfer. */
+#include "shard/shard_internal.h"
+
+enum {
+    BATCH_LOCKS = 128,
+    /* After this many batches the pass waits for their commit.  Otherwise the followers could fall so far
+     * behind that the transfer times out. */
+    WINDOW_BATCHES = 64,
+    /* A pass is not repeated within these times.  A stopping server requests a transfer in every iteration,
+     * and a membership change is requested again by the next sweep. */
+    TRANSFER_REPEAT_MS = 100,
+    CHANGE_REPEAT_MS = 1000,
+};
+
+static struct instant give_up_time(const struct shard *s)
+{
+    return (struct instant){s->now.ns + s->config.raft.election_ns / 2};
+}
+
+/* Returns whether this replica leads and accepts entries, now or after earlier ones are committed. */
+static bool can_log(const struct shard *s)
+{
+    const enum raft_propose_result result = raft_may_propose(s->raft);
+
+    return s->ready && (result == RAFT_PROPOSED || result == RAFT_FULL);
+}
+
+static bool waits_for_commit(const struct shard *s)
+{
+    return s->locks.carry.awaited.v > s->applied.v ||
+           raft_may_propose(s->raft) == RAFT_FULL;
+}
+
+/* Starts a pass if one is needed.  Returns whether a pass is active. */
+static bool start_pass(struct shard *s, uint64_t repeat_ms)
+{
+    struct lock_carry *c = &s->locks.carry;
+
+    if (c->active) return true;
+    if (shard_locks(s) == 0 || !can_log(s) || s->config.lock_bugs.restarts) return false;
+    if (c->ended.ns != 0 && s->now.ns < c->ended.ns + repeat_ms * MS_NS) return false;
+    *c = (struct lock_carry){.active = true,
+                             .place = system_kind_place(SYSTEM_LOCK),
+                             .give_up = give_up_time(s)};
+    return true;
+}
+
+static void end_pass(struct shard *s)
+{
+    struct lock_carry *c = &s->locks.carry;
+    const struct raft_event transfer = {
+        .kind = RAFT_TRANSFER_TO, .now = s->now, .peer = c->to};
+
+    c->active = false;
+    c->ended = s->now;
+    if (!c->transfers) return;
+    evaluation_close(s);
+    raft_step(s->raft, &transfer);
+}
+
+/* Returns false after the last lock. */
+static bool log_batch(struct shard *s)
+{
+    struct lock_carry *c = &s->locks.carry;
+    struct shard_gate gate;
+
+    evaluation_begin(s, s->wall);
+    const bool more = lock_emit_remaining(s, &c->place, &c->skip, BATCH_LOCKS);
+    evaluation_end(s, READ_ANY, &gate);
+    if (++c->batches % WINDOW_BATCHES == 0) c->awaited = raft_last(s->raft);
+    c->give_up = give_up_time(s);
+    return more;
+}
+
+bool lock_carry_delays_transfer(struct shard *s, struct server_id to)
+{
+    if (!start_pass(s, TRANSFER_REPEAT_MS)) return false;
+    s->locks.carry.transfers = true;
+    s->locks.carry.to = to;
+    return true;
+}
+
+bool lock_carry_delays_change(struct shard *s, const struct raft_config *next)
+{
+    const struct raft_members members = raft_config_members(next);
+
+    return !raft_members_has_voter(&members, s->config.self) &&
+           start_pass(s, CHANGE_REPEAT_MS);
+}
+
+void lock_carry_turn(struct shard *s)
+{
+    const struct lock_carry *c = &s->locks.carry;
+
+    if (LIKELY(!c->active)) return;
+    const bool continues = can_log(s) && (waits_for_commit(s) ? s->now.ns < c->give_up.ns
+                                                              : log_batch(s));
+    if (!continues) end_pass(s);
+}
+
+struct instant lock_carry_wake(const struct shard *s)
+{
+    if (LIKELY(!s->locks.carry.active)) return (struct instant){0};
+    return waits_for_commit(s) ? s->locks.carry.give_up : s->now;
+}

@@ -19,6 +19,8 @@
  * cut that swallowed the end): so it pings now and then with an empty BATCH, which the acceptor
  * answers with another.
  *
+ * If the link between two servers is broken, they connect through a third server: relay.h.
+ *
  * Every frame names cluster, sender, receiver and the sender's incarnation; one that does
  * not fit the connection's HELLO is refused, and a REFUSED frame tells why.
  */
@@ -68,8 +70,24 @@ static struct peer *peer_get(struct server *s, struct server_id id)
     p = mem_zero(s->mem, sizeof *p);
     p->id = id;
     p->batch = buf_new(s->mem);
+    p->links = buf_new(s->mem);
+    p->known_since = s->now;
     hmap_put(&s->peer->all, id.v, p);
     return p;
+}
+
+static void peer_free(struct server *s, struct peer *p)
+{
+    hmap_remove(&s->peer->all, p->id.v);
+    buf_free(&p->batch);
+    buf_free(&p->links);
+    mem_free(s->mem, p, sizeof *p);
+}
+
+/* Returns whether this server sends to `p` on a direct connection that it dialed. */
+static bool is_dialed_directly(const struct peer *p)
+{
+    return p->way != NULL && p->way->dialed && !peer_conn_is_tunnel(p->way);
 }
 
 static void bulk_free(struct server *s, struct bulk *b)
@@ -135,6 +153,7 @@ static struct peer_conn *conn_new(struct server *s, struct conn_id id, bool dial
 static void conn_free(struct server *s, struct peer_conn *c)
 {
     hmap_remove(&s->peer->conns, c->conn.v);
+    if (peer_conn_is_tunnel(c)) s->peer->n_tunnels--;
     while (c->bulk != NULL) {
         struct bulk *b = c->bulk;
         c->bulk = b->next;
@@ -148,19 +167,23 @@ static void conn_free(struct server *s, struct peer_conn *c)
     mem_free(s->mem, c, sizeof *c);
 }
 
+struct peer_conn *peer_conn_new(struct server *s, bool dialed)
+{
+    s->peer->next_conn += 2; /* the ids of accepted sockets are odd */
+    return conn_new(s, (struct conn_id){s->peer->next_conn}, dialed);
+}
+
 static struct conn_id dial(struct server *s, const char *address, struct server_id id)
 {
-    s->peer->next_conn += 2; /* what we dial is even */
-    const struct conn_id conn = {s->peer->next_conn};
-    struct peer_conn *c = conn_new(s, conn, true);
+    struct peer_conn *c = peer_conn_new(s, true);
     c->state = PEER_DIALING;
     c->id = id;
     const size_t len = address_len(address);
     memcpy(c->address, address, len);
     struct server_action *a = server_act(s, SERVER_DIAL);
-    a->conn = conn;
+    a->conn = c->conn;
     a->text = c->address;
-    return conn;
+    return c->conn;
 }
 
 static void tell_shards_lost(struct server *s, struct server_id id)
@@ -172,16 +195,22 @@ static void tell_shards_lost(struct server *s, struct server_id id)
     }
 }
 
+/* Returns whether the other server may send its messages on this connection.  A tunnel is
+ * used in both directions. */
+static bool is_inbound(const struct peer_conn *c, struct server_id id)
+{
+    return c->id.v == id.v && c->state == PEER_UP &&
+           (!c->dialed || peer_conn_is_tunnel(c));
+}
+
 /* The peer is not to be heard any more over this connection: shards that rest on it are
  * told. */
 static void peer_lost(struct server *s, struct server_id id)
 {
     uint64_t at = 0, key;
     void *value;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *other = value;
-        if (other->id.v == id.v && other->state == PEER_UP && !other->dialed) return;
-    }
+    while (hmap_next(&s->peer->conns, &at, &key, &value))
+        if (is_inbound(value, id)) return;
     tell_shards_lost(s, id);
 }
 
@@ -230,7 +259,7 @@ static struct peer_conn *way_back(const struct server *s, struct server_id id)
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (c->id.v != id.v || c->state != PEER_UP || c->dialed) continue;
+        if (!is_inbound(c, id)) continue;
         if (best == NULL || c->conn.v > best->conn.v) best = c;
     }
     return best;
@@ -254,7 +283,9 @@ static void conn_lost(struct server *s, struct peer_conn *c)
         p->way = NULL;
         p->batch.len = 0;
     }
-    if (p != NULL && c->dialed) {
+    const bool was_tunnel = p != NULL && was_up && peer_conn_is_tunnel(c);
+    if (was_tunnel) p->closed_tunnels[c->dialed] = c->tunnel.id;
+    if (p != NULL && c->dialed && !peer_conn_is_tunnel(c)) {
         const uint64_t wait_ms = p->dial_tries > 4
                                      ? DIAL_MOST_MS
                                      : (uint64_t)DIAL_FIRST_MS << p->dial_tries;
@@ -265,17 +296,22 @@ static void conn_lost(struct server *s, struct peer_conn *c)
     vouch_conn_lost(s, c);
     conn_free(s, c);
     if (was_way) p->way = way_back(s, id);
+    if (was_way || was_tunnel) relay_report_closed(s, p);
     if (was_up) s->peer->events->lost(s, conn);
     if (lost_bulk) unsent(s, id);
     if (was_up && p != NULL) peer_lost(s, id);
     if (was_way && p->way != NULL) peer_up(s, id);
 }
 
-static void conn_close(struct server *s, struct peer_conn *c, const char *why)
+void peer_conn_close(struct server *s, struct peer_conn *c, const char *why)
 {
-    struct server_action *a = server_act(s, SERVER_CLOSE);
-    a->conn = c->conn;
-    a->text = why;
+    if (peer_conn_is_tunnel(c)) {
+        relay_close(s, c);
+    } else {
+        struct server_action *a = server_act(s, SERVER_CLOSE);
+        a->conn = c->conn;
+        a->text = why;
+    }
     conn_lost(s, c);
 }
 
@@ -310,8 +346,8 @@ void peer_learn(struct server *s, struct server_id id, const char *address)
     meta_text_set(&p->recorded, to);
     if (bytes_equal(meta_text_bytes(&p->address), to)) return;
     peer_place(s, p, to);
-    if (p->way != NULL && p->way->dialed) { /* it has moved */
-        conn_close(s, p->way, "it has another address now");
+    if (is_dialed_directly(p)) { /* it has moved */
+        peer_conn_close(s, p->way, "it has another address now");
     }
 }
 
@@ -319,10 +355,8 @@ void peer_forget(struct server *s, struct server_id id)
 {
     struct peer *p = peer_find(s, id);
     if (p == NULL) return;
-    if (p->way != NULL) conn_close(s, p->way, "it is no member any more");
-    hmap_remove(&s->peer->all, id.v);
-    buf_free(&p->batch);
-    mem_free(s->mem, p, sizeof *p);
+    if (p->way != NULL) peer_conn_close(s, p->way, "it is no member any more");
+    peer_free(s, p);
 }
 
 /* ---- frames out ---- */
@@ -353,10 +387,14 @@ static void refuse(struct server *s, struct peer_conn *c, enum refused_for what,
     buf_put_u8(&c->out, (uint8_t)what);
     buf_put(&c->out, why, strlen(why));
     frame_end(&c->out, at);
-    struct server_action *a = server_act(s, SERVER_SEND);
-    a->conn = c->conn;
-    a->bytes = server_keep(s, buf_bytes(&c->out));
-    conn_close(s, c, "refused");
+    if (peer_conn_is_tunnel(c)) {
+        relay_flush(s, c);
+    } else {
+        struct server_action *a = server_act(s, SERVER_SEND);
+        a->conn = c->conn;
+        a->bytes = server_keep(s, buf_bytes(&c->out));
+    }
+    peer_conn_close(s, c, "refused");
 }
 
 static void send_refused(struct server *s, struct peer_conn *c, const char *why)
@@ -482,8 +520,17 @@ static void life_begins(struct server *s, struct peer *p, const struct peer_conn
     p->incarnation = c->incarnation;
     if (!had_another) return;
     for (struct peer_conn *old; (old = conn_of_other_life(s, c)) != NULL;)
-        conn_close(s, old, "its server has begun another life");
+        peer_conn_close(s, old, "its server has begun another life");
     tell_shards_lost(s, c->id);
+}
+
+/* Returns whether the new connection `c` replaces `old`, which leads to the same server. */
+static bool replaces(const struct peer_conn *c, const struct peer_conn *old)
+{
+    if (peer_conn_is_tunnel(c) != peer_conn_is_tunnel(old))
+        return peer_conn_is_tunnel(c) && old->hello_got; /* RL2 in relay.h */
+    return old->state == PEER_UP && old->dialed == c->dialed && old->conn.v < c->conn.v &&
+           (!c->dialed || peer_conn_is_tunnel(c));
 }
 
 static struct peer_conn *conn_given_up(struct server *s, const struct peer_conn *c)
@@ -493,9 +540,7 @@ static struct peer_conn *conn_given_up(struct server *s, const struct peer_conn 
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *other = value;
-        if (!other->dialed && other->state == PEER_UP && other->id.v == c->id.v &&
-            other->conn.v < c->conn.v)
-            return other;
+        if (other->id.v == c->id.v && replaces(c, other)) return other;
     }
     return NULL;
 }
@@ -505,7 +550,7 @@ static struct peer_conn *conn_given_up(struct server *s, const struct peer_conn 
 static void close_given_up(struct server *s, const struct peer_conn *c)
 {
     for (struct peer_conn *old; (old = conn_given_up(s, c)) != NULL;)
-        conn_close(s, old, "its server has dialed again");
+        peer_conn_close(s, old, "its server has dialed again");
 }
 
 /* A copied data directory, or the next life of one whose connections have not ended yet. */
@@ -560,6 +605,15 @@ static bool let_in(struct server *s, struct peer_conn *c)
     return false;
 }
 
+/* Returns whether messages to `p` go out on the new connection `c` from now on.  An accepted
+ * connection is used only while no dialed one is up, for example because the server's address
+ * is unknown.  It does not replace a tunnel, because it may work in one direction only. */
+static bool is_better_way(const struct peer *p, const struct peer_conn *c)
+{
+    if (c->dialed || p->way == NULL) return true;
+    return !p->way->dialed && (peer_conn_is_tunnel(c) || !peer_conn_is_tunnel(p->way));
+}
+
 /* False: c is gone. */
 static bool conn_is_up(struct server *s, struct peer_conn *c)
 {
@@ -579,15 +633,15 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
     if (c->id.v == 0) return true; /* it will ask to join */
     struct peer *p = peer_get(s, c->id);
     p->heard = s->now;
+    if (c->dialed) p->responded = s->now;
     life_begins(s, p, c);
-    if (!c->dialed) close_given_up(s, c);
-    /* While none that we dialed stands (its address is not known, or is no longer right) the
-     * newest connection from there is the way back. */
-    if (c->dialed || p->way == NULL || !p->way->dialed) {
+    close_given_up(s, c);
+    if (is_better_way(p, c)) {
         if (p->way != NULL) flush_batch(s, p); /* what is said on it goes out on it */
         p->way = c;
-        p->dial_tries = 0;
+        if (!peer_conn_is_tunnel(c)) p->dial_tries = 0;
         clocks_tell(s, c->id); /* before all else that is said on it */
+        relay_report_closed(s, p);
     }
     peer_up(s, c->id);
     return true;
@@ -727,7 +781,7 @@ void peers_refuse_old(struct server *s)
         if (is_old(s, c))
             refuse_old(s, c);
         else if (c->said < s->config.feature)
-            conn_close(s, c, "a newer level can be spoken");
+            peer_conn_close(s, c, "a newer level can be spoken");
         else
             continue;
         at = 0; /* the table has changed */
@@ -817,7 +871,7 @@ static bool on_joined(struct server *s, struct peer_conn *c, const struct frame 
     }
     s->peer->join_conn = NULL;
     s->peer->events->joined(s, &j);
-    conn_close(s, c, "joined");
+    peer_conn_close(s, c, "joined");
     return false;
 }
 
@@ -851,6 +905,8 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     case MESSAGE_QUIET: return vouch_message(s, c, m->group, m->body);
     case MESSAGE_MOVED: return moved_message(s, c->id, m->body);
     case MESSAGE_CLOCK: return clocks_message(s, c->id, m->body);
+    case MESSAGE_RELAY: return relay_message(s, c, m->body);
+    case MESSAGE_LINKS: return links_message(s, &heard);
     case MESSAGE_FORWARD:
     case MESSAGE_FORWARD_REPLY:
     case MESSAGE_STATUS:
@@ -938,7 +994,7 @@ static bool on_refused(struct server *s, struct peer_conn *c, const struct frame
     if (f->body.len > 0 &&
         says_otherwise(s, c, (enum refused_for)what,
                        (struct bytes){f->body.at + 1, f->body.len - 1})) {
-        conn_close(s, c, "it is greeted again with another level");
+        peer_conn_close(s, c, "it is greeted again with another level");
         return false;
     }
     notice_event(s, NOTICE_REFUSED, notice_of(c->address, "by it") + what,
@@ -972,13 +1028,17 @@ static bool on_refused(struct server *s, struct peer_conn *c, const struct frame
                     "one of the two data directories is a copy; keep the one that the "
                     "cluster has known, and start no other",
                     c->address);
-    conn_close(s, c, "refused by the other side");
+    peer_conn_close(s, c, "refused by the other side");
     return false;
 }
 
 static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     if (f->kind == FRAME_REFUSED) return on_refused(s, c, f);
+    if (peer_conn_is_tunnel(c) && f->from.v != c->tunnel.far.v) {
+        send_refused(s, c, "the frame is not from the other end of the tunnel");
+        return false;
+    }
     c->heard = s->now;
     if (c->hello_got) {
         if (f->from.v != c->id.v || f->incarnation.v != c->incarnation.v ||
@@ -989,6 +1049,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         }
         struct peer *p = c->id.v == 0 ? NULL : peer_find(s, c->id);
         if (p != NULL) p->heard = s->now;
+        if (p != NULL && c->state == PEER_UP) p->responded = s->now;
     }
     switch (f->kind) {
     case FRAME_HELLO: return on_hello(s, c, f);
@@ -1038,7 +1099,13 @@ static void strangers_bound(struct server *s)
         if (oldest == NULL || c->conn.v < oldest->conn.v) oldest = c;
     }
     if (n > STRANGERS_MAX)
-        conn_close(s, oldest, "too many connections that are no member's");
+        peer_conn_close(s, oldest, "too many connections that are no member's");
+}
+
+void peer_conn_accepted(struct server *s, struct peer_conn *c)
+{
+    c->state = PEER_GREETING;
+    strangers_bound(s);
 }
 
 void server_peer_open(struct server *s, struct conn_id conn, struct bytes address,
@@ -1049,15 +1116,15 @@ void server_peer_open(struct server *s, struct conn_id conn, struct bytes addres
         server_act(s, SERVER_CLOSE)->conn = conn;
         return;
     }
-    c->state = PEER_GREETING;
-    c->opened = s->now;
     if (dialed) {
+        c->state = PEER_GREETING;
+        c->opened = s->now;
         send_hello(s, c);
         return;
     }
     const size_t len = address.len < META_ADDRESS_MAX ? address.len : META_ADDRESS_MAX;
     if (len > 0) memcpy(c->address, address.at, len);
-    strangers_bound(s);
+    peer_conn_accepted(s, c);
 }
 
 uint8_t *server_peer_space(struct server *s, struct conn_id conn, size_t *room)
@@ -1078,6 +1145,11 @@ void server_peer_data(struct server *s, struct conn_id conn, size_t len)
     struct peer_conn *c = conn_find(s, conn);
     if (c == NULL) return;
     buf_extend(&c->in, len);
+    peer_conn_parse(s, c);
+}
+
+void peer_conn_parse(struct server *s, struct peer_conn *c)
+{
     size_t at = 0;
     for (;;) {
         struct frame f;
@@ -1226,7 +1298,7 @@ static void dial_who_is_due(struct server *s)
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
         struct peer *p = value;
         if (p->address.len == 0 || s->now.ns < p->dial_at.ns) continue;
-        if (p->way != NULL && p->way->dialed) continue;
+        if (is_dialed_directly(p)) continue;
         p->dial_at.ns = s->now.ns + GREETING_MS * MS_NS; /* conn_lost() sets it sooner */
         dial(s, p->address.at, p->id);
     }
@@ -1256,19 +1328,14 @@ static void close_the_mute(struct server *s)
                          "%s does not answer as a sennit server does; is that the "
                          "--peer address of a member? trying again",
                          c->address);
-        conn_close(s, c, "it does not answer");
+        peer_conn_close(s, c, "it does not answer");
         at = 0; /* the table has changed */
     }
 }
 
-void peers_turn_end(struct server *s)
+/* Sends the output of this turn, either on all tunnels or on all direct connections. */
+static void flush_conns(struct server *s, bool tunnels)
 {
-    if (s->wal_open) {
-        moved_turn(s);
-        dial_who_is_due(s);
-    }
-    close_the_mute(s);
-    vouch_beats(s);
     uint64_t at = 0, key;
     void *value;
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
@@ -1278,6 +1345,7 @@ void peers_turn_end(struct server *s)
     at = 0;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
+        if (peer_conn_is_tunnel(c) != tunnels) continue;
         if (c->dialed && c->state == PEER_UP && c->id.v != 0 &&
             s->now.ns >= c->ping_at.ns) {
             send_ping(s, c);
@@ -1286,8 +1354,25 @@ void peers_turn_end(struct server *s)
         if (c->pong_due && c->state == PEER_UP) send_ping(s, c);
         c->pong_due = false;
         flush_bulk(s, c);
-        conn_flush(s, c);
+        if (tunnels)
+            relay_flush(s, c);
+        else
+            conn_flush(s, c);
     }
+}
+
+void peers_turn_end(struct server *s)
+{
+    if (s->wal_open) {
+        moved_turn(s);
+        dial_who_is_due(s);
+        relay_turn(s);
+    }
+    close_the_mute(s);
+    vouch_beats(s);
+    /* Tunnels go first, because their output becomes messages on direct connections. */
+    if (s->peer->n_tunnels > 0) flush_conns(s, true);
+    flush_conns(s, false);
 }
 
 struct instant peers_wake(const struct server *s)
@@ -1297,7 +1382,7 @@ struct instant peers_wake(const struct server *s)
     void *value;
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
         const struct peer *p = value;
-        if (p->address.len == 0 || (p->way != NULL && p->way->dialed)) continue;
+        if (p->address.len == 0 || is_dialed_directly(p)) continue;
         if (wake.ns == 0 || p->dial_at.ns < wake.ns) wake = p->dial_at;
     }
     return wake;
@@ -1340,11 +1425,8 @@ void peers_free(struct server *s)
     uint64_t at = 0, key;
     void *value;
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
-        struct peer *p = value;
-        buf_free(&p->batch);
-        mem_free(s->mem, p, sizeof *p);
+        peer_free(s, value);
         at = 0;
-        hmap_remove(&s->peer->all, key);
     }
     at = 0;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {

@@ -31,11 +31,24 @@ struct peer { /* another server of the cluster */
     struct peer_conn *way;     /* our connection to it; NULL: none */
     struct instant dial_at;    /* next try */
     uint32_t dial_tries;
-    struct buf batch;               /* messages of this turn, small ones */
-    struct instant heard;           /* last frame from it */
+    struct buf batch;     /* messages of this turn, small ones */
+    struct instant heard; /* last frame from it */
+    /* The last frame that proves that the link works in both directions.  A HELLO on an
+     * accepted connection does not prove that. */
+    struct instant responded;
     struct instant missed;          /* when a gather gave up waiting for it; 0: never */
     struct incarnation incarnation; /* of its present life */
     struct clock_heard clock;
+
+    /* relay.c */
+    struct instant known_since, relay_tried;
+    uint32_t relay_tries;
+    struct conn_id dialed_tunnel; /* the last tunnel that this server tried to open */
+    uint64_t closed_tunnels[2];   /* ids of the last accepted and dialed ones; 0: none */
+
+    /* links.c: the server's last report of its broken links */
+    struct buf links;
+    struct instant links_at;
 };
 
 /* ---- messages ---- */

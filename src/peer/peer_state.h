@@ -7,7 +7,9 @@
 #pragma once
 
 #include "peer/clocks.h"
+#include "peer/links.h"
 #include "peer/peer.h"
+#include "peer/relay.h"
 #include "peer/vouch.h"
 
 enum peer_conn_state { PEER_DIALING = 1, PEER_GREETING, PEER_UP };
@@ -45,6 +47,7 @@ struct
     struct instant beat_at;                 /* of what is said: the next beat */
     struct instant vouched_at; /* of what is heard: the last beat with its sum */
     bool pong_due;
+    struct tunnel tunnel;
     char address[META_ADDRESS_MAX + 1];
 };
 
@@ -76,6 +79,15 @@ struct peers {
     struct raft_entry *entries; /* of the message being decoded */
     uint64_t next_conn, next_stream;
 
+    /* relay.c */
+    uint32_t n_tunnels;
+    uint64_t relayed_bytes;
+    struct instant relay_checked;
+
+    /* links.c: when this server last sent its report, and the report's length */
+    struct instant links_sent;
+    size_t links_len;
+
     struct clock clock;
     struct instant clocks_at;    /* others are told of the clock again */
     enum clock_state clock_said; /* in the log */
@@ -84,6 +96,21 @@ struct peers {
 };
 
 struct conn_id peer_dial_join(struct server *s); /* whichever member is at --join */
+
+/* Returns whether the connection runs through a relay. */
+static inline bool peer_conn_is_tunnel(const struct peer_conn *c)
+{
+    return c->tunnel.relay.v != 0;
+}
+
+/* Creates a connection with a new id.  The caller sets its state. */
+struct peer_conn *peer_conn_new(struct server *s, bool dialed);
+/* Starts waiting for the HELLO on an accepted connection. */
+void peer_conn_accepted(struct server *s, struct peer_conn *c);
+/* Handles the complete frames in c->in.  This may close and free the connection. */
+void peer_conn_parse(struct server *s, struct peer_conn *c);
+/* Closes and frees the connection. */
+void peer_conn_close(struct server *s, struct peer_conn *c, const char *why);
 
 /* ---- moved.c ---- */
 MUST_USE bool moved_message(struct server *s, struct server_id from,

@@ -23,6 +23,8 @@ enum notice_kind {
     NOTICE_LEADERLESS, /* of a shard: no leader all the same */
     NOTICE_SERVER,     /* of a server: it is not heard */
     NOTICE_CONNECTION, /* of a server: a connection was lost */
+    NOTICE_LINK,       /* of a server: the direct link to it is broken */
+    NOTICE_CUT_OFF,    /* subscribers were disconnected for lack of a quorum */
     NOTICE_REFUSED,    /* of address and reason: a connection refused by one side */
     NOTICE_JOINING,
     NOTICE_PASSWORD, /* of an address */

@@ -90,6 +90,8 @@ enum message_kind {
     MESSAGE_SCRIPT, /* of clients (src/route/texts.c); from level 3 on */
     MESSAGE_CHANNEL, /* who listens, and messages for them (src/channel); from level 3 on */
     MESSAGE_WAITER, /* a blocked command is called, or leaves (src/route/waiters.h); from level 3 on */
+    MESSAGE_RELAY, /* a connection through a third server (src/peer/relay.h); from level 4 on */
+    MESSAGE_LINKS, /* the sender's broken links (src/peer/links.h); from level 4 on */
     MESSAGE_KIND_END,
 };
 

@@ -103,6 +103,8 @@ static void walk_messages(struct bytes in, struct mem *mem)
         case MESSAGE_CLOCK: break;   /* numbers */
         case MESSAGE_CAUSAL: break;  /* causal_receive() has a target of its own */
         case MESSAGE_SCRIPT: break;  /* a number and a text */
+        case MESSAGE_RELAY:          /* src/peer/relay.c */
+        case MESSAGE_LINKS:          /* src/peer/links.c */
         case MESSAGE_WAITER:         /* src/route/waiters.c */
         case MESSAGE_CHANNEL: break; /* src/channel/spread.c */
         case MESSAGE_KIND_END: check(false);

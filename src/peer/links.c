@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* links - sends, stores and looks up reports of broken links.
+ *
+ * A server sends its report when the report changes, and every second while it is not empty.
+ * A report that is not repeated expires.
+ *
+ *   LINKS body: for each broken link of the sender, u32 other server, u32 relay
+ */
+#include "peer/peer_state.h"
+
+enum { REPEAT_MS = 1000, EXPIRES_MS = 3000, LINK_BYTES = 8 };
+
+static struct server_id relay_to(const struct peer *p)
+{
+    return p == NULL || p->way == NULL ? (struct server_id){0} : p->way->tunnel.relay;
+}
+
+/* Returns the relay through which `from` sends to `to`, or 0. */
+static struct server_id relay_from(const struct server *s, struct server_id from,
+                                   struct server_id to)
+{
+    const struct server_id none = {0};
+
+    if (from.v == s->identity.server.v) return relay_to(peer_find(s, to));
+    const struct peer *p = peer_find(s, from);
+    if (p == NULL || p->way == NULL || s->now.ns >= p->links_at.ns + EXPIRES_MS * MS_NS)
+        return none;
+    for (size_t at = 0; at < p->links.len; at += LINK_BYTES)
+        if (load_u32le(p->links.at + at) == to.v)
+            return (struct server_id){load_u32le(p->links.at + at + 4)};
+    return none;
+}
+
+struct server_id links_relay(const struct server *s, struct server_id a,
+                             struct server_id b)
+{
+    const struct server_id relay = relay_from(s, a, b);
+
+    return relay.v != 0 ? relay : relay_from(s, b, a);
+}
+
+uint64_t links_relayed_bytes(const struct server *s)
+{
+    return s->peer->relayed_bytes;
+}
+
+bool links_message(struct server *s, const struct heard *heard)
+{
+    struct peer *p = peer_find(s, heard->from);
+
+    if (heard->body.len % LINK_BYTES != 0 ||
+        heard->body.len / LINK_BYTES > META_SERVERS_MAX)
+        return false;
+    if (p == NULL) return true;
+    p->links.len = 0;
+    buf_put(&p->links, heard->body.at, heard->body.len);
+    p->links_at = s->now;
+    return true;
+}
+
+static void log_link(struct server *s, const struct meta_server *other,
+                     struct server_id relay)
+{
+    if (relay.v != 0)
+        notice_state(s, NOTICE_LINK, other->id.v, LOG_WARNING,
+                     "broken link to server '%s' at %s: traffic goes through server "
+                     "'%s'; check the network between this server and that address",
+                     other->name.at, other->peer.at, meta_server_name(&s->meta, relay));
+    else if (peer_reachable(s, other->id))
+        notice_end(s, NOTICE_LINK, other->id.v, "direct link to server '%s' restored",
+                   other->name.at);
+}
+
+static void send_report(struct server *s, struct bytes report)
+{
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct server_id to = s->meta.servers[i]->id;
+        size_t start;
+        struct buf *body = peer_say(s, to, (struct group_id){0}, MESSAGE_LINKS, &start);
+        if (body == NULL) continue;
+        buf_put(body, report.at, report.len);
+        peer_said(s, to, start);
+    }
+}
+
+void links_turn(struct server *s)
+{
+    struct peers *all = s->peer;
+    struct buf report = buf_new(s->mem);
+
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct meta_server *other = s->meta.servers[i];
+        const struct server_id relay = relay_to(peer_find(s, other->id));
+        log_link(s, other, relay);
+        if (relay.v == 0) continue;
+        buf_put_u32(&report, other->id.v);
+        buf_put_u32(&report, relay.v);
+    }
+    const bool is_due = report.len > 0 &&
+                        s->now.ns >= all->links_sent.ns + REPEAT_MS * MS_NS;
+    if (is_due || report.len != all->links_len) {
+        send_report(s, buf_bytes(&report));
+        all->links_sent = s->now;
+        all->links_len = report.len;
+    }
+    buf_free(&report);
+}

@@ -1,0 +1,20 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* links - which direct links between servers are broken.
+ *
+ * A link counts as broken while one of its two servers sends to the other through a relay
+ * (relay.h).  Each server reports its own broken links to all others, so that SERVER LIST and
+ * KEYSPACE HEALTH can name them on any server. */
+#pragma once
+
+#include "peer/peer.h"
+
+/* Returns the server that relays between `a` and `b`, or 0 if their link is not known to be
+ * broken. */
+struct server_id links_relay(const struct server *s, struct server_id a,
+                             struct server_id b);
+/* Returns the number of tunnel bytes that this server has forwarded for other servers. */
+uint64_t links_relayed_bytes(const struct server *s);
+/* Logs this server's broken links, and reports them to the other servers. */
+void links_turn(struct server *s);
+/* Stores another server's report. */
+heard_fn links_message;

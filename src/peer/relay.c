@@ -1,0 +1,315 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* relay - opens, forwards and closes tunnels.  relay.h explains the protocol.
+ *
+ *   RELAY body: u8 kind, u32 from, u32 to, u64 tunnel, u64 offset, bytes (DATA only)
+ */
+#include <stdio.h>
+
+#include "peer/events.h"
+#include "peer/peer_state.h"
+
+enum relay_kind { RELAY_OPEN = 1, RELAY_ACCEPT, RELAY_DATA, RELAY_ACK, RELAY_CLOSE };
+
+enum {
+    CHECK_MS = 100,
+    UNREACHABLE_MS = 1500, /* idle servers ping each other every second */
+    RETRY_MS = 500,
+    OPEN_TIMEOUT_MS = 2000,
+    /* The other end needs up to 6 s to give up a hanging dial and dial directly again. */
+    LINGER_MS = 8000,
+    CHUNK_BYTES = PIECE_BYTES / 2, /* a larger message could be overtaken: P1 in peer.h */
+    WINDOW_BYTES = 2 << 20,
+    ACK_BYTES = WINDOW_BYTES / 8,
+};
+
+struct relay_msg {
+    uint8_t kind;
+    struct server_id from, to;
+    uint64_t tunnel, offset;
+    struct bytes data;
+};
+
+static bool has_passed(const struct server *s, struct instant since, uint64_t ms)
+{
+    return s->now.ns >= since.ns + ms * MS_NS;
+}
+
+static bool is_direct(const struct peer *p)
+{
+    return p != NULL && p->way != NULL && !peer_conn_is_tunnel(p->way);
+}
+
+static bool is_direct_and_alive(const struct server *s, const struct peer *p)
+{
+    return is_direct(p) && !has_passed(s, p->responded, UNREACHABLE_MS);
+}
+
+/* ---- sending ---- */
+
+static bool send_msg(struct server *s, struct server_id next, const struct relay_msg *m)
+{
+    size_t start;
+    struct buf *body = peer_say(s, next, (struct group_id){0}, MESSAGE_RELAY, &start);
+
+    if (body == NULL) return false;
+    buf_put_u8(body, m->kind);
+    buf_put_u32(body, m->from.v);
+    buf_put_u32(body, m->to.v);
+    buf_put_u64(body, m->tunnel);
+    buf_put_u64(body, m->offset);
+    buf_put(body, m->data.at, m->data.len);
+    peer_said(s, next, start);
+    return true;
+}
+
+static bool send_direct(struct server *s, struct server_id next,
+                        const struct relay_msg *m)
+{
+    return is_direct(peer_find(s, next)) && send_msg(s, next, m); /* RL1 */
+}
+
+static bool send_in(struct server *s, const struct tunnel *t, enum relay_kind kind,
+                    uint64_t offset, struct bytes data)
+{
+    const struct relay_msg m = {(uint8_t)kind, s->identity.server, t->far, t->id, offset,
+                                data};
+
+    return send_direct(s, t->relay, &m);
+}
+
+/* Replies CLOSE to a message that cannot be forwarded or delivered. */
+static void reject(struct server *s, struct server_id sender, const struct relay_msg *m)
+{
+    const struct relay_msg close = {
+        .kind = RELAY_CLOSE, .from = m->to, .to = m->from, .tunnel = m->tunnel};
+
+    if (m->kind != RELAY_CLOSE) (void)send_direct(s, sender, &close);
+}
+
+void relay_flush(struct server *s, struct peer_conn *c)
+{
+    struct tunnel *t = &c->tunnel;
+    size_t at = 0;
+
+    while (at < c->out.len && t->sent - t->acked < WINDOW_BYTES) {
+        const size_t left = c->out.len - at;
+        const struct bytes chunk = {c->out.at + at,
+                                    left < CHUNK_BYTES ? left : CHUNK_BYTES};
+        if (!send_in(s, t, RELAY_DATA, t->sent, chunk)) break;
+        t->sent += chunk.len;
+        at += chunk.len;
+    }
+    if (at > 0) buf_cut_front(&c->out, at);
+    if (t->received - t->confirmed >= ACK_BYTES &&
+        send_in(s, t, RELAY_ACK, t->received, BYTES_OF("")))
+        t->confirmed = t->received;
+}
+
+void relay_close(struct server *s, const struct peer_conn *c)
+{
+    (void)send_in(s, &c->tunnel, RELAY_CLOSE, 0, BYTES_OF(""));
+}
+
+void relay_report_closed(struct server *s, const struct peer *p)
+{
+    for (size_t i = 0; i < sizeof p->closed_tunnels / sizeof *p->closed_tunnels; i++) {
+        const struct relay_msg close = {.kind = RELAY_CLOSE,
+                                        .from = s->identity.server,
+                                        .to = p->id,
+                                        .tunnel = p->closed_tunnels[i]};
+        if (close.tunnel != 0) (void)send_msg(s, p->id, &close);
+    }
+}
+
+/* ---- receiving ---- */
+
+static struct peer_conn *tunnel_new(struct server *s, struct tunnel t, bool dialed)
+{
+    struct peer_conn *c = peer_conn_new(s, dialed);
+
+    c->tunnel = t;
+    s->peer->n_tunnels++;
+    snprintf(c->address, sizeof c->address, "%s (through %s)",
+             meta_server_name(&s->meta, t.far), meta_server_name(&s->meta, t.relay));
+    return c;
+}
+
+static struct peer_conn *tunnel_find(const struct server *s, const struct relay_msg *m)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        struct peer_conn *c = value;
+        if (c->tunnel.far.v == m->from.v && c->tunnel.id == m->tunnel) return c;
+    }
+    return NULL;
+}
+
+static void forward(struct server *s, const struct relay_msg *m)
+{
+    const bool is_futile = m->kind == RELAY_OPEN &&
+                           !is_direct_and_alive(s, peer_find(s, m->to));
+
+    if (is_futile || !send_direct(s, m->to, m))
+        reject(s, m->from, m);
+    else
+        s->peer->relayed_bytes += m->data.len;
+}
+
+static void on_open(struct server *s, struct server_id relay, const struct relay_msg *m)
+{
+    const struct tunnel t = {.relay = relay, .far = m->from, .id = m->tunnel};
+
+    if (!send_in(s, &t, RELAY_ACCEPT, 0, BYTES_OF(""))) return;
+    peer_conn_accepted(s, tunnel_new(s, t, false));
+}
+
+/* A server that was only stalled replies on the direct link as soon as it accepts the
+ * tunnel.  The direct connections are kept then, with the requests that are on them. */
+static void on_accept(struct server *s, struct peer_conn *c)
+{
+    const struct peer *p = peer_find(s, c->tunnel.far);
+
+    if (c->state != PEER_DIALING) return;
+    if (p == NULL || (p->way != NULL && !has_passed(s, p->responded, UNREACHABLE_MS)))
+        peer_conn_close(s, c, "the server is reachable again");
+    else
+        server_peer_open(s, c->conn, BYTES_OF(""), true);
+}
+
+/* This parses frames while the frame that carries them is being parsed.  The nesting
+ * ends there, because DATA is refused inside a tunnel (RL1). */
+static void on_data(struct server *s, struct peer_conn *c, const struct relay_msg *m)
+{
+    if (c->state == PEER_DIALING || m->offset != c->tunnel.received) {
+        peer_conn_close(s, c, "relayed data was lost");
+        return;
+    }
+    c->tunnel.received += m->data.len;
+    buf_put(&c->in, m->data.at, m->data.len);
+    peer_conn_parse(s, c);
+}
+
+static void deliver(struct server *s, struct server_id relay, const struct relay_msg *m)
+{
+    struct peer_conn *c = tunnel_find(s, m);
+
+    if (c == NULL && m->kind == RELAY_OPEN)
+        on_open(s, relay, m);
+    else if (c == NULL || c->tunnel.relay.v != relay.v)
+        reject(s, relay, m);
+    else if (m->kind == RELAY_ACCEPT)
+        on_accept(s, c);
+    else if (m->kind == RELAY_DATA)
+        on_data(s, c, m);
+    else if (m->kind == RELAY_ACK && m->offset <= c->tunnel.sent)
+        c->tunnel.acked = m->offset;
+}
+
+static bool decode(struct bytes body, struct relay_msg *m)
+{
+    struct cursor in = cursor_of(body);
+
+    if (!get_u8(&in, &m->kind) || !get_u32(&in, &m->from.v) || !get_u32(&in, &m->to.v) ||
+        !get_u64(&in, &m->tunnel) || !get_u64(&in, &m->offset) ||
+        !get_bytes(&in, cursor_left(&in), &m->data))
+        return false;
+    return m->kind >= RELAY_OPEN && m->kind <= RELAY_CLOSE && m->from.v != 0 &&
+           m->from.v != m->to.v && m->tunnel != 0 && m->data.len <= CHUNK_BYTES &&
+           (m->data.len > 0) == (m->kind == RELAY_DATA);
+}
+
+bool relay_message(struct server *s, struct peer_conn *c, struct bytes body)
+{
+    struct relay_msg m;
+
+    if (!decode(body, &m)) return false;
+    const bool is_for_us = m.to.v == s->identity.server.v;
+    if (is_for_us && m.kind == RELAY_CLOSE) {
+        const struct peer_conn *closed = tunnel_find(s, &m);
+        if (closed == c) return false;
+        if (closed != NULL) server_peer_closed(s, closed->conn, "the tunnel was closed");
+        return true;
+    }
+    /* Either the sender or the receiver of the message is the relay. */
+    if (peer_conn_is_tunnel(c) || is_for_us == (m.from.v == c->id.v)) return false;
+    if (is_for_us)
+        deliver(s, c->id, &m);
+    else
+        forward(s, &m);
+    return true;
+}
+
+/* ---- opening and closing ---- */
+
+/* Returns the next server that could relay to `p`, or 0.  Servers are tried in turn. */
+static struct server_id next_relay(const struct server *s, struct peer *p)
+{
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct server_id id =
+            s->meta.servers[p->relay_tries++ % s->meta.n_servers]->id;
+        if (id.v != p->id.v && is_direct_and_alive(s, peer_find(s, id))) return id;
+    }
+    return (struct server_id){0};
+}
+
+static bool is_opening(const struct server *s, const struct peer *p)
+{
+    const struct peer_conn *c = hmap_find(&s->peer->conns, p->dialed_tunnel.v);
+
+    return c != NULL && c->state != PEER_UP;
+}
+
+static void open_if_unreachable(struct server *s, struct peer *p)
+{
+    if (!has_passed(s, p->responded, UNREACHABLE_MS) ||
+        !has_passed(s, p->known_since, UNREACHABLE_MS) ||
+        !has_passed(s, p->relay_tried, RETRY_MS) || is_opening(s, p))
+        return;
+    p->relay_tried = s->now;
+    const struct tunnel t = {.relay = next_relay(s, p),
+                             .far = p->id,
+                             .id = (s->incarnation.v + s->peer->next_conn) | 1};
+    if (!send_in(s, &t, RELAY_OPEN, 0, BYTES_OF(""))) return;
+    struct peer_conn *c = tunnel_new(s, t, true);
+    c->state = PEER_DIALING;
+    c->id = p->id;
+    p->dialed_tunnel = c->conn;
+}
+
+/* Returns why the tunnel must be closed, or NULL if it stays open. */
+static const char *reason_to_close(const struct server *s, const struct peer_conn *c)
+{
+    const struct peer *p = peer_find(s, c->tunnel.far);
+
+    if (!is_direct(peer_find(s, c->tunnel.relay))) return "the relay is unreachable";
+    if (c->state == PEER_DIALING && has_passed(s, c->opened, OPEN_TIMEOUT_MS))
+        return "no reply through the relay";
+    if (c->state == PEER_UP && is_direct(p) && p->way->dialed &&
+        has_passed(s, p->way->opened, LINGER_MS))
+        return "the direct link works again";
+    return NULL;
+}
+
+void relay_turn(struct server *s)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    if (!has_passed(s, s->peer->relay_checked, CHECK_MS)) return;
+    s->peer->relay_checked = s->now;
+    while (s->peer->n_tunnels > 0 && hmap_next(&s->peer->conns, &at, &key, &value)) {
+        const char *why = peer_conn_is_tunnel(value) ? reason_to_close(s, value) : NULL;
+        if (why == NULL) continue;
+        peer_conn_close(s, value, why);
+        at = 0; /* the table has changed */
+    }
+    if (s->meta.cluster.feature < META_FEATURE_RELAY) return;
+    if (s->config.mutant == MUTANT_link_not_relayed) return;
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        struct peer *p = peer_find(s, s->meta.servers[i]->id);
+        if (p != NULL) open_if_unreachable(s, p);
+    }
+    links_turn(s);
+}

@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "peer/clocks.h"
+#include "route/outage.h"
 
 struct server_id admin_leader(const struct server *s, struct group_id group)
 {
@@ -47,7 +48,8 @@ void admin_node_id(const struct server *s, struct server_id id,
 
 bool admin_is_up(const struct server *s, struct server_id id)
 {
-    return id.v == s->identity.server.v || peer_reachable(s, id);
+    return id.v == s->identity.server.v ||
+           (peer_reachable(s, id) && outage_responds(s, id));
 }
 
 void admin_address_of(const struct server *s, struct server_id id, struct address *out)
@@ -71,6 +73,10 @@ struct server_id admin_master(const struct server *s, const struct meta_shard *s
     const struct server_id leader = admin_leader(s, shard->group);
     struct server_id up[2 * META_REPLICAS_MAX];
 
+    if (steer_away_from(s, shard)) {
+        const struct server_id guess = steer_guess_master(s, shard);
+        if (guess.v != 0) return guess;
+    }
     if (leader.v != 0 && admin_is_up(s, leader)) return leader;
     if (shard->lead.v != 0 && admin_is_up(s, shard->lead)) return shard->lead;
     if (admin_members_up(s, shard, up) > 0) return up[0];
@@ -123,7 +129,7 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out,
     }
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct server_id id = m->servers[i]->id;
-        if (id.v == s->identity.server.v || !peer_reachable(s, id)) continue;
+        if (id.v == s->identity.server.v || !admin_is_up(s, id)) continue;
         all[n] = all[i];
         all[n].silent_s = (s->now.ns - peer_heard(s, id).ns) / SEC_NS;
         admin_address_of(s, id, &all[n++].at);

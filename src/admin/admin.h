@@ -54,7 +54,8 @@ bool admin_is_up(const struct server *s,
 /* Where its clients are served; port 0: not known. */
 void admin_address_of(const struct server *s, struct server_id id, struct address *out);
 /* The server to which requests for a shard are sent: its leader, or while that is not
- * known or out of reach another replica.  All that tells of masters tells of this one. */
+ * known or out of reach another replica.  If clients are steered away, it is a voter that this
+ * server cannot reach.  All that tells of masters tells of this one. */
 struct server_id admin_master(const struct server *s, const struct meta_shard *shard);
 /* Voters, then learners, of the shard's target; returns how many. */
 uint32_t admin_members(const struct meta_shard *shard,
@@ -65,6 +66,21 @@ uint32_t admin_members_up(const struct server *s, const struct meta_shard *shard
 /* The i-th shard of the keyspace `default`, whose slots are those of Redis Cluster; NULL past the
  * last. */
 const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i);
+
+/* ---- steer.c ---- */
+/* Returns whether clients of the keyspace should use another server, because this one has no
+ * quorum.  `k` may be NULL. */
+bool steer_away(const struct server *s, const struct meta_keyspace *k);
+/* Returns the same for the keyspace of a shard, which may be NULL. */
+bool steer_away_from(const struct server *s, const struct meta_shard *shard);
+/* Returns whether the clients of every keyspace should use another server. */
+bool steer_serves_nothing(const struct server *s);
+/* Returns whether server `id` is offered to clients.  These are the reachable servers, or the
+ * unreachable ones if clients are steered `away`. */
+bool steer_offers(const struct server *s, bool away, struct server_id id);
+/* Returns a voter of the shard that is probably in the majority, or 0 if all are reachable. */
+struct server_id steer_guess_master(const struct server *s,
+                                    const struct meta_shard *shard);
 
 /* ---- present.c ---- */
 /* The role that ROLE, INFO and HELLO tell a connection. */
@@ -78,7 +94,7 @@ struct present {
 /* Returns the Redis version that HELLO and INFO report. */
 const char *present_version(const struct server *s);
 struct present present_to(const struct server *s, const struct asker *c);
-/* Masters under --present cluster: the members that can be reached from here, by their ids.  The
+/* Masters under --present cluster: the members that steer_offers() accepts, by their ids.  The
  * slots are dealt out evenly in this order.  So servers that reach the same ones tell the same. */
 struct deal {
     uint32_t n;

@@ -8,22 +8,26 @@
  *
  * Under --present cluster the slots are dealt out over all servers that can be reached (struct deal),
  * and none has replicas: some clients take a server that is named as a master and as a replica for
- * the latter alone. */
+ * the latter alone.
+ *
+ * A server without a quorum for `default` gives the slots to the servers that it cannot reach (steer.c). */
 #include "admin/admin.h"
 #include "base/hash.h"
 #include "meta/record.h"
+#include "route/outage.h"
 
 /* ---- who has which slots ---- */
 
 /* The answer for one connection. */
 struct told {
     struct server *s;
+    bool away;        /* clients are steered away from this server */
     struct deal deal; /* n == 0: masters are those that lead the shards of `default` */
 };
 
 static struct told told_now(struct server *s)
 {
-    struct told t = {.s = s};
+    struct told t = {.s = s, .away = steer_away_from(s, admin_default_shard(s, 0))};
 
     if (present_to(s, s->admin->asking).deals) present_deal(s, &t.deal);
     return t;
@@ -183,6 +187,7 @@ static struct server_id leads(const struct server *s, const struct meta_shard *s
     const struct slot *slot = server_slot_find(s, shard->group);
     const struct server_id master = admin_master(s, shard);
 
+    if (outage_is_cut_off(s, shard->group)) return (struct server_id){0};
     if (slot != NULL && slot->shard != NULL) return admin_leader(s, shard->group);
     return admin_is_up(s, master) ? master : (struct server_id){0};
 }
@@ -245,7 +250,7 @@ static void slots(const struct told *t, struct reply *r)
         const uint32_t n_all = copies_of(&part, all);
         uint32_t others = 0;
         for (uint32_t j = 0; j < n_all; j++)
-            if (all[j].v != part.master.v && admin_is_up(t->s, all[j]))
+            if (all[j].v != part.master.v && steer_offers(t->s, t->away, all[j]))
                 all[others++] = all[j];
         reply_array(r, 3u + others);
         reply_int(r, part.first);
@@ -272,9 +277,10 @@ static uint64_t offset_of(const struct server *s, const struct meta_shard *shard
 }
 
 /* Where slots are dealt out, positions are those of the first shard. */
-static void shard_node(const struct server *s, const struct part *part,
-                       struct server_id id, struct reply *r)
+static void shard_node(const struct told *t, const struct part *part, struct server_id id,
+                       struct reply *r)
 {
+    const struct server *s = t->s;
     const struct meta_shard *shard = part->shard != NULL ? part->shard
                                                          : admin_default_shard(s, 0);
     struct address at;
@@ -296,7 +302,7 @@ static void shard_node(const struct server *s, const struct part *part,
     reply_bulk_str(r, "replication-offset");
     reply_int(r, shard == NULL ? 0 : (int64_t)offset_of(s, shard, id));
     reply_bulk_str(r, "health");
-    reply_bulk_str(r, admin_is_up(s, id) ? "online" : "fail");
+    reply_bulk_str(r, steer_offers(s, t->away, id) ? "online" : "fail");
 }
 
 static void shards(const struct told *t, struct reply *r)
@@ -315,7 +321,7 @@ static void shards(const struct told *t, struct reply *r)
         reply_bulk_str(r, "nodes");
         reply_array(r, n_all);
         for (uint32_t j = 0; j < n_all; j++)
-            shard_node(t->s, &part, all[j], r);
+            shard_node(t, &part, all[j], r);
     }
 }
 

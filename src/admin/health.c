@@ -7,6 +7,7 @@
 
 #include "admin/admin.h"
 #include "meta/record.h"
+#include "peer/links.h"
 
 enum { NAMES_SHOWN = 3, NAMES_TEXT = (NAMES_SHOWN + 1) * (META_NAME_MAX + 2) };
 
@@ -234,7 +235,8 @@ static void say_missing(const struct around *a, struct health *h)
             a->voters.n, names_of(a, &a->ailing, names), a->ails.len > 0 ? ": " : "",
             (int)a->ails.len, (const char *)a->ails.at);
         say(h->help,
-            "this ends by itself, unless a disk is full or broken; the log of %s tells",
+            "this ends by itself, unless a disk is full or broken, or the network is; "
+            "see the log of %s",
             meta_server_name(&a->server->meta, a->ailing.all[0]));
         return;
     }
@@ -387,6 +389,46 @@ static bool reads_without_leader(const struct around *a)
     return false;
 }
 
+/* Returns how many servers can reach both `x` and `y` directly. */
+static int32_t count_relays(const struct around *a, struct server_id x,
+                            struct server_id y)
+{
+    int32_t n = 0;
+
+    for (uint32_t i = 0; i < a->gather->n_parts; i++) {
+        const struct server_id id = a->gather->parts[i].server;
+        n += id.v != x.v && id.v != y.v && a->gather->parts[i].state == PART_ANSWERED &&
+             links_relay(a->server, id, x).v == 0 && links_relay(a->server, id, y).v == 0;
+    }
+    return n;
+}
+
+/* Two voters whose link is broken depend on a relay, so the last possible relay must not
+ * fail. */
+static void judge_link(const struct around *a, struct server_id x, struct server_id y,
+                       struct health *h)
+{
+    const struct meta *m = &a->server->meta;
+    const struct server_id relay = links_relay(a->server, x, y);
+
+    if (relay.v == 0) return;
+    const int32_t relays = count_relays(a, x, y), spare = relays > 0 ? relays - 1 : 0;
+    if (spare >= h->left) return;
+    h->left = spare;
+    say(h->why, "the link between %s and %s is broken, and %s relays their traffic",
+        meta_server_name(m, x), meta_server_name(m, y), meta_server_name(m, relay));
+    say(h->help, "repair the network between %s and %s; until then, do not stop %s",
+        meta_server_name(m, x), meta_server_name(m, y), meta_server_name(m, relay));
+}
+
+static void judge_links(const struct around *a, struct health *h)
+{
+    if (a->has_sites && !a->agree) return; /* each site writes by itself */
+    for (uint32_t i = 0; i < a->voters.n; i++)
+        for (uint32_t k = i + 1; k < a->voters.n; k++)
+            judge_link(a, a->voters.all[i], a->voters.all[k], h);
+}
+
 static void judge_shard(const struct around *a, struct health *h)
 {
     const uint32_t there = able(a);
@@ -407,6 +449,7 @@ static void judge_shard(const struct around *a, struct health *h)
         } else if (h->left == 0) {
             say_by_choice(a, h);
         }
+        judge_links(a, h);
     }
     h->level = !h->writable ? HEALTH_REFUSES : h->left == 0 ? HEALTH_WEAK : HEALTH_WELL;
 }

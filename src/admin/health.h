@@ -7,7 +7,8 @@
  * Judged by what servers say of their own replicas: a keyspace can be written when each of its
  * shards has a leader that takes writes, and bears as many losses as voters that follow it are
  * more than its rules need, whichever they are.  Where nobody leads one server has to answer, or with
- * MODE paxos a majority.  It does not matter which server can dial which.
+ * MODE paxos a majority.  A broken link between two voters matters once too few servers are left
+ * that could relay for them (peer/relay.h).
  *
  * Limits   a leader of 0.1.0 does not say that its disk or memory is full: then it seems to take
  *          writes

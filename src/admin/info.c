@@ -7,6 +7,7 @@
 #include "base/text.h"
 #include "channel/channel.h"
 #include "peer/clocks.h"
+#include "peer/links.h"
 #include "route/report.h"
 #include "txn/transact.h"
 

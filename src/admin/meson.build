@@ -11,4 +11,5 @@ core_sources += files(
     'report.c',
     'sentinel.c',
     'servers.c',
+    'steer.c',
 )

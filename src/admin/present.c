@@ -56,21 +56,25 @@ struct present present_to(const struct server *s, const struct asker *c)
         p.mode = "cluster";
         p.cluster = true;
         p.deals = s->config.present == PRESENT_CLUSTER && !is_ours(c);
-        p.replica = !p.deals && p.master.v != s->identity.server.v;
+        p.replica = p.deals ? steer_away_from(s, shard)
+                            : p.master.v != s->identity.server.v;
         break;
     case PRESENT_SENTINEL:
         if (c->shown == SHOWN_SENTINEL) p.mode = "sentinel";
         p.replica = p.master.v != s->identity.server.v && !is_a_master(s);
         break;
     }
+    if (steer_serves_nothing(s)) p.replica = true;
     return p;
 }
 
 void present_deal(const struct server *s, struct deal *out)
 {
+    const bool away = steer_away_from(s, admin_default_shard(s, 0));
+
     out->n = 0;
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
-        if (admin_is_up(s, s->meta.servers[i]->id))
+        if (steer_offers(s, away, s->meta.servers[i]->id))
             out->masters[out->n++] = s->meta.servers[i]->id;
 }
 

@@ -281,9 +281,12 @@ static void told(const struct around *a, const struct report_row *row,
         out->trouble = BYTES_OF("its log is damaged and being repaired");
 }
 
-/* It said nothing: as this server sees it, which is most if it leads. */
+/* Fills in a replica that sent no row.  A server that did not reply may be down, so its last
+ * known role is not shown, and its lag only if it is certainly behind. */
 static void untold(const struct around *a, struct replica *out)
 {
+    const struct gather_part *part = gather_part(a->gather, out->server);
+    const bool replied = part != NULL && part->state == PART_ANSWERED;
     struct raft_peer p;
 
     *out = (struct replica){.server = out->server,
@@ -294,14 +297,12 @@ static void untold(const struct around *a, struct replica *out)
                             .commit = -1,
                             .lag = -1,
                             .keys = -1};
-    out->trouble = bytes_of_str(
-        silence_of(gather_part(a->gather, out->server), "no replica there yet"));
-    if (a->leader.v == out->server.v && a->lead.v <= a->term.v) out->role = "leader";
+    out->trouble = bytes_of_str(silence_of(part, "no replica there yet"));
     if (!as_leader_sees(a, out->server, &p)) return;
     const uint64_t commit = a->info.commit.v, last = a->info.last.v;
-    out->role = p.learner ? "learner" : "follower";
+    if (replied) out->role = p.learner ? "learner" : "follower";
     out->applied = (int64_t)(p.match.v < commit ? p.match.v : commit);
-    out->lag = last > p.match.v ? (int64_t)(last - p.match.v) : 0;
+    if (last > p.match.v) out->lag = (int64_t)(last - p.match.v);
 }
 
 /* The first five fields of each row. */
@@ -392,7 +393,7 @@ static void reply_site(const struct server *s, const struct gather *g,
     reply_shard(s, shard, id, r);
     reply_pair_str(r, "role", "site");
     reply_pair_int(r, "applied", told ? (int64_t)row->applied.v : -1);
-    reply_pair_int(r, "lag", told && lag < 0 ? 0 : lag);
+    reply_pair_int(r, "lag", lag > 0 ? lag : told ? 0 : -1);
     reply_pair_int(r, "keys", told ? (int64_t)row->keys : -1);
     reply_pair_str(r, "durability", policy_durability_name(keyspace->policy.durability));
     reply_pair_int(r, "settled", shard->settled);

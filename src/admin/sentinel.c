@@ -3,7 +3,10 @@
  * what they call a master, and every server of the cluster is a sentinel at its client port.
  *
  * It tells of the keyspace's first shard.  With more than one shard, or with an answer that is out
- * of date, a client still writes: any server takes every request. */
+ * of date, a client still writes: any server takes every request.
+ *
+ * A server without a quorum for a keyspace (steer.c) reports its master as down, and returns no address
+ * for it.  Clients then ask the next Sentinel. */
 #include <stdio.h>
 
 #include "admin/admin.h"
@@ -30,9 +33,8 @@ static void field_int(struct reply *r, const char *name, int64_t value)
 
 /* The fields of any server; `pairs` more are for the caller to add. */
 static void instance(const struct server *s, struct server_id id, struct bytes name,
-                     const char *role, uint32_t pairs, struct reply *r)
+                     const char *role, bool up, uint32_t pairs, struct reply *r)
 {
-    const bool up = admin_is_up(s, id);
     const struct meta_server *server = meta_server(&s->meta, id);
     struct address at;
     char run_id[ADMIN_NODE_ID_MAX], flags[32];
@@ -78,7 +80,7 @@ static void master(const struct server *s, const struct meta_keyspace *k, struct
     struct server_id others[2 * META_REPLICAS_MAX];
 
     instance(s, leader, (struct bytes){(const uint8_t *)k->name.at, k->name.len},
-             "master", MASTER_FIELDS, r);
+             "master", admin_is_up(s, leader) && !steer_away(s, k), MASTER_FIELDS, r);
     field_int(r, "config-epoch", shard->epoch);
     field_int(r, "num-slaves", replicas_of(shard, leader, others));
     field_int(r, "num-other-sentinels", (int64_t)s->meta.n_servers - 1);
@@ -107,13 +109,18 @@ static void replicas(const struct server *s, const struct meta_keyspace *k,
     const struct server_id leader = admin_master(s, shard);
     struct server_id all[2 * META_REPLICAS_MAX];
     const uint32_t n = replicas_of(shard, leader, all);
+    const bool away = steer_away(s, k);
+    /* Only these reads work without a quorum. */
+    const bool reads_stale = k->policy.read == READ_ANY && k->policy.maxlag_ms == 0;
     struct address at;
 
     admin_address_of(s, leader, &at);
     reply_array(r, n);
     for (uint32_t i = 0; i < n; i++) {
-        instance(s, all[i], (struct bytes){NULL, 0}, "slave", 4, r);
-        reply_pair_str(r, "master-link-status", admin_is_up(s, all[i]) ? "ok" : "err");
+        const bool up = admin_is_up(s, all[i]);
+        instance(s, all[i], (struct bytes){NULL, 0}, "slave",
+                 up && (!away || reads_stale), 4, r);
+        reply_pair_str(r, "master-link-status", up && !away ? "ok" : "err");
         reply_pair_str(r, "master-host", at.host);
         field_int(r, "master-port", at.port);
         reply_pair_str(r, "slave-priority", "100");
@@ -125,8 +132,8 @@ static void sentinels(const struct server *s, struct reply *r)
     reply_array(r, s->meta.n_servers - 1);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
         if (s->meta.servers[i]->id.v != s->identity.server.v)
-            instance(s, s->meta.servers[i]->id, (struct bytes){NULL, 0}, "sentinel", 0,
-                     r);
+            instance(s, s->meta.servers[i]->id, (struct bytes){NULL, 0}, "sentinel",
+                     admin_is_up(s, s->meta.servers[i]->id), 0, r);
 }
 
 static void master_address(const struct server *s, const struct meta_keyspace *k,
@@ -134,6 +141,10 @@ static void master_address(const struct server *s, const struct meta_keyspace *k
 {
     struct address at;
 
+    if (steer_away(s, k)) {
+        reply_null_array(r);
+        return;
+    }
     admin_address_of(s, admin_master(s, first_shard(s, k)), &at);
     reply_array(r, 2);
     reply_bulk_str(r, at.host);

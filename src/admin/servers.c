@@ -2,6 +2,7 @@
 /* SERVER LIST: the members, what they hold by the shared state, and how far one is that goes. */
 #include "admin/admin.h"
 #include "peer/clocks.h"
+#include "peer/links.h"
 
 struct holds {
     uint32_t replicas, leads;
@@ -37,6 +38,26 @@ static void pair_text(struct reply *r, const char *name, const struct meta_text 
     reply_bulk(r, (struct bytes){(const uint8_t *)text->at, text->len});
 }
 
+/* Lists the servers that `id` reaches only through a relay. */
+static void pair_broken_links(const struct server *s, struct server_id id,
+                              struct reply *r)
+{
+    const struct meta *m = &s->meta;
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < m->n_servers; i++)
+        n += links_relay(s, id, m->servers[i]->id).v != 0;
+    reply_bulk_str(r, "broken-links");
+    reply_array(r, n);
+    for (uint32_t i = 0; i < m->n_servers; i++) {
+        const struct server_id relay = links_relay(s, id, m->servers[i]->id);
+        if (relay.v == 0) continue;
+        reply_map(r, 2);
+        pair_text(r, "to", &m->servers[i]->name);
+        reply_pair_str(r, "relay", meta_server_name(m, relay));
+    }
+}
+
 void admin_servers(struct server *s, struct reply *r)
 {
     reply_array(r, s->meta.n_servers);
@@ -45,15 +66,13 @@ void admin_servers(struct server *s, struct reply *r)
         const uint32_t held = meta_held(&s->meta, server->id);
         const struct holds h = holds_of(s, server->id);
         char trouble[CLOCKS_TROUBLE_MAX];
-        const bool up = server->id.v == s->identity.server.v ||
-                        peer_reachable(s, server->id);
 
-        reply_map(r, 13);
+        reply_map(r, 14);
         reply_pair_int(r, "id", server->id.v);
         pair_text(r, "name", &server->name);
         reply_bulk_str(r, "state");
         reply_bulk_str(r, state_of(server, held));
-        reply_pair_int(r, "reachable", up);
+        reply_pair_int(r, "reachable", admin_is_up(s, server->id));
         pair_text(r, "zone", &server->zone);
         pair_text(r, "client", &server->client);
         pair_text(r, "peer", &server->peer);
@@ -69,5 +88,6 @@ void admin_servers(struct server *s, struct reply *r)
         clocks_trouble(s, server->id, trouble);
         reply_bulk_str(r, "trouble");
         reply_bulk_str(r, trouble);
+        pair_broken_links(s, server->id, r);
     }
 }

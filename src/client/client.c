@@ -784,6 +784,7 @@ static void reading_adjust(struct server *s, struct client *c)
 void clients_sweep(struct server *s)
 {
     extra_sweep(s);
+    cut_off_sweep(s);
     calls_sweep(s);
     if (!s->client->want_memory) return;
     s->client->want_memory = false;

@@ -75,9 +75,10 @@ struct clients {
     struct client *extra[CLIENTS_EXTRA_MAX]; /* past --maxclients: client.c */
     uint32_t n_extra;
     uint64_t next_number;
-    bool want_memory;         /* the next sweep looks at those whose reading is paused */
-    uint8_t *receive;         /* shared by clients with nothing left over */
-    struct client *receiving; /* whom it was given to; its data comes next */
+    struct instant cut_off_at; /* the last check for subscribers; 0: there is a quorum */
+    bool want_memory;          /* the next sweep looks at those whose reading is paused */
+    uint8_t *receive;          /* shared by clients with nothing left over */
+    struct client *receiving;  /* whom it was given to; its data comes next */
     enum pause_mode pause;
     struct instant pause_until;
     enum stop_cause stop; /* why the server is stopping: shutdown.c */
@@ -159,6 +160,10 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
 /* True: there is no keyspace for the command, and it is answered. */
 bool database_answers(struct server *s, struct client *c, const struct command *command,
                       const struct bytes *args, uint32_t n_args);
+
+/* ---- cut_off.c ---- */
+/* Disconnects subscribers if this server cannot reach a majority of the cluster. */
+void cut_off_sweep(struct server *s);
 
 /* ---- wait.c ---- */
 void wait_begin(struct server *s, struct asker *c, const struct bytes *args);

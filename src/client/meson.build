@@ -1,5 +1,6 @@
 core_sources += files(
     'client.c',
+    'cut_off.c',
     'multi.c',
     'observe.c',
     'database.c',

@@ -182,7 +182,7 @@ static bool is_uncertain(enum outcome o)
     return o == OUTCOME_UNCERTAIN || o == OUTCOME_UNCERTAIN_LATE;
 }
 
-/* A newcomer hears of an outage, as any command does; a waiter sits it out. */
+/* A newcomer hears of an outage, as any command does; a waiter sits it out, up to B4. */
 static bool may_wait_on(const struct server *s, const struct blocked *b,
                         const struct request *r, enum outcome trouble)
 {
@@ -312,6 +312,8 @@ static void finish(struct server *s, struct blocked *b)
         calls_restart(s, a);
         if (b->unblock == UNBLOCK_ERROR)
             refuse(b, OUTCOME_UNBLOCKED);
+        else if (b->unblock == UNBLOCK_CUT_OFF)
+            refuse(b, OUTCOME_NOQUORUM);
         else if (b->unblock == UNBLOCK_NOT && b->failure != OUTCOME_NONE)
             refuse(b, b->failure);
         else
@@ -526,6 +528,17 @@ static void route_anew(struct server *s, const struct blocked_shard *shard)
     }
 }
 
+/* B4.  A pop that is in flight still gets its own reply, which may be UNCERTAIN. */
+static void release_all(struct server *s, const struct blocked_shard *shard)
+{
+    for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
+        struct blocked *b = OWNER_OF(at, struct leg, link)->of;
+        if (b->unblock != UNBLOCK_NOT) continue;
+        b->unblock = UNBLOCK_CUT_OFF;
+        make_due(s, b);
+    }
+}
+
 void blocked_sweep(struct server *s)
 {
     struct blocked_room *room = &s->route->blocked;
@@ -535,6 +548,7 @@ void blocked_sweep(struct server *s)
         struct blocked_shard *shard = OWNER_OF(at, struct blocked_shard, link);
         next = at->next;
         if (room->keyspaces != s->meta.version_others) route_anew(s, shard);
+        if (outage_is_cut_off(s, shard->slot->group)) release_all(s, shard);
         if (shard->renewal != NULL) continue;
         if (shard->n_legs == 0)
             shard_forget(s, shard);

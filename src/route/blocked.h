@@ -20,6 +20,8 @@
  * B1  a command has one try out at a time, and ends only when it is known what that did, or UNCERTAIN
  * B2  its client is held until then, or until the pop is evaluated here
  * B3  elements that were popped for a client that has gone are put back
+ * B4  a command waits through elections, but fails with NOQUORUM once this server is cut off from one of its
+ *     shards (outage_is_cut_off()), so that its client can wait on another server
  */
 #pragma once
 
@@ -38,7 +40,13 @@ MUST_USE bool blocked_command(struct server *s, struct asker *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args);
 
-enum unblock { UNBLOCK_NOT = 0, UNBLOCK_TIMEOUT, UNBLOCK_ERROR, UNBLOCK_GONE };
+enum unblock {
+    UNBLOCK_NOT = 0,
+    UNBLOCK_TIMEOUT,
+    UNBLOCK_ERROR,
+    UNBLOCK_GONE,
+    UNBLOCK_CUT_OFF, /* B4 */
+};
 /* False: the client does not wait.  A pop that is under way is still answered. */
 bool blocked_end(struct server *s, struct asker *c, enum unblock why);
 

@@ -32,12 +32,25 @@ static uint64_t silent_ns(const struct server *s)
     return elections_ns > least_ns ? elections_ns : least_ns;
 }
 
+/* Returns whether this server has been running for less than `ns` since `then`. */
+static bool is_within(const struct server *s, struct instant then, uint64_t ns)
+{
+    const uint64_t awake_ns = awake_since_ns(s);
+
+    return s->now.ns < (then.ns > awake_ns ? then.ns : awake_ns) + ns;
+}
+
 static bool is_heard_within(const struct server *s, struct server_id id, uint64_t ns)
 {
-    const uint64_t heard_ns = peer_heard(s, id).ns, awake_ns = awake_since_ns(s);
+    return id.v == s->identity.server.v || is_within(s, peer_heard(s, id), ns);
+}
 
-    if (id.v == s->identity.server.v) return true;
-    return s->now.ns < (heard_ns > awake_ns ? heard_ns : awake_ns) + ns;
+bool outage_responds(const struct server *s, struct server_id id)
+{
+    const struct peer *p = peer_find(s, id);
+
+    return id.v == s->identity.server.v ||
+           is_within(s, p == NULL ? (struct instant){0} : p->responded, silent_ns(s));
 }
 
 bool outage_hears(const struct server *s, struct server_id id)
@@ -50,15 +63,21 @@ bool outage_may_ask(const struct server *s, struct server_id id)
     return peer_reachable(s, id) && is_heard_within(s, id, ASK_MS * MS_NS);
 }
 
-bool outage_has_majority(const struct server *s, const struct meta_shard *shard)
+static bool has_quorum(const struct server *s, const struct meta_shard *shard,
+                       bool (*counts)(const struct server *s, struct server_id id))
 {
     const bool alone = meta_has_sites(&s->meta, shard) &&
                        !meta_has_acceptors(&s->meta, shard);
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < shard->n_voters; i++)
-        n += outage_hears(s, shard->voters[i]);
+        n += counts(s, shard->voters[i]);
     return alone ? n > 0 : n > shard->n_voters / 2;
+}
+
+bool outage_has_majority(const struct server *s, const struct meta_shard *shard)
+{
+    return has_quorum(s, shard, outage_hears);
 }
 
 /* A request that waits although there is a leader waits for something else: room, or a
@@ -74,6 +93,17 @@ static bool is_led(const struct server *s, const struct slot *slot)
         if (shard_term(slot->shard).v >= slot->route->hint_term.v) return false;
     }
     return slot->route->hint.v != 0 && outage_may_ask(s, slot->route->hint);
+}
+
+bool outage_is_cut_off(const struct server *s, struct group_id group)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+    const struct slot *slot = server_slot_find(s, group);
+
+    if (shard == NULL || has_quorum(s, shard, outage_responds)) return false;
+    if (s->config.mutant == MUTANT_cut_off_unnoticed) return false;
+    /* A leader in MODE primary may need fewer replicas than a majority. */
+    return slot == NULL || meta_has_acceptors(&s->meta, shard) || !is_led(s, slot);
 }
 
 static bool is_long(const struct server *s, const struct slot *slot)

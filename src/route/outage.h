@@ -26,6 +26,14 @@ bool outage_may_ask(const struct server *s, struct server_id id);
  * paxos); of sites (MODE multi) any is one. */
 bool outage_has_majority(const struct server *s, const struct meta_shard *shard);
 
+/* Returns whether `id` is this server, or has shown within the last seconds that its link with
+ * this server works in both directions. */
+bool outage_responds(const struct server *s, struct server_id id);
+/* Returns whether this server knows that it cannot serve the group: it has no leader, and too
+ * few voters have responded for longer than a failover takes.  An ordinary election never makes
+ * this true.  In MODE multi, one replica that responds is enough. */
+bool outage_is_cut_off(const struct server *s, struct group_id group);
+
 /* Whether there is a leader of this group is looked at whenever a request waits for one, and now and
  * then while it does; the group has answered, or this server's replica of it knows a leader. */
 void outage_look(struct server *s, struct slot *slot);

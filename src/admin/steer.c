@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* steer - decides when SENTINEL, CLUSTER and ROLE send clients away from this server, and
+ * where to.
+ *
+ * A server without a quorum cannot know who leads now.  It only knows that a majority, if
+ * there is one, consists of the servers that it cannot reach.  Any of those will do for a
+ * client, because every server accepts every request. */
+#include "admin/admin.h"
+#include "route/outage.h"
+
+enum { GUESS_MS = 2000 };
+
+bool steer_away(const struct server *s, const struct meta_keyspace *k)
+{
+    if (k == NULL) return false;
+    /* In the minority, one lost shard is enough, because the majority probably serves more
+     * of the keyspace.  Clients of MODE multi may be unable to reach the majority at all. */
+    const bool one_is_enough = k->policy.mode != MODE_MULTI &&
+                               outage_is_cut_off(s, (struct group_id){META_GROUP});
+    const struct meta_shard *shard;
+    uint32_t i = 0;
+
+    for (; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++)
+        if (outage_is_cut_off(s, shard->group) == one_is_enough) return one_is_enough;
+    return i > 0 && !one_is_enough;
+}
+
+bool steer_away_from(const struct server *s, const struct meta_shard *shard)
+{
+    return shard != NULL && steer_away(s, meta_keyspace(&s->meta, shard->keyspace));
+}
+
+bool steer_serves_nothing(const struct server *s)
+{
+    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
+        const struct meta_keyspace *k = s->meta.keyspaces[i];
+        if (k->state == KEYSPACE_ACTIVE && !steer_away(s, k)) return false;
+    }
+    return steer_away_from(s, admin_default_shard(s, 0));
+}
+
+bool steer_offers(const struct server *s, bool away, struct server_id id)
+{
+    return admin_is_up(s, id) != away;
+}
+
+/* The guess changes every few seconds, because some of the unreachable servers may be down. */
+struct server_id steer_guess_master(const struct server *s,
+                                    const struct meta_shard *shard)
+{
+    struct server_id unreachable[META_REPLICAS_MAX];
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < shard->n_voters; i++)
+        if (!admin_is_up(s, shard->voters[i])) unreachable[n++] = shard->voters[i];
+    if (n == 0) return (struct server_id){0};
+    return unreachable[s->now.ns / (GUESS_MS * MS_NS) % n];
+}

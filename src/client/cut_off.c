@@ -1,0 +1,53 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* cut_off - disconnects subscribers while this server cannot reach a majority of the cluster.
+ *
+ * A subscriber sends nothing, so it would never notice that it misses the messages that are
+ * published on the other servers.  An error would not help, because client libraries expect
+ * none between messages.  They do reconnect and subscribe again when the connection closes.
+ *
+ * A client that comes back to this server may subscribe again: it may know no other server,
+ * and local messages are still delivered.  It is disconnected again every few seconds, so that
+ * it eventually finds the majority.  That is not done if the server still serves a keyspace,
+ * such as one in MODE multi, because then clients have a reason to stay. */
+#include "client/client.h"
+#include "route/outage.h"
+
+enum { REPEAT_MS = 5000 };
+
+/* A BCAST tracker is a subscriber to changed keys.  Other trackers need nothing: their caches
+ * are invalidated (TR3 in channel/tracking.h), and their next read fails. */
+static bool is_subscriber(const struct asker *c)
+{
+    return c->listeners != NULL ||
+           (c->tracker != NULL && (c->tracker->flags & TRACKING_BCAST) != 0);
+}
+
+static void disconnect_subscribers(struct server *s)
+{
+    uint32_t n = 0;
+
+    for (struct client *c = s->client->first; c != NULL; c = c->next) {
+        if (c->closing || !is_subscriber(&c->asker)) continue;
+        c->closing = true;
+        asker_touch(s, &c->asker);
+        n++;
+    }
+    if (n > 0)
+        notice_event(s, NOTICE_CUT_OFF, 0, LOG_WARNING,
+                     "disconnected %u subscriber%s: this server cannot reach a majority "
+                     "of the cluster",
+                     n, n == 1 ? "" : "s");
+}
+
+void cut_off_sweep(struct server *s)
+{
+    struct instant *last = &s->client->cut_off_at;
+
+    if (!outage_is_cut_off(s, (struct group_id){META_GROUP})) {
+        last->ns = 0;
+        return;
+    }
+    if (last->ns != 0 && s->now.ns < last->ns + REPEAT_MS * MS_NS) return;
+    if (last->ns == 0 || steer_serves_nothing(s)) disconnect_subscribers(s);
+    *last = s->now;
+}

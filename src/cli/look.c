@@ -261,6 +261,27 @@ static void note_server(struct look *l, const struct look_server *s)
              discarded);
 }
 
+/* Both ends list a broken link.  It is noted for the one that comes first. */
+static void note_links(struct look *l, const struct look_server *s)
+{
+    const struct value *links = value_of(s->row, "broken-links");
+
+    for (uint32_t i = 0; links != NULL && i < links->n; i++) {
+        const struct bytes relay = row_text(value_at(links, i), "relay");
+        const struct look_server *to = look_server_named(
+            l, row_text(value_at(links, i), "to"));
+        if (to == NULL || to < s) continue;
+        const struct bytes at = row_text(s->row, "peer"),
+                           to_at = row_text(to->row, "peer");
+        note(l, TONE_WARN,
+             "broken link between %.*s (%.*s) and %.*s (%.*s): their traffic goes "
+             "through %.*s",
+             (int)s->name.len, (const char *)s->name.at, (int)at.len, (const char *)at.at,
+             (int)to->name.len, (const char *)to->name.at, (int)to_at.len,
+             (const char *)to_at.at, (int)relay.len, (const char *)relay.at);
+    }
+}
+
 static const struct value *info_of(const struct look *l, struct bytes keyspace)
 {
     for (uint32_t i = 0; i < l->n_keyspaces; i++)
@@ -532,6 +553,8 @@ bool look_take(struct look *l, struct link *link)
         judge_by_leaders(l);
     for (uint32_t i = 0; i < l->n_servers; i++)
         note_server(l, &l->servers[i]);
+    for (uint32_t i = 0; i < l->n_servers; i++)
+        note_links(l, &l->servers[i]);
     note_shards(l);
     for (uint32_t i = 0; i < l->n_keyspaces; i++)
         note_forgetting(l, row_text(l->infos[i].reply, "name"));

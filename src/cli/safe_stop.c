@@ -109,6 +109,19 @@ static void check_reachable(struct safe_stop *s, const struct value *servers,
     }
 }
 
+/* Adds an obstacle for each server with a broken link, because stopping its relay would
+ * partition the cluster. */
+static void check_broken_links(struct safe_stop *s, const struct value *servers)
+{
+    for (const struct value *row = servers + 1; row != end_of(servers);
+         row += row->span) {
+        const struct value *links = value_of(row, "broken-links");
+        if (links == NULL || links->n == 0) continue;
+        messages_add(&s->obstacles, "server %.*s cannot reach server %.*s directly",
+                     FIELD(row, "name"), FIELD(value_at(links, 0), "to"));
+    }
+}
+
 /* Queries one server directly, because only that server knows which of its links are up. */
 static void check_links_of(struct safe_stop *s, const struct link *link,
                            const struct value *server)
@@ -299,6 +312,7 @@ static enum safe_stop_result evaluate(struct safe_stop *s, struct link *link,
                                       const struct value *shards, uint64_t queried_ms)
 {
     check_reachable(s, servers, NULL);
+    check_broken_links(s, servers);
     const bool all_reachable = s->obstacles.n == 0;
     for (struct shard_rows shard = {0}; all_reachable && next_shard(shards, &shard);)
         check_shard(s, servers, &shard);

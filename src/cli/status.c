@@ -444,6 +444,17 @@ static void print_screen(FILE *out, const struct wish *w, const struct link *lin
 
 /* ---- for programs ---- */
 
+/* `links` is NULL if the queried server is too old to report them. */
+static void json_broken_links(FILE *out, const struct value *links)
+{
+    fputs("\"broken_links\":", out);
+    if (links == NULL)
+        fputs("[]", out);
+    else
+        json_rows(out, links);
+    fputc(',', out);
+}
+
 static void json_server(FILE *out, const struct look_server *s)
 {
     fputc('{', out);
@@ -461,6 +472,7 @@ static void json_server(FILE *out, const struct look_server *s)
             (long long)row_number(s->row, "level"),
             (unsigned long long)look_number(s, "used_memory"),
             s->connected ? "true" : "false");
+    json_broken_links(out, value_of(s->row, "broken-links"));
     fprintf(out, "\"transactions_in_doubt\":%llu,",
             (unsigned long long)look_number(s, "transactions_in_doubt"));
     fprintf(out,

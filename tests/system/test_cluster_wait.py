@@ -10,6 +10,7 @@ import pytest
 from cluster import SENNIT, Cluster, free_port, run, wait_until
 from load import Load
 from preload import build_preload
+from wire import table
 
 # The servers may be of an older version than the command.
 SERVER = os.environ.get("SENNIT_WAIT_SERVER", SENNIT)
@@ -133,7 +134,7 @@ def test_waits_for_stopped_servers_and_broken_links_but_not_for_drained_servers(
     assert_safe(first)
 
     cluster.network.cut((second.name, third.name), (third.name, second.name))
-    wait_until(lambda: sum(n["link"] == "connected" for n in cluster.nodes(second)) == 2)
+    wait_until(lambda: any(table(row)["broken-links"] for row in first.ask("SERVER", "LIST")))
     assert_waits_for(first, "s2", "s3")
     cluster.heal()
 

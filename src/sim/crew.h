@@ -53,4 +53,5 @@ bool crew_finished(struct world *w);
 
 extern const struct trade trade_streams;   /* consumer.h */
 extern const struct trade trade_functions; /* librarian.c */
+extern const struct trade trade_links;     /* broken_links.c */
 extern const struct trade trade_databases; /* tenant.c */

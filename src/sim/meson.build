@@ -3,6 +3,7 @@ sim_sources = files(
     'across.c',
     'across_judge.c',
     'answer.c',
+    'broken_links.c',
     'cacher.c',
     'caller.c',
     'checks.c',

@@ -405,6 +405,32 @@ const struct plan plans[] = {
         .n_marks = 7,
     },
     {
+        .name = "links", .about = "three servers: single links break for a long time, in one direction "
+                                  "or both, and servers are isolated",
+        .machines = 3, .shards = 8, .storm_ms = 45000, .trade = &trade_links,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT, 0, 1, 18000, 30000, 0, 0}, {FAULT_CUT_BOTH, 1, 1, 18000, 30000, 0, 0},
+            {FAULT_BREAK, 0, 1, 0, 0, 0, 0}, {FAULT_KILL, 0, 1, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_relayed, MARK_steered, MARK_silences},
+        .n_marks = 4,
+    },
+    {
+        .name = "relays", .about = "five servers: many links break and heal under pipelines, while "
+                                   "the servers that relay are paused and killed",
+        .machines = 5, .shards = 2, .storm_ms = 30000, .trade = &trade_links,
+        .traits = PLAN_PIPELINES | PLAN_SECRET,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT, 1, 3, 3000, 30000, 0, 0}, {FAULT_CUT_BOTH, 2, 4, 3000, 30000, 0, 0},
+            {FAULT_PAUSE, 1, 4, 500, 7000, 0, 0}, {FAULT_BREAK, 1, 4, 0, 0, 0, 0},
+            {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_links_cut, MARK_pauses},
+        .n_marks = 3,
+    },
+    {
         .name = "pipelines", .about = "much of one key asked at once on each connection, while "
                                       "leaders hand over, stand still, are cut off and killed",
         .machines = 3, .shards = 1, .storm_ms = 25000,

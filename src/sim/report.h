@@ -110,6 +110,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(open, "requests of a crew whose outcome stayed open")                           \
     MARK(consumed, "entries of a stream that a reader was told as new")                  \
     MARK(unheard, "entries delivered by a read whose outcome stayed open")               \
+    MARK(relayed, "requests served while a link was broken")                             \
+    MARK(steered, "Sentinel clients sent away by an isolated server")                    \
     MARK(called, "functions called")                                                     \
     MARK(locked, "locks granted")                                                        \
     MARK(fenced, "tokens refused, since their lock was lost")                            \

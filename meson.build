@@ -79,7 +79,13 @@ profile = []
 if cc.get_id() == 'gcc' and get_option('b_sanitize') == 'none' and get_option('whole')
     whole = ['-O3', '-flto=auto']
     whole_link = whole
-    if get_option('trained') and meson.can_run_host_binaries()
+    trained = get_option('trained')
+    if trained and not (meson.can_run_host_binaries() and
+            cc.links('int main(void) { return 0; }', args: '-fprofile-generate', name: 'profiling'))
+        message('The training cannot run here, so the server is built without a profile.')
+        trained = false
+    endif
+    if trained
         counts = ['-dumpdir', 'profile/'] # both builds must give their functions the same names
         counting = counts + ['-O3', '-g0', '-w', '-fprofile-generate', '-fprofile-update=single']
         learner = executable('sennit-learner', server_sources,

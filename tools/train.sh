@@ -4,16 +4,24 @@
 # which ways through the code are taken.  The build calls it, in its directory: PROGRAM counts into
 # profile/ there, and STAMP is written when that is complete.  Code that does not run here is
 # compiled as it would be without a profile.
+#
+# If the training fails, the script prints a notice, removes the partial profile and still
+# succeeds, so that the build continues without a profile.  TRAIN_TIMEOUT limits each step, in
+# seconds.
 set -uo pipefail
 
 sennit=$(realpath "${1:?usage: train.sh PROGRAM STAMP}")
 stamp=${2:?usage: train.sh PROGRAM STAMP}
 work=$PWD/training
 keys=30000 # enough for trees with pages on three levels
+timeout_s=${TRAIN_TIMEOUT:-120}
 cluster=
 
 stop() {
-    [ -z "$cluster" ] || kill -TERM "$cluster" 2>/dev/null || true # it may have ended by itself
+    if [ -n "$cluster" ] && kill -TERM "$cluster" 2>/dev/null; then # it may have ended by itself
+        timeout "$timeout_s" tail -s 0.1 -f --pid "$cluster" /dev/null ||
+            kill -KILL "$cluster" || true
+    fi
     wait
     cluster=
     rm -rf "$work"
@@ -21,20 +29,22 @@ stop() {
 
 # start NODES.  Nothing is sent before our own servers have the ports.
 start() {
-    local port=$((12000 + RANDOM % 9000))
+    local port=$((12000 + RANDOM % 9000)) deadline=$((SECONDS + timeout_s))
     mkdir "$work"
     "$sennit" up --nodes "$1" --dir "$work/data" --port $port >"$work/said" &
     cluster=$!
     until grep -qsw ready "$work/said"; do
         kill -0 $cluster
+        [ $SECONDS -le $deadline ] || { echo "the servers did not become ready"; false; }
         sleep 0.1
     done
     servers=$(seq -s , -f '127.0.0.1:%g' $port $((port + $1 - 1)))
-    "$sennit" keyspace alter cache DURABILITY memory --server "${servers%%,*}"
+    timeout --foreground "$timeout_s" \
+        "$sennit" keyspace alter cache DURABILITY memory --server "${servers%%,*}"
 }
 
 ask() {
-    timeout --foreground 120 "$sennit" bench --server "$servers" --keys $keys "$@"
+    timeout --foreground "$timeout_s" "$sennit" bench --server "$servers" --keys $keys "$@"
 }
 
 # load REQUESTS OPTION...: in pipelines, and a few of them one by one.
@@ -90,6 +100,7 @@ train() (
         waiting $((keys / nodes))
         stop
     done
+    [ -n "$(find profile -name '*.gcda')" ] # the servers have written their counts
 )
 
 trap 'exit 130' INT TERM
@@ -102,7 +113,9 @@ for _ in 1 2 3; do
         exit 0
     fi
 done
+rm -rf profile
 tail -n 20 training.log >&2
-echo "train.sh: the servers could not be run here; to build without that:" \
-    "meson configure $PWD -Dtrained=false" >&2
-exit 1
+echo "train.sh: the training failed (see $PWD/training.log), so the server is built without a" \
+    "profile. It works the same but is slower with pipelines. To train again, remove" \
+    "$(realpath "$stamp") and build again." >&2
+echo '#pragma GCC diagnostic ignored "-Wmissing-profile"' >"$stamp"

@@ -8,8 +8,10 @@
  * the records just given out do not lie in.  Each read begins where the next record
  * does, so nothing is carried over; a record cut off by the end of a read is read
  * again. */
+#include <errno.h>
 #include <stdio.h>
 
+#include "base/trouble.h"
 #include "wal/wal_state.h"
 
 enum {
@@ -245,10 +247,18 @@ static void on_heads(struct wal *wal)
     probe_next(wal);
 }
 
+/* Ends the recovery because a read failed, and names the cause. */
+static void refuse_read(struct wal *wal, const struct wal_op *op, int error)
+{
+    shut(wal, WAL_OPEN_IO);
+    snprintf(wal->text, sizeof wal->text, "wal-%08x cannot be read: %s; %s",
+             (unsigned)op->file, trouble_text(error), trouble_remedy(error));
+}
+
 static void on_head_read(struct wal *wal, const struct wal_flying *done, int error)
 {
     if (error != 0 && done->job == WAL_JOB_HEAD) {
-        refuse_file(wal, &wal->rec.found[done->arg], WAL_OPEN_IO, "cannot be read");
+        refuse_read(wal, &done->op, error);
         return;
     }
     if (error != 0) memset(done->op.into, 0, WAL_NOTE);
@@ -898,9 +908,21 @@ static void on_again(struct wal *wal, const struct wal_flying *done, int error,
     if (--rec->left == 0 && rec->pos >= rec->again_upto) open_now(wal);
 }
 
+/* Returns whether a read failed for lack of a resource or a permission.  Such an error says
+ * nothing about the file, so the unread records must not be treated as corrupt. */
+static bool is_environment_error(int error)
+{
+    return trouble_passes(error) || error == EACCES || error == EPERM || error == EROFS;
+}
+
 void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,
                       uint64_t got)
 {
+    if (wal->phase != WAL_SHUT && done->op.kind == WAL_OP_READ &&
+        is_environment_error(error)) {
+        refuse_read(wal, &done->op, error);
+        return;
+    }
     switch (wal->phase) {
     case WAL_HEADS: on_head_read(wal, done, error); break;
     case WAL_PROBING: on_probe(wal, &done->op, error, got); break;

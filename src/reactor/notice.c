@@ -26,28 +26,6 @@ static struct notice *find(struct server *s, enum notice_kind kind, uint64_t of)
     return NULL;
 }
 
-/* The first place is for what finds no other. */
-static struct notice *get(struct server *s, enum notice_kind kind, uint64_t of)
-{
-    struct notice *n = find(s, kind, of);
-
-    if (n != NULL) return n;
-    for (uint32_t i = 1; i < NOTICES_MAX && n == NULL; i++)
-        if (s->notices[i].kind == 0) n = &s->notices[i];
-    if (n == NULL) {
-        n = &s->notices[0];
-        kind = NOTICE_OTHERS;
-        of = 0;
-    }
-    if (n->kind == 0) *n = (struct notice){.kind = kind, .of = of};
-    return n;
-}
-
-static bool is_due(const struct server *s, const struct notice *n)
-{
-    return n->said.ns == 0 || s->now.ns >= n->said.ns + AGAIN_MS * MS_NS;
-}
-
 static void say(struct server *s, struct notice *n)
 {
     if (n->open)
@@ -63,18 +41,56 @@ static void say(struct server *s, struct notice *n)
     n->open = n->holds;
 }
 
+/* Frees the entry of an event that is less severe than `level`, after logging its pending
+ * line.  Returns NULL if there is none.  A flood of minor events thus cannot hide an error. */
+static struct notice *evict(struct server *s, enum server_log_level level)
+{
+    for (uint32_t i = 1; i < NOTICES_MAX; i++) {
+        struct notice *n = &s->notices[i];
+        if (n->holds || n->level >= level) continue;
+        if (n->n_unsaid > 0) say(s, n);
+        n->kind = 0;
+        return n;
+    }
+    return NULL;
+}
+
+/* The first place is for what finds no other. */
+static struct notice *get(struct server *s, enum notice_kind kind, uint64_t of,
+                          enum server_log_level level)
+{
+    struct notice *n = find(s, kind, of);
+
+    if (n != NULL) return n;
+    for (uint32_t i = 1; i < NOTICES_MAX && n == NULL; i++)
+        if (s->notices[i].kind == 0) n = &s->notices[i];
+    if (n == NULL) n = evict(s, level);
+    if (n == NULL) {
+        n = &s->notices[0];
+        kind = NOTICE_OTHERS;
+        of = 0;
+    }
+    if (n->kind == 0) *n = (struct notice){.kind = kind, .of = of};
+    return n;
+}
+
+static bool is_due(const struct server *s, const struct notice *n)
+{
+    return n->said.ns == 0 || s->now.ns >= n->said.ns + AGAIN_MS * MS_NS;
+}
+
 static struct notice *note(struct server *s, enum notice_kind kind, uint64_t of,
                            enum server_log_level level, const char *format, va_list args)
 {
-    struct notice *n = get(s, kind, of);
+    struct notice *n = get(s, kind, of, level);
 
-    if (n->kind == kind) {
-        n->level = level;
-        (void)vsnprintf(n->text, sizeof n->text, format, args);
-    } else {
+    if (n->kind != kind) {
         n->level = LOG_WARNING;
         (void)snprintf(n->text, sizeof n->text,
                        "more is to be told than this log has room for, and was left out");
+    } else if (n->n_unsaid == 0 || level >= n->level) { /* keep the most severe line */
+        n->level = level;
+        (void)vsnprintf(n->text, sizeof n->text, format, args);
     }
     n->n_unsaid++;
     return n;
@@ -98,7 +114,11 @@ void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
     va_list args;
 
     if (n != NULL && n->holds) {
-        if (n->level == LOG_ERROR && is_due(s, n)) say(s, n);
+        if (n->level != LOG_ERROR || !is_due(s, n)) return;
+        va_start(args, format); /* the state may have become worse since its first line */
+        (void)vsnprintf(n->text, sizeof n->text, format, args);
+        va_end(args);
+        say(s, n);
         return;
     }
     va_start(args, format);

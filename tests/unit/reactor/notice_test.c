@@ -154,6 +154,39 @@ static void too_many_keys_share_a_line(void **state)
     assert_int_equal(n_said, 2);
 }
 
+static void the_most_severe_suppressed_line_is_logged(void **state)
+{
+    struct server *s = server_at(0);
+
+    (void)state;
+    notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "first");
+    notice_event(s, NOTICE_JOINING, 0, LOG_WARNING, "worst");
+    notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "last");
+    (void)server_at(60);
+    assert_string_equal(said, "worst (2 times since this was last said)\n");
+}
+
+static void a_flood_of_warnings_does_not_hide_an_error(void **state)
+{
+    struct server *s = server_at(0);
+
+    (void)state;
+    for (uint32_t i = 0; i < 2 * NOTICES_MAX; i++)
+        notice_event(s, NOTICE_SCRIPT, i, LOG_WARNING, "script %u", i);
+    s = server_at(1);
+    lose(s, LOG_ERROR);
+    find(s);
+    assert_string_equal(said, "s7 is away\ns7 is back\n");
+}
+
+static void a_lasting_error_is_repeated_with_its_current_text(void **state)
+{
+    (void)state;
+    notice_state(server_at(0), NOTICE_MAJORITY, 0, LOG_ERROR, "1 shard");
+    notice_state(server_at(60), NOTICE_MAJORITY, 0, LOG_ERROR, "9 shards");
+    assert_string_equal(said, "9 shards (for 60 s now)\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -162,6 +195,9 @@ int main(void)
         cmocka_unit_test(an_error_that_lasts_is_said_once_a_minute),
         cmocka_unit_test(a_state_that_flaps_is_not_noisy),
         cmocka_unit_test(too_many_keys_share_a_line),
+        cmocka_unit_test(the_most_severe_suppressed_line_is_logged),
+        cmocka_unit_test(a_flood_of_warnings_does_not_hide_an_error),
+        cmocka_unit_test(a_lasting_error_is_repeated_with_its_current_text),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

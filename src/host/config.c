@@ -184,6 +184,30 @@ static bool is_alone(struct bytes v)
            v.at[0] != '0';
 }
 
+/* Returns whether a flag reads a number without a unit as seconds.  These are the time flags
+ * of version 0.1.0, whose command lines must keep their meaning. */
+static bool defaults_to_seconds(const struct setting *at)
+{
+    return at == &settings[SETTING_REQUEST_TIMEOUT] ||
+           at == &settings[SETTING_REPLACE_AFTER] ||
+           at == &settings[SETTING_MAX_CLOCK_SKEW];
+}
+
+/* Reads a value like setting_read(), but prefers seconds for the flags of version 0.1.0.
+ * Some builds after 0.1.0 read every number as milliseconds.  That reading remains for a
+ * number that is too large for seconds, and for one with a leading zero, which those builds
+ * accepted without a warning. */
+static bool read_number(const struct setting *at, struct bytes v, uint64_t *out)
+{
+    const bool valid = setting_read(at, v, out);
+    uint64_t ns;
+
+    if (!defaults_to_seconds(at) || (valid && !is_alone(v))) return valid;
+    if (!parse_duration(v, &ns) || ns < at->least || ns > at->most) return valid;
+    *out = ns;
+    return true;
+}
+
 static bool set_number(struct config *c, const struct place *p, struct bytes v,
                        struct config_error *why)
 {
@@ -191,8 +215,10 @@ static bool set_number(struct config *c, const struct place *p, struct bytes v,
     char wanted[SETTING_WANTED_MAX];
     uint64_t number;
 
-    if (!setting_read(at, v, &number)) {
+    if (!read_number(at, v, &number)) {
         setting_wanted(at, wanted);
+        /* The part after the semicolon names the unit that CONFIG SET assumes. */
+        if (defaults_to_seconds(at)) wanted[strcspn(wanted, ";")] = 0;
         return refuse(why, "%s: %s must be %s, not '%.*s'", p->where, at->name, wanted,
                       (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
     }

@@ -84,8 +84,8 @@ MUST_USE bool config_parse_args(struct config *c, int n, const char *const *args
  * settings that do not go together. */
 MUST_USE bool config_finish(struct config *c, struct config_error *why);
 
-/* A flag's value as CONFIG GET tells it, and a file takes it: without a secret, which lie in
- * files.  Empty: not given. */
+/* Writes a flag's value as CONFIG GET returns it, so a time is in milliseconds without a unit.
+ * The text is empty if the flag was not given. */
 void config_value(const struct config *c, enum setting_id id, char *out,
                   size_t out_bytes);
 

@@ -65,7 +65,8 @@ def test_what_config_get_tells_makes_the_same_server_from_a_file(server, tmp_pat
     before = settings(server, "*")
     assert server.terminate() == 0
     path = tmp_path / "sennit.conf"
-    lines = [f"{flag} = '{before[flag]}'  # {flag}" for flag in flags()
+    units = dict.fromkeys(("request-timeout", "replace-after", "max-clock-skew"), "ms")
+    lines = [f"{flag} = '{before[flag]}{units.get(flag, '')}'  # {flag}" for flag in flags()
              if before[flag] != "" and flag != "config"]
     path.write_bytes(b"\xef\xbb\xbf" + "\r\n".join(lines).encode())
     server.command = lambda join=None: [server.binary, "server", "--config", str(path)]
@@ -77,29 +78,31 @@ def test_what_config_get_tells_makes_the_same_server_from_a_file(server, tmp_pat
     assert after == before
 
 
-def test_a_number_means_the_same_in_flags_and_config_set(server):
-    """Without a unit bytes, milliseconds or a count; what the one refuses the other does."""
+def test_numbers_without_a_unit_in_flags_and_config_set(server):
+    """They mean the same, except that the time flags of 0.1.0 are in seconds."""
     numbers = {"memory": "314572800", "request-timeout": "4000", "replace-after": "3000",
                "transfer-rate": "5", "max-clock-skew": "100", "maxclients": "50"}
     with server.conn(password="hunter2") as c:
         for flag, value in numbers.items():
             assert c("CONFIG", "SET", flag, value) == "OK"
             assert settings(server, flag) == {flag: value}
-        for flag, value in (("request-timeout", "5"), ("replace-after", "999"),
+        for flag, value in (("request-timeout", "5ms"), ("replace-after", "999ms"),
                             ("maxclients", "0"), ("max-clock-skew", "1s ")):
             reply = c("CONFIG", "SET", flag, value)
             assert isinstance(reply, Error)
             refused = run("server", f"--{flag}", value, "--data", os.path.join(server.data, "x"))
             assert refused.returncode == 2
-            wanted = str(reply).split("argument must be ")[1]
+            wanted = str(reply).split("argument must be ")[1].split(";")[0]
             assert f"--{flag}: {flag} must be {wanted}" in refused.stderr
     assert server.terminate() == 0
     server.args += [word for flag, value in numbers.items() for word in (f"--{flag}", value)]
     server.start()
     wait_until(lambda: settings(server, "name"), 20)
-    for flag, value in numbers.items():
+    # 4000 seconds are above the maximum of request-timeout, so that stays in milliseconds.
+    for flag, value in {**numbers, "replace-after": "3000000", "max-clock-skew": "100000"}.items():
         assert settings(server, flag) == {flag: value}
-    assert "request-timeout is 4000 ms" in server.log_text()
+    assert "request-timeout has no unit and is read as 4s" in server.log_text()
+    assert "replace-after has no unit and is read as 50m" in server.log_text()
 
 
 def at_data(server, path, value):

@@ -253,7 +253,7 @@ static void every_flag_is_read_from_every_file(void **state)
     }
 }
 
-/* So CONFIG GET can be copied into a file, or a flag. */
+/* A value of CONFIG GET can be copied into a file or a flag, with "ms" added to a time. */
 static void what_config_get_tells_is_read_as_the_same(void **state)
 {
     static struct config c, again;
@@ -268,7 +268,8 @@ static void what_config_get_tells_is_read_as_the_same(void **state)
             snprintf(flag, sizeof flag, "--%s=%s", settings[id].name, values[i]);
             assert_true(load(&c, &why, 2, (const char *const[]){"--insecure", flag}));
             config_value(&c, id, value, sizeof value);
-            snprintf(flag, sizeof flag, "--%s=%s", settings[id].name, value);
+            snprintf(flag, sizeof flag, "--%s=%s%s", settings[id].name, value,
+                     settings[id].kind == SETTING_IS_TIME ? "ms" : "");
             assert_true(load(&again, &why, 2, (const char *const[]){"--insecure", flag}));
             assert_same(&c, &again, "what CONFIG GET tells", flag);
         }

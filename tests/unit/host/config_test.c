@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "host/config.h"
 
+#include <stdio.h>
 #include <string.h>
 
 #include "unit.h"
@@ -126,6 +127,43 @@ static void wrong_flags_are_told(void **state)
     assert_false(from_args(&c, &why, ARGS("--client", "127.0.0.1:60000")));
     assert_non_null(strstr(why.text, "--peer"));
     assert_false(from_args(&c, &why, ARGS("--peer", "127.0.0.1:6379")));
+}
+
+static void times_of_the_first_release_are_seconds_without_a_unit(void **state)
+{
+    static const struct {
+        enum setting_id id;
+        const char *given, *ms;
+    } cases[] = {
+        {SETTING_REQUEST_TIMEOUT, "5", "5000"},
+        {SETTING_REQUEST_TIMEOUT, "3600", "3600000"},
+        {SETTING_REQUEST_TIMEOUT, "3601", "3601"}, /* too large for seconds */
+        {SETTING_REQUEST_TIMEOUT, "500ms", "500"},
+        {SETTING_REQUEST_TIMEOUT, "05", "5000"},
+        {SETTING_REQUEST_TIMEOUT, "0500", "500"}, /* was accepted without a warning */
+        {SETTING_REPLACE_AFTER, "600", "600000"},
+        {SETTING_REPLACE_AFTER, "3600", "3600000"},
+        {SETTING_MAX_CLOCK_SKEW, "1", "1000"},
+        {SETTING_LATENCY, "50", "50"}, /* newer than 0.1.0 */
+    };
+    struct config c;
+    struct config_error why;
+    char text[64], ms[SETTING_TEXT_MAX];
+
+    (void)state;
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        const char *name = settings[cases[i].id].name;
+        snprintf(text, sizeof text, "--%s", name);
+        assert_true(from_args(&c, &why, ARGS(text, cases[i].given)));
+        config_value(&c, cases[i].id, ms, sizeof ms);
+        assert_string_equal(ms, cases[i].ms);
+        snprintf(text, sizeof text, "%s = %s\n", name, cases[i].given);
+        assert_true(from_text(&c, &why, text));
+        config_value(&c, cases[i].id, ms, sizeof ms);
+        assert_string_equal(ms, cases[i].ms);
+    }
+    assert_false(from_args(&c, &why, ARGS("--request-timeout", "3600001")));
+    assert_null(strstr(why.text, "milliseconds"));
 }
 
 static void numbers_have_bounds(void **state)
@@ -293,6 +331,7 @@ int main(void)
         cmocka_unit_test(an_unknown_name_is_told_with_its_line),
         cmocka_unit_test(a_path_with_quotes_around_it_is_no_new_directory),
         cmocka_unit_test(wrong_flags_are_told),
+        cmocka_unit_test(times_of_the_first_release_are_seconds_without_a_unit),
         cmocka_unit_test(numbers_have_bounds),
         cmocka_unit_test(what_is_reachable_from_outside_wants_a_secret),
         cmocka_unit_test(who_listens_everywhere_is_told_of_by_name),

@@ -19,7 +19,7 @@ test_packages=(
     python3-celery python3-rq
     flake8 mypy python3-typeshed # typeshed has the types of python3-redis
     nodejs npm
-    iproute2 iptables procps btrfs-progs
+    iproute2 iptables procps btrfs-progs lmdb-utils
 )
 bench_packages=(
     redis-server redis-tools

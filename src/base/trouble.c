@@ -42,6 +42,8 @@ static const struct row rows[] = {
      "mount its directory again and start again"},
     {ENOTRECOVERABLE, false, "the store could not write its root page, perhaps for want of room",
      "free space there and start again"},
+    {EMSGSIZE, false, "a defect of LMDB prevents it from splitting a large page; no data is lost",
+     "free disk space for twice the size of the store and start again, so that its pages are converted"},
     {EILSEQ, false, "the store is damaged",
      "restore the data directory, or begin with an empty one and let the replicas fill it"},
     {EACCES, false, "this process may not write there", "give its user the right to, and start again"},

@@ -7,6 +7,8 @@
 #include <sys/socket.h>
 
 #include "base/check.h"
+#include "host/allocation.h"
+#include "host/uring_probe.h"
 
 /* Fewer are made one by one: the ring has a price of its own. */
 enum { RING_MIN = 2 };
@@ -20,9 +22,14 @@ struct burst *burst_new(void)
 {
     struct burst *b = calloc(1, sizeof *b);
 
-    check(b != NULL);
-    b->has_ring = io_uring_queue_init(BURST_MAX, &b->ring, 0) == 0;
+    exit_unless_allocated(b);
+    b->has_ring = uring_probe() && io_uring_queue_init(BURST_MAX, &b->ring, 0) == 0;
     return b;
+}
+
+bool burst_uses_io_uring(const struct burst *b)
+{
+    return b->has_ring;
 }
 
 void burst_free(struct burst *b)

@@ -8,6 +8,7 @@
  */
 #pragma once
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/types.h>
@@ -25,6 +26,8 @@ struct burst_part {
 struct burst;
 
 struct burst *burst_new(void); /* one thread's */
+/* Returns false if each transfer takes a system call of its own. */
+bool burst_uses_io_uring(const struct burst *b);
 void burst_free(struct burst *b);
 void burst_receive(struct burst *b, struct burst_part *parts, uint32_t n);
 void burst_send(struct burst *b, struct burst_part *parts, uint32_t n);

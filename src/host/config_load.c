@@ -8,6 +8,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "host/allocation.h"
 #include "host/plain.h"
 
 enum { SECRET_FILE_MAX = 2 * CONFIG_SECRET_MAX + 16 }; /* UTF-16, and the ends of lines */
@@ -45,7 +46,8 @@ static bool load_file(struct config *c, struct config_error *why)
     const char *wrong = NULL;
     size_t len = 0;
 
-    check(raw != NULL && text != NULL);
+    exit_unless_allocated(raw);
+    exit_unless_allocated(text);
     memcpy(path, c->config_file, sizeof path);
     bool good = read_whole(path, raw, CONFIG_FILE_MAX, &len);
     if (!good) wrong = strerror(errno);

@@ -7,6 +7,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include "host/allocation.h"
 #include "host/clock.h"
 #include "host/loop_state.h"
 
@@ -73,7 +74,7 @@ struct host_conn *conn_new(struct loop *loop, struct conn_id id, bool is_client)
 {
     struct host_conn *c = calloc(1, sizeof *c);
 
-    check(c != NULL);
+    exit_unless_allocated(c);
     c->loop = loop;
     c->id = id;
     c->is_client = is_client;
@@ -259,8 +260,12 @@ void conn_read(struct host_conn *c, bool on)
 void conns_open(struct loop *loop)
 {
     loop->burst = burst_new();
+    if (!burst_uses_io_uring(loop->burst))
+        log_line(loop->log, LOG_INFO,
+                 "io_uring is not available: using one system call for each socket read "
+                 "and write");
     loop->slices = malloc((size_t)BURST_MAX * SLICE_BYTES);
-    check(loop->slices != NULL);
+    exit_unless_allocated(loop->slices);
 }
 
 void conns_free(struct loop *loop)
@@ -283,7 +288,7 @@ void conn_fail_later(struct host_conn *c, int error)
         loop->failed_cap = loop->failed_cap == 0 ? 64 : loop->failed_cap * 2;
         loop->failed = realloc(loop->failed,
                                loop->failed_cap * sizeof(struct host_conn *));
-        check(loop->failed != NULL);
+        exit_unless_allocated(loop->failed);
     }
     loop->failed[loop->n_failed++] = c;
 }
@@ -314,7 +319,7 @@ static void write_copy(struct host_conn *c, struct bytes bytes)
     check(c->out == NULL);
     check(bytes.len > 0);
     c->out = malloc(bytes.len);
-    check(c->out != NULL);
+    exit_unless_allocated(c->out);
     memcpy(c->out, bytes.at, bytes.len);
 
     const uv_buf_t buf = {.base = (char *)c->out, .len = bytes.len};
@@ -331,7 +336,7 @@ static void note_sent(struct loop *loop, struct conn_id conn, size_t taken)
     if (loop->n_sent == loop->sent_cap) {
         loop->sent_cap = loop->sent_cap == 0 ? 256 : loop->sent_cap * 2;
         loop->sent = realloc(loop->sent, loop->sent_cap * sizeof *loop->sent);
-        check(loop->sent != NULL);
+        exit_unless_allocated(loop->sent);
     }
     loop->sent[loop->n_sent++] = (struct sent){conn, taken};
 }
@@ -416,7 +421,7 @@ static void write_tail(struct host_conn *c, struct bytes bytes)
 {
     struct tail *tail = malloc(sizeof *tail + bytes.len);
 
-    check(tail != NULL);
+    exit_unless_allocated(tail);
     tail->conn = c;
     tail->write.data = tail;
     memcpy(tail->at, bytes.at, bytes.len);
@@ -494,14 +499,15 @@ void conn_opened(struct host_conn *c, bool dialed)
 static void complain(struct loop *loop, int status)
 {
     const uint64_t now_ns = clock_monotonic_ns();
+    /* A lack of descriptors has its own interval, so that other errors do not hide it. */
+    const bool no_descriptors = status == UV_EMFILE || status == UV_ENFILE;
+    uint64_t *logged_ns = &loop->accept_complained_ns[no_descriptors];
 
-    if (loop->accept_complained_ns != 0 &&
-        now_ns - loop->accept_complained_ns < 60 * SEC_NS)
-        return;
-    loop->accept_complained_ns = now_ns;
+    if (*logged_ns != 0 && now_ns - *logged_ns < 60 * SEC_NS) return;
+    *logged_ns = now_ns;
     log_linef(loop->log, LOG_WARNING, "cannot accept a connection: %s%s",
               uv_strerror(status),
-              status == UV_EMFILE || status == UV_ENFILE
+              no_descriptors
                   ? "; raise the limit of open files (ulimit -n) or lower --maxclients"
                   : "");
 }

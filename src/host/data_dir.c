@@ -13,6 +13,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "host/allocation.h"
+
 PRINTF_LIKE(3, 4)
 static bool refuse(struct data_dir_error *why, int exit_code, const char *format, ...)
 {
@@ -59,7 +61,7 @@ static bool make_top(const char *path, struct data_dir_error *why)
         snprintf(parent, sizeof parent, ".");
     else
         slash[slash == parent] = 0;
-    if (access(parent, F_OK) != 0)
+    if (access(parent, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR))
         return refuse(
             why, 2, "--data %s: its parent directory is not there; make it first", path);
     if (!make_dir(path, why)) return false;
@@ -103,6 +105,7 @@ static bool write_format(const char *path, const char *name, struct data_dir_err
     snprintf(aside, sizeof aside, "%s/FORMAT.new", path);
     const int fd = open(aside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) return refuse(why, 1, "cannot make %s: %s", aside, strerror(errno));
+    errno = ENOSPC; /* for a short write, which sets no errno */
     if (write(fd, text, (size_t)len) != len || fsync(fd) != 0) error = errno;
     close(fd);
     if (error == 0 && rename(aside, name) != 0) error = errno;
@@ -125,16 +128,14 @@ static void hide_from_git(const char *path)
 }
 
 /* Nothing but what data_dir itself makes before FORMAT is there. */
-static bool is_fresh(const char *path)
+static bool is_fresh(DIR *dir)
 {
-    DIR *dir = opendir(path);
-    bool fresh = dir != NULL;
+    bool fresh = true;
 
     for (struct dirent *e; fresh && (e = readdir(dir)) != NULL;)
         fresh = e->d_name[0] == '.' || strcmp(e->d_name, "LOCK") == 0 ||
                 strcmp(e->d_name, "FORMAT.new") == 0 ||
                 strcmp(e->d_name, "lost+found") == 0;
-    if (dir != NULL) closedir(dir);
     return fresh;
 }
 
@@ -146,7 +147,11 @@ static bool check_format(struct data_dir *d, const char *path, struct data_dir_e
     snprintf(name, sizeof name, "%s/FORMAT", path);
     const int fd = open(name, O_RDONLY | O_CLOEXEC);
     if (fd < 0 && errno == ENOENT) {
-        d->is_new = is_fresh(path);
+        DIR *dir = opendir(path);
+        if (dir == NULL)
+            return refuse(why, 1, "cannot list %s: %s", path, strerror(errno));
+        d->is_new = is_fresh(dir);
+        closedir(dir);
         if (d->is_new) {
             hide_from_git(path);
             return write_format(path, name, why);
@@ -203,7 +208,7 @@ static bool list_wal(struct data_dir *d, struct data_dir_error *why)
         if (d->n_wal_files == cap) {
             cap = cap == 0 ? 64 : cap * 2;
             d->wal_files = realloc(d->wal_files, cap * sizeof *d->wal_files);
-            check(d->wal_files != NULL);
+            exit_unless_allocated(d->wal_files);
         }
         d->wal_files[d->n_wal_files++] = (struct wal_file){file, (uint64_t)st.st_size};
     }

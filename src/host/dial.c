@@ -4,6 +4,7 @@
  * tried. */
 #include <string.h>
 
+#include "host/allocation.h"
 #include "host/loop_state.h"
 
 void dial_end(struct host_conn *c)
@@ -74,7 +75,7 @@ static void on_resolved(uv_getaddrinfo_t *req, int status, struct addrinfo *addr
         conn_lost(c, uv_strerror(status));
         return;
     }
-    check(addresses != NULL);
+    exit_unless_allocated(addresses);
     c->addresses = c->next_address = addresses;
     dial_next(c);
 }

@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
 #include <sys/utsname.h>
@@ -103,13 +104,14 @@ static bool load_secret(const struct host *h, const char *path, struct secret *o
 static void tell_readings(const struct host *h)
 {
     for (enum setting_id id = 0; id < SETTINGS; id++) {
-        char value[SETTING_TEXT_MAX];
+        char ms[SETTING_TEXT_MAX], plain[SETTING_TEXT_MAX];
         if (!h->config->without_unit[id]) continue;
-        config_value(h->config, id, value, sizeof value);
-        log_linef(&h->log, LOG_WARNING,
-                  "%s is %s ms: a time without a unit is in milliseconds; write %ss if "
-                  "seconds are meant",
-                  settings[id].name, value, value);
+        config_value(h->config, id, ms, sizeof ms);
+        setting_plain(&settings[id], strtoull(ms, NULL, 10) * MS_NS, plain);
+        log_linef(
+            &h->log, LOG_WARNING,
+            "%s has no unit and is read as %s; add a unit (ms, s, m or h) to the value",
+            settings[id].name, plain);
     }
 }
 
@@ -345,7 +347,8 @@ static int run_loop(struct host *h, const char *version)
 
 static int run_engine(struct host *h, const char *version)
 {
-    const struct kv_lmdb_config kc = {.dir = h->dir.store, .readers = READERS_MAX};
+    const struct kv_lmdb_config kc = {
+        .dir = h->dir.store, .readers = READERS_MAX, .log = &h->log};
     struct kv_lmdb_error error;
     struct data_dir_error why;
 

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include "host/allocation.h"
 #include "host/priority.h"
 
 enum { REST_AFTER_S = 2 };
@@ -33,7 +34,7 @@ static void queue_put(struct queue *q, struct job_done v)
     if (q->len == q->cap) {
         q->cap = q->cap == 0 ? 16 : q->cap * 2;
         q->at = realloc(q->at, q->cap * sizeof *q->at);
-        check(q->at != NULL);
+        exit_unless_allocated(q->at);
     }
     q->at[q->len++] = v;
 }
@@ -106,7 +107,7 @@ struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(voi
 {
     struct job_thread *t = calloc(1, sizeof *t);
 
-    check(t != NULL);
+    exit_unless_allocated(t);
     t->engine = engine;
     t->notify = notify;
     t->ctx = ctx;

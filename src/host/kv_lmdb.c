@@ -18,6 +18,9 @@
 
 #include "base/check.h"
 #include "base/trouble.h"
+#include "host/allocation.h"
+#include "host/lmdb_file.h"
+#include "host/lmdb_lock.h"
 
 #define MAP_USUAL_BYTES (UINT64_C(256) << 30)
 #define MAP_LEAST_BYTES (UINT64_C(1) << 30)
@@ -93,6 +96,7 @@ static void on_bus_error(int number)
 static bool found(int rc)
 {
     if (rc == MDB_NOTFOUND) return false;
+    if (rc == ENOMEM) fatal(trouble_text(rc), trouble_remedy(rc));
     if (rc != 0) unreadable(mdb_strerror(rc));
     return true;
 }
@@ -101,6 +105,7 @@ static int errno_of(int rc)
 {
     if (rc == 0) return 0;
     if (rc == MDB_MAP_FULL) return EOVERFLOW;
+    if (rc == MDB_PAGE_FULL) return EMSGSIZE;
     return rc > 0 ? rc : EILSEQ;
 }
 
@@ -369,11 +374,14 @@ static const char *advice(int rc)
     case MDB_READERS_FULL: return "too many readers";
     case ENOENT: return "the directory does not exist";
     case EACCES:
-    case EPERM:
-    case EROFS: return "it may not be written to";
+    case EPERM: return "permission denied; this user must be able to read and write it";
+    case EROFS: return "the file system is read-only";
     case EAGAIN: return "another process has it open";
     case ENOSPC: return "the disk is full";
-    case ENOMEM: return "the system grants no address space for it";
+    case ENOMEM: return "out of memory or address space; raise the limit (ulimit -v)";
+    case EMFILE: return "too many open files; raise the limit (ulimit -n)";
+    case EFBIG:
+        return "a file is too large for this process; raise the limit (ulimit -f)";
     default: return mdb_strerror(rc);
     }
 }
@@ -428,25 +436,14 @@ static int open_env_with_map(struct kv_lmdb *l, const struct kv_lmdb_config *con
     return rc;
 }
 
-/* LMDB marks in a table who reads, and stores into it through a map.  In a file of the data directory
- * that is SIGBUS where the system needs room to write the page back and has none, as btrfs does.  Nobody
- * but this process uses the table, for the data directory is locked; so it lies in memory: LMDB makes it
- * where it finds data.mdb, and finds that by a link.  Without /dev/shm the table is a file. */
 static int open_env_with_readers(struct kv_lmdb *l, const struct kv_lmdb_config *config)
 {
-    char dir[] = "/dev/shm/sennit-XXXXXX", lock[sizeof dir + 16], link[sizeof dir + 16];
-    char *store = realpath(config->dir, NULL), data[KV_LMDB_DIR_MAX + 16];
+    struct lmdb_lock lock;
 
-    if (store == NULL) return errno;
-    snprintf(data, sizeof data, "%s/data.mdb", store);
-    free(store);
-    if (mkdtemp(dir) == NULL) return open_env_with_map(l, config, config->dir);
-    snprintf(lock, sizeof lock, "%s/lock.mdb", dir);
-    snprintf(link, sizeof link, "%s/data.mdb", dir);
-    const int rc = symlink(data, link) == 0 ? open_env_with_map(l, config, dir) : errno;
-    (void)unlink(lock); /* it is open, and goes with this process */
-    (void)unlink(link);
-    (void)rmdir(dir);
+    int rc = lmdb_lock_prepare(&lock, config->dir, config->readers);
+    if (rc != 0) return rc;
+    rc = open_env_with_map(l, config, lock.dir);
+    lmdb_lock_finish(&lock);
     return rc;
 }
 
@@ -478,13 +475,14 @@ struct kv_lmdb *kv_lmdb_open(const struct kv_lmdb_config *config,
                              struct kv_lmdb_error *error)
 {
     struct kv_lmdb *l = calloc(1, sizeof *l);
-    if (l == NULL) abort();
+    exit_unless_allocated(l);
 
     const struct sigaction act = {.sa_handler = on_bus_error};
     check(sigaction(SIGBUS, &act, NULL) == 0);
     signal(SIGXFSZ, SIG_IGN); /* a file that may not grow is EFBIG, and no end */
     l->witness = -1;
-    int rc = open_env_with_readers(l, config);
+    int rc = lmdb_file_prepare(config->dir, config->log);
+    if (rc == 0) rc = open_env_with_readers(l, config);
     if (rc != 0) return fail(l, config->dir, rc, error);
     check(mdb_env_get_maxkeysize(l->env) >= KV_KEY_MAX);
     /* Slots of a process that was killed would keep its pages for ever. */

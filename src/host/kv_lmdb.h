@@ -15,6 +15,7 @@
 
 #include "store/kv.h"
 
+struct log;
 struct kv_lmdb;
 
 enum { KV_LMDB_DIR_MAX = 4200 };
@@ -24,13 +25,15 @@ struct kv_lmdb_config {
     uint64_t
         map_bytes;    /* 0: twice the disk, 256 GB at least; less if the system refuses */
     uint32_t readers; /* open at the same time */
+    const struct log *log; /* for messages about a conversion: see lmdb_file.h */
 };
 
 struct kv_lmdb_error {
     char text[320];
 };
 
-/* NULL: it could not be opened, and error->text says why. */
+/* NULL: it could not be opened, and error->text says why.  The caller must sync the
+ * directory before the first job, because data.mdb may be a new file. */
 struct kv_lmdb *kv_lmdb_open(const struct kv_lmdb_config *config,
                              struct kv_lmdb_error *error);
 void kv_lmdb_close(struct kv_lmdb *l); /* all readers closed, no job under way */

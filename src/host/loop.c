@@ -2,6 +2,7 @@
 #include "host/loop.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,6 +12,8 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 
+#include "base/trouble.h"
+#include "host/allocation.h"
 #include "host/clock.h"
 #include "host/loop_state.h"
 #include "host/memory.h"
@@ -19,8 +22,6 @@ enum {
     SECOND_SIGNAL_MS = 2000,
     ROLLBACK_AGAIN_MS = 1000,
     FINE_NS = 250000, /* no sleep is shorter: thousands of shards have deadlines */
-    LATE_MS = 10,     /* a turn that takes longer is told, ... */
-    LATE_TOLD_S = 60, /* ... but not more often */
 };
 
 struct instant loop_now(const struct loop *loop)
@@ -92,6 +93,22 @@ static void arm_wake(struct loop *loop, struct instant wake)
     }
 }
 
+/* Logs the worst recent stall if stall_log.h says that a line is due, or if `flush` is set. */
+static void log_stall(struct loop *loop, uint64_t now_ns, bool flush)
+{
+    struct stall stall;
+    char others[64] = "";
+
+    if (!stall_log_take(&loop->stalls, now_ns, flush, &stall)) return;
+    if (stall.count > 1)
+        snprintf(others, sizeof others, "; the worst of %u since the last such line",
+                 stall.count);
+    log_linef(loop->log, LOG_INFO,
+              "slow event loop iteration: %llu ms (slowest step: %s, about %llu ms)%s",
+              (unsigned long long)(stall.took_ns / MS_NS), stall.step,
+              (unsigned long long)(stall.step_ns / MS_NS), others);
+}
+
 static void close_handle(uv_handle_t *handle, void *ctx)
 {
     (void)ctx;
@@ -107,6 +124,7 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
 
     loop->exiting = true;
     loop->exit_code = a->code;
+    log_stall(loop, loop_now(loop).ns, true);
     if (a->text != NULL && a->text[0] != 0)
         log_line(loop->log, a->code == 0 ? LOG_INFO : LOG_ERROR, a->text);
     /* Closing changes the map that is walked: each round takes the first that is left. */
@@ -277,16 +295,10 @@ static void turn_took(struct loop *loop)
     const uint64_t took_ns = stopwatch_end(&loop->watch, now_ns, clock_coarse_ns());
 
     server_turn_took(loop->server, took_ns);
-    if (took_ns < LATE_MS * MS_NS ||
-        (loop->late_told_ns != 0 && now_ns < loop->late_told_ns + LATE_TOLD_S * SEC_NS))
-        return;
-    loop->late_told_ns = now_ns;
-    log_linef(
-        loop->log, LOG_INFO,
-        "the loop was late: a turn took %llu ms, the longest part of it, about %llu "
-        "ms, for: %s",
-        (unsigned long long)(took_ns / MS_NS),
-        (unsigned long long)(w->slowest_ns / MS_NS), w->slowest);
+    stall_log_add(
+        &loop->stalls,
+        (struct stall){.took_ns = took_ns, .step = w->slowest, .step_ns = w->slowest_ns});
+    log_stall(loop, now_ns, false);
 }
 
 static void end_turn(struct loop *loop)
@@ -438,26 +450,62 @@ static void init_handles(struct loop *loop)
     loop->terminate.data = loop->interrupt.data = loop->hangup.data = loop;
 }
 
-static void wait_for(struct loop *loop, int fd, void *what)
+/* Adds `fd` to the loop's epoll.  Returns false, with errno set, if that fails or if `fd` is
+ * the -1 of a call that has just failed. */
+static bool wait_for(struct loop *loop, int fd, void *what)
 {
     struct epoll_event want = {.events = EPOLLIN, .data.ptr = what};
 
-    check(fd >= 0 && epoll_ctl(loop->ready_fd, EPOLL_CTL_ADD, fd, &want) == 0);
+    return fd >= 0 && epoll_ctl(loop->ready_fd, EPOLL_CTL_ADD, fd, &want) == 0;
+}
+
+/* Returns 0 if the process can open the descriptors of uv_loop_init(), or else an errno.
+ * libuv aborts the process if it cannot create its first pipe. */
+static int check_spare_descriptors(void)
+{
+    int pair[2];
+
+    if (pipe2(pair, O_CLOEXEC) != 0) return errno;
+    const int third = dup(pair[0]), error = third < 0 ? errno : 0;
+    if (third >= 0) close(third);
+    close(pair[0]);
+    close(pair[1]);
+    return error;
+}
+
+/* Creates the descriptors that the loop sleeps on.  Returns 0 or an errno.  After an error
+ * the process exits, so nothing is closed. */
+static int open_descriptors(struct loop *loop)
+{
+    int error = check_spare_descriptors();
+
+    if (error == 0) error = -uv_loop_init(&loop->uv);
+    if (error != 0) return error;
+    loop->ready_fd = epoll_create1(EPOLL_CLOEXEC);
+    if (loop->ready_fd < 0) return errno;
+    loop->fine_fd = timerfd_create(CLOCK_BOOTTIME, /* as clock_monotonic_ns() */
+                                   TFD_CLOEXEC | TFD_NONBLOCK);
+    if (!wait_for(loop, loop->fine_fd, &loop->fine_fd)) return errno;
+    loop->done_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    if (!wait_for(loop, loop->done_fd, &loop->done_fd)) return errno;
+    return wait_for(loop, uv_backend_fd(&loop->uv), &loop->uv) ? 0 : errno;
 }
 
 struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX])
 {
     struct loop *loop = calloc(1, sizeof *loop);
 
-    check(loop != NULL);
-    check(uv_loop_init(&loop->uv) == 0);
-    loop->fine_fd = timerfd_create(CLOCK_BOOTTIME, /* as clock_monotonic_ns() */
-                                   TFD_CLOEXEC | TFD_NONBLOCK);
-    loop->done_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    loop->ready_fd = epoll_create1(EPOLL_CLOEXEC);
-    wait_for(loop, loop->fine_fd, &loop->fine_fd);
-    wait_for(loop, loop->done_fd, &loop->done_fd);
-    wait_for(loop, uv_backend_fd(&loop->uv), &loop->uv);
+    exit_unless_allocated(loop);
+    const int error = open_descriptors(loop);
+    if (error != 0) {
+        snprintf(why, LOOP_ERROR_MAX, "cannot create the event loop: %s; %s",
+                 strerror(error),
+                 trouble_passes(error)
+                     ? trouble_remedy(error)
+                     : "check the limits and the system call filter of this process");
+        free(loop);
+        return NULL;
+    }
     loop->log = config->log;
     loop->clients_max = config->clients_max;
     loop->rollback_dir = config->rollback_dir;
@@ -483,7 +531,10 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
         loop->maker = wal_thread_start(config->wal_dir, true, notify, loop);
     if (loop->maker != NULL) loop->jobs = job_thread_start(config->engine, notify, loop);
     if (loop->jobs != NULL) return loop;
-    snprintf(why, LOOP_ERROR_MAX, "cannot start a thread: %s", strerror(errno));
+    snprintf(why, LOOP_ERROR_MAX,
+             "cannot start a thread: %s; raise the limit of processes (ulimit -u) or of "
+             "the address space (ulimit -v)",
+             strerror(errno));
     loop_free(loop);
     return NULL;
 }

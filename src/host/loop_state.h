@@ -15,6 +15,7 @@
 #include "host/job_thread.h"
 #include "host/loop.h"
 #include "host/rollback.h"
+#include "host/stall_log.h"
 #include "host/stopwatch.h"
 #include "host/wal_thread.h"
 
@@ -75,7 +76,7 @@ struct loop {
     const struct log *log;
     uint32_t clients_max, n_clients;
     uint32_t n_peers; /* accepted */
-    uint64_t start_ns, accept_complained_ns;
+    uint64_t start_ns, accept_complained_ns[2];
 
     /* An epoll that all the process sleeps in: connections that have something to be read, a thread that has
      * done something, the fine timer, and libuv, which has all else. */
@@ -111,7 +112,7 @@ struct loop {
     int exit_code;
     struct trace trace;
     struct stopwatch watch;
-    uint64_t late_told_ns; /* when a turn that took long was; 0: never */
+    struct stall_log stalls;
 };
 
 /* Before each event: gives the server the time if it is the first of the turn, and makes

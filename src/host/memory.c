@@ -4,19 +4,20 @@
 #include <malloc.h>
 #include <pthread.h>
 #include <stdint.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <unistd.h>
 
 #include "base/check.h"
+#include "host/allocation.h"
 #include "host/priority.h"
 
 enum {
     ADVISE_BYTES = 8 << 20,
     MAPPED_BYTES = 128 << 10, /* from here on each is mapped by itself */
     PAGES_READY = 3,
-    SMALL_PAGE = 4 << 10,
+    SMALL_PAGE = 4 << 10,  /* the smallest page size of any system */
     HEAP_SLACK = 16 << 20, /* free at its end, before it is given back */
 };
 
@@ -25,9 +26,9 @@ enum {
  * advised in part can't be moved without a copy when it grows. */
 static void advise(void *at, size_t size)
 {
-    const uintptr_t from = (uintptr_t)at / SMALL_PAGE * SMALL_PAGE;
-    const uintptr_t upto = ((uintptr_t)at + size + SMALL_PAGE - 1) / SMALL_PAGE *
-                           SMALL_PAGE;
+    const uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
+    const uintptr_t from = (uintptr_t)at / page * page;
+    const uintptr_t upto = ((uintptr_t)at + size + page - 1) / page * page;
 
     madvise((void *)from, upto - from, MADV_HUGEPAGE);
 }
@@ -258,12 +259,7 @@ static NOT_INLINED void *resize_any(void *old, size_t size_old, size_t size_new)
         fresh = move(old, size_old, size_new);
     else
         fresh = realloc(old, size_new);
-    if (fresh == NULL) {
-        fprintf(stderr,
-                "out of memory: the machine has no %zu bytes left; lower --memory\n",
-                size_new);
-        abort();
-    }
+    exit_unless_allocated(fresh);
     if (size_new >= ADVISE_BYTES && size_new > size_old) advise(fresh, size_new);
     return fresh;
 }

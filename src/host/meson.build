@@ -13,6 +13,8 @@ host_sources = files(
     'job_thread.c',
     'kv_lmdb.c',
     'listen.c',
+    'lmdb_file.c',
+    'lmdb_lock.c',
     'log.c',
     'loop.c',
     'mac.c',
@@ -21,7 +23,9 @@ host_sources = files(
     'priority.c',
     'recover.c',
     'rollback.c',
+    'stall_log.c',
     'stopwatch.c',
+    'uring_probe.c',
     'wal_file.c',
     'wal_thread.c',
 )

@@ -8,10 +8,12 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "host/allocation.h"
 #include "host/clock.h"
 #include "host/data_dir.h"
 #include "host/entropy.h"
 #include "host/kv_lmdb.h"
+#include "host/log.h"
 #include "host/memory.h"
 #include "host/wal_file.h"
 #include "server/server.h"
@@ -71,7 +73,7 @@ static void turn(struct world *w)
     server_time(w->server, (struct instant){clock_monotonic_ns()}, clock_wall());
     server_turn_end(w->server, &out);
     struct server_action *list = malloc((out.n + 1) * sizeof *list);
-    check(list != NULL);
+    exit_unless_allocated(list);
     const uint32_t n = out.n;
     for (uint32_t i = 0; i < n; i++) {
         list[i] = out.at[i];
@@ -133,7 +135,7 @@ int recover_run(const char *data, bool yes, const char *version)
     char format[DATA_DIR_PATH_MAX + 16];
 
     snprintf(format, sizeof format, "%.*s/FORMAT", DATA_DIR_PATH_MAX, data);
-    if (access(format, F_OK) != 0) {
+    if (access(format, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR)) {
         fprintf(stderr, "sennit: %s is no data directory of a server\n", data);
         return 2;
     }
@@ -141,7 +143,8 @@ int recover_run(const char *data, bool yes, const char *version)
         fprintf(stderr, "sennit: %s\n", why.text);
         return why.exit_code;
     }
-    const struct kv_lmdb_config kc = {.dir = dir.store, .readers = READERS};
+    const struct log log = {.fd = STDERR_FILENO, .level = LOG_INFO};
+    const struct kv_lmdb_config kc = {.dir = dir.store, .readers = READERS, .log = &log};
     w.engine = kv_lmdb_open(&kc, &error);
     if (w.engine == NULL) {
         fprintf(stderr, "sennit: %s\n", error.text);

@@ -10,6 +10,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "host/allocation.h"
 #include "host/memory.h"
 #include "server/server.h"
 
@@ -112,7 +113,7 @@ struct kv_job *rollback_job(const char *dir, struct group_id group, const char *
 {
     struct rollback *r = malloc(sizeof *r + entries.len);
 
-    check(r != NULL);
+    exit_unless_allocated(r);
     *r = (struct rollback){.job = {.run = run}, .group = group, .len = entries.len};
     snprintf(r->dir, sizeof r->dir, "%s", dir);
     snprintf(r->name, sizeof r->name, "%s", name);

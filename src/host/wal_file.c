@@ -14,6 +14,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "host/allocation.h"
+
 #define ZFS_MAGIC 0x2fc12fc1
 #define BCACHEFS_MAGIC 0xca451a4e
 
@@ -28,7 +30,7 @@ void wal_dir_init(struct wal_dir *d, const char *path)
     for (size_t i = 0; i < WAL_FDS_MAX; i++)
         d->fds[i].fd = -1;
     d->zeros = calloc(1, WAL_ZEROS_BYTES);
-    check(d->zeros != NULL);
+    exit_unless_allocated(d->zeros);
     struct statfs fs;
     d->copies = statfs(path, &fs) == 0 &&
                 (fs.f_type == BTRFS_SUPER_MAGIC || fs.f_type == ZFS_MAGIC ||

@@ -5,6 +5,7 @@
 #include <pthread.h>
 #include <stdlib.h>
 
+#include "host/allocation.h"
 #include "host/clock.h"
 #include "host/priority.h"
 #include "host/wal_file.h"
@@ -54,7 +55,7 @@ static void ops_put(struct ops *v, const struct wal_op *op, size_t n)
     if (v->cap - v->len < n) {
         v->cap = (v->cap + n) * 2;
         v->at = realloc(v->at, v->cap * sizeof *v->at);
-        check(v->at != NULL);
+        exit_unless_allocated(v->at);
     }
     for (size_t i = 0; i < n; i++)
         v->at[v->len++] = op[i];
@@ -65,7 +66,7 @@ static void dones_put(struct dones *v, const struct wal_thread_done *done, size_
     if (v->cap - v->len < n) {
         v->cap = (v->cap + n) * 2;
         v->at = realloc(v->at, v->cap * sizeof *v->at);
-        check(v->at != NULL);
+        exit_unless_allocated(v->at);
     }
     for (size_t i = 0; i < n; i++)
         v->at[v->len++] = done[i];
@@ -144,7 +145,7 @@ struct wal_thread *wal_thread_start(const char *dir, bool can_wait,
 {
     struct wal_thread *t = calloc(1, sizeof *t);
 
-    check(t != NULL);
+    exit_unless_allocated(t);
     t->can_wait = can_wait;
     t->notify = notify;
     t->ctx = ctx;

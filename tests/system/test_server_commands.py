@@ -602,7 +602,7 @@ def test_latency_tells_what_was_very_slow(make_cluster):
         assert text(c("LATENCY", "DOCTOR")).startswith("Nothing is watched")
 
 
-def test_late_turns_are_counted_and_told_once(make_cluster):
+def test_slow_iterations_are_counted_and_the_worst_is_logged(make_cluster):
     s = make_cluster(1)[0]
     bounds = ("100us", "1ms", "10ms", "100ms", "longer")
 
@@ -619,9 +619,10 @@ def test_late_turns_are_counted_and_told_once(make_cluster):
         assert sum(after[:3]) > sum(before[:3])
         assert sum(after[3:]) >= sum(before[3:]) + 3
         assert c("LATENCY", "HISTORY", "eventloop")[-1][1] >= 10
-    line = re.compile(r"the loop was late: a turn took (\d+) ms.* for: \w")
-    told = wait_until(lambda: line.findall(s.log_text()), 5)
-    assert len(told) == 1 and int(told[0]) >= 10
+        worst_ms = max(ms for _, ms in c("LATENCY", "HISTORY", "eventloop"))
+    assert s.terminate() == 0  # which logs a stall that was held back
+    logged = re.findall(r"slow event loop iteration: (\d+) ms \(slowest step: \w", s.log_text())
+    assert max(map(int, logged)) >= worst_ms
 
 
 def test_info_tells_rates_and_the_most_memory(make_cluster):

@@ -13,11 +13,13 @@
 #include <unistd.h>
 
 #include "host/kv_lmdb.h"
+#include "host/log.h"
 #include "store/store_suite.h"
 
 enum { MAP_BYTES = 1 << 30, READERS = 16 };
 
 static char dir[] = "/tmp/kv_lmdb_test.XXXXXX";
+static const struct log test_log = {STDERR_FILENO, LOG_INFO};
 
 static void remove_files(void)
 {
@@ -31,7 +33,7 @@ static void remove_files(void)
 
 static struct kv_lmdb *must_open(void)
 {
-    const struct kv_lmdb_config config = {dir, MAP_BYTES, READERS};
+    const struct kv_lmdb_config config = {dir, MAP_BYTES, READERS, &test_log};
     struct kv_lmdb_error error;
     struct kv_lmdb *l = kv_lmdb_open(&config, &error);
 
@@ -68,7 +70,7 @@ static int run_job(struct suite_engine *e, struct kv_job *job)
 
 static void expect_refusal(const char *where, const char *why)
 {
-    const struct kv_lmdb_config config = {where, MAP_BYTES, READERS};
+    const struct kv_lmdb_config config = {where, MAP_BYTES, READERS, &test_log};
     struct kv_lmdb_error error = {""};
 
     assert_null(kv_lmdb_open(&config, &error));
@@ -127,7 +129,7 @@ static int fill_up(struct kv_job *kv, struct kv_txn *txn)
 static void a_full_map_is_told_and_nothing_is_lost(void **state)
 {
     (void)state;
-    const struct kv_lmdb_config config = {dir, 4 << 20, READERS};
+    const struct kv_lmdb_config config = {dir, 4 << 20, READERS, &test_log};
     struct kv_lmdb_error error;
 
     remove_files();
@@ -148,7 +150,7 @@ static void a_full_map_is_told_and_nothing_is_lost(void **state)
 static void the_disk_is_full_before_the_map_is(void **state)
 {
     (void)state;
-    const struct kv_lmdb_config config = {dir, 0, READERS};
+    const struct kv_lmdb_config config = {dir, 0, READERS, &test_log};
     struct kv_lmdb_error error;
     struct statvfs disk;
 

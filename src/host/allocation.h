@@ -1,0 +1,19 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* allocation - ends the process with a clear message when an allocation fails.
+ *
+ * A lack of memory is not a defect of the program, so it must not be reported by check(). */
+#pragma once
+
+#include <stdio.h>
+#include <unistd.h>
+
+/* Exits with code 1 if `memory`, the result of an allocation, is NULL. */
+static inline void exit_unless_allocated(const void *memory)
+{
+    if (memory != NULL) return;
+    fputs("fatal: out of memory: free memory on this machine, raise the limit of the "
+          "address "
+          "space (ulimit -v), or lower --memory\n",
+          stderr);
+    _exit(1);
+}

@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* stall_log - decides which slow event loop iterations (stalls) are logged.
+ *
+ * Logging every stall would flood the log, and logging only the first one of each minute
+ * would hide the worst.  So a stall is logged immediately if nothing was logged in the last
+ * minute, or if it took at least twice as long as the stall that was logged last.  Of the
+ * other stalls, the worst is logged a minute after the last line, with their number.
+ */
+#pragma once
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct stall {
+    uint64_t took_ns;
+    const char *step; /* the slowest step of the iteration; a string literal */
+    uint64_t step_ns;
+    uint32_t count; /* of the stalls that a log line stands for */
+};
+
+struct stall_log {
+    uint64_t quiet_until_ns; /* one minute after the last line */
+    uint64_t logged_ns;      /* the duration of the stall in that line */
+    struct stall worst;      /* of the stalls since that line; count 0: none */
+};
+
+/* Records an iteration.  An iteration shorter than 10 ms is ignored. */
+void stall_log_add(struct stall_log *l, struct stall iteration);
+/* Returns true and sets *out if a line is due.  With `flush`, any recorded stall is due. */
+bool stall_log_take(struct stall_log *l, uint64_t now_ns, bool flush, struct stall *out);

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* platform - for LD_PRELOAD: makes a server run as it would on another system.
+ *
+ *   PLATFORM_PAGE_BYTES=N    LMDB is told that the system has pages of N bytes.
+ *   PLATFORM_READ_ERRNO=N    Reads of the records in the write-ahead log fail with errno N.
+ *   PLATFORM_OLD_URING=1     io_uring rejects SEND and RECV, as Linux 5.1 to 5.5 do.
+ *   PLATFORM_FILTER=CALL:HOW A seccomp filter refuses io_uring_CALL ("setup" or "enter").  HOW
+ *                            is "errno" or "kill".  "none:errno" is a filter that allows all.
+ */
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <liburing.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+
+long sysconf(int name)
+{
+    const char *bytes = getenv("PLATFORM_PAGE_BYTES");
+    Dl_info caller;
+
+    if (name == _SC_PAGESIZE && bytes != NULL &&
+        dladdr(__builtin_return_address(0), &caller) != 0 &&
+        strstr(caller.dli_fname, "liblmdb") != NULL)
+        return atol(bytes);
+    return REAL(sysconf)(name);
+}
+
+ssize_t pread(int fd, void *into, size_t len, off_t offset)
+{
+    const char *error = getenv("PLATFORM_READ_ERRNO");
+    char link[32], path[4096] = "";
+
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    if (error != NULL && offset > 0 && readlink(link, path, sizeof path - 1) > 0 &&
+        strstr(path, "/wal-") != NULL) {
+        errno = atoi(error);
+        return -1;
+    }
+    return REAL(pread)(fd, into, len, offset);
+}
+
+ssize_t pread64(int fd, void *into, size_t len, off64_t offset)
+{
+    return pread(fd, into, len, offset);
+}
+
+/* Gives the queued operations an opcode that no kernel knows. */
+static void invalidate_operations(struct io_uring *ring)
+{
+    if (getenv("PLATFORM_OLD_URING") == NULL) return;
+    for (unsigned i = ring->sq.sqe_head; i != ring->sq.sqe_tail; i++)
+        ring->sq.sqes[i & ring->sq.ring_mask].opcode = UINT8_MAX;
+}
+
+int io_uring_submit(struct io_uring *ring)
+{
+    invalidate_operations(ring);
+    return REAL(io_uring_submit)(ring);
+}
+
+int io_uring_submit_and_wait(struct io_uring *ring, unsigned count)
+{
+    invalidate_operations(ring);
+    return REAL(io_uring_submit_and_wait)(ring, count);
+}
+
+__attribute__((constructor)) static void install_filter(void)
+{
+    const char *wanted = getenv("PLATFORM_FILTER");
+    if (wanted == NULL) return;
+
+    const unsigned call = strstr(wanted, "setup") != NULL   ? SYS_io_uring_setup
+                          : strstr(wanted, "enter") != NULL ? SYS_io_uring_enter
+                                                            : ~0U;
+    const unsigned action = strstr(wanted, "kill") != NULL ? SECCOMP_RET_KILL_PROCESS
+                                                           : SECCOMP_RET_ERRNO | EPERM;
+    struct sock_filter steps[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, call, 0, 1),
+        BPF_STMT(BPF_RET | BPF_K, action),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+    };
+    const struct sock_fprog program = {sizeof steps / sizeof steps[0], steps};
+    if (prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 ||
+        prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) != 0)
+        abort();
+}

@@ -88,6 +88,19 @@ def sennit_bench(cluster: Cluster, servers: list[Server], load: Load, keys: int,
             "p99": done["latency_us"]["p99"] / 1e3, **cpu_us}
 
 
+def open_loop(cluster: Cluster, load: Load, keys: int, rate: int,
+              seconds: float) -> dict[str, float]:
+    """Returns the latencies in ms of a client that sends at a fixed rate without waiting."""
+    server = cluster.writers(load.keyspace)[0]
+    n = int(rate * seconds)
+    output, _ = run_tool(cluster, [
+        Sennit.program, "bench", "--server", f"127.0.0.1:{server.port}", "--mix", load.test,
+        "--clients", str(load.clients), "--keys", str(keys), "--value", str(len(VALUE)),
+        "--rate", str(rate), "--open-loop", "--requests", str(n), "--json"], n)
+    latency_us = json.loads(output)[0]["latency_us"]
+    return {"p50": latency_us["p50"] / 1e3, "p99": latency_us["p99"] / 1e3}
+
+
 def resp(*words: bytes) -> bytes:
     """A command in Redis' protocol."""
     return b"*%d\r\n%s" % (len(words), b"".join(b"$%d\r\n%s\r\n" % (len(word), word)

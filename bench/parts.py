@@ -12,7 +12,7 @@ from typing import TypeVar
 
 import elements
 import failover
-from loads import VALUE, Load, Pace, benchmark, fill, percentile, resp
+from loads import VALUE, Load, Pace, benchmark, fill, open_loop, percentile, resp
 from locks import take_locks
 from report import LESS, MORE, Row
 from systems import Cluster, Etcd, Redis, Sennit, Sentinels, fail, redis_client, wait_until
@@ -113,6 +113,32 @@ def measure_idle(run: Run) -> None:
         time.sleep(run.times(2, 10))
         return (cluster.cpu_s() - before) / (time.monotonic() - began) * 100
     run.add("all servers, without load", "% of a CPU", LESS, run.each(1, percent))
+
+
+# ---- clients that do not wait for replies ----
+
+OPEN_LOOP_RATE = 5000
+OPEN_LOOPS = (Load("SET", "set", 1), Load("GET and SET", "get=1,set=1", 1))
+
+
+def measure_open_loop(run: Run) -> None:
+    """Measures the latency of one connection that sends at a fixed rate."""
+    for load in run.part.loads:
+        found = run.each(run.times(3, 5), lambda cluster:
+                         open_loop(cluster, load, run.keys, OPEN_LOOP_RATE, run.times(1, 3)))
+        for what in ("p50", "p99"):
+            run.add(f"{load.title}, {OPEN_LOOP_RATE:,}/s, open loop", f"{what} ms", LESS,
+                    {name: [r[what] for r in turns] for name, turns in found.items()},
+                    drawn=what == "p50")
+
+
+def open_loop_part(strategy: str, policy: str, appendfsync: str) -> Part:
+    """Returns the part that compares a policy on three servers with Redis and two replicas."""
+    return Part(f"open-{strategy}", strategy,
+                f"{policy} on three servers; redis with two replicas, appendfsync {appendfsync}",
+                {"sennit": lambda d: Sennit(d, 3, f"MODE {policy}", keyspaces=("key",)),
+                 "redis": lambda d: Redis(d, 3, appendfsync)},
+                keys=(10000, 100000), loads=OPEN_LOOPS, measures=(measure_open_loop,))
 
 
 # ---- several shards ----
@@ -485,6 +511,10 @@ PARTS = (
          {"sennit": lambda d: Sennit(d, 3, "MODE paxos", keyspaces=("key",)),
           "etcd": lambda d: Etcd(d, 3)},
          keys=(10000, 100000), loads=AGREED, measures=(measure_loads, measure_lost_server)),
+    open_loop_part("raft", "raft", "always"),
+    open_loop_part("primary", CACHE, "everysec"),
+    open_loop_part("multi", "multi", "always"),
+    open_loop_part("paxos", "paxos", "always"),
     Part("data", "primary", f"{CACHE}, one server and its data; redis, everysec",
          {"sennit": lambda d: Sennit(d, 1, ASYNC), "redis": lambda d: Redis(d, 1, "everysec")},
          keys=(300000, 5000000), measures=(measure_data,)),

@@ -4,7 +4,9 @@ import json
 import os
 import pty
 import signal
+import socketserver
 import subprocess
+import threading
 import time
 
 import pytest
@@ -65,6 +67,7 @@ def counted(port):
     ["--requests", 1234, "--threads", 3, "--pipeline", 50, "--clients", 7],
     ["--requests", 3],
     ["--rate", 300, "--seconds", 1, "--threads", 2, "--pipeline", 4],
+    ["--rate", 3000, "--requests", 1001, "--clients", 3, "--threads", 2, "--open-loop"],
 ])
 def test_each_request_that_is_told_was_carried_out_once(port, how):
     before = counted(port)
@@ -141,6 +144,41 @@ def test_a_pause_is_charged_to_all_requests_that_were_due_in_it(make_cluster):
     told = running.end()
     assert told["requests"] >= 500
     assert told["latency_us"]["p90"] > 300000
+
+
+def test_an_open_loop_sends_without_waiting_for_replies():
+    """The server here replies only after it has received all requests."""
+    class Handler(socketserver.StreamRequestHandler):
+        def handle(self):
+            gets = 0
+            for line in self.rfile:
+                if line in (b"PING\r\n", b"KEYSPACE\r\n"):
+                    self.wfile.write(b"+OK\r\n")
+                gets += line == b"GET\r\n"
+                if gets == 50:
+                    self.wfile.write(b"$-1\r\n" * gets)
+                    gets = 0
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            told = bench(server.server_address[1], "--mix", "get", "--clients", 1, "--rate", 100,
+                         "--requests", 50, "--open-loop")
+        finally:
+            server.shutdown()
+    assert told["open_loop"] and told["requests"] == told["misses"] == 50
+    # The requests were due over 490 ms, and each is charged from its own due time.
+    latency = told["latency_us"]
+    assert latency["max"] >= 480000 and latency["p50"] <= latency["max"] - 200000
+
+
+@pytest.mark.parametrize("args, message", [
+    (["--open-loop"], "needs --rate"),
+    (["--open-loop", "--rate", 10, "--pipeline", 2], "cannot be combined with --pipeline"),
+])
+def test_an_open_loop_needs_a_rate_and_no_pipeline(args, message):
+    done = run(*command(free_port(), *args))
+    assert done.returncode == 2 and message in done.stderr
 
 
 def test_errors_are_counted_by_kind(port):

@@ -234,6 +234,7 @@ static void measure(struct bench *b, struct measurement *m)
         struct task warmup = {.traffic = traffic,
                               .pipeline = p->pipeline,
                               .rate = p->rate,
+                              .open_loop = p->open_loop,
                               .length_ns = p->warmup_ns};
         run_task(b, "warm-up", &warmup, NULL);
     }
@@ -241,6 +242,7 @@ static void measure(struct bench *b, struct measurement *m)
         struct task task = {.traffic = traffic,
                             .pipeline = p->pipeline,
                             .rate = p->rate,
+                            .open_loop = p->open_loop,
                             .requests = p->requests,
                             .length_ns = p->length_ns};
         run_task(b, m->keyspace != NULL ? m->keyspace : "load", &task, &m->load);

@@ -26,6 +26,8 @@ const char plan_help[] =
     "  --pipeline N             requests that a connection sends at once (1)\n"
     "  --rate N                 requests a second in all, evenly spaced; latency counts\n"
     "                           from when each was due, also where it had to wait\n"
+    "  --open-loop              with --rate: a connection sends each request when it is\n"
+    "                           due, without waiting for earlier replies\n"
     "  --seconds TIME           how long: 10, 500ms, 2m (10)\n"
     "  --requests N             instead: how many\n"
     "  --warmup TIME            load that is not counted, before (0)\n\n"
@@ -201,6 +203,9 @@ static int check_together(struct plan *p, const struct words_of *w)
         p->length_ns = 0;
     else if (p->length_ns == 0)
         return wrong_use("bench: --seconds must be more than 0");
+    if (p->open_loop && p->rate == 0) return wrong_use("bench: --open-loop needs --rate");
+    if (p->open_loop && w->pipeline != NULL)
+        return wrong_use("bench: --open-loop cannot be combined with --pipeline");
     if (p->threads > p->clients)
         return wrong_use("bench: %u threads need as many --clients at least", p->threads);
     if (p->histogram && p->json)
@@ -231,6 +236,7 @@ int plan_read(struct plan *p, int n, const char *const *args)
         {"--threads", .value = &w.threads, .wants = number},
         {"--pipeline", .value = &w.pipeline, .wants = number},
         {"--rate", .value = &w.rate, .wants = number},
+        {"--open-loop", .set = &p->open_loop},
         {"--seconds", .value = &w.seconds, .wants = time},
         {"--requests", .value = &w.requests, .wants = number},
         {"--warmup", .value = &w.warmup, .wants = time},

@@ -18,7 +18,7 @@ struct plan {
     uint64_t requests, length_ns; /* one of them is 0 */
     uint64_t warmup_ns;
     struct traffic traffic; /* without a prefix */
-    bool fill, histogram, json, coloured;
+    bool open_loop, fill, histogram, json, coloured;
 };
 
 /* 0, or 2: it is wrong, which has been told. */

@@ -105,7 +105,8 @@ static void print_head(const struct plan *p)
     if (t->value_max > t->value_min)
         snprintf(most, sizeof most, " to %llu", (unsigned long long)t->value_max);
     if (p->rate > 0)
-        snprintf(rate, sizeof rate, "; %llu/s wanted", (unsigned long long)p->rate);
+        snprintf(rate, sizeof rate, "; %llu/s wanted%s", (unsigned long long)p->rate,
+                 p->open_loop ? ", open loop" : "");
     snprintf(text, sizeof text,
              "%.200s; %llu keys, %s; values of %llu%s bytes; %u client%s, pipeline %u%s; "
              "times in "
@@ -270,6 +271,7 @@ static void json_plan(const struct plan *p)
     json_field(stdout, "distribution",
                bytes_of_str(distribution_text(&t->distribution, distribution)));
     json_number("rate_wanted", p->rate);
+    printf("\"open_loop\":%s,", p->open_loop ? "true" : "false");
 }
 
 static void json_measurement(const struct plan *p, const struct measurement *m)

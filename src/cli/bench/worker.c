@@ -35,7 +35,8 @@ struct conn {
     bool is_open;   /* the greeting was answered */
     bool is_queued; /* stands in `queue`; perhaps still, though it is not free any more */
     uint32_t asked, answered; /* requests of the batch */
-    uint64_t begun_ns;        /* when the first of them was sent, or was due */
+    uint64_t oldest;   /* In an open loop, the number of its oldest open request. */
+    uint64_t begun_ns; /* when the first of them was sent, or was due */
     struct replies replies;
     uint8_t *rest; /* of the batch: what the socket did not take yet */
     size_t rest_len, rest_sent;
@@ -242,12 +243,54 @@ static void ask_free_ones(struct worker *w, uint64_t now)
     }
 }
 
+static bool is_open_loop(const struct worker *w)
+{
+    return w->task != NULL && w->task->open_loop;
+}
+
+/* Returns the connection that sends the next request of an open loop, or NULL if its socket is full. */
+static struct conn *next_sender(const struct worker *w)
+{
+    struct conn *c = &w->conns[w->sent % w->share.n];
+
+    return c->is_open && c->rest != NULL ? NULL : c;
+}
+
+/* Sends the requests of an open loop that are due, but not so many that replies are read late. */
+static void send_due_requests(struct worker *w, uint64_t now)
+{
+    for (uint32_t n = 0; n < EVENTS && batch_size(w, now) > 0; n++) {
+        struct conn *c = next_sender(w);
+        if (c == NULL) return;
+        const uint64_t number = w->sent++;
+        w->outcome.late_ns = now - due_ns(w, number);
+        if (!c->is_open) {
+            count_error(
+                w, BYTES_OF("LOST the connection was closed when a request was due"), 1);
+            continue;
+        }
+        if (c->answered == c->asked) {
+            c->oldest = number;
+            c->replies.each = w->requests.replies;
+            w->n_busy++;
+            w->moved_ns = now;
+        }
+        c->asked++;
+        const uint8_t *end = requests_put(&w->requests, w->out);
+        conn_send(w, c, (struct bytes){w->out, (size_t)(end - w->out)});
+    }
+}
+
 /* ---- answers ---- */
 
 static void take_reply(struct worker *w, struct conn *c, enum reply reply, uint64_t now)
 {
-    const uint64_t begun = c->begun_ns + (uint64_t)((double)c->answered * w->step_ns);
+    const uint64_t begun = is_open_loop(w)
+                               ? due_ns(w, c->oldest)
+                               : c->begun_ns +
+                                     (uint64_t)((double)c->answered * w->step_ns);
 
+    c->oldest += w->share.n;
     c->answered++;
     w->n_busy -= c->answered == c->asked;
     if (reply == REPLY_ERROR) {
@@ -298,7 +341,7 @@ static void on_readable(struct worker *w, struct conn *c)
         else if (!take_greeting(w, c, reply))
             return;
     }
-    if (c->is_open && c->answered == c->asked) next_batch(w, c, now);
+    if (c->is_open && c->answered == c->asked && !is_open_loop(w)) next_batch(w, c, now);
 }
 
 /* ---- the loop ---- */
@@ -310,7 +353,8 @@ static void nap(const struct worker *w, uint64_t now)
     uint64_t until = now + NAP_MS * ms_ns;
 
     if (w->until_ns > now && w->until_ns < until) until = w->until_ns;
-    if (w->n_queued > 0 && !is_over(w, now) && due_ns(w, w->sent) < until)
+    const bool may_send = is_open_loop(w) ? next_sender(w) != NULL : w->n_queued > 0;
+    if (may_send && !is_over(w, now) && due_ns(w, w->sent) < until)
         until = due_ns(w, w->sent);
     if (until <= now) return;
     const struct timespec time = {.tv_nsec = (long)(until - now)};
@@ -410,6 +454,8 @@ static void end_task(struct worker *w, uint64_t now)
     free(w->out);
     w->step_ns = 0;
     w->task = NULL;
+    for (uint32_t i = 0; i < w->share.n; i++) /* An open loop does not keep the queue. */
+        if (w->conns[i].is_open) next_batch(w, &w->conns[i], now);
 }
 
 /* Neither sends nor receives, though it should. */
@@ -451,7 +497,10 @@ static void *run(void *worker)
             break;
         }
         reopen(w, now);
-        ask_free_ones(w, now);
+        if (is_open_loop(w))
+            send_due_requests(w, now);
+        else
+            ask_free_ones(w, now);
         turn(w, now);
         now = clock_monotonic_ns();
     }

@@ -13,6 +13,10 @@
  * them in turn, and latency counts from when each was due.  So a server that pauses is
  * charged for all requests that it held up, not only for those that it had [TENE].
  *
+ * In an open loop, the connections take turns, and each sends its request when it is due,
+ * even if earlier ones have no reply yet.  A client library does the same when many threads
+ * share one connection.
+ *
  * A connection that breaks is opened again, to the same server.  Its open requests count
  * as errors of the kind LOST, and are not repeated.  So each request that was sent is
  * answered, or is an error.
@@ -42,6 +46,7 @@ struct task {
     struct traffic traffic;
     uint32_t pipeline;
     uint64_t rate;      /* requests a second of all workers together; 0: as many as go */
+    bool open_loop;     /* Connections do not wait for replies.  It needs a rate. */
     uint64_t requests;  /* of all workers together; 0: until the time is up */
     uint64_t length_ns; /* 0: until the requests are done */
     uint64_t begin_ns; /* set when all workers have taken it, before the first one runs */

@@ -18,6 +18,7 @@
 
 #include "client/events.h"
 #include "peer/clocks.h"
+#include "route/publish.h"
 #include "route/report.h"
 
 enum {
@@ -127,6 +128,7 @@ static void client_remove(struct server *s, struct client *c)
     buf_free(&c->queue);
     buf_free(&c->watches);
     buf_free(&c->watched_in);
+    if (c->asker.deferred.cap > 0) buf_free(&c->asker.deferred);
     mem_free(s->mem, c->asker.positions,
              c->asker.positions_cap * sizeof *c->asker.positions);
     client_release(s, c);
@@ -490,10 +492,11 @@ void server_clients_expect(const struct server *s, const struct bytes *runs, uin
 
 /* Returns whether the command cannot start yet. If so, the client is marked with the reason, and
  * the command is parsed again later. */
-static inline bool must_wait(const struct server *s, struct client *c,
+static inline bool must_wait(struct server *s, struct client *c,
                              const struct command *command, uint32_t n_args)
 {
-    if (c->asker.n_open > 0 && session_waits_for_all(c, command))
+    if ((UNLIKELY(c->asker.deferred.len > 0) && publish_blocks(s, &c->asker, command)) ||
+        (c->asker.n_open > 0 && session_waits_for_all(c, command)))
         c->asker.draining = true;
     else if (UNLIKELY(s->keys_at.ns != 0) && session_wants_keys(command))
         c->early = true;
@@ -796,6 +799,7 @@ static void client_turn_end(struct server *s, struct client *c)
 {
     const struct server_limits *limits = &s->config.limits;
 
+    if (UNLIKELY(c->asker.deferred.len > 0)) publish_deferred(s, &c->asker);
     if (c->asker.overrun)
         client_drop(s, c,
                     "32 MB of messages are owed to it, or memory has no room for more; "

@@ -8,6 +8,7 @@
 
 #include "base/text.h"
 #include "client/multi.h"
+#include "route/publish.h"
 
 static void wrong_arity(struct server *s, struct client *c, const struct command *command)
 {
@@ -220,7 +221,7 @@ static void keyless(struct server *s, struct client *c, const struct command *co
     command_run(&call);
     texts_command(s, command, args);
     answer_now_done(s, &c->asker);
-    route_publish(s);
+    publish_in_order(s, &c->asker);
 }
 
 static void admin(struct server *s, struct client *c, const struct command *command,
@@ -320,8 +321,6 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     switch ((int)command->id) {
     case COMMAND_WATCH:
     case COMMAND_MONITOR: /* no line passes its OK */
-    case COMMAND_PUBLISH: /* who hears of a write finds it */
-    case COMMAND_SPUBLISH:
     case COMMAND_WAIT:
     case COMMAND_CLIENT_PAUSE:
     case COMMAND_SHUTDOWN:

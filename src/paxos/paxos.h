@@ -144,6 +144,10 @@ void paxos_durable(struct paxos *p, struct log_index upto);
 /* Whether the bucket may be written now.  If not it is taken, and the caller asks again after a turn
  * that has progressed. */
 MUST_USE bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now);
+/* Starts to acquire a bucket that a queued request will need.  Until paxos_owns() is called for the bucket,
+ * this server gives it up as soon as another server asks.  Returns false and does nothing if another server has
+ * wanted the bucket recently. */
+bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now);
 /* Of the next write into a bucket that is owned. */
 struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket);
 /* It was logged, and told by paxos_logged(): the others are sent it. */

@@ -62,6 +62,7 @@ struct paxos_owner {
     uint32_t tries;     /* of what is said again */
     uint32_t asked;     /* by these members, who want the bucket */
     bool wrote;
+    bool prefetched; /* No request has needed the bucket yet. */
     struct server_id
         heir; /* RESTS: who has the bucket now, or is about to; ASKS: who is asked */
     struct paxos_ticket *writes, **writes_end; /* that are not agreed on yet (P4) */
@@ -73,12 +74,13 @@ struct paxos_owner {
 
 struct paxos_bucket {
     uint32_t number;
-    uint32_t losses;           /* one after the other */
-    uint64_t heard;            /* the highest round that others spoke of */
-    struct paxos_kept now;     /* as of the last entry */
-    struct paxos_kept disk;    /* P3 */
-    struct log_index index;    /* of its last entry */
-    struct paxos_owner *owner; /* NULL: this server has not written it lately */
+    uint32_t losses;                /* one after the other */
+    struct instant contended_until; /* It is not prefetched before this time. */
+    uint64_t heard;                 /* the highest round that others spoke of */
+    struct paxos_kept now;          /* as of the last entry */
+    struct paxos_kept disk;         /* P3 */
+    struct log_index index;         /* of its last entry */
+    struct paxos_owner *owner;      /* NULL: this server has not written it lately */
 };
 
 /* A request that waits for others. */

@@ -104,6 +104,7 @@ static void rest(struct paxos *p, struct paxos_bucket *b, struct server_id heir)
         minute_count(&p->duels, (int64_t)(p->now.ns / MS_NS));
     }
     if (b->losses < DOUBLED_MAX) b->losses++;
+    b->contended_until.ns = p->now.ns + p->config.resend_ns;
     p->info.owned -= owned;
     o->phase = PHASE_RESTS;
     o->heir = heir;
@@ -177,7 +178,8 @@ static void leave(struct paxos *p, struct paxos_owner *o)
 {
     uint32_t next = p->self;
 
-    if (o->phase != PHASE_OWNS || !o->wrote || o->writes != NULL || o->asked == 0) return;
+    if (o->phase != PHASE_OWNS || o->writes != NULL || o->asked == 0) return;
+    if (!o->wrote && !o->prefetched) return; /* A request is about to write. */
     do
         next = (next + 1) % p->n_members;
     while (!(o->asked & bit(next)));
@@ -227,15 +229,32 @@ static bool is_to_leave(const struct paxos *p, const struct paxos_owner *o)
            p->now.ns > o->since.ns + TENURE * p->config.pause_ns;
 }
 
+static void acquire(struct paxos *p, struct paxos_bucket *b)
+{
+    (void)owner_new(p, b);
+    ask(p, b, round_server(b->now.promised));
+}
+
+bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now)
+{
+    p->now = now;
+    if (!may_act(p)) return false;
+    struct paxos_bucket *b = paxos_bucket(p, bucket);
+    /* Another server would request a contended bucket before this one uses it. */
+    if (now.ns < b->contended_until.ns) return false;
+    if (b->owner != NULL) return true;
+    acquire(p, b);
+    b->owner->prefetched = true;
+    return true;
+}
+
 bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now)
 {
     p->now = now;
     if (!may_act(p)) return false;
     struct paxos_bucket *b = paxos_bucket(p, bucket);
-    if (b->owner == NULL) {
-        (void)owner_new(p, b);
-        ask(p, b, round_server(b->now.promised));
-    }
+    if (b->owner == NULL) acquire(p, b);
+    b->owner->prefetched = false;
     return b->owner->phase == PHASE_OWNS && !is_to_leave(p, b->owner);
 }
 
@@ -249,6 +268,7 @@ static void owns(struct paxos *p, struct paxos_owner *o)
     p->info.owned++;
     p->info.counts.taken++;
     p->progressed = true;
+    leave(p, o);
 }
 
 static void fetch(struct paxos *p, struct paxos_owner *o)

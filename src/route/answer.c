@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* answer - what is owed to someone, and the gate it waits for.
  *
- * A pipeline of commands to one shard shares one answer: replies are appended, the gate
- * is the most that any of them needs.  A lost gate costs all of them the same: as many
- * errors as there were replies. */
+ * The commands that a client sends to one shard in one event loop iteration share an answer.
+ * Their replies are appended, and the answer waits for the strictest of their gates.  If that gate
+ * is lost, each reply becomes an error.  Commands of a later iteration get a new answer, because
+ * otherwise a client that keeps sending would postpone its oldest reply forever. */
 #include "route/route.h"
 
 enum {
@@ -270,12 +271,20 @@ void answer_pushed(struct server *s, struct answer *a)
 
 /* ---- gates ---- */
 
+/* Returns true if another reply for `slot` may share the gate of `a`, which is GATED. */
+static bool may_share_gate(const struct server *s, const struct answer *a,
+                           const struct slot *slot)
+{
+    return a->slot == slot &&
+           (a->gated_at.ns == s->now.ns || s->config.mutant == MUTANT_reply_joins_older);
+}
+
 struct answer *answer_for_gate(struct asker *c, struct slot *slot)
 {
     struct answer *a = c->last_answer;
 
     if (a == NULL || a->state == ANSWER_FILLING || !may_extend(c, a) ||
-        (a->state == ANSWER_GATED && a->slot != slot))
+        (a->state == ANSWER_GATED && !may_share_gate(c->server, a, slot)))
         a = append(c, ANSWER_FILLING);
     a->mark = a->bytes.len;
     return a;
@@ -345,6 +354,7 @@ static void gate_begin(struct server *s, struct answer *a, struct slot *slot,
     filled(s, a);
     a->state = ANSWER_GATED;
     a->slot = slot;
+    a->gated_at = s->now;
     a->deadline = server_deadline(s, gate->ahead_bytes);
     a->gate_next = NULL;
     slot_watch(s, slot);
@@ -410,12 +420,26 @@ static struct answer *gate_take(struct slot *slot, struct answer **at)
     return a;
 }
 
+/* Returns the state of a GATED answer.  In MODE paxos, the reads of one connection may be confirmed in any
+ * order, but they finish in order: if a read must be evaluated again, so must all later ones, or the client
+ * would see a newer state before an older one. */
+static enum shard_gate_state gated_state(const struct answer *a, const struct slot *slot)
+{
+    const struct request *r = a->request;
+
+    if (r != NULL && r->state == REQUEST_ASKS && slot->shard != NULL) {
+        if (r->early) return GATE_OPEN; /* request_gate_result() discards the reply. */
+        if (!lane_is_first(r)) return GATE_WAITS;
+    }
+    return gate_state(slot, &a->gate);
+}
+
 void answers_check(struct server *s, struct slot *slot)
 {
     struct answer **at = &slot->route->gated;
 
     while (*at != NULL) {
-        const enum shard_gate_state state = gate_state(slot, &(*at)->gate);
+        const enum shard_gate_state state = gated_state(*at, slot);
         if (state == GATE_WAITS) {
             at = &(*at)->gate_next;
             continue;

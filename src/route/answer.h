@@ -29,9 +29,9 @@ struct request;
 
 enum answer_state {
     ANSWER_FILLING = 0, /* no bytes yet: a request or fan-out will fill it */
-    ANSWER_GATED, /* bytes are there, the gate is not open yet; may still be extended
-                         * while it is its client's last */
-    ANSWER_READY, /* may leave */
+    ANSWER_GATED,       /* bytes are there, the gate is not open yet; replies of the same
+                         * event loop iteration may be appended to the client's last one */
+    ANSWER_READY,       /* may leave */
 };
 
 struct answer {
@@ -52,6 +52,7 @@ struct answer {
     struct slot *slot;        /* of the gate */
     struct answer *gate_next; /* in slot->gated */
     struct instant deadline;  /* of the gate */
+    struct instant gated_at;  /* when it became GATED */
     /* The one that is owed the answer; exactly one of these. */
     struct asker *asker; /* in its answers list */
     struct request
@@ -132,6 +133,8 @@ struct asker {
     struct instant told_began; /* calls.c: of the newest that waited and was told */
     uint64_t told_ns;
 
+    struct buf deferred; /* messages that wait for its earlier commands: publish.h */
+
     struct blocked *blocked; /* the command that it waits in; NULL: none */
     bool waited_in_vain;     /* in the last one */
 
@@ -167,7 +170,7 @@ void answer_pushed(struct server *s, struct answer *a);
 /* The first command whose answer a push would pass; UINT64_MAX: none. */
 uint64_t answers_first_open(const struct asker *c);
 /* Where shard_run() writes: the client's last answer when one more reply may be appended to
- * it (gated on the same slot, or READY), else a new FILLING one.  Then answer_gate(), or,
+ * it (READY, or gated on the same slot in this iteration), else a new FILLING one.  Then answer_gate(), or,
  * if nothing was written: a FILLING one is the caller's to fill later, of any other state
  * it is left as it is (take answer_open() for a request). */
 struct answer *answer_for_gate(struct asker *c, struct slot *slot);

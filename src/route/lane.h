@@ -15,7 +15,8 @@
  *     in pieces is passed by smaller messages, so nothing goes out beside it
  *     So does nothing beside one that may wait there for what others have
  * L3  a request that comes back, as its leader or its round is lost, waits before those
- *     that came after it; if any of them was answered already, it is given up
+ *     that came after it; if any of them was answered already, or is a write whose
+ *     connection was lost, it is given up
  *
  * Lines.  A request that waits at the leader for what others have (shard_parking()) takes its lane out of
  * the slot's list, into the line of all that wait for the same.  There it costs nothing until that is freed:

@@ -10,6 +10,8 @@ core_sources += files(
     'lane.c',
     'lead.c',
     'outage.c',
+    'prefetch.c',
+    'publish.c',
     'refusal.c',
     'report.c',
     'request.c',

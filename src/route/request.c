@@ -210,6 +210,11 @@ static bool evaluate(struct server *s, struct slot *slot, struct request *r,
             answer_free(s, a);
         }
         if (*refusal == SHARD_PARKED) park(s, slot, r);
+        if (r->logged && r->reads_only && outcome_of(s, *refusal) != OUTCOME_NONE) {
+            r->logged = false; /* An ordinary read works even if the log is full. */
+            slot_retry(s, slot);
+            return false;
+        }
         return is_refused(s, r, *refusal);
     }
     slot_touch(s, slot);
@@ -217,7 +222,8 @@ static bool evaluate(struct server *s, struct slot *slot, struct request *r,
     if (a->request == NULL) {
         a->pending = NULL;
         request_free(s, r);
-    } else if (gate.agreed && (!gate.wrote || s->config.mutant == MUTANT_paxos_again)) {
+    } else if (gate.agreed && !r->logged &&
+               (!gate.wrote || s->config.mutant == MUTANT_paxos_again)) {
         r->target = s->identity.server;
         r->term = shard_term(slot->shard);
         r->way.v = WAY_ASKS;
@@ -342,7 +348,9 @@ static const struct lane *lane_of_request(const struct request *r)
 static struct way way_here(const struct server *s, const struct slot *slot,
                            bool reads_only)
 {
-    const bool asks = reads_only && shard_is_acceptor(slot->shard);
+    const bool asks = (reads_only ||
+                       s->config.mutant == MUTANT_paxos_write_passes_read) &&
+                      shard_is_acceptor(slot->shard);
 
     return (struct way){
         s->identity.server, shard_term(slot->shard), {asks ? WAY_ASKS : 0}};
@@ -659,9 +667,8 @@ bool request_go(struct server *s, struct slot *slot, struct request *r)
         return true;
     }
     if (slot_leads(slot)) {
-        if (!lane_may_go(lane_of_request(r), r, way_here(s, slot, r->reads_only)))
-            return false;
-        if (r->early && !lane_is_first(r)) return false;
+        const struct way way = way_here(s, slot, r->reads_only && !r->logged);
+        if (!lane_may_go(lane_of_request(r), r, way)) return false;
         struct forward f;
         const bool ok = forward_decode(buf_bytes(&r->body), &f);
         check(ok);

@@ -55,6 +55,7 @@ struct request {
     bool writes, reads_only;
     uint32_t tries; /* of one that came back */
     bool early;     /* evaluated (again) behind what its client asked before */
+    bool logged;    /* MODE paxos: it is executed as a write, and only once: prefetch.h */
     bool at_leader; /* a read that this server's replica may not answer */
     bool closed;    /* WAITING: the shard is closed to a key of it */
     bool claimed;   /* WAITING: a transaction over shards has a key of it, or had */

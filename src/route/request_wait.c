@@ -2,6 +2,7 @@
 #include "route/request_wait.h"
 
 #include "route/outage.h"
+#include "route/prefetch.h"
 #include "route/route.h"
 #include "shard/txn.h"
 
@@ -187,6 +188,8 @@ void request_enter(struct server *s, struct request *r, enum request_state state
         outage_look(s, slot);
         if (may_hurry(s, r) && outage_lasts(s, slot)) hurry(s, r);
         lane_put_waiting(s, r);
+        if (slot_leads(slot) && shard_is_acceptor(slot->shard))
+            prefetch_queued(s, slot, r);
         return;
     case REQUEST_GATED: heap_remove(&s->route->timers, &r->timer); /* fall through */
     case REQUEST_REFUSED: lane_leave(s, r); return;
@@ -427,6 +430,9 @@ void requests_conn_lost(struct server *s, struct conn_id way)
     while (hmap_next(&s->route->sent, &at, &id, &value)) {
         struct request *r = value;
         if (r->way.v != way.v) continue;
+        /* The write may have been applied, so an earlier read must not be sent again (L3). */
+        if (!r->reads_only && s->config.mutant != MUTANT_read_after_lost_write)
+            lane_answered(r);
         heap_remove(&s->route->timers, &r->timer);
         heap_set(&lost, &r->timer, r->serial);
     }

@@ -140,6 +140,12 @@ bool acceptor_has(const struct shard *s, struct bytes key)
     return key_slot(key) == s->acceptor->bucket;
 }
 
+bool shard_prefetch(struct shard *s, struct bytes key, struct instant now)
+{
+    if (now.ns > s->now.ns) s->now = now;
+    return paxos_prefetch(s->acceptor->core, key_slot(key), s->now);
+}
+
 static enum shard_refusal answer_with(struct reply *reply, enum outcome o)
 {
     reply_error(reply, outcome_row(o)->text);

@@ -452,6 +452,9 @@ struct shard_site_info shard_site_info(struct shard *s, struct wall now,
 /* ---- an acceptor of a Paxos shard (acceptor.h) ----
  * It is a site, too, in so far as its replica is a group of its own. */
 bool shard_is_acceptor(const struct shard *s);
+/* Starts to acquire the hash slot of a key that a queued request will write.  Returns false if the slot is
+ * contended. */
+bool shard_prefetch(struct shard *s, struct bytes key, struct instant now);
 /* The members that count; during a change a majority of `old` is needed, too. */
 void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
                    uint32_t n, const struct server_id *old, uint32_t n_old);

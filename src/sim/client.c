@@ -1073,7 +1073,9 @@ struct clients *clients_new(struct world *w)
     struct prng p = prng_for(w->seed, PRNG_CLIENTS);
 
     cs->world = w;
-    cs->n = w->plan->collectors ? 1 : (uint32_t)prng_range(&p, 2, WORLD_CLIENTS_MAX);
+    cs->n = plan_reserves_keyspace(w->plan)
+                ? 1
+                : (uint32_t)prng_range(&p, 2, WORLD_CLIENTS_MAX);
     cs->orders_end = &cs->orders;
     cs->policy = policy_of(w);
     linear_values_init(&cs->values, &w->mem);
@@ -1139,7 +1141,7 @@ void clients_make_keyspaces(struct world *w)
             snprintf(text + len, sizeof text - (size_t)len, " MAXLAG %" PRIu32,
                      w->plan->maxlag_ms);
         order_put(cs, -1, false, text);
-        if (!w->plan->collectors) cs->keyspaces[0] = "own:";
+        if (!plan_reserves_keyspace(w->plan)) cs->keyspaces[0] = "own:";
     }
     if (w->plan->shards > 1) {
         snprintf(text, sizeof text, "KEYSPACE CREATE wide MODE raft SHARDS %u",

@@ -35,7 +35,8 @@ static void tell(struct member *m, enum fate fate, struct bytes reply)
     const struct trade *trade = w->plan->trade;
 
     m->waits = m->sleeps = false;
-    m->next_ns = w->time.now_ns + prng_below(&m->prng, trade->pause_ms * MS_NS);
+    if (!trade->open_loop)
+        m->next_ns = w->time.now_ns + prng_below(&m->prng, trade->pause_ms * MS_NS);
     w->report.marks[MARK_open] += fate == FATE_OPEN;
     trade->told(m, fate, reply);
 }
@@ -89,8 +90,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     if (m->crew->done) return;
-    if (caller_tick(&m->caller, m->waits && !m->sleeps) && !m->waits &&
-        w->time.now_ns >= m->next_ns)
+    if (caller_tick(&m->caller, m->waits && !m->sleeps) &&
+        (w->plan->trade->open_loop || (!m->waits && w->time.now_ns >= m->next_ns)))
         w->plan->trade->ask(m);
     timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, MS_NS, 10 * MS_NS),
                 on_tick, m, 0, 0);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* crew - clients at different servers that ask one thing at a time, and never twice.
+/* crew - clients at different servers that never repeat a request.  A client waits for each reply,
+ * unless its workload is open-loop.
  *
  * The crew has the connections and the pace.  The plan names a trade, which says what is asked and judges it. */
 #pragma once
@@ -39,6 +40,9 @@ struct trade {
     /* Once for each request.  An error that no fault explains has failed the run before. */
     void (*told)(struct member *m, enum fate fate, struct bytes reply);
     uint32_t pause_ms; /* between an answer and the next request, at most */
+    /* Members send without waiting for replies, and have the keyspace "own" to themselves.  `told` sets
+     * `waits` again while replies are outstanding. */
+    bool open_loop;
     const char *stuck; /* the failure if it is never done */
 };
 
@@ -55,3 +59,4 @@ extern const struct trade trade_streams;   /* consumer.h */
 extern const struct trade trade_functions; /* librarian.c */
 extern const struct trade trade_links;     /* broken_links.c */
 extern const struct trade trade_databases; /* tenant.c */
+extern const struct trade trade_open_loop; /* open_loop.c */

@@ -31,6 +31,7 @@ sim_sources = files(
     'minder.c',
     'naive.c',
     'net.c',
+    'open_loop.c',
     'oracle.c',
     'plan.c',
     'prober.c',

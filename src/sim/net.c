@@ -53,14 +53,15 @@ static bool is_cut(const struct net *n, uint32_t from, uint32_t to)
     return n->cut[from][to] > 0;
 }
 
-/* Mostly near the low end; one in a hundred is far out. */
+/* Mostly near the low end; one in a hundred is far out, unless the plan fixes the delay. */
 static uint64_t delay(struct net *n, uint32_t from, uint32_t to)
 {
     const uint64_t a = prng_range(&n->prng, n->low_ns, n->high_ns);
     const uint64_t b = prng_range(&n->prng, n->low_ns, n->high_ns);
     uint64_t d = a < b ? a : b;
 
-    if (prng_chance(&n->prng, 10)) d += n->high_ns * prng_below(&n->prng, 10);
+    if (prng_chance(&n->prng, 10) && n->low_ns < n->high_ns)
+        d += n->high_ns * prng_below(&n->prng, 10);
     return d * n->slow[from] * n->slow[to];
 }
 

@@ -309,6 +309,55 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
+        .name = "open-raft", .about = "open-loop clients of a healthy MODE raft keyspace",
+        .machines = 4, .shards = 1, .storm_ms = 2000, .trade = &trade_open_loop,
+        .traits = PLAN_ANY_POLICY,
+        .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_overlapped},
+        .n_marks = 1,
+        .policies = {"MODE raft", "MODE raft READ lease", "MODE raft READ any"},
+    },
+    {
+        .name = "open-primary", .about = "open-loop clients of a healthy MODE primary keyspace",
+        .machines = 4, .shards = 1, .storm_ms = 2000, .trade = &trade_open_loop,
+        .traits = PLAN_ANY_POLICY,
+        .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_overlapped},
+        .n_marks = 1,
+        .policies = {"MODE primary ACK async", "MODE primary ACK 1", "MODE primary ACK all",
+                     "MODE primary ACK async DURABILITY memory READ any"},
+    },
+    {
+        .name = "open-multi", .about = "open-loop clients of a healthy MODE multi keyspace",
+        .machines = 4, .shards = 1, .storm_ms = 2000, .trade = &trade_open_loop,
+        .traits = PLAN_ANY_POLICY,
+        .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_overlapped},
+        .n_marks = 1,
+        .policies = {"MODE multi", "MODE multi DURABILITY memory"},
+    },
+    {
+        .name = "open-paxos", .about = "open-loop clients of a healthy MODE paxos keyspace",
+        .machines = 4, .shards = 1, .storm_ms = 2000, .trade = &trade_open_loop,
+        .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_overlapped},
+        .n_marks = 1,
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "open-faults", .about = "open-loop clients while servers are killed, paused and partitioned",
+        .machines = 4, .shards = 1, .storm_ms = 6000, .trade = &trade_open_loop,
+        .traits = PLAN_ANY_POLICY,
+        .net_us_low = 500, .net_us_high = 10000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 1500, 0, 0}, {FAULT_PAUSE, 0, 2, 100, 1500, 0, 0},
+            {FAULT_CUT_BOTH, 0, 2, 200, 2000, 0, 0}, {FAULT_BREAK, 0, 2, 0, 0, 0, 0},
+        },
+        .marks = {MARK_overlapped, MARK_open, MARK_kills},
+        .n_marks = 3,
+        .policies = {"MODE raft", "MODE paxos"},
+    },
+    {
         .name = "locks", .about = "one lock that four clients want, while its leader is killed, stands "
                                   "still, is cut off, and wall clocks jump",
         .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,
@@ -1331,6 +1380,11 @@ const struct plan plans[] = {
 };
 /* clang-format on */
 const uint32_t n_plans = sizeof plans / sizeof plans[0];
+
+bool plan_reserves_keyspace(const struct plan *plan)
+{
+    return plan->collectors || (plan->trade != NULL && plan->trade->open_loop);
+}
 
 const struct plan *plan_named(const char *name)
 {

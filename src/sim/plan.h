@@ -159,7 +159,7 @@ struct plan {
     bool workers; /* clients that wait for jobs: worker.h */
     bool cachers; /* clients with a cache, that hear keyspace events: cacher.h */
     bool hearers; /* clients that listen to a channel: hearer.h */
-    uint32_t net_us_low, net_us_high;
+    uint32_t net_us_low, net_us_high; /* If both are equal, the delay never varies. */
     uint32_t sync_us_low, sync_us_high;
     bool scorers; /* clients that write collections at all sites: scorer.h */
     struct plan_fault faults[PLAN_FAULTS_MAX];
@@ -181,6 +181,8 @@ struct plan {
 extern const struct plan plans[];
 extern const uint32_t n_plans;
 const struct plan *plan_named(const char *name); /* NULL */
+/* Returns true if a special workload has the keyspace "own" to itself. */
+bool plan_reserves_keyspace(const struct plan *plan);
 
 struct story {
     struct fault faults[STORY_MAX]; /* by time */

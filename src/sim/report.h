@@ -108,6 +108,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(jobs_moved, "jobs that workers moved to the other list")                        \
     MARK(news_read, "entries of a stream that workers read")                             \
     MARK(open, "requests of a crew whose outcome stayed open")                           \
+    MARK(overlapped, "replies that arrived while later requests were open")              \
     MARK(consumed, "entries of a stream that a reader was told as new")                  \
     MARK(unheard, "entries delivered by a read whose outcome stayed open")               \
     MARK(relayed, "requests served while a link was broken")                             \

@@ -532,6 +532,7 @@ bool sites_after_turn(struct world *w, uint32_t machine, struct shard *shard)
     if (shard_is_acceptor(shard)) return true; /* clients judge those */
     if (!shard_is_site(shard)) /* or what is left of one that was given up */
         return s != NULL && s->group.v != 0 && s->group.v == shard_group(shard).v;
+    if (s == NULL) return true; /* The workload of this plan has its own checker. */
     raft_info(shard_raft(shard), &info);
     if (!info.ready) return true; /* a start has not read its log yet */
     struct site_log *log = &s->logs[machine];

@@ -51,6 +51,25 @@ static void a_pipeline_to_one_shard_shares_one_answer(void **state)
     half_free(h);
 }
 
+static void a_later_command_does_not_delay_an_earlier_reply(void **state)
+{
+    (void)state;
+    struct half *h = half_new();
+    struct client *c = half_client(h, 1);
+    const struct shard_gate first = gate_at(1, true), second = gate_at(2, true);
+
+    reply_behind(c, "one", &first);
+    h->s.now.ns += MS_NS;
+    reply_behind(c, "two", &second);
+    h->applied.v = 1;
+    answers_check(&h->s, &h->slot);
+    expect_bytes(h, "+one\r\n");
+    h->applied.v = 2;
+    answers_check(&h->s, &h->slot);
+    expect_bytes(h, "+two\r\n");
+    half_free(h);
+}
+
 static void a_lost_gate_costs_one_error_for_each_reply(void **state)
 {
     (void)state;
@@ -258,6 +277,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_pipeline_to_one_shard_shares_one_answer),
+        cmocka_unit_test(a_later_command_does_not_delay_an_earlier_reply),
         cmocka_unit_test(a_lost_gate_costs_one_error_for_each_reply),
         cmocka_unit_test(a_read_that_is_lost_was_surely_not_applied),
         cmocka_unit_test(what_is_ready_leaves_without_what_came_after_it),

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "route/prefetch.h"
+
+#include "route/request_run.h"
+
+struct access {
+    struct bytes key; /* The first key of the request; `at` is NULL if there is none. */
+    bool writes;
+};
+
+/* Finds out what a request accesses.  The key points into the request's body. */
+static struct access access_of(struct server *s, const struct request *r)
+{
+    struct access access = {.writes = false};
+    struct forward f;
+    struct decoded d;
+
+    if (r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) return access;
+    if (!forward_decode(buf_bytes(&r->body), &f)) return access;
+    const bool valid = decode(s, f, &d);
+    for (uint32_t i = 0; valid && i < d.n; i++) {
+        const uint32_t at = command_next_key(d.commands[i], 0, d.args[i], d.n_args[i]);
+        if (at != 0 && access.key.at == NULL) access.key = d.args[i][at];
+        access.writes |= (d.commands[i]->flags & CF_WRITE) != 0;
+    }
+    decoded_free(s, &d);
+    return access;
+}
+
+/* Starts to acquire the hash slot of a key.  Returns false if the slot is contended. */
+static bool acquire(struct server *s, struct slot *slot, struct bytes key)
+{
+    if (s->config.mutant == MUTANT_paxos_no_prefetch) return true;
+    slot_touch(s, slot);
+    return shard_prefetch(slot->shard, key, s->now);
+}
+
+/* Marks the requests between the previous write and `write` as logged, including that previous write: it may
+ * turn out to change nothing, and would then be confirmed like a read. */
+static void log_earlier(struct server *s, struct slot *slot, const struct request *write)
+{
+    for (struct request *r = write->before;
+         r != NULL && r->state == REQUEST_WAITING && !r->logged; r = r->before) {
+        const struct access access = access_of(s, r);
+        if (access.key.at == NULL) return;
+        r->logged = access.writes || acquire(s, slot, access.key);
+        if (access.writes) return;
+    }
+}
+
+void prefetch_queued(struct server *s, struct slot *slot, struct request *r)
+{
+    const struct access access = access_of(s, r);
+
+    if (access.key.at == NULL) return;
+    /* A forwarded request counts as a write until it is decoded.  Reads may run concurrently. */
+    if (r->origin == FROM_PEER) r->reads_only = !access.writes;
+    if (!access.writes) return;
+    log_earlier(s, slot, r);
+    (void)acquire(s, slot, access.key);
+}

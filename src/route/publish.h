@@ -1,0 +1,19 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Defers the messages of PUBLISH and SPUBLISH until the client's earlier commands have finished.
+ *
+ * A subscriber that receives a message must find the writes that the publisher sent before it.  If the server
+ * stopped reading the connection until those writes are committed, a client that alternates SET and PUBLISH
+ * could send only one pair for each round trip.  So the server executes PUBLISH immediately, keeps the message
+ * in `asker.deferred`, and goes on with the next command.  The reply to PUBLISH never leaves before its message.
+ */
+#pragma once
+
+#include "route/answer.h"
+
+/* Returns true if the next command of a client with deferred messages must wait for the earlier commands:
+ * either the command is a PUBLISH and the queue is full, or it could overtake a deferred message. */
+bool publish_blocks(struct server *s, struct asker *c, const struct command *command);
+/* Sends the message of the command just executed, if it has one, or defers it. */
+void publish_in_order(struct server *s, struct asker *c);
+/* Sends the deferred messages whose earlier commands have finished. */
+void publish_deferred(struct server *s, struct asker *c);

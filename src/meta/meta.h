@@ -47,6 +47,7 @@ enum {
     META_FEATURE_LOCK = 3,     /* locks, */
     META_FEATURE_DBS = 3,      /* numbered databases, */
     META_FEATURE_TYPES = 3,    /* and hashes, sets, sorted sets and lists */
+    META_FEATURE_ABSENCE = 4,  /* ABSENCE messages */
     META_FEATURE_LOCK_REMAINDER = 4,   /* lock items that record the remaining time */
     META_FEATURE_RELAY = 4,            /* servers relay around a broken link */
     META_SERVERS_MAX = RAFT_PEERS_MAX, /* all of them follow the meta shard */

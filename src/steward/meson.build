@@ -1,4 +1,5 @@
 core_sources += files(
+    'absence.c',
     'admit.c',
     'closing.c',
     'failover.c',

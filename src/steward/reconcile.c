@@ -428,8 +428,6 @@ void reconcile_begin(struct server *s)
 
 /* ---- the meta leader ---- */
 
-/* Lost counts from what this server has seen since it leads the meta shard: the leader
- * before it may have heard more. */
 static enum meta_health health_of(const struct server *s, struct server_id id)
 {
     const uint64_t lost_ns = s->config.limits.replace_after_ns;
@@ -437,9 +435,7 @@ static enum meta_health health_of(const struct server *s, struct server_id id)
     if (id.v == s->identity.server.v) return HEALTH_ALIVE;
     if (p != NULL && p->way != NULL && s->now.ns < p->heard.ns + ALIVE_MS * MS_NS)
         return HEALTH_ALIVE;
-    uint64_t since_ns = s->steward->plans_since.ns;
-    if (p != NULL && p->heard.ns > since_ns) since_ns = p->heard.ns;
-    return s->now.ns >= since_ns + lost_ns ? HEALTH_LOST : HEALTH_SILENT;
+    return absence_ns(s, id) >= lost_ns ? HEALTH_LOST : HEALTH_SILENT;
 }
 
 bool reconcile_alive(const struct server *s, struct server_id id)
@@ -505,6 +501,7 @@ static void plan(struct server *s)
         return;
     }
     if (s->steward->plans_since.ns == 0) s->steward->plans_since = s->now;
+    absence_report(s);
     if (store_has_staged(shard_store(slot->shard))) return; /* one change at a time */
     const struct meta_judge judge = reconcile_judge(s);
     struct buf effects = buf_new(s->mem);

@@ -63,7 +63,10 @@ struct steward {
     uint64_t meta_seen;    /* version of the view that placement was compared with */
     uint32_t feature_seen; /* the level that peers were compared with */
     struct instant plan_at, retire_at;
-    struct instant plans_since; /* leads the meta shard; 0: it does not */
+    struct instant plans_since;  /* leads the meta shard; 0: it does not */
+    struct buf absences;         /* the last report of another meta leader: absence.c */
+    struct instant absences_at;  /* when that report arrived */
+    struct instant absences_due; /* when this server sends its next report */
     struct meta_planner planner;
     struct instant lead_at; /* a lead may be given back again */
     bool telling;           /* the meta leader is being told something: reconcile.c */
@@ -98,6 +101,14 @@ void reconcile_begin(struct server *s); /* the log is open */
 bool reconcile_tell(struct server *s, const struct order *order);
 const struct policy *reconcile_policy(const struct server *s,
                                       const struct meta_shard *shard);
+
+/* ---- absence.c ---- */
+/* Returns for how long no meta leader has received anything from a server.  Only the meta leader knows. */
+uint64_t absence_ns(const struct server *s, struct server_id id);
+/* Sends the absences to the other servers, if a report is due.  The meta leader calls it regularly. */
+void absence_report(struct server *s);
+/* Stores a received report.  Returns false if the report is malformed. */
+bool absence_message(struct server *s, const struct heard *heard);
 
 /* ---- admit.c ---- */
 void admit_join(struct server *s, struct conn_id way, struct incarnation life,

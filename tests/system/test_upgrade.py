@@ -4,12 +4,12 @@ back, where that is allowed."""
 import os
 import re
 import shutil
-import subprocess
 
 import pytest
 
-from cluster import ROOT, SENNIT, run, wait_until
+from cluster import SENNIT, run, wait_until
 from load import Load, RedisPyLoad
+from releases import LEVEL_1, build_release
 from test_histories import KEYS, History
 from test_multi_operations import Work
 from wire import table, text
@@ -19,29 +19,13 @@ AT_A_RESTART = {"NOLEADER", "NOQUORUM", "UNCERTAIN", "Closed", "ConnectionError"
                 "ConnectionRefusedError", "ConnectionResetError", "BrokenPipeError"}
 
 
-RELEASED = "0e4bdefdedb5b84f28b24710171cc0949ad98c9f"  # 0.1.0
-
-
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
     """The released program, as it is shipped but for what debuggers read."""
     given = os.environ.get("SENNIT_OLD")
     if given:
         return os.path.abspath(given)
-    source = str(tmp_path_factory.mktemp("released"))
-    archive = subprocess.run(["git", "-C", ROOT, "archive", RELEASED], capture_output=True,
-                             check=False)
-    if archive.returncode != 0:
-        pytest.skip("the released commit is not here (no repository, or a shallow one)")
-    subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
-    env = {**os.environ, "CC": "ccache gcc" if shutil.which("ccache") else "gcc",
-           "CCACHE_BASEDIR": source, "CCACHE_NOHASHDIR": "1"}
-    for command in (["meson", "setup", "build", "-Ddebug=false", "-Dwerror=false"],
-                    ["ninja", "-C", "build", "sennit"]):
-        made = subprocess.run(command, cwd=source, env=env, capture_output=True, text=True,
-                              check=False)
-        assert made.returncode == 0, made.stdout[-4000:] + made.stderr[-4000:]
-    return os.path.join(source, "build", "sennit")
+    return build_release(LEVEL_1, str(tmp_path_factory.mktemp("released")))
 
 
 def level_of(cluster, server):

@@ -1,0 +1,29 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Builds released versions of sennit from the history of this repository."""
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from cluster import ROOT
+
+LEVEL_1 = "0e4bdefdedb5b84f28b24710171cc0949ad98c9f"
+LEVEL_3 = "4e1c9e570a2a738f2309dab67297a6611b520d05"
+
+
+def build_release(commit, source, *options):
+    """Builds a commit in the empty directory `source`, and returns the path of the program."""
+    archive = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True,
+                             check=False)
+    if archive.returncode != 0:
+        pytest.skip("the released commit is not here (no repository, or a shallow one)")
+    subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
+    env = {**os.environ, "CC": "ccache gcc" if shutil.which("ccache") else "gcc",
+           "CCACHE_BASEDIR": source, "CCACHE_NOHASHDIR": "1"}
+    for command in (["meson", "setup", "build", "-Ddebug=false", "-Dwerror=false", *options],
+                    ["ninja", "-C", "build", "sennit"]):
+        made = subprocess.run(command, cwd=source, env=env, capture_output=True, text=True,
+                              check=False)
+        assert made.returncode == 0, made.stdout[-4000:] + made.stderr[-4000:]
+    return os.path.join(source, "build", "sennit")

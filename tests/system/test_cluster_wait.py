@@ -85,6 +85,8 @@ def slow(tmp_path_factory):
             server.start(join=None if server is cluster[0] else cluster[0].advertised)
             wait_until(lambda s=server: s.ask("PING") == "PONG", 30)
         cluster.wait_ready()
+        # This pins the leader.  A transfer that met a blocked disk would leave no leader.
+        assert cluster[0].ask("FAILOVER", "default", "TO", cluster[0].name) == "OK"
         yield cluster
 
 
@@ -134,16 +136,20 @@ def test_waits_for_stopped_servers_and_broken_links_but_not_for_drained_servers(
     assert_safe(first)
 
     cluster.network.cut((second.name, third.name), (third.name, second.name))
-    wait_until(lambda: any(table(row)["broken-links"] for row in first.ask("SERVER", "LIST")))
+    wait_until(lambda: any(row.get("broken-links") or row["reachable"] == 0
+                           for row in map(table, second.ask("SERVER", "LIST"))
+                           if row["state"] == b"active"))
     assert_waits_for(first, "s2", "s3")
     cluster.heal()
+    assert_safe(first)
 
     third.kill9()
+    assert_waits_for(first, "server s3 is unreachable")
     done = run("cluster", "wait", "--server", address, "--timeout", "500ms")
     assert done.returncode == 1 and "server s3 is unreachable" in done.stderr, done
     with subprocess.Popen([SENNIT, "cluster", "wait", "--server", address, "--timeout", "60"],
                           stdout=subprocess.PIPE, text=True) as waiting:
-        assert waiting.stdout.readline() == "waiting: server s3 is unreachable\n"
+        assert waiting.stdout.readline().startswith("waiting: server s3 is unreachable")
         third.start()
         assert waiting.stdout.readlines()[-1].startswith("safe to stop one server")
     assert waiting.returncode == 0

@@ -306,6 +306,17 @@ static enum outcome_of_try look_at(struct load *l, struct item *item)
     return TRY_DONE;
 }
 
+/* A hash that was restored into MODE multi, or before an upgrade, has lost its field order. */
+static bool is_same_value(const struct load *l, const struct item *item,
+                          struct bytes found)
+{
+    const struct bytes wanted = value_in(l->batch, item);
+
+    return bytes_equal(found, wanted) ||
+           (item->way.type == ITEM_HASH &&
+            copy_is_same_hash(found, wanted, l->batch->text.mem));
+}
+
 static enum outcome_of_try compare_value(struct load *l, struct item *item)
 {
     const struct value *reply;
@@ -318,7 +329,7 @@ static enum outcome_of_try compare_value(struct load *l, struct item *item)
         return TRY_AGAIN;
     }
     item->state = IS_DONE;
-    if (reply->kind == VALUE_BULK && bytes_equal(reply->text, value_in(l->batch, item)))
+    if (reply->kind == VALUE_BULK && is_same_value(l, item, reply->text))
         count(l, &l->tally->there, item->way.deadline_ms);
     else
         conflict(l, key_of(l->batch, item));

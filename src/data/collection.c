@@ -4,10 +4,16 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "data/chunks.h"
+#include "data/hash_order.h"
 #include "data/stream_tree.h"
 #include "data/timed.h"
 
-enum { HAS_BOTH = 1, HAS_HEAD = 2, HAS_TIMED = 3 };
+enum { HAS_BOTH = 1, HAS_HEAD = 2, HAS_TIMED = 3, HAS_HEAD_AND_TIMED = 4 };
+
+static inline bool has_head(uint8_t flags)
+{
+    return flags == HAS_HEAD || flags == HAS_HEAD_AND_TIMED;
+}
 
 /* As head_decode(), of what is sound: each command opens its collection twice or more.  Returns where the tree begins. */
 static inline const uint8_t *head_load(const uint8_t *at, struct collection *c)
@@ -18,11 +24,12 @@ static inline const uint8_t *head_load(const uint8_t *at, struct collection *c)
     c->both = flags == HAS_BOTH;
     c->head = (struct bytes){NULL, 0};
     c->timed = (struct timed){0};
-    if (flags == HAS_HEAD) {
+    if (has_head(flags)) {
         c->head.len = (size_t)load_varint(&at);
         c->head.at = at;
         at += c->head.len;
-    } else if (flags == HAS_TIMED) {
+    }
+    if (flags >= HAS_TIMED) {
         c->timed.count = load_varint(&at);
         c->timed.first_ms = (int64_t)load_varint(&at);
         c->timed.end_ms = (int64_t)load_varint(&at);
@@ -60,9 +67,9 @@ static bool head_decode(struct cursor *in, struct collection *c)
     if (!get_varint(in, &c->id.entry) || !get_varint(in, &nth) || !get_u8(in, &flags))
         return false;
     c->id.nth = (uint32_t)nth;
-    if (flags == HAS_HEAD && !get_blob(in, &c->head)) return false;
-    if (flags == HAS_TIMED && !get_timed(in, &c->timed)) return false;
-    return nth <= UINT32_MAX && flags <= HAS_TIMED;
+    if (has_head(flags) && !get_blob(in, &c->head)) return false;
+    if (flags >= HAS_TIMED && !get_timed(in, &c->timed)) return false;
+    return nth <= UINT32_MAX && flags <= HAS_HEAD_AND_TIMED;
 }
 
 bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages)
@@ -81,11 +88,13 @@ bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages)
 bool collection_timed(struct bytes value, struct timed *out)
 {
     struct cursor in = cursor_of(value);
+    struct bytes head;
     uint64_t entry, nth;
     uint8_t flags;
 
     return get_varint(&in, &entry) && get_varint(&in, &nth) && get_u8(&in, &flags) &&
-           flags == HAS_TIMED && get_timed(&in, out);
+           flags >= HAS_TIMED && (!has_head(flags) || get_blob(&in, &head)) &&
+           get_timed(&in, out);
 }
 
 bool collection_is_sound(struct bytes value)
@@ -103,9 +112,10 @@ void collection_encode(const struct collection *c, struct buf *out)
     buf_reserve(out, NUMBERS_MAX * VARINT_MAX + c->head.len + c->tree.root.len);
     buf_put_varint(out, c->id.entry);
     buf_put_varint(out, c->id.nth);
-    buf_put_u8(out, c->head.len > 0      ? HAS_HEAD
-                    : c->timed.count > 0 ? HAS_TIMED
-                                         : c->both);
+    if (c->timed.count > 0)
+        buf_put_u8(out, c->head.len > 0 ? HAS_HEAD_AND_TIMED : HAS_TIMED);
+    else
+        buf_put_u8(out, c->head.len > 0 ? HAS_HEAD : c->both);
     if (c->head.len > 0) buf_put_blob(out, c->head);
     if (c->timed.count > 0) {
         buf_put_varint(out, c->timed.count);
@@ -363,6 +373,8 @@ void collection_apply(struct collection *c, enum item_type type, const struct ef
     case EFFECT_PUT:
         if (scored)
             put_member(c, e->field, e->value);
+        else if (type == ITEM_HASH)
+            hash_order_put(c, e);
         else if (type == ITEM_CHUNKS)
             chunks_write(&c->tree, chunks_offset(e->field), e->value);
         else
@@ -371,6 +383,8 @@ void collection_apply(struct collection *c, enum item_type type, const struct ef
     case EFFECT_REMOVE:
         if (scored)
             remove_member(c, e->field);
+        else if (type == ITEM_HASH)
+            hash_order_remove(c, e->field);
         else
             tree_remove(&c->tree, e->field);
         break;

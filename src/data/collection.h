@@ -14,7 +14,8 @@
  *   long string  CHUNKS   offset                            bytes (chunks.h)
  *
  *   An item's value: varint entry, varint nth (struct tree_id), u8 1 if both parts of a sorted set are
- *   there, or 2 and a stream's head as a blob, or 3 and struct timed as varints, then the tree.
+ *   there, or 2 and a head as a blob, or 3 and struct timed as varints, or 4 and both a head and struct
+ *   timed, then the tree.  The head of a hash is the order of its fields (hash_order.h).
  *   A name's place is that of its hash, so that a cursor of HSCAN can tell it.
  *
  * Changes of elements travel as effects on them (effect.h): PUT, REMOVE and CUT with the
@@ -64,7 +65,7 @@ struct collection {
     struct tree tree;
     struct timed timed;
     bool both;           /* parts of a sorted set */
-    struct bytes head;   /* of a stream */
+    struct bytes head;   /* of a stream, or of an ordered hash */
     struct buf own_head; /* where it lies once it was changed */
 };
 

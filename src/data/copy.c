@@ -14,6 +14,29 @@ enum { FRAME_HEAD = 4, FRAME_TAIL = 8, MAGIC_BYTES = 8 };
 
 static const uint8_t magic[MAGIC_BYTES] = "SNTCOPY";
 
+/* Computes a checksum of a hash that does not depend on the order of its fields. */
+static bool sum_fields(struct bytes payload, struct mem *mem, uint64_t *sum)
+{
+    struct undumped u = {.value = buf_new(mem)};
+    struct bytes field, value;
+    const bool is_hash = undump_is_whole(payload) &&
+                         undump(payload, &u) == OUTCOME_NONE && u.type == ITEM_HASH;
+    struct cursor in = cursor_of(buf_bytes(&u.value));
+
+    *sum = 0;
+    while (is_hash && get_blob(&in, &field) && get_blob(&in, &value))
+        *sum += hash64_pair(field, value, field.len);
+    buf_free(&u.value);
+    return is_hash;
+}
+
+bool copy_is_same_hash(struct bytes a, struct bytes b, struct mem *mem)
+{
+    uint64_t sum_a, sum_b;
+
+    return sum_fields(a, mem, &sum_a) && sum_fields(b, mem, &sum_b) && sum_a == sum_b;
+}
+
 /* ---- writing ---- */
 
 static size_t record_begin(struct buf *out, enum copy_kind kind)

@@ -74,6 +74,8 @@ struct copy_record {
 
 /* By the first byte of a collection's value: its fields have deadlines, so it may go without one of its own. */
 bool copy_is_timed(uint8_t kind);
+/* Returns whether two DUMP payloads hold hashes with the same fields and values, in any order. */
+bool copy_is_same_hash(struct bytes a, struct bytes b, struct mem *mem);
 
 /* ---- writing ---- */
 

@@ -114,6 +114,12 @@ void dump_put_head(struct buf *out, const struct collection *c, enum item_type t
     dump_put_length(out, count);
 }
 
+void dump_walk_begin(struct ordered_walk *w, const struct collection *c,
+                     enum item_type type)
+{
+    ordered_walk_begin(w, c, type == ITEM_HASH ? type : ITEM_NONE, 0);
+}
+
 static uint64_t deadline_of(const struct collection *c, const struct element *element)
 {
     const int64_t ms = timed_deadline_ms(c, element->key);

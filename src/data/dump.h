@@ -17,7 +17,7 @@
  */
 #pragma once
 
-#include "data/collection.h"
+#include "data/ordered_walk.h"
 
 enum {
     DUMP_VERSION_MAX = 12,
@@ -59,6 +59,11 @@ void dump_put_length(struct buf *out, uint64_t len); /* of a string that follows
 void dump_put_score(struct buf *out, double score);
 /* `crc`: of all before it.  The version is the oldest that has the kind. */
 void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc);
+
+/* Begins a walk over the elements in the order of a payload.  That is insertion order for an
+ * ordered hash.  The order of a set follows from its members, so a payload need not keep it. */
+void dump_walk_begin(struct ordered_walk *w, const struct collection *c,
+                     enum item_type type);
 
 /* An element as the payload has it, but for the value, which follows if it is one of a hash or list. */
 void dump_put_element(struct buf *out, const struct collection *c, enum item_type type,

@@ -9,7 +9,8 @@ static bool flags_fit(enum effect_kind kind, uint8_t flags)
     switch (kind) {
     case EFFECT_PUT:
         if ((flags & EFFECT_ENDED) != 0) return flags == EFFECT_ENDED;
-        return (flags & ~(EFFECT_CREATED | EFFECT_SYSTEM)) == 0;
+        return (flags & ~(EFFECT_CREATED | EFFECT_SYSTEM)) == 0 ||
+               flags == (EFFECT_CREATED | EFFECT_ORDERED);
     case EFFECT_ADD: return (flags & ~EFFECT_CREATED) == 0;
     case EFFECT_CLEAR:
         if ((flags & EFFECT_EXPIRED) != 0 && (flags & EFFECT_ABSENT) != 0) return false;
@@ -47,6 +48,7 @@ bool effect_is_sound(const struct effect *e)
     if (e->deadline_ms < 0 || !system_sound(e)) return false;
     if (typed && (e->type <= ITEM_NONE || e->type >= ITEM_TYPE_END)) return false;
     if (typed && item_has_fields(e->type) != (e->field.len > 0)) return false;
+    if ((e->flags & EFFECT_ORDERED) != 0 && e->type != ITEM_HASH) return false;
     if (e->kind == EFFECT_CUT && e->field.len == 0) return false;
     if (e->field.len > 0 && !collection_takes(e)) return false;
     if (e->kind == EFFECT_RENAME && e->value.len > KEY_MAX) return false;

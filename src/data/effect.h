@@ -66,6 +66,7 @@ enum effect_flag {
     EFFECT_META = 16,     /* in the encoding alone: there is meta */
     EFFECT_ENDED = 32,    /* PUT of a mark: there was a key; its shard counts one less */
     EFFECT_ELEMENTS = 64, /* CLEAR: of a key that had fields */
+    EFFECT_ORDERED = 128, /* PUT that creates a hash: store its order (hash_order.h) */
 };
 
 enum item_type {

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/text.h"
+#include "data/hash_order.h"
 #include "data/stream.h"
 
 enum { CHANGE_COST = 4 * EVAL_ELEMENT_BYTES }; /* for eval_spend() */
@@ -43,6 +44,16 @@ static void open_again(struct elements *e)
     collection_close(&e->c);
     eval_key_find(e->call, e->key, &e->item);
     open_now(e);
+}
+
+/* Removes some of the expired fields.  An ordered hash loses all of them, because a field that
+ * is set again after it has expired must come last. */
+static void remove_expired(struct elements *e)
+{
+    do {
+        timed_emit_cut(e->call->view, e->key, e->call->now);
+        open_again(e);
+    } while (e->past > 0 && hash_is_ordered(&e->c));
 }
 
 /* Of what is written: names stand in the keys of elements, and each element has to fit into a DUMP. */
@@ -90,10 +101,7 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
     if (call->view->finger != NULL) e->pages.finger = call->view->finger(call->view->ctx);
     e->field = scratch_new(call);
     open_now(e);
-    if (UNLIKELY(e->past > 0) && call->may_write) {
-        timed_emit_cut(call->view, key, call->now);
-        open_again(e);
-    }
+    if (UNLIKELY(e->past > 0) && call->may_write) remove_expired(e);
     return true;
 }
 
@@ -165,11 +173,19 @@ bool elements_score(struct elements *e, struct bytes name, double *score)
     return collection_score(&e->c, field_of(e, name), score);
 }
 
+/* Returns the flags of the PUT that creates a collection. */
+static uint8_t creation_flags(const struct command_call *call, enum item_type type)
+{
+    const bool ordered = type == ITEM_HASH && call->view->orders_hashes;
+
+    return ordered ? EFFECT_CREATED | EFFECT_ORDERED : EFFECT_CREATED;
+}
+
 void elements_put_key(struct elements *e, struct bytes key, struct bytes value)
 {
     emit(e, &(struct effect){
                 .kind = EFFECT_PUT,
-                .flags = e->item.type == ITEM_NONE ? EFFECT_CREATED : 0,
+                .flags = e->item.type == ITEM_NONE ? creation_flags(e->call, e->type) : 0,
                 .type = e->type,
                 .key = e->key,
                 .field = key,
@@ -331,7 +347,7 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
                    enum item_type type)
 {
     struct elements source;
-    struct tree_walk w;
+    struct ordered_walk w;
     struct element element;
     struct buf all = scratch_new(call);
 
@@ -340,10 +356,11 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
         return;
     }
     if (!elements_open(&source, call, from, type)) return;
-    tree_seek(&w, &source.c.tree, (struct bytes){NULL, 0});
+    ordered_walk_begin(&w, &source.c, call->view->bugs.copy_unordered ? ITEM_NONE : type,
+                       0);
     /* Deadlines lie behind the fields, and those that have passed go along. */
     uint64_t n = collection_count(&source.c, type) + source.c.timed.count;
-    for (; n > 0 && tree_next(&w, &element); n--) {
+    for (; n > 0 && ordered_walk_next(&w, &element); n--) {
         struct buf *out = &source.field;
         out->len = 0;
         if (element.key.at[0] == PART_SCORES) {
@@ -358,7 +375,7 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
         buf_put_varint(&all, element.value.len);
         elements_read(&source, &element, &all);
     }
-    tree_walk_end(&w);
+    ordered_walk_end(&w);
     elements_close(&source);
 
     elements_put_all(call, to, type, buf_bytes(&all));
@@ -371,8 +388,8 @@ void elements_put_all(const struct command_call *call, struct bytes key,
     struct cursor in = cursor_of(all);
     struct bytes field, value;
 
-    for (uint8_t flags = EFFECT_CREATED; get_blob(&in, &field) && get_blob(&in, &value);
-         flags = 0)
+    for (uint8_t flags = creation_flags(call, type);
+         get_blob(&in, &field) && get_blob(&in, &value); flags = 0)
         emit_counted(call, &(struct effect){.kind = EFFECT_PUT,
                                             .flags = flags,
                                             .type = type,
@@ -474,34 +491,36 @@ static bool options_read(const struct command_call *call, struct scan_options *o
     return true;
 }
 
-/* Where a cursor goes on; a small sorted set is given whole, in the order of its scores. */
-static void put_start(const struct elements *e, int64_t cursor, struct buf *out)
+/* Begins the walk at the cursor, which is the hash of a name.  Returns whether this call has to
+ * return all elements: a collection that is small, or not in the order of hashes, has no cursor. */
+static bool begin_scan(const struct elements *e, int64_t cursor, struct ordered_walk *w)
 {
-    uint8_t hash[PART_HASH_BYTES];
+    uint8_t key[PART_NAME_AT] = {cursor <= UINT32_MAX ? PART_FIELDS : PART_FIELDS + 1};
+    uint64_t skip = 0;
 
-    if (e->type == ITEM_ZSET && !e->c.both) return;
-    store_u32be(hash, (uint32_t)cursor);
-    buf_put_u8(out, cursor <= UINT32_MAX ? PART_FIELDS : PART_FIELDS + 1);
-    buf_put(out, hash, sizeof hash);
+    store_u32be(key + 1, (uint32_t)cursor);
+    if (e->type == ITEM_ZSET ? e->c.both : cursor != 0)
+        skip = tree_rank(&e->c.tree, (struct bytes){key, sizeof key});
+    ordered_walk_begin(w, &e->c, cursor == 0 ? e->type : ITEM_NONE, skip);
+    return w->n_sorted > 0 || tree_is_whole(&e->c.tree);
 }
 
 /* Names of one hash are given together, so that none is given twice or never. */
 static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32_t each)
 {
     const struct command_call *call = e->call;
-    struct buf found_buf = scratch_new(call), from = scratch_new(call);
+    struct buf found_buf = scratch_new(call);
     struct reply found = {&found_buf, call->reply->version};
-    const bool whole = tree_is_whole(&e->c.tree);
     uint64_t looked = 0, n_found = 0, next = 0;
     struct scan_options o = {.count = SCAN_COUNT};
-    struct tree_walk w;
+    struct ordered_walk w;
     struct element element;
 
     if (e->item.type != ITEM_NONE && !options_read(call, &o)) return;
-    put_start(e, cursor, &from);
-    tree_seek(&w, &e->c.tree, buf_bytes(&from));
+    const bool whole = begin_scan(e, cursor, &w);
     bool more;
-    while ((more = tree_next(&w, &element) && !part_is_timed(element.key.at[0]))) {
+    while (
+        (more = ordered_walk_next(&w, &element) && !part_is_timed(element.key.at[0]))) {
         const uint64_t after = load_u32be(element.key.at + 1) + UINT64_C(1);
         if (!whole && looked >= o.count && after != next) break;
         looked++;
@@ -514,14 +533,13 @@ static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32
             give(e, &found, &element);
         n_found += o.names_only ? 1 : each;
     }
-    tree_walk_end(&w);
+    ordered_walk_end(&w);
 
     reply_array(call->reply, 2);
     reply_bulk_int(call->reply, more ? (int64_t)next : 0);
     reply_array(call->reply, n_found);
     buf_put(call->reply->out, found_buf.at, found_buf.len);
     buf_free(&found_buf);
-    buf_free(&from);
 }
 
 void elements_scan(const struct command_call *call, enum item_type type,

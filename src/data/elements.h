@@ -14,6 +14,7 @@
 #include "base/hmap.h"
 #include "data/collection.h"
 #include "data/eval.h"
+#include "data/ordered_walk.h"
 #include "data/timed.h"
 
 enum { NAME_MAX = KEY_MAX - 16 }; /* of a field or member */

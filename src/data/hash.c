@@ -87,7 +87,7 @@ void eval_hgetall(const struct command_call *call)
     const size_t start = call->reply->out->len;
     struct elements e;
     struct element element;
-    struct tree_walk w;
+    struct ordered_walk w;
 
     if (!open_hash(&e, call)) return;
     if (!elements_may_read(call, elements_count(&e) + e.past)) {
@@ -98,14 +98,14 @@ void eval_hgetall(const struct command_call *call)
         reply_map(call->reply, elements_count(&e));
     else
         reply_array(call->reply, elements_count(&e));
-    tree_seek(&w, &e.c.tree, (struct bytes){NULL, 0});
-    while (tree_next(&w, &element) && element.key.at[0] == PART_FIELDS &&
+    ordered_walk_begin(&w, &e.c, ITEM_HASH, 0);
+    while (ordered_walk_next(&w, &element) && element.key.at[0] == PART_FIELDS &&
            elements_room(&e, start, element.key.len + element.value.len)) {
         if (elements_is_past(&e, element.key)) continue;
         if (id != COMMAND_HVALS) reply_bulk(call->reply, part_member(element.key));
         if (id != COMMAND_HKEYS) elements_reply(&e, call->reply, &element);
     }
-    tree_walk_end(&w);
+    ordered_walk_end(&w);
     elements_close(&e);
 }
 

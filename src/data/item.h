@@ -121,7 +121,7 @@ struct view_many {
 
 /* Mutants of the simulator (reactor/mutant.def); false in the product. */
 struct data_bugs {
-    bool stream_revives, stream_sleeps, chunks_half_cut;
+    bool stream_revives, stream_sleeps, chunks_half_cut, copy_unordered;
     bool script_stays, script_undone, script_halves;
 };
 
@@ -158,5 +158,6 @@ struct view {
     void (*lock)(void *ctx, const struct command_call *call);
     /* A script or SORT comes upon a key that its request does not name.  NONE, or why it is to be stopped. */
     enum outcome (*touch)(void *ctx, struct bytes key, bool writes);
+    bool orders_hashes; /* New hashes store the order of their fields (hash_order.h). */
     struct data_bugs bugs;
 };

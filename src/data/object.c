@@ -20,7 +20,19 @@ static const char *string_encoding(const struct item *item)
     return parse_i64(eval_text(item), &v) ? "int" : "embstr";
 }
 
-/* Redis' names for a small and a large collection stand for one that is whole in its record, and one with pages. */
+/* Returns Redis' name for a small collection, or NULL for a large one.  A collection is small if
+ * it has the order of a listpack or an intset, or if it fits into its key's record. */
+static const char *small_encoding(const struct elements *e)
+{
+    struct ordered_walk w;
+
+    ordered_walk_begin(&w, &e->c, e->type, 0);
+    const bool is_sorted = w.n_sorted > 0;
+    ordered_walk_end(&w);
+    if (is_sorted && e->type == ITEM_SET) return "intset";
+    return is_sorted || tree_is_whole(&e->c.tree) ? "listpack" : NULL;
+}
+
 void eval_encoding(const struct command_call *call)
 {
     static const char *const large[ITEM_TYPE_END] = {[ITEM_HASH] = "hashtable",
@@ -36,8 +48,8 @@ void eval_encoding(const struct command_call *call)
     } else if (large[item.type] == NULL) {
         reply_bulk_str(call->reply, eval_type_name(item.type));
     } else if (elements_open(&e, call, call->args[2], item.type)) {
-        reply_bulk_str(call->reply,
-                       tree_is_whole(&e.c.tree) ? "listpack" : large[e.type]);
+        const char *small = small_encoding(&e);
+        reply_bulk_str(call->reply, small != NULL ? small : large[e.type]);
         elements_close(&e);
     }
 }
@@ -105,7 +117,9 @@ void eval_usage(const struct command_call *call)
     uint64_t bytes = item.value.len;
     if (item_has_fields(item.type)) {
         if (!elements_open(&e, call, call->args[2], item.type)) return;
-        if (e.c.tree.last > 0) bytes = tree_bytes(&e.c.tree, samples);
+        if (e.c.tree.last > 0)
+            bytes = tree_bytes(&e.c.tree, samples) +
+                    (item.type == ITEM_HASH ? e.c.head.len : 0);
         eval_spend(call, samples * EVAL_ELEMENT_BYTES);
         elements_close(&e);
     }

@@ -28,17 +28,17 @@ static bool put_elements(struct elements *e, uint64_t most, struct buf *out)
 {
     uint64_t left = elements_count(e);
     struct element element;
-    struct tree_walk w;
+    struct ordered_walk w;
 
     dump_put_head(out, &e->c, e->type, left);
-    for (tree_seek_rank(&w, &e->c.tree, 0); left > 0 && out->len <= most; left--) {
+    for (dump_walk_begin(&w, &e->c, e->type); left > 0 && out->len <= most; left--) {
         do {
-            check(tree_next(&w, &element));
+            check(ordered_walk_next(&w, &element));
         } while (elements_is_past(e, element.key));
         dump_put_element(out, &e->c, e->type, &element);
         if (e->type == ITEM_HASH || e->type == ITEM_LIST) elements_read(e, &element, out);
     }
-    tree_walk_end(&w);
+    ordered_walk_end(&w);
     return left == 0;
 }
 

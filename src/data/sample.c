@@ -71,16 +71,40 @@ static bool takes_too_long(const struct elements *e, int64_t n)
     return draws > 0 && e->past / elements_count(e) > IN_VAIN_MAX / draws;
 }
 
+/* In RESP3, a name and its value or score form an array. */
+static bool has_pairs(const struct elements *e, elements_give *give)
+{
+    return give != reply_name && e->call->reply->version > 2;
+}
+
+/* Begins an array of `n` elements, and returns where the reply starts. */
+static size_t begin_reply(const struct elements *e, elements_give *give, uint64_t n)
+{
+    const size_t start = e->call->reply->out->len;
+
+    reply_array(e->call->reply, give != reply_name && !has_pairs(e, give) ? 2 * n : n);
+    return start;
+}
+
+/* Returns false after replacing the reply with an error if the element does not fit. */
+static bool add_to_reply(struct elements *e, elements_give *give, size_t start,
+                         const struct element *element)
+{
+    if (!elements_room(e, start, element->key.len + element->value.len)) return false;
+    if (has_pairs(e, give)) reply_array(e->call->reply, 2);
+    give(e, e->call->reply, element);
+    return true;
+}
+
 static void reply_drawn(struct elements *e, elements_give *give, uint64_t n, bool again)
 {
     const struct command_call *call = e->call;
     const uint64_t count = elements_count(e);
-    const size_t start = call->reply->out->len;
-    const bool pairs = give != reply_name && call->reply->version > 2;
+    const size_t start = begin_reply(e, give, n);
     struct hmap drawn = hmap_new(call->reply->out->mem);
+    bool fits = true;
 
-    reply_array(call->reply, give != reply_name && !pairs ? 2 * n : n);
-    for (uint64_t i = 0; i < n; i++) {
+    for (uint64_t i = 0; i < n && fits; i++) {
         struct tree_walk w;
         struct element element;
         const uint64_t rank = again         ? draw(e, NULL)
@@ -88,13 +112,27 @@ static void reply_drawn(struct elements *e, elements_give *give, uint64_t n, boo
                                             : draw_another(call, &drawn, count - n + i);
 
         check(element_at(e, rank, &w, &element));
-        const bool room = elements_room(e, start, element.key.len + element.value.len);
-        if (room && pairs) reply_array(call->reply, 2);
-        if (room) give(e, call->reply, &element);
+        fits = add_to_reply(e, give, start, &element);
         tree_walk_end(&w);
-        if (!room) break;
     }
     hmap_free(&drawn);
+}
+
+/* As in Redis, a count that covers the whole collection returns the elements in order. */
+static void reply_all(struct elements *e, elements_give *give)
+{
+    const size_t start = begin_reply(e, give, elements_count(e));
+    struct ordered_walk w;
+    struct element element;
+
+    ordered_walk_begin(&w, &e->c, e->type, 0);
+    for (uint64_t left = elements_count(e); left > 0;) {
+        check(ordered_walk_next(&w, &element));
+        if (elements_is_past(e, element.key)) continue;
+        if (!add_to_reply(e, give, start, &element)) break;
+        left--;
+    }
+    ordered_walk_end(&w);
 }
 
 static void reply_one(struct elements *e)
@@ -139,6 +177,8 @@ void elements_random(const struct command_call *call, enum item_type type,
         reply_one(&e);
     else if (draws_of(&e, n) > EVAL_ELEMENTS_MAX)
         eval_refuse(call, OUTCOME_DRAWS_MANY);
+    else if (n > 0 && (uint64_t)n >= count)
+        reply_all(&e, give);
     else
         reply_drawn(&e, give, draws_of(&e, n), n < 0);
     elements_close(&e);

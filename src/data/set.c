@@ -117,6 +117,25 @@ static void pop(struct elements *e, uint64_t n)
     buf_free(&name);
 }
 
+/* As in Redis, a count that covers the whole set returns the members in order. */
+static void pop_all(struct elements *e)
+{
+    struct buf all = scratch_new(e->call);
+    struct ordered_walk w;
+    struct element element;
+    struct bytes member;
+
+    ordered_walk_begin(&w, &e->c, ITEM_SET, 0);
+    while (ordered_walk_next(&w, &element))
+        buf_put_blob(&all, part_member(element.key));
+    ordered_walk_end(&w);
+    for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &member);) {
+        reply_bulk(e->call->reply, member);
+        elements_remove(e, member);
+    }
+    buf_free(&all);
+}
+
 void eval_spop(const struct command_call *call)
 {
     struct elements e;
@@ -138,7 +157,10 @@ void eval_spop(const struct command_call *call)
             reply_set(call->reply, (uint64_t)n);
         else if (count == 0)
             reply_null(call->reply);
-        pop(&e, (uint64_t)n);
+        if (n > 1 && (uint64_t)n == count)
+            pop_all(&e);
+        else
+            pop(&e, (uint64_t)n);
     }
     elements_close(&e);
 }
@@ -231,9 +253,11 @@ static bool sets_join(struct sets *s, enum joining how, uint64_t most, struct bu
     return elements_may_read(s->call, s->looks);
 }
 
+/* Replies with the members, in numeric order if Redis would hold them as an intset. */
 static void reply_members(const struct command_call *call, uint64_t n, struct bytes all)
 {
     const size_t start = call->reply->out->len;
+    int64_t sorted[INTSET_MEMBERS_MAX];
     struct bytes member;
 
     const enum outcome o = eval_reply_room(call, all.len + n * I64_TEXT_MAX);
@@ -243,6 +267,11 @@ static void reply_members(const struct command_call *call, uint64_t n, struct by
         return;
     }
     reply_set(call->reply, n);
+    if (sort_integer_members(all, n, sorted)) {
+        for (uint64_t i = 0; i < n; i++)
+            reply_bulk_int(call->reply, sorted[i]);
+        return;
+    }
     for (struct cursor in = cursor_of(all); get_blob(&in, &member);)
         reply_bulk(call->reply, member);
 }

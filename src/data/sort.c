@@ -211,7 +211,7 @@ static bool rows_read(struct sort *s, const struct elements *e)
 {
     const uint64_t all = elements_count(e);
     const bool back = s->unsorted && s->descending && e->type != ITEM_SET;
-    struct tree_walk w;
+    struct ordered_walk w;
     struct element element;
     bool good = true;
 
@@ -225,15 +225,15 @@ static bool rows_read(struct sort *s, const struct elements *e)
     s->from -= skip;
     s->to -= skip;
     s->rows = mem_alloc(s->texts.mem, n * sizeof *s->rows);
-    tree_seek_rank(&w, &e->c.tree, back ? all - skip : skip);
+    ordered_walk_begin(&w, &e->c, e->type, back ? all - skip : skip);
     for (uint64_t i = 0; i < n && good; i++) {
-        check(back ? tree_before(&w, &element) : tree_next(&w, &element));
+        check(back ? tree_before(&w.tree, &element) : ordered_walk_next(&w, &element));
         if (e->type != ITEM_LIST)
             element = (struct element){.value = part_member(element.key)};
         s->rows[i] = (struct row){.sort = s, .score = (double)i};
         good = text_of_element(s, e, &element, &s->rows[i].element);
     }
-    tree_walk_end(&w);
+    ordered_walk_end(&w);
     return good;
 }
 

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/text.h"
+#include "data/hash_order.h"
 
 static const uint8_t due_part[] = {PART_DUE};
 #define DUE_BEGIN ((struct bytes){due_part, sizeof due_part})
@@ -151,7 +152,7 @@ static void cut_due(struct collection *c, struct bytes to)
         timed_put_key(&key, (struct bytes){due.at + TIMED_BYTES, due.len - TIMED_BYTES});
         tree_remove(&c->tree, buf_bytes(&key));
         key.at[0] = PART_FIELDS;
-        tree_remove(&c->tree, buf_bytes(&key));
+        hash_order_remove(c, buf_bytes(&key));
     }
     buf_free(&all);
     buf_free(&key);
@@ -182,9 +183,9 @@ void timed_apply(struct collection *c, const struct effect *e)
     } else {
         set_deadline(c, e->field, 0);
         if (puts)
-            tree_put(&c->tree, e->field, e->value);
+            hash_order_put(c, e);
         else
-            tree_remove(&c->tree, e->field);
+            hash_order_remove(c, e->field);
     }
     t->first_ms = t->end_ms = 0;
     if (t->count == 0) return;

@@ -240,6 +240,15 @@ static bool has_collections(const struct shard *s)
     return s->acceptor == NULL && (m == NULL || m->cluster.feature >= META_FEATURE_TYPES);
 }
 
+/* Concurrent writers have no common insertion order, and older servers cannot store one. */
+static bool orders_hashes(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return s->site == NULL &&
+           (m == NULL || m->cluster.feature >= META_FEATURE_HASH_ORDER);
+}
+
 static struct block *view_share(void *ctx, struct bytes key, const struct item *item)
 {
     const struct shard *s = ctx;
@@ -559,6 +568,7 @@ void evaluation_begin(struct shard *s, struct wall now)
     news_begin(s);
     s->entry.len = 0;
     s->view.page = has_collections(s) ? view_page : NULL;
+    s->view.orders_hashes = orders_hashes(s);
     if (s->site != NULL) site_begin(s, now);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_begin(s);
 }

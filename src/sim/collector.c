@@ -409,7 +409,9 @@ struct collectors *collectors_new(struct world *w)
 
     struct collectors *all = mem_zero(&w->mem, sizeof *all);
     all->world = w;
-    all->kind = w->plan->long_strings ? NAIVE_STRINGS : NAIVE_COLLECTIONS;
+    all->kind = w->plan->long_strings   ? NAIVE_STRINGS
+                : w->plan->small_hashes ? NAIVE_SMALL_HASHES
+                                        : NAIVE_COLLECTIONS;
     all->deeds = all->text = all->words = buf_new(&w->mem);
     all->states = hmap_new(&w->mem);
     for (uint32_t i = 0; i < COLLECTORS; i++) {

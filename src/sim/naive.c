@@ -92,21 +92,29 @@ static void add_names(const struct run *r)
     const uint32_t before = r->key->count;
 
     for (uint32_t i = 0, name = r->step->from; i < r->step->n; i++, name++) {
-        r->key->count += r->key->values[name] == 0;
+        if (r->key->values[name] == 0) r->key->order[r->key->count++] = (uint8_t)name;
         r->key->values[name] = r->step->value + i;
         r->key->deadlines[name] = 0;
     }
     reply_int(r->reply, r->key->count - before);
 }
 
+static void remove_name(struct naive_key *key, uint32_t name)
+{
+    if (key->values[name] == 0) return;
+    uint8_t *at = memchr(key->order, (int)name, key->count);
+    check(at != NULL);
+    key->count--;
+    memmove(at, at + 1, (size_t)(key->order + key->count - at));
+    key->values[name] = 0;
+}
+
 static void remove_names(const struct run *r)
 {
     const uint32_t before = r->key->count;
 
-    for (uint32_t i = 0, name = r->step->from; i < r->step->n; i++, name++) {
-        r->key->count -= r->key->values[name] != 0;
-        r->key->values[name] = 0;
-    }
+    for (uint32_t i = 0; i < r->step->n; i++)
+        remove_name(r->key, r->step->from + i);
     reply_int(r->reply, before - r->key->count);
 }
 
@@ -121,6 +129,15 @@ static void read_names(const struct run *r)
             reply_bulk_int(r->reply, value % SCORES);
         else
             put_value(r->reply, value);
+    }
+}
+
+static void read_in_order(const struct run *r)
+{
+    reply_array(r->reply, 2 * (uint64_t)r->key->count);
+    for (uint32_t i = 0; i < r->key->count; i++) {
+        put_name(r->reply, r->key->order[i]);
+        put_value(r->reply, r->key->values[r->key->order[i]]);
     }
 }
 
@@ -163,8 +180,7 @@ static void remove_ranks(const struct run *r)
 
     rank(r->key, names);
     for (uint32_t i = 0; i < n; i++)
-        r->key->values[names[r->step->from + i]] = 0;
-    r->key->count -= n;
+        remove_name(r->key, names[r->step->from + i]);
     reply_int(r->reply, n);
 }
 
@@ -449,6 +465,14 @@ static const struct verb {
     {"GETRANGE k i j", get_range, ITEM_STRING, 0},
     {"STRLEN k", read_length, ITEM_STRING, 0},
     {"GET k", get_long, ITEM_STRING, 0},
+    /* These are for small hashes.  The first one must not have the name of an earlier verb. */
+    {"HGETALL k", read_in_order, ITEM_HASH, 0},
+    {"HSET k p", add_names, ITEM_HASH, 16},
+    {"HSET k p", add_names, ITEM_HASH, 16},
+    {"HDEL k m", remove_names, ITEM_HASH, 6},
+    {"HPEXPIREAT k t FIELDS n m", set_field_deadlines, ITEM_HASH, 4},
+    {"RENAME k o", rename_key, ITEM_NONE, 1},
+    {"COPY k o REPLACE", copy_key, ITEM_NONE, 2},
 };
 enum { VERBS = sizeof verbs / sizeof verbs[0], OFTEN_MAX = 16 };
 
@@ -527,8 +551,10 @@ struct span { /* of verbs */
 
 static struct span span_of(enum naive_kind kind)
 {
-    return kind == NAIVE_STRINGS ? (struct span){verb_named("DEL "), VERBS}
-                                 : (struct span){0, verb_named("SETRANGE ")};
+    if (kind == NAIVE_SMALL_HASHES) return (struct span){verb_named("HGETALL "), VERBS};
+    return kind == NAIVE_STRINGS
+               ? (struct span){verb_named("DEL "), verb_named("HGETALL ")}
+               : (struct span){0, verb_named("SETRANGE ")};
 }
 
 static uint32_t draw_verb(struct prng *p, struct span span, bool writes)
@@ -568,6 +594,14 @@ static void draw_range(struct prng *p, struct naive_step *step)
                                                   : 3 * CHUNK_BYTES);
 }
 
+/* Picks names and values whose texts are short, so that the hash stays ordered. */
+static void draw_short_fields(struct prng *p, struct naive_step *step)
+{
+    step->from = 5 * (uint32_t)prng_below(p, NAIVE_NAMES / 5) + 1;
+    step->n = (uint32_t)prng_range(p, 1, 4);
+    step->value = 23 * 90 * (uint32_t)prng_below(p, 400) + (uint32_t)prng_range(p, 1, 19);
+}
+
 uint32_t naive_draw(struct prng *p, enum naive_kind kind, bool may_write,
                     struct naive_step out[NAIVE_DRAWN_MAX])
 {
@@ -584,6 +618,7 @@ uint32_t naive_draw(struct prng *p, enum naive_kind kind, bool may_write,
                                                             : NAIVE_NAMES - step.n + 1);
     step.value = (uint32_t)prng_range(p, 1, 1000000);
     if (kind == NAIVE_STRINGS && verb->type == ITEM_STRING) draw_range(p, &step);
+    if (kind == NAIVE_SMALL_HASHES && verb->run == add_names) draw_short_fields(p, &step);
     if (verb->run == NULL &&
         verb->type == ITEM_HASH) { /* the fields that are to expire */
         out[n] = step;

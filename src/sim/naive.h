@@ -22,7 +22,8 @@ enum {
     NAIVE_DRAWN_MAX = 3
 };
 
-enum naive_kind { NAIVE_COLLECTIONS = 0, NAIVE_STRINGS }; /* which commands are drawn */
+/* The kind selects which commands are drawn. */
+enum naive_kind { NAIVE_COLLECTIONS = 0, NAIVE_STRINGS, NAIVE_SMALL_HASHES };
 
 struct naive_piece { /* bytes that were written to a long string */
     uint32_t from, n;
@@ -35,6 +36,7 @@ struct naive_key {
     uint32_t deadline;
     uint32_t values[NAIVE_NAMES]; /* by name, 0: absent; of a list or stream by index */
     uint32_t deadlines[NAIVE_NAMES]; /* of fields */
+    uint8_t order[NAIVE_NAMES];      /* the names of a hash or set, in insertion order */
     uint32_t added;                  /* to a stream: the number of its next entry */
     struct naive_piece pieces[NAIVE_NAMES]; /* of a long string, the oldest first */
 };

@@ -133,6 +133,20 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
+        .name = "hash-order", .about = "small hashes keep their insertion order through kills, power cuts, "
+                                       "partitions and snapshots",
+        .machines = 3, .shards = 1, .storm_ms = 10000, .collectors = true, .small_hashes = true,
+        .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_KILL_INSTALLED, 0, 2, 50, 500, 0, 0},
+        },
+        .marks = {MARK_collected, MARK_snapshots},
+        .n_marks = 2,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
+    },
+    {
         .name = "pauses", .about = "leaders that stand still and wake with requests waiting",
         .machines = 3, .shards = 1, .storm_ms = 30000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,

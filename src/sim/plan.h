@@ -175,6 +175,7 @@ struct plan {
     uint32_t segment_bytes;
     bool collectors;   /* clients of collections have "own" to themselves: collector.h */
     bool long_strings; /* they change parts of long strings instead */
+    bool small_hashes; /* The collectors check the field order of small hashes instead. */
     const struct trade *trade; /* of further clients: crew.h; NULL: none */
 };
 

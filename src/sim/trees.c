@@ -4,7 +4,7 @@
 #include <inttypes.h>
 
 #include "base/hash.h"
-#include "data/collection.h"
+#include "data/hash_order.h"
 
 enum { ID_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
 
@@ -66,6 +66,8 @@ static void visit_key(struct audit *a, struct bytes key, const struct item *item
                                 a->digest);
     }
     if (n != c.tree.count) fail(a, "a tree miscounts its elements (E4)");
+    if (item->type == ITEM_HASH && !hash_order_is_sound(item->value))
+        fail(a, "the order of a hash does not match its fields (E4)");
     if (!is_indexed(shard_store(a->shard), &c.timed))
         fail(a, "a deadline of a field is forgotten (E7)");
     tree_walk_end(&walk);

@@ -3,6 +3,13 @@
 
 #include "base/check.h"
 #include "data/copy.h"
+#include "data/hash_order.h"
+
+/* elements_part() measures a part in the order of the tree.  That is correct for an ordered hash
+ * only because such a hash is always a single part. */
+static_assert((int)HASH_ORDER_FIELDS_MAX <= (int)COPY_PART_ELEMENTS &&
+                  HASH_ORDER_FIELDS_MAX * 3 * HASH_ORDER_BYTES_MAX < COPY_PIECE_BYTES,
+              "an ordered hash fits into one part");
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
@@ -50,7 +57,7 @@ void dump_out_open(struct dump_out *d, struct kv kv, struct kv_reader *reader,
         .kv = kv, .reader = reader, .gen = gen, .type = r->type, .run = buf_new(mem)};
     d->pages = (struct tree_pages){.find = find_page, .ctx = d};
     collection_open(&d->c, r->value, &d->pages, mem);
-    tree_seek(&d->walk, &d->c.tree, (struct bytes){NULL, 0});
+    dump_walk_begin(&d->walk, &d->c, d->type);
     d->all = collection_count(&d->c, d->type);
     d->made = buf_new(mem);
     if (d->type == ITEM_STREAM) stream_dump_open(&d->stream, &d->c, read_large, d);
@@ -60,7 +67,7 @@ void dump_out_close(struct dump_out *d)
 {
     if (d->type == ITEM_STREAM) stream_dump_close(&d->stream);
     buf_free(&d->made);
-    tree_walk_end(&d->walk);
+    ordered_walk_end(&d->walk);
     collection_close(&d->c);
     buf_free(&d->run);
 }
@@ -124,7 +131,7 @@ static void put_next(struct dump_out *d)
     if (d->large.len > 0) {
         put_large(d);
     } else if (d->left > 0) {
-        check(tree_next(&d->walk, &element));
+        check(ordered_walk_next(&d->walk, &element));
         dump_put_element(&d->run, &d->c, d->type, &element);
         if (d->type == ITEM_HASH || d->type == ITEM_LIST) {
             d->large = element.value;

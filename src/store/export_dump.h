@@ -8,6 +8,7 @@
  */
 #pragma once
 
+#include "data/ordered_walk.h"
 #include "data/stream_dump.h"
 #include "store/record.h"
 
@@ -18,7 +19,7 @@ struct dump_out {
     enum item_type type;
     struct collection c;
     struct tree_pages pages;
-    struct tree_walk walk;
+    struct ordered_walk walk;
     struct stream_dump stream;
     struct buf made; /* how the part begins; of a stream all of it */
     uint64_t all;

@@ -3,7 +3,7 @@
  * before a job sees it, and a bad one ends the install and not the process. */
 #include "base/check.h"
 #include "base/hash.h"
-#include "data/collection.h"
+#include "data/hash_order.h"
 #include "store/store_state.h"
 
 enum { BATCH_BYTES = 1 << 20 };
@@ -77,6 +77,7 @@ static bool is_placed(uint64_t place, struct bytes key, const struct record *r)
     switch (key_place_kind((struct key_place){place})) {
     case PLACE_KEY:
         if (item_has_fields(r->type) && !collection_is_sound(r->value)) return false;
+        if (r->type == ITEM_HASH && !hash_order_is_sound(r->value)) return false;
         return r->type < ITEM_PAGE && place == key_place_of(key).v;
     case PLACE_SYSTEM: break;
     case PLACE_PAGE:

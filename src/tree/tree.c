@@ -208,15 +208,22 @@ bool tree_find(const struct tree *t, struct bytes key, struct element *out)
     return true;
 }
 
+/* Returns the number of elements before the place of the walk. */
+static uint64_t rank_of(const struct tree_walk *w)
+{
+    uint64_t rank = w->at;
+
+    for (uint32_t i = 0; i < w->depth; i++)
+        rank += page_count(&w->step[i].page, w->step[i].below);
+    return rank;
+}
+
 uint64_t tree_rank(const struct tree *t, struct bytes key)
 {
     struct tree_walk w;
-    uint64_t rank = 0;
 
     descend(&w, t, key);
-    for (uint32_t i = 0; i < w.depth; i++)
-        rank += page_count(&w.step[i].page, w.step[i].below);
-    return rank + w.at;
+    return rank_of(&w);
 }
 
 /* ---- changing ---- */
@@ -469,7 +476,7 @@ static void change_end(struct change *c)
     change_free(c);
 }
 
-bool tree_put(struct tree *t, struct bytes key, struct bytes value)
+bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint64_t *rank)
 {
     struct change c;
     const struct page *leaf = change_begin(&c, t, key);
@@ -484,6 +491,7 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value)
         return true;
     }
     if (found) drop_apart(t, &e);
+    if (!found && rank != NULL) *rank = rank_of(&c.path);
     if (apart) value = put_apart(t, value, room);
     if (found)
         page_set(&c.page, leaf, e.at, e.end, value, apart);
@@ -494,6 +502,11 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value)
         t->pages->finger->last.at[0]++; /* keys may rise */
     change_end(&c);
     return found;
+}
+
+bool tree_put(struct tree *t, struct bytes key, struct bytes value)
+{
+    return tree_put_ranked(t, key, value, NULL);
 }
 
 /* From the place at hand on, as far as this page goes; *rest: it has elements behind that. */

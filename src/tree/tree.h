@@ -92,6 +92,9 @@ uint64_t tree_rank(const struct tree *t, struct bytes key); /* elements before i
 
 /* False: there was no such element before. */
 bool tree_put(struct tree *t, struct bytes key, struct bytes value);
+/* Does the same as tree_put().  If the element is new, *rank is set to its rank. */
+bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value,
+                     uint64_t *rank);
 bool tree_remove(struct tree *t, struct bytes key);
 /* Those from one key to another, at most so many; an empty `to` is the end.  How many there were. */
 uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t most);

@@ -45,6 +45,7 @@ unit_tests = [
     ['crdt/reg_laws', ['crdt/history.c', 'crdt/reg_play.c', 'crdt/reg_laws_test.c']],
     ['data/bits', ['data/naive_view.c', 'data/bits_test.c']],
     ['data/collections', ['data/naive_view.c', 'data/collections_test.c']],
+    ['data/hash_order', ['data/naive_view.c', 'data/hash_order_test.c']],
     ['data/timed', ['data/naive_view.c', 'data/timed_test.c']],
     ['data/command', ['data/naive_view.c', 'data/command_test.c']],
     ['data/copy', ['data/copy_test.c']],

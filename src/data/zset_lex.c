@@ -75,13 +75,13 @@ static uint64_t rank_of(struct lex_search *s, uint64_t score, const struct bound
     return tree_rank(&s->set->c.tree, buf_bytes(&s->key));
 }
 
-/* Adds the members in the range that have this score and a rank of at least `from`. */
-static void search_score(struct lex_search *s, uint64_t score, uint64_t from)
+/* Adds the members in the range from a run of members that all have this score. */
+static void search_run(struct lex_search *s, uint64_t score, struct span run)
 {
-    const uint64_t low = s->low.infinite < 0 ? from : rank_of(s, score, &s->low);
+    const uint64_t low = s->low.infinite < 0 ? run.from : rank_of(s, score, &s->low);
+    const uint64_t high = s->high.infinite > 0 ? run.to : rank_of(s, score, &s->high);
 
-    zset_add_span(s->spans,
-                  (struct span){low > from ? low : from, rank_of(s, score, &s->high)});
+    zset_add_span(s->spans, (struct span){low > run.from ? low : run.from, high});
 }
 
 /* Compares the members one by one, and searches within long runs of one score. */
@@ -98,8 +98,9 @@ static bool search_mixed_scores(struct lex_search *s)
         run = score_bits(&element) == score ? run + 1 : 1;
         score = score_bits(&element);
         if (run > WALK_MAX) {
-            search_score(s, score, rank);
-            rank = rank_of(s, score, &(struct bound){.infinite = 1});
+            const uint64_t end = rank_of(s, score, &(struct bound){.infinite = 1});
+            search_run(s, score, (struct span){rank, end});
+            rank = end;
             tree_walk_end(&w);
             tree_seek_rank(&w, &s->set->c.tree, rank);
             continue;
@@ -128,7 +129,7 @@ bool zset_lex_spans(const struct elements *set, struct bytes low, struct bytes h
     }
     const uint64_t score = score_at(set, 0);
     if (LIKELY(score == score_at(set, count - 1)))
-        search_score(&s, score, 0);
+        search_run(&s, score, (struct span){0, count});
     else
         found = search_mixed_scores(&s);
     buf_free(&s.key);

@@ -195,17 +195,16 @@ static const char about_alone[] =
     "\n"
     "## Inside MULTI and scripts\n"
     "\n"
-    "A transaction or script is evaluated by the shards of its keys.\n"
-    "It can't visit all other shards as KEYS, SCAN, DBSIZE and FLUSHDB do, or ask\n"
-    "the client's connection and server as SUBSCRIBE, PUBSUB, WAIT, INFO and\n"
-    "CONFIG do. Send these before or after it, and give a script their results as\n"
-    "arguments.\n"
+    "MULTI accepts the same commands as in Redis. A command that visits several\n"
+    "shards, as KEYS, DBSIZE and FLUSHDB may, runs in order but splits the\n"
+    "transaction: see [transactions.md](transactions.md).\n"
     "\n"
-    "Both take the commands on keys, and PING, ECHO, TIME, PUBLISH and SPUBLISH.\n"
-    "MULTI also takes SELECT, UNWATCH, HELP, SCRIPT, and the subcommands of\n"
-    "FUNCTION that change nothing; after a refused command EXEC carries out\n"
-    "nothing. A script also takes RANDOMKEY, which picks from its own shard. It\n"
-    "can't use LOCK or FENCE.\n";
+    "A script is evaluated by the shard of its keys. It can't visit all other\n"
+    "shards as KEYS, SCAN, DBSIZE and FLUSHDB do, or ask the client's connection\n"
+    "and server as SUBSCRIBE, PUBSUB, WAIT, INFO and CONFIG do. Send these before\n"
+    "it, and give it their results as arguments. A script accepts the commands on\n"
+    "keys except LOCK and FENCE, and PING, ECHO, TIME, PUBLISH, SPUBLISH and\n"
+    "RANDOMKEY, which picks from its own shard.\n";
 
 static const char about_waiting[] =
     "\n"
@@ -328,8 +327,9 @@ static int page_write(void)
     for (size_t i = 0; i < sizeof groups / sizeof *groups; i++) {
         group_print(groups[i][0], groups[i][1]);
         if (strcmp(groups[i][0], "transactions") == 0)
-            printf("\nSome commands are refused "
-                   "[inside MULTI](#inside-multi-and-scripts).\n");
+            printf(
+                "\n[transactions.md](transactions.md) describes commands such as DBSIZE "
+                "and INFO inside MULTI.\n");
         if (strcmp(groups[i][0], "lock") == 0)
             printf("\nOnly in keyspaces of MODE raft; [locks.md](locks.md) shows how "
                    "they are "

@@ -60,7 +60,7 @@ void channels_leave(struct server *s, struct asker *c)
 struct answer *channel_push(struct server *s, struct asker *c, size_t len)
 {
     if (c->owed_bytes <= LISTENER_OWED_MAX && (len == 0 || mem_room(s->mem, len)))
-        return answer_push(c);
+        return c->held_pushes != NULL ? c->held_pushes : answer_push(c);
     c->overrun = true;
     asker_touch(s, c);
     return NULL;

@@ -17,6 +17,7 @@
 #include <stdio.h>
 
 #include "client/events.h"
+#include "client/multi.h"
 #include "peer/clocks.h"
 #include "route/publish.h"
 #include "route/report.h"
@@ -118,6 +119,7 @@ static void client_remove(struct server *s, struct client *c)
     extra_end(s, c);
     if (s->client->receiving == c) s->client->receiving = NULL;
 
+    if (c->steps != NULL) exec_steps_free(s, c);
     blocked_end(s, &c->asker, UNBLOCK_GONE);
     answers_leave(s, c);
     channels_leave(s, &c->asker);
@@ -359,6 +361,8 @@ void server_client_closed(struct server *s, struct conn_id conn)
     c->send_busy = false;
     if (c->asker.gone)
         client_release(s, c);
+    else if (c->steps != NULL)
+        c->disconnected = true;
     else
         client_remove(s, c);
 }
@@ -373,7 +377,8 @@ static size_t unread(const struct client *c)
 static bool may_parse(const struct client *c)
 {
     return !(c->asker.held || c->asker.draining || c->early || c->postponed ||
-             c->asker.choked || c->closing || c->dropped || c->asker.gone);
+             c->asker.choked || c->closing || c->dropped || c->asker.gone ||
+             c->steps != NULL);
 }
 
 /* Room for what is missing of a large value, but no more at once than has come already:
@@ -800,6 +805,13 @@ static void client_turn_end(struct server *s, struct client *c)
     const struct server_limits *limits = &s->config.limits;
 
     if (UNLIKELY(c->asker.deferred.len > 0)) publish_deferred(s, &c->asker);
+    if (UNLIKELY(c->steps != NULL)) { /* the connection is not closed half way through */
+        if (exec_steps_may_continue(c)) asker_go_on(s, &c->asker);
+        if (c->disconnected) return;
+        client_flush(s, c);
+        reading_adjust(s, c);
+        return;
+    }
     if (c->asker.overrun)
         client_drop(s, c,
                     "32 MB of messages are owed to it, or memory has no room for more; "
@@ -833,8 +845,11 @@ void clients_go_on(struct server *s)
     while (c != NULL) {
         struct client *next = client_of(c->asker.going_next);
         c->asker.going_on = false;
+        if (UNLIKELY(c->steps != NULL)) exec_steps_continue(s, c);
         if (c->asker.gone) {
             client_release(s, c);
+        } else if (UNLIKELY(c->disconnected) && c->steps == NULL) {
+            client_remove(s, c);
         } else {
             in_run(s, c);
             asker_touch(s, &c->asker);

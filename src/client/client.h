@@ -44,16 +44,22 @@ struct client {
 
     /* MULTI and WATCH */
     bool multi;
-    struct buf queue; /* forward_put_command() form */
-    uint32_t n_queued;
+    struct buf queue;       /* forward_put_command() form */
     uint8_t queue_database; /* behind the SELECTs that are queued */
-    bool queue_writes, queue_publishes;
-    bool queue_keys;       /* some of it is on keys: of asker.queue_group */
-    bool queue_apart;      /* ... or not of that group alone */
-    uint64_t queue_routed; /* version of the meta view that this group comes from */
-    struct buf watches;    /* forward_put_watch() form */
-    struct buf watched_in; /* u8 database of each */
-    bool once_fresh;       /* no command has come after CLIENT REQUEST yet */
+    uint32_t n_queued;
+    uint32_t n_unrouted; /* of them need no shard, such as INFO */
+    bool queue_writes;
+    bool queue_has_effect;       /* it writes or publishes */
+    bool queue_has_steps;        /* EXEC has to use exec_steps.c */
+    bool queue_keys;             /* some of it is on keys: of asker.queue_group */
+    bool queue_apart;            /* ... or not of that group alone */
+    uint64_t queue_routed;       /* version of the meta view that this group comes from */
+    struct buf watches;          /* forward_put_watch() form */
+    struct buf watched_in;       /* u8 database of each */
+    struct group_id watch_group; /* asker.queue_group at MULTI */
+    struct exec_steps *steps;    /* the EXEC that is running in steps; NULL: none */
+    bool disconnected;           /* the client is removed when that EXEC has finished */
+    bool once_fresh;             /* no command has come after CLIENT REQUEST yet */
 
     bool send_busy;             /* bytes were given that the world has not taken yet */
     struct client *next, *prev; /* all clients, oldest first */
@@ -67,6 +73,19 @@ static inline struct client *client_of(struct asker *a) /* NULL: NULL */
 enum pause_mode { PAUSE_NONE = 0, PAUSE_WRITE, PAUSE_ALL }; /* from lenient to strict */
 
 enum stop_cause { STOP_NONE = 0, STOP_COMMAND, STOP_SIGNAL };
+
+/* Returns whether the command writes or publishes. */
+static inline bool command_has_effect(const struct command *command)
+{
+    return (command->flags & CF_WRITE) != 0 || command->id == COMMAND_PUBLISH ||
+           command->id == COMMAND_SPUBLISH;
+}
+
+/* Returns whether the command is WAIT or WAITAOF. */
+static inline bool command_is_wait(const struct command *command)
+{
+    return strncmp(command->name, "wait", strlen("wait")) == 0;
+}
 
 struct clients {
     struct hmap by_conn; /* conn -> struct client */
@@ -99,6 +118,9 @@ bool client_writable(struct server *s, struct conn_id conn);
 
 /* ---- session.c: one command of a client, answered or on its way when it returns ---- */
 void session_command(struct server *s, struct client *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args);
+/* Executes a command that is not on keys. The caller has checked that it is allowed. */
+void session_execute(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
 void session_reset(struct server *s, struct client *c);
 bool session_name_set(struct server *s, struct client *c,
@@ -140,6 +162,10 @@ void session_tracking_command(struct server *s, struct asker *c,
 /* ---- observe.c: for monitors and trackers, before a command that is not queued ---- */
 void observe_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
+/* Tracks the keys that a command is about to read, if the client has a cache. */
+void observe_reads(struct server *s, struct asker *c, const struct command *command,
+                   const struct bytes *args, uint32_t n_args);
+
 /* ---- database.c ---- */
 void database_select(struct server *s, struct client *c, struct bytes number);
 void database_swap(struct server *s, struct client *c, const struct bytes *args);
@@ -152,7 +178,8 @@ static inline bool database_may_lack(const struct server *s, const struct client
                                      const struct command *command)
 {
     return s->meta.databases[client_database(c)] == NULL || c->lookup != LOOKUP_NONE ||
-           command->id == COMMAND_MOVE || command->id == COMMAND_COPY;
+           command->id == COMMAND_MOVE || command->id == COMMAND_COPY ||
+           command->id == COMMAND_SWAPDB;
 }
 /* True: the client is held for a lookup, and the command is to be parsed again after it. */
 bool database_waits(struct server *s, struct client *c, const struct command *command,

@@ -139,7 +139,9 @@ static bool needs_shard(const struct client *c, const struct command *command,
     struct blocking call = {.command = command, .args = args, .n_args = n_args};
     const struct server *s = c->asker.server;
 
-    if (c->multi) return (command->flags & (CF_SHARD | CF_KEYLESS)) != 0;
+    if (c->multi)
+        return (command->flags & (CF_SHARD | CF_KEYLESS | CF_FANOUT)) != 0 ||
+               command->id == COMMAND_SWAPDB;
     if (!(command->flags & CF_SHARD)) return command->id == COMMAND_WATCH;
     return (command->flags & (CF_WRITE | CF_LOCK)) != 0 || command_is_script(command) ||
            shard_patience(command, args, n_args) > 0 ||
@@ -166,8 +168,13 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
 
     if (c->lookup == LOOKUP_DONE || !s->meta.founded) return false;
     if (!c->asker.authenticated || !command_arity_ok(command, n_args)) return false;
-    const uint8_t from = client_database(c);
-    const uint8_t to = database_written(command, args, n_args, from);
+    uint8_t from = client_database(c);
+    uint8_t to = database_written(command, args, n_args, from);
+    /* The commands that are queued after SWAPDB must find a keyspace under both numbers. */
+    if (c->multi && command->id == COMMAND_SWAPDB &&
+        (database_read(args[1], &from) != OUTCOME_NONE ||
+         database_read(args[2], &to) != OUTCOME_NONE))
+        return false;
     if (s->meta.databases[from] != NULL && s->meta.databases[to] != NULL) return false;
     const bool makes = needs_shard(c, command, args, n_args);
     if (!makes && !looks_at_keys(command)) return false;

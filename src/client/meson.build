@@ -1,6 +1,8 @@
 core_sources += files(
     'client.c',
     'cut_off.c',
+    'exec_order.c',
+    'exec_steps.c',
     'multi.c',
     'observe.c',
     'database.c',

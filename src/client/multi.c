@@ -17,8 +17,9 @@ void multi_unwatch(struct client *c)
 void multi_reset(struct client *c)
 {
     c->multi = c->asker.failed = false;
-    c->queue_writes = c->queue_publishes = c->queue_keys = c->queue_apart = false;
-    c->n_queued = 0;
+    c->queue_writes = c->queue_has_effect = c->queue_keys = c->queue_apart = false;
+    c->queue_has_steps = false;
+    c->n_queued = c->n_unrouted = 0;
     c->asker.once_len = 0;
     c->queue.len = 0;
     if (c->queue.cap > QUEUE_KEPT_BYTES) buf_free(&c->queue);
@@ -58,39 +59,39 @@ const char *multi_size_error(const struct server *s, const struct client *c,
  * meta view is not here yet. */
 static struct group_id keyless_group(const struct server *s, const struct client *c)
 {
-    if (c->n_queued > 0 || c->asker.n_watches > 0) return c->asker.queue_group;
+    if (c->n_queued > c->n_unrouted || c->asker.n_watches > 0)
+        return c->asker.queue_group;
     const struct meta_shard *shard = meta_route(&s->meta, c->queue_database,
                                                 BYTES_OF(""));
     return shard == NULL ? (struct group_id){0} : shard->group;
 }
 
-/* The shard of a command to be queued; 0: it was answered with an error. */
-static struct group_id queue_route(struct server *s, struct client *c,
-                                   const struct command *command,
-                                   const struct bytes *args, uint32_t n_args)
+/* Finds the shard of a command that is to be queued. Returns the error if there is none. */
+static enum outcome queue_route(struct server *s, struct client *c,
+                                const struct command *command, const struct bytes *args,
+                                uint32_t n_args, struct group_id *group)
 {
-    const struct group_id none = {0};
     struct slot *slot;
     const struct meta_keyspace *keyspace;
     enum outcome o;
 
     if (command_next_key(command, 0, args, n_args) == 0) {
-        const struct group_id group = keyless_group(s, c);
-        if (group.v == 0) asker_outcome(s, &c->asker, OUTCOME_NOLEADER);
-        return group;
+        *group = keyless_group(s, c);
+        return group->v == 0 ? OUTCOME_NOLEADER : OUTCOME_NONE;
     }
     const bool together = request_route(s, c->queue_database, command, args, n_args,
                                         &slot, &keyspace, &o);
-    if (together && multi_joins_group(c, slot->group)) return slot->group;
+    if (together && multi_joins_group(c, slot->group)) {
+        *group = slot->group;
+        return OUTCOME_NONE;
+    }
     if (together) o = OUTCOME_CROSSSLOT;
     if (o != OUTCOME_CROSSSLOT || !multi_may_span_shards(s) ||
-        (!together && !plan_splits(command))) {
-        asker_outcome(s, &c->asker, o == OUTCOME_NONE ? OUTCOME_SYNTAX : o);
-        return none;
-    }
-    c->queue_apart = true;
-    return meta_route(&s->meta, c->queue_database, args[1])
-        ->group; /* EXEC makes a plan */
+        (!together && !plan_splits(command)))
+        return o == OUTCOME_NONE ? OUTCOME_SYNTAX : o;
+    c->queue_apart = true; /* EXEC makes a plan */
+    *group = meta_route(&s->meta, c->queue_database, args[1])->group;
+    return OUTCOME_NONE;
 }
 
 /* A number that is wrong is refused by EXEC, as in Redis. */
@@ -100,35 +101,62 @@ static void queue_select(struct client *c, struct bytes number)
         c->queue_apart |= c->queue_database != c->asker.database;
 }
 
+enum outcome multi_append(struct server *s, struct client *c,
+                          const struct command *command, const struct bytes *args,
+                          uint32_t n_args)
+{
+    if (command->flags & (CF_SHARD | CF_KEYLESS | CF_FANOUT)) {
+        struct group_id group;
+        const enum outcome o = queue_route(s, c, command, args, n_args, &group);
+        if (o != OUTCOME_NONE) return o;
+        if (!c->queue_keys && c->asker.n_watches == 0) c->queue_routed = s->meta.version;
+        c->asker.queue_group = group;
+        c->queue_keys |= command_next_key(command, 0, args, n_args) != 0;
+    } else {
+        c->n_unrouted++;
+    }
+    forward_put_command(&c->queue, args, n_args);
+    c->n_queued++;
+    if (command->id == COMMAND_SELECT) queue_select(c, args[1]);
+    c->queue_writes |= (command->flags & CF_WRITE) != 0;
+    c->queue_has_effect |= command_has_effect(command);
+    c->queue_has_steps |= (command->flags & (CF_SHARD | CF_KEYLESS)) == 0;
+    return OUTCOME_NONE;
+}
+
+static void refuse_in_multi(struct server *s, struct client *c,
+                            const struct command *command)
+{
+    char text[160];
+
+    snprintf(
+        text, sizeof text,
+        "ERR '%s' can't be part of a transaction; send it before MULTI or after EXEC",
+        command->name);
+    asker_error(s, &c->asker,
+                command->id == COMMAND_SHUTDOWN /* Redis defines this text */
+                    ? "ERR Command not allowed inside a transaction"
+                    : text);
+}
+
 void multi_queue(struct server *s, struct client *c, const struct command *command,
                  const struct bytes *args, uint32_t n_args)
 {
-    if (!(command->flags & (CF_SHARD | CF_KEYLESS)) || (command->flags & CF_NOMULTI)) {
-        char text[160];
-        snprintf(text, sizeof text,
-                 "ERR '%s' can't be part of a transaction, only commands on keys can",
-                 command->name);
-        asker_error(s, &c->asker, text);
+    if (command->flags & CF_NOMULTI) {
+        refuse_in_multi(s, c, command);
         return;
     }
-    const struct group_id group = queue_route(s, c, command, args, n_args);
-    if (group.v == 0) return;
     const char *why = multi_size_error(s, c, args, n_args, command->flags);
     if (c->n_queued == FORWARD_COMMANDS_MAX) why = "ERR too many commands are queued";
     if (why != NULL) {
         asker_error(s, &c->asker, why);
         return;
     }
-    if (!c->queue_keys && c->asker.n_watches == 0) c->queue_routed = s->meta.version;
-    c->asker.queue_group = group;
-    c->queue_keys |= command_next_key(command, 0, args, n_args) != 0;
-    forward_put_command(&c->queue, args, n_args);
-    c->n_queued++;
-    if (command->id == COMMAND_SELECT) queue_select(c, args[1]);
-    c->queue_writes |= (command->flags & CF_WRITE) != 0;
-    c->queue_publishes |= command->id == COMMAND_PUBLISH ||
-                          command->id == COMMAND_SPUBLISH;
-    asker_simple(s, &c->asker, "QUEUED");
+    const enum outcome o = multi_append(s, c, command, args, n_args);
+    if (o == OUTCOME_NONE)
+        asker_simple(s, &c->asker, "QUEUED");
+    else
+        asker_outcome(s, &c->asker, o);
 }
 
 void multi_begin(struct server *s, struct client *c)
@@ -138,6 +166,7 @@ void multi_begin(struct server *s, struct client *c)
         return;
     }
     c->multi = true;
+    c->watch_group = c->asker.queue_group;
     c->queue_database = c->asker.database;
     c->asker.failed = false;
     asker_simple(s, &c->asker, "OK");
@@ -232,6 +261,21 @@ static bool watches_elsewhere(const struct client *c)
     return false;
 }
 
+struct group_id multi_sole_group(const struct client *c)
+{
+    const bool apart = c->queue_apart || c->asker.watches_apart || watches_elsewhere(c);
+
+    return apart ? (struct group_id){0} : c->asker.queue_group;
+}
+
+void multi_submit(struct server *s, struct client *c)
+{
+    if (multi_sole_group(c).v == 0)
+        exec_apart(s, c);
+    else
+        exec_submit(s, c);
+}
+
 void multi_exec(struct server *s, struct client *c)
 {
     if (!c->multi) {
@@ -250,10 +294,10 @@ void multi_exec(struct server *s, struct client *c)
         answer_now_done(s, &c->asker);
         return;
     }
-    if (c->queue_apart || c->asker.watches_apart || watches_elsewhere(c))
-        exec_apart(s, c);
+    if (c->queue_has_steps)
+        exec_steps_begin(s, c);
     else
-        exec_submit(s, c);
+        multi_submit(s, c);
 }
 
 void multi_discard(struct server *s, struct client *c)

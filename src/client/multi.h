@@ -3,7 +3,8 @@
  *
  * A queued command is routed immediately, so that a wrong key fails before EXEC. If all keys
  * are in one shard, EXEC is one request to that shard and one entry in its log. Otherwise EXEC
- * is a two-phase commit (txn/transact.h). */
+ * is a two-phase commit (txn/transact.h). A queue with commands that are not on keys is executed in
+ * steps (exec_order.h). */
 #pragma once
 
 #include "client/client.h"
@@ -17,6 +18,15 @@ void multi_discard(struct server *s, struct client *c);
 /* Queues a command that was sent after MULTI, and replies QUEUED or with an error. */
 void multi_queue(struct server *s, struct client *c, const struct command *command,
                  const struct bytes *args, uint32_t n_args);
+/* Routes a command and appends it to the queue, without a reply. Returns the error if its keys
+ * cannot be routed. */
+MUST_USE enum outcome multi_append(struct server *s, struct client *c,
+                                   const struct command *command,
+                                   const struct bytes *args, uint32_t n_args);
+/* Returns the shard of all queued and watched keys, or 0 if they are in several shards. */
+struct group_id multi_sole_group(const struct client *c);
+/* Sends the queue to its shards as one atomic transaction, and calls multi_reset(). */
+void multi_submit(struct server *s, struct client *c);
 /* Executes a single command whose keys are in several shards, as a transaction. */
 void multi_across_shards(struct server *s, struct client *c, const struct bytes *args,
                          uint32_t n_args);
@@ -32,6 +42,17 @@ bool multi_joins_group(const struct client *c, struct group_id group);
  * are those of the command. */
 const char *multi_size_error(const struct server *s, const struct client *c,
                              const struct bytes *args, uint32_t n_args, uint32_t flags);
+
+/* ---- exec_steps.c ---- */
+
+/* Takes over the queue and sets c->steps. The first step runs when the client next goes on. */
+void exec_steps_begin(struct server *s, struct client *c);
+/* Returns whether the current step has replied, so that exec_steps_continue() has work. */
+bool exec_steps_may_continue(const struct client *c);
+/* Runs some steps. After the last step it replies to EXEC and clears c->steps. */
+void exec_steps_continue(struct server *s, struct client *c);
+/* Frees and clears c->steps, without a reply. */
+void exec_steps_free(struct server *s, struct client *c);
 
 /* ---- watch.c ---- */
 

@@ -11,16 +11,22 @@ static bool is_cached(const struct tracker *t, const struct command *command)
     return (t->flags & TRACKING_OPTOUT) == 0 || !t->caching;
 }
 
-static void observe(struct server *s, struct asker *c, const struct command *command,
-                    const struct bytes *args, uint32_t n_args)
+void observe_reads(struct server *s, struct asker *c, const struct command *command,
+                   const struct bytes *args, uint32_t n_args)
 {
     uint32_t at = 0;
 
-    if (s->channel->monitors.count > 0) monitor_show(s, c, command, args, n_args);
     if (c->tracker == NULL || !is_cached(c->tracker, command)) return;
     c->tracker->last_read = c->commands_total;
     while ((at = command_next_key(command, at, args, n_args)) != 0)
         tracking_read(s, c->tracker, args[at]);
+}
+
+static void observe(struct server *s, struct asker *c, const struct command *command,
+                    const struct bytes *args, uint32_t n_args)
+{
+    if (s->channel->monitors.count > 0) monitor_show(s, c, command, args, n_args);
+    observe_reads(s, c, command, args, n_args);
 }
 
 static void observe_queue(struct server *s, struct client *c)

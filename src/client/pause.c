@@ -17,9 +17,8 @@
 
 static bool is_write(const struct client *c, const struct command *command)
 {
-    if (command->id == COMMAND_EXEC) return c->queue_writes || c->queue_publishes;
-    return (command->flags & CF_WRITE) != 0 || command->id == COMMAND_PUBLISH ||
-           command->id == COMMAND_SPUBLISH || command->id == COMMAND_KEYSPACE_DROP;
+    if (command->id == COMMAND_EXEC) return c->queue_has_effect;
+    return command_has_effect(command) || command->id == COMMAND_KEYSPACE_DROP;
 }
 
 bool pause_postpones(const struct server *s, const struct client *c,
@@ -59,9 +58,8 @@ static bool waits_on_purpose(const struct client *c)
     const struct command *last = c->asker.last_command;
 
     if (c->asker.blocked != NULL) return true;
-    return last != NULL &&
-           (last->id == COMMAND_WAIT || last->id == COMMAND_CLIENT_PAUSE ||
-            last->id == COMMAND_SHUTDOWN);
+    return last != NULL && (command_is_wait(last) || last->id == COMMAND_CLIENT_PAUSE ||
+                            last->id == COMMAND_SHUTDOWN);
 }
 
 static bool has_running_command(const struct client *c)

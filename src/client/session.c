@@ -299,6 +299,17 @@ static void other(struct server *s, struct client *c, const struct command *comm
         admin(s, c, command, args, n_args);
 }
 
+void session_execute(struct server *s, struct client *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
+{
+    if (command->flags & CF_FANOUT)
+        fanout_begin(s, &c->asker, command, args, n_args, present_slots(s, &c->asker));
+    else if ((command->flags & CF_KEYLESS) && command->id != COMMAND_SELECT)
+        keyless(s, c, command, args, n_args);
+    else
+        other(s, c, command, args, n_args);
+}
+
 /* Inside MULTI these are carried out, all others queued. */
 static bool is_of_multi(const struct command *command)
 {
@@ -315,7 +326,8 @@ static bool is_of_multi(const struct command *command)
 
 bool session_waits_for_all(const struct client *c, const struct command *command)
 {
-    if (command == NULL || c->multi) return false;
+    if (command == NULL) return false;
+    if (c->multi) return c->queue_has_steps && command->id == COMMAND_EXEC;
     if (command->flags & CF_FANOUT) return true;
     if (command->flags & CF_BLOCKING) return c->asker.lanes != NULL; /* it joins none */
     switch ((int)command->id) {
@@ -417,10 +429,6 @@ void session_command(struct server *s, struct client *c, const struct command *c
             return;
         if (UNLIKELY(!request_command(s, &c->asker, command, args, n_args)))
             multi_across_shards(s, c, args, n_args);
-    } else if (command->flags & CF_FANOUT)
-        fanout_begin(s, &c->asker, command, args, n_args, present_slots(s, &c->asker));
-    else if ((command->flags & CF_KEYLESS) && command->id != COMMAND_SELECT)
-        keyless(s, c, command, args, n_args);
-    else
-        other(s, c, command, args, n_args);
+    } else
+        session_execute(s, c, command, args, n_args);
 }

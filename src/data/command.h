@@ -194,9 +194,9 @@ static inline uint64_t command_reply_bytes(const struct reply *reply,
  *   DBSIZE      integer
  *   FLUSHALL, FLUSHDB  +OK; or, where many write, a place: args[1] of the call that goes on
  *   RANDOMKEY   bulk or null
- *   SCAN, KEYS  [next place as a bulk integer, [key ...]]; "end" as the place at the end.
- *               args are rewritten by the server: args[1] is the place to go on from, for
- *               KEYS too (KEYS place pattern), so that no call walks a whole shard at once.
+ *   SCAN        [next place as a bulk integer, [key ...]]; "end" as the place at the end.
+ *               The server replaces the cursor in args[1] with the place to continue from.
+ *   KEYS        [key ...], only inside an EXEC.  Otherwise the server sends SCAN instead.
  */
 void command_run(const struct command_call *call);
 

@@ -11,6 +11,7 @@
 enum {
     SCAN_COUNT = 10,           /* keys looked at in a call, unless COUNT says otherwise */
     FOUND_BYTES_MAX = 1 << 20, /* no key is looked at behind so much that was found */
+    KEYS_SCANS = 4,            /* KEYS examines as many keys as this many calls of SCAN */
     RANDOM_STEPS = 16,         /* RANDOMKEY goes on by up to this many keys */
 };
 
@@ -149,16 +150,34 @@ void eval_scan(const struct command_call *call)
     scan_reply(call, &s);
 }
 
-/* KEYS place pattern */
+/* Replies to KEYS inside an EXEC.  If the shard is too large for one event loop iteration, the
+ * whole EXEC is undone, and the client's server executes KEYS in parts instead. */
 void eval_keys(const struct command_call *call)
 {
-    struct scan s = {.count = call->steps_max > 0 ? call->steps_max : 1};
+    struct walk w = walk_from(call, 0);
+    const struct scan s = {.matching = !bytes_equal(call->args[1], BYTES_OF("*")),
+                           .pattern = call->args[1]};
+    struct buf found = scratch_new(call);
+    uint64_t n_found = 0;
+    struct bytes key;
+    struct item item;
+    bool fits = call->view->count(call->view->ctx) <=
+                (uint64_t)KEYS_SCANS * call->steps_max;
 
-    check(call->n_args == 3);
-    if (!place_read(call, &s.from)) return;
-    s.pattern = call->args[2];
-    s.matching = !bytes_equal(s.pattern, BYTES_OF("*"));
-    scan_reply(call, &s);
+    while (fits && walk_next(&w, &key, &item)) {
+        if (!lives(call, &item) || !scan_wants(&s, key, &item)) continue;
+        reply_bulk(&(struct reply){&found, call->reply->version}, key);
+        n_found++;
+        fits = found.len <= FOUND_BYTES_MAX;
+    }
+    if (fits) {
+        reply_array(call->reply, n_found);
+        buf_put(call->reply->out, found.at, found.len);
+    } else {
+        eval_refuse(call, OUTCOME_EXEC_KEYS);
+        *call->stopped = true;
+    }
+    buf_free(&found);
 }
 
 /* A place between the first key's and the last one's, found without knowing the last: a

@@ -51,6 +51,7 @@ enum {
     META_FEATURE_LOCK_REMAINDER = 4,   /* lock items that record the remaining time */
     META_FEATURE_RELAY = 4,            /* servers relay around a broken link */
     META_FEATURE_HASH_ORDER = 4,       /* new hashes store the order of their fields */
+    META_FEATURE_EXEC_KEYS = 4,        /* a shard evaluates KEYS as part of an EXEC */
     META_SERVERS_MAX = RAFT_PEERS_MAX, /* all of them follow the meta shard */
     META_REPLICAS_MAX = 16,            /* of a shard, as its record names them */
 };

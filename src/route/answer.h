@@ -142,9 +142,10 @@ struct asker {
 
     struct listener *listeners; /* channel/channel.h */
     uint32_t n_listens[CHANNEL_KINDS];
-    struct tracker *tracker; /* channel/tracking.h; NULL: it has no cache */
-    bool is_target;          /* of a tracker's REDIRECT, now or earlier */
-    bool overrun;            /* a message had no room: it is to be disconnected */
+    struct tracker *tracker;    /* channel/tracking.h; NULL: it has no cache */
+    bool is_target;             /* of a tracker's REDIRECT, now or earlier */
+    struct answer *held_pushes; /* collects messages until EXEC has replied; or NULL */
+    bool overrun;               /* a message had no room: it is to be disconnected */
 
     bool dirty;    /* in server->route->dirty */
     bool going_on; /* in server->route->going_on: more to parse in the next turn */

@@ -698,3 +698,39 @@ void fanout_begin(struct server *s, struct asker *c, const struct command *comma
     args_keep(s, f, args, n_args);
     task_start(s, &f->task);
 }
+
+/* ---- SCAN as part of an EXEC in one shard ---- */
+
+static uint32_t ordinal_of_group(const struct meta *m, struct group_id group)
+{
+    const struct meta_shard *shard = meta_shard(m, group);
+
+    for (uint32_t k = 0; shard != NULL && k < m->n_keyspaces; k++)
+        if (m->keyspaces[k]->id == shard->keyspace) return ordinal_of(m, k);
+    return 0;
+}
+
+bool fanout_cursor_read(const struct meta *m, struct group_id group, struct bytes cursor,
+                        uint64_t *place)
+{
+    uint64_t v;
+
+    if (!cursor_parse(cursor, &v)) return false;
+    *place = (v & ((UINT64_C(1) << CURSOR_PLACE_BITS) - 1)) << KEY_PLACE_CURSOR_CUT;
+    return v == 0 || v >> CURSOR_PLACE_BITS == ordinal_of_group(m, group);
+}
+
+bool fanout_scan_reply(const struct meta *m, struct group_id group, struct bytes part,
+                       struct buf *out)
+{
+    struct reply r = {out, 2}; /* the reply is the same in RESP3 */
+    struct walk_part walk;
+
+    if (!walk_read(part, &walk)) return false;
+    const uint64_t next = cursor_of_place(ordinal_of_group(m, group), walk.place);
+    reply_array(&r, 2);
+    reply_bulk_int(&r, walk.end ? 0 : (int64_t)next);
+    reply_array(&r, walk.n_keys);
+    buf_put(out, walk.keys.at, walk.keys.len);
+    return true;
+}

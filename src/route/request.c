@@ -579,6 +579,9 @@ static bool reroute(struct server *s, struct request *r)
     const bool ok = forward_decode(buf_bytes(&r->body), &f);
     check(ok);
     const bool together = !decode(s, f, &d) || keys_group(s, r->database, &d, &group);
+    bool is_pinned = false; /* an EXEC with FLUSHDB must not flush another keyspace */
+    for (uint32_t i = 0; i < d.n && d.commands[i] != NULL; i++)
+        is_pinned |= (d.commands[i]->flags & CF_FANOUT) != 0;
     decoded_free(s, &d);
     const bool stays = together && group.v == r->group.v;
     if (stays && !request_is_swapped(s, r)) return false;
@@ -590,7 +593,7 @@ static bool reroute(struct server *s, struct request *r)
         request_finish(s, r, NULL, OUTCOME_CROSSSLOT);
         return true;
     }
-    if (overtaken || stays) { /* stays: its database has no keyspace now */
+    if (overtaken || is_pinned || stays) { /* stays: its database has no keyspace now */
         request_finish(s, r, NULL, OUTCOME_CLOSED);
         return true;
     }

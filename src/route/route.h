@@ -106,3 +106,11 @@ struct slot_range { /* of the slots of keys, as Redis Cluster counts them */
 /* `slots`: of which keys are told; those commands that change keys take all. */
 void fanout_begin(struct server *s, struct asker *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, struct slot_range slots);
+/* Converts a client's SCAN cursor to a place in the keyspace of `group`. Returns false if the
+ * cursor is invalid or belongs to another keyspace. */
+MUST_USE bool fanout_cursor_read(const struct meta *m, struct group_id group,
+                                 struct bytes cursor, uint64_t *place);
+/* Converts the reply of `group` to SCAN into the reply for a client, if no other shard has to be
+ * scanned. Returns false if `part` is an error. */
+MUST_USE bool fanout_scan_reply(const struct meta *m, struct group_id group,
+                                struct bytes part, struct buf *out);

@@ -611,7 +611,8 @@ static bool has_earlier(const struct answer *own)
 {
     const struct answer *a = own->asker != NULL ? own->asker->answers : own;
 
-    while (a != own && a->state == ANSWER_READY)
+    /* An EXEC that runs in steps keeps its own answer open before that of each step. */
+    while (a != own && (a->state == ANSWER_READY || a->command == own->command))
         a = a->next;
     return a != own;
 }

@@ -526,7 +526,7 @@ def test_commands_without_keys_may_be_part_of_a_transaction(kit):
         other("SET", a, "2")
         assert c.transaction(("UNWATCH",), ("PING",)) is None
     c("MULTI")
-    assert isinstance(c("DBSIZE"), Error)
+    assert isinstance(c("KEYSPACE", "LIST"), Error)
     assert c("EXEC").code == "EXECABORT"
 
 

@@ -70,7 +70,7 @@ static void every_key_comes_once(void **state)
     assert_int_equal(walk_all(n, "SCAN % COUNT 1000", seen), 1);
     n->steps_max = 50;
     assert_int_equal(walk_all(n, "SCAN % COUNT 1000", seen), 2);
-    assert_int_equal(walk_all(n, "KEYS % *", seen), 2);
+    assert_int_equal(walk_all(n, "SCAN % MATCH * COUNT 1000", seen), 2);
     for (int i = 0; i < KEYS; i++)
         assert_int_equal(seen[i], 1);
 }
@@ -86,7 +86,7 @@ static void keys_in_one_place_come_in_one_call(void **state)
     for (int i = 0; i < KEYS; i++)
         assert_int_equal(seen[i], 1);
     n->steps_max = 1;
-    assert_int_equal(walk_all(n, "KEYS % *", seen), 1);
+    assert_int_equal(walk_all(n, "SCAN % MATCH *", seen), 1);
     expect(n, "SCAN 80740353", "*2 $3 end *0", ""); /* behind the place */
 }
 
@@ -103,9 +103,10 @@ static void a_walk_keeps_to_pattern_and_type(void **state)
     for (int i = 0; i < KEYS; i++)
         sum += seen[i];
     assert_int_equal(sum, 0);
-    walk_all(n, "KEYS % k1?", seen);
-    for (int i = 0; i < KEYS; i++)
-        assert_int_equal(seen[i], i >= 10 && i < 20);
+    expect(n, "KEYS k17*", "*1 $3 k17", "");
+    n->steps_max = 1; /* the shard is now too large for KEYS */
+    naive_run(n, "KEYS k17*");
+    assert_true(n->stopped);
 }
 
 static void a_walk_passes_over_what_is_past_its_deadline(void **state)
@@ -113,7 +114,7 @@ static void a_walk_passes_over_what_is_past_its_deadline(void **state)
     struct naive *n = *state;
     naive_set(n, "k1", ITEM_STRING, "v", 5);
     expect(n, "SCAN 0", "*2 $3 end *0", "");
-    expect(n, "KEYS 0 *", "*2 $3 end *0", "");
+    expect(n, "KEYS *", "*0", "");
     expect(n, "RANDOMKEY", "$-1", "");
     naive_set(n, "k2", ITEM_STRING, "v", 0);
     expect(n, "SCAN 0", "*2 $3 end *1 $2 k2", "");

@@ -1,0 +1,200 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "client/exec_order.h"
+
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "meta/pattern.h"
+
+/* An inlined command may examine thousands of keys within one event loop iteration. */
+enum { INLINED_MAX = 32 };
+
+/* A barrier ends a round. A step is the number of the round times STAGES, plus the stage. */
+enum stage { STAGE_BEFORE = 0, STAGE_BATCH, STAGE_AFTER, STAGE_BARRIER, STAGES };
+
+struct bytes *exec_command_args(const struct exec_command *e, struct buf *space,
+                                uint32_t *n_args)
+{
+    struct forward f = {.commands = cursor_of(e->encoded)};
+
+    *n_args = forward_peek_args(&f);
+    space->len = 0;
+    struct bytes *args = (void *)buf_extend(space, *n_args * sizeof *args);
+    forward_next_command(&f, args);
+    return args;
+}
+
+bool exec_command_sets_tracking(const struct command *command)
+{
+    return command->id == COMMAND_CLIENT_TRACKING ||
+           command->id == COMMAND_CLIENT_CACHING;
+}
+
+/* ---- inlining ---- */
+
+/* Returns whether a single evaluation in a shard of this mode gives the complete reply. */
+static bool mode_inlines(const struct server *s, const struct exec_order *o,
+                         enum command_id id, const struct policy *policy)
+{
+    const bool has_leader = policy->mode == MODE_RAFT || policy->mode == MODE_PRIMARY;
+
+    switch ((int)id) {
+    case COMMAND_DBSIZE:
+    case COMMAND_RANDOMKEY:
+    case COMMAND_SCAN: return policy->mode != MODE_PAXOS;
+    case COMMAND_FLUSHDB:
+    case COMMAND_FLUSHALL: return has_leader;
+    /* Whether KEYS stays inlined depends on the data, but a repeated request id must come
+     * with the same batch. */
+    case COMMAND_KEYS:
+        return has_leader && !o->keys_too_many && !o->has_request_id &&
+               s->meta.cluster.feature >= META_FEATURE_EXEC_KEYS;
+    }
+    return false;
+}
+
+static struct bytes glob_of(enum command_id id, const struct bytes *args, uint32_t n_args)
+{
+    struct bytes glob = id == COMMAND_KEYS ? args[1] : BYTES_OF("*");
+
+    for (uint32_t i = 2; id == COMMAND_SCAN && i + 1 < n_args; i += 2)
+        if (bytes_equal_nocase(args[i], "match")) glob = args[i + 1];
+    return glob;
+}
+
+static bool visits(const struct meta *m, uint8_t database, enum command_id id,
+                   const struct key_pattern *pattern, const struct meta_shard *shard)
+{
+    if (id == COMMAND_FLUSHALL) return true;
+    if (id != COMMAND_FLUSHDB) return key_pattern_may_match(pattern, m, database, shard);
+    return m->databases[database] != NULL &&
+           shard->keyspace == m->databases[database]->id;
+}
+
+/* Returns whether `home` is the one and only shard that the command visits. */
+static bool visits_only(const struct meta *m, uint8_t database, enum command_id id,
+                        struct bytes glob, const struct meta_shard *home)
+{
+    struct key_pattern pattern;
+
+    key_pattern_parse(&pattern, glob);
+    for (uint32_t i = 0; i < m->n_shards; i++) {
+        const struct meta_shard *shard = m->shards[i];
+        if (shard->group.v != META_GROUP &&
+            visits(m, database, id, &pattern, shard) != (shard == home))
+            return false;
+    }
+    return true;
+}
+
+static bool may_inline(struct server *s, const struct asker *c,
+                       const struct exec_order *o, const struct exec_command *e)
+{
+    const struct meta_shard *home = o->home.v == 0 ? NULL : meta_shard(&s->meta, o->home);
+    const struct slot_range slots = present_slots(s, c);
+    const enum command_id id = e->command->id;
+
+    if (home == NULL) return false;
+    if (!mode_inlines(s, o, id, &meta_keyspace(&s->meta, home->keyspace)->policy))
+        return false;
+    /* With --present cluster, a listing covers only the hash slots of this server. */
+    if ((e->command->flags & CF_READ) != 0 && (slots.first > 0 || slots.end < SLOTS))
+        return false;
+
+    struct buf space = buf_new(s->mem);
+    uint32_t n_args;
+    uint64_t place;
+    const struct bytes *args = exec_command_args(e, &space, &n_args);
+    const bool may =
+        visits_only(&s->meta, c->database, id, glob_of(id, args, n_args), home) &&
+        (id != COMMAND_SCAN || fanout_cursor_read(&s->meta, o->home, args[1], &place));
+    buf_free(&space);
+    return may;
+}
+
+/* ---- roles ---- */
+
+static bool uses_functions(const struct command *command)
+{
+    return command_is_fcall(command) || command->id == COMMAND_FUNCTION_LIST ||
+           command->id == COMMAND_FUNCTION_DUMP || command->id == COMMAND_FUNCTION_STATS;
+}
+
+static void assign_roles(struct server *s, const struct asker *c, struct exec_order *o)
+{
+    uint32_t last_function_use = 0, tries_left = INLINED_MAX;
+
+    for (uint32_t i = 0; i < o->n; i++)
+        if (uses_functions(o->commands[i].command)) last_function_use = i;
+    for (uint32_t i = 0; i < o->n; i++) {
+        struct exec_command *e = &o->commands[i];
+        const uint32_t flags = e->command->flags;
+        e->role = EXEC_BARRIER;
+        if (flags & (CF_SHARD | CF_KEYLESS)) {
+            e->role = EXEC_BATCH;
+        } else if (flags & CF_FANOUT) {
+            if (tries_left == 0) continue;
+            tries_left--;
+            if (may_inline(s, c, o, e)) e->role = EXEC_BATCH;
+        } else if (e->command->id == COMMAND_SWAPDB) {
+            tries_left = 0; /* the later commands have another home */
+        } else if (!(flags & CF_WRITE) || i >= last_function_use) {
+            e->role = EXEC_LOCAL; /* FUNCTION LOAD is a barrier only before a use */
+        }
+    }
+}
+
+/* ---- steps ---- */
+
+/* Assigns the steps as if there were no guards, and finds the guarded batch. Returns whether all
+ * writes are in one batch. */
+static bool assign_steps(struct exec_order *o)
+{
+    uint32_t round = 0, guarded = UINT32_MAX;
+    bool in_batch = false, atomic = true;
+
+    for (uint32_t i = 0; i < o->n; i++) {
+        struct exec_command *e = &o->commands[i];
+        enum stage stage = e->role == EXEC_BATCH ? STAGE_BATCH : STAGE_BARRIER;
+        if (e->role == EXEC_LOCAL)
+            stage = in_batch && !exec_command_sets_tracking(e->command) ? STAGE_AFTER
+                                                                        : STAGE_BEFORE;
+        e->step = round * STAGES + stage;
+        if (command_has_effect(e->command)) {
+            if (guarded == UINT32_MAX && e->role != EXEC_LOCAL) guarded = round;
+            atomic = atomic && e->role == EXEC_BATCH && round == guarded;
+        }
+        if (e->role != EXEC_LOCAL) in_batch = e->role == EXEC_BATCH;
+        round += e->role == EXEC_BARRIER;
+    }
+    o->guarded_step = (guarded == UINT32_MAX ? round : guarded) * STAGES + STAGE_BATCH;
+    return atomic;
+}
+
+static int by_value(const void *a, const void *b)
+{
+    const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
+
+    return x < y ? -1 : x > y;
+}
+
+bool exec_order_make(struct server *s, const struct asker *c, struct exec_order *o)
+{
+    bool has_fence = false;
+
+    assign_roles(s, c, o);
+    const bool atomic = assign_steps(o);
+    for (uint32_t i = 0; i < o->n; i++)
+        has_fence |= o->commands[i].command->id == COMMAND_FENCE;
+    for (uint32_t i = 0; i < o->n; i++) {
+        struct exec_command *e = &o->commands[i];
+        if (e->command->id == COMMAND_FENCE) e->step = o->guarded_step;
+        /* Tracking never waits: a read that is not tracked would leave a stale cache entry. */
+        if ((has_fence || o->has_watches) && e->role == EXEC_LOCAL &&
+            e->step < o->guarded_step && !exec_command_sets_tracking(e->command))
+            e->step = o->guarded_step - STAGE_BATCH + STAGE_AFTER;
+        o->sorted[i] = (uint64_t)e->step << 32 | i;
+    }
+    qsort(o->sorted, o->n, sizeof *o->sorted, by_value);
+    return atomic || !(has_fence || o->has_request_id);
+}

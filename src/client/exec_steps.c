@@ -1,0 +1,447 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* exec_steps - executes the steps of exec_order.h one at a time, and builds the reply to EXEC.
+ *
+ * A step runs as if the client had sent it. Its answer is queued after the open answer of EXEC,
+ * so it cannot be sent. When the step's answer is ready, its replies are copied and the answer
+ * is removed.
+ *
+ * The client's further commands and its push messages wait until EXEC has replied. If the client
+ * disconnects, the remaining steps still run. */
+#include "base/text.h"
+#include "client/exec_order.h"
+#include "client/multi.h"
+
+enum {
+    STEPS_PER_TURN = 64,
+    SHORT_REPLY_BYTES = 256, /* replacing such a reply with an error would save nothing */
+};
+
+struct exec_steps {
+    struct answer *answer; /* of EXEC */
+    struct answer pushes;  /* asker.held_pushes; in no list */
+    struct buf queue;      /* the encoded commands point into it */
+    struct buf args;       /* of the command that was decoded last */
+    struct buf replies;
+    struct exec_order order;
+    uint32_t first, end;       /* positions of the commands of the current step */
+    bool running;              /* the replies of that step have not been collected */
+    bool is_batch, is_guarded; /* about that step */
+    bool guards_passed;
+    bool wrote;         /* a step with an effect has succeeded */
+    bool sets_tracking; /* a step has changed the options of the client-side cache */
+    bool hangs_up;      /* --hang-up: a step has met an outage */
+    struct buf failure; /* the reply to EXEC if it has failed before any write */
+    bool stopped;       /* the remaining steps are skipped */
+
+    /* The state of the connection at EXEC. */
+    uint8_t database, once_len;
+    struct buf watches, watched_in;
+    uint32_t n_watches;
+    bool watches_apart;
+    uint64_t watches_routed;
+};
+
+/* ---- starting a step ---- */
+
+static void guards_restore(struct client *c, const struct exec_steps *x)
+{
+    c->asker.once_len = x->once_len;
+    c->asker.n_watches = x->n_watches;
+    c->asker.watches_apart = x->watches_apart;
+    c->asker.queue_group = c->watch_group;
+    c->queue_routed = x->watches_routed;
+    buf_put(&c->watches, x->watches.at, x->watches.len);
+    buf_put(&c->watched_in, x->watched_in.at, x->watched_in.len);
+}
+
+static enum outcome batch_append(struct server *s, struct client *c,
+                                 const struct exec_command *e)
+{
+    struct exec_steps *x = c->steps;
+    char text[I64_TEXT_MAX];
+    uint64_t place;
+    uint32_t n_args;
+    struct bytes *args = exec_command_args(e, &x->args, &n_args);
+
+    if (e->command->id ==
+        COMMAND_SCAN) { /* a shard expects a place instead of a cursor */
+        if (!fanout_cursor_read(&s->meta, x->order.home, args[1], &place))
+            return OUTCOME_CLOSED;
+        args[1] = (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)place)};
+    }
+    if (x->sets_tracking) observe_reads(s, &c->asker, e->command, args, n_args);
+    return multi_append(s, c, e->command, args, n_args);
+}
+
+static void batch_start(struct server *s, struct client *c)
+{
+    struct exec_steps *x = c->steps;
+    enum outcome o = OUTCOME_NONE;
+    bool inlines = false;
+
+    c->queue_database = c->asker.database;
+    if (x->is_guarded) guards_restore(c, x);
+    for (uint32_t i = x->first; o == OUTCOME_NONE && i < x->end; i++) {
+        const struct exec_command *e = exec_order_at(&x->order, i);
+        inlines |= (e->command->flags & CF_FANOUT) != 0;
+        o = batch_append(s, c, e);
+    }
+    /* The keyspaces may have changed since the order was made. */
+    if (o == OUTCOME_NONE && inlines) {
+        if (!c->queue_keys && c->asker.n_watches == 0)
+            c->asker.queue_group = x->order.home;
+        if (multi_sole_group(c).v != x->order.home.v) o = OUTCOME_CLOSED;
+    }
+    if (o == OUTCOME_NONE) {
+        multi_submit(s, c);
+        return;
+    }
+    multi_reset(c);
+    asker_outcome(s, &c->asker, o);
+}
+
+/* WAIT and WAITAOF do not block inside MULTI, so they are changed to wait for zero replicas. */
+static void wait_for_nothing(struct bytes *args, uint32_t n_args)
+{
+    int64_t count;
+
+    for (uint32_t i = 1; i + 1 < n_args; i++)
+        if (parse_i64(args[i], &count) && count > 0) args[i] = BYTES_OF("0");
+}
+
+static void command_start(struct server *s, struct client *c,
+                          const struct exec_command *e)
+{
+    struct exec_steps *x = c->steps;
+    uint32_t n_args;
+    struct bytes *args = exec_command_args(e, &x->args, &n_args);
+
+    x->sets_tracking |= exec_command_sets_tracking(e->command);
+    if (command_is_wait(e->command)) wait_for_nothing(args, n_args);
+    if (e->command->id == COMMAND_MONITOR)
+        asker_error(s, &c->asker, "ERR MONITOR isn't allowed for DENY BLOCKING client");
+    else
+        session_execute(s, c, e->command, args, n_args);
+}
+
+/* Chooses the next step. The guarded batch may be empty, and then only checks WATCH. Returns
+ * false if no step is left. */
+static bool step_choose(struct exec_steps *x)
+{
+    const struct exec_order *o = &x->order;
+
+    while (x->first < o->n && exec_order_at(o, x->first)->done)
+        x->first++;
+    const struct exec_command *next = x->first < o->n ? exec_order_at(o, x->first) : NULL;
+    const bool watches_are_due = o->has_watches && !x->guards_passed &&
+                                 (next == NULL || next->step > o->guarded_step);
+
+    x->end = x->first;
+    x->is_batch = x->is_guarded = watches_are_due;
+    if (x->stopped || (next == NULL && !watches_are_due)) return false;
+    if (watches_are_due) return true;
+    x->is_batch = next->role == EXEC_BATCH;
+    x->is_guarded = !x->guards_passed && next->step == o->guarded_step;
+    x->end++;
+    while (x->is_batch && x->end < o->n && exec_order_at(o, x->end)->step == next->step)
+        x->end++;
+    return true;
+}
+
+static void step_start(struct server *s, struct client *c)
+{
+    struct exec_steps *x = c->steps;
+    const struct exec_command *e = x->is_batch ? NULL
+                                               : exec_order_at(&x->order, x->first);
+    const bool reply_off = c->asker.reply_off;
+
+    /* CLIENT REPLY applies to the reply to EXEC as a whole, so the steps are not muted. */
+    const bool sets_mode = e != NULL && e->command->id == COMMAND_CLIENT_REPLY;
+    if (!sets_mode) c->asker.reply_off = false;
+    if (e == NULL)
+        batch_start(s, c);
+    else
+        command_start(s, c, e);
+    if (!sets_mode) c->asker.reply_off = reply_off;
+    x->running = true;
+}
+
+/* ---- collecting its replies ---- */
+
+static void reply_keep(struct server *s, struct exec_steps *x, struct exec_command *e,
+                       struct bytes reply)
+{
+    const uint64_t total = x->replies.len + reply.len;
+    struct reply r = {&x->replies, 2};
+
+    e->done = true;
+    e->reply_at = x->replies.len;
+    if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_MAX)
+        reply_error(&r, outcome_row(OUTCOME_REPLY_LONG)->text);
+    else if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_FREE &&
+             !mem_room(s->mem, total + reply.len)) /* the replies are copied once more */
+        reply_error(&r, outcome_row(OUTCOME_REPLY_MEMORY)->text);
+    else
+        buf_put(&x->replies, reply.at, reply.len);
+    e->reply_len = x->replies.len - e->reply_at;
+}
+
+/* Stops the transaction. If nothing was written yet, `reply` becomes the reply to EXEC. Otherwise
+ * it is the reply to each command of the failed step. */
+static void step_fail(struct server *s, struct exec_steps *x, struct bytes reply)
+{
+    x->stopped = true;
+    if (!x->wrote) {
+        buf_put(&x->failure, reply.at, reply.len);
+        return;
+    }
+    for (uint32_t i = x->first; i < x->end; i++)
+        reply_keep(s, x, exec_order_at(&x->order, i), reply);
+}
+
+/* Makes the order, or stops the transaction if its guards cannot cover its writes. */
+static void order_make(struct server *s, struct client *c)
+{
+    struct exec_steps *x = c->steps;
+
+    x->first = x->end = 0;
+    if (exec_order_make(s, &c->asker, &x->order)) return;
+    x->stopped = true;
+    reply_error(&(struct reply){&x->failure, 2}, outcome_row(OUTCOME_EXEC_SPLIT)->text);
+}
+
+static void batch_collect(struct server *s, struct client *c, struct bytes replies)
+{
+    struct exec_steps *x = c->steps;
+    struct cursor in = cursor_of(replies);
+    int64_t n;
+
+    if (outcome_is_reply(OUTCOME_EXEC_KEYS, replies) && !x->order.keys_too_many) {
+        x->order.keys_too_many = true; /* the shard has undone the batch */
+        order_make(s, c);
+        return;
+    }
+    if (!reply_read_head(&in, '*', &n) || n != x->end - x->first) {
+        step_fail(s, x, replies);
+        return;
+    }
+    x->guards_passed |= x->is_guarded;
+    for (uint32_t i = x->first; i < x->end; i++) {
+        struct exec_command *e = exec_order_at(&x->order, i);
+        struct buf converted = buf_new(s->mem);
+        struct bytes reply;
+        const bool is_whole = reply_read_whole(&in, &reply);
+        check(is_whole); /* a server of this cluster has written it */
+        if (e->command->id == COMMAND_SCAN &&
+            fanout_scan_reply(&s->meta, x->order.home, reply, &converted))
+            reply = buf_bytes(&converted);
+        reply_keep(s, x, e, reply);
+        buf_free(&converted);
+        x->wrote |= command_has_effect(e->command);
+    }
+}
+
+/* As in Redis, an error in a command's arguments (code ERR) does not stop the transaction. Any
+ * other error of a write is an outage, after which later writes could pass this one. */
+static void command_collect(struct server *s, struct exec_steps *x, struct bytes reply)
+{
+    struct exec_command *e = exec_order_at(&x->order, x->first);
+    const bool writes = command_has_effect(e->command);
+
+    if (reply.len == 0) reply = BYTES_OF("+OK\r\n"); /* CLIENT REPLY OFF has no reply */
+    const bool is_error = reply.at[0] == '-';
+    if (writes && is_error && (reply.len < 5 || memcmp(reply.at, "-ERR ", 5) != 0)) {
+        step_fail(s, x, reply);
+        return;
+    }
+    reply_keep(s, x, e, reply);
+    x->wrote |= writes && !is_error;
+}
+
+/* Removes the step's answer from the client's list and appends its bytes to `out`. */
+static void answer_extract(struct server *s, struct client *c, struct buf *out)
+{
+    struct answer *before = c->steps->answer, *a = before->next;
+    const size_t far_at = a->far.block != NULL ? a->far.at : a->bytes.len;
+
+    buf_put(out, a->bytes.at, far_at);
+    if (a->far.block != NULL) {
+        buf_put(out, a->far.block->bytes.at + a->far.from, a->far.len);
+        buf_put(out, a->bytes.at + far_at, a->bytes.len - far_at);
+    }
+    c->steps->hangs_up |= a->hangs_up;
+    before->next = a->next;
+    if (a->next == NULL) c->asker.last_answer = before;
+    c->asker.owed_bytes -= a->counted;
+    a->asker = NULL;
+    answer_free(s, a);
+}
+
+static void step_collect(struct server *s, struct client *c)
+{
+    struct exec_steps *x = c->steps;
+    struct buf reply = buf_new(s->mem);
+
+    while (x->answer->next != NULL)
+        answer_extract(s, c, &reply);
+    x->running = false;
+    if (x->is_batch)
+        batch_collect(s, c, buf_bytes(&reply));
+    else
+        command_collect(s, x, buf_bytes(&reply));
+    buf_free(&reply);
+}
+
+/* ---- the reply to EXEC ---- */
+
+/* A confirmation of SUBSCRIBE is a push message, so the client gets it even without the array
+ * of replies. */
+static void put_confirmations(const struct exec_steps *x, struct buf *out)
+{
+    for (uint32_t i = 0; i < x->order.n; i++) {
+        const struct exec_command *e = &x->order.commands[i];
+        if (e->done && e->command->id >= COMMAND_SUBSCRIBE &&
+            e->command->id <= COMMAND_SUNSUBSCRIBE)
+            buf_put(out, x->replies.at + e->reply_at, e->reply_len);
+    }
+}
+
+static void put_replies(const struct exec_steps *x, struct reply *r)
+{
+    reply_array(r, x->order.n);
+    for (uint32_t i = 0; i < x->order.n; i++) {
+        const struct exec_command *e = &x->order.commands[i];
+        if (e->done)
+            buf_put(r->out, x->replies.at + e->reply_at, e->reply_len);
+        else
+            reply_error(r, outcome_row(OUTCOME_EXEC_SKIPPED)->text);
+    }
+}
+
+static void finish(struct server *s, struct client *c)
+{
+    struct exec_steps *x = c->steps;
+    struct answer *a = x->answer;
+    const bool failed = x->failure.len > 0;
+
+    if (failed) {
+        buf_put(&a->bytes, x->failure.at, x->failure.len);
+        c->asker.database = x->database;
+    } else {
+        put_replies(x, &(struct reply){&a->bytes, c->asker.resp});
+    }
+    if (c->asker.tracker != NULL) c->asker.tracker->caching = false;
+    answer_ready(s, a);
+    a->hangs_up |= x->hangs_up;
+
+    const bool lacks_array = failed || a->mute;
+    if (lacks_array || x->pushes.bytes.len > 0) {
+        struct answer *after = answer_push(&c->asker);
+        if (lacks_array) put_confirmations(x, &after->bytes);
+        buf_put(&after->bytes, x->pushes.bytes.at, x->pushes.bytes.len);
+        answer_pushed(s, after);
+    }
+    exec_steps_free(s, c);
+}
+
+/* ---- entry points ---- */
+
+static void commands_index(struct server *s, struct exec_steps *x, uint32_t n)
+{
+    struct forward f = {.commands = cursor_of(buf_bytes(&x->queue))};
+    const struct command *container;
+
+    x->order.n = n;
+    x->order.commands = mem_zero(s->mem, n * sizeof *x->order.commands);
+    x->order.sorted = mem_alloc(s->mem, n * sizeof *x->order.sorted);
+    for (uint32_t i = 0; i < n; i++) {
+        const uint8_t *begin = f.commands.at;
+        const uint32_t n_args = forward_peek_args(&f);
+        x->args.len = 0;
+        struct bytes *args = (void *)buf_extend(&x->args, n_args * sizeof *args);
+        forward_next_command(&f, args);
+        x->order.commands[i].command = command_find(args, n_args, &container);
+        x->order.commands[i].encoded = (struct bytes){begin,
+                                                      (size_t)(f.commands.at - begin)};
+    }
+}
+
+void exec_steps_begin(struct server *s, struct client *c)
+{
+    struct exec_steps *x = c->steps = mem_alloc(s->mem, sizeof *x);
+
+    *x = (struct exec_steps){
+        .answer = answer_open(&c->asker),
+        .pushes = {.state = ANSWER_READY, .bytes = buf_new(s->mem), .asker = &c->asker},
+        .queue = c->queue,
+        .args = buf_new(s->mem),
+        .replies = buf_new(s->mem),
+        .failure = buf_new(s->mem),
+        .order = {.home = multi_sole_group(c),
+                  .has_watches = c->asker.n_watches > 0,
+                  .has_request_id = c->asker.once_len > 0},
+        .database = c->asker.database,
+        .once_len = c->asker.once_len,
+        .watches = c->watches,
+        .watched_in = c->watched_in,
+        .n_watches = c->asker.n_watches,
+        .watches_apart = c->asker.watches_apart,
+        .watches_routed = c->queue_routed,
+    };
+    commands_index(s, x, c->n_queued);
+    c->queue = c->watches = c->watched_in = buf_new(s->mem);
+    multi_reset(c);
+    c->asker.reply_skip = false; /* it has been applied to the answer of EXEC */
+    c->asker.held_pushes = &x->pushes;
+    order_make(s, c);
+    asker_go_on(s, &c->asker);
+}
+
+bool exec_steps_may_continue(const struct client *c)
+{
+    for (const struct answer *a = c->steps->answer->next; a != NULL; a = a->next)
+        if (a->state != ANSWER_READY) return false;
+    return true;
+}
+
+/* Returns whether a large value in the step's answer is still being read from disk. */
+static bool is_loading(const struct exec_steps *x)
+{
+    for (const struct answer *a = x->answer->next; a != NULL; a = a->next)
+        if (a->far.block != NULL && far_there(&a->far) < a->far.len) return true;
+    return false;
+}
+
+void exec_steps_continue(struct server *s, struct client *c)
+{
+    struct exec_steps *x = c->steps;
+
+    for (uint32_t n = 0; n < STEPS_PER_TURN; n++) {
+        if (!exec_steps_may_continue(c) || is_loading(x)) return;
+        if (x->running) step_collect(s, c);
+        if (!step_choose(x)) {
+            finish(s, c);
+            return;
+        }
+        step_start(s, c);
+    }
+}
+
+void exec_steps_free(struct server *s, struct client *c)
+{
+    struct exec_steps *x = c->steps;
+
+    c->steps = NULL;
+    c->asker.held_pushes = NULL;
+    c->asker.owed_bytes -= x->pushes.counted;
+    buf_free(&x->pushes.bytes);
+    buf_free(&x->queue);
+    buf_free(&x->args);
+    buf_free(&x->replies);
+    buf_free(&x->failure);
+    buf_free(&x->watches);
+    buf_free(&x->watched_in);
+    mem_free(s->mem, x->order.commands, x->order.n * sizeof *x->order.commands);
+    mem_free(s->mem, x->order.sorted, x->order.n * sizeof *x->order.sorted);
+    mem_free(s->mem, x, sizeof *x);
+}

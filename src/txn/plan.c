@@ -109,6 +109,8 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
     buf_put_u8(&p->joins, (uint8_t)(part - p->parts));
     /* A script that only reads may come upon other keys, which only a shard that prepares it refuses. */
     p->writes |= (c->flags & CF_WRITE) != 0 || command_reaches_keys(c);
+    /* FENCE can refuse the whole transaction, and only PREPARE can report a refusal. */
+    p->writes |= c->id == COMMAND_FENCE;
     p->locks |= (c->flags & CF_LOCK) != 0 && c->id != COMMAND_FENCE;
     while (!p->writes && (at = command_next_key(c, at, args, n_args)) != 0) {
         const struct forward_watch key = {.key = args[at]};

@@ -216,6 +216,13 @@ def test_a_fence_covers_all_writes_or_exec_is_refused(layouts):
         assert c("GET", "{t}n") == b"1" and c("CLIENT", "GETNAME") is None
 
 
+def test_a_fence_guards_reads_of_another_shard(layouts):
+    with connect(layouts[1], "four-shards") as c:
+        token = c("LOCK", "ACQUIRE", "reader", 600000)
+        assert multi(c, f"FENCE reader {token}; MGET a b c d") == ["OK", [None] * 4]
+        assert multi(c, f"FENCE reader {token + 1}; MGET a b c d").code == "FENCED"
+
+
 def test_a_request_id_covers_all_writes_or_exec_is_refused(layouts):
     def once(conn, request, commands):
         assert conn("CLIENT", "REQUEST", request) == "OK"

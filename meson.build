@@ -43,8 +43,16 @@ add_project_arguments(
 xxhash = dependency('libxxhash').partial_dependency(compile_args: true, includes: true)
 libuv = dependency('libuv')
 liburing = dependency('liburing')
-lua = dependency('lua5.1', include_type: 'system')
-lua_bit = dependency('lua5.1-bitop', include_type: 'system', static: true)
+# Lua is linked statically so that the linker can replace its string hashing: src/script/internals.h.
+lua = declare_dependency(
+    dependencies: [
+        dependency('lua5.1', include_type: 'system').partial_dependency(compile_args: true),
+        cc.find_library('lua5.1-bitop', static: true),
+        cc.find_library('lua5.1', static: true),
+        cc.find_library('m'),
+    ],
+    link_args: '-Wl,--wrap=luaS_newlstr',
+)
 lmdb = cc.find_library('lmdb', has_headers: 'lmdb.h')
 threads = dependency('threads')
 libm = cc.find_library('m')

@@ -26,7 +26,7 @@ subdir('server')
 
 core = {
     'include_directories': src_inc,
-    'dependencies': [xxhash, lua, lua_bit, libcrypto, libm],
+    'dependencies': [xxhash, lua, libcrypto, libm],
     'pic': false,
 }
 sennit_core = static_library('sennit_core', core_sources, kwargs: core)

@@ -21,6 +21,7 @@
 #include "peer/clocks.h"
 #include "route/publish.h"
 #include "route/report.h"
+#include "script/texts.h"
 
 enum {
     RECEIVE_BYTES = 64 * 1024,
@@ -520,7 +521,8 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
 
     c->want = 0;
     for (uint32_t n = 0; at < run.len && may_parse(c); n++) {
-        if (n == TURN_COMMANDS_MAX || at >= TURN_BYTES_MAX) {
+        if (n == TURN_COMMANDS_MAX || at >= TURN_BYTES_MAX ||
+            (n > 0 && scripts_must_yield(s->scripts))) {
             asker_go_on(s, &c->asker);
             break;
         }

@@ -6,7 +6,12 @@
 #include "data/function.h"
 #include "data/script.h"
 
-enum { LOAD_STEPS_MAX = 100 * 1000, LOAD_BYTES_MAX = 1 << 20 };
+enum {
+    LOAD_STEPS_MAX = 100 * 1000,
+    /* A stored library may have been accepted by a version that counted less of its work. */
+    STORED_STEPS_MAX = 100 * LOAD_STEPS_MAX,
+    LOAD_BYTES_MAX = 1 << 20,
+};
 
 #define CALLBACKS "callbacks" /* in the registry, by the hash of their names */
 #define LOADING "loading"     /* in the registry, while the code runs */
@@ -94,7 +99,7 @@ static void take_named(lua_State *L, struct function *f)
             "calling redis.register_function with a single argument is only applicable "
             "to Lua table (representing named arguments).");
     lua_settop(L, CALLBACK);
-    box_count_walk(L);
+    box_count_walk(L, 1);
     for (lua_pushnil(L); lua_next(L, 1) != 0; lua_settop(L, CALLBACK + 1)) {
         const struct bytes key = string_at(L, -2,
                                            "named argument key" GIVEN " is not a string");
@@ -209,10 +214,10 @@ static int run_code(lua_State *L)
     return 0;
 }
 
-static struct box *box_of_code(struct scripts *s, struct bytes code, struct buf *record,
-                               struct buf *why)
+static struct box *box_of_code(struct scripts *s, struct bytes code, size_t steps_max,
+                               struct buf *record, struct buf *why)
 {
-    const struct box_bound bound = {LOAD_STEPS_MAX, LOAD_BYTES_MAX};
+    const struct box_bound bound = {steps_max, LOAD_BYTES_MAX};
     const struct command_call call = {.scripts = s};
     struct loading l = {.run = {.call = &call}, .record = record};
     struct box *box = box_new(s->mem);
@@ -239,7 +244,8 @@ struct box *function_box(struct scripts *s, struct library *library, struct buf 
 {
     struct buf unused = buf_new(s->mem);
 
-    if (library->box == NULL) library->box = box_of_code(s, library->code, &unused, why);
+    if (library->box == NULL)
+        library->box = box_of_code(s, library->code, STORED_STEPS_MAX, &unused, why);
     buf_free(&unused);
     return library->box;
 }
@@ -297,7 +303,7 @@ bool function_load(struct scripts *s, struct bytes code, struct functions *set,
     if (!take_name(code, set, &name, why)) return false;
     library_encode(&record, name, code);
     const size_t head = record.len;
-    struct box *box = box_of_code(s, code, &record, why);
+    struct box *box = box_of_code(s, code, LOAD_STEPS_MAX, &record, why);
     const struct cursor functions = {record.at + head, record.at + record.len};
     const bool good = box != NULL && function_names_free(functions, set, why) &&
                       function_room(set->n + 1, set->bytes + record.len, why);

@@ -158,6 +158,11 @@ struct view {
     void (*lock)(void *ctx, const struct command_call *call);
     /* A script or SORT comes upon a key that its request does not name.  NONE, or why it is to be stopped. */
     enum outcome (*touch)(void *ctx, struct bytes key, bool writes);
+    /* A script wants to list the keys that match a glob pattern; with NULL, any keys of this shard.
+     * Returns NONE, or why it may not.  All matches are in [*begin, *end).  NULL: it always may. */
+    enum outcome (*may_list)(void *ctx, const struct bytes *glob, struct key_place *begin,
+                             struct key_place *end);
+    uint64_t (*entry_bytes)(void *ctx); /* of the effects emitted so far; may be NULL */
     bool orders_hashes; /* New hashes store the order of their fields (hash_order.h). */
     struct data_bugs bugs;
 };

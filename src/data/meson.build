@@ -42,6 +42,7 @@ core_sources += files(
     'scan.c',
     'script.c',
     'script_call.c',
+    'script_keys.c',
     'script_value.c',
     'set.c',
     'sort.c',

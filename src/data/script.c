@@ -70,16 +70,34 @@ static int run(lua_State *L)
     return 0;
 }
 
+/* Runs the script within the time limit, and adds its time to that of this event loop iteration. */
+static bool run_limited(struct script_run *r, struct box *box, struct buf *why)
+{
+    struct scripts *s = r->call->scripts;
+    struct box_bound bound = {SIZE_MAX, SCRIPT_BYTES_MAX};
+
+    if (s->run_time_ns == NULL) {
+        bound.steps = *s->limit_ns / SCRIPT_NS_PER_STEP;
+        return box_run(box, bound, run, r, why);
+    }
+    const uint64_t start_ns = s->run_time_ns();
+    box_set_timer(box, (struct box_timer){s->run_time_ns, *s->limit_ns});
+    const bool done = box_run(box, bound, run, r, why);
+    s->spent_ns += s->run_time_ns() - start_ns;
+    return done;
+}
+
 static void run_script(struct script_run *r, struct box *box)
 {
     const struct command_call *call = r->call;
     struct buf why = buf_new(call->reply->out->mem);
-    const struct box_bound bound = {SCRIPT_STEPS_MAX, SCRIPT_BYTES_MAX};
     const size_t before = call->reply->out->len;
 
     r->heard = scratch_new(call);
+    r->found = scratch_new(call);
     r->error = scratch_new(call);
-    const bool done = box_run(box, bound, run, r, &why);
+    r->output_before = script_output_bytes(call);
+    const bool done = run_limited(r, box, &why);
     if (!done) call->reply->out->len = before;
     if (!done && box_was_stopped(box)) {
         *call->stopped = true;
@@ -98,6 +116,7 @@ static void run_script(struct script_run *r, struct box *box)
         eval_refuse(call, r->refused);
     }
     buf_free(&r->heard);
+    buf_free(&r->found);
     buf_free(&r->error);
     buf_free(&why);
 }

@@ -14,9 +14,10 @@
 #include "script/texts.h"
 
 enum {
-    SCRIPT_STEPS_MAX = 10 * 1000 * 1000, /* 0.2 s */
-    SCRIPT_BYTES_MAX = 64 << 20,         /* also what it has let go of */
-    SCRIPT_BYTES_PER_STEP = 8,           /* of what is copied */
+    SCRIPT_NS_PER_STEP = 40,       /* converts the time limit where there is no clock */
+    SCRIPT_OUTPUT_MAX = 128 << 20, /* of its writes and messages; also of its reply */
+    SCRIPT_BYTES_MAX = 64 << 20,   /* also what it has let go of */
+    SCRIPT_BYTES_PER_STEP = 8,     /* of what is copied */
 };
 
 struct script_run {
@@ -28,14 +29,25 @@ struct script_run {
     bool reads_only;
     uint8_t resp; /* in which commands answer the program */
     uint64_t random;
-    struct buf heard;     /* the last answer */
-    struct buf error;     /* why it failed, as the reply says it */
-    enum outcome refused; /* why its answer is none */
+    uint64_t output_before; /* script_output_bytes() when it began */
+    struct buf heard;       /* the last answer */
+    struct buf found;       /* the matches of the running KEYS or SCAN */
+    struct buf error;       /* why it failed, as the reply says it */
+    enum outcome refused;   /* why its answer is none */
 };
 
 int script_open(lua_State *L); /* for scripts_new() */
 struct script_run *script_run_of(lua_State *L);
 void script_begin(lua_State *L, struct script_run *r); /* it is the one of this state */
+
+/* Returns the size of the writes and pub/sub messages that the request has produced so far. */
+uint64_t script_output_bytes(const struct command_call *call);
+
+/* Returns whether the command is KEYS, SCAN, DBSIZE or RANDOMKEY. */
+bool script_lists_keys(const struct command *c);
+/* Executes one of those commands in the script's shard, with the reply in r->heard.  May stop the script. */
+void script_list_keys(lua_State *L, struct script_run *r,
+                      const struct command_call *call);
 
 /* Pushes what a command answered. */
 void script_push(lua_State *L, struct bytes reply);

@@ -95,11 +95,13 @@ static enum outcome refusal(const struct script_run *r, const struct command *c,
 {
     if (c == NULL) return OUTCOME_LUA_UNKNOWN;
     if (!command_arity_ok(c, n_args)) return OUTCOME_LUA_ARITY;
-    if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && c->id != COMMAND_RANDOMKEY)
+    if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && !script_lists_keys(c))
         return OUTCOME_LUA_REFUSED;
     if ((c->id >= COMMAND_EVAL && c->id <= COMMAND_FUNCTION_KILL) || (c->flags & CF_LOCK))
         return OUTCOME_LUA_REFUSED;
-    if (r->reads_only && (c->flags & CF_WRITE)) return OUTCOME_LUA_READS_ONLY;
+    const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
+    if (r->reads_only && ((c->flags & CF_WRITE) || publishes))
+        return OUTCOME_LUA_READS_ONLY;
     if (r->call->full && (c->flags & CF_DENYOOM)) return OUTCOME_FULL_MEMORY;
     if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) &&
         has_block_option(args, n_args))
@@ -134,8 +136,8 @@ static void check_keys(lua_State *L, struct script_run *r, const struct command 
 }
 
 /* How many steps it counts for: in time, and in what has to be logged. */
-static size_t run(struct script_run *r, const struct command *c, const struct bytes *args,
-                  uint32_t n_args)
+static size_t run(lua_State *L, struct script_run *r, const struct command *c,
+                  const struct bytes *args, uint32_t n_args)
 {
     struct reply reply = {&r->heard, r->resp};
     struct command_call call = *r->call;
@@ -150,9 +152,39 @@ static size_t run(struct script_run *r, const struct command *c, const struct by
     call.written = &written;
     /* An answer that the program could not hold is too long. */
     call.reply_from = SCRIPT_BYTES_MAX - REPLY_BYTES_MAX;
-    command_run(&call);
+    if (script_lists_keys(c))
+        script_list_keys(L, r, &call);
+    else
+        command_run(&call);
     return ARG_STEPS * n_args + (r->heard.len + written) / SCRIPT_BYTES_PER_STEP +
            (c->id == COMMAND_RANDOMKEY ? call.steps_max : 0);
+}
+
+uint64_t script_output_bytes(const struct command_call *call)
+{
+    const struct view *view = call->view;
+    const struct buf *messages = call->outbox != NULL ? call->outbox->said : NULL;
+
+    return (view->entry_bytes != NULL ? view->entry_bytes(view->ctx) : 0) +
+           (messages != NULL ? messages->len : 0);
+}
+
+static void show_to_monitors(const struct script_run *r, const struct bytes *args,
+                             uint32_t n_args)
+{
+    const struct scripts *s = r->call->scripts;
+    const struct view *view = r->call->view;
+
+    if (s->monitor == NULL) return;
+    s->monitor(s->ctx, view->database != NULL ? view->database(view->ctx) : 0, args,
+               n_args);
+}
+
+static void check_limits(lua_State *L, const struct script_run *r)
+{
+    box_check_time(L);
+    if (script_output_bytes(r->call) > r->output_before + SCRIPT_OUTPUT_MAX)
+        box_stop(L, "a script may write and publish at most 128 MB; split the work");
 }
 
 /* Its answer is in `heard`. */
@@ -179,8 +211,10 @@ static void call_command(lua_State *L, struct script_run *r)
         return;
     }
     check_keys(L, r, c, args, (uint32_t)n);
-    box_count(L, run(r, c, args, (uint32_t)n));
+    show_to_monitors(r, args, (uint32_t)n);
+    box_count(L, run(L, r, c, args, (uint32_t)n));
     if (*r->call->stopped) box_stop(L, "a key of SORT is claimed");
+    check_limits(L, r);
 }
 
 static int redis_pcall(lua_State *L)

@@ -106,6 +106,7 @@ void script_push(lua_State *L, struct bytes reply)
     int depth = 0;
 
     do {
+        box_count(L, 1);
         const struct aggregate a = push_one(L, &in);
         if (a.n > 0) {
             check(depth < NESTED_MAX);
@@ -184,7 +185,7 @@ static lua_Integer count(lua_State *L, bool pairs)
 {
     lua_Integer n = 0;
 
-    if (pairs) box_count_walk(L);
+    if (pairs) box_count_walk(L, -1);
     for (lua_pushnil(L); pairs && lua_next(L, -2) != 0; n++)
         lua_pop(L, 1);
     while (!pairs) {
@@ -253,6 +254,8 @@ enum outcome script_reply(const struct command_call *call, lua_State *L)
 
     do {
         box_count(L, STEPS_PER_VALUE);
+        if (call->reply->out->len - before > SCRIPT_OUTPUT_MAX)
+            box_stop(L, "a script may return at most 128 MB; split the work");
         o = lua_checkstack(L, 8) ? eval_reply_room(call, 0) : OUTCOME_LUA_STACK;
         if (o != OUTCOME_NONE) break;
         if (lua_istable(L, -1) && !put_marked(call->reply, L)) {

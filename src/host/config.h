@@ -52,6 +52,7 @@ struct config {
     uint64_t max_clock_skew_ns;
     uint64_t replace_after_ns;
     uint64_t slow_ns, slow_calls_max, latency_ns;
+    uint64_t script_limit_ns;
     uint64_t events, tracked_keys_max;
     enum server_log_level log_level;
     enum server_present present;

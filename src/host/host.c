@@ -309,6 +309,7 @@ static int run_server(struct host *h, const char *version)
         .config_get = config_get,
         .config_set = config_set,
         .clock = now,
+        .run_time_ns = clock_run_time_ns,
         .world = h,
     };
     config_limits(c, &sc.limits);

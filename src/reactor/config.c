@@ -2,6 +2,7 @@
 #include "reactor/config.h"
 
 #include "data/effect.h"
+#include "script/texts.h"
 
 struct server_limits server_limits_default(void)
 {
@@ -35,6 +36,7 @@ struct server_limits server_limits_default(void)
         .slow_calls_max = 128,
         .tracked_keys_max = 1000000,
         .latency_ns = 100 * MS_NS,
+        .script_limit_ns = SCRIPT_LIMIT_DEFAULT_NS,
         .cross_shard = 1,
     };
 }

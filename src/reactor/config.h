@@ -50,6 +50,7 @@ struct server_limits {
     uint64_t slow_ns; /* SLOWLOG has calls that took so long; UINT64_MAX: none; 10 ms */
     uint32_t slow_calls_max;      /* the last 128 of them */
     uint64_t latency_ns;          /* LATENCY likewise, 100 ms; 0: nothing */
+    uint64_t script_limit_ns;     /* run time of one script; 400 ms */
     uint32_t events;              /* notify-keyspace-events: enum event_flag */
     uint32_t tracked_keys_max;    /* CLIENT TRACKING; 0: bounded by their bytes alone */
     uint32_t redis_compatibility; /* 1: HELLO and INFO report Redis 7.4 */
@@ -103,5 +104,7 @@ struct server_config {
     void (*config_set)(void *ctx, const char *name, uint64_t value);
     /* The time of server_time(), but now: by it a turn tells how long it took.  NULL: it can't. */
     struct instant (*clock)(void *ctx);
+    /* The clock that limits scripts.  NULL: their steps are counted instead. */
+    uint64_t (*run_time_ns)(void);
     void *world;
 };

@@ -234,6 +234,8 @@ void reactor_begin(struct server *s, const struct server_config *config,
     s->scripts = command_scripts(s->mem);
     s->scripts->log = log_of_script;
     s->scripts->ctx = s;
+    s->scripts->run_time_ns = config->run_time_ns;
+    s->scripts->limit_ns = &s->config.limits.script_limit_ns;
     if (s->config.feature == 0) s->config.feature = META_FEATURE;
     meta_init(&s->meta, s->mem, s->config.feature);
 }

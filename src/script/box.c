@@ -3,19 +3,24 @@
 
 #include <lauxlib.h>
 #include <stdalign.h>
+#include <stdio.h>
 
+#include "base/ids.h"
+#include "script/internals.h"
 #include "script/library.h"
+#include "script/meter.h"
 
 enum {
-    PIECE_SIZE = 64 * 1024, /* holds the library, and what a small run needs */
-    STEPS_AT_ONCE = 1000,
-    WALKED_PER_STEP = 256,   /* bytes, of 16 for each value */
+    PIECE_SIZE = 64 * 1024,  /* holds the library, and what a small run needs */
     STEPS_PER_PCALL = 20,    /* with an error that it catches */
     HANDLER_CALLS_MAX = 200, /* about as often as Lua calls one that keeps failing */
     LOAD_BYTES_MAX = 16 << 20,
     JUMPS_MAX = 8192, /* in a text */
     WHY_MAX = 250,
 };
+
+#define TIMED_OUT                                                                        \
+    "it ran for more than %d ms; split the work, or raise busy-reply-threshold"
 
 /* The state's memory, taken from the front to the back and never given back singly. */
 struct piece {
@@ -29,9 +34,9 @@ struct piece {
 struct box {
     struct mem *mem;
     struct piece *top;
-    struct box_bound left; /* no steps: the run is over, and no program can catch that */
-    size_t largest;        /* of what the run has asked for */
-    size_t largest_kept;   /* the same of box_prepare(), whose tables each run finds */
+    struct meter meter;
+    size_t bytes_left;
+    bool allocation_timed_out; /* Lua reports that as "not enough memory" */
     lua_State *lua;
 };
 
@@ -53,12 +58,12 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size)
     struct box *b = ctx;
 
     if (size <= size_old) return size > 0 ? old : NULL;
-    if (size > b->left.bytes) {
-        b->left.steps = 0;
+    if (size > b->bytes_left || !meter_allocate(&b->meter, size)) {
+        b->meter.steps_left = 0;
+        b->allocation_timed_out = b->meter.timed_out;
         return NULL;
     }
-    b->left.bytes -= size;
-    if (size > b->largest) b->largest = size;
+    b->bytes_left -= size;
     void *fresh = take(b, size);
     if (size_old > 0) memcpy(fresh, old, size_old);
     return fresh;
@@ -72,12 +77,33 @@ static struct box *box_of(lua_State *L)
     return b;
 }
 
+/* The linker makes Lua call this function instead of luaS_newlstr(); see internals.h. */
+__attribute__((used)) void *box_create_string(lua_State *L, const char *text,
+                                              size_t len) __asm__("__wrap_luaS_newlstr");
+
+void *box_create_string(lua_State *L, const char *text, size_t len)
+{
+    size_t compared_bytes = 0;
+
+    if (len < INTERNALS_SAMPLED_LEN || lua_getallocf(L, NULL) != resize ||
+        box_is_legacy(L))
+        return internals_intern_sampled(L, text, len);
+    void *string = internals_intern(L, text, len, &compared_bytes);
+    meter_intern(&box_of(L)->meter, len, compared_bytes);
+    return string;
+}
+
+bool box_is_legacy(lua_State *L)
+{
+    return box_of(L)->meter.legacy;
+}
+
 int box_stop(lua_State *L, const char *why)
 {
     lua_Debug at;
     int level = 0; /* of the innermost function that has lines */
 
-    box_of(L)->left.steps = 0;
+    box_of(L)->meter.steps_left = 0;
     while (lua_getstack(L, level, &at) && lua_getinfo(L, "l", &at) && at.currentline < 0)
         level++;
     luaL_where(L, level);
@@ -88,28 +114,50 @@ int box_stop(lua_State *L, const char *why)
 
 bool box_was_stopped(const struct box *b)
 {
-    return b->left.steps == 0;
+    return b->meter.steps_left == 0;
+}
+
+static void stop_at_limit(lua_State *L)
+{
+    const struct meter *m = &box_of(L)->meter;
+    char why[WHY_MAX] = "too many steps";
+
+    if (m->timed_out)
+        snprintf(why, sizeof why, TIMED_OUT, (int)(m->timer.limit_ns / MS_NS));
+    box_stop(L, why);
 }
 
 void box_count(lua_State *L, size_t steps)
 {
-    struct box *b = box_of(L);
-
-    if (steps < b->left.steps)
-        b->left.steps -= steps;
-    else
-        box_stop(L, "too many steps");
+    if (!meter_count(&box_of(L)->meter, steps)) stop_at_limit(L);
 }
 
-void box_count_walk(lua_State *L)
+void box_count_unless_legacy(lua_State *L, size_t steps)
 {
-    box_count(L, box_of(L)->largest / WALKED_PER_STEP);
+    if (steps > 0 && !box_is_legacy(L)) box_count(L, steps);
 }
 
-static void on_steps(lua_State *L, lua_Debug *at)
+void box_count_walk(lua_State *L, int at)
 {
-    (void)at;
-    box_count(L, STEPS_AT_ONCE);
+    box_count(L, meter_walk_steps(&box_of(L)->meter, at));
+}
+
+size_t box_parse_steps(lua_State *L, int at)
+{
+    if (lua_type(L, at) != LUA_TSTRING) return 0;
+    return strspn(lua_tostring(L, at), "0123456789abcdefABCDEFxX.+- \f\n\r\t\v") /
+           BOX_PARSED_BYTES_PER_STEP;
+}
+
+void box_check_time(lua_State *L)
+{
+    if (!meter_has_time(&box_of(L)->meter)) stop_at_limit(L);
+}
+
+static void on_steps(lua_State *L, lua_Debug *frame)
+{
+    box_count(L, meter_hook_steps(&box_of(L)->meter, frame));
+    box_check_time(L);
 }
 
 /* False: the error is on top.  The end of the run is raised again. */
@@ -158,6 +206,7 @@ int box_xpcall(lua_State *L)
 
 static void keep(struct box *b)
 {
+    meter_keep(&b->meter);
     for (struct piece *p = b->top; p != NULL; p = p->below) {
         p->copy = mem_resize(b->mem, p->copy, p->kept, p->used);
         p->kept = p->used;
@@ -197,19 +246,28 @@ static void tell(lua_State *L, struct buf *why)
     buf_put(why, text, len < WHY_MAX ? len : WHY_MAX);
 }
 
+static void begin(struct box *b, struct box_bound bound)
+{
+    b->bytes_left = bound.bytes;
+    b->allocation_timed_out = false;
+    meter_begin(&b->meter, bound.steps);
+}
+
 static bool call(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
                  struct buf *why)
 {
-    b->left = bound;
-    const bool done = lua_cpcall(b->lua, f, arg) == 0;
-    if (!done) tell(b->lua, why);
-    return done;
+    begin(b, bound);
+    if (lua_cpcall(b->lua, f, arg) == 0) return true;
+    if (b->allocation_timed_out)
+        buf_putf(why, TIMED_OUT, (int)(b->meter.timer.limit_ns / MS_NS));
+    else
+        tell(b->lua, why);
+    return false;
 }
 
 bool box_run(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
              struct buf *why)
 {
-    b->largest = b->largest_kept;
     const bool done = call(b, bound, f, arg, why);
     put_back(b);
     return done;
@@ -227,10 +285,7 @@ static bool keep_if(struct box *b, bool done)
 bool box_prepare(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
                  struct buf *why)
 {
-    b->largest = b->largest_kept;
-    const bool done = call(b, bound, f, arg, why);
-    if (done) b->largest_kept = b->largest;
-    return keep_if(b, done);
+    return keep_if(b, call(b, bound, f, arg, why));
 }
 
 struct load {
@@ -293,25 +348,42 @@ static int on_panic(lua_State *L)
     check_failed("an error of Lua is caught", __FILE__, __LINE__);
 }
 
-struct box *box_new(struct mem *mem)
+static struct box *create(struct mem *mem, bool legacy)
 {
     struct box *b = mem_zero(mem, sizeof *b);
 
     b->mem = mem;
-    b->left = (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX};
+    b->meter = (struct meter){.hook = on_steps, .legacy = legacy};
+    begin(b, (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX});
     b->lua = lua_newstate(resize, b);
     check(b->lua != NULL);
     lua_atpanic(b->lua, on_panic);
     lua_gc(b->lua, LUA_GCSTOP, 0);
+    check(lua_cpcall(b->lua, internals_verify, NULL) == 0);
     check(lua_cpcall(b->lua, library_open, NULL) == 0);
-    lua_sethook(b->lua, on_steps, LUA_MASKCOUNT, STEPS_AT_ONCE);
+    b->meter.lua = b->lua;
     keep(b);
     return b;
 }
 
+struct box *box_new(struct mem *mem)
+{
+    return create(mem, false);
+}
+
+struct box *box_new_legacy(struct mem *mem)
+{
+    return create(mem, true);
+}
+
+void box_set_timer(struct box *b, struct box_timer timer)
+{
+    b->meter.timer = timer;
+}
+
 void box_add(struct box *b, lua_CFunction f)
 {
-    b->left = (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX};
+    begin(b, (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX});
     check(lua_cpcall(b->lua, f, NULL) == 0);
     keep(b);
 }

@@ -12,8 +12,6 @@
  *
  * Errors    false, and a sentence in `why`, mostly with the line
  * Owner     `arg` and `text` are borrowed for the call
- * Left      one step may compare two long texts, or read one as a number; texts made to have one
- *           hash are slow to tell apart
  */
 #pragma once
 
@@ -23,12 +21,29 @@
 
 struct box;
 
+enum { /* the cost of work on strings */
+       BOX_COMPARED_BYTES_PER_STEP = 256,
+       BOX_COPIED_BYTES_PER_STEP = 64,
+       BOX_PARSED_BYTES_PER_STEP = 16, /* a string is converted to a number */
+};
+
+struct box_timer {
+    uint64_t (*run_time_ns)(void); /* a clock; NULL: runs are not timed */
+    uint64_t limit_ns;             /* for each run */
+};
+
 struct box_bound {
     size_t steps; /* instructions, and what library functions count for */
     size_t bytes; /* of memory */
 };
 
 struct box *box_new(struct mem *mem);
+/* Creates a sandbox that hashes strings and counts steps exactly as feature level 3 does, so that a
+ * program gives the same result as on a server of that level. */
+struct box *box_new_legacy(struct mem *mem);
+bool box_is_legacy(lua_State *L);
+/* Limits the run time of all later runs, in addition to their steps and memory. */
+void box_set_timer(struct box *b, struct box_timer timer);
 void box_free(struct box *b); /* NULL is nothing */
 /* Each run finds what f(L) sets up.  It raises no errors. */
 void box_add(struct box *b, lua_CFunction f);
@@ -50,9 +65,14 @@ bool box_was_stopped(const struct box *b);
 /* For functions that the program calls: these steps count as well.  Past the bound it raises an
  * error. */
 void box_count(lua_State *L, size_t steps);
-/* The same for a walk over a table, which may have to pass over much that was taken out of it: as if it
- * were the largest thing that there is. */
-void box_count_walk(lua_State *L);
+/* Like box_count(), for work that a legacy sandbox does not count. */
+void box_count_unless_legacy(lua_State *L, size_t steps);
+/* Counts a traversal of the table at stack index `at`, including its free slots. */
+void box_count_walk(lua_State *L, int at);
+/* Returns the steps that it takes to convert the value at stack index `at` to a number. */
+size_t box_parse_steps(lua_State *L, int at);
+/* Stops the run if its run time is used up.  Call it after work whose steps are only an estimate. */
+void box_check_time(lua_State *L);
 /* Raises an error that ends the run, as a bound does. */
 int box_stop(lua_State *L, const char *why);
 

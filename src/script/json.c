@@ -175,7 +175,7 @@ static uint32_t list_length(lua_State *L)
 {
     lua_Number most = 0, n = 0;
 
-    box_count_walk(L);
+    box_count_walk(L, -1);
     for (lua_pushnil(L); lua_next(L, -2) != 0; n++) {
         lua_pop(L, 1);
         const lua_Number key = lua_type(L, -1) == LUA_TNUMBER ? lua_tonumber(L, -1) : 0;
@@ -514,6 +514,7 @@ static int decode(lua_State *L)
     struct source s = {.L = L, .text = text, .at = text, .end = text + len};
     box_count(L, len / BYTES_PER_STEP);
     do {
+        box_count(L, 1);
         const enum token t = take(&s);
         bool whole = t >= STRING && t <= NOTHING;
         if (t == OBJ_BEGIN || t == ARR_BEGIN)

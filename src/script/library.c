@@ -10,7 +10,8 @@
 
 enum {
     MOVES_PER_STEP = 8,
-    LESS_PER_STEP = 256, /* bytes compared */
+    MOVES_MAX = 1 << 23, /* in one call; no list that fits in a sandbox is longer */
+    VALUES_PER_STEP = 8, /* passed to a function, or returned by it */
     UNPACKED_MAX = 8000, /* Lua's own bound */
 };
 
@@ -22,10 +23,47 @@ static int of_lua(lua_State *L)
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
+/* Calls Lua's own function, and counts its arguments and results. */
+static int count_values(lua_State *L)
+{
+    const int n_args = lua_gettop(L), n_results = of_lua(L);
+
+    box_count_unless_legacy(L, (size_t)(n_args + n_results) / VALUES_PER_STEP);
+    return n_results;
+}
+
+/* Counts the conversion of string arguments to numbers, from argument `first` on. */
+static void count_parsing(lua_State *L, int first)
+{
+    for (int i = lua_gettop(L); i >= first; i--)
+        box_count_unless_legacy(L, box_parse_steps(L, i));
+}
+
+/* Wraps a function whose arguments are all numbers. */
+static int on_numbers(lua_State *L)
+{
+    count_parsing(L, 1);
+    return count_values(L);
+}
+
+/* Wraps a function that takes a string or a table, followed by numbers. */
+static int on_range(lua_State *L)
+{
+    count_parsing(L, 2);
+    return count_values(L);
+}
+
+static int select_values(lua_State *L)
+{
+    box_count_unless_legacy(L, box_parse_steps(L, 1));
+    return count_values(L);
+}
+
 static int less(lua_State *L)
 {
-    box_count(L,
-              1 + (lua_type(L, 1) == LUA_TSTRING ? lua_objlen(L, 1) / LESS_PER_STEP : 0));
+    box_count(L, 1 + (lua_type(L, 1) == LUA_TSTRING
+                          ? lua_objlen(L, 1) / BOX_COMPARED_BYTES_PER_STEP
+                          : 0));
     lua_pushboolean(L, lua_lessthan(L, 1, 2));
     return 1;
 }
@@ -65,7 +103,7 @@ static int pairs(lua_State *L)
 
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_settop(L, 1);
-    box_count_walk(L);
+    box_count_walk(L, 1);
     lua_getfield(L, LUA_REGISTRYINDEX, SORT);
     lua_newtable(L);
     for (lua_pushnil(L); lua_next(L, 1) != 0;) {
@@ -91,24 +129,73 @@ static void count_moves(lua_State *L, lua_Number n)
     if (n > 0) box_count(L, (size_t)(n < INT32_MAX ? n : INT32_MAX) / MOVES_PER_STEP);
 }
 
+/* Counts the elements that table.insert() or table.remove() will shift.  Lua's loop cannot be
+ * interrupted, and a position far below 1 makes it run for billions of iterations. */
+static void count_shifts(lua_State *L)
+{
+    const lua_Number n = (lua_Number)lua_objlen(L, 1) - lua_tonumber(L, 2);
+
+    count_moves(L, n);
+    box_count_unless_legacy(L, box_parse_steps(L, 2));
+    if (n > MOVES_MAX) box_stop(L, "the position is too far from the end of the list");
+}
+
 static int insert(lua_State *L)
 {
-    if (lua_gettop(L) > 2)
-        count_moves(L, (lua_Number)lua_objlen(L, 1) - lua_tonumber(L, 2));
+    if (lua_gettop(L) > 2) count_shifts(L);
     return of_lua(L);
 }
 
 static int take_out(lua_State *L)
 {
-    if (lua_gettop(L) > 1)
-        count_moves(L, (lua_Number)lua_objlen(L, 1) - lua_tonumber(L, 2));
+    if (lua_gettop(L) > 1) count_shifts(L);
     return of_lua(L);
 }
 
+/* Lua's loop cannot be interrupted.  The memory limit ends it, unless the string is empty. */
 static int repeat(lua_State *L)
 {
     count_moves(L, lua_tonumber(L, 2));
-    return of_lua(L);
+    count_parsing(L, 2);
+    if (lua_type(L, 1) != LUA_TSTRING || lua_objlen(L, 1) > 0 || !lua_isnumber(L, 2))
+        return of_lua(L);
+    lua_settop(L, 1);
+    return 1;
+}
+
+/* Each argument may be a number, whose conversion to text is slow. */
+static int format(lua_State *L)
+{
+    enum { STEPS_PER_ARGUMENT = 4 };
+
+    box_count_unless_legacy(L, (size_t)lua_gettop(L) * STEPS_PER_ARGUMENT);
+    return on_range(L);
+}
+
+/* Counts one step for each element, because empty strings add nothing to the result. */
+static int concat(lua_State *L)
+{
+    if (!lua_istable(L, 1)) return of_lua(L); /* it raises the error */
+
+    const lua_Number first = lua_isnoneornil(L, 3) ? 1 : lua_tonumber(L, 3);
+    const lua_Number last = lua_isnoneornil(L, 4) ? (lua_Number)lua_objlen(L, 1)
+                                                  : lua_tonumber(L, 4);
+    count_parsing(L, 3);
+    const int n_results = of_lua(L);
+
+    if (last > first && last - first < MOVES_MAX)
+        box_count_unless_legacy(L, (size_t)(last - first));
+    return n_results;
+}
+
+/* Wraps a comparison function that is written in C, and so executes no instructions. */
+static int compare_in_c(lua_State *L)
+{
+    box_count(L, 1);
+    lua_pushvalue(L, lua_upvalueindex(1));
+    lua_insert(L, 1);
+    lua_call(L, 2, 1);
+    return 1;
 }
 
 /* Quicksort can be made to take a step for each pair of values. */
@@ -117,6 +204,9 @@ static int sort(lua_State *L)
     if (lua_isnoneornil(L, 2)) {
         lua_settop(L, 1);
         lua_pushcfunction(L, less);
+    } else if (lua_iscfunction(L, 2) && !box_is_legacy(L)) {
+        lua_settop(L, 2);
+        lua_pushcclosure(L, compare_in_c, 1);
     }
     return of_lua(L);
 }
@@ -142,29 +232,32 @@ static int unpack(lua_State *L)
     if (first > last) return 0;
     if (!(last - first < UNPACKED_MAX))
         return luaL_error(L, "too many results to unpack");
-    return of_lua(L);
+    return on_range(L);
 }
 
 /* All that programs find: name, and NULL for Lua's own function. */
 static const luaL_Reg base[] = {
-    {"assert", NULL},      {"error", NULL},        {"getmetatable", NULL},
-    {"ipairs", NULL},      {"pairs", pairs},       {"pcall", box_pcall},
-    {"rawequal", NULL},    {"rawget", NULL},       {"rawset", NULL},
-    {"select", NULL},      {"setmetatable", NULL}, {"tonumber", NULL},
-    {"tostring", to_text}, {"type", NULL},         {"unpack", unpack},
-    {NULL, NULL},
+    {"assert", count_values}, {"error", NULL},
+    {"getmetatable", NULL},   {"ipairs", NULL},
+    {"pairs", pairs},         {"pcall", box_pcall},
+    {"rawequal", NULL},       {"rawget", NULL},
+    {"rawset", NULL},         {"select", select_values},
+    {"setmetatable", NULL},   {"tonumber", on_numbers},
+    {"tostring", to_text},    {"type", NULL},
+    {"unpack", unpack},       {NULL, NULL},
 };
 /* Not sin(), log() and the like: their last digit depends on the processor. */
 static const luaL_Reg math[] = {
-    {"abs", NULL},  {"ceil", NULL}, {"floor", NULL}, {"fmod", NULL},
-    {"huge", NULL}, {"max", NULL},  {"min", NULL},   {"modf", NULL},
-    {"pi", NULL},   {"sqrt", NULL}, {NULL, NULL},
+    {"abs", on_numbers},  {"ceil", on_numbers}, {"floor", on_numbers},
+    {"fmod", on_numbers}, {"huge", NULL},       {"max", on_numbers},
+    {"min", on_numbers},  {"modf", on_numbers}, {"pi", NULL},
+    {"sqrt", on_numbers}, {NULL, NULL},
 };
 static const luaL_Reg string[] = {
-    {"byte", NULL},
-    {"char", NULL},
+    {"byte", on_range},
+    {"char", on_numbers},
     {"find", pattern_find},
-    {"format", NULL},
+    {"format", format},
     {"gmatch", pattern_gmatch},
     {"gsub", pattern_gsub},
     {"len", NULL},
@@ -172,13 +265,13 @@ static const luaL_Reg string[] = {
     {"match", pattern_match},
     {"rep", repeat},
     {"reverse", NULL},
-    {"sub", NULL},
+    {"sub", on_range},
     {"upper", NULL},
     {NULL, NULL},
 };
 static const luaL_Reg table[] = {
-    {"concat", NULL}, {"insert", insert}, {"remove", take_out},
-    {"sort", sort},   {NULL, NULL},
+    {"concat", concat}, {"insert", insert}, {"remove", take_out},
+    {"sort", sort},     {NULL, NULL},
 };
 
 /* Pushes a table with these of what the one on top has. */
@@ -260,7 +353,7 @@ static int next(lua_State *L)
     const struct place from = place_of(L, 2);
     const bool goes_on = from.table == last->table && from.text == last->text &&
                          !(from.number < last->number) && !(from.number > last->number);
-    if (!goes_on || lua_isnil(L, 2)) box_count_walk(L);
+    if (!goes_on || lua_isnil(L, 2)) box_count_walk(L, 1);
     if (lua_next(L, 1) == 0) {
         lua_pushnil(L);
         return 1;
@@ -284,7 +377,7 @@ static int largest_index(lua_State *L)
     lua_Number most = 0;
 
     luaL_checktype(L, 1, LUA_TTABLE);
-    box_count_walk(L);
+    box_count_walk(L, 1);
     for (lua_pushnil(L); lua_next(L, 1) != 0; lua_pop(L, 1)) {
         box_count(L, 1);
         if (lua_type(L, -2) == LUA_TNUMBER && lua_tonumber(L, -2) > most)

@@ -10,6 +10,7 @@
 struct merge {
     struct mem *mem;
     struct box *box;
+    bool legacy;
 };
 
 struct run {
@@ -19,17 +20,33 @@ struct run {
     struct buf *out;
 };
 
-struct merge *merge_new(struct mem *mem, struct bytes text, struct buf *why)
+static struct merge *create(struct mem *mem, struct bytes text, bool legacy,
+                            struct buf *why)
 {
     if (text.len > MERGE_TEXT_MAX) {
         buf_putf(why, NAME ": it is longer than %d bytes", MERGE_TEXT_MAX);
         return NULL;
     }
     struct merge *m = mem_alloc(mem, sizeof *m);
-    *m = (struct merge){mem, box_new(mem)};
+    *m = (struct merge){mem, legacy ? box_new_legacy(mem) : box_new(mem), legacy};
     if (box_load(m->box, NAME, text, why)) return m;
     merge_free(m);
     return NULL;
+}
+
+struct merge *merge_new(struct mem *mem, struct bytes text, struct buf *why)
+{
+    return create(mem, text, false, why);
+}
+
+struct merge *merge_new_legacy(struct mem *mem, struct bytes text, struct buf *why)
+{
+    return create(mem, text, true, why);
+}
+
+bool merge_is_legacy(const struct merge *m)
+{
+    return m->legacy;
 }
 
 void merge_free(struct merge *m)
@@ -76,5 +93,8 @@ bool merge_run(struct merge *m, struct bytes key, const struct bytes *values, ui
 
     for (uint32_t i = 0; i < n; i++)
         bound.bytes += values[i].len;
+    /* Each value may be copied and parsed, however long it is. */
+    if (!m->legacy)
+        bound.steps += (bound.bytes - MERGE_BYTES_MAX) / BOX_PARSED_BYTES_PER_STEP * 2;
     return box_run(m->box, bound, run, &r, why);
 }

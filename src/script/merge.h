@@ -29,6 +29,9 @@ struct merge;
 
 /* NULL: it is too long, or no Lua; `why` says where. */
 struct merge *merge_new(struct mem *mem, struct bytes text, struct buf *why);
+/* Like merge_new(), but the result of every run is the same as on a server of feature level 3. */
+struct merge *merge_new_legacy(struct mem *mem, struct bytes text, struct buf *why);
+bool merge_is_legacy(const struct merge *m);
 void merge_free(struct merge *m); /* NULL is nothing */
 MUST_USE bool merge_run(struct merge *m, struct bytes key, const struct bytes *values,
                         uint32_t n, struct buf *out, struct buf *why);

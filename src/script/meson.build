@@ -1,9 +1,11 @@
 core_sources += files(
     'box.c',
     'functions.c',
+    'internals.c',
     'json.c',
     'library.c',
     'merge.c',
+    'meter.c',
     'msgpack.c',
     'output.c',
     'pattern.c',

@@ -116,7 +116,7 @@ static struct walk begin_table(struct output *out)
     lua_Number most = 0;
     uint32_t n = 0;
 
-    box_count_walk(L);
+    box_count_walk(L, -1);
     for (lua_pushnil(L); lua_next(L, -2) != 0; n++) {
         lua_pop(L, 1);
         const lua_Number key = lua_type(L, -1) == LUA_TNUMBER ? lua_tonumber(L, -1) : 0;

@@ -303,6 +303,7 @@ static void begin(lua_State *L, struct match *m, int text, int pattern)
     m->text_end = m->text + len;
     m->pattern = luaL_checklstring(L, pattern, &len);
     m->pattern_end = m->pattern + len;
+    box_count_unless_legacy(L, len / BOX_COPIED_BYTES_PER_STEP);
     m->plain = m->anchored = false;
     m->looks = 0;
 }
@@ -345,6 +346,7 @@ static int push_found(const struct match *m)
 /* The third argument: a place from 1 on, or from the end if it is negative. */
 static const char *first_place(const struct match *m)
 {
+    box_count_unless_legacy(m->L, box_parse_steps(m->L, 3));
     const lua_Integer at = luaL_optinteger(m->L, 3, 1);
     const size_t len = (size_t)(m->text_end - m->text), back = 0 - (size_t)at;
 
@@ -403,6 +405,7 @@ static void add_text(const struct match *m, luaL_Buffer *b)
     size_t len;
     const char *text = lua_tolstring(m->L, 3, &len);
 
+    box_count_unless_legacy(m->L, len / BOX_PARSED_BYTES_PER_STEP);
     for (size_t i = 0; i < len; i++) {
         if (text[i] != '%') {
             luaL_addchar(b, text[i]);
@@ -449,6 +452,7 @@ int pattern_gsub(lua_State *L)
 
     begin(L, &m, 1, 2);
     anchor(&m);
+    box_count_unless_legacy(L, box_parse_steps(L, 4));
     const lua_Integer most = luaL_optinteger(L, 4, PTRDIFF_MAX);
     luaL_argcheck(L, lua_isstring(L, 3) || lua_istable(L, 3) || lua_isfunction(L, 3), 3,
                   "string/function/table expected");

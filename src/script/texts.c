@@ -146,9 +146,11 @@ void scripts_forget(struct scripts *s)
 
 struct scripts *scripts_new(struct mem *mem, lua_CFunction open)
 {
+    static const uint64_t default_limit_ns = SCRIPT_LIMIT_DEFAULT_NS;
     struct scripts *s = mem_zero(mem, sizeof *s);
 
     s->mem = mem;
+    s->limit_ns = &default_limit_ns;
     s->open = open;
     s->functions.mem = mem;
     s->by_sha = hmap_new(mem);

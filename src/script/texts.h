@@ -13,6 +13,7 @@
 
 #include "base/buf.h"
 #include "base/hmap.h"
+#include "base/ids.h"
 #include "script/functions.h"
 #include "script/shebang.h"
 
@@ -24,6 +25,8 @@ enum {
     SCRIPT_BOXES_MAX = 64,
     SCRIPTS_BYTES_MAX = 32 << 20,
 };
+
+#define SCRIPT_LIMIT_DEFAULT_NS (400 * MS_NS)
 
 struct script {
     struct bytes text;
@@ -38,7 +41,14 @@ struct scripts {
     lua_CFunction open; /* sets up what they find beside Lua's own functions */
     /* redis.log(), with one of its levels; NULL: nobody listens. */
     void (*log)(void *ctx, int level, struct bytes text);
+    /* Receives each command that a script executes.  NULL: no server has a monitor. */
+    void (*monitor)(void *ctx, uint8_t database, const struct bytes *args,
+                    uint32_t n_args);
     void *ctx;
+    uint64_t (*run_time_ns)(void); /* NULL in the simulator, where steps stand for time */
+    const uint64_t *limit_ns;      /* the run time that one script may use */
+    uint64_t spent_ns; /* by all scripts since the event loop last sent its messages */
+    bool has_yielded;  /* scripts_must_yield(), and the messages have been sent since */
     struct hmap by_sha;
     struct script *oldest, *newest;
     size_t bytes;
@@ -55,6 +65,13 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
 struct script *scripts_find(struct scripts *s, struct bytes sha); /* or NULL */
 struct box *script_box(struct scripts *s, struct script *script);
 void scripts_forget(struct scripts *s); /* all */
+
+/* Returns whether further scripts must wait for the next event loop iteration.  Otherwise many slow
+ * scripts in a row would delay the heartbeats, and cause an election. */
+static inline bool scripts_must_yield(const struct scripts *s)
+{
+    return s->spent_ns >= 50 * MS_NS;
+}
 
 /* SHA1, in hexadecimal digits. */
 void script_sha(struct bytes text, char out[SCRIPT_SHA_LEN + 1]);

@@ -10,6 +10,7 @@
 #include "peer/vouch.h"
 #include "reactor/room.h"
 #include "route/outage.h"
+#include "script/texts.h"
 #include "server/life.h"
 #include "txn/transact.h"
 
@@ -744,9 +745,21 @@ static struct instant wake_of(struct server *s, bool more)
     return wake;
 }
 
+/* Lets the scripts run that had to wait, but only after the messages that they would delay were sent. */
+static void scripts_resume(struct server *s)
+{
+    struct scripts *scripts = s->scripts;
+
+    if (scripts_must_yield(scripts) && !scripts->has_yielded) return;
+    for (uint32_t i = 0; scripts->has_yielded && i < s->n_slots; i++)
+        if (s->all_slots[i]->route->lanes != NULL) slot_retry(s, s->all_slots[i]);
+    scripts->spent_ns = 0;
+}
+
 void server_turn_end(struct server *s, struct server_actions *out)
 {
     s->stats.turns++;
+    scripts_resume(s);
     bool more = false;
     if (s->phase != PHASE_ENDED && s->wal_open && s->life->recover == NULL) {
         syncing_turn(s);
@@ -781,9 +794,11 @@ void server_turn_end(struct server *s, struct server_actions *out)
     if (s->phase != PHASE_ENDED) {
         more = clients_turn_end(s) || more;
         channels_turn_end(s);
+        more = s->route->dirty != NULL || more; /* monitors have received lines */
         peers_turn_end(s);
     }
-    const struct instant wake = wake_of(s, more);
+    s->scripts->has_yielded = scripts_must_yield(s->scripts);
+    const struct instant wake = wake_of(s, more || s->scripts->has_yielded);
     reactor_hand_out(s, out);
     out->wake = wake;
 }

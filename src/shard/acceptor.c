@@ -237,8 +237,10 @@ static enum shard_refusal run_read(struct shard *s, const struct shard_request *
     evaluation_begin(s, q->now);
     a->looks.len = 0;
     a->looking = true;
+    a->needs_owner = false;
     (void)evaluation_run(s, q, reply, false);
     a->looking = false;
+    if (a->needs_owner) return run_write(s, q, reply, gate);
     if (s->refused != SHARD_TAKEN) return s->refused;
     const uint64_t ticket = paxos_read(a->core, a->bucket, buf_bytes(&a->looks), s->now);
     *gate = (struct shard_gate){.term = s->lead_term, .round = ticket, .agreed = true};

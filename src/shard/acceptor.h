@@ -49,6 +49,7 @@ struct acceptor {
     /* The request at hand. */
     uint32_t bucket;
     bool looking;     /* others are asked whether they have the same */
+    bool needs_owner; /* a script has listed keys while looking: listing.c */
     struct buf looks; /* what it has looked at: blob key, u8 1: it is there, ballot */
 
     uint32_t forgets; /* the entry at hand takes ids out of it; PAXOS_BUCKETS: none */

@@ -293,6 +293,12 @@ static enum outcome view_touch(void *ctx, struct bytes key, bool writes)
     return s->refused == SHARD_TAKEN ? OUTCOME_NONE : OUTCOME_CLAIMED;
 }
 
+static uint64_t view_entry_bytes(void *ctx)
+{
+    const struct shard *s = ctx;
+    return s->entry_block != NULL ? s->entry_block->bytes.len : s->entry.len;
+}
+
 void evaluation_open(struct shard *s)
 {
     s->view = (struct view){
@@ -310,6 +316,8 @@ void evaluation_open(struct shard *s)
         .database = view_database,
         .lock = lock_run,
         .touch = view_touch,
+        .may_list = listing_check,
+        .entry_bytes = view_entry_bytes,
         .bugs = s->config.data_bugs,
     };
 }
@@ -813,6 +821,16 @@ static bool calls_stale_function(const struct shard *s, const struct shard_reque
     return false;
 }
 
+/* Returns whether the request has a script that must wait for the next event loop iteration. */
+static bool must_yield(const struct shard *s, const struct shard_request *q)
+{
+    if (LIKELY(s->config.scripts == NULL || !scripts_must_yield(s->config.scripts)))
+        return false;
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (command_is_script(q->commands[i])) return true;
+    return false;
+}
+
 enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_request *q)
 {
     enum shard_refusal refusal = may_serve(s);
@@ -841,6 +859,7 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
     if (q->at.ns > s->now.ns) s->now = q->at;
     enum shard_refusal refusal = may_run(s, q);
     if (refusal != SHARD_TAKEN) return refusal;
+    if (must_yield(s, q)) return SHARD_BUSY;
     if (UNLIKELY(s->acceptor != NULL)) return acceptor_run(s, q, reply, gate);
     if (s->site != NULL && site_lacks(s, q)) return SHARD_BEHIND;
     bool may_write_now = true;
@@ -1075,7 +1094,7 @@ enum shard_position_state shard_position(const struct shard *s,
 
 bool shard_read_here(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
-    if (close_refuses(s, q)) return false;
+    if (close_refuses(s, q) || must_yield(s, q)) return false;
     if (!s->config.txn_bugs.read_here && txn_makes_wait(s, q)) return false;
     evaluation_begin(s, q->now);
     (void)run_commands(s, q, reply, false);

@@ -6,6 +6,7 @@ core_sources += files(
     'close.c',
     'evaluate.c',
     'hold.c',
+    'listing.c',
     'lock.c',
     'lock_carry.c',
     'news.c',

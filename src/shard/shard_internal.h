@@ -29,6 +29,8 @@ static inline bool txn_makes_wait(struct shard *s, const struct shard_request *q
 }
 /* The same of a key that its script comes upon, and that it does not name. */
 bool txn_meets(struct shard *s, struct bytes key, bool writes);
+/* Like txn_meets(), for a script that lists keys: it waits while any key is claimed for writing. */
+bool txn_meets_any_write(struct shard *s);
 /* This entry of the log has the effects of a transaction that is committed, whether it is itself or not:
  * without it the next leader has PREPARED, and comes to the same. */
 bool txn_has_decided(const struct shard *s, struct log_index index);
@@ -77,6 +79,10 @@ void transfer_install_done(struct shard *s, int error);
 void transfer_overtaken(struct shard *s, struct log_index commit);
 void transfer_end_all(struct shard *s);
 struct instant transfer_wake(const struct shard *s);
+
+/* listing.c: may_list() of the shard's view. */
+enum outcome listing_check(void *ctx, const struct bytes *glob, struct key_place *begin,
+                           struct key_place *end);
 
 /* evaluate.c */
 void evaluation_open(struct shard *s); /* as a part of a new replica */

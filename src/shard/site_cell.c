@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A key of a multi-master shard as a command sees it, and as a write changes it. */
 #include "data/number.h"
+#include "meta/meta.h"
 #include "shard/site.h"
 #include "store/bundles.h"
 
@@ -50,6 +51,20 @@ bool site_load(struct shard *s, struct bytes key, struct item *item)
 
 /* ---- what readers see ---- */
 
+/* Compiles the merge function if necessary.  All replicas must stop a run at the same step, so the
+ * cluster's feature level decides how steps are counted. */
+static void compile_merge(struct shard *s, struct buf *why)
+{
+    struct site *site = s->site;
+    const struct meta *m = s->config.meta;
+    const bool legacy = m != NULL && m->cluster.feature < META_FEATURE_MERGE_COST;
+
+    if (site->merge != NULL && merge_is_legacy(site->merge) == legacy) return;
+    merge_free(site->merge);
+    site->merge = (legacy ? merge_new_legacy : merge_new)(s->config.mem,
+                                                          buf_bytes(&site->script), why);
+}
+
 /* The application's own rule, for all values that are alive. */
 static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
 {
@@ -59,8 +74,7 @@ static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
     struct bytes *values = mem_alloc(s->config.mem, cap * sizeof *values);
     struct buf why = buf_new(s->config.mem);
 
-    if (site->merge == NULL) /* the text was checked when it was given */
-        site->merge = merge_new(s->config.mem, buf_bytes(&site->script), &why);
+    compile_merge(s, &why);
     const uint32_t n = reg_alive(&site->cell.reg, site->now.ms, at);
     for (uint32_t i = 0; i < n; i++)
         values[i] = at[i]->value;

@@ -544,18 +544,29 @@ bool txn_is_behind(struct shard *s, const struct shard_request *q)
     return waits;
 }
 
-/* As one that writes it: so nobody else claims it while the request waits. */
-bool txn_meets(struct shard *s, struct bytes key, bool writes)
+/* Queues the running request until this claim is free.  Returns true. */
+static bool wait_for(struct shard *s, uint64_t claim)
 {
     const struct shard_request *q = s->request;
 
-    if (s->claims == NULL || !key_waits(s, key, writes, q->now)) return false;
     if (s->lead_term.v == 0 || q->ticket == 0) return true;
     struct buf claims = buf_new(s->config.mem);
-    claims_put(&claims, key, true);
+    buf_put_u64(&claims, claim);
     shard_wants_no_more(s, q->ticket);
     want_add(s, want_new(s, q, &claims));
     return true;
+}
+
+/* As one that writes it: so nobody else claims it while the request waits. */
+bool txn_meets(struct shard *s, struct bytes key, bool writes)
+{
+    return s->claims != NULL && key_waits(s, key, writes, s->request->now) &&
+           wait_for(s, claim_of(key, true));
+}
+
+bool txn_meets_any_write(struct shard *s)
+{
+    return s->claims != NULL && is_taken(s->claims, CLAIM_ALL) && wait_for(s, CLAIM_ALL);
 }
 
 bool txn_has_claimed(const struct shard *s, struct bytes key)

@@ -207,5 +207,5 @@ def test_a_call_leaves_nothing_but_its_writes(empty):
         c(*load("local n = 0 " + function("n = n + 1 return n")
                 + function("redis.call('SADD', keys[1], 1) while true do end", "loop")))
         assert [c("FCALL", "f", 0) for _ in range(2)] == [1, 1]
-        assert "too many steps" in c("FCALL", "loop", 1, "members")
+        assert "ran for more than 400 ms" in c("FCALL", "loop", 1, "members")
         assert c("EXISTS", "members") == 0

@@ -227,8 +227,17 @@ REFUSED = {
 }
 
 
+@pytest.fixture
+def short_limit(one):
+    """Stops scripts after 100 ms, so that endless loops take less of the test run."""
+    default = one[0].ask("CONFIG", "GET", "busy-reply-threshold")[1]
+    assert one[0].ask("CONFIG", "SET", "busy-reply-threshold", 100) == "OK"
+    yield
+    one[0].ask("CONFIG", "SET", "busy-reply-threshold", default)
+
+
 @pytest.mark.parametrize("script", TOO_MUCH.values(), ids=TOO_MUCH)
-def test_a_script_that_is_stopped_leaves_nothing(one, script):
+def test_a_script_that_is_stopped_leaves_nothing(one, short_limit, script):
     with one[0].conn() as c:
         c("SET", "k", "before")
         begin = time.monotonic()
@@ -272,10 +281,10 @@ def test_so_it_does_of_every_type(one, n):
 
 @pytest.mark.parametrize("call", ["'LPOS', 'list', 'none'", "'SINTERCARD', 2, 'set', 'set'",
                                   "'COPY', 'set', 'copy', 'REPLACE'"])
-def test_the_elements_that_commands_walk_count_as_steps(one, call):
+def test_the_elements_that_commands_walk_count_toward_the_limit(one, call):
     """Short arguments and a short answer: as many calls of TYPE are far within the bound."""
     loop = "for i = 1, 10000 do redis.call({}) end return 1"
-    members = [f"{i:0100}" for i in range(2000)]
+    members = [f"{i:0100}" for i in range(20000)]
     with one[0].conn(timeout=60) as c:
         c.pipeline([("RPUSH", "list", *members), ("SADD", "set", *members)])
         assert c("EVAL", loop.format("'TYPE', 'set'"), 0) == 1

@@ -433,7 +433,7 @@ NUMBERS = ["client-output-bytes-max", "client-output-pause-bytes", "client-query
            "log-bytes-checkpoint", "max-clock-skew", "maxclients", "maxmemory",
            "kept-bytes-max", "latency-monitor-threshold", "slowlog-max-len",
            "proto-max-bulk-len", "replace-after", "request-timeout", "table-bytes-max",
-           "transfer-rate"]
+           "transfer-rate", "busy-reply-threshold"]
 
 
 @pytest.mark.parametrize("name", NUMBERS)

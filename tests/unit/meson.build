@@ -112,6 +112,7 @@ unit_tests = [
     ['script/box', ['script/box_test.c']],
     ['script/library', ['script/library_test.c']],
     ['script/merge', ['script/merge_test.c']],
+    ['script/meter', ['script/meter_test.c']],
     ['script/pattern', ['script/pattern_test.c']],
     ['script/texts', ['script/texts_test.c']],
     ['sim/answer', ['../../src/sim/answer.c', 'sim/answer_test.c']],

@@ -107,8 +107,8 @@ static void no_setting_of_json_lifts_a_bound(void **state)
     struct fixture *f = *state;
     expect_stop(f, "cjson.encode_sparse_array(false, 0) cjson.encode({[2^31 - 1] = 1})",
                 "too many steps");
-    expect_stop(f, "cjson.encode_max_depth(1e9) local t = {} t[1] = t cjson.encode(t)",
-                "too many steps");
+    expect(f, "cjson.encode_max_depth(1e9) local t = {} t[1] = t cjson.encode(t)",
+           "test:1: stack overflow (too many nested tables)");
     expect(f, "cjson.decode_max_depth(2^31 - 1) cjson.decode(('['):rep(1e5))",
            "test:1: stack overflow (too many nested tables)");
     expect_stop(f, "while true do cjson.new() end", "not enough memory");

@@ -301,6 +301,33 @@ static void a_script_waits_for_a_key_that_it_does_not_name(void **state)
     shards_free(w);
 }
 
+/* The prepared key does not exist yet, so no listed key would reveal the claim. */
+static void a_script_that_lists_keys_waits_for_prepared_writes(void **state)
+{
+    struct shards *w = shards_new(3, 3);
+    const uint32_t id = shards_lead(w);
+    const char *const write[] = {"SET a 2"};
+    const char *const exec[] = {"SET b 1", "EVAL return(#redis.call('KEYS','*')) 0"};
+    (void)state;
+
+    expect_prepared(w, id, &one, write, 1, "+OK\r\n");
+    expect_waits(w, id, "EVAL redis.pcall('SCAN',0) 0");
+    expect_waits(w, id, "EVAL_RO redis.pcall('DBSIZE') 0");
+    w->ticket = 1;
+    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_CLAIMED);
+    settle(w, id, &one, TXN_COMMITS);
+    expect_told(w, id, 1);
+    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_TAKEN);
+    assert_string_equal((const char *)w->reply.at, "*2\r\n+OK\r\n:2\r\n");
+    shard_wants_no_more(w->at[id].shard, 1);
+    w->ticket = 0;
+
+    assert_int_equal(prepare(w, id, &two, exec, 2), SHARD_TAKEN);
+    assert_int_equal(w->vote, TXN_REFUSED);
+    assert_non_null(strstr((const char *)w->reply.at, "may touch only its KEYS"));
+    shards_free(w);
+}
+
 static void wait_to_prepare(struct shards *w, uint32_t id, uint64_t ticket,
                             const char *line)
 {
@@ -379,6 +406,7 @@ int main(void)
         cmocka_unit_test(a_claimed_key_does_not_expire),
         cmocka_unit_test(effects_of_many_items_come_back_whole),
         cmocka_unit_test(a_script_waits_for_a_key_that_it_does_not_name),
+        cmocka_unit_test(a_script_that_lists_keys_waits_for_prepared_writes),
         cmocka_unit_test(only_those_are_told_that_may_go),
         cmocka_unit_test(a_script_that_is_prepared_touches_what_it_names),
     };

@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The private layouts of Lua 5.1; see internals.h.  Each struct ends after the last field that we use. */
+#include "script/internals.h"
+
+#include <string.h>
+
+#include "base/check.h"
+#include "base/hash.h"
+
+static_assert(LUA_VERSION_NUM == 501, "the layouts are those of Lua 5.1");
+
+struct vm_string {          /* TString */
+    struct vm_string *next; /* in its bucket of the string table */
+    uint8_t type, color, keyword;
+    unsigned hash;
+    size_t len;
+    char text[];
+};
+
+struct vm_table { /* Table */
+    void *next;
+    uint8_t type, color, flags, log2_hash_slots;
+    void *metatable, *array, *hash, *free_slot, *gray_list;
+    int array_slots;
+};
+
+struct vm_string_table { /* the first member of global_State */
+    struct vm_string **buckets;
+    uint32_t n_strings;
+    int n_buckets; /* a power of two */
+};
+
+struct vm_state { /* lua_State */
+    void *next;
+    uint8_t type, color, status;
+    void *top, *base;
+    struct vm_string_table *strings;
+    void *call;
+    const uint32_t *pc;
+};
+
+static const struct vm_state *state_of(lua_State *L)
+{
+    return (const struct vm_state *)(void *)L;
+}
+
+static struct vm_string **bucket_of(lua_State *L, unsigned hash)
+{
+    const struct vm_string_table *strings = state_of(L)->strings;
+
+    return &strings->buckets[hash & ((unsigned)strings->n_buckets - 1)];
+}
+
+/* Lua reads the stored hash when it resizes the string table or uses the string as a key. */
+static void change_hash(lua_State *L, struct vm_string *string, unsigned hash)
+{
+    struct vm_string **link = bucket_of(L, string->hash);
+
+    while (*link != string)
+        link = &(*link)->next;
+    *link = string->next;
+    link = bucket_of(L, hash);
+    string->hash = hash;
+    string->next = *link;
+    *link = string;
+}
+
+/* A sandbox never collects garbage, so a string that is found cannot be awaiting deletion. */
+void *internals_intern(lua_State *L, const char *text, size_t len, size_t *compared_bytes)
+{
+    const unsigned hash = (unsigned)hash64((struct bytes){(const uint8_t *)text, len});
+
+    for (struct vm_string *s = *bucket_of(L, hash); s != NULL; s = s->next) {
+        if (s->hash != hash || s->len != len) continue;
+        *compared_bytes += len;
+        if (memcmp(s->text, text, len) == 0) return s;
+    }
+    struct vm_string *created = internals_intern_sampled(L, text, len);
+    change_hash(L, created, hash);
+    return created;
+}
+
+size_t internals_table_slots(lua_State *L, int at)
+{
+    const struct vm_table *table = lua_topointer(L, at);
+
+    return (size_t)table->array_slots + ((size_t)1 << table->log2_hash_slots);
+}
+
+/* An instruction has, from the lowest bit: opcode (6 bits), A (8), C (9), B (9).  B or C names a
+ * constant if its highest bit is set.  Constants are ignored, because a program's text is short. */
+struct string_operation internals_next_operation(lua_State *L)
+{
+    enum { ADD = 12, POW = 17, NEGATE = 18, LESS = 24, AT_MOST = 25, BEGIN_FOR = 32 };
+    enum { CONSTANT = 256 };
+    const uint32_t word = state_of(L)->pc[-1];
+    const int opcode = (int)(word & 63), a = (int)(word >> 6 & 255) + 1;
+    const int c_field = (int)(word >> 14 & 511), b_field = (int)(word >> 23);
+    const int b = b_field < CONSTANT ? b_field + 1 : 0;
+    const int c = c_field < CONSTANT ? c_field + 1 : 0;
+
+    if (opcode == LESS || opcode == AT_MOST)
+        return (struct string_operation){true, {b, c}};
+    if (opcode >= ADD && opcode <= POW) return (struct string_operation){false, {b, c}};
+    if (opcode == NEGATE) return (struct string_operation){false, {b}};
+    if (opcode == BEGIN_FOR) return (struct string_operation){false, {a, a + 1, a + 2}};
+    return (struct string_operation){.registers = {0}};
+}
+
+int internals_verify(lua_State *L)
+{
+    const struct vm_string *string = internals_intern_sampled(L, "and", 3);
+    const struct vm_string *found = *bucket_of(L, string->hash);
+
+    check(string->len == 3 && strcmp(string->text, "and") == 0);
+    while (found != NULL && found != string)
+        found = found->next;
+    check(found == string);
+    lua_createtable(L, 3, 2);
+    check(internals_table_slots(L, -1) == 3 + 2);
+    return 0;
+}

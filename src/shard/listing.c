@@ -1,0 +1,62 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* listing - decides whether a script may list keys with KEYS, SCAN, DBSIZE or RANDOMKEY.
+ *
+ * A script runs in one shard, so its list is complete only if no other shard can contain a match.  In
+ * MODE paxos the script has a single hash slot, which must contain all matches. */
+#include "base/hash.h"
+#include "meta/pattern.h"
+#include "shard/acceptor.h"
+
+enum { SLOT_SHIFT = 48 }; /* the position of the hash slot in a struct key_place */
+
+static bool may_match_elsewhere(const struct shard *s, const struct key_pattern *pattern)
+{
+    const struct meta *m = s->config.meta;
+
+    if (s->acceptor != NULL &&
+        (!pattern->has_slot || pattern->slot != s->acceptor->bucket))
+        return true;
+    if (m == NULL) return false;
+    const uint8_t database = meta_group_database(m, s->config.group);
+    for (uint32_t k = 0; k < m->n_keyspaces; k++) {
+        const struct meta_shard *shard;
+        for (uint32_t i = 0; (shard = meta_shard_of(m, m->keyspaces[k]->id, i)) != NULL;
+             i++)
+            if (shard->group.v != s->config.group.v &&
+                key_pattern_may_match(pattern, m, database, shard))
+                return true;
+    }
+    return false;
+}
+
+/* Returns whether the request must be evaluated again later, and if so sets the shard's refusal. */
+static bool must_wait(struct shard *s)
+{
+    /* A Paxos read asks the other replicas only about the keys that it has found, and this replica may
+     * lack others.  The owner of the hash slot has all keys, so the request is run again as a write. */
+    if (s->acceptor != NULL && s->acceptor->looking) {
+        s->acceptor->needs_owner = true;
+        s->refused = SHARD_BUSY;
+    } else if (txn_meets_any_write(s)) {
+        s->refused = SHARD_CLAIMED;
+    }
+    return s->refused != SHARD_TAKEN;
+}
+
+enum outcome listing_check(void *ctx, const struct bytes *glob, struct key_place *begin,
+                           struct key_place *end)
+{
+    struct shard *s = ctx;
+    struct key_pattern pattern;
+
+    key_pattern_parse(&pattern, glob != NULL ? *glob : BYTES_OF("*"));
+    begin->v = pattern.has_slot ? (uint64_t)pattern.slot << SLOT_SHIFT : 0;
+    end->v = (uint64_t)(pattern.has_slot ? pattern.slot + 1u : SLOTS) << SLOT_SHIFT;
+    if (glob == NULL && s->acceptor == NULL && s->request->claims) return OUTCOME_NONE;
+    if ((glob != NULL || s->acceptor != NULL) && may_match_elsewhere(s, &pattern))
+        return s->acceptor != NULL ? OUTCOME_LUA_LIST_SLOT : OUTCOME_LUA_LIST_APART;
+    if (s->request->claims) return OUTCOME_LUA_KEY_TXN;
+    if (close_refuses_key(s, (struct bytes){pattern.prefix, pattern.prefix_len}, false))
+        return OUTCOME_CLOSED;
+    return must_wait(s) ? OUTCOME_CLAIMED : OUTCOME_NONE;
+}

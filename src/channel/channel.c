@@ -53,6 +53,7 @@ void channels_leave(struct server *s, struct asker *c)
         listener_free(s, c->listeners);
     tracking_leave(s, c);
     hmap_remove(&s->channel->monitors, c->conn.v);
+    hmap_remove(&s->channel->new_monitors, c->conn.v);
 }
 
 /* ---- messages ---- */
@@ -135,6 +136,8 @@ void channels_begin(struct server *s)
     s->channel->going = roster_new(s->mem);
     s->channel->others = hmap_new(s->mem);
     s->channel->monitors = hmap_new(s->mem);
+    s->channel->new_monitors = hmap_new(s->mem);
+    s->channel->script_lines = buf_new(s->mem);
     s->channel->tracking = tracking_new(s->mem);
     s->news = news_new(s->mem);
     s->news.bug_uncommitted = s->config.mutant == MUTANT_event_uncommitted;
@@ -161,6 +164,8 @@ void channels_free(struct server *s)
     }
     hmap_free(&all->others);
     hmap_free(&all->monitors);
+    hmap_free(&all->new_monitors);
+    buf_free(&all->script_lines);
     tracking_free(s);
     news_free(&s->news);
     mem_free(s->mem, all, sizeof *all);

@@ -29,6 +29,7 @@ struct
     wishes { /* of a server, to all that lead; a new one counts as a change of its roster */
     uint32_t events; /* its notify-keyspace-events */
     bool tracks;     /* it wants the keys that change */
+    bool monitors;   /* it wants the commands of scripts */
 };
 
 struct other { /* another server, as this room knows it */
@@ -58,7 +59,10 @@ struct channels {
     struct wishes wishes;
     uint64_t wished; /* the change that they are of */
     struct tracking tracking;
-    struct hmap monitors; /* connection -> struct asker */
+    struct hmap monitors;     /* connection -> struct asker */
+    struct hmap new_monitors; /* likewise; their MONITOR awaits its reply */
+    struct buf script_lines;  /* the commands of scripts, until monitor_flush() */
+    uint64_t n_script_lines_omitted;
 };
 
 /* ---- commands.c ---- */
@@ -75,8 +79,18 @@ void notify_shard(struct server *s, struct shard *shard); /* it was stepped */
 
 /* ---- monitor.c ---- */
 void monitor_begin(struct server *s, struct asker *c);
+/* Starts sending lines to this connection, if it has sent MONITOR. */
+void monitor_confirmed(struct server *s, struct conn_id conn);
+bool monitor_exists(const struct server *s); /* on this server */
 void monitor_show(struct server *s, const struct asker *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args);
+/* Records a command that a script executes; this is `monitor` of struct scripts. */
+void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args,
+                            uint32_t n_args);
+/* Sends the recorded commands of scripts to the monitors of all servers. */
+void monitor_flush(struct server *s);
+/* Sends complete lines to this server's monitors, except to the client `except`. */
+void monitor_deliver(struct server *s, struct bytes lines, const struct asker *except);
 
 /* ---- channel.c ---- */
 void channels_begin(struct server *s);
@@ -104,6 +118,8 @@ void channels_wish(struct server *s); /* by the setting and the trackers as they
 /* To those at other servers. */
 void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
                   struct bytes message);
+/* Sends lines of MONITOR to the other servers that have a monitor. */
+void channel_send_to_monitors(struct server *s, struct bytes lines);
 uint64_t channel_others(const struct server *s, enum channel_kind kind,
                         struct bytes name);                /* how many they are */
 void channel_changed(struct server *s, struct channel *c); /* how many listen here */

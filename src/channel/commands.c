@@ -124,6 +124,7 @@ static void confirm(struct server *s, struct task *t)
 
     (void)channel_is_known(s, s->channel->wished, true);
     if (c != NULL && c->tracker != NULL) c->tracker->begun = true;
+    if (c != NULL) monitor_confirmed(s, c->conn);
     reply_ok(&(struct reply){&t->answer->bytes, t->resp});
 }
 

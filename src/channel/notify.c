@@ -2,6 +2,8 @@
 /* notify - keyspace events, published as messages.  The setting in force is the union of all servers'. */
 #include "channel/channel.h"
 
+#include "script/texts.h"
+
 void notify_follow(struct server *s)
 {
     struct wishes all = s->channel->wishes;
@@ -13,10 +15,13 @@ void notify_follow(struct server *s)
         if (peer_find(s, o->id) == NULL) continue; /* it was removed */
         all.events |= o->wishes.events;
         all.tracks |= o->wishes.tracks;
+        all.monitors |= o->wishes.monitors;
     }
     s->news.events.flags = (all.events & (EVENT_BY_KEY | EVENT_BY_NAME)) != 0 ? all.events
                                                                               : 0;
     s->news.tracked = all.tracks;
+    all.monitors |= monitor_exists(s); /* also below META_FEATURE_MONITOR */
+    s->scripts->monitor = all.monitors ? monitor_script_command : NULL;
 }
 
 /* `name` holds the channel's prefix, before and after. */

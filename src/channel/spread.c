@@ -7,10 +7,15 @@
  *   SAY     u64 number, from 1 in each life of the sender; u8 kind with SAY_FIRST and SAY_LAST; in the first part the
  *           name as a blob; bytes of the message.  One that another connection has overtaken is dropped
  *   CHANGED feed.c
+ *
+ * From level 4 on, `tracks` has the bit WANTS_SCRIPT_LINES if the sender has a monitor.  Such a server
+ * receives SAY messages of kind SAY_MONITOR, with an empty name and complete lines of MONITOR.
  */
 #include "channel/channel.h"
 
 enum { SAY_FIRST = 1 << 6, SAY_LAST = 1 << 7, SAY_KIND = SAY_FIRST - 1 };
+enum { SAY_MONITOR = CHANNEL_KINDS };
+enum { WANTS_KEYS = 1, WANTS_SCRIPT_LINES = 2 };
 enum {
     CHANNEL_FEATURE = 3, /* the level from which on there is such a message */
     LISTEN_BYTES = 64 << 10,
@@ -72,9 +77,12 @@ void channel_changed(struct server *s, struct channel *c)
 void channels_wish(struct server *s)
 {
     struct channels *all = s->channel;
-    const struct wishes now = {s->config.limits.events, all->tracking.trackers.count > 0};
+    const struct wishes now = {s->config.limits.events, all->tracking.trackers.count > 0,
+                               monitor_exists(s) &&
+                                   s->meta.cluster.feature >= META_FEATURE_MONITOR};
 
-    if (now.events != all->wishes.events || now.tracks != all->wishes.tracks) {
+    if (now.events != all->wishes.events || now.tracks != all->wishes.tracks ||
+        now.monitors != all->wishes.monitors) {
         all->wishes = now;
         all->wished = ++all->changes;
         all->to_say = true;
@@ -108,7 +116,8 @@ static bool tell(struct server *s, struct other *o)
         buf_put_u64(body, o->said);
         buf_put_u64(body, all->changes);
         buf_put_u32(body, all->wishes.events);
-        buf_put_u8(body, all->wishes.tracks);
+        buf_put_u8(body, (uint8_t)((all->wishes.tracks ? WANTS_KEYS : 0) |
+                                   (all->wishes.monitors ? WANTS_SCRIPT_LINES : 0)));
         for (; c != NULL && body->len - start < LISTEN_BYTES; c = c->newer) {
             buf_put_u8(body, (uint8_t)c->kind);
             buf_put_varint(body, c->n);
@@ -141,6 +150,7 @@ void channels_turn_end(struct server *s)
     struct channels *all = s->channel;
     bool whole = true;
 
+    monitor_flush(s);
     if (!all->to_say) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
@@ -268,8 +278,9 @@ static bool take_listen(struct server *s, struct other *o, struct cursor *in)
         while (cursor_left(in) > 0)
             if (!take_count(&o->roster, in)) return false;
         o->theirs = upto;
-        if (tracks != 0 && !o->wishes.tracks) feed_begin(s, o);
-        o->wishes = (struct wishes){events, tracks != 0};
+        if ((tracks & WANTS_KEYS) != 0 && !o->wishes.tracks) feed_begin(s, o);
+        o->wishes = (struct wishes){events, (tracks & WANTS_KEYS) != 0,
+                                    (tracks & WANTS_SCRIPT_LINES) != 0};
         notify_follow(s);
     } else if (upto > o->theirs) {
         o->theirs = 0; /* something was lost between two connections */
@@ -294,8 +305,8 @@ static bool take_heard(struct server *s, struct other *o, struct cursor *in)
 
 /* ---- messages ---- */
 
-static void send_to(struct server *s, struct other *o, enum channel_kind kind,
-                    struct bytes name, struct bytes message)
+static void send_to(struct server *s, struct other *o, unsigned kind, struct bytes name,
+                    struct bytes message)
 {
     size_t at = 0;
 
@@ -329,6 +340,17 @@ void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
     }
 }
 
+void channel_send_to_monitors(struct server *s, struct bytes lines)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->channel->others, &at, &key, &value)) {
+        struct other *o = value;
+        if (o->wishes.monitors) send_to(s, o, SAY_MONITOR, BYTES_OF(""), lines);
+    }
+}
+
 uint64_t channel_others(const struct server *s, enum channel_kind kind, struct bytes name)
 {
     uint64_t at = 0, key, sum = 0;
@@ -349,9 +371,13 @@ static bool deliver(struct server *s, struct bytes whole)
     uint8_t kind;
 
     if (!get_u8(&in, &kind) || (kind & SAY_KIND) == CHANNEL_PATTERN ||
-        (kind & SAY_KIND) >= CHANNEL_KINDS || !get_blob(&in, &name))
+        (kind & SAY_KIND) > SAY_MONITOR || !get_blob(&in, &name))
         return false;
-    channel_deliver(s, kind & SAY_KIND, name, (struct bytes){in.at, cursor_left(&in)});
+    const struct bytes message = {in.at, cursor_left(&in)};
+    if ((kind & SAY_KIND) == SAY_MONITOR)
+        monitor_deliver(s, message, NULL);
+    else
+        channel_deliver(s, kind & SAY_KIND, name, message);
     return true;
 }
 

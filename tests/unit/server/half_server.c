@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 
+#include "client/multi.h"
 #include "mem_test_alloc.h"
 #include "unit.h"
 
@@ -162,6 +163,12 @@ void lines_end(struct server *s, struct slot *slot)
     (void)slot;
 }
 
+bool lane_is_first(const struct request *r)
+{
+    (void)r;
+    return true;
+}
+
 void lanes_asker_gone(struct asker *c)
 {
     (void)c;
@@ -236,6 +243,11 @@ void blocked_free(struct server *s)
     (void)s;
 }
 
+void cut_off_sweep(struct server *s)
+{
+    (void)s;
+}
+
 void reports_turn(struct server *s)
 {
     (void)s;
@@ -260,6 +272,43 @@ void backup_end(struct server *s, struct asker *c)
 {
     (void)s;
     (void)c;
+}
+
+/* These tests never pause clients and never run an EXEC in steps. */
+bool pause_postpones(const struct server *s, const struct client *c,
+                     const struct command *command, uint32_t n_args)
+{
+    (void)s;
+    (void)c;
+    (void)command;
+    (void)n_args;
+    abort();
+}
+
+void pause_turn(struct server *s)
+{
+    (void)s;
+    abort();
+}
+
+bool exec_steps_may_continue(const struct client *c)
+{
+    (void)c;
+    abort();
+}
+
+void exec_steps_continue(struct server *s, struct client *c)
+{
+    (void)s;
+    (void)c;
+    abort();
+}
+
+void exec_steps_free(struct server *s, struct client *c)
+{
+    (void)s;
+    (void)c;
+    abort();
 }
 
 /* Nobody listens to anything. */

@@ -1115,6 +1115,167 @@ static void words_about_clocks_are_checked(void **state)
     }
 }
 
+/* ---- relaying: the test plays server 2 on connection 1, and server 3 on connection 3 ---- */
+
+enum { RELAY_OPEN = 1, RELAY_ACCEPT, RELAY_DATA, RELAY_ACK, RELAY_CLOSE, TUNNEL = 77 };
+
+struct relayed {
+    uint8_t kind;
+    uint32_t from, to;
+    uint64_t offset;
+    struct bytes data;
+};
+
+static struct frame head_from(const struct lone *l, enum frame_kind kind, uint32_t from)
+{
+    struct frame head = head_of(l, kind);
+
+    head.from.v = from;
+    return head;
+}
+
+static void connect_server_3(struct lone *l)
+{
+    const struct frame hello = head_from(l, FRAME_HELLO, 3);
+    const struct frame ping = head_from(l, FRAME_BATCH, 3);
+
+    give_hello(l, 3, &hello, false);
+    give_frame(l, 3, &ping, BYTES_OF(""));
+    run(l, 2);
+}
+
+static void give_relayed(struct lone *l, uint64_t conn, struct relayed m)
+{
+    const struct frame head = head_from(l, FRAME_BATCH, conn == 1 ? 2 : 3);
+    struct buf body = buf_new(&l->outside);
+    const size_t at = message_begin(&body, (struct group_id){0}, MESSAGE_RELAY);
+
+    buf_put_u8(&body, m.kind);
+    buf_put_u32(&body, m.from);
+    buf_put_u32(&body, m.to);
+    buf_put_u64(&body, TUNNEL);
+    buf_put_u64(&body, m.offset);
+    buf_put(&body, m.data.at, m.data.len);
+    message_end(&body, at);
+    give_frame(l, conn, &head, buf_bytes(&body));
+    buf_free(&body);
+    run(l, 2);
+}
+
+/* Returns how many RELAY messages of this kind the server has sent on the connection. */
+static uint32_t count_relayed(const struct lone *l, uint64_t conn, uint8_t kind)
+{
+    struct frame f;
+    struct message m;
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; got_frame(l, conn, FRAME_BATCH, i, &f); i++)
+        for (struct cursor in = cursor_of(f.body); message_decode(&in, &m) == MESSAGE_OK;)
+            n += m.kind == MESSAGE_RELAY && m.body.at[0] == kind;
+    return n;
+}
+
+/* Opens a tunnel from server 3 through server 2, with a HELLO that claims to be from
+ * `sender`.  Returns the offset of the next DATA. */
+static uint64_t open_tunnel(struct lone *l, uint32_t sender)
+{
+    const struct frame head = head_from(l, FRAME_HELLO, sender);
+    struct buf out = buf_new(&l->outside);
+    const size_t at = frame_begin(&out, &head);
+
+    hello_encode(&out, &(struct hello){.name = BYTES_OF("s3"), .feature = META_FEATURE});
+    frame_end(&out, at);
+    give_relayed(l, 1, (struct relayed){.kind = RELAY_OPEN, .from = 3, .to = 1});
+    assert_int_equal(count_relayed(l, 1, RELAY_ACCEPT), 1);
+    give_relayed(l, 1, (struct relayed){RELAY_DATA, 3, 1, 0, buf_bytes(&out)});
+    const uint64_t offset = out.len;
+    buf_free(&out);
+    return offset;
+}
+
+static void a_relay_forwards_a_message_or_replies_close(void **state)
+{
+    struct lone *l = lone_new("");
+    const struct relayed open = {.kind = RELAY_OPEN, .from = 2, .to = 3};
+    (void)state;
+
+    connect_as_peer(l, 1);
+    give_relayed(l, 1, open);
+    assert_int_equal(count_relayed(l, 1, RELAY_CLOSE), 1);
+    connect_server_3(l);
+    give_relayed(l, 1, open);
+    assert_int_equal(count_relayed(l, 3, RELAY_OPEN), 1);
+    assert_int_equal(count_relayed(l, 1, RELAY_CLOSE), 1);
+    lone_free(l);
+}
+
+static void a_tunnel_replaces_direct_connections_and_ends_at_a_gap(void **state)
+{
+    struct lone *l = lone_new("");
+    (void)state;
+
+    connect_as_peer(l, 1);
+    connect_server_3(l);
+    const uint64_t offset = open_tunnel(l, 3);
+    assert_true(l->closed[3]);
+    assert_true(count_relayed(l, 1, RELAY_DATA) > 0);
+    give_relayed(l, 1, (struct relayed){RELAY_DATA, 3, 1, offset, BYTES_OF("a")});
+    assert_int_equal(count_relayed(l, 1, RELAY_CLOSE), 0);
+    give_relayed(l, 1, (struct relayed){RELAY_DATA, 3, 1, offset + 2, BYTES_OF("c")});
+    assert_int_equal(count_relayed(l, 1, RELAY_CLOSE), 1);
+    assert_false(l->closed[1]);
+    lone_free(l);
+}
+
+/* RL3 in relay.h */
+static void a_closed_tunnel_is_reported_on_the_next_connection(void **state)
+{
+    struct lone *l = lone_new("");
+    (void)state;
+
+    connect_as_peer(l, 1);
+    (void)open_tunnel(l, 3);
+    server_peer_closed(l->server, (struct conn_id){1}, "the relay is gone");
+    run(l, 200);
+    connect_server_3(l);
+    assert_int_equal(count_relayed(l, 3, RELAY_CLOSE), 1);
+    lone_free(l);
+}
+
+static void a_tunnel_with_a_hello_from_another_server_is_closed(void **state)
+{
+    struct lone *l = lone_new("");
+    (void)state;
+
+    connect_as_peer(l, 1);
+    (void)open_tunnel(l, 2);
+    assert_int_equal(count_relayed(l, 1, RELAY_CLOSE), 1);
+    assert_false(l->closed[1]);
+    lone_free(l);
+}
+
+static void malformed_relay_messages_are_refused(void **state)
+{
+    const struct relayed wrong[] = {
+        {.kind = 0, .from = 2, .to = 3},
+        {.kind = RELAY_CLOSE + 1, .from = 2, .to = 3},
+        {.kind = RELAY_DATA, .from = 2, .to = 3},
+        {.kind = RELAY_OPEN, .from = 2, .to = 3, .data = BYTES_OF("x")},
+        {.kind = RELAY_OPEN, .from = 2, .to = 2},
+        {.kind = RELAY_OPEN, .from = 2, .to = 1}, /* no relay */
+        {.kind = RELAY_OPEN, .from = 4, .to = 3}, /* two relays */
+    };
+    (void)state;
+
+    for (size_t i = 0; i < sizeof wrong / sizeof *wrong; i++) {
+        struct lone *l = lone_new("");
+        connect_as_peer(l, 1);
+        give_relayed(l, 1, wrong[i]);
+        expect_refused(l, 1, "malformed");
+        lone_free(l);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -1139,6 +1300,11 @@ int main(void)
         cmocka_unit_test(who_dials_again_has_given_up_the_connection_before),
         cmocka_unit_test(what_moves_puts_an_end_off_and_not_away),
         cmocka_unit_test(words_about_clocks_are_checked),
+        cmocka_unit_test(a_relay_forwards_a_message_or_replies_close),
+        cmocka_unit_test(a_tunnel_replaces_direct_connections_and_ends_at_a_gap),
+        cmocka_unit_test(a_closed_tunnel_is_reported_on_the_next_connection),
+        cmocka_unit_test(a_tunnel_with_a_hello_from_another_server_is_closed),
+        cmocka_unit_test(malformed_relay_messages_are_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

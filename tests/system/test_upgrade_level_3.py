@@ -49,7 +49,7 @@ class Collections:
                 for k in WITH_COLLECTIONS:
                     replies = c.pipeline([
                         ("HSET", f"{k}:hash", n, n), ("EXPIRE", f"{k}:hash", 3600),
-                        ("HSET", f"{k}:hash{n}", "b", 1, "a", 2), ("SADD", f"{k}:set", n),
+                        ("HSET", f"{k}:hash{n}", "a", 2, "b", 1), ("SADD", f"{k}:set", n),
                         ("ZADD", f"{k}:zset", n, n), ("RPUSH", f"{k}:list", n),
                         ("PFADD", f"{k}:hll", n), ("SETBIT", f"{k}:bits", n, 1),
                         ("APPEND", f"{k}:text", f"{n},"), ("WAIT", 2, 20000)])
@@ -114,6 +114,9 @@ def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster, old):
     wait_until(lambda: all(level_of(cluster, s) > 3 for s in cluster))
     wait_until_safe(cluster[0])
     collections.add_at_every_server()
+    for keyspace in ("raft", "primary"):  # Only hashes created at level 4 keep their order.
+        assert cluster[0].ask("HKEYS", f"{keyspace}:hash{collections.added[-1]}") == [b"a", b"b"]
+        assert cluster[0].ask("HKEYS", f"{keyspace}:hash100") == [b"b", b"a"]
     is_refused(cluster, cluster[1], old)
     collections.check()
     assert cluster[2].ask("LOCK", "ACQUIRE", "raft:lock", 1000, "OWNER", "second") is None

@@ -7,22 +7,22 @@ enum { NARROW_MAX = 256 }; /* Up to this many fields, a position takes one byte.
 
 /* Returns the bytes of one position.  The length of an order in bytes gives the same result as
  * its number of fields. */
-static size_t width_for(size_t fields)
+static inline size_t width_for(size_t fields)
 {
     return fields > NARROW_MAX ? 2 : 1;
 }
 
-static uint32_t count_of(struct bytes order)
+static inline uint32_t count_of(struct bytes order)
 {
     return (uint32_t)(order.len > NARROW_MAX ? order.len / 2 : order.len);
 }
 
-static uint32_t load_position(struct bytes order, size_t rank)
+static inline uint32_t load_position(struct bytes order, size_t rank)
 {
     return order.len > NARROW_MAX ? load_u16le(order.at + 2 * rank) : order.at[rank];
 }
 
-static void store_position(struct buf *order, size_t rank, uint32_t position)
+static inline void store_position(struct buf *order, size_t rank, uint32_t position)
 {
     if (order->len > NARROW_MAX)
         store_u16le(order->at + 2 * rank, (uint16_t)position);
@@ -30,7 +30,7 @@ static void store_position(struct buf *order, size_t rank, uint32_t position)
         order->at[rank] = (uint8_t)position;
 }
 
-static struct buf new_order(const struct collection *hash, size_t fields)
+static inline struct buf new_order(const struct collection *hash, size_t fields)
 {
     struct buf order = buf_new(hash->own_head.mem);
 
@@ -38,7 +38,7 @@ static struct buf new_order(const struct collection *hash, size_t fields)
     return order;
 }
 
-static void replace_order(struct collection *hash, struct buf order)
+static inline void replace_order(struct collection *hash, struct buf order)
 {
     buf_free(&hash->own_head);
     hash->own_head = order;
@@ -46,8 +46,8 @@ static void replace_order(struct collection *hash, struct buf order)
 }
 
 /* Copies `n` positions from one order to another, whose positions may have another width. */
-static void copy_positions(struct buf *to, size_t to_rank, struct bytes from,
-                           size_t from_rank, size_t n)
+static inline void copy_positions(struct buf *to, size_t to_rank, struct bytes from,
+                                  size_t from_rank, size_t n)
 {
     const size_t width = width_for(from.len);
 

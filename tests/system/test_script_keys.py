@@ -3,7 +3,7 @@
 import pytest
 
 import sites
-from cluster import Cluster, wait_until
+from cluster import Cluster
 from wire import Conn
 
 KEYS = "local keys = redis.call('KEYS', ARGV[1]) table.sort(keys) return keys"
@@ -59,21 +59,6 @@ def test_randomkey_picks_from_the_shard_except_in_mode_paxos(cluster):
     script = "redis.call('SET', KEYS[1], 1) return redis.call('RANDOMKEY')"
     assert cluster[0].ask("EVAL", script, 1, "cache:random").startswith(b"cache:")
     assert cluster[0].ask("EVAL", script, 1, "agreed:random").startswith(OTHER_SLOT)
-
-
-def test_a_paxos_replica_that_missed_a_write_lists_the_key(cluster):
-    for server in cluster:
-        wait_until(lambda: server.ask("SET", "agreed:{late}ready", 1) == "OK")
-    cluster[2].kill9()
-    wait_until(lambda: cluster[0].ask("SET", "agreed:{late}new", 1) == "OK")
-    cluster[2].start()
-
-    def listed():
-        reply = cluster[2].ask("EVAL_RO", KEYS, 1, "agreed:{late}ready", "agreed:{late}*")
-        return isinstance(reply, list) and reply
-
-    assert wait_until(listed) == [b"agreed:{late}new", b"agreed:{late}ready"]
-    cluster.wait_ready()
 
 
 def test_replies_and_errors_are_those_of_redis(one, redis_port):

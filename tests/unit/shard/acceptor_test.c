@@ -73,6 +73,21 @@ static void a_request_is_carried_out_once_by_all(void **state)
     shards_free(w);
 }
 
+/* The script reads no key, so comparing the keys that it has read cannot reveal the missed write. */
+static void a_script_lists_a_key_that_its_replica_has_missed(void **state)
+{
+    struct shards *w = three();
+    (void)state;
+
+    expect(w, 1, "SET {a}old 1", "+OK\r\n");
+    shards_crash(w, 3);
+    expect(w, 1, "SET {a}new 1", "+OK\r\n");
+    shards_crash(w, 1); /* It would send the write again. */
+    shards_start(w, 3, false);
+    expect(w, 3, "EVAL_RO return(#redis.call('KEYS','{a}*')) 1 {a}old", ":2\r\n");
+    shards_free(w);
+}
+
 /* The owner of the keys does it, and if they have none, any server. */
 static void ids_are_forgotten_when_they_are_old(void **state)
 {
@@ -220,6 +235,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(each_writes_and_reads_what_others_wrote),
         cmocka_unit_test(a_request_is_carried_out_once_by_all),
+        cmocka_unit_test(a_script_lists_a_key_that_its_replica_has_missed),
         cmocka_unit_test(ids_are_forgotten_when_they_are_old),
         cmocka_unit_test(a_damaged_state_is_taken_whole_or_not_at_all),
         cmocka_unit_test(a_state_without_what_is_missing_here_is_not_taken),

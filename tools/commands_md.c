@@ -199,12 +199,12 @@ static const char about_alone[] =
     "shards, as KEYS, DBSIZE and FLUSHDB may, runs in order but splits the\n"
     "transaction: see [transactions.md](transactions.md).\n"
     "\n"
-    "A script is evaluated by the shard of its keys. It can't visit all other\n"
-    "shards as KEYS, SCAN, DBSIZE and FLUSHDB do, or ask the client's connection\n"
-    "and server as SUBSCRIBE, PUBSUB, WAIT, INFO and CONFIG do. Send these before\n"
-    "it, and give it their results as arguments. A script accepts the commands on\n"
-    "keys except LOCK and FENCE, and PING, ECHO, TIME, PUBLISH, SPUBLISH and\n"
-    "RANDOMKEY, which picks from its own shard.\n";
+    "A script is evaluated by the shard of its keys. It accepts the commands on\n"
+    "keys except LOCK and FENCE, and PING, ECHO, TIME, PUBLISH and SPUBLISH. KEYS,\n"
+    "SCAN, DBSIZE and RANDOMKEY work [within that shard](scripts.md#listing-keys).\n"
+    "A script cannot use FLUSHDB or FLUSHALL, or commands about the connection and\n"
+    "the server, such as SUBSCRIBE, PUBSUB, WAIT, INFO and CONFIG. Send these\n"
+    "separately, and pass their results to the script as arguments.\n";
 
 static const char about_waiting[] =
     "\n"

@@ -69,7 +69,10 @@ void monitor_deliver(struct server *s, struct bytes lines, const struct asker *e
     void *monitor;
 
     while (hmap_next(&s->channel->monitors, &at, &conn, &monitor)) {
-        struct answer *a = monitor != except ? channel_push(s, monitor, lines.len) : NULL;
+        struct asker *c = monitor;
+        /* These lines are not push messages, so CLIENT REPLY OFF suppresses them. */
+        if (c == except || c->reply_off) continue;
+        struct answer *a = channel_push(s, c, lines.len);
         if (a == NULL) continue;
         buf_put(&a->bytes, lines.at, lines.len);
         answer_pushed(s, a);

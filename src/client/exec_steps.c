@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "client/exec_order.h"
 #include "client/multi.h"
+#include "script/texts.h"
 
 enum {
     STEPS_PER_TURN = 64,
@@ -18,7 +19,7 @@ enum {
 
 struct exec_steps {
     struct answer *answer; /* of EXEC */
-    struct answer pushes;  /* asker.held_pushes; in no list */
+    struct answer pushes;  /* collects the push messages that wait for the reply */
     struct buf queue;      /* the encoded commands point into it */
     struct buf args;       /* of the command that was decoded last */
     struct buf replies;
@@ -418,6 +419,7 @@ void exec_steps_continue(struct server *s, struct client *c)
 
     for (uint32_t n = 0; n < STEPS_PER_TURN; n++) {
         if (!exec_steps_may_continue(c) || is_loading(x)) return;
+        if (n > 0 && scripts_must_yield(s->scripts)) return;
         if (x->running) step_collect(s, c);
         if (!step_choose(x)) {
             finish(s, c);

@@ -2,6 +2,7 @@
 """CLIENT REPLY OFF and SKIP suppress the same replies as in Redis, and no push message."""
 import pytest
 
+from cluster import wait_until
 from wire import Conn
 
 SEQUENCES = [
@@ -39,3 +40,14 @@ def test_messages_and_invalidations_arrive_while_replies_are_off(three):
         assert c.read() == [b"message", b"news", b"hello"]
         assert three[1].ask("SET", "cached", 1) == "OK"
         assert c.read() == [b"invalidate", [b"cached"]]
+
+
+def test_a_monitor_gets_no_lines_while_replies_are_off(one, redis_port):
+    for port in (redis_port, one[0].port):
+        with Conn(port) as monitor, Conn(port) as other:
+            assert monitor("MONITOR") == "OK"
+            monitor.send("CLIENT", "REPLY", "OFF")
+            wait_until(lambda c=other: b"cmd=client|reply" in c("CLIENT", "LIST"))
+            assert other("ECHO", "hidden") == b"hidden"
+            monitor.send("CLIENT", "REPLY", "ON")
+            assert not any("hidden" in line for line in iter(monitor.read, "OK"))

@@ -145,6 +145,7 @@ run_model() {
     expect "all stories of $model_length lines end well" \
         /usr/bin/python3 $model/exhaustive.py --length "$model_length"
     expect "random stories end well" /usr/bin/python3 $model/search.py "${model_search[@]}"
+    expect "a concurrent TTL extension restores a collection" /usr/bin/python3 $model/expiry.py
     model=tests/model/txn
     expect "each rule of transactions and locks is needed" /usr/bin/python3 $model/cases.py
     expect "all that can happen to some transactions ends well" \

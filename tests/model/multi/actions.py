@@ -48,6 +48,8 @@ def run(world: World, site: Site, dot: Dot, words: list[str]) -> Write | None:
         return command.sweep(site, key)
     if name == "INCR":
         return command.incr(site, key, given or number, dot, clock)
+    if name == "MERGE":
+        return command.merge(site, key, given or 1 << number, dot, clock)
     if name == "EXPIRE":
         return command.expire(site, key, clock + (given or 0), clock)
     if name == "PERSIST":
@@ -250,4 +252,5 @@ ACTIONS: dict[str, Action] = {
     "adds a site": adds,
     "follows the next list": follows,
 }
-COMMANDS = ("MULTI", "SET", "DEL", "CLEAR", "SWEEP", "INCR", "EXPIRE", "PERSIST", "VSET", "VDEL")
+COMMANDS = ("MULTI", "SET", "DEL", "CLEAR", "SWEEP", "INCR", "MERGE", "EXPIRE", "PERSIST", "VSET",
+            "VDEL")

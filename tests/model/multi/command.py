@@ -79,11 +79,27 @@ def incr(site: Site, key: str, amount: int, dot: Dot, clock: int) -> Write:
     if site.policy != "crdt":
         write = set_(site, key, (shown(item, site.policy, clock, site.rules) or 0) + amount)
         return write + expire_part(key, dot, until)
-    row = item.row(dot.writer)
-    if row and not row.empty and item.until(row.dot) > clock:
-        return Write((Add(key, row.since, row.sum + amount),), (Added(key, amount, False),))
-    write = Write((Add(key, dot.n, amount),), (Added(key, amount, True),))
+    alive = item.alive(clock)
+    row = max((row for row in alive.rows if row.writer == dot.writer), default=None)
+    if row:
+        return Write((Add(key, row.since, row.sum + amount),), (Added(key, amount, row.since),))
+    keeps = frozenset(row.dot for row in item.rows if row.writer == dot.writer and not row.empty)
+    follows = min((part.dot for part in alive.parts
+                   if item.own_until(part.dot) == until < FOREVER), default=None)
+    write = Write((Add(key, dot.n, amount, keeps, follows),),
+                  (Added(key, amount, dot.n, keeps, follows),))
     return write + expire_part(key, dot, until)
+
+
+def merge(site: Site, key: str, bits: int, dot: Dot, clock: int) -> Write:
+    """A write with a merge rule, such as PFADD.  It leaves expired versions in place."""
+    item = held(site, key)
+    replaces = frozenset(v.dot for v in item.alive(clock).versions
+                         if v.merges or site.policy != "lww")
+    value = (shown(item, site.policy, clock, site.rules) or 0) | bits
+    write = Write((Put(key, value, replaces, True),),
+                  (Replaced(key, replaces), Wrote(key, value, True)))
+    return write + expire_part(key, dot, lasts(item, clock))
 
 
 def lasts(item: Item, clock: int) -> int:

@@ -7,14 +7,15 @@ does not matter what else has arrived at a site before.
 from typing import NamedTuple
 
 from rules import Rules
-from state import Deadline, Dot, Item, Row, Vector, Version, kept, latest
+from state import Deadline, Dot, Item, Row, Vector, Version, kept, kept_deadlines, latest
 
 
 class Put(NamedTuple):
-    """A new version.  Under `lww` time alone decides, and nothing is named."""
+    """A new version.  Under `lww` time decides, and only versions with a merge rule are named."""
     key: str
     value: int | None
     replaces: frozenset[Dot] = frozenset()
+    merges: bool = False
 
 
 class Remove(NamedTuple):
@@ -28,6 +29,8 @@ class Add(NamedTuple):
     key: str
     since: int
     sum: int
+    keeps: frozenset[Dot] = frozenset()  # the writer's expired rows that stay next to a new one
+    follows: Dot | None = None
 
 
 class Take(NamedTuple):
@@ -74,7 +77,8 @@ def apply(item: Item, effect: Effect, entry: Entry, policy: str, rules: Rules) -
     elif isinstance(effect, (Put, Remove)):
         left = frozenset(v for v in item.versions if v.dot not in effect.replaces)
         if isinstance(effect, Put):
-            left = put(left, Version(entry.dot, entry.time, effect.value), policy, rules)
+            merges = effect.merges and "merge rule" in rules
+            left = put(left, Version(entry.dot, entry.time, effect.value, merges), policy, rules)
         item = item._replace(versions=left)
     elif isinstance(effect, Add):
         item = item._replace(rows=add(item, effect, entry.dot, rules))
@@ -88,7 +92,9 @@ def apply(item: Item, effect: Effect, entry: Entry, policy: str, rules: Rules) -
 def put(left: frozenset[Version], new: Version, policy: str, rules: Rules) -> frozenset[Version]:
     """`lww` keeps the latest (M8), the other policies all that nobody replaced (M9)."""
     if policy == "lww":
-        return frozenset([latest(left | {new}) if "latest" in rules else new])
+        if new.merges and "tombstone stays" not in rules:
+            return frozenset(v for v in kept(left | {new}, policy) if v.value is not None)
+        return kept(left | {new}, policy) if "latest" in rules else frozenset([new])
     if "named dots" not in rules:
         return frozenset([new])
     if policy == "crdt" and "all versions" not in rules:
@@ -96,20 +102,28 @@ def put(left: frozenset[Version], new: Version, policy: str, rules: Rules) -> fr
     return left | {new}
 
 
+def find_row(item: Item, dot: Dot, rules: Rules) -> Row | None:
+    if "row since" in rules:
+        return item.row(dot)
+    return next((row for row in item.rows if row.writer == dot.writer), None)
+
+
 def add(item: Item, effect: Add, dot: Dot, rules: Rules) -> frozenset[Row]:
-    """A larger `since` is a row begun anew; else the row goes on, less what was taken (M10)."""
-    old = item.row(dot.writer)
-    new = Row(dot.writer, effect.since, dot.n, effect.sum)
-    if old and (old.since == new.since or "row since" not in rules):
-        new = old._replace(n=dot.n, sum=effect.sum)
-    return item.rows - {old} | {new} if old else item.rows | {new}
+    """A row goes on, less what was taken (M10).  A new row replaces those that it does not keep."""
+    old = find_row(item, Dot(dot.writer, effect.since), rules)
+    if old:
+        return item.rows - {old} | {old._replace(n=dot.n, sum=effect.sum)}
+    new = Row(dot.writer, effect.since, dot.n, effect.sum,
+              follows=effect.follows if "row follows" in rules else None)
+    return frozenset(row for row in item.rows if row.writer != dot.writer
+                     or row.dot in effect.keeps and "kept rows" in rules) | {new}
 
 
 def take(item: Item, effect: Take, rules: Rules) -> frozenset[Row]:
     rows = set(item.rows)
     for seen in effect.seen:
-        row = item.row(seen.writer)
-        if row is None or row.since != seen.since and "row since" in rules:
+        row = find_row(item, seen.dot, rules)
+        if row is None:
             continue  # freed, or begun anew since
         if "row gone" not in rules:
             rows.remove(row)
@@ -128,7 +142,7 @@ def expire(item: Item, effect: Expire, entry: Entry, policy: str,
     """
     others = frozenset(d for d in item.deadlines if d.of != effect.of)
     same = frozenset(d for d in item.deadlines - others if d.dot not in effect.replaces)
-    same = kept(same | {Deadline(entry.dot, entry.time, effect.of, effect.at)}, policy)
+    same = kept_deadlines(same | {Deadline(entry.dot, entry.time, effect.of, effect.at)}, policy)
     if "all deadlines" not in rules:
         same = frozenset([max(same, key=lambda d: d.at)])
     return others | same

@@ -21,7 +21,7 @@ BEGINNING = {
     "crdt": ["C INCR k", "C copies its disk", "C INCR k", "A hears C"],
 }
 COMMANDS = {
-    "lww": ["SET k", "DEL k", "SWEEP k", "EXPIRE k 10"],
+    "lww": ["SET k", "DEL k", "SWEEP k", "EXPIRE k 10", "MERGE k"],
     "siblings": ["SET k", "VSET k", "VDEL k"],
     "merge": ["SET k", "VSET k", "INCR k"],
     "crdt": ["SET k", "DEL k", "INCR k", "EXPIRE k 10"],

@@ -4,12 +4,11 @@
 It knows the whole history, has no vectors and no joins, and forgets nothing.  Of each write it
 asks only which others its site had seen.
 """
-from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple, TypeVar
 
 from entry import Entry
-from state import Data, Deadline, Dot, Item, Row, Version, Writer, kept
+from state import Data, Deadline, Dot, Item, Row, Version, kept, kept_deadlines
 
 Seen = frozenset[int]  # numbers of entries
 
@@ -34,13 +33,16 @@ class Swept(NamedTuple):
 class Wrote(NamedTuple):
     key: str
     value: int | None
+    merges: bool = False
 
 
 class Added(NamedTuple):
-    """`anew`: what the writer had added before is all taken, or its time is over."""
+    """`since` identifies the row.  A new row ends the writer's older ones, except `keeps`."""
     key: str
     amount: int
-    anew: bool
+    since: int
+    keeps: frozenset[Dot] = frozenset()
+    follows: Dot | None = None
 
 
 class Expired(NamedTuple):
@@ -91,14 +93,14 @@ class Oracle:
         read: frozenset[Dot] = frozenset().union(
             *(deed.context for _, deed in deeds(Replaced, key, events)))
         versions = frozenset(
-            Version(event.entry.dot, event.entry.time, wrote.value)
+            Version(event.entry.dot, event.entry.time, wrote.value, wrote.merges)
             for event, wrote in deeds(Wrote, key, events)
             if event.entry.id not in past and event.entry.dot not in read)
         swept: frozenset[Dot] = frozenset().union(
             *(deed.versions for _, deed in deeds(Swept, key, events)))
         item = Item(kept(versions, self.policy), frozenset(rows(key, events, past)),
                     frozenset(deadlines(key, events))).swept(swept).tidy()
-        return item._replace(deadlines=kept(item.deadlines, self.policy))
+        return item._replace(deadlines=kept_deadlines(item.deadlines, self.policy))
 
 
 def deeds(kind: type[T], key: str, events: list[Event]) -> Iterator[tuple[Event, T]]:
@@ -109,17 +111,19 @@ def deeds(kind: type[T], key: str, events: list[Event]) -> Iterator[tuple[Event,
 
 
 def rows(key: str, events: list[Event], past: Seen) -> Iterator[Row]:
-    """For each writer the additions that no SET or DEL had seen, since it began anew."""
-    added: dict[Writer, list[tuple[Event, int]]] = defaultdict(list)
+    """For each row that was not replaced, the additions that no SET or DEL had seen."""
+    added: dict[Dot, list[tuple[Event, Added]]] = {}
     for event, deed in deeds(Added, key, events):
-        if deed.anew:
-            added[event.entry.dot.writer] = []
-        added[event.entry.dot.writer].append((event, deed.amount))
-    for writer, additions in added.items():
-        left = [amount for event, amount in additions if event.entry.id not in past]
+        dot = Dot(event.entry.dot.writer, deed.since)
+        if dot == event.entry.dot:
+            added = {row: additions for row, additions in added.items()
+                     if row.writer != dot.writer or row in deed.keeps}
+        added.setdefault(dot, []).append((event, deed))
+    for dot, additions in added.items():
+        left = [deed.amount for event, deed in additions if event.entry.id not in past]
         if left:
-            since, last = additions[0][0].entry.dot.n, additions[-1][0].entry.dot.n
-            yield Row(writer, since, last, sum(left))
+            yield Row(dot.writer, dot.n, additions[-1][0].entry.dot.n, sum(left),
+                      follows=additions[0][1].follows)
 
 
 def deadlines(key: str, events: list[Event]) -> Iterator[Deadline]:

@@ -69,6 +69,13 @@ RULES = {
                       " that another site has written meanwhile."),
     "left behind": Rule("section 4", "Under `lww` an element outlives a later DEL of its"
                         " collection, which has not seen it."),
+    "merge rule": Rule("level 4", "Of two concurrent PFADDs only the later one counts."),
+    "tombstone stays": Rule("level 4", "Under `lww` a PFADD removes the version that it builds on."
+                            " An older PFADD then survives only where it arrives late."),
+    "kept rows": Rule("level 4", "An increment of an expired counter replaces its writer's row,"
+                      " although another site has extended the TTL."),
+    "row follows": Rule("level 4", "A new row expires with the TTL that it inherited, although"
+                        " another site has extended that TTL."),
     "swept by dot": Rule("new", "Two sites have one version, and one of them has swept it. The"
                          " join takes them for two that each side has replaced, so an older write"
                          " shows."),

@@ -14,8 +14,8 @@ from rules import POLICIES, RULES, Rules
 from story import play
 
 COMMANDS = {
-    "lww": ["SET", "SET", "DEL", "DEL", "CLEAR", "SWEEP", "INCR"],
-    "siblings": ["SET", "VGET", "VSET", "VSET", "VDEL", "DEL"],
+    "lww": ["SET", "SET", "DEL", "DEL", "CLEAR", "SWEEP", "INCR", "MERGE", "MERGE"],
+    "siblings": ["SET", "VGET", "VSET", "VSET", "VDEL", "DEL", "MERGE"],
     "merge": ["SET", "VGET", "VSET", "INCR", "DEL"],
     "crdt": ["SET", "DEL", "INCR", "INCR", "INCR"],
 }

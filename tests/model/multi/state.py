@@ -8,6 +8,8 @@
 Nothing here is changed in place, so a checkpoint is only another reference.
 """
 from collections.abc import Iterator
+from functools import reduce
+from operator import or_
 from typing import NamedTuple, Protocol, TypeVar
 
 from rules import Rules
@@ -47,6 +49,7 @@ class Version(NamedTuple):
     dot: Dot
     time: int
     value: int | None
+    merges: bool = False  # it has a merge rule: readers combine it with concurrent versions
 
 
 class Row(NamedTuple):
@@ -60,6 +63,7 @@ class Row(NamedTuple):
     sum: int
     gone_n: int = 0
     gone: int = 0
+    follows: Dot | None = None  # the part from which it inherited its TTL
 
     @property
     def dot(self) -> Dot:
@@ -91,10 +95,17 @@ class Item(NamedTuple):
     def parts(self) -> list[Version | Row]:
         return [*self.versions, *self.rows]
 
-    def row(self, writer: Writer) -> Row | None:
-        return next((row for row in self.rows if row.writer == writer), None)
+    def row(self, dot: Dot) -> Row | None:
+        return next((row for row in self.rows if row.dot == dot), None)
 
     def until(self, dot: Dot) -> int:
+        """A row also lives as long as the part that it follows."""
+        row = self.row(dot)
+        followed = [part.dot for part in self.parts if row and part.dot == row.follows
+                    and not (isinstance(part, Row) and part.empty)]
+        return max(map(self.own_until, [dot, *followed]))
+
+    def own_until(self, dot: Dot) -> int:
         """Of several deadlines that nobody replaced the longest holds."""
         return max((d.at for d in self.deadlines if d.of == dot), default=FOREVER)
 
@@ -142,9 +153,24 @@ def latest(some: frozenset[L]) -> L:
     return min(some, key=lambda x: (-x.time, x.dot))
 
 
-def kept(some: frozenset[L], policy: str) -> frozenset[L]:
-    """Of what nobody replaced `lww` keeps the latest."""
-    return frozenset([latest(some)]) if policy == "lww" and some else some
+def kept(versions: frozenset[Version], policy: str) -> frozenset[Version]:
+    """Of what nobody replaced `lww` keeps the latest version without a merge rule, and later ones.
+
+    If there are later ones it loses its value, but it stays to replace older writes.
+    """
+    plain = frozenset(v for v in versions if not v.merges)
+    if policy != "lww" or not plain:
+        return versions
+    last = latest(plain)
+    later = frozenset(v for v in versions - plain if latest(frozenset([v, last])) == v)
+    return later | {last._replace(value=None) if later else last}
+
+
+def kept_deadlines(some: frozenset[Deadline], policy: str) -> frozenset[Deadline]:
+    """Of the deadlines that nobody replaced `lww` keeps the latest of each part."""
+    if policy != "lww":
+        return some
+    return frozenset(latest(frozenset(d for d in some if d.of == one.of)) for one in some)
 
 
 def shown(item: Item, policy: str, clock: int, rules: Rules) -> int | None:
@@ -155,6 +181,8 @@ def shown(item: Item, policy: str, clock: int, rules: Rules) -> int | None:
     item = item.alive(clock)
     if not item.parts:
         return None
+    if item.versions and latest(item.versions).merges:  # OR stands for any merge rule
+        return reduce(or_, (v.value or 0 for v in item.versions))
     if policy == "merge":  # the user's function, over values in the order of their times
         values = [v.value or 0 for v in sorted(item.versions, key=lambda v: (v.time, v.dot))]
         return sum(place * value for place, value in enumerate(values, 1))
@@ -182,18 +210,15 @@ def survivors(a: frozenset[D], seen_a: Vector, b: frozenset[D], seen_b: Vector) 
 
 
 def join_rows(a: Item, seen_a: Vector, b: Item, seen_b: Vector) -> Iterator[Row]:
-    for writer in {row.writer for row in a.rows | b.rows}:
-        x, y = a.row(writer), b.row(writer)
+    for dot in {row.dot for row in a.rows | b.rows}:
+        x, y = a.row(dot), b.row(dot)
         if x and y:
-            if x.since != y.since:
-                yield max(x, y, key=lambda row: row.since)
-            else:
-                added = max(x, y, key=lambda row: row.n)
-                taken = max(x, y, key=lambda row: row.gone_n)
-                yield added._replace(gone_n=taken.gone_n, gone=taken.gone)
-        elif x and not seen_b.sees(Dot(writer, x.n)):
+            added = max(x, y, key=lambda row: row.n)
+            taken = max(x, y, key=lambda row: row.gone_n)
+            yield added._replace(gone_n=taken.gone_n, gone=taken.gone)
+        elif x and not seen_b.sees(Dot(dot.writer, x.n)):
             yield x
-        elif y and not seen_a.sees(Dot(writer, y.n)):
+        elif y and not seen_a.sees(Dot(dot.writer, y.n)):
             yield y  # the side that lacks a row and has seen its last addition has freed it
 
 
@@ -206,4 +231,4 @@ def join(a: Item, seen_a: Vector, b: Item, seen_b: Vector, policy: str, rules: R
     joined = Item(kept(survivors(a.versions, seen_a, b.versions, seen_b), policy),
                   frozenset(join_rows(a, seen_a, b, seen_b)),
                   survivors(a.deadlines, seen_a, b.deadlines, seen_b)).tidy()
-    return joined._replace(deadlines=kept(joined.deadlines, policy))
+    return joined._replace(deadlines=kept_deadlines(joined.deadlines, policy))

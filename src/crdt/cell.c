@@ -17,28 +17,42 @@ void cell_free(struct cell *c)
 
 /* ---- parts ---- */
 
-static struct dot began(const struct counter_row *row)
-{
-    return (struct dot){row->all.writer, row->all.since};
-}
-
 /* The last ms in which clients see it; INT64_MIN: there is nothing to see. */
 static int64_t version_until(const struct cell *c, const struct version *v)
 {
     return v->gone ? INT64_MIN : reg_deadline_ms(&c->reg, v->dot);
 }
 
+static int64_t row_own_until(const struct cell *c, const struct counter_row *row)
+{
+    return counter_row_is_empty(row)
+               ? INT64_MIN
+               : deadlines_longest(&c->row_times, counter_row_dot(row));
+}
+
+/* Like cell_until(), but ignores the part that a row follows. */
+static int64_t own_until(const struct cell *c, struct dot part)
+{
+    const struct version *v = reg_version(&c->reg, part);
+    const struct counter_row *row = counter_row_at(&c->counter, part);
+    const int64_t of_version = v != NULL ? version_until(c, v) : INT64_MIN;
+    const int64_t of_row = row != NULL ? row_own_until(c, row) : INT64_MIN;
+
+    return of_version > of_row ? of_version : of_row;
+}
+
 static int64_t row_until(const struct cell *c, const struct counter_row *row)
 {
-    return counter_row_is_empty(row) ? INT64_MIN
-                                     : deadlines_longest(&c->row_times, began(row));
+    const int64_t own = row_own_until(c, row);
+
+    if (LIKELY(row->follows.n == 0) || own == INT64_MIN) return own;
+    const int64_t followed = own_until(c, row->follows);
+    return followed > own ? followed : own; /* G2 */
 }
 
 static bool has_row(const struct cell *c, struct dot since)
 {
-    const struct counter_row *row = counter_row(&c->counter, since.writer);
-
-    return row != NULL && row->all.since == since.n;
+    return counter_row_at(&c->counter, since) != NULL;
 }
 
 /* G3: of rows that are not there any more. */
@@ -60,7 +74,8 @@ enum { NAME_ROWS = 1 << NAME_ROW | 1 << NAME_ROW_PARTS };
 struct name {
     enum name_kind kind;
     struct dot dot;
-    struct tally row; /* as it was seen, or has become by ADD */
+    struct tally row;  /* as it was seen, or has become by ADD */
+    struct bytes rule; /* in a PUT, NAME_DEADLINE introduces the merge rule */
 };
 
 static void put_dot(struct buf *out, const struct write *w, enum name_kind kind,
@@ -90,7 +105,8 @@ static bool get_dot(struct cursor *in, const struct write *w, struct name *out)
     out->kind = head >> 1 & 3;
     out->dot = (struct dot){w->dot.writer, head >> 3};
     if (head & 1)
-        return w->kind != WRITE_ADD && get_u64(in, &out->dot.writer) && out->dot.n > 0;
+        return (w->kind != WRITE_ADD || out->kind == NAME_DEADLINE) &&
+               get_u64(in, &out->dot.writer) && out->dot.n > 0;
     if (out->dot.n >= w->dot.n) return false;
     out->dot.n = w->dot.n - out->dot.n;
     return true;
@@ -102,6 +118,8 @@ static bool get_name(struct cursor *in, const struct write *w, struct name *out)
     uint64_t more;
 
     if (!get_dot(in, w, out)) return false;
+    if (w->kind == WRITE_PUT && out->kind == NAME_DEADLINE)
+        return get_blob(in, &out->rule) && rule_is_sound(out->rule);
     if (!(1 << out->kind & NAME_ROWS) || w->kind == WRITE_DEADLINE) return true;
     if (w->kind == WRITE_ADD)
         more = w->dot.n - out->dot.n;
@@ -115,9 +133,9 @@ static bool get_name(struct cursor *in, const struct write *w, struct name *out)
 bool write_is_sound(const struct write *w, bool lww)
 {
     static const uint8_t kinds[] = {
-        [WRITE_PUT] = 1 << NAME_VERSION | NAME_ROWS,
+        [WRITE_PUT] = 1 << NAME_VERSION | NAME_ROWS | 1 << NAME_DEADLINE,
         [WRITE_REMOVE] = 1 << NAME_VERSION | NAME_ROWS,
-        [WRITE_ADD] = NAME_ROWS,
+        [WRITE_ADD] = NAME_ROWS | 1 << NAME_VERSION | 1 << NAME_DEADLINE,
         [WRITE_DEADLINE] = 1 << NAME_VERSION | 1 << NAME_ROW | 1 << NAME_DEADLINE,
     };
     const int may = kinds[w->kind] & (lww ? ~NAME_ROWS : ~0);
@@ -125,42 +143,114 @@ bool write_is_sound(const struct write *w, bool lww)
     struct name x;
     uint32_t n = 0;
 
-    for (; cursor_left(&in) > 0; n++)
+    for (; cursor_left(&in) > 0; n++) {
         if (!get_name(&in, w, &x) || !(may >> x.kind & 1)) return false;
+        if (w->kind == WRITE_PUT && x.kind == NAME_DEADLINE && n > 0) return false;
+        if (w->kind == WRITE_ADD && (NAME_ROWS >> x.kind & 1) != (n == 0)) return false;
+    }
     if (w->only_seen && w->kind != WRITE_REMOVE) return false;
-    if (w->kind == WRITE_ADD) return n == 1;
+    if (w->kind == WRITE_ADD) return n >= 1 && n <= CELL_KEPT_MAX + 2;
     return n > 0 || w->kind != WRITE_DEADLINE;
 }
 
 /* ---- where a write is evaluated ---- */
 
-static void see_all(struct buf *seen, const struct cell *c, const struct write *w,
-                    const struct context *context)
+/* Returns whether a write leaves this expired part in place. */
+static bool keeps(const struct write *w, int64_t until, int64_t now_ms)
 {
-    for (uint32_t i = 0; i < c->reg.n; i++) {
-        const struct dot dot = c->reg.at[i].dot;
+    return w->keeps_from_ms != 0 && w->keeps_from_ms <= until && until < now_ms;
+}
 
-        if (context == NULL || dot_is_among(dot, context->dots, context->n))
-            put_dot(seen, w, NAME_VERSION, dot);
+static bool selects(const struct write *w, int64_t until)
+{
+    return w->only_ms == 0 || w->only_ms == until;
+}
+
+static void see_all(struct buf *seen, const struct cell *c, const struct write *w,
+                    const struct context *context, int64_t now_ms)
+{
+    uint32_t may_keep = w->rule.len > 0 ? CELL_KEPT_MAX : 0;
+
+    if (w->rule.len > 0) {
+        put_dot(seen, w, NAME_DEADLINE, w->dot);
+        buf_put_blob(seen, w->rule);
     }
-    for (uint32_t i = 0; i < c->counter.n && context == NULL; i++)
-        if (!counter_row_is_empty(&c->counter.at[i]))
-            put_row(seen, w, &c->counter.at[i].all);
+    for (uint32_t i = 0; i < c->reg.n; i++) {
+        const struct version *v = &c->reg.at[i];
+        const int64_t until = version_until(c, v);
+
+        if (may_keep > 0 && keeps(w, until, now_ms))
+            may_keep--;
+        else if (selects(w, until) &&
+                 (context == NULL || dot_is_among(v->dot, context->dots, context->n)))
+            put_dot(seen, w, NAME_VERSION, v->dot);
+    }
+    for (uint32_t i = 0; i < c->counter.n && context == NULL; i++) {
+        const struct counter_row *row = &c->counter.at[i];
+
+        if (!counter_row_is_empty(row) && selects(w, row_until(c, row)))
+            put_row(seen, w, &row->all);
+    }
+}
+
+/* Returns the part that a new row follows: one whose own TTL is the key's, and if possible one
+ * that follows no other, because more sites know that part. */
+static struct dot part_to_follow(const struct cell *c, struct dot row, int64_t until)
+{
+    struct dot found = {0, 0};
+
+    for (uint32_t i = 0; i < c->reg.n; i++)
+        if (version_until(c, &c->reg.at[i]) == until) return c->reg.at[i].dot;
+    for (uint32_t i = 0; i < c->counter.n; i++) {
+        const struct counter_row *other = &c->counter.at[i];
+
+        if (dot_equal(counter_row_dot(other), row)) {
+            if (other->follows.n > 0) return other->follows;
+        } else if (row_own_until(c, other) == until &&
+                   (found.n == 0 || other->follows.n == 0)) {
+            found = counter_row_dot(other);
+        }
+    }
+    return found;
+}
+
+/* Appends the older rows that a new row keeps (K4), and the part that it follows. */
+static void see_new_row(struct buf *seen, const struct cell *c, const struct write *w,
+                        int64_t now_ms)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < c->counter.n && n < CELL_KEPT_MAX; i++) {
+        const struct counter_row *row = &c->counter.at[i];
+
+        if (row->all.writer != w->dot.writer || !keeps(w, row_until(c, row), now_ms))
+            continue;
+        put_dot(seen, w, NAME_VERSION, counter_row_dot(row));
+        n++;
+    }
+    if (w->deadline_ms == 0) return;
+    const struct dot follows = part_to_follow(c, w->dot, w->deadline_ms);
+    if (follows.n > 0) put_dot(seen, w, NAME_DEADLINE, follows);
 }
 
 static void see_row(struct buf *seen, const struct cell *c, struct write *w,
                     struct amount more, int64_t now_ms)
 {
     const struct dot dot = w->dot;
-    struct tally t = counter_next(&c->counter, dot, more);
+    struct tally t = {dot.writer, dot.n, dot.n, more};
     struct shown shown;
 
-    if (now_ms > deadlines_longest(&c->row_times, (struct dot){t.writer, t.since}))
-        t = (struct tally){dot.writer, dot.n, dot.n, more}; /* G2 */
+    for (uint32_t i = 0; i < c->counter.n; i++) { /* K3, G2 */
+        const struct counter_row *row = &c->counter.at[i];
+
+        if (row->all.writer == dot.writer && now_ms <= row_until(c, row))
+            t = counter_next(row, dot, more);
+    }
     w->deadline_ms = 0;
     if (t.since == t.n && cell_shown(c, now_ms, &shown))
         w->deadline_ms = shown.deadline_ms;
     put_row(seen, w, &t);
+    if (t.since == t.n && w->keeps_from_ms != 0) see_new_row(seen, c, w, now_ms);
 }
 
 static void see_part(struct buf *seen, const struct write *w, enum name_kind kind,
@@ -177,14 +267,14 @@ static void see_alive(struct buf *seen, const struct cell *c, const struct write
     for (uint32_t i = 0; i < c->reg.n; i++) {
         const struct version *v = &c->reg.at[i];
 
-        if (now_ms <= version_until(c, v))
+        if (now_ms <= version_until(c, v) && selects(w, version_until(c, v)))
             see_part(seen, w, NAME_VERSION, v->dot, &c->reg.deadlines);
     }
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
-        if (now_ms <= row_until(c, row))
-            see_part(seen, w, NAME_ROW, began(row), &c->row_times);
+        if (now_ms <= row_until(c, row) && selects(w, row_until(c, row)))
+            see_part(seen, w, NAME_ROW, counter_row_dot(row), &c->row_times);
     }
 }
 
@@ -193,7 +283,7 @@ void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct am
 {
     switch (w->kind) {
     case WRITE_PUT:
-    case WRITE_REMOVE: see_all(seen, c, w, context); break;
+    case WRITE_REMOVE: see_all(seen, c, w, context, now_ms); break;
     case WRITE_ADD: see_row(seen, c, w, more, now_ms); break;
     case WRITE_DEADLINE: see_alive(seen, c, w, now_ms); break;
     }
@@ -201,14 +291,51 @@ void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct am
 
 /* ---- where it is applied ---- */
 
-static bool names(const struct write *w, struct dot version)
+bool write_names(const struct write *w, struct dot part)
 {
     struct cursor in = cursor_of(w->seen);
     struct name x;
 
     while (get_name(&in, w, &x))
-        if (x.kind == NAME_VERSION && dot_equal(x.dot, version)) return true;
+        if (x.kind != NAME_DEADLINE && dot_equal(x.dot, part)) return true;
     return false;
+}
+
+struct dot write_first_name(const struct write *w)
+{
+    struct cursor in = cursor_of(w->seen);
+    struct name x;
+
+    while (get_name(&in, w, &x))
+        if (x.kind == NAME_VERSION) return x.dot;
+    return (struct dot){0, 0};
+}
+
+struct bytes write_rule(const struct write *w)
+{
+    struct cursor in = cursor_of(w->seen);
+    struct name x;
+
+    /* The kind is in the first byte, so a plain SET does not parse its names again. */
+    if (w->kind != WRITE_PUT || w->seen.len == 0 ||
+        (w->seen.at[0] >> 1 & 3) != NAME_DEADLINE)
+        return (struct bytes){NULL, 0};
+    return get_name(&in, w, &x) ? x.rule : (struct bytes){NULL, 0};
+}
+
+uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
+                         struct dot *follows)
+{
+    struct cursor in = cursor_of(w->seen);
+    struct name x;
+    uint32_t n = 0;
+
+    *follows = (struct dot){0, 0};
+    while (get_name(&in, w, &x)) {
+        if (x.kind == NAME_VERSION && n < CELL_KEPT_MAX) kept[n++] = x.dot;
+        if (x.kind == NAME_DEADLINE) *follows = x.dot;
+    }
+    return n;
 }
 
 /* A value whose time was over when the other was written is no loss: its writer may have
@@ -219,11 +346,15 @@ static void find_clash(const struct cell *c, const struct write *w,
     for (uint32_t i = 0; i < c->reg.n; i++) {
         const struct version *old = &c->reg.at[i];
         const bool late = c->reg.lww && version_is_later(old, v);
+        const bool both_stay = !c->reg.lww || (v->rule.len > 0 && old->rule.len > 0);
 
-        if (late ? v->gone : w->time / 1000 > version_until(c, old)) continue;
-        if (dot_equal(old->dot, w->dot) || names(w, old->dot)) continue;
+        if (late ? v->gone && old->gone : w->time / 1000 > version_until(c, old))
+            continue;
+        if (dot_equal(old->dot, w->dot) || write_names(w, old->dot)) continue;
         clash->any = true;
-        clash->lost = late ? *v : c->reg.lww ? *old : (struct version){0};
+        if (late ? !both_stay : !both_stay && clash->lost.dot.n == 0)
+            clash->lost = late ? *v : *old;
+        if (v->gone && !c->reg.lww) clash->lost = *v;
     }
 }
 
@@ -231,37 +362,42 @@ static void find_clash(const struct cell *c, const struct write *w,
  * is done again behind later additions, the row is not the one that it took. */
 static void take(struct cell *c, const struct write *w, const struct tally *seen)
 {
-    const struct counter_row *row = counter_row(&c->counter, seen->writer);
+    const struct counter_row *row = counter_row_at(
+        &c->counter, (struct dot){seen->writer, seen->since});
 
     if (row == NULL || (seen->writer == w->dot.writer && row->all.n > w->dot.n)) return;
     counter_take(&c->counter, seen, 1);
 }
 
-static void replace(struct cell *c, const struct write *w, struct clash *clash)
+/* Removes what the write had seen.  Under `lww` time decides instead, with two exceptions: a
+ * removal that no client asked for, and a write with a rule, which replaces others with a rule. */
+static void remove_seen(struct cell *c, const struct write *w, bool has_rule)
 {
-    const bool lww = c->reg.lww, puts = w->kind == WRITE_PUT;
     struct cursor in = cursor_of(w->seen);
     struct name x = {0};
 
-    while (!lww && get_name(&in, w, &x)) {
-        if (x.kind == NAME_VERSION)
+    if (c->reg.lww && !w->only_seen && !has_rule) return;
+    while (get_name(&in, w, &x)) {
+        if (1 << x.kind & NAME_ROWS) take(c, w, &x.row);
+        if (x.kind != NAME_VERSION) continue;
+        const struct version *old = c->reg.lww ? reg_version(&c->reg, x.dot) : NULL;
+        if (old != NULL && w->only_seen)
+            reg_bury(&c->reg, x.dot);
+        else if (old == NULL || old->rule.len > 0)
             reg_remove(&c->reg, &x.dot, 1);
-        else
-            take(c, w, &x.row);
     }
-    if (!lww && !puts) return;
-    if (w->only_seen) {
-        struct version *old = c->reg.at;
-        if (c->reg.n == 0 || !names(w, old->dot)) return;
-        *old = (struct version){.dot = old->dot, .time = old->time, .gone = true};
-        c->reg.deadlines.n = 0;
-        return;
-    }
+}
 
-    const struct version v = {w->dot, w->time, !puts,
-                              puts ? w->value : (struct bytes){0}};
+static void replace(struct cell *c, const struct write *w, struct clash *clash)
+{
+    const bool puts = w->kind == WRITE_PUT;
+    const struct version v = {w->dot, w->time, !puts, puts ? w->value : (struct bytes){0},
+                              write_rule(w)};
+
+    remove_seen(c, w, v.rule.len > 0);
+    if (w->only_seen) return;
     if (clash != NULL) find_clash(c, w, &v, clash);
-    reg_put(&c->reg, &v, NULL, 0);
+    if (puts || c->reg.lww) reg_put(&c->reg, &v, NULL, 0);
     if (!puts || w->deadline_ms == 0) return;
     const struct deadline d = {w->dot, w->dot, w->time, w->deadline_ms};
     reg_deadline(&c->reg, &d, NULL, 0);
@@ -276,25 +412,29 @@ static void set_row_deadline(struct cell *c, const struct deadline *d,
 static void add(struct cell *c, const struct write *w)
 {
     struct cursor in = cursor_of(w->seen);
+    struct dot kept[CELL_KEPT_MAX], follows = {0, 0};
     struct name x = {0};
 
     if (!get_name(&in, w, &x)) return;
+    const uint32_t n_kept = cursor_left(&in) > 0 ? write_kept_rows(w, kept, &follows) : 0;
     const bool begins = x.row.since == x.row.n;
     if (begins) deadlines_drop(&c->row_times, x.dot); /* an EXEC may begin it twice */
-    counter_add(&c->counter, &x.row);
+    struct counter_row *row = counter_add(&c->counter, &x.row, kept, n_kept);
+    if (row != NULL) row->result = w->value;
+    if (row != NULL && begins) row->follows = follows;
     tidy_row_times(c);
     if (!begins || w->deadline_ms == 0) return;
     const struct deadline d = {x.dot, w->dot, w->time, w->deadline_ms};
     set_row_deadline(c, &d, NULL, 0);
 }
 
-static void set_deadlines(struct cell *c, const struct write *w)
+static void set_deadlines(struct cell *c, const struct write *w, struct clash *clash)
 {
     const int64_t ms = w->deadline_ms != 0 ? w->deadline_ms : INT64_MAX;
     struct deadline d = {.dot = w->dot, .time = w->time, .ms = ms};
     struct cursor in = cursor_of(w->seen);
     struct name x;
-    bool of_row = false;
+    bool of_row = false, found = false;
 
     while (get_name(&in, w, &x)) {
         const bool gives_way = x.kind == NAME_DEADLINE;
@@ -302,24 +442,26 @@ static void set_deadlines(struct cell *c, const struct write *w)
         if (!gives_way) {
             d.of = x.dot;
             of_row = x.kind == NAME_ROW;
+            found = found || own_until(c, x.dot) > INT64_MIN;
         }
         if (of_row)
             set_row_deadline(c, &d, &x.dot, gives_way);
         else
             reg_deadline(&c->reg, &d, &x.dot, gives_way);
     }
+    if (clash != NULL) clash->any = !found && cell_is_key(c);
 }
 
 bool cell_write(struct cell *c, const struct write *w, struct clash *clash)
 {
     if (!write_is_sound(w, c->reg.lww)) return false;
 
-    if (clash != NULL) clash->any = false;
+    if (clash != NULL) *clash = (struct clash){0};
     switch (w->kind) {
     case WRITE_PUT:
     case WRITE_REMOVE: replace(c, w, clash); break;
     case WRITE_ADD: add(c, w); break;
-    case WRITE_DEADLINE: set_deadlines(c, w); break;
+    case WRITE_DEADLINE: set_deadlines(c, w, clash); break;
     }
     return true;
 }
@@ -354,6 +496,14 @@ bool cell_shown(const struct cell *c, int64_t now_ms, struct shown *out)
     if (now_ms > last) return false;
     out->deadline_ms = last < INT64_MAX ? last : 0;
     return true;
+}
+
+int64_t cell_until(const struct cell *c, struct dot part)
+{
+    const struct counter_row *row = counter_row_at(&c->counter, part);
+
+    return row != NULL && !counter_row_is_empty(row) ? row_until(c, row)
+                                                     : own_until(c, part);
 }
 
 bool cell_is_key(const struct cell *c)
@@ -465,19 +615,65 @@ uint64_t cell_digest(const struct cell *c, struct cell_digest *d)
         const uint64_t words[] = {row->all.writer, row->all.since, row->all.n,
                                   row->gone_n};
         h = hash_amount(row->gone, hash_amount(row->all.sum, hash_words(words, 4, h)));
-        h = hash_times(&c->row_times, began(row), h);
+        h = hash_times(&c->row_times, counter_row_dot(row), h);
     }
     return h;
 }
 
+/* ---- exact results ---- */
+
+/* Hashes the version and the rows that make up the sum that is visible now. */
+static uint64_t hash_sum(const struct cell *c, int64_t now_ms)
+{
+    const struct version *base = reg_shown(&c->reg, now_ms);
+    uint64_t h = base != NULL ? base->dot.writer ^ base->dot.n : 0;
+
+    for (uint32_t i = 0; i < c->counter.n; i++) {
+        const struct counter_row *row = &c->counter.at[i];
+        const uint64_t words[] = {row->all.writer, row->all.n, row->gone_n};
+
+        if (now_ms <= row_until(c, row)) h = hash_words(words, 3, h);
+    }
+    return h;
+}
+
+void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms,
+                     struct bytes result)
+{
+    buf_put_u64(out, hash_sum(c, now_ms));
+    buf_put(out, result.at, result.len);
+}
+
+struct bytes cell_result(const struct cell *c, int64_t now_ms)
+{
+    for (uint32_t i = 0; i < c->counter.n; i++) {
+        struct cursor in = cursor_of(c->counter.at[i].result);
+        uint64_t hash;
+
+        if (get_u64(&in, &hash) && hash == hash_sum(c, now_ms))
+            return (struct bytes){in.at, cursor_left(&in)};
+    }
+    return (struct bytes){NULL, 0};
+}
+
 /* ---- encoding ---- */
+
+static bool has_several_rows(const struct cell *c, uint64_t writer)
+{
+    const struct counter_row *newest = counter_row(&c->counter, writer);
+
+    return newest > c->counter.at && newest[-1].all.writer == writer;
+}
 
 static void put_rows(struct buf *out, const struct cell *c, struct writers *w)
 {
     counter_encode(out, &c->counter, w);
     buf_put_varint(out, c->row_times.n);
     for (uint32_t i = 0; i < c->row_times.n; i++) {
-        buf_put_varint(out, writers_place(w, c->row_times.at[i].of.writer));
+        const struct dot of = c->row_times.at[i].of;
+
+        buf_put_varint(out, writers_place(w, of.writer));
+        if (has_several_rows(c, of.writer)) buf_put_varint(out, of.n);
         deadline_encode(out, &c->row_times.at[i], w);
     }
 }
@@ -514,8 +710,12 @@ static bool get_row_times(struct cursor *in, const struct writers *w, struct cel
     for (; count > 0; count--) {
         if (!get_varint(in, &place) || !writers_at(w, place, &writer)) return false;
         const struct counter_row *row = counter_row(&out->counter, writer);
-        if (row == NULL || !deadlines_decode(in, began(row), w, &out->row_times))
+        if (row == NULL) return false;
+        struct dot of = counter_row_dot(row);
+        if (has_several_rows(out, writer) &&
+            (!get_varint(in, &of.n) || !has_row(out, of)))
             return false;
+        if (!deadlines_decode(in, of, w, &out->row_times)) return false;
     }
     return true;
 }
@@ -530,7 +730,7 @@ static bool get_all(struct bytes value, const struct writers *w, struct cell *ou
     if (!get_blob(&in, &meta)) return false;
     if (!reg_decode(meta, (struct bytes){in.at, cursor_left(&in)}, w, &out->reg))
         return false;
-    return !out->reg.lww && (out->counter.n > 0 || out->reg.n > 1);
+    return out->counter.n > 0 ? !out->reg.lww : out->reg.n > 1;
 }
 
 bool cell_decode(struct bytes meta, struct bytes value, const struct writers *w,

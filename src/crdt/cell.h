@@ -17,7 +17,8 @@
  *   DEADLINE  of each version and row that was alive
  *
  * G1  cell_join() is commutative, associative and idempotent, for cells with their vectors
- * G2  a version and a row are over each for itself, and then those beside them show
+ * G2  a version and a row are over each for itself, and then those beside them show.  A row
+ *     that inherited its TTL also lives as long as the part that it inherited from
  * G3  a deadline goes with the version or row that it belongs to
  * G4  a write that is done again, with all that came after it in the same order, changes nothing
  *
@@ -47,12 +48,23 @@ struct write {
     enum write_kind kind;
     struct dot dot; /* of its entry, which may change the same key several times */
     int64_t time;
-    struct bytes value;  /* PUT */
+    struct bytes value;  /* PUT; of an ADD, what cell_put_result() wrote, or empty */
     int64_t deadline_ms; /* PUT, DEADLINE: the last with the value; 0: none.  ADD: of the
                           * row, if that begins with it */
     struct bytes seen;   /* what cell_see() wrote */
     bool only_seen;      /* REMOVE of no client: it beats nothing by its time */
+
+    /* The remaining fields are options of cell_see(); the first two need feature level 4. */
+    struct bytes rule; /* PUT: the encoded merge rule (crdt/rule.h), or empty */
+    /* If not 0, an ADD or a PUT with a rule leaves the parts in place that expired at or after
+     * this time, because another site may have extended their TTL. */
+    int64_t keeps_from_ms;
+    int64_t
+        only_ms; /* REMOVE, DEADLINE: if not 0, name only parts with this expiry time */
 };
+
+/* A write leaves at most this many expired parts in place. */
+enum { CELL_KEPT_MAX = 8 };
 
 struct context { /* versions that a client had read */
     const struct dot *dots;
@@ -64,7 +76,9 @@ struct context { /* versions that a client had read */
  * these versions are replaced, and no rows; NULL: all that is there.
  *
  *   PUT, REMOVE  each version: dot; each row with something left: dot, varint n - since, sum
- *   ADD          the row: dot, sum
+ *   ADD          the row: dot, sum.  If the row begins, level 4 adds a dot of kind 0 for each older
+ *                row that stays, and a dot of kind 3 for the part that the row follows
+ *   PUT          from level 4 it may start with its own dot as kind 3, then blob rule
  *   DEADLINE     each part that is alive: dot; behind it each deadline that gives way: dot
  *
  *   dot          varint m * 8 + kind * 2 + (1: another writer's), [u64 writer].  m is n then, else
@@ -74,14 +88,24 @@ struct context { /* versions that a client had read */
 void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct amount more,
               const struct context *context, int64_t now_ms);
 
-/* A PUT met a value that its writer had not seen.  Under `lww` one of both may be a delete that is
- * later; a delete that gives way is no loss.
- *   lost   `lww`: the value that gave way, which may be the write's own.  Else dot.n is 0, and the
- *          cell has all of them */
+/* Describes the concurrent write that a write has met.
+ *   any    a PUT met a value that its writer had not seen, a delete met such a value, or the
+ *          value that a DEADLINE was meant for has been replaced
+ *   lost   the value or delete that was overruled, which may be the write's own.  dot.n is 0 if
+ *          the cell still has all versions */
 struct clash {
     bool any;
     struct version lost;
 };
+/* Returns whether the write names this version or row. */
+bool write_names(const struct write *w, struct dot part);
+/* Returns a version that the write had seen; n is 0 if it had seen none. */
+struct dot write_first_name(const struct write *w);
+/* Reads the part that an ADD follows and the rows that it keeps, and returns their number. */
+uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
+                         struct dot *follows);
+/* Returns the encoded merge rule of a PUT; it is empty if the PUT has none. */
+struct bytes write_rule(const struct write *w);
 /* w->seen is well-formed, in cells of this kind. */
 MUST_USE bool write_is_sound(const struct write *w, bool lww);
 /* False: it is not, and nothing has changed.  `clash`: or NULL, as for a write that is
@@ -105,6 +129,16 @@ struct shown {
     int64_t deadline_ms;
 };
 bool cell_shown(const struct cell *c, int64_t now_ms, struct shown *out);
+/* Returns the last millisecond in which a version or row is visible: INT64_MAX if it has no TTL,
+ * INT64_MIN if the cell has no such part.  A row is identified by the dot with which it began. */
+int64_t cell_until(const struct cell *c, struct dot part);
+/* Floating-point sums depend on the order of additions.  So an ADD can carry the result that its
+ * client received, and the cell shows that result until a concurrent write changes the cell.
+ * Appends a hash of the cell as it is after the ADD, then the result, for use as the ADD's value. */
+void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms,
+                     struct bytes result);
+/* Returns the result that describes the cell as it is now; it is empty if there is none. */
+struct bytes cell_result(const struct cell *c, int64_t now_ms);
 /* A value is there, or was until a deadline: this needs no clock, and keys are counted by it. */
 bool cell_is_key(const struct cell *c);
 
@@ -136,6 +170,7 @@ uint64_t cell_digest(const struct cell *c, struct cell_digest *d);
  * meta is empty, and the value has all, and lies in `room`:
  *
  *   rows (counter_encode); varint count, then each deadline of a row: varint place of its writer,
+ *   [varint since, if the writer has several rows],
  *   deadline (deadline_encode); blob meta of the versions, and to its end their value (reg_encode)
  */
 struct bytes cell_encode(struct buf *meta, struct buf *room, const struct cell *c,

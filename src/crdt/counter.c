@@ -21,34 +21,43 @@ void counter_free(struct counter *c)
     *c = counter_new(c->mem);
 }
 
-/* The place of a writer's row, or where it would be. */
-static uint32_t place_of(const struct counter *c, uint64_t writer)
+/* Returns the position after all rows that began at or before `since`. */
+static uint32_t place_after(const struct counter *c, struct dot since)
 {
     uint32_t i = c->n;
 
-    while (i > 0 && c->at[i - 1].all.writer >= writer)
+    while (i > 0 && dot_order(counter_row_dot(&c->at[i - 1]), since) > 0)
         i--;
     return i;
 }
 
-static struct counter_row *row_of(const struct counter *c, uint64_t writer)
+static struct counter_row *row_at(const struct counter *c, struct dot since)
 {
-    const uint32_t i = place_of(c, writer);
+    const uint32_t i = place_after(c, since);
 
-    return i < c->n && c->at[i].all.writer == writer ? &c->at[i] : NULL;
+    return i > 0 && dot_equal(counter_row_dot(&c->at[i - 1]), since) ? &c->at[i - 1]
+                                                                     : NULL;
+}
+
+const struct counter_row *counter_row_at(const struct counter *c, struct dot since)
+{
+    return row_at(c, since);
 }
 
 const struct counter_row *counter_row(const struct counter *c, uint64_t writer)
 {
-    return row_of(c, writer);
+    const uint32_t i = place_after(c, (struct dot){writer, UINT64_MAX});
+
+    return i > 0 && c->at[i - 1].all.writer == writer ? &c->at[i - 1] : NULL;
 }
 
-static void insert(struct counter *c, const struct counter_row *row)
+static struct counter_row *insert(struct counter *c, const struct counter_row *row)
 {
-    const uint32_t i = place_of(c, row->all.writer);
+    const uint32_t i = place_after(c, counter_row_dot(row));
 
     c->at = rows_open(c->mem, c->at, &c->n, &c->cap, i, sizeof *row);
     c->at[i] = *row;
+    return &c->at[i];
 }
 
 /* ---- amounts ---- */
@@ -90,39 +99,53 @@ int64_t amount_bound(struct amount a, bool *bounded)
 
 /* ---- writes ---- */
 
-struct tally counter_next(const struct counter *c, struct dot dot, struct amount more)
+struct tally counter_next(const struct counter_row *row, struct dot dot,
+                          struct amount more)
 {
-    const struct counter_row *row = row_of(c, dot.writer);
-
     if (row == NULL || counter_row_is_empty(row)) /* K3 */
         return (struct tally){dot.writer, dot.n, dot.n, more};
     return (struct tally){dot.writer, row->all.since, dot.n,
                           amount_plus(row->all.sum, more)};
 }
 
-void counter_add(struct counter *c, const struct tally *t)
+static bool has_later_write(const struct counter *c, const struct tally *t)
 {
-    struct counter_row *row = row_of(c, t->writer);
+    for (uint32_t i = 0; i < c->n; i++)
+        if (c->at[i].all.writer == t->writer && c->at[i].all.n > t->n) return true;
+    return false;
+}
+
+struct counter_row *counter_add(struct counter *c, const struct tally *t,
+                                const struct dot *kept, uint32_t n_kept)
+{
+    struct counter_row *row = row_at(c, (struct dot){t->writer, t->since});
+    uint32_t left = 0;
 
     check(t->since > 0 && t->since <= t->n);
-    if (row == NULL) {
-        insert(c, &(struct counter_row){.all = *t});
-        return;
-    }
-    if (t->n < row->all.n) return;
+    if (has_later_write(c, t)) return NULL;
     /* An EXEC may add, delete and add again: then the row begins twice with one write,
      * and the amount that was taken in between was of the first. */
-    if (t->since != row->all.since || t->since == t->n) *row = (struct counter_row){0};
-    row->all = *t;
+    if (row != NULL && t->since != t->n) {
+        row->all = *t;
+        return row;
+    }
+    for (uint32_t i = 0; i < c->n; i++) {
+        const struct dot old = counter_row_dot(&c->at[i]);
+
+        if (old.writer != t->writer ||
+            (old.n < t->since && dot_is_among(old, kept, n_kept)))
+            c->at[left++] = c->at[i];
+    }
+    c->n = left;
+    return insert(c, &(struct counter_row){.all = *t});
 }
 
 void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen)
 {
     for (uint32_t i = 0; i < n_seen; i++) {
-        struct counter_row *row = row_of(c, seen[i].writer);
+        struct counter_row *row = row_at(c, (struct dot){seen[i].writer, seen[i].since});
 
-        if (row == NULL || row->all.since != seen[i].since)
-            continue; /* K3: it was all gone */
+        if (row == NULL) continue; /* K3: it was all gone */
         if (seen[i].n <= row->gone_n || seen[i].n > row->all.n) continue;
         row->gone_n = seen[i].n;
         row->gone = seen[i].sum;
@@ -131,12 +154,16 @@ void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen)
 
 void counter_forget(struct counter *c, struct dot last)
 {
-    const struct counter_row *row = row_of(c, last.writer);
+    uint32_t left = 0;
 
-    if (row == NULL || row->all.n != last.n || row->gone_n != last.n) return;
-    const uint32_t i = (uint32_t)(row - c->at);
-    c->n--;
-    if (i < c->n) memmove(&c->at[i], &c->at[i + 1], (c->n - i) * sizeof *row);
+    for (uint32_t i = 0; i < c->n; i++) {
+        const struct counter_row *row = &c->at[i];
+
+        if (row->all.writer != last.writer || row->all.n != last.n ||
+            row->gone_n != last.n)
+            c->at[left++] = *row;
+    }
+    c->n = left;
 }
 
 /* ---- join ---- */
@@ -144,26 +171,25 @@ void counter_forget(struct counter *c, struct dot last)
 static struct counter_row join_rows(const struct counter_row *a,
                                     const struct counter_row *b)
 {
-    if (a->all.since != b->all.since)
-        return a->all.since > b->all.since ? *a : *b; /* K3 */
-
     struct counter_row joined = a->all.n >= b->all.n ? *a : *b;
     const struct counter_row *more = a->gone_n >= b->gone_n ? a : b;
+
     joined.gone_n = more->gone_n;
     joined.gone = more->gone;
     return joined;
 }
 
-/* A row that one side lacks, though it has seen its last write, was forgotten there. */
+/* A row that one side lacks, though it has seen its last write, was forgotten or replaced
+ * there. */
 static void keep_rows(struct counter *out, const struct counter *of,
                       const struct counter *other, const struct vector *seen_other)
 {
     for (uint32_t i = 0; i < of->n; i++) {
         const struct counter_row *row = &of->at[i],
-                                 *same = row_of(other, row->all.writer);
+                                 *same = row_at(other, counter_row_dot(row));
         const struct dot last = {row->all.writer, row->all.n};
 
-        if (row_of(out, last.writer) != NULL) continue;
+        if (row_at(out, counter_row_dot(row)) != NULL) continue;
         if (same == NULL && vector_sees(seen_other, last)) continue;
         const struct counter_row joined = same != NULL ? join_rows(row, same) : *row;
         insert(out, &joined);
@@ -236,6 +262,28 @@ static bool has_parts(const struct counter_row *row)
     return bits_of(row->all.sum.part) != 0 || bits_of(row->gone.part) != 0;
 }
 
+static void put_extras(struct buf *out, const struct counter_row *row, struct writers *w)
+{
+    if (LIKELY(row->follows.n == 0 && row->result.len == 0)) return;
+    buf_put_u8(out, 0);
+    buf_put_varint(out, row->follows.n);
+    if (row->follows.n > 0) buf_put_varint(out, writers_place(w, row->follows.writer));
+    buf_put_blob(out, row->result);
+}
+
+/* Reads the extras that follow their leading 0. */
+static bool get_extras(struct cursor *in, const struct writers *w,
+                       struct counter_row *out)
+{
+    uint64_t place;
+
+    if (!get_varint(in, &out->follows.n)) return false;
+    if (out->follows.n > 0 &&
+        (!get_varint(in, &place) || !writers_at(w, place, &out->follows.writer)))
+        return false;
+    return get_blob(in, &out->result) && (out->follows.n > 0 || out->result.len > 0);
+}
+
 void counter_encode(struct buf *out, const struct counter *c, struct writers *w)
 {
     buf_put_varint(out, c->n);
@@ -246,6 +294,7 @@ void counter_encode(struct buf *out, const struct counter *c, struct writers *w)
 
         buf_put_varint(out, (uint64_t)writers_place(w, all->writer) * 4 +
                                 (gone ? ROW_GONE : 0) + (parts ? ROW_PARTS : 0));
+        put_extras(out, row, w);
         buf_put_varint(out, all->since);
         buf_put_varint(out, all->n - all->since);
         amount_encode(out, all->sum, parts);
@@ -262,7 +311,10 @@ static bool get_row(struct cursor *in, const struct writers *w, struct counter_r
 
     *out = (struct counter_row){0};
     if (!get_varint(in, &head) || !writers_at(w, head / 4, &all->writer)) return false;
-    if (!get_varint(in, &all->since) || all->since == 0) return false;
+    if (!get_varint(in, &all->since)) return false;
+    if (all->since == 0 && (!get_extras(in, w, out) || !get_varint(in, &all->since)))
+        return false;
+    if (all->since == 0) return false;
     if (!get_varint(in, &more) || more > UINT64_MAX - all->since) return false;
     all->n = all->since + more;
     if (!amount_decode(in, head & ROW_PARTS, &all->sum)) return false;
@@ -283,7 +335,9 @@ static bool get_rows(struct cursor *in, const struct writers *w, struct counter 
     if (!get_varint(in, &count)) return false;
     for (uint64_t i = 0; i < count; i++) {
         if (!get_row(in, w, &row)) return false;
-        if (out->n > 0 && out->at[out->n - 1].all.writer >= row.all.writer) return false;
+        if (out->n > 0 &&
+            dot_order(counter_row_dot(&out->at[out->n - 1]), counter_row_dot(&row)) >= 0)
+            return false;
         insert(out, &row);
     }
     return true;

@@ -7,16 +7,18 @@
  *
  *     value = the newest SET (crdt/reg.h) + all rows (sum - gone)
  *
- *     struct tally t = counter_next(&c, dot, amount);      INCR; at its own site too:
- *     counter_add(&c, &t);
+ *     struct tally t = counter_next(row, dot, amount);     INCR; at its own site too:
+ *     counter_add(&c, &t, NULL, 0);
  *     counter_take(&c, seen, n_seen);                      SET, DEL: `all` of each row
  *
  * K1  counter_join() is commutative, associative and idempotent, for counters with their
  *     vectors
- * K2  rows are in the order of writers: sites that have seen the same writes hold equal
+ * K2  rows are in the order of writers, then of `since`: sites that have seen the same writes hold equal
  *     counters
  * K3  a row of which all is gone (gone_n == all.n) never grows again: its writer begins a
  *     new one.  So it may be forgotten once all have seen that
+ * K4  a new row replaces its writer's older rows, except those that the write keeps.  A
+ *     writer keeps rows that have expired, because another site may have extended their TTL
  *
  * Amounts   whole numbers are summed modulo 2^128 and bounded as they are read; what
  *           INCRBYFLOAT adds is summed apart, in the order of writers, so all sites print
@@ -45,11 +47,21 @@ struct counter_row {
     struct tally all;
     uint64_t gone_n; /* up to this one what it added was taken away; 0: nothing */
     struct amount gone;
+    /* The version or row from which this row inherited its TTL; n is 0 if there is none. */
+    struct dot follows;
+    /* The exact result of the row's last addition (cell_put_result()), or empty.  Borrowed. */
+    struct bytes result;
 };
 
 static inline bool counter_row_is_empty(const struct counter_row *row) /* K3 */
 {
     return row->gone_n == row->all.n;
+}
+
+/* Returns the write with which the row began, which identifies the row. */
+static inline struct dot counter_row_dot(const struct counter_row *row)
+{
+    return (struct dot){row->all.writer, row->all.since};
 }
 
 struct counter {
@@ -60,11 +72,18 @@ struct counter {
 
 struct counter counter_new(struct mem *mem);
 void counter_free(struct counter *c);
-/* NULL: none. */
+/* Returns the writer's newest row, or NULL. */
 const struct counter_row *counter_row(const struct counter *c, uint64_t writer);
+/* Returns the row that began with the write `since`, or NULL. */
+const struct counter_row *counter_row_at(const struct counter *c, struct dot since);
 
-struct tally counter_next(const struct counter *c, struct dot dot, struct amount more);
-void counter_add(struct counter *c, const struct tally *t);
+/* Returns the tally after adding `more` to the writer's `row`, which may be NULL. */
+struct tally counter_next(const struct counter_row *row, struct dot dot,
+                          struct amount more);
+/* Stores the tally and returns its row, or NULL if the counter already has a later write of
+ * that writer.  If the tally begins a row, `kept` lists the older rows that stay (K4). */
+struct counter_row *counter_add(struct counter *c, const struct tally *t,
+                                const struct dot *kept, uint32_t n_kept);
 void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen);
 /* The row whose last write is this one, if all of it is gone.  Only when that is settled:
  * a site that has not seen it would add to the old row, and bring back all of it. */
@@ -84,8 +103,9 @@ int64_t amount_bound(struct amount a, bool *bounded);
 void amount_encode(struct buf *out, struct amount a, bool part);
 MUST_USE bool amount_decode(struct cursor *in, bool part, struct amount *out);
 /* varint count, then each row:
- *   varint place * 4 + (2: some is gone) + (1: has parts), varint since,
- *   varint n - since, amount sum, [varint gone_n - since, amount gone] */
+ *   varint place * 4 + (2: some is gone) + (1: has parts), [extras], varint since,
+ *   varint n - since, amount sum, [varint gone_n - since, amount gone]
+ *   extras (level 4): u8 0, varint follows.n, [varint place of its writer], blob result */
 void counter_encode(struct buf *out, const struct counter *c, struct writers *w);
 /* Into a counter that is there; it loses its old rows, also if this is false. */
 MUST_USE bool counter_decode(struct cursor *in, const struct writers *w,

@@ -32,7 +32,7 @@ static bool is_later_deadline(const struct deadline *a, const struct deadline *b
     return a->time != b->time ? a->time > b->time : dot_order(a->dot, b->dot) < 0;
 }
 
-static const struct version *version_of(const struct reg *r, struct dot dot)
+const struct version *reg_version(const struct reg *r, struct dot dot)
 {
     for (uint32_t i = 0; i < r->n; i++)
         if (dot_equal(r->at[i].dot, dot)) return &r->at[i];
@@ -69,30 +69,58 @@ void reg_remove(struct reg *r, const struct dot *dots, uint32_t n)
     r->n = kept;
 }
 
+/* Establishes J3.  The latest version without a rule replaces all older ones.  If later
+ * versions exist it loses its value, but stays to replace older writes that arrive late. */
+static void apply_lww(struct reg *r)
+{
+    struct version last = {.dot.n = 0};
+
+    for (uint32_t i = 0; i < r->n; i++)
+        if (r->at[i].rule.len == 0 &&
+            (last.dot.n == 0 || version_is_later(&r->at[i], &last)))
+            last = r->at[i];
+    for (uint32_t i = r->n; last.dot.n > 0 && i-- > 0;) {
+        const struct dot dot = r->at[i].dot;
+
+        if (version_is_later(&last, &r->at[i])) reg_remove(r, &dot, 1);
+    }
+    if (r->n > 1) reg_bury(r, last.dot);
+}
+
+void reg_bury(struct reg *r, struct dot dot)
+{
+    for (struct version *v = r->at; v < r->at + r->n; v++) {
+        if (!dot_equal(v->dot, dot)) continue;
+        v->gone = true;
+        v->value = (struct bytes){NULL, 0};
+        deadlines_drop(&r->deadlines, dot);
+    }
+}
+
 void reg_put(struct reg *r, const struct version *v, const struct dot *replaced,
              uint32_t n_replaced)
 {
-    if (r->lww) {
+    if (r->n > 0) {
+        if (!r->lww) reg_remove(r, replaced, n_replaced);
         /* Of an EXEC that sets twice, and so has one dot twice, the last one counts. */
-        if (r->n > 0 && version_is_later(&r->at[0], v)) return;
-        clear(r);
-    } else if (r->n > 0) {
-        reg_remove(r, replaced, n_replaced);
         reg_remove(r, &v->dot, 1);
     }
+    if (r->lww && r->n == 1 && v->rule.len == 0 && version_is_later(v, r->at)) clear(r);
     if (r->lww || !v->gone) insert(r, v);
+    if (r->lww && r->n > 1) apply_lww(r);
 }
 
 void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *replaced,
                   uint32_t n_replaced)
 {
-    const struct version *of = version_of(r, d->of);
+    const struct version *of = reg_version(r, d->of);
 
     if (of == NULL || of->gone) return;
-    if (r->lww && r->deadlines.n > 0) {
-        if (is_later_deadline(&r->deadlines.at[0], d)) return;
-        r->deadlines.n = 0;
-    }
+    for (uint32_t i = 0; r->lww && i < r->deadlines.n; i++)
+        if (dot_equal(r->deadlines.at[i].of, d->of) &&
+            is_later_deadline(&r->deadlines.at[i], d))
+            return;
+    if (r->lww) deadlines_drop(&r->deadlines, d->of);
     deadlines_put(&r->deadlines, d, replaced, n_replaced);
 }
 
@@ -100,11 +128,7 @@ void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *rep
 
 static void keep(struct reg *out, const struct version *v)
 {
-    if (out->lww && out->n > 0) {
-        if (version_is_later(v, &out->at[0])) out->at[0] = *v;
-    } else if (version_of(out, v->dot) == NULL) {
-        insert(out, v);
-    }
+    if (reg_version(out, v->dot) == NULL) insert(out, v);
 }
 
 /* Each against all: there is one version nearly always, and rarely a hundred. */
@@ -112,7 +136,7 @@ static void keep_versions(struct reg *out, const struct reg *of, const struct re
                           const struct vector *seen_other)
 {
     for (uint32_t i = 0; i < of->n; i++) {
-        const struct version *v = &of->at[i], *same = version_of(other, v->dot);
+        const struct version *v = &of->at[i], *same = reg_version(other, v->dot);
 
         if (same != NULL)
             keep(out, same->gone ? same : v); /* J4 */
@@ -127,15 +151,22 @@ static void tidy_deadlines(struct reg *r)
     struct deadlines *d = &r->deadlines;
 
     for (uint32_t i = 0; i < d->n;) {
-        const struct version *of = version_of(r, d->at[i].of);
+        const struct version *of = reg_version(r, d->at[i].of);
 
         if (of == NULL || of->gone)
             deadlines_drop(d, d->at[i].of);
         else
             i++;
     }
-    for (; r->lww && d->n > 1; d->n--)
-        if (is_later_deadline(&d->at[d->n - 1], &d->at[0])) d->at[0] = d->at[d->n - 1];
+    if (!r->lww || d->n == 0) return;
+    uint32_t last = 0;
+    for (uint32_t i = 1; i < d->n; i++) {
+        if (!dot_equal(d->at[i].of, d->at[last].of))
+            d->at[++last] = d->at[i];
+        else if (is_later_deadline(&d->at[i], &d->at[last]))
+            d->at[last] = d->at[i];
+    }
+    d->n = last + 1;
 }
 
 void reg_join(struct reg *out, const struct reg *a, const struct vector *seen_a,
@@ -147,6 +178,7 @@ void reg_join(struct reg *out, const struct reg *a, const struct vector *seen_a,
     clear(out);
     keep_versions(out, a, b, seen_b);
     keep_versions(out, b, a, seen_a);
+    if (out->lww) apply_lww(out);
     deadlines_join(&out->deadlines, &a->deadlines, seen_a, &b->deadlines, seen_b);
     tidy_deadlines(out);
 }
@@ -193,9 +225,15 @@ static void put_head(struct buf *out, const struct reg *r, const struct version 
                      struct writers *w)
 {
     const uint64_t place = (uint64_t)writers_place(w, v->dot.writer) * 2 + v->gone;
-    uint8_t *const from = buf_extend(out, HEAD_MAX);
-    uint8_t *at = from + store_varint(from, place);
+    const bool has_rule = UNLIKELY(v->rule.len > 0);
 
+    if (has_rule) {
+        buf_put_varint(out, place);
+        buf_put_u8(out, 0);
+        buf_put_blob(out, v->rule);
+    }
+    uint8_t *const from = buf_extend(out, HEAD_MAX);
+    uint8_t *at = has_rule ? from : from + store_varint(from, place);
     at += store_varint(at, v->dot.n);
     store_u64le(at, (uint64_t)v->time);
     out->len -= HEAD_MAX - (size_t)(at + sizeof(uint64_t) - from);
@@ -227,19 +265,33 @@ static bool get_version(struct bytes head, struct bytes value, const struct writ
                         struct reg *out)
 {
     struct cursor in = cursor_of(head);
+    const uint32_t n_deadlines = out->deadlines.n;
+    struct bytes rule = {NULL, 0};
     struct dot dot;
     uint64_t place, time;
 
     if (!get_varint(&in, &place) || !writers_at(w, place / 2, &dot.writer)) return false;
-    if (!get_varint(&in, &dot.n) || dot.n == 0 || !get_u64(&in, &time)) return false;
+    if (!get_varint(&in, &dot.n)) return false;
+    if (UNLIKELY(dot.n == 0) &&
+        (!get_blob(&in, &rule) || !rule_is_sound(rule) || !get_varint(&in, &dot.n)))
+        return false;
+    if (dot.n == 0 || !get_u64(&in, &time)) return false;
     const bool gone = place & 1;
     if (gone && (!out->lww || value.len > 0 || cursor_left(&in) > 0)) return false;
-    if (out->n > 0 && (out->lww || dot_order(out->at[out->n - 1].dot, dot) >= 0))
-        return false;
-    *open_version(out, out->n) = (struct version){dot, (int64_t)time, gone, value};
+    if (out->n > 0 && dot_order(out->at[out->n - 1].dot, dot) >= 0) return false;
+    *open_version(out, out->n) = (struct version){dot, (int64_t)time, gone, value, rule};
     while (cursor_left(&in) > 0)
         if (!deadlines_decode(&in, dot, w, &out->deadlines)) return false;
-    return !out->lww || out->deadlines.n <= 1;
+    return !out->lww || out->deadlines.n <= n_deadlines + 1;
+}
+
+/* Returns whether the several versions of an `lww` register satisfy J3. */
+static bool satisfies_lww(const struct reg *r)
+{
+    for (const struct version *v = r->at; v < r->at + r->n; v++)
+        for (uint32_t i = 0; v->rule.len == 0 && i < r->n; i++)
+            if (!v->gone || version_is_later(v, &r->at[i])) return false;
+    return true;
 }
 
 static bool get_versions(struct bytes value, const struct writers *w, struct reg *out)
@@ -251,6 +303,7 @@ static bool get_versions(struct bytes value, const struct writers *w, struct reg
         if (!get_blob(&in, &head) || !get_blob(&in, &one) ||
             !get_version(head, one, w, out))
             return false;
+    if (out->lww && !satisfies_lww(out)) return false;
     return out->n != 1; /* that one would have its head in meta */
 }
 

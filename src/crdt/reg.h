@@ -3,8 +3,8 @@
  *
  * A write names the dots of the versions that it replaces.  Each site removes those and
  * adds the new one; so versions stay side by side whose writers had not seen each other.
- * Under `lww` nothing is named: only the latest version is kept, and a delete is a
- * version that is gone.
+ * Under `lww` a write replaces all older versions, and a delete is a version that is gone.
+ * The exception is a write with a merge rule: concurrent versions with a rule stay next to it.
  *
  * A deadline goes with its version (crdt/deadlines.h).  Under `lww` only the latest is kept
  * here too.
@@ -17,7 +17,9 @@
  *     vectors
  * J2  versions are in the order of their dots: sites that have seen the same writes hold
  *     equal registers
- * J3  `lww`: one version at most, with one deadline at most.  Else no version is gone
+ * J3  `lww`: at most one version has no merge rule (crdt/rule.h).  It is the oldest version,
+ *     and it is gone if there are others.  Each version has at most one deadline.  Under the
+ *     other policies no version is gone
  * J4  two dots are equal only if they name the same write: so versions are compared by
  *     dot, not by bytes.  One side may have let go of the value, and then the version is
  *     gone at both
@@ -31,12 +33,14 @@
 #pragma once
 
 #include "crdt/deadlines.h"
+#include "crdt/rule.h"
 
 struct version {
     struct dot dot;
     int64_t time; /* hybrid: later than all that its writer had seen */
     bool gone;    /* it is a delete, and has no value */
     struct bytes value;
+    struct bytes rule; /* the encoded merge rule, or empty; borrowed */
 };
 
 /* Times of one writer only grow, so among its writes the number never decides. */
@@ -57,6 +61,8 @@ void reg_free(struct reg *r);
 void reg_put(struct reg *r, const struct version *v, const struct dot *replaced,
              uint32_t n_replaced);
 void reg_remove(struct reg *r, const struct dot *dots, uint32_t n);
+/* Under `lww`, turns a version into a tombstone that keeps its time. */
+void reg_bury(struct reg *r, struct dot dot);
 /* `replaced`: deadlines of the same version.  If that is not here any more, nothing
  * changes. */
 void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *replaced,
@@ -66,6 +72,8 @@ void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *rep
 void reg_join(struct reg *out, const struct reg *a, const struct vector *seen_a,
               const struct reg *b, const struct vector *seen_b);
 
+/* Returns the version with this dot, or NULL. */
+const struct version *reg_version(const struct reg *r, struct dot dot);
 /* The latest of those whose time is not over: one that is may be freed here, and not yet
  * there.  NULL: none. */
 const struct version *reg_shown(const struct reg *r, int64_t now_ms);
@@ -76,7 +84,8 @@ int64_t reg_deadline_ms(const struct reg *r, struct dot of); /* INT64_MAX: none 
 /* An item's meta and value (data/effect.h).  One version: its value is the item's, and
  * meta is its head.  Else meta is empty, since it is bounded, and the value has all.
  *
- *   head      varint place * 2 + gone, varint n, i64 time, then to its end each deadline
+ *   head      varint place * 2 + gone, [level 4: u8 0, blob rule], varint n, i64 time, then
+ *             to its end each deadline
  *   several   each version: blob head, blob value
  *
  * A head without deadlines has 15 bytes at most, up to 8192 writers and 2^35 writes of

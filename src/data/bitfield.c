@@ -159,7 +159,10 @@ static bool run_begin(struct run *r)
     r->start = r->call->reply->out->len;
     eval_key_find(r->call, r->call->args[1], &r->item);
     if (!eval_is_string(r->call, &r->item)) return false;
-    return r->end <= eval_value_len(r->call, &r->item) || run_edit(r);
+    if (r->end <= eval_value_len(r->call, &r->item)) return true;
+    /* Growing the string merges with any other edit, even if no bit changes. */
+    eval_merge_by(r->call, MERGE_BITS, &(struct bit_range){0, 0, true});
+    return run_edit(r);
 }
 
 static bool run_step(struct run *r, const struct step *s)
@@ -172,7 +175,12 @@ static bool run_step(struct run *r, const struct step *s)
         edit_read_item(r->call, &r->item, s->offset / 8, field_bytes(s), &bytes);
     const bool changed = step_run(s, bytes.at, r->call->reply);
     const bool good = !changed || r->edits || run_edit(r);
-    if (changed && good) edit_write(&r->edit, s->offset / 8, buf_bytes(&bytes));
+    if (changed && good) {
+        const bool sets = s->width == 1 && field_load(s, bytes.at) != 0;
+        eval_merge_by(r->call, MERGE_BITS,
+                      &(struct bit_range){s->offset, s->width, sets});
+        edit_write(&r->edit, s->offset / 8, buf_bytes(&bytes));
+    }
     buf_free(&bytes);
     return good;
 }

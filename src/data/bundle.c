@@ -4,8 +4,9 @@
 #include <math.h>
 
 #include "base/check.h"
-#include "data/number.h"
+#include "data/merged.h"
 
+enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
 enum { DUE_PART = 255, DUE_NAME_AT = 1 + 8, FIELD_MAX = KEY_MAX - DUE_NAME_AT - 1 };
 
 /* ---- the item ---- */
@@ -196,7 +197,7 @@ bool bundle_at(const struct bundle *b, uint64_t rank, struct buf *room,
 
     if (rank >= b->cells.c.tree.count) return false;
     tree_seek_rank(&w, &b->cells.c.tree, rank);
-    const bool found = tree_next(&w, &e) && e.key.at[0] != DUE_PART;
+    const bool found = tree_next(&w, &e) && e.key.at[0] < HIDDEN_PART;
     if (found) {
         read_cell(b, &e, room, out);
         *name = name_of(room->at, e.key.len);
@@ -246,23 +247,118 @@ bool bundle_due(const struct bundle *b, struct buf *room, struct bundle_due *fir
     return found;
 }
 
+struct bundle_head bundle_head_of(const struct version *v)
+{
+    const int64_t ms = (int64_t)load_u64le(v->value.at);
+    const bool begins = v->value.len == sizeof ms;
+
+    return (struct bundle_head){begins ? v->time
+                                       : (int64_t)load_u64le(v->value.at + sizeof ms),
+                                ms == 0 ? INT64_MAX : ms};
+}
+
+/* ---- hidden elements ---- */
+
+static void put_hidden_key(struct buf *out, struct cell_name name, int64_t until_ms)
+{
+    out->len = 0;
+    buf_put_u8(out, HIDDEN_PART);
+    buf_put_u8(out, (uint8_t)name.type);
+    store_u64be(buf_extend(out, sizeof until_ms), (uint64_t)until_ms);
+    buf_put(out, name.field.at, name.field.len);
+}
+
+bool bundle_first_hidden(const struct bundle *b, enum item_type type, int64_t from_ms,
+                         struct buf *room, struct bundle_hidden *out)
+{
+    struct tree_walk w;
+    struct element e;
+
+    put_hidden_key(room, (struct cell_name){.type = type}, from_ms);
+    tree_seek(&w, &b->cells.c.tree, buf_bytes(room));
+    const bool found = tree_next(&w, &e) && e.key.at[0] == HIDDEN_PART &&
+                       e.key.at[1] == type;
+    if (found) {
+        room->len = 0;
+        buf_put(room, e.key.at + HIDDEN_FIELD_AT, e.key.len - HIDDEN_FIELD_AT);
+        *out = (struct bundle_hidden){{type, buf_bytes(room)},
+                                      (int64_t)load_u64be(e.key.at + 2),
+                                      (int64_t)load_u64le(e.value.at)};
+    }
+    tree_walk_end(&w);
+    return found;
+}
+
+bool bundle_hidden_part(const struct cell *c, int64_t from_ms, struct bundle_hidden *out)
+{
+    const struct deadlines *of_versions = &c->reg.deadlines;
+
+    out->until_ms = out->hidden_ms = INT64_MAX;
+    for (uint32_t i = 0; i < of_versions->n + c->row_times.n; i++) {
+        const struct deadline *d = i < of_versions->n
+                                       ? &of_versions->at[i]
+                                       : &c->row_times.at[i - of_versions->n];
+
+        if (d->ms < from_ms || d->ms > out->until_ms || d->ms != cell_until(c, d->of))
+            continue;
+        if (d->ms < out->until_ms || d->time / 1000 < out->hidden_ms)
+            out->hidden_ms = d->time / 1000;
+        out->until_ms = d->ms;
+    }
+    return out->until_ms < INT64_MAX;
+}
+
+/* B4: adds the cell's listings, or removes them. */
+static void list_hidden(struct bundle *b, struct cell_name name, const struct cell *c,
+                        bool adds)
+{
+    struct bundle_hidden x;
+    uint8_t value[sizeof x.hidden_ms];
+
+    for (int64_t ms = 0; bundle_hidden_part(c, ms, &x); ms = x.until_ms + 1) {
+        put_hidden_key(&b->key, name, x.until_ms);
+        store_u64le(value, (uint64_t)x.hidden_ms);
+        if (adds)
+            tree_put(&b->cells.c.tree, buf_bytes(&b->key),
+                     (struct bytes){value, sizeof value});
+        else
+            tree_remove(&b->cells.c.tree, buf_bytes(&b->key));
+    }
+}
+
+static void unlist_hidden(struct bundle *b, struct cell_name name, struct cell_bytes old,
+                          bool lww, const struct writers *w)
+{
+    struct cell c = cell_new(b->mem, lww);
+
+    check(cell_decode(old.meta, old.value, w, &c));
+    list_hidden(b, name, &c, false);
+    cell_free(&c);
+}
+
 /* ---- writing ---- */
 
-/* B3.  Nothing is due before it came here: only then can `settled` speak of it. */
+/* Removes the B3 listing of the stored cell and returns true, if it has one. */
+static bool unlist_due(struct bundle *b, struct cell_name name, struct buf *room,
+                       struct cell_bytes *old)
+{
+    struct element e = {0};
+
+    if (!tree_find(&b->cells.c.tree, key_of(b, name, 0), &e)) return false;
+    const int64_t was_ms = read_cell(b, &e, room, old);
+    if (was_ms != 0) tree_remove(&b->cells.c.tree, key_of(b, name, was_ms));
+    return was_ms != 0;
+}
+
+/* Stores a cell that is not listed, and lists it (B3).  Nothing is due before it came here: only
+ * then can `settled` speak of it. */
 static void put_cell(struct bundle *b, struct cell_name name, struct cell_bytes cell,
                      int64_t due_ms)
 {
     struct tree *cells = &b->cells.c.tree;
     struct buf room = buf_new(b->mem);
-    struct element e = {0};
-    struct cell_bytes old;
 
     if (due_ms != 0 && due_ms < b->now.ms) due_ms = b->now.ms;
-    if (tree_find(cells, key_of(b, name, 0), &e)) {
-        const int64_t was_ms = read_cell(b, &e, &room, &old);
-        if (was_ms != 0) tree_remove(cells, key_of(b, name, was_ms));
-    }
-    room.len = 0;
     buf_put_varint(&room, (uint64_t)due_ms);
     buf_put_blob(&room, cell.meta);
     buf_put(&room, cell.value.at, cell.value.len);
@@ -282,13 +378,10 @@ static void note_head(struct bundle_tree *t, const struct reg *r)
 {
     t->begun = t->until_ms = 0;
     for (uint32_t i = 0; i < r->n; i++) {
-        const int64_t ms = (int64_t)load_u64le(r->at[i].value.at);
-        const int64_t begun = r->at[i].value.len > sizeof ms
-                                  ? (int64_t)load_u64le(r->at[i].value.at + sizeof ms)
-                                  : r->at[i].time;
+        const struct bundle_head h = bundle_head_of(&r->at[i]);
 
-        if (ms == 0 || ms > t->until_ms) t->until_ms = ms == 0 ? INT64_MAX : ms;
-        if (begun > t->begun) t->begun = begun;
+        if (h.until_ms > t->until_ms) t->until_ms = h.until_ms;
+        if (h.begun > t->begun) t->begun = h.begun;
     }
 }
 
@@ -296,21 +389,6 @@ static int64_t head_due_ms(const struct bundle_tree *t)
 {
     if (t->until_ms != 0 && t->c.tree.count == 0) return 1; /* at once */
     return t->until_ms == INT64_MAX ? 0 : t->until_ms;
-}
-
-/* A sum is finite, so a score is a number even if its base is infinite. */
-static struct bytes value_of(enum item_type type, const struct shown *shown,
-                             struct buf *room)
-{
-    const struct bytes base = shown->value != NULL ? shown->value->value
-                                                   : (struct bytes){NULL, 0};
-
-    if (!shown->counts) return base;
-    if (type != ITEM_ZSET)
-        return number_put_sum(room, base, shown->sum) ? buf_bytes(room) : base;
-    const double score = base.len > 0 ? score_load(base.at) : 0;
-    score_store(buf_extend(room, SCORE_BYTES), score + shown->sum.part);
-    return buf_bytes(room);
 }
 
 /* B1; and B3 of the head, when the first element comes or the last one goes. */
@@ -324,13 +402,15 @@ static void show_element(struct bundle *b, struct cell_name name, const struct c
     struct cell_bytes bytes;
     struct shown shown;
 
-    if (cell_shown(c, 0, &shown)) {
+    if (cell_shown(c, BUNDLE_NOW_MS, &shown)) {
         e.kind = EFFECT_PUT;
-        e.value = value_of(name.type, &shown, &room);
+        e.value = merged_value(c, &shown, name.type, BUNDLE_NOW_MS, &room);
     }
     collection_apply(&t->c, name.type, &e);
-    if (head_due_ms(t) != was_due_ms && bundle_get(b, head, &room, &bytes))
+    if (head_due_ms(t) != was_due_ms && bundle_get(b, head, &room, &bytes)) {
+        (void)unlist_due(b, head, &room, &bytes);
         put_cell(b, head, bytes, head_due_ms(t));
+    }
     buf_free(&room);
 }
 
@@ -338,6 +418,11 @@ void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
                 struct writers *w)
 {
     struct buf meta = buf_new(b->mem), room = buf_new(b->mem);
+    struct cell_bytes old;
+
+    /* A cell with hidden parts is always due. */
+    if (unlist_due(b, name, &room, &old) && name.field.len > 0)
+        unlist_hidden(b, name, old, c->reg.lww, w);
     const struct bytes value = cell_encode(&meta, &room, c, w);
     int64_t due_ms = cell_due_ms(c, 1);
 
@@ -350,6 +435,7 @@ void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
         due_ms = head_due_ms(bundle_tree(b, name.type));
     } else if (name.type != ITEM_MARK) {
         show_element(b, name, c);
+        list_hidden(b, name, c, true);
     }
     put_cell(b, name, (struct cell_bytes){buf_bytes(&meta), value}, due_ms);
     buf_free(&meta);
@@ -396,15 +482,19 @@ static bool takes_sums(struct cell_name name)
 
 bool bundle_takes_write(struct cell_name name, const struct write *w, bool lww)
 {
-    if (!takes_name(name) || w->deadline_ms != 0) return false;
+    if (!takes_name(name)) return false;
+    if (w->kind == WRITE_DEADLINE ? name.field.len == 0 || w->deadline_ms < 0
+                                  : w->deadline_ms != 0)
+        return false;
     if (w->kind == WRITE_PUT && !takes_value(name, w->value)) return false;
     if (w->kind == WRITE_ADD && !takes_sums(name)) return false;
-    return w->kind != WRITE_DEADLINE && write_is_sound(w, cell_name_is_lww(name, lww));
+    return write_is_sound(w, cell_name_is_lww(name, lww));
 }
 
 bool bundle_takes_cell(struct cell_name name, const struct cell *c)
 {
-    if (!takes_name(name) || c->reg.deadlines.n + c->row_times.n > 0) return false;
+    if (!takes_name(name)) return false;
+    if (name.field.len == 0 && c->reg.deadlines.n + c->row_times.n > 0) return false;
     for (uint32_t i = 0; i < c->reg.n; i++)
         if (!c->reg.at[i].gone && !takes_value(name, c->reg.at[i].value)) return false;
     return c->counter.n == 0 || takes_sums(name);

@@ -13,17 +13,20 @@
  *
  * Commands read no cells.  Beside the tree of cells lies an ordinary collection for each type:
  *
- * B1  a collection has exactly the elements whose cells have a value, each as its cell shows it.  Those
- *     cells have no deadlines, so this needs no clock
+ * B1  a collection has exactly the elements whose cells have a value without an expiry time, each as its
+ *     cell shows it.  So this needs no clock.  Versions and rows with an expiry time are *hidden*
+ *     (shard/site_expiry.c)
  * B2  clients see one type: of the collections that have elements and are not over, the one that was
  *     begun last; else the string
  * B3  a cell with something to be forgotten, and a head that has a deadline or no elements, is listed
  *     once under the time at which it is due
+ * B4  an element is listed under each expiry time of its hidden parts (level 4)
  *
  *   item      meta BUNDLE_META; value: u8 enum bundle_string, blob tree of cells, then for each type:
  *             varint when it was begun, varint its deadline, blob collection
  *   cells     u8 type, field                     ->  varint due, blob meta, value (cell_encode)
  *   B3        u8 255, u64be due, u8 type, field  ->  u64 index of the entry that listed it
+ *   B4        u8 254, u8 type, u64be expiry time, field  ->  u64 when it was hidden, in ms
  *
  * Owner    the item's value is borrowed until bundle_close(); what is found lies in the caller's `room`
  */
@@ -40,6 +43,8 @@ static inline bool meta_is_bundle(struct bytes meta)
 {
     return meta.len == 1;
 }
+
+#define BUNDLE_NOW_MS INT64_MAX /* B1: the time at which elements are read */
 
 enum { BUNDLE_TYPES = ITEM_LIST - ITEM_HASH + 1 };
 enum { BUNDLE_PLACE_BYTES = 1 + 8 + 16 }; /* in a list: part, number, dot */
@@ -140,6 +145,25 @@ struct bundle_due {
     struct log_index index;
 };
 bool bundle_due(const struct bundle *b, struct buf *room, struct bundle_due *first);
+
+/* One version of a head. */
+struct bundle_head {
+    int64_t begun;    /* when the collection was created, as the times of versions */
+    int64_t until_ms; /* INT64_MAX: no TTL */
+};
+struct bundle_head bundle_head_of(const struct version *v);
+
+/* The hidden parts of one element that have the same expiry time. */
+struct bundle_hidden {
+    struct cell_name name;
+    int64_t until_ms, hidden_ms;
+};
+/* Finds the element of this type with the earliest expiry time at or after `from_ms` (B4). */
+bool bundle_first_hidden(const struct bundle *b, enum item_type type, int64_t from_ms,
+                         struct buf *room, struct bundle_hidden *out);
+/* Sets the times in `out` to the cell's earliest expiry time at or after `from_ms`.  Returns
+ * false if the cell has none. */
+bool bundle_hidden_part(const struct cell *c, int64_t from_ms, struct bundle_hidden *out);
 
 /* ---- writing ---- */
 

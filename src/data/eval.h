@@ -95,6 +95,14 @@ static inline void eval_spend(const struct command_call *call, uint64_t bytes)
     if (call->written != NULL) *call->written += bytes;
 }
 
+/* Says how the values that this command writes merge with concurrent ones in MODE multi. */
+static inline void eval_merge_by(const struct command_call *call, enum merge_rule rule,
+                                 const struct bit_range *bits)
+{
+    if (UNLIKELY(call->view->many != NULL))
+        call->view->many->merge_by(call->view->ctx, rule, bits);
+}
+
 /* For work that must outlive a call on the view: it rests on the reply's allocator. */
 static inline struct buf scratch_new(const struct command_call *call)
 {

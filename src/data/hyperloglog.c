@@ -87,6 +87,7 @@ void eval_pfadd(const struct command_call *call)
     struct buf value = scratch_new(call);
     struct item old;
 
+    eval_merge_by(call, MERGE_SKETCH, NULL);
     if (sketch_read(call, call->args[1], &old, &value)) {
         if (value.len > 0 && hll_is_dense(buf_bytes(&value)))
             add_dense(call, &old, value.at);
@@ -124,6 +125,7 @@ void eval_pfmerge(const struct command_call *call)
     struct hll h = {0};
 
     if (!merge_keys(call, &h)) return;
+    eval_merge_by(call, MERGE_SKETCH, NULL);
     sketch_put(call, &h);
     reply_ok(call->reply);
 }

@@ -15,6 +15,7 @@
 #pragma once
 
 #include "base/ids.h"
+#include "crdt/rule.h"
 #include "data/effect.h"
 #include "data/outcome.h"
 
@@ -117,6 +118,9 @@ struct view_many {
     void (*conflicts)(void *ctx, uint64_t count, struct reply *reply);
     /* Before a command that writes: NONE, or why it is refused. */
     enum outcome (*admit)(void *ctx, const struct command_call *call);
+    /* Sets the merge rule for the values that the current command writes.  With MERGE_BITS
+     * the command calls it once for each range that it changes; otherwise `bits` is NULL. */
+    void (*merge_by)(void *ctx, enum merge_rule rule, const struct bit_range *bits);
 };
 
 /* Mutants of the simulator (reactor/mutant.def); false in the product. */

@@ -33,6 +33,7 @@ core_sources += files(
     'list.c',
     'listpack.c',
     'lock.c',
+    'merged.c',
     'number.c',
     'object.c',
     'ordered_walk.c',

@@ -405,6 +405,8 @@ void eval_setrange(const struct command_call *call)
     }
     eval_key_find(call, key, &old);
     if (!eval_is_string(call, &old)) return;
+    eval_merge_by(call, MERGE_BITS,
+                  &(struct bit_range){(uint64_t)offset * 8, part.len * 8, false});
     if (part.len == 0)
         reply_int(call->reply, (int64_t)eval_value_len(call, &old));
     else
@@ -483,7 +485,7 @@ void eval_incrbyfloat(const struct command_call *call)
     char text[NUMBER_TEXT_MAX];
     const struct bytes sum = {(const uint8_t *)text, number_format(text, v)};
     const struct effect e = {
-        .kind = call->many_write ? EFFECT_ADD : EFFECT_PUT,
+        .kind = call->many_write && isfinite((double)delta) ? EFFECT_ADD : EFFECT_PUT,
         .flags = found ? 0 : EFFECT_CREATED,
         .type = ITEM_STRING,
         .key = call->args[1],

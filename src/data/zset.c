@@ -107,6 +107,8 @@ static void add(const struct command_call *call, unsigned flags, uint32_t first)
     bool done = false;
 
     if (!zset_open(&e, call)) return;
+    if ((flags & (ADD_GT | ADD_LT)) != 0 && (flags & ADD_INCR) == 0)
+        eval_merge_by(call, (flags & ADD_GT) != 0 ? MERGE_MAX : MERGE_MIN, NULL);
     for (uint32_t i = first; i < call->n_args; i += 2) {
         double old = 0;
         const bool found = elements_score(&e, call->args[i + 1], &old);

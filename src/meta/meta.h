@@ -48,12 +48,13 @@ enum {
     META_FEATURE_DBS = 3,      /* numbered databases, */
     META_FEATURE_TYPES = 3,    /* and hashes, sets, sorted sets and lists */
     META_FEATURE_ABSENCE = 4,  /* ABSENCE messages */
-    META_FEATURE_LOCK_REMAINDER = 4,   /* lock items that record the remaining time */
-    META_FEATURE_RELAY = 4,            /* servers relay around a broken link */
-    META_FEATURE_HASH_ORDER = 4,       /* new hashes store the order of their fields */
-    META_FEATURE_EXEC_KEYS = 4,        /* a shard evaluates KEYS as part of an EXEC */
-    META_FEATURE_MERGE_COST = 4,       /* all work of a merge function counts as steps */
-    META_FEATURE_MONITOR = 4,          /* monitors get the commands of remote scripts */
+    META_FEATURE_LOCK_REMAINDER = 4, /* lock items that record the remaining time */
+    META_FEATURE_RELAY = 4,          /* servers relay around a broken link */
+    META_FEATURE_HASH_ORDER = 4,     /* new hashes store the order of their fields */
+    META_FEATURE_EXEC_KEYS = 4,      /* a shard evaluates KEYS as part of an EXEC */
+    META_FEATURE_MERGE_COST = 4,     /* all work of a merge function counts as steps */
+    META_FEATURE_MONITOR = 4,        /* monitors get the commands of remote scripts */
+    META_FEATURE_MERGE = 4, /* MODE multi: merge rules, restoring of expired data */
     META_SERVERS_MAX = RAFT_PEERS_MAX, /* all of them follow the meta shard */
     META_REPLICAS_MAX = 16,            /* of a shard, as its record names them */
 };

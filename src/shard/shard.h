@@ -124,6 +124,10 @@ struct site_bugs {
     bool removes_all;  /* the removal of an element takes versions that it has not seen */
     bool
         own_elements_lost; /* a state takes the place of elements that only this site has */
+    bool never_restores;   /* a TTL extension does not restore expired elements */
+    bool drops_rows;       /* an increment replaces an expired row that it should keep */
+    bool ignores_rules;    /* a received write is applied without its merge rule */
+    bool hides_deletes;    /* an overruled delete is not recorded */
     bool forgets_early;    /* a bundle forgets what is not settled */
 };
 

@@ -49,6 +49,8 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
     site->seen = buf_new(mem);
     site->search.key = site->search.field = buf_new(mem);
     site->shown = buf_new(mem);
+    site->intent.ranges = site->intent.encoded = buf_new(mem);
+    site->to_restore = site->to_restore_joined = buf_new(mem);
     site->said = buf_new(mem);
     site->script = buf_new(mem);
     site->back.bytes = buf_new(mem);
@@ -73,6 +75,7 @@ void site_free(struct shard *s)
     causal_free(site->causal);
     site_state_free(s);
     site_conflicts_free(s);
+    site_losses_free(s);
     if (site->digested != NULL) site_digest_done(s);
     mem_free(s->config.mem, site->letters, site->letters_cap * sizeof *site->letters);
     buf_free(&site->said);
@@ -90,6 +93,10 @@ void site_free(struct shard *s)
     buf_free(&site->search.key);
     buf_free(&site->search.field);
     buf_free(&site->shown);
+    buf_free(&site->intent.ranges);
+    buf_free(&site->intent.encoded);
+    buf_free(&site->to_restore);
+    buf_free(&site->to_restore_joined);
     mem_free(s->config.mem, site, sizeof *site);
     s->site = NULL;
 }
@@ -424,6 +431,7 @@ bool site_expire(struct shard *s, struct wall now)
     uint32_t steps = FORGET_STEPS, n = 0;
     struct shard_gate gate;
 
+    if (site_restore_queued(s)) return true;
     settled.time_ms -= s->config.clock_skew_ms;
     for (; n < FORGET_PER_ENTRY && site_may_log(s); n++) {
         const bool first = n == 0;
@@ -457,7 +465,9 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
     s->site->has_room = has_room;
     evaluation_close(s);
     if (site_is_state(body)) return site_state_hear(s, from, body);
-    return causal_receive(s->site->causal, from, body, block, now, s->wall);
+    const bool sound = causal_receive(s->site->causal, from, body, block, now, s->wall);
+    (void)site_restore_queued(s);
+    return sound;
 }
 
 static struct causal_msg *letter_new(struct shard *s)

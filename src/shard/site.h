@@ -50,6 +50,16 @@ struct site_conflicts {
     struct minute lately;
 };
 
+/* Properties of the running command that its effects do not show. */
+struct site_intent {
+    enum merge_rule rule;
+    bool overwrites; /* it replaces a whole key */
+    bool pops;       /* its client receives the elements that it removes */
+    bool pushes_left;
+    struct buf ranges;  /* MERGE_BITS: of struct bit_range */
+    struct buf encoded; /* the rule or exact result of the current write */
+};
+
 struct site {
     bool lww; /* for ever: the others keep other versions */
     enum policy_conflict conflict;
@@ -70,6 +80,10 @@ struct site {
     struct buf said;
     uint32_t n_letters, letters_cap;
     struct site_conflicts conflicts;
+    struct site_delete *deletes; /* recent ones (site_losses.c); NULL: none yet */
+    /* Keys that may have elements to restore (site_expiry.c); the second, once a state that is
+     * being joined has replaced the store. */
+    struct buf to_restore, to_restore_joined;
     struct cells *digested;     /* a job reads by these */
     bool joined;                /* it has, and a checkpoint is to say so */
     bool ready;                 /* it has what the others had when it joined them */
@@ -99,6 +113,7 @@ struct site {
     bool stamped, stays_here;
     bool stands;      /* what the request at hand does is never taken back */
     uint32_t changes; /* own ones, so far */
+    struct site_intent intent;
 
     /* Room that is used again. */
     struct cell cell;        /* of the key at hand */
@@ -142,16 +157,76 @@ MUST_USE bool site_bundle_emit(struct shard *s, const struct effect *e,
                                const struct item *item);
 /* Beside the type in the meta of such an effect: struct write's `only_seen`. */
 enum { SITE_ONLY_SEEN = 0x80 };
-/* An effect of an entry with a stamp, and its write.  The outcome is staged. */
+/* Likewise, from level 4: this REMOVE stands for a DEADLINE of the element, since that effect has
+ * no field.  The expiry time follows the type as i64. */
+enum { SITE_EXPIRY = 0x40 };
+/* Returns the cell that an effect writes, and completes `w` from the effect's meta. */
+struct cell_name site_cell_name(const struct effect *e, struct write *w);
+/* An effect of an entry with a stamp, and its write.  The outcome is staged.  With `records`,
+ * conflicts are recorded. */
 MUST_USE bool site_bundle_takes(const struct effect *e, struct write w, bool lww);
 void site_bundle_join(struct shard *s, struct log_index index, const struct effect *e,
-                      struct write w, bool again);
+                      struct write w, bool records);
+/* Records a conflict if the key has several types. */
+void site_check_types(struct shard *s, struct store_bundle *sb);
 /* Into site->cell or site->element. */
 struct cell *site_bundle_load(struct site *site, struct bundle *b, struct cell_name name);
 /* Removals that no client has asked for: of an element, and of so many of a collection that is over. */
 void site_bundle_sweep(struct shard *s, struct store_bundle *sb, struct cell_name name);
 void site_bundle_sweep_type(struct shard *s, struct store_bundle *sb, enum item_type type,
                             uint64_t most);
+
+/* Restores (EFFECT_DEADLINE) or removes (EFFECT_REMOVE) the hidden parts of an element. */
+void site_bundle_write_hidden(struct shard *s, struct store_bundle *sb,
+                              const struct bundle_hidden *x, enum effect_kind kind);
+
+/* ---- site_expiry.c: elements that are hidden because their collection expired ---- */
+
+/* Restores at most `most` elements that a concurrent TTL covers, and returns their number. */
+uint32_t site_restore(struct shard *s, struct store_bundle *sb, uint32_t most);
+/* Queues the key for site_restore_queued() if it has hidden elements of this type. */
+void site_restore_later(struct shard *s, struct store_bundle *sb, enum item_type type);
+/* Restores the elements of some queued keys, in entries of their own.  Returns true if more are
+ * queued. */
+bool site_restore_queued(struct shard *s);
+/* Removes the hidden elements of a key that a client deletes or overwrites. */
+void site_discard_hidden(struct shard *s, struct store_bundle *sb);
+/* Restores or removes hidden parts of a settled cell.  Returns false if the cell has none. */
+bool site_resolve_hidden(struct shard *s, struct store_bundle *sb, struct cell_name name);
+
+/* ---- site_intent.c: the options of writes at feature level 4 ---- */
+
+bool site_may_merge(const struct shard *s);
+void site_merge_by(void *ctx, enum merge_rule rule, const struct bit_range *bits);
+/* Sets the options that cell_see() uses for a write of this type. */
+void site_choose_options(struct shard *s, const struct cell *c, enum item_type type,
+                         struct write *w);
+/* Returns the value of an ADD: the result in `e`, or nothing if a sum of integers is exact. */
+struct bytes site_exact_result(struct shard *s, const struct cell *c,
+                               const struct write *w, const struct effect *e,
+                               int64_t now_ms);
+
+/* ---- site_losses.c: which concurrent writes are recorded for CONFLICTS ---- */
+
+struct site_cell {
+    struct bytes key;
+    struct cell_name name;
+    const struct cell *cell; /* after the write or the join */
+};
+struct site_side {
+    const struct cell *cell;
+    const struct vector *seen;
+};
+/* Records what was lost when the write was applied to the cell. */
+void site_check_write(struct shard *s, const struct site_cell *at, const struct write *w,
+                      const struct clash *clash);
+/* Remembers the write if it is a delete.  `popped`: a client here receives the element. */
+void site_note_delete(struct shard *s, const struct site_cell *at, const struct write *w,
+                      bool popped);
+/* Records what was lost in a join.  Returns whether either side had a write that the other lacked. */
+bool site_check_join(struct shard *s, const struct site_cell *joined,
+                     const struct site_side *ours, const struct site_side *theirs);
+void site_losses_free(struct shard *s);
 
 /* ---- site_forget.c: what is due in such keys ---- */
 
@@ -164,9 +239,12 @@ void site_bundle_forget_again(struct shard *s, struct log_index index,
 enum outcome site_admit(void *ctx, const struct command_call *call);
 
 /* ---- site_write.c ---- */
+/* Returns the write that an effect stands for.  In a bundle, site_cell_name() completes it. */
+struct write site_write_of(const struct effect *e, const struct stamp *stamp);
 /* Makes an own effect one that travels, and returns its write.  The cell as it sees it is appended to
- * site->seen, which becomes its meta. */
-struct write site_see(struct shard *s, const struct cell *c, struct effect *e);
+ * site->seen, which becomes its meta.  `only_ms` is that of struct write. */
+struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
+                      int64_t only_ms);
 bool site_may_log(const struct shard *s);
 /* For the entry that is being made, if it has none yet. */
 void site_put_stamp(struct shard *s);
@@ -220,9 +298,10 @@ void site_context_put(const struct shard *s, struct bytes key,
 bool site_names_versions(const struct shard_request *q); /* VSET, VDEL */
 /* It names what is still to come here. */
 bool site_lacks(const struct shard *s, const struct shard_request *q);
-/* Behind a write of another site that met others: `r` has what stays. */
-void site_clash(struct shard *s, struct bytes key, const struct reg *r,
-                const struct clash *clash);
+/* Adds a row to CONFLICTS.  `r` has the versions that stay; `lost` is the one that was overruled,
+ * unless its dot.n is 0. */
+void site_clash(struct shard *s, struct bytes key, struct cell_name name,
+                const struct reg *r, const struct version *lost);
 /* The application's program fails on this key. */
 void site_merge_failed(struct shard *s, struct bytes key, struct bytes why);
 void site_conflicts_free(struct shard *s);

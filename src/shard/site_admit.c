@@ -76,6 +76,23 @@ static bool restores_more(const struct command_call *call)
     return false;
 }
 
+static bool pops(enum command_id id)
+{
+    return id == COMMAND_LPOP || id == COMMAND_RPOP || id == COMMAND_LMPOP ||
+           id == COMMAND_LMOVE || id == COMMAND_RPOPLPUSH || id == COMMAND_SPOP ||
+           id == COMMAND_SMOVE || id == COMMAND_ZPOPMIN || id == COMMAND_ZPOPMAX ||
+           id == COMMAND_ZMPOP || id == COMMAND_GETDEL;
+}
+
+static void begin_intent(struct site_intent *intent, enum command_id id, enum use use)
+{
+    intent->rule = MERGE_NONE;
+    intent->ranges.len = 0;
+    intent->overwrites = use == USE_WHOLE;
+    intent->pops = pops(id);
+    intent->pushes_left = id == COMMAND_LPUSH;
+}
+
 enum outcome site_admit(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
@@ -83,6 +100,7 @@ enum outcome site_admit(void *ctx, const struct command_call *call)
     uint32_t at = 0;
 
     if (use == USE_REFUSED) return OUTCOME_MANY_REFUSED;
+    begin_intent(&s->site->intent, call->command->id, use);
     for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)
         if (call->args[i].len > BUNDLE_ELEMENT_MAX) return OUTCOME_MANY_VALUE;
     if (use == USE_NO_KEY || !store_may_have_pages(s->store)) return OUTCOME_NONE;

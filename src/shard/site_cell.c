@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A key of a multi-master shard as a command sees it, and as a write changes it. */
-#include "data/number.h"
+#include "data/merged.h"
 #include "meta/meta.h"
 #include "shard/site.h"
 #include "store/bundles.h"
@@ -104,13 +104,11 @@ static void show_packed(struct shard *s, struct bytes key, struct item *item)
     }
     item->deadline_ms = shown.deadline_ms;
     item->block = NULL;
-    const struct bytes base = shown.value != NULL ? shown.value->value
-                                                  : (struct bytes){NULL, 0};
-    site->shown.len = 0;
-    if (shown.counts && number_put_sum(&site->shown, base, shown.sum))
-        item->value = buf_bytes(&site->shown);
-    else if (site->script.len == 0 || !show_merged(s, key, &item->value))
-        item->value = base;
+    const bool by_script = site->script.len > 0 && !shown.counts &&
+                           !merged_loses_nothing(&site->cell.reg, site->now.ms);
+    if (!by_script || !show_merged(s, key, &item->value))
+        item->value = merged_value(&site->cell, &shown, ITEM_STRING, site->now.ms,
+                                   &site->shown);
 }
 
 void site_show(struct shard *s, struct bytes key, struct item *item)
@@ -199,19 +197,22 @@ static bool lost(const struct site *site, const struct write *w)
 {
     const struct reg *r = &site->cell.reg;
 
-    return site->lww && (w->kind == WRITE_PUT || w->kind == WRITE_REMOVE) &&
-           (r->at[0].dot.writer != w->dot.writer || r->at[0].dot.n != w->dot.n);
+    return site->lww && (w->kind == WRITE_PUT || w->kind == WRITE_REMOVE) && r->n == 1 &&
+           r->at[0].rule.len == 0 && !dot_equal(r->at[0].dot, w->dot);
 }
 
 bool site_join(struct shard *s, const struct site_write *w, bool was_key,
                struct effect *out, int8_t *more)
 {
     struct site *site = s->site;
+    const struct site_cell at = {w->key, CELL_STRING, &site->cell};
+    const bool is_own = w->write.dot.writer >> 32 == s->config.self.v;
     struct clash clash = {0};
 
     if (!cell_write(&site->cell, &w->write, w->more == NULL ? &clash : NULL))
         return false;
-    if (UNLIKELY(clash.any)) site_clash(s, w->key, &site->cell.reg, &clash);
+    if (w->more == NULL) site_check_write(s, &at, &w->write, &clash);
+    site_note_delete(s, &at, &w->write, is_own && w->more == NULL && site->intent.pops);
     *more = w->more != NULL ? *w->more : (int8_t)(cell_is_key(&site->cell) - was_key);
     out->kind = 0;
     if (*more == 0 && lost(site, &w->write)) return true;

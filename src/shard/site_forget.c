@@ -4,6 +4,7 @@
  *   marks of removals        are forgotten.  That stays here: in an entry without a stamp a REMOVE has its cell
  *                            forget, and its meta is u8 type, i64 settled time
  *   a collection that is over  is removed by writes
+ *   hidden elements          are restored or removed, by writes (site_expiry.c)
  *   the mark of a DEL        all that is older has come by now.  The elements among that, which the DEL had not seen,
  *                            are removed by writes; then the mark is forgotten
  *
@@ -41,6 +42,27 @@ static bool next_due(const struct bundle *b, struct settled settled, struct buf 
            due->index.v <= settled.index.v;
 }
 
+static bool is_hidden(struct shard *s, struct bundle *b, struct cell_name name)
+{
+    struct bundle_hidden x;
+
+    return name.field.len > 0 &&
+           bundle_hidden_part(site_bundle_load(s->site, b, name), 0, &x);
+}
+
+/* Returns false if the first cell that is due has no hidden parts. */
+static bool resolve_hidden(struct shard *s, struct store_bundle *sb,
+                           struct settled settled, struct buf *room)
+{
+    struct bundle_due due;
+    uint32_t n = 0;
+
+    while (n < FORGET_CELLS && next_due(&sb->bundle, settled, room, &due) &&
+           site_resolve_hidden(s, sb, due.name))
+        n++;
+    return n > 0;
+}
+
 /* The mark of a DEL only if it is the first: then the search is done. */
 static void forget_cells(struct shard *s, struct store_bundle *sb, struct settled settled,
                          struct buf *room)
@@ -55,6 +77,7 @@ static void forget_cells(struct shard *s, struct store_bundle *sb, struct settle
         if (!next_due(&sb->bundle, settled, room, &due) || cell_name_is_head(due.name))
             return;
         if (due.name.type == ITEM_MARK && n > 0) return;
+        if (is_hidden(s, &sb->bundle, due.name)) return;
         meta[0] = (uint8_t)due.name.type;
         e.field = due.name.field;
         forget(s->site, &sb->bundle, &e);
@@ -92,8 +115,11 @@ static bool search(struct shard *s, struct store_bundle *sb, struct buf *room)
     for (; n < FORGET_CELLS && bundle_at(b, from + n, room, &name, &bytes); n++) {
         const struct version *v = reg_shown(&site_bundle_load(s->site, b, name)->reg, 0);
 
-        if (name.field.len > 0 && v != NULL && version_is_later(&del, v))
+        if (name.field.len > 0 && v != NULL && version_is_later(&del, v)) {
+            struct version kept = del;
+            site_clash(s, sb->key, name, &(struct reg){.n = 1, .at = &kept}, v);
             site_bundle_sweep(s, sb, name);
+        }
         x->type = name.type;
         x->field.len = 0;
         buf_put(&x->field, name.field.at, name.field.len);
@@ -119,6 +145,12 @@ bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settle
     struct bundle_due due;
 
     store_bundle_open(&sb, s->store, key, s->next_index, s->site->now);
+    if (site_restore(s, &sb, FORGET_CELLS) > 0 ||
+        resolve_hidden(s, &sb, settled, &room)) {
+        store_bundle_stage(&sb);
+        buf_free(&room);
+        return true;
+    }
     const bool any = next_due(&sb.bundle, settled, &room, &due);
     const bool searched = any && due.name.type == ITEM_MARK &&
                           !s->config.bugs.leaves_behind && search(s, &sb, &room);

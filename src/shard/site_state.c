@@ -250,13 +250,35 @@ static void put_string(struct shard *s, struct site_taker *t, struct bytes key)
     buf_free(&meta);
 }
 
+/* `is_new`: one side lacked a write of this cell, so a second type of the key is a new conflict. */
+static void put_in_bundle(struct shard *s, struct site_taker *t,
+                          const struct site_cell *at, bool is_new)
+{
+    const enum item_type type = at->name.type;
+    const bool is_element = at->name.field.len > 0;
+    struct causal *const causal = s->site->causal;
+    struct store_bundle sb;
+
+    store_bundle_open(&sb, t->next, at->key, t->applied, s->wall);
+    const bool is_first = !is_element || bundle_count(&sb.bundle, type) == 0;
+    bundle_put(&sb.bundle, at->name, at->cell, causal_writers(t->joined));
+    if (is_element && at->cell->reg.deadlines.n + at->cell->row_times.n > 0)
+        site_restore_later(s, &sb, type);
+    if (is_new && is_first && cell_is_key(at->cell)) {
+        s->site->causal = t->joined; /* its table of writers decodes the cells */
+        site_check_types(s, &sb);
+        s->site->causal = causal;
+    }
+    store_bundle_stage(&sb);
+    store_commit(t->next, t->applied);
+}
+
 /* The join of our cell with theirs goes into the new store.  False: theirs is malformed. */
 static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_found *our,
                       struct cell_bytes their)
 {
     const bool is_string = our->name.type == ITEM_STRING;
     struct cell *joined = is_string ? &s->site->cell : &s->site->element;
-    struct store_bundle sb;
     struct item item;
 
     joined->reg.lww = cell_name_is_lww(our->name, s->site->lww);
@@ -269,14 +291,15 @@ static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_f
     cell_join(joined, &t->mine, causal_vector(t->ours), &t->other,
               causal_vector(t->theirs));
     if (cell_is_empty(joined)) return true;
+    const bool is_new = site_check_join(
+        s, &(struct site_cell){our->key, our->name, joined},
+        &(struct site_side){&t->mine, causal_vector(t->ours)},
+        &(struct site_side){&t->other, causal_vector(t->theirs)});
     if (is_string && !store_find(t->next, our->key, &item)) {
         put_string(s, t, our->key);
         return true;
     }
-    store_bundle_open(&sb, t->next, our->key, t->applied, s->wall);
-    bundle_put(&sb.bundle, our->name, joined, causal_writers(t->joined));
-    store_bundle_stage(&sb);
-    store_commit(t->next, t->applied);
+    put_in_bundle(s, t, &(struct site_cell){our->key, our->name, joined}, is_new);
     return true;
 }
 

@@ -10,7 +10,7 @@
  */
 #include "base/hash.h"
 #include "base/hex.h"
-#include "data/number.h"
+#include "data/merged.h"
 #include "shard/site.h"
 
 enum {
@@ -127,15 +127,12 @@ static uint32_t drop_equal(const struct version **at, uint32_t n)
     return kept;
 }
 
-static void counter_put(struct site *site, const struct shown *shown, struct reply *reply)
+static void reply_merged(struct site *site, const struct shown *shown,
+                         struct reply *reply)
 {
-    struct bytes value = shown->value != NULL ? shown->value->value
-                                              : (struct bytes){NULL, 0};
-
-    site->shown.len = 0;
-    if (number_put_sum(&site->shown, value, shown->sum)) value = buf_bytes(&site->shown);
     reply_array(reply, 1);
-    reply_bulk(reply, value);
+    reply_bulk(reply,
+               merged_value(&site->cell, shown, ITEM_STRING, site->now.ms, &site->shown));
 }
 
 /* False: the key has elements, and that is answered. */
@@ -160,8 +157,9 @@ static void versions(void *ctx, struct bytes key, struct reply *reply)
     if (!load_string(s, key, reply)) return;
     reply_array(reply, 2);
     reply_context(s, key, reply);
-    if (cell_shown(&site->cell, site->now.ms, &shown) && shown.counts) {
-        counter_put(site, &shown, reply);
+    if (cell_shown(&site->cell, site->now.ms, &shown) &&
+        (shown.counts || (r->n > 1 && merged_loses_nothing(r, site->now.ms)))) {
+        reply_merged(site, &shown, reply);
         return;
     }
     const uint32_t cap = r->n;
@@ -213,24 +211,44 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
 
 /* ---- conflicts ---- */
 
-/* One that lies in pieces is still in the store: what met it is not there yet. */
-static void put_value(const struct shard *s, struct bytes key, const struct version *v,
-                      struct buf *out)
+/* Appends the member of a set, or the score and the member of a sorted set. */
+static void put_member(struct buf *out, struct cell_name name, struct bytes value)
 {
-    const size_t len = v->value.len < CONFLICT_VALUE_MAX ? v->value.len
-                                                         : CONFLICT_VALUE_MAX;
+    const struct bytes member = part_member(name.field);
+    char score[DOUBLE_TEXT_MAX];
+
+    if (name.type == ITEM_ZSET) {
+        double_format(score, score_load(value.at));
+        buf_putf(out, "%s ", score);
+    }
+    buf_put(out, member.at, member.len);
+}
+
+/* One that lies in pieces is still in the store: what met it is not there yet. */
+static void put_value(const struct shard *s, struct bytes key, struct cell_name name,
+                      const struct version *v, struct buf *out)
+{
+    struct buf text = buf_new(s->config.mem);
+    struct bytes value = v->value;
+
+    if (!v->gone && (name.type == ITEM_SET || name.type == ITEM_ZSET)) {
+        put_member(&text, name, value);
+        value = buf_bytes(&text);
+    }
+    const size_t len = value.len < CONFLICT_VALUE_MAX ? value.len : CONFLICT_VALUE_MAX;
 
     buf_put_u32(out, (uint32_t)(v->dot.writer >> 32));
     buf_put_u8(out, v->gone);
     buf_put_varint(out, len);
-    if (v->value.at == NULL && len > 0)
+    if (value.at == NULL && len > 0)
         store_read(s->store, key, 0, len, out);
     else
-        buf_put(out, v->value.at, len);
+        buf_put(out, value.at, len);
+    buf_free(&text);
 }
 
-void site_clash(struct shard *s, struct bytes key, const struct reg *r,
-                const struct clash *clash)
+void site_clash(struct shard *s, struct bytes key, struct cell_name name,
+                const struct reg *r, const struct version *lost)
 {
     struct site_conflicts *c = &s->site->conflicts;
     if (c->at == NULL) c->at = mem_zero(s->config.mem, SITE_CONFLICTS * sizeof *c->at);
@@ -246,10 +264,10 @@ void site_clash(struct shard *s, struct bytes key, const struct reg *r,
     buf_put_blob(&one->told, key);
     if (n > 0)
         for (uint32_t i = n; i-- > 0;) /* the latest is shown */
-            put_value(s, key, at[i], &one->told);
+            put_value(s, key, name, at[i], &one->told);
     else if (r->n > 0)
-        put_value(s, key, &r->at[0], &one->told);
-    if (clash->lost.dot.n != 0) put_value(s, key, &clash->lost, &one->told);
+        put_value(s, key, name, &r->at[0], &one->told);
+    if (lost->dot.n != 0) put_value(s, key, name, lost, &one->told);
     if (s->config.counts != NULL) s->config.counts->conflicts[s->site->conflict]++;
     mem_free(s->config.mem, at, (r->n + 1) * sizeof *at);
 }
@@ -272,7 +290,7 @@ void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
     struct site_conflict *one = conflict_of(s, key);
 
     if (one == NULL) { /* it was met long ago, or before the last start */
-        site_clash(s, key, &s->site->cell.reg, &(struct clash){.any = true});
+        site_clash(s, key, CELL_STRING, &s->site->cell.reg, &(struct version){0});
         one = conflict_of(s, key);
     }
     one->error.len = 0;
@@ -307,4 +325,5 @@ void site_conflicts_free(struct shard *s)
     mem_free(s->config.mem, c->at, SITE_CONFLICTS * sizeof *c->at);
 }
 
-const struct view_many site_many = {versions, may_replace, conflicts, site_admit};
+const struct view_many site_many = {versions, may_replace, conflicts, site_admit,
+                                    site_merge_by};

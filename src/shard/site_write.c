@@ -72,7 +72,7 @@ bool site_may_freeze(struct shard *s)
     return !s->site->store_waits;
 }
 
-static struct write write_of(const struct effect *e, const struct stamp *stamp)
+struct write site_write_of(const struct effect *e, const struct stamp *stamp)
 {
     static const enum write_kind kinds[EFFECT_KIND_END] = {
         [EFFECT_PUT] = WRITE_PUT,           [EFFECT_ADD] = WRITE_ADD,
@@ -90,24 +90,35 @@ static struct write write_of(const struct effect *e, const struct stamp *stamp)
     };
 }
 
-struct write site_see(struct shard *s, const struct cell *c, struct effect *e)
+struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
+                      int64_t only_ms)
 {
     struct site *site = s->site;
+    const int64_t now_ms = only_ms != 0       ? only_ms
+                           : e->field.len > 0 ? BUNDLE_NOW_MS
+                                              : site->now.ms;
     struct site_context named;
 
     site_put_stamp(s);
     site->changes++;
     if (e->kind == EFFECT_ADD && site->conflict != CONFLICT_CRDT) e->kind = EFFECT_PUT;
-    if (e->kind == EFFECT_ADD) e->value.len = 0; /* each site has its own sum */
-    struct write w = write_of(e, &site->stamp);
+    struct write w = site_write_of(e, &site->stamp);
+    w.only_ms = only_ms;
+    site_choose_options(s, c, e->type, &w);
     const struct amount more = {e->delta, e->part};
     const bool by_context = site_context(s, e->key, e->context, &named);
     check(by_context); /* may_replace() has seen to it */
     const struct context context = {named.dots, named.n};
-    cell_see(&site->seen, c, &w, more, e->by_context ? &context : NULL, site->now.ms);
+    const size_t from = site->seen.len;
+    cell_see(&site->seen, c, &w, more, e->by_context ? &context : NULL, now_ms);
     if (s->config.bugs.unnamed && !site_is_of_bundle(e) &&
         (e->kind == EFFECT_PUT || e->kind == EFFECT_CLEAR))
         site->seen.len = 0;
+    if (e->kind == EFFECT_ADD) { /* each site has its own sum */
+        w.seen = (struct bytes){site->seen.at + from, site->seen.len - from};
+        w.value.len = 0;
+        w.value = e->value = site_exact_result(s, c, &w, e, now_ms);
+    }
     w.seen = e->meta = buf_bytes(&site->seen);
     e->deadline_ms = w.deadline_ms;
     return w;
@@ -127,7 +138,7 @@ static void emit(struct shard *s, struct effect *e)
     }
     site->seen.len = 0;
     const struct site_write w = {
-        .write = site_see(s, &site->cell, e), .key = e->key, .block = e->block};
+        .write = site_see(s, &site->cell, e, 0), .key = e->key, .block = e->block};
     struct effect staged;
     int8_t keys;
     const bool ok = site_join(s, &w, was_key, &staged, &keys);
@@ -204,6 +215,16 @@ static void join_system(const struct joined *j, struct log_index index, struct e
     to_store(j, index, e);
 }
 
+/* For a mutant: the names that follow the rule stay. */
+static void drop_rule(struct write *w)
+{
+    const struct bytes rule = write_rule(w);
+
+    if (rule.len == 0) return;
+    w->seen.len -= (size_t)(rule.at + rule.len - w->seen.at);
+    w->seen.at = rule.at + rule.len;
+}
+
 /* `flags`: of the effect, where it lies in the entry. */
 static void join_effect(const struct joined *j, struct log_index index, struct effect *e,
                         uint8_t *flags)
@@ -220,19 +241,20 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
         return;
     }
     struct site_write w = {
-        .write = write_of(e, j->stamp),
+        .write = site_write_of(e, j->stamp),
         .key = e->key,
         .block = e->block,
         .more = j->noted && !s->config.bugs.recounts ? &noted : NULL,
     };
     if (s->config.bugs.last_wins) w.write.time = INT64_MAX;
+    if (s->config.bugs.ignores_rules && !site_is_of_bundle(e)) drop_rule(&w.write);
     /* Another site may be the first to remove a collection that has expired. */
     const bool was_over = UNLIKELY(s->events != NULL) && !j->again &&
                           site_find(s, e->key, &item) && item.deadline_ms != 0 &&
                           item.deadline_ms < s->wall.ms;
     const bool was_key = site_load(s, e->key, &item);
     if (UNLIKELY(site_is_of_bundle(e) || meta_is_bundle(item.meta))) {
-        site_bundle_join(s, index, e, w.write, j->again);
+        site_bundle_join(s, index, e, w.write, !j->noted);
         if (j->direct) store_commit(s->store, index);
         if (news_is_tracked(s)) news_note(s, e);
         if (was_over && !site_find(s, e->key, &item)) news_site_expired(s, e->key);
@@ -272,7 +294,7 @@ static bool is_sound(struct shard *s, const struct causal_entry *entry)
 
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
         if ((e.flags & EFFECT_SYSTEM) != 0) continue;
-        const struct write w = write_of(&e, &entry->stamp);
+        const struct write w = site_write_of(&e, &entry->stamp);
         if (w.kind == 0) return false;
         if (site_is_of_bundle(&e) ? !site_bundle_takes(&e, w, s->site->lww)
                                   : !write_is_sound(&w, s->site->lww))

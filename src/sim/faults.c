@@ -434,7 +434,9 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_SPOIL: spoil(w, m, f, true); return true;
     case FAULT_SPOIL_LIVE: spoil(w, m, f, false); return true;
     case FAULT_WRONG_SECRET: change_secret(w, m, true); return true;
-    case FAULT_UPGRADE: change_version(w, m, META_FEATURE + 1); return f->n == 1;
+    case FAULT_UPGRADE:
+        change_version(w, m, world_first_feature(w) + 1);
+        return f->n == 1;
     case FAULT_ENGINE_ERROR: m->engine_error_next = m->life != NULL; return false;
     case FAULT_FLIP_LIVE: flip(w, m, f, false); return false;
     case FAULT_CLOCK_RATE: change_clock(w, m, f); return true;
@@ -506,7 +508,7 @@ static void end_fault(struct world *w, uint64_t number, struct machine *m)
         if (--m->paused == 0) world_wake(m);
         break;
     case FAULT_WRONG_SECRET: change_secret(w, m, false); break;
-    case FAULT_UPGRADE: change_version(w, m, META_FEATURE); break;
+    case FAULT_UPGRADE: change_version(w, m, world_first_feature(w)); break;
     case FAULT_SPOIL:
     case FAULT_SPOIL_LIVE: disk_mend(&m->disk); break;
     case FAULT_BREAK:

@@ -45,6 +45,7 @@ sim_sources = files(
     'sites_answers.c',
     'sites_asks.c',
     'sites_elements.c',
+    'sites_merges.c',
     'story.c',
     'taker.c',
     'tenant.c',

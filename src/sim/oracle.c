@@ -122,10 +122,19 @@ static bool knew(const struct look *l, const struct done *later, const struct do
     return oracle_sees(l->o, l->o->entries[later->entry].write.past, d->entry);
 }
 
+static struct dot dot_of(const struct look *l, const struct done *d)
+{
+    const struct oracle_write *w = &l->o->entries[d->entry].write;
+
+    return (struct dot){l->o->writers[w->writer], w->n};
+}
+
 static bool is_meant(const struct look *l, const struct deed *by, const struct done *d)
 {
     const struct oracle_write *w = &l->o->entries[d->entry].write;
 
+    if (write_rule(by->write).len > 0 && d->deed.kind == DEED_PUT)
+        return write_names(by->write, dot_of(l, d));
     if (by->context == NULL) return true;
     for (uint32_t i = 0; i < by->n_context && d->deed.kind == DEED_PUT; i++)
         if (by->context[i].writer == l->o->writers[w->writer] && by->context[i].n == w->n)
@@ -146,15 +155,18 @@ static bool is_past(const struct look *l, const struct done *d)
     return false;
 }
 
-/* By time; of equal times the lower writer's; of one entry's the last. */
+bool oracle_is_later(const struct oracle *o, uint32_t entry, uint32_t other)
+{
+    const struct oracle_write *a = oracle_write(o, entry), *b = oracle_write(o, other);
+
+    if (a->time_us != b->time_us) return a->time_us > b->time_us;
+    return o->writers[a->writer] < o->writers[b->writer];
+}
+
+/* Of one entry's deeds the last is the latest. */
 static bool is_later(const struct look *l, const struct done *a, const struct done *b)
 {
-    const struct oracle_write *x = &l->o->entries[a->entry].write;
-    const struct oracle_write *y = &l->o->entries[b->entry].write;
-
-    if (a->entry == b->entry) return a > b;
-    if (x->time_us != y->time_us) return x->time_us > y->time_us;
-    return l->o->writers[x->writer] < l->o->writers[y->writer];
+    return a->entry == b->entry ? a > b : oracle_is_later(l->o, a->entry, b->entry);
 }
 
 static int64_t last_ms(const struct done *d)
@@ -163,7 +175,7 @@ static int64_t last_ms(const struct done *d)
 }
 
 /* Of several deadlines that nobody replaced the longest holds; under `lww` the latest. */
-static int64_t until(const struct look *l, uint32_t part)
+static int64_t own_until(const struct look *l, uint32_t part)
 {
     const struct done *last = NULL;
 
@@ -184,20 +196,17 @@ static int64_t until(const struct look *l, uint32_t part)
     return last_ms(last != NULL ? last : &l->o->deeds[part]);
 }
 
-static bool is_alive(const struct look *l, uint32_t part)
-{
-    return until(l, part) >= l->now_ms;
-}
-
-/* The writer has begun another row since. */
+/* The writer has begun another row since, and has not kept this one. */
 static bool is_old_row(const struct look *l, const struct done *d)
 {
     const uint32_t writer = l->o->entries[d->entry].write.writer;
 
     for (uint32_t i = 0; i < l->key->n; i++) {
         const struct done *other = deed_at(l, i);
-        if (other->deed.kind == DEED_ADD && other->part > d->part && is_seen(l, other) &&
-            l->o->entries[other->entry].write.writer == writer)
+        if (other->deed.kind == DEED_ADD && other->part > d->part &&
+            other->part == l->key->at[i] && is_seen(l, other) &&
+            l->o->entries[other->entry].write.writer == writer &&
+            !write_names(other->deed.write, dot_of(l, &l->o->deeds[d->part])))
             return true;
     }
     return false;
@@ -230,6 +239,30 @@ static uint32_t what_counts(const struct look *l, const struct done **out)
 static uint32_t part_of(const struct look *l, const struct done *d)
 {
     return d->deed.kind == DEED_ADD ? d->part : (uint32_t)(d - l->o->deeds);
+}
+
+/* A row also lives as long as the part that it inherited its TTL from. */
+static int64_t until(const struct look *l, uint32_t part)
+{
+    const struct done *all[ORACLE_DEEDS_MAX], *d = &l->o->deeds[part];
+    struct dot kept[CELL_KEPT_MAX], follows = {0, 0};
+    int64_t last = own_until(l, part);
+
+    if (d->deed.kind == DEED_ADD) (void)write_kept_rows(d->deed.write, kept, &follows);
+    const uint32_t n = follows.n != 0 ? what_counts(l, all) : 0;
+    for (uint32_t i = 0; i < n; i++) {
+        const uint32_t other = part_of(l, all[i]);
+
+        if (dot_equal(dot_of(l, &l->o->deeds[other]), follows) &&
+            own_until(l, other) > last)
+            last = own_until(l, other);
+    }
+    return last;
+}
+
+static bool is_alive(const struct look *l, uint32_t part)
+{
+    return until(l, part) >= l->now_ms;
 }
 
 static struct look look_at(const struct oracle *o, uint32_t key, const struct sight *seen,
@@ -282,17 +315,39 @@ static void put(struct oracle *o, const struct deed *deed, uint32_t part)
     key->at[key->n++] = number;
 }
 
-/* A writer goes on with its row for as long as something of it is left. */
+/* A writer goes on with its newest row for as long as something of it is left. */
 static uint32_t row_of(const struct look *l, uint32_t writer)
 {
     const struct done *all[ORACLE_DEEDS_MAX];
     const uint32_t n = what_counts(l, all);
+    uint32_t row = NOWHERE;
 
     for (uint32_t i = 0; i < n; i++)
-        if (all[i]->deed.kind == DEED_ADD && is_alive(l, all[i]->part) &&
-            l->o->entries[all[i]->entry].write.writer == writer)
-            return all[i]->part;
-    return NOWHERE;
+        if (all[i]->deed.kind == DEED_ADD && (row == NOWHERE || all[i]->part > row) &&
+            l->o->entries[all[i]->entry].write.writer == writer &&
+            is_alive(l, all[i]->part))
+            row = all[i]->part;
+    return row;
+}
+
+bool oracle_dropped_row(const struct oracle *o, int64_t from_ms)
+{
+    const struct done *all[ORACLE_DEEDS_MAX], *add = &o->deeds[o->n_deeds - 1];
+    const struct oracle_write *w = &o->entries[add->entry].write;
+    const struct look before = look_at(o, add->deed.key, w->past, 0);
+    struct sight seen = *w->past;
+    struct dot kept[CELL_KEPT_MAX], follows;
+
+    seen.n[w->writer] = (uint16_t)w->n;
+    const struct look after = look_at(o, add->deed.key, &seen, 0);
+    if (add->part != o->n_deeds - 1) return false;
+    if (write_kept_rows(add->deed.write, kept, &follows) == CELL_KEPT_MAX) return false;
+    const uint32_t n = what_counts(&before, all);
+    for (uint32_t i = 0; i < n; i++)
+        if (all[i]->deed.kind == DEED_ADD && is_old_row(&after, all[i]) &&
+            !is_past(&after, all[i]) && until(&before, all[i]->part) >= from_ms)
+            return true;
+    return false;
 }
 
 /* Each part that is alive gets it. */

@@ -16,7 +16,7 @@
 #pragma once
 
 #include "base/mem.h"
-#include "crdt/dot.h"
+#include "crdt/cell.h"
 
 enum { ORACLE_WRITERS_MAX = 256, ORACLE_DEEDS_MAX = 192 };
 
@@ -43,6 +43,9 @@ struct deed {
     /* PUT, REMOVE: only these versions are meant (VSET, VDEL); NULL: all that was seen. */
     const struct dot *context;
     uint32_t n_context;
+    /* The write as it travels.  The oracle reads from it only what its site was free to choose at
+     * level 4: which expired parts stay, and which part a new row follows. */
+    const struct write *write;
 };
 
 /* A key as clients see it. */
@@ -63,6 +66,11 @@ uint64_t oracle_writer_id(const struct oracle *o, uint32_t writer);
 uint32_t oracle_tell(struct oracle *o, const struct oracle_write *write);
 /* Of the entry that was told last.  False: a deadline of nothing. */
 bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms);
+/* Returns whether the ADD that was told last replaced a row that expired at or after `from_ms`,
+ * although it could have kept the row. */
+bool oracle_dropped_row(const struct oracle *o, int64_t from_ms);
+/* Returns whether `entry` is later than `other`: by time, then by the lower writer. */
+bool oracle_is_later(const struct oracle *o, uint32_t entry, uint32_t other);
 /* Nobody has it any more, and its name may be given again; or it is there after all. */
 void oracle_lose(struct oracle *o, uint32_t entry, bool lost);
 bool oracle_is_lost(const struct oracle *o, uint32_t entry);

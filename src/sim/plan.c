@@ -1202,6 +1202,37 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww"},
     },
     {
+        .name = "multi-merges", .about = "three sites with sketches, bitmaps, high scores and collections "
+                                         "that expire while the sites are partitioned",
+        .machines = 3, .shards = 1, .storm_ms = 25000, .scorers = true, .merges = true,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 4, 8, 1000, 9000, 0, 0}, {FAULT_CUT, 0, 3, 200, 4000, 0, 0},
+            {FAULT_KILL, 0, 3, 100, 6000, 0, 0}, {FAULT_POWER, 0, 2, 50, 3000, 0, 0},
+        },
+        .marks = {MARK_merged, MARK_restored, MARK_links_cut, MARK_states},
+        .n_marks = 4,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww",
+                     "MODE multi CONFLICT siblings"},
+    },
+    {
+        .name = "multi-upgrade", .about = "the same while the feature level rises from 3 to 4, and "
+                                          "partitioned sites learn of it late",
+        .machines = 3, .shards = 1, .storm_ms = 25000, .scorers = true, .merges = true,
+        .first_feature = META_FEATURE_MULTI,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_UPGRADE, 3, 6, 200, 2000, 0, 0}, {FAULT_CUT_BOTH, 2, 6, 500, 6000, 0, 0},
+            {FAULT_CUT, 1, 4, 200, 4000, 0, 0}, {FAULT_KILL, 0, 2, 100, 4000, 0, 0},
+        },
+        .marks = {MARK_scored, MARK_merged, MARK_upgrades, MARK_raised},
+        .n_marks = 4,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww",
+                     "MODE multi CONFLICT siblings"},
+    },
+    {
         .name = "multi-joins", .about = "one site under load grows to three, of five servers",
         .machines = 5, .shards = 1, .storm_ms = 25000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_START_ALONE | PLAN_SNAPSHOTS,

@@ -162,6 +162,8 @@ struct plan {
     uint32_t net_us_low, net_us_high; /* If both are equal, the delay never varies. */
     uint32_t sync_us_low, sync_us_high;
     bool scorers; /* clients that write collections at all sites: scorer.h */
+    bool merges;  /* the scorers also send PFADD, SETBIT and ZADD GT, and set more TTLs */
+    uint32_t first_feature; /* the level before FAULT_UPGRADE; 0: META_FEATURE */
     struct plan_fault faults[PLAN_FAULTS_MAX];
     enum mark marks[PLAN_MARKS_MAX]; /* to be reached over the plan's seeds */
     uint32_t n_marks;

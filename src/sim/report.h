@@ -101,6 +101,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(forgotten, "request ids forgotten for their age")                               \
     MARK(states, "states that a site has taken from another")                            \
     MARK(scored, "writes of collections that a site has answered")                       \
+    MARK(merged, "writes with a merge rule")                                             \
+    MARK(restored, "expired elements that a concurrent TTL extension restored")          \
     MARK(clashes, "writes that came to a site beside others that they had not seen")     \
     MARK(resumed, "sessions resumed elsewhere")                                          \
     MARK(sessions_lost, "sessions told that what they saw is lost")                      \

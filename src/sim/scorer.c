@@ -41,6 +41,12 @@ static const char *const lines[KINDS][8] = {
      "RENAME k o"},
 };
 
+/* With plan->merges.  r: the start of a key of sites_merges.c, b: one of 200 bits, f: one of 5 bits,
+ * which is so few that no edit history drops one, t: a short TTL */
+static const char *const merge_lines[] = {
+    "PFADD r.s n n",   "SETBIT r.o b 1", "SETBIT r.b f 0", "SETBIT r.b f 1",
+    "ZADD r.z GT n a", "PEXPIRE k t",    "PEXPIRE k t",    "PEXPIRE k 9000"};
+
 static void put_word(struct scorers *all, char letter, uint64_t kind)
 {
     const uint64_t n = prng_range(&all->prng, 1, 3000), round = all->asked / KEY_ASKS;
@@ -53,6 +59,10 @@ static void put_word(struct scorers *all, char letter, uint64_t kind)
     case 'n': buf_putf(out, "%" PRIu64, n); break;
     case 'v': buf_putf(out, "v%0*" PRIu64, LARGE_BYTES, n); break;
     case 's': buf_putf(out, "%d", SITES_SCORE_STEP); break;
+    case 'r': buf_putf(out, "own:m%" PRIu64, round); break;
+    case 'b': buf_putf(out, "%" PRIu64, n % 200); break;
+    case 'f': buf_putf(out, "%" PRIu64, n % 5 * 7); break;
+    case 't': buf_putf(out, "%" PRIu64, n / 3 + 1); break;
     default: buf_put_u8(out, (uint8_t)letter);
     }
 }
@@ -62,10 +72,18 @@ static void ask(struct scorers *all, struct scorer *s)
     struct prng *prng = &all->prng;
     const uint64_t type = prng_below(prng, KINDS - 1), how = prng_below(prng, 10);
     const char *line = lines[how == 0 ? KINDS - 1 : type][prng_below(prng, 8)];
+    const bool merges = s->caller.world->plan->merges && prng_chance(prng, 400);
+    const uint64_t kind = !merges && (how == 1 || how == 2) ? KINDS - 1 : type;
 
+    if (merges)
+        line = merge_lines[prng_below(prng, sizeof merge_lines / sizeof *merge_lines)];
     all->line.len = 0;
-    for (; *line != 0; line++)
-        put_word(all, *line, how == 1 || how == 2 ? KINDS - 1 : type);
+    for (char before = ' '; *line != 0; before = *line++) {
+        if (before == '.')
+            buf_put_u8(&all->line, (uint8_t)*line);
+        else
+            put_word(all, *line, kind);
+    }
     buf_put(&all->line, "\r\n", sizeof "\r\n");
     caller_ask(&s->caller, (const char *)all->line.at);
     s->waits = true;

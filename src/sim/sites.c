@@ -36,6 +36,7 @@ uint32_t sites_key(struct sites *s, struct bytes name)
     *k = (struct site_key){0};
     snprintf(k->name, sizeof k->name, "%.*s", (int)name.len, (const char *)name.at);
     k->has_elements = strncmp(k->name, "own:c", 5) == 0;
+    k->has_rules = strncmp(k->name, "own:m", 5) == 0;
     k->counts = strncmp(k->name, "own:n", 5) == 0;
     k->is_ours = k->counts || strncmp(k->name, "own:t", 5) == 0;
     return s->n_keys - 1;
@@ -104,6 +105,40 @@ static uint64_t name_of(uint32_t writer, uint32_t n)
     return (uint64_t)(writer + 1) << 32 | n;
 }
 
+const struct write *sites_write_of(struct sites *s, uint32_t entry,
+                                   const struct effect *e)
+{
+    const struct oracle_write *of = oracle_write(s->oracle, entry);
+    const struct stamp stamp = {.dot = {oracle_writer_id(s->oracle, of->writer), of->n},
+                                .time = of->time_us};
+    struct write *w = mem_alloc(&s->world->mem, sizeof *w + e->meta.len);
+    struct effect copy = *e;
+
+    if (e->meta.len > 0) copy.meta.at = memcpy(w + 1, e->meta.at, e->meta.len);
+    copy.value.at = NULL;
+    *w = site_write_of(&copy, &stamp);
+    (void)site_cell_name(&copy, w);
+    return w;
+}
+
+/* Y15 */
+static void check_level(struct sites *s, uint32_t machine, uint32_t entry,
+                        const struct effect *e)
+{
+    struct dot kept[CELL_KEPT_MAX], follows;
+    bool too_early = false;
+
+    for (uint32_t i = 0; i < s->world->plan->machines; i++)
+        too_early = too_early || s->world->machines[i].feature < META_FEATURE_MERGE;
+    if (!too_early) return;
+    const struct write *w = sites_write_of(s, entry, e);
+    if (write_rule(w).len > 0 || (w->kind == WRITE_DEADLINE && e->field.len > 0) ||
+        (w->kind == WRITE_ADD &&
+         (e->value.len > 0 || write_kept_rows(w, kept, &follows) > 0 || follows.n > 0)))
+        world_fail(s->world, "s%" PRIu32 " has used feature level 4 too early (Y15)",
+                   machine + 1);
+}
+
 static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
                         const struct effect *e, int64_t now_ms)
 {
@@ -116,12 +151,16 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
     struct sight seen = s->logs[machine].seen;
     struct oracle_item item;
 
+    seen.n[w->writer] = (uint16_t)w->n; /* also what the entry has done before */
+    if (s->keys[key].has_rules) {
+        sites_tell_merge(s, key, entry, &seen, e);
+        return;
+    }
     if (s->keys[key].has_elements) {
-        sites_tell_element(s, key, entry, e);
+        sites_tell_element(s, entry, e);
         return;
     }
     sites_say(s, machine, e);
-    seen.n[w->writer] = (uint16_t)w->n; /* also what the entry has done before */
     (void)sites_shown(s, key, &seen, now_ms, &item, &s->text);
     const struct ask *a = sites_claim(s, machine, entry, e, buf_bytes(&s->text));
     uint8_t *value = mem_alloc(&s->world->mem, e->value.len + 1);
@@ -135,9 +174,24 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
         .deadline_ms = e->deadline_ms,
         .context = by_context ? a->context : NULL,
         .n_context = by_context ? a->n_context : 0,
+        .write = sites_write_of(s, entry, e),
     };
     if (!oracle_deed(s->oracle, &deed, now_ms))
         sites_fail_effect(s, machine, e, "and there was nothing to live so long (Y3)");
+    if (e->kind == EFFECT_ADD && s->world->plan->first_feature == 0 &&
+        oracle_dropped_row(s->oracle, s->most_settled_ms))
+        sites_fail_effect(s, machine, e, "which drops a row that may be extended (Y13)");
+}
+
+/* Returns whether the entry only removes or restores elements that no client has named. */
+static bool is_sweep(struct cursor in)
+{
+    struct effect e;
+
+    while (effect_decode(&in, &e) == EFFECT_OK)
+        if (e.field.len == 0 || (e.meta.at[0] & (SITE_ONLY_SEEN | SITE_EXPIRY)) == 0)
+            return false;
+    return true;
 }
 
 /* A write of this site, in its log for the first time. */
@@ -162,8 +216,13 @@ static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
         .hash = c->hash, .machine = machine, .index = log->n + 1};
     (void)hmap_put(&s->names, name_of(c->writer, c->n), (void *)(uintptr_t)(entry + 1));
     (void)hmap_put(&s->names, name_of(c->writer, last), (void *)(uintptr_t)(entry + 1));
-    while (effect_decode(&in, &e) == EFFECT_OK)
-        if ((e.flags & EFFECT_SYSTEM) == 0) tell_effect(s, machine, entry, &e, now_ms);
+    const bool sweeps = is_sweep(in);
+    while (effect_decode(&in, &e) == EFFECT_OK) {
+        if ((e.flags & EFFECT_SYSTEM) != 0) continue;
+        check_level(s, machine, entry, &e);
+        if (sweeps) sites_check_sweep(s, machine, entry, &e);
+        tell_effect(s, machine, entry, &e, now_ms);
+    }
     return entry;
 }
 
@@ -218,13 +277,16 @@ static void push(struct sites *s, struct site_log *log, uint32_t entry_or_0)
     if (w->time_us > log->time_us) log->time_us = w->time_us;
 }
 
-static void touch_keys(struct sites *s, struct cursor effects)
+static void touch_keys(struct sites *s, uint32_t machine, uint32_t entry,
+                       struct cursor effects)
 {
     struct effect e;
 
-    while (effect_decode(&effects, &e) == EFFECT_OK)
-        if ((e.flags & EFFECT_SYSTEM) == 0 && s->n_touched < TOUCHED_MAX)
-            s->touched[s->n_touched++] = sites_key(s, e.key);
+    while (effect_decode(&effects, &e) == EFFECT_OK) {
+        if ((e.flags & EFFECT_SYSTEM) != 0) continue;
+        if (s->n_touched < TOUCHED_MAX) s->touched[s->n_touched++] = sites_key(s, e.key);
+        s->overruled = s->overruled || sites_is_overruled(s, machine, entry, &e);
+    }
 }
 
 static void take(struct sites *s, uint32_t machine, const struct raft_entry *e,
@@ -264,7 +326,7 @@ static void take(struct sites *s, uint32_t machine, const struct raft_entry *e,
     check_order(s, machine, entry);
     check_late(s, machine, entry);
     push(s, log, entry + 1);
-    touch_keys(s, c.effects);
+    touch_keys(s, machine, entry, c.effects);
 }
 
 /* ---- lives ---- */
@@ -455,6 +517,7 @@ static void read_log(struct sites *s, uint32_t machine, const struct shard *shar
     struct raft_entry e;
 
     s->n_touched = 0;
+    s->overruled = false;
     while (log->n < info->last.v) {
         const struct log_index next = {log->n + 1};
         if (!raft_entry_at(shard_raft(shard), next, &e)) {
@@ -482,6 +545,7 @@ static void note_settled(struct sites *s, struct site_log *log, const struct sha
             log->settled_sight.n[w->writer] = (uint16_t)w->last;
     }
     log->settled = now;
+    if (now.time_ms > s->most_settled_ms) s->most_settled_ms = now.time_ms;
 }
 
 static void look_halved(struct sites *s, uint32_t machine, struct shard *shard)
@@ -543,8 +607,11 @@ bool sites_after_turn(struct world *w, uint32_t machine, struct shard *shard)
     look_halved(s, machine, shard);
     const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];
     w->report.marks[MARK_clashes] += clashes - log->clashes;
-    log->clashes = clashes;
     read_log(s, machine, shard, &info);
+    if (s->overruled && clashes == log->clashes && log->core == shard->site->causal)
+        world_fail(w, "s%" PRIu32 " has not recorded an overruled delete (Y14)",
+                   machine + 1);
+    log->clashes = clashes;
     check_vector(s, machine, shard);
     look_serving(s, machine);
     sight_add(&log->ever, &log->seen);

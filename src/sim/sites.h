@@ -20,6 +20,10 @@
  *     lost, and nothing is kept of what is gone
  * Y11 a site that joins serves nothing before it has what all others had then
  * Y12 under `lww`, after the storm no element is left that is older than a DEL of its key
+ * Y13 a site does not give up an expired element or counter row whose TTL is, or may still be,
+ *     extended by another site
+ * Y14 a site records a conflict when it receives the removal of an element that stays
+ * Y15 no write uses feature level 4 while a server speaks only level 3
  */
 #pragma once
 

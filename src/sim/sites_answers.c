@@ -84,6 +84,10 @@ void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
 
 void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key)
 {
+    if (s->keys[key].has_rules) {
+        (void)sites_look_at_merges(s, machine, shard, key);
+        return;
+    }
     if (s->keys[key].has_elements) {
         (void)sites_look_at_elements(s, machine, shard, key);
         return;
@@ -187,9 +191,12 @@ void sites_judge(struct world *w)
             struct oracle_item item;
             sites_look_at(s, i, shard, k);
             if (s->keys[k].has_elements) sites_judge_cleared(s, i, k);
-            there += s->keys[k].has_elements ? sites_look_at_elements(s, i, shard, k)
-                                             : oracle_item(s->oracle, k, &s->logs[i].seen,
-                                                           shard->wall.ms, &item);
+            if (s->keys[k].has_rules) sites_judge_merges(s, i, k);
+            there += s->keys[k].has_rules ? sites_look_at_merges(s, i, shard, k)
+                     : s->keys[k].has_elements
+                         ? sites_look_at_elements(s, i, shard, k)
+                         : oracle_item(s->oracle, k, &s->logs[i].seen, shard->wall.ms,
+                                       &item);
         }
         if (store_count(shard_store(shard)) != there)
             world_fail(w,

@@ -4,7 +4,8 @@
  *   sites.c          follows the log of each site: Y1, Y2, Y6, Y9, Y11
  *   sites_asks.c     finds the writes of clients in it, and minds their sessions: Y4, Y5, Y7, Y8
  *   sites_answers.c  holds what sites answer against the oracle: Y3, Y10
- *   sites_elements.c the same for keys with elements */
+ *   sites_elements.c the same for keys with elements; Y12, Y13, Y14
+ *   sites_merges.c   the same for keys whose writes have merge rules */
 #pragma once
 
 #include "shard/site.h"
@@ -51,6 +52,10 @@ struct site_key {
     bool has_elements;
     struct site_element *elements;
     uint32_t n_elements, elements_cap;
+    bool has_rules; /* sites_merges.c */
+    bool may_lose;  /* it has a write of feature level 3 */
+    struct merge_write *merges;
+    uint32_t n_merges, merges_cap;
 };
 
 struct sites {
@@ -69,12 +74,17 @@ struct sites {
     struct site_log logs[PLAN_MACHINES_MAX];
     uint32_t touched[TOUCHED_MAX]; /* keys of this turn's entries */
     uint32_t n_touched;
+    bool overruled;          /* this turn has brought a delete that a write overrules */
+    int64_t most_settled_ms; /* at any site so far */
     struct buf reply, text;
 };
 
 /* ---- sites.c ---- */
 uint32_t sites_key(struct sites *s, struct bytes name);
 struct shard *sites_replica(const struct world *w, uint32_t machine); /* NULL: none */
+/* Returns a lasting copy of the write that an effect of this entry stands for. */
+const struct write *sites_write_of(struct sites *s, uint32_t entry,
+                                   const struct effect *e);
 void sites_tell_sight(const struct sites *s, const struct sight *seen, struct buf *out);
 
 static inline bool sight_covers(const struct sight *a, const struct sight *b)
@@ -112,9 +122,24 @@ void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
                      const char *command, const struct answer_read *got);
 
 /* ---- sites_elements.c ---- */
-void sites_tell_element(struct sites *s, uint32_t key, uint32_t entry,
+void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e);
+/* Y13, for an effect of an entry that no client has asked for. */
+void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
+                       const struct effect *e);
+/* Returns whether the effect removes an element that this site still shows after it. */
+bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry,
                         const struct effect *e);
 void sites_judge_cleared(struct sites *s, uint32_t machine, uint32_t key); /* Y12 */
 /* False: there is no key. */
 bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,
                             uint32_t key);
+
+/* ---- sites_merges.c ---- */
+/* Notes a write.  `seen` includes the earlier writes of its entry. */
+void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
+                      const struct sight *seen, const struct effect *e);
+/* Checks the site's reply, and returns whether the key exists there. */
+bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard,
+                          uint32_t key);
+/* Checks that the site finally agrees with the sites before it. */
+void sites_judge_merges(struct sites *s, uint32_t machine, uint32_t key);

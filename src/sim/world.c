@@ -689,7 +689,7 @@ static void perform_exit(struct machine *m, int code, const char *why)
     if (code != 0 && strstr(why, "start the newer version") != NULL &&
         w->time.now_ns < m->put_back_until_ns) {
         w->report.marks[MARK_too_old]++;
-        m->feature = META_FEATURE + 1;
+        m->feature = world_first_feature(m->world) + 1;
         m->may_exit++;
     }
     const bool excused = m->may_exit > 0 || m->life->saw_read_error ||
@@ -1091,6 +1091,11 @@ static void draw_limits(struct world *w, struct machine *m)
     }
 }
 
+uint32_t world_first_feature(const struct world *w)
+{
+    return w->plan->first_feature != 0 ? w->plan->first_feature : META_FEATURE;
+}
+
 static void machine_init(struct world *w, uint32_t index)
 {
     struct machine *m = &w->machines[index];
@@ -1099,7 +1104,7 @@ static void machine_init(struct world *w, uint32_t index)
     m->index = index;
     m->power = true;
     m->disk_factor = 1;
-    m->feature = (w->plan->traits & PLAN_SITES) != 0 ? META_FEATURE_MULTI : META_FEATURE;
+    m->feature = world_first_feature(w);
     snprintf(m->name, sizeof m->name, "s%u", index + 1);
     snprintf(m->client_address, sizeof m->client_address, "10.0.0.%u:6379", index + 1);
     snprintf(m->peer_address, sizeof m->peer_address, "10.0.0.%u:16379", index + 1);

@@ -203,6 +203,8 @@ struct world {
 /* `salt` changes addresses and what fresh memory holds, and must change nothing else. */
 struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
                         bool verbose);
+/* Returns the feature level that the servers speak until they are upgraded. */
+uint32_t world_first_feature(const struct world *w);
 void world_start(struct world *w, uint32_t machine);
 void world_kill(struct world *w, uint32_t machine, bool power);
 void world_wipe(struct world *w, uint32_t machine); /* another disk, an empty one */

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "data/chunks.h"
 #include "data/copy.h"
-#include "data/number.h"
+#include "data/merged.h"
 #include "store/cells.h"
 #include "store/export_dump.h"
 
@@ -146,14 +146,15 @@ static void unpack(struct store_export *x)
         x->values = mem_resize(x->mem, x->values, cap * sizeof *x->values,
                                x->values_cap * sizeof *x->values);
     }
-    if (!shown.counts) {
-        x->n_values = reg_alive(&c->cell.reg, c->from_ms, x->values);
+    if (!shown.counts) x->n_values = reg_alive(&c->cell.reg, c->from_ms, x->values);
+    if (!shown.counts && shown.value->rule.len == 0) return;
+    /* A restore writes no merge rules, so the backup holds the merged value. */
+    x->count.value = merged_value(&c->cell, &shown, ITEM_STRING, c->from_ms, &x->sum);
+    if (!shown.counts && !merged_loses_nothing(&c->cell.reg, c->from_ms)) {
+        x->count.dot = shown.value->dot;
+        x->values[x->n_values - 1] = &x->count;
         return;
     }
-    x->sum.len = 0;
-    x->count.value = shown.value != NULL ? shown.value->value : (struct bytes){NULL, 0};
-    if (number_put_sum(&x->sum, x->count.value, shown.sum))
-        x->count.value = buf_bytes(&x->sum);
     x->values[0] = &x->count;
     x->n_values = 1;
 }

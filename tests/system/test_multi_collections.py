@@ -92,7 +92,7 @@ def test_what_was_written_apart_survives_kills_and_a_backup(make_cluster, tmp_pa
         expect_rows(server)
         assert by == "logs" or int(server.info()["snapshots_installed"]) > 0
     cluster.wait_equal_digests("m")
-    if by == "logs":  # the join of a state tells no conflicts
+    if by == "logs":  # the 128 rows that a server keeps have been replaced otherwise
         told = [c for c in cluster[0].ask("CONFLICTS", "m", "COUNT", 128) if b"m:types:k" in c]
         assert re.findall(r"b'(set|hash|string)'", str(told[0])) == ["set", "hash", "string"]
 
@@ -147,8 +147,7 @@ def test_one_writer_is_answered_as_by_redis(site, redis_port, kind, keyspace, na
     commands = [["FLUSHALL"]]
     while len(commands) < 1500:
         command = (others if draw.r.random() < 0.08 else kind)(draw, draw.r.choice(KEYS))
-        # Increments are summed before they meet the base, so those near 2^53 round otherwise.
-        if command[0] != "LINSERT" and not any(w.isdigit() and len(w) > 15 for w in command):
+        if command[0] != "LINSERT":
             commands.append([f"{keyspace}:{w}" if w in KEYS else w for w in command])
     with Conn(redis_port) as redis:
         # A wrong number of keys makes keys of options, and those are of another keyspace.

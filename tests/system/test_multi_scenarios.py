@@ -52,7 +52,7 @@ ROWS = [
     Row("S7", "", "A SET k a; C SET k c; B SET k b", "b", "a c b", "b"),
     Row("S8", "A SET k x", "A SET k a; B APPEND k b -> 2", "xb", "a xb", "xb"),
     Row("S9", "A SET k x", "A APPEND k a; B APPEND k b", "xb", "xa xb", "xb"),
-    Row("S10", "A SET k 00", "A SETRANGE k 0 A; B SETRANGE k 1 B", "0B", "A0 0B", "0B"),
+    Row("S10", "A SET k 00", "A SETRANGE k 0 A; B SETRANGE k 1 B", "AB", "AB", "AB"),
     Row("S12", "A SET k job", "A GETDEL k -> job; B GETDEL k -> job", NONE, NONE, NONE),
     Row("S13", "", "A SET k v; B SET k v", "v", "v", "v"),
     Row("S14", "A SET k x", "A SET k a; A SET k b; B SET k c", "c", "b c", "c"),

@@ -41,6 +41,7 @@ unit_tests = [
     ['crdt/cell_laws', ['crdt/history.c', 'crdt/cell_play.c', 'crdt/cell_laws_test.c']],
     ['crdt/counter', ['crdt/history.c', 'crdt/counter_test.c']],
     ['crdt/dot', ['crdt/dot_test.c']],
+    ['crdt/edits', ['crdt/edits_test.c']],
     ['crdt/reg', ['crdt/history.c', 'crdt/reg_play.c', 'crdt/reg_test.c']],
     ['crdt/reg_laws', ['crdt/history.c', 'crdt/reg_play.c', 'crdt/reg_laws_test.c']],
     ['data/bits', ['data/naive_view.c', 'data/bits_test.c']],

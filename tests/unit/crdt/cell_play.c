@@ -146,7 +146,7 @@ static void model_row(const struct play *p, writes set, uint32_t last, struct ce
         if (is_taken(p, set, i))
             gone = (struct tally){dot.writer, first.n, p->h->at[i].dot.n, all.sum};
     }
-    counter_add(&out->counter, &all);
+    counter_add(&out->counter, &all, NULL, 0);
     if (gone.n > 0) counter_take(&out->counter, &gone, 1);
 }
 
@@ -171,7 +171,7 @@ void play_model(const struct play *p, writes set, struct cell *out)
     for (uint32_t i = 0; i < p->h->n; i++) {
         if (has(versions, i)) {
             const struct event *e = &p->h->at[i];
-            struct version v = {e->dot, e->time * 1000, is_removal(p, i), {0}};
+            struct version v = {e->dot, e->time * 1000, is_removal(p, i), {0}, {0}};
             if (!v.gone) v.value = (struct bytes){&letters[i], 1};
             reg_put(&out->reg, &v, NULL, 0);
             if (!v.gone) model_deadlines(p, set, p->ends, i, &out->reg.deadlines);

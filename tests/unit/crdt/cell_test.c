@@ -350,7 +350,7 @@ static void under_lww_a_conflict_is_a_value_that_gave_way_unseen(void **state)
     assert_clash(&t, B, "a"); /* it came too late */
     apart(&t, WRITE_REMOVE, NULL, WRITE_PUT, "b");
     assert_clash(&t, A, NULL);
-    assert_clash(&t, B, NULL);
+    assert_true(t.clash[B].any && t.clash[B].lost.gone); /* the delete is overruled */
     apart(&t, WRITE_PUT, "a", WRITE_REMOVE, NULL);
     assert_clash(&t, A, "a");
     assert_clash(&t, B, "a");
@@ -374,7 +374,7 @@ static void else_a_conflict_is_a_value_beside_the_new_one(void **state)
     assert_clash(&t, B, NULL);
     apart(&t, WRITE_REMOVE, NULL, WRITE_PUT, "b");
     assert_clash(&t, A, NULL);
-    assert_clash(&t, B, NULL);
+    assert_true(t.clash[B].any && t.clash[B].lost.gone); /* the delete is overruled */
 
     struct write w = write_at(&t, A, WRITE_PUT, "c",
                               0); /* an EXEC that puts twice, and reads nothing */

@@ -35,6 +35,12 @@ struct play {
     writes base; /* settled: all had heard it before they wrote on */
 };
 
+static struct tally next_tally(const struct counter *c, struct dot dot,
+                               struct amount more)
+{
+    return counter_next(counter_row(c, dot.writer), dot, more);
+}
+
 static void begin(struct play *p)
 {
     p->mem = mem_for_test();
@@ -70,7 +76,7 @@ static struct amount amount_of(const struct history *h, uint32_t i)
 static void apply(struct counter *c, const struct change *by)
 {
     if (by->more.n > 0)
-        counter_add(c, &by->more);
+        counter_add(c, &by->more, NULL, 0);
     else
         counter_take(c, by->seen, by->n_seen);
 }
@@ -120,7 +126,7 @@ static void play(struct play *p, const struct history *h)
         /* Every other writer has forgotten what it may. */
         if (p->base != 0 && i % 2 && !has(p->base, i)) forget(p, &seen);
         if (h->at[i].kind != TAKE)
-            c->more = counter_next(&seen, h->at[i].dot, amount_of(h, i));
+            c->more = next_tally(&seen, h->at[i].dot, amount_of(h, i));
         for (uint32_t j = 0; h->at[i].kind == TAKE && j < seen.n; j++)
             c->seen[c->n_seen++] = seen.at[j].all;
     }
@@ -329,7 +335,7 @@ static void add(struct three *t, uint32_t site, int64_t whole, double part)
     const struct dot dot = {site + 1, ++t->writes[site]};
     const struct amount more = {whole, part};
 
-    send(t, site, &(struct change){.more = counter_next(&t->at[site], dot, more)});
+    send(t, site, &(struct change){.more = next_tally(&t->at[site], dot, more)});
 }
 
 static void take(struct three *t, uint32_t site)
@@ -426,14 +432,14 @@ static void a_sum_is_bounded_only_as_it_is_read(void **state)
 
     for (uint64_t writer = 1; writer <= 2; writer++) { /* C9 */
         const struct amount more = {(whole_t)1 << 62, 0};
-        const struct tally t = counter_next(&c, (struct dot){writer, 1}, more);
-        counter_add(&c, &t);
+        const struct tally t = next_tally(&c, (struct dot){writer, 1}, more);
+        counter_add(&c, &t, NULL, 0);
     }
     assert_true(amount_bound(counter_sum(&c), &bounded) == INT64_MAX);
     assert_true(bounded);
     const struct amount less = {-((whole_t)1 << 62), 0};
-    const struct tally t = counter_next(&c, (struct dot){2, 2}, less);
-    counter_add(&c, &t);
+    const struct tally t = next_tally(&c, (struct dot){2, 2}, less);
+    counter_add(&c, &t, NULL, 0);
     assert_true(amount_bound(counter_sum(&c), &bounded) == INT64_C(1) << 62);
     assert_false(bounded);
     assert_true(amount_bound((struct amount){-((whole_t)1 << 63) - 1, 0}, &bounded) ==
@@ -452,18 +458,17 @@ static void an_older_addition_changes_nothing(void **state)
     struct mem mem = mem_for_test();
     struct counter c = counter_new(&mem);
     const struct amount one = {1, 0};
-    const struct tally first = counter_next(&c, (struct dot){1, 1}, one);
+    const struct tally first = next_tally(&c, (struct dot){1, 1}, one);
 
-    counter_add(&c, &first);
-    counter_add(&c, &first);
+    counter_add(&c, &first, NULL, 0);
+    counter_add(&c, &first, NULL, 0);
     assert_true(counter_sum(&c).whole == 1);
-    const struct tally second = counter_next(&c, (struct dot){1, 2}, one);
-    counter_add(&c, &second);
-    counter_add(&c, &first);
+    const struct tally second = next_tally(&c, (struct dot){1, 2}, one);
+    counter_add(&c, &second, NULL, 0);
+    counter_add(&c, &first, NULL, 0);
     assert_true(counter_sum(&c).whole == 2);
-    const struct tally other = counter_next(&c, (struct dot){2, 1},
-                                            (struct amount){5, 0});
-    counter_add(&c, &other);
+    const struct tally other = next_tally(&c, (struct dot){2, 1}, (struct amount){5, 0});
+    counter_add(&c, &other, NULL, 0);
     assert_true(counter_sum(&c).whole == 7);
     counter_free(&c);
 }
@@ -482,9 +487,9 @@ static void a_write_may_add_and_take_several_times(void **state)
         for (uint64_t i = 0; i < 12; i++) {
             const struct dot dot = {1, 1 + i / 4};
             if (prng_chance(&p, 600)) {
-                const struct tally t = counter_next(&c, dot,
-                                                    (struct amount){(whole_t)(i + 1), 0});
-                counter_add(&c, &t);
+                const struct tally t = next_tally(&c, dot,
+                                                  (struct amount){(whole_t)(i + 1), 0});
+                counter_add(&c, &t, NULL, 0);
                 want += (int64_t)i + 1;
             } else if (c.n > 0) {
                 const struct tally seen = c.at[0].all;
@@ -505,9 +510,9 @@ static void only_a_row_without_rest_is_forgotten(void **state)
     struct mem mem = mem_for_test();
     struct counter c = counter_new(&mem);
     const struct amount one = {1, 0};
-    struct tally t = counter_next(&c, (struct dot){1, 1}, one);
+    struct tally t = next_tally(&c, (struct dot){1, 1}, one);
 
-    counter_add(&c, &t);
+    counter_add(&c, &t, NULL, 0);
     counter_forget(&c, (struct dot){1, 1});
     assert_non_null(counter_row(&c, 1));
     counter_take(&c, &t, 1);
@@ -515,7 +520,7 @@ static void only_a_row_without_rest_is_forgotten(void **state)
     assert_non_null(counter_row(&c, 1));
     counter_forget(&c, (struct dot){1, 1});
     assert_null(counter_row(&c, 1));
-    t = counter_next(&c, (struct dot){1, 2}, one);
+    t = next_tally(&c, (struct dot){1, 2}, one);
     assert_int_equal(t.since, 2);
     counter_free(&c);
     assert_int_equal(mem.used, 0);
@@ -585,7 +590,7 @@ static void the_largest_and_smallest_sums_come_back(void **state)
         struct counter *c = &p.spare[0].counter;
         struct buf out = buf_new(&p.mem);
         c->n = 0;
-        counter_add(c, &(struct tally){1, 1, UINT64_MAX, {sums[i], -0.0}});
+        counter_add(c, &(struct tally){1, 1, UINT64_MAX, {sums[i], -0.0}}, NULL, 0);
         counter_encode(&out, c, &p.writers);
         struct cursor in = cursor_of(buf_bytes(&out));
         assert_true(counter_decode(&in, &p.writers, &p.spare[1].counter));

@@ -158,7 +158,7 @@ static void make_change(struct play *p, uint32_t i, const struct reg *seen)
 
     c->n_replaced = c->n_of = c->n_ended = 0;
     c->puts = w->kind != EXPIRE && w->kind != PERSIST;
-    c->version = (struct version){w->dot, w->time, w->kind == DEL, {0}};
+    c->version = (struct version){w->dot, w->time, w->kind == DEL, {0}, {0}};
     if (w->kind != DEL) c->version.value = (struct bytes){&letters[i], 1};
     for (uint32_t j = 0; j < seen->n && !p->lww && w->kind != ADD; j++)
         if (j == 0 || w->kind != RESOLVE) c->replaced[c->n_replaced++] = seen->at[j].dot;

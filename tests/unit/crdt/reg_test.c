@@ -196,7 +196,7 @@ static void a_version_that_is_over_hides_no_other(void **state)
 
 static struct version version(uint64_t writer, uint64_t n, const char *value)
 {
-    return (struct version){{writer, n}, (int64_t)n, false, bytes_of_str(value)};
+    return (struct version){{writer, n}, (int64_t)n, false, bytes_of_str(value), {0}};
 }
 
 static void put(struct reg *r, struct version v, const struct dot *context, uint32_t n)

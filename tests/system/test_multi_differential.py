@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: Apache-2.0
+"""With a single writer, a keyspace in MODE multi replies as redis-server does."""
+import random
+
+import pytest
+
+import test_bits
+from cluster import Cluster
+from sites import create
+from test_differential import compare, script
+from wire import Conn, Marked
+
+KEYSPACES = {"crdt": ("crdt",), "lww": ("lww",), "siblings": ("siblings",),
+             "merge": ("merge", "SCRIPT", "return values[1]")}
+NUMBERS = ["0", "-0", "1", "-1", "3", "0.1", "0.2", "-0.3", "1.1", "1e-5", "1e-20", "5.0e3",
+           "9007199254740993", "1e17", "-1e17", "1e300", "-1e300", "1e400", "-1e400", "inf"]
+
+
+@pytest.fixture(scope="module")
+def server():
+    with Cluster(1, args=("--request-timeout", "60s")) as cluster:
+        for name, options in KEYSPACES.items():
+            create(cluster, name, "CONFLICT", *options)
+        yield cluster[0]
+
+
+def as_number(reply):
+    """Redis 7.0 prints doubles with other digits than later versions do."""
+    return float(reply.value) if isinstance(reply, Marked) and reply.mark == b"," else reply
+
+
+def run_both(server, redis_port, commands, resp=2):
+    replies = []
+    for port in (redis_port, server.port):
+        with Conn(port, resp, timeout=60, exact=True) as c:
+            replies.append([as_number(reply) for i in range(0, len(commands), 50)
+                            for reply in c.pipeline(commands[i:i + 50])])
+    compare(commands, *replies)
+
+
+@pytest.mark.parametrize("keyspace", KEYSPACES)
+@pytest.mark.parametrize("seed", range(4))
+def test_random_string_commands(server, redis_port, keyspace, seed):
+    keys = [f"{keyspace}:{{d}}{i}" for i in range(6)]
+    commands = script(random.Random(f"{keyspace}{seed}"), 1500, keys)
+    # SCAN takes several calls where there are several keyspaces.
+    commands = [["FLUSHALL"]] + [c for c in commands if c[0] != "SCAN"]
+    run_both(server, redis_port, commands, 2 + seed % 2)
+
+
+@pytest.mark.parametrize("keyspace", KEYSPACES)
+@pytest.mark.parametrize("kind", [test_bits.bits, test_bits.sketches, test_bits.places,
+                                  test_bits.subsequences])
+def test_random_bits_sketches_and_places(server, redis_port, keyspace, kind):
+    test_bits.compare(server, redis_port, kind, 3, f"{keyspace}:")
+
+
+@pytest.mark.parametrize("keyspace", ["crdt", "lww"])
+def test_increments_round_as_in_redis(server, redis_port, keyspace):
+    r = random.Random(keyspace)
+    string, hash_, zset = (f"{keyspace}:{name}" for name in ("string", "hash", "zset"))
+    commands = [["FLUSHALL"]]
+    for _ in range(600):
+        n = r.choice(NUMBERS[:r.choice([9, 9, len(NUMBERS)])])
+        commands += r.choice([
+            [["INCRBYFLOAT", string, n], ["HINCRBYFLOAT", hash_, "f", n]]] * 6 + [
+            [["INCRBY", string, n], ["HINCRBY", hash_, "f", n]],
+            [["SET", string, n], ["HSET", hash_, "f", n]],
+            [["DEL", string, hash_, zset]]])
+        if "400" not in n and n != "-0":  # Redis 7.0 reads and prints these scores differently
+            commands.append(["ZINCRBY" if r.random() < 0.9 else "ZADD", zset, n, "m"])
+        commands += [["GET", string], ["HGET", hash_, "f"], ["ZSCORE", zset, "m"]]
+    run_both(server, redis_port, commands, 3)

@@ -150,6 +150,7 @@ void session_reset(struct server *s, struct client *c)
     c->asker.shown = SHOWN_NOTHING;
     c->asker.session = false;
     c->asker.n_positions = 0;
+    c->asker.uncertain_at = 0;
     c->asker.name[0] = 0;
 }
 

@@ -16,7 +16,6 @@ struct wait {
     uint32_t at; /* in the asker's positions */
     int64_t wanted, copies;
     struct instant until; /* 0: for ever */
-    bool looks;           /* the last call was look() */
 };
 
 static struct wait *wait_of(struct task *t)
@@ -27,34 +26,6 @@ static struct wait *wait_of(struct task *t)
 static bool is_late(const struct server *s, const struct wait *w)
 {
     return w->until.ns != 0 && s->now.ns >= w->until.ns;
-}
-
-/* A request that takes the time of WAIT, and has an answer by the end of it. */
-static void call(struct server *s, struct wait *w, struct request *r, int64_t ms)
-{
-    const uint64_t end_ns = w->until.ns + GRACE_MS * MS_NS;
-
-    r->reads_only = true;
-    r->patient = true;
-    r->read = READ_LINEARIZABLE;
-    r->deadline.ns += (uint64_t)ms * MS_NS;
-    if (w->until.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
-    w->looks = r->kind == FORWARD_WATCH;
-    task_call(s, &w->task, r);
-}
-
-/* Behind an UNCERTAIN: a WATCH of no key tells where the log of a leader ends that a majority has
- * confirmed since.  The write came to it before this, or to one before it: so it lies before that
- * end, or nowhere, and a replica that holds the end holds it.  The last acknowledged write has to be
- * in that log, too: the end takes its place in the client's positions. */
-static void look(struct server *s, struct wait *w, const struct asker_seen *at)
-{
-    const struct forward f = {.kind = FORWARD_WATCH, .resp = 2};
-    struct request *r = request_new(s, FORWARD_WATCH, at->group, 2);
-
-    forward_encode(&r->body, &f);
-    if (s->config.mutant != MUTANT_look_forgets_written) r->position = at->wrote;
-    call(s, w, r, 0);
 }
 
 static int64_t piece_ms(const struct server *s, const struct wait *w)
@@ -69,6 +40,7 @@ static void count(struct server *s, struct wait *w, const struct asker_seen *at)
 {
     char wanted[I64_TEXT_MAX], piece[I64_TEXT_MAX];
     const int64_t ms = piece_ms(s, w);
+    const uint64_t end_ns = w->until.ns + GRACE_MS * MS_NS;
     const struct bytes args[3] = {
         BYTES_OF("WAIT"),
         {(const uint8_t *)wanted, format_i64(wanted, w->wanted)},
@@ -82,7 +54,12 @@ static void count(struct server *s, struct wait *w, const struct asker_seen *at)
     forward_put_watch(&r->body, &of);
     forward_put_command(&r->body, args, 3);
     r->position = at->wrote;
-    call(s, w, r, ms);
+    r->reads_only = true;
+    r->patient = true;
+    r->read = READ_LINEARIZABLE;
+    r->deadline.ns += (uint64_t)ms * MS_NS;
+    if (w->until.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
+    task_call(s, &w->task, r);
 }
 
 /* ---- what came back ---- */
@@ -95,19 +72,6 @@ static void none(struct wait *w)
 }
 
 /* True: it is answered. */
-static bool looked(struct server *s, struct wait *w)
-{
-    const struct task_result *last = &w->task.last;
-
-    if (last->outcome == OUTCOME_LOST || outcome_is_reply(OUTCOME_LOST, last->bytes))
-        return task_pass(&w->task);
-    if (last->outcome == OUTCOME_NONE && last->seen.index.v != 0)
-        asker_settle(w->task.answer->asker, last->group, last->seen);
-    else if (s->now.ns < last->deadline.ns || is_late(s, w) || w->wanted == 0)
-        none(w);
-    return false;
-}
-
 static bool counted(struct server *s, struct wait *w)
 {
     const struct task_result *last = &w->task.last;
@@ -132,9 +96,9 @@ static bool wait_step(struct server *s, struct task *t)
     struct wait *w = wait_of(t);
     const struct asker *c = t->answer->asker;
 
-    if (t->n_calls > 0 && (w->looks ? looked(s, w) : counted(s, w))) return true;
-    while (w->at < c->n_positions && c->positions[w->at].wrote.index.v == 0 &&
-           !c->positions[w->at].unsure)
+    if (t->n_calls > 0 && counted(s, w)) return true;
+    if (c->uncertain_at != 0) none(w);
+    while (w->at < c->n_positions && c->positions[w->at].wrote.index.v == 0)
         w->at++;
     if (w->at == c->n_positions) {
         struct reply reply = {&t->answer->bytes, t->resp};
@@ -142,10 +106,7 @@ static bool wait_step(struct server *s, struct task *t)
         return true;
     }
     const struct asker_seen at = c->positions[w->at];
-    if (at.unsure)
-        look(s, w, &at);
-    else
-        count(s, w, &at);
+    count(s, w, &at);
     return false;
 }
 
@@ -164,7 +125,7 @@ static int64_t copies_there_are(const struct server *s)
 static bool has_written(const struct asker *c)
 {
     for (uint32_t i = 0; i < c->n_positions; i++)
-        if (c->positions[i].wrote.index.v != 0 || c->positions[i].unsure) return true;
+        if (c->positions[i].wrote.index.v != 0) return true;
     return false;
 }
 

@@ -316,17 +316,17 @@ static enum shard_gate_state gate_state(const struct slot *slot,
 }
 
 /* A gate that will not open: `unsure` is what a write is answered, `no` anything else. */
-static void refuse(struct server *s, struct answer *a, const struct slot *slot,
-                   enum outcome unsure, enum outcome no)
+static void refuse(struct server *s, struct answer *a, enum outcome unsure,
+                   enum outcome no)
 {
     if (a->gate.wrote) s->stats.uncertain += a->replies;
-    if (a->gate.wrote && a->asker != NULL) asker_doubt(a->asker, slot->group);
+    if (a->gate.wrote && a->asker != NULL) asker_doubt(a->asker);
     answer_error(s, a, a->gate.wrote ? unsure : no);
 }
 
-static void lost(struct server *s, struct answer *a, const struct slot *slot)
+static void lost(struct server *s, struct answer *a)
 {
-    refuse(s, a, slot, OUTCOME_UNCERTAIN, OUTCOME_NOLEADER);
+    refuse(s, a, OUTCOME_UNCERTAIN, OUTCOME_NOLEADER);
 }
 
 /* The client has seen what this answer tells it. */
@@ -348,7 +348,7 @@ static void gate_begin(struct server *s, struct answer *a, struct slot *slot,
         return;
     }
     if (state == GATE_LOST) {
-        lost(s, a, slot);
+        lost(s, a);
         return;
     }
     filled(s, a);
@@ -446,7 +446,7 @@ void answers_check(struct server *s, struct slot *slot)
         }
         struct answer *a = gate_take(slot, at);
         if (state == GATE_LOST) {
-            lost(s, a, slot);
+            lost(s, a);
             continue;
         }
         note(a, slot, &a->gate);
@@ -464,6 +464,6 @@ void answers_expire(struct server *s, struct slot *slot)
             at = &(*at)->gate_next;
             continue;
         }
-        refuse(s, gate_take(slot, at), slot, OUTCOME_UNCERTAIN_LATE, OUTCOME_NOQUORUM);
+        refuse(s, gate_take(slot, at), OUTCOME_UNCERTAIN_LATE, OUTCOME_NOQUORUM);
     }
 }

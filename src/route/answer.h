@@ -73,7 +73,6 @@ struct asker_seen { /* of this client in one group, by what it was told */
     struct group_id group;
     struct shard_position seen;  /* written or read: the newest; index 0: nothing */
     struct shard_position wrote; /* index 0: nothing */
-    bool unsure; /* what was answered UNCERTAIN since may be behind `wrote`, or nowhere */
 };
 
 /* A client takes this server for one of these, by its commands so far:
@@ -120,6 +119,8 @@ struct asker {
     struct lane *lanes; /* of groups of which something is not answered */
     struct asker_seen *positions;
     uint32_t n_positions, positions_cap;
+    /* If the last write may have ended UNCERTAIN: commands_total at that time.  Else 0. */
+    uint64_t uncertain_at;
     bool session; /* SESSION: a discarded write is an error, never older data */
     uint32_t n_watches;
     struct group_id queue_group; /* of them, and of what MULTI has queued on keys */
@@ -204,10 +205,8 @@ void asker_go_on(struct server *s, struct asker *c); /* in the next turn, if it 
 /* ---- seen.c ---- */
 void asker_note(struct asker *c, struct group_id group, struct shard_position seen,
                 bool wrote); /* perhaps */
-/* A write of it was answered UNCERTAIN: where it is, if anywhere, is not known ... */
-void asker_doubt(struct asker *c, struct group_id group);
-/* ... and now it is: not behind `end`. */
-void asker_settle(struct asker *c, struct group_id group, struct shard_position end);
+/* Records that a write ended UNCERTAIN.  WAIT replies 0 until a later write is acknowledged. */
+void asker_doubt(struct asker *c);
 void asker_forget_seen(struct asker *c); /* but not what it wrote: WAIT */
 struct shard_position asker_position(const struct asker *c, struct group_id group);
 bool asker_in_session(const struct asker *c, struct group_id group);

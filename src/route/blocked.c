@@ -223,7 +223,7 @@ static void on_tried(struct server *s, struct request *r,
         leg->shard->unsure = true;
         return;
     }
-    if (c != NULL && is_uncertain(trouble)) asker_doubt(c, r->group);
+    if (c != NULL && is_uncertain(trouble)) asker_doubt(c);
     if (o != OUTCOME_NONE) {
         refuse(b, o);
         return;

@@ -621,7 +621,8 @@ static bool failed(struct fanout *f)
     const bool error = last->bytes.len > 0 && last->bytes.at[0] == '-';
 
     if (last->outcome == OUTCOME_NONE && !error && last->bytes.len > 0) return false;
-    if (f->kind == FAN_FLUSH && f->at > 0) return task_fail(&f->task, OUTCOME_UNCERTAIN);
+    if (f->kind == FAN_FLUSH && f->task.n_calls > 1)
+        return task_fail(&f->task, OUTCOME_UNCERTAIN);
     if (error) return task_pass(&f->task);
     return task_fail(&f->task,
                      last->outcome == OUTCOME_NONE ? OUTCOME_NOLEADER : last->outcome);

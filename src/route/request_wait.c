@@ -235,14 +235,18 @@ static void error_bytes(struct buf *out, uint8_t resp, enum outcome o)
 
 /* An answer from elsewhere does not say whether anything was written.  A position in the
  * term of the leadership that answered may be a write's; an older one was only looked at,
- * as by a SETNX that changed nothing.  That of a site is its last write. */
+ * as by a SETNX that changed nothing.  That of a site is its last write.  After UNCERTAIN
+ * an older position counts too, because the request may be a repeat with the same id. */
 static bool may_have_written(const struct server *s, const struct request *r,
                              const struct forward_reply *reply)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
 
-    return r->writes && (reply->term.v == 0 || reply->position.term.v == reply->term.v ||
-                         (shard != NULL && meta_has_sites(&s->meta, shard)));
+    if (!r->writes) return false;
+    if (r->answer->asker->uncertain_at != 0)
+        return reply->bytes.len == 0 || reply->bytes.at[0] != '-';
+    return reply->term.v == 0 || reply->position.term.v == reply->term.v ||
+           (shard != NULL && meta_has_sites(&s->meta, shard));
 }
 
 /* As this server says it, or the one that evaluated the request. */
@@ -258,12 +262,11 @@ static bool is_uncertain(const struct forward_reply *reply, enum outcome o)
            is_outcome(reply, o, OUTCOME_UNCERTAIN_LATE);
 }
 
-/* From here on WAIT can't count this client's writes to the group. */
 static void note_uncertain(const struct request *r)
 {
     struct asker *c = request_reader(r);
 
-    if (c != NULL && r->writes) asker_doubt(c, r->group);
+    if (c != NULL && r->writes) asker_doubt(c);
 }
 
 /* Too few replicas answer, which is known at once.  A client that asks again at once is

@@ -44,6 +44,14 @@ static bool is_sites(const struct asker *c, struct group_id group)
     return shard != NULL && meta_has_sites(m, shard);
 }
 
+/* Pipelined writes finish in any order.  The write that is being acknowledged is known to follow
+ * the UNCERTAIN one only if every unfinished command arrived after that reply. */
+static void note_write_acknowledged(struct asker *c)
+{
+    if (UNLIKELY(c->uncertain_at != 0) && answers_first_open(c) > c->uncertain_at)
+        c->uncertain_at = 0;
+}
+
 void asker_note(struct asker *c, struct group_id group, struct shard_position seen,
                 bool wrote)
 {
@@ -53,21 +61,13 @@ void asker_note(struct asker *c, struct group_id group, struct shard_position se
     const bool other = seen.term.v != p->seen.term.v;
     if (is_later(&seen, &p->seen) || (other && is_sites(c, group))) p->seen = seen;
     if (wrote && is_further(&seen, &p->wrote)) p->wrote = seen;
+    if (wrote) note_write_acknowledged(c);
 }
 
-void asker_doubt(struct asker *c, struct group_id group)
+void asker_doubt(struct asker *c)
 {
-    if (c->server->config.mutant == MUTANT_doubt_forgotten)
-        return; /* the simulator's: nobody notes it */
-    position_get(c, group)->unsure = true;
-}
-
-void asker_settle(struct asker *c, struct group_id group, struct shard_position end)
-{
-    struct asker_seen *p = position_get(c, group);
-
-    p->wrote = end;
-    p->unsure = false;
+    if (c->server->config.mutant != MUTANT_doubt_forgotten)
+        c->uncertain_at = c->commands_total;
 }
 
 void asker_forget_seen(struct asker *c)
@@ -76,9 +76,8 @@ void asker_forget_seen(struct asker *c)
 
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct asker_seen p = c->positions[i];
-        if (p.wrote.index.v == 0 && !p.unsure) continue;
-        c->positions[kept++] = (struct asker_seen){
-            .group = p.group, .wrote = p.wrote, .unsure = p.unsure};
+        if (p.wrote.index.v == 0) continue;
+        c->positions[kept++] = (struct asker_seen){.group = p.group, .wrote = p.wrote};
     }
     c->n_positions = kept;
 }

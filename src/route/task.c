@@ -63,6 +63,20 @@ static void task_free(struct server *s, struct task *t)
     mem_free(s->mem, t, t->kind->size);
 }
 
+/* A task holds its client, so the client's last command is the command of the task. */
+static bool is_uncertain_write(const struct answer *a, enum outcome failure)
+{
+    const struct command *command = a->asker->last_command;
+    const struct bytes reply = buf_bytes(&a->bytes);
+    const bool uncertain = failure == OUTCOME_UNCERTAIN ||
+                           failure == OUTCOME_UNCERTAIN_LATE ||
+                           outcome_is_reply(OUTCOME_UNCERTAIN, reply) ||
+                           outcome_is_reply(OUTCOME_UNCERTAIN_LATE, reply);
+
+    return uncertain && command != NULL &&
+           ((command->flags & CF_WRITE) != 0 || command->id == COMMAND_EXEC);
+}
+
 static void task_end(struct server *s, struct task *t)
 {
     struct answer *a = t->answer;
@@ -70,6 +84,7 @@ static void task_end(struct server *s, struct task *t)
 
     task_free(s, t);
     if (a->asker != NULL) {
+        if (is_uncertain_write(a, failure)) asker_doubt(a->asker);
         a->asker->held = false;
         asker_go_on(s, a->asker);
     }

@@ -730,7 +730,7 @@ static enum shard_refusal run_once(struct shard *s, const struct shard_request *
         /* The item that it saw is true for ever once it is committed, whoever leads by
          * then. */
         evaluation_end(s, READ_ANY, gate);
-        gate->wrote = gate->index.v != 0; /* the first one's outcome is not known yet */
+        gate->wrote = true; /* the reply stands for the first execution, also in WAIT */
         return SHARD_TAKEN;
     }
     if (!once_room(s)) return SHARD_ONCE_FULL;

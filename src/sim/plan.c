@@ -464,8 +464,8 @@ const struct plan plans[] = {
             {FAULT_PAUSE, 1, 3, 500, 8000, 1, 1},
         },
         .marks = {MARK_answered, MARK_unknown, MARK_refusals, MARK_counted_none,
-                  MARK_counted_late, MARK_elections, MARK_pauses},
-        .n_marks = 7,
+                  MARK_elections, MARK_pauses},
+        .n_marks = 6,
     },
     {
         .name = "links", .about = "three servers: single links break for a long time, in one direction "

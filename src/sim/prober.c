@@ -19,7 +19,7 @@ enum {
     KNOWN_MS = 1200,  /* a server without a replica has to find the leader, and dial it */
 };
 
-enum probe { RESTS = 0, SETS, WAITS, READS };
+enum probe { RESTS = 0, SETS, WAITS };
 
 struct prober {
     struct net_stream *stream; /* NULL: not connected */
@@ -32,8 +32,6 @@ struct prober {
     uint64_t led_ns;     /* when it was asked: struct probers has it */
     uint64_t value;      /* the last that was set */
     bool unsure;         /* ... was answered UNCERTAIN */
-    bool absent;         /* P5: and is never to be seen */
-    uint32_t reads;      /* to come before the next value */
     uint64_t refused_ns; /* the first refusal of this outage; 0: none */
     uint64_t life, life_ns, knows_ns;
     uint64_t stood_ns; /* when it was last seen not to run */
@@ -167,8 +165,6 @@ static void ask(struct probers *p, struct prober *o, enum probe probe)
     value_text(o, value);
     if (probe == SETS)
         snprintf(text, sizeof text, "SET probe%" PRIu32 " %s\r\n", o->machine, value);
-    else if (probe == READS)
-        snprintf(text, sizeof text, "GET probe%" PRIu32 "\r\n", o->machine);
     else
         snprintf(text, sizeof text, "WAIT 2 300\r\n");
     const size_t sent = net_send(&p->world->net, o->stream, 0, bytes_of_str(text));
@@ -181,14 +177,7 @@ static void ask(struct probers *p, struct prober *o, enum probe probe)
 
 static void ask_next(struct probers *p, struct prober *o)
 {
-    if (o->reads > 0) {
-        o->reads--;
-        ask(p, o, READS);
-    } else if (o->unsure) {
-        ask(p, o, WAITS);
-    } else {
-        ask(p, o, SETS);
-    }
+    ask(p, o, o->unsure ? WAITS : SETS);
 }
 
 /* ---- answers ---- */
@@ -275,34 +264,19 @@ static void take_wait(struct probers *p, struct prober *o, int64_t n)
     int64_t held = 0;
 
     if (n == 0) {
-        o->unsure = p->lost_ns != 0; /* else it has had its time */
+        o->unsure = prng_chance(&p->prng, 500); /* ask again, or write the next value */
         w->report.marks[MARK_counted_none]++;
         return;
     }
     o->unsure = false;
-    w->report.marks[MARK_counted_late]++;
-    if (p->led_ns < o->asked_ns)
-        world_fail(w,
-                   "s%" PRIu32 ": WAIT counts %" PRId64 " behind an UNCERTAIN, and "
-                   "nobody leads who could know (P4)",
-                   o->machine + 1, n);
     value_text(o, text);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         held += may_hold(&w->machines[i], group, bytes_of_str(text));
-    o->absent = held < n + 1; /* the leader is one more */
-    o->reads = 2;
-}
-
-static void take_read(struct probers *p, struct prober *o, struct bytes value)
-{
-    char text[40];
-
-    value_text(o, text);
-    if (o->absent && bytes_equal(value, bytes_of_str(text)))
-        world_fail(p->world,
-                   "s%" PRIu32 ": WAIT counted %s as held where it was not, and it is "
-                   "there (P5)",
-                   o->machine + 1, text);
+    if (held < n + 1) /* the leader is one more */
+        world_fail(w,
+                   "s%" PRIu32 ": WAIT replied %" PRId64
+                   " after UNCERTAIN, but only %" PRId64 " replicas have the write (P4)",
+                   o->machine + 1, n, held);
 }
 
 static void take_answer(struct probers *p, struct prober *o, const struct answer_part *a)
@@ -310,7 +284,7 @@ static void take_answer(struct probers *p, struct prober *o, const struct answer
     look(p);
     judge_outage(p, o);
     judge_return(p, o);
-    if (o->probe == SETS) o->unsure = o->absent = false;
+    if (o->probe == SETS) o->unsure = false;
     if (a->type == '-' && starts(a->b, "UNCERTAIN "))
         uncertain(p, o);
     else if (a->type == '-' && (starts(a->b, "NOLEADER ") || starts(a->b, "NOQUORUM ")))
@@ -320,8 +294,6 @@ static void take_answer(struct probers *p, struct prober *o, const struct answer
                    (const char *)a->b.at);
     else if (o->probe == WAITS)
         take_wait(p, o, a->n);
-    else if (o->probe == READS && a->type == '$')
-        take_read(p, o, a->b);
     /* A connection that has written before is another case for WAIT than one that has
      * not. */
     o->leaves = o->probe == SETS && a->type == '+' && prng_chance(&p->prng, 300);
@@ -350,12 +322,11 @@ static void take_bytes(struct probers *p, struct prober *o)
 static void give_up(struct prober *o)
 {
     o->stream = NULL;
-    o->up = o->unsure = o->absent = false; /* WAIT speaks of its connection */
+    o->up = o->unsure = false; /* WAIT speaks of its connection */
     o->in.len = 0;
     o->probe = RESTS;
     o->leaves = false;
     o->refused_ns = 0;
-    o->reads = 0;
 }
 
 void probers_stream(struct world *w, struct net_stream *s, enum input_kind kind)

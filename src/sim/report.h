@@ -36,7 +36,6 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(held, "writes that WAIT found at a majority")                                   \
     MARK(refusals, "probes refused for want of a leader or a majority")                  \
     MARK(counted_none, "times that WAIT counted nothing behind an UNCERTAIN")            \
-    MARK(counted_late, "times that WAIT counted copies behind an UNCERTAIN")             \
     MARK(wait_lost, "times that WAIT said that a write is lost")                         \
     MARK(answers_lost, "answered writes that were found kept aside")                     \
     MARK(untold, "copies given up that may have had more than is kept aside")            \

@@ -508,7 +508,8 @@ def test_wait_counts_nothing_while_the_outcome_is_not_known(make_cluster):
         assert time.monotonic() - began < 2
         leader.resume()
         followers[1].resume()
-        assert one.execute_command("WAIT", 2, 15000) == 2
+        cluster.wait_writes(followers[0])
+        assert one.execute_command("WAIT", 2, 15000) == 0
         assert one.get("a") in (b"1", b"2")
 
 
@@ -524,7 +525,8 @@ def test_wait_behind_uncertain_at_the_leader_itself(make_cluster):
         assert c("SESSION", "TOKEN") is not None  # of what it was told, and no more
         for s in followers:
             s.resume()
-        assert c("WAIT", 2, 15000) == 2
+        cluster.wait_writes(leader)
+        assert c("WAIT", 2, 15000) == 0
         seen = c("GET", "a")
         assert c("WATCH", "a") == "OK"
         assert c.transaction(("GET", "a")) == [seen]

@@ -230,7 +230,10 @@ void causal_durable(struct causal *c, struct log_index upto)
         const struct dot dot = c->fresh[n].dot;
         vector_raise(&c->on_disk, dot);
         causal_reach_grows(c, c->fresh[n].index, dot);
-        if (dot.writer != c->writer) vector_raise(&c->untold, dot);
+        if (dot.writer != c->writer)
+            vector_raise(&c->untold, dot);
+        else
+            c->own_durable = c->fresh[n].index;
     }
     if (n == 0) return;
     c->n_fresh -= n;

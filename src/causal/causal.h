@@ -192,6 +192,8 @@ struct settled causal_settled(const struct causal *c);
 const struct vector *causal_vector(const struct causal *c); /* of all that is logged */
 const struct vector *causal_durable_vector(const struct causal *c);
 struct dot causal_last(const struct causal *c); /* own; n 0: none in this life */
+/* Returns the log index of this site's last durable entry, or 0 if the core has seen none. */
+struct log_index causal_own_durable(const struct causal *c);
 /* Sites besides this one that have this entry on disk, as they say. */
 uint32_t causal_copies(const struct causal *c, struct dot own);
 

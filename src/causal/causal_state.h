@@ -125,11 +125,12 @@ struct causal {
     int64_t clock; /* the highest that was told */
 
     /* own writes */
-    uint64_t writer;      /* of this life; 0: it has not written yet */
-    uint64_t drawn;       /* it will be this one ... */
-    uint64_t last_writer; /* ... or this server's last one */
-    struct dot stamped;   /* given out, and not logged yet */
-    struct vector grew;   /* what others wrote since the last own write */
+    uint64_t writer;              /* of this life; 0: it has not written yet */
+    uint64_t drawn;               /* it will be this one ... */
+    uint64_t last_writer;         /* ... or this server's last one */
+    struct log_index own_durable; /* of the last durable entry of `writer` */
+    struct dot stamped;           /* given out, and not logged yet */
+    struct vector grew;           /* what others wrote since the last own write */
 
     /* other sites */
     uint64_t members; /* the list's version; 0: there is none yet */

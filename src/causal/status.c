@@ -27,6 +27,11 @@ struct dot causal_last(const struct causal *c)
     return (struct dot){c->writer, vector_of(&c->vector, c->writer)};
 }
 
+struct log_index causal_own_durable(const struct causal *c)
+{
+    return c->own_durable;
+}
+
 uint32_t causal_copies(const struct causal *c, struct dot own)
 {
     uint32_t copies = 0;

@@ -208,6 +208,9 @@ void asker_note(struct asker *c, struct group_id group, struct shard_position se
 /* Records that a write ended UNCERTAIN.  WAIT replies 0 until a later write is acknowledged. */
 void asker_doubt(struct asker *c);
 void asker_forget_seen(struct asker *c); /* but not what it wrote: WAIT */
+/* Called after a LOST reply.  Outside a session, a MODE multi connection reports the loss once
+ * and then continues with the data that exists. */
+void asker_forget_lost(struct asker *c, struct group_id group);
 struct shard_position asker_position(const struct asker *c, struct group_id group);
 bool asker_in_session(const struct asker *c, struct group_id group);
 struct shard_position asker_must_see(const struct asker *c, struct group_id group);

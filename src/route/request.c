@@ -12,6 +12,7 @@
 #include "route/request_wait.h"
 #include "route/route.h"
 #include "route/waiters.h"
+#include "shard/position.h"
 
 static struct shard_position position_of(const struct request *r)
 {
@@ -137,12 +138,24 @@ static void wait_for_claims(struct server *s, struct request *r)
     r->parked = r->serial;
 }
 
+/* A site that lacks what a forwarded request must see replies STALE before the sender times out,
+ * because the sender would have to report a write as UNCERTAIN. */
+static void limit_wait_at_site(struct server *s, struct request *r)
+{
+    const uint64_t end_ns = r->born.ns + s->config.limits.request_timeout_ns / 2;
+
+    if (!request_is_stale_at_site(s, r) || r->deadline.ns <= end_ns) return;
+    r->deadline.ns = end_ns;
+    heap_set(&s->route->timers, &r->timer, end_ns);
+}
+
 /* True: it is answered, and freed; else it may yet be taken. */
 static bool is_refused(struct server *s, struct request *r, enum shard_refusal refusal)
 {
     const enum outcome o = outcome_of(s, refusal);
 
     r->stale = refusal == SHARD_BEHIND;
+    limit_wait_at_site(s, r);
     if (refusal == SHARD_CLAIMED) wait_for_claims(s, r);
     if (o == OUTCOME_NONE) return false;
     request_finish(s, r, NULL, o);
@@ -217,6 +230,8 @@ static bool evaluate(struct server *s, struct slot *slot, struct request *r,
         }
         return is_refused(s, r, *refusal);
     }
+    if (r->origin == FROM_PEER && s->config.mutant != MUTANT_site_reply_uncovered)
+        shard_cover_reply(slot->shard, &r->position, s->wal_full != 0, &gate);
     slot_touch(s, slot);
     if (r->state != 0) request_leave(s, r);
     if (a->request == NULL) {
@@ -356,10 +371,28 @@ static struct way way_here(const struct server *s, const struct slot *slot,
         s->identity.server, shard_term(slot->shard), {asks ? WAY_ASKS : 0}};
 }
 
+/* Returns the server to forward to.  In MODE multi the first attempt goes to the site that served
+ * the connection last, because no other site is sure to have what the connection has seen. */
+static struct server_id target_of(struct server *s, struct slot *slot,
+                                  const struct request *r, struct term *term)
+{
+    const struct server_id leader = leader_of(s, slot, term);
+    const struct shard_position seen = position_of(r);
+    const struct server_id site = position_site(&seen);
+
+    if (site.v == 0 || site.v == leader.v || r->target.v != 0) return leader;
+    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
+    if (shard == NULL || !meta_has_sites(&s->meta, shard) ||
+        !meta_server_has(shard, site) || !outage_may_ask(s, site))
+        return leader;
+    *term = (struct term){0};
+    return site;
+}
+
 static bool forward(struct server *s, struct slot *slot, struct request *r)
 {
     struct term term;
-    const struct server_id target = leader_of(s, slot, &term);
+    const struct server_id target = target_of(s, slot, r, &term);
     if (target.v == 0 || target.v == s->identity.server.v) return false;
     if (!outage_may_ask(s, target)) return false;
     const struct way way = {target, term, peer_way(s, target)};

@@ -40,6 +40,13 @@ bool request_is_too_soon(struct server *s, struct asker *c, struct group_id grou
     return false;
 }
 
+bool request_is_stale_at_site(const struct server *s, const struct request *r)
+{
+    if (!r->stale || r->origin != FROM_PEER || r->kind == FORWARD_WAIT) return false;
+    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
+    return shard != NULL && meta_has_sites(&s->meta, shard);
+}
+
 /* Nothing that its client asks next is sent beside it. */
 static bool goes_alone(const struct request *r)
 {
@@ -295,6 +302,8 @@ void request_finish(struct server *s, struct request *r,
     if (is_put_off(s, r, reply, o)) return;
     if (o == OUTCOME_UNCERTAIN || o == OUTCOME_UNCERTAIN_LATE) s->stats.uncertain++;
     if (is_uncertain(reply, o)) note_uncertain(r);
+    if (is_outcome(reply, o, OUTCOME_LOST) && request_reader(r) != NULL)
+        asker_forget_lost(request_reader(r), r->group);
     switch (r->origin) {
     case FROM_CLIENT:
         r->answer->pending = NULL;
@@ -572,7 +581,7 @@ void request_timeout(struct server *s, struct request *r)
             outage_waited(s, slot);
         if (r->kind == FORWARD_PREPARE && r->claimed)
             prepare_waited(s, r);
-        else if (r->origin == FROM_PEER && !r->claimed)
+        else if (r->origin == FROM_PEER && !r->claimed && !request_is_stale_at_site(s, r))
             request_refuse(s, slot, r, FORWARD_REFUSED);
         else
             request_finish(s, r, NULL,

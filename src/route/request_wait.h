@@ -41,6 +41,9 @@ void request_count_reply(struct server *s, struct request *r, uint32_t n);
 void request_refuse(struct server *s, struct slot *slot, struct request *r,
                     enum forward_status status);
 void request_free(struct server *s, struct request *r);
+/* Returns whether another server's request waits here because this MODE multi site lacks
+ * what the client has already seen. */
+bool request_is_stale_at_site(const struct server *s, const struct request *r);
 
 /* ---- unheard.c ---- */
 /* It was carried out, and its client has gone. */

@@ -30,6 +30,8 @@ struct route_slot {        /* of a group */
         looked_at;        /* outage.c: since when, by the last look; 0: led */
     struct term led;      /* the last that this server led */
     struct instant alone; /* outage.c: most voters were silent since; 0: never */
+    /* MODE multi: covers all that the local site had when it stopped serving.  Else index 0. */
+    struct shard_position site_left;
     struct answer *gated, **gated_end;
     struct lane *lanes, **lanes_end; /* of which a request waits */
     struct lane *upcoming;           /* lanes_try() */
@@ -68,7 +70,8 @@ struct route {
     struct instant forwarded_at; /* when another server last sent a request here */
     struct instant ask_at;       /* the first of the slots'; 0: none waits for it */
     struct instant looked_at,
-        awake; /* outage.c: its last look; runs without a break since */
+        awake;          /* outage.c: its last look; runs without a break since */
+    bool any_site_left; /* some slot has had a `site_left` */
     struct calls calls;
     struct hmap told; /* texts.c: which servers know which scripts */
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* seen - what a client has seen and written in each group, by what it was told. */
 #include "route/route.h"
+#include "shard/position.h"
 
 static struct asker_seen *position_get(struct asker *c, struct group_id group)
 {
@@ -34,8 +35,8 @@ static bool is_further(const struct shard_position *a, const struct shard_positi
     return a->term.v != b->term.v || a->index.v > b->index.v;
 }
 
-/* MODE multi: the terms are writers, which have no order.  A session is answered only by a site that has
- * all that it had seen, so the last answer is the latest. */
+/* MODE multi: the terms are writers, which have no order.  A connection is served only by a site that
+ * has all that the connection had seen, so the last reply is the latest. */
 static bool is_sites(const struct asker *c, struct group_id group)
 {
     const struct meta *m = &c->server->meta;
@@ -102,24 +103,40 @@ bool asker_in_session(const struct asker *c, struct group_id group)
     return c->session || watches;
 }
 
-/* MODE multi: the site that took a client's writes may be drained or be another server's, and the next
- * one has not heard of them yet. */
-static struct shard_position wrote_at_site(const struct asker *c, struct group_id group)
+void asker_forget_lost(struct asker *c, struct group_id group)
 {
-    for (uint32_t i = 0; i < c->n_positions; i++) {
-        struct shard_position wrote = c->positions[i].wrote;
-        if (c->positions[i].group.v != group.v || wrote.term.v >> 32 == 0) continue;
-        if (!is_sites(c, group)) break;
-        wrote.settled = false; /* nobody waits for it once that site is gone */
-        return wrote;
-    }
-    return (struct shard_position){0};
+    if (is_sites(c, group) && !asker_in_session(c, group))
+        position_get(c, group)->seen = (struct shard_position){0};
+}
+
+/* Reads from the local site do not advance a connection's position.  So when that site stops
+ * serving, its last position replaces that of each connection that may have read from it. */
+static struct shard_position after_local_site(const struct asker *c,
+                                              struct group_id group,
+                                              struct shard_position seen)
+{
+    const struct slot *slot = server_slot_find(c->server, group);
+
+    if (slot == NULL || slot->route->site_left.index.v == 0) return seen;
+    const bool read_here = seen.index.v == 0
+                               ? slot->shard != NULL
+                               : position_site(&seen).v == c->server->identity.server.v;
+    return read_here ? slot->route->site_left : seen;
 }
 
 /* An answer has to show the log up to here at the least; else it is an error, or of EXEC
- * nil. */
+ * nil.  In MODE multi that applies to every connection, because the next site may lack what the
+ * connection wrote or read at the previous one. */
 struct shard_position asker_must_see(const struct asker *c, struct group_id group)
 {
-    return asker_in_session(c, group) ? asker_position(c, group)
-                                      : wrote_at_site(c, group);
+    struct shard_position seen = asker_position(c, group);
+
+    if (UNLIKELY(c->server->route->any_site_left))
+        seen = after_local_site(c, group, seen);
+    if (asker_in_session(c, group)) return seen;
+    if (position_site(&seen).v == 0 || !is_sites(c, group) ||
+        c->server->config.mutant == MUTANT_site_position_unsent)
+        return (struct shard_position){0};
+    seen.settled = false;
+    return seen;
 }

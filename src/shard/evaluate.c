@@ -1069,7 +1069,7 @@ enum shard_position_state shard_position(const struct shard *s,
                                          const struct shard_position *p)
 {
     if (p->index.v == 0) return POSITION_HERE;
-    if (s->site != NULL) return site_has(s, p) ? POSITION_HERE : POSITION_AHEAD;
+    if (s->site != NULL) return site_position_state(s, p);
 
     const struct term now = raft_term(s->raft);
     const bool settled = p->settled && term_epoch(p->term) == term_epoch(now);

@@ -11,6 +11,7 @@ core_sources += files(
     'lock_carry.c',
     'news.c',
     'once.c',
+    'position.c',
     'received.c',
     'shard.c',
     'site.c',

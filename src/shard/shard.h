@@ -36,7 +36,7 @@ struct shard_position {
     struct log_index index; /* 0: nowhere yet */
     struct term term;
     bool settled; /* that was committed: only a new epoch could take it back.  At a site:
-                   * its writer's site may be gone, and it is waited for all the same */
+                   * the position belongs to a session, and is never reported as lost */
 };
 
 enum shard_position_state {

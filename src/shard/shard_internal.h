@@ -171,7 +171,8 @@ bool site_expire(struct shard *s, struct wall now);
 struct log_index site_holds(const struct shard *s, struct log_index base);
 struct log_index site_change(const struct shard *s, struct log_index change);
 struct shard_position site_position(const struct shard *s);
-bool site_has(const struct shard *s, const struct shard_position *p);
+enum shard_position_state site_position_state(const struct shard *s,
+                                              const struct shard_position *p);
 struct kv_job *site_digest(struct shard *s); /* NULL: not now */
 void site_digest_done(struct shard *s);
 uint32_t site_copies(const struct shard *s, const struct shard_position *p);

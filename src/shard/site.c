@@ -353,18 +353,6 @@ static struct dot dot_of(const struct shard_position *p)
     return (struct dot){p->term.v, p->index.v};
 }
 
-/* If that is not settled, it is as good as here once nobody is left who can bring it. */
-bool site_has(const struct shard *s, const struct shard_position *p)
-{
-    const struct server_id writer = {(uint32_t)(p->term.v >> 32)};
-    const struct dot dot = dot_of(p);
-    struct causal_site site;
-
-    if (vector_sees(causal_vector(s->site->causal), dot)) return true;
-    if (p->settled || (site_of(s, writer, &site) && site.up)) return false;
-    return causal_copies(s->site->causal, dot) == 0;
-}
-
 uint32_t site_copies(const struct shard *s, const struct shard_position *p)
 {
     return causal_copies(s->site->causal, dot_of(p));

@@ -64,6 +64,8 @@ static void replied(void *ctx, struct bytes reply)
 
     check(m->waits);
     say_reply(m, reply);
+    /* A repeated KEYSPACE CREATE finds that an earlier attempt has succeeded. */
+    if (reply_begins(reply, "-ERR keyspace")) reply = BYTES_OF("+OK\r\n");
     if (reply_begins(reply, "-ERR") || reply_begins(reply, "-WRONGTYPE") ||
         reply_begins(reply, "-NOGROUP"))
         world_fail(m->crew->world, "member %u is told %.*s", m->number,

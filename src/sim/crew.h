@@ -60,3 +60,4 @@ extern const struct trade trade_functions; /* librarian.c */
 extern const struct trade trade_links;     /* broken_links.c */
 extern const struct trade trade_databases; /* tenant.c */
 extern const struct trade trade_open_loop; /* open_loop.c */
+extern const struct trade trade_counters;  /* counter_reader.c */

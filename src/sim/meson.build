@@ -15,6 +15,7 @@ sim_sources = files(
     'consumer_judge.c',
     'copied.c',
     'copies.c',
+    'counter_reader.c',
     'crew.c',
     'disaster.c',
     'disk.c',

@@ -1246,6 +1246,19 @@ const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
+        .name = "multi-forwarded", .about = "connections through servers without a site, while sites "
+                                            "are partitioned, killed and drained",
+        .machines = 5, .shards = 1, .storm_ms = 25000, .trade = &trade_counters,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 4000,
+        .faults = {
+            {FAULT_CUT, 4, 10, 1000, 6000, 0, 0}, {FAULT_CUT_BOTH, 2, 5, 1000, 6000, 0, 0},
+            {FAULT_KILL, 3, 8, 500, 5000, 0, 0}, {FAULT_POWER, 0, 3, 100, 3000, 0, 0},
+            {FAULT_SERVER, 0, 2, 0, 0, ORDER_DRAIN, ORDER_ACTIVATE},
+        },
+        .marks = {MARK_stale, MARK_links_cut, MARK_kills},
+        .n_marks = 3,
+    },
+    {
         .name = "multi-members", .about = "sites of five servers that are drained, removed, replaced, "
                                           "under load and faults",
         .machines = 5, .shards = 1, .storm_ms = 40000, .traits = PLAN_SITES | PLAN_ANY_POLICY,

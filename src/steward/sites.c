@@ -14,16 +14,17 @@
  * its last writes may be nowhere else, unless an operator has said that it is removed. */
 #include "causal/causal.h"
 #include "route/outage.h"
+#include "route/route.h"
 #include "steward/steward.h"
 
 static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX, "a list has room for a record");
 
-/* Its requests go to another site meanwhile. */
-static void withhold(struct server *s, struct slot *slot, bool withheld)
+/* Records what the local site has, so that its clients see no older data at the next site. */
+static void note_site_left(struct server *s, struct slot *slot)
 {
-    if (slot->withheld == withheld) return;
-    slot->withheld = withheld;
-    slot_retry(s, slot);
+    slot->route->site_left = shard_session(slot->shard);
+    s->route->any_site_left = true;
+    slot_touch(s, slot);
 }
 
 void sites_look(struct server *s, struct slot *slot, const struct meta_shard *record)
@@ -31,8 +32,13 @@ void sites_look(struct server *s, struct slot *slot, const struct meta_shard *re
     const struct server_id self = s->identity.server;
 
     if (slot->shard == NULL || slot->steward->retiring != RETIRE_NOT) return;
-    withhold(s, slot,
-             !meta_server_has(record, self) || !shard_sites_ready(slot->shard, &self, 1));
+    const bool ready = shard_sites_ready(slot->shard, &self, 1);
+    const bool withheld = !meta_server_has(record, self) || !ready;
+    if (!withheld) slot->route->site_left = (struct shard_position){0};
+    if (slot->withheld == withheld) return;
+    if (withheld && ready && meta_server_may_have(record, self)) note_site_left(s, slot);
+    slot->withheld = withheld; /* its requests go to another site meanwhile */
+    slot_retry(s, slot);
 }
 
 void sites_follow(struct server *s, struct slot *slot, const struct meta_shard *record)

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* position - compares a client's position with the state of one replica. */
+#include "shard/position.h"
+
+#include "meta/meta.h"
+#include "shard/site.h"
+
+/* Returns whether an entry that this site lacks can never arrive.  That is so when the
+ * writer's server was removed or has itself lost the entry, and every other site reports that
+ * it lacks the entry too.  An unreachable server may still return with the entry. */
+static bool is_lost(const struct shard *s, const struct shard_position *p)
+{
+    const struct server_id writer = position_site(p);
+    const struct meta *m = s->config.meta;
+    struct causal_site other;
+
+    if (writer.v != s->config.self.v && (m == NULL || !meta_was_removed(m, writer)))
+        return false;
+    for (uint32_t i = 0; causal_site(s->site->causal, i, s->now, &other); i++)
+        if (!other.up || !other.follows) return false;
+    return site_copies(s, p) == 0;
+}
+
+enum shard_position_state site_position_state(const struct shard *s,
+                                              const struct shard_position *p)
+{
+    const struct dot dot = {p->term.v, p->index.v};
+
+    if (vector_sees(causal_vector(s->site->causal), dot)) return POSITION_HERE;
+    return !p->settled && is_lost(s, p) ? POSITION_LOST : POSITION_AHEAD;
+}
+
+void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool log_full,
+                       struct shard_gate *gate)
+{
+    if (s->site == NULL || gate->saw.v == 0 || (gate->wrote && gate->index.v != 0))
+        return;
+
+    /* The reply's position will be this site's last durable entry. */
+    const struct causal *core = s->site->causal;
+    const bool moved = seen->index.v != 0 && seen->term.v != causal_last(core).writer;
+    if (!moved && gate->saw.v <= causal_own_durable(core).v) return;
+    if (log_full || shard_session(s).index.v == 0)
+        gate->saw.v = 0;
+    else
+        gate->index = raft_last(s->raft);
+}

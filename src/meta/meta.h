@@ -55,6 +55,8 @@ enum {
     META_FEATURE_MERGE_COST = 4,     /* all work of a merge function counts as steps */
     META_FEATURE_MONITOR = 4,        /* monitors get the commands of remote scripts */
     META_FEATURE_MERGE = 4, /* MODE multi: merge rules, restoring of expired data */
+    META_FEATURE_SURVEY = 4, /* the SURVEY and BALLOTS messages of MODE paxos */
+    META_FEATURE_COPIES = 4, /* the COPIES message, and positions of paxos writes */
     META_SERVERS_MAX = RAFT_PEERS_MAX, /* all of them follow the meta shard */
     META_REPLICAS_MAX = 16,            /* of a shard, as its record names them */
 };

@@ -15,6 +15,9 @@
  *   SEEN      varint id, u8 1: they are the same here
  *   ASK       nothing: the sender wants to write
  *   LEFT      varint server that may take the bucket
+ *   SURVEY    varint id, varint last bucket of the range that begins at `bucket`
+ *   BALLOTS   varint id, varint last bucket, blob: for each bucket that has a state, varint bucket,
+ *             ballot accepted, ballot last accepted in an earlier round
  */
 #include "paxos/paxos_state.h"
 
@@ -41,6 +44,8 @@ static const uint8_t fields[SAY_END] = {
     [SAY_SEEN] = HAS_ROUND | HAS_FLAG,
     [SAY_ASK] = 0,
     [SAY_LEFT] = HAS_ROUND,
+    [SAY_SURVEY] = HAS_ROUND | HAS_PROMISED,
+    [SAY_BALLOTS] = HAS_ROUND | HAS_PROMISED | HAS_BODY,
 };
 
 /* ---- stamps ---- */
@@ -174,6 +179,8 @@ static void release(struct paxos *p)
         const struct paxos_held *h = &p->held[i];
         if (h->after.v > p->durable.v && paxos_keeps(p, RULE_DISK_FIRST))
             p->held[kept++] = *h;
+        else if (h->says.kind == SAY_BALLOTS)
+            paxos_say_ballots(p, paxos_place(p, h->to), h->says);
         else
             paxos_say(p, paxos_place(p, h->to), &h->says);
     }
@@ -223,6 +230,13 @@ static bool is_answer(enum paxos_kind kind)
            kind == SAY_LEFT;
 }
 
+static bool dispatch(struct paxos *p, const struct paxos_heard *m)
+{
+    if (m->kind == SAY_SURVEY) return paxos_on_survey(p, m);
+    if (m->kind == SAY_BALLOTS) return paxos_on_ballots(p, m);
+    return is_answer(m->kind) ? paxos_hear(p, m) : paxos_answer(p, m);
+}
+
 bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body,
                    struct block *block, struct instant now)
 {
@@ -235,7 +249,7 @@ bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body,
         struct paxos_heard m = {.from = place, .block = block};
         if (!read_one(&in, &m)) return false;
         if (place == p->n_members) continue; /* it is no member any more, or not yet */
-        if (!(is_answer(m.kind) ? paxos_hear(p, &m) : paxos_answer(p, &m))) return false;
+        if (!dispatch(p, &m)) return false;
     }
     return true;
 }

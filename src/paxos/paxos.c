@@ -60,6 +60,7 @@ void paxos_free(struct paxos *p)
     uint64_t at = 0, key;
     void *value;
 
+    paxos_surveys_free(p);
     while (hmap_next(&p->buckets, &at, &key, &value)) {
         paxos_owner_free(p, value);
         mem_free(p->mem, value, sizeof(struct paxos_bucket));
@@ -185,6 +186,7 @@ void paxos_peer_up(struct paxos *p, struct server_id peer)
 
     if (place == p->n_members || place == p->self || p->members[place].up) return;
     p->members[place].up = true;
+    p->progressed = true; /* surveys may have waited for a majority */
     paxos_tell_again(p, place);
 }
 
@@ -223,6 +225,7 @@ static void change(const struct paxos *p, struct paxos_kept *k,
 
     if (promises && s->ballot.round > k->promised) k->promised = s->ballot.round;
     if (s->kind == PAXOS_PROMISE) return;
+    if (s->ballot.round != k->accepted.round) k->previous = k->accepted;
     k->accepted = s->ballot;
     if (s->kind == PAXOS_STATE)
         k->deleted = s->deleted;
@@ -291,8 +294,8 @@ void paxos_settle(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome ou
 {
     const bool agreed = outcome == PAXOS_AGREED;
 
-    if (t->reads) {
-        read_out(p, t);
+    if (t->reads) read_out(p, t);
+    if (t->reads || t->surveys) {
         p->info.counts.reads += agreed;
         p->info.counts.again += !agreed;
     } else {
@@ -338,6 +341,7 @@ void paxos_turn_end(struct paxos *p, struct instant now, struct paxos_out *out)
     *out = (struct paxos_out){0};
     p->now = now;
     paxos_due(p);
+    const struct instant survey_due = paxos_surveys_turn(p);
     paxos_give(p, out);
     out->progressed = p->progressed;
     p->progressed = false;
@@ -345,6 +349,8 @@ void paxos_turn_end(struct paxos *p, struct instant now, struct paxos_out *out)
     if (next != NULL) out->wake.ns = next->key;
     if (p->reads != NULL && (out->wake.ns == 0 || p->reads->until.ns < out->wake.ns))
         out->wake = p->reads->until;
+    if (survey_due.ns != 0 && (out->wake.ns == 0 || survey_due.ns < out->wake.ns))
+        out->wake = survey_due;
 }
 
 bool paxos_knows(const struct paxos *p, uint32_t bucket)
@@ -366,6 +372,13 @@ bool paxos_is_empty(const struct paxos *p, uint32_t bucket)
     const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
 
     return b == NULL || b->now.accepted.round == 0;
+}
+
+struct ballot paxos_accepted(const struct paxos *p, uint32_t bucket)
+{
+    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+
+    return b == NULL ? (struct ballot){0, 0} : b->now.accepted;
 }
 
 uint32_t paxos_members_now(const struct paxos *p, struct server_id ids[PAXOS_MEMBERS_MAX])

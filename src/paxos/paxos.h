@@ -98,6 +98,8 @@ enum paxos_rule {
     RULE_BOTH_SETS,
     RULE_MORE_THAN_HALF,
     RULE_KNOWN_MEMBERS, /* who has heard of an epoch, and not of its members, agrees with nobody */
+    RULE_SURVEY_RECENT,
+    RULE_SURVEY_CHOSEN,
     RULE_SWEEP, /* these are the shard's */
     RULE_SWEEP_WRITES,
     RULE_EXPIRY_AGREED,
@@ -157,6 +159,20 @@ uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes 
 uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
                     struct instant now);
 
+/* A read of all keys in the buckets `first` to `last`, which was just evaluated locally. */
+struct paxos_range_read {
+    uint32_t first, last;
+    struct instant arrived; /* the request, before its first evaluation */
+    /* Some members do not know the SURVEY message, so every bucket is repaired instead. */
+    bool without_messages;
+};
+/* Returns whether a majority is connected and the limits allow another survey.  If not, the
+ * caller tries again after an iteration that has progressed. */
+bool paxos_may_survey(const struct paxos *p);
+/* Starts to confirm a range read with a majority (survey.c), and returns its ticket. */
+uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
+                      struct instant now);
+
 enum paxos_outcome {
     PAXOS_AGREED = 1,
     PAXOS_WAITS,
@@ -190,6 +206,8 @@ void paxos_turn_end(struct paxos *p, struct instant now, struct paxos_out *out);
 bool paxos_knows(const struct paxos *p, uint32_t bucket); /* there was an entry of it */
 bool paxos_has(const struct paxos *p, uint32_t bucket);   /* it is owned */
 bool paxos_is_empty(const struct paxos *p, uint32_t bucket); /* nothing was written */
+/* Returns the ballot of the bucket's state, which may not be on disk yet. */
+struct ballot paxos_accepted(const struct paxos *p, uint32_t bucket);
 uint64_t paxos_epoch(const struct paxos *p);
 /* The members that count; 0: they change. */
 uint32_t paxos_members_now(const struct paxos *p,

@@ -31,6 +31,8 @@ enum paxos_kind {
     SAY_SEEN,
     SAY_ASK,
     SAY_LEFT,
+    SAY_SURVEY,
+    SAY_BALLOTS,
     SAY_END,
 };
 
@@ -38,7 +40,8 @@ enum paxos_kind {
 struct paxos_kept {
     uint64_t promised; /* a round */
     struct ballot accepted;
-    struct ballot deleted; /* the last one that took a key away */
+    struct ballot deleted;  /* the last one that took a key away */
+    struct ballot previous; /* the last one accepted in an earlier round; not saved */
 };
 
 enum paxos_phase {
@@ -93,7 +96,7 @@ struct paxos_ticket {
     uint64_t number;
     struct paxos_ticket *next;
     /* of a read */
-    bool reads;
+    bool reads, surveys;
     uint32_t agree, differ; /* members */
     struct log_index saw;
     struct instant until;
@@ -136,6 +139,15 @@ struct paxos_member {
     size_t posted;   /* of it */
 };
 
+enum { PAXOS_SURVEYS_MAX = 64 };
+
+/* This server has every write to these buckets that was acknowledged before `started`. */
+struct paxos_catch_up {
+    uint32_t first, last;
+    uint64_t epoch;
+    struct instant started;
+};
+
 struct paxos {
     struct paxos_config config;
     struct mem *mem;
@@ -159,6 +171,11 @@ struct paxos {
     struct hmap tickets;
     uint64_t last_ticket;
     struct paxos_ticket *reads, *last_read; /* that wait, the oldest first */
+
+    struct paxos_survey *surveys;
+    uint32_t n_surveys, n_surveyed; /* n_surveyed: the sum of their buckets */
+    struct paxos_catch_up catch_ups[PAXOS_SURVEYS_MAX]; /* a ring of the latest ones */
+    uint32_t n_catch_ups;
 
     struct paxos_msg *msgs;
     uint32_t n_msgs, msgs_cap;
@@ -203,3 +220,17 @@ void paxos_due(struct paxos *p);
 void paxos_look(struct paxos *p, struct paxos_ticket *t); /* at a read, after news */
 void paxos_owner_free(struct paxos *p, struct paxos_bucket *b);
 void paxos_tell_again(struct paxos *p, uint32_t member); /* what it may have missed */
+/* Writes an entry without effects to an owned bucket.  Returns its ticket, or 0 if the log is
+ * full. */
+uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket);
+
+/* survey.c */
+/* These handle SURVEY and BALLOTS, and return false if the message is malformed. */
+bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m);
+bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m);
+/* Sends a held BALLOTS reply with the ballots that are on disk now. */
+void paxos_say_ballots(struct paxos *p, uint32_t to, struct paxos_heard reply);
+/* Advances all surveys, and returns when the next one is due, or 0. */
+struct instant paxos_surveys_turn(struct paxos *p);
+/* Ends all surveys as PAXOS_LOST. */
+void paxos_surveys_free(struct paxos *p);

@@ -326,6 +326,18 @@ struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket)
     };
 }
 
+/* Returns the payload of an entry without effects.  It is valid until p->scratch changes. */
+static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
+{
+    struct buf meta = buf_new(p->mem);
+
+    paxos_stamp_put(&meta, s);
+    p->scratch.len = 0;
+    entry_put_meta(&p->scratch, buf_bytes(&meta));
+    buf_free(&meta);
+    return buf_bytes(&p->scratch);
+}
+
 /* A write of nothing: who has the ballot says so, and who has another one is sent the state. */
 static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
                        struct ballot ballot, struct ballot base)
@@ -335,13 +347,8 @@ static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
                                   .bucket = bucket,
                                   .ballot = ballot,
                                   .base = base};
-    struct buf meta = buf_new(p->mem);
 
-    paxos_stamp_put(&meta, &s);
-    p->scratch.len = 0;
-    entry_put_meta(&p->scratch, buf_bytes(&meta));
-    paxos_say_payload(p, to, bucket, buf_bytes(&p->scratch), NULL);
-    buf_free(&meta);
+    paxos_say_payload(p, to, bucket, empty_payload(p, &s), NULL);
 }
 
 static void on_fetched(struct paxos *p, const struct paxos_heard *m,
@@ -385,6 +392,15 @@ uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes 
     if (o->due.place == 0 || block != NULL)
         due_in(p, o, p->config.resend_ns + payload.len * NS_PER_BYTE);
     return t->id;
+}
+
+uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket)
+{
+    const struct paxos_stamp s = paxos_next(p, bucket);
+    const struct bytes payload = empty_payload(p, &s);
+
+    if (p->config.log->write(p->config.ctx, &s, payload, NULL) != PAXOS_TOOK) return 0;
+    return paxos_wrote(p, &s, payload, NULL);
 }
 
 /* The oldest writes that a majority has on disk. */

@@ -391,6 +391,7 @@ void request_gate_result(struct server *s, struct request *r, struct answer *a,
         .status = FORWARD_DONE, .bytes = buf_bytes(&a->bytes), .far = a->far};
 
     if (r->state == REQUEST_ASKS) {
+        if (o == OUTCOME_NOLEADER && s->now.ns >= r->deadline.ns) o = OUTCOME_NOQUORUM;
         /* Its client would see the newer state first, if one before it came back after this. */
         const bool too_early = o == OUTCOME_NONE && (r->early || !lane_is_first(r));
         const bool again = o == OUTCOME_NOLEADER ||

@@ -3,13 +3,11 @@
 #include "shard/acceptor.h"
 
 #include "base/hash.h"
-#include "base/text.h"
 
 enum {
     SAVED_ACCEPTOR = 2, /* 1 is a site's */
     EXPIRED_PER_TURN = 64,
     EXPIRED_STEPS = 512,
-    FLUSHED_PER_CALL = 500,
     STRAY_MS =
         10000, /* so long after its end any server deletes a key that has no owner */
 };
@@ -157,39 +155,6 @@ static bool is_flush(const struct shard_request *q)
     return q->n_commands == 1 && q->commands[0]->id == COMMAND_FLUSHALL;
 }
 
-/* FLUSHALL [place] empties the first bucket with a key from there on.  False: there is none. */
-static bool flush_finds(struct shard *s, const struct shard_request *q)
-{
-    struct key_place at = {0};
-    int64_t place;
-    struct bytes key;
-    struct item item;
-
-    if (q->n_args[0] > 1 && parse_i64(q->args[0][1], &place)) at.v = (uint64_t)place;
-    if (!store_walk(s->store, at, 0, &at, &key, &item)) return false;
-    s->acceptor->bucket = key_slot(key);
-    return true;
-}
-
-/* The answer is the place to go on from. */
-static void flush_some(struct shard *s, struct reply *reply)
-{
-    struct acceptor *a = s->acceptor;
-    struct key_place at = acceptor_place(a->bucket);
-    struct bytes key;
-    struct item item;
-
-    for (uint32_t n = 0; n < FLUSHED_PER_CALL; n++) {
-        if (!store_walk(s->store, at, 0, &at, &key, &item) || key_slot(key) != a->bucket)
-            break;
-        a->looks.len = 0;
-        buf_put(&a->looks, key.at, key.len); /* what walk gives is borrowed */
-        shard_emit(s,
-                   &(struct effect){.kind = EFFECT_CLEAR, .key = buf_bytes(&a->looks)});
-    }
-    reply_int(reply, (int64_t)at.v);
-}
-
 /* False: the request was carried out before, or may not be remembered; the answer says so. */
 static bool is_new(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
@@ -212,7 +177,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     const struct paxos_stamp stamp = paxos_next(a->core, a->bucket);
     acceptor_stamp(s, &stamp, true);
     if (is_flush(q))
-        flush_some(s, reply);
+        acceptor_flush_bucket(s, reply);
     else if (q->once.len == 0)
         (void)evaluation_run(s, q, reply, true);
     else if (is_new(s, q, reply))
@@ -238,19 +203,30 @@ static enum shard_refusal run_read(struct shard *s, const struct shard_request *
     a->looks.len = 0;
     a->looking = true;
     a->needs_owner = false;
+    a->walked_first = PAXOS_BUCKETS;
+    a->walked_last = 0;
     (void)evaluation_run(s, q, reply, false);
     a->looking = false;
     if (a->needs_owner) return run_write(s, q, reply, gate);
     if (s->refused != SHARD_TAKEN) return s->refused;
-    const uint64_t ticket = paxos_read(a->core, a->bucket, buf_bytes(&a->looks), s->now);
-    *gate = (struct shard_gate){.term = s->lead_term, .round = ticket, .agreed = true};
+    const bool has_keys = a->bucket != PAXOS_BUCKETS;
+    if (a->walked_first <= a->walked_last) {
+        const struct key_place own = acceptor_place(a->bucket);
+        if (has_keys) acceptor_walked(s, own, &own);
+        acceptor_confirm_range(s, q, a->walked_first, a->walked_last, gate);
+    } else if (has_keys) {
+        const uint64_t ticket = paxos_read(a->core, a->bucket, buf_bytes(&a->looks),
+                                           s->now);
+        *gate = (struct shard_gate){
+            .term = s->lead_term, .round = ticket, .agreed = true};
+    }
     return SHARD_TAKEN;
 }
 
-static bool is_write(const struct shard_request *q)
+static bool has_flag(const struct shard_request *q, uint32_t flag)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
-        if (q->commands[i]->flags & CF_WRITE) return true;
+        if (q->commands[i]->flags & flag) return true;
     return false;
 }
 
@@ -258,21 +234,18 @@ enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
                                 struct reply *reply, struct shard_gate *gate)
 {
     const struct names names = names_of(q);
-    const bool writes = is_write(q);
+    const bool writes = has_flag(q, CF_WRITE);
 
     *gate = (struct shard_gate){0};
     if (names.apart) return answer_with(reply, OUTCOME_BUCKETS);
-    if (!names.any && is_flush(q)) {
-        if (flush_finds(s, q)) return run_write(s, q, reply, gate);
-        reply_ok(reply);
-        return SHARD_TAKEN;
-    }
+    if (has_flag(q, CF_FANOUT) && !paxos_may_survey(s->acceptor->core)) return SHARD_BUSY;
+    if (!names.any && is_flush(q))
+        return acceptor_flush_skips(s, q, reply, gate) ? SHARD_TAKEN
+                                                       : run_write(s, q, reply, gate);
     if (!names.any && writes) return answer_with(reply, OUTCOME_MODE);
-    if (!names.any) { /* SCAN and its like were never of one instant */
+    if (!names.any) {
         s->acceptor->bucket = PAXOS_BUCKETS; /* a script may look at no key */
-        evaluation_begin(s, q->now);
-        (void)evaluation_run(s, q, reply, false);
-        return s->refused;
+        return run_read(s, q, reply, gate);
     }
     s->acceptor->bucket = names.bucket;
     const bool ends = shard_sees_deadline(s, q) &&

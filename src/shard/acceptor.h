@@ -11,7 +11,7 @@
  *
  * An item's meta is the ballot of its last change; what is known of a bucket beside its keys is a system item.
  *
- * B1  a request sees and changes keys of one bucket
+ * B1  a request changes keys of one bucket, and only a survey lets it see several
  * B2  an entry of another server is applied whole or not at all
  */
 #pragma once
@@ -51,6 +51,8 @@ struct acceptor {
     bool looking;     /* others are asked whether they have the same */
     bool needs_owner; /* a script has listed keys while looking: listing.c */
     struct buf looks; /* what it has looked at: blob key, u8 1: it is there, ballot */
+    uint32_t walked_first,
+        walked_last; /* buckets that it has walked over; first > last: none */
 
     uint32_t forgets; /* the entry at hand takes ids out of it; PAXOS_BUCKETS: none */
 
@@ -62,6 +64,18 @@ struct acceptor {
 
 /* For once_sweep(): whether an old id may go.  The entry is one of its bucket then. */
 bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change);
+
+/* acceptor_range.c */
+/* Sets `gate` to a survey of these buckets.  It stays as it is if the shard has none of them. */
+void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
+                            uint32_t first, uint32_t last, struct shard_gate *gate);
+/* Handles `FLUSHALL [place]` if the bucket at `place` is empty here: it replies with the place of
+ * the next key, or OK, and has the skipped buckets confirmed.  Otherwise it returns false, and
+ * the caller takes that bucket and calls acceptor_flush_bucket(). */
+bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
+                          struct reply *reply, struct shard_gate *gate);
+/* Deletes some keys of the request's bucket, and replies with the place to continue from. */
+void acceptor_flush_bucket(struct shard *s, struct reply *reply);
 
 /* acceptor_sweep.c */
 void acceptor_sweep_turn(struct shard *s);
@@ -75,5 +89,7 @@ static inline uint32_t acceptor_bucket_of(struct bytes system_key)
     return (uint32_t)system_key.at[1] << 8 | system_key.at[2];
 }
 struct key_place acceptor_place(uint32_t bucket); /* where its keys begin */
+/* Returns the bucket of a place, or PAXOS_BUCKETS for a place after the last key. */
+uint32_t acceptor_bucket_at(struct key_place place);
 /* Behind evaluation_begin(): the entry is one of a bucket. */
 void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_own);

@@ -204,6 +204,13 @@ struct key_place acceptor_place(uint32_t bucket)
     return (struct key_place){(uint64_t)bucket << BUCKET_SHIFT};
 }
 
+uint32_t acceptor_bucket_at(struct key_place place)
+{
+    const uint64_t bucket = place.v >> BUCKET_SHIFT;
+
+    return bucket < PAXOS_BUCKETS ? (uint32_t)bucket : PAXOS_BUCKETS;
+}
+
 /* Something of a bucket, in the order of places: its keys, then what is remembered of requests. */
 struct known {
     struct key_place place;

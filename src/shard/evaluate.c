@@ -190,6 +190,7 @@ static bool view_walk(void *ctx, struct key_place from, uint32_t skip,
     struct shard *s = ctx;
     const bool found = store_walk(s->store, from, skip, place, key, out);
     evaluation_saw(s, false, NULL);
+    if (UNLIKELY(s->acceptor != NULL)) acceptor_walked(s, from, found ? place : NULL);
     if (found && s->site != NULL) site_show(s, *key, out);
     return found;
 }
@@ -198,6 +199,7 @@ static uint64_t view_count(void *ctx)
 {
     struct shard *s = ctx;
     evaluation_saw(s, false, NULL);
+    if (s->acceptor != NULL) acceptor_walked(s, (struct key_place){0}, NULL);
     return store_count(s->store);
 }
 

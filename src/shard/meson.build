@@ -1,6 +1,7 @@
 core_sources += files(
     'acceptor.c',
     'acceptor_log.c',
+    'acceptor_range.c',
     'acceptor_sweep.c',
     'checkpoint.c',
     'close.c',

@@ -140,6 +140,8 @@ void acceptor_begin(struct shard *s);
 bool acceptor_has(const struct shard *s, struct bytes key); /* in the bucket at hand */
 void acceptor_emit(struct shard *s, const struct effect *e);
 void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct item *item);
+/* Records that the request has walked from `from` to `to`, or to the end if `to` is NULL. */
+void acceptor_walked(struct shard *s, struct key_place from, const struct key_place *to);
 void acceptor_logged(struct shard *s, struct log_index at, struct bytes payload,
                      struct block *block);
 void acceptor_replay(struct shard *s, const struct raft_entry *entry);

@@ -61,3 +61,4 @@ extern const struct trade trade_links;     /* broken_links.c */
 extern const struct trade trade_databases; /* tenant.c */
 extern const struct trade trade_open_loop; /* open_loop.c */
 extern const struct trade trade_counters;  /* counter_reader.c */
+extern const struct trade trade_key_lists; /* key_lister.c */

@@ -23,6 +23,7 @@ sim_sources = files(
     'faults.c',
     'hearer.c',
     'holder.c',
+    'key_lister.c',
     'librarian.c',
     'linear.c',
     'locker.c',

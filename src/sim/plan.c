@@ -189,6 +189,19 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
+        .name = "paxos-keyless", .about = "keys are listed, counted and flushed at servers that have "
+                                          "missed writes or are partitioned",
+        .machines = 4, .shards = 1, .storm_ms = 15000, .trade = &trade_key_lists,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 2, 6, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT, 2, 6, 200, 3000, 0, 0}, {FAULT_CUT_BOTH, 1, 4, 200, 4000, 0, 0},
+            {FAULT_BREAK, 2, 8, 0, 0, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 2000, 0, 0},
+        },
+        .marks = {MARK_listed, MARK_open, MARK_kills, MARK_links_cut},
+        .n_marks = 4,
+    },
+    {
         .name = "paxos-kills", .about = "one server of three is killed again and again: nobody else waits",
         .machines = 3, .shards = 1, .storm_ms = 30000,
         .traits = PLAN_TRANSACTIONS,

@@ -114,6 +114,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(unheard, "entries delivered by a read whose outcome stayed open")               \
     MARK(relayed, "requests served while a link was broken")                             \
     MARK(steered, "Sentinel clients sent away by an isolated server")                    \
+    MARK(listed, "lists of keys that were checked")                                      \
     MARK(called, "functions called")                                                     \
     MARK(locked, "locks granted")                                                        \
     MARK(fenced, "tokens refused, since their lock was lost")                            \

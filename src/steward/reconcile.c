@@ -186,6 +186,8 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_paxos_base] = RULE_BASE,
         [MUTANT_paxos_highest] = RULE_HIGHEST,
         [MUTANT_paxos_agreed] = RULE_AGREED,
+        [MUTANT_paxos_survey_recent] = RULE_SURVEY_RECENT,
+        [MUTANT_paxos_survey_chosen] = RULE_SURVEY_CHOSEN,
         [MUTANT_paxos_both_sets] = RULE_BOTH_SETS,
         [MUTANT_paxos_sweep] = RULE_SWEEP,
         [MUTANT_paxos_sweep_writes] = RULE_SWEEP_WRITES,

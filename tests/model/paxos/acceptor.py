@@ -11,12 +11,13 @@ class Acceptor(Part):
         self.epoch = 0
         self.promised = Round()
         self.bucket = Bucket()
+        self.previous = Ballot()  # the last ballot accepted in an earlier round
         self.synced = self.promised, self.bucket  # what a restart leaves
 
     def refuses(self, message: Message) -> bool:
         """Its members have changed, or another server has taken the bucket."""
         return message.epoch < self.epoch and "older epoch" in self.rules or (
-            message.kind != "READ" and message.ballot.round < self.promised
+            not message.call and message.ballot.round < self.promised
             and "promise" in self.rules)
 
     def answers(self, message: Message) -> Message:
@@ -25,6 +26,8 @@ class Acceptor(Part):
             return refusal
         if message.kind == "READ":  # it changes no epoch
             return message.answer("SEEN", Ballot(self.bucket.ballot.round), self.sees(message.body))
+        if message.kind == "SURVEY":
+            return message.answer("BALLOTS", self.bucket.ballot, self.previous)
         if message.epoch > self.epoch:
             self.enters(message.epoch)
         if message.kind == "FETCH":
@@ -33,6 +36,8 @@ class Acceptor(Part):
             return message.answer("FETCHED", message.base, self.bucket.lean(message.body))
         before = self.promised, self.bucket
         answer = self.takes(message)
+        if self.bucket.ballot.round != before[1].ballot.round:
+            self.previous = before[1].ballot
         self.synced = before
         if "disk first" in self.rules:
             self.synced = self.promised, self.bucket
@@ -73,4 +78,5 @@ class Acceptor(Part):
 
     def restarts(self) -> None:
         self.start += 1
+        self.previous = Ballot()
         self.promised, self.bucket = self.synced

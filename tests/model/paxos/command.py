@@ -4,6 +4,7 @@
     GET x    SET x    ADD x    DEL x      ADD writes the caller's name behind the value, like INCR
     EXPIRE x 5                            x has this deadline from now on
     EXPIRED x 5                           a server's clock has passed it: delete x if x still has it
+    SCAN x                                as GET, but the other servers are not told the key
     SWEEP                                 nothing, but a majority must have the bucket
 """
 from collections.abc import Iterable
@@ -32,6 +33,6 @@ def evaluate(data: Data, name: str, commands: Iterable[Command],
             changes[key] = value, deadline
         elif now and (verb == "DEL" or verb == "EXPIRED" and (until == deadline or any_deadline)):
             changes[key] = None
-        if verb in ("GET", "ADD"):
+        if verb in ("GET", "SCAN", "ADD"):
             replies.append((key, value))
     return tuple(replies), tuple(changes.items())

@@ -31,6 +31,7 @@ PLANS = {
     "in flight": Plan(1, ("T at A: ADD x",), OWNER),
     "two writers": Plan(0, ("T at B: ADD x, ADD y",), OWNER),
     "read": Plan(0, ("R at B: GET x, GET y",), OWNER),
+    "survey": Plan(0, ("R at B: SCAN x",), OWNER),
     "deadline": Plan(0, ("R at B: EXPIRED x 5, GET x",),
                      ("S at A: ADD x, EXPIRE x 5", *OWNER[1:], "A hears ACCEPT 1A.1",
                       "B hears ACCEPT 1A.1", "T at A: EXPIRE x 9", "A hears ACCEPT 1A.2")),

@@ -57,6 +57,10 @@ RULES = {
     "expiry is agreed": Rule("14", "A key is over for one server's clock, and then there again"
                              " for another's."),
     "same deadline": Rule("14", "A key that has got a new deadline is deleted for its old one."),
+    # Reads without keys.
+    "survey is recent": Rule("new", "A server that has missed a write lists its keys without it."),
+    "survey is chosen": Rule("new", "A server lists a key that only it has accepted, and the next"
+                             " reader does not find the key."),
     # Members.
     "sweep": Rule("15, T11", "The new members have a majority that has missed a write."),
     "sweep writes": Rule("15, T11", "So they have when the sweep only reads."),

@@ -29,8 +29,8 @@ def plan(draw: random.Random, members: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def call(draw: random.Random) -> str:
-    verbs = draw.choice([["GET"], ["SET", "ADD", "DEL", "GET"], ["ADD"], ["SET", "DEL"],
-                         ["EXPIRE 5", "SET", "EXPIRED 5"]])
+    verbs = draw.choice([["GET"], ["SCAN"], ["SET", "ADD", "DEL", "GET"], ["ADD"],
+                         ["SET", "DEL"], ["EXPIRE 5", "SET", "EXPIRED 5"]])
     parts = []
     for key in draw.sample("xy", draw.randint(1, 2)):
         verb, *deadline = draw.choice(verbs).split()

@@ -91,7 +91,7 @@ class Message(NamedTuple):
     target: str
     epoch: int
     ballot: Ballot  # of PREPARE and FETCH: the round
-    call: str = ""  # of READ
+    call: str = ""  # of READ and SURVEY
     base: Ballot = Ballot()  # what the receiver must have; of an answer: what the sender has
     body: Any = ()
 
@@ -106,7 +106,7 @@ class Message(NamedTuple):
                              body=body)
 
 
-REQUESTS = "PREPARE", "FETCH", "ACCEPT", "FILL", "READ"
+REQUESTS = "PREPARE", "FETCH", "ACCEPT", "FILL", "READ", "SURVEY"
 
 
 class Part:

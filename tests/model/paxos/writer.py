@@ -33,6 +33,13 @@ class Read(NamedTuple):
     seen: frozenset[tuple[str, Round, tuple[tuple[str, Item | Ballot], ...]]] = frozenset()
 
 
+class Survey(NamedTuple):
+    """A read without keys, and each member's reply: its ballot and its previous ballot."""
+    request: Request
+    epoch: int
+    replies: frozenset[tuple[str, Ballot, Ballot]] = frozenset()
+
+
 class Writer(Acceptor):
     def __init__(self, name: str, members: tuple[str, ...], rules: Rules) -> None:
         super().__init__(name, rules)
@@ -50,6 +57,7 @@ class Writer(Acceptor):
         self.waiting: tuple[Request, ...] = ()
         self.writes: tuple[Write, ...] = ()
         self.reads: tuple[Read, ...] = ()
+        self.surveys: tuple[Survey, ...] = ()
 
     def restarts(self) -> None:
         super().restarts()
@@ -64,7 +72,10 @@ class Writer(Acceptor):
 
     def begins(self, request: Request) -> None:
         reads = {"GET"} if "expiry is agreed" in self.rules else {"GET", "EXPIRED"}
-        if {command.verb for command in request.commands} <= reads:
+        if request.commands[0].verb == "SCAN":
+            self.surveys += (Survey(request, self.epoch),)
+            self.send("SURVEY", Ballot(), request.call)
+        elif {command.verb for command in request.commands} <= reads:
             self.read(Read(request, self.epoch))
         else:
             self.waiting += (request,)
@@ -87,11 +98,13 @@ class Writer(Acceptor):
         self.waiting = tuple(one for one in self.waiting if one.call != call)
         self.writes = tuple(one for one in self.writes if one.request.call != call)
         self.reads = tuple(one for one in self.reads if one.request.call != call)
+        self.surveys = tuple(one for one in self.surveys if one.request.call != call)
 
     def idle(self) -> tuple[Request, ...]:
         """Requests that may be carried out again: they have changed nothing."""
         return (*self.waiting, *(one.request for one in self.writes if not one.changes),
-                *(one.request for one in self.reads if not one.write))
+                *(one.request for one in self.reads if not one.write),
+                *(one.request for one in self.surveys))
 
     def tries_again(self) -> None:
         """It has waited long enough for answers, or for the server that took the bucket (9)."""
@@ -130,6 +143,8 @@ class Writer(Acceptor):
             self.on_refused(message)
         elif message.kind == "SEEN":
             self.on_seen(message)
+        elif message.kind == "BALLOTS":
+            self.on_ballots(message)
         elif message.kind == "ACCEPTED":
             self.on_accepted(message)
         elif message.ballot.round != self.round:
@@ -258,3 +273,30 @@ class Writer(Acceptor):
                  for changed in (item.changed if isinstance(item, Item) else item
                                  for _, item in items)):
             self.answer(call, write.replies, write.epoch)
+
+    # ---- reading without keys ----
+
+    def on_ballots(self, message: Message) -> None:
+        for survey in self.surveys:
+            if survey.request.call == message.call and survey.epoch == self.epoch:
+                reply = message.source, message.base, message.body
+                now = survey._replace(replies=survey.replies | {reply})
+                self.surveys = tuple(now if other is survey else other for other in self.surveys)
+                self.judge(now)
+
+    def judge(self, survey: Survey) -> None:
+        """Replies from the local bucket if that is recent and chosen.
+
+        The bucket may have advanced since the survey began, which stands for the catch-up.
+        If the read never stands, the server takes the bucket when it tries again.
+        """
+        mine = self.bucket.ballot
+        recent = frozenset(name for name, ballot, _ in survey.replies
+                           if ballot <= mine or "survey is recent" not in self.rules)
+        holders = frozenset(
+            name for name, *ballots in survey.replies
+            if mine == Ballot() or "survey is chosen" not in self.rules
+            or any(ballot.round == mine.round and ballot >= mine for ballot in ballots))
+        if self.decided(survey.epoch, recent) and self.decided(survey.epoch, holders):
+            call, commands = survey.request
+            self.answer(call, evaluate(self.bucket.data, call, commands)[0], survey.epoch)

@@ -194,6 +194,8 @@ void cut_off_sweep(struct server *s);
 
 /* ---- wait.c ---- */
 void wait_begin(struct server *s, struct asker *c, const struct bytes *args);
+/* Starts WAITAOF numlocal numreplicas timeout. */
+void waitaof_begin(struct server *s, struct asker *c, const struct bytes *args);
 
 /* ---- token.c: SESSION TOKEN, SESSION RESUME ---- */
 void token_give(struct server *s, struct client *c);

@@ -253,6 +253,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_SELECT: database_select(s, c, args[1]); return;
     case COMMAND_SWAPDB: database_swap(s, c, args); return;
     case COMMAND_WAIT: wait_begin(s, &c->asker, args); return;
+    case COMMAND_WAITAOF: waitaof_begin(s, &c->asker, args); return;
     case COMMAND_MONITOR: monitor_begin(s, &c->asker); return;
     case COMMAND_SHUTDOWN: shutdown_command(s, c, args, n_args); return;
     case COMMAND_READONLY:
@@ -337,6 +338,7 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     case COMMAND_WAIT:
     case COMMAND_CLIENT_PAUSE:
     case COMMAND_SHUTDOWN:
+    case COMMAND_WAITAOF:
     case COMMAND_SWAPDB:
     case COMMAND_FAILOVER:
     case COMMAND_KEYSPACE_CREATE:

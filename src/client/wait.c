@@ -1,21 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* WAIT: how many followers hold what this connection has written.
+/* wait - WAIT and WAITAOF, which count the replicas that have this connection's last write.
  *
- * The groups that it has written to are asked one after the other; each in pieces of time, so that
- * nothing waits long for a client that has gone. */
+ * The task handles one shard after another, and replies with the lowest count.  WAIT asks the
+ * shard's leader, in pieces of time so that nothing waits long for a client that has gone.
+ * WAITAOF, and WAIT in MODE paxos, poll the replicas instead (route/copies.h). */
 #include "base/text.h"
 #include "client/client.h"
+#include "route/copies.h"
 
 enum {
     PIECE_MS = 2000,
-    GRACE_MS = 250, /* for the leader's answer, past the client's time */
+    GRACE_MS = 250, /* for the replies of other servers, past the client's timeout */
 };
 
 struct wait {
     struct task task;
+    bool synced; /* WAITAOF */
     uint32_t at; /* in the asker's positions */
     int64_t wanted, copies;
-    struct instant until; /* 0: for ever */
+    bool wants_local, local; /* of WAITAOF: the leader's own copy */
+    struct instant until;    /* 0: for ever */
+    bool called;             /* the task's last result has not been read yet */
+    struct copies_poll *poll;
+    struct instant grace_end; /* of the poll */
 };
 
 static struct wait *wait_of(struct task *t)
@@ -27,6 +34,16 @@ static bool is_late(const struct server *s, const struct wait *w)
 {
     return w->until.ns != 0 && s->now.ns >= w->until.ns;
 }
+
+/* Ends the count with 0, because no replica is known to have the write to one shard. */
+static void none(struct wait *w)
+{
+    w->copies = 0;
+    w->local = false;
+    w->at = w->task.answer->asker->n_positions;
+}
+
+/* ---- asking the leader ---- */
 
 static int64_t piece_ms(const struct server *s, const struct wait *w)
 {
@@ -59,16 +76,8 @@ static void count(struct server *s, struct wait *w, const struct asker_seen *at)
     r->read = READ_LINEARIZABLE;
     r->deadline.ns += (uint64_t)ms * MS_NS;
     if (w->until.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
+    w->called = true;
     task_call(s, &w->task, r);
-}
-
-/* ---- what came back ---- */
-
-/* Nothing is known to be held of one group, and so not of all. */
-static void none(struct wait *w)
-{
-    w->copies = 0;
-    w->at = w->task.answer->asker->n_positions;
 }
 
 /* True: it is answered. */
@@ -77,6 +86,7 @@ static bool counted(struct server *s, struct wait *w)
     const struct task_result *last = &w->task.last;
     int64_t copies;
 
+    w->called = false;
     if (is_late(s, w) &&
         (last->outcome == OUTCOME_NOLEADER || last->outcome == OUTCOME_NOQUORUM)) {
         none(w);
@@ -91,26 +101,77 @@ static bool counted(struct server *s, struct wait *w)
     return false;
 }
 
+/* ---- polling the replicas ---- */
+
+static bool needs_poll(const struct server *s, const struct wait *w,
+                       struct group_id group)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+
+    return w->synced || w->poll != NULL ||
+           (shard != NULL && meta_has_acceptors(&s->meta, shard));
+}
+
+/* Returns true when the poll of this shard has ended. */
+static bool poll_step(struct server *s, struct wait *w, const struct asker_seen *at)
+{
+    if (w->poll == NULL) {
+        w->poll = copies_begin(s, at->group, at->wrote, w->synced);
+        w->grace_end.ns = s->now.ns + GRACE_MS * MS_NS;
+    }
+    const struct copies found = copies_count(s, w->poll);
+    const int64_t others = found.n - found.at_leader;
+    const bool enough = others >= w->wanted && (found.at_leader || !w->wants_local);
+    const bool complete = found.all_replied || s->now.ns >= w->grace_end.ns;
+    const bool wants_any = w->wanted > 0 || w->wants_local;
+
+    if (!found.lost && !(enough && wants_any) &&
+        !(complete && (enough || is_late(s, w)))) {
+        task_pause(s, found.ask_at);
+        return false;
+    }
+    if (found.lost) (void)task_fail(&w->task, OUTCOME_LOST);
+    if (others < w->copies) w->copies = others;
+    w->local = w->local && found.at_leader;
+    copies_end(s, w->poll);
+    w->poll = NULL;
+    return true;
+}
+
+/* ---- the task ---- */
+
 static bool wait_step(struct server *s, struct task *t)
 {
     struct wait *w = wait_of(t);
     const struct asker *c = t->answer->asker;
+    struct reply reply = {&t->answer->bytes, t->resp};
 
-    if (t->n_calls > 0 && counted(s, w)) return true;
+    if (w->called && counted(s, w)) return true;
     if (c->uncertain_at != 0) none(w);
-    while (w->at < c->n_positions && c->positions[w->at].wrote.index.v == 0)
-        w->at++;
-    if (w->at == c->n_positions) {
-        struct reply reply = {&t->answer->bytes, t->resp};
-        reply_int(&reply, w->copies);
-        return true;
+    for (; w->at < c->n_positions; w->at++) {
+        const struct asker_seen at = c->positions[w->at];
+        if (at.wrote.index.v == 0) continue;
+        if (!needs_poll(s, w, at.group)) {
+            count(s, w, &at);
+            return false;
+        }
+        if (!poll_step(s, w, &at)) return false;
+        if (t->failure != OUTCOME_NONE) return true;
     }
-    const struct asker_seen at = c->positions[w->at];
-    count(s, w, &at);
-    return false;
+    if (w->synced) {
+        reply_array(&reply, 2);
+        reply_int(&reply, w->local);
+    }
+    reply_int(&reply, w->copies);
+    return true;
 }
 
-/* ---- the command ---- */
+static void wait_end(struct server *s, struct task *t)
+{
+    copies_end(s, wait_of(t)->poll);
+}
+
+/* ---- the commands ---- */
 
 /* With nothing written every copy that can be reached holds all of it. */
 static int64_t copies_there_are(const struct server *s)
@@ -129,9 +190,22 @@ static bool has_written(const struct asker *c)
     return false;
 }
 
+static struct wait *wait_new(struct server *s, struct asker *c, int64_t wanted,
+                             int64_t ms)
+{
+    static const struct task_kind wait = {
+        .size = sizeof(struct wait), .step = wait_step, .end = wait_end};
+    struct wait *w = task_new(s, c, &wait);
+
+    w->wanted = wanted > 0 ? wanted : 0;
+    w->copies = has_written(c) ? INT64_MAX : copies_there_are(s);
+    w->local = true;
+    w->until.ns = ms == 0 ? 0 : s->now.ns + (uint64_t)ms * MS_NS;
+    return w;
+}
+
 void wait_begin(struct server *s, struct asker *c, const struct bytes *args)
 {
-    static const struct task_kind wait = {.size = sizeof(struct wait), .step = wait_step};
     int64_t wanted, ms;
 
     if (!parse_i64(args[1], &wanted) || !parse_i64(args[2], &ms) ||
@@ -143,9 +217,36 @@ void wait_begin(struct server *s, struct asker *c, const struct bytes *args)
         asker_error(s, c, "ERR timeout is negative");
         return;
     }
-    struct wait *w = task_new(s, c, &wait);
-    w->wanted = wanted > 0 ? wanted : 0;
-    w->copies = has_written(c) ? INT64_MAX : copies_there_are(s);
-    w->until.ns = ms == 0 ? 0 : s->now.ns + (uint64_t)ms * MS_NS;
+    task_start(s, &wait_new(s, c, wanted, ms)->task);
+}
+
+/* Parses numlocal, numreplicas and timeout.  Returns the error that Redis gives, or NULL. */
+static const char *waitaof_parse(const struct bytes *args, int64_t *local,
+                                 int64_t *wanted, int64_t *ms)
+{
+    if (!parse_i64(args[1], local)) return outcome_row(OUTCOME_NOT_INT)->text;
+    if (*local < 0 || *local > 1)
+        return "ERR value is out of range, value must between 0 and 1";
+    if (!parse_i64(args[2], wanted) || *wanted < 0)
+        return "ERR value is out of range, must be positive";
+    if (!parse_i64(args[3], ms)) return outcome_row(OUTCOME_X_BLOCK)->text;
+    if (*ms < 0) return "ERR timeout is negative";
+    return *ms > INT64_MAX / 1000000 ? "ERR timeout is out of range" : NULL;
+}
+
+void waitaof_begin(struct server *s, struct asker *c, const struct bytes *args)
+{
+    int64_t local = 0, wanted = 0, ms = 0;
+    const char *error = waitaof_parse(args, &local, &wanted, &ms);
+
+    if (error == NULL && s->meta.cluster.feature < META_FEATURE_COPIES)
+        error = "ERR WAITAOF needs feature level 4; upgrade the remaining servers first";
+    if (error != NULL) {
+        asker_error(s, c, error);
+        return;
+    }
+    struct wait *w = wait_new(s, c, wanted, ms);
+    w->synced = true;
+    w->wants_local = local == 1;
     task_start(s, &w->task);
 }

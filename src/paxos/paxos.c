@@ -381,6 +381,13 @@ struct ballot paxos_accepted(const struct paxos *p, uint32_t bucket)
     return b == NULL ? (struct ballot){0, 0} : b->now.accepted;
 }
 
+struct ballot paxos_on_disk(const struct paxos *p, uint32_t bucket)
+{
+    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+
+    return b == NULL ? (struct ballot){0, 0} : b->disk.accepted;
+}
+
 uint32_t paxos_members_now(const struct paxos *p, struct server_id ids[PAXOS_MEMBERS_MAX])
 {
     const bool change = p->sets[1] != 0 || p->epoch != p->epoch_known;

@@ -208,6 +208,8 @@ bool paxos_has(const struct paxos *p, uint32_t bucket);   /* it is owned */
 bool paxos_is_empty(const struct paxos *p, uint32_t bucket); /* nothing was written */
 /* Returns the ballot of the bucket's state, which may not be on disk yet. */
 struct ballot paxos_accepted(const struct paxos *p, uint32_t bucket);
+/* Returns the ballot of the bucket's last durable state. */
+struct ballot paxos_on_disk(const struct paxos *p, uint32_t bucket);
 uint64_t paxos_epoch(const struct paxos *p);
 /* The members that count; 0: they change. */
 uint32_t paxos_members_now(const struct paxos *p,

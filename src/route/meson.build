@@ -5,6 +5,7 @@ core_sources += files(
     'blocked.c',
     'calls.c',
     'conflicts.c',
+    'copies.c',
     'fanout.c',
     'gather.c',
     'lane.c',

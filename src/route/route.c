@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "route/route.h"
 
+#include "route/copies.h"
 #include "route/report.h"
 
 void route_begin(struct server *s, evaluate_order_fn *evaluate_order)
@@ -11,6 +12,7 @@ void route_begin(struct server *s, evaluate_order_fn *evaluate_order)
     /* An answer to a request of an earlier life must not pass for one to a request of this. */
     r->next_request = prng_next(&s->prng);
     r->sent = hmap_new(s->mem);
+    r->polls = hmap_new(s->mem);
     r->peer_lanes = hmap_new(s->mem);
     r->timers = heap_new(s->mem);
     r->dirty_end = &r->dirty;
@@ -20,6 +22,7 @@ void route_begin(struct server *s, evaluate_order_fn *evaluate_order)
     peers_listen(s, MESSAGE_FORWARD, request_forwarded);
     peers_listen(s, MESSAGE_FORWARD_REPLY, request_reply);
     peers_listen(s, MESSAGE_REPORT, report_message);
+    peers_listen(s, MESSAGE_COPIES, copies_message);
     texts_begin(s);
 }
 
@@ -55,6 +58,7 @@ void route_free(struct server *s)
         hmap_free(&s->all_slots[i]->route->lines);
     heap_free(&s->route->timers);
     hmap_free(&s->route->sent);
+    hmap_free(&s->route->polls);
     hmap_free(&s->route->peer_lanes);
     hmap_free(&s->route->told);
     buf_free(&s->route->said);

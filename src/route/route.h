@@ -54,6 +54,7 @@ struct route {
     struct asker *going_on, **going_on_end; /* have more to be parsed */
     struct heap timers;                     /* of requests */
     struct hmap sent;                       /* request id -> struct request */
+    struct hmap polls;                      /* struct copies_poll by its id */
     struct hmap peer_lanes;                 /* struct lane.key -> struct lane */
     uint32_t n_parked;                      /* lanes that are in a line */
     uint64_t next_request, next_serial;

@@ -45,6 +45,14 @@ static bool is_sites(const struct asker *c, struct group_id group)
     return shard != NULL && meta_has_sites(m, shard);
 }
 
+static bool is_paxos(const struct asker *c, struct group_id group)
+{
+    const struct meta *m = &c->server->meta;
+    const struct meta_shard *shard = meta_shard(m, group);
+
+    return shard != NULL && meta_has_acceptors(m, shard);
+}
+
 /* Pipelined writes finish in any order.  The write that is being acknowledged is known to follow
  * the UNCERTAIN one only if every unfinished command arrived after that reply. */
 static void note_write_acknowledged(struct asker *c)
@@ -60,6 +68,12 @@ void asker_note(struct asker *c, struct group_id group, struct shard_position se
 
     struct asker_seen *p = position_get(c, group);
     const bool other = seen.term.v != p->seen.term.v;
+    if (UNLIKELY(other) && is_paxos(c, group)) {
+        /* Only writes have a position, and positions of different hash slots have no order. */
+        p->wrote = seen;
+        note_write_acknowledged(c);
+        return;
+    }
     if (is_later(&seen, &p->seen) || (other && is_sites(c, group))) p->seen = seen;
     if (wrote && is_further(&seen, &p->wrote)) p->wrote = seen;
     if (wrote) note_write_acknowledged(c);

@@ -3,6 +3,7 @@
 #include "shard/acceptor.h"
 
 #include "base/hash.h"
+#include "meta/meta.h"
 
 enum {
     SAVED_ACCEPTOR = 2, /* 1 is a site's */
@@ -163,6 +164,14 @@ static bool is_new(struct shard *s, const struct shard_request *q, struct reply 
     return s->refused == SHARD_TAKEN;
 }
 
+/* An older server would take the position of a write for a position in this acceptor's log. */
+static bool gives_positions(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return m != NULL && m->cluster.feature >= META_FEATURE_COPIES;
+}
+
 /* The others are sent it, and it is answered when a majority has it on disk.  A command that changes nothing is
  * written, too: by then the bucket may be another server's. */
 static enum shard_refusal run_write(struct shard *s, const struct shard_request *q,
@@ -190,6 +199,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
                                 .ahead_bytes = gate->ahead_bytes,
                                 .agreed = a->ticket != 0,
                                 .wrote = changes};
+    if ((changes || q->once.len > 0) && gives_positions(s)) gate->saw.v = a->bucket + 1;
     return SHARD_TAKEN;
 }
 

@@ -727,6 +727,11 @@ bool evaluation_once(struct shard *s, const struct shard_request *q, struct repl
 static enum shard_refusal run_once(struct shard *s, const struct shard_request *q,
                                    struct reply *reply, struct shard_gate *gate)
 {
+    if (s->site != NULL && s->site->strict) {
+        *gate = (struct shard_gate){0};
+        reply_error(reply, outcome_row(OUTCOME_STRICT_REQUEST)->text);
+        return SHARD_TAKEN;
+    }
     evaluation_begin(s, q->now);
     if (once_again(s, q, reply)) {
         /* The item that it saw is true for ever once it is committed, whoever leads by
@@ -1054,6 +1059,7 @@ enum shard_gate_state shard_gate(const struct shard *s, const struct shard_gate 
 struct shard_position shard_position_at(const struct shard *s, struct log_index index)
 {
     if (s->site != NULL) return site_position(s);
+    if (UNLIKELY(s->acceptor != NULL)) return acceptor_position(s, index);
     struct term term = raft_term_at(s->raft, index);
 
     if (term.v == 0) {

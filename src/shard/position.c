@@ -3,6 +3,7 @@
 #include "shard/position.h"
 
 #include "meta/meta.h"
+#include "shard/acceptor.h"
 #include "shard/site.h"
 
 /* Returns whether an entry that this site lacks can never arrive.  That is so when the
@@ -44,4 +45,42 @@ void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool 
         gate->saw.v = 0;
     else
         gate->index = raft_last(s->raft);
+}
+
+struct shard_position acceptor_position(const struct shard *s, struct log_index saw)
+{
+    const uint32_t bucket = (uint32_t)((saw.v - 1) % PAXOS_BUCKETS);
+    const struct ballot ballot = paxos_accepted(s->acceptor->core, bucket);
+
+    return (struct shard_position){.index = {ballot.number * PAXOS_BUCKETS + bucket},
+                                   .term = {ballot.round}};
+}
+
+/* The write was acknowledged, so every higher ballot of its bucket contains it. */
+static bool acceptor_has_logged(const struct shard *s, const struct shard_position *p)
+{
+    const struct ballot write = {p->term.v, p->index.v / PAXOS_BUCKETS};
+    const uint32_t bucket = (uint32_t)(p->index.v % PAXOS_BUCKETS);
+
+    return ballot_compare(paxos_on_disk(s->acceptor->core, bucket), write) >= 0;
+}
+
+enum shard_position_state shard_logged(const struct shard *s,
+                                       const struct shard_position *p, struct lsn *end)
+{
+    const struct raft_info info = shard_status(s);
+    bool logged;
+
+    *end = s->appended;
+    if (s->acceptor != NULL) {
+        logged = acceptor_has_logged(s, p);
+    } else if (s->site != NULL) {
+        logged = vector_of(causal_durable_vector(s->site->causal), p->term.v) >=
+                 p->index.v;
+    } else {
+        const enum shard_position_state state = shard_position(s, p);
+        if (state != POSITION_HERE) return state;
+        logged = info.durable.v >= p->index.v;
+    }
+    return logged && !info.doubtful ? POSITION_HERE : POSITION_AHEAD;
 }

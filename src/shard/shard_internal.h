@@ -142,6 +142,8 @@ void acceptor_emit(struct shard *s, const struct effect *e);
 void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct item *item);
 /* Records that the request has walked from `from` to `to`, or to the end if `to` is NULL. */
 void acceptor_walked(struct shard *s, struct key_place from, const struct key_place *to);
+/* Returns the position of a write from its gate's `saw`, which is its bucket plus 1. */
+struct shard_position acceptor_position(const struct shard *s, struct log_index saw);
 void acceptor_logged(struct shard *s, struct log_index at, struct bytes payload,
                      struct block *block);
 void acceptor_replay(struct shard *s, const struct raft_entry *entry);

@@ -55,10 +55,11 @@ void crew_begin(struct world *w); /* nothing, if the plan has no trade */
 void crew_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 bool crew_finished(struct world *w);
 
-extern const struct trade trade_streams;   /* consumer.h */
-extern const struct trade trade_functions; /* librarian.c */
-extern const struct trade trade_links;     /* broken_links.c */
-extern const struct trade trade_databases; /* tenant.c */
-extern const struct trade trade_open_loop; /* open_loop.c */
-extern const struct trade trade_counters;  /* counter_reader.c */
-extern const struct trade trade_key_lists; /* key_lister.c */
+extern const struct trade trade_streams;       /* consumer.h */
+extern const struct trade trade_functions;     /* librarian.c */
+extern const struct trade trade_links;         /* broken_links.c */
+extern const struct trade trade_databases;     /* tenant.c */
+extern const struct trade trade_open_loop;     /* open_loop.c */
+extern const struct trade trade_counters;      /* counter_reader.c */
+extern const struct trade trade_key_lists;     /* key_lister.c */
+extern const struct trade trade_synced_writes; /* synced_writer.c */

@@ -49,6 +49,7 @@ sim_sources = files(
     'sites_elements.c',
     'sites_merges.c',
     'story.c',
+    'synced_writer.c',
     'taker.c',
     'tenant.c',
     'timeline.c',

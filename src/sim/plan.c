@@ -468,6 +468,18 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "waitaof", .about = "writes under DURABILITY memory are followed by WAITAOF, and all "
+                                    "machines lose power",
+        .machines = 3, .shards = 1, .storm_ms = 20000, .trade = &trade_synced_writes,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_POWER_ALL, 2, 4, 50, 1000, 0, 0}, {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
+            {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_held, MARK_power_cuts},
+        .n_marks = 2,
+    },
+    {
         .name = "outages", .about = "four servers, so many killed and paused for long that a "
                                     "majority is often away",
         .machines = 4, .shards = 1, .storm_ms = 60000, .traits = PLAN_PROBERS,

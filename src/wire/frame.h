@@ -93,6 +93,7 @@ enum message_kind {
     MESSAGE_RELAY, /* a connection through a third server (src/peer/relay.h); from level 4 on */
     MESSAGE_LINKS, /* the sender's broken links (src/peer/links.h); from level 4 on */
     MESSAGE_ABSENCE, /* unreachable servers (src/steward/absence.c); from level 4 on */
+    MESSAGE_COPIES, /* whether a replica has a write (src/route/copies.h); from level 4 on */
     MESSAGE_KIND_END,
 };
 

@@ -106,6 +106,7 @@ static void walk_messages(struct bytes in, struct mem *mem)
         case MESSAGE_RELAY:          /* src/peer/relay.c */
         case MESSAGE_LINKS:          /* src/peer/links.c */
         case MESSAGE_ABSENCE:        /* src/steward/absence.c */
+        case MESSAGE_COPIES:         /* src/route/copies.c */
         case MESSAGE_WAITER:         /* src/route/waiters.c */
         case MESSAGE_CHANNEL: break; /* src/channel/spread.c */
         case MESSAGE_KIND_END: check(false);

@@ -1,0 +1,33 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* copies - counts the replicas that have a client's write by asking each of them directly.
+ *
+ * WAITAOF needs this because a leader does not learn when its followers sync under DURABILITY
+ * memory.  WAIT needs it in MODE paxos, which has no leader to ask.
+ *
+ * A replica replies immediately and keeps no state, so the client's server polls.  A reply
+ * says whether the write is in the replica's write-ahead log, where the shard's last record
+ * ends, and how far the log is synced.  The write is on disk once the synced part reaches the
+ * end that was first reported together with the write. */
+#pragma once
+
+#include "peer/peer.h"
+
+struct copies_poll;
+
+struct copies {
+    uint32_t n;       /* replicas that have the write */
+    bool at_leader;   /* one of them leads; every site and acceptor leads its own group */
+    bool lost;        /* the leader reports that a failover discarded the write */
+    bool all_replied; /* every reachable replica has replied at least once */
+    struct instant ask_at; /* when copies_count() should be called again at the latest */
+};
+
+/* Starts a poll for the write at `position`.  With `synced`, only writes on disk count. */
+struct copies_poll *copies_begin(struct server *s, struct group_id group,
+                                 struct shard_position position, bool synced);
+/* Asks the replicas again if that is due, and returns what is known so far. */
+struct copies copies_count(struct server *s, struct copies_poll *poll);
+/* Frees a poll, which may be NULL.  Later replies are ignored. */
+void copies_end(struct server *s, struct copies_poll *poll);
+/* Handles MESSAGE_COPIES. */
+heard_fn copies_message;

@@ -244,6 +244,8 @@ static const char about_modes[] =
     "number |\n"
     "| pops and NX can succeed at two sites; STRICT refuses SET NX, SETNX, "
     "MSETNX, HSETNX and RENAMENX | a site decides by what it has seen |\n"
+    "| CLIENT REQUEST can execute twice across a partition; STRICT refuses it | a site "
+    "knows only the ids that it has received |\n"
     "| an element has at most 8 MB | the versions of all sites have to fit into "
     "one record |\n"
     "\n"

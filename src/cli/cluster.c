@@ -31,7 +31,8 @@ static const struct subcommand subcommands[] = {
     {"remove", 1, 1, "remove NAME [--shrink] [--no-wait] [--yes]",
      "drains it, and then it is no member any more; it may be dead",
      "  A removed server ends, and its data directory is of no use any more: it joins\n"
-     "  again with an empty one.\n\n"
+     "  again with an empty one.  If it is unreachable, the MODE multi writes that it\n"
+     "  has not replicated are lost; the command warns about that.\n\n"
      "example: a machine that is to be switched off for good\n"
      "  sennit cluster remove s3\n"},
     {"replace", 1, 2, "replace OLD [NEW] [--no-wait] [--yes]",
@@ -410,6 +411,31 @@ static int order_words(const struct order *o, const char *args[8])
     return n;
 }
 
+/* Warns about each MODE multi keyspace that has a replica on server `name`, if that server does
+ * not reply.  The other replicas stop waiting for its writes once it is removed. */
+static void warn_of_unreplicated_writes(struct link *link, const char *name)
+{
+    static const char *const list[] = {"SHARD", "LIST"};
+    const struct value *rows = link_ask(link, 2, list);
+    struct bytes warned = {0};
+
+    if (rows == NULL || rows->kind != VALUE_ARRAY) return;
+    const struct value *row = rows + 1;
+    for (uint32_t i = 0; i < rows->n; i++, row += row->span) {
+        const struct bytes keyspace = value_text(value_of(row, "keyspace"));
+        if (!bytes_equal(value_text(value_of(row, "role")), BYTES_OF("site")) ||
+            !bytes_equal(value_text(value_of(row, "name")), bytes_of_str(name)) ||
+            number_of(row, "applied") >= 0 || bytes_equal(keyspace, warned))
+            continue;
+        warned = keyspace;
+        trouble(
+            "warning: %s is unreachable, and keyspace %.*s is MODE multi: writes that %s "
+            "has acknowledged but not replicated will be lost; to keep them, reconnect "
+            "%s first",
+            name, (int)keyspace.len, (const char *)keyspace.at, name, name);
+    }
+}
+
 /* A server that is removed can't come back with its data, and a forced hand-over may lose
  * some. */
 static bool may_carry_out(const struct order *o)
@@ -447,6 +473,8 @@ static int carry_out(struct link *link, const struct order *o)
     int64_t id = 0;
 
     if (is_sub(o, "list")) return list(c, o);
+    if (is_sub(o, "remove") || (is_sub(o, "replace") && !renews(o)))
+        warn_of_unreplicated_writes(link, o->words.all[1]);
     if (!may_carry_out(o)) return 1;
     if (waits && !ask_list(c, &reply)) return no_list(c, reply);
     if (waits) id = id_to_watch(reply, o);

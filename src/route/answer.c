@@ -375,10 +375,20 @@ static void hold_said(struct server *s, struct answer *a)
     said->len = 0;
 }
 
+/* Returns whether this MODE paxos read must wait for an earlier read of its connection.  That can be so
+ * even if it is confirmed immediately, as it is in a shard with one replica. */
+static bool follows_open_read(const struct answer *a)
+{
+    const struct request *r = a->request;
+
+    return UNLIKELY(r != NULL) && r->state == REQUEST_ASKS && !lane_is_first(r);
+}
+
 void answer_gate(struct server *s, struct answer *a, struct slot *slot,
                  const struct shard_gate *gate)
 {
-    const enum shard_gate_state state = gate_state(slot, gate);
+    const enum shard_gate_state state = follows_open_read(a) ? GATE_WAITS
+                                                             : gate_state(slot, gate);
     if (state == GATE_OPEN) route_publish(s);
     if (state == GATE_LOST) s->route->said.len = 0;
 
@@ -429,7 +439,7 @@ static enum shard_gate_state gated_state(const struct answer *a, const struct sl
 
     if (r != NULL && r->state == REQUEST_ASKS && slot->shard != NULL) {
         if (r->early) return GATE_OPEN; /* request_gate_result() discards the reply. */
-        if (!lane_is_first(r)) return GATE_WAITS;
+        if (follows_open_read(a)) return GATE_WAITS;
     }
     return gate_state(slot, &a->gate);
 }

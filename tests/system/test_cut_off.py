@@ -147,10 +147,12 @@ def test_a_partitioned_follower_releases_waiters_and_still_serves_mode_multi(mak
     lone = cluster.followers()[0]
     blocked, others = start_blocked(lone), start_lock_and_wait(lone)
     subscribers = start_subscribers(lone)
-    cache = lone.conn(resp=3)
+    cache, writer = lone.conn(resp=3), lone.conn(timeout=30)
     assert cache("CLIENT", "TRACKING", "ON") == "OK" and cache("GET", "written") == b"1"
 
     cluster.isolate(lone)
+    writer.send("SET", "in-flight", 1)
+    writer.send("WAIT", 1, 0)
     assert [conn.read().code for conn in blocked] == ["NOQUORUM"] * len(BLOCKING)
     assert blocked[0]("PING") == "PONG"
     assert all(conn.is_closed(15) for conn in subscribers)
@@ -164,6 +166,8 @@ def test_a_partitioned_follower_releases_waiters_and_still_serves_mode_multi(mak
     assert returned("SUBSCRIBE", "local")[2] == 1
     for conn in others:
         assert conn.read().code in ("UNCERTAIN", "NOLEADER", "NOQUORUM")
+    assert writer.read().code in ("UNCERTAIN", "NOLEADER")
+    assert writer.read() == 0
     assert lone.ask("PUBLISH", "local", "hello") == 1
     assert returned.read() == [b"message", b"local", b"hello"]
 

@@ -732,12 +732,14 @@ static enum shard_refusal run_once(struct shard *s, const struct shard_request *
         reply_error(reply, outcome_row(OUTCOME_STRICT_REQUEST)->text);
         return SHARD_TAKEN;
     }
+    const size_t start = reply->out->len;
     evaluation_begin(s, q->now);
     if (once_again(s, q, reply)) {
         /* The item that it saw is true for ever once it is committed, whoever leads by
          * then. */
         evaluation_end(s, READ_ANY, gate);
-        gate->wrote = true; /* the reply stands for the first execution, also in WAIT */
+        /* The first execution may still be uncommitted.  WAIT counts its copies. */
+        gate->wrote = gate->index.v != 0 || reply->out->at[start] != '-';
         return SHARD_TAKEN;
     }
     if (!once_room(s)) return SHARD_ONCE_FULL;

@@ -115,6 +115,15 @@ void server_log(struct server *s, enum server_log_level level, const char *forma
     (void)format;
 }
 
+/* Finds no slot.  A test that has slots defines its own version. */
+__attribute__((weak)) struct slot *server_slot_find(const struct server *s,
+                                                    struct group_id group)
+{
+    (void)s;
+    (void)group;
+    return NULL;
+}
+
 void slot_watch(struct server *s, struct slot *slot)
 {
     (void)s;

@@ -311,7 +311,7 @@ static void sites_with_the_same_writes_have_the_same_digest(void **state)
 }
 
 /* Its site was drained, say, and the next one has not heard of its last write. */
-static void a_client_that_moves_waits_for_its_write_while_somebody_has_it(void **state)
+static void a_client_that_moves_waits_for_its_write_even_if_the_site_is_down(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
     struct shards *w = shards_new_sites(2, &crdt);
@@ -327,7 +327,7 @@ static void a_client_that_moves_waits_for_its_write_while_somebody_has_it(void *
     assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
     shard_peer_lost(w->at[2].shard, (struct server_id){1}, w->now);
     w->position = wrote;
-    shards_expect(w, 2, "GET k", "$-1\r\n");
+    assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
     w->position = session;
     assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
     w->position = (struct shard_position){0};
@@ -483,7 +483,8 @@ int main(void)
         cmocka_unit_test(a_context_replaces_what_it_names),
         cmocka_unit_test(sites_with_the_same_writes_have_the_same_digest),
         cmocka_unit_test(a_copy_has_all_that_readers_see),
-        cmocka_unit_test(a_client_that_moves_waits_for_its_write_while_somebody_has_it),
+        cmocka_unit_test(
+            a_client_that_moves_waits_for_its_write_even_if_the_site_is_down),
         cmocka_unit_test(what_a_turn_writes_is_one_entry),
         cmocka_unit_test(versions_of_one_turn_stay_apart),
         cmocka_unit_test(a_watch_hears_of_a_write_in_the_same_turn),

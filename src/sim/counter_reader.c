@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* counter_reader - a workload (crew.h) for MODE multi with fewer replicas than servers.  Each
- * client increments its own counter and reads all counters, mostly through forwarding.
+/* counter_reader - a workload (crew.h) for MODE multi with fewer replicas than servers.  Two
+ * clients each increment a counter, and all clients read both, often through forwarding.
  *
  *   CR1  on one connection a counter never decreases, and each increment shows in later replies
  *
@@ -9,8 +9,10 @@
 #include "resp/reply.h"
 #include "sim/crew.h"
 
+enum { WRITERS = 2 };
+
 struct reader {
-    int64_t seen[CREW_MEMBERS]; /* the highest value of each counter on this connection */
+    int64_t seen[WRITERS]; /* the highest value of each counter on this connection */
     uint32_t connection;
     uint32_t counter; /* of the pending request */
     bool increments;
@@ -38,8 +40,8 @@ static void ask(struct member *m)
     if (r->connection != m->caller.conns)
         *r = (struct reader){.connection = m->caller.conns};
     r->finishing = m->crew->ends;
-    r->increments = dice < 2 && m->number % 2 == 0;
-    r->counter = r->increments ? m->number : (uint32_t)prng_below(&m->prng, CREW_MEMBERS);
+    r->increments = dice < 2 && m->number < WRITERS;
+    r->counter = r->increments ? m->number : (uint32_t)prng_below(&m->prng, WRITERS);
     if (r->increments)
         member_ask(m, "INCR m:%u", r->counter);
     else if (dice == 2)

@@ -7,6 +7,8 @@
  *        unless a DEL or FLUSHDB may have removed it
  *   KL2  no reply includes a key whose DEL or FLUSHDB was acknowledged before the command began
  *   KL3  WAIT after SET counts only servers that have the key */
+#include <stdio.h>
+
 #include "base/text.h"
 #include "reactor/reactor.h"
 #include "resp/reply.h"
@@ -20,6 +22,7 @@ enum action { SELECTS = 1, SETS, DELETES, FLUSHES, LISTS, SCANS, COUNTS, PICKS, 
 struct key {
     uint64_t present_at, deleted_at;
     bool may_be_deleted, refused;
+    char name[24]; /* {tag}number */
 };
 
 struct lister {
@@ -62,10 +65,23 @@ static enum action draw(struct member *m, struct listers *all, struct lister *l)
     if (l->selected_on != m->caller.conns) return SELECTS;
     if (m->crew->ends) return LISTS;
     if (l->may_wait && prng_chance(&m->prng, 300)) return WAITS;
-    if (prng_chance(&m->prng, 3)) return FLUSHES;
+    if (prng_chance(&m->prng, 1)) return FLUSHES;
     if (action != SETS) return action;
     if (count_live(all, &l->key) >= LIVE_MAX) return DELETES;
     return all->n_keys < KEYS_MAX ? SETS : LISTS;
+}
+
+/* Most keys of a client share a hash slot.  Its server then owns the slot, and logs writes that
+ * no other server receives during a partition. */
+static uint32_t key_new(struct member *m, struct listers *all)
+{
+    const uint32_t number = all->n_keys++;
+    struct key *k = &all->keys[number];
+
+    snprintf(k->name, sizeof k->name, "{%u}%u",
+             prng_chance(&m->prng, 750) ? m->number : number, number);
+    k->may_be_deleted = all->flushes > 0;
+    return number;
 }
 
 static void ask(struct member *m)
@@ -82,13 +98,12 @@ static void ask(struct member *m)
     switch (l->action) {
     case SELECTS: member_ask(m, "SELECT 1"); break;
     case SETS:
-        l->key = all->n_keys++;
-        all->keys[l->key].may_be_deleted = all->flushes > 0;
-        member_ask(m, "SET %u x", l->key);
+        l->key = key_new(m, all);
+        member_ask(m, "SET %s x", all->keys[l->key].name);
         break;
     case DELETES:
         all->keys[l->key].may_be_deleted = true;
-        member_ask(m, "DEL %u", l->key);
+        member_ask(m, "DEL %s", all->keys[l->key].name);
         break;
     case FLUSHES:
         all->flushes++;
@@ -123,7 +138,10 @@ static uint32_t check_shown(struct member *m, struct cursor *in)
     struct bytes name;
     int64_t n;
 
-    check(reply_read_bulk(in, &name) && parse_i64(name, &n) && n < all->n_keys);
+    check(reply_read_bulk(in, &name));
+    const uint8_t *digits = (const uint8_t *)memchr(name.at, '}', name.len) + 1;
+    name = (struct bytes){digits, name.len - (size_t)(digits - name.at)};
+    check(parse_i64(name, &n) && n < all->n_keys);
     if (!may_show(&all->keys[n], &all->list[m->number]))
         world_fail(m->crew->world, "member %u got key %d, which was deleted (KL2)",
                    m->number, (int)n);
@@ -171,8 +189,7 @@ static void check_wait(struct member *m, uint32_t key, int64_t n)
 {
     const struct listers *all = m->crew->state;
     struct world *w = m->crew->world;
-    char text[I64_TEXT_MAX];
-    const struct bytes name = {(const uint8_t *)text, format_i64(text, key)};
+    const struct bytes name = bytes_of_str(all->keys[key].name);
     const struct meta_shard *shard = NULL;
     int64_t holders = 0;
     struct item item;
@@ -251,6 +268,6 @@ const struct trade trade_key_lists = {
     .state_bytes = sizeof(struct listers),
     .ask = ask,
     .told = told,
-    .pause_ms = 300,
+    .pause_ms = 150,
     .stuck = "KEYS fails although all faults have ended",
 };

@@ -194,8 +194,8 @@ const struct plan plans[] = {
         .machines = 4, .shards = 1, .storm_ms = 15000, .trade = &trade_key_lists,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
-            {FAULT_KILL, 2, 6, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
-            {FAULT_CUT, 2, 6, 200, 3000, 0, 0}, {FAULT_CUT_BOTH, 1, 4, 200, 4000, 0, 0},
+            {FAULT_KILL, 15, 30, 20, 300, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT, 8, 16, 200, 1000, 0, 0}, {FAULT_CUT_BOTH, 2, 5, 200, 2000, 0, 0},
             {FAULT_BREAK, 2, 8, 0, 0, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 2000, 0, 0},
         },
         .marks = {MARK_listed, MARK_open, MARK_kills, MARK_links_cut},
@@ -1276,8 +1276,9 @@ const struct plan plans[] = {
         .machines = 5, .shards = 1, .storm_ms = 25000, .trade = &trade_counters,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
-            {FAULT_CUT, 4, 10, 1000, 6000, 0, 0}, {FAULT_CUT_BOTH, 2, 5, 1000, 6000, 0, 0},
-            {FAULT_KILL, 3, 8, 500, 5000, 0, 0}, {FAULT_POWER, 0, 3, 100, 3000, 0, 0},
+            {FAULT_CUT, 10, 20, 500, 4000, 0, 0}, {FAULT_CUT_BOTH, 2, 5, 1000, 6000, 0, 0},
+            {FAULT_KILL, 1, 4, 500, 6000, 0, 0}, {FAULT_POWER, 0, 2, 100, 3000, 0, 0},
+            {FAULT_BREAK, 20, 40, 0, 0, 0, 0}, {FAULT_SLOW_LINKS, 4, 10, 1000, 5000, 10, 60},
             {FAULT_SERVER, 0, 2, 0, 0, ORDER_DRAIN, ORDER_ACTIVATE},
         },
         .marks = {MARK_stale, MARK_links_cut, MARK_kills},

@@ -14,9 +14,8 @@ enum {
     QUICK_MS = 1000,    /* ... and a refusal that comes later has waited */
     YOUNG_MS = 10000,   /* a server that began so lately may know nothing yet */
     DIAL_MS = 3000,
-    LOOK_BACK = 4000, /* entries of a log */
-    ASKED_MS = 1600,  /* a server that is silent for longer is not asked */
-    KNOWN_MS = 1200,  /* a server without a replica has to find the leader, and dial it */
+    ASKED_MS = 1600, /* a server that is silent for longer is not asked */
+    KNOWN_MS = 1200, /* a server without a replica has to find the leader, and dial it */
 };
 
 enum probe { RESTS = 0, SETS, WAITS };
@@ -128,28 +127,6 @@ static void look(struct probers *p)
         p->of[i].refused_ns = 0;
 }
 
-static bool has_text(struct bytes in, struct bytes text)
-{
-    for (size_t i = 0; i + text.len <= in.len; i++)
-        if (memcmp(in.at + i, text.at, text.len) == 0) return true;
-    return false;
-}
-
-/* Whether a replica's log has the value; one that can't tell may have it. */
-static bool may_hold(struct machine *m, struct group_id group, struct bytes value)
-{
-    const struct shard *s = world_replica(m, group);
-    struct raft_entry e;
-
-    if (s == NULL) return m->life == NULL;
-    const struct raft_info info = shard_status(s);
-    for (uint64_t i = info.last.v; i > 0 && i + LOOK_BACK > info.last.v; i--) {
-        if (!raft_entry_at(shard_raft(s), (struct log_index){i}, &e)) return true;
-        if (has_text(e.payload, value)) return true;
-    }
-    return false;
-}
-
 /* ---- asking ---- */
 
 static void value_text(const struct prober *o, char out[40])
@@ -258,25 +235,12 @@ static void uncertain(struct probers *p, struct prober *o)
 
 static void take_wait(struct probers *p, struct prober *o, int64_t n)
 {
-    struct world *w = p->world;
-    const struct group_id group = world_first_group(w);
-    char text[40];
-    int64_t held = 0;
-
-    if (n == 0) {
-        o->unsure = prng_chance(&p->prng, 500); /* ask again, or write the next value */
-        w->report.marks[MARK_counted_none]++;
-        return;
-    }
-    o->unsure = false;
-    value_text(o, text);
-    for (uint32_t i = 0; i < w->plan->machines; i++)
-        held += may_hold(&w->machines[i], group, bytes_of_str(text));
-    if (held < n + 1) /* the leader is one more */
-        world_fail(w,
-                   "s%" PRIu32 ": WAIT replied %" PRId64
-                   " after UNCERTAIN, but only %" PRId64 " replicas have the write (P4)",
-                   o->machine + 1, n, held);
+    if (n != 0)
+        world_fail(p->world,
+                   "s%" PRIu32 ": WAIT replied %" PRId64 " after UNCERTAIN (P4)",
+                   o->machine + 1, n);
+    o->unsure = prng_chance(&p->prng, 500); /* ask again, or write the next value */
+    p->world->report.marks[MARK_counted_none]++;
 }
 
 static void take_answer(struct probers *p, struct prober *o, const struct answer_part *a)

@@ -8,7 +8,7 @@
  *   P2  behind a new leader, as soon as its server knows of that, requests succeed within 100 ms
  *   P3  an ordinary failover is waited out: nobody is refused soon unless a majority has been away, or
  *       nobody has led, for longer than that takes
- *   P4  after UNCERTAIN, WAIT counts only replicas whose log contains the write */
+ *   P4  WAIT replies 0 after UNCERTAIN, because no replica is known to have the write */
 #pragma once
 
 #include "sim/world.h"

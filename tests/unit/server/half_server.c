@@ -25,6 +25,7 @@ struct half *half_new(void)
         .request_timeout_ns = 5 * SEC_NS,
     };
     h->s.now.ns = SEC_NS;
+    h->s.scripts = &h->scripts;
     rooms_give(&h->rooms, &h->s, &h->slot);
     clients_prepare(&h->s);
     h->s.route->timers = heap_new(&h->mem);

@@ -6,6 +6,7 @@
 
 #include "peer/clocks.h"
 #include "route/report.h"
+#include "script/texts.h"
 #include "server/rooms.h"
 #include "server/server.h"
 
@@ -14,6 +15,7 @@ enum { HALF_ACTIONS_MAX = 4096 };
 struct half {
     struct mem mem;
     struct server s;
+    struct scripts scripts;
     struct rooms rooms;
     struct slot slot;
     struct server_action actions[HALF_ACTIONS_MAX];

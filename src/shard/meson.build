@@ -20,6 +20,7 @@ core_sources += files(
     'site_bundle.c',
     'site_cell.c',
     'site_expiry.c',
+    'site_extend.c',
     'site_forget.c',
     'site_info.c',
     'site_intent.c',

@@ -50,7 +50,7 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
     site->search.key = site->search.field = buf_new(mem);
     site->shown = buf_new(mem);
     site->intent.ranges = site->intent.encoded = buf_new(mem);
-    site->to_restore = site->to_restore_joined = buf_new(mem);
+    site->to_restore = site->to_restore_joined = site->extensions = buf_new(mem);
     site->said = buf_new(mem);
     site->script = buf_new(mem);
     site->back.bytes = buf_new(mem);
@@ -76,6 +76,7 @@ void site_free(struct shard *s)
     site_state_free(s);
     site_conflicts_free(s);
     site_losses_free(s);
+    site_extensions_free(s);
     if (site->digested != NULL) site_digest_done(s);
     mem_free(s->config.mem, site->letters, site->letters_cap * sizeof *site->letters);
     buf_free(&site->said);
@@ -419,7 +420,8 @@ bool site_expire(struct shard *s, struct wall now)
     uint32_t steps = FORGET_STEPS, n = 0;
     struct shard_gate gate;
 
-    if (site_restore_queued(s)) return true;
+    site_extend_queued(s);
+    if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s))) return true;
     settled.time_ms -= s->config.clock_skew_ms;
     for (; n < FORGET_PER_ENTRY && site_may_log(s); n++) {
         const bool first = n == 0;
@@ -454,6 +456,7 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
     evaluation_close(s);
     if (site_is_state(body)) return site_state_hear(s, from, body);
     const bool sound = causal_receive(s->site->causal, from, body, block, now, s->wall);
+    site_extend_queued(s);
     (void)site_restore_queued(s);
     return sound;
 }

@@ -6,7 +6,7 @@
  * remembers its recent deletes in a small table in memory.  The site of the winning write receives
  * the delete second, and needs no table.
  *
- * Nothing here changes data, so sites of different versions may record different conflicts. */
+ * The records do not affect the data, so sites of different versions may record different conflicts. */
 #include <inttypes.h>
 
 #include "base/hash.h"
@@ -140,6 +140,8 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
     struct shown shown;
 
     if (!cell_shown(at->cell, w->time / 1000, &shown) || shown.value == NULL) return;
+    /* The site that wrote such a value extends it (site_extend.c). */
+    if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v) return;
     /* A later value without a TTL may have been written because the old one had expired. */
     if (shown.deadline_ms == 0
             ? shown.value->time < w->time
@@ -169,7 +171,9 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
 {
     if (!holds_values(at->name) || w->only_seen) return;
     if (w->kind == WRITE_DEADLINE) {
-        if (clash->any && at->name.type == ITEM_STRING) check_ttl(s, at, w);
+        if (at->name.type != ITEM_STRING) return;
+        const bool is_own = w->dot.writer >> 32 == s->config.self.v;
+        if ((is_own || !site_extend_later(s, at, w)) && clash->any) check_ttl(s, at, w);
         return;
     }
     check_increments(s, at);

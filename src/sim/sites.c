@@ -162,7 +162,10 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
     }
     sites_say(s, machine, e);
     (void)sites_shown(s, key, &seen, now_ms, &item, &s->text);
-    const struct ask *a = sites_claim(s, machine, entry, e, buf_bytes(&s->text));
+    const struct write *write = sites_write_of(s, entry, e);
+    const struct ask *a = sites_is_rewrite(s, write, e)
+                              ? NULL
+                              : sites_claim(s, machine, entry, e, buf_bytes(&s->text));
     uint8_t *value = mem_alloc(&s->world->mem, e->value.len + 1);
     if (e->value.len > 0) memcpy(value, e->value.at, e->value.len);
     const bool by_context = a != NULL && a->by_context && !s->lww;
@@ -174,7 +177,7 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
         .deadline_ms = e->deadline_ms,
         .context = by_context ? a->context : NULL,
         .n_context = by_context ? a->n_context : 0,
-        .write = sites_write_of(s, entry, e),
+        .write = write,
     };
     if (!oracle_deed(s->oracle, &deed, now_ms))
         sites_fail_effect(s, machine, e, "and there was nothing to live so long (Y3)");

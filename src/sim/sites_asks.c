@@ -125,6 +125,14 @@ _Noreturn void sites_fail_effect(struct sites *s, uint32_t machine,
                (int)text.len, (const char *)text.at, why);
 }
 
+bool sites_is_rewrite(const struct sites *s, const struct write *w, const struct effect *e)
+{
+    const int64_t number = write_rule(w).len > 0 ? last_number(e->value) : 0;
+
+    return number > 0 && number <= s->n_asks && s->asks[number - 1].kind == ASK_FAR &&
+           s->asks[number - 1].entry != 0;
+}
+
 /* Y4, Y5; NULL: nobody asks for such keys here. */
 const struct ask *sites_claim(struct sites *s, uint32_t machine, uint32_t entry,
                               const struct effect *e, struct bytes old)

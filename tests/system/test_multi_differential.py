@@ -5,6 +5,8 @@ import random
 import pytest
 
 import test_bits
+import test_scripts
+import test_type_input
 from cluster import Cluster
 from sites import create
 from test_differential import compare, script
@@ -12,6 +14,7 @@ from wire import Conn, Marked
 
 KEYSPACES = {"crdt": ("crdt",), "lww": ("lww",), "siblings": ("siblings",),
              "merge": ("merge", "SCRIPT", "return values[1]")}
+DB = 1  # a database in MODE multi, for tests whose keys have no prefix
 NUMBERS = ["0", "-0", "1", "-1", "3", "0.1", "0.2", "-0.3", "1.1", "1e-5", "1e-20", "5.0e3",
            "9007199254740993", "1e17", "-1e17", "1e300", "-1e300", "1e400", "-1e400", "inf"]
 
@@ -21,6 +24,8 @@ def server():
     with Cluster(1, args=("--request-timeout", "60s")) as cluster:
         for name, options in KEYSPACES.items():
             create(cluster, name, "CONFLICT", *options)
+        assert cluster[0].ask("KEYSPACE", "CREATE", "db", "MODE", "multi", "DATABASE", DB) == "OK"
+        cluster.wait_ready()
         yield cluster[0]
 
 
@@ -48,11 +53,44 @@ def test_random_string_commands(server, redis_port, keyspace, seed):
     run_both(server, redis_port, commands, 2 + seed % 2)
 
 
-@pytest.mark.parametrize("keyspace", KEYSPACES)
-@pytest.mark.parametrize("kind", [test_bits.bits, test_bits.sketches, test_bits.places,
-                                  test_bits.subsequences])
+@pytest.mark.parametrize("keyspace", ["lww", "merge"])  # test_bits.py has `crdt`
+@pytest.mark.parametrize("kind", [test_bits.bits, test_bits.sketches, test_bits.places])
 def test_random_bits_sketches_and_places(server, redis_port, keyspace, kind):
     test_bits.compare(server, redis_port, kind, 3, f"{keyspace}:")
+
+
+@pytest.mark.parametrize("kind", [test_bits.long_bits, test_bits.subsequences, test_bits.sorts])
+def test_long_bitmaps_lcs_and_sort(server, redis_port, kind):
+    test_bits.compare(server, redis_port, kind, 2, database=DB)
+
+
+@pytest.fixture
+def both(server, redis_port):
+    with Conn(redis_port, 3, timeout=60, exact=True) as theirs, \
+            server.conn(3, timeout=60, exact=True) as ours:
+        for c in theirs, ours:
+            assert c.pipeline([("SELECT", DB), ("FLUSHDB",)]) == ["OK", "OK"]
+        yield theirs, ours
+
+
+@pytest.mark.parametrize("group", test_type_input.EXAMPLES)
+def test_commands_with_wrong_arguments(both, group):
+    t = test_type_input
+    old = t.is_old(both[0])
+    cases = [cmd for words in t.examples(group) for cmd in t.spoilt(words)
+             if not (old and t.is_new_in_7_2(cmd) or t.is_undefined(cmd))]
+    wrong = [f"{cmd}: redis {a}, sennit {b}"
+             for cmd, a, b in zip(cases, *(t.outcomes(c, cases, old) for c in both))
+             if a != b and not str(b[0]).startswith("MODE ")]
+    assert not wrong, f"{len(wrong)} of {len(cases)}\n" + "\n".join(wrong[:8])
+
+
+def test_lua_scripts(both):
+    for source in test_scripts.SCRIPTS:
+        if "{s}x" in source:  # a stream, which this mode refuses
+            continue
+        theirs, ours = (c("EVAL", source, 2, "{s}a", "{s}b", 1, "two") for c in both)
+        assert theirs == ours, source
 
 
 @pytest.mark.parametrize("keyspace", ["crdt", "lww"])

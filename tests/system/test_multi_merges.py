@@ -78,6 +78,11 @@ CASES = {
                           only=ADDS_UP),
     "TTL of a sketch": Case(f"PFADD k a; {EXPIRING}", "A PERSIST k; ...; B PFADD k b", "PFCOUNT k",
                             "2"),
+    "PFADD before expiry": Case(f"PFADD k a; {EXPIRING}", "A EXPIRE k 900; B PFADD k b",
+                                "PFCOUNT k", "2"),
+    "SETBIT before expiry": Case(f"SETBIT k 0 1; {EXPIRING}",
+                                 "A SETBIT k 1 1; A PERSIST k; B SETBIT k 0 0; C SETBIT k 2 1",
+                                 "GET k", "`"),
     "TTL of a string": Case(f"SET k x; {EXPIRING}", "A PERSIST k; ...; B APPEND k b", "GET k", "b",
                             "PERSIST"),
     "no extension": Case(f"SADD k a; {EXPIRING}", "...; A SADD k b; A PERSIST k; B SADD k c",
@@ -91,6 +96,7 @@ CASES = {
 }
 # A state does not show what was removed from it.
 ONLY_IN_LOGS = ("pops", "TTL of a string")
+NEED_LOGS = ("PFADD before expiry", "SETBIT before expiry")
 
 
 def words(keyspace, name, line):
@@ -155,6 +161,8 @@ def set_aside(cluster, keyspace, name):
 def test_concurrent_writes_merge_or_are_listed(healed, name):
     by, cluster = healed
     case = CASES[name]
+    if by == "states" and name in NEED_LOGS:
+        pytest.skip("a state does not show which TTL its site has received")
     for keyspace in case.only:
         wait_until(lambda k=keyspace: all(read(s, k, name) == case.reply for s in cluster), 10,
                    f"{keyspace} has {case.reply}, not {read(cluster[0], keyspace, name)}")
@@ -164,7 +172,7 @@ def test_concurrent_writes_merge_or_are_listed(healed, name):
 
 
 def test_a_backup_has_the_merged_values(healed, make_cluster, tmp_path):
-    _, cluster = healed
+    by, cluster = healed
     copy = make_cluster(1)[0]
     for keyspace in KEYSPACES:
         cluster.wait_equal_digests(keyspace)
@@ -172,7 +180,7 @@ def test_a_backup_has_the_merged_values(healed, make_cluster, tmp_path):
         done = run(verb, str(tmp_path / "copy"), "--server", f"127.0.0.1:{server.port}")
         assert done.returncode == 0, done.stderr
     for name, case in CASES.items():
-        for keyspace in case.only:
+        for keyspace in case.only if by == "logs" or name not in NEED_LOGS else ():
             assert read(copy, keyspace, name) == case.reply, (keyspace, name)
 
 

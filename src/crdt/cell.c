@@ -314,7 +314,7 @@ struct dot write_first_name(const struct write *w)
 struct bytes write_rule(const struct write *w)
 {
     struct cursor in = cursor_of(w->seen);
-    struct name x;
+    struct name x = {0};
 
     /* The kind is in the first byte, so a plain SET does not parse its names again. */
     if (w->kind != WRITE_PUT || w->seen.len == 0 ||
@@ -391,9 +391,10 @@ static void remove_seen(struct cell *c, const struct write *w, bool has_rule)
 static void replace(struct cell *c, const struct write *w, struct clash *clash)
 {
     const bool puts = w->kind == WRITE_PUT;
-    const struct version v = {w->dot, w->time, !puts, puts ? w->value : (struct bytes){0},
-                              write_rule(w)};
+    struct version v = {.dot = w->dot, .time = w->time, .gone = !puts};
 
+    if (puts) v.value = w->value;
+    v.rule = write_rule(w);
     remove_seen(c, w, v.rule.len > 0);
     if (w->only_seen) return;
     if (clash != NULL) find_clash(c, w, &v, clash);

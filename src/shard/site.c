@@ -421,7 +421,8 @@ bool site_expire(struct shard *s, struct wall now)
     struct shard_gate gate;
 
     site_extend_queued(s);
-    if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s))) return true;
+    if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s)))
+        return true;
     settled.time_ms -= s->config.clock_skew_ms;
     for (; n < FORGET_PER_ENTRY && site_may_log(s); n++) {
         const bool first = n == 0;

@@ -84,7 +84,7 @@ struct site {
     /* Keys that may have elements to restore (site_expiry.c); the second, once a state that is
      * being joined has replaced the store. */
     struct buf to_restore, to_restore_joined;
-    struct buf extensions; /* of TTLs, still to be applied (site_extend.c) */
+    struct buf extensions;      /* of TTLs, still to be applied (site_extend.c) */
     struct cells *digested;     /* a job reads by these */
     bool joined;                /* it has, and a checkpoint is to say so */
     bool ready;                 /* it has what the others had when it joined them */
@@ -227,12 +227,15 @@ void site_note_delete(struct shard *s, const struct site_cell *at, const struct 
 /* Records what was lost in a join.  Returns whether either side had a write that the other lacked. */
 bool site_check_join(struct shard *s, const struct site_cell *joined,
                      const struct site_side *ours, const struct site_side *theirs);
+/* Notes which recent deletes some site still lacks.  Called when a state transfer begins. */
+void site_note_lacked_deletes(struct shard *s);
 void site_losses_free(struct shard *s);
 
 /* ---- site_extend.c: TTL extensions that have missed a sketch or bitmap ---- */
 
 /* Queues a received DEADLINE if it has missed a version of this site, and returns whether it did. */
-bool site_extend_later(struct shard *s, const struct site_cell *at, const struct write *w);
+bool site_extend_later(struct shard *s, const struct site_cell *at,
+                       const struct write *w);
 /* Applies some of the queued extensions, in entries of their own. */
 void site_extend_queued(struct shard *s);
 void site_extensions_free(struct shard *s);

@@ -47,7 +47,8 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
     struct site_extension *all = queued(s->site, &n);
 
     for (size_t i = 0; i < n; i++) { /* a TTL that is refreshed again and again */
-        if (!bytes_equal(buf_bytes(&all[i].key), at->key) || all[i].until_ms < x.written_ms)
+        if (!bytes_equal(buf_bytes(&all[i].key), at->key) ||
+            all[i].until_ms < x.written_ms)
             continue;
         all[i].until_ms = x.until_ms;
         return true;
@@ -59,13 +60,16 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
     return true;
 }
 
-static void rewrite(struct shard *s, const struct site_extension *x, const struct shown *shown)
+static void rewrite(struct shard *s, const struct site_extension *x,
+                    const struct shown *shown)
 {
     struct site *site = s->site;
     const struct wall now = site->now;
     struct buf copy = buf_new(s->config.mem);
-    struct bytes value = merged_value(&site->cell, shown, ITEM_STRING, x->written_ms, &site->shown);
-    const int64_t longest = shown->deadline_ms > x->until_ms ? shown->deadline_ms : x->until_ms;
+    struct bytes value = merged_value(&site->cell, shown, ITEM_STRING, x->written_ms,
+                                      &site->shown);
+    const int64_t longest = shown->deadline_ms > x->until_ms ? shown->deadline_ms
+                                                             : x->until_ms;
 
     site->intent.ranges.len = 0;
     site_merge_by(s, rule_kind(shown->value->rule), &(struct bit_range){0, 0, true});
@@ -73,12 +77,14 @@ static void rewrite(struct shard *s, const struct site_extension *x, const struc
     buf_put(&copy, value.at, value.len);
     site_put_stamp(s);
     site->now.ms = x->written_ms; /* the versions may have expired since */
-    shard_emit(s, &(struct effect){
-                      .kind = EFFECT_PUT,
-                      .type = ITEM_STRING,
-                      .key = buf_bytes(&x->key),
-                      .deadline_ms = shown->deadline_ms == 0 || longest == INT64_MAX ? 0 : longest,
-                      .value = buf_bytes(&copy)});
+    shard_emit(
+        s, &(struct effect){.kind = EFFECT_PUT,
+                            .type = ITEM_STRING,
+                            .key = buf_bytes(&x->key),
+                            .deadline_ms = shown->deadline_ms == 0 || longest == INT64_MAX
+                                               ? 0
+                                               : longest,
+                            .value = buf_bytes(&copy)});
     site->now = now;
     buf_free(&copy);
 }
@@ -91,7 +97,8 @@ static void extend(struct shard *s, const struct site_extension *x)
 
     evaluation_begin(s, s->wall);
     (void)site_load(s, buf_bytes(&x->key), &item);
-    if (site_shown_type(s, item) == ITEM_STRING && is_missed(s, &s->site->cell, x, NULL) &&
+    if (site_shown_type(s, item) == ITEM_STRING &&
+        is_missed(s, &s->site->cell, x, NULL) &&
         cell_shown(&s->site->cell, x->written_ms, &shown))
         rewrite(s, x, &shown);
     evaluation_end(s, READ_ANY, &gate);

@@ -20,6 +20,7 @@ struct site_delete {
     uint64_t hash; /* of the key, type and field */
     struct dot dot;
     struct dot removed; /* one of the versions that the delete had seen */
+    int64_t lacked_us;  /* until this time some site had not received the delete */
     bool popped;        /* a client of this site has received the element */
 };
 
@@ -51,8 +52,20 @@ void site_note_delete(struct shard *s, const struct site_cell *at, const struct 
     if (site->deletes == NULL)
         site->deletes = mem_zero(s->config.mem, DELETES * sizeof *site->deletes);
     const uint64_t hash = hash_of(at);
-    site->deletes[hash % DELETES] = (struct site_delete){hash, w->dot,
-                                                         write_first_name(w), popped};
+    site->deletes[hash % DELETES] = (struct site_delete){
+        hash, w->dot, write_first_name(w), w->time, popped};
+}
+
+void site_note_lacked_deletes(struct shard *s)
+{
+    const struct site *site = s->site;
+
+    for (uint32_t i = 0; site->deletes != NULL && i < DELETES; i++) {
+        struct site_delete *d = &site->deletes[i];
+
+        if (d->removed.n != 0 && causal_copies(site->causal, d->dot) + 1 < site->n_ids)
+            d->lacked_us = s->wall.ms * 1000;
+    }
 }
 
 static struct site_delete *find_delete(const struct shard *s, const struct site_cell *at)
@@ -99,15 +112,17 @@ static bool all_equal(const struct reg *r, struct version lost)
     return !lost.gone;
 }
 
-/* Records concurrent versions, unless they merge.  Returns whether it has recorded them. */
-static bool record_clash(struct shard *s, const struct site_cell *at, struct version lost)
+/* Records concurrent versions, unless those that are alive at `at_ms` merge.  Returns whether it
+ * has recorded them. */
+static bool record_clash(struct shard *s, const struct site_cell *at, struct version lost,
+                         int64_t at_ms)
 {
     const struct reg *r = &at->cell->reg;
 
     /* Adding a member twice, or with the same score, loses nothing. */
     if ((at->name.type == ITEM_SET || at->name.type == ITEM_ZSET) && all_equal(r, lost))
         return false;
-    if (lost.dot.n == 0 && merged_loses_nothing(r, time_of(s, at))) return false;
+    if (lost.dot.n == 0 && merged_loses_nothing(r, at_ms)) return false;
     record(s, at, lost);
     return true;
 }
@@ -141,7 +156,8 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
 
     if (!cell_shown(at->cell, w->time / 1000, &shown) || shown.value == NULL) return;
     /* The site that wrote such a value extends it (site_extend.c). */
-    if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v) return;
+    if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v)
+        return;
     /* A later value without a TTL may have been written because the old one had expired. */
     if (shown.deadline_ms == 0
             ? shown.value->time < w->time
@@ -178,7 +194,9 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
     }
     check_increments(s, at);
     if (w->kind == WRITE_ADD) return;
-    if (UNLIKELY(clash->any) && record_clash(s, at, clash->lost)) return;
+    /* The versions may have expired while the write was on its way. */
+    const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000 : BUNDLE_NOW_MS;
+    if (UNLIKELY(clash->any) && record_clash(s, at, clash->lost, at_ms)) return;
     if (LIKELY(w->dot.writer >> 32 == s->config.self.v)) return;
 
     struct site_delete *d = find_delete(s, at);
@@ -232,11 +250,12 @@ bool site_check_join(struct shard *s, const struct site_cell *joined,
     if (a != NULL && b != NULL && !(a->gone && b->gone)) {
         if (joined->cell->reg.lww && (a->rule.len == 0 || b->rule.len == 0))
             lost = version_is_later(a, b) ? *b : *a;
-        if (record_clash(s, joined, lost)) return true;
+        if (record_clash(s, joined, lost, time_of(s, joined))) return true;
     }
     struct site_delete *d = b != NULL && !b->gone ? find_delete(s, joined) : NULL;
+    /* The other site may have joined our state first, and then it has seen the delete. */
     if (d != NULL && vector_sees(ours->seen, d->dot) &&
-        !vector_sees(theirs->seen, d->dot))
+        (!vector_sees(theirs->seen, d->dot) || b->time <= d->lacked_us))
         record_delete(s, joined, d);
     return ours_is_new || theirs_is_new;
 }

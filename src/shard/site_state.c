@@ -15,6 +15,7 @@
  *
  * One part is asked for after the other, so the receiver sets the pace.  The sender holds its
  * checkpoint open until all has arrived, or until nobody has asked for a while. */
+#include "base/hash.h"
 #include "shard/site.h"
 #include "store/bundles.h"
 
@@ -129,6 +130,7 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
         if (taken != 0 || store_mixed(s->store, &term).v != 0)
             return; /* it begins anew */
         g = site->giver = giver_new(s, from, number);
+        site_note_lacked_deletes(s);
         if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
     }
     g->asked = s->now;
@@ -166,6 +168,7 @@ struct site_taker {
     struct log_index applied;              /* in `next` */
     struct term applied_term;
     struct cell mine, other;
+    uint64_t new_key; /* hash of the last key of which one side lacked a write */
     struct buf room, whole;
     struct kv_job *job;
     bool loads;  /* the next entry is on disk only */
@@ -206,6 +209,7 @@ void site_state_want(struct shard *s, struct server_id from)
 
     if (s->site->taker != NULL) return;
     t = s->site->taker = mem_zero(s->config.mem, sizeof *t);
+    site_note_lacked_deletes(s);
     t->from = from;
     t->number = prng_next(&s->prng);
     t->heard = s->now;
@@ -250,9 +254,10 @@ static void put_string(struct shard *s, struct site_taker *t, struct bytes key)
     buf_free(&meta);
 }
 
-/* `is_new`: one side lacked a write of this cell, so a second type of the key is a new conflict. */
+/* Stores a joined cell in its bundle.  Several types at a key are a new conflict only if one side
+ * lacked a write of that key. */
 static void put_in_bundle(struct shard *s, struct site_taker *t,
-                          const struct site_cell *at, bool is_new)
+                          const struct site_cell *at)
 {
     const enum item_type type = at->name.type;
     const bool is_element = at->name.field.len > 0;
@@ -264,7 +269,7 @@ static void put_in_bundle(struct shard *s, struct site_taker *t,
     bundle_put(&sb.bundle, at->name, at->cell, causal_writers(t->joined));
     if (is_element && at->cell->reg.deadlines.n + at->cell->row_times.n > 0)
         site_restore_later(s, &sb, type);
-    if (is_new && is_first && cell_is_key(at->cell)) {
+    if (is_first && cell_is_key(at->cell) && t->new_key == hash64(at->key)) {
         s->site->causal = t->joined; /* its table of writers decodes the cells */
         site_check_types(s, &sb);
         s->site->causal = causal;
@@ -295,11 +300,12 @@ static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_f
         s, &(struct site_cell){our->key, our->name, joined},
         &(struct site_side){&t->mine, causal_vector(t->ours)},
         &(struct site_side){&t->other, causal_vector(t->theirs)});
+    if (is_new) t->new_key = hash64(our->key);
     if (is_string && !store_find(t->next, our->key, &item)) {
         put_string(s, t, our->key);
         return true;
     }
-    put_in_bundle(s, t, &(struct site_cell){our->key, our->name, joined}, is_new);
+    put_in_bundle(s, t, &(struct site_cell){our->key, our->name, joined});
     return true;
 }
 

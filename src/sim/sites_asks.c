@@ -125,7 +125,8 @@ _Noreturn void sites_fail_effect(struct sites *s, uint32_t machine,
                (int)text.len, (const char *)text.at, why);
 }
 
-bool sites_is_rewrite(const struct sites *s, const struct write *w, const struct effect *e)
+bool sites_is_rewrite(const struct sites *s, const struct write *w,
+                      const struct effect *e)
 {
     const int64_t number = write_rule(w).len > 0 ? last_number(e->value) : 0;
 

@@ -106,7 +106,8 @@ static inline void sight_add(struct sight *seen, const struct sight *more)
 const struct ask *sites_claim(struct sites *s, uint32_t machine, uint32_t entry,
                               const struct effect *e, struct bytes old);
 /* Returns whether a site repeats an earlier SETRANGE's value to extend its TTL (site_extend.c). */
-bool sites_is_rewrite(const struct sites *s, const struct write *w, const struct effect *e);
+bool sites_is_rewrite(const struct sites *s, const struct write *w,
+                      const struct effect *e);
 void sites_say(struct sites *s, uint32_t machine, const struct effect *e);
 _Noreturn void sites_fail_effect(struct sites *s, uint32_t machine,
                                  const struct effect *e, const char *why);

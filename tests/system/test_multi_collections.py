@@ -92,9 +92,8 @@ def test_what_was_written_apart_survives_kills_and_a_backup(make_cluster, tmp_pa
         expect_rows(server)
         assert by == "logs" or int(server.info()["snapshots_installed"]) > 0
     cluster.wait_equal_digests("m")
-    if by == "logs":  # the 128 rows that a server keeps have been replaced otherwise
-        told = [c for c in cluster[0].ask("CONFLICTS", "m", "COUNT", 128) if b"m:types:k" in c]
-        assert re.findall(r"b'(set|hash|string)'", str(told[0])) == ["set", "hash", "string"]
+    told = [c for c in cluster[0].ask("CONFLICTS", "m", "COUNT", 128) if b"m:types:k" in c]
+    assert re.findall(r"b'(set|hash|string)'", str(told[0])) == ["set", "hash", "string"]
 
     copy = make_cluster(1)[0]
     for verb, server in ("backup", cluster[0]), ("restore", copy):

@@ -288,9 +288,11 @@ static bool get_version(struct bytes head, struct bytes value, const struct writ
 /* Returns whether the several versions of an `lww` register satisfy J3. */
 static bool satisfies_lww(const struct reg *r)
 {
-    for (const struct version *v = r->at; v < r->at + r->n; v++)
+    for (uint32_t k = 0; k < r->n; k++) {
+        const struct version *v = &r->at[k];
         for (uint32_t i = 0; v->rule.len == 0 && i < r->n; i++)
             if (!v->gone || version_is_later(v, &r->at[i])) return false;
+    }
     return true;
 }
 

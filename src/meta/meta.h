@@ -54,7 +54,7 @@ enum {
     META_FEATURE_EXEC_KEYS = 4,      /* a shard evaluates KEYS as part of an EXEC */
     META_FEATURE_MERGE_COST = 4,     /* all work of a merge function counts as steps */
     META_FEATURE_MONITOR = 4,        /* monitors get the commands of remote scripts */
-    META_FEATURE_MERGE = 4, /* MODE multi: merge rules, restoring of expired data */
+    META_FEATURE_MERGE = 4,  /* MODE multi: merge rules, restoring of expired data */
     META_FEATURE_SURVEY = 4, /* the SURVEY and BALLOTS messages of MODE paxos */
     META_FEATURE_COPIES = 4, /* the COPIES message, and positions of paxos writes */
     META_SERVERS_MAX = RAFT_PEERS_MAX, /* all of them follow the meta shard */

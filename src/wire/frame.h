@@ -91,7 +91,7 @@ enum message_kind {
     MESSAGE_CHANNEL, /* who listens, and messages for them (src/channel); from level 3 on */
     MESSAGE_WAITER, /* a blocked command is called, or leaves (src/route/waiters.h); from level 3 on */
     MESSAGE_RELAY, /* a connection through a third server (src/peer/relay.h); from level 4 on */
-    MESSAGE_LINKS, /* the sender's broken links (src/peer/links.h); from level 4 on */
+    MESSAGE_LINKS,   /* the sender's broken links (src/peer/links.h); from level 4 on */
     MESSAGE_ABSENCE, /* unreachable servers (src/steward/absence.c); from level 4 on */
     MESSAGE_COPIES, /* whether a replica has a write (src/route/copies.h); from level 4 on */
     MESSAGE_KIND_END,

@@ -421,6 +421,11 @@ void request_submit(struct server *s, struct request *q)
     rig->asked = q;
 }
 
+void asker_doubt(struct asker *c)
+{
+    (void)c;
+}
+
 void asker_go_on(struct server *s, struct asker *c)
 {
     (void)s;

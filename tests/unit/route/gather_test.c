@@ -211,6 +211,11 @@ void answer_error(struct server *s, struct answer *a, enum outcome o)
     answer_ready(s, a);
 }
 
+void asker_doubt(struct asker *c)
+{
+    (void)c;
+}
+
 void asker_go_on(struct server *s, struct asker *c)
 {
     (void)s;

@@ -51,6 +51,11 @@ void answer_free(struct server *s, struct answer *a)
     buf_free(&a->bytes);
 }
 
+void asker_doubt(struct asker *c)
+{
+    (void)c;
+}
+
 void asker_go_on(struct server *s, struct asker *c)
 {
     (void)s;

@@ -100,6 +100,11 @@ const struct report_row *gather_row(const struct gather_part *part, struct group
     return &other;
 }
 
+void asker_doubt(struct asker *c)
+{
+    (void)c;
+}
+
 void asker_go_on(struct server *s, struct asker *c)
 {
     (void)s;

@@ -69,6 +69,12 @@ void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
         world.listed |= 1u << ids[i].v;
 }
 
+struct shard_position shard_session(struct shard *s)
+{
+    (void)s;
+    return (struct shard_position){.settled = true};
+}
+
 bool shard_is_acceptor(const struct shard *s)
 {
     (void)s;

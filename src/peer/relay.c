@@ -306,7 +306,7 @@ void relay_turn(struct server *s)
         at = 0; /* the table has changed */
     }
     if (s->meta.cluster.feature < META_FEATURE_RELAY) return;
-    if (s->config.mutant == MUTANT_link_not_relayed) return;
+    if (s->config.without_relay || s->config.mutant == MUTANT_link_not_relayed) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         struct peer *p = peer_find(s, s->meta.servers[i]->id);
         if (p != NULL) open_if_unreachable(s, p);

@@ -80,8 +80,9 @@ struct server_config {
     struct bytes password; /* empty: none */
     struct bytes secret;   /* of the cluster; empty: none */
     const char *version;   /* of the product: "0.1.0" */
-    uint32_t feature; /* the newest level to speak; 0: META_FEATURE.  For tests, which
+    uint32_t feature;   /* the newest level to speak; 0: META_FEATURE.  For tests, which
                        * play other versions */
+    bool without_relay; /* The simulator sets this to keep partial partitions in place. */
     struct bytes config_file; /* path, for INFO; may be empty */
     uint32_t process_id;
     uint16_t client_port;

@@ -924,6 +924,13 @@ static uint64_t boot_of(const struct world *w, const struct machine *m)
     return is_shy ? 0 : (m->boots + 1) * 1000 + m->index;
 }
 
+/* Returns whether servers relay around broken links in this run.  A relay ends most partial partitions within
+ * two seconds, so half of the seeds run without it to test the other protocols under longer ones. */
+static bool relays(const struct world *w)
+{
+    return w->plan->trade == &trade_links || w->seed % 2 == 0;
+}
+
 void world_start(struct world *w, uint32_t index)
 {
     struct machine *m = &w->machines[index];
@@ -950,6 +957,7 @@ void world_start(struct world *w, uint32_t index)
         .secret = secret_of(m),
         .version = "0.1.0",
         .feature = m->feature,
+        .without_relay = !relays(w),
         .process_id = (uint32_t)(1000 + l->number),
         .client_port = 6379,
         .seed = prng_next(&w->servers),

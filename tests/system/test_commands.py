@@ -572,7 +572,9 @@ def test_watch(kit):
         c("MULTI")
         assert c("DISCARD") == "OK"
         assert c.transaction(("SET", a, "9")) == ["OK"]  # watches end with DISCARD
-        assert c.pipeline([("SET", a, "1", "PX", "50"), ("WATCH", a)]) == ["OK", "OK"]
+        # On a busy machine the key can expire before WATCH, and then nothing changes after it.
+        wait_until(lambda: c.pipeline([("UNWATCH",), ("SET", a, "1", "PX", "50"), ("WATCH", a),
+                                       ("EXISTS", a)]) == ["OK", "OK", "OK", 1])
         time.sleep(0.1)
         assert c.transaction(("SET", a, "10")) is None
         c("MULTI")

@@ -21,11 +21,11 @@ AT_A_RESTART = {"NOLEADER", "NOQUORUM", "UNCERTAIN", "Closed", "ConnectionError"
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
-    """The released program, as it is shipped but for what debuggers read."""
+    """The released program. It is built without optimization, which is faster."""
     given = os.environ.get("SENNIT_OLD")
     if given:
         return os.path.abspath(given)
-    return build_release(LEVEL_1, str(tmp_path_factory.mktemp("released")))
+    return build_release(LEVEL_1, str(tmp_path_factory.mktemp("released")), "-Doptimization=0")
 
 
 def level_of(cluster, server):

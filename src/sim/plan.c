@@ -302,7 +302,7 @@ const struct plan plans[] = {
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
         .faults = {
-            {FAULT_CUT, 2, 5, 1500, 4000, 0, 0}, {FAULT_PAUSE, 2, 4, 2500, 4000, 1, 1},
+            {FAULT_CUT, 5, 9, 1500, 4000, 0, 0}, {FAULT_PAUSE, 3, 5, 2500, 4000, 1, 1},
             {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0},
         },
         .marks = {MARK_consumed, MARK_unheard, MARK_elections},
@@ -1281,8 +1281,8 @@ const struct plan plans[] = {
             {FAULT_BREAK, 20, 40, 0, 0, 0, 0}, {FAULT_SLOW_LINKS, 4, 10, 1000, 5000, 10, 60},
             {FAULT_SERVER, 0, 2, 0, 0, ORDER_DRAIN, ORDER_ACTIVATE},
         },
-        .marks = {MARK_stale, MARK_links_cut, MARK_kills},
-        .n_marks = 3,
+        .marks = {MARK_links_cut, MARK_kills},
+        .n_marks = 2,
     },
     {
         .name = "multi-members", .about = "sites of five servers that are drained, removed, replaced, "

@@ -84,7 +84,7 @@ static inline bool command_has_effect(const struct command *command)
 /* Returns whether the command is WAIT or WAITAOF. */
 static inline bool command_is_wait(const struct command *command)
 {
-    return strncmp(command->name, "wait", strlen("wait")) == 0;
+    return command->id == COMMAND_WAIT || command->id == COMMAND_WAITAOF;
 }
 
 struct clients {

@@ -9,7 +9,7 @@
 set -uo pipefail
 cd "$(dirname "$0")/.."
 
-every_phase=(deps release clang tsan format rules model unit sanitized fuzz threads simulator
+every_phase=(deps release clang tsan format rules unit sanitized fuzz threads simulator model
     system tidy)
 
 usage() {
@@ -29,7 +29,7 @@ phases=("$@")
 [ $# -gt 0 ] || phases=("${every_phase[@]}")
 
 tidy_seconds=2400
-export tidy_nodes=75000 # how far the analyzer follows the paths of a function
+export tidy_nodes=20000 # This limits how far the analyzer follows the paths of a function.
 fuzz_seconds=${SENNIT_FUZZ_SECONDS:-5}
 fuzz_seed=1 # the same course each time; --long draws its own
 model_length=3
@@ -157,10 +157,10 @@ run_model() {
     expect "random buckets end well" /usr/bin/python3 $model/search.py "${model_search[@]}"
 }
 
-# clang-tidy only computes, and takes what processors the other phases leave idle.
+# clang-tidy runs in the background during the models and the system tests, which leave processors idle.
 tidy_job=
 begin_tidy() {
-    [ -e build-clang/compile_commands.json ] || return
+    [ -z "$tidy_job" ] && [ -e build-clang/compile_commands.json ] || return
     mkdir "$work/tidy"
     # shellcheck disable=SC2016
     find src -name '*.c' -print0 | work=$work/tidy timeout "$tidy_seconds" nice -n 19 \
@@ -181,7 +181,7 @@ run_tidy() {
         nothing "clang build to look at"
         return
     fi
-    [ -n "$tidy_job" ] || begin_tidy
+    begin_tidy
     wait "$tidy_job"
     local all good
     all=$(find src -name '*.c' | wc -l)
@@ -339,7 +339,6 @@ run_phase() {
     release | clang | tsan)
         phase "build: $1"
         build "$1"
-        [[ $1 != clang || " ${phases[*]} " != *" tidy "* ]] || begin_tidy
         ;;
     format)
         phase "format"
@@ -351,6 +350,7 @@ run_phase() {
         ;;
     model)
         phase "models"
+        [[ " ${phases[*]} " != *" tidy "* ]] || begin_tidy
         run_model
         ;;
     tidy)

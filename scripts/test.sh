@@ -302,7 +302,7 @@ run_system() {
     fi
     expect "npm ci" npm ci --prefix tests/system --no-audit --no-fund --silent
     expect "npm ci of the applications" npm ci --prefix tests/apps --no-audit --no-fund --silent
-    system_tests -n 5 --dist loadfile # they mostly wait
+    system_tests -n 6 --dist loadfile # they mostly wait
     local status=$? last good bad again
     last=$(grep -E '(passed|failed|error)s?.* in [0-9.]+s' "$log" | tail -n 1)
     good=$(number "$last" passed)

@@ -20,6 +20,9 @@ def pytest_configure(config):
 
 def pytest_collection_modifyitems(config, items):
     """Long tests are left out visibly: as deselected, in the count of the last line."""
+    # The upgrade tests build old releases. They start first so that no worker ends long after
+    # the others.
+    items.sort(key=lambda item: "test_upgrade" not in item.nodeid)
     if os.environ.get("SENNIT_LONG") == "1":
         return
     left_out = [i for i in items if i.get_closest_marker("long")]

@@ -562,9 +562,9 @@ static bool lacks_bytes(const struct group_check *g, const struct raft_info *lea
     const struct history *h = newest_history(g);
 
     *bytes = leader->uncommitted_bytes;
-    for (uint64_t i = held.v + 1; i <= h->n; i++) {
-        if (h->entries[i - 1].bytes == 0) return false;
-        *bytes += h->entries[i - 1].bytes;
+    for (uint64_t i = held.v; i < h->n; i++) {
+        if (h->entries[i].bytes == 0) return false;
+        *bytes += h->entries[i].bytes;
     }
     return true;
 }

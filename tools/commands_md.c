@@ -31,7 +31,7 @@ struct refusal {
 
 static const struct refusal refusals[] = {
 #define OUTCOME(name_, code_, retry_, text_) {code_, #retry_, text_},
-#include "data/outcome.def"
+#include "data/error_code.def"
 #undef OUTCOME
 };
 enum { REFUSALS = sizeof refusals / sizeof *refusals };

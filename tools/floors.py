@@ -4,7 +4,8 @@
 
 The folders of src/ stand one above the other, as the table of ARCHITECTURE.md has them.  Each
 includes itself and what is below.  A header x_state.h, which holds the inside of a folder, is for
-that folder, the tests and the simulator only.
+that folder, the tests and the simulator only.  A subfolder belongs to the nearest folder above it
+that has a row: src/data/string is part of `data`, and `replication/raft` has its own row.
 """
 import pathlib
 import re
@@ -25,11 +26,17 @@ PURE_SYSTEM = {
 
 
 def floors_of(path: pathlib.Path) -> dict[str, int]:
-    """Folder -> floor, by the rows of the section Floors, of which the first is the highest."""
-    text = path.read_text().partition("\n## Floors\n")[2].partition("\n## ")[0]
+    """Folder -> floor, by the rows of the section Layers, of which the first is the highest."""
+    text = path.read_text().partition("\n## Layers\n")[2].partition("\n## ")[0]
     rows = [match[1] for line in text.splitlines() if (match := ROW.match(line))]
     return {name: len(rows) - at for at, row in enumerate(rows)
             for name in re.findall(r"`([^`]+)`", row)}
+
+
+def module_of(floor: dict[str, int], parts: tuple[str, ...]) -> str:
+    """Returns the longest prefix of a path that has a row, or else the path's first part."""
+    prefixes = ("/".join(parts[:n]) for n in range(len(parts), 0, -1))
+    return next((prefix for prefix in prefixes if prefix in floor), parts[0])
 
 
 def includes(path: pathlib.Path) -> Iterator[tuple[int, bool, str]]:
@@ -49,7 +56,7 @@ def why_not(floor: dict[str, int], folder: str, system: bool, target: str) -> st
     parts = pathlib.PurePosixPath(target).parts
     if len(parts) < 2 or ".." in parts:
         return f'name it from src/, as in "{folder}/{parts[-1]}"'
-    other = parts[0]
+    other = module_of(floor, parts)
     if other not in floor:
         return f"{other} has no row in the table of floors"
     if target.endswith("_state.h") and other != folder and folder != "sim":
@@ -72,9 +79,9 @@ def main() -> int:
             continue
         files += 1
         where = path.relative_to(source)
-        folder = where.parts[0]
+        folder = module_of(floor, where.parts)
         if folder not in floor:
-            wrong.append(f"src/{where}: {folder} has no row in ARCHITECTURE.md, section Floors")
+            wrong.append(f"src/{where}: {folder} has no row in ARCHITECTURE.md, section Layers")
             continue
         for number, system, target in includes(path):
             reason = why_not(floor, folder, system, target)

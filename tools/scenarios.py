@@ -30,7 +30,7 @@ MANY = """
     Q1 Q3 Q4 Q5 Q6 Q7
     O1 O2 O3 O4 O5 O7 O8
 """.split()
-MANY_TESTS = re.compile(r"tests/(model/multi|system/test_multi|unit/(causal|crdt)/)")
+MANY_TESTS = re.compile(r"tests/(model/multi|system/test_multi|unit/(replication/multi|crdt)/)")
 IDS = ORDERED + MANY
 ID = re.compile(r"(?<![A-Za-z0-9])([A-Z]{1,2}[1-9][0-9]{0,2}b?)(?![A-Za-z0-9])")
 ROW = re.compile(r"^\| ([A-Z]{1,2}\d+b?) \| (.+?) \| (\w+) \| (.*?) \|$")

@@ -3,7 +3,7 @@
  * SHARD LIST, BACKUP ...
  *
  *   admin.c         finds the file that answers a command
- *   present.c       as what this server answers a connection: --present
+ *   presentation.c       as what this server answers a connection: --present
  *   report.c        KEYSPACE DIGEST and SHARD LIST; health.h KEYSPACE HEALTH
  *   backup.h        shards' keys given out, piece after piece
  *
@@ -15,7 +15,7 @@
  */
 #pragma once
 
-#include "steward/steward.h"
+#include "controller/controller.h"
 
 struct clients_figures { /* by the room of connections, for INFO */
     uint32_t n, blocked;
@@ -82,7 +82,7 @@ bool steer_offers(const struct server *s, bool away, struct server_id id);
 struct server_id steer_guess_master(const struct server *s,
                                     const struct meta_shard *shard);
 
-/* ---- present.c ---- */
+/* ---- presentation.c ---- */
 /* The role that ROLE, INFO and HELLO tell a connection. */
 struct present {
     const char *mode; /* redis_mode */

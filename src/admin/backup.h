@@ -9,7 +9,7 @@
 #pragma once
 
 #include "admin/admin.h"
-#include "store/export.h"
+#include "store/disk/export.h"
 
 struct backup_part {
     struct group_id group;

@@ -5,7 +5,7 @@
 
 #include "admin/admin.h"
 #include "base/text.h"
-#include "reactor/setting.h"
+#include "context/setting.h"
 
 enum { VALUE_TEXT_MAX = 4096 };
 

@@ -2,7 +2,7 @@
 /* health - what can be done with a keyspace now, how much more it bears, and what to do.
  *
  *   SHARD LIST's question to all servers ─► health_all() ─► struct health, the worst first
- *     (route/report.h)                                      └─► KEYSPACE HEALTH ─► sennit status
+ *     (route/stats/report.h)                                      └─► KEYSPACE HEALTH ─► sennit status
  *
  * Judged by what servers say of their own replicas: a keyspace can be written when each of its
  * shards has a leader that takes writes, and bears as many losses as voters that follow it are
@@ -15,7 +15,7 @@
  */
 #pragma once
 
-#include "route/report.h"
+#include "route/stats/report.h"
 
 enum { HEALTH_TEXT_MAX = 400 };
 

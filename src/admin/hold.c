@@ -4,7 +4,7 @@
  * Transactions over shards wait from HOLD until the shards are frozen, a turn or two after FIX, and HOLD_MS
  * at most.  All else goes on.
  */
-#include "shard/hold.h"
+#include "shard/txn/backup_hold.h"
 
 #include <stdio.h>
 

@@ -5,10 +5,10 @@
 
 #include "admin/admin.h"
 #include "base/text.h"
-#include "channel/channel.h"
 #include "peer/clocks.h"
 #include "peer/links.h"
-#include "route/report.h"
+#include "pubsub/pubsub.h"
+#include "route/stats/report.h"
 #include "txn/transact.h"
 
 enum { TO_FORGET_COUNTED = 100000 };

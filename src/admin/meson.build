@@ -7,7 +7,7 @@ core_sources += files(
     'hold.c',
     'info.c',
     'latency.c',
-    'present.c',
+    'presentation.c',
     'report.c',
     'sentinel.c',
     'servers.c',

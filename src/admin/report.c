@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
-#include "route/report.h"
+#include "route/stats/report.h"
 
 /* ---- both ---- */
 

@@ -3,6 +3,7 @@ core_sources += files(
     'block.c',
     'buf.c',
     'bytes.c',
+    'file_error.c',
     'hash.c',
     'heap.c',
     'hex.c',
@@ -11,5 +12,4 @@ core_sources += files(
     'omap.c',
     'prng.c',
     'text.c',
-    'trouble.c',
 )

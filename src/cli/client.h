@@ -11,8 +11,8 @@
  */
 #pragma once
 
-#include "host/config.h"
-#include "host/config_load.h"
+#include "host/config/config.h"
+#include "host/config/config_load.h"
 
 enum { CLIENT_REPLY_MAX = 64 << 20, CLIENT_DEPTH_MAX = 16 };
 

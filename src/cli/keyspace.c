@@ -2,12 +2,12 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "cli/acceptors.h"
 #include "cli/cli.h"
 #include "cli/grid.h"
 #include "cli/json.h"
 #include "cli/link.h"
-#include "cli/sites.h"
+#include "cli/status/multi_status.h"
+#include "cli/status/paxos_status.h"
 #include "cli/units.h"
 
 enum { LOOK_AGAIN_MS = 500 };

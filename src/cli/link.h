@@ -7,8 +7,8 @@
  */
 #pragma once
 
+#include "cli/backup/manifest.h"
 #include "cli/cli.h"
-#include "cli/manifest.h"
 
 /* A value of 512 MB may be under way, or a checkpoint be written. */
 enum { LINK_TIMEOUT_MS = 120000 };

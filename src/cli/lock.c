@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <stdio.h>
 
+#include "cli/backup/load.h"
 #include "cli/cli.h"
 #include "cli/grid.h"
 #include "cli/json.h"
-#include "cli/load.h"
-#include "cli/look.h"
+#include "cli/status/cluster_snapshot.h"
 #include "cli/units.h"
 
 static const struct subcommand subcommands[] = {

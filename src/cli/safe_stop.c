@@ -6,8 +6,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "cli/log_end.h"
-#include "cli/look.h"
+#include "cli/backup/log_end.h"
+#include "cli/status/cluster_snapshot.h"
 
 enum {
     DIRECT_TIMEOUT_MS = 2000, /* for a connection to one particular server */

@@ -2,9 +2,9 @@
 #include <stdio.h>
 
 #include "cli/cli.h"
-#include "host/config_load.h"
+#include "host/config/config_load.h"
 #include "host/host.h"
-#include "host/memory.h"
+#include "host/os/memory.h"
 
 static void print_help(void)
 {

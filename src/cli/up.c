@@ -26,7 +26,7 @@
 #include "cli/cli.h"
 #include "cli/grid.h"
 #include "cli/link.h"
-#include "host/clock.h"
+#include "host/os/clock.h"
 
 enum {
     UP_NODES_MAX = 32,

@@ -20,8 +20,8 @@
 #include "client/multi.h"
 #include "peer/clocks.h"
 #include "route/publish.h"
-#include "route/report.h"
-#include "script/texts.h"
+#include "route/stats/report.h"
+#include "script/cache.h"
 
 enum {
     RECEIVE_BYTES = 64 * 1024,

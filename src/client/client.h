@@ -13,7 +13,7 @@
 #pragma once
 
 #include "admin/admin.h"
-#include "channel/channel.h"
+#include "pubsub/pubsub.h"
 #include "resp/parse.h"
 #include "txn/move.h"
 #include "txn/transact.h"

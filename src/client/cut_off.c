@@ -15,7 +15,7 @@
 enum { REPEAT_MS = 5000 };
 
 /* A BCAST tracker is a subscriber to changed keys.  Other trackers need nothing: their caches
- * are invalidated (TR3 in channel/tracking.h), and their next read fails. */
+ * are invalidated (TR3 in pubsub/tracking.h), and their next read fails. */
 static bool is_subscriber(const struct asker *c)
 {
     return c->listeners != NULL ||

@@ -5,10 +5,10 @@
  * may have given it a keyspace just now, and acknowledged a write.  So the command is put back, and a lookup
  * brings the view up to what the meta leader has; it also has the keyspace made, if the command needs a
  * shard.  The client is held meanwhile, which keeps its pipeline in order. */
-#include "data/database.h"
+#include "data/keys/database.h"
 
 #include "client/client.h"
-#include "data/blocking.h"
+#include "data/collection/blocking.h"
 #include "store/workbench.h"
 
 /* ---- SELECT, SWAPDB ---- */

@@ -10,7 +10,7 @@
 #include "base/text.h"
 #include "client/exec_order.h"
 #include "client/multi.h"
-#include "script/texts.h"
+#include "script/cache.h"
 
 enum {
     STEPS_PER_TURN = 64,

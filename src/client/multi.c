@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "data/database.h"
+#include "data/keys/database.h"
 
 enum { QUEUE_KEPT_BYTES = 16 * 1024 };
 

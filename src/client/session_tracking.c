@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO; channel/tracking.h does the work. */
+/* CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO; pubsub/tracking.h does the work. */
 #include "base/text.h"
 #include "client/client.h"
 

@@ -3,10 +3,10 @@
  *
  * The task handles one shard after another, and replies with the lowest count.  WAIT asks the
  * shard's leader, in pieces of time so that nothing waits long for a client that has gone.
- * WAITAOF, and WAIT in MODE paxos, poll the replicas instead (route/copies.h). */
+ * WAITAOF, and WAIT in MODE paxos, poll the replicas instead (route/replica_count.h). */
 #include "base/text.h"
 #include "client/client.h"
-#include "route/copies.h"
+#include "route/replica_count.h"
 
 enum {
     PIECE_MS = 2000,

@@ -4,7 +4,7 @@
  * A write such as SET replaces a value, so only one of two concurrent SETs can be shown.  A write
  * such as PFADD adds to a value.  Its version still holds the whole new value, and it also has a
  * merge rule.  Readers combine the concurrent versions by the rule of the latest one
- * (data/merged.h), and the next write replaces them all with the combined value.
+ * (data/multi/merged.h), and the next write replaces them all with the combined value.
  *
  * An encoded rule is u8 enum merge_rule.  With MERGE_BITS an edit history follows (crdt/edits.h).
  */

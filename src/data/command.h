@@ -16,8 +16,8 @@
 #pragma once
 
 #include "base/prng.h"
+#include "data/error_code.h"
 #include "data/item.h"
-#include "data/outcome.h"
 #include "resp/reply.h"
 
 #define REDIS_VERSION "7.2.0" /* whose commands and replies ours follow */
@@ -48,7 +48,7 @@ enum command_flag {
     CF_HELP = 1 << 13,    /* tells what the subcommands beside it are */
     CF_LOCK =
         1 << 14, /* evaluated by a shard's leader alone, which remembers more of it than
-                           * the effects: so never as a trial that is taken back (src/shard/lock.c) */
+                           * the effects: so never as a trial that is taken back (src/shard/txn/lock.c) */
     CF_BLOCKING = 1 << 15, /* may wait for an element: blocking.h */
 
     /* Use of the keys, as the key specifications of COMMAND INFO say it.  Of two keys, a
@@ -68,7 +68,7 @@ struct command_call;
 struct events;
 struct scripts;
 
-/* Messages for clients that listen (src/channel): gathered as a request is evaluated, and sent once what it
+/* Messages for clients that listen (src/pubsub): gathered as a request is evaluated, and sent once what it
  * wrote is safe. */
 enum channel_kind { CHANNEL_NAME = 0, CHANNEL_PATTERN, CHANNEL_SHARD, CHANNEL_KINDS };
 enum { CHANNEL_MESSAGE_MAX = 16 << 20 }; /* Redis would disconnect who reads so much */
@@ -169,7 +169,7 @@ struct command_call {
      * given one elsewhere. */
     bool many_write;
     struct scripts
-        *scripts; /* that this server knows (script/texts.h); NULL: it runs none */
+        *scripts; /* that this server knows (script/cache.h); NULL: it runs none */
     const struct outbox *outbox; /* NULL: nothing can be published */
     struct events *events;       /* event.h; NULL: nobody wants any */
     bool full;                   /* a script is refused what CF_DENYOOM says */
@@ -200,7 +200,7 @@ static inline uint64_t command_reply_bytes(const struct reply *reply,
  */
 void command_run(const struct command_call *call);
 
-/* The scripts of EVAL (script/texts.h) find `redis` then. */
+/* The scripts of EVAL (script/cache.h) find `redis` then. */
 struct scripts *command_scripts(struct mem *mem);
 
 /* For a sweep: emits the expiry of `key` if its deadline is due at `now`.  As in Redis a

@@ -2,7 +2,7 @@
 #include "data/effect.h"
 
 #include "base/check.h"
-#include "data/collection.h"
+#include "data/collection/collection.h"
 
 static bool flags_fit(enum effect_kind kind, uint8_t flags)
 {

@@ -3,9 +3,9 @@
 
 #include "base/check.h"
 #include "base/text.h"
-#include "data/edit.h"
+#include "data/collection/field_ttl.h"
 #include "data/event.h"
-#include "data/timed.h"
+#include "data/string/edit.h"
 
 static uint8_t clear_flags(enum item_type type)
 {

@@ -3,9 +3,9 @@
 
 #include <string.h>
 
-#include "data/elements.h"
-#include "data/hash_ex.h"
-#include "data/stream_tree.h"
+#include "data/collection/elements.h"
+#include "data/collection/hash_ex.h"
+#include "data/stream/stream_tree.h"
 
 /* The sum of a command's consecutive effects on one key. */
 struct change {

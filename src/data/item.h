@@ -17,7 +17,7 @@
 #include "base/ids.h"
 #include "crdt/rule.h"
 #include "data/effect.h"
-#include "data/outcome.h"
+#include "data/error_code.h"
 
 struct item {
     enum item_type type;
@@ -54,12 +54,14 @@ enum { KEY_PLACE_BITS = 62, KEY_PLACE_CURSOR_CUT = 21 };
  * kind's. */
 enum system_kind {
     SYSTEM_NONE = 0,
-    SYSTEM_REQUEST = 1, /* a request that was carried out (src/shard/once.c) */
+    SYSTEM_REQUEST = 1, /* a request that was carried out (src/shard/txn/dedup.c) */
     SYSTEM_CLOSED = 2,  /* a name that the shard is closed to (src/shard/close.c) */
-    SYSTEM_TXN = 3,  /* its part in a transaction over several shards (src/shard/txn.h) */
-    SYSTEM_LOCK = 4, /* a lock that is held (src/shard/lock.c) */
-    SYSTEM_TOKEN = 5,  /* the last token that the shard gave */
-    SYSTEM_BUCKET = 6, /* what an acceptor knows of a bucket (src/shard/acceptor.h) */
+    SYSTEM_TXN =
+        3, /* its part in a transaction over several shards (src/shard/txn/txn.h) */
+    SYSTEM_LOCK = 4,  /* a lock that is held (src/shard/txn/lock.c) */
+    SYSTEM_TOKEN = 5, /* the last token that the shard gave */
+    SYSTEM_BUCKET =
+        6, /* what an acceptor knows of a bucket (src/shard/paxos/acceptor.h) */
     SYSTEM_AGREED = 7, /* as REQUEST, of a bucket, whose number follows; with meta */
     SYSTEM_DEAD = 8,   /* a collection that is gone, but not all its pages */
     SYSTEM_KIND_END,
@@ -106,7 +108,7 @@ struct command_call;
  * and all are one entry.  OUTCOME_MANY_LARGE names the number. */
 enum { MANY_REMOVED_MAX = 50000 };
 
-/* Of a shard that many write to (src/shard/site.h). */
+/* Of a shard that many write to (src/shard/multi/site.h). */
 struct view_many {
     /* The answer to VGET: a context, and all values that were written side by side. */
     void (*versions)(void *ctx, struct bytes key, struct reply *reply);
@@ -123,7 +125,7 @@ struct view_many {
     void (*merge_by)(void *ctx, enum merge_rule rule, const struct bit_range *bits);
 };
 
-/* Mutants of the simulator (reactor/mutant.def); false in the product. */
+/* Mutants of the simulator (context/mutant.def); false in the product. */
 struct data_bugs {
     bool stream_revives, stream_sleeps, chunks_half_cut, copy_unordered;
     bool script_stays, script_undone, script_halves;

@@ -10,15 +10,15 @@
 #include <sys/utsname.h>
 #include <unistd.h>
 
-#include "host/clock.h"
-#include "host/config_load.h"
-#include "host/data_dir.h"
-#include "host/entropy.h"
-#include "host/kv_lmdb.h"
-#include "host/log.h"
+#include "host/config/config_load.h"
+#include "host/disk/data_dir.h"
+#include "host/disk/kv_lmdb.h"
 #include "host/loop.h"
-#include "host/mac.h"
-#include "host/memory.h"
+#include "host/os/clock.h"
+#include "host/os/entropy.h"
+#include "host/os/log.h"
+#include "host/os/mac.h"
+#include "host/os/memory.h"
 
 enum {
     FDS_PEERS = 1024, /* two connections with each of 512 servers */

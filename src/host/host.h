@@ -3,7 +3,7 @@
  * together, run until the server exits. */
 #pragma once
 
-#include "host/config.h"
+#include "host/config/config.h"
 
 /* The process' exit code.  Trouble is told on stderr.  Does not return when the server ends
  * with an error: see host.c. */

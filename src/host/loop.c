@@ -12,11 +12,11 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 
-#include "base/trouble.h"
-#include "host/allocation.h"
-#include "host/clock.h"
+#include "base/file_error.h"
 #include "host/loop_state.h"
-#include "host/memory.h"
+#include "host/os/allocation.h"
+#include "host/os/clock.h"
+#include "host/os/memory.h"
 
 enum {
     SECOND_SIGNAL_MS = 2000,

@@ -16,10 +16,10 @@
  */
 #pragma once
 
-#include "host/config.h"
-#include "host/data_dir.h"
-#include "host/job_thread.h"
-#include "host/log.h"
+#include "host/config/config.h"
+#include "host/disk/data_dir.h"
+#include "host/disk/job_thread.h"
+#include "host/os/log.h"
 #include "server/server.h"
 
 enum {

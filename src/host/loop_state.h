@@ -10,14 +10,14 @@
 #include <uv.h>
 
 #include "base/hmap.h"
-#include "host/burst.h"
-#include "host/fatal.h"
-#include "host/job_thread.h"
+#include "host/disk/job_thread.h"
+#include "host/disk/rollback.h"
+#include "host/disk/wal_thread.h"
 #include "host/loop.h"
-#include "host/rollback.h"
-#include "host/stall_log.h"
-#include "host/stopwatch.h"
-#include "host/wal_thread.h"
+#include "host/net/socket_batch.h"
+#include "host/os/fatal.h"
+#include "host/os/stall_log.h"
+#include "host/os/stopwatch.h"
 
 enum conn_state {
     CONN_DIALING = 0, /* resolving and connecting; only those that the server asked for */

@@ -8,14 +8,14 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "host/allocation.h"
-#include "host/clock.h"
-#include "host/data_dir.h"
-#include "host/entropy.h"
-#include "host/kv_lmdb.h"
-#include "host/log.h"
-#include "host/memory.h"
-#include "host/wal_file.h"
+#include "host/disk/data_dir.h"
+#include "host/disk/kv_lmdb.h"
+#include "host/disk/wal_file.h"
+#include "host/os/allocation.h"
+#include "host/os/clock.h"
+#include "host/os/entropy.h"
+#include "host/os/log.h"
+#include "host/os/memory.h"
 #include "server/server.h"
 
 enum { READERS = 64 };

@@ -2,7 +2,7 @@
 #include "meta/functions.h"
 
 #include "data/command.h"
-#include "data/function.h"
+#include "data/script/function.h"
 #include "meta/record.h"
 
 enum { SHOWN_MAX = 128 };

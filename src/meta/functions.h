@@ -4,7 +4,7 @@
 #pragma once
 
 #include "meta/meta.h"
-#include "script/texts.h"
+#include "script/cache.h"
 
 /* FUNCTION LOAD, RESTORE, DELETE and FLUSH at the meta leader: effects and a reply, or only an error. */
 void meta_function_command(const struct meta *m, struct scripts *s,

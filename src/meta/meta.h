@@ -32,7 +32,7 @@
 #include "base/ids.h"
 #include "data/item.h"
 #include "meta/policy.h"
-#include "raft/raft.h"
+#include "replication/raft/raft.h"
 #include "resp/reply.h"
 
 enum {
@@ -100,7 +100,7 @@ struct meta_server {
                                  * (join.c) */
 };
 
-enum meta_keyspace_state { /* settle.c tells how one comes of the other */
+enum meta_keyspace_state { /* keyspace_state.c tells how one comes of the other */
                            KEYSPACE_CREATING =
                                1, /* no shards yet; its keys are default's, which refuses writes */
                            KEYSPACE_ACTIVE,

@@ -3,7 +3,7 @@
  *
  * A server whose wall clock is off has the time from the others, so while it leads nothing
  * expires early.  But it has it from them alone: as soon as another can lead, that one does
- * (steward/reconcile.c), and no new lead is placed on it.  Nobody's vote changes.
+ * (controller/reconcile.c), and no new lead is placed on it.  Nobody's vote changes.
  *
  * Now and then the time is written down (key "C" of the engine: u64 ms).  It is asked for only where
  * servers start together and their clocks differ, so that a clock that has lost its battery does not

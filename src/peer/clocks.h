@@ -3,7 +3,7 @@
  * from that: C1 to C5, clock.h. */
 #pragma once
 
-#include "reactor/reactor.h"
+#include "context/context.h"
 
 /* The time at a turn's begin, by what the own wall clock shows. */
 struct wall clocks_time(struct server *s, struct instant now, struct wall wall);

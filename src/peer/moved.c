@@ -2,7 +2,7 @@
 /* moved - members that are not where the meta shard says.
  *
  * A server that was started with another address dials the others, and tells the meta
- * leader (steward/reconcile.c).  When most have moved at once nobody finds anybody, and
+ * leader (controller/reconcile.c).  When most have moved at once nobody finds anybody, and
  * there is no leader to be told.  Then each looks at its --join; and a server that is
  * reached passes on what it was told:
  *

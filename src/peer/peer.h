@@ -19,8 +19,8 @@
  */
 #pragma once
 
+#include "context/context.h"
 #include "peer/clock.h"
-#include "reactor/reactor.h"
 #include "wire/frame.h"
 
 struct peer { /* another server of the cluster */

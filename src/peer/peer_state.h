@@ -7,10 +7,10 @@
 #pragma once
 
 #include "peer/clocks.h"
+#include "peer/idle_heartbeat.h"
 #include "peer/links.h"
 #include "peer/peer.h"
 #include "peer/relay.h"
-#include "peer/vouch.h"
 
 enum peer_conn_state { PEER_DIALING = 1, PEER_GREETING, PEER_UP };
 
@@ -43,7 +43,7 @@ struct
     struct buf piece;              /* a stream being assembled */
     uint64_t piece_stream, piece_total;
     struct instant opened, heard, ping_at;
-    struct vouches out_vouches, in_vouches; /* said and heard on it: vouch.c */
+    struct vouches out_vouches, in_vouches; /* said and heard on it: idle_heartbeat.c */
     struct instant beat_at;                 /* of what is said: the next beat */
     struct instant vouched_at; /* of what is heard: the last beat with its sum */
     bool pong_due;

@@ -8,7 +8,7 @@
  */
 #pragma once
 
-#include "route/answer.h"
+#include "route/pending_reply.h"
 
 /* Returns true if the next command of a client with deferred messages must wait for the earlier commands:
  * either the command is a PUBLISH and the queue is full, or it could overtake a deferred message. */

@@ -2,16 +2,16 @@
 /* request - where a request goes: evaluated here, forwarded to the leader, or waiting.
  * request_wait.h says in which order. */
 #include "base/text.h"
-#include "data/database.h"
+#include "context/out_of_space.h"
+#include "context/tombstone.h"
+#include "data/keys/database.h"
 #include "peer/clocks.h"
-#include "reactor/room.h"
-#include "reactor/tombstone.h"
-#include "route/lead.h"
+#include "route/blocking/waiters.h"
+#include "route/leader_transfer.h"
 #include "route/outage.h"
 #include "route/request_txn.h"
 #include "route/request_wait.h"
 #include "route/route.h"
-#include "route/waiters.h"
 #include "shard/position.h"
 
 static struct shard_position position_of(const struct request *r)
@@ -531,7 +531,7 @@ static bool read_at_replica(struct server *s, struct slot *slot, struct request 
     if (shard_applied(slot->shard).v == 0) return false;
     struct asker *c = request_asker(r);
     if (c != NULL && c->tracker != NULL && s->config.mutant != MUTANT_tracking_follower)
-        return false; /* TR1 in channel/tracking.h */
+        return false; /* TR1 in pubsub/tracking.h */
     if (r->read == READ_ANY) {
         if (lane_has_earlier(lane_of_request(r), r)) return false;
         if (c != NULL && is_owed(c, slot)) return false;

@@ -11,14 +11,14 @@
  * R1  a request that is out is in `sent` or in `rounds`; each has a deadline, at which it is answered
  * R2  a write that was sent to another server is never sent again on a client's behalf: if its answer
  *     is lost it is UNCERTAIN
- * R3  the requests of one asker for one group take effect in their order: lane.h
+ * R3  the requests of one asker for one group take effect in their order: request_queue.h
  */
 #pragma once
 
 #include "peer/peer.h"
 #include "resp/parse.h"
-#include "route/answer.h"
-#include "wire/order.h"
+#include "route/pending_reply.h"
+#include "wire/meta_command.h"
 
 struct task;
 struct lane;
@@ -61,11 +61,11 @@ struct request {
     bool claimed;   /* WAITING: a transaction over shards has a key of it, or had */
     /* PREPARE: the term in which it may be taken, once; it waits for claims alone.  0: all others */
     struct term only;
-    /* WAITING: for this, which others have, in a line of lane.h; 0: not so.  For claimed keys it is
+    /* WAITING: for this, which others have, in a line of request_queue.h; 0: not so.  For claimed keys it is
      * `serial`. */
     uint64_t parked;
     bool waits;      /* its leader may keep it for as long as its client has said */
-    bool by_sha;     /* it may name scripts that its leader must know: texts.c */
+    bool by_sha;     /* it may name scripts that its leader must know: script_cache.c */
     uint64_t routed; /* version of the meta view that said which group */
     /* The answer must show the log up to here, FROM_PEER and for WATCH and EXEC with
      * watches; for others this is taken from their client when they are sent. */

@@ -3,7 +3,7 @@
 
 #include "base/text.h"
 #include "route/route.h"
-#include "shard/hold.h"
+#include "shard/txn/backup_hold.h"
 
 void txn_encode(struct buf *out, const struct txn *txn)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* request_txn - requests about transactions over several shards (shard/txn.h), for a shard that leads
+/* request_txn - requests about transactions over several shards (shard/txn/txn.h), for a shard that leads
  * here, and how they travel.
  *
  *   PREPARE  command 0: txn; ms to wait for claimed keys (0: not at all); u64 `asked` of struct
@@ -15,7 +15,7 @@
 #pragma once
 
 #include "route/request_run.h"
-#include "shard/txn.h"
+#include "shard/txn/txn.h"
 
 enum { TXN_LOOK_HEAD = 1 + 8 }; /* then the changes */
 enum { TXN_ID_BYTES = 4 + 8 + 8, TXN_ASK_BYTES = TXN_ID_BYTES + 1, TXN_HEAD_ARGS = 5 };

@@ -4,7 +4,7 @@
 #include "route/outage.h"
 #include "route/prefetch.h"
 #include "route/route.h"
-#include "shard/txn.h"
+#include "shard/txn/txn.h"
 
 enum { SENT_LOOK_MS = 1000 };
 

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* request_wait - a request's life: its state, how long it has, how it ends.  For this folder: request.c
- * decides where each goes, lane.h in which order.
+ * decides where each goes, request_queue.h in which order.
  *
  * A write that was sent and whose answer is lost is UNCERTAIN, and is not sent again. */
 #pragma once
 
-#include "data/blocking.h"
+#include "data/collection/blocking.h"
 #include "route/route.h"
 
 static inline struct shard_position position_in(const struct forward_position *p)
@@ -45,7 +45,7 @@ void request_free(struct server *s, struct request *r);
  * what the client has already seen. */
 bool request_is_stale_at_site(const struct server *s, const struct request *r);
 
-/* ---- unheard.c ---- */
+/* ---- disconnect_undo.c ---- */
 /* It was carried out, and its client has gone. */
 void request_unheard(struct server *s, const struct request *r, struct bytes reply);
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "route/route.h"
 
-#include "route/copies.h"
-#include "route/report.h"
+#include "route/replica_count.h"
+#include "route/stats/report.h"
 
 void route_begin(struct server *s, evaluate_order_fn *evaluate_order)
 {

@@ -2,7 +2,7 @@
 /* route - the ways of commands to the shards that answer them: what the room keeps of the server, and
  * of each group.
  *
- *   answer.h    answers that are owed, and their order
+ *   pending_reply.h    answers that are owed, and their order
  *   request.h   commands that are evaluated later, or elsewhere
  *   blocked.h   commands that wait for an element
  *   fanout.c    commands that every shard answers a part of: SCAN, KEYS, DBSIZE, FLUSHALL ...
@@ -12,9 +12,9 @@
  */
 #pragma once
 
-#include "route/blocked.h"
-#include "route/calls.h"
-#include "route/lane.h"
+#include "route/blocking/blocked.h"
+#include "route/request_queue.h"
+#include "route/stats/calls.h"
 #include "route/task.h"
 
 struct gather;
@@ -74,7 +74,7 @@ struct route {
         awake;          /* outage.c: its last look; runs without a break since */
     bool any_site_left; /* some slot has had a `site_left` */
     struct calls calls;
-    struct hmap told; /* texts.c: which servers know which scripts */
+    struct hmap told; /* script_cache.c: which servers know which scripts */
 
     /* Messages to channels: what the request that is evaluated has to say, and who sends it. */
     struct buf said;
@@ -93,7 +93,7 @@ void route_free(struct server *s);
 void conflicts_begin(struct server *s, struct asker *a, const struct bytes *args,
                      uint32_t n_args);
 
-/* ---- texts.c: scripts that clients name by their SHA1 ---- */
+/* ---- script_cache.c: scripts that clients name by their SHA1 ---- */
 void texts_begin(struct server *s);
 /* False: this server may have missed its library, and leaves FCALL_RO to the leader. */
 bool texts_has_function(const struct server *s, struct bytes name);

@@ -15,7 +15,7 @@
 #pragma once
 
 #include "base/hmap.h"
-#include "script/box.h"
+#include "script/sandbox.h"
 
 enum {
     LIBRARIES_MAX = 128,

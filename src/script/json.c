@@ -8,8 +8,8 @@
 #include <string.h>
 
 #include "base/bytes.h"
-#include "script/box.h"
 #include "script/output.h"
+#include "script/sandbox.h"
 
 enum { BYTES_PER_STEP = 8, STEPS_PER_VALUE = 16 };
 

@@ -5,8 +5,8 @@
 #include <lualib.h>
 #include <string.h>
 
-#include "script/box.h"
 #include "script/pattern.h"
+#include "script/sandbox.h"
 
 enum {
     MOVES_PER_STEP = 8,

@@ -3,7 +3,7 @@
 
 #include <lauxlib.h>
 
-#include "script/box.h"
+#include "script/sandbox.h"
 
 #define NAME "merge" /* errors begin with it, and the line */
 

@@ -1,5 +1,5 @@
 core_sources += files(
-    'box.c',
+    'cache.c',
     'functions.c',
     'internals.c',
     'json.c',
@@ -9,7 +9,7 @@ core_sources += files(
     'msgpack.c',
     'output.c',
     'pattern.c',
+    'sandbox.c',
     'shebang.c',
     'struct.c',
-    'texts.c',
 )

@@ -9,10 +9,10 @@
  * takes time in proportion to the largest object of the run, so the hook runs more often as that object
  * grows.
  *
- * Private to box.c. */
+ * Private to sandbox.c. */
 #pragma once
 
-#include "script/box.h"
+#include "script/sandbox.h"
 
 struct meter {
     lua_State *lua;

@@ -5,8 +5,8 @@
 #include <math.h>
 
 #include "base/bytes.h"
-#include "script/box.h"
 #include "script/output.h"
+#include "script/sandbox.h"
 
 enum { NESTED_MAX = 16, BYTES_PER_STEP = 8, STEPS_PER_VALUE = 8 };
 

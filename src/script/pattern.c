@@ -3,7 +3,7 @@
 
 #include <lauxlib.h>
 
-#include "script/box.h"
+#include "script/sandbox.h"
 
 enum {
     CAPTURES_MAX = 32, /* a bit each in `open` */

@@ -4,8 +4,8 @@
 #include <lauxlib.h>
 
 #include "base/bytes.h"
-#include "script/box.h"
 #include "script/output.h"
+#include "script/sandbox.h"
 
 enum { INTEGER_BYTES_MAX = 32, BYTES_PER_STEP = 8, STEPS_PER_LETTER = 4 };
 

@@ -1,5 +1,5 @@
 core_sources += files(
-    'claimed.c',
+    'lost_disk.c',
     'recover.c',
     'server.c',
     'start.c',

@@ -17,9 +17,9 @@
  *
  * Ended anywhere in between it can be run again.
  */
-#include "base/trouble.h"
-#include "reactor/room.h"
-#include "server/life.h"
+#include "base/file_error.h"
+#include "context/out_of_space.h"
+#include "server/lifecycle.h"
 
 struct recover {
     uint32_t n_jobs; /* checkpoints under way */

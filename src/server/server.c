@@ -4,14 +4,14 @@
 
 #include <stdio.h>
 
-#include "base/trouble.h"
+#include "base/file_error.h"
+#include "context/out_of_space.h"
 #include "peer/clock.h"
 #include "peer/clocks.h"
-#include "peer/vouch.h"
-#include "reactor/room.h"
+#include "peer/idle_heartbeat.h"
 #include "route/outage.h"
-#include "script/texts.h"
-#include "server/life.h"
+#include "script/cache.h"
+#include "server/lifecycle.h"
 #include "txn/transact.h"
 
 enum {

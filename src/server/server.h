@@ -25,10 +25,10 @@
 #pragma once
 
 #include "client/events.h"
+#include "context/action.h"
+#include "context/config.h"
+#include "controller/rollback.h"
 #include "peer/events.h"
-#include "reactor/action.h"
-#include "reactor/config.h"
-#include "steward/rollback.h"
 
 struct server;
 
@@ -42,7 +42,7 @@ void server_free(struct server *s); /* after EXIT or at the end of a simulated l
 
 /* Connection ids are drawn by the world for what it accepts (odd) and by the server for
  * what it dials (even); never reused in a life.
- * client/events.h and peer/events.h have what is told of them, steward/rollback.h what is told of a
+ * client/events.h and peer/events.h have what is told of them, controller/rollback.h what is told of a
  * ROLLBACK's file. */
 
 /* `taken` bytes of the last SEND of this connection are on their way; if fewer than given,

@@ -12,13 +12,13 @@
  * Format 2 is the same, for versions that would look into shards which they do not know.
  *
  * A member whose disk was lost, and that is started without --join, founds a cluster, too.  The
- * others of its old one dial it and say so (claimed.c).  Until they would have, it serves no key.
+ * others of its old one dial it and say so (lost_disk.c).  Until they would have, it serves no key.
  */
+#include "base/file_error.h"
 #include "base/hash.h"
-#include "base/trouble.h"
+#include "context/out_of_space.h"
 #include "meta/record.h"
-#include "reactor/room.h"
-#include "server/life.h"
+#include "server/lifecycle.h"
 
 enum { FORMAT_FIRST = 1, FORMAT_SITES = 2 };
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* checkpoint - when the table goes into the engine below, and what waits for that: the cut
  * of the log, snapshots for followers, digests.  One job at a time. */
-#include "shard/site.h"
-#include "store/export.h"
+#include "shard/multi/site.h"
+#include "store/disk/export.h"
 
 enum {
     JOB_RETRY_MS = 1000,

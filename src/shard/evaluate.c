@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* evaluate - requests at the leader, on the newest state; reads at a follower. */
-#include "data/timed.h"
+#include "data/collection/field_ttl.h"
 #include "meta/meta.h"
-#include "script/texts.h"
-#include "shard/site.h"
+#include "script/cache.h"
+#include "shard/multi/site.h"
 
 enum {
     STAGED_BYTES = 64 << 20, /* beyond what plain values take: */

@@ -5,7 +5,7 @@
  * MODE paxos the script has a single hash slot, which must contain all matches. */
 #include "base/hash.h"
 #include "meta/pattern.h"
-#include "shard/acceptor.h"
+#include "shard/paxos/acceptor.h"
 
 enum { SLOT_SHIFT = 48 }; /* the position of the hash slot in a struct key_place */
 

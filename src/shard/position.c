@@ -3,8 +3,8 @@
 #include "shard/position.h"
 
 #include "meta/meta.h"
-#include "shard/acceptor.h"
-#include "shard/site.h"
+#include "shard/multi/site.h"
+#include "shard/paxos/acceptor.h"
 
 /* Returns whether an entry that this site lacks can never arrive.  That is so when the
  * writer's server was removed or has itself lost the entry, and every other site reports that

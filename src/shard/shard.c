@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* shard - life of a replica, and the one place where what leaves it is derived. */
-#include "shard/site.h"
+#include "shard/multi/site.h"
 
 /* Entries applied in one turn at most, so that a replica that catches up does not hold the
  * loop; the rest follows in the next turn at once. */

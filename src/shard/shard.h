@@ -21,12 +21,12 @@
  */
 #pragma once
 
-#include "causal/causal.h"
 #include "data/command.h"
 #include "meta/policy.h"
-#include "paxos/paxos.h"
-#include "raft/raft.h"
-#include "shard/news.h"
+#include "replication/multi/causal.h"
+#include "replication/paxos/paxos.h"
+#include "replication/raft/raft.h"
+#include "shard/notifications.h"
 #include "store/store.h"
 #include "wal/wal.h"
 
@@ -317,7 +317,7 @@ uint64_t shard_patience(const struct command *command, const struct bytes *args,
 uint64_t shard_locks(
     const struct shard *s); /* that are held, by what their leader knows */
 
-/* ---- waiting for elements (src/route/waiters.h), at the leader ---- */
+/* ---- waiting for elements (src/route/blocking/waiters.h), at the leader ---- */
 /* Refusals of shard_run() that say that the keys of the request can't be looked at now. */
 MUST_USE enum shard_refusal shard_may_run(struct shard *s,
                                           const struct shard_request *request);

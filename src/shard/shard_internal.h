@@ -3,7 +3,7 @@
 #pragma once
 
 #include "shard/shard_state.h"
-#include "shard/txn.h"
+#include "shard/txn/txn.h"
 
 /* close.c */
 void close_rebuild(struct shard *s);                      /* the state was replaced */
@@ -36,7 +36,7 @@ bool txn_meets_any_write(struct shard *s);
 bool txn_has_decided(const struct shard *s, struct log_index index);
 bool txn_has_claimed(const struct shard *s, struct bytes key);
 
-/* news.c */
+/* notifications.c */
 static inline void news_begin(struct shard *s) /* of an evaluation, or anew */
 {
     struct news *n = s->config.news;
@@ -55,7 +55,7 @@ static inline bool news_is_tracked(const struct shard *s)
 void news_note(struct shard *s, const struct effect *e);
 void news_read(struct shard *s, struct bytes key, int64_t deadline_ms);
 
-/* hold.c */
+/* backup_hold.c */
 void hold_end(struct shard *s);
 bool hold_is_due(const struct shard *s); /* the table is to be frozen for it */
 void hold_copy(struct shard *s);         /* a checkpoint has been made */
@@ -187,7 +187,7 @@ void site_turn(struct shard *s, struct shard_out *out);
 bool site_find(struct shard *s, struct bytes key, struct item *item);
 void site_show(struct shard *s, struct bytes key, struct item *item);
 
-/* once.c: requests with an id */
+/* dedup.c: requests with an id */
 /* If it was carried out before, its answer is written again, or an error that says why not. */
 bool once_again(struct shard *s, const struct shard_request *q, struct reply *reply);
 bool once_room(const struct shard *s);

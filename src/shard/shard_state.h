@@ -65,7 +65,7 @@ struct shard_received {
 };
 
 /* How far the log was applied at which time, for the age of remembered requests:
- * once.c. */
+ * dedup.c. */
 enum { SHARD_AGES_MAX = 18 };
 struct shard_age {
     struct instant when;
@@ -106,7 +106,7 @@ struct shard_locks {
     struct lock_carry carry;
 };
 
-/* One who copies this shard together with others; see hold.h. */
+/* One who copies this shard together with others; see backup_hold.h. */
 struct shard_hold {
     uint64_t by; /* 0: nobody */
     struct log_index
@@ -182,7 +182,7 @@ struct shard {
     shard_staged_fn *awaits; /* shard_await(); or NULL */
     void *awaits_ctx;
 
-    /* Keyspace events: news.c. */
+    /* Keyspace events: notifications.c. */
     struct events *events;  /* of this evaluation; NULL: nobody wants any */
     struct buf held_events; /* from held_at on they wait for their commits */
     size_t held_at;

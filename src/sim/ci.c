@@ -232,7 +232,7 @@ struct hunted {
 static const struct hunted mutants[MUTANT_END] = {
 #define MUTANT(name_, broken_, runs_max_, ...)                                           \
     [MUTANT_##name_] = {#name_, broken_, runs_max_, {__VA_ARGS__}},
-#include "reactor/mutant.def"
+#include "context/mutant.def"
 #undef MUTANT
 };
 

@@ -5,7 +5,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "reactor/mutant.h"
+#include "context/mutant.h"
 
 enum { CI_SEEDS = 8 }; /* of each plan; fewer need not reach all that it names */
 

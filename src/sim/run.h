@@ -9,8 +9,8 @@
  */
 #pragma once
 
-#include "sim/plan.h"
-#include "sim/world.h"
+#include "sim/faults/plan.h"
+#include "sim/world/world.h"
 
 struct run_order {
     const struct plan *plan;

@@ -11,8 +11,8 @@
  * buckets are the position. */
 #include "base/check.h"
 #include "base/hash.h"
-#include "data/collection.h"
-#include "store/cells.h"
+#include "data/collection/collection.h"
+#include "store/multi/cells.h"
 #include "store/store_state.h"
 
 /* An item that the job looks at. */

@@ -2,7 +2,7 @@
 /* Collections: an effect on an element becomes new versions of the key's record and of the pages that it
  * changes, staged as those of other keys are. */
 #include "base/check.h"
-#include "data/collection.h"
+#include "data/collection/collection.h"
 #include "store/store_state.h"
 
 struct shelf {

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/check.h"
-#include "data/bundle.h"
+#include "data/multi/crdt_collection.h"
 #include "store/store_state.h"
 
 /* Of what was let go a little is kept for what comes: fresh memory costs a fault for each page. */

@@ -49,7 +49,7 @@
 #pragma once
 
 #include "data/item.h"
-#include "store/kv.h"
+#include "store/disk/kv.h"
 
 enum { STORE_EXPECTED = 16, STORE_KEY_INLINE = 400, STORE_PIECE_BYTES = 1 << 20 };
 
@@ -60,7 +60,7 @@ struct store_kept {
     uint64_t changed; /* what they hold beside that, and the engine has not got yet */
 };
 
-/* Mutants of the simulator (reactor/mutant.def); false in the product. */
+/* Mutants of the simulator (context/mutant.def); false in the product. */
 struct tree_bugs {
     bool early, born, unburied;
 };
@@ -85,7 +85,7 @@ struct store_base {
 
 struct store;
 
-/* Collections (data/collection.h): the key's record has their tree's root, and its further pages are items of
+/* Collections (data/collection/collection.h): the key's record has their tree's root, and its further pages are items of
  * their own, of type ITEM_PAGE in places behind all others.  An effect on an element is applied here, at the leader
  * and at followers, and stages the pages that it changes.  Of a collection that is gone a system item tells
  * until EFFECT_SWEEP has taken its last page.

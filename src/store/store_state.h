@@ -29,12 +29,12 @@
 #pragma once
 
 #include "base/buf.h"
-#include "store/index.h"
-#include "store/overlay.h"
-#include "store/record.h"
-#include "store/spare.h"
+#include "store/disk/record.h"
+#include "store/memory/index.h"
+#include "store/memory/memtable.h"
+#include "store/memory/overlay.h"
+#include "store/memory/spare.h"
 #include "store/store.h"
-#include "store/table.h"
 #include "tree/tree.h"
 
 enum job_kind {
@@ -266,7 +266,7 @@ struct node *staged_find(const struct store *s, uint64_t place, struct bytes key
 
 void grave_turn(struct store *s); /* gives back a little of what is not used */
 
-/* ---- the memory of committed nodes: kept.c ---- */
+/* ---- the memory of committed nodes: read_cache.c ---- */
 struct node *kept_put(struct store *s, const struct node *n); /* a copy that stays */
 /* The engine's record of a key that was looked for, if there is room. */
 void kept_remember(struct store *s, uint64_t place, struct bytes key,

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "store/workbench.h"
 
-#include "store/kv_memory.h"
+#include "store/disk/kv_memory.h"
 #include "store/store.h"
 
 struct workbench {

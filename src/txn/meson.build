@@ -1,6 +1,6 @@
 core_sources += files(
     'compute.c',
-    'doubt.c',
+    'in_doubt.c',
     'move.c',
     'plan.c',
     'streams.c',

@@ -2,8 +2,8 @@
 #include "txn/move.h"
 
 #include "base/text.h"
-#include "data/database.h"
-#include "data/undump.h"
+#include "data/keys/database.h"
+#include "data/rdb/undump.h"
 
 bool move_is(const struct command *c)
 {

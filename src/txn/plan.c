@@ -2,7 +2,7 @@
 #include "txn/plan.h"
 
 #include "base/hash.h"
-#include "data/database.h"
+#include "data/keys/database.h"
 #include "route/route.h"
 #include "txn/compute.h"
 #include "txn/move.h"

@@ -2,7 +2,7 @@
 /* transact - transactions over several shards, at the server that the client is connected to.
  *
  *     transact(s, asker, plan);                  answers when it is decided; plan.h
- *     doubt_sweep(s, slot);                      each sweep, for what nobody settles: doubt.c
+ *     doubt_sweep(s, slot);                      each sweep, for what nobody settles: in_doubt.c
  *
  * Each shard votes once on a try (PREPARE).  All said yes: it is committed, and the client is answered
  * while the shards are told.  One said no: it never will be, and those that said yes are told.  The first

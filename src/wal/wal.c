@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "base/trouble.h"
+#include "base/file_error.h"
 #include "wal/wal_state.h"
 
 enum { GROW_MIN = 8 };

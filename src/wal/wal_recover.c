@@ -11,7 +11,7 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "base/trouble.h"
+#include "base/file_error.h"
 #include "wal/wal_state.h"
 
 enum {

@@ -8,7 +8,7 @@
  * only after two later segments' heads say the same, of which a flip may hit one. */
 #include <errno.h>
 
-#include "base/trouble.h"
+#include "base/file_error.h"
 #include "wal/wal_state.h"
 
 /* Segments that are to go wait this long for one that begins by itself. */

@@ -81,19 +81,19 @@ enum message_kind {
     MESSAGE_RAFT = 1, /* raft_msg_encode() */
     MESSAGE_FORWARD,  /* struct forward */
     MESSAGE_FORWARD_REPLY,
-    MESSAGE_STATUS, /* whether a replica is still a member (src/steward/retire.c) */
-    MESSAGE_REPORT, /* struct report: a server's word about its replicas */
-    MESSAGE_QUIET,  /* what it says of its silent groups (src/peer/vouch.c) */
-    MESSAGE_MOVED,  /* where a server is (src/peer/moved.c) */
-    MESSAGE_CLOCK,  /* its clocks' time (src/peer/clocks.c); from level 2 on */
-    MESSAGE_CAUSAL, /* between sites (src/causal/causal.h); from level 3 on */
-    MESSAGE_SCRIPT, /* of clients (src/route/texts.c); from level 3 on */
-    MESSAGE_CHANNEL, /* who listens, and messages for them (src/channel); from level 3 on */
-    MESSAGE_WAITER, /* a blocked command is called, or leaves (src/route/waiters.h); from level 3 on */
+    MESSAGE_STATUS,  /* whether a replica is still a member (src/controller/retire.c) */
+    MESSAGE_REPORT,  /* struct report: a server's word about its replicas */
+    MESSAGE_QUIET,   /* what it says of its silent groups (src/peer/idle_heartbeat.c) */
+    MESSAGE_MOVED,   /* where a server is (src/peer/moved.c) */
+    MESSAGE_CLOCK,   /* its clocks' time (src/peer/clocks.c); from level 2 on */
+    MESSAGE_CAUSAL,  /* between sites (src/replication/multi/causal.h); from level 3 on */
+    MESSAGE_SCRIPT,  /* of clients (src/route/script_cache.c); from level 3 on */
+    MESSAGE_CHANNEL, /* who listens, and messages for them (src/pubsub); from level 3 on */
+    MESSAGE_WAITER, /* a blocked command is called, or leaves (src/route/blocking/waiters.h); from level 3 on */
     MESSAGE_RELAY, /* a connection through a third server (src/peer/relay.h); from level 4 on */
     MESSAGE_LINKS,   /* the sender's broken links (src/peer/links.h); from level 4 on */
-    MESSAGE_ABSENCE, /* unreachable servers (src/steward/absence.c); from level 4 on */
-    MESSAGE_COPIES, /* whether a replica has a write (src/route/copies.h); from level 4 on */
+    MESSAGE_ABSENCE, /* unreachable servers (src/controller/absence.c); from level 4 on */
+    MESSAGE_COPIES, /* whether a replica has a write (src/route/replica_count.h); from level 4 on */
     MESSAGE_KIND_END,
 };
 
@@ -170,7 +170,7 @@ enum forward_kind {
     FORWARD_SETTLE,
     FORWARD_TELL,
     FORWARD_LOOK,
-    FORWARD_BLOCK, /* a command that may wait (route/waiters.h); from level 3 on */
+    FORWARD_BLOCK, /* a command that may wait (route/blocking/waiters.h); from level 3 on */
     FORWARD_KIND_END,
 };
 

@@ -4,8 +4,8 @@
  * bytes, and so does what a checkpoint keeps. */
 #include <stdint.h>
 
-#include "causal/causal_state.h"
 #include "mem_test_alloc.h"
+#include "replication/multi/causal_state.h"
 
 enum { ENTRIES_MAX = 1000, SITES = 3 };
 

@@ -6,8 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "host/config.h"
-#include "host/plain.h"
+#include "host/config/config.h"
+#include "host/config/text_file.h"
 
 enum { FLAGS_MAX = 64 };
 

@@ -6,7 +6,7 @@
 #include "base/hash.h"
 #include "base/hex.h"
 #include "mem_test_alloc.h"
-#include "shard/site.h"
+#include "shard/multi/site.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -3,7 +3,7 @@
  * sent it.  Input that is taken is sound: it makes effects, and it can be walked over. */
 #include <stdint.h>
 
-#include "data/dump.h"
+#include "data/rdb/dump.h"
 #include "mem_test_alloc.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "wire/frame.h"
-#include "wire/order.h"
+#include "wire/meta_command.h"
 #include "wire/report.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -105,10 +105,10 @@ static void walk_messages(struct bytes in, struct mem *mem)
         case MESSAGE_SCRIPT: break;  /* a number and a text */
         case MESSAGE_RELAY:          /* src/peer/relay.c */
         case MESSAGE_LINKS:          /* src/peer/links.c */
-        case MESSAGE_ABSENCE:        /* src/steward/absence.c */
-        case MESSAGE_COPIES:         /* src/route/copies.c */
-        case MESSAGE_WAITER:         /* src/route/waiters.c */
-        case MESSAGE_CHANNEL: break; /* src/channel/spread.c */
+        case MESSAGE_ABSENCE:        /* src/controller/absence.c */
+        case MESSAGE_COPIES:         /* src/route/replica_count.c */
+        case MESSAGE_WAITER:         /* src/route/blocking/waiters.c */
+        case MESSAGE_CHANNEL: break; /* src/pubsub/peer_messages.c */
         case MESSAGE_KIND_END: check(false);
         }
         buf_free(&again);

@@ -3,8 +3,8 @@
 #include <stdint.h>
 
 #include "mem_test_alloc.h"
-#include "script/box.h"
 #include "script/json.h"
+#include "script/sandbox.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

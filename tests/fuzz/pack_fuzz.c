@@ -4,8 +4,8 @@
 #include <stdint.h>
 
 #include "mem_test_alloc.h"
-#include "script/box.h"
 #include "script/msgpack.h"
+#include "script/sandbox.h"
 #include "script/struct.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

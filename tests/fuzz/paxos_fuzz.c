@@ -5,7 +5,7 @@
 
 #include "data/effect.h"
 #include "mem_test_alloc.h"
-#include "paxos/paxos_state.h"
+#include "replication/paxos/paxos_state.h"
 
 struct member {
     struct paxos *core;

@@ -5,7 +5,7 @@
 #include <stdint.h>
 
 #include "mem_test_alloc.h"
-#include "raft/raft.h"
+#include "replication/raft/raft.h"
 
 enum { ENTRIES_MAX = 64, CORES = 3 };
 

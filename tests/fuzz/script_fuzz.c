@@ -4,8 +4,8 @@
 #include <stdint.h>
 
 #include "data/command.h"
-#include "data/dump.h"
-#include "data/function.h"
+#include "data/rdb/dump.h"
+#include "data/script/function.h"
 #include "mem_test_alloc.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -137,7 +137,7 @@ def numbers_of_errors(source):
 
 
 def test_no_text_has_the_number_of_an_error():
-    """Nobody knows what errno 28 is: base/trouble.h, strerror()."""
+    """Nobody knows what errno 28 is: base/file_error.h, strerror()."""
     assert list(numbers_of_errors('say("%s: %d", name(a, b), (int)errno);'))
     assert not list(numbers_of_errors('say("%d: %s", n, strerror(errno));'))
     for path in glob.glob(os.path.join(clusters.ROOT, "src", "**", "*.[ch]"), recursive=True):

@@ -14,7 +14,7 @@
 #include "cli/bench/report.h"
 #include "cli/link.h"
 #include "cli/units.h"
-#include "host/clock.h"
+#include "host/os/clock.h"
 
 enum {
     FDS_RESERVED = 32,

@@ -13,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "host/clock.h"
+#include "host/os/clock.h"
 
 enum {
     IN_BYTES = 65536,

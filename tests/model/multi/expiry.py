@@ -3,7 +3,7 @@
 
 The key HEAD holds the collection's TTL; every other key is an element.  A site that adds to an
 expired collection hides the old elements by giving them an expiry time.  A site that also has a
-concurrent extension restores them (src/shard/site_expiry.c).
+concurrent extension restores them (src/shard/multi/site_expiry.c).
 
 This runs all stories of N lines.  It checks that the sites converge, and that the old element
 survives exactly if it should.  Each rule is then switched off, and some story must fail.

@@ -5,10 +5,10 @@
 #include <stdlib.h>
 
 #include "admin/backup.h"
-#include "data/copy.h"
+#include "data/backup_format.h"
 #include "mem_test_alloc.h"
 #include "server/rooms.h"
-#include "store/kv_memory.h"
+#include "store/disk/kv_memory.h"
 #include "unit.h"
 
 enum { CLIENTS = 10, TEXT_MAX = 200 };

@@ -6,8 +6,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "data/hll.h"
-#include "naive_view.h"
+#include "data/naive_view.h"
+#include "data/string/hll.h"
 
 static void expect_refusal(struct naive *n, const char *line, enum outcome o)
 {

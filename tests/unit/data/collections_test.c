@@ -7,9 +7,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "data/collection.h"
-#include "data/dump.h"
-#include "naive_view.h"
+#include "data/collection/collection.h"
+#include "data/naive_view.h"
+#include "data/rdb/dump.h"
 
 static void elements_are_effects_of_their_own(void **state)
 {

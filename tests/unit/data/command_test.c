@@ -7,8 +7,8 @@
 
 #include "base/text.h"
 #include "data/eval.h"
+#include "data/naive_view.h"
 #include "mem_test_alloc.h"
-#include "naive_view.h"
 #include "unit.h"
 
 /* The command of up to two words; *container as command_find() sets it. */

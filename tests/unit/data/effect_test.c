@@ -5,8 +5,8 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "data/error_code.h"
 #include "data/item.h"
-#include "data/outcome.h"
 #include "mem_test_alloc.h"
 #include "unit.h"
 

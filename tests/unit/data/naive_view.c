@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include "naive_view.h"
+#include "data/naive_view.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/check.h"
-#include "data/collection.h"
-#include "data/timed.h"
+#include "data/collection/collection.h"
+#include "data/collection/field_ttl.h"
 #include "mem_test_alloc.h"
 #include "resp/parse.h"
-#include "script/texts.h"
+#include "script/cache.h"
 
 static struct bytes owned(struct bytes b)
 {

@@ -13,7 +13,7 @@
 #include "peer/clock.h"
 #include "server/server.h"
 #include "shard/shard.h"
-#include "store/kv_memory.h"
+#include "store/disk/kv_memory.h"
 #include "wire/frame.h"
 
 enum { FILES_MAX = 16, CONNS_MAX = 256 };

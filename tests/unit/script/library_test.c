@@ -3,9 +3,9 @@
 #include "unit.h"
 
 #include "mem_test_alloc.h"
-#include "script/box.h"
 #include "script/json.h"
 #include "script/library.h"
+#include "script/sandbox.h"
 
 static const struct box_bound bound = {1000 * 1000, 16 << 20};
 

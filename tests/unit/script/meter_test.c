@@ -5,8 +5,8 @@
 #include <stdio.h>
 
 #include "mem_test_alloc.h"
-#include "script/box.h"
 #include "script/merge.h"
+#include "script/sandbox.h"
 
 enum { PROGRAM_MAX = 1000 };
 

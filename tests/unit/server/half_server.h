@@ -5,8 +5,8 @@
 #pragma once
 
 #include "peer/clocks.h"
-#include "route/report.h"
-#include "script/texts.h"
+#include "route/stats/report.h"
+#include "script/cache.h"
 #include "server/rooms.h"
 #include "server/server.h"
 

@@ -4,7 +4,7 @@
 #pragma once
 
 #include "peer/peer_state.h"
-#include "server/life.h"
+#include "server/lifecycle.h"
 
 struct rooms {
     struct peers peer;

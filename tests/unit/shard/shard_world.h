@@ -6,10 +6,10 @@
 
 #include "unit.h"
 
-#include "script/texts.h"
+#include "script/cache.h"
 #include "shard/shard_state.h"
-#include "shard/txn.h"
-#include "store/kv_memory.h"
+#include "shard/txn/txn.h"
+#include "store/disk/kv_memory.h"
 #include "wal/wal_disk.h"
 
 enum { REPLICAS_MAX = 4, PACKETS_MAX = 4096, EFFECTS_MAX = 4096 };

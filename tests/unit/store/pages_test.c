@@ -11,7 +11,7 @@
 #include "base/check.h"
 #include "data/command.h"
 #include "mem_test_alloc.h"
-#include "store/kv_memory.h"
+#include "store/disk/kv_memory.h"
 #include "store/store.h"
 
 enum { KEYS = 12, ENTRIES_MAX = 1 << 16 };

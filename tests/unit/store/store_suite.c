@@ -7,9 +7,9 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
-#include "data/copy.h"
+#include "data/backup_format.h"
 #include "mem_test_alloc.h"
-#include "store/export.h"
+#include "store/disk/export.h"
 #include "store/store_state.h"
 #include "store_suite.h"
 

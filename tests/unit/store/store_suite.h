@@ -3,7 +3,7 @@
  * array of all keys there can be, slow and plainly right. */
 #pragma once
 
-#include "store/kv.h"
+#include "store/disk/kv.h"
 
 struct suite_engine {
     struct kv kv;

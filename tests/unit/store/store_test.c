@@ -3,7 +3,7 @@
 #include "unit.h"
 
 #include "mem_test_alloc.h"
-#include "store/kv_memory.h"
+#include "store/disk/kv_memory.h"
 #include "store_suite.h"
 
 static struct mem mem;

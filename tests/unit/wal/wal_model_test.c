@@ -4,7 +4,7 @@
  * ever returns. */
 #include <stdlib.h>
 
-#include "base/trouble.h"
+#include "base/file_error.h"
 #include "unit.h"
 #include "wal/wal_state.h"
 #include "wal_disk.h"

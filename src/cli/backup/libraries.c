@@ -1,0 +1,81 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "cli/backup/libraries.h"
+
+#include <stdio.h>
+
+#include "resp/reply.h"
+
+enum {
+    EMPTY_DUMP_BYTES = 2 + 8, /* version and checksum */
+    TRY_FOR_MS = 20000,
+    PAUSE_MS = 200,
+};
+
+/* NULL: the connection is lost.  The words may be any bytes. */
+static const struct value *call(struct link *l, struct mem *mem,
+                                const struct bytes *words, uint32_t n)
+{
+    struct buf request = buf_new(mem);
+    struct reply out = {&request, 2};
+    const struct value *reply = NULL;
+
+    if (!l->open && !link_again(l)) return NULL;
+    reply_array(&out, n);
+    for (uint32_t i = 0; i < n; i++)
+        reply_bulk(&out, words[i]);
+    if (!client_send(&l->client, buf_bytes(&request)) ||
+        !client_receive(&l->client, &reply)) {
+        snprintf(l->error, sizeof l->error, "%s", l->client.error);
+        link_close(l);
+        reply = NULL;
+    } else if (reply->kind == VALUE_ERROR) {
+        snprintf(l->error, sizeof l->error, "%.*s", (int)reply->text.len,
+                 (const char *)reply->text.at);
+    }
+    buf_free(&request);
+    return reply;
+}
+
+static bool is_due_again(const struct value *reply, uint64_t began_ms)
+{
+    if ((reply != NULL && !is_passing(reply)) || clock_ms() - began_ms > TRY_FOR_MS)
+        return false;
+    sleep_ms(PAUSE_MS);
+    return true;
+}
+
+bool libraries_take(struct link *l, struct buf *dump)
+{
+    const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("DUMP")};
+    const uint64_t began_ms = clock_ms();
+    const struct value *reply;
+
+    do {
+        reply = call(l, dump->mem, words, 2);
+    } while (is_due_again(reply, began_ms));
+    if (reply == NULL) return false;
+    if (reply->kind != VALUE_BULK) return is_code(reply, "ERR unknown");
+    if (reply->text.len > EMPTY_DUMP_BYTES)
+        buf_put(dump, reply->text.at, reply->text.len);
+    return true;
+}
+
+/* A try whose outcome was not known may have brought them. */
+bool libraries_give(struct link *l, const struct buf *dump, bool replace)
+{
+    const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("RESTORE"),
+                                  buf_bytes(dump),
+                                  bytes_of_str(replace ? "REPLACE" : "APPEND")};
+    const uint64_t began_ms = clock_ms();
+    const struct value *reply;
+
+    do {
+        struct buf there = buf_new(dump->mem);
+        const bool told = libraries_take(l, &there);
+        const bool same = bytes_equal(buf_bytes(&there), buf_bytes(dump));
+        buf_free(&there);
+        if (!told || same) return told;
+        reply = call(l, dump->mem, words, 4);
+    } while (is_due_again(reply, began_ms));
+    return reply != NULL && reply->kind != VALUE_ERROR;
+}

@@ -1,0 +1,871 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "cli/backup/load.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/text.h"
+
+enum {
+    BATCH_KEYS = 10000, /* and syncs of the log that overlap */
+    BATCH_BYTES = 4 << 20,
+    PAUSE_MS = 200,
+    NAMED_MAX = 5,
+};
+
+/* How a key is set: a string by SET, a collection by RESTORE, a large one by several. */
+struct way {
+    enum item_type type;
+    int64_t deadline_ms;
+    struct copy_part part;
+};
+
+struct item { /* a key of a batch; its parts lie in the batch's text */
+    size_t key_at, key_len, value_at, value_len;
+    struct way way;
+    enum { UNSET = 0, IS_THERE, LOOKS_SAME, IS_DONE } state;
+};
+
+struct load_batch {
+    struct buf text, commands;
+    struct item items[BATCH_KEYS];
+    uint32_t n;
+};
+
+enum outcome_of_try { TRY_DONE = 1, TRY_AGAIN, TRY_FAILED };
+
+/* ---- telling ---- */
+
+const char *load_key_text(struct bytes key, char text[LOAD_KEY_TEXT])
+{
+    size_t len = 0;
+
+    for (size_t i = 0; i < key.len && i < LOAD_KEY_SHOWN; i++) {
+        const uint8_t c = key.at[i];
+        if (c >= ' ' && c < 0x7f && c != '\\')
+            text[len++] = (char)c;
+        else
+            len += (size_t)snprintf(text + len, 5, "\\x%02x", c);
+    }
+    snprintf(text + len, 4, "%s", key.len > LOAD_KEY_SHOWN ? "..." : "");
+    return text;
+}
+
+static bool fail(struct load *l, const char *text)
+{
+    progress_hide(l->progress);
+    trouble("%s", text);
+    return false;
+}
+
+static void count(struct load *l, uint64_t *kind, int64_t deadline_ms)
+{
+    ++*kind;
+    if (deadline_ms == 0) l->tally->plain++;
+    l->moved_ms = clock_ms();
+}
+
+static void conflict(struct load *l, struct bytes key)
+{
+    char text[LOAD_KEY_TEXT];
+
+    l->tally->conflicts++;
+    l->moved_ms = clock_ms();
+    if (l->named++ >= NAMED_MAX) return;
+    progress_hide(l->progress);
+    fprintf(stderr,
+            "sennit: key '%s' is there already, with another value or deadline; it was "
+            "left as it is%s\n",
+            load_key_text(key, text),
+            l->named == NAMED_MAX ? " (further ones are counted only)" : "");
+}
+
+/* ---- when it does not work ---- */
+
+/* Waits a little and connects again if need be; false: nothing has gone on for too long. */
+static bool have_patience(struct load *l)
+{
+    do {
+        if (clock_ms() - l->moved_ms >= LOAD_TRY_MS) {
+            progress_hide(l->progress);
+            trouble("nothing went on for %d s: %s", LOAD_TRY_MS / 1000, l->link->error);
+            return false;
+        }
+        sleep_ms(PAUSE_MS);
+    } while (!l->link->open && !link_again(l->link));
+    return true;
+}
+
+static enum outcome_of_try lost(struct load *l)
+{
+    snprintf(l->link->error, sizeof l->link->error, "%s", l->link->client.error);
+    link_close(l->link);
+    return TRY_AGAIN;
+}
+
+static enum outcome_of_try refused(struct load *l, const struct value *reply,
+                                   struct bytes key)
+{
+    char text[LOAD_KEY_TEXT];
+
+    snprintf(l->link->error, sizeof l->link->error, "%.*s", (int)reply->text.len,
+             (const char *)reply->text.at);
+    if (is_passing(reply)) return TRY_AGAIN;
+    progress_hide(l->progress);
+    trouble("key '%s' could not be set: %s", load_key_text(key, text), l->link->error);
+    return TRY_FAILED;
+}
+
+/* ---- commands ---- */
+
+static void put_arg(struct buf *out, struct bytes arg)
+{
+    buf_putf(out, "$%zu\r\n", arg.len);
+    buf_put(out, arg.at, arg.len);
+    buf_put(out, "\r\n", 2);
+}
+
+static void put_number(struct buf *out, int64_t v)
+{
+    char text[I64_TEXT_MAX];
+
+    put_arg(out, (struct bytes){(const uint8_t *)text, format_i64(text, v)});
+}
+
+static void put_look(struct buf *out, const char *name, struct bytes key)
+{
+    buf_putf(out, "*2\r\n");
+    put_arg(out, bytes_of_str(name));
+    put_arg(out, key);
+}
+
+static bool looks_first(const struct load *l)
+{
+    return l->strict && !l->overwrite;
+}
+
+static bool sets_new_only(const struct load *l)
+{
+    return !l->strict && !l->overwrite;
+}
+
+static bool restores_at(const struct load *l, const struct way *way)
+{
+    return way->part.before > 0 || (way->part.all > 0 && !l->overwrite);
+}
+
+/* Up to where the value comes, and from there on. */
+static void put_set_begin(const struct load *l, struct buf *out, struct bytes key,
+                          const struct way *way)
+{
+    const bool restores = way->type != ITEM_STRING;
+
+    if (restores)
+        buf_putf(out, "*%d\r\n", 5 + (restores_at(l, way) ? 2 : l->overwrite));
+    else
+        buf_putf(out, "*%d\r\n", 3 + 2 * (way->deadline_ms != 0) + sets_new_only(l));
+    put_arg(out, restores ? BYTES_OF("RESTORE") : BYTES_OF("SET"));
+    put_arg(out, key);
+    if (restores) put_number(out, way->deadline_ms);
+}
+
+static void put_set_end(const struct load *l, struct buf *out, const struct way *way)
+{
+    if (way->type != ITEM_STRING) {
+        put_arg(out, BYTES_OF("ABSTTL"));
+        if (restores_at(l, way)) {
+            put_arg(out, BYTES_OF("AT"));
+            put_number(out, (int64_t)way->part.before);
+        } else if (l->overwrite) {
+            put_arg(out, BYTES_OF("REPLACE"));
+        }
+        return;
+    }
+    if (way->deadline_ms != 0) {
+        put_arg(out, BYTES_OF("PXAT"));
+        put_number(out, way->deadline_ms);
+    }
+    if (sets_new_only(l)) put_arg(out, BYTES_OF("NX"));
+}
+
+/* A key that is there is no error: it is compared. */
+static bool says_there(const struct value *reply)
+{
+    return reply->kind == VALUE_NULL || is_code(reply, "BUSYKEY");
+}
+
+static bool is_integer(const struct value *v, int64_t n)
+{
+    return v->kind == VALUE_INTEGER && v->integer == n;
+}
+
+/* As Redis does, in its millisecond a key still lives. */
+static bool still_lives(const struct load *l, int64_t deadline_ms)
+{
+    return deadline_ms == 0 || deadline_ms > l->clock_offset_ms + (int64_t)clock_ms();
+}
+
+/* The answer of PEXPIRETIME for a key with this deadline. */
+static int64_t told_deadline(int64_t deadline_ms)
+{
+    return deadline_ms == 0 ? -1 : deadline_ms;
+}
+
+enum { NO_KEY = -2 };
+
+/* ---- a batch ---- */
+
+static struct bytes key_of(const struct load_batch *b, const struct item *item)
+{
+    return (struct bytes){b->text.at + item->key_at, item->key_len};
+}
+
+static struct bytes value_in(const struct load_batch *b, const struct item *item)
+{
+    return (struct bytes){b->text.at + item->value_at, item->value_len};
+}
+
+static void batch_add(struct load *l, const struct copy_record *r)
+{
+    struct load_batch *b = l->batch;
+    struct item *item = &b->items[b->n++];
+
+    *item = (struct item){.state = looks_first(l) ? IS_THERE : UNSET,
+                          .key_at = b->text.len,
+                          .key_len = r->key.len,
+                          .value_at = b->text.len + r->key.len,
+                          .value_len = r->value.len,
+                          .way = {r->type, r->deadline_ms, l->part}};
+    buf_put(&b->text, r->key.at, r->key.len);
+    buf_put(&b->text, r->value.at, r->value.len);
+}
+
+static bool send_commands(struct load *l)
+{
+    return client_send(&l->link->client, buf_bytes(&l->batch->commands));
+}
+
+/* Sets those that are not set yet; one that is there is left to be compared. */
+static enum outcome_of_try batch_set(struct load *l)
+{
+    struct load_batch *b = l->batch;
+    enum outcome_of_try result = TRY_DONE;
+    const struct value *reply;
+
+    b->commands.len = 0;
+    for (uint32_t i = 0; i < b->n; i++) {
+        const struct item *item = &b->items[i];
+        if (item->state != UNSET) continue;
+        put_set_begin(l, &b->commands, key_of(b, item), &item->way);
+        put_arg(&b->commands, value_in(b, item));
+        put_set_end(l, &b->commands, &item->way);
+    }
+    if (!send_commands(l)) return lost(l);
+    for (uint32_t i = 0; i < b->n; i++) {
+        struct item *item = &b->items[i];
+        if (item->state != UNSET) continue;
+        if (!client_receive(&l->link->client, &reply)) return lost(l);
+        if (says_there(reply)) {
+            item->state = IS_THERE;
+        } else if (reply->kind == VALUE_ERROR) {
+            const enum outcome_of_try one = refused(l, reply, key_of(b, item));
+            if (one == TRY_FAILED) return one;
+            result = one;
+        } else {
+            item->state = IS_DONE;
+            count(l, &l->tally->set, item->way.deadline_ms);
+        }
+    }
+    return result;
+}
+
+/* Of one that is there: length and deadline, before its value is asked for. */
+static enum outcome_of_try look_at(struct load *l, struct item *item)
+{
+    const struct bytes key = key_of(l->batch, item);
+    const struct value *reply;
+
+    if (!client_receive(&l->link->client, &reply)) return lost(l);
+    const bool passing = is_passing(reply);
+    const bool fits = item->way.type != ITEM_STRING
+                          ? is_code(reply, "WRONGTYPE")
+                          : is_integer(reply, (int64_t)item->value_len);
+    if (!client_receive(&l->link->client, &reply)) return lost(l);
+    if (passing || is_passing(reply)) return TRY_AGAIN;
+    if (is_integer(reply, NO_KEY)) { /* gone again since */
+        item->state = still_lives(l, item->way.deadline_ms) ? UNSET : IS_DONE;
+        if (item->state == IS_DONE) count(l, &l->tally->expired, 1);
+        return item->state == IS_DONE ? TRY_DONE : TRY_AGAIN;
+    }
+    if (fits && is_integer(reply, told_deadline(item->way.deadline_ms))) {
+        item->state = LOOKS_SAME;
+        return TRY_DONE;
+    }
+    item->state = IS_DONE;
+    conflict(l, key);
+    return TRY_DONE;
+}
+
+/* A hash that was restored into MODE multi, or before an upgrade, has lost its field order. */
+static bool is_same_value(const struct load *l, const struct item *item,
+                          struct bytes found)
+{
+    const struct bytes wanted = value_in(l->batch, item);
+
+    return bytes_equal(found, wanted) ||
+           (item->way.type == ITEM_HASH &&
+            copy_is_same_hash(found, wanted, l->batch->text.mem));
+}
+
+static enum outcome_of_try compare_value(struct load *l, struct item *item)
+{
+    const struct value *reply;
+
+    if (!client_receive(&l->link->client, &reply)) return lost(l);
+    item->state = IS_THERE;
+    if (is_passing(reply)) return TRY_AGAIN;
+    if (reply->kind == VALUE_NULL) { /* gone, and may be set now */
+        item->state = UNSET;
+        return TRY_AGAIN;
+    }
+    item->state = IS_DONE;
+    if (reply->kind == VALUE_BULK && is_same_value(l, item, reply->text))
+        count(l, &l->tally->there, item->way.deadline_ms);
+    else
+        conflict(l, key_of(l->batch, item));
+    return TRY_DONE;
+}
+
+static const char *look_for_type(const char *look, enum item_type type)
+{
+    return type != ITEM_STRING && strcmp(look, "GET") == 0 ? "DUMP" : look;
+}
+
+static enum outcome_of_try batch_ask(struct load *l, int state, const char *const *looks,
+                                     uint32_t n_looks,
+                                     enum outcome_of_try (*take)(struct load *l,
+                                                                 struct item *item))
+{
+    struct load_batch *b = l->batch;
+    enum outcome_of_try result = TRY_DONE;
+
+    b->commands.len = 0;
+    for (uint32_t i = 0; i < b->n; i++)
+        for (uint32_t k = 0; k < n_looks && (int)b->items[i].state == state; k++)
+            put_look(&b->commands, look_for_type(looks[k], b->items[i].way.type),
+                     key_of(b, &b->items[i]));
+    if (!send_commands(l)) return lost(l);
+    for (uint32_t i = 0; i < b->n; i++) {
+        if ((int)b->items[i].state != state) continue;
+        if (take(l, &b->items[i]) != TRY_DONE) result = TRY_AGAIN;
+        if (!l->link->open) return TRY_AGAIN;
+    }
+    return result;
+}
+
+/* A key that LOOKS_SAME, and was not compared because the connection was lost, IS_THERE
+ * still. */
+static enum outcome_of_try batch_compare(struct load *l)
+{
+    static const char *const looks[] = {"STRLEN", "PEXPIRETIME"}, *const gets[] = {"GET"};
+    struct load_batch *b = l->batch;
+
+    const enum outcome_of_try first = batch_ask(l, IS_THERE, looks, 2, look_at);
+    const enum outcome_of_try second =
+        l->link->open ? batch_ask(l, LOOKS_SAME, gets, 1, compare_value) : TRY_AGAIN;
+    for (uint32_t i = 0; i < b->n; i++)
+        if (b->items[i].state == LOOKS_SAME) b->items[i].state = IS_THERE;
+    return first == TRY_DONE ? second : TRY_AGAIN;
+}
+
+static bool batch_run(struct load *l)
+{
+    struct load_batch *b = l->batch;
+    enum outcome_of_try result = TRY_DONE;
+
+    l->moved_ms = clock_ms();
+    if (looks_first(l)) (void)batch_compare(l);
+    if (!l->link->open && !have_patience(l)) return false;
+    while (b->n > 0) {
+        result = batch_set(l);
+        if (result == TRY_FAILED) return false;
+        if (l->link->open) {
+            const enum outcome_of_try compared = batch_compare(l);
+            if (result == TRY_DONE) result = compared;
+        }
+        if (result == TRY_DONE) break;
+        if (!have_patience(l)) return false;
+    }
+    b->n = 0;
+    b->text.len = 0;
+    return true;
+}
+
+/* ---- a large value ---- */
+
+struct large {
+    struct copy_source *source;
+    struct copy_mark pieces; /* where its pieces begin */
+    struct bytes key;
+    struct bytes whole; /* a short part of a collection, which has no pieces */
+    uint8_t kind;       /* of such a part, once it was sent: enum dump_kind */
+    uint64_t length;
+    struct way way;
+};
+
+static bool next_piece(struct load *l, struct large *v, struct bytes *out)
+{
+    struct copy_record record;
+    bool end;
+
+    if (!copy_source_next(v->source, &record, &end)) return fail(l, l->dir->error);
+    check(!end && record.kind == COPY_PIECE); /* it was checked before */
+    *out = record.value;
+    return true;
+}
+
+/* *sent false: the connection broke on the way. */
+static bool send_large(struct load *l, struct large *v, bool *sent)
+{
+    struct client *c = &l->link->client;
+    struct buf *text = &l->batch->commands;
+
+    text->len = 0;
+    put_set_begin(l, text, v->key, &v->way);
+    buf_putf(text, "$%llu\r\n", (unsigned long long)v->length);
+    buf_put(text, v->whole.at, v->whole.len);
+    if (v->whole.len > 0) v->kind = v->whole.at[0];
+    *sent = client_send(c, buf_bytes(text));
+    for (uint64_t left = v->length - v->whole.len; left > 0;) {
+        struct bytes piece;
+        if (!next_piece(l, v, &piece)) return false;
+        if (left == v->length) v->kind = piece.at[0];
+        *sent = *sent && client_send(c, piece);
+        left -= piece.len;
+    }
+    text->len = 0;
+    buf_put(text, "\r\n", 2);
+    put_set_end(l, text, &v->way);
+    *sent = *sent && client_send(c, buf_bytes(text));
+    return true;
+}
+
+/* Of a key that is there: is it the same?  Leaves the source behind the value. */
+static enum outcome_of_try compare_pieces(struct load *l, struct large *v, bool *same)
+{
+    struct client *c = &l->link->client;
+    struct buf *text = &l->batch->commands;
+    const struct value *reply;
+    enum outcome_of_try result = TRY_DONE;
+
+    if (!copy_source_seek(v->source, &v->pieces)) {
+        fail(l, l->dir->error);
+        return TRY_FAILED;
+    }
+    for (uint64_t at = 0; at < v->length;) {
+        struct bytes piece;
+        if (!next_piece(l, v, &piece)) return TRY_FAILED;
+        text->len = 0;
+        buf_putf(text, "*4\r\n");
+        put_arg(text, BYTES_OF("GETRANGE"));
+        put_arg(text, v->key);
+        put_number(text, (int64_t)at);
+        at += piece.len;
+        put_number(text, (int64_t)at - 1);
+        if (!*same || result != TRY_DONE) continue;
+        if (!client_send(c, buf_bytes(text)) || !client_receive(c, &reply))
+            result = lost(l);
+        else if (is_passing(reply))
+            result = TRY_AGAIN;
+        else
+            *same = reply->kind == VALUE_BULK && bytes_equal(reply->text, piece);
+        if (result == TRY_DONE) l->moved_ms = clock_ms();
+    }
+    return result;
+}
+
+/* A collection is counted with its first part, and anew if a later one tells otherwise. */
+static void count_part(struct load *l, const struct large *v, const struct value *reply)
+{
+    const int64_t deadline_ms = v->way.deadline_ms;
+    const bool may_expire = deadline_ms != 0 || copy_is_timed(v->kind);
+    const bool was_there = reply->kind == VALUE_INTEGER;
+    const bool is_other = says_there(reply) ||
+                          (was_there && (uint64_t)reply->integer > v->way.part.all);
+    const bool was_set = !was_there || l->counted == &l->tally->set;
+
+    if (l->counted != NULL) {
+        --*l->counted;
+        l->tally->plain -= !may_expire;
+        l->counted = NULL;
+    }
+    if (!is_other) {
+        l->counted = was_set ? &l->tally->set : &l->tally->there;
+        count(l, l->counted, may_expire);
+    } else if (still_lives(l, deadline_ms)) {
+        conflict(l, v->key);
+    } else {
+        count(l, &l->tally->expired, deadline_ms);
+    }
+}
+
+static enum outcome_of_try compare_large(struct load *l, struct large *v)
+{
+    struct client *c = &l->link->client;
+    struct buf *text = &l->batch->commands;
+    const struct value *reply;
+
+    text->len = 0;
+    put_look(text, "STRLEN", v->key);
+    put_look(text, "PEXPIRETIME", v->key);
+    if (!client_send(c, buf_bytes(text)) || !client_receive(c, &reply)) return lost(l);
+    const bool passing = is_passing(reply);
+    bool same = is_integer(reply, (int64_t)v->length);
+    if (!client_receive(c, &reply)) return lost(l);
+    if (passing || is_passing(reply) || is_integer(reply, NO_KEY)) return TRY_AGAIN;
+    same = same && is_integer(reply, told_deadline(v->way.deadline_ms));
+    const enum outcome_of_try result = compare_pieces(l, v, &same);
+    if (result != TRY_DONE) return result;
+    if (same)
+        count(l, &l->tally->there, v->way.deadline_ms);
+    else
+        conflict(l, v->key);
+    return TRY_DONE;
+}
+
+static enum outcome_of_try look_for(struct load *l, struct bytes key, bool *there)
+{
+    struct buf *text = &l->batch->commands;
+    const struct value *reply;
+
+    text->len = 0;
+    put_look(text, "EXISTS", key);
+    if (!send_commands(l) || !client_receive(&l->link->client, &reply)) return lost(l);
+    *there = is_integer(reply, 1);
+    return reply->kind == VALUE_ERROR ? refused(l, reply, key) : TRY_DONE;
+}
+
+static enum outcome_of_try set_large(struct load *l, struct large *v)
+{
+    const struct value *reply;
+    const bool is_part = v->way.part.all > 0;
+    bool sent, there = false;
+
+    if (looks_first(l) && !is_part) {
+        const enum outcome_of_try looked = look_for(l, v->key, &there);
+        if (looked != TRY_DONE) return looked;
+        if (there) return compare_large(l, v);
+    }
+    if (!copy_source_seek(v->source, &v->pieces)) {
+        fail(l, l->dir->error);
+        return TRY_FAILED;
+    }
+    if (!send_large(l, v, &sent)) return TRY_FAILED;
+    /* If it was not sent whole, the server may have said why. */
+    if (!client_receive(&l->link->client, &reply)) return lost(l);
+    if (sent && is_part && (says_there(reply) || reply->kind != VALUE_ERROR)) {
+        count_part(l, v, reply);
+        return TRY_DONE;
+    }
+    if (sent && says_there(reply)) return compare_large(l, v);
+    if (reply->kind == VALUE_ERROR) {
+        const enum outcome_of_try result = refused(l, reply, v->key);
+        if (!sent) link_close(l->link);
+        return result;
+    }
+    if (!sent) return lost(l);
+    count(l, &l->tally->set, v->way.deadline_ms);
+    return TRY_DONE;
+}
+
+static bool load_large(struct load *l, struct copy_source *source,
+                       const struct copy_record *r)
+{
+    struct buf key = buf_new(l->mem), whole = buf_new(l->mem);
+    struct large v = {.source = source,
+                      .pieces = source->at,
+                      .length = r->length,
+                      .way = {r->type, r->deadline_ms, l->part}};
+    enum outcome_of_try result;
+
+    buf_put(&key, r->key.at, r->key.len);
+    buf_put(&whole, r->value.at, r->value.len);
+    v.key = buf_bytes(&key);
+    v.whole = buf_bytes(&whole);
+    l->moved_ms = clock_ms();
+    do {
+        result = set_large(l, &v);
+    } while (result == TRY_AGAIN && have_patience(l));
+    buf_free(&key);
+    buf_free(&whole);
+    return result == TRY_DONE;
+}
+
+static bool skip_large(struct load *l, struct copy_source *source, uint64_t length)
+{
+    struct large v = {.source = source};
+
+    while (length > 0) {
+        struct bytes piece;
+        if (!next_piece(l, &v, &piece)) return false;
+        length -= piece.len;
+    }
+    return true;
+}
+
+/* ---- values that were written side by side ---- */
+
+struct beside {
+    struct bytes key;
+    int64_t deadline_ms;
+    uint64_t n;
+    size_t *ends; /* of each value in `text`, behind the key */
+    struct buf text;
+};
+
+static struct bytes beside_value(const struct beside *b, uint64_t i)
+{
+    const size_t from = i == 0 ? b->key.len : b->ends[i - 1];
+
+    return (struct bytes){b->text.at + from, b->ends[i] - from};
+}
+
+static bool beside_read(struct load *l, struct copy_source *source, struct beside *b)
+{
+    struct large pieces = {.source = source};
+    struct copy_record record;
+    struct bytes piece;
+    bool end;
+
+    for (uint64_t i = 0; i < b->n; i++) {
+        if (!copy_source_next(source, &record, &end)) return fail(l, l->dir->error);
+        check(!end && record.kind == COPY_KEY); /* it was checked before */
+        if (i == 0) buf_put(&b->text, record.key.at, record.key.len);
+        b->key.len = record.key.len;
+        b->deadline_ms = record.deadline_ms;
+        buf_put(&b->text, record.value.at, record.value.len);
+        for (uint64_t left = record.length - record.value.len; left > 0;) {
+            if (!next_piece(l, &pieces, &piece)) return false;
+            buf_put(&b->text, piece.at, piece.len);
+            left -= piece.len;
+        }
+        b->ends[i] = b->text.len;
+    }
+    b->key.at = b->text.at;
+    return true;
+}
+
+static bool has_value(const struct value *there, struct bytes value)
+{
+    for (uint32_t i = 0; i < there->n; i++)
+        if (bytes_equal(value_text(value_at(there, i)), value)) return true;
+    return false;
+}
+
+/* How many of its first values are there; -1: one is there that the copy has not. */
+static int64_t beside_common(const struct beside *b, const struct value *there)
+{
+    uint64_t first = 0;
+    uint32_t known = 0;
+
+    for (uint64_t i = 0; i < b->n; i++)
+        known += has_value(there, beside_value(b, i));
+    while (first < b->n && has_value(there, beside_value(b, first)))
+        first++;
+    return known < there->n ? -1 : (int64_t)first;
+}
+
+/* Clients may write no more than a hundred side by side, and several servers had taken more. */
+static enum outcome_of_try beside_refused(struct load *l, const struct value *reply,
+                                          const struct beside *b)
+{
+    char text[LOAD_KEY_TEXT];
+
+    if (!is_code(reply, "ERR")) return refused(l, reply, b->key);
+    progress_hide(l->progress);
+    fprintf(stderr, "sennit: key '%s' lacks some of its %llu values: %.*s\n",
+            load_key_text(b->key, text), (unsigned long long)b->n, (int)reply->text.len,
+            (const char *)reply->text.at);
+    l->tally->conflicts++;
+    return TRY_DONE;
+}
+
+/* All from `first` on, so that the latest is the latest again. */
+static enum outcome_of_try beside_add(struct load *l, const struct beside *b,
+                                      uint64_t first)
+{
+    struct buf *text = &l->batch->commands;
+    const struct value *reply;
+    enum outcome_of_try result = TRY_DONE;
+    bool whole = true;
+
+    text->len = 0;
+    for (uint64_t i = first; i < b->n; i++) {
+        const bool replaces = i == 0 && l->overwrite;
+        buf_putf(text, "*%d\r\n", replaces ? 3 : 4);
+        put_arg(text, replaces ? BYTES_OF("SET") : BYTES_OF("VSET"));
+        put_arg(text, b->key);
+        if (!replaces) put_arg(text, (struct bytes){NULL, 0}); /* it replaces nothing */
+        put_arg(text, beside_value(b, i));
+    }
+    buf_putf(text, b->deadline_ms != 0 ? "*3\r\n" : "*2\r\n");
+    put_arg(text, b->deadline_ms != 0 ? BYTES_OF("PEXPIREAT") : BYTES_OF("PERSIST"));
+    put_arg(text, b->key);
+    if (b->deadline_ms != 0) put_number(text, b->deadline_ms);
+    if (!send_commands(l)) return lost(l);
+    for (uint64_t i = first; i <= b->n; i++) {
+        if (!client_receive(&l->link->client, &reply)) return lost(l);
+        if (reply->kind != VALUE_ERROR || !whole) continue;
+        whole = false;
+        result = beside_refused(l, reply, b);
+    }
+    if (whole) count(l, &l->tally->set, b->deadline_ms);
+    return result;
+}
+
+/* Into a keyspace of another mode. */
+static enum outcome_of_try beside_latest(struct load *l, const struct beside *b)
+{
+    const struct copy_record latest = {.type = ITEM_STRING,
+                                       .key = b->key,
+                                       .deadline_ms = b->deadline_ms,
+                                       .value = beside_value(b, b->n - 1)};
+    char text[LOAD_KEY_TEXT];
+
+    if (!l->told_latest) {
+        progress_hide(l->progress);
+        fprintf(
+            stderr,
+            "sennit: key '%s' has %llu values that were written side by side, and its "
+            "keyspace keeps one: the latest is restored, here and of other such keys\n",
+            load_key_text(b->key, text), (unsigned long long)b->n);
+    }
+    l->told_latest = true;
+    batch_add(l, &latest);
+    return batch_run(l) ? TRY_DONE : TRY_FAILED;
+}
+
+static enum outcome_of_try beside_set(struct load *l, const struct beside *b)
+{
+    struct buf *text = &l->batch->commands;
+    const struct value *reply;
+
+    text->len = 0;
+    put_look(text, "PEXPIRETIME", b->key);
+    put_look(text, "VGET", b->key);
+    if (!send_commands(l) || !client_receive(&l->link->client, &reply)) return lost(l);
+    const bool same_time = is_integer(reply, told_deadline(b->deadline_ms));
+    if (!client_receive(&l->link->client, &reply)) return lost(l);
+    if (is_code(reply, "MODE")) return beside_latest(l, b);
+    if (reply->kind == VALUE_ERROR) return refused(l, reply, b->key);
+    const int64_t common = beside_common(b, value_at(reply, 1));
+    if (l->overwrite) return beside_add(l, b, 0);
+    if (common < 0 || ((uint64_t)common == b->n && !same_time))
+        conflict(l, b->key);
+    else if ((uint64_t)common == b->n)
+        count(l, &l->tally->there, b->deadline_ms);
+    else
+        return beside_add(l, b, (uint64_t)common);
+    return TRY_DONE;
+}
+
+static bool load_beside(struct load *l, struct copy_source *source, uint64_t n)
+{
+    struct beside b = {
+        .n = n, .ends = mem_alloc(l->mem, n * sizeof *b.ends), .text = buf_new(l->mem)};
+    enum outcome_of_try result = TRY_FAILED;
+
+    l->moved_ms = clock_ms();
+    if (beside_read(l, source, &b)) {
+        if (!still_lives(l, b.deadline_ms)) {
+            l->tally->expired++;
+            result = TRY_DONE;
+        }
+        while (result != TRY_DONE) {
+            result = beside_set(l, &b);
+            if (result == TRY_FAILED || (result == TRY_AGAIN && !have_patience(l))) break;
+        }
+    }
+    buf_free(&b.text);
+    mem_free(l->mem, b.ends, n * sizeof *b.ends);
+    return result == TRY_DONE;
+}
+
+/* ---- a shard ---- */
+
+static bool load_key(struct load *l, struct copy_source *source,
+                     const struct copy_record *r)
+{
+    struct load_batch *b = l->batch;
+    const bool large = r->length > COPY_PIECE_BYTES, is_first = l->part.before == 0;
+
+    if (is_first) l->counted = NULL;
+    if (is_first ? !still_lives(l, r->deadline_ms) : l->counted == NULL) {
+        l->tally->expired += is_first;
+        return !large || skip_large(l, source, r->length);
+    }
+    if (large || l->part.all > 0) return load_large(l, source, r);
+    batch_add(l, r);
+    return (b->n < BATCH_KEYS && b->text.len < BATCH_BYTES) || batch_run(l);
+}
+
+bool load_shard(struct load *l, const struct copy_shard *shard)
+{
+    struct copy_source source;
+    struct copy_record record;
+    uint64_t told = 0;
+    bool end = false;
+
+    if (!copy_source_open(&source, l->dir, shard)) {
+        copy_source_close(&source);
+        return fail(l, l->dir->error);
+    }
+    bool good = true;
+    while (good && !end) {
+        good = copy_source_next(&source, &record, &end) || fail(l, l->dir->error);
+        if (!good || end) break;
+        const bool beside = record.kind == COPY_BESIDE;
+        const bool is_key = record.kind == COPY_KEY || beside;
+        if (record.kind == COPY_PART) l->part = record.part;
+        if (beside)
+            good = load_beside(l, &source, record.values);
+        else if (is_key)
+            good = load_key(l, &source, &record);
+        progress_add(l->progress, is_key && l->part.before == 0, source.at.offset - told);
+        if (is_key) l->part = (struct copy_part){0};
+        told = source.at.offset;
+    }
+    copy_source_close(&source);
+    return good && batch_run(l);
+}
+
+/* ---- life ---- */
+
+bool load_begin(struct load *l)
+{
+    static const char *const args[] = {"TIME"};
+    const struct value *reply = link_ask(l->link, 1, args);
+    int64_t s, us;
+
+    l->batch = NULL;
+    if (reply == NULL) return fail(l, l->link->error);
+    if (reply->kind != VALUE_ARRAY || reply->n != 2 ||
+        !parse_i64(value_text(value_at(reply, 0)), &s) ||
+        !parse_i64(value_text(value_at(reply, 1)), &us))
+        return fail(l, "the server answers TIME in a way that this version does not "
+                       "understand");
+    l->clock_offset_ms = s * 1000 + us / 1000 - (int64_t)clock_ms();
+    l->batch = mem_zero(l->mem, sizeof *l->batch);
+    l->batch->text = buf_new(l->mem);
+    l->batch->commands = buf_new(l->mem);
+    return true;
+}
+
+void load_end(struct load *l)
+{
+    if (l->batch == NULL) return;
+    buf_free(&l->batch->text);
+    buf_free(&l->batch->commands);
+    mem_free(l->mem, l->batch, sizeof *l->batch);
+    l->batch = NULL;
+}

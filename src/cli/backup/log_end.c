@@ -1,0 +1,96 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* log_end - finds the last index in the log of a shard's leader; see log_end.h. */
+#include "cli/backup/log_end.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/hash.h"
+#include "base/hex.h"
+#include "cli/status/cluster_snapshot.h"
+#include "host/os/memory.h"
+
+enum { KEY_TEXT_MAX = CONFIG_NAME_MAX + 16, TOKEN_FORMAT = 1 };
+
+/* Writes a key that starts with `prefix` and belongs to the shard of `row`.  The numbers
+ * below 110,000 cover all hash slots. */
+static void make_key(const struct value *row, const char *prefix, char key[KEY_TEXT_MAX])
+{
+    const struct bytes range = row_text(row, "slots");
+    char text[24], *dash;
+
+    snprintf(text, sizeof text, "%.*s", (int)range.len, (const char *)range.at);
+    const unsigned long first = strtoul(text, &dash, 10);
+    const unsigned long last = *dash == '-' ? strtoul(dash + 1, NULL, 10) : first;
+    for (unsigned tag = 0; tag < 110000; tag++) {
+        snprintf(key, KEY_TEXT_MAX, "%s{%u}", prefix, tag);
+        const uint16_t slot = key_slot(bytes_of_str(key));
+        if (slot >= first && slot <= last) return;
+    }
+}
+
+/* Reads the log index from a token with one position.  client/token.c defines the format. */
+static bool decode_token(struct bytes token, int64_t shard, int64_t *index)
+{
+    struct cursor in = cursor_of(token);
+    uint64_t cluster, n, group, position;
+    uint8_t format;
+
+    if (!get_u8(&in, &format) || format != TOKEN_FORMAT || !get_u64(&in, &cluster) ||
+        !get_varint(&in, &n) || n != 1 || !get_varint(&in, &group) ||
+        group != (uint64_t)shard || !get_varint(&in, &position))
+        return false;
+    *index = (int64_t)position;
+    return true;
+}
+
+static bool query_token(struct link *link, int64_t shard, int64_t *index)
+{
+    const struct value *reply = link_ask(link, 2,
+                                         (const char *const[]){"SESSION", "TOKEN"});
+    if (reply == NULL) return false;
+
+    struct mem mem = memory_new(0);
+    struct buf token = buf_new(&mem);
+    const bool found = hex_get(value_text(reply), &token) &&
+                       decode_token(buf_bytes(&token), shard, index);
+    buf_free(&token);
+    if (!found)
+        snprintf(link->error, sizeof link->error,
+                 "SESSION TOKEN has no position for the shard");
+    return found;
+}
+
+/* Sets *database to the number of a keyspace's database, or to -1 if it has no number. */
+static bool query_database(struct link *link, const char *keyspace, int64_t *database)
+{
+    const struct value *info = link_ask(
+        link, 3, (const char *const[]){"KEYSPACE", "INFO", keyspace});
+
+    *database = row_number(info, "database");
+    return info != NULL;
+}
+
+bool log_end_query(struct link *link, const struct value *row, int64_t *index)
+{
+    const struct bytes keyspace = row_text(row, "keyspace");
+    char name[CONFIG_NAME_MAX + 1], prefix[CONFIG_NAME_MAX + 2] = "", key[KEY_TEXT_MAX];
+    int64_t database;
+
+    snprintf(name, sizeof name, "%.*s", (int)keyspace.len, (const char *)keyspace.at);
+    if (!query_database(link, name, &database)) return false;
+    if (database < 0 && strcmp(name, "default") != 0) {
+        /* Keyspaces with a prefix are in the same database as the default keyspace. */
+        snprintf(prefix, sizeof prefix, "%s:", name);
+        if (!query_database(link, "default", &database)) return false;
+    }
+    make_key(row, prefix, key);
+
+    /* A new connection has no positions of other shards. */
+    link->database = database < 0 ? 0 : (unsigned)database;
+    const bool connected = link_to(link, link->at);
+    link->database = 0;
+    return connected && link_ask(link, 2, (const char *const[]){"WATCH", key}) != NULL &&
+           query_token(link, row_number(row, "shard"), index);
+}

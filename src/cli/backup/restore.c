@@ -1,0 +1,600 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* sennit restore: brings a copy into a running cluster, by ordinary commands.
+ *
+ *   check the whole copy, and where its keys would go ─► make its keyspaces ─► set its keys
+ *   (cli/backup/load.h) ─► count what is there
+ *
+ * Nothing is changed before the copy was found whole.  The cluster's own logs number what is
+ * restored: no position of the old cluster lives on in it. */
+#include <stdio.h>
+#include <string.h>
+
+#include "base/hex.h"
+#include "cli/backup/libraries.h"
+#include "cli/backup/load.h"
+#include "host/os/memory.h"
+
+enum {
+    TRY_FOR_MS = 60000,
+    PAUSE_MS = 200,
+    COUNT_FOR_MS = 10000,
+    SETTLE_MS = 3000,
+};
+
+static const char help[] =
+    "usage: sennit restore [options] DIR\n\n"
+    "  Brings a copy that `sennit backup` made into a running cluster: makes its\n"
+    "  keyspaces with their policies, sets its keys with their deadlines, and counts\n"
+    "  them. Keys whose deadline has passed are left out. A keyspace that is there "
+    "keeps\n"
+    "  its policy (so it may have another number of shards; of `default` all but that "
+    "is\n"
+    "  altered), and must be empty, unless one says:\n\n"
+    "  --continue               a key that is there must be as in the copy; any other "
+    "is\n"
+    "                           left as it is, and told. Goes on with a restore that "
+    "was\n"
+    "                           interrupted\n"
+    "  --overwrite              a key that is there is replaced by that of the "
+    "copy\n" HELP_YES
+    "  --keyspace NAME          this one only, and no functions; may be repeated\n"
+    "  --json                   what was done, for programs\n"
+    "  --server HOST:PORT       any server of the cluster (127.0.0.1:6379)\n"
+    "  --password-file FILE\n\n"
+    "example: the accounts of Monday, into a new cluster\n"
+    "  sennit restore --server 10.0.0.9:6379 --keyspace bank ./monday\n";
+
+struct wish {
+    struct target target;
+    const char *dir;
+    struct words keyspaces; /* none: all */
+    bool resume, overwrite, yes, json;
+};
+
+struct run {
+    const struct wish *wish;
+    struct mem mem;
+    struct link link;
+    struct copy_dir dir;
+    struct manifest copy;
+    struct manifest before;     /* what the cluster held */
+    struct load_tally *tallies; /* by the copy's keyspaces */
+    struct load load;
+    struct progress progress;
+};
+
+static bool fail(struct run *r, const char *text)
+{
+    progress_hide(&r->progress);
+    trouble("%s", text);
+    return false;
+}
+
+static bool is_wanted(const struct run *r, uint32_t keyspace)
+{
+    const struct wish *w = r->wish;
+
+    return w->keyspaces.n == 0 ||
+           words_have(&w->keyspaces, r->copy.keyspaces[keyspace].name);
+}
+
+/* A keyspace of the copy, in what a cluster holds; its n_keyspaces: it is not there. */
+static uint32_t place_in(const struct manifest *now, const struct copy_keyspace *k)
+{
+    return manifest_keyspace(now, bytes_of_str(k->name));
+}
+
+static uint64_t keys_in(const struct manifest *now, const struct copy_keyspace *k)
+{
+    const uint32_t at = place_in(now, k);
+    uint64_t keys = 0;
+
+    for (uint32_t i = 0; i < now->n_shards; i++)
+        if (now->shards[i].keyspace == at) keys += now->shards[i].keys;
+    return keys;
+}
+
+/* ---- before anything is changed ---- */
+
+static bool may_begin(struct run *r)
+{
+    for (int i = 0; i < r->wish->keyspaces.n; i++) {
+        const struct bytes name = bytes_of_str(r->wish->keyspaces.all[i]);
+        if (manifest_keyspace(&r->copy, name) < r->copy.n_keyspaces) continue;
+        trouble("%s holds no keyspace '%s'", r->wish->dir, r->wish->keyspaces.all[i]);
+        return false;
+    }
+    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
+        const struct copy_keyspace *k = &r->copy.keyspaces[i];
+        const uint64_t keys = keys_in(&r->before, k);
+        if (!is_wanted(r, i) || keys == 0 || r->wish->resume || r->wish->overwrite)
+            continue;
+        trouble("keyspace %s of this cluster holds %llu keys; give --continue to go on "
+                "with a restore that was interrupted, or --overwrite to replace keys of "
+                "the same name",
+                k->name, (unsigned long long)keys);
+        return false;
+    }
+    return true;
+}
+
+/* ---- can it be finished at all? ---- */
+
+/* Behind an option such as " ACK "; 0: there is none. */
+static unsigned number_of(const char *policy, const char *option)
+{
+    const char *at = strstr(policy, option);
+    unsigned n = 0;
+
+    return at != NULL && sscanf(at + strlen(option), "%u", &n) == 1 ? n : 0;
+}
+
+/* It has all keys of a database, and its name is no prefix. */
+static bool is_numbered(const struct copy_keyspace *k)
+{
+    return strstr(k->policy, " DATABASE ") != NULL && strcmp(k->name, "default") != 0;
+}
+
+static bool has_prefix(const struct copy_keyspace *k)
+{
+    return !is_numbered(k) && strcmp(k->name, "default") != 0;
+}
+
+/* Where its keys are set: those with a prefix go where the cluster has default. */
+static unsigned database_of(const struct run *r, const struct copy_keyspace *k)
+{
+    const uint32_t at = manifest_keyspace(&r->before, BYTES_OF("default"));
+
+    if (has_prefix(k) && at < r->before.n_keyspaces) k = &r->before.keyspaces[at];
+    return number_of(k->policy, " DATABASE ");
+}
+
+/* Clients are to find the keys in the database that they were in. */
+static bool gets_its_database(const struct run *r, const struct copy_keyspace *k)
+{
+    for (uint32_t i = 0; i < r->before.n_keyspaces; i++) {
+        const struct copy_keyspace *there = &r->before.keyspaces[i];
+        const bool same = database_of(r, k) == database_of(r, there) &&
+                          has_prefix(k) == has_prefix(there);
+        if (strcmp(k->name, there->name) == 0 ? same : !same || has_prefix(k)) continue;
+        trouble(
+            "keyspace %s is %sdatabase %u in the copy, and %s is %sdatabase %u in this "
+            "cluster; make them fit by SWAPDB or `sennit keyspace drop`",
+            k->name, has_prefix(k) ? "a prefix in " : "", database_of(r, k), there->name,
+            has_prefix(there) ? "a prefix in " : "", database_of(r, there));
+        return false;
+    }
+    return true;
+}
+
+/* Of a keyspace that is there the policy stays, but for default's. */
+static const char *policy_in_force(const struct run *r, const struct copy_keyspace *k)
+{
+    const uint32_t at = place_in(&r->before, k);
+
+    return at == r->before.n_keyspaces || strcmp(k->name, "default") == 0
+               ? k->policy
+               : r->before.keyspaces[at].policy;
+}
+
+/* A keyspace that is there and refuses writes, for longer than an election takes. */
+static bool takes_writes(struct run *r, const struct copy_keyspace *k)
+{
+    const char *const args[] = {"KEYSPACE", "HEALTH", k->name};
+    const uint64_t began_ms = clock_ms();
+
+    if (place_in(&r->before, k) == r->before.n_keyspaces) return true;
+    for (;; sleep_ms(PAUSE_MS)) {
+        const struct value *reply = link_ask(&r->link, 3, args);
+        if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n == 0)
+            return r->link.open || link_again(&r->link); /* an older server */
+        const struct value *health = value_at(reply, 0);
+        const struct value *writable = value_of(health, "writable");
+        if (writable == NULL || writable->integer != 0) return true;
+        if (clock_ms() - began_ms < SETTLE_MS) continue;
+        const struct bytes why = value_text(value_of(health, "summary")),
+                           todo = value_text(value_of(health, "help"));
+        trouble("%.*s; %.*s", (int)why.len, (const char *)why.at, (int)todo.len,
+                (const char *)todo.at);
+        return false;
+    }
+}
+
+static bool can_be_finished(struct run *r)
+{
+    static const char *const list[] = {"SERVER", "LIST"};
+    const struct value *servers = link_ask(&r->link, 2, list);
+    if (servers == NULL || servers->kind != VALUE_ARRAY) return fail(r, r->link.error);
+    const uint32_t n = servers->n;
+
+    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
+        const struct copy_keyspace *k = &r->copy.keyspaces[i];
+        const unsigned acks = number_of(policy_in_force(r, k), " ACK ");
+        if (!is_wanted(r, i)) continue;
+        if (acks >= n) {
+            trouble(
+                "keyspace %s wants each write on %u servers (ACK %u), and this cluster "
+                "has %u: start more first, or give it a smaller ACK (sennit keyspace "
+                "create or alter)",
+                k->name, acks + 1, acks, n);
+            return false;
+        }
+        if (!gets_its_database(r, k) || !takes_writes(r, k)) return false;
+    }
+    return true;
+}
+
+/* The name before the first ':', if it is that of a keyspace that the cluster has or will
+ * have; else "default". */
+static struct bytes keyspace_of(const struct run *r, struct bytes key)
+{
+    const size_t tagged = key.len > 0 && key.at[0] == '{';
+    const struct bytes rest = {key.at + tagged, key.len - tagged};
+    const size_t most = rest.len < MANIFEST_NAME_MAX + 1 ? rest.len
+                                                         : MANIFEST_NAME_MAX + 1;
+    const uint8_t *colon = most > 0 ? memchr(rest.at, ':', most) : NULL;
+    if (colon == NULL) return BYTES_OF("default");
+
+    const struct bytes name = {rest.at, (size_t)(colon - rest.at)};
+    const uint32_t at = manifest_keyspace(&r->copy, name);
+    const bool comes = at < r->copy.n_keyspaces && is_wanted(r, at) &&
+                       has_prefix(&r->copy.keyspaces[at]);
+    const uint32_t old = manifest_keyspace(&r->before, name);
+    const bool there = old < r->before.n_keyspaces &&
+                       has_prefix(&r->before.keyspaces[old]);
+    return comes || there ? name : BYTES_OF("default");
+}
+
+static bool goes_home(struct run *r, const struct copy_keyspace *home, struct bytes key)
+{
+    const struct bytes goes = keyspace_of(r, key);
+    char text[LOAD_KEY_TEXT];
+
+    if (bytes_equal(goes, bytes_of_str(home->name)) || is_numbered(home)) return true;
+    progress_hide(&r->progress);
+    trouble("key '%s' of keyspace %s would become one of keyspace %.*s in this cluster; "
+            "restore into one that has the same keyspaces",
+            load_key_text(key, text), home->name, (int)goes.len, (const char *)goes.at);
+    return false;
+}
+
+static bool check_shard(struct run *r, const struct copy_shard *shard)
+{
+    struct copy_source source;
+    struct copy_record record;
+    uint64_t told = 0;
+    bool end = false;
+    bool good = copy_source_open(&source, &r->dir, shard) || fail(r, r->dir.error);
+
+    while (good && !end) {
+        good = copy_source_next(&source, &record, &end) || fail(r, r->dir.error);
+        if (!good || end) break;
+        const bool is_key = record.kind == COPY_KEY;
+        if (is_key) good = goes_home(r, &r->copy.keyspaces[shard->keyspace], record.key);
+        progress_add(&r->progress, is_key, source.at.offset - told);
+        told = source.at.offset;
+    }
+    copy_source_close(&source);
+    return good;
+}
+
+/* ---- keyspaces ---- */
+
+/* Of hexadecimal digits, in place. */
+static void plain_text(struct mem *mem, char *digits)
+{
+    struct buf text = buf_new(mem);
+
+    if (hex_get(bytes_of_str(digits), &text)) {
+        memcpy(digits, text.at, text.len);
+        digits[text.len] = 0;
+    }
+    buf_free(&text);
+}
+
+/* KEYSPACE CREATE|ALTER name policy... */
+static int keyspace_words(struct mem *mem, const char *verb, const char *name,
+                          char *policy, const char *args[LINK_WORDS_MAX])
+{
+    const bool alters = strcmp(verb, "ALTER") == 0;
+    char *rest = NULL;
+    int n = 3;
+
+    args[0] = "KEYSPACE";
+    args[1] = verb;
+    args[2] = name;
+    for (const char *option = strtok_r(policy, " ", &rest); option != NULL;
+         option = strtok_r(NULL, " ", &rest)) {
+        char *value = strtok_r(NULL, " ", &rest);
+        if (value == NULL || n + 2 > LINK_WORDS_MAX) break;
+        if (alters && (strcmp(option, "SHARDS") == 0 || strcmp(option, "DATABASE") == 0))
+            continue;
+        if (strcmp(option, "SCRIPT") == 0) plain_text(mem, value);
+        args[n++] = option;
+        args[n++] = value;
+    }
+    return n;
+}
+
+/* A CREATE whose outcome was not known may have made it after all. */
+static bool was_made(struct run *r, const struct copy_keyspace *k)
+{
+    const char *const args[] = {"KEYSPACE", "INFO", k->name};
+    char error[LINK_ERROR_MAX];
+
+    memcpy(error, r->link.error, sizeof error);
+    const bool made = link_ask(&r->link, 3, args) != NULL;
+    memcpy(r->link.error, error, sizeof error);
+    return made;
+}
+
+static bool keyspace_command(struct run *r, const char *verb,
+                             const struct copy_keyspace *k)
+{
+    char policy[MANIFEST_POLICY_MAX + 1];
+    const char *args[LINK_WORDS_MAX];
+    const uint64_t began_ms = clock_ms();
+    bool unknown = false;
+
+    memcpy(policy, k->policy, strlen(k->policy) + 1);
+    const int n = keyspace_words(&r->mem, verb, k->name, policy, args);
+    for (;;) {
+        const struct value *reply = r->link.open || link_again(&r->link)
+                                        ? link_call(&r->link, n, args)
+                                        : NULL;
+        if (reply != NULL && reply->kind != VALUE_ERROR) return true;
+        const bool passing = reply == NULL || is_passing(reply);
+        unknown = unknown || reply == NULL || is_code(reply, "UNCERTAIN");
+        if (reply != NULL)
+            snprintf(r->link.error, sizeof r->link.error, "%.*s", (int)reply->text.len,
+                     (const char *)reply->text.at);
+        if (!passing && unknown && was_made(r, k)) return true;
+        if (!passing || clock_ms() - began_ms > TRY_FOR_MS) break;
+        sleep_ms(PAUSE_MS);
+    }
+    trouble("keyspace %s: %s", k->name, r->link.error);
+    return false;
+}
+
+static bool make_keyspace(struct run *r, const struct copy_keyspace *k)
+{
+    const uint32_t at = place_in(&r->before, k);
+
+    if (at == r->before.n_keyspaces) return keyspace_command(r, "CREATE", k);
+    if (strcmp(r->before.keyspaces[at].policy, k->policy) == 0) return true;
+    if (strcmp(k->name, "default") == 0) /* nobody could have made it beforehand */
+        return keyspace_command(r, "ALTER", k);
+    fprintf(stderr, "sennit: keyspace %s is there already, and keeps its policy: %s\n",
+            k->name, r->before.keyspaces[at].policy);
+    return true;
+}
+
+/* ---- all of it ---- */
+
+static bool load_one(struct run *r, const struct copy_shard *shard)
+{
+    const struct copy_keyspace *k = &r->copy.keyspaces[shard->keyspace];
+
+    r->load.tally = &r->tallies[shard->keyspace];
+    r->load.strict = strstr(policy_in_force(r, k), " STRICT yes") != NULL;
+    if (!link_select(&r->link, database_of(r, k))) return fail(r, r->link.error);
+    return load_shard(&r->load, shard);
+}
+
+static bool each_shard(struct run *r, const char *what,
+                       bool (*visit)(struct run *r, const struct copy_shard *shard))
+{
+    uint64_t size = 0;
+
+    for (uint32_t i = 0; i < r->copy.n_shards; i++)
+        if (is_wanted(r, r->copy.shards[i].keyspace)) size += r->copy.shards[i].size;
+    r->progress = progress_begin(what, 0, size);
+    for (uint32_t i = 0; i < r->copy.n_shards; i++)
+        if (is_wanted(r, r->copy.shards[i].keyspace) && !visit(r, &r->copy.shards[i]))
+            return false;
+    progress_hide(&r->progress);
+    return true;
+}
+
+/* The count is checked as far as it is certain: keys with a deadline may be gone again,
+ * and where keys were before, there may be more. */
+static bool counts_fit(const struct run *r, const struct manifest *now, uint32_t keyspace)
+{
+    const struct load_tally *t = &r->tallies[keyspace];
+    const uint64_t keys = keys_in(now, &r->copy.keyspaces[keyspace]);
+
+    if (keys < t->plain) return false;
+    return keys <= t->set + t->there || r->wish->resume || r->wish->overwrite;
+}
+
+static bool count_all(struct run *r)
+{
+    const uint64_t began_ms = clock_ms();
+
+    for (;;) {
+        struct manifest now;
+        uint32_t wrong = r->copy.n_keyspaces;
+        const bool told = (r->link.open || link_again(&r->link)) &&
+                          link_layout(&r->link, &r->mem, &now);
+        for (uint32_t i = 0; told && i < r->copy.n_keyspaces; i++)
+            if (is_wanted(r, i) && !counts_fit(r, &now, i)) wrong = i;
+        if (told && wrong == r->copy.n_keyspaces) {
+            manifest_free(&now);
+            return true;
+        }
+        if (clock_ms() - began_ms < COUNT_FOR_MS) {
+            if (told) manifest_free(&now);
+            sleep_ms(PAUSE_MS);
+            continue;
+        }
+        if (!told) return fail(r, r->link.error);
+        const struct copy_keyspace *k = &r->copy.keyspaces[wrong];
+        const uint64_t keys = keys_in(&now, k);
+        const uint64_t wanted = r->tallies[wrong].set + r->tallies[wrong].there;
+        manifest_free(&now);
+        trouble(
+            "keyspace %s holds %llu keys, and %llu were restored; somebody else writes "
+            "to it, or keys were lost",
+            k->name, (unsigned long long)keys, (unsigned long long)wanted);
+        return false;
+    }
+}
+
+static struct load_tally sum_of(const struct run *r)
+{
+    struct load_tally sum = {0};
+
+    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
+        sum.set += r->tallies[i].set;
+        sum.there += r->tallies[i].there;
+        sum.expired += r->tallies[i].expired;
+        sum.conflicts += r->tallies[i].conflicts;
+    }
+    return sum;
+}
+
+static void print_tally(const char *name, const struct load_tally *t)
+{
+    printf("{\"keyspace\":\"%s\",\"restored\":%llu,\"there\":%llu,\"expired\":%llu,"
+           "\"conflicts\":%llu}",
+           name, (unsigned long long)t->set, (unsigned long long)t->there,
+           (unsigned long long)t->expired, (unsigned long long)t->conflicts);
+}
+
+static void tell_end(const struct run *r, double seconds)
+{
+    const struct load_tally sum = sum_of(r);
+    bool first = true;
+
+    if (!r->wish->json) {
+        printf(
+            "restored: %llu keys, in %.1f s; %llu were there already, %llu left out as "
+            "expired\n",
+            (unsigned long long)sum.set, seconds, (unsigned long long)sum.there,
+            (unsigned long long)sum.expired);
+        return;
+    }
+    fputs("{\"keyspaces\":[", stdout);
+    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
+        if (!is_wanted(r, i)) continue;
+        if (!first) putchar(',');
+        first = false;
+        print_tally(r->copy.keyspaces[i].name, &r->tallies[i]);
+    }
+    printf("],\"restored\":%llu,\"there\":%llu,\"expired\":%llu,\"conflicts\":%llu,"
+           "\"seconds\":%.3f}\n",
+           (unsigned long long)sum.set, (unsigned long long)sum.there,
+           (unsigned long long)sum.expired, (unsigned long long)sum.conflicts, seconds);
+}
+
+static bool load_functions(struct run *r)
+{
+    if (r->copy.functions.len == 0 || r->wish->keyspaces.n > 0) return true;
+    if (libraries_give(&r->link, &r->copy.functions, r->wish->overwrite)) return true;
+    trouble("the libraries of functions: %s; --overwrite replaces those of the same "
+            "name, --keyspace leaves them out",
+            r->link.error);
+    return false;
+}
+
+static bool load_all(struct run *r)
+{
+    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++)
+        if (is_wanted(r, i) && !make_keyspace(r, &r->copy.keyspaces[i])) return false;
+    r->load = (struct load){.link = &r->link,
+                            .mem = &r->mem,
+                            .dir = &r->dir,
+                            .progress = &r->progress,
+                            .overwrite = r->wish->overwrite};
+    const bool good = load_begin(&r->load) && each_shard(r, "restored", load_one) &&
+                      count_all(r);
+    load_end(&r->load);
+    return good;
+}
+
+static int restore(struct run *r)
+{
+    const uint64_t began_ms = clock_ms();
+
+    if (!copy_dir_open(&r->dir, &r->mem, r->wish->dir, &r->copy))
+        return trouble("%s", r->dir.error);
+    if (!link_open(&r->link, &r->wish->target, LINK_TIMEOUT_MS) ||
+        !link_layout(&r->link, &r->mem, &r->before))
+        return trouble("%s", r->link.error);
+    r->tallies = mem_zero(&r->mem, r->copy.n_keyspaces * sizeof *r->tallies);
+    if (!may_begin(r)) return 1;
+    if (!can_be_finished(r)) return trouble("nothing was restored");
+    if (r->wish->overwrite &&
+        !is_meant(r->wish->yes, "This replaces keys of the same name by those of %s.",
+                  r->wish->dir))
+        return 1;
+    if (!each_shard(r, "checked", check_shard)) return trouble("nothing was restored");
+    if (!load_functions(r)) return trouble("no key was restored");
+    if (!load_all(r)) {
+        const struct load_tally sum = sum_of(r);
+        progress_hide(&r->progress);
+        return trouble(
+            "the restore is not complete: %llu keys were set; %s goes on with it",
+            (unsigned long long)sum.set,
+            r->wish->overwrite ? "--overwrite" : "--continue");
+    }
+    tell_end(r, (double)(clock_ms() - began_ms) / 1000);
+    const uint64_t conflicts = sum_of(r).conflicts;
+    if (conflicts == 0) return 0;
+    return trouble(
+        "%llu keys were there with another value or deadline, and were left as they are, "
+        "or have more values than they may here; --overwrite replaces them",
+        (unsigned long long)conflicts);
+}
+
+/* ---- words ---- */
+
+static int read_wish(struct wish *w, int n, const char *const *args)
+{
+    const struct option options[] = {
+        {"--continue", .set = &w->resume},
+        {"--overwrite", .set = &w->overwrite},
+        {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
+        {"--yes", .set = &w->yes},
+        {"--json", .set = &w->json}};
+    const struct grammar grammar = {"restore", options, 5, &w->target};
+    struct words words;
+
+    const int wrong = read_words(&grammar, n, args, &words);
+    if (wrong != 0) return wrong;
+    if (words.n == 0)
+        return wrong_use("restore: from which directory? `sennit restore --help` shows "
+                         "how");
+    if (words.n > 1) return wrong_use("restore: one directory, not two");
+    if (w->resume && w->overwrite)
+        return wrong_use("restore: --continue leaves keys that are there, --overwrite "
+                         "replaces them; give one");
+    w->dir = words.all[0];
+    return 0;
+}
+
+int command_restore(int n, const char *const *args)
+{
+    static struct run run;
+    struct wish wish = {.target = target_default()};
+
+    if (wants_help(n, args)) {
+        fputs(help, stdout);
+        return 0;
+    }
+    const int wrong = read_wish(&wish, n, args);
+    if (wrong != 0) return wrong;
+
+    run.wish = &wish;
+    run.mem = memory_new(0);
+    run.dir.fd = -1;
+    run.copy = run.before = manifest_new(&run.mem);
+    const int code = restore(&run);
+    if (run.tallies != NULL)
+        mem_free(&run.mem, run.tallies, run.copy.n_keyspaces * sizeof *run.tallies);
+    link_close(&run.link);
+    copy_dir_close(&run.dir);
+    manifest_free(&run.copy);
+    manifest_free(&run.before);
+    return code;
+}

@@ -1,0 +1,584 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "cli/status/cluster_snapshot.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/text.h"
+#include "cli/units.h"
+
+enum { INFO_TIMEOUT_MS = 1000, INFOS_TIMEOUT_MS = 2000, NAMES_SHOWN = 6 };
+
+/* ---- texts ---- */
+
+static struct bytes take_until(struct bytes *b, char mark)
+{
+    const uint8_t *end = b->len > 0 ? memchr(b->at, mark, b->len) : NULL;
+    const size_t len = end != NULL ? (size_t)(end - b->at) : b->len;
+    const struct bytes taken = {b->at, len};
+
+    const size_t gone = len + (end != NULL);
+    *b = (struct bytes){b->at + gone, b->len - gone};
+    return taken;
+}
+
+struct bytes row_text(const struct value *row, const char *name)
+{
+    return value_text(row == NULL ? NULL : value_of(row, name));
+}
+
+int64_t row_number(const struct value *row, const char *name)
+{
+    const struct value *v = row == NULL ? NULL : value_of(row, name);
+
+    return v != NULL && v->kind == VALUE_INTEGER ? v->integer : -1;
+}
+
+/* Of lines such as INFO's. */
+static uint64_t number_in(struct bytes text, const char *field)
+{
+    int64_t v;
+
+    while (text.len > 0) {
+        struct bytes line = take_until(&text, '\n');
+        const struct bytes name = take_until(&line, ':');
+        if (!bytes_equal(name, bytes_of_str(field))) continue;
+        if (line.len > 0 && line.at[line.len - 1] == '\r') line.len--;
+        return parse_i64(line, &v) && v > 0 ? (uint64_t)v : 0;
+    }
+    return 0;
+}
+
+uint64_t look_number(const struct look_server *s, const char *field)
+{
+    return number_in(value_text(s->info.reply), field);
+}
+
+uint64_t look_level(const struct look *l)
+{
+    return number_in(value_text(l->cluster.reply), "cluster_feature_level");
+}
+
+/* ---- asking ---- */
+
+static bool keep(struct link *link, int n, const char *const *args, struct kept *out)
+{
+    if (link_ask(link, n, args) == NULL) return false;
+    client_take(&link->client, out);
+    return true;
+}
+
+static bool keep_pair(struct link *link, const char *container, const char *sub,
+                      struct kept *out)
+{
+    const char *const args[] = {container, sub};
+
+    return keep(link, 2, args, out);
+}
+
+static uint32_t n_rows(const struct kept *k)
+{
+    return k->reply != NULL && k->reply->kind == VALUE_ARRAY ? k->reply->n : 0;
+}
+
+static bool take_keyspaces(struct look *l, struct link *link)
+{
+    const uint32_t n = n_rows(&l->names);
+
+    l->infos = calloc(n + 1, sizeof *l->infos);
+    check(l->infos != NULL);
+    for (uint32_t i = 0; i < n; i++) {
+        const struct bytes name = value_text(value_at(l->names.reply, i));
+        char text[CONFIG_NAME_MAX + 1];
+
+        snprintf(text, sizeof text, "%.*s", (int)name.len, (const char *)name.at);
+        const char *const args[] = {"KEYSPACE", "INFO", text};
+        if (keep(link, 3, args, &l->infos[l->n_keyspaces]))
+            l->n_keyspaces++;
+        else if (!link->open || strstr(link->error, "NOKEYSPACE") == NULL)
+            return false; /* else it was dropped meanwhile */
+    }
+    return true;
+}
+
+/* ---- servers ---- */
+
+/* A line of CLUSTER NODES begins with the id, whose first 8 digits are the number that SERVER LIST
+ * has; flags are the third word. */
+static void read_node(const struct look *l, struct look_server *s)
+{
+    struct bytes text = value_text(l->nodes.reply);
+    char number[9];
+
+    snprintf(number, sizeof number, "%08llx",
+             (unsigned long long)row_number(s->row, "id"));
+    while (text.len > 0) {
+        struct bytes line = take_until(&text, '\n');
+        if (line.len < 8 || memcmp(line.at, number, 8) != 0) continue;
+        s->id = take_until(&line, ' ');
+        take_until(&line, ' ');
+        s->flags = take_until(&line, ' ');
+    }
+}
+
+/* Servers that can't be dialled are not waited for one after the other. */
+static struct kept ask_server(const struct look_server *s, const struct link *link,
+                              uint64_t until_ms, int n, const char *const *args)
+{
+    const uint64_t now_ms = clock_ms();
+    const uint64_t left_ms = now_ms < until_ms ? until_ms - now_ms : 1;
+    const struct value *reply;
+    struct kept kept = {NULL, NULL, NULL};
+    struct endpoint e;
+    struct client c;
+
+    if (!endpoint_parse(s->address, &e)) return kept;
+    if (client_open(&c, &e,
+                    left_ms < INFO_TIMEOUT_MS ? (unsigned)left_ms : INFO_TIMEOUT_MS,
+                    &link->target.password)) {
+        c.hasty = true;
+        if (client_call(&c, n, args, &reply) && reply->kind != VALUE_ERROR)
+            client_take(&c, &kept);
+    }
+    client_close(&c);
+    return kept;
+}
+
+static void take_servers(struct look *l, const struct link *link)
+{
+    static const char *const info[] = {"INFO"};
+    const uint64_t until_ms = clock_ms() + INFOS_TIMEOUT_MS;
+
+    l->n_servers = n_rows(&l->members);
+    l->servers = calloc(l->n_servers + 1, sizeof *l->servers);
+    check(l->servers != NULL);
+    for (uint32_t i = 0; i < l->n_servers; i++) {
+        struct look_server *s = &l->servers[i];
+        s->row = value_at(l->members.reply, i);
+        s->name = row_text(s->row, "name");
+        s->address = row_text(s->row, "client");
+        s->connected = row_number(s->row, "reachable") == 1;
+        read_node(l, s);
+        s->info = ask_server(s, link, until_ms, 1, info);
+    }
+}
+
+struct look_server *look_server_named(const struct look *l, struct bytes name)
+{
+    for (uint32_t i = 0; i < l->n_servers; i++)
+        if (bytes_equal(l->servers[i].name, name)) return &l->servers[i];
+    return NULL;
+}
+
+/* Each server has a replica of the meta shard: a server that says nothing of that is
+ * silent, also while its connection stands. */
+static void see_shards(struct look *l)
+{
+    static const struct bytes silent = {(const uint8_t *)"did not answer", 14};
+    const uint32_t n = n_rows(&l->shards);
+    const struct value *row = n > 0 ? l->shards.reply + 1 : NULL;
+
+    for (uint32_t i = 0; i < n; i++, row += row->span) {
+        struct look_server *s = look_server_named(l, row_text(row, "name"));
+        const struct bytes trouble = row_text(row, "trouble");
+        const bool meta = bytes_equal(row_text(row, "keyspace"), BYTES_OF("(meta)"));
+        if (s == NULL) continue;
+        if (meta && trouble.len >= silent.len &&
+            memcmp(trouble.at, silent.at, silent.len) == 0)
+            s->connected = false;
+        s->leads += !meta && bytes_equal(row_text(row, "role"), BYTES_OF("leader"));
+    }
+    for (uint32_t i = 0; i < l->n_servers; i++)
+        l->n_connected += l->servers[i].connected;
+}
+
+/* ---- keyspaces that every server writes ---- */
+
+static void take_sites(struct look *l, const struct link *link)
+{
+    static const char *const list[] = {"SHARD", "LIST"};
+    const uint64_t until_ms = clock_ms() + INFOS_TIMEOUT_MS;
+
+    sites_take(&l->sites, l->shards.reply, BYTES_OF(""));
+    if (l->sites.n == 0) return;
+    for (uint32_t i = 0; i < l->n_servers; i++) {
+        struct look_server *s = &l->servers[i];
+        if (s->connected || s->info.reply == NULL) continue;
+        s->own = ask_server(s, link, until_ms, 2, list);
+        if (s->own.reply != NULL) sites_take(&l->sites, s->own.reply, s->name);
+    }
+}
+
+/* ---- what needs attention ---- */
+
+PRINTF_LIKE(3, 4)
+static void note(struct look *l, enum grid_tone tone, const char *format, ...)
+{
+    struct look_note n = {.tone = tone};
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(n.text, sizeof n.text, format, args);
+    va_end(args);
+    l->notes = realloc(l->notes, (l->n_notes + 1) * sizeof *l->notes);
+    check(l->notes != NULL);
+    uint32_t at = l->n_notes++;
+    for (; at > 0 && l->notes[at - 1].tone < tone; at--)
+        l->notes[at] = l->notes[at - 1];
+    l->notes[at] = n;
+}
+
+static void note_server(struct look *l, const struct look_server *s)
+{
+    const struct bytes state = row_text(s->row, "state"),
+                       trouble = row_text(s->row, "trouble");
+    const unsigned long long discarded = look_number(s, "rollback_entries"),
+                             files = look_number(s, "rollback_files");
+
+    if (!s->connected && s->info.reply != NULL)
+        note(l, TONE_BAD,
+             "%.*s is cut off: it answers clients at %.*s, and not the other servers",
+             (int)s->name.len, (const char *)s->name.at, (int)s->address.len,
+             (const char *)s->address.at);
+    else if (!s->connected)
+        note(l, TONE_BAD, "%.*s is not reachable at %.*s", (int)s->name.len,
+             (const char *)s->name.at, (int)s->address.len, (const char *)s->address.at);
+    if (state.len > 0 && !bytes_equal(state, BYTES_OF("active")) &&
+        !bytes_equal(state, BYTES_OF("drained")))
+        note(l, TONE_WARN, "%.*s is %.*s, %lld shards to go", (int)s->name.len,
+             (const char *)s->name.at, (int)state.len, (const char *)state.at,
+             (long long)row_number(s->row, "to-go"));
+    if (trouble.len > 0)
+        note(l, TONE_WARN, "%.*s: %.*s", (int)s->name.len, (const char *)s->name.at,
+             (int)trouble.len, (const char *)trouble.at);
+    if (files > 0)
+        note(l, TONE_WARN,
+             "%.*s holds discarded writes in %llu file%s of its rollback/ (%llu since it "
+             "started)",
+             (int)s->name.len, (const char *)s->name.at, files, files == 1 ? "" : "s",
+             discarded);
+}
+
+/* Both ends list a broken link.  It is noted for the one that comes first. */
+static void note_links(struct look *l, const struct look_server *s)
+{
+    const struct value *links = value_of(s->row, "broken-links");
+
+    for (uint32_t i = 0; links != NULL && i < links->n; i++) {
+        const struct bytes relay = row_text(value_at(links, i), "relay");
+        const struct look_server *to = look_server_named(
+            l, row_text(value_at(links, i), "to"));
+        if (to == NULL || to < s) continue;
+        const struct bytes at = row_text(s->row, "peer"),
+                           to_at = row_text(to->row, "peer");
+        note(l, TONE_WARN,
+             "broken link between %.*s (%.*s) and %.*s (%.*s): their traffic goes "
+             "through %.*s",
+             (int)s->name.len, (const char *)s->name.at, (int)at.len, (const char *)at.at,
+             (int)to->name.len, (const char *)to->name.at, (int)to_at.len,
+             (const char *)to_at.at, (int)relay.len, (const char *)relay.at);
+    }
+}
+
+static const struct value *info_of(const struct look *l, struct bytes keyspace)
+{
+    for (uint32_t i = 0; i < l->n_keyspaces; i++)
+        if (bytes_equal(row_text(l->infos[i].reply, "name"), keyspace))
+            return l->infos[i].reply;
+    return NULL;
+}
+
+/* A replica whose server is not reachable has been told with it. */
+static void note_replica(struct look *l, const struct value *row)
+{
+    const struct bytes name = row_text(row, "name"), trouble = row_text(row, "trouble");
+    const struct bytes keyspace = row_text(row, "keyspace");
+    const int64_t lag = row_number(row, "lag"), shard = row_number(row, "shard");
+    /* The word of a leader or a site is told with its keyspace. */
+    const bool is_told = l->health.reply != NULL && row_counts(row);
+    char text[UNIT_TEXT_MAX];
+
+    const struct look_server *server = look_server_named(l, name);
+
+    if (server == NULL || !server->connected) return;
+    if (is_told && bytes_equal(row_text(row, "role"), BYTES_OF("leader"))) return;
+    if (trouble.len > 0 && !is_told)
+        note(l, TONE_WARN, "shard %lld of %.*s at %.*s: %.*s", (long long)shard,
+             (int)keyspace.len, (const char *)keyspace.at, (int)name.len,
+             (const char *)name.at, (int)trouble.len, (const char *)trouble.at);
+    else if (lag >= LAG_WARN)
+        note(l, TONE_WARN, "shard %lld of %.*s at %.*s is behind by %s entries",
+             (long long)shard, (int)keyspace.len, (const char *)keyspace.at,
+             (int)name.len, (const char *)name.at, count_text((uint64_t)lag, text));
+}
+
+/* The rules that the keyspace asks for, and those that the shard follows meanwhile. */
+static void note_rules(struct look *l, const struct value *row)
+{
+    const struct bytes keyspace = row_text(row, "keyspace"), ack = row_text(row, "ack"),
+                       durability = row_text(row, "durability");
+    const struct value *info = info_of(l, keyspace);
+    const bool primary = bytes_equal(row_text(info, "mode"), BYTES_OF("primary"));
+    const struct bytes ack_asked = primary ? row_text(info, "ack") : BYTES_OF("majority"),
+                       asked = primary ? row_text(info, "durability") : BYTES_OF("fsync");
+
+    if (value_of(row, "ack") == NULL) return; /* nobody leads, and there are none */
+    if (info == NULL || (bytes_equal(ack, ack_asked) && bytes_equal(durability, asked)))
+        return;
+    if (ack.len == 0)
+        note(l, TONE_WARN, "shard %lld of %.*s does not follow its new rules yet",
+             (long long)row_number(row, "shard"), (int)keyspace.len,
+             (const char *)keyspace.at);
+    else
+        note(l, TONE_WARN,
+             "shard %lld of %.*s follows ACK %.*s, DURABILITY %.*s until ACK %.*s, "
+             "DURABILITY %.*s is in force",
+             (long long)row_number(row, "shard"), (int)keyspace.len,
+             (const char *)keyspace.at, (int)ack.len, (const char *)ack.at,
+             (int)durability.len, (const char *)durability.at, (int)ack_asked.len,
+             (const char *)ack_asked.at, (int)asked.len, (const char *)asked.at);
+}
+
+/* The rows of a shard come one after the other. */
+static void note_shards(struct look *l)
+{
+    const uint32_t n = n_rows(&l->shards);
+    const struct value *row = n > 0 ? l->shards.reply + 1 : NULL;
+
+    for (uint32_t i = 0; i < n;) {
+        const struct value *first = row;
+        const int64_t shard = row_number(first, "shard");
+        for (; i < n && row_number(row, "shard") == shard; i++, row += row->span)
+            note_replica(l, row);
+        l->n_shards++;
+        note_rules(l, first);
+    }
+}
+
+static void note_forgetting(struct look *l, struct bytes keyspace)
+{
+    const struct site_sums sums = sites_sum(l->shards.reply, keyspace);
+    const struct bytes who = sums.waits_for.len > 0 ? sums.waits_for
+                                                    : BYTES_OF("each server");
+    char keys[UNIT_TEXT_MAX], time[UNIT_TEXT_MAX];
+
+    if (sums.to_forget_ms < FORGET_WARN_MS) return;
+    note(l, TONE_WARN,
+         "%.*s keeps about %s deleted or expired keys, the first for %s, until %.*s has "
+         "told what it has; if that is lost for good: sennit cluster remove --help",
+         (int)keyspace.len, (const char *)keyspace.at,
+         count_text((uint64_t)sums.to_forget, keys),
+         time_text((uint64_t)sums.to_forget_ms, time), (int)who.len,
+         (const char *)who.at);
+}
+
+/* ---- how it is, in a sentence ---- */
+
+/* Rows follow each other, from the first to before the end. */
+static const struct value *health_first(const struct look *l)
+{
+    return l->health.reply == NULL ? NULL : l->health.reply + 1;
+}
+
+static const struct value *health_end(const struct look *l)
+{
+    return l->health.reply == NULL ? NULL : l->health.reply + l->health.reply->span;
+}
+
+const struct value *look_health(const struct look *l, struct bytes keyspace)
+{
+    for (const struct value *row = health_first(l); row != health_end(l);
+         row += row->span)
+        if (bytes_equal(row_text(row, "name"), keyspace)) return row;
+    return NULL;
+}
+
+bool look_has_majority(const struct look *l)
+{
+    const struct value *meta = look_health(l, BYTES_OF("(meta)"));
+
+    return meta == NULL || row_number(meta, "writable") == 1;
+}
+
+/* All of its servers are there: if it can't bear a loss, somebody wants it so. */
+static bool is_by_choice(const struct value *row)
+{
+    return row_number(row, "writable") == 1 && row_number(row, "failures_most") == 0;
+}
+
+static bool is_trouble(const struct value *row)
+{
+    return row_text(row, "why").len > 0 && !is_by_choice(row);
+}
+
+static bool is_same(const struct value *a, const struct value *b)
+{
+    return bytes_equal(row_text(a, "why"), row_text(b, "why")) &&
+           row_number(a, "readable") == row_number(b, "readable") &&
+           row_number(a, "failures_left") == row_number(b, "failures_left") &&
+           row_number(a, "writable") == row_number(b, "writable");
+}
+
+/* Keyspaces that suffer from the same: "; the same holds for a, b". */
+static void add_others(const struct look *l, const struct value *first,
+                       char text[NOTE_TEXT_MAX])
+{
+    size_t len = strlen(text);
+    uint32_t n = 0;
+
+    for (const struct value *row = first + first->span; row != health_end(l);
+         row += row->span) {
+        struct bytes name = row_text(row, "name");
+        if (!is_same(row, first)) continue;
+        if (bytes_equal(name, BYTES_OF("(meta)")))
+            name = BYTES_OF("changes of servers and keyspaces");
+        if (n++ < NAMES_SHOWN && len < NOTE_TEXT_MAX)
+            len += (size_t)snprintf(text + len, NOTE_TEXT_MAX - len, "%s%.*s",
+                                    n == 1 ? "; the same holds for " : ", ",
+                                    (int)name.len, (const char *)name.at);
+    }
+    if (n > NAMES_SHOWN && len < NOTE_TEXT_MAX)
+        snprintf(text + len, NOTE_TEXT_MAX - len, " and %u more", n - NAMES_SHOWN);
+}
+
+static bool is_told(const struct look *l, const struct value *row)
+{
+    const struct value *before = health_first(l);
+
+    while (before != row && !is_same(before, row))
+        before += before->span;
+    return before != row;
+}
+
+static void text_of(const struct value *row, const char *name, char out[NOTE_TEXT_MAX])
+{
+    const struct bytes text = row_text(row, name);
+
+    snprintf(out, NOTE_TEXT_MAX, "%.*s", (int)text.len, (const char *)text.at);
+}
+
+/* The rows come with the worst first, and that is the summary. */
+static void judge(struct look *l)
+{
+    const struct value *worst = health_first(l);
+    const int64_t left = row_number(worst, "failures_left");
+
+    l->code = (enum look_code)row_number(worst, "level");
+    text_of(worst, "help", l->help);
+    if (l->code == LOOK_WELL) {
+        snprintf(l->summary, sizeof l->summary,
+                 "every keyspace can be written, and %lld more server%s may fail",
+                 (long long)left, left == 1 ? "" : "s");
+        l->help[0] = 0;
+    } else {
+        text_of(worst, "summary", l->summary);
+        add_others(l, worst, l->summary);
+        l->tone = l->code == LOOK_REFUSES ? TONE_BAD
+                  : is_by_choice(worst)   ? TONE_PLAIN
+                                          : TONE_WARN;
+    }
+    for (const struct value *row = worst; row != health_end(l); row += row->span) {
+        char text[NOTE_TEXT_MAX];
+        if (!is_trouble(row) || is_told(l, row)) continue;
+        text_of(row, "summary", text);
+        add_others(l, row, text);
+        note(l, row_number(row, "level") == LOOK_REFUSES ? TONE_BAD : TONE_WARN, "%s",
+             text);
+    }
+}
+
+/* A server of 0.1.0 does not judge: then a shard without a leader is all that is known. */
+static void judge_by_leaders(struct look *l)
+{
+    const uint32_t n = n_rows(&l->shards);
+    const struct value *row = n > 0 ? l->shards.reply + 1 : NULL;
+
+    l->code = l->n_connected < l->n_servers ? LOOK_WEAK : LOOK_WELL;
+    for (uint32_t i = 0; i < n;) {
+        const struct value *first = row;
+        const struct bytes keyspace = row_text(first, "keyspace");
+        const int64_t shard = row_number(first, "shard");
+        bool led = false;
+        for (; i < n && row_number(row, "shard") == shard; i++, row += row->span) {
+            const struct look_server *s = look_server_named(l, row_text(row, "name"));
+            led |= bytes_equal(row_text(row, "role"), BYTES_OF("leader")) && s != NULL &&
+                   s->connected;
+        }
+        if (led) continue;
+        l->code = LOOK_REFUSES;
+        note(l, TONE_BAD, "shard %lld of %.*s has no leader", (long long)shard,
+             (int)keyspace.len, (const char *)keyspace.at);
+    }
+    l->tone = l->code == LOOK_REFUSES ? TONE_BAD
+              : l->code == LOOK_WEAK  ? TONE_WARN
+                                      : TONE_PLAIN;
+    snprintf(l->summary, sizeof l->summary, "%s",
+             l->code == LOOK_REFUSES ? "not every shard has a leader"
+             : l->code == LOOK_WEAK  ? "every shard has a leader, and a server is missing"
+                                     : "every shard has a leader");
+    snprintf(l->help, sizeof l->help,
+             "upgrade the server that was asked: its version does not tell how many more "
+             "servers may fail");
+}
+
+/* ---- all of it ---- */
+
+/* Without an answer: the server is of a version that has no such command. */
+static bool take_health(struct look *l, struct link *link)
+{
+    if (keep_pair(link, "KEYSPACE", "HEALTH", &l->health)) return true;
+    return link->open && strstr(link->error, "subcommand") != NULL;
+}
+
+bool look_take(struct look *l, struct link *link)
+{
+    *l = (struct look){.at_ms = clock_ms()};
+    if (!keep_pair(link, "CLUSTER", "NODES", &l->nodes) ||
+        !keep_pair(link, "CLUSTER", "INFO", &l->cluster) ||
+        !keep_pair(link, "SERVER", "LIST", &l->members) ||
+        !keep_pair(link, "SHARD", "LIST", &l->shards) || !take_health(l, link) ||
+        !keep_pair(link, "KEYSPACE", "LIST", &l->names) || !take_keyspaces(l, link)) {
+        look_free(l);
+        return false;
+    }
+    link_learn(link, value_text(l->nodes.reply));
+    take_servers(l, link);
+    see_shards(l);
+    take_sites(l, link);
+    if (n_rows(&l->health) > 0)
+        judge(l);
+    else
+        judge_by_leaders(l);
+    for (uint32_t i = 0; i < l->n_servers; i++)
+        note_server(l, &l->servers[i]);
+    for (uint32_t i = 0; i < l->n_servers; i++)
+        note_links(l, &l->servers[i]);
+    note_shards(l);
+    for (uint32_t i = 0; i < l->n_keyspaces; i++)
+        note_forgetting(l, row_text(l->infos[i].reply, "name"));
+    l->took_ms = clock_ms() - l->at_ms;
+    return true;
+}
+
+void look_free(struct look *l)
+{
+    for (uint32_t i = 0; i < l->n_servers; i++)
+        kept_free(&l->servers[i].info);
+    for (uint32_t i = 0; i < l->n_servers; i++)
+        kept_free(&l->servers[i].own);
+    sites_free(&l->sites);
+    for (uint32_t i = 0; i < l->n_keyspaces; i++)
+        kept_free(&l->infos[i]);
+    kept_free(&l->nodes);
+    kept_free(&l->cluster);
+    kept_free(&l->members);
+    kept_free(&l->shards);
+    kept_free(&l->names);
+    kept_free(&l->health);
+    free(l->servers);
+    free(l->infos);
+    free(l->notes);
+    *l = (struct look){.n_servers = 0};
+}

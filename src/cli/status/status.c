@@ -1,0 +1,680 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/text.h"
+#include "cli/cli.h"
+#include "cli/grid.h"
+#include "cli/json.h"
+#include "cli/status/cluster_snapshot.h"
+#include "cli/status/paxos_status.h"
+#include "cli/status/watch.h"
+#include "cli/units.h"
+
+enum {
+    WATCH_MS = 1000,
+    WATCH_TIMEOUT_MS = 3000, /* SHARD LIST may wait a second for who is silent */
+    ELSEWHERE_MS = 1000,     /* another server is looked for, and none may be there */
+    NOTES_SHOWN = 12,
+    ROWS_SHOWN = 48, /* of shards that are well: more are for --all */
+};
+
+static const char help[] =
+    "usage: sennit status [--json] [--watch [SECONDS]] [--all]\n\n"
+    "  Whether every keyspace can be written, how many more servers may fail, and what\n"
+    "  to do; then servers, keyspaces and shards.  Red wants somebody to do something,\n"
+    "  yellow to look at it.\n\n"
+    "  --watch [SECONDS]        again each second, or so often, in place; Ctrl-C ends "
+    "it.\n"
+    "                           When the server that it asks goes it asks another one\n"
+    "  --all                    all shards, also when there are many and they are well,\n"
+    "                           and all columns, also on a narrow terminal\n"
+    "  --json                   for programs: one object with servers, keyspaces, "
+    "shards\n"
+    "                           and what needs attention; with --watch one a "
+    "line\n" HELP_COLOR HELP_SERVER "\n"
+    "  exit code 0              every keyspace can be written, and bears the loss of a "
+    "server\n"
+    "            1              every keyspace can be written, and not every one bears a "
+    "loss\n"
+    "            2              wrong use\n"
+    "            3              something can't be written, or no server tells\n\n"
+    "examples: how is it, watch a failover, which shards have trouble?\n"
+    "  sennit status\n"
+    "  sennit status --watch 0.5 --server 10.0.0.2:6379\n"
+    "  sennit status --json | jq '.shards[] | select(.trouble != \"\")'\n";
+
+struct wish {
+    struct target target;
+    bool json, watch, all, coloured;
+    unsigned pause_ms;
+};
+
+/* ---- for people ---- */
+
+/* How fast a count of a server grows; "": not known yet. */
+static struct bytes rate_of(const struct look *l, const struct look *before,
+                            const struct look_server *s, const char *field,
+                            char text[UNIT_TEXT_MAX])
+{
+    for (uint32_t i = 0; before != NULL && i < before->n_servers; i++) {
+        const struct look_server *then = &before->servers[i];
+        if (!bytes_equal(then->name, s->name) || then->info.reply == NULL) continue;
+        const uint64_t now = look_number(s, field), old = look_number(then, field);
+        if (s->info.reply == NULL || now < old || l->at_ms <= before->at_ms) break;
+        return bytes_of_str(rate_text(
+            (double)(now - old) * 1000 / (double)(l->at_ms - before->at_ms), text));
+    }
+    return BYTES_OF("");
+}
+
+static struct bytes state_of(const struct look_server *s)
+{
+    if (s->connected) return row_text(s->row, "state");
+    return s->info.reply != NULL ? BYTES_OF("cut off") : BYTES_OF("not reachable");
+}
+
+/* None is no number: a column of them is left out. */
+static void put_count(struct grid *g, const struct look_server *s, const char *field,
+                      enum grid_tone tone)
+{
+    const uint64_t n = look_number(s, field);
+
+    if (n > 0)
+        grid_putf(g, tone, "%llu", (unsigned long long)n);
+    else
+        grid_put(g, BYTES_OF(""), TONE_PLAIN);
+}
+
+static void put_server(struct grid *g, const struct look *l, const struct look *before,
+                       const struct look_server *s)
+{
+    const bool stays = bytes_equal(row_text(s->row, "state"), BYTES_OF("active"));
+    const int64_t level = row_number(s->row, "level");
+    char text[UNIT_TEXT_MAX];
+
+    grid_put(g, s->name, TONE_PLAIN);
+    grid_put(g, s->address, TONE_PLAIN);
+    grid_put(g, state_of(s), !s->connected ? TONE_BAD : stays ? TONE_PLAIN : TONE_WARN);
+    grid_put(g, row_text(s->row, "zone"), TONE_PLAIN);
+    grid_put(g, row_text(s->row, "replicas"), TONE_PLAIN);
+    grid_putf(g, TONE_PLAIN, "%u", s->leads);
+    grid_put(g, stays ? BYTES_OF("") : row_text(s->row, "to-go"), TONE_WARN);
+    grid_put(g, level > 0 ? row_text(s->row, "level") : BYTES_OF(""), TONE_PLAIN);
+    if (s->info.reply == NULL) {
+        for (int i = 0; i < 8; i++)
+            grid_put(g, BYTES_OF(""), TONE_PLAIN);
+        return;
+    }
+    grid_putf(g, TONE_PLAIN, "%llu",
+              (unsigned long long)look_number(s, "connected_clients"));
+    grid_put(g, rate_of(l, before, s, "total_commands_processed", text), TONE_PLAIN);
+    grid_putf(g, TONE_PLAIN, "%s", size_text(look_number(s, "used_memory"), text));
+    grid_putf(g, TONE_PLAIN, "%s",
+              time_text(look_number(s, "uptime_in_seconds") * 1000, text));
+    put_count(g, s, "locks_held", TONE_PLAIN);
+    put_count(g, s, "locks_waiting", TONE_PLAIN);
+    put_count(g, s, "transactions_in_doubt", TONE_WARN);
+    put_count(g, s, "rollback_files", TONE_WARN);
+}
+
+/* Their load alone is missing: what they hold and lead is known from the others. */
+static void print_not_dialled(FILE *out, const struct look *l, uint32_t width)
+{
+    char text[NOTE_TEXT_MAX];
+    size_t len = 0;
+
+    for (uint32_t i = 0; i < l->n_servers && len < sizeof text; i++) {
+        const struct look_server *s = &l->servers[i];
+        if (!s->connected || s->info.reply != NULL) continue;
+        len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s",
+                                len == 0
+                                    ? "without load, for clients can't reach them from "
+                                      "here: "
+                                    : ", ",
+                                (int)s->name.len, (const char *)s->name.at);
+    }
+    if (len == 0) return;
+    fputs("  ", out);
+    print_wrapped(out, width, 2, text);
+    fputc('\n', out);
+}
+
+static bool print_servers(FILE *out, const struct look *l, const struct look *before,
+                          const struct wish *w)
+{
+    static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
+                                                 {"CLIENTS AT", GRID_TEXT},
+                                                 {"STATE", GRID_TEXT},
+                                                 {"ZONE", GRID_TEXT},
+                                                 {"REPLICAS", GRID_NUMBER | GRID_EXTRA},
+                                                 {"LEADS", GRID_NUMBER},
+                                                 {"TO GO", GRID_NUMBER},
+                                                 {"LEVEL", GRID_NUMBER | GRID_EXTRA},
+                                                 {"CLIENTS", GRID_NUMBER},
+                                                 {"COMMANDS", GRID_NUMBER},
+                                                 {"MEMORY", GRID_NUMBER},
+                                                 {"UP", GRID_NUMBER | GRID_EXTRA},
+                                                 {"LOCKS", GRID_NUMBER | GRID_EXTRA},
+                                                 {"WAITING", GRID_NUMBER | GRID_EXTRA},
+                                                 {"IN DOUBT", GRID_NUMBER | GRID_EXTRA},
+                                                 {"ROLLBACK", GRID_NUMBER}};
+    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
+
+    g.all = w->all;
+    for (uint32_t i = 0; i < l->n_servers; i++)
+        put_server(&g, l, before, &l->servers[i]);
+    const bool whole = grid_print(&g, out, w->coloured);
+    print_not_dialled(out, l, g.width);
+    grid_free(&g);
+    return whole;
+}
+
+/* ---- keyspaces ---- */
+
+static void put_health(struct grid *g, const struct value *health)
+{
+    const int64_t left = row_number(health, "failures_left"),
+                  most = row_number(health, "failures_most");
+    const bool reads = row_number(health, "readable") == 1,
+               writes = row_number(health, "writable") == 1;
+
+    if (health == NULL) { /* the server is too old to tell */
+        for (int i = 0; i < 3; i++)
+            grid_put(g, BYTES_OF(""), TONE_PLAIN);
+        return;
+    }
+    grid_put(g, reads ? BYTES_OF("yes") : BYTES_OF("no"), reads ? TONE_PLAIN : TONE_BAD);
+    grid_put(g, writes ? BYTES_OF("yes") : BYTES_OF("no"),
+             writes ? TONE_PLAIN : TONE_BAD);
+    grid_put(g, left >= 0 ? row_text(health, "failures_left") : BYTES_OF(""),
+             left == 0 && most > 0 ? TONE_WARN : TONE_PLAIN);
+}
+
+/* Writes can meet where every server writes. */
+static void put_conflicts(struct grid *g, const struct look *l, const struct value *info)
+{
+    const struct site_sums sums = sites_sum(l->shards.reply, row_text(info, "name"));
+
+    grid_put(g, row_text(info, "conflict"), TONE_PLAIN);
+    if (row_text(info, "conflict").len > 0)
+        grid_putf(g, TONE_PLAIN, "%lld/min", (long long)sums.conflicts_minute);
+    else
+        grid_put(g, BYTES_OF(""), TONE_PLAIN);
+}
+
+static void put_policy(struct grid *g, const struct look *l, const struct value *info)
+{
+    const bool primary = bytes_equal(row_text(info, "mode"), BYTES_OF("primary"));
+    const bool multi = bytes_equal(row_text(info, "mode"), BYTES_OF("multi"));
+    const bool paxos = bytes_equal(row_text(info, "mode"), BYTES_OF("paxos"));
+    const struct bytes state = row_text(info, "state");
+    const int64_t maxlag = row_number(info, "maxlag"),
+                  learners = row_number(info, "learners"),
+                  unsettled = row_number(info, "unsettled");
+    char text[UNIT_TEXT_MAX];
+
+    grid_put(g, row_text(info, "name"), TONE_PLAIN);
+    put_health(g, look_health(l, row_text(info, "name")));
+    grid_put(g, row_text(info, "mode"), TONE_PLAIN);
+    grid_put(g,
+             primary ? row_text(info, "ack")
+             : multi ? BYTES_OF("one server")
+                     : BYTES_OF("majority"),
+             TONE_PLAIN);
+    grid_put(g, primary || multi ? row_text(info, "durability") : BYTES_OF("fsync"),
+             TONE_PLAIN);
+    grid_put(g, row_text(info, "failover"), TONE_PLAIN);
+    grid_put(g, paxos ? BYTES_OF("linearizable") : row_text(info, "read"), TONE_PLAIN);
+    grid_put(g,
+             maxlag > 0 ? bytes_of_str(time_text((uint64_t)maxlag, text)) : BYTES_OF(""),
+             TONE_PLAIN);
+    grid_put(g, row_text(info, "replicas"), TONE_PLAIN);
+    grid_put(g, learners > 0 ? row_text(info, "learners") : BYTES_OF(""), TONE_PLAIN);
+    grid_put(g, row_text(info, "shards"), TONE_PLAIN);
+    put_conflicts(g, l, info);
+    grid_put(g, unsettled > 0 ? row_text(info, "unsettled") : BYTES_OF(""), TONE_WARN);
+    grid_put(g, bytes_equal(state, BYTES_OF("active")) ? BYTES_OF("") : state, TONE_WARN);
+}
+
+static bool print_keyspaces(FILE *out, const struct look *l, const struct wish *w)
+{
+    static const struct grid_column columns[] = {{"KEYSPACE", GRID_TEXT},
+                                                 {"READS", GRID_TEXT},
+                                                 {"WRITES", GRID_TEXT},
+                                                 {"MAY FAIL", GRID_NUMBER},
+                                                 {"MODE", GRID_TEXT},
+                                                 {"ACK", GRID_TEXT},
+                                                 {"DURABILITY", GRID_TEXT | GRID_EXTRA},
+                                                 {"FAILOVER", GRID_TEXT | GRID_EXTRA},
+                                                 {"READ", GRID_TEXT | GRID_EXTRA},
+                                                 {"MAXLAG", GRID_NUMBER | GRID_EXTRA},
+                                                 {"REPLICAS", GRID_NUMBER | GRID_EXTRA},
+                                                 {"LEARNERS", GRID_NUMBER | GRID_EXTRA},
+                                                 {"SHARDS", GRID_NUMBER | GRID_EXTRA},
+                                                 {"CONFLICT", GRID_TEXT | GRID_EXTRA},
+                                                 {"CONFLICTS", GRID_NUMBER},
+                                                 {"UNSETTLED", GRID_NUMBER},
+                                                 {"STATE", GRID_TEXT}};
+    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
+
+    g.all = w->all;
+    for (uint32_t i = 0; i < l->n_keyspaces; i++)
+        put_policy(&g, l, l->infos[i].reply);
+    const bool whole = grid_print(&g, out, w->coloured);
+    grid_free(&g);
+    return whole;
+}
+
+/* ---- shards ---- */
+
+static bool row_is_well(const struct value *row)
+{
+    const struct bytes role = row_text(row, "role");
+    const bool is_led = row_number(row, "leader") > 0 || row_counts(row);
+
+    return row_text(row, "trouble").len == 0 && row_number(row, "lag") < LAG_WARN &&
+           is_led && !bytes_equal(role, BYTES_OF("candidate")) &&
+           !bytes_equal(role, BYTES_OF("unknown"));
+}
+
+static void put_number(struct grid *g, const struct value *row, const char *name,
+                       int64_t from, enum grid_tone tone)
+{
+    const int64_t v = row_number(row, name);
+
+    grid_put(g, v >= from ? row_text(row, name) : BYTES_OF(""), tone);
+}
+
+/* That a server does not answer is told once, not with each of its replicas. */
+static struct bytes trouble_of(const struct look *l, const struct value *row)
+{
+    const struct look_server *s = look_server_named(l, row_text(row, "name"));
+
+    return s != NULL && !s->connected ? BYTES_OF("") : row_text(row, "trouble");
+}
+
+static void put_replica(struct grid *g, const struct look *l, const struct value *row)
+{
+    const struct bytes role = row_text(row, "role");
+    const bool behind = row_number(row, "lag") >= LAG_WARN;
+    char text[UNIT_TEXT_MAX];
+
+    grid_put(g, row_text(row, "shard"), TONE_PLAIN);
+    grid_put(g, row_text(row, "name"), TONE_PLAIN);
+    grid_put(g, row_text(row, "keyspace"), TONE_PLAIN);
+    grid_put(g, row_text(row, "slots"), TONE_PLAIN);
+    grid_put(g, role,
+             bytes_equal(role, BYTES_OF("unknown")) ||
+                     bytes_equal(role, BYTES_OF("candidate"))
+                 ? TONE_WARN
+                 : TONE_PLAIN);
+    put_number(g, row, "epoch", 1, TONE_PLAIN);
+    put_number(g, row, "term", 1, TONE_PLAIN);
+    put_number(g, row, "applied", 0, TONE_PLAIN);
+    put_number(g, row, "lag", 0, behind ? TONE_WARN : TONE_PLAIN);
+    const int64_t keys = row_number(row, "keys");
+    grid_put(g, keys >= 0 ? bytes_of_str(count_text((uint64_t)keys, text)) : BYTES_OF(""),
+             TONE_PLAIN);
+    grid_put(g, trouble_of(l, row), TONE_BAD);
+}
+
+static bool print_shards(FILE *out, const struct look *l, const struct wish *w)
+{
+    static const struct grid_column columns[] = {{"SHARD", GRID_NUMBER},
+                                                 {"SERVER", GRID_TEXT},
+                                                 {"KEYSPACE", GRID_TEXT},
+                                                 {"SLOTS", GRID_TEXT | GRID_EXTRA},
+                                                 {"ROLE", GRID_TEXT},
+                                                 {"EPOCH", GRID_NUMBER | GRID_EXTRA},
+                                                 {"TERM", GRID_NUMBER | GRID_EXTRA},
+                                                 {"APPLIED", GRID_NUMBER},
+                                                 {"LAG", GRID_NUMBER},
+                                                 {"KEYS", GRID_NUMBER},
+                                                 {"TROUBLE", GRID_TEXT}};
+    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
+    const uint32_t n = l->shards.reply->kind == VALUE_ARRAY ? l->shards.reply->n : 0;
+    const struct value *row = l->shards.reply + 1;
+    uint32_t left_out = 0;
+    bool whole = true;
+
+    g.all = w->all;
+    g.n_names = 2;
+    for (uint32_t i = 0; i < n; i++, row += row->span) {
+        if (n > ROWS_SHOWN && !w->all && row_is_well(row))
+            left_out++;
+        else
+            put_replica(&g, l, row);
+    }
+    if (left_out < n) whole = grid_print(&g, out, w->coloured);
+    if (left_out > 0)
+        fprintf(out, "  %u replicas of %u are well and not shown; --all shows them\n",
+                left_out, n);
+    grid_free(&g);
+    return whole;
+}
+
+/* ---- the screen ---- */
+
+static void print_toned(FILE *out, const struct wish *w, enum grid_tone tone,
+                        uint32_t indent, const char *text)
+{
+    tone_set(out, w->coloured && tone != TONE_PLAIN, tone);
+    print_wrapped(out, screen_width(), indent, text);
+    tone_set(out, w->coloured && tone != TONE_PLAIN, TONE_PLAIN);
+    fputc('\n', out);
+}
+
+static void print_notes(FILE *out, const struct look *l, const struct wish *w)
+{
+    uint32_t shown = 0, left = 0;
+
+    for (uint32_t i = 0; i < l->n_notes; i++) {
+        char text[NOTE_TEXT_MAX + 8];
+        if (strcmp(l->notes[i].text, l->summary) == 0) continue; /* it stands above */
+        if (shown == NOTES_SHOWN) {
+            left++;
+            continue;
+        }
+        snprintf(text, sizeof text, "  ! %s", l->notes[i].text);
+        print_toned(out, w, l->notes[i].tone, 4, text);
+        shown++;
+    }
+    if (left > 0) fprintf(out, "  ! and %u more\n", left);
+    if (shown > 0) fputc('\n', out);
+}
+
+static const char *plural(uint32_t n)
+{
+    return n == 1 ? "" : "s";
+}
+
+/* One sentence, and what to do: for who has just been woken. */
+static void print_summary(FILE *out, const struct wish *w, const struct look *l)
+{
+    char text[NOTE_TEXT_MAX + 32];
+
+    snprintf(text, sizeof text, "%s%s",
+             l->code == LOOK_WELL && l->n_notes == 0 ? "all is well: " : "", l->summary);
+    print_toned(out, w, l->tone, 2, text);
+    if (l->help[0] == 0) return;
+    snprintf(text, sizeof text, "  to do: %s", l->help);
+    print_toned(out, w, TONE_PLAIN, 9, text);
+}
+
+static void print_screen(FILE *out, const struct wish *w, const struct link *link,
+                         const struct look *l, const struct look *before)
+{
+    char from[CONFIG_ENDPOINT_TEXT], named[CONFIG_ENDPOINT_TEXT], took[UNIT_TEXT_MAX];
+    char text[NOTE_TEXT_MAX];
+
+    print_summary(out, w, l);
+    endpoint_text(&link->servers[link->at], from);
+    endpoint_text(&w->target.server, named);
+    snprintf(text, sizeof text,
+             "%u of %u servers connected, %u keyspace%s, %u shard%s, feature level %llu "
+             "(told by %s in %s%s%s%s)",
+             l->n_connected, l->n_servers, l->n_keyspaces, plural(l->n_keyspaces),
+             l->n_shards, plural(l->n_shards), (unsigned long long)look_level(l), from,
+             time_text(l->took_ms, took), link->at != 0 ? "; " : "",
+             link->at != 0 ? named : "",
+             link->at != 0 ? " has no majority, or is gone" : "");
+    print_toned(out, w, TONE_PLAIN, 2, text);
+    fputc('\n', out);
+    print_notes(out, l, w);
+    bool whole = print_servers(out, l, before, w);
+    fputc('\n', out);
+    whole = print_keyspaces(out, l, w) && whole;
+    fputc('\n', out);
+    whole = print_shards(out, l, w) && whole;
+    if (l->sites.n > 0) {
+        fputc('\n', out);
+        whole = sites_print(&l->sites, out, w->all, w->coloured) && whole;
+    }
+    struct acceptors acceptors = acceptors_of(l->shards.reply);
+    if (acceptors.n > 0) {
+        fputc('\n', out);
+        whole = acceptors_print(&acceptors, out, w->all, w->coloured) && whole;
+    }
+    acceptors_free(&acceptors);
+    if (!whole) fputs("\n  --all shows more columns\n", out);
+}
+
+/* ---- for programs ---- */
+
+/* `links` is NULL if the queried server is too old to report them. */
+static void json_broken_links(FILE *out, const struct value *links)
+{
+    fputs("\"broken_links\":", out);
+    if (links == NULL)
+        fputs("[]", out);
+    else
+        json_rows(out, links);
+    fputc(',', out);
+}
+
+static void json_server(FILE *out, const struct look_server *s)
+{
+    fputc('{', out);
+    json_field(out, "name", s->name);
+    json_field(out, "address", s->address);
+    json_field(out, "id", s->id);
+    json_field(out, "flags", s->flags);
+    json_field(out, "state", row_text(s->row, "state"));
+    json_field(out, "zone", row_text(s->row, "zone"));
+    fprintf(out, "\"to_go\":%lld,\"rollback_files\":%llu,\"rollback_entries\":%llu,",
+            (long long)row_number(s->row, "to-go"),
+            (unsigned long long)look_number(s, "rollback_files"),
+            (unsigned long long)look_number(s, "rollback_entries"));
+    fprintf(out, "\"level\":%lld,\"used_memory\":%llu,\"connected\":%s,",
+            (long long)row_number(s->row, "level"),
+            (unsigned long long)look_number(s, "used_memory"),
+            s->connected ? "true" : "false");
+    json_broken_links(out, value_of(s->row, "broken-links"));
+    fprintf(out, "\"transactions_in_doubt\":%llu,",
+            (unsigned long long)look_number(s, "transactions_in_doubt"));
+    fprintf(out,
+            "\"leads\":%u,\"locks_held\":%llu,\"locks_waiting\":%llu,\"dialled\":%s}",
+            s->leads, (unsigned long long)look_number(s, "locks_held"),
+            (unsigned long long)look_number(s, "locks_waiting"),
+            s->info.reply != NULL ? "true" : "false");
+}
+
+static void json_health(FILE *out, const struct value *health)
+{
+    if (health == NULL) /* the server is too old to tell */
+        fputs("null", out);
+    else
+        json_map(out, health);
+}
+
+static void print_json(FILE *out, const struct look *l)
+{
+    fprintf(out, "{\"level\":%llu,\"servers\":[", (unsigned long long)look_level(l));
+    for (uint32_t i = 0; i < l->n_servers; i++) {
+        if (i > 0) fputc(',', out);
+        json_server(out, &l->servers[i]);
+    }
+    fputs("],\"keyspaces\":[", out);
+    for (uint32_t i = 0; i < l->n_keyspaces; i++) {
+        fputs(i > 0 ? ",{" : "{", out);
+        json_field(out, "name", row_text(l->infos[i].reply, "name"));
+        fputs("\"policy\":", out);
+        json_map(out, l->infos[i].reply);
+        fputs(",\"health\":", out);
+        json_health(out, look_health(l, row_text(l->infos[i].reply, "name")));
+        fputc('}', out);
+    }
+    fputs("],\"attention\":[", out);
+    for (uint32_t i = 0; i < l->n_notes; i++) {
+        if (i > 0) fputc(',', out);
+        json_text(out, bytes_of_str(l->notes[i].text));
+    }
+    fputs("],\"shards\":", out);
+    json_rows(out, l->shards.reply);
+    fputs(",\"sites\":", out);
+    sites_json(&l->sites, out);
+    fprintf(out, ",\"code\":%d,", l->code);
+    json_field(out, "summary", bytes_of_str(l->summary));
+    json_field(out, "help", bytes_of_str(l->help));
+    fputs("\"members\":", out);
+    json_health(out, look_health(l, BYTES_OF("(meta)")));
+    fputs("}\n", out);
+}
+
+/* ---- once, or again and again ---- */
+
+static void print_look(FILE *out, const struct wish *w, const struct link *link,
+                       const struct look *l, const struct look *before)
+{
+    if (w->json)
+        print_json(out, l);
+    else
+        print_screen(out, w, link, l, before);
+}
+
+/* The server that is asked may be cut off, and the others go on without it: then the
+ * first of them that has a majority tells how the cluster is. */
+static void look_elsewhere(struct link *link, struct look *l)
+{
+    const uint32_t asked = link->at;
+    const unsigned timeout_ms = link->timeout_ms;
+
+    link->timeout_ms = ELSEWHERE_MS;
+    for (uint32_t i = 0; i < link->n_servers; i++) {
+        struct look other;
+        if (i == asked || !link_to(link, i) || !look_take(&other, link)) continue;
+        if (look_has_majority(&other)) {
+            look_free(l);
+            *l = other;
+            link->timeout_ms = timeout_ms;
+            return;
+        }
+        look_free(&other);
+    }
+    link_close(link);
+    link->at = asked;
+    link->timeout_ms = timeout_ms;
+}
+
+static int nobody_tells(const struct wish *w, const struct link *link)
+{
+    if (w->json) {
+        printf("{\"code\":%d,\"error\":", LOOK_REFUSES);
+        json_text(stdout, bytes_of_str(link->error));
+        puts("}");
+    }
+    trouble("%s", link->error);
+    return LOOK_REFUSES;
+}
+
+static int look_once(const struct wish *w, struct link *link)
+{
+    struct look l;
+
+    if (!link_open(link, &w->target, CALL_TIMEOUT_MS) || !look_take(&l, link))
+        return nobody_tells(w, link);
+    if (!look_has_majority(&l)) look_elsewhere(link, &l);
+    print_look(stdout, w, link, &l, NULL);
+    const int code = (int)l.code;
+    look_free(&l);
+    return code;
+}
+
+static void print_nobody(FILE *out, const struct wish *w, const struct link *link)
+{
+    if (w->json) {
+        fputs("{\"error\":", out);
+        json_text(out, bytes_of_str(link->error));
+        fputs("}\n", out);
+        return;
+    }
+    tone_set(out, w->coloured, TONE_BAD);
+    fprintf(out, "no server answers: %s", link->error);
+    tone_set(out, w->coloured, TONE_PLAIN);
+    fprintf(out, "\n\ntrying again, also at the %u other%s that it told of\n",
+            link->n_servers - 1, plural(link->n_servers - 1));
+}
+
+/* Of this server or, when it does not tell, of the next one that does. */
+static bool look_somewhere(struct link *link, struct look *l)
+{
+    for (uint32_t i = 0; i < link->n_servers; i++) {
+        if ((link->open || link_again(link)) && look_take(l, link)) {
+            if (!look_has_majority(l)) look_elsewhere(link, l);
+            return true;
+        }
+        link_close(link);
+        link->at = (link->at + 1) % link->n_servers;
+    }
+    return false;
+}
+
+static int look_again_and_again(const struct wish *w, struct link *link)
+{
+    struct look before = {.n_servers = 0}, now;
+    struct watch watch;
+
+    /* The first time it must be there: a wrong address is told, and not watched. */
+    if (!link_open(link, &w->target, WATCH_TIMEOUT_MS)) return nobody_tells(w, link);
+    watch_begin(&watch, !w->json && isatty(STDOUT_FILENO) != 0);
+    for (bool known = false;;) {
+        const bool seen = look_somewhere(link, &now);
+        FILE *out = watch_frame(&watch);
+        if (seen)
+            print_look(out, w, link, &now, known ? &before : NULL);
+        else
+            print_nobody(out, w, link);
+        if (!w->json && !watch.in_place) fputc('\n', out);
+        watch_show(&watch, w->pause_ms);
+        if (!seen) continue;
+        look_free(&before);
+        before = now;
+        known = true;
+    }
+}
+
+static int read_pause(struct wish *w, const struct words *words)
+{
+    if (words->n == 0) return 0;
+    char *end = NULL;
+    const double s = w->watch ? strtod(words->all[0], &end) : 0;
+
+    if (!w->watch || words->n > 1)
+        return wrong_use("status: unknown argument '%s'; `sennit status --help` lists "
+                         "what there is",
+                         words->all[words->n - 1]);
+    if (end == words->all[0] || *end != 0 || !(s >= 0.1 && s <= 3600))
+        return wrong_use("status: --watch takes seconds, from 0.1 to 3600, and not '%s'",
+                         words->all[0]);
+    w->pause_ms = (unsigned)(s * 1000);
+    return 0;
+}
+
+int command_status(int n, const char *const *args)
+{
+    static struct link link; /* large */
+    struct wish w = {.target = target_default(), .pause_ms = WATCH_MS};
+    const char *color = NULL;
+    const struct option options[] = {
+        {"--json", .set = &w.json},
+        {"--watch", .set = &w.watch},
+        {"--all", .set = &w.all},
+        {"--color", .value = &color, .wants = "auto, always or never"}};
+    const struct grammar grammar = {"status", options, 4, &w.target};
+    struct words words;
+
+    if (wants_help(n, args)) {
+        fputs(help, stdout);
+        return 0;
+    }
+    int wrong = read_words(&grammar, n, args, &words);
+    if (wrong == 0) wrong = read_pause(&w, &words);
+    if (wrong == 0) wrong = color_choose("status", color, &w.coloured);
+    if (wrong != 0) return wrong;
+    const int code = w.watch ? look_again_and_again(&w, &link) : look_once(&w, &link);
+    link_close(&link);
+    return code;
+}

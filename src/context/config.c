@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "context/config.h"
+
+#include "data/effect.h"
+#include "script/cache.h"
+
+struct server_limits server_limits_default(void)
+{
+    return (struct server_limits){
+        .clients_max = 10000,
+        .client_output_bytes_max = UINT64_C(1) << 30,
+        .client_output_pause_bytes = 1 << 20,
+        .client_input_bytes_max = UINT64_C(1) << 30,
+        .value_bytes_max = VALUE_MAX,
+        .table_bytes_max = 64 << 20,
+        .kept_bytes_max = 192 << 20, /* the host knows better */
+        .checkpoint_part_keys = 16384,
+        .log_bytes_checkpoint = 128 << 20,
+        .request_timeout_ns = 5 * SEC_NS,
+        .once_max = 1000000,
+        .once_keep_ns = 600 * SEC_NS,
+        .election_ns = 1 * SEC_NS,
+        .heartbeat_ns = 100 * MS_NS,
+        .append_entries_max = SERVER_ENTRIES_MAX,
+        .append_bytes_max = 192 << 10,
+        .quiet_after_ns = 2 * SEC_NS,
+        .drift_ns = 200 * MS_NS,
+        .log_cache_bytes = 64 << 20,
+        .uncommitted_bytes_max = 64 << 20,
+        .wal_segment_bytes = 64 << 20,
+        .wal_keep_bytes = 128 << 20,
+        .replace_after_ns = 600 * SEC_NS,
+        .transfer_bytes_per_s = 64 << 20,
+        .max_clock_skew_ms = 500,
+        .slow_ns = 10 * MS_NS,
+        .slow_calls_max = 128,
+        .tracked_keys_max = 1000000,
+        .latency_ns = 100 * MS_NS,
+        .script_limit_ns = SCRIPT_LIMIT_DEFAULT_NS,
+        .cross_shard = 1,
+    };
+}

@@ -1,0 +1,257 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* reactor - what all parts of a server stand on: the actions of a turn, the log, and the groups that
+ * it has heard of.  It knows no client, no other server and no request. */
+#include "context/context.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "script/cache.h"
+
+/* ---- actions ---- */
+
+struct kept { /* a text or bytes that an action points to */
+    struct kept *next;
+    size_t len;
+    uint8_t bytes[];
+};
+
+/* The list that is gathered now; the world was given the other one last. */
+static struct action_list *gathering(struct server *s)
+{
+    return &s->lists[s->gathering];
+}
+
+struct server_action *server_act(struct server *s, enum server_action_kind kind)
+{
+    struct action_list *list = gathering(s);
+    if (list->n == list->cap) {
+        const uint32_t cap = list->cap == 0 ? 64 : list->cap * 2;
+        list->at = mem_resize(s->mem, list->at, list->cap * sizeof *list->at,
+                              cap * sizeof *list->at);
+        list->cap = cap;
+    }
+    struct server_action *a = &list->at[list->n++];
+    *a = (struct server_action){.kind = kind};
+    return a;
+}
+
+struct bytes server_keep(struct server *s, struct bytes b)
+{
+    struct kept *kept = mem_alloc(s->mem, sizeof *kept + b.len);
+    kept->len = b.len;
+    kept->next = gathering(s)->kept;
+    gathering(s)->kept = kept;
+    memcpy(kept->bytes, b.at, b.len);
+    return (struct bytes){kept->bytes, b.len};
+}
+
+static void list_clear(struct server *s, struct action_list *list)
+{
+    while (list->kept != NULL) {
+        struct kept *kept = list->kept;
+        list->kept = kept->next;
+        mem_free(s->mem, kept, sizeof *kept + kept->len);
+    }
+    list->n = 0;
+}
+
+static void list_free(struct server *s, struct action_list *list)
+{
+    list_clear(s, list);
+    mem_free(s->mem, list->at, list->cap * sizeof *list->at);
+}
+
+void reactor_hand_out(struct server *s, struct server_actions *out)
+{
+    const struct action_list *list = gathering(s);
+
+    *out = (struct server_actions){.at = list->at, .n = list->n};
+    s->gathering = !s->gathering;
+    list_clear(s, gathering(s));
+}
+
+static const char *keep_text(struct server *s, const char *format, va_list args)
+{
+    char text[512];
+    const int n = vsnprintf(text, sizeof text, format, args);
+    const size_t len = n < 0 ? 0 : (size_t)n < sizeof text ? (size_t)n : sizeof text - 1;
+    text[len] = 0;
+    return (const char *)server_keep(s, (struct bytes){(const uint8_t *)text, len + 1})
+        .at;
+}
+
+void server_log(struct server *s, enum server_log_level level, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    const char *text = keep_text(s, format, args);
+    va_end(args);
+    struct server_action *a = server_act(s, SERVER_LOG);
+    a->level = level;
+    a->text = text;
+}
+
+void server_exit(struct server *s, int code, const char *format, ...)
+{
+    if (s->phase == PHASE_ENDED) return;
+    va_list args;
+    va_start(args, format);
+    const char *text = keep_text(s, format, args);
+    va_end(args);
+    struct server_action *a = server_act(s, SERVER_EXIT);
+    a->code = code;
+    a->text = text;
+    s->phase = PHASE_ENDED;
+}
+
+/* ---- slots ---- */
+
+struct slot *server_slot_find(const struct server *s, struct group_id group)
+{
+    return hmap_find(&s->slots, group.v);
+}
+
+struct slot *server_slot(struct server *s, struct group_id group)
+{
+    struct slot *slot = server_slot_find(s, group);
+    if (slot != NULL) return slot;
+    slot = s->slot_new(s);
+    slot->group = group;
+    hmap_put(&s->slots, group.v, slot);
+    if (s->n_slots == s->slots_cap) {
+        const uint32_t cap = s->slots_cap == 0 ? 16 : s->slots_cap * 2;
+        s->all_slots = mem_resize(s->mem, s->all_slots,
+                                  s->slots_cap * sizeof *s->all_slots,
+                                  cap * sizeof *s->all_slots);
+        s->dirty = mem_resize(s->mem, s->dirty, s->slots_cap * sizeof *s->dirty,
+                              cap * sizeof *s->dirty);
+        s->syncing = mem_resize(s->mem, s->syncing, s->slots_cap * sizeof *s->syncing,
+                                cap * sizeof *s->syncing);
+        s->stepping = mem_resize(s->mem, s->stepping, s->slots_cap * sizeof *s->stepping,
+                                 cap * sizeof *s->stepping);
+        s->watched = mem_resize(s->mem, s->watched, s->slots_cap * sizeof *s->watched,
+                                cap * sizeof *s->watched);
+        s->slots_cap = cap;
+    }
+    s->all_slots[s->n_slots++] = slot;
+    return slot;
+}
+
+void slot_touch(struct server *s, struct slot *slot)
+{
+    if (slot->dirty) return;
+    slot->dirty = true;
+    s->dirty[s->n_dirty++] = slot;
+    slot_watch(s, slot);
+}
+
+void slot_retry(struct server *s, struct slot *slot)
+{
+    slot->retry = true;
+    slot_touch(s, slot);
+}
+
+void slot_watch(struct server *s, struct slot *slot)
+{
+    if (slot->watched) return;
+    slot->watched = true;
+    s->watched[s->n_watched++] = slot;
+}
+
+void slot_job(struct server *s, struct slot *slot, struct kv_job *job)
+{
+    job->id = ++s->next_job;
+    hmap_put(&s->jobs, job->id, slot);
+    server_act(s, SERVER_JOB)->job = job;
+    latency_begin(s, LATENCY_JOB, job->id);
+    s->n_jobs++;
+}
+
+/* ---- time ---- */
+
+struct instant server_deadline(const struct server *s, uint64_t bytes)
+{
+    const uint64_t ahead = s->wal != NULL ? wal_backlog(s->wal) : 0;
+    const uint64_t most = bytes > ahead ? bytes : ahead;
+    return (struct instant){s->now.ns + s->config.limits.request_timeout_ns +
+                            most * SERVER_NS_PER_BYTE};
+}
+
+/* ---- life ---- */
+
+static struct bytes copy_text(struct server *s, struct bytes text)
+{
+    const size_t at = s->texts.len;
+    check(at + text.len <= s->texts.cap);
+    buf_put(&s->texts, text.at, text.len);
+    return (struct bytes){s->texts.at + at, text.len};
+}
+
+static void copy_texts(struct server *s)
+{
+    struct server_config *c = &s->config;
+    struct bytes *all[] = {
+        &c->name, &c->advertise_client, &c->advertise_peer, &c->zone,
+        &c->join, &c->password,         &c->secret,         &c->config_file};
+    size_t total = 1;
+    for (size_t i = 0; i < sizeof all / sizeof *all; i++)
+        total += all[i]->len;
+    buf_reserve(&s->texts, total);
+    for (size_t i = 0; i < sizeof all / sizeof *all; i++)
+        *all[i] = copy_text(s, *all[i]);
+}
+
+static void log_of_script(void *ctx, int level, struct bytes text)
+{
+    static const enum server_log_level levels[] = {LOG_DEBUG, LOG_DEBUG, LOG_INFO,
+                                                   LOG_WARNING};
+
+    notice_event(ctx, NOTICE_SCRIPT, hash64(text), levels[level], "a script says: %.*s",
+                 (int)(text.len < NOTICE_TEXT_MAX ? text.len : NOTICE_TEXT_MAX),
+                 (const char *)text.at);
+}
+
+void reactor_begin(struct server *s, const struct server_config *config,
+                   struct instant now, struct wall wall)
+{
+    s->config = *config;
+    s->mem = config->mem;
+    s->texts = buf_new(s->mem);
+    copy_texts(s);
+    s->prng = prng_seed(config->seed);
+    do
+        s->incarnation.v = prng_next(&s->prng);
+    while (s->incarnation.v == 0);
+    s->now = s->started = now;
+    s->wall = s->started_wall = wall;
+    s->keys_at.ns = 1; /* serves_keys() says when */
+    s->slots = hmap_new(s->mem);
+    s->jobs = hmap_new(s->mem);
+    s->slot_timers = heap_new(s->mem);
+    s->due = heap_new(s->mem);
+    s->scripts = command_scripts(s->mem);
+    s->scripts->log = log_of_script;
+    s->scripts->ctx = s;
+    s->scripts->run_time_ns = config->run_time_ns;
+    s->scripts->limit_ns = &s->config.limits.script_limit_ns;
+    if (s->config.feature == 0) s->config.feature = META_FEATURE;
+    meta_init(&s->meta, s->mem, s->config.feature);
+}
+
+void reactor_free(struct server *s)
+{
+    mem_free(s->mem, s->all_slots, s->slots_cap * sizeof *s->all_slots);
+    mem_free(s->mem, s->dirty, s->slots_cap * sizeof *s->dirty);
+    mem_free(s->mem, s->syncing, s->slots_cap * sizeof *s->syncing);
+    mem_free(s->mem, s->stepping, s->slots_cap * sizeof *s->stepping);
+    mem_free(s->mem, s->watched, s->slots_cap * sizeof *s->watched);
+    hmap_free(&s->jobs);
+    hmap_free(&s->slots);
+    meta_free(&s->meta);
+    scripts_free(s->scripts);
+    list_free(s, &s->lists[0]);
+    list_free(s, &s->lists[1]);
+    buf_free(&s->texts);
+}

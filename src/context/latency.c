@@ -1,0 +1,41 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "context/latency.h"
+
+#include "context/context.h"
+
+void latency_add(struct server *s, enum latency_event event, uint64_t ns)
+{
+    struct latency *l = &s->latencies[event];
+    if (s->config.limits.latency_ns == 0 || ns < s->config.limits.latency_ns) return;
+
+    const int64_t now_s = s->wall.ms / 1000;
+    const uint64_t ms = ns / MS_NS;
+    const uint32_t took = ms < UINT32_MAX ? (uint32_t)ms : UINT32_MAX;
+
+    if (took > l->worst_ms) l->worst_ms = took;
+    if (l->n == 0 || l->samples[(l->n - 1) % LATENCY_SAMPLES].at_s != now_s) {
+        l->samples[l->n % LATENCY_SAMPLES].at_s = now_s;
+        l->samples[l->n++ % LATENCY_SAMPLES].ms = took;
+        return;
+    }
+    uint32_t *last = &l->samples[(l->n - 1) % LATENCY_SAMPLES].ms;
+    if (took > *last) *last = took;
+}
+
+void latency_begin(struct server *s, enum latency_event event, uint64_t id)
+{
+    struct latency *l = &s->latencies[event];
+
+    if (l->timed != 0) return;
+    l->timed = id;
+    l->began = s->now;
+}
+
+void latency_end(struct server *s, enum latency_event event, uint64_t id)
+{
+    struct latency *l = &s->latencies[event];
+
+    if (id == 0 || l->timed != id) return;
+    l->timed = 0;
+    latency_add(s, event, s->now.ns - l->began.ns);
+}

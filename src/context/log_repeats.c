@@ -1,0 +1,160 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "context/log_repeats.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "context/context.h"
+
+enum { AGAIN_MS = 60000 };
+
+uint64_t notice_of(const char *address, const char *reason)
+{
+    size_t len = strlen(address);
+
+    while (len > 0 && address[len - 1] != ':')
+        len--;
+    return hash64((struct bytes){(const uint8_t *)address, len}) ^
+           hash64(bytes_of_str(reason)) << 1;
+}
+
+static struct notice *find(struct server *s, enum notice_kind kind, uint64_t of)
+{
+    for (uint32_t i = 0; i < NOTICES_MAX; i++)
+        if (s->notices[i].kind == kind && s->notices[i].of == of) return &s->notices[i];
+    return NULL;
+}
+
+static void say(struct server *s, struct notice *n)
+{
+    if (n->open)
+        server_log(s, n->level, "%s (for %llu s now)", n->text,
+                   (unsigned long long)((s->now.ns - n->since.ns) / SEC_NS));
+    else if (n->n_unsaid > 1)
+        server_log(s, n->level, "%s (%u times since this was last said)", n->text,
+                   n->n_unsaid);
+    else
+        server_log(s, n->level, "%s", n->text);
+    n->said = s->now;
+    n->n_unsaid = 0;
+    n->open = n->holds;
+}
+
+/* Frees the entry of an event that is less severe than `level`, after logging its pending
+ * line.  Returns NULL if there is none.  A flood of minor events thus cannot hide an error. */
+static struct notice *evict(struct server *s, enum server_log_level level)
+{
+    for (uint32_t i = 1; i < NOTICES_MAX; i++) {
+        struct notice *n = &s->notices[i];
+        if (n->holds || n->level >= level) continue;
+        if (n->n_unsaid > 0) say(s, n);
+        n->kind = 0;
+        return n;
+    }
+    return NULL;
+}
+
+/* The first place is for what finds no other. */
+static struct notice *get(struct server *s, enum notice_kind kind, uint64_t of,
+                          enum server_log_level level)
+{
+    struct notice *n = find(s, kind, of);
+
+    if (n != NULL) return n;
+    for (uint32_t i = 1; i < NOTICES_MAX && n == NULL; i++)
+        if (s->notices[i].kind == 0) n = &s->notices[i];
+    if (n == NULL) n = evict(s, level);
+    if (n == NULL) {
+        n = &s->notices[0];
+        kind = NOTICE_OTHERS;
+        of = 0;
+    }
+    if (n->kind == 0) *n = (struct notice){.kind = kind, .of = of};
+    return n;
+}
+
+static bool is_due(const struct server *s, const struct notice *n)
+{
+    return n->said.ns == 0 || s->now.ns >= n->said.ns + AGAIN_MS * MS_NS;
+}
+
+static struct notice *note(struct server *s, enum notice_kind kind, uint64_t of,
+                           enum server_log_level level, const char *format, va_list args)
+{
+    struct notice *n = get(s, kind, of, level);
+
+    if (n->kind != kind) {
+        n->level = LOG_WARNING;
+        (void)snprintf(n->text, sizeof n->text,
+                       "more is to be told than this log has room for, and was left out");
+    } else if (n->n_unsaid == 0 || level >= n->level) { /* keep the most severe line */
+        n->level = level;
+        (void)vsnprintf(n->text, sizeof n->text, format, args);
+    }
+    n->n_unsaid++;
+    return n;
+}
+
+void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
+                  enum server_log_level level, const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    struct notice *n = note(s, kind, of, level, format, args);
+    va_end(args);
+    if (is_due(s, n)) say(s, n);
+}
+
+void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
+                  enum server_log_level level, const char *format, ...)
+{
+    struct notice *n = find(s, kind, of);
+    va_list args;
+
+    if (n != NULL && n->holds) {
+        if (n->level != LOG_ERROR || !is_due(s, n)) return;
+        va_start(args, format); /* the state may have become worse since its first line */
+        (void)vsnprintf(n->text, sizeof n->text, format, args);
+        va_end(args);
+        say(s, n);
+        return;
+    }
+    va_start(args, format);
+    n = note(s, kind, of, level, format, args);
+    va_end(args);
+    n->holds = n->kind == kind;
+    n->since = s->now;
+    if (is_due(s, n)) say(s, n);
+}
+
+void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format,
+                ...)
+{
+    struct notice *n = find(s, kind, of);
+    char text[NOTICE_TEXT_MAX];
+    va_list args;
+
+    if (n == NULL || !n->holds) return;
+    n->holds = false;
+    n->n_unsaid = 0;
+    if (!n->open) return;
+    n->open = false;
+    va_start(args, format);
+    (void)vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    server_log(s, LOG_INFO, "%s", text);
+}
+
+void notices_turn(struct server *s)
+{
+    for (uint32_t i = 0; i < NOTICES_MAX; i++) {
+        struct notice *n = &s->notices[i];
+        if (n->kind == 0 || !is_due(s, n)) continue;
+        if (n->n_unsaid > 0)
+            say(s, n);
+        else if (!n->holds)
+            n->kind = 0;
+    }
+}

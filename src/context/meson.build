@@ -1,0 +1,9 @@
+core_sources += files(
+    'config.c',
+    'context.c',
+    'latency.c',
+    'log_repeats.c',
+    'out_of_space.c',
+    'setting.c',
+    'tombstone.c',
+)

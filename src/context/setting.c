@@ -1,0 +1,257 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "context/setting.h"
+
+#include "context/action.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/text.h"
+#include "data/event.h"
+
+/* Redis' own words for its levels are taken, too. */
+static const struct setting_word log_levels[] = {
+    {"debug", LOG_DEBUG},     {"info", LOG_INFO},
+    {"warn", LOG_WARNING},    {"error", LOG_ERROR},
+    {"verbose", LOG_DEBUG},   {"notice", LOG_INFO},
+    {"warning", LOG_WARNING}, {NULL, 0},
+};
+static const struct setting_word presents[] = {
+    {"auto", PRESENT_AUTO},
+    {"single", PRESENT_SINGLE},
+    {"cluster", PRESENT_CLUSTER},
+    {"sentinel", PRESENT_SENTINEL},
+    {NULL, 0},
+};
+static const struct setting_word switches[] = {{"yes", 1}, {"no", 0}, {NULL, 0}};
+
+#define LIMIT_OF(field, unit)                                                            \
+    .limit_at = offsetof(struct server_limits, field),                                   \
+    .limit_bytes = sizeof(((struct server_limits *)0)->field), .limit_unit = (unit)
+#define LIMIT(field) LIMIT_OF(field, 1)
+#define LIMIT_MS(field) LIMIT_OF(field, MS_NS)
+#define FLAG(id, field, ...) [SETTING_##id] = {.is_flag = true, __VA_ARGS__},
+#define SETTING(id, ...) [SETTING_##id] = {__VA_ARGS__},
+const struct setting settings[SETTINGS] = {
+#include "context/setting.def"
+};
+#undef FLAG
+#undef SETTING
+
+const struct setting *setting_find(struct bytes name)
+{
+    for (size_t i = 0; i < SETTINGS; i++) {
+        const struct setting *at = &settings[i];
+        if (bytes_equal_nocase(name, at->name)) return at;
+        if (at->redis != NULL && bytes_equal_nocase(name, at->redis)) return at;
+    }
+    return NULL;
+}
+
+bool setting_is_number(const struct setting *at)
+{
+    return at->kind >= SETTING_IS_SIZE;
+}
+
+static const struct setting_word *words_of(const struct setting *at)
+{
+    return at->kind == SETTING_IS_SWITCH ? switches : at->words;
+}
+
+static bool read_word(const struct setting *at, struct bytes text, uint64_t *out)
+{
+    for (const struct setting_word *w = words_of(at); w->word != NULL; w++) {
+        if (!bytes_equal_nocase(text, w->word)) continue;
+        *out = w->value;
+        return true;
+    }
+    return false;
+}
+
+/* parse_duration() would take a number alone for seconds; CONFIG GET tells milliseconds. */
+static bool read_time(struct bytes text, uint64_t *out)
+{
+    const uint8_t last = text.len > 0 ? text.at[text.len - 1] : 0;
+    uint64_t ms;
+
+    if (last < '0' || last > '9') return parse_duration(text, out);
+    if (!parse_size(text, &ms) || ms > UINT64_MAX / MS_NS) return false;
+    *out = ms * MS_NS;
+    return true;
+}
+
+static bool read_count(struct bytes text, uint64_t *out)
+{
+    int64_t count;
+
+    if (!parse_i64(text, &count) || count < 0) return false;
+    *out = (uint64_t)count;
+    return true;
+}
+
+static bool read_micros(struct bytes text, uint64_t *out)
+{
+    int64_t us;
+
+    if (!parse_i64(text, &us) || us < 0 || (uint64_t)us > UINT64_MAX / 1000) return false;
+    *out = (uint64_t)us * 1000;
+    return true;
+}
+
+bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
+{
+    uint64_t v = 0;
+
+    switch (at->kind) {
+    case SETTING_IS_FIXED:
+    case SETTING_IS_WORLDS:
+    case SETTING_IS_NAME:
+    case SETTING_IS_PATH:
+    case SETTING_IS_ENDPOINT:
+    case SETTING_IS_ENDPOINT_OR_OFF: return false;
+    case SETTING_IS_EVENTS: return event_flags_read(text, out);
+    case SETTING_IS_WORD:
+    case SETTING_IS_SWITCH: return read_word(at, text, out);
+    case SETTING_IS_SIZE:
+        if (!parse_size(text, &v)) return false;
+        break;
+    case SETTING_IS_TIME:
+        if (!read_time(text, &v)) return false;
+        break;
+    case SETTING_IS_MICROS:
+        if (bytes_equal(text, BYTES_OF("-1"))) {
+            *out = UINT64_MAX;
+            return true;
+        }
+        if (!read_micros(text, &v)) return false;
+        break;
+    case SETTING_IS_COUNT:
+        if (!read_count(text, &v)) return false;
+        break;
+    }
+    if (v < at->least || v > at->most) return false;
+    *out = v;
+    return true;
+}
+
+static const char *word_of(const struct setting *at, uint64_t v)
+{
+    const struct setting_word *w = words_of(at);
+
+    while (w->word != NULL && w->value != v)
+        w++;
+    return w->word != NULL ? w->word : "";
+}
+
+void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX])
+{
+    if (words_of(at) != NULL)
+        snprintf(out, SETTING_TEXT_MAX, "%s", word_of(at, v));
+    else if (at->kind == SETTING_IS_EVENTS)
+        event_flags_text(v, out);
+    else if (at->kind == SETTING_IS_MICROS)
+        snprintf(out, SETTING_TEXT_MAX, "%lld",
+                 v == UINT64_MAX ? -1LL : (long long)(v / 1000));
+    else
+        snprintf(out, SETTING_TEXT_MAX, "%llu",
+                 (unsigned long long)(at->kind == SETTING_IS_TIME ? v / MS_NS : v));
+}
+
+void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX])
+{
+    static const struct {
+        enum setting_kind kind;
+        const char *unit;
+        uint64_t scale;
+    } units[] = {
+        {SETTING_IS_SIZE, "gb", 1 << 30},    {SETTING_IS_SIZE, "mb", 1 << 20},
+        {SETTING_IS_SIZE, "kb", 1 << 10},    {SETTING_IS_TIME, "h", 3600 * SEC_NS},
+        {SETTING_IS_TIME, "m", 60 * SEC_NS}, {SETTING_IS_TIME, "s", SEC_NS},
+        {SETTING_IS_TIME, "ms", MS_NS},
+    };
+
+    setting_text(at, v, out);
+    for (size_t i = 0; v != 0 && i < sizeof units / sizeof units[0]; i++) {
+        if (units[i].kind != at->kind || v % units[i].scale != 0) continue;
+        snprintf(out, SETTING_TEXT_MAX, "%llu%s",
+                 (unsigned long long)(v / units[i].scale), units[i].unit);
+        return;
+    }
+}
+
+/* "a, b or c": the words that have a value of their own. */
+static void list_words(const struct setting_word *words, char out[SETTING_WANTED_MAX])
+{
+    const char *told[16];
+    size_t n = 0, len = 0;
+
+    for (const struct setting_word *w = words; w->word != NULL; w++) {
+        const struct setting_word *first = words;
+        while (first->value != w->value)
+            first++;
+        if (first != w) continue;
+        check(n < sizeof told / sizeof told[0]);
+        told[n++] = w->word;
+    }
+    for (size_t i = 0; i < n && len < SETTING_WANTED_MAX; i++)
+        len += (size_t)snprintf(out + len, SETTING_WANTED_MAX - len, "%s%s",
+                                i == 0      ? ""
+                                : i + 1 < n ? ", "
+                                            : " or ",
+                                told[i]);
+}
+
+void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX])
+{
+    char least[SETTING_TEXT_MAX], most[SETTING_TEXT_MAX];
+
+    if (words_of(at) != NULL) {
+        list_words(words_of(at), out);
+        return;
+    }
+    if (at->kind == SETTING_IS_EVENTS) {
+        snprintf(out, SETTING_WANTED_MAX, "letters of A%s, such as KEA or Ex",
+                 EVENT_LETTERS);
+        return;
+    }
+    setting_plain(at, at->least, least);
+    setting_plain(at, at->most, most);
+    snprintf(out, SETTING_WANTED_MAX,
+             at->kind == SETTING_IS_SIZE ? "a size from %s to %s, such as 512mb or 2gb"
+             : at->kind == SETTING_IS_TIME
+                 ? "a time from %s to %s; a number without a unit is in milliseconds"
+             : at->kind == SETTING_IS_MICROS
+                 ? "a number from %s to %s, in microseconds, or -1"
+                 : "a number from %s to %s",
+             least, most);
+}
+
+uint64_t setting_limit(const struct setting *at, const struct server_limits *l)
+{
+    const char *field = (const char *)l + at->limit_at;
+    uint32_t narrow;
+    uint64_t v;
+
+    if (at->limit_bytes == sizeof narrow) {
+        memcpy(&narrow, field, sizeof narrow);
+        return narrow * at->limit_unit;
+    }
+    check(at->limit_bytes == sizeof v);
+    memcpy(&v, field, sizeof v);
+    return v * at->limit_unit;
+}
+
+void setting_limit_set(const struct setting *at, struct server_limits *l, uint64_t v)
+{
+    char *field = (char *)l + at->limit_at;
+    const uint64_t wide = v / at->limit_unit;
+    const uint32_t narrow = (uint32_t)wide;
+
+    if (at->limit_bytes == sizeof narrow) {
+        check(wide == narrow);
+        memcpy(field, &narrow, sizeof narrow);
+        return;
+    }
+    check(at->limit_bytes == sizeof wide);
+    memcpy(field, &wide, sizeof wide);
+}

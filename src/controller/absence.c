@@ -1,0 +1,86 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* absence - how long each server has been unreachable, which decides when it is replaced (replace-after).
+ *
+ * A new meta leader cannot rely on its own observations, because the previous leader may have reached a
+ * server that the new one could not.  If each leader counted from its election, frequent leader changes
+ * would postpone a replacement forever.  So the meta leader reports its counts to all servers, and a new
+ * leader continues from a recent report.  Without a recent report it counts from its election.
+ *
+ *   ABSENCE body: for each unreachable server, u32 id and u32 milliseconds
+ */
+#include "controller/controller.h"
+
+enum {
+    ROW_BYTES = 8,
+    REPORT_EVERY_MS = 500,
+    REPORT_VALID_MS = 5000, /* long enough for an election */
+};
+
+/* Returns for how long the server had been unreachable when this server became the meta leader. */
+static uint64_t inherited_ns(const struct steward *st, struct server_id id)
+{
+    struct cursor in = cursor_of(buf_bytes(&st->absences));
+    const uint64_t age_ns = st->plans_since.ns - st->absences_at.ns;
+    uint32_t server, ms;
+
+    if (st->absences_at.ns > st->plans_since.ns || age_ns > REPORT_VALID_MS * MS_NS)
+        return 0;
+    while (get_u32(&in, &server) && get_u32(&in, &ms))
+        if (server == id.v) return ms * MS_NS + age_ns;
+    return 0;
+}
+
+uint64_t absence_ns(const struct server *s, struct server_id id)
+{
+    const struct instant heard = peer_heard(s, id);
+    const uint64_t ns = s->now.ns - s->steward->plans_since.ns +
+                        inherited_ns(s->steward, id);
+
+    return heard.ns != 0 && s->now.ns - heard.ns < ns ? s->now.ns - heard.ns : ns;
+}
+
+static void encode_absences(const struct server *s, struct buf *out)
+{
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct server_id id = s->meta.servers[i]->id;
+        if (reconcile_alive(s, id)) continue;
+        const uint64_t ms = absence_ns(s, id) / MS_NS;
+        buf_put_u32(out, id.v);
+        buf_put_u32(out, ms < UINT32_MAX ? (uint32_t)ms : UINT32_MAX);
+    }
+}
+
+void absence_report(struct server *s)
+{
+    struct buf rows = buf_new(s->mem);
+
+    if (s->meta.cluster.feature < META_FEATURE_ABSENCE) return;
+    if (s->now.ns < s->steward->absences_due.ns) return;
+    s->steward->absences_due.ns = s->now.ns + REPORT_EVERY_MS * MS_NS;
+    encode_absences(s, &rows);
+    for (uint32_t i = 0; rows.len > 0 && i < s->meta.n_servers; i++) {
+        const struct server_id to = s->meta.servers[i]->id;
+        size_t start;
+        if (peer_way(s, to).v == 0) continue;
+        struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_ABSENCE,
+                                    &start);
+        if (body == NULL) continue;
+        buf_put(body, rows.at, rows.len);
+        peer_said(s, to, start);
+    }
+    buf_free(&rows);
+}
+
+bool absence_message(struct server *s, const struct heard *heard)
+{
+    struct steward *st = s->steward;
+    const size_t len = heard->body.len;
+
+    if (len == 0 || len % ROW_BYTES != 0 || len / ROW_BYTES > META_SERVERS_MAX)
+        return false;
+    if (st->plans_since.ns != 0) return true; /* a late report of the previous leader */
+    st->absences.len = 0;
+    buf_put(&st->absences, heard->body.at, len);
+    st->absences_at = s->now;
+    return true;
+}

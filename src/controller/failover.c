@@ -1,0 +1,179 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* failover - FAILOVER keyspace [TO server]: planned hand-over.  With FORCE, and where one
+ * voter is all there is (FAILOVER manual), see force.c.
+ *
+ * Any server takes the command, and asks the leader of each of the keyspace's shards, one
+ * after the other, with a LEAD request (FORWARD_LEAD).  The leader pauses, catches the other
+ * up, and hands over (raft: RAFT_TRANSFER_TO); it answers when it has heard of its successor,
+ * or when the hand-over was given up, which loses nothing.  Then the meta shard is told
+ * (PREFER), so that the lead is not balanced away again; without the meta shard's majority it
+ * may be.
+ *
+ * route/leader_transfer.h has what the leader does. */
+#include "base/text.h"
+#include "controller/controller.h"
+
+const struct meta_server *failover_server(const struct server *s, struct bytes text)
+{
+    const struct meta_server *named = meta_server_named(&s->meta, text);
+    int64_t id;
+
+    if (named != NULL) return named;
+    if (!parse_i64(text, &id) || id < 1 || id > UINT32_MAX) return NULL;
+    return meta_server(&s->meta, (struct server_id){(uint32_t)id});
+}
+
+static bool is_voter(const struct meta_shard *shard, struct server_id id)
+{
+    for (uint32_t i = 0; i < shard->n_voters; i++)
+        if (shard->voters[i].v == id.v) return true;
+    return false;
+}
+
+/* NULL, or what is wrong. */
+static const char *read_options(const struct server *s, const struct bytes *args,
+                                uint32_t n_args, struct server_id *to, bool *force)
+{
+    to->v = 0;
+    *force = false;
+    for (uint32_t i = 2; i < n_args; i++) {
+        if (bytes_equal_nocase(args[i], "force")) {
+            *force = true;
+            continue;
+        }
+        if (!bytes_equal_nocase(args[i], "to") || i + 1 == n_args)
+            return outcome_row(OUTCOME_SYNTAX)->text;
+        const struct meta_server *server = failover_server(s, args[++i]);
+        if (server == NULL)
+            return "ERR no server has that name or id; CLUSTER NODES shows them";
+        *to = server->id;
+    }
+    return NULL;
+}
+
+/* All of them are looked at before the first is moved. */
+static bool can_lead_all(struct server *s, struct asker *c,
+                         const struct meta_keyspace *keyspace, struct server_id to)
+{
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace->id, i)) != NULL;
+         i++) {
+        if (to.v == 0 ? shard->n_voters > 1 : is_voter(shard, to)) continue;
+        struct reply r = answer_now(c);
+        if (to.v == 0)
+            reply_errorf(&r,
+                         "ERR shard %u has one voter, and nobody to hand the lead "
+                         "to",
+                         shard->group.v);
+        else
+            reply_errorf(&r,
+                         "ERR server '%s' is no voter of shard %u; SHARD LIST shows "
+                         "who is",
+                         meta_server(&s->meta, to)->name.at, shard->group.v);
+        answer_now_done(s, c);
+        return false;
+    }
+    return true;
+}
+
+struct failover {
+    struct task task;
+    uint32_t keyspace, at; /* the keyspace's shard that is next */
+    struct server_id to;
+    bool told; /* the last call was prefer() */
+};
+
+static void prefer(struct server *s, struct failover *f, uint32_t lead)
+{
+    const struct order order = {
+        .kind = ORDER_PREFER, .group = f->task.last.group, .server = {lead}};
+
+    task_call(s, &f->task, request_order(s, 2, &order));
+}
+
+static void hand_over(struct server *s, struct failover *f,
+                      const struct meta_shard *shard)
+{
+    uint8_t to[4];
+
+    store_u32le(to, f->to.v);
+    const struct bytes args[] = {BYTES_OF("LEAD"), {to, sizeof to}};
+    const struct forward head = {.kind = FORWARD_LEAD, .resp = 2, .n_commands = 1};
+    struct request *r = request_new(s, FORWARD_LEAD, shard->group, 2);
+    forward_encode(&r->body, &head);
+    forward_put_command(&r->body, args, 2);
+    /* With a target it comes to the same when it is asked twice. */
+    r->reads_only = f->to.v != 0;
+    task_call(s, &f->task, r);
+}
+
+/* The first shard that can't be handed over ends it, with what its leader says. */
+static bool refused(struct task *t)
+{
+    struct reply reply = {&t->answer->bytes, t->resp};
+
+    if (t->last.outcome == OUTCOME_NONE) return task_pass(t);
+    reply_errorf(&reply, "%s (shard %u)", outcome_row(t->last.outcome)->text,
+                 t->last.group.v);
+    return true;
+}
+
+static bool failover_step(struct server *s, struct task *t)
+{
+    struct failover *f = (struct failover *)(void *)t;
+    struct reply reply = {&t->answer->bytes, t->resp};
+    int64_t lead;
+
+    if (t->n_calls > 0 && !f->told) {
+        if (!reply_read_int(t->last.bytes, &lead) || lead <= 0) return refused(t);
+        f->told = true;
+        prefer(s, f, (uint32_t)lead);
+        return false;
+    }
+    f->at += f->told; /* the lead is where it should be, whatever the meta shard said */
+    f->told = false;
+    const struct meta_shard *shard = meta_shard_of(&s->meta, f->keyspace, f->at);
+    if (shard == NULL) {
+        reply_ok(&reply);
+        return true;
+    }
+    hand_over(s, f, shard);
+    return false;
+}
+
+static const struct task_kind failover = {.size = sizeof(struct failover),
+                                          .step = failover_step};
+
+void failover_begin(struct server *s, struct asker *c, const struct bytes *args,
+                    uint32_t n_args)
+{
+    const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, args[1]);
+    struct server_id to;
+    bool force;
+    const char *wrong = read_options(s, args, n_args, &to, &force);
+
+    if (keyspace == NULL)
+        wrong = outcome_row(OUTCOME_NOKEYSPACE)->text;
+    else if (keyspace->policy.mode != MODE_RAFT && keyspace->policy.mode != MODE_PRIMARY)
+        wrong = outcome_row(OUTCOME_MODE)->text;
+    if (wrong != NULL) {
+        asker_error(s, c, wrong);
+        return;
+    }
+    check(keyspace != NULL);
+    if (force) {
+        force_begin(s, c, keyspace, to);
+        return;
+    }
+    if (keyspace->policy.mode == MODE_PRIMARY &&
+        keyspace->policy.failover == FAILOVER_MANUAL && to.v != 0) {
+        force_move(s, c, keyspace, to);
+        return;
+    }
+    if (!can_lead_all(s, c, keyspace, to)) return;
+    struct failover *f = task_new(s, c, &failover);
+    f->keyspace = keyspace->id;
+    f->to = to;
+    task_start(s, &f->task);
+}

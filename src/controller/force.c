@@ -1,0 +1,319 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* force - FAILOVER ... FORCE: a keyspace gets leaders without the consent of those it had; and
+ * the one voter of FAILOVER manual is another.
+ *
+ *   1. The meta shard raises the epoch of every shard of the keyspace (meta_force()).
+ *   2. Each server that follows the meta shard fences its replicas: they refuse the older epoch.
+ *      Once that is on disk it reports how far their logs go (FENCED, to the meta leader).
+ *   3. When all members that live have reported, or time is up, the meta leader names the longest
+ *      log (meta_decree()); not before every lease has run out that an old leader may have which
+ *      has not heard of it.
+ *   4. That replica leads, alone as voter; the planner gives it others.  A replica that
+ *      cannot follow it is made anew, and keeps aside the entries that it had beyond
+ *      (raft.h, Epochs; rollback.c).
+ *
+ * The client is answered when every shard has its name, and told when fewer replicas have answered
+ * than it takes to be sure that nothing acknowledged is lost. */
+#include <stdio.h>
+
+#include "controller/controller.h"
+
+enum { REPORTS_WAIT_MS = 3000, WAIT_TIMEOUTS = 4 };
+
+/* In a report, beside the epoch, which is far smaller: its log may lack what it acknowledged. */
+static const uint32_t row_doubtful = 1u << 31;
+static_assert(64 - TERM_EPOCH_SHIFT < 31, "an epoch leaves room for row_doubtful");
+
+struct force_reports {
+    uint32_t epoch, n;
+    struct instant since, newest; /* when the first came, and the newest */
+    struct meta_fenced at[META_REPLICAS_MAX];
+};
+
+struct force {
+    struct task task;
+    uint32_t keyspace;
+    struct log_index begun; /* in the meta shard; an older view tells of no end */
+    bool moves;             /* force_move(): until settled */
+};
+
+/* ---- each server: fences, reports, decrees ---- */
+
+static void carry_out(struct server *s, struct slot *slot, const struct meta_shard *shard)
+{
+    struct raft_config config = {.version = shard->version, .n_voters = 1};
+
+    config.voters[0] = s->identity.server;
+    config.rules = meta_rules(reconcile_policy(s, shard), 1);
+    for (uint8_t i = 0; i < shard->n_voters; i++)
+        if (shard->voters[i].v != s->identity.server.v)
+            config.learners[config.n_learners++] = shard->voters[i];
+    for (uint8_t i = 0; i < shard->n_learners; i++)
+        if (shard->learners[i].v != s->identity.server.v)
+            config.learners[config.n_learners++] = shard->learners[i];
+    server_log(s, LOG_WARNING, "shard %u: named to lead epoch %u", shard->group.v,
+               shard->epoch);
+    shard_decree(slot->shard, shard->epoch, &config, s->now);
+    slot_touch(s, slot);
+}
+
+/* True: a row was filled. */
+static bool look_at(struct server *s, const struct meta_shard *shard,
+                    struct order_row *row)
+{
+    struct slot *slot = server_slot_find(s, shard->group);
+
+    if (slot_replica(slot) == NULL) return false;
+    const struct raft_info info = shard_status(slot->shard);
+    const bool bug_unfenced = s->config.mutant == MUTANT_force_unfenced;
+    if (term_epoch(info.term) < shard->epoch && !bug_unfenced) {
+        shard_fence(slot->shard, shard->epoch, s->now);
+        slot_touch(s, slot);
+        return false;
+    }
+    if (!info.state_durable || !raft_may_begin(shard_raft(slot->shard), shard->epoch))
+        return false;
+    if (shard->decree == DECREE_NAMED && shard->named.v == s->identity.server.v)
+        carry_out(s, slot, shard);
+    if (shard->decree != DECREE_FENCED) return false;
+    *row = (struct order_row){.group = shard->group,
+                              .epoch = shard->epoch | (info.doubtful ? row_doubtful : 0),
+                              .last_term = info.last_term,
+                              .last = info.last};
+    return true;
+}
+
+void force_turn(struct server *s)
+{
+    struct order o = {.kind = ORDER_FENCED, .server = s->identity.server};
+
+    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < ORDER_ROWS_MAX; i++) {
+        const struct meta_shard *shard = s->meta.shards[i];
+        if (shard->decree != DECREE_NONE)
+            o.n_rows += look_at(s, shard, &o.rows[o.n_rows]);
+    }
+    if (o.n_rows > 0) (void)reconcile_tell(s, &o);
+}
+
+/* ---- the meta leader ---- */
+
+void force_report(struct server *s, struct server_id from, const struct order_row *row)
+{
+    const uint32_t epoch = row->epoch & ~row_doubtful;
+    const struct meta_shard *shard = meta_shard(&s->meta, row->group);
+    const struct meta_fenced report = {.id = from,
+                                       .last_term = row->last_term,
+                                       .last = row->last,
+                                       .doubtful = (row->epoch & row_doubtful) != 0};
+
+    if (shard == NULL || shard->decree != DECREE_FENCED || shard->epoch != epoch) return;
+    if (!meta_server_may_have(shard, from)) return;
+    struct slot *slot = server_slot(s, row->group);
+    if (slot->steward->fenced == NULL)
+        slot->steward->fenced = mem_zero(s->mem, sizeof *slot->steward->fenced);
+    struct force_reports *reports = slot->steward->fenced;
+    if (reports->epoch != epoch)
+        *reports = (struct force_reports){.epoch = epoch, .since = s->now};
+    for (uint32_t i = 0; i < reports->n; i++)
+        if (reports->at[i].id.v == from.v) {
+            reports->at[i] = report;
+            return;
+        }
+    if (reports->n == META_REPLICAS_MAX) return;
+    reports->at[reports->n++] = report;
+    reports->newest = s->now;
+}
+
+void force_evaluate(struct server *s, const struct order *o, struct meta_change *change,
+                    struct reply *reply)
+{
+    if (o->kind == ORDER_FORCE
+            ? meta_force(&s->meta, o->keyspace, o->server, change)
+            : meta_move_voter(&s->meta, o->keyspace, o->server, change)) {
+        reply_ok(reply);
+        return;
+    }
+    reply_error(
+        reply,
+        "ERR the keyspace was changed or dropped meanwhile, or that server has no "
+        "replica of every shard of it; nothing was done, SHARD LIST shows who has");
+}
+
+/* A server that answers nobody is not waited for as long as those that do. */
+static uint32_t expected(const struct server *s, const struct meta_shard *shard)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct server_id id = s->meta.servers[i]->id;
+        if (!meta_server_may_have(shard, id)) continue;
+        n += id.v == s->identity.server.v || peer_reachable(s, id);
+    }
+    return n;
+}
+
+/* A fenced replica helps no old leader to a lease any more; a lease that rests on an
+ * answer from before ends within an election timeout.  Where all are fenced there is no
+ * old leader. */
+static bool all_have_reported(const struct server *s, const struct meta_shard *shard,
+                              const struct force_reports *reports)
+{
+    const uint32_t members = (uint32_t)shard->n_voters + shard->n_learners + shard->n_old;
+    const bool bug_leased = s->config.mutant == MUTANT_force_before_lease_ends;
+    const uint64_t lease_ns = bug_leased ? 0 : s->config.limits.election_ns;
+
+    if (reports->n >= members) return true;
+    if (s->now.ns < reports->newest.ns + lease_ns) return false;
+    return reports->n >= expected(s, shard) ||
+           s->now.ns >= reports->since.ns + REPORTS_WAIT_MS * MS_NS;
+}
+
+bool force_plan(struct server *s, struct meta_change *change)
+{
+    for (uint32_t i = 0; i < s->meta.n_shards; i++) {
+        const struct meta_shard *shard = s->meta.shards[i];
+        if (shard->decree != DECREE_FENCED) continue;
+        const struct slot *slot = server_slot_find(s, shard->group);
+        if (slot == NULL || slot->steward->fenced == NULL ||
+            slot->steward->fenced->epoch != shard->epoch)
+            continue;
+        if (!all_have_reported(s, shard, slot->steward->fenced)) continue;
+        if (meta_decree(&s->meta, shard->group, shard->epoch, slot->steward->fenced->at,
+                        slot->steward->fenced->n, change))
+            return true;
+    }
+    return false;
+}
+
+void force_slot_free(struct server *s, struct slot *slot)
+{
+    if (slot->steward->fenced != NULL)
+        mem_free(s->mem, slot->steward->fenced, sizeof *slot->steward->fenced);
+}
+
+/* ---- the client ---- */
+
+static void forced(struct server *s, const struct force *w, struct reply *r)
+{
+    const struct meta_shard *shard;
+    char text[200];
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, w->keyspace, i)) != NULL; i++) {
+        if ((shard->heard & META_HEARD_ENOUGH) != 0) continue;
+        snprintf(text, sizeof text,
+                 "OK but acknowledged writes may be lost: %u replicas of shard %u "
+                 "answered, too few to be sure; what returns later keeps them in its "
+                 "rollback/",
+                 shard->heard, shard->group.v);
+        reply_simple(r, text);
+        return;
+    }
+    reply_ok(r);
+}
+
+static bool has_ended(const struct server *s, const struct force *w)
+{
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, w->keyspace, i)) != NULL; i++) {
+        if (shard->decree == DECREE_FENCED) return false;
+        if (w->moves && !shard->settled) return false;
+    }
+    return true;
+}
+
+static bool force_step(struct server *s, struct task *t)
+{
+    struct force *w = (struct force *)(void *)t;
+    struct reply reply = {&t->answer->bytes, 2};
+
+    if (t->deadline.ns == 0) {
+        const struct task_result *last = &t->last;
+        if (last->bytes.len == 0 || last->bytes.at[0] == '-') return task_pass(t);
+        w->begun = last->index;
+        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * s->config.limits.request_timeout_ns;
+    }
+    if (reconcile_known(s).v < w->begun.v || !has_ended(s, w)) return false;
+    if (w->moves)
+        reply_ok(&reply);
+    else
+        forced(s, w, &reply);
+    return true;
+}
+
+static void force_too_late(struct server *s, struct task *t)
+{
+    struct reply reply = {&t->answer->bytes, 2};
+
+    (void)s;
+    reply_errorf(&reply,
+                 "UNCERTAIN not every shard has its leader yet: too few servers "
+                 "answer; it goes on, and SHARD LIST shows how far%s",
+                 ((struct force *)(void *)t)->moves
+                     ? "; where the one voter is gone for good only FAILOVER ... FORCE "
+                       "helps"
+                     : "");
+}
+
+static void order(struct server *s, struct asker *c, const struct order *o)
+{
+    static const struct task_kind kind = {
+        .size = sizeof(struct force), .step = force_step, .too_late = force_too_late};
+    struct force *w = task_new(s, c, &kind);
+
+    w->keyspace = o->keyspace;
+    w->moves = o->kind == ORDER_MOVE;
+    task_call(s, &w->task, request_order(s, c->resp, o));
+    task_start(s, &w->task);
+}
+
+static const struct meta_shard *shard_without(const struct server *s,
+                                              const struct meta_keyspace *k,
+                                              struct server_id id)
+{
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++)
+        if (id.v != 0 && !meta_server_has(shard, id)) return shard;
+    return NULL;
+}
+
+static bool is_member(struct server *s, struct asker *c,
+                      const struct meta_keyspace *keyspace, struct server_id to)
+{
+    const struct meta_shard *shard = shard_without(s, keyspace, to);
+    char text[160];
+
+    if (shard == NULL) return true;
+    snprintf(text, sizeof text,
+             "ERR server '%.64s' has no replica of shard %u; SHARD LIST shows who has",
+             meta_server(&s->meta, to)->name.at, shard->group.v);
+    asker_error(s, c, text);
+    return false;
+}
+
+/* One that has not begun does so with the voters that it was given first. */
+static bool has_begun(struct server *s, struct asker *c,
+                      const struct meta_keyspace *keyspace)
+{
+    if (!meta_has_unborn(&s->meta, keyspace->id)) return true;
+
+    asker_error(s, c, "ERR a shard of the keyspace has not begun yet; try again");
+    return false;
+}
+
+void force_begin(struct server *s, struct asker *c, const struct meta_keyspace *keyspace,
+                 struct server_id to)
+{
+    const struct order o = {.kind = ORDER_FORCE, .keyspace = keyspace->id, .server = to};
+
+    if (is_member(s, c, keyspace, to)) order(s, c, &o);
+}
+
+void force_move(struct server *s, struct asker *c, const struct meta_keyspace *keyspace,
+                struct server_id to)
+{
+    const struct order o = {.kind = ORDER_MOVE, .keyspace = keyspace->id, .server = to};
+
+    if (is_member(s, c, keyspace, to) && has_begun(s, c, keyspace)) order(s, c, &o);
+}

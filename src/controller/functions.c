@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* functions - FUNCTION LOAD, RESTORE, DELETE and FLUSH, as the client that asked for them sees them.
+ *
+ * FCALL runs the libraries of the server that evaluates it, and asks nobody.  So a change is answered
+ * only when the other servers have it, and a server that starts calls none until it has them again. */
+#include "controller/controller.h"
+#include "controller/propagation.h"
+#include "script/cache.h"
+
+struct change {
+    struct task task;
+    struct hearing hearing;
+};
+
+static bool change_step(struct server *s, struct task *t)
+{
+    struct change *c = (struct change *)(void *)t;
+
+    if (t->last.outcome != OUTCOME_NONE) return task_pass(t);
+    /* An error waits, too: a client that is told "already exists" goes on to call the library. */
+    if (t->deadline.ns == 0)
+        t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
+    if (s->config.mutant == MUTANT_function_unheard) return task_pass(t);
+    if (reconcile_known(s).v < t->last.index.v || !hearing_is_done(s, &c->hearing))
+        return false;
+    return task_pass(t);
+}
+
+static void change_too_late(struct server *s, struct task *t)
+{
+    (void)s;
+    reply_error(&(struct reply){&t->answer->bytes, t->resp},
+                "UNCERTAIN not every server has the same libraries yet; FUNCTION LIST "
+                "shows those of one");
+}
+
+static void change_end(struct server *s, struct task *t)
+{
+    hearing_close(s, &((struct change *)(void *)t)->hearing);
+}
+
+void functions_change(struct server *s, struct asker *c, const struct bytes *args,
+                      uint32_t n_args)
+{
+    static const struct task_kind kind = {.size = sizeof(struct change),
+                                          .step = change_step,
+                                          .too_late = change_too_late,
+                                          .end = change_end};
+
+    /* An older meta leader would take it for KEYSPACE. */
+    if (s->meta.founded && s->meta.cluster.feature < META_FEATURE_FUNCTION) {
+        asker_outcome(s, c, OUTCOME_NO_FUNCTIONS);
+        return;
+    }
+    struct task *t = task_new(s, c, &kind);
+    task_call(s, t, request_to_meta(s, c->resp, args, n_args));
+    task_start(s, t);
+}
+
+void functions_follow(struct server *s)
+{
+    if (LIKELY(!s->scripts->functions_stale)) return;
+
+    const struct slot *meta = server_slot_find(s, (struct group_id){META_GROUP});
+    if (meta == NULL || meta->shard == NULL || !shard_regained(meta->shard)) return;
+    s->scripts->functions_stale = false;
+    for (uint32_t i = 0; i < s->n_slots; i++)
+        if (s->all_slots[i]->route->lanes != NULL) slot_retry(s, s->all_slots[i]);
+}

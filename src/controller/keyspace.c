@@ -1,0 +1,169 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* keyspace - KEYSPACE CREATE, ALTER, DROP and SWAPDB, as the client that asked for them sees them.
+ *
+ * The meta leader only begins a CREATE or DROP, and answers with the keyspace's id; shards
+ * close themselves (keyspace_close.c), and the end shows in the view, here as everywhere.  So a
+ * waiting client hears it although leaders change meanwhile.  An ALTER is answered when
+ * the others have heard of it, too: each follows READ and MAXLAG by its own view.  A
+ * refusal is in the view for an instant only: the last ones are kept for those whose
+ * answer comes a little later. */
+#include "controller/controller.h"
+#include "controller/propagation.h"
+
+enum {
+    WAIT_TIMEOUTS = 4, /* request timeouts that an answer waits for the end */
+    HEAR_MS = 1000,    /* and then for the others to hear of it */
+};
+
+struct change {
+    struct task task;
+    uint32_t keyspace;      /* id; 0: it has not begun */
+    struct log_index begun; /* in the meta shard; an older view tells of no end */
+    enum { CREATE = 1, ALTER, DROP, SWAP } kind;
+    struct hearing hearing; /* of what is settled here */
+    struct instant hearing_end;
+};
+
+/* ---- the end ---- */
+
+void keyspaces_note(struct server *s, const struct effect *e)
+{
+    const struct bytes prefix = BYTES_OF("k/");
+
+    if (e->kind != EFFECT_PUT || e->key.len <= prefix.len) return;
+    if (memcmp(e->key.at, prefix.at, prefix.len) != 0) return;
+    const struct bytes name = {e->key.at + prefix.len, e->key.len - prefix.len};
+    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name);
+    if (k == NULL || k->state != KEYSPACE_REFUSED) return;
+    s->steward->refused[s->steward->n_refused++ % KEYSPACES_REFUSED_KEPT] =
+        (struct keyspace_refused){k->id, k->hidden};
+}
+
+static const struct keyspace_refused *refusal_of(const struct server *s, uint32_t id)
+{
+    for (uint32_t i = 0; i < KEYSPACES_REFUSED_KEPT; i++)
+        if (s->steward->refused[i].keyspace == id) return &s->steward->refused[i];
+    return NULL;
+}
+
+static void created(struct server *s, const struct change *w,
+                    const struct meta_keyspace *k, struct reply *reply)
+{
+    const struct keyspace_refused *refused = refusal_of(s, w->keyspace);
+
+    if (k != NULL)
+        reply_ok(reply);
+    else if (refused != NULL)
+        reply_errorf(reply,
+                     "KEYSEXIST %llu keys of default begin with this name; "
+                     "delete or move them first",
+                     (unsigned long long)refused->keys);
+    else
+        reply_error(reply, "UNCERTAIN the keyspace is gone: keys of default begin with "
+                           "its name, or it was dropped again");
+}
+
+static bool all_settled(const struct server *s, uint32_t keyspace)
+{
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++)
+        if (!shard->settled) return false;
+    return true;
+}
+
+static bool all_have_heard(struct server *s, struct change *w)
+{
+    if (w->hearing_end.ns == 0) w->hearing_end.ns = s->now.ns + HEAR_MS * MS_NS;
+    return s->now.ns >= w->hearing_end.ns || hearing_is_done(s, &w->hearing);
+}
+
+static bool has_ended(struct server *s, struct change *w, const struct meta_keyspace *k)
+{
+    switch (w->kind) {
+    case CREATE:
+        if (k == NULL) return true;
+        if (k->state == KEYSPACE_CREATING) return false;
+        /* It is made; one that lacks a majority now is not waited for. */
+        return !meta_has_unborn(&s->meta, w->keyspace) ||
+               s->now.ns >= w->task.deadline.ns;
+    case ALTER: return k == NULL || (all_settled(s, w->keyspace) && all_have_heard(s, w));
+    case DROP: return k == NULL;
+    case SWAP: return all_have_heard(s, w);
+    }
+    return true;
+}
+
+/* ---- the task ---- */
+
+static bool change_step(struct server *s, struct task *t)
+{
+    struct change *w = (struct change *)(void *)t;
+    struct reply reply = {&t->answer->bytes, 2};
+    int64_t id;
+
+    if (w->keyspace == 0) {
+        if (!reply_read_int(t->last.bytes, &id) || id <= 0) return task_pass(t);
+        w->keyspace = (uint32_t)id;
+        w->begun = t->last.index;
+        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * s->config.limits.request_timeout_ns;
+    }
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, w->keyspace);
+    if (reconcile_known(s).v < w->begun.v || !has_ended(s, w, k)) return false;
+    if (w->kind == CREATE)
+        created(s, w, k, &reply);
+    else
+        reply_ok(&reply);
+    return true;
+}
+
+static void change_too_late(struct server *s, struct task *t)
+{
+    struct reply reply = {&t->answer->bytes, 2};
+
+    (void)s;
+    reply_error(&reply,
+                ((struct change *)(void *)t)->kind == ALTER
+                    ? "UNCERTAIN the change is decided, and not in force in every shard "
+                      "yet; it goes on, and until then the stricter rules hold; a shard "
+                      "whose voters are gone for good needs FAILOVER ... FORCE"
+                    : "UNCERTAIN not all shards have closed themselves in time; it goes "
+                      "on, and KEYSPACE INFO shows how it ends");
+}
+
+static void change_end(struct server *s, struct task *t)
+{
+    struct change *w = (struct change *)(void *)t;
+
+    hearing_close(s, &w->hearing);
+}
+
+static const struct task_kind change_kind = {
+    .size = sizeof(struct change),
+    .step = change_step,
+    .too_late = change_too_late,
+    .end = change_end,
+};
+
+void keyspace_swap(struct server *s, struct asker *c, const uint8_t databases[2])
+{
+    const struct order order = {.kind = ORDER_SWAP,
+                                .databases = {databases[0], databases[1]}};
+    struct change *w = task_new(s, c, &change_kind);
+
+    w->kind = SWAP;
+    task_call(s, &w->task, request_order(s, c->resp, &order));
+    task_start(s, &w->task);
+}
+
+void keyspace_change(struct server *s, struct asker *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
+{
+    struct change *w = task_new(s, c, &change_kind);
+
+    w->kind = command->id == COMMAND_KEYSPACE_CREATE ? CREATE
+              : command->id == COMMAND_KEYSPACE_DROP ? DROP
+                                                     : ALTER;
+    task_call(s, &w->task, request_to_meta(s, c->resp, args, n_args));
+    task_start(s, &w->task);
+}

@@ -1,0 +1,15 @@
+core_sources += files(
+    'absence.c',
+    'controller.c',
+    'failover.c',
+    'force.c',
+    'functions.c',
+    'join_request.c',
+    'keyspace.c',
+    'keyspace_close.c',
+    'propagation.c',
+    'reconcile.c',
+    'retire.c',
+    'rollback.c',
+    'sites.c',
+)

@@ -1,0 +1,828 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* reconcile - the view of the meta shard, the replicas that should be here, and the steps
+ * towards what should be.
+ *
+ * Every server follows the meta shard and makes the replicas that its records place here.
+ * The meta leader writes targets (meta_plan); the leader of each shard moves its own
+ * membership towards its target (meta_next_config).  Each acts on what is committed only.
+ */
+#include "controller/controller.h"
+#include "meta/functions.h"
+#include "peer/clocks.h"
+
+enum {
+    PLAN_MS = 200,
+    ALIVE_MS = 3000,
+    CAUGHT_UP_ENTRIES = 1000,
+    /* Leads go back to a server once it has been there for a while, and never many at once: so
+     * a restart is no storm of hand-overs.  With many shards each is a small part of the whole:
+     * thousands are spread as soon as hundreds. */
+    LEAD_STEADY_MS = 5000,
+    LEAD_EVERY_MS = 1000,
+    SHARDS_EACH_LEAD = 32, /* one more at a time of so many here */
+};
+
+/* ---- the view ---- */
+
+void reconcile_refuse_newer(struct server *s)
+{
+    server_exit(s, 1,
+                "the cluster's state was written by a newer version of sennit: this one "
+                "speaks feature level %u; start the newer version",
+                s->config.feature);
+}
+
+void reconcile_effect(void *ctx, const struct effect *e)
+{
+    struct server *s = ctx;
+    if (!meta_apply(&s->meta, e) || !meta_function_apply(s->scripts, e))
+        reconcile_refuse_newer(s);
+    keyspaces_note(s, e);
+}
+
+void reconcile_reset(void *ctx)
+{
+    struct server *s = ctx;
+    s->steward->meta_rebuild = true;
+}
+
+/* From the committed items of the meta shard's store. */
+void reconcile_rebuild(struct server *s)
+{
+    const struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
+    s->steward->meta_rebuild = false;
+    if (slot == NULL || slot->shard == NULL) return;
+    const uint64_t version = s->meta.version;
+    functions_clear(&s->scripts->functions);
+    meta_free(&s->meta);
+    meta_init(&s->meta, s->mem, s->config.feature);
+    struct store *store = shard_store(slot->shard);
+    struct key_place from = {0}, at;
+    uint32_t skip = 0;
+    struct bytes key;
+    struct item item;
+    while (store_walk(store, from, skip, &at, &key, &item)) {
+        const struct effect e = {
+            .kind = EFFECT_PUT, .type = item.type, .key = key, .value = item.value};
+        reconcile_effect(s, &e);
+        skip = at.v == from.v ? skip + 1 : 1;
+        from = at;
+    }
+    s->meta.version += version + 1;
+    s->meta.version_others = s->meta.version_keyspaces = s->meta.version;
+    s->steward->meta_seen = 0; /* all of it may be new */
+}
+
+struct log_index reconcile_known(const struct server *s)
+{
+    const struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
+
+    if (slot == NULL || slot->shard == NULL) return (struct log_index){0};
+    return shard_applied(slot->shard);
+}
+
+/* ---- replicas here ---- */
+
+/* Of a site: how it deals with the others. */
+static struct causal_config causal_config_of(const struct server *s)
+{
+    return (struct causal_config){
+        .start = s->incarnation.v,
+        .beat_ns = SEC_NS,
+        .ask_ns = 100 * MS_NS,
+        .seen_ns = 5 * MS_NS,
+        .resend_ns = SEC_NS,
+        .ahead_us_max = (int64_t)s->config.limits.max_clock_skew_ms * 2000 + 1000000,
+        .aside_bytes_max = 4 << 20,
+        .flight_bytes_max = 8 << 20,
+        .message_bytes_max = 256 << 10,
+        .mark_entries = 1024,
+    };
+}
+
+/* Of an acceptor. */
+static struct paxos_config paxos_config_of(struct server *s)
+{
+    return (struct paxos_config){
+        .self = s->identity.server,
+        .seed = prng_next(&s->prng),
+        .resend_ns = 100 * MS_NS,
+        .pause_ns = MS_NS,
+    };
+}
+
+/* For the simulator, which has to notice. */
+static void break_rule(struct shard_config *c, enum mutant m)
+{
+    bool *const bugs[] = {
+        [MUTANT_commit_quorum_one_short] = &c->raft.bug_commit_quorum_one_short,
+        [MUTANT_vote_before_durable] = &c->raft.bug_vote_before_durable,
+        [MUTANT_commit_old_term] = &c->raft.bug_commit_old_term,
+        [MUTANT_stale_read_round] = &c->raft.bug_stale_read_round,
+        [MUTANT_lease_through_transfer] = &c->raft.bug_lease_through_transfer,
+        [MUTANT_snapshot_drops_config] = &c->raft.bug_snapshot_drops_config,
+        [MUTANT_vote_shorter_log] = &c->raft.bug_vote_shorter_log,
+        [MUTANT_doubtful_counts] = &c->raft.bug_doubtful_counts,
+        [MUTANT_ack_before_durable] = &c->raft.bug_ack_before_durable,
+        [MUTANT_joint_one_majority] = &c->raft.bug_joint_one_majority,
+        [MUTANT_no_truncate] = &c->raft.bug_no_truncate,
+        [MUTANT_vote_bare_index] = &c->raft.bug_vote_bare_index,
+        [MUTANT_elect_majority] = &c->raft.bug_elect_majority,
+        [MUTANT_ack_counts_self] = &c->raft.bug_ack_counts_self,
+        [MUTANT_reboot_ignored] = &c->raft.bug_reboot_ignored,
+        [MUTANT_quiet_never_wakes] = &c->raft.bug_quiet_never_wakes,
+        [MUTANT_epoch_elects] = &c->raft.bug_epoch_elects,
+        [MUTANT_old_epoch_accepted] = &c->raft.bug_old_epoch_accepted,
+        [MUTANT_shown_forgotten] = &c->raft.bug_shown_forgotten,
+        [MUTANT_lock_unlogged] = &c->lock_bugs.unlogged,
+        [MUTANT_lock_unproved] = &c->lock_bugs.unproved,
+        [MUTANT_lock_shortens] = &c->lock_bugs.shortens,
+        [MUTANT_lock_restarts] = &c->lock_bugs.restarts,
+        [MUTANT_lock_stale_remainder] = &c->lock_bugs.stale_remainder,
+        [MUTANT_lock_forgets] = &c->lock_bugs.forgets,
+        [MUTANT_site_halves] = &c->bugs.halves,
+        [MUTANT_site_unnamed] = &c->bugs.unnamed,
+        [MUTANT_site_last_wins] = &c->bugs.last_wins,
+        [MUTANT_site_recounts] = &c->bugs.recounts,
+        [MUTANT_site_one_dot] = &c->bugs.one_dot,
+        [MUTANT_site_runs_ahead] = &c->bugs.runs_ahead,
+        [MUTANT_site_unreplayed] = &c->bugs.unreplayed,
+        [MUTANT_site_leaves_behind] = &c->bugs.leaves_behind,
+        [MUTANT_site_sweeps_by_time] = &c->bugs.sweeps_by_time,
+        [MUTANT_site_removes_all] = &c->bugs.removes_all,
+        [MUTANT_site_own_elements_lost] = &c->bugs.own_elements_lost,
+        [MUTANT_site_forgets_early] = &c->bugs.forgets_early,
+        [MUTANT_site_never_restores] = &c->bugs.never_restores,
+        [MUTANT_site_drops_rows] = &c->bugs.drops_rows,
+        [MUTANT_site_ignores_rules] = &c->bugs.ignores_rules,
+        [MUTANT_site_hides_deletes] = &c->bugs.hides_deletes,
+        [MUTANT_site_joins_early] = &c->bugs.joins_early,
+        [MUTANT_stream_revives] = &c->data_bugs.stream_revives,
+        [MUTANT_stream_sleeps] = &c->data_bugs.stream_sleeps,
+        [MUTANT_copy_unordered] = &c->data_bugs.copy_unordered,
+        [MUTANT_chunks_half_cut] = &c->data_bugs.chunks_half_cut,
+        [MUTANT_script_stays] = &c->data_bugs.script_stays,
+        [MUTANT_script_undone] = &c->data_bugs.script_undone,
+        [MUTANT_script_halves] = &c->data_bugs.script_halves,
+        [MUTANT_txn_unheld] = &c->txn_bugs.unheld,
+        [MUTANT_txn_unmarked] = &c->txn_bugs.unmarked,
+        [MUTANT_txn_overwrite] = &c->txn_bugs.overwrite,
+        [MUTANT_txn_read_here] = &c->txn_bugs.read_here,
+        [MUTANT_txn_look] = &c->txn_bugs.look,
+        [MUTANT_txn_free_read] = &c->txn_bugs.free_read,
+        [MUTANT_txn_undone] = &c->txn_bugs.undone,
+        [MUTANT_txn_unproved] = &c->txn_bugs.unproved,
+        [MUTANT_sites_new_writer] = &c->causal.bug_new_writer,
+        [MUTANT_sites_no_holes] = &c->causal.bug_no_holes,
+        [MUTANT_sites_causal_order] = &c->causal.bug_causal_order,
+        [MUTANT_sites_later_time] = &c->causal.bug_later_time,
+        [MUTANT_sites_before_durable] = &c->causal.bug_before_durable,
+        [MUTANT_sites_settled_there] = &c->causal.bug_settled_there,
+        [MUTANT_sites_settled_here] = &c->causal.bug_settled_here,
+        [MUTANT_sites_settled_clocks] = &c->causal.bug_settled_clocks,
+    };
+    static const enum paxos_rule rules[] = {
+        [MUTANT_paxos_promise] = RULE_PROMISE,
+        [MUTANT_paxos_base] = RULE_BASE,
+        [MUTANT_paxos_highest] = RULE_HIGHEST,
+        [MUTANT_paxos_agreed] = RULE_AGREED,
+        [MUTANT_paxos_survey_recent] = RULE_SURVEY_RECENT,
+        [MUTANT_paxos_survey_chosen] = RULE_SURVEY_CHOSEN,
+        [MUTANT_paxos_both_sets] = RULE_BOTH_SETS,
+        [MUTANT_paxos_sweep] = RULE_SWEEP,
+        [MUTANT_paxos_sweep_writes] = RULE_SWEEP_WRITES,
+        [MUTANT_paxos_expiry] = RULE_EXPIRY_AGREED,
+    };
+
+    if (m < sizeof rules / sizeof *rules) c->paxos.without = rules[m];
+    if (m < sizeof bugs / sizeof *bugs && bugs[m] != NULL) *bugs[m] = true;
+}
+
+struct shard_config reconcile_shard_config(struct server *s, struct group_id group)
+{
+    const struct server_limits *l = &s->config.limits;
+    const bool meta = group.v == META_GROUP;
+    /* A recovery has no log behind its checkpoints, and the meta shard is read as it lies. */
+    const bool whole = meta || s->config.recover != RECOVER_NOT;
+    s->transfer_rate.bytes_per_s = l->transfer_bytes_per_s;
+    struct shard_config c = {
+        .rate = &s->transfer_rate,
+        .counts = &s->counts,
+        .news = meta ? NULL : &s->news,
+        .scripts = s->scripts,
+        .meta = &s->meta,
+        .group = group,
+        .self = s->identity.server,
+        .kv = s->config.kv,
+        .mem = s->mem,
+        .kept = meta ? NULL : &s->kept, /* its items are in the view */
+        .checkpoint_part_keys = whole ? 0 : l->checkpoint_part_keys,
+        .table_bytes_max = l->table_bytes_max,
+        .log_keep_bytes = l->wal_keep_bytes,
+        .snapshot_piece_bytes = 128 * 1024,
+        .snapshot_pieces_max = 8,
+        .once_max = l->once_max,
+        .once_keep_ns = l->once_keep_ns,
+        .bug_once_unlogged = s->config.mutant == MUTANT_once_unlogged ||
+                             s->config.mutant == MUTANT_paxos_once,
+        .bug_position_index = s->config.mutant == MUTANT_position_index ||
+                              s->config.mutant == MUTANT_wait_counts_replaced,
+        .bug_part_is_whole = s->config.mutant == MUTANT_part_is_whole,
+        .tree_bugs = {.early = s->config.mutant == MUTANT_trees_early,
+                      .born = s->config.mutant == MUTANT_trees_born,
+                      .unburied = s->config.mutant == MUTANT_trees_unburied},
+        .bug_expires_alone = s->config.mutant == MUTANT_expires_alone,
+        .bug_received_kept = s->config.mutant == MUTANT_received_kept,
+        .on_effect = meta ? reconcile_effect : NULL,
+        .on_reset = meta ? reconcile_reset : NULL,
+        .ctx = s,
+        .clock_skew_ms = (int64_t)l->max_clock_skew_ms,
+        .causal = causal_config_of(s),
+        .paxos = paxos_config_of(s),
+        .bug_never_closed = s->config.mutant == MUTANT_never_closed,
+        .raft =
+            {
+                .self = s->identity.server,
+                .election_ns = l->election_ns,
+                .heartbeat_ns = l->heartbeat_ns,
+                .quiet_after_ns = l->quiet_after_ns,
+                .spread = group.v,
+                .drift_ns = l->drift_ns,
+                .append_entries_max = l->append_entries_max,
+                .append_bytes_max = l->append_bytes_max,
+                .inflight_max = 64,
+                .inflight_bytes_max = 8 << 20,
+                .uncommitted_bytes_max = l->uncommitted_bytes_max,
+                .log_bytes_max = l->log_cache_bytes,
+                .seed = prng_next(&s->prng),
+                .mem = s->mem,
+                .boot = s->config.boot,
+                .bug_cut_past_followers = s->config.mutant == MUTANT_cut_past_followers,
+            },
+    };
+    break_rule(&c, s->config.mutant);
+    return c;
+}
+
+static bool is_in(const struct server_id *ids, uint32_t n, struct server_id id)
+{
+    for (uint32_t i = 0; i < n; i++)
+        if (ids[i].v == id.v) return true;
+    return false;
+}
+
+static bool placed_here(const struct server *s, const struct meta_shard *target)
+{
+    return meta_server_has(target, s->identity.server);
+}
+
+const struct policy *reconcile_policy(const struct server *s,
+                                      const struct meta_shard *target)
+{
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, target->keyspace);
+    return k == NULL ? NULL : &k->policy;
+}
+
+/* Of a site: itself, alone. */
+static struct raft_config first_config(const struct server *s,
+                                       const struct meta_shard *target)
+{
+    const bool alone = meta_has_sites(&s->meta, target);
+    struct raft_config c = {.n_voters = alone ? 1 : target->n_voters};
+
+    c.rules = meta_rules(reconcile_policy(s, target), c.n_voters);
+    for (uint32_t i = 0; i < c.n_voters; i++)
+        c.voters[i] = alone ? s->identity.server : target->voters[i];
+    return c;
+}
+
+/* A first voter: it begins the group, as the others do, in a state that is the same for all. */
+static bool begins(const struct server *s, const struct meta_shard *target)
+{
+    return target != NULL && meta_unborn(target) &&
+           is_in(target->voters, target->n_voters, s->identity.server);
+}
+
+static void make_replica(struct server *s, struct group_id group,
+                         const struct meta_shard *target)
+{
+    struct slot *slot = server_slot(s, group);
+    if (slot->shard != NULL) return;
+    const struct shard_config config = reconcile_shard_config(s, group);
+    slot->shard = shard_new(&config, s->now);
+    const bool first = !retire_return(s, slot) && begins(s, target);
+    const bool is_site = target != NULL && meta_has_sites(&s->meta, target);
+    if (is_site) shard_policy(slot->shard, reconcile_policy(s, target));
+    if (first || is_site) {
+        const struct raft_config members = first_config(s, target);
+        shard_found(slot->shard, &members, target->epoch,
+                    first && (is_site || target->founder.v == s->identity.server.v));
+    }
+    shard_begin(slot->shard, s->now);
+    peers_tell(s, slot->shard);
+    slot_touch(s, slot);
+}
+
+static void learn_servers(struct server *s, const struct meta *view)
+{
+    for (uint32_t i = 0; i < view->n_servers; i++) {
+        const struct meta_server *other = view->servers[i];
+        if (other->id.v != s->identity.server.v) peer_learn(s, other->id, other->peer.at);
+    }
+}
+
+/* Nothing is in our log that the view does not show: a server that is not in it is no
+ * member. */
+static bool view_is_whole(const struct server *s)
+{
+    const struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
+    if (slot == NULL || slot->shard == NULL || !s->meta.founded) return false;
+    const struct raft_info info = shard_status(slot->shard);
+    return info.applied.v == info.last.v;
+}
+
+/* The view goes into the checkpoint, so that a start needs no leader to know it. */
+static void keep_view(struct server *s)
+{
+    struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
+    if (slot == NULL || slot->shard == NULL || !s->meta.founded) return;
+    shard_want_checkpoint(slot->shard);
+    slot_touch(s, slot);
+}
+
+/* The level has risen: a server that does not speak it, because an older version was
+ * started meanwhile, would not understand the messages from now on. */
+static void follow_level(struct server *s)
+{
+    const uint32_t level = s->meta.cluster.feature;
+
+    if (level == s->steward->feature_seen) return;
+    if (s->steward->feature_seen != 0)
+        server_log(s, LOG_INFO, "the cluster is at feature level %u now", level);
+    s->steward->feature_seen = level;
+    peers_refuse_old(s);
+}
+
+void reconcile_follow(struct server *s)
+{
+    const uint64_t seen = s->steward->meta_seen;
+
+    functions_follow(s);
+    if (s->meta.version == seen) return;
+    s->steward->meta_seen = s->meta.version;
+    if (meta_was_removed(&s->meta, s->identity.server)) {
+        s->removed = true;
+        return;
+    }
+    keep_view(s);
+    follow_level(s);
+    learn_servers(s, &s->meta);
+    if (view_is_whole(s)) peers_forget_strangers(s);
+    for (uint32_t i = 0; i < s->meta.n_shards; i++) {
+        const struct meta_shard *target = s->meta.shards[i];
+        const bool same = target->changed <= seen && s->meta.version_others <= seen;
+        if (same && target->group.v != META_GROUP) continue;
+        struct slot *slot = server_slot(s, target->group);
+        if (slot->shard == NULL && placed_here(s, target))
+            make_replica(s, target->group, target);
+        if (meta_has_sites(&s->meta, target)) sites_follow(s, slot, target);
+        slot_retry(s, slot);
+    }
+    /* Keys may be another shard's now, or this one's again. */
+    for (uint32_t i = 0; i < s->n_slots; i++)
+        if (s->all_slots[i]->route->lanes != NULL) requests_slot_turn(s, s->all_slots[i]);
+    if (s->phase == PHASE_OPENING && s->meta.founded) {
+        s->phase = PHASE_RUNNING;
+        server_act(s, SERVER_READY);
+    }
+}
+
+/* Where the others are is known before an election, which can't be held without them: from
+ * the store, and from entries of which it is not known yet whether they are committed.  A
+ * wrong address costs a dial that is refused. */
+static void learn_from_log(struct server *s, const struct slot *slot)
+{
+    struct meta hint;
+    const struct raft_info info = shard_status(slot->shard);
+    meta_init(&hint, s->mem, s->config.feature);
+    for (uint64_t i = info.applied.v + 1; i <= info.last.v; i++) {
+        struct raft_entry entry;
+        struct effect e;
+        if (!raft_entry_at(shard_raft(slot->shard), (struct log_index){i}, &entry))
+            continue;
+        if (entry.kind != RAFT_COMMAND) continue;
+        struct cursor in = entry_effects(entry.payload, NULL);
+        while (effect_decode(&in, &e) == EFFECT_OK)
+            if (!meta_apply(&hint, &e)) break;
+    }
+    learn_servers(s, &hint);
+    meta_free(&hint);
+}
+
+/* The meta shard is here before there is a view that could say so. */
+void reconcile_begin(struct server *s)
+{
+    struct slot *slot = server_slot(s, (struct group_id){META_GROUP});
+    if (slot->shard == NULL) {
+        struct meta_shard first = {.founder = {1}, .n_voters = 1};
+        first.voters[0] = s->identity.server;
+        make_replica(s, slot->group, s->identity.server.v == 1 ? &first : NULL);
+    }
+    reconcile_rebuild(s);
+    s->scripts->functions_stale = true;
+    learn_from_log(s, slot);
+}
+
+/* ---- the meta leader ---- */
+
+static enum meta_health health_of(const struct server *s, struct server_id id)
+{
+    const uint64_t lost_ns = s->config.limits.replace_after_ns;
+    const struct peer *p = peer_find(s, id);
+    if (id.v == s->identity.server.v) return HEALTH_ALIVE;
+    if (p != NULL && p->way != NULL && s->now.ns < p->heard.ns + ALIVE_MS * MS_NS)
+        return HEALTH_ALIVE;
+    return absence_ns(s, id) >= lost_ns ? HEALTH_LOST : HEALTH_SILENT;
+}
+
+bool reconcile_alive(const struct server *s, struct server_id id)
+{
+    return health_of(s, id) == HEALTH_ALIVE;
+}
+
+static enum meta_health judge_health(void *ctx, struct server_id id)
+{
+    return health_of(ctx, id);
+}
+
+static struct server_id judge_leader(void *ctx, struct group_id group)
+{
+    const struct slot *slot = server_slot_find(ctx, group);
+
+    if (slot == NULL) return (struct server_id){0};
+    return slot->shard != NULL ? shard_leader(slot->shard) : slot->route->hint;
+}
+
+static bool judge_unfit(void *ctx, struct server_id id)
+{
+    return clocks_off(ctx, id);
+}
+
+struct meta_judge reconcile_judge(struct server *s)
+{
+    return (struct meta_judge){judge_health, judge_leader, s, judge_unfit};
+}
+
+static uint32_t speaks(void *ctx, struct server_id id)
+{
+    const struct server *s = ctx;
+    const uint32_t its = peer_feature(s, id);
+    if (s->config.mutant == MUTANT_absent_is_upgraded && its == 0)
+        return s->config.feature;
+    return its;
+}
+
+static void text_set(struct meta_text *t, struct bytes from)
+{
+    t->len = (uint8_t)(from.len < META_ADDRESS_MAX ? from.len : META_ADDRESS_MAX);
+    if (t->len > 0) memcpy(t->at, from.at, t->len);
+    t->at[t->len] = 0;
+}
+
+static void found_cluster(struct server *s, struct meta_change *change)
+{
+    struct meta_server self = {
+        .id = s->identity.server, .state = SERVER_ACTIVE, .joined = s->incarnation};
+    text_set(&self.name, bytes_of_str(s->identity.name));
+    text_set(&self.client, s->config.advertise_client);
+    text_set(&self.peer, s->config.advertise_peer);
+    text_set(&self.zone, s->config.zone);
+    meta_found(change, s->identity.cluster, s->config.feature, &self);
+}
+
+static void plan(struct server *s)
+{
+    struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
+    if (slot == NULL || slot->shard == NULL || !shard_leads(slot->shard)) {
+        s->steward->plans_since.ns = 0;
+        return;
+    }
+    if (s->steward->plans_since.ns == 0) s->steward->plans_since = s->now;
+    absence_report(s);
+    if (store_has_staged(shard_store(slot->shard))) return; /* one change at a time */
+    const struct meta_judge judge = reconcile_judge(s);
+    struct buf effects = buf_new(s->mem);
+    struct meta_change change = {&effects};
+    if (!s->meta.founded)
+        found_cluster(s, &change);
+    else if (!closings_settle(s, &change) && !force_plan(s, &change) &&
+             !meta_returned(&s->meta, &judge, &change) &&
+             !meta_raise(&s->meta, speaks, s, &change))
+        (void)meta_plan(&s->meta, &judge, &s->steward->planner, &change);
+    if (effects.len > 0) {
+        struct shard_gate gate;
+        if (shard_propose_effects(slot->shard, buf_bytes(&effects), &gate) == SHARD_TAKEN)
+            slot_touch(s, slot);
+    }
+    buf_free(&effects);
+}
+
+/* ---- what the meta leader is told ---- */
+
+static void told(struct server *s, struct request *r, const struct forward_reply *reply,
+                 enum outcome o)
+{
+    (void)r;
+    (void)reply;
+    (void)o; /* if it came to nothing it is told again */
+    s->steward->telling = false;
+}
+
+bool reconcile_tell(struct server *s, const struct order *order)
+{
+    if (s->steward->telling) return false;
+    struct request *r = request_order(s, 2, order);
+    s->steward->telling = true;
+    r->done = told;
+    request_submit(s, r);
+    return true;
+}
+
+/* A server that was started with other addresses. */
+static void tell_moved(struct server *s)
+{
+    struct buf effects = buf_new(s->mem);
+    struct meta_change change = {&effects};
+    const bool moved = meta_update_self(
+        &s->meta, s->identity.server, s->config.advertise_client,
+        s->config.advertise_peer, s->config.zone, &change);
+    buf_free(&effects);
+    if (!moved) return;
+
+    const struct order order = {.kind = ORDER_MOVED,
+                                .server = s->identity.server,
+                                .client = s->config.advertise_client,
+                                .peer = s->config.advertise_peer,
+                                .zone = s->config.zone};
+    (void)reconcile_tell(s, &order);
+}
+
+/* A learner is a member before it has anything.  One that is silent and was there before is not
+ * waited for.  Of the meta shard all servers are learners, and nobody waits. */
+static bool learners_are_filled(const struct server *s, const struct slot *slot,
+                                const struct raft_info *info)
+{
+    struct raft_peer peer;
+
+    for (uint32_t i = 0; i < info->config.n_learners && slot->group.v != META_GROUP;
+         i++) {
+        const struct server_id id = info->config.learners[i];
+        const bool known = raft_peer_of(shard_raft(slot->shard), id, &peer);
+        if (known && peer.filling) return false;
+        if (!reconcile_alive(s, id)) continue;
+        if (!known || peer.snapshotting || peer.match.v < info->config_index.v)
+            return false;
+    }
+    return true;
+}
+
+/* Members that the group here should have: of a site's, itself. */
+static void target_of(const struct server *s, const struct meta_shard *record,
+                      const struct raft_info *info, struct meta_target *out)
+{
+    meta_target_of(&s->meta, record, out);
+    if (!meta_has_sites(&s->meta, record)) return;
+    out->version = info->config.version;
+    out->n_voters = 1;
+    out->voters[0] = s->identity.server;
+    out->n_learners = 0;
+}
+
+/* Led here, and its membership is the target: no server outside of it is needed any
+ * more. */
+static bool has_arrived(struct server *s, struct slot *slot,
+                        const struct meta_shard *record)
+{
+    struct meta_target target;
+    if (!slot_leads(slot)) return false;
+    const struct raft_info info = shard_status(slot->shard);
+    target_of(s, record, &info, &target);
+    return !info.joint && info.config_committed &&
+           meta_config_is(&target, reconcile_policy(s, record), &info.config) &&
+           (meta_has_sites(&s->meta, record) ? sites_have_settled(s, slot, record)
+                                             : learners_are_filled(s, slot, &info));
+}
+
+static void tell_settled(struct server *s)
+{
+    struct order o = {.kind = ORDER_SETTLED};
+    if (s->steward->telling) return;
+    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < ORDER_ROWS_MAX; i++) {
+        const struct meta_shard *target = s->meta.shards[i];
+        if (target->settled) continue;
+        if (!has_arrived(s, server_slot_find(s, target->group), target)) continue;
+        o.rows[o.n_rows++] = (struct order_row){.group = target->group,
+                                                .version = target->version};
+    }
+    if (o.n_rows > 0) (void)reconcile_tell(s, &o);
+}
+
+/* ---- what the meta leader is asked ---- */
+
+/* Answered with a joined body. */
+static void evaluate_join(struct server *s, const struct order *o,
+                          struct meta_change *change, struct reply *reply)
+{
+    const struct meta_judge judge = reconcile_judge(s);
+    struct server_id id;
+    struct buf why = buf_new(s->mem);
+    const struct meta_joiner joiner = {o->name, o->client,
+                                       o->peer, o->zone,
+                                       o->life, s->config.mutant == MUTANT_same_id};
+    struct joined j = {.ok = meta_join(&s->meta, &judge, &joiner, change, &id, &why)};
+    if (j.ok) {
+        j.cluster = s->identity.cluster;
+        j.server = id;
+        server_log(s, LOG_INFO, "server %u joins: %.*s at %.*s", id.v, (int)o->name.len,
+                   (const char *)o->name.at, (int)o->peer.len, (const char *)o->peer.at);
+    }
+    j.text = buf_bytes(&why);
+    joined_encode(reply->out, &j);
+    buf_free(&why);
+}
+
+static void evaluate_command(struct server *s, const struct bytes *args, uint32_t n_args,
+                             struct meta_change *change, struct reply *reply)
+{
+    const struct meta_judge judge = reconcile_judge(s);
+
+    if (bytes_equal_nocase(args[0], "server"))
+        meta_server_command(&s->meta, &judge, args, n_args, change, reply);
+    else if (bytes_equal_nocase(args[0], "function"))
+        meta_function_command(&s->meta, s->scripts, args, n_args, change, reply);
+    else
+        meta_command(&s->meta, &judge, args, n_args, change, reply);
+}
+
+void reconcile_evaluate(struct server *s, struct server_id from, const struct bytes *args,
+                        uint32_t n_args, struct meta_change *change, struct reply *reply)
+{
+    const struct meta_judge judge = reconcile_judge(s);
+    struct order o;
+
+    if (!order_decode(args, n_args, &o)) {
+        reply_error(reply, "ERR the order of another server can't be read");
+        return;
+    }
+    switch (o.kind) {
+    case ORDER_NONE: evaluate_command(s, args, n_args, change, reply); return;
+    case ORDER_JOIN: evaluate_join(s, &o, change, reply); return;
+    case ORDER_DATABASE:
+        meta_database_make(&s->meta, &judge, o.databases[0], change, reply);
+        return;
+    case ORDER_SWAP: meta_database_swap(&s->meta, o.databases, change, reply); return;
+    case ORDER_FORCE:
+    case ORDER_MOVE: force_evaluate(s, &o, change, reply); return;
+    case ORDER_MOVED:
+        (void)meta_update_self(&s->meta, o.server, o.client, o.peer, o.zone, change);
+        break;
+    case ORDER_SETTLED:
+        for (uint32_t i = 0; i < o.n_rows; i++)
+            (void)meta_arrived(&s->meta, o.rows[i].group, o.rows[i].version, change);
+        break;
+    case ORDER_PREFER: (void)meta_prefer(&s->meta, o.group, o.server, change); break;
+    case ORDER_CLOSED:
+        closings_report(s, from, &o);
+        (void)closings_settle(s, change);
+        break;
+    case ORDER_FENCED:
+        for (uint32_t i = 0; i < o.n_rows; i++)
+            force_report(s, o.server, &o.rows[i]);
+        break;
+    case ORDER_KIND_END: check(false);
+    }
+    reply_ok(reply);
+}
+
+/* ---- the leader of each shard ---- */
+
+struct catching {
+    const struct server *server;
+    const struct slot *slot;
+};
+
+static bool caught_up(void *ctx, struct server_id id)
+{
+    const struct catching *c = ctx;
+    if (id.v == c->server->identity.server.v) return true;
+    struct raft_peer peer;
+    const struct raft_info info = shard_status(c->slot->shard);
+    return raft_peer_of(shard_raft(c->slot->shard), id, &peer) && peer.active &&
+           !peer.doubtful && !peer.snapshotting && peer.match.v > 0 &&
+           peer.match.v + CAUGHT_UP_ENTRIES >= info.last.v;
+}
+
+static bool filling(void *ctx, struct server_id id)
+{
+    const struct catching *c = ctx;
+    struct raft_peer peer;
+
+    return raft_peer_of(shard_raft(c->slot->shard), id, &peer) && peer.filling;
+}
+
+/* A leader that is to go hands over to one that stays, if there is one that is ready; else the
+ * others elect one when it is out. */
+static bool leave_lead(struct server *s, struct slot *slot,
+                       const struct meta_target *target, const struct raft_info *info)
+{
+    struct catching c = {s, slot};
+    if (is_in(target->voters, target->n_voters, s->identity.server)) return false;
+    for (uint32_t i = 0; i < target->n_voters; i++) {
+        const struct server_id to = target->voters[i];
+        if (!raft_members_has_voter(&info->config, to) || !caught_up(&c, to)) continue;
+        shard_transfer(slot->shard, to, s->now);
+        slot_touch(s, slot);
+        return true;
+    }
+    return false;
+}
+
+/* A change that matters here steps the shard or changes its record: so it is enough to
+ * look at those that were stepped. */
+void reconcile_members(struct server *s, struct slot *slot)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, slot->group);
+    if (s->phase == PHASE_STOPPING || record == NULL) return;
+    if (meta_has_sites(&s->meta, record)) sites_look(s, slot, record);
+    if (!slot_leads(slot)) return;
+    const struct raft_info info = shard_status(slot->shard);
+    if (info.joint || !info.config_committed || info.transferring) return;
+    struct catching c = {s, slot};
+    struct meta_target target;
+    struct raft_config next;
+    target_of(s, record, &info, &target);
+    const struct policy *policy = reconcile_policy(s, record);
+    const struct meta_seen seen = {caught_up, filling, &c};
+    if (!meta_next_config(&target, policy, &info.config, &seen, &next)) return;
+    if (leave_lead(s, slot, &target, &info)) return;
+    shard_change_config(slot->shard, &next, s->now);
+    slot_touch(s, slot);
+}
+
+static bool can_lead(const struct server *s, const struct slot *slot,
+                     const struct raft_info *info, struct server_id id)
+{
+    const struct peer *p = peer_find(s, id);
+    struct catching c = {s, slot};
+
+    return p != NULL && p->way != NULL && !clocks_off(s, id) &&
+           s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * MS_NS &&
+           raft_members_has_voter(&info->config, id) && caught_up(&c, id);
+}
+
+/* The server that should lead, if that is another that can now; 0: it is well as it is.
+ * While the clock here is off any other that can will do. */
+static struct server_id better_lead(const struct server *s, const struct slot *slot)
+{
+    const struct server_id none = {0}, self = s->identity.server;
+    if (!slot_leads(slot)) return none;
+    const struct meta_shard *target = meta_shard(&s->meta, slot->group);
+    if (target == NULL || (target->lead.v == self.v && !clocks_off(s, self))) return none;
+    const struct raft_info info = shard_status(slot->shard);
+    if (info.joint || info.transferring) return none;
+    if (can_lead(s, slot, &info, target->lead)) return target->lead;
+    for (uint32_t i = 0; i < info.config.n_voters && clocks_off(s, self); i++)
+        if (can_lead(s, slot, &info, info.config.voters[i])) return info.config.voters[i];
+    return none;
+}
+
+static void balance_leads(struct server *s)
+{
+    uint32_t left = 1 + s->n_slots / SHARDS_EACH_LEAD;
+    if (s->now.ns < s->steward->lead_at.ns) return;
+    for (uint32_t i = 0; i < s->n_slots && left > 0; i++) {
+        struct slot *slot = s->all_slots[i];
+        const struct server_id to = better_lead(s, slot);
+        if (to.v == 0) continue;
+        s->steward->lead_at.ns = s->now.ns + LEAD_EVERY_MS * MS_NS;
+        shard_transfer(slot->shard, to, s->now);
+        slot_touch(s, slot);
+        left--;
+    }
+}
+
+void reconcile_turn(struct server *s)
+{
+    if (s->steward->meta_rebuild) reconcile_rebuild(s);
+    reconcile_follow(s);
+    retire_turn(s);
+    if (s->now.ns < s->steward->plan_at.ns || s->phase == PHASE_STOPPING) return;
+    s->steward->plan_at.ns = s->now.ns + PLAN_MS * MS_NS;
+    plan(s);
+    if (s->phase == PHASE_RUNNING) {
+        tell_moved(s);
+        force_turn(s);
+        tell_settled(s);
+    }
+    balance_leads(s);
+}

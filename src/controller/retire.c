@@ -1,0 +1,396 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* retire - replicas that are not to be here any more.
+ *
+ * Of a keyspace that was dropped: at once, for that is committed in the meta shard.  Of a
+ * shard that was placed elsewhere: only once its leader says that a membership without this
+ * server is committed, since until then this copy may be needed for a majority.  The one that
+ * may have to go asks (a STATUS message, now and then); the leader answers with the index of
+ * the membership, and an answer older than what the replica itself knows to be committed does not
+ * count: it may have been placed here again.
+ *
+ *   STATUS body: u8 kind (1 ask, 2 out), u64 index: of the asker's last entry, or of the
+ *                membership; behind an `out` to who named its last entry, if the leader has one
+ *                there: u64 its index, u64 the term that it has in the leader's log
+ *
+ * So a replica that left under load learns which of its entries are committed, and does
+ * not put them aside as lost.
+ *
+ * Of a multi-master shard no majority needs this copy, and the record has this server until the other
+ * sites have what it wrote, or an operator has removed it.  So the record alone decides, once the view is
+ * no older than before the last start; writes that no other site is known to have are kept aside.
+ *
+ * A tombstone stays (context/tombstone.h).
+ */
+#include "context/tombstone.h"
+#include "controller/controller.h"
+#include "peer/idle_heartbeat.h"
+
+enum { STATUS_ASK = 1, STATUS_OUT = 2, ASK_MS = 2000, KEEP_BYTES = 1 << 20 };
+
+struct tombstone_job {
+    struct kv_job job;
+    uint8_t key[TOMBSTONE_KEY_BYTES];
+    struct buf promises;
+};
+
+static int tombstone_run(struct kv_job *job, struct kv_txn *txn)
+{
+    struct tombstone_job *j = (struct tombstone_job *)(void *)job;
+    return job->ops->put(txn, (struct bytes){j->key, sizeof j->key},
+                         buf_bytes(&j->promises));
+}
+
+bool retire_return(const struct server *s, struct slot *slot)
+{
+    struct bytes promises;
+
+    if (!tombstone_find(s, slot->group, &promises)) return false;
+    shard_return(slot->shard, promises);
+    return true;
+}
+
+static void give_job(struct server *s, struct slot *slot, struct kv_job *job)
+{
+    slot->steward->retire_job = job;
+    slot_job(s, slot, job);
+}
+
+static void tombstone_free(struct server *s, struct kv_job *job)
+{
+    struct tombstone_job *j = (struct tombstone_job *)(void *)job;
+
+    buf_free(&j->promises);
+    mem_free(s->mem, j, sizeof *j);
+}
+
+static void bury(struct server *s, struct slot *slot)
+{
+    struct tombstone_job *j = mem_zero(s->mem, sizeof *j);
+    j->job = (struct kv_job){
+        .run = tombstone_run, .writes = true, .ops = s->config.kv.ops};
+    tombstone_key(slot->group, j->key);
+    j->promises = buf_new(s->mem);
+    shard_promises(slot->shard, &j->promises);
+    slot->steward->retiring = RETIRE_BURY;
+    give_job(s, slot, &j->job);
+}
+
+static void end(struct server *s, struct slot *slot)
+{
+    const struct wal_record forget = {.kind = WAL_FORGET, .group = slot->group};
+    wal_append(s->wal, &forget);
+    heap_remove(&s->slot_timers, &slot->timer);
+    heap_remove(&s->due, &slot->due);
+    shard_free(slot->shard);
+    slot->shard = NULL;
+    slot->steward->retiring = RETIRE_NOT;
+    slot->withheld = false;
+    slot->steward->keep_from.v = slot->steward->keep_upto.v = slot->steward->released.v =
+        0;
+    slot->route->hint.v = 0;
+    answers_check(s, slot); /* clients that wait here hear that it is lost */
+    requests_replica_gone(s, slot);
+    s->steward->meta_seen = 0; /* it may have been placed here again meanwhile */
+    server_log(s, LOG_INFO, "shard %u is no longer kept here", slot->group.v);
+}
+
+/* One file after the other, and only when all are there this copy may go. */
+static void keep_more(struct server *s, struct slot *slot)
+{
+    slot->steward->retiring = RETIRE_WAIT;
+    if (slot->steward->n_keeping > 0) return;
+    if (slot->steward->keep_from.v == 0 ||
+        slot->steward->keep_from.v > slot->steward->keep_upto.v) {
+        if (s->removed)
+            slot->steward->retiring = RETIRE_KEPT;
+        else
+            bury(s, slot);
+        return;
+    }
+    slot->steward->retiring = RETIRE_KEEP;
+    slot->loading = true;
+    wal_read(s->wal, slot->group.v, slot->group, slot->steward->keep_from,
+             slot->steward->keep_upto, KEEP_BYTES);
+}
+
+void retire_loaded(struct server *s, struct slot *slot, const struct wal_read_done *done)
+{
+    struct raft_entry *entries = mem_alloc(s->mem,
+                                           (done->n_records + 1) * sizeof *entries);
+    struct raft_entry e;
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < done->n_records; i++)
+        if (shard_entry(&done->records[i], &e) && e.kind == RAFT_COMMAND)
+            entries[n++] = e;
+    if (n > 0) rollback_keep(s, slot, entries, n);
+    mem_free(s->mem, entries, (done->n_records + 1) * sizeof *entries);
+    if (done->failed || done->n_records == 0) {
+        server_log(s, LOG_ERROR,
+                   "shard %u: entries %llu to %llu gave way to another epoch's, and the "
+                   "log can't be read there any more: they are not in rollback/",
+                   slot->group.v, (unsigned long long)slot->steward->keep_from.v,
+                   (unsigned long long)slot->steward->keep_upto.v);
+        slot->steward->keep_from.v = slot->steward->keep_upto.v + 1;
+    } else {
+        slot->steward->keep_from.v = done->records[done->n_records - 1].index.v + 1;
+    }
+    keep_more(s, slot);
+}
+
+/* In place of the shard's own step. */
+void retire_step(struct server *s, struct slot *slot)
+{
+    switch (slot->steward->retiring) {
+    case RETIRE_NOT: return;
+    case RETIRE_WAIT: /* for the job, the reading and the files that are under way */
+        if (!shard_busy(slot->shard) && !slot->loading) keep_more(s, slot);
+        return;
+    case RETIRE_KEEP: return; /* retire_loaded() goes on */
+    case RETIRE_KEPT: return; /* retire_all() does */
+    case RETIRE_BURY:
+    case RETIRE_DROP: return; /* retire_job_done() goes on */
+    }
+}
+
+/* The log is kept for so long only (wal-keep). */
+static void tell_unknown(struct server *s, struct slot *slot, uint64_t upto)
+{
+    s->stats.discarded_unknown++;
+    server_log(
+        s, LOG_ERROR,
+        "shard %u goes on without this copy, whose log does not reach back to entry "
+        "%llu any more: if the others lack changes up to there, they are not in "
+        "rollback/",
+        slot->group.v, (unsigned long long)upto);
+}
+
+/* With entries of others among them, which were to be passed on. */
+static void keep_untold(struct server *s, struct slot *slot)
+{
+    const struct raft_info info = shard_status(slot->shard);
+    struct log_index told = info.base, end = info.last;
+
+    if (info.base.v > 1 && !shard_told(slot->shard, info.base))
+        tell_unknown(s, slot, info.base.v);
+    while (told.v < end.v) { /* who has an entry has those before it */
+        const struct log_index at = {end.v - (end.v - told.v) / 2};
+        if (shard_told(slot->shard, at))
+            told = at;
+        else
+            end.v = at.v - 1;
+    }
+    rollback_keep_behind(s, slot, told);
+}
+
+/* Commands that were answered early and are not known to be committed may exist nowhere
+ * else.  Where an epoch has begun that this log never heard of, that is so of committed
+ * ones, too: nobody is left to compare them with, so all that the log still holds is
+ * kept. */
+static void keep_unconfirmed(struct server *s, struct slot *slot,
+                             const struct meta_shard *target)
+{
+    const struct raft_info info = shard_status(slot->shard);
+    const bool left_behind = term_epoch(info.last_term) < target->epoch;
+    const bool early = raft_answers_early(shard_raft(slot->shard));
+    const uint64_t unknown = info.apart                       ? info.apart_unknown.v
+                             : left_behind && info.base.v > 1 ? info.base.v
+                                                              : 0;
+    if (unknown > 0) tell_unknown(s, slot, unknown);
+    if (info.apart || (!early && !left_behind)) return;
+    rollback_keep_behind(s, slot, left_behind ? info.base : info.commit);
+}
+
+/* Without a target there is nothing to keep. */
+static void begin(struct server *s, struct slot *slot, const struct meta_shard *target)
+{
+    if (slot->shard == NULL || slot->steward->retiring != RETIRE_NOT) return;
+    if (target != NULL && meta_has_sites(&s->meta, target))
+        keep_untold(s, slot);
+    else if (target != NULL)
+        keep_unconfirmed(s, slot, target);
+    slot->steward->retiring = RETIRE_WAIT;
+    slot->withheld = true;
+    vouch_end(s, slot);
+    slot_retry(s, slot);
+}
+
+void retire_begin(struct server *s, struct slot *slot)
+{
+    begin(s, slot, meta_shard(&s->meta, slot->group));
+}
+
+void retire_all(struct server *s)
+{
+    bool kept = true;
+
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct slot *slot = s->all_slots[i];
+        if (slot->shard == NULL || slot->group.v == META_GROUP) continue;
+        retire_begin(s, slot);
+        kept = kept && slot->steward->retiring == RETIRE_KEPT;
+    }
+    if (kept)
+        server_exit(
+            s, 1,
+            "this server was removed from the cluster, or another took its place, and "
+            "it holds nothing any more but what rollback/ may have; its data directory "
+            "can go.  To come back it starts with an empty one and --join");
+}
+
+bool retire_job_done(struct server *s, struct slot *slot, struct kv_job *job, int error)
+{
+    if (slot->steward->retire_job != job) return false;
+    slot->steward->retire_job = NULL;
+    if (slot->steward->retiring == RETIRE_BURY) {
+        tombstone_free(s, job);
+        if (error != 0)
+            slot->steward->retiring = RETIRE_WAIT; /* and again */
+        else {
+            slot->steward->retiring = RETIRE_DROP;
+            give_job(s, slot, store_drop(shard_store(slot->shard)));
+        }
+    } else {
+        store_job_done(shard_store(slot->shard), job, error);
+        if (error == 0)
+            end(s, slot);
+        else
+            slot->steward->retiring = RETIRE_WAIT;
+    }
+    slot_retry(s, slot);
+    return true;
+}
+
+void retire_free(struct server *s, struct slot *slot)
+{
+    if (slot->steward->retiring == RETIRE_BURY && slot->steward->retire_job != NULL)
+        tombstone_free(s, slot->steward->retire_job);
+}
+
+/* ---- who says that it must go ---- */
+
+struct status {
+    uint8_t kind;
+    struct log_index index;
+    struct log_index last; /* 0: nothing is said of it */
+    struct term last_term;
+};
+
+static void say(struct server *s, struct server_id to, struct group_id group,
+                const struct status *m)
+{
+    size_t start;
+    struct buf *body = peer_say(s, to, group, MESSAGE_STATUS, &start);
+    if (body == NULL) return;
+    buf_put_u8(body, m->kind);
+    buf_put_u64(body, m->index.v);
+    if (m->last.v > 0) {
+        buf_put_u64(body, m->last.v);
+        buf_put_u64(body, m->last_term.v);
+    }
+    peer_said(s, to, start);
+}
+
+static bool status_decode(struct bytes body, struct status *out)
+{
+    struct cursor in = cursor_of(body);
+
+    *out = (struct status){0};
+    if (!get_u8(&in, &out->kind) || !get_u64(&in, &out->index.v)) return false;
+    if (cursor_left(&in) == 0) return true;
+    return get_u64(&in, &out->last.v) && get_u64(&in, &out->last_term.v) &&
+           cursor_left(&in) == 0;
+}
+
+static void answer_ask(struct server *s, struct slot *slot, struct server_id from,
+                       struct log_index last)
+{
+    const struct meta_shard *target = meta_shard(&s->meta, slot->group);
+    if (slot->shard == NULL || !shard_leads(slot->shard) || target == NULL) return;
+    const struct raft_info info = shard_status(slot->shard);
+    if (info.joint || !info.config_committed || raft_members_has(&info.config, from) ||
+        meta_server_has(target, from))
+        return;
+    /* Whether that is committed will be known when it asks again. */
+    if (last.v > info.commit.v && last.v <= info.last.v) return;
+    struct status out = {.kind = STATUS_OUT, .index = info.config_index};
+    if (last.v > 0 && last.v <= info.commit.v) {
+        /* Of what lies before the base, too: an entry of the base's term is in the base's log. */
+        const struct log_index at = last.v > info.base.v ? last : info.base;
+        out.last = last;
+        out.last_term = raft_term_at(shard_raft(slot->shard), at);
+    }
+    say(s, from, slot->group, &out);
+}
+
+bool retire_message(struct server *s, const struct heard *heard)
+{
+    const struct server_id from = heard->from;
+    const struct group_id group = heard->group;
+    struct status m;
+    if (!status_decode(heard->body, &m)) return false;
+    struct slot *slot = server_slot_find(s, group);
+    if (slot == NULL) return true;
+    if (m.kind == STATUS_ASK) {
+        answer_ask(s, slot, from, m.index);
+        return true;
+    }
+    if (m.kind != STATUS_OUT) return false;
+    const struct meta_shard *target = meta_shard(&s->meta, group);
+    if (slot->shard == NULL || target == NULL ||
+        meta_server_has(target, s->identity.server))
+        return true;
+    const struct raft_info info = shard_status(slot->shard);
+    /* Where an epoch began without it its own indexes are those of another history. */
+    const bool left_behind = term_epoch(info.last_term) < target->epoch;
+    const bool is_older = m.index.v < raft_placed_at(shard_raft(slot->shard)).v;
+    if ((is_older && !left_behind) || info.role == RAFT_LEADER) return true;
+    const bool committed = m.last.v > 0 && m.last.v == info.last.v &&
+                           m.last_term.v == info.last_term.v;
+    begin(s, slot, committed ? NULL : target);
+    return true;
+}
+
+static void ask(struct server *s, struct slot *slot, const struct meta_shard *target)
+{
+    const struct raft_info info = shard_status(slot->shard);
+    const struct status ask = {.kind = STATUS_ASK, .index = info.last};
+
+    for (uint32_t v = 0; v < target->n_voters; v++)
+        say(s, target->voters[v], slot->group, &ask);
+}
+
+/* An older view may lack the record that has placed it here. */
+static bool view_is_regained(const struct server *s)
+{
+    const struct slot *meta = server_slot_find(s, (struct group_id){META_GROUP});
+
+    return meta != NULL && meta->shard != NULL && shard_regained(meta->shard);
+}
+
+/* Now and then, for each replica here that its record no longer names. */
+void retire_turn(struct server *s)
+{
+    bool all_placed = true;
+
+    if (!s->meta.founded || s->now.ns < s->steward->retire_at.ns) return;
+    s->steward->retire_at.ns = s->now.ns + ASK_MS * MS_NS;
+    if (s->steward->retire_seen == s->meta.version) return;
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct slot *slot = s->all_slots[i];
+        if (slot->shard == NULL || slot->steward->retiring != RETIRE_NOT) continue;
+        if (slot->group.v == META_GROUP) continue;
+        const struct meta_shard *target = meta_shard(&s->meta, slot->group);
+        if (target != NULL && meta_server_has(target, s->identity.server)) continue;
+        all_placed = false;
+        if (target == NULL) {
+            if (slot->group.v < s->meta.cluster.next_group) retire_begin(s, slot);
+        } else if (!meta_has_sites(&s->meta, target)) {
+            ask(s, slot, target);
+        } else if (!meta_server_may_have(target, s->identity.server) &&
+                   view_is_regained(s)) {
+            retire_begin(s, slot);
+        }
+    }
+    if (all_placed) s->steward->retire_seen = s->meta.version;
+}

@@ -1,0 +1,213 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* rollback - what another leader's log has taken the place of.
+ *
+ * A shard whose answers leave before the commit (MODE primary) may lose what a client was told
+ * of, when its primary is replaced.  It is not lost without a trace: a replica that held
+ * such entries writes them to a file as it gives them up.  The name tells group, term and
+ * indexes, so that a restart, which meets the same entries in its log again, makes no
+ * second one.  But a start meets at once what had given way to several leaders in turn,
+ * and it knows less of what is committed when a snapshot comes again: then a second file
+ * holds some of it twice.  Behind a snapshot nobody can tell whether it contains them:
+ * they are kept all the same.
+ *
+ * The world makes the file, tries until it is there, and says so (server_rollback_done): until then
+ * the log of that shard is not cut, no job of it is run (a snapshot may take the place of the log),
+ * and a replica that has to go stays.
+ *
+ *   bytes of a ROLLBACK: u32 shard, then for each entry u64 term, u64 index, u32 length, payload
+ *
+ * One line for each change: {"shard":7,"epoch":0,"term":3,"index":812,"change":"put","key":"a:1",
+ * "value":"42","deadline_ms":0}.  Bytes that are not printable ASCII are written as \u00XX, so a
+ * value's bytes are the characters' codes. */
+#include "controller/rollback.h"
+
+#include <math.h>
+#include <stdio.h>
+
+#include "controller/controller.h"
+#include "data/collection/field_ttl.h"
+#include "data/string/chunks.h"
+
+static void put_text(struct buf *out, const char *name, struct bytes text)
+{
+    static const char hex[] = "0123456789abcdef";
+
+    buf_putf(out, ",\"%s\":\"", name);
+    for (size_t i = 0; i < text.len; i++) {
+        const uint8_t c = text.at[i];
+        if (c >= 0x20 && c < 0x7f && c != '"' && c != '\\') {
+            buf_put_u8(out, c);
+            continue;
+        }
+        buf_put(out, "\\u00", 4);
+        buf_put_u8(out, (uint8_t)hex[c >> 4]);
+        buf_put_u8(out, (uint8_t)hex[c & 15]);
+    }
+    buf_put_u8(out, '"');
+}
+
+static const char *change_name(const struct effect *e)
+{
+    if (e->field.len > 0 && e->field.at[0] == PART_TIMES) return "deadline";
+    switch (e->kind) {
+    case EFFECT_PUT: return "put";
+    case EFFECT_ADD: return "add";
+    case EFFECT_REMOVE: return "remove";
+    case EFFECT_DEADLINE: return "deadline";
+    case EFFECT_CLEAR: return "delete";
+    case EFFECT_WIPE: return "flush";
+    case EFFECT_CUT: return "cut";
+    case EFFECT_RENAME: return "rename";
+    case EFFECT_SWEEP:
+    case EFFECT_KIND_END: break;
+    }
+    return "unknown";
+}
+
+/* Of an element: a field or member by its name, else the bytes that tell its place. */
+static void put_field(struct buf *out, const struct effect *e)
+{
+    const bool has_value = e->kind == EFFECT_PUT && e->type != ITEM_SET;
+    const bool is_deadline = e->field.at[0] == PART_TIMES;
+
+    if (e->type == ITEM_CHUNKS) {
+        buf_putf(out, ",\"offset\":%llu", (unsigned long long)chunks_offset(e->field));
+        put_text(out, "value", e->value);
+        return;
+    }
+    if (e->kind == EFFECT_CUT) {
+        put_text(out, "from", e->field);
+        put_text(out, "to", e->value);
+        return;
+    }
+    put_text(out, "field",
+             e->field.at[0] == PART_FIELDS || is_deadline ? part_member(e->field)
+                                                          : e->field);
+    if (is_deadline)
+        buf_putf(out, ",\"deadline_ms\":%lld",
+                 has_value ? (long long)load_u64be(e->value.at) : 0);
+    else if (has_value && e->type == ITEM_ZSET && isinf(score_load(e->value.at)))
+        buf_putf(out, ",\"score\":\"%g\"",
+                 score_load(e->value.at)); /* no number in JSON */
+    else if (has_value && e->type == ITEM_ZSET)
+        buf_putf(out, ",\"score\":%.17g", score_load(e->value.at));
+    else if (has_value)
+        put_text(out, "value", e->value);
+}
+
+static void put_effect(struct buf *out, uint32_t shard, uint64_t term, uint64_t index,
+                       const struct effect *e)
+{
+    const struct term t = {term};
+
+    buf_putf(out,
+             "{\"shard\":%u,\"epoch\":%u,\"term\":%llu,\"index\":%llu,\"change\":\"%s\"",
+             shard, term_epoch(t), (unsigned long long)term_number(t),
+             (unsigned long long)index, change_name(e));
+    put_text(out, "key", e->key);
+    if (e->field.len > 0)
+        put_field(out, e);
+    else if (e->kind == EFFECT_PUT || e->kind == EFFECT_ADD)
+        put_text(out, "value", e->value);
+    if (e->kind == EFFECT_RENAME) put_text(out, "to", e->value);
+    if (e->kind == EFFECT_ADD) buf_putf(out, ",\"delta\":%lld", (long long)e->delta);
+    if (e->deadline_ms != 0)
+        buf_putf(out, ",\"deadline_ms\":%lld", (long long)e->deadline_ms);
+    buf_putf(out, "}\n");
+}
+
+bool server_rollback_shard(struct cursor *in, uint32_t *shard)
+{
+    return get_u32(in, shard);
+}
+
+bool server_rollback_lines(struct cursor *in, uint32_t shard, struct buf *out)
+{
+    uint64_t term, index;
+    uint32_t len;
+    struct bytes payload;
+    struct effect e;
+
+    if (!get_u64(in, &term) || !get_u64(in, &index) || !get_u32(in, &len) ||
+        !get_bytes(in, len, &payload))
+        return false;
+    struct cursor effects = entry_effects(payload, NULL);
+    while (effect_decode(&effects, &e) == EFFECT_OK)
+        if ((e.flags & EFFECT_SYSTEM) == 0) put_effect(out, shard, term, index, &e);
+    return true;
+}
+
+static uint64_t count_changes(struct bytes payload)
+{
+    struct cursor in = entry_effects(payload, NULL);
+    struct effect e;
+    uint64_t n = 0;
+
+    while (effect_decode(&in, &e) == EFFECT_OK)
+        n += (e.flags & EFFECT_SYSTEM) == 0;
+    return n;
+}
+
+void rollback_keep(struct server *s, struct slot *slot, const struct raft_entry *entries,
+                   uint32_t n)
+{
+    struct buf raw = buf_new(s->mem);
+    char name[80];
+
+    buf_put_u32(&raw, slot->group.v);
+    for (uint32_t i = 0; i < n; i++) {
+        buf_put_u64(&raw, entries[i].term.v);
+        buf_put_u64(&raw, entries[i].index.v);
+        buf_put_u32(&raw, (uint32_t)entries[i].payload.len);
+        buf_put(&raw, entries[i].payload.at, entries[i].payload.len);
+        s->stats.discarded_entries += count_changes(entries[i].payload);
+    }
+    snprintf(name, sizeof name, "shard-%u-term-%llu-%llu-%llu.jsonl", slot->group.v,
+             (unsigned long long)entries[n - 1].term.v,
+             (unsigned long long)entries[0].index.v,
+             (unsigned long long)entries[n - 1].index.v);
+    struct server_action *a = server_act(s, SERVER_ROLLBACK);
+    a->group = slot->group;
+    a->bytes = server_keep(s, buf_bytes(&raw));
+    a->text = (const char *)server_keep(
+                  s, (struct bytes){(const uint8_t *)name, strlen(name) + 1})
+                  .at;
+    slot->steward->n_keeping++;
+    server_log(
+        s, LOG_WARNING,
+        "shard %u goes on without %u entries of this copy, as far as is known here: "
+        "they go to rollback/%s",
+        slot->group.v, n, name);
+    buf_free(&raw);
+}
+
+void rollback_keep_behind(struct server *s, struct slot *slot, struct log_index from)
+{
+    const struct raft *raft = shard_raft(slot->shard);
+    uint32_t n = 0;
+
+    const struct raft_info info = shard_status(slot->shard);
+    if (info.last.v == from.v) return;
+    const size_t bytes = (info.last.v - from.v) * sizeof(struct raft_entry);
+    struct raft_entry *entries = mem_alloc(s->mem, bytes);
+    for (uint64_t i = from.v + 1; i <= info.last.v; i++) {
+        if (!raft_entry_at(raft, (struct log_index){i}, &entries[n])) {
+            slot->steward->keep_from.v = from.v + 1;
+            slot->steward->keep_upto.v = i;
+        } else if (entries[n].kind == RAFT_COMMAND) {
+            n++;
+        }
+    }
+    if (n > 0) rollback_keep(s, slot, entries, n);
+    mem_free(s->mem, entries, bytes);
+}
+
+void server_rollback_done(struct server *s, struct group_id group)
+{
+    struct slot *slot = server_slot_find(s, group);
+
+    if (s->phase == PHASE_ENDED) return;
+    check(slot != NULL && slot->steward->n_keeping > 0);
+    slot->steward->n_keeping--;
+    slot_touch(s, slot);
+}

@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* sites - multi-master shards as this server sees them.
+ *
+ * Each server of such a shard has a group of its own with one voter, itself: nobody moves its
+ * membership.  In its place there is a list, which all sites follow, and on which the shard's record
+ * puts them:
+ *
+ *   one that comes   begins its group, is sent what the others have, and serves nobody until then
+ *   one that goes    is `old` in the record: it serves nobody, and stays on the list until the others
+ *                    have all that it wrote.  Then the record is settled without it, and it drops its
+ *                    replica (retire.c)
+ *
+ * A server that stays and is silent holds up nobody.  One that goes and is silent is waited for, since
+ * its last writes may be nowhere else, unless an operator has said that it is removed. */
+#include "controller/controller.h"
+#include "replication/multi/causal.h"
+#include "route/outage.h"
+#include "route/route.h"
+
+static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX, "a list has room for a record");
+
+/* Records what the local site has, so that its clients see no older data at the next site. */
+static void note_site_left(struct server *s, struct slot *slot)
+{
+    slot->route->site_left = shard_session(slot->shard);
+    s->route->any_site_left = true;
+    slot_touch(s, slot);
+}
+
+void sites_look(struct server *s, struct slot *slot, const struct meta_shard *record)
+{
+    const struct server_id self = s->identity.server;
+
+    if (slot->shard == NULL || slot->steward->retiring != RETIRE_NOT) return;
+    const bool ready = shard_sites_ready(slot->shard, &self, 1);
+    const bool withheld = !meta_server_has(record, self) || !ready;
+    if (!withheld) slot->route->site_left = (struct shard_position){0};
+    if (slot->withheld == withheld) return;
+    if (withheld && ready && meta_server_may_have(record, self)) note_site_left(s, slot);
+    slot->withheld = withheld; /* its requests go to another site meanwhile */
+    slot_retry(s, slot);
+}
+
+void sites_follow(struct server *s, struct slot *slot, const struct meta_shard *record)
+{
+    struct server_id ids[2 * META_REPLICAS_MAX];
+    uint32_t n = 0;
+
+    if (slot->shard == NULL) return;
+    shard_policy(slot->shard, reconcile_policy(s, record));
+    for (uint8_t i = 0; i < record->n_voters; i++)
+        ids[n++] = record->voters[i];
+    for (uint8_t i = 0; i < record->n_old; i++)
+        ids[n++] = record->old[i];
+    if (shard_is_acceptor(slot->shard)) {
+        const bool changes = !record->settled && record->n_old > 0;
+        shard_members(slot->shard, record->version * 2 + record->settled + 1,
+                      record->voters, record->n_voters, record->old,
+                      changes ? record->n_old : 0);
+    }
+    /* The others' word that it is out would make it forget what they have of its writes. */
+    else if (meta_server_may_have(record, s->identity.server))
+        shard_sites(slot->shard, record->version * 2 + record->settled, ids, n);
+    peers_tell(s, slot->shard); /* those that are new on the list */
+    sites_look(s, slot, record);
+}
+
+void sites_refused(struct server *s, const struct slot *slot, const struct shard_out *out)
+{
+    if (out->early.v != 0)
+        notice_event(
+            s, NOTICE_EARLY, out->early.v, LOG_WARNING,
+            "server '%s' writes at times that lie far ahead: what it writes where "
+            "every server writes is taken here once that time has come; set "
+            "the wrong clock right, and see Clocks in docs/operations.md",
+            meta_server_name(&s->meta, out->early));
+    if (out->malformed.v != 0)
+        notice_event(
+            s, NOTICE_SENSELESS, out->malformed.v, LOG_ERROR,
+            "shard %u: a write of server '%s' makes no sense, and neither it nor "
+            "any later one is taken here: please report it",
+            slot->group.v, meta_server_name(&s->meta, out->malformed));
+}
+
+static bool is_given_up(const struct server *s, struct server_id id)
+{
+    const struct meta_server *server = meta_server(&s->meta, id);
+
+    return !outage_hears(s, id) && (server == NULL || server->state == SERVER_LEAVING);
+}
+
+/* One of those that stay takes every bucket once: then the majority of the new members has all that one of the
+ * old had. */
+static bool acceptors_have_settled(struct server *s, struct slot *slot,
+                                   const struct meta_shard *record)
+{
+    struct server_id sweeper = {0};
+
+    if (record->n_old == 0) return true;
+    for (uint8_t i = 0; i < record->n_voters && sweeper.v == 0; i++)
+        if (outage_hears(s, record->voters[i])) sweeper = record->voters[i];
+    if (sweeper.v != s->identity.server.v) return false;
+    if (slot->steward->swept_version == record->version &&
+        shard_swept(slot->shard, slot->steward->sweep))
+        return true;
+    if (shard_sweeps(slot->shard)) return false;
+    slot->steward->swept_version = record->version;
+    slot->steward->sweep = shard_sweep(slot->shard, record->slot_first,
+                                       record->slot_last);
+    slot_touch(s, slot);
+    return false;
+}
+
+bool sites_have_settled(struct server *s, struct slot *slot,
+                        const struct meta_shard *record)
+{
+    struct server_id there[META_REPLICAS_MAX];
+    uint32_t n = 0;
+
+    if (shard_is_acceptor(slot->shard)) return acceptors_have_settled(s, slot, record);
+    for (uint8_t i = 0; i < record->n_old; i++)
+        if (!shard_has_all_of(slot->shard, record->old[i]) &&
+            !is_given_up(s, record->old[i]))
+            return false;
+    for (uint8_t i = 0; i < record->n_voters; i++)
+        if (outage_hears(s, record->voters[i])) there[n++] = record->voters[i];
+    return shard_sites_ready(slot->shard, there, n);
+}

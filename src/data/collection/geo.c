@@ -1,0 +1,156 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The commands on single points of a sorted set. */
+#include "data/collection/geo.h"
+
+#include <stdio.h>
+
+#include "base/text.h"
+#include "data/number.h"
+
+bool geo_point_read(const struct command_call *call, uint32_t at, struct point *out)
+{
+    if (!zset_score_read(call->args[at], &out->longitude) ||
+        !zset_score_read(call->args[at + 1], &out->latitude))
+        return eval_refused(call, OUTCOME_NOT_FLOAT);
+    if (geohash_takes(*out)) return true;
+    reply_errorf(call->reply, outcome_row(OUTCOME_GEO_POINT)->text, out->longitude,
+                 out->latitude);
+    return false;
+}
+
+bool geo_unit_read(const struct command_call *call, uint32_t at, double *metres)
+{
+    enum { UNITS = 4 };
+    static const char *const names[UNITS] = {"m", "km", "ft", "mi"};
+    static const double lengths[UNITS] = {1, 1000, 0.3048, 1609.34};
+    const uint32_t unit = eval_word(call->args[at], names, UNITS);
+
+    if (unit >= UNITS) return eval_refused(call, OUTCOME_GEO_UNIT);
+    *metres = lengths[unit];
+    return true;
+}
+
+bool geo_find(struct elements *e, struct bytes member, struct point *out)
+{
+    double score;
+
+    if (!elements_score(e, member, &score)) return false;
+    *out = geohash_point(score);
+    return true;
+}
+
+/* A double, but with 17 places and not in its shortest form. */
+static void reply_degrees(struct reply *reply, double degrees)
+{
+    char text[NUMBER_TEXT_MAX];
+    const size_t len = number_format(text, (long double)degrees);
+
+    if (reply->version > 2)
+        buf_putf(reply->out, ",%.*s\r\n", (int)len, text);
+    else
+        reply_bulk(reply, (struct bytes){(const uint8_t *)text, len});
+}
+
+void geo_reply_point(struct reply *reply, struct point p)
+{
+    reply_array(reply, 2);
+    reply_degrees(reply, p.longitude);
+    reply_degrees(reply, p.latitude);
+}
+
+void geo_reply_distance(struct reply *reply, double distance)
+{
+    char text[32];
+
+    snprintf(text, sizeof text, "%.4f", distance);
+    reply_bulk_str(reply, text);
+}
+
+/* The argument behind the options of GEOADD; 0: a syntax error. */
+static uint32_t first_point(const struct command_call *call)
+{
+    enum { NX, XX, CH, OPTIONS };
+    static const char *const names[OPTIONS] = {"nx", "xx", "ch"};
+    bool said[OPTIONS] = {false};
+
+    for (uint32_t at = 2; at < call->n_args; at++) {
+        const uint32_t option = eval_word(call->args[at], names, OPTIONS);
+        if (option >= OPTIONS)
+            return (call->n_args - at) % 3 != 0 || (said[NX] && said[XX]) ? 0 : at;
+        said[option] = true;
+    }
+    return 0;
+}
+
+/* It is a ZADD with a score in place of each point. */
+void eval_geoadd(const struct command_call *call)
+{
+    const uint32_t first = first_point(call);
+    struct command_call zadd = *call;
+    struct point p;
+
+    if (first == 0) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    struct buf scores = scratch_new(call);
+    struct bytes *args = mem_alloc(scores.mem, call->n_args * sizeof *args);
+    uint32_t at = first;
+
+    buf_reserve(&scores,
+                (size_t)call->n_args / 3 * I64_TEXT_MAX); /* so they do not move */
+    memcpy(args, call->args, first * sizeof *args);
+    zadd.args = args;
+    zadd.n_args = first;
+    for (; at < call->n_args && geo_point_read(call, at, &p); at += 3) {
+        uint8_t *text = buf_extend(&scores, I64_TEXT_MAX);
+        args[zadd.n_args++] = (struct bytes){text,
+                                             format_i64((char *)text, geohash_score(p))};
+        args[zadd.n_args++] = call->args[at + 2];
+    }
+    if (at == call->n_args) eval_zadd(&zadd);
+    mem_free(scores.mem, args, call->n_args * sizeof *args);
+    buf_free(&scores);
+}
+
+/* GEOPOS and GEOHASH. */
+void eval_geopos(const struct command_call *call)
+{
+    const bool as_text = call->command->id == COMMAND_GEOHASH;
+    uint8_t text[GEOHASH_TEXT];
+    struct elements e;
+    struct point p;
+
+    if (!zset_open(&e, call)) return;
+    reply_array(call->reply, call->n_args - 2);
+    for (uint32_t i = 2; i < call->n_args; i++) {
+        if (!geo_find(&e, call->args[i], &p)) {
+            (as_text ? reply_null : reply_null_array)(call->reply);
+        } else if (as_text) {
+            geohash_text(p, text);
+            reply_bulk(call->reply, (struct bytes){text, sizeof text});
+        } else {
+            geo_reply_point(call->reply, p);
+        }
+    }
+    elements_close(&e);
+}
+
+void eval_geodist(const struct command_call *call)
+{
+    struct elements e;
+    struct point a, b;
+    double unit = 1;
+
+    if (call->n_args > 5) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (call->n_args == 5 && !geo_unit_read(call, 4, &unit)) return;
+    if (!zset_open(&e, call)) return;
+    if (geo_find(&e, call->args[2], &a) && geo_find(&e, call->args[3], &b))
+        geo_reply_distance(call->reply, geohash_distance(a, b) / unit);
+    else
+        reply_null(call->reply);
+    elements_close(&e);
+}

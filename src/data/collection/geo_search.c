@@ -1,0 +1,325 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* GEOSEARCH, GEORADIUS and their kin.  Only the members in a few cells around the area are looked at. */
+#include <stdlib.h>
+
+#include "data/collection/geo.h"
+
+enum option {
+    WITHDIST = 0,
+    WITHHASH,
+    WITHCOORD,
+    ANY,
+    ASC,
+    DESC,
+    COUNT,
+    STORE,
+    STOREDIST,
+    FROMMEMBER,
+    FROMLONLAT,
+    BYRADIUS,
+    BYBOX,
+    OPTIONS,
+};
+
+static const char *const option_names[OPTIONS] = {
+    "withdist", "withhash",  "withcoord",  "any",        "asc",      "desc",  "count",
+    "store",    "storedist", "frommember", "fromlonlat", "byradius", "bybox",
+};
+
+enum { RADIUS_OPTIONS_AT = 6, MEMBER_OPTIONS_AT = 5 };
+
+struct search {
+    const struct command_call *call;
+    struct elements e;
+    bool
+        is_radius; /* of the older commands, which have centre and radius at fixed places */
+    bool said[OPTIONS];
+    struct area area;
+    double unit; /* in metres */
+    int64_t count;
+    uint32_t target; /* the argument that names the key to store at; 0: none */
+    uint64_t looked, n;
+    struct buf hits, names;
+};
+
+struct hit {
+    double distance, score;
+    size_t name_at, name_len; /* in `names` */
+};
+
+/* ---- arguments; false: it is answered ---- */
+
+static uint32_t next_key(uint32_t after, const struct bytes *args, uint32_t n_args,
+                         uint32_t options_at)
+{
+    uint32_t target = 0;
+
+    if (after == 0) return 1;
+    for (uint32_t i = options_at; after == 1 && i + 1 < n_args; i++) {
+        const uint32_t option = eval_word(args[i], option_names, OPTIONS);
+        if (option == STORE || option == STOREDIST) target = ++i;
+    }
+    return target;
+}
+
+uint32_t eval_next_radius(uint32_t after, const struct bytes *args, uint32_t n_args)
+{
+    return next_key(after, args, n_args, RADIUS_OPTIONS_AT);
+}
+
+uint32_t eval_next_radius_member(uint32_t after, const struct bytes *args,
+                                 uint32_t n_args)
+{
+    return next_key(after, args, n_args, MEMBER_OPTIONS_AT);
+}
+
+static bool member_read(struct search *s, uint32_t at)
+{
+    return elements_count(&s->e) == 0 ||
+           geo_find(&s->e, s->call->args[at], &s->area.centre) ||
+           eval_refused(s->call, OUTCOME_GEO_MEMBER);
+}
+
+static bool radius_read(struct search *s, uint32_t at)
+{
+    double radius;
+
+    if (!zset_score_read(s->call->args[at], &radius))
+        return eval_refused(s->call, OUTCOME_GEO_RADIUS);
+    if (radius < 0) return eval_refused(s->call, OUTCOME_GEO_RADIUS_BELOW);
+    if (!geo_unit_read(s->call, at + 1, &s->unit)) return false;
+    s->area.width = s->area.height = 2 * radius * s->unit;
+    return true;
+}
+
+static bool box_read(struct search *s, uint32_t at)
+{
+    double width, height;
+
+    if (!zset_score_read(s->call->args[at], &width))
+        return eval_refused(s->call, OUTCOME_GEO_WIDTH);
+    if (!zset_score_read(s->call->args[at + 1], &height))
+        return eval_refused(s->call, OUTCOME_GEO_HEIGHT);
+    if (width < 0 || height < 0) return eval_refused(s->call, OUTCOME_GEO_BOX_BELOW);
+    if (!geo_unit_read(s->call, at + 2, &s->unit)) return false;
+    s->area = (struct area){s->area.centre, true, width * s->unit, height * s->unit};
+    return true;
+}
+
+/* How many values follow the option; -1: it has no place in this call. */
+static int option_values(const struct search *s, uint32_t option)
+{
+    const bool writes = (s->call->command->flags & CF_WRITE) != 0;
+
+    switch (option) {
+    case COUNT: return 1;
+    case STORE: return writes && s->is_radius ? 1 : -1;
+    case STOREDIST: return writes ? s->is_radius : -1;
+    case FROMMEMBER: return s->is_radius || s->said[FROMLONLAT] ? -1 : 1;
+    case FROMLONLAT: return s->is_radius || s->said[FROMMEMBER] ? -1 : 2;
+    case BYRADIUS: return s->is_radius || s->said[BYBOX] ? -1 : 2;
+    case BYBOX: return s->is_radius || s->said[BYRADIUS] ? -1 : 3;
+    default: return option < OPTIONS ? 0 : -1;
+    }
+}
+
+static bool option_read(struct search *s, uint32_t option, uint32_t at)
+{
+    s->said[option] = true;
+    switch (option) {
+    case ASC: s->said[DESC] = false; return true;
+    case COUNT:
+        return eval_arg_i64(s->call, at, &s->count) &&
+               (s->count > 0 || eval_refused(s->call, OUTCOME_GEO_COUNT));
+    case STORE:
+    case STOREDIST:
+        s->said[STOREDIST] = option == STOREDIST;
+        if (s->is_radius) s->target = at;
+        return true;
+    case FROMMEMBER: return member_read(s, at);
+    case FROMLONLAT: return geo_point_read(s->call, at, &s->area.centre);
+    case BYRADIUS: return radius_read(s, at);
+    case BYBOX: return box_read(s, at);
+    default: return true;
+    }
+}
+
+static uint32_t details(const struct search *s)
+{
+    return (uint32_t)(s->said[WITHDIST] + s->said[WITHHASH] + s->said[WITHCOORD]);
+}
+
+static bool options_agree(const struct search *s)
+{
+    const struct command_call *call = s->call;
+    const bool from = s->said[FROMMEMBER] || s->said[FROMLONLAT];
+
+    if (s->target != 0 && details(s) > 0) {
+        reply_errorf(call->reply, outcome_row(OUTCOME_GEO_STORE_WITH)->text,
+                     s->is_radius ? "STORE option in GEORADIUS" : "GEOSEARCHSTORE");
+        return false;
+    }
+    if (!s->is_radius && !(from && (s->said[BYRADIUS] || s->said[BYBOX]))) {
+        reply_errorf(call->reply,
+                     outcome_row(from ? OUTCOME_GEO_BY : OUTCOME_GEO_FROM)->text,
+                     (int)call->args[0].len, (const char *)call->args[0].at);
+        return false;
+    }
+    return !s->said[ANY] || s->said[COUNT] || eval_refused(call, OUTCOME_GEO_ANY);
+}
+
+static bool options_read(struct search *s, uint32_t at)
+{
+    while (at < s->call->n_args) {
+        const uint32_t option = eval_word(s->call->args[at++], option_names, OPTIONS);
+        const int values = option_values(s, option);
+
+        if (values < 0 || at + (uint32_t)values > s->call->n_args)
+            return eval_refused(s->call, OUTCOME_SYNTAX);
+        if (!option_read(s, option, at)) return false;
+        at += (uint32_t)values;
+    }
+    return options_agree(s);
+}
+
+static bool arguments_read(struct search *s)
+{
+    const enum command_id id = s->call->command->id;
+
+    if (!s->is_radius) return options_read(s, 2 + s->target);
+    if (id == COMMAND_GEORADIUS || id == COMMAND_GEORADIUS_RO)
+        return geo_point_read(s->call, 2, &s->area.centre) && radius_read(s, 4) &&
+               options_read(s, RADIUS_OPTIONS_AT);
+    if (elements_count(&s->e) > 0 && (!member_read(s, 2) || !radius_read(s, 3)))
+        return false;
+    return options_read(s, MEMBER_OPTIONS_AT);
+}
+
+/* ---- finding ---- */
+
+static enum outcome look_at(struct search *s, struct bytes key)
+{
+    const struct bytes name = part_member(key);
+    struct hit hit = {0, part_score(key), s->names.len, name.len};
+
+    if (++s->looked > EVAL_ELEMENTS_MAX) return OUTCOME_GEO_MANY;
+    if (!geohash_is_within(&s->area, geohash_point(hit.score), &hit.distance))
+        return OUTCOME_NONE;
+    hit.distance /= s->unit;
+    buf_put(&s->hits, &hit, sizeof hit);
+    buf_put(&s->names, name.at, name.len);
+    buf_put_u8(&s->names, 0); /* so that `name_at` tells the order of an empty one, too */
+    s->n++;
+    return eval_reply_room(s->call, s->names.len + s->hits.len * (1 + details(s)));
+}
+
+static enum outcome look_through(struct search *s, struct score_range range)
+{
+    const uint64_t enough = s->said[ANY] ? (uint64_t)s->count : UINT64_MAX;
+    uint8_t from[1 + SCORE_BYTES] = {PART_SCORES};
+    enum outcome o = OUTCOME_NONE;
+    struct tree_walk w;
+    struct element element;
+
+    score_store(from + 1, range.from);
+    tree_seek(&w, &s->e.c.tree, (struct bytes){from, sizeof from});
+    while (o == OUTCOME_NONE && s->n < enough && tree_next(&w, &element) &&
+           element.key.at[0] == PART_SCORES && part_score(element.key) < range.to)
+        o = look_at(s, element.key);
+    tree_walk_end(&w);
+    return o;
+}
+
+static int nearest_first(const void *a, const void *b)
+{
+    const struct hit *x = a, *y = b;
+
+    if (x->distance != y->distance) return x->distance < y->distance ? -1 : 1;
+    return (x->name_at > y->name_at) - (x->name_at < y->name_at);
+}
+
+static int farthest_first(const void *a, const void *b)
+{
+    const struct hit *x = a, *y = b;
+
+    return x->distance != y->distance ? -nearest_first(a, b) : nearest_first(a, b);
+}
+
+static bool find(struct search *s)
+{
+    struct score_range ranges[GEOHASH_RANGES_MAX];
+    const uint32_t n = geohash_cover(&s->area, ranges);
+    enum outcome o = OUTCOME_NONE;
+
+    for (uint32_t i = 0; i < n && o == OUTCOME_NONE; i++)
+        o = look_through(s, ranges[i]);
+    eval_spend(s->call, s->looked * EVAL_ELEMENT_BYTES);
+    if (o != OUTCOME_NONE) return eval_refused(s->call, o);
+    if (s->n > 1 && (s->said[ASC] || s->said[DESC] || (s->said[COUNT] && !s->said[ANY])))
+        qsort(s->hits.at, s->n, sizeof(struct hit),
+              s->said[DESC] ? farthest_first : nearest_first);
+    if (s->said[COUNT] && s->n > (uint64_t)s->count) s->n = (uint64_t)s->count;
+    return true;
+}
+
+/* ---- the result ---- */
+
+static struct bytes hit_at(const struct search *s, uint64_t i, struct hit *out)
+{
+    memcpy(out, s->hits.at + i * sizeof *out, sizeof *out);
+    return (struct bytes){s->names.at + out->name_at, out->name_len};
+}
+
+static void answer(const struct search *s)
+{
+    struct reply *reply = s->call->reply;
+    struct hit hit;
+
+    reply_array(reply, s->n);
+    for (uint64_t i = 0; i < s->n; i++) {
+        if (details(s) > 0) reply_array(reply, 1 + details(s));
+        reply_bulk(reply, hit_at(s, i, &hit));
+        if (s->said[WITHDIST]) geo_reply_distance(reply, hit.distance);
+        if (s->said[WITHHASH]) reply_int(reply, (int64_t)hit.score);
+        if (s->said[WITHCOORD]) geo_reply_point(reply, geohash_point(hit.score));
+    }
+}
+
+static void store(const struct search *s)
+{
+    const struct bytes args[] = {s->call->args[0], s->call->args[s->target]};
+    struct command_call to_target = *s->call;
+    struct buf all = scratch_new(s->call);
+    struct hit hit;
+
+    for (uint64_t i = 0; i < s->n; i++) {
+        const struct bytes name = hit_at(s, i, &hit);
+        zset_gather(&all, name, s->said[STOREDIST] ? hit.distance : hit.score);
+    }
+    to_target.args = args;
+    to_target.n_args = 2;
+    zset_store(&to_target, buf_bytes(&all));
+    buf_free(&all);
+}
+
+void eval_geosearch(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    struct search s = {
+        .call = call,
+        .is_radius = id != COMMAND_GEOSEARCH && id != COMMAND_GEOSEARCHSTORE,
+        .target = id == COMMAND_GEOSEARCHSTORE,
+        .hits = scratch_new(call),
+        .names = scratch_new(call),
+    };
+
+    if (!elements_open(&s.e, call, call->args[1 + s.target], ITEM_ZSET)) return;
+    const bool good = arguments_read(&s) && find(&s);
+    elements_close(&s.e);
+    if (good && s.target != 0)
+        store(&s);
+    else if (good)
+        answer(&s);
+    buf_free(&s.hits);
+    buf_free(&s.names);
+}

@@ -1,0 +1,168 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/collection/geohash.h"
+
+#include <math.h>
+#include <stdlib.h>
+
+enum { STEP_BITS = 26, STEPS = 1 << STEP_BITS };
+
+#define LONGITUDE_MAX 180.0
+#define LATITUDE_MAX 85.05112878 /* where the square map of Mercator ends */
+#define EARTH_RADIUS 6372797.560856
+#define DEGREE (3.14159265358979323846 / 180)
+
+static double bounded(double v, double max)
+{
+    return v < -max ? -max : v > max ? max : v;
+}
+
+/* ---- scores ---- */
+
+static uint32_t step_of(double degrees, double max)
+{
+    return (uint32_t)((degrees + max) / (2 * max) * STEPS);
+}
+
+static double middle_of(uint32_t step, double max)
+{
+    const double low = (double)step / STEPS * (2 * max) - max;
+    const double high = ((double)step + 1) / STEPS * (2 * max) - max;
+
+    return bounded((low + high) / 2, max);
+}
+
+/* Runs of 1, 2, 4 ... 32 bits, with gaps as long. */
+static const uint64_t combs[] = {0x5555555555555555, 0x3333333333333333,
+                                 0x0f0f0f0f0f0f0f0f, 0x00ff00ff00ff00ff,
+                                 0x0000ffff0000ffff, 0x00000000ffffffff};
+
+static uint64_t spread(uint64_t v) /* bit n becomes bit 2n */
+{
+    for (int i = 4; i >= 0; i--)
+        v = (v | v << (1 << i)) & combs[i];
+    return v;
+}
+
+static uint32_t squeeze(uint64_t v) /* and back */
+{
+    v &= combs[0];
+    for (int i = 0; i <= 4; i++)
+        v = (v | v >> (1 << i)) & combs[i + 1];
+    return (uint32_t)v;
+}
+
+static uint64_t hash_of(struct point p, double latitude_max)
+{
+    return spread(step_of(p.longitude, LONGITUDE_MAX)) << 1 |
+           spread(step_of(p.latitude, latitude_max));
+}
+
+bool geohash_takes(struct point p)
+{
+    return fabs(p.longitude) <= LONGITUDE_MAX && fabs(p.latitude) <= LATITUDE_MAX;
+}
+
+int64_t geohash_score(struct point p)
+{
+    return (int64_t)hash_of(p, LATITUDE_MAX);
+}
+
+struct point geohash_point(double score)
+{
+    const uint64_t hash = fabs(score) < 0x1p63 ? (uint64_t)(int64_t)score : 0;
+
+    return (struct point){middle_of(squeeze(hash >> 1), LONGITUDE_MAX),
+                          middle_of(squeeze(hash), LATITUDE_MAX)};
+}
+
+void geohash_text(struct point p, uint8_t out[GEOHASH_TEXT])
+{
+    static const uint8_t digits[] = "0123456789bcdefghjkmnpqrstuvwxyz";
+    const uint64_t hash = hash_of(p, 90);
+
+    for (int i = 1; i < GEOHASH_TEXT; i++)
+        out[i - 1] = digits[hash >> (2 * STEP_BITS - 5 * i) & 31];
+    out[GEOHASH_TEXT - 1] = '0'; /* the bits do not fill it */
+}
+
+/* ---- areas ---- */
+
+/* By the haversine formula. */
+double geohash_distance(struct point a, struct point b)
+{
+    const double from = a.latitude * DEGREE, to = b.latitude * DEGREE;
+    const double across = sin((b.longitude * DEGREE - a.longitude * DEGREE) / 2);
+
+    if (across == 0) return EARTH_RADIUS * fabs(to - from);
+    const double along = sin((to - from) / 2);
+    const double haversine = along * along + cos(from) * cos(to) * across * across;
+    return 2 * EARTH_RADIUS * asin(sqrt(bounded(haversine, 1)));
+}
+
+/* The width of a box is measured at the latitude of the point. */
+bool geohash_is_within(const struct area *a, struct point p, double *distance)
+{
+    const struct point abreast = {a->centre.longitude, p.latitude};
+
+    if (a->is_box && (geohash_distance(abreast, a->centre) > a->height / 2 ||
+                      geohash_distance(p, abreast) > a->width / 2))
+        return false;
+    *distance = geohash_distance(a->centre, p);
+    return a->is_box || *distance <= a->width / 2;
+}
+
+struct bounds { /* in steps, with both ends; longitudes go on around the earth */
+    uint32_t west, east, south, north;
+};
+
+/* A width takes the most degrees at the latitude that is nearest to a pole.  Rounding does no harm: a member lies in
+ * the middle of its step. */
+static struct bounds bounds_of(const struct area *a)
+{
+    const double up = a->height / 2 / EARTH_RADIUS / DEGREE;
+    const double polar = bounded(fabs(a->centre.latitude) + up, LATITUDE_MAX);
+    const double sine = sin(bounded(a->width / 4 / EARTH_RADIUS, 90 * DEGREE)) /
+                        cos(polar * DEGREE);
+    const double aside = 2 * asin(bounded(sine, 1)) / DEGREE;
+    const uint32_t north = step_of(bounded(a->centre.latitude + up, LATITUDE_MAX),
+                                   LATITUDE_MAX);
+    const uint32_t south = step_of(bounded(a->centre.latitude - up, LATITUDE_MAX),
+                                   LATITUDE_MAX);
+
+    return (struct bounds){
+        .west = step_of(a->centre.longitude - aside + 360, LONGITUDE_MAX),
+        .east = step_of(a->centre.longitude + aside + 360, LONGITUDE_MAX),
+        .south = south - (south == STEPS),
+        .north = north - (north == STEPS),
+    };
+}
+
+static int by_start(const void *a, const void *b)
+{
+    const struct score_range *x = a, *y = b;
+
+    return (x->from > y->from) - (x->from < y->from);
+}
+
+uint32_t geohash_cover(const struct area *a, struct score_range out[GEOHASH_RANGES_MAX])
+{
+    struct bounds b = bounds_of(a);
+    uint32_t around = STEPS, n = 0;
+    double scores = 1; /* of a cell */
+
+    while ((uint64_t)(b.east - b.west + 1) * (b.north - b.south + 1) >
+           GEOHASH_CELLS_MAX) {
+        b = (struct bounds){b.west / 2, b.east / 2, b.south / 2, b.north / 2};
+        around /= 2;
+        scores *= 4;
+    }
+    for (uint32_t x = b.west; x <= b.east && x - b.west < around; x++)
+        for (uint32_t y = b.south; y <= b.north; y++) {
+            const double cell = (double)(spread(x % around) << 1 | spread(y));
+            out[n++] = (struct score_range){cell * scores, (cell + 1) * scores};
+        }
+    qsort(out, n, sizeof *out, by_start);
+    /* A point on the very edge in the east or north is one step beyond all cells. */
+    out[n++] = (struct score_range){0x1p52, 0x1p54};
+    return n;
+}

@@ -1,0 +1,209 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The commands on hashes. */
+#include <math.h>
+
+#include "base/check.h"
+#include "base/text.h"
+#include "data/collection/elements.h"
+#include "data/number.h"
+
+static bool open_hash(struct elements *e, const struct command_call *call)
+{
+    return elements_open(e, call, call->args[1], ITEM_HASH);
+}
+
+/* HSET and HMSET. */
+void eval_hset(const struct command_call *call)
+{
+    struct elements e;
+
+    if (call->n_args % 2 != 0) {
+        eval_refuse_name(call, OUTCOME_ARITY);
+        return;
+    }
+    if (!open_hash(&e, call)) return;
+    const uint64_t before = elements_count(&e);
+    for (uint32_t i = 2; i < call->n_args; i += 2)
+        elements_put(&e, call->args[i], call->args[i + 1]);
+    const int64_t created = (int64_t)(elements_count(&e) - before);
+    elements_close(&e);
+    if (call->command->id == COMMAND_HMSET)
+        reply_ok(call->reply);
+    else
+        reply_int(call->reply, created);
+}
+
+void eval_hsetnx(const struct command_call *call)
+{
+    struct elements e;
+    struct element old;
+
+    if (!eval_knows_absence(call) || !open_hash(&e, call)) return;
+    const bool found = elements_find(&e, call->args[2], &old);
+    if (!found) elements_put(&e, call->args[2], call->args[3]);
+    elements_close(&e);
+    reply_int(call->reply, !found);
+}
+
+/* False: there is no room for it, and the answer from `start` on says so. */
+static bool reply_field(struct elements *e, size_t start, struct bytes name)
+{
+    struct element element;
+
+    if (!elements_find(e, name, &element)) {
+        reply_null(e->call->reply);
+        return true;
+    }
+    if (!elements_room(e, start, element.value.len)) return false;
+    elements_reply(e, e->call->reply, &element);
+    return true;
+}
+
+void eval_hget(const struct command_call *call)
+{
+    struct elements e;
+
+    if (!open_hash(&e, call)) return;
+    (void)reply_field(&e, call->reply->out->len, call->args[2]);
+    elements_close(&e);
+}
+
+void eval_hmget(const struct command_call *call)
+{
+    const size_t start = call->reply->out->len;
+    struct elements e;
+
+    if (!open_hash(&e, call)) return;
+    reply_array(call->reply, call->n_args - 2);
+    for (uint32_t i = 2; i < call->n_args && reply_field(&e, start, call->args[i]);)
+        i++;
+    elements_close(&e);
+}
+
+/* HGETALL, HKEYS, HVALS. */
+void eval_hgetall(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const size_t start = call->reply->out->len;
+    struct elements e;
+    struct element element;
+    struct ordered_walk w;
+
+    if (!open_hash(&e, call)) return;
+    if (!elements_may_read(call, elements_count(&e) + e.past)) {
+        elements_close(&e);
+        return;
+    }
+    if (id == COMMAND_HGETALL)
+        reply_map(call->reply, elements_count(&e));
+    else
+        reply_array(call->reply, elements_count(&e));
+    ordered_walk_begin(&w, &e.c, ITEM_HASH, 0);
+    while (ordered_walk_next(&w, &element) && element.key.at[0] == PART_FIELDS &&
+           elements_room(&e, start, element.key.len + element.value.len)) {
+        if (elements_is_past(&e, element.key)) continue;
+        if (id != COMMAND_HVALS) reply_bulk(call->reply, part_member(element.key));
+        if (id != COMMAND_HKEYS) elements_reply(&e, call->reply, &element);
+    }
+    ordered_walk_end(&w);
+    elements_close(&e);
+}
+
+void eval_hlen(const struct command_call *call)
+{
+    elements_reply_count(call, ITEM_HASH);
+}
+
+/* HEXISTS and HSTRLEN. */
+void eval_hexists(const struct command_call *call)
+{
+    struct elements e;
+    struct element element;
+
+    if (!open_hash(&e, call)) return;
+    const bool found = elements_find(&e, call->args[2], &element);
+    const uint64_t len = found ? element.value.len : 0;
+    elements_close(&e);
+    reply_int(call->reply, call->command->id == COMMAND_HSTRLEN ? (int64_t)len : found);
+}
+
+void eval_hdel(const struct command_call *call)
+{
+    elements_remove_all(call, ITEM_HASH);
+}
+
+/* ---- numbers ---- */
+
+/* The value if it is short enough to be a number; else nothing, which is none. */
+static struct bytes number_text(const struct element *element)
+{
+    return element->value.at != NULL ? element->value : (struct bytes){NULL, 0};
+}
+
+void eval_hincrby(const struct command_call *call)
+{
+    char text[I64_TEXT_MAX];
+    struct elements e;
+    struct element old;
+    int64_t delta, v = 0;
+
+    if (!eval_arg_i64(call, 3, &delta) || !open_hash(&e, call)) return;
+    if (elements_find(&e, call->args[2], &old) && !parse_i64(number_text(&old), &v)) {
+        eval_refuse(call, OUTCOME_HASH_INT);
+    } else if (__builtin_add_overflow(v, delta, &v)) {
+        eval_refuse(call, OUTCOME_OVERFLOW);
+    } else {
+        elements_add(&e, call->args[2],
+                     (struct bytes){(const uint8_t *)text, format_i64(text, v)}, delta,
+                     0);
+        reply_int(call->reply, v);
+    }
+    elements_close(&e);
+}
+
+void eval_hincrbyfloat(const struct command_call *call)
+{
+    char text[NUMBER_TEXT_MAX];
+    struct elements e;
+    struct element old;
+    long double delta, v = 0;
+
+    if (!number_parse(call->args[3], &delta)) {
+        eval_refuse(call, OUTCOME_NOT_FLOAT);
+        return;
+    }
+    if (!isfinite(delta)) {
+        eval_refuse(call, OUTCOME_FLOAT_INFINITE);
+        return;
+    }
+    if (!open_hash(&e, call)) return;
+    if (elements_find(&e, call->args[2], &old) && !number_parse(number_text(&old), &v)) {
+        eval_refuse(call, OUTCOME_HASH_FLOAT);
+    } else if (!isfinite(v + delta)) {
+        eval_refuse(call, OUTCOME_NOT_FINITE);
+    } else {
+        const struct bytes sum = {(const uint8_t *)text, number_format(text, v + delta)};
+        elements_add(&e, call->args[2], sum, 0, (double)delta);
+        reply_bulk(call->reply, sum);
+    }
+    elements_close(&e);
+}
+
+/* ---- at random, and in turn ---- */
+
+static void give_field(struct elements *e, struct reply *reply,
+                       const struct element *element)
+{
+    reply_bulk(reply, part_member(element->key));
+    elements_reply(e, reply, element);
+}
+
+void eval_hrandfield(const struct command_call *call)
+{
+    elements_random(call, ITEM_HASH, "withvalues", give_field);
+}
+
+void eval_hscan(const struct command_call *call)
+{
+    elements_scan(call, ITEM_HASH, give_field, 2);
+}

@@ -1,0 +1,100 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The commands on deadlines of fields.  As in Redis, a wrong type is told before a wrong argument. */
+#include "base/text.h"
+#include "data/collection/elements.h"
+
+/* The answers about a field. */
+enum { NO_FIELD = -2, NO_DEADLINE = -1, NOT_MET = 0, CHANGED = 1, DELETED = 2 };
+
+/* "FIELDS numfields field [field ...]" from this argument on.  Begins the reply, or refuses. */
+static bool fields_read(const struct command_call *call, uint32_t at,
+                        enum outcome too_few)
+{
+    if (!elements_check_fields(call, at, too_few)) return false;
+    reply_array(call->reply, call->n_args - at - 2);
+    return true;
+}
+
+static bool time_read(const struct command_call *call, int64_t *when_ms)
+{
+    const enum command_id id = call->command->id;
+    const int64_t unit_ms = id == COMMAND_HEXPIRE || id == COMMAND_HEXPIREAT ? 1000 : 1;
+    const int64_t from_ms = id == COMMAND_HEXPIRE || id == COMMAND_HPEXPIRE ? call->now.ms
+                                                                            : 0;
+    const enum outcome o = timed_parse(call->args[2], unit_ms, from_ms, when_ms);
+
+    if (o != OUTCOME_NONE) eval_refuse_name(call, o);
+    return o == OUTCOME_NONE;
+}
+
+/* Or NO_FIELD, NO_DEADLINE. */
+static int64_t deadline_of(struct elements *e, struct bytes name)
+{
+    struct element element;
+
+    if (!elements_find(e, name, &element)) return NO_FIELD;
+    const int64_t ms = elements_deadline_ms(e, name);
+    return ms != 0 ? ms : NO_DEADLINE;
+}
+
+static int expire_field(struct elements *e, struct bytes name, unsigned condition,
+                        int64_t when_ms)
+{
+    const int64_t was_ms = deadline_of(e, name);
+
+    if (was_ms == NO_FIELD) return NO_FIELD;
+    if (!eval_expire_applies(condition, was_ms > 0 ? was_ms : 0, when_ms)) return NOT_MET;
+    if (when_ms <= e->call->now.ms) {
+        elements_remove(e, name);
+        return DELETED;
+    }
+    elements_put_deadline(e, name, when_ms);
+    return CHANGED;
+}
+
+/* HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT. */
+void eval_hexpire(const struct command_call *call)
+{
+    const unsigned condition = eval_expire_condition(call->args[3]);
+    const uint32_t at = condition != 0 ? 4 : 3;
+    struct elements e;
+    int64_t when_ms;
+
+    if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
+    const bool good = time_read(call, &when_ms) &&
+                      fields_read(call, at, OUTCOME_FIELDS_ZERO);
+    for (uint32_t i = at + 2; good && i < call->n_args; i++)
+        reply_int(call->reply, expire_field(&e, call->args[i], condition, when_ms));
+    elements_close(&e);
+}
+
+/* HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME.  Seconds are rounded up, unlike those of TTL. */
+void eval_httl(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const int64_t unit_ms = id == COMMAND_HTTL || id == COMMAND_HEXPIRETIME ? 1000 : 1;
+    const int64_t from_ms = id == COMMAND_HTTL || id == COMMAND_HPTTL ? call->now.ms : 0;
+    struct elements e;
+
+    if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
+    const bool good = fields_read(call, 2, OUTCOME_FIELDS_NONE);
+    for (uint32_t i = 4; good && i < call->n_args; i++) {
+        const int64_t ms = deadline_of(&e, call->args[i]);
+        reply_int(call->reply, ms < 0 ? ms : (ms - from_ms + unit_ms - 1) / unit_ms);
+    }
+    elements_close(&e);
+}
+
+void eval_hpersist(const struct command_call *call)
+{
+    struct elements e;
+
+    if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
+    const bool good = fields_read(call, 2, OUTCOME_FIELDS_NONE);
+    for (uint32_t i = 4; good && i < call->n_args; i++) {
+        const int64_t ms = deadline_of(&e, call->args[i]);
+        if (ms > 0) elements_put_deadline(&e, call->args[i], 0);
+        reply_int(call->reply, ms > 0 ? CHANGED : ms);
+    }
+    elements_close(&e);
+}

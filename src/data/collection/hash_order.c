@@ -1,0 +1,154 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/collection/hash_order.h"
+
+#include "base/check.h"
+
+enum { NARROW_MAX = 256 }; /* Up to this many fields, a position takes one byte. */
+
+/* Returns the bytes of one position.  The length of an order in bytes gives the same result as
+ * its number of fields. */
+static inline size_t width_for(size_t fields)
+{
+    return fields > NARROW_MAX ? 2 : 1;
+}
+
+static inline uint32_t count_of(struct bytes order)
+{
+    return (uint32_t)(order.len > NARROW_MAX ? order.len / 2 : order.len);
+}
+
+static inline uint32_t load_position(struct bytes order, size_t rank)
+{
+    return order.len > NARROW_MAX ? load_u16le(order.at + 2 * rank) : order.at[rank];
+}
+
+static inline void store_position(struct buf *order, size_t rank, uint32_t position)
+{
+    if (order->len > NARROW_MAX)
+        store_u16le(order->at + 2 * rank, (uint16_t)position);
+    else
+        order->at[rank] = (uint8_t)position;
+}
+
+static inline struct buf new_order(const struct collection *hash, size_t fields)
+{
+    struct buf order = buf_new(hash->own_head.mem);
+
+    buf_extend(&order, fields * width_for(fields));
+    return order;
+}
+
+static inline void replace_order(struct collection *hash, struct buf order)
+{
+    buf_free(&hash->own_head);
+    hash->own_head = order;
+    hash->head = buf_bytes(&order);
+}
+
+/* Copies `n` positions from one order to another, whose positions may have another width. */
+static inline void copy_positions(struct buf *to, size_t to_rank, struct bytes from,
+                                  size_t from_rank, size_t n)
+{
+    const size_t width = width_for(from.len);
+
+    if (width != width_for(to->len)) {
+        for (size_t i = 0; i < n; i++)
+            store_position(to, to_rank + i, load_position(from, from_rank + i));
+    } else if (n > 0) {
+        memcpy(to->at + to_rank * width, from.at + from_rank * width, n * width);
+    }
+}
+
+/* Gives the last position to a new field with this rank. */
+static void add_rank(struct collection *hash, size_t rank)
+{
+    const uint32_t n = count_of(hash->head);
+    struct buf order = new_order(hash, n + 1);
+
+    check(rank <= n);
+    copy_positions(&order, 0, hash->head, 0, rank);
+    store_position(&order, rank, n);
+    copy_positions(&order, rank + 1, hash->head, rank, n - rank);
+    replace_order(hash, order);
+}
+
+/* Decrements every position that is greater than the one that was removed. */
+static void close_gap(struct buf *order, uint32_t removed)
+{
+    uint8_t *at = order->at, *const end = at + order->len;
+
+    if (order->len > NARROW_MAX) {
+        for (; at < end; at += 2)
+            if (load_u16le(at) > removed) store_u16le(at, (uint16_t)(load_u16le(at) - 1));
+    } else {
+        for (; at < end; at++)
+            *at = (uint8_t)(*at - (*at > removed));
+    }
+}
+
+static void remove_rank(struct collection *hash, size_t rank)
+{
+    const uint32_t n = count_of(hash->head);
+
+    check(rank < n);
+    const uint32_t removed = load_position(hash->head, rank);
+    /* The gap is closed first, because position 256 would not fit into a narrower order. */
+    struct buf closed = new_order(hash, n), order = new_order(hash, n - 1);
+    memcpy(closed.at, hash->head.at, closed.len);
+    close_gap(&closed, removed);
+    copy_positions(&order, 0, buf_bytes(&closed), 0, rank);
+    copy_positions(&order, rank, buf_bytes(&closed), rank + 1, n - 1 - rank);
+    buf_free(&closed);
+    replace_order(hash, order);
+}
+
+void hash_order_put(struct collection *hash, const struct effect *put)
+{
+    const bool starts = (put->flags & EFFECT_ORDERED) != 0 && hash->tree.count == 0;
+    const bool is_short = put->field.len <= PART_NAME_AT + HASH_ORDER_BYTES_MAX &&
+                          put->value.len <= HASH_ORDER_BYTES_MAX;
+    uint64_t rank;
+
+    if (!is_short) hash->head.len = 0;
+    if (!is_short || !(starts || hash_is_ordered(hash))) {
+        tree_put(&hash->tree, put->field, put->value);
+    } else if (!tree_put_ranked(&hash->tree, put->field, put->value, &rank)) {
+        if (count_of(hash->head) < HASH_ORDER_FIELDS_MAX)
+            add_rank(hash, rank);
+        else
+            hash->head.len = 0;
+    }
+}
+
+void hash_order_remove(struct collection *hash, struct bytes key)
+{
+    if (tree_remove(&hash->tree, key) && hash_is_ordered(hash))
+        remove_rank(hash, tree_rank(&hash->tree, key));
+}
+
+uint32_t hash_order_position(const struct collection *hash, uint32_t rank)
+{
+    const uint32_t n = count_of(hash->head);
+
+    check(rank < n);
+    const uint32_t position = load_position(hash->head, rank);
+    check(position < n);
+    return position;
+}
+
+bool hash_order_is_sound(struct bytes record)
+{
+    bool taken[HASH_ORDER_FIELDS_MAX] = {false};
+    struct collection hash;
+
+    collection_open(&hash, record, NULL, NULL);
+    if (!hash_is_ordered(&hash)) return true;
+    const uint64_t n = collection_count(&hash, ITEM_HASH);
+    if (n > HASH_ORDER_FIELDS_MAX || hash.head.len != n * width_for(n)) return false;
+    for (size_t rank = 0; rank < n; rank++) {
+        const uint32_t position = load_position(hash.head, rank);
+        if (position >= n || taken[position]) return false;
+        taken[position] = true;
+    }
+    return true;
+}

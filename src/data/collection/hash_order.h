@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* hash_order - stores the insertion order of the fields of a small hash.
+ *
+ * The tree of a hash is sorted by the hashes of the field names (collection.h).  A field's rank
+ * is its index in the tree, and its position is its index in insertion order.  An ordered hash
+ * has an array of positions, indexed by rank, in the `head` of its record.  A position takes one
+ * byte for up to 256 fields, and two bytes (little-endian) for more.  Finding a field and
+ * replacing its value do not use the array.
+ *
+ * A hash is ordered if the effect that created it has the flag EFFECT_ORDERED.  The leader sets
+ * the flag, so all replicas store the same bytes whichever feature level they have seen.  As in
+ * Redis, a hash loses its order permanently when it exceeds one of the limits below.
+ */
+#pragma once
+
+#include "data/collection/collection.h"
+
+/* These are Redis' defaults.  They are part of the log format, because replicas apply them. */
+enum {
+    HASH_ORDER_FIELDS_MAX = 512,
+    HASH_ORDER_BYTES_MAX = 64, /* of a field's name, and of its value */
+};
+
+static inline bool hash_is_ordered(const struct collection *hash)
+{
+    return hash->head.len > 0;
+}
+
+/* Applies a PUT of a field to the tree.  A new field comes last in the order. */
+void hash_order_put(struct collection *hash, const struct effect *put);
+/* Removes a field from the tree and from the order.  `key` is the field's key in the tree. */
+void hash_order_remove(struct collection *hash, struct bytes key);
+/* Returns the position of the field with this rank in an ordered hash. */
+uint32_t hash_order_position(const struct collection *hash, uint32_t rank);
+/* Returns whether the record of a hash has no order, or a distinct position for every field.
+ * The record must have passed collection_is_sound(). */
+MUST_USE bool hash_order_is_sound(struct bytes record);

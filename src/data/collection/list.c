@@ -1,0 +1,616 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The commands on lists.  An element's place in the tree is a number of eight bytes: one less than the first, or one
+ * more than the last.  Between two neighbours there is always another, longer one. */
+#include "data/collection/list.h"
+
+#include "base/check.h"
+#include "base/text.h"
+
+enum {
+    NUMBER_BYTES = 8,
+    /* Bytes; so many elements were put in between, that some get new places.  Twice as many of them are to get places
+     * that are shorter by PLACE_STEP, so that a large stretch is seldom due. */
+    PLACE_MAX = 256,
+    PLACE_STEP = 8,
+    STRETCH_LEAST = 16, /* elements on each side */
+};
+
+/* ---- places ---- */
+
+static uint64_t number_of(struct bytes key)
+{
+    check(key.len >= 1 + NUMBER_BYTES && key.at[0] == PART_LIST);
+    return load_u64be(key.at + 1);
+}
+
+/* Behind all elements, or before them. */
+static void put_end(const struct elements *e, bool left, struct buf *out)
+{
+    struct tree_walk w;
+    struct element element;
+    uint64_t number = PART_MIDDLE;
+
+    tree_seek_rank(&w, &e->c.tree, left ? 0 : elements_count(e));
+    if (left ? tree_next(&w, &element) : tree_before(&w, &element))
+        number = left ? number_of(element.key) - 1 : number_of(element.key) + 1;
+    tree_walk_end(&w);
+    part_put_place(out, number);
+}
+
+/* Between two keys: what they share, then a byte between the next ones; where there is none, the lower one's,
+ * and behind that anything that is higher.  All that begins so lies between them, too. */
+static void put_between(struct bytes low, struct bytes high, struct buf *out)
+{
+    size_t at = 0;
+
+    out->len = 0;
+    while (at < low.len && at < high.len && low.at[at] == high.at[at])
+        buf_put_u8(out, low.at[at++]);
+    for (bool bounded = true;; at++) {
+        const unsigned from = at < low.len ? low.at[at] : 0;
+        const unsigned to = bounded && at < high.len ? high.at[at] : 256;
+        if (to - from >= 2) {
+            buf_put_u8(out, (uint8_t)(from + (to - from) / 2));
+            break;
+        }
+        buf_put_u8(out, (uint8_t)from);
+        if (to != from) bounded = false;
+    }
+    while (out->len < 1 + NUMBER_BYTES) /* it may be the first or last one day */
+        buf_put_u8(out, 0x80);
+}
+
+/* ---- one element ---- */
+
+/* From the end if it is negative; false: there is none. */
+static bool rank_of(const struct elements *e, int64_t index, uint64_t *rank)
+{
+    const int64_t count = (int64_t)elements_count(e);
+
+    if (index < 0) index += count;
+    if (index < 0 || index >= count) return false;
+    *rank = (uint64_t)index;
+    return true;
+}
+
+static void element_at(const struct elements *e, uint64_t rank, struct tree_walk *w,
+                       struct element *out)
+{
+    tree_seek_rank(w, &e->c.tree, rank);
+    check(tree_next(w, out));
+}
+
+void list_push(struct elements *e, bool left, struct bytes value)
+{
+    struct buf place = scratch_new(e->call);
+
+    put_end(e, left, &place);
+    elements_put_key(e, buf_bytes(&place), value);
+    buf_free(&place);
+}
+
+bool list_open(struct elements *e, const struct command_call *call, uint32_t at)
+{
+    return elements_open(e, call, call->args[at], ITEM_LIST);
+}
+
+/* LPUSH, RPUSH, LPUSHX, RPUSHX. */
+void eval_push(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const bool left = id == COMMAND_LPUSH || id == COMMAND_LPUSHX;
+    const bool only_there = id == COMMAND_LPUSHX || id == COMMAND_RPUSHX;
+    struct elements e;
+
+    if (!list_open(&e, call, 1)) return;
+    const uint32_t n = only_there && e.item.type == ITEM_NONE ? 0 : call->n_args - 2;
+    reply_int(call->reply, (int64_t)(elements_count(&e) + n));
+    for (uint32_t i = 0; i < n; i++) {
+        e.is_last = i + 1 == n;
+        list_push(&e, left, call->args[2 + i]);
+    }
+    elements_close(&e);
+}
+
+void eval_llen(const struct command_call *call)
+{
+    elements_reply_count(call, ITEM_LIST);
+}
+
+void eval_lindex(const struct command_call *call)
+{
+    struct elements e;
+    struct element element;
+    struct tree_walk w;
+    int64_t index;
+    uint64_t rank;
+
+    if (!list_open(&e, call, 1)) return;
+    if (e.item.type != ITEM_NONE && !eval_arg_i64(call, 2, &index)) {
+        elements_close(&e);
+        return;
+    }
+    if (e.item.type != ITEM_NONE && rank_of(&e, index, &rank)) {
+        const size_t start = call->reply->out->len;
+        element_at(&e, rank, &w, &element);
+        if (elements_room(&e, start, element.value.len))
+            elements_reply(&e, call->reply, &element);
+        tree_walk_end(&w);
+    } else {
+        reply_null(call->reply);
+    }
+    elements_close(&e);
+}
+
+void eval_lset(const struct command_call *call)
+{
+    struct elements e;
+    struct element element;
+    struct tree_walk w;
+    int64_t index;
+    uint64_t rank;
+
+    if (!list_open(&e, call, 1)) return;
+    if (e.item.type == ITEM_NONE) {
+        eval_refuse(call, OUTCOME_NO_SUCH_KEY);
+    } else if (eval_arg_i64(call, 2, &index)) {
+        if (rank_of(&e, index, &rank)) {
+            element_at(&e, rank, &w, &element);
+            elements_put_key(&e, element.key, call->args[3]);
+            tree_walk_end(&w);
+            reply_ok(call->reply);
+        } else {
+            eval_refuse(call, OUTCOME_INDEX_RANGE);
+        }
+    }
+    elements_close(&e);
+}
+
+/* ---- ranges ---- */
+
+static bool range_read(const struct command_call *call, int64_t *first, int64_t *last)
+{
+    return eval_arg_i64(call, 2, first) && eval_arg_i64(call, 3, last);
+}
+
+/* As Redis bounds a range; `from` is `to` if nothing is in it. */
+static void range_bound(const struct elements *e, int64_t first, int64_t last,
+                        uint64_t *from, uint64_t *to)
+{
+    const int64_t count = (int64_t)elements_count(e);
+
+    if (first < 0) first += count;
+    if (last < 0) last += count;
+    if (first < 0) first = 0;
+    if (last >= count) last = count - 1;
+    *from = first <= last ? (uint64_t)first : 0;
+    *to = first <= last ? (uint64_t)last + 1 : 0;
+}
+
+/* Elements from one rank to before another; false: the answer is an error. */
+static bool reply_range(struct elements *e, uint64_t from, uint64_t to, bool reverse)
+{
+    const struct command_call *call = e->call;
+    const size_t start = call->reply->out->len;
+    struct tree_walk w;
+    struct element element;
+    bool room = true;
+
+    if (!elements_may_read(call, to - from)) return false;
+    reply_array(call->reply, to - from);
+    tree_seek_rank(&w, &e->c.tree, reverse ? to : from);
+    for (uint64_t i = from; i < to && room; i++) {
+        check(reverse ? tree_before(&w, &element) : tree_next(&w, &element));
+        room = elements_room(e, start, element.value.len);
+        if (room) elements_reply(e, call->reply, &element);
+    }
+    tree_walk_end(&w);
+    return room;
+}
+
+void eval_lrange(const struct command_call *call)
+{
+    struct elements e;
+    int64_t first, last;
+    uint64_t from, to;
+
+    if (!range_read(call, &first, &last) || !list_open(&e, call, 1)) return;
+    range_bound(&e, first, last, &from, &to);
+    reply_range(&e, from, to, false);
+    elements_close(&e);
+}
+
+void eval_ltrim(const struct command_call *call)
+{
+    struct elements e;
+    int64_t first, last;
+    uint64_t from, to;
+
+    if (!range_read(call, &first, &last) || !list_open(&e, call, 1)) return;
+    range_bound(&e, first, last, &from, &to);
+    if (!elements_may_cut(&e, elements_count(&e) - (to - from))) return;
+    if (from == to || elements_may_trim(call, elements_count(&e) - (to - from))) {
+        elements_cut(&e, to, elements_count(&e));
+        elements_cut(&e, 0, from);
+        reply_ok(call->reply);
+    }
+    elements_close(&e);
+}
+
+/* ---- popping ---- */
+
+bool list_pop(struct elements *e, bool left, uint64_t n)
+{
+    const uint64_t count = elements_count(e);
+
+    if (n > count) n = count;
+    const uint64_t from = left ? 0 : count - n;
+    if (!reply_range(e, from, from + n, !left)) return false;
+    elements_cut(e, from, from + n);
+    return true;
+}
+
+/* Without a copy the value would be gone with the element. */
+bool list_take(struct elements *e, bool left, struct buf *value)
+{
+    const uint64_t count = elements_count(e);
+    struct tree_walk w;
+    struct element element;
+
+    if (count == 0) return false;
+    const uint64_t rank = left ? 0 : count - 1;
+    element_at(e, rank, &w, &element);
+    elements_read(e, &element, value);
+    if (count > 1)
+        elements_remove_key(e, element.key); /* a cut would look for both its ends */
+    else
+        elements_cut(e, 0, 1);
+    tree_walk_end(&w);
+    return true;
+}
+
+/* LPOP and RPOP. */
+void eval_pop(const struct command_call *call)
+{
+    const bool left = call->command->id == COMMAND_LPOP, many = call->n_args == 3;
+    struct elements e;
+    int64_t n = 1;
+
+    if (call->n_args > 3) {
+        eval_refuse_name(call, OUTCOME_ARITY);
+        return;
+    }
+    if (many && (!parse_i64(call->args[2], &n) || n < 0)) {
+        eval_refuse(call, OUTCOME_NOT_POSITIVE);
+        return;
+    }
+    if (!list_open(&e, call, 1)) return;
+    if (e.item.type == ITEM_NONE) {
+        if (many)
+            reply_null_array(call->reply);
+        else
+            reply_null(call->reply);
+    } else if (many) {
+        list_pop(&e, left, (uint64_t)n);
+    } else {
+        struct buf value = scratch_new(call);
+        e.is_last = true;
+        list_take(&e, left, &value);
+        reply_bulk(call->reply, buf_bytes(&value));
+        buf_free(&value);
+    }
+    elements_close(&e);
+}
+
+/* LMOVE and RPOPLPUSH. */
+void eval_lmove(const struct command_call *call)
+{
+    bool from_left = false, to_left = true;
+    struct elements source, target;
+    struct buf value = scratch_new(call);
+
+    if (call->command->id == COMMAND_LMOVE &&
+        (!list_side(call->args[3], &from_left) || !list_side(call->args[4], &to_left))) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (!list_open(&source, call, 1)) return;
+    if (source.item.type == ITEM_NONE) {
+        reply_null(call->reply);
+        elements_close(&source);
+        return;
+    }
+    if (list_open(&target, call, 2)) { /* else it is refused before anything is done */
+        const int64_t deadline_ms = target.item.deadline_ms;
+        elements_close(&target);
+        list_take(&source, from_left, &value);
+        check(list_open(&target, call, 2));
+        list_push(&target, to_left, buf_bytes(&value));
+        /* A list of one element that is rotated was gone in between. */
+        if (target.item.deadline_ms != deadline_ms)
+            eval_key_deadline(call, target.key, deadline_ms);
+        elements_close(&target);
+        reply_bulk(call->reply, buf_bytes(&value));
+    }
+    elements_close(&source);
+    buf_free(&value);
+}
+
+bool list_side(struct bytes word, bool *left)
+{
+    *left = bytes_equal_nocase(word, "left");
+    return *left || bytes_equal_nocase(word, "right");
+}
+
+/* ---- by value ---- */
+
+static bool is_value(const struct elements *e, const struct element *element,
+                     struct bytes value)
+{
+    struct buf read = scratch_new(e->call);
+
+    if (element->value.len != value.len) return false;
+    if (element->value.at != NULL || value.len == 0)
+        return bytes_equal(element->value, value);
+    elements_read(e, element, &read);
+    const bool same = bytes_equal(buf_bytes(&read), value);
+    buf_free(&read);
+    return same;
+}
+
+/* The next element of a search.  False: there is none, or *looked has become too many. */
+static bool look_on(struct tree_walk *w, bool back, uint64_t *looked, struct element *out)
+{
+    return (back ? tree_before(w, out) : tree_next(w, out)) &&
+           ++*looked <= ELEMENTS_READ_MAX;
+}
+
+void eval_lrem(const struct command_call *call)
+{
+    struct buf keys = scratch_new(call);
+    struct elements e;
+    struct element element;
+    struct tree_walk w;
+    struct bytes key;
+    int64_t most;
+    uint64_t n = 0, looked = 0;
+
+    if (!eval_arg_i64(call, 2, &most) || !list_open(&e, call, 1)) return;
+    const bool back = most < 0;
+    const uint64_t limit = most == 0 ? UINT64_MAX
+                           : back    ? -(uint64_t)most
+                                     : (uint64_t)most;
+    tree_seek_rank(&w, &e.c.tree, back ? elements_count(&e) : 0);
+    while (n < limit && look_on(&w, back, &looked, &element)) {
+        if (!is_value(&e, &element, call->args[3])) continue;
+        buf_put_blob(&keys, element.key);
+        n++;
+    }
+    tree_walk_end(&w);
+    const bool is_all = n == elements_count(&e);
+    const bool may = elements_may_read(call, looked) &&
+                     (is_all || elements_may_write(call, e.key, n));
+    if (is_all)
+        elements_cut(&e, 0, n);
+    else if (may)
+        for (struct cursor in = cursor_of(buf_bytes(&keys)); get_blob(&in, &key);)
+            elements_remove_key(&e, key);
+    elements_close(&e);
+    buf_free(&keys);
+    if (may) reply_int(call->reply, (int64_t)n);
+}
+
+/* A place behind the elements before one rank, and before those from another on. */
+static void put_place_in(const struct elements *e, uint64_t from, uint64_t to,
+                         struct buf *out)
+{
+    struct buf low = scratch_new(e->call);
+    struct tree_walk w;
+    struct element element;
+
+    if (from == 0 || to == elements_count(e)) {
+        out->len = 0;
+        put_end(e, from == 0, out);
+        return;
+    }
+    element_at(e, from - 1, &w, &element);
+    buf_put(&low, element.key.at, element.key.len);
+    tree_walk_end(&w);
+    element_at(e, to, &w, &element);
+    put_between(buf_bytes(&low), element.key, out);
+    tree_walk_end(&w);
+    buf_free(&low);
+}
+
+/* The elements of these ranks once more, at places that begin with `place`. */
+static void place_anew(struct elements *e, uint64_t from, uint64_t to, struct buf *place)
+{
+    const struct command_call *call = e->call;
+    const int64_t deadline_ms = e->item.deadline_ms;
+    const size_t stem = place->len;
+    struct buf values = scratch_new(call);
+    struct tree_walk w;
+    struct element element;
+    struct bytes value;
+    uint32_t nth = 0;
+
+    tree_seek_rank(&w, &e->c.tree, from);
+    for (uint64_t i = from; i < to && tree_next(&w, &element); i++) {
+        buf_put_varint(&values, element.value.len);
+        elements_read(e, &element, &values);
+    }
+    tree_walk_end(&w);
+    elements_cut(e, from, to);
+    for (struct cursor in = cursor_of(buf_bytes(&values)); get_blob(&in, &value);) {
+        place->len = stem;
+        store_u32be(buf_extend(place, sizeof nth), ++nth);
+        elements_put_key(e, buf_bytes(place), value);
+    }
+    if (e->item.deadline_ms != deadline_ms) /* it was all of the list */
+        eval_key_deadline(call, e->key, deadline_ms);
+    buf_free(&values);
+}
+
+/* In the least stretch around the rank that has room.  That holds about as many as were inserted there, however long
+ * the list is. */
+static void make_room(struct elements *e, uint64_t rank, struct buf *place)
+{
+    const uint64_t count = elements_count(e);
+    size_t most = PLACE_MAX;
+
+    for (uint64_t side = STRETCH_LEAST;; side *= 2) {
+        const uint64_t from = rank > side ? rank - side : 0;
+        const uint64_t to = count - rank > side ? rank + side : count;
+
+        most -= most > 2 * PLACE_STEP ? PLACE_STEP : 0;
+        put_place_in(e, from, to, place);
+        if (place->len + sizeof(uint32_t) > most) continue;
+        place_anew(e, from, to, place);
+        return;
+    }
+}
+
+static void insert(struct elements *e, uint64_t rank, struct bytes value)
+{
+    struct buf place = scratch_new(e->call);
+
+    put_place_in(e, rank, rank, &place);
+    if (place.len > PLACE_MAX) {
+        make_room(e, rank, &place);
+        put_place_in(e, rank, rank, &place);
+    }
+    elements_put_key(e, buf_bytes(&place), value);
+    buf_free(&place);
+}
+
+void eval_linsert(const struct command_call *call)
+{
+    const bool behind = bytes_equal_nocase(call->args[2], "after");
+    struct elements e;
+    struct element element;
+    struct tree_walk w;
+    uint64_t looked = 0;
+    bool found = false;
+
+    if (!behind && !bytes_equal_nocase(call->args[2], "before")) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (!list_open(&e, call, 1)) return;
+    tree_seek_rank(&w, &e.c.tree, 0);
+    while (!found && look_on(&w, false, &looked, &element))
+        found = is_value(&e, &element, call->args[3]);
+    tree_walk_end(&w);
+    if (found) insert(&e, looked - !behind, call->args[4]);
+    if (elements_may_read(call, looked))
+        reply_int(call->reply, e.item.type == ITEM_NONE ? 0
+                               : found                  ? (int64_t)elements_count(&e)
+                                                        : -1);
+    elements_close(&e);
+}
+
+/* ---- LPOS ---- */
+
+struct search {
+    int64_t rank, count, most;
+    bool many;
+};
+
+static enum outcome search_read(const struct command_call *call, struct search *s)
+{
+    *s = (struct search){.rank = 1, .count = 1};
+    for (uint32_t i = 3; i < call->n_args; i += 2) {
+        const struct bytes word = call->args[i];
+
+        if (i + 1 == call->n_args) return OUTCOME_SYNTAX;
+        if (bytes_equal_nocase(word, "rank")) {
+            if (!parse_i64(call->args[i + 1], &s->rank)) return OUTCOME_NOT_INT;
+            if (s->rank == INT64_MIN) return OUTCOME_RANGE_SIGNED;
+            if (s->rank == 0) return OUTCOME_RANK_ZERO;
+        } else if (bytes_equal_nocase(word, "count")) {
+            s->many = true;
+            if (!parse_i64(call->args[i + 1], &s->count) || s->count < 0)
+                return OUTCOME_COUNT_BELOW;
+        } else if (bytes_equal_nocase(word, "maxlen")) {
+            if (!parse_i64(call->args[i + 1], &s->most) || s->most < 0)
+                return OUTCOME_MAXLEN_BELOW;
+        } else {
+            return OUTCOME_SYNTAX;
+        }
+    }
+    return OUTCOME_NONE;
+}
+
+void eval_lpos(const struct command_call *call)
+{
+    struct buf found_buf = scratch_new(call);
+    struct reply found = {&found_buf, call->reply->version};
+    struct elements e;
+    struct element element;
+    struct tree_walk w;
+    struct search s;
+    uint64_t n_found = 0, looked = 0;
+
+    const enum outcome o = search_read(call, &s);
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
+        return;
+    }
+    if (!list_open(&e, call, 1)) return;
+    const uint64_t count = elements_count(&e);
+    const bool back = s.rank < 0;
+    const uint64_t limit = s.count == 0 ? UINT64_MAX : (uint64_t)s.count;
+    uint64_t skip = (uint64_t)(back ? -s.rank : s.rank) - 1;
+    tree_seek_rank(&w, &e.c.tree, back ? count : 0);
+    while (n_found < limit && (s.most == 0 || looked < (uint64_t)s.most) &&
+           look_on(&w, back, &looked, &element)) {
+        if (!is_value(&e, &element, call->args[2])) continue;
+        if (skip > 0) {
+            skip--;
+            continue;
+        }
+        reply_int(&found, (int64_t)(back ? count - looked : looked - 1));
+        n_found++;
+    }
+    tree_walk_end(&w);
+    elements_close(&e);
+    if (elements_may_read(call, looked)) {
+        if (s.many)
+            reply_array(call->reply, n_found);
+        else if (n_found == 0)
+            reply_null(call->reply);
+        buf_put(call->reply->out, found_buf.at, found_buf.len);
+    }
+    buf_free(&found_buf);
+}
+
+/* LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count] */
+void eval_lmpop(const struct command_call *call)
+{
+    const size_t start = call->reply->out->len;
+    struct elements e;
+    struct mpop m;
+    const enum outcome o = eval_mpop_read(call->args, call->n_args, ITEM_LIST, &m);
+
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
+        return;
+    }
+    for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
+        if (!list_open(&e, call, i)) return;
+        const bool any = elements_count(&e) > 0;
+        if (any) {
+            reply_array(call->reply, 2);
+            reply_bulk(call->reply, call->args[i]);
+            struct buf *out = call->reply->out;
+            const size_t at = out->len;
+            if (!list_pop(&e, m.low, m.count)) { /* the error is all of the answer */
+                memmove(out->at + start, out->at + at, out->len - at);
+                out->len -= at - start;
+            }
+        }
+        elements_close(&e);
+        if (any) return;
+    }
+    reply_null_array(call->reply);
+}

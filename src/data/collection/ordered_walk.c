@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/collection/ordered_walk.h"
+
+#include <stdlib.h>
+
+#include "base/check.h"
+#include "base/text.h"
+#include "data/collection/hash_order.h"
+
+struct walked_element {
+    int64_t
+        number; /* The value of a set member.  This is first, for compare_integers(). */
+    uint32_t key_at, key_len; /* in `keys` of the walk */
+    struct bytes value;
+};
+
+static int compare_integers(const void *a, const void *b)
+{
+    const int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
+
+    return (x > y) - (x < y);
+}
+
+bool sort_integer_members(struct bytes blobs, uint64_t n, int64_t out[INTSET_MEMBERS_MAX])
+{
+    struct cursor in = cursor_of(blobs);
+    struct bytes member;
+
+    if (n > INTSET_MEMBERS_MAX) return false;
+    for (uint64_t i = 0; i < n; i++)
+        if (!get_blob(&in, &member) || !parse_i64(member, &out[i])) return false;
+    qsort(out, n, sizeof *out, compare_integers);
+    return true;
+}
+
+/* Reads the next element of the tree into this slot, and returns its name. */
+static struct bytes read_element(struct ordered_walk *w, struct walked_element *slot)
+{
+    struct element element;
+
+    check(tree_next(&w->tree, &element));
+    *slot = (struct walked_element){.key_at = (uint32_t)w->keys.len,
+                                    .key_len = (uint32_t)element.key.len,
+                                    .value = element.value};
+    buf_put(&w->keys, element.key.at, element.key.len);
+    return part_member(element.key);
+}
+
+/* Reads and sorts all `n` elements.  Returns false if a set has a member that is no integer. */
+static bool read_sorted(struct ordered_walk *w, const struct collection *c,
+                        enum item_type type, uint32_t n)
+{
+    enum { USUAL_KEY_BYTES = 16 };
+
+    w->n_sorted = n;
+    w->sorted = mem_alloc(w->keys.mem, n * sizeof *w->sorted);
+    buf_reserve(&w->keys, (size_t)n * USUAL_KEY_BYTES);
+    tree_seek_rank(&w->tree, &c->tree, 0);
+    for (uint32_t rank = 0; rank < n; rank++) {
+        if (type == ITEM_HASH)
+            read_element(w, &w->sorted[hash_order_position(c, rank)]);
+        else if (!parse_i64(read_element(w, &w->sorted[rank]), &w->sorted[rank].number))
+            return false;
+    }
+    if (type == ITEM_SET) qsort(w->sorted, n, sizeof *w->sorted, compare_integers);
+    return true;
+}
+
+void ordered_walk_begin(struct ordered_walk *w, const struct collection *c,
+                        enum item_type type, uint64_t skip)
+{
+    const uint64_t n = collection_count(c, type);
+    const bool may_sort = type == ITEM_HASH ? hash_is_ordered(c)
+                                            : type == ITEM_SET && n <= INTSET_MEMBERS_MAX;
+
+    w->n_sorted = w->next = 0;
+    w->keys = buf_new(c->tree.own.mem);
+    if (may_sort && skip < n) {
+        if (read_sorted(w, c, type, (uint32_t)n)) {
+            w->next = (uint32_t)skip;
+            return;
+        }
+        ordered_walk_end(w);
+    }
+    tree_seek_rank(&w->tree, &c->tree, skip);
+}
+
+bool ordered_walk_next(struct ordered_walk *w, struct element *out)
+{
+    if (w->next == w->n_sorted) return tree_next(&w->tree, out);
+    const struct walked_element *e = &w->sorted[w->next++];
+    *out = (struct element){.key = {w->keys.at + e->key_at, e->key_len},
+                            .value = e->value};
+    return true;
+}
+
+void ordered_walk_end(struct ordered_walk *w)
+{
+    if (w->n_sorted > 0)
+        mem_free(w->keys.mem, w->sorted, w->n_sorted * sizeof *w->sorted);
+    w->n_sorted = 0;
+    buf_free(&w->keys);
+    tree_walk_end(&w->tree);
+}

@@ -1,0 +1,370 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The commands on sets. */
+#include "base/check.h"
+#include "base/text.h"
+#include "data/collection/elements.h"
+
+static const struct bytes no_value = {NULL, 0};
+
+void eval_sadd(const struct command_call *call)
+{
+    struct elements e;
+    struct element old;
+    int64_t added = 0;
+
+    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
+    for (uint32_t i = 2; i < call->n_args; i++) {
+        const bool found = elements_find(&e, call->args[i], &old);
+        e.is_last = i + 1 == call->n_args;
+        /* Where many write it has to win over a removal elsewhere. */
+        if (!found || call->many_write) elements_put(&e, call->args[i], no_value);
+        added += !found;
+    }
+    elements_close(&e);
+    reply_int(call->reply, added);
+}
+
+void eval_srem(const struct command_call *call)
+{
+    elements_remove_all(call, ITEM_SET);
+}
+
+void eval_scard(const struct command_call *call)
+{
+    elements_reply_count(call, ITEM_SET);
+}
+
+/* SISMEMBER and SMISMEMBER. */
+void eval_sismember(const struct command_call *call)
+{
+    struct elements e;
+    struct element found;
+
+    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
+    if (call->command->id == COMMAND_SMISMEMBER)
+        reply_array(call->reply, call->n_args - 2);
+    for (uint32_t i = 2; i < call->n_args; i++)
+        reply_int(call->reply, elements_find(&e, call->args[i], &found));
+    elements_close(&e);
+}
+
+static void reply_member(struct elements *e, struct reply *reply,
+                         const struct element *element)
+{
+    (void)e;
+    reply_bulk(reply, part_member(element->key));
+}
+
+void eval_srandmember(const struct command_call *call)
+{
+    elements_random(call, ITEM_SET, NULL, reply_member);
+}
+
+void eval_sscan(const struct command_call *call)
+{
+    elements_scan(call, ITEM_SET, reply_member, 1);
+}
+
+void eval_smove(const struct command_call *call)
+{
+    const struct bytes member = call->args[3];
+    const bool same = bytes_equal(call->args[1], call->args[2]);
+    struct elements source, target;
+    struct element found;
+
+    if (!elements_open(&source, call, call->args[1], ITEM_SET)) return;
+    if (source.item.type == ITEM_NONE) {
+        reply_int(call->reply, 0);
+        elements_close(&source);
+        return;
+    }
+    if (!elements_open(&target, call, call->args[2], ITEM_SET)) {
+        elements_close(&source);
+        return;
+    }
+    const bool moves = elements_find(&source, member, &found);
+    if (moves && !same) {
+        elements_remove(&source, member);
+        if (call->many_write || !elements_find(&target, member, &found))
+            elements_put(&target, member, no_value);
+    }
+    elements_close(&source);
+    elements_close(&target);
+    reply_int(call->reply, moves);
+}
+
+/* ---- SPOP ---- */
+
+/* Of all members the key goes, of some each by its name. */
+static void pop(struct elements *e, uint64_t n)
+{
+    const struct command_call *call = e->call;
+    struct buf name = scratch_new(call);
+
+    for (; n > 0; n--) {
+        struct tree_walk w;
+        struct element element;
+
+        tree_seek_rank(&w, &e->c.tree, prng_below(call->prng, elements_count(e)));
+        check(tree_next(&w, &element));
+        const struct bytes member = part_member(element.key);
+        name.len = 0;
+        buf_put(&name, member.at, member.len);
+        reply_bulk(call->reply, member);
+        tree_walk_end(&w);
+        elements_remove(e, buf_bytes(&name));
+    }
+    buf_free(&name);
+}
+
+/* As in Redis, a count that covers the whole set returns the members in order. */
+static void pop_all(struct elements *e)
+{
+    struct buf all = scratch_new(e->call);
+    struct ordered_walk w;
+    struct element element;
+    struct bytes member;
+
+    ordered_walk_begin(&w, &e->c, ITEM_SET, 0);
+    while (ordered_walk_next(&w, &element))
+        buf_put_blob(&all, part_member(element.key));
+    ordered_walk_end(&w);
+    for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &member);) {
+        reply_bulk(e->call->reply, member);
+        elements_remove(e, member);
+    }
+    buf_free(&all);
+}
+
+void eval_spop(const struct command_call *call)
+{
+    struct elements e;
+    int64_t n = 1;
+
+    if (call->n_args > 3) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (call->n_args == 3 && (!parse_i64(call->args[2], &n) || n < 0)) {
+        eval_refuse(call, OUTCOME_NOT_POSITIVE);
+        return;
+    }
+    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
+    const uint64_t count = elements_count(&e);
+    if ((uint64_t)n > count) n = (int64_t)count;
+    if (elements_may_write(call, e.key, (uint64_t)n)) {
+        if (call->n_args == 3)
+            reply_set(call->reply, (uint64_t)n);
+        else if (count == 0)
+            reply_null(call->reply);
+        if (n > 1 && (uint64_t)n == count)
+            pop_all(&e);
+        else
+            pop(&e, (uint64_t)n);
+    }
+    elements_close(&e);
+}
+
+/* ---- several sets ---- */
+
+enum joining { JOIN_INTER, JOIN_UNION, JOIN_DIFF };
+
+struct sets {
+    const struct command_call *call;
+    struct elements *at;
+    uint32_t n, opened;
+    uint64_t looks; /* at members */
+};
+
+static void sets_close(struct sets *s)
+{
+    while (s->opened > 0)
+        elements_close(&s->at[--s->opened]);
+    mem_free(s->call->reply->out->mem, s->at, s->n * sizeof *s->at);
+}
+
+static bool sets_open(struct sets *s, const struct command_call *call, uint32_t first,
+                      uint32_t n)
+{
+    *s = (struct sets){call, mem_alloc(call->reply->out->mem, n * sizeof *s->at), n, 0,
+                       0};
+    while (s->opened < n && elements_open(&s->at[s->opened], call,
+                                          call->args[first + s->opened], ITEM_SET))
+        s->opened++;
+    if (s->opened == n) return true;
+    sets_close(s);
+    return false;
+}
+
+/* Whether a member of set `of` is in all the others, or in none. */
+static bool is_in_others(struct sets *s, uint32_t of, struct bytes key, bool all)
+{
+    struct element found;
+
+    for (uint32_t i = 0; i < s->n; i++) {
+        if (i == of) continue;
+        s->looks++;
+        if (tree_find(&s->at[i].c.tree, key, &found) != all) return false;
+    }
+    return true;
+}
+
+static bool joins(struct sets *s, enum joining how, uint32_t of, struct bytes key,
+                  struct hmap *united, struct buf *out)
+{
+    bool known;
+
+    if (how == JOIN_UNION && s->n > 1) {
+        (void)elements_unite(s->call, united, out, part_member(key), &known);
+        return !known;
+    }
+    if (!is_in_others(s, of, key, how == JOIN_INTER)) return false;
+    if (out != NULL) buf_put_blob(out, part_member(key));
+    return true;
+}
+
+/* The members, each as a blob; *n of them, at most so many.  False: there are too many to look at, which is answered. */
+static bool sets_join(struct sets *s, enum joining how, uint64_t most, struct buf *out,
+                      uint64_t *n)
+{
+    struct hmap united = hmap_new(s->call->reply->out->mem);
+    uint32_t first = 0, end = how == JOIN_UNION ? s->n : 1;
+    uint64_t walked = 0;
+
+    for (uint32_t i = 0; how == JOIN_INTER && i < s->n; i++)
+        if (elements_count(&s->at[i]) < elements_count(&s->at[first])) first = i;
+    if (how == JOIN_INTER) end = first + 1;
+    for (uint32_t i = first; i < end; i++)
+        walked += elements_count(&s->at[i]);
+    if (most == UINT64_MAX && !elements_may_read(s->call, walked)) return false;
+    *n = 0;
+    for (uint32_t i = first; i < end; i++) {
+        struct tree_walk w;
+        struct element element;
+
+        tree_seek(&w, &s->at[i].c.tree, no_value);
+        while (*n < most && s->looks <= ELEMENTS_READ_MAX && tree_next(&w, &element)) {
+            s->looks++;
+            *n += joins(s, how, i, element.key, &united, out);
+        }
+        tree_walk_end(&w);
+    }
+    hmap_free(&united);
+    return elements_may_read(s->call, s->looks);
+}
+
+/* Replies with the members, in numeric order if Redis would hold them as an intset. */
+static void reply_members(const struct command_call *call, uint64_t n, struct bytes all)
+{
+    const size_t start = call->reply->out->len;
+    int64_t sorted[INTSET_MEMBERS_MAX];
+    struct bytes member;
+
+    const enum outcome o = eval_reply_room(call, all.len + n * I64_TEXT_MAX);
+    if (o != OUTCOME_NONE) {
+        call->reply->out->len = start;
+        eval_refuse(call, o);
+        return;
+    }
+    reply_set(call->reply, n);
+    if (sort_integer_members(all, n, sorted)) {
+        for (uint64_t i = 0; i < n; i++)
+            reply_bulk_int(call->reply, sorted[i]);
+        return;
+    }
+    for (struct cursor in = cursor_of(all); get_blob(&in, &member);)
+        reply_bulk(call->reply, member);
+}
+
+static void store_members(const struct command_call *call, struct bytes all)
+{
+    struct elements e;
+    struct item old;
+    struct bytes member;
+    int64_t n = 0;
+
+    if (eval_key_find(call, call->args[1], &old))
+        eval_key_clear(call, call->args[1], old.type);
+    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
+    for (struct cursor in = cursor_of(all); get_blob(&in, &member); n++)
+        elements_put(&e, member, no_value);
+    elements_close(&e);
+    reply_int(call->reply, n);
+}
+
+/* SMEMBERS, SINTER, SUNION, SDIFF. */
+static void join_reply(const struct command_call *call, enum joining how)
+{
+    struct buf all = scratch_new(call);
+    struct sets s;
+
+    if (!sets_open(&s, call, 1, call->n_args - 1)) return;
+    uint64_t n;
+    if (sets_join(&s, how, UINT64_MAX, &all, &n)) reply_members(call, n, buf_bytes(&all));
+    sets_close(&s);
+    buf_free(&all);
+}
+
+static void join_store(const struct command_call *call, enum joining how)
+{
+    struct buf all = scratch_new(call);
+    struct sets s;
+
+    if (!sets_open(&s, call, 2, call->n_args - 2)) return;
+    uint64_t n;
+    const bool whole = sets_join(&s, how, ELEMENTS_WRITE_MAX + 1, &all, &n);
+    sets_close(&s);
+    if (whole && elements_may_write(call, call->args[1], n))
+        store_members(call, buf_bytes(&all));
+    buf_free(&all);
+}
+
+void eval_smembers(const struct command_call *call)
+{
+    join_reply(call, JOIN_UNION);
+}
+
+void eval_sinter(const struct command_call *call)
+{
+    join_reply(call, JOIN_INTER);
+}
+
+void eval_sunion(const struct command_call *call)
+{
+    join_reply(call, JOIN_UNION);
+}
+
+void eval_sdiff(const struct command_call *call)
+{
+    join_reply(call, JOIN_DIFF);
+}
+
+void eval_sinterstore(const struct command_call *call)
+{
+    join_store(call, JOIN_INTER);
+}
+
+void eval_sunionstore(const struct command_call *call)
+{
+    join_store(call, JOIN_UNION);
+}
+
+void eval_sdiffstore(const struct command_call *call)
+{
+    join_store(call, JOIN_DIFF);
+}
+
+/* SINTERCARD numkeys key [key ...] [LIMIT limit] */
+void eval_sintercard(const struct command_call *call)
+{
+    uint64_t limit;
+    uint32_t n_keys;
+    struct sets s;
+
+    if (!eval_numkeys(call, 1, &n_keys)) return;
+    if (!eval_limit(call, 2 + n_keys, &limit)) return;
+    if (!sets_open(&s, call, 2, n_keys)) return;
+    uint64_t n;
+    if (sets_join(&s, JOIN_INTER, limit, NULL, &n)) reply_int(call->reply, (int64_t)n);
+    sets_close(&s);
+}

@@ -1,0 +1,385 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* SORT and SORT_RO.  Elements, weights and results are copied, since each look at another key ends what the view has
+ * lent.  A function that returns false has answered. */
+#include <stdlib.h>
+
+#include "data/collection/list.h"
+#include "data/collection/zset.h"
+#include "data/multi/crdt_collection.h"
+#include "data/number.h"
+
+enum option { ASC = 0, DESC, ALPHA, LIMIT, BY, GET, STORE, OPTIONS };
+
+struct text { /* in `texts` */
+    uint32_t at, len;
+    bool found;
+};
+
+struct sort {
+    const struct command_call *call;
+    bool descending, alpha, unsorted;
+    int64_t offset, count;
+    uint32_t by, target; /* arguments; 0: none */
+    struct buf gets;     /* the same, a u32 each */
+    struct row *rows;
+    uint64_t n, from, to; /* rows, and those that LIMIT leaves */
+    struct buf texts, key;
+    struct buf results; /* a struct text each */
+};
+
+struct row {
+    const struct sort *sort; /* qsort() hands nothing else on */
+    struct text element, weight;
+    double score;
+};
+
+/* ---- arguments ---- */
+
+/* Moves `at` behind the option and its values. */
+static enum option option_next(const struct bytes *args, uint32_t n_args, uint32_t *at)
+{
+    static const char *const names[OPTIONS] = {"asc", "desc", "alpha", "limit",
+                                               "by",  "get",  "store"};
+    static const uint8_t words[OPTIONS + 1] = {1, 1, 1, 3, 2, 2, 2, 1};
+    const enum option option = (enum option)eval_word(args[*at], names, OPTIONS);
+
+    *at += words[option];
+    return *at <= n_args ? option : OPTIONS;
+}
+
+uint32_t eval_next_sorted(uint32_t after, const struct bytes *args, uint32_t n_args)
+{
+    uint32_t target = 0;
+
+    if (after == 0) return 1;
+    if (bytes_equal_nocase(args[0], "sort_ro")) return 0;
+    for (uint32_t at = 2; after == 1 && at < n_args;)
+        if (option_next(args, n_args, &at) == STORE) target = at - 1;
+    return target;
+}
+
+static const uint8_t *star_of(struct bytes pattern)
+{
+    return pattern.len > 0 ? memchr(pattern.at, '*', pattern.len) : NULL;
+}
+
+static bool options_read(struct sort *s)
+{
+    const struct command_call *call = s->call;
+
+    for (uint32_t at = 2; at < call->n_args;) {
+        switch (option_next(call->args, call->n_args, &at)) {
+        case ASC: s->descending = false; break;
+        case DESC: s->descending = true; break;
+        case ALPHA: s->alpha = true; break;
+        case LIMIT:
+            if (!eval_arg_i64(call, at - 2, &s->offset) ||
+                !eval_arg_i64(call, at - 1, &s->count))
+                return false;
+            break;
+        case BY:
+            s->by = at - 1;
+            s->unsorted |= star_of(call->args[s->by]) == NULL;
+            break;
+        case GET: buf_put_u32(&s->gets, at - 1); break;
+        case STORE:
+            if (call->command->id == COMMAND_SORT_RO)
+                return eval_refused(call, OUTCOME_SYNTAX);
+            s->target = at - 1;
+            break;
+        case OPTIONS: return eval_refused(call, OUTCOME_SYNTAX);
+        }
+    }
+    return true;
+}
+
+/* ---- texts ---- */
+
+static struct bytes text_bytes(const struct sort *s, struct text t)
+{
+    return t.len > 0 ? (struct bytes){s->texts.at + t.at, t.len} : BYTES_OF("");
+}
+
+static bool has_room(const struct sort *s, uint64_t bytes)
+{
+    const enum outcome o = eval_reply_room(s->call, bytes);
+
+    return o == OUTCOME_NONE || eval_refused(s->call, o);
+}
+
+/* The caller appends the bytes. */
+static bool text_begin(struct sort *s, uint64_t len, struct text *out)
+{
+    *out = (struct text){(uint32_t)s->texts.len, (uint32_t)len, true};
+    return has_room(s, s->texts.len + len);
+}
+
+static bool text_of_element(struct sort *s, const struct elements *e,
+                            const struct element *element, struct text *out)
+{
+    if (!text_begin(s, element->value.len, out)) return false;
+    elements_read(e, element, &s->texts);
+    return true;
+}
+
+/* ---- patterns ---- */
+
+/* A claim of a transaction stops the whole request, which is evaluated again later. */
+static bool may_read(const struct command_call *call, struct bytes key)
+{
+    const enum outcome o = call->view->touch(call->view->ctx, key, false);
+
+    if (o == OUTCOME_NONE) return true;
+    if (o == OUTCOME_CLAIMED) *call->stopped = true;
+    return eval_refused(call, o == OUTCOME_LUA_KEY_APART || o == OUTCOME_LUA_KEY_TXN
+                                  ? OUTCOME_SORT_APART
+                                  : o);
+}
+
+static bool read_field(struct sort *s, struct bytes key, struct bytes field,
+                       struct text *out)
+{
+    struct elements e;
+    struct element element;
+
+    if (!elements_open(&e, s->call, key, ITEM_HASH)) return false;
+    const bool good = !elements_find(&e, field, &element) ||
+                      text_of_element(s, &e, &element, out);
+    elements_close(&e);
+    return good;
+}
+
+/* Puts the key that "before*behind->field" names, and returns the field; it is empty if there is none. */
+static struct bytes put_key(struct bytes pattern, struct bytes element, struct buf *key)
+{
+    const size_t star = (size_t)(star_of(pattern) - pattern.at);
+    size_t arrow = star + 1;
+
+    while (arrow < pattern.len &&
+           (arrow + 2 >= pattern.len || memcmp(pattern.at + arrow, "->", 2) != 0))
+        arrow++;
+    buf_reserve(key, pattern.len + element.len);
+    buf_put(key, pattern.at, star);
+    buf_put(key, element.at, element.len);
+    buf_put(key, pattern.at + star + 1, arrow - star - 1);
+    if (arrow == pattern.len) return BYTES_OF("");
+    return (struct bytes){pattern.at + arrow + 2, pattern.len - arrow - 2};
+}
+
+static bool look_up(struct sort *s, struct bytes pattern, struct text element,
+                    struct text *out)
+{
+    struct item item;
+
+    *out = bytes_equal(pattern, BYTES_OF("#")) ? element : (struct text){0};
+    if (star_of(pattern) == NULL || element.len > KEY_MAX) return true;
+    s->key.len = 0;
+    const struct bytes field = put_key(pattern, text_bytes(s, element), &s->key);
+    const struct bytes key = buf_bytes(&s->key);
+    if (key.len > KEY_MAX) return true;
+    if (!may_read(s->call, key)) return false;
+    eval_key_find(s->call, key, &item);
+    if (field.len > 0) return item.type != ITEM_HASH || read_field(s, key, field, out);
+    if (!item_is_string(item.type)) return true;
+    if (!text_begin(s, eval_value_len(s->call, &item), out)) return false;
+    eval_value_put(s->call, key, &item, 0, out->len, &s->texts);
+    return true;
+}
+
+/* ---- rows ---- */
+
+/* A long pattern counts as several look-ups. */
+static uint64_t pattern_cost(const struct sort *s, uint32_t at)
+{
+    return 1 + s->call->args[at].len / 256;
+}
+
+static bool is_affordable(const struct sort *s, uint64_t rows)
+{
+    uint64_t cost = rows * (s->by != 0 && !s->unsorted ? 1 + pattern_cost(s, s->by) : 1);
+    uint32_t at;
+
+    for (struct cursor in = cursor_of(buf_bytes(&s->gets)); get_u32(&in, &at);)
+        cost += (s->to - s->from) * pattern_cost(s, at);
+    if (cost > EVAL_ELEMENTS_MAX) return eval_refused(s->call, OUTCOME_SORT_MANY);
+    eval_spend(s->call, cost * EVAL_ELEMENT_BYTES);
+    return has_room(s, cost * sizeof(struct row));
+}
+
+/* If nothing is sorted, only the elements within LIMIT are read. */
+static bool rows_read(struct sort *s, const struct elements *e)
+{
+    const uint64_t all = elements_count(e);
+    const bool back = s->unsorted && s->descending && e->type != ITEM_SET;
+    struct ordered_walk w;
+    struct element element;
+    bool good = true;
+
+    s->from = s->offset < 0 ? 0 : (uint64_t)s->offset < all ? (uint64_t)s->offset : all;
+    s->to = s->count >= 0 && (uint64_t)s->count < all - s->from
+                ? s->from + (uint64_t)s->count
+                : all;
+    const uint64_t skip = s->unsorted ? s->from : 0, n = s->unsorted ? s->to - skip : all;
+    if (!is_affordable(s, n)) return false;
+    s->n = n;
+    s->from -= skip;
+    s->to -= skip;
+    s->rows = mem_alloc(s->texts.mem, n * sizeof *s->rows);
+    ordered_walk_begin(&w, &e->c, e->type, back ? all - skip : skip);
+    for (uint64_t i = 0; i < n && good; i++) {
+        check(back ? tree_before(&w.tree, &element) : ordered_walk_next(&w, &element));
+        if (e->type != ITEM_LIST)
+            element = (struct element){.value = part_member(element.key)};
+        s->rows[i] = (struct row){.sort = s, .score = (double)i};
+        good = text_of_element(s, e, &element, &s->rows[i].element);
+    }
+    ordered_walk_end(&w);
+    return good;
+}
+
+static bool source_read(struct sort *s)
+{
+    const struct command_call *call = s->call;
+    struct elements e;
+    struct item item;
+
+    if (!eval_key_find(call, call->args[1], &item)) return true;
+    if (item.type != ITEM_LIST && item.type != ITEM_SET && item.type != ITEM_ZSET)
+        return eval_refused(call, OUTCOME_WRONGTYPE);
+    /* As in Redis, neither a stored list nor a script gets a set's own order. */
+    if (s->unsorted && item.type == ITEM_SET &&
+        (s->target != 0 || call->written != NULL)) {
+        s->unsorted = false;
+        s->alpha = true;
+        s->by = 0;
+    }
+    if (!elements_open(&e, call, call->args[1], item.type)) return false;
+    const bool good = rows_read(s, &e);
+    elements_close(&e);
+    return good;
+}
+
+static int by_number(const void *a, const void *b)
+{
+    const struct row *x = a, *y = b;
+    const struct sort *s = x->sort;
+    int order = (x->score > y->score) - (x->score < y->score);
+
+    if (order == 0)
+        order = bytes_compare(text_bytes(s, x->element), text_bytes(s, y->element));
+    return s->descending ? -order : order;
+}
+
+/* The score is the place in the source here: equal weights keep that order. */
+static int by_text(const void *a, const void *b)
+{
+    const struct row *x = a, *y = b;
+    const struct sort *s = x->sort;
+    int order = x->weight.found - y->weight.found;
+
+    if (order == 0)
+        order = bytes_compare(text_bytes(s, x->weight), text_bytes(s, y->weight));
+    if (order == 0) return (x->score > y->score) - (x->score < y->score);
+    return s->descending ? -order : order;
+}
+
+static bool rows_sort(struct sort *s)
+{
+    if (s->unsorted || s->n == 0) return true;
+    for (struct row *r = s->rows; r < s->rows + s->n; r++) {
+        r->weight = r->element;
+        if (s->by != 0 && !look_up(s, s->call->args[s->by], r->element, &r->weight))
+            return false;
+        if (!s->alpha &&
+            !zset_score_read(number_loose(text_bytes(s, r->weight)), &r->score))
+            return eval_refused(s->call, OUTCOME_SORT_NUMBER);
+    }
+    qsort(s->rows, s->n, sizeof *s->rows, s->alpha ? by_text : by_number);
+    return true;
+}
+
+/* ---- the result ---- */
+
+static bool results_read(struct sort *s)
+{
+    uint64_t bytes = 0;
+
+    for (uint64_t i = s->from; i < s->to; i++) {
+        struct cursor in = cursor_of(buf_bytes(&s->gets));
+        struct text result = s->rows[i].element;
+        uint32_t at;
+
+        do {
+            if (get_u32(&in, &at) &&
+                !look_up(s, s->call->args[at], s->rows[i].element, &result))
+                return false;
+            buf_put(&s->results, &result, sizeof result);
+            bytes += result.len + sizeof result;
+        } while (cursor_left(&in) > 0);
+    }
+    if (s->target != 0 && bytes > ELEMENT_MAX)
+        return eval_refused(s->call, OUTCOME_STRING_LONG);
+    return has_room(s, bytes);
+}
+
+static void answer(const struct sort *s, const struct text *results, size_t n)
+{
+    reply_array(s->call->reply, n);
+    for (size_t i = 0; i < n; i++) {
+        if (results[i].found)
+            reply_bulk(s->call->reply, text_bytes(s, results[i]));
+        else
+            reply_null(s->call->reply);
+    }
+}
+
+/* A site admits a command by its keys and arguments, and GET can make more of these than it takes. */
+static bool suits_many(const struct command_call *call, const struct text *results,
+                       size_t n)
+{
+    if (n > MANY_REMOVED_MAX) return eval_refused(call, OUTCOME_MANY_LARGE);
+    for (size_t i = 0; i < n; i++)
+        if (results[i].len > BUNDLE_ELEMENT_MAX)
+            return eval_refused(call, OUTCOME_MANY_VALUE);
+    return true;
+}
+
+static void store(const struct sort *s, const struct text *results, size_t n)
+{
+    const struct command_call *call = s->call;
+    const struct bytes key = call->args[s->target];
+    struct elements e;
+    struct item old;
+
+    if (call->many_write && !suits_many(call, results, n)) return;
+    if (!elements_may_write(call, key, n)) return;
+    if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
+    if (n > 0) {
+        if (!list_open(&e, call, s->target)) return;
+        for (size_t i = 0; i < n; i++)
+            list_push(&e, false, text_bytes(s, results[i]));
+        elements_close(&e);
+    }
+    reply_int(call->reply, (int64_t)n);
+}
+
+void eval_sort(const struct command_call *call)
+{
+    const struct buf empty = scratch_new(call);
+    struct sort s = {.call = call,
+                     .count = -1,
+                     .gets = empty,
+                     .texts = empty,
+                     .key = empty,
+                     .results = empty};
+
+    if (options_read(&s) && source_read(&s) && rows_sort(&s) && results_read(&s))
+        (s.target != 0 ? store : answer)(&s, (const void *)s.results.at,
+                                         s.results.len / sizeof(struct text));
+    eval_spend(call, s.texts.len);
+    mem_free(empty.mem, s.rows, s.n * sizeof *s.rows);
+    buf_free(&s.gets);
+    buf_free(&s.texts);
+    buf_free(&s.key);
+    buf_free(&s.results);
+}

@@ -1,0 +1,642 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The commands on one sorted set.  Every range is first converted to spans of ranks, which are
+ * then read or removed.  Only a BYLEX range over unequal scores has more than one span. */
+#include "data/collection/zset.h"
+
+#include <math.h>
+
+#include "base/check.h"
+#include "base/text.h"
+#include "data/number.h"
+
+bool zset_open(struct elements *e, const struct command_call *call)
+{
+    return elements_open(e, call, call->args[1], ITEM_ZSET);
+}
+
+bool zset_score_read(struct bytes text, double *out)
+{
+    return number_parse_double(text, NUMBER_IN_RANGE, out);
+}
+
+void zset_give(struct elements *e, struct reply *reply, const struct element *element)
+{
+    double score;
+
+    reply_bulk(reply, part_member(element->key));
+    if (element->key.at[0] == PART_SCORES)
+        score = part_score(element->key);
+    else
+        score = e->type == ITEM_ZSET ? score_load(element->value.at) : 1;
+    reply_double(reply, score);
+}
+
+/* ---- ZADD ---- */
+
+enum { ADD_NX = 1, ADD_XX = 2, ADD_GT = 4, ADD_LT = 8, ADD_CH = 16, ADD_INCR = 32 };
+
+static uint32_t add_options(const struct command_call *call, unsigned *flags)
+{
+    static const struct {
+        const char *name;
+        unsigned flag;
+    } options[] = {{"nx", ADD_NX}, {"xx", ADD_XX}, {"gt", ADD_GT},
+                   {"lt", ADD_LT}, {"ch", ADD_CH}, {"incr", ADD_INCR}};
+    uint32_t at = 2, i = 0;
+
+    *flags = 0;
+    while (at < call->n_args) {
+        for (i = 0; i < 6 && !bytes_equal_nocase(call->args[at], options[i].name);)
+            i++;
+        if (i == 6) break;
+        *flags |= options[i].flag;
+        at++;
+    }
+    return at;
+}
+
+static enum outcome add_refused(const struct command_call *call, unsigned flags,
+                                uint32_t first)
+{
+    const uint32_t rest = call->n_args - first;
+    const bool gt = (flags & ADD_GT) != 0, lt = (flags & ADD_LT) != 0,
+               nx = (flags & ADD_NX) != 0;
+
+    if (rest == 0 || rest % 2 != 0) return OUTCOME_SYNTAX;
+    if (nx && (flags & ADD_XX) != 0) return OUTCOME_NX_XX;
+    if (gt + lt + nx > 1) return OUTCOME_GT_LT_NX;
+    if ((flags & ADD_INCR) != 0 && rest > 2) return OUTCOME_INCR_ONE;
+    for (uint32_t i = first; i < call->n_args; i += 2) {
+        double score;
+        if (!zset_score_read(call->args[i], &score)) return OUTCOME_NOT_FLOAT;
+    }
+    return OUTCOME_NONE;
+}
+
+/* Whether the member may have this score now. */
+static bool may_add(unsigned flags, bool found, double old, double score)
+{
+    if (!found) return (flags & ADD_XX) == 0;
+    if ((flags & ADD_NX) != 0) return false;
+    if ((flags & ADD_GT) != 0 && score <= old) return false;
+    return (flags & ADD_LT) == 0 || score < old;
+}
+
+void zset_put(struct elements *e, struct bytes member, double score)
+{
+    uint8_t value[SCORE_BYTES];
+
+    score_store(value, score);
+    elements_put(e, member, (struct bytes){value, sizeof value});
+}
+
+static void increment(struct elements *e, struct bytes member, double score, double by)
+{
+    uint8_t value[SCORE_BYTES];
+
+    score_store(value, score);
+    elements_add(e, member, (struct bytes){value, sizeof value}, 0,
+                 isinf(score) ? score : by);
+}
+
+static void add(const struct command_call *call, unsigned flags, uint32_t first)
+{
+    struct elements e;
+    int64_t added = 0, changed = 0;
+    double score = 0;
+    bool done = false;
+
+    if (!zset_open(&e, call)) return;
+    if ((flags & (ADD_GT | ADD_LT)) != 0 && (flags & ADD_INCR) == 0)
+        eval_merge_by(call, (flags & ADD_GT) != 0 ? MERGE_MAX : MERGE_MIN, NULL);
+    for (uint32_t i = first; i < call->n_args; i += 2) {
+        double old = 0;
+        const bool found = elements_score(&e, call->args[i + 1], &old);
+
+        check(zset_score_read(call->args[i], &score));
+        const double by = score;
+        if ((flags & (ADD_INCR | ADD_NX)) == ADD_INCR && found) score += old;
+        if (isnan(score)) {
+            eval_refuse(call, OUTCOME_SCORE_NAN);
+            elements_close(&e);
+            return;
+        }
+        done = may_add(flags, found, old, score);
+        if (!done) continue;
+        added += !found;
+        changed += found && score != old;
+        if (found && score == old && !call->many_write) continue;
+        e.is_last = i + 2 == call->n_args && (flags & ADD_INCR) == 0;
+        if ((flags & ADD_INCR) != 0)
+            increment(&e, call->args[i + 1], score, by);
+        else
+            zset_put(&e, call->args[i + 1], score);
+    }
+    elements_close(&e);
+    if ((flags & ADD_INCR) == 0)
+        reply_int(call->reply, (flags & ADD_CH) != 0 ? added + changed : added);
+    else if (done)
+        reply_double(call->reply, score);
+    else
+        reply_null(call->reply);
+}
+
+void eval_zadd(const struct command_call *call)
+{
+    unsigned flags;
+    const uint32_t first = add_options(call, &flags);
+    const enum outcome o = add_refused(call, flags, first);
+
+    if (o != OUTCOME_NONE)
+        eval_refuse(call, o);
+    else
+        add(call, flags, first);
+}
+
+void eval_zincrby(const struct command_call *call)
+{
+    const enum outcome o = add_refused(call, ADD_INCR, 2);
+
+    if (o != OUTCOME_NONE)
+        eval_refuse(call, o);
+    else
+        add(call, ADD_INCR, 2);
+}
+
+/* ---- one member ---- */
+
+/* ZSCORE and ZMSCORE. */
+void eval_zscore(const struct command_call *call)
+{
+    struct elements e;
+    double score;
+
+    if (!zset_open(&e, call)) return;
+    if (call->command->id == COMMAND_ZMSCORE) reply_array(call->reply, call->n_args - 2);
+    for (uint32_t i = 2; i < call->n_args; i++) {
+        if (elements_score(&e, call->args[i], &score))
+            reply_double(call->reply, score);
+        else
+            reply_null(call->reply);
+    }
+    elements_close(&e);
+}
+
+/* ZRANK and ZREVRANK. */
+void eval_zrank(const struct command_call *call)
+{
+    const bool with_score = call->n_args > 3;
+    struct elements e;
+    double score;
+
+    if (call->n_args > 4 ||
+        (with_score && !bytes_equal_nocase(call->args[3], "withscore"))) {
+        eval_refuse_name(call, call->n_args > 4 ? OUTCOME_ARITY : OUTCOME_SYNTAX);
+        return;
+    }
+    if (!zset_open(&e, call)) return;
+    if (elements_score(&e, call->args[2], &score)) {
+        struct buf key = scratch_new(call);
+        part_put_score(&key, score);
+        buf_put(&key, call->args[2].at, call->args[2].len);
+        uint64_t rank = tree_rank(&e.c.tree, buf_bytes(&key));
+        buf_free(&key);
+        if (call->command->id == COMMAND_ZREVRANK) rank = elements_count(&e) - 1 - rank;
+        if (with_score) reply_array(call->reply, 2);
+        reply_int(call->reply, (int64_t)rank);
+        if (with_score) reply_double(call->reply, score);
+    } else if (with_score) {
+        reply_null_array(call->reply);
+    } else {
+        reply_null(call->reply);
+    }
+    elements_close(&e);
+}
+
+void eval_zcard(const struct command_call *call)
+{
+    elements_reply_count(call, ITEM_ZSET);
+}
+
+void eval_zrem(const struct command_call *call)
+{
+    elements_remove_all(call, ITEM_ZSET);
+}
+
+/* A score is text here, also in RESP3. */
+static void give_scanned(struct elements *e, struct reply *reply,
+                         const struct element *element)
+{
+    zset_give(e, &(struct reply){reply->out, 2}, element);
+}
+
+void eval_zscan(const struct command_call *call)
+{
+    elements_scan(call, ITEM_ZSET, give_scanned, 2);
+}
+
+void eval_zrandmember(const struct command_call *call)
+{
+    elements_random(call, ITEM_ZSET, "withscores", zset_give);
+}
+
+/* ---- ranges ---- */
+
+/* Parses a bound of a score range, and appends the key of the first element after that bound. */
+static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
+{
+    const bool open = text.len > 0 && text.at[0] == '(';
+    uint8_t bytes[SCORE_BYTES];
+    double score;
+
+    if (open) text = (struct bytes){text.at + 1, text.len - 1};
+    if (!number_parse_double(number_loose(text), NUMBER_ANY_SIZE, &score)) return false;
+    score_store(bytes, score);
+    if (open != is_last) store_u64be(bytes, load_u64be(bytes) + 1);
+    buf_put_u8(key, PART_SCORES);
+    buf_put(key, bytes, sizeof bytes);
+    return true;
+}
+
+static enum outcome zset_ends(const struct command_call *call, enum zset_by by,
+                              struct bytes first, struct bytes last)
+{
+    struct buf key = scratch_new(call);
+    int64_t rank;
+    enum outcome o = OUTCOME_NONE;
+
+    switch (by) {
+    case BY_RANK:
+        if (!parse_i64(first, &rank) || !parse_i64(last, &rank)) o = OUTCOME_NOT_INT;
+        break;
+    case BY_SCORE:
+        if (!score_end_read(first, false, &key) || !score_end_read(last, true, &key))
+            o = OUTCOME_RANGE_FLOAT;
+        break;
+    case BY_MEMBER:
+        if (!zset_lex_is_bound(first) || !zset_lex_is_bound(last))
+            o = OUTCOME_RANGE_STRING;
+        break;
+    }
+    buf_free(&key);
+    return o;
+}
+
+/* As Redis: from the end if they are negative. */
+static void ranks_bound(int64_t first, int64_t last, uint64_t count, struct span *out)
+{
+    const int64_t n = (int64_t)count;
+
+    if (first < 0) first += n;
+    if (last < 0) last += n;
+    if (first < 0) first = 0;
+    if (last >= n) last = n - 1;
+    *out = first <= last ? (struct span){(uint64_t)first, (uint64_t)last + 1}
+                         : (struct span){0, 0};
+}
+
+static struct span span_by_rank(const struct elements *e, struct bytes first,
+                                struct bytes last, bool reverse)
+{
+    const uint64_t count = elements_count(e);
+    int64_t from, to;
+    struct span span;
+
+    check(parse_i64(first, &from) && parse_i64(last, &to));
+    ranks_bound(from, to, count, &span);
+    if (!reverse || span.to == 0) return span;
+    return (struct span){count - span.to, count - span.from};
+}
+
+static struct span span_by_score(const struct elements *e, struct bytes low,
+                                 struct bytes high)
+{
+    struct buf key = scratch_new(e->call);
+    struct span span;
+
+    check(score_end_read(low, false, &key));
+    span.from = tree_rank(&e->c.tree, buf_bytes(&key));
+    key.len = 0;
+    check(score_end_read(high, true, &key));
+    span.to = tree_rank(&e->c.tree, buf_bytes(&key));
+    buf_free(&key);
+    return span;
+}
+
+struct spans { /* in ascending order */
+    struct span *at;
+    size_t n;
+};
+
+static struct spans spans_in(const struct buf *array)
+{
+    return (struct spans){(struct span *)(void *)array->at,
+                          array->len / sizeof(struct span)};
+}
+
+static uint64_t count_members(struct spans spans)
+{
+    uint64_t n = 0;
+
+    for (size_t i = 0; i < spans.n; i++)
+        n += spans.at[i].to - spans.at[i].from;
+    return n;
+}
+
+void zset_add_span(struct buf *spans, struct span span)
+{
+    const struct spans known = spans_in(spans);
+
+    if (span.to <= span.from) return;
+    if (known.n > 0 && known.at[known.n - 1].to == span.from)
+        known.at[known.n - 1].to = span.to;
+    else
+        memcpy(buf_extend(spans, sizeof span), &span, sizeof span);
+}
+
+/* A sorted set, and the spans of a range in that set. */
+struct selection {
+    struct elements set;
+    struct buf spans;
+};
+
+static void selection_close(struct selection *s)
+{
+    buf_free(&s->spans);
+    elements_close(&s->set);
+}
+
+/* Opens the key in argument `at` and finds the range that the next two arguments give.  With
+ * `reverse` the upper bound comes first.  Returns false after replying with an error. */
+static bool selection_open(struct selection *s, const struct command_call *call,
+                           uint32_t at, enum zset_by by, bool reverse)
+{
+    const struct bytes first = call->args[at + 1], last = call->args[at + 2];
+    const struct bytes low = reverse ? last : first, high = reverse ? first : last;
+    const enum outcome o = zset_ends(call, by, first, last);
+
+    if (o != OUTCOME_NONE) return eval_refused(call, o);
+    if (!elements_open(&s->set, call, call->args[at], ITEM_ZSET)) return false;
+    s->spans = scratch_new(call);
+    if (by == BY_RANK) {
+        zset_add_span(&s->spans, span_by_rank(&s->set, first, last, reverse));
+    } else if (by == BY_SCORE) {
+        zset_add_span(&s->spans, span_by_score(&s->set, low, high));
+    } else if (!zset_lex_spans(&s->set, low, high, &s->spans)) {
+        selection_close(s);
+        return false;
+    }
+    return true;
+}
+
+/* ZCOUNT and ZLEXCOUNT. */
+void eval_zcount(const struct command_call *call)
+{
+    const enum zset_by by = call->command->id == COMMAND_ZCOUNT ? BY_SCORE : BY_MEMBER;
+    struct selection s;
+
+    if (!selection_open(&s, call, 1, by, false)) return;
+    reply_int(call->reply, (int64_t)count_members(spans_in(&s.spans)));
+    selection_close(&s);
+}
+
+/* A range goes at once from the order of scores, but from the names member by member. */
+static bool may_cut(const struct elements *e, uint64_t n)
+{
+    return n >= elements_count(e) || elements_may_write(e->call, e->key, n);
+}
+
+/* ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. */
+void eval_zremrange(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const enum zset_by by = id == COMMAND_ZREMRANGEBYRANK    ? BY_RANK
+                            : id == COMMAND_ZREMRANGEBYSCORE ? BY_SCORE
+                                                             : BY_MEMBER;
+    struct selection s;
+
+    if (!selection_open(&s, call, 1, by, false)) return;
+    const struct spans spans = spans_in(&s.spans);
+    const uint64_t n = count_members(spans);
+    if (!elements_may_cut(&s.set, n)) { /* This has closed the set. */
+        buf_free(&s.spans);
+        return;
+    }
+    if (may_cut(&s.set, n)) {
+        /* Removing the last span first leaves the ranks of the others unchanged. */
+        for (size_t i = spans.n; i-- > 0;)
+            elements_cut(&s.set, spans.at[i].from, spans.at[i].to);
+        reply_int(call->reply, (int64_t)n);
+    }
+    selection_close(&s);
+}
+
+/* ---- ZRANGE and its like ---- */
+
+struct range {
+    enum zset_by by;
+    bool reverse, scores, limited;
+    int64_t offset, count;
+};
+
+static enum outcome range_options(const struct command_call *call, uint32_t at,
+                                  bool plain, struct range *r)
+{
+    r->count = -1;
+    for (; at < call->n_args; at++) {
+        const struct bytes word = call->args[at];
+
+        if (bytes_equal_nocase(word, "withscores")) {
+            r->scores = true;
+        } else if (bytes_equal_nocase(word, "limit") && at + 2 < call->n_args) {
+            if (!parse_i64(call->args[at + 1], &r->offset) ||
+                !parse_i64(call->args[at + 2], &r->count))
+                return OUTCOME_NOT_INT;
+            r->limited = true;
+            at += 2;
+        } else if (plain && !r->reverse && bytes_equal_nocase(word, "rev")) {
+            r->reverse = true;
+        } else if (plain && r->by == BY_RANK && bytes_equal_nocase(word, "byscore")) {
+            r->by = BY_SCORE;
+        } else if (plain && r->by == BY_RANK && bytes_equal_nocase(word, "bylex")) {
+            r->by = BY_MEMBER;
+        } else {
+            return OUTCOME_SYNTAX;
+        }
+    }
+    if (r->count != -1 && r->by == BY_RANK) return OUTCOME_LIMIT_WITH;
+    return r->scores && r->by == BY_MEMBER ? OUTCOME_SCORES_WITH : OUTCOME_NONE;
+}
+
+/* Shrinks the spans to the members that LIMIT selects.  Spans may become empty. */
+static void limit(const struct range *r, struct spans spans)
+{
+    uint64_t skip = r->offset < 0 ? UINT64_MAX : (uint64_t)r->offset;
+    uint64_t take = r->count < 0 ? UINT64_MAX : (uint64_t)r->count;
+
+    if (!r->limited || r->by == BY_RANK) return;
+    for (size_t i = 0; i < spans.n; i++) {
+        struct span *span = &spans.at[r->reverse ? spans.n - 1 - i : i];
+        const uint64_t n = span->to - span->from, skipped = skip < n ? skip : n;
+        const uint64_t taken = take < n - skipped ? take : n - skipped;
+
+        span->from = r->reverse ? span->to - skipped - taken : span->from + skipped;
+        span->to = span->from + taken;
+        skip -= skipped;
+        take -= taken;
+    }
+}
+
+/* Replies with the members of the spans.  With `pairs` each member and its score form an array. */
+static void reply_spans(struct elements *e, struct spans spans, bool reverse, bool scores,
+                        bool pairs)
+{
+    const struct command_call *call = e->call;
+    const size_t start = call->reply->out->len;
+    const uint64_t n = count_members(spans);
+    struct tree_walk w;
+    struct element element;
+    bool fits = true;
+
+    if (!elements_may_read(call, n)) return;
+    reply_array(call->reply, scores && !pairs ? 2 * n : n);
+    for (size_t i = 0; i < spans.n && fits; i++) {
+        const struct span span = spans.at[reverse ? spans.n - 1 - i : i];
+
+        if (span.from == span.to) continue;
+        tree_seek_rank(&w, &e->c.tree, reverse ? span.to : span.from);
+        for (uint64_t rank = span.from; rank < span.to; rank++) {
+            check(reverse ? tree_before(&w, &element) : tree_next(&w, &element));
+            fits = elements_room(e, start, element.key.len);
+            if (!fits) break;
+            if (pairs) reply_array(call->reply, 2);
+            if (scores)
+                zset_give(e, call->reply, &element);
+            else
+                reply_bulk(call->reply, part_member(element.key));
+        }
+        tree_walk_end(&w);
+    }
+}
+
+/* Stores the members of the spans under the key that the command names first. */
+static void store_spans(const struct elements *e, struct spans spans)
+{
+    const struct command_call *call = e->call;
+    struct buf all = scratch_new(call);
+    struct tree_walk w;
+    struct element element;
+
+    if (!elements_may_write(call, call->args[1], count_members(spans))) return;
+    for (size_t i = 0; i < spans.n; i++) {
+        const struct span span = spans.at[i];
+
+        if (span.from == span.to) continue;
+        tree_seek_rank(&w, &e->c.tree, span.from);
+        for (uint64_t rank = span.from; rank < span.to; rank++) {
+            check(tree_next(&w, &element));
+            zset_gather(&all, part_member(element.key), part_score(element.key));
+        }
+        tree_walk_end(&w);
+    }
+    zset_store(call, buf_bytes(&all));
+    buf_free(&all);
+}
+
+/* ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZREVRANGEBYSCORE, ZRANGEBYLEX, ZREVRANGEBYLEX, ZRANGESTORE. */
+void eval_zrange(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const bool stores = id == COMMAND_ZRANGESTORE;
+    const uint32_t key = stores ? 2 : 1;
+    struct range r = {
+        .by = id == COMMAND_ZRANGEBYSCORE || id == COMMAND_ZREVRANGEBYSCORE ? BY_SCORE
+              : id == COMMAND_ZRANGEBYLEX || id == COMMAND_ZREVRANGEBYLEX   ? BY_MEMBER
+                                                                            : BY_RANK,
+        .reverse = id == COMMAND_ZREVRANGE || id == COMMAND_ZREVRANGEBYSCORE ||
+                   id == COMMAND_ZREVRANGEBYLEX,
+    };
+    struct selection s;
+
+    enum outcome o = range_options(call, key + 3, stores || id == COMMAND_ZRANGE, &r);
+    if (o == OUTCOME_NONE && stores && r.scores) o = OUTCOME_SYNTAX;
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
+        return;
+    }
+    if (!selection_open(&s, call, key, r.by, r.reverse)) return;
+    const struct spans spans = spans_in(&s.spans);
+    limit(&r, spans);
+    if (stores)
+        store_spans(&s.set, spans);
+    else
+        reply_spans(&s.set, spans, r.reverse, r.scores,
+                    r.scores && call->reply->version > 2);
+    selection_close(&s);
+}
+
+/* ---- popping ---- */
+
+/* ZPOPMIN and ZPOPMAX: one without a count is no array of arrays in RESP3. */
+void eval_zpop(const struct command_call *call)
+{
+    const bool most = call->command->id == COMMAND_ZPOPMAX, many = call->n_args == 3;
+    struct elements e;
+    int64_t n = 1;
+
+    if (call->n_args > 3) {
+        eval_refuse(call, OUTCOME_SYNTAX);
+        return;
+    }
+    if (many && (!parse_i64(call->args[2], &n) || n < 0)) {
+        eval_refuse(call, OUTCOME_NOT_POSITIVE);
+        return;
+    }
+    if (!zset_open(&e, call)) return;
+    zset_pop(&e, most, (uint64_t)n, many && call->reply->version > 2);
+    elements_close(&e);
+}
+
+bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs)
+{
+    const struct buf *out = e->call->reply->out;
+    const size_t start = out->len;
+    const uint64_t count = elements_count(e);
+
+    if (n > count) n = count;
+    if (!may_cut(e, n)) return false;
+    struct span span = most ? (struct span){count - n, count} : (struct span){0, n};
+    reply_spans(e, (struct spans){&span, 1}, most, true, pairs);
+    if (out->at[start] == '-') return false;
+    elements_cut(e, span.from, span.to);
+    return true;
+}
+
+/* ZMPOP numkeys key [key ...] MIN|MAX [COUNT count] */
+void eval_zmpop(const struct command_call *call)
+{
+    const size_t start = call->reply->out->len;
+    struct elements e;
+    struct mpop m;
+    const enum outcome o = eval_mpop_read(call->args, call->n_args, ITEM_ZSET, &m);
+
+    if (o != OUTCOME_NONE) {
+        eval_refuse(call, o);
+        return;
+    }
+    for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
+        if (!elements_open(&e, call, call->args[i], ITEM_ZSET)) return;
+        const bool any = elements_count(&e) > 0;
+        if (any && may_cut(&e, m.count)) {
+            reply_array(call->reply, 2);
+            reply_bulk(call->reply, call->args[i]);
+            if (!zset_pop(&e, !m.low, m.count, true)) {
+                call->reply->out->len = start;
+                eval_refuse(call, OUTCOME_REPLY_LONG);
+            }
+        }
+        elements_close(&e);
+        if (any) return;
+    }
+    reply_null_array(call->reply);
+}

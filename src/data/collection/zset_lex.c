@@ -1,0 +1,137 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Finds the members of a sorted set that lie in a lexicographic range (BYLEX).
+ *
+ * A sorted set is ordered by score, then by member.  If all scores are equal, the range is one
+ * span of ranks, and two searches find its ends.  Otherwise each score can contribute a span.
+ * Redis leaves the result undefined in that case.  Here the result is exactly the members in
+ * the range, in the order of the set, because ZREMRANGEBYLEX must not delete any other. */
+#include "base/check.h"
+#include "data/collection/zset.h"
+
+/* After this many members with one score, searching is cheaper than walking on. */
+enum { WALK_MAX = 32 };
+
+struct bound {
+    int infinite; /* -1 for "-", 1 for "+", else 0 */
+    struct bytes member;
+    bool after; /* The bound lies just after `member` instead of just before it. */
+};
+
+struct lex_search {
+    const struct elements *set;
+    struct bound low, high;
+    struct buf key;
+    struct buf *spans;
+};
+
+bool zset_lex_is_bound(struct bytes text)
+{
+    if (text.len == 1 && (text.at[0] == '-' || text.at[0] == '+')) return true;
+    return text.len > 0 && (text.at[0] == '[' || text.at[0] == '(');
+}
+
+static struct bound parse_bound(struct bytes text, bool is_high)
+{
+    return (struct bound){.infinite = (text.at[0] == '+') - (text.at[0] == '-'),
+                          .member = {text.at + 1, text.len - 1},
+                          .after = (text.at[0] == '(') != is_high};
+}
+
+static bool is_before(struct bytes member, const struct bound *b)
+{
+    if (b->infinite != 0) return b->infinite > 0;
+    const int order = bytes_compare(member, b->member);
+    return order < 0 || (order == 0 && b->after);
+}
+
+/* Returns the score as an integer that sorts in the same order. */
+static uint64_t score_bits(const struct element *element)
+{
+    return load_u64be(element->key.at + 1);
+}
+
+static uint64_t score_at(const struct elements *set, uint64_t rank)
+{
+    struct tree_walk w;
+    struct element element;
+
+    tree_seek_rank(&w, &set->c.tree, rank);
+    check(tree_next(&w, &element));
+    const uint64_t score = score_bits(&element);
+    tree_walk_end(&w);
+    return score;
+}
+
+/* Returns the rank of the bound among the members that have this score. */
+static uint64_t rank_of(struct lex_search *s, uint64_t score, const struct bound *b)
+{
+    s->key.len = 0;
+    buf_put_u8(&s->key, PART_SCORES);
+    store_u64be(buf_extend(&s->key, SCORE_BYTES), score + (b->infinite > 0));
+    if (b->infinite == 0) {
+        buf_put(&s->key, b->member.at, b->member.len);
+        if (b->after) buf_put_u8(&s->key, 0);
+    }
+    return tree_rank(&s->set->c.tree, buf_bytes(&s->key));
+}
+
+/* Adds the members in the range from a run of members that all have this score. */
+static void search_run(struct lex_search *s, uint64_t score, struct span run)
+{
+    const uint64_t low = s->low.infinite < 0 ? run.from : rank_of(s, score, &s->low);
+    const uint64_t high = s->high.infinite > 0 ? run.to : rank_of(s, score, &s->high);
+
+    zset_add_span(s->spans, (struct span){low > run.from ? low : run.from, high});
+}
+
+/* Compares the members one by one, and searches within long runs of one score. */
+static bool search_mixed_scores(struct lex_search *s)
+{
+    const uint64_t count = elements_count(s->set);
+    uint64_t rank = 0, looks = 0, score = 0, run = 0;
+    struct tree_walk w;
+    struct element element;
+
+    tree_seek_rank(&w, &s->set->c.tree, 0);
+    while (rank < count && ++looks <= ELEMENTS_READ_MAX) {
+        check(tree_next(&w, &element));
+        run = score_bits(&element) == score ? run + 1 : 1;
+        score = score_bits(&element);
+        if (run > WALK_MAX) {
+            const uint64_t end = rank_of(s, score, &(struct bound){.infinite = 1});
+            search_run(s, score, (struct span){rank, end});
+            rank = end;
+            tree_walk_end(&w);
+            tree_seek_rank(&w, &s->set->c.tree, rank);
+            continue;
+        }
+        const struct bytes member = part_member(element.key);
+        if (!is_before(member, &s->low) && is_before(member, &s->high))
+            zset_add_span(s->spans, (struct span){rank, rank + 1});
+        rank++;
+    }
+    tree_walk_end(&w);
+    return elements_may_read(s->set->call, looks);
+}
+
+bool zset_lex_spans(const struct elements *set, struct bytes low, struct bytes high,
+                    struct buf *spans)
+{
+    struct lex_search s = {set, parse_bound(low, false), parse_bound(high, true),
+                           scratch_new(set->call), spans};
+    const uint64_t count = elements_count(set);
+    bool found = true;
+
+    if (count == 0 || s.low.infinite > 0 || s.high.infinite < 0) return true;
+    if (s.low.infinite < 0 && s.high.infinite > 0) {
+        zset_add_span(spans, (struct span){0, count});
+        return true;
+    }
+    const uint64_t score = score_at(set, 0);
+    if (LIKELY(score == score_at(set, count - 1)))
+        search_run(&s, score, (struct span){0, count});
+    else
+        found = search_mixed_scores(&s);
+    buf_free(&s.key);
+    return found;
+}

@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* OBJECT and MEMORY USAGE: how a key is held. */
+#include "base/text.h"
+#include "data/collection/elements.h"
+
+/* False: there is no such key, and that is answered. */
+static bool key_find(const struct command_call *call, struct item *out)
+{
+    if (eval_key_find(call, call->args[2], out)) return true;
+    reply_null(call->reply);
+    return false;
+}
+
+static const char *string_encoding(const struct item *item)
+{
+    enum { EMBSTR_MAX = 44 };
+    int64_t v;
+
+    if (item->type == ITEM_CHUNKS || item->value.len > EMBSTR_MAX) return "raw";
+    return parse_i64(eval_text(item), &v) ? "int" : "embstr";
+}
+
+/* Returns Redis' name for a small collection, or NULL for a large one.  A collection is small if
+ * it has the order of a listpack or an intset, or if it fits into its key's record. */
+static const char *small_encoding(const struct elements *e)
+{
+    struct ordered_walk w;
+
+    ordered_walk_begin(&w, &e->c, e->type, 0);
+    const bool is_sorted = w.n_sorted > 0;
+    ordered_walk_end(&w);
+    if (is_sorted && e->type == ITEM_SET) return "intset";
+    return is_sorted || tree_is_whole(&e->c.tree) ? "listpack" : NULL;
+}
+
+void eval_encoding(const struct command_call *call)
+{
+    static const char *const large[ITEM_TYPE_END] = {[ITEM_HASH] = "hashtable",
+                                                     [ITEM_SET] = "hashtable",
+                                                     [ITEM_ZSET] = "skiplist",
+                                                     [ITEM_LIST] = "quicklist"};
+    struct elements e;
+    struct item item;
+
+    if (!key_find(call, &item)) return;
+    if (item_is_string(item.type)) {
+        reply_bulk_str(call->reply, string_encoding(&item));
+    } else if (large[item.type] == NULL) {
+        reply_bulk_str(call->reply, eval_type_name(item.type));
+    } else if (elements_open(&e, call, call->args[2], item.type)) {
+        const char *small = small_encoding(&e);
+        reply_bulk_str(call->reply, small != NULL ? small : large[e.type]);
+        elements_close(&e);
+    }
+}
+
+/* OBJECT FREQ, IDLETIME and REFCOUNT. */
+void eval_object(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    struct item item;
+
+    if (!key_find(call, &item)) return;
+    if (id == COMMAND_OBJECT_REFCOUNT)
+        reply_int(call->reply, 1);
+    else
+        eval_refuse(call, id == COMMAND_OBJECT_FREQ ? OUTCOME_NO_FREQ : OUTCOME_NO_IDLE);
+}
+
+/* ---- MEMORY USAGE ---- */
+
+static bool samples_read(const struct command_call *call, uint64_t *out)
+{
+    enum { SAMPLES = 16, SAMPLES_MAX = 4096 };
+    int64_t n = SAMPLES;
+
+    for (uint32_t i = 3; i < call->n_args; i += 2) {
+        if (!bytes_equal_nocase(call->args[i], "samples") || i + 1 == call->n_args)
+            return eval_refused(call, OUTCOME_SYNTAX);
+        if (!eval_arg_i64(call, i + 1, &n)) return false;
+        if (n < 0) return eval_refused(call, OUTCOME_SYNTAX);
+    }
+    *out = n == 0 || n > SAMPLES_MAX ? SAMPLES_MAX : (uint64_t)n;
+    return true;
+}
+
+/* By elements at even distances. */
+static uint64_t tree_bytes(const struct tree *t, uint64_t samples)
+{
+    enum {
+        BESIDE_BYTES = 4
+    }; /* an element's lengths, and its share of the pages above */
+    uint64_t sum = 0;
+
+    if (samples > t->count) samples = t->count;
+    for (uint64_t i = 0; i < samples; i++) {
+        struct tree_walk w;
+        struct element element;
+
+        tree_seek_rank(&w, t, i * t->count / samples);
+        if (tree_next(&w, &element))
+            sum += element.key.len + element.value.len + BESIDE_BYTES;
+        tree_walk_end(&w);
+    }
+    return samples > 0 ? sum * t->count / samples : 0;
+}
+
+/* The bytes that a key takes where it is held, in memory until the next checkpoint and on disk from then on. */
+void eval_usage(const struct command_call *call)
+{
+    enum { BESIDE_BYTES = 64 }; /* place in the order, type, deadline, last change */
+    struct elements e;
+    struct item item;
+    uint64_t samples;
+
+    if (!samples_read(call, &samples) || !key_find(call, &item)) return;
+    uint64_t bytes = item.value.len;
+    if (item_has_fields(item.type)) {
+        if (!elements_open(&e, call, call->args[2], item.type)) return;
+        if (e.c.tree.last > 0)
+            bytes = tree_bytes(&e.c.tree, samples) +
+                    (item.type == ITEM_HASH ? e.c.head.len : 0);
+        eval_spend(call, samples * EVAL_ELEMENT_BYTES);
+        elements_close(&e);
+    }
+    reply_int(call->reply, (int64_t)(call->args[2].len + bytes + BESIDE_BYTES));
+}

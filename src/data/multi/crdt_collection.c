@@ -1,0 +1,501 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/multi/crdt_collection.h"
+
+#include <math.h>
+
+#include "base/check.h"
+#include "data/multi/merged.h"
+
+enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
+enum { DUE_PART = 255, DUE_NAME_AT = 1 + 8, FIELD_MAX = KEY_MAX - DUE_NAME_AT - 1 };
+
+/* ---- the item ---- */
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    const struct bundle_tree *t = ctx;
+
+    return t->all->find(t->all->ctx, t->c.id, number);
+}
+
+/* A tree needs no id before its first page. */
+static void put_page(void *ctx, uint64_t number, struct bytes content, bool apart)
+{
+    struct bundle_tree *t = ctx;
+
+    if (t->c.id.entry == 0) t->c.id = t->all->new_id(t->all->ctx);
+    t->all->put(t->all->ctx, t->c.id, number, apart ? ITEM_APART : ITEM_PAGE, content);
+}
+
+static void drop_page(void *ctx, uint64_t number)
+{
+    const struct bundle_tree *t = ctx;
+
+    t->all->put(t->all->ctx, t->c.id, number, ITEM_NONE, (struct bytes){NULL, 0});
+}
+
+struct stored_tree {
+    uint64_t begun, until_ms;
+    struct bytes value;
+};
+
+struct stored {
+    uint8_t string;
+    struct stored_tree cells, types[BUNDLE_TYPES];
+};
+
+static struct stored stored_of(struct bytes value)
+{
+    struct stored s = {0};
+
+    if (value.len == 0) return s;
+    struct cursor in = cursor_of(value);
+    check(get_u8(&in, &s.string) && get_blob(&in, &s.cells.value)); /* it never travels */
+    for (struct stored_tree *t = s.types; t < s.types + BUNDLE_TYPES; t++)
+        check(get_varint(&in, &t->begun) && get_varint(&in, &t->until_ms) &&
+              get_blob(&in, &t->value));
+    return s;
+}
+
+static void open_tree(struct bundle *b, struct bundle_tree *t,
+                      const struct stored_tree *s)
+{
+    t->all = &b->pages;
+    t->pages = (struct tree_pages){
+        .find = find_page, .put = put_page, .drop = drop_page, .ctx = t};
+    t->begun = (int64_t)s->begun;
+    t->until_ms = (int64_t)s->until_ms;
+    collection_open(&t->c, s->value, &t->pages, b->mem);
+}
+
+void bundle_open(struct bundle *b, struct bytes value, const struct bundle_pages *pages,
+                 struct mem *mem)
+{
+    const struct stored s = stored_of(value);
+
+    *b = (struct bundle){
+        .mem = mem, .pages = *pages, .string = s.string, .key = buf_new(mem)};
+    open_tree(b, &b->cells, &s.cells);
+    for (uint32_t i = 0; i < BUNDLE_TYPES; i++)
+        open_tree(b, &b->types[i], &s.types[i]);
+}
+
+static void put_tree(const struct bundle_tree *t, struct buf *room, struct buf *out)
+{
+    room->len = 0;
+    if (t->c.tree.count > 0) collection_encode(&t->c, room);
+    buf_put_blob(out, buf_bytes(room));
+}
+
+void bundle_encode(const struct bundle *b, struct buf *out)
+{
+    struct buf room = buf_new(b->mem);
+
+    if (b->cells.c.tree.count == 0) return;
+    buf_put_u8(out, (uint8_t)b->string);
+    put_tree(&b->cells, &room, out);
+    for (uint32_t i = 0; i < BUNDLE_TYPES; i++) {
+        buf_put_varint(out, (uint64_t)b->types[i].begun);
+        buf_put_varint(out, (uint64_t)b->types[i].until_ms);
+        put_tree(&b->types[i], &room, out);
+    }
+    buf_free(&room);
+}
+
+void bundle_close(struct bundle *b)
+{
+    collection_close(&b->cells.c);
+    for (uint32_t i = 0; i < BUNDLE_TYPES; i++)
+        collection_close(&b->types[i].c);
+    buf_free(&b->key);
+}
+
+/* ---- reading ---- */
+
+bool bundle_show(struct item *item, int64_t now_ms)
+{
+    const struct stored s = stored_of(item->value);
+    const struct stored_tree *shown = NULL;
+
+    for (const struct stored_tree *t = s.types; t < s.types + BUNDLE_TYPES; t++) {
+        if (t->value.len == 0 || (t->until_ms != 0 && now_ms > (int64_t)t->until_ms))
+            continue;
+        if (shown == NULL || t->begun > shown->begun) shown = t;
+    }
+    if (shown == NULL) return false;
+    item->type = (enum item_type)(ITEM_HASH + (shown - s.types));
+    item->value = shown->value;
+    item->deadline_ms = shown->until_ms == INT64_MAX ? 0 : (int64_t)shown->until_ms;
+    return true;
+}
+
+uint64_t bundle_count(const struct bundle *b, enum item_type type)
+{
+    return collection_count(&bundle_tree(b, type)->c, type);
+}
+
+bool bundle_is_key(const struct bundle *b)
+{
+    for (uint32_t i = 0; i < BUNDLE_TYPES; i++)
+        if (b->types[i].c.tree.count > 0) return true;
+    return b->string == STRING_VALUE;
+}
+
+/* In the tree of cells: of the cell itself, or with a time, of its listing. */
+static struct bytes key_of(struct bundle *b, struct cell_name name, int64_t due_ms)
+{
+    b->key.len = 0;
+    if (due_ms != 0) {
+        buf_put_u8(&b->key, DUE_PART);
+        store_u64be(buf_extend(&b->key, sizeof due_ms), (uint64_t)due_ms);
+    }
+    buf_put_u8(&b->key, (uint8_t)name.type);
+    buf_put(&b->key, name.field.at, name.field.len);
+    return buf_bytes(&b->key);
+}
+
+static struct cell_name name_of(const uint8_t *at, size_t len)
+{
+    return (struct cell_name){at[0], {at + 1, len - 1}};
+}
+
+/* Copies the element's key and value into `room`, and returns when the cell is due. */
+static int64_t read_cell(const struct bundle *b, const struct element *e,
+                         struct buf *room, struct cell_bytes *out)
+{
+    uint64_t due_ms;
+
+    room->len = 0;
+    buf_put(room, e->key.at, e->key.len);
+    if (e->value.at != NULL)
+        buf_put(room, e->value.at, e->value.len);
+    else
+        b->pages.read(b->pages.ctx, b->cells.c.id, e->apart, room);
+    struct cursor in = {room->at + e->key.len, room->at + room->len};
+    check(get_varint(&in, &due_ms) && get_blob(&in, &out->meta));
+    out->value = (struct bytes){in.at, cursor_left(&in)};
+    return (int64_t)due_ms;
+}
+
+bool bundle_get(struct bundle *b, struct cell_name name, struct buf *room,
+                struct cell_bytes *out)
+{
+    struct element e = {0};
+
+    *out = (struct cell_bytes){0};
+    if (name.type == ITEM_STRING && b->string == STRING_NONE) return false;
+    if (!tree_find(&b->cells.c.tree, key_of(b, name, 0), &e)) return false;
+    read_cell(b, &e, room, out);
+    return true;
+}
+
+bool bundle_at(const struct bundle *b, uint64_t rank, struct buf *room,
+               struct cell_name *name, struct cell_bytes *out)
+{
+    struct tree_walk w;
+    struct element e;
+
+    if (rank >= b->cells.c.tree.count) return false;
+    tree_seek_rank(&w, &b->cells.c.tree, rank);
+    const bool found = tree_next(&w, &e) && e.key.at[0] < HIDDEN_PART;
+    if (found) {
+        read_cell(b, &e, room, out);
+        *name = name_of(room->at, e.key.len);
+    }
+    tree_walk_end(&w);
+    return found;
+}
+
+uint64_t bundle_rank(struct bundle *b, struct cell_name name)
+{
+    return tree_rank(&b->cells.c.tree, key_of(b, name, 0));
+}
+
+bool bundle_first(const struct bundle *b, enum item_type type, struct bytes from,
+                  struct bytes to, struct buf *field)
+{
+    struct tree_walk w;
+    struct element e;
+
+    tree_seek(&w, &bundle_tree(b, type)->c.tree, from);
+    const bool found = tree_next(&w, &e) && (to.len == 0 || bytes_compare(e.key, to) < 0);
+    field->len = 0;
+    if (found && type == ITEM_ZSET)
+        part_put_field(field, part_member(e.key));
+    else if (found)
+        buf_put(field, e.key.at, e.key.len);
+    tree_walk_end(&w);
+    return found;
+}
+
+bool bundle_due(const struct bundle *b, struct buf *room, struct bundle_due *first)
+{
+    const uint8_t part = DUE_PART;
+    struct tree_walk w;
+    struct element e;
+
+    tree_seek(&w, &b->cells.c.tree, (struct bytes){&part, 1});
+    const bool found = tree_next(&w, &e);
+    if (found) {
+        room->len = 0;
+        buf_put(room, e.key.at + DUE_NAME_AT, e.key.len - DUE_NAME_AT);
+        first->name = name_of(room->at, room->len);
+        first->ms = (int64_t)load_u64be(e.key.at + 1);
+        first->index.v = load_u64le(e.value.at);
+    }
+    tree_walk_end(&w);
+    return found;
+}
+
+struct bundle_head bundle_head_of(const struct version *v)
+{
+    const int64_t ms = (int64_t)load_u64le(v->value.at);
+    const bool begins = v->value.len == sizeof ms;
+
+    return (struct bundle_head){begins ? v->time
+                                       : (int64_t)load_u64le(v->value.at + sizeof ms),
+                                ms == 0 ? INT64_MAX : ms};
+}
+
+/* ---- hidden elements ---- */
+
+static void put_hidden_key(struct buf *out, struct cell_name name, int64_t until_ms)
+{
+    out->len = 0;
+    buf_put_u8(out, HIDDEN_PART);
+    buf_put_u8(out, (uint8_t)name.type);
+    store_u64be(buf_extend(out, sizeof until_ms), (uint64_t)until_ms);
+    buf_put(out, name.field.at, name.field.len);
+}
+
+bool bundle_first_hidden(const struct bundle *b, enum item_type type, int64_t from_ms,
+                         struct buf *room, struct bundle_hidden *out)
+{
+    struct tree_walk w;
+    struct element e;
+
+    put_hidden_key(room, (struct cell_name){.type = type}, from_ms);
+    tree_seek(&w, &b->cells.c.tree, buf_bytes(room));
+    const bool found = tree_next(&w, &e) && e.key.at[0] == HIDDEN_PART &&
+                       e.key.at[1] == type;
+    if (found) {
+        room->len = 0;
+        buf_put(room, e.key.at + HIDDEN_FIELD_AT, e.key.len - HIDDEN_FIELD_AT);
+        *out = (struct bundle_hidden){{type, buf_bytes(room)},
+                                      (int64_t)load_u64be(e.key.at + 2),
+                                      (int64_t)load_u64le(e.value.at)};
+    }
+    tree_walk_end(&w);
+    return found;
+}
+
+bool bundle_hidden_part(const struct cell *c, int64_t from_ms, struct bundle_hidden *out)
+{
+    const struct deadlines *of_versions = &c->reg.deadlines;
+
+    out->until_ms = out->hidden_ms = INT64_MAX;
+    for (uint32_t i = 0; i < of_versions->n + c->row_times.n; i++) {
+        const struct deadline *d = i < of_versions->n
+                                       ? &of_versions->at[i]
+                                       : &c->row_times.at[i - of_versions->n];
+
+        if (d->ms < from_ms || d->ms > out->until_ms || d->ms != cell_until(c, d->of))
+            continue;
+        if (d->ms < out->until_ms || d->time / 1000 < out->hidden_ms)
+            out->hidden_ms = d->time / 1000;
+        out->until_ms = d->ms;
+    }
+    return out->until_ms < INT64_MAX;
+}
+
+/* B4: adds the cell's listings, or removes them. */
+static void list_hidden(struct bundle *b, struct cell_name name, const struct cell *c,
+                        bool adds)
+{
+    struct bundle_hidden x;
+    uint8_t value[sizeof x.hidden_ms];
+
+    for (int64_t ms = 0; bundle_hidden_part(c, ms, &x); ms = x.until_ms + 1) {
+        put_hidden_key(&b->key, name, x.until_ms);
+        store_u64le(value, (uint64_t)x.hidden_ms);
+        if (adds)
+            tree_put(&b->cells.c.tree, buf_bytes(&b->key),
+                     (struct bytes){value, sizeof value});
+        else
+            tree_remove(&b->cells.c.tree, buf_bytes(&b->key));
+    }
+}
+
+static void unlist_hidden(struct bundle *b, struct cell_name name, struct cell_bytes old,
+                          bool lww, const struct writers *w)
+{
+    struct cell c = cell_new(b->mem, lww);
+
+    check(cell_decode(old.meta, old.value, w, &c));
+    list_hidden(b, name, &c, false);
+    cell_free(&c);
+}
+
+/* ---- writing ---- */
+
+/* Removes the B3 listing of the stored cell and returns true, if it has one. */
+static bool unlist_due(struct bundle *b, struct cell_name name, struct buf *room,
+                       struct cell_bytes *old)
+{
+    struct element e = {0};
+
+    if (!tree_find(&b->cells.c.tree, key_of(b, name, 0), &e)) return false;
+    const int64_t was_ms = read_cell(b, &e, room, old);
+    if (was_ms != 0) tree_remove(&b->cells.c.tree, key_of(b, name, was_ms));
+    return was_ms != 0;
+}
+
+/* Stores a cell that is not listed, and lists it (B3).  Nothing is due before it came here: only
+ * then can `settled` speak of it. */
+static void put_cell(struct bundle *b, struct cell_name name, struct cell_bytes cell,
+                     int64_t due_ms)
+{
+    struct tree *cells = &b->cells.c.tree;
+    struct buf room = buf_new(b->mem);
+
+    if (due_ms != 0 && due_ms < b->now.ms) due_ms = b->now.ms;
+    buf_put_varint(&room, (uint64_t)due_ms);
+    buf_put_blob(&room, cell.meta);
+    buf_put(&room, cell.value.at, cell.value.len);
+    if (cell.meta.len + cell.value.len > 0)
+        tree_put(cells, key_of(b, name, 0), buf_bytes(&room));
+    else
+        tree_remove(cells, key_of(b, name, 0));
+    if (due_ms != 0) {
+        room.len = 0;
+        buf_put_u64(&room, b->index.v);
+        tree_put(cells, key_of(b, name, due_ms), buf_bytes(&room));
+    }
+    buf_free(&room);
+}
+
+static void note_head(struct bundle_tree *t, const struct reg *r)
+{
+    t->begun = t->until_ms = 0;
+    for (uint32_t i = 0; i < r->n; i++) {
+        const struct bundle_head h = bundle_head_of(&r->at[i]);
+
+        if (h.until_ms > t->until_ms) t->until_ms = h.until_ms;
+        if (h.begun > t->begun) t->begun = h.begun;
+    }
+}
+
+static int64_t head_due_ms(const struct bundle_tree *t)
+{
+    if (t->until_ms != 0 && t->c.tree.count == 0) return 1; /* at once */
+    return t->until_ms == INT64_MAX ? 0 : t->until_ms;
+}
+
+/* B1; and B3 of the head, when the first element comes or the last one goes. */
+static void show_element(struct bundle *b, struct cell_name name, const struct cell *c)
+{
+    struct bundle_tree *t = &b->types[name.type - ITEM_HASH];
+    struct effect e = {.kind = EFFECT_REMOVE, .type = name.type, .field = name.field};
+    const struct cell_name head = {.type = name.type};
+    const int64_t was_due_ms = head_due_ms(t);
+    struct buf room = buf_new(b->mem);
+    struct cell_bytes bytes;
+    struct shown shown;
+
+    if (cell_shown(c, BUNDLE_NOW_MS, &shown)) {
+        e.kind = EFFECT_PUT;
+        e.value = merged_value(c, &shown, name.type, BUNDLE_NOW_MS, &room);
+    }
+    collection_apply(&t->c, name.type, &e);
+    if (head_due_ms(t) != was_due_ms && bundle_get(b, head, &room, &bytes)) {
+        (void)unlist_due(b, head, &room, &bytes);
+        put_cell(b, head, bytes, head_due_ms(t));
+    }
+    buf_free(&room);
+}
+
+void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
+                struct writers *w)
+{
+    struct buf meta = buf_new(b->mem), room = buf_new(b->mem);
+    struct cell_bytes old;
+
+    /* A cell with hidden parts is always due. */
+    if (unlist_due(b, name, &room, &old) && name.field.len > 0)
+        unlist_hidden(b, name, old, c->reg.lww, w);
+    const struct bytes value = cell_encode(&meta, &room, c, w);
+    int64_t due_ms = cell_due_ms(c, 1);
+
+    if (name.type == ITEM_STRING) {
+        b->string = cell_is_key(c)     ? STRING_VALUE
+                    : cell_is_empty(c) ? STRING_NONE
+                                       : STRING_MARK;
+    } else if (cell_name_is_head(name)) {
+        note_head(&b->types[name.type - ITEM_HASH], &c->reg);
+        due_ms = head_due_ms(bundle_tree(b, name.type));
+    } else if (name.type != ITEM_MARK) {
+        show_element(b, name, c);
+        list_hidden(b, name, c, true);
+    }
+    put_cell(b, name, (struct cell_bytes){buf_bytes(&meta), value}, due_ms);
+    buf_free(&meta);
+    buf_free(&room);
+}
+
+void bundle_adopt(struct bundle *b, const struct item *item)
+{
+    b->string = item->type == ITEM_MARK ? STRING_MARK : STRING_VALUE;
+    put_cell(b, CELL_STRING, (struct cell_bytes){item->meta, item->value},
+             item->deadline_ms);
+}
+
+/* ---- what comes from other sites ---- */
+
+static bool takes_name(struct cell_name name)
+{
+    const struct effect e = {.kind = EFFECT_REMOVE, .field = name.field};
+
+    if (name.type == ITEM_MARK) return name.field.len == 0;
+    if (!bundle_has_type(name.type) || name.field.len > FIELD_MAX) return false;
+    if (cell_name_is_head(name)) return true;
+    if (name.type == ITEM_LIST)
+        return name.field.at[0] == PART_LIST && name.field.len == BUNDLE_PLACE_BYTES;
+    return name.field.at[0] == PART_FIELDS && collection_takes(&e);
+}
+
+static bool takes_value(struct cell_name name, struct bytes value)
+{
+    if (name.type == ITEM_MARK) return false;
+    if (cell_name_is_head(name))
+        return (value.len == sizeof(int64_t) || value.len == 2 * sizeof(int64_t)) &&
+               load_u64le(value.at) <= INT64_MAX &&
+               load_u64le(value.at + value.len - sizeof(int64_t)) <= INT64_MAX;
+    if (name.type == ITEM_ZSET)
+        return value.len == SCORE_BYTES && !isnan(score_load(value.at));
+    return name.type != ITEM_SET || value.len == 0;
+}
+
+static bool takes_sums(struct cell_name name)
+{
+    return name.field.len > 0 && (name.type == ITEM_HASH || name.type == ITEM_ZSET);
+}
+
+bool bundle_takes_write(struct cell_name name, const struct write *w, bool lww)
+{
+    if (!takes_name(name)) return false;
+    if (w->kind == WRITE_DEADLINE ? name.field.len == 0 || w->deadline_ms < 0
+                                  : w->deadline_ms != 0)
+        return false;
+    if (w->kind == WRITE_PUT && !takes_value(name, w->value)) return false;
+    if (w->kind == WRITE_ADD && !takes_sums(name)) return false;
+    return write_is_sound(w, cell_name_is_lww(name, lww));
+}
+
+bool bundle_takes_cell(struct cell_name name, const struct cell *c)
+{
+    if (!takes_name(name)) return false;
+    if (name.field.len == 0 && c->reg.deadlines.n + c->row_times.n > 0) return false;
+    for (uint32_t i = 0; i < c->reg.n; i++)
+        if (!c->reg.at[i].gone && !takes_value(name, c->reg.at[i].value)) return false;
+    return c->counter.n == 0 || takes_sums(name);
+}

@@ -1,0 +1,291 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* DUMP and RESTORE. */
+#include "base/check.h"
+#include "base/text.h"
+#include "data/collection/list.h"
+#include "data/multi/crdt_collection.h"
+#include "data/rdb/dump.h"
+#include "data/rdb/stream_dump.h"
+#include "data/stream/stream.h"
+
+static void read_large(void *ctx, const struct element *element, struct buf *out)
+{
+    elements_read(ctx, element, out);
+}
+
+/* These two give false when they stop early, past `most` bytes. */
+static bool put_stream(struct elements *e, uint64_t most, struct buf *out)
+{
+    struct stream_dump d;
+
+    stream_dump_open(&d, &e->c, read_large, e);
+    stream_dump_part(&d, most, UINT32_MAX, out);
+    stream_dump_close(&d);
+    return d.done == elements_count(e);
+}
+
+static bool put_elements(struct elements *e, uint64_t most, struct buf *out)
+{
+    uint64_t left = elements_count(e);
+    struct element element;
+    struct ordered_walk w;
+
+    dump_put_head(out, &e->c, e->type, left);
+    for (dump_walk_begin(&w, &e->c, e->type); left > 0 && out->len <= most; left--) {
+        do {
+            check(ordered_walk_next(&w, &element));
+        } while (elements_is_past(e, element.key));
+        dump_put_element(out, &e->c, e->type, &element);
+        if (e->type == ITEM_HASH || e->type == ITEM_LIST) elements_read(e, &element, out);
+    }
+    ordered_walk_end(&w);
+    return left == 0;
+}
+
+/* False: it has answered. */
+static bool put_collection(const struct command_call *call, enum item_type type,
+                           struct buf *out)
+{
+    const uint64_t room = mem_left(out->mem) / 2 +
+                          REPLY_BYTES_FREE; /* the reply is a copy */
+    const uint64_t most = room < REPLY_BYTES_MAX ? room : REPLY_BYTES_MAX;
+    struct elements e;
+
+    if (!elements_open(&e, call, call->args[1], type)) return false;
+    if (!elements_may_read(call, elements_count(&e))) {
+        elements_close(&e);
+        return false;
+    }
+    const bool whole = type == ITEM_STREAM ? put_stream(&e, most, out)
+                                           : put_elements(&e, most, out);
+    elements_close(&e);
+    if (!whole)
+        eval_refuse(call, most == room ? OUTCOME_REPLY_MEMORY : OUTCOME_REPLY_LONG);
+    return whole;
+}
+
+static bool reply_has_room(const struct command_call *call, uint64_t bytes)
+{
+    const enum outcome o = eval_reply_room(call, bytes);
+
+    if (o != OUTCOME_NONE) eval_refuse(call, o);
+    return o == OUTCOME_NONE;
+}
+
+static bool put_value(const struct command_call *call, const struct item *item,
+                      struct buf *out)
+{
+    if (!item_is_string(item->type)) return put_collection(call, item->type, out);
+    const uint64_t len = eval_value_len(call, item);
+    if (!reply_has_room(call, len)) return false;
+    dump_put_type(out, ITEM_STRING);
+    dump_put_length(out, len);
+    eval_value_put(call, call->args[1], item, 0, len, out);
+    return true;
+}
+
+void eval_dump(const struct command_call *call)
+{
+    struct buf out = scratch_new(call);
+    struct item item;
+
+    if (!eval_key_find(call, call->args[1], &item)) {
+        reply_null(call->reply);
+    } else if (put_value(call, &item, &out) &&
+               reply_has_room(call, out.len + DUMP_TAIL)) {
+        dump_put_tail(&out, out.at[0], crc64(0, buf_bytes(&out)));
+        reply_bulk(call->reply, buf_bytes(&out));
+    }
+    buf_free(&out);
+}
+
+/* ---- RESTORE ---- */
+
+struct options {
+    bool replace, absolute, idle, frequency;
+    bool is_part; /* of a collection, ... */
+    int64_t at;   /* ... behind so many elements */
+};
+
+static enum outcome options_read(const struct command_call *call, struct options *o)
+{
+    int64_t v;
+
+    *o = (struct options){0};
+    for (uint32_t i = 4; i < call->n_args; i++) {
+        const struct bytes word = call->args[i];
+        const bool has_value = i + 1 < call->n_args;
+
+        if (bytes_equal_nocase(word, "replace")) {
+            o->replace = true;
+        } else if (bytes_equal_nocase(word, "absttl")) {
+            o->absolute = true;
+        } else if (has_value && bytes_equal_nocase(word, "at")) {
+            if (!parse_i64(call->args[++i], &o->at) || o->at < 0) return OUTCOME_NOT_INT;
+            o->is_part = true;
+        } else if (has_value && !o->frequency && bytes_equal_nocase(word, "idletime")) {
+            o->idle = true;
+            if (!parse_i64(call->args[++i], &v)) return OUTCOME_NOT_INT;
+            if (v < 0) return OUTCOME_IDLE_BELOW;
+        } else if (has_value && !o->idle && bytes_equal_nocase(word, "freq")) {
+            o->frequency = true;
+            if (!parse_i64(call->args[++i], &v)) return OUTCOME_NOT_INT;
+            if (v < 0 || v > 255) return OUTCOME_FREQ_RANGE;
+        } else {
+            return OUTCOME_SYNTAX;
+        }
+    }
+    return o->replace && o->is_part ? OUTCOME_SYNTAX : OUTCOME_NONE;
+}
+
+static enum outcome deadline_read(const struct command_call *call, bool absolute,
+                                  int64_t *deadline_ms)
+{
+    if (!parse_i64(call->args[2], deadline_ms)) return OUTCOME_NOT_INT;
+    if (*deadline_ms < 0) return OUTCOME_TTL_BELOW;
+    if (*deadline_ms > 0 && !absolute &&
+        __builtin_add_overflow(*deadline_ms, call->now.ms, deadline_ms))
+        return OUTCOME_TTL_BELOW;
+    return OUTCOME_NONE;
+}
+
+static void put(const struct command_call *call, enum item_type type, struct bytes value,
+                int64_t deadline_ms)
+{
+    const bool past = deadline_ms != 0 && deadline_ms < call->now.ms;
+    const struct bytes key = call->args[1];
+    struct item old;
+
+    const bool found = eval_key_find(call, key, &old);
+    if (type == ITEM_STRING && !past) {
+        eval_key_put(call, key, &old, value, deadline_ms);
+        return;
+    }
+    if (found) eval_key_clear(call, key, old.type);
+    if (past || value.len == 0) return;
+    elements_put_all(call, key, type, value);
+    if (deadline_ms != 0) eval_key_deadline(call, key, deadline_ms);
+}
+
+static bool has_element(struct elements *e, uint64_t rank, struct bytes field,
+                        struct bytes value)
+{
+    struct element element;
+    struct tree_walk w;
+    double score;
+    bool found;
+
+    if (e->type == ITEM_STREAM) return stream_has(e, field, value);
+    if (e->type == ITEM_ZSET)
+        return collection_score(&e->c, field, &score) && score == score_load(value.at);
+    if (e->type == ITEM_LIST) {
+        if (rank >= elements_count(e)) return false;
+        tree_seek_rank(&w, &e->c.tree, rank);
+        found = tree_next(&w, &element);
+        tree_walk_end(&w);
+    } else {
+        found = tree_find(&e->c.tree, field, &element);
+    }
+    if (!found || element.value.len != value.len) return false;
+    e->field.len = 0;
+    elements_read(e, &element, &e->field);
+    return bytes_equal(buf_bytes(&e->field), value);
+}
+
+/* Where fields expire their number tells nothing.  But parts come in the order of the tree. */
+static bool follows(const struct elements *e, const struct undumped *part, uint64_t at)
+{
+    struct cursor in = cursor_of(buf_bytes(&part->value));
+    struct bytes first;
+
+    if (!part->timed) return elements_count(e) == at;
+    return elements_count(e) <= at && get_blob(&in, &first) &&
+           tree_rank(&e->c.tree, first) == collection_count(&e->c, e->type);
+}
+
+/* A backup brings a large collection in parts, and may send one again. */
+static void put_part(const struct command_call *call, const struct undumped *part,
+                     uint64_t at)
+{
+    struct cursor in = cursor_of(buf_bytes(&part->value));
+    struct bytes field, value;
+    struct elements e;
+    bool same = true;
+
+    if (!elements_open(&e, call, call->args[1], part->type)) return;
+    const bool is_next = at > 0 && follows(&e, part, at);
+    while (same && get_blob(&in, &field) && get_blob(&in, &value)) {
+        if (!is_next)
+            same = has_element(&e, at++, field, value);
+        else if (e.type == ITEM_LIST)
+            list_push(&e, false, value);
+        else
+            elements_put_key(&e, field, value);
+    }
+    if (is_next)
+        reply_ok(call->reply);
+    else if (same)
+        reply_int(call->reply, (int64_t)elements_count(&e));
+    else
+        eval_refuse(call, OUTCOME_BUSYKEY);
+    elements_close(&e);
+}
+
+static bool fits_bundle(const struct undumped *u)
+{
+    struct bytes blob;
+
+    for (struct cursor in = cursor_of(buf_bytes(&u->value)); get_blob(&in, &blob);)
+        if (blob.len > BUNDLE_ELEMENT_MAX) return false;
+    return true;
+}
+
+static enum outcome payload_read(const struct command_call *call, struct undumped *u)
+{
+    if (!undump_is_whole(call->args[3])) return OUTCOME_DUMP_SUM;
+    const enum outcome o = undump(call->args[3], u);
+    if (o != OUTCOME_NONE || u->type == ITEM_STRING) return o;
+    if (call->view->page == NULL) return OUTCOME_NO_TYPES;
+    if ((u->type > ITEM_LIST || u->timed) && call->many_write)
+        return OUTCOME_MANY_REFUSED;
+    if (call->many_write && !fits_bundle(u)) return OUTCOME_MANY_VALUE;
+
+    const uint64_t logged = u->value.len + u->elements * call->args[1].len;
+    if (logged > VALUE_MAX) return OUTCOME_DUMP_LARGE;
+    return mem_room(u->value.mem, logged) ? OUTCOME_NONE : OUTCOME_FULL_MEMORY;
+}
+
+/* NONE: it has answered. */
+static enum outcome restore(const struct command_call *call, struct undumped *u)
+{
+    int64_t deadline_ms = 0;
+    struct options options;
+    struct item old;
+
+    enum outcome o = options_read(call, &options);
+    if (o != OUTCOME_NONE) return o;
+    const bool found = eval_key_find(call, call->args[1], &old);
+    if (found && !options.replace && !options.is_part) return OUTCOME_BUSYKEY;
+    o = deadline_read(call, options.absolute, &deadline_ms);
+    if (o == OUTCOME_NONE) o = payload_read(call, u);
+    if (o != OUTCOME_NONE) return o;
+
+    if (options.is_part && u->type == ITEM_STRING) return OUTCOME_DUMP_DATA;
+    if (options.is_part && (found || (options.at > 0 && !u->timed))) {
+        if (old.type != u->type || old.deadline_ms != deadline_ms) return OUTCOME_BUSYKEY;
+        put_part(call, u, (uint64_t)options.at);
+        return OUTCOME_NONE;
+    }
+    put(call, u->type, buf_bytes(&u->value), deadline_ms);
+    reply_ok(call->reply);
+    return OUTCOME_NONE;
+}
+
+void eval_restore(const struct command_call *call)
+{
+    struct undumped u = {.now = call->now, .value = scratch_new(call)};
+    const enum outcome o = restore(call, &u);
+
+    if (o != OUTCOME_NONE) eval_refuse(call, o);
+    buf_free(&u.value);
+}

@@ -1,0 +1,256 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/rdb/stream_dump.h"
+
+#include "data/rdb/listpack.h"
+
+/* Things whose number stands before them. */
+struct counted {
+    struct buf all;
+    uint64_t n;
+};
+
+static struct counted counted_new(const struct stream_dump *d)
+{
+    return (struct counted){.all = buf_new(d->c->tree.own.mem)};
+}
+
+static void put_counted(struct buf *out, struct counted *c)
+{
+    dump_put_length(out, c->n);
+    buf_put(out, c->all.at, c->all.len);
+    buf_free(&c->all);
+}
+
+static void put_string(struct stream_dump *d, struct buf *out, struct bytes s)
+{
+    dump_put_length(out, s.len);
+    buf_put(out, s.at, s.len);
+    d->bytes += s.len;
+}
+
+static void put_id(struct buf *out, struct stream_id id)
+{
+    dump_put_length(out, id.ms);
+    dump_put_length(out, id.seq);
+}
+
+static void put_raw_id(struct stream_dump *d, struct buf *out, struct stream_id id)
+{
+    store_u64be(buf_extend(out, sizeof id.ms), id.ms);
+    store_u64be(buf_extend(out, sizeof id.seq), id.seq);
+    d->bytes += STREAM_RAW_ID;
+}
+
+static bool has_room(const struct stream_dump *d)
+{
+    return d->bytes <= d->bytes_max && d->done < d->done_max;
+}
+
+/* ---- entries ---- */
+
+struct node {
+    struct listpack pack;
+    struct stream_id id;
+    struct buf shape;
+    uint8_t entries;
+};
+
+static void node_begin(struct node *n, struct stream_id id, const struct stream_fields *f)
+{
+    struct bytes name;
+
+    n->id = id;
+    buf_put(&n->shape, f->shape.at, f->shape.len);
+    listpack_put_number(&n->pack, 0); /* live entries: set at the end */
+    listpack_put_number(&n->pack, 0);
+    listpack_put_number(&n->pack, (int64_t)f->n);
+    for (struct cursor names = f->names; get_blob(&names, &name);)
+        listpack_put(&n->pack, name);
+    listpack_put_number(&n->pack, 0);
+}
+
+static void node_add(struct node *n, struct stream_id id, struct stream_fields *f)
+{
+    struct bytes name, value;
+
+    if (n->entries++ == 0) node_begin(n, id, f);
+    const bool same = bytes_equal(f->shape, buf_bytes(&n->shape));
+    const uint64_t before = n->pack.items;
+    listpack_put_number(&n->pack, same ? STREAM_ENTRY_SAME_NAMES : 0);
+    listpack_put_number(&n->pack, (int64_t)(id.ms - n->id.ms));
+    listpack_put_number(&n->pack, (int64_t)(id.seq - n->id.seq));
+    if (!same) listpack_put_number(&n->pack, (int64_t)f->n);
+    while (stream_fields_next(f, &name, &value)) {
+        if (!same) listpack_put(&n->pack, name);
+        listpack_put(&n->pack, value);
+    }
+    listpack_put_number(&n->pack, (int64_t)(n->pack.items - before));
+}
+
+static void add_entry(struct stream_dump *d, struct node *n, struct bytes shapes)
+{
+    const struct element *e = &d->entries.element;
+    struct buf large = buf_new(n->shape.mem);
+    struct stream_fields f;
+
+    if (e->value.at == NULL) d->read(d->ctx, e, &large);
+    stream_fields_open(&f, shapes, e->value.at == NULL ? buf_bytes(&large) : e->value);
+    node_add(n, d->entries.at.id, &f);
+    buf_free(&large);
+    d->done++;
+}
+
+/* False: no entry is left. */
+static bool put_node(struct stream_dump *d, struct bytes shapes, struct buf *out)
+{
+    static_assert(STREAM_NODE_ENTRIES <= INT8_MAX,
+                  "a listpack has such a number in one byte");
+    struct node n = {.pack = listpack_new(out->mem), .shape = buf_new(out->mem)};
+
+    while (n.entries < STREAM_NODE_ENTRIES && n.pack.bytes.len < STREAM_NODE_BYTES &&
+           stream_next(&d->entries))
+        add_entry(d, &n, shapes);
+    if (n.entries > 0) {
+        n.pack.bytes.at[LISTPACK_HEAD] = n.entries;
+        dump_put_length(out, STREAM_RAW_ID);
+        put_raw_id(d, out, n.id);
+        put_string(d, out, listpack_end(&n.pack));
+    }
+    buf_free(&n.pack.bytes);
+    buf_free(&n.shape);
+    return n.entries > 0;
+}
+
+static void put_entries(struct stream_dump *d, struct buf *out)
+{
+    const struct stream_head head = stream_head_decode(d->c->head);
+    const uint64_t before = d->done;
+    struct counted nodes = counted_new(d);
+
+    while (has_room(d) && d->done < head.length && put_node(d, head.shapes, &nodes.all))
+        nodes.n++;
+    put_counted(out, &nodes);
+    dump_put_length(out, d->done - before);
+    put_id(out, head.last);
+    put_id(out, stream_first(&d->c->tree, (struct stream_key){.part = PART_ENTRIES}));
+    put_id(out, head.deleted);
+    dump_put_length(out, head.added);
+}
+
+/* ---- groups ---- */
+
+/* Steps to the next group or consumer, unless one is unfinished, and opens the walk over what it has. */
+static bool enter(struct stream_dump *d, struct stream_walk *outer,
+                  struct stream_walk *inner, bool *inside)
+{
+    if (*inside) return true;
+    if (!stream_next(outer)) return false;
+    struct stream_key first = outer->at;
+    first.part = first.part == PART_GROUPS ? PART_CONSUMERS : PART_OWNED;
+    stream_seek(inner, &d->c->tree, &first);
+    *inside = true;
+    d->done++;
+    return true;
+}
+
+static void leave(struct stream_walk *inner, bool *inside)
+{
+    if (*inside) stream_walk_end(inner);
+    *inside = false;
+}
+
+static void put_pending(struct stream_dump *d, struct stream_key key, struct buf *out)
+{
+    struct element element = {0};
+
+    key.part = PART_PENDING;
+    stream_find(&d->c->tree, &key, &element);
+    const struct stream_pending p = stream_pending_decode(element.value);
+    put_raw_id(d, out, key.id);
+    buf_put_u64(out, (uint64_t)p.delivered_ms);
+    dump_put_length(out, p.deliveries);
+}
+
+static void put_consumer(struct stream_dump *d, struct counted *pending, struct buf *out)
+{
+    const struct stream_consumer c = stream_consumer_decode(d->consumers.element.value);
+    struct counted ids = counted_new(d);
+
+    put_string(d, out, d->consumers.at.consumer);
+    buf_put_u64(out, (uint64_t)c.seen_ms);
+    if (d->kind == KIND_STREAM_ACTIVE) buf_put_u64(out, (uint64_t)c.active_ms);
+    for (; has_room(d) && stream_next(&d->owned); ids.n++) {
+        put_raw_id(d, &ids.all, d->owned.at.id);
+        put_pending(d, d->owned.at, &pending->all);
+        d->done += 2; /* in PENDING and in OWNED */
+    }
+    if (has_room(d)) leave(&d->owned, &d->in_consumer);
+    pending->n += ids.n;
+    put_counted(out, &ids);
+}
+
+static void put_group(struct stream_dump *d, struct buf *out)
+{
+    const struct stream_group g = stream_group_decode(d->groups.element.value);
+    struct counted pending = counted_new(d), consumers = counted_new(d);
+
+    put_string(d, out, d->groups.at.group);
+    put_id(out, g.last);
+    dump_put_length(out, (uint64_t)g.read);
+    for (; has_room(d) && enter(d, &d->consumers, &d->owned, &d->in_consumer);
+         consumers.n++)
+        put_consumer(d, &pending, &consumers.all);
+    if (has_room(d)) leave(&d->consumers, &d->in_group);
+    put_counted(out, &pending);
+    put_counted(out, &consumers);
+}
+
+/* ---- parts ---- */
+
+static enum dump_kind oldest_kind(const struct tree *t)
+{
+    const uint8_t part = PART_CONSUMERS;
+    struct stream_consumer c = {0};
+    struct element element;
+    struct tree_walk w;
+
+    tree_seek(&w, t, (struct bytes){&part, 1});
+    while (c.active_ms == c.seen_ms && tree_next(&w, &element) &&
+           element.key.at[0] == part)
+        c = stream_consumer_decode(element.value);
+    tree_walk_end(&w);
+    return c.active_ms == c.seen_ms ? KIND_STREAM_COUNTED : KIND_STREAM_ACTIVE;
+}
+
+void stream_dump_open(struct stream_dump *d, const struct collection *c,
+                      stream_dump_read *read, void *ctx)
+{
+    *d = (struct stream_dump){
+        .c = c, .read = read, .ctx = ctx, .kind = oldest_kind(&c->tree)};
+    stream_seek(&d->entries, &c->tree, &(struct stream_key){.part = PART_ENTRIES});
+    stream_seek(&d->groups, &c->tree, &(struct stream_key){.part = PART_GROUPS});
+}
+
+void stream_dump_close(struct stream_dump *d)
+{
+    leave(&d->owned, &d->in_consumer);
+    leave(&d->consumers, &d->in_group);
+    stream_walk_end(&d->groups);
+    stream_walk_end(&d->entries);
+}
+
+void stream_dump_part(struct stream_dump *d, uint64_t bytes_max, uint32_t elements_max,
+                      struct buf *out)
+{
+    struct counted groups = counted_new(d);
+
+    d->bytes = 0;
+    d->bytes_max = bytes_max;
+    d->done_max = d->done + elements_max;
+    buf_put_u8(out, (uint8_t)d->kind);
+    put_entries(d, out);
+    for (; has_room(d) && enter(d, &d->groups, &d->consumers, &d->in_group); groups.n++)
+        put_group(d, &groups.all);
+    put_counted(out, &groups);
+    if (has_room(d)) d->done = d->c->tree.count; /* also if a peer's tree had strays */
+}

@@ -1,0 +1,262 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* EVAL, EVALSHA, FCALL, their _RO forms, and SCRIPT. */
+#include "data/script/script.h"
+
+#include <lauxlib.h>
+
+#include "base/text.h"
+#include "data/script/function.h"
+
+enum { ERROR_MAX = 1000, FIRST_KEY = 3 };
+
+/* ---- one run ---- */
+
+static void push_list(lua_State *L, const struct bytes *at, uint32_t n)
+{
+    lua_createtable(L, (int)n, 0);
+    for (uint32_t i = 0; i < n; i++) {
+        lua_pushlstring(L, (const char *)at[i].at, at[i].len);
+        lua_rawseti(L, -2, (int)i + 1);
+    }
+}
+
+/* Lua calls it where an error is raised that nobody catches.  It takes no memory of the program's: there
+ * may be none left. */
+static int on_error(lua_State *L)
+{
+    struct script_run *r = script_run_of(L);
+    lua_Debug at = {.currentline = -1};
+    const char *code = "ERR ", *text = NULL;
+
+    for (int level = 1; lua_getstack(L, level, &at) && lua_getinfo(L, "l", &at); level++)
+        if (at.currentline >= 0) break;
+    if (lua_istable(L, 1)) {
+        lua_pushliteral(L, "err");
+        lua_rawget(L, 1);
+        code = lua_type(L, -1) == LUA_TSTRING ? "" : code;
+    }
+    if (lua_isstring(L, -1)) text = lua_tostring(L, -1);
+    r->error.len = 0;
+    buf_putf(&r->error, "%s%.*s script: %.*s, on @%s:%d.", code, ERROR_MAX,
+             text != NULL ? text : luaL_typename(L, 1), (int)r->name.len,
+             (const char *)r->name.at,
+             command_is_fcall(r->call->command) ? FUNCTION_SOURCE : SCRIPT_NAME,
+             at.currentline);
+    return 1;
+}
+
+static int run(lua_State *L)
+{
+    enum { HANDLER = 2, PROGRAM }; /* on the stack */
+    struct script_run *r = lua_touserdata(L, 1);
+
+    script_begin(L, r);
+    lua_pushcfunction(L, on_error);
+    if (command_is_fcall(r->call->command)) {
+        function_push(L, r->name);
+        push_list(L, r->keys, r->n_keys);
+        push_list(L, r->args, r->n_args);
+    } else {
+        lua_getfield(L, LUA_REGISTRYINDEX, SCRIPT_NAME);
+        lua_pushliteral(L, "KEYS");
+        push_list(L, r->keys, r->n_keys);
+        lua_rawset(L, LUA_GLOBALSINDEX);
+        lua_pushliteral(L, "ARGV");
+        push_list(L, r->args, r->n_args);
+        lua_rawset(L, LUA_GLOBALSINDEX);
+    }
+    if (lua_pcall(L, lua_gettop(L) - PROGRAM, 1, HANDLER) != 0) return lua_error(L);
+    r->refused = script_reply(r->call, L);
+    return 0;
+}
+
+/* Runs the script within the time limit, and adds its time to that of this event loop iteration. */
+static bool run_limited(struct script_run *r, struct box *box, struct buf *why)
+{
+    struct scripts *s = r->call->scripts;
+    struct box_bound bound = {SIZE_MAX, SCRIPT_BYTES_MAX};
+
+    if (s->run_time_ns == NULL) {
+        bound.steps = *s->limit_ns / SCRIPT_NS_PER_STEP;
+        return box_run(box, bound, run, r, why);
+    }
+    const uint64_t start_ns = s->run_time_ns();
+    box_set_timer(box, (struct box_timer){s->run_time_ns, *s->limit_ns});
+    const bool done = box_run(box, bound, run, r, why);
+    s->spent_ns += s->run_time_ns() - start_ns;
+    return done;
+}
+
+static void run_script(struct script_run *r, struct box *box)
+{
+    const struct command_call *call = r->call;
+    struct buf why = buf_new(call->reply->out->mem);
+    const size_t before = call->reply->out->len;
+
+    r->heard = scratch_new(call);
+    r->found = scratch_new(call);
+    r->error = scratch_new(call);
+    r->output_before = script_output_bytes(call);
+    const bool done = run_limited(r, box, &why);
+    if (!done) call->reply->out->len = before;
+    if (!done && box_was_stopped(box)) {
+        *call->stopped = true;
+        reply_errorf(call->reply, "%s: %.*s",
+                     r->refused != OUTCOME_NONE
+                         ? outcome_row(r->refused)->text
+                         : "ERR the script was stopped, and nothing is applied",
+                     (int)why.len, (const char *)why.at);
+    } else if (!done) {
+        if (call->view->bugs.script_undone) *call->stopped = true;
+        if (r->error.len == 0) /* not even on_error() had room */
+            buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
+        buf_put_u8(&r->error, 0);
+        reply_error(call->reply, (const char *)r->error.at);
+    } else if (r->refused != OUTCOME_NONE) {
+        eval_refuse(call, r->refused);
+    }
+    buf_free(&r->heard);
+    buf_free(&r->found);
+    buf_free(&r->error);
+    buf_free(&why);
+}
+
+/* ---- the commands ---- */
+
+uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args)
+{
+    const uint32_t at = after == 0 ? FIRST_KEY : after + 1;
+    int64_t n;
+
+    if (!parse_i64(args[2], &n) || n <= 0 || n > (int64_t)n_args - FIRST_KEY) return 0;
+    return at < FIRST_KEY + (uint64_t)n ? at : 0;
+}
+
+static struct script *keep(const struct command_call *call, struct bytes text)
+{
+    struct buf why = scratch_new(call);
+    uint8_t flags;
+    const bool is_lua = text.len > SCRIPT_TEXT_MAX ||
+                        shebang_of_script(text, &flags, &why);
+    struct script *script = is_lua ? scripts_keep(call->scripts, text, &why) : NULL;
+
+    if (script == NULL)
+        reply_errorf(call->reply, "ERR %s%.*s",
+                     is_lua ? "Error compiling script (new function): " : "",
+                     (int)why.len, (const char *)why.at);
+    buf_free(&why);
+    return script;
+}
+
+/* False: that is answered. */
+static bool take_keys(const struct command_call *call, struct script_run *r)
+{
+    int64_t n;
+
+    if (!eval_arg_i64(call, 2, &n)) return false;
+    if (n < 0 || n > (int64_t)call->n_args - FIRST_KEY) {
+        eval_refuse(call, n < 0 ? OUTCOME_NUMKEYS_BELOW : OUTCOME_NUMKEYS);
+        return false;
+    }
+    *r = (struct script_run){
+        .call = call,
+        .keys = call->args + FIRST_KEY,
+        .n_keys = (uint32_t)n,
+        .args = call->args + FIRST_KEY + n,
+        .n_args = call->n_args - FIRST_KEY - (uint32_t)n,
+        .reads_only = !(call->command->flags & CF_WRITE),
+        .resp = 2,
+        .random = prng_next(call->prng) >> 16,
+    };
+    return true;
+}
+
+/* A program that says that it may write is refused before it begins, not halfway.  False: so it was. */
+static bool take_flags(struct script_run *r, uint8_t flags)
+{
+    r->reads_only |= (flags & SCRIPT_NO_WRITES) != 0;
+    if (flags & (SCRIPT_NO_WRITES | SCRIPT_UNDECLARED)) return true;
+    if (!r->reads_only && (!r->call->full || (flags & SCRIPT_ALLOW_OOM))) return true;
+    eval_refuse(r->call, r->reads_only ? OUTCOME_LUA_MAY_WRITE : OUTCOME_FULL_MEMORY);
+    return false;
+}
+
+void eval_script(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const bool by_sha = id == COMMAND_EVALSHA || id == COMMAND_EVALSHA_RO;
+    struct script_run r;
+
+    if (!take_keys(call, &r)) return;
+    struct script *script = by_sha ? scripts_find(call->scripts, call->args[1])
+                                   : keep(call, call->args[1]);
+    if (script == NULL) {
+        if (by_sha) eval_refuse(call, OUTCOME_NOSCRIPT);
+        return;
+    }
+    r.name = (struct bytes){(const uint8_t *)script->sha, SCRIPT_SHA_LEN};
+    if (take_flags(&r, script->flags)) run_script(&r, script_box(call->scripts, script));
+}
+
+void eval_fcall(const struct command_call *call)
+{
+    struct function f;
+    struct script_run r;
+    int64_t n;
+
+    const bool found = functions_find(&call->scripts->functions, call->args[1], &f);
+    if (!found || !parse_i64(call->args[2], &n)) {
+        eval_refuse(call, found ? OUTCOME_FCALL_NUMKEYS : OUTCOME_NO_FUNCTION);
+        return;
+    }
+    if (!take_keys(call, &r) || !take_flags(&r, f.flags)) return;
+    r.name = f.name;
+    struct buf why = scratch_new(call);
+    struct box *box = function_box(call->scripts, f.library, &why);
+    if (box != NULL)
+        run_script(&r, box);
+    else /* another version has accepted it */
+        reply_errorf(call->reply, "ERR %.*s", (int)why.len, (const char *)why.at);
+    buf_free(&why);
+}
+
+static void exists(const struct command_call *call)
+{
+    reply_array(call->reply, call->n_args - 2);
+    for (uint32_t i = 2; i < call->n_args; i++)
+        reply_int(call->reply, scripts_find(call->scripts, call->args[i]) != NULL);
+}
+
+static void forget(const struct command_call *call)
+{
+    if (call->n_args > 3 ||
+        (call->n_args == 3 && !bytes_equal_nocase(call->args[2], "sync") &&
+         !bytes_equal_nocase(call->args[2], "async"))) {
+        eval_refuse(call, OUTCOME_SCRIPT_FLUSH);
+        return;
+    }
+    scripts_forget(call->scripts);
+    reply_ok(call->reply);
+}
+
+void eval_script_texts(const struct command_call *call)
+{
+    const struct script *script;
+
+    switch ((int)call->command->id) {
+    case COMMAND_SCRIPT_LOAD:
+        script = keep(call, call->args[2]);
+        if (script != NULL) reply_bulk_str(call->reply, script->sha);
+        break;
+    case COMMAND_SCRIPT_EXISTS: exists(call); break;
+    case COMMAND_SCRIPT_FLUSH: forget(call); break;
+    case COMMAND_FUNCTION_KILL:
+    case COMMAND_SCRIPT_KILL: eval_refuse(call, OUTCOME_SCRIPT_IDLE); break;
+    case COMMAND_SCRIPT_DEBUG: eval_refuse(call, OUTCOME_SCRIPT_DEBUG); break;
+    }
+}
+
+struct scripts *command_scripts(struct mem *mem)
+{
+    return scripts_new(mem, script_open);
+}

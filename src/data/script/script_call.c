@@ -1,0 +1,476 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Functions that programs find beside Lua's own: `redis`, `cjson`, `cmsgpack`, `struct`, `bit` and chance. */
+#include <lauxlib.h>
+#include <lua-bitop.h>
+#include <math.h>
+
+#include "data/script/script.h"
+#include "script/json.h"
+#include "script/library.h"
+#include "script/msgpack.h"
+#include "script/struct.h"
+
+enum {
+    ARG_STEPS = 30, /* a command takes about as long as so many instructions for each */
+    FRACTION_STEPS = 100, /* to find its shortest text */
+    KEYS_PER_STEP = 4,
+    REPLICATE_ALL = 3,
+    WARNING = 3,
+};
+
+#define RUN "run" /* in the registry */
+
+void script_begin(lua_State *L, struct script_run *r)
+{
+    lua_pushlightuserdata(L, r);
+    lua_setfield(L, LUA_REGISTRYINDEX, RUN);
+}
+
+struct script_run *script_run_of(lua_State *L)
+{
+    lua_getfield(L, LUA_REGISTRYINDEX, RUN);
+    struct script_run *r = lua_touserdata(L, -1);
+    lua_pop(L, 1);
+    return r;
+}
+
+static int push_field(lua_State *L, const char *field, const char *text)
+{
+    lua_createtable(L, 0, 1);
+    lua_pushstring(L, text);
+    lua_setfield(L, -2, field);
+    return 1;
+}
+
+static int raise(lua_State *L, const char *text)
+{
+    push_field(L, "err", text);
+    return lua_error(L);
+}
+
+/* ---- redis.call ---- */
+
+/* With the digits that it needs, not the 14 that Lua shows. */
+static void push_number_text(lua_State *L, lua_Number n)
+{
+    char text[DOUBLE_TEXT_MAX];
+
+    if (n != floor(n) || fabs(n) > 0x1p62) box_count(L, FRACTION_STEPS);
+    double_format(text, n == 0 ? 0 : n);
+    lua_pushstring(L, text);
+}
+
+static void take_args(lua_State *L, struct bytes *args, int n)
+{
+    for (int i = 1; i <= n; i++) {
+        size_t len;
+        if (lua_type(L, i) == LUA_TNUMBER) {
+            push_number_text(L, lua_tonumber(L, i));
+            lua_replace(L, i);
+        }
+        args[i - 1].at = (const uint8_t *)lua_tolstring(L, i, &len);
+        args[i - 1].len = len;
+    }
+}
+
+static enum outcome args_refusal(lua_State *L, int n)
+{
+    for (int i = 1; i <= n; i++)
+        if (!lua_isstring(L, i)) return OUTCOME_LUA_ARGS;
+    return n == 0 ? OUTCOME_LUA_NO_ARGS : OUTCOME_NONE;
+}
+
+/* Of XREAD and XREADGROUP.  A group, a consumer or a key may be called "block" too. */
+static bool has_block_option(const struct bytes *args, uint32_t n_args)
+{
+    for (uint32_t i = 1; i + 1 < n_args && !bytes_equal_nocase(args[i], "streams"); i++) {
+        if (bytes_equal_nocase(args[i], "block")) return true;
+        if (bytes_equal_nocase(args[i], "group")) i += 2;
+    }
+    return false;
+}
+
+static enum outcome refusal(const struct script_run *r, const struct command *c,
+                            const struct bytes *args, uint32_t n_args)
+{
+    if (c == NULL) return OUTCOME_LUA_UNKNOWN;
+    if (!command_arity_ok(c, n_args)) return OUTCOME_LUA_ARITY;
+    if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && !script_lists_keys(c))
+        return OUTCOME_LUA_REFUSED;
+    if ((c->id >= COMMAND_EVAL && c->id <= COMMAND_FUNCTION_KILL) || (c->flags & CF_LOCK))
+        return OUTCOME_LUA_REFUSED;
+    const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
+    if (r->reads_only && ((c->flags & CF_WRITE) || publishes))
+        return OUTCOME_LUA_READS_ONLY;
+    if (r->call->full && (c->flags & CF_DENYOOM)) return OUTCOME_FULL_MEMORY;
+    if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) &&
+        has_block_option(args, n_args))
+        return OUTCOME_LUA_BLOCK;
+    return OUTCOME_NONE;
+}
+
+static bool is_named(lua_State *L, struct script_run *r, struct bytes key)
+{
+    uint32_t i = 0, at = r->last_key; /* programs take their keys in order mostly */
+
+    while (i < r->n_keys && !bytes_equal(r->keys[at], key))
+        at = (r->last_key + ++i) % r->n_keys;
+    box_count(L, i / KEYS_PER_STEP);
+    r->last_key = at;
+    return i < r->n_keys;
+}
+
+/* Whether KEYS may be touched was asked before the script began. */
+static void check_keys(lua_State *L, struct script_run *r, const struct command *c,
+                       const struct bytes *args, uint32_t n_args)
+{
+    const struct view *view = r->call->view;
+    uint32_t at = 0;
+
+    while ((at = command_next_key(c, at, args, n_args)) != 0) {
+        if (is_named(L, r, args[at])) continue;
+        r->refused = view->touch(view->ctx, args[at], (c->flags & CF_WRITE) != 0);
+        if (r->refused != OUTCOME_NONE)
+            box_stop(L, lua_pushfstring(L, "'%s'", (const char *)args[at].at));
+    }
+}
+
+/* How many steps it counts for: in time, and in what has to be logged. */
+static size_t run(lua_State *L, struct script_run *r, const struct command *c,
+                  const struct bytes *args, uint32_t n_args)
+{
+    struct reply reply = {&r->heard, r->resp};
+    struct command_call call = *r->call;
+    uint64_t written = 0;
+
+    call.command = c;
+    call.args = args;
+    call.n_args = n_args;
+    call.reply = &reply;
+    call.far = NULL;
+    if (call.outbox != NULL && call.outbox->said == NULL) call.outbox = NULL;
+    call.written = &written;
+    /* An answer that the program could not hold is too long. */
+    call.reply_from = SCRIPT_BYTES_MAX - REPLY_BYTES_MAX;
+    if (script_lists_keys(c))
+        script_list_keys(L, r, &call);
+    else
+        command_run(&call);
+    return ARG_STEPS * n_args + (r->heard.len + written) / SCRIPT_BYTES_PER_STEP +
+           (c->id == COMMAND_RANDOMKEY ? call.steps_max : 0);
+}
+
+uint64_t script_output_bytes(const struct command_call *call)
+{
+    const struct view *view = call->view;
+    const struct buf *messages = call->outbox != NULL ? call->outbox->said : NULL;
+
+    return (view->entry_bytes != NULL ? view->entry_bytes(view->ctx) : 0) +
+           (messages != NULL ? messages->len : 0);
+}
+
+static void show_to_monitors(const struct script_run *r, const struct bytes *args,
+                             uint32_t n_args)
+{
+    const struct scripts *s = r->call->scripts;
+    const struct view *view = r->call->view;
+
+    if (s->monitor == NULL) return;
+    s->monitor(s->ctx, view->database != NULL ? view->database(view->ctx) : 0, args,
+               n_args);
+}
+
+static void check_limits(lua_State *L, const struct script_run *r)
+{
+    box_check_time(L);
+    if (script_output_bytes(r->call) > r->output_before + SCRIPT_OUTPUT_MAX)
+        box_stop(L, "a script may write and publish at most 128 MB; split the work");
+}
+
+/* Its answer is in `heard`. */
+static void call_command(lua_State *L, struct script_run *r)
+{
+    const int n = lua_gettop(L);
+    const struct command *container, *c = NULL;
+    struct bytes *args = lua_newuserdata(L, (size_t)n * sizeof *args);
+    enum outcome o = args_refusal(L, n);
+
+    r->heard.len = 0;
+    if (o == OUTCOME_NONE) {
+        take_args(L, args, n);
+        c = command_find(args, (uint32_t)n, &container);
+        o = refusal(r, c, args, (uint32_t)n);
+    }
+    if (o != OUTCOME_NONE) {
+        struct reply reply = {&r->heard, 2};
+        if (o == OUTCOME_LUA_BLOCK)
+            reply_errorf(&reply, outcome_row(o)->text, (int)args[0].len,
+                         (const char *)args[0].at);
+        else
+            reply_error(&reply, outcome_row(o)->text);
+        return;
+    }
+    check_keys(L, r, c, args, (uint32_t)n);
+    show_to_monitors(r, args, (uint32_t)n);
+    box_count(L, run(L, r, c, args, (uint32_t)n));
+    if (*r->call->stopped) box_stop(L, "a key of SORT is claimed");
+    check_limits(L, r);
+}
+
+static int redis_pcall(lua_State *L)
+{
+    struct script_run *r = script_run_of(L);
+
+    call_command(L, r);
+    lua_settop(L, 0); /* the arguments may have filled the stack */
+    script_push(L, buf_bytes(&r->heard));
+    return 1;
+}
+
+static int redis_call(lua_State *L)
+{
+    redis_pcall(L);
+    return script_run_of(L)->heard.at[0] == '-' ? lua_error(L) : 1;
+}
+
+/* ---- the rest of `redis` ---- */
+
+static bool is_one_text(lua_State *L)
+{
+    return lua_gettop(L) == 1 && lua_type(L, 1) == LUA_TSTRING;
+}
+
+#define WRONG_ARGS "ERR wrong number or type of arguments"
+
+/* An error of one word gets a code. */
+static int redis_error_reply(lua_State *L)
+{
+    if (!is_one_text(L)) return push_field(L, "err", WRONG_ARGS);
+    const char *text = lua_tostring(L, 1);
+    text += *text == '-';
+    if (strchr(text, ' ') == NULL) text = lua_pushfstring(L, "ERR %s", text);
+    return push_field(L, "err", text);
+}
+
+static int redis_status_reply(lua_State *L)
+{
+    if (!is_one_text(L)) return push_field(L, "err", WRONG_ARGS);
+    return push_field(L, "ok", lua_tostring(L, 1));
+}
+
+static int redis_sha1hex(lua_State *L)
+{
+    char sha[SCRIPT_SHA_LEN + 1];
+    size_t len;
+
+    if (lua_gettop(L) != 1) return raise(L, "ERR wrong number of arguments");
+    const char *text = lua_tolstring(L, 1, &len);
+    box_count(L, len / SCRIPT_BYTES_PER_STEP);
+    script_sha((struct bytes){(const uint8_t *)text, text != NULL ? len : 0}, sha);
+    lua_pushstring(L, sha);
+    return 1;
+}
+
+static int redis_log(lua_State *L)
+{
+    const struct scripts *scripts = script_run_of(L)->call->scripts;
+    const int n = lua_gettop(L);
+    size_t len;
+
+    if (n < 2) return raise(L, "ERR redis.log() requires two arguments or more.");
+    if (!lua_isnumber(L, 1))
+        return raise(L, "ERR First argument must be a number (log level).");
+    const lua_Integer level = lua_tointeger(L, 1);
+    if (level < 0 || level > WARNING) return raise(L, "ERR Invalid debug level.");
+    lua_pushliteral(L, "");
+    for (int i = 2; i <= n; i++) {
+        if (!lua_isstring(L, i)) continue;
+        lua_pushstring(L, i > 2 ? " " : "");
+        lua_pushvalue(L, i);
+        lua_concat(L, 3);
+    }
+    const char *text = lua_tolstring(L, -1, &len);
+    if (scripts->log != NULL)
+        scripts->log(scripts->ctx, (int)level,
+                     (struct bytes){(const uint8_t *)text, len});
+    return 0;
+}
+
+static int redis_setresp(lua_State *L)
+{
+    const lua_Integer version = lua_tointeger(L, 1);
+
+    if (lua_gettop(L) != 1) return raise(L, "ERR redis.setresp() requires one argument.");
+    if (version != 2 && version != 3) return raise(L, "ERR RESP version must be 2 or 3.");
+    script_run_of(L)->resp = (uint8_t)version;
+    return 0;
+}
+
+/* Effects are logged in any case, so these two change nothing. */
+static int redis_replicate_commands(lua_State *L)
+{
+    lua_pushboolean(L, true);
+    return 1;
+}
+
+static int redis_set_repl(lua_State *L)
+{
+    const lua_Integer flags = lua_tointeger(L, 1);
+
+    if (lua_gettop(L) != 1)
+        return raise(L, "ERR redis.set_repl() requires one argument.");
+    if (flags < 0 || flags > REPLICATE_ALL)
+        return raise(L, "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, "
+                        "REPL_ALL or REPL_NONE.");
+    return 0;
+}
+
+/* ---- chance: that of drand48(), which Redis has ---- */
+
+static int math_random(lua_State *L)
+{
+    const uint64_t factor = 0x5deece66d, mask = (UINT64_C(1) << 48) - 1;
+    struct script_run *r = script_run_of(L);
+    const int n = lua_gettop(L);
+
+    r->random = (r->random * factor + 0xb) & mask;
+    const lua_Number part = (lua_Number)((r->random >> 17) % INT32_MAX) / INT32_MAX;
+    if (n == 0) {
+        lua_pushnumber(L, part);
+        return 1;
+    }
+    if (n > 2) return luaL_error(L, "wrong number of arguments");
+    const lua_Number least = n == 2 ? luaL_checknumber(L, 1) : 1;
+    const lua_Number most = luaL_checknumber(L, n);
+    luaL_argcheck(L, least <= most, n, "interval is empty");
+    lua_pushnumber(L, floor(part * (most - least + 1)) + least);
+    return 1;
+}
+
+static int math_randomseed(lua_State *L)
+{
+    const uint32_t seed = (uint32_t)luaL_checkinteger(L, 1);
+
+    script_run_of(L)->random = (uint64_t)seed << 16 | 0x330e;
+    return 0;
+}
+
+/* ---- bit ---- */
+
+/* The library's own, its upvalue, writes far beyond its buffer if the width is -2^31. */
+static int bit_tohex(lua_State *L)
+{
+    enum { WIDTH_MAX = 8 };
+    const lua_Number width = lua_tonumber(L, 2);
+
+    if (!(fabs(width) <= WIDTH_MAX)) {
+        lua_pushinteger(L, width < 0 ? -WIDTH_MAX : WIDTH_MAX);
+        lua_replace(L, 2);
+    }
+    return lua_tocfunction(L, lua_upvalueindex(1))(L);
+}
+
+static void bit_open(lua_State *L)
+{
+    lua_pushcfunction(L, luaopen_bit);
+    lua_call(L, 0, 1);
+    lua_getfield(L, -1, "tohex");
+    lua_pushcclosure(L, bit_tohex, 1);
+    lua_setfield(L, -2, "tohex");
+}
+
+/* ---- globals ---- */
+
+static int on_unknown(lua_State *L)
+{
+    lua_settop(L, 2);
+    return luaL_error(L, "Script attempted to access nonexistent global variable '%s'",
+                      lua_isstring(L, 2) ? lua_tostring(L, 2) : luaL_typename(L, 2));
+}
+
+static int on_new(lua_State *L)
+{
+    return luaL_error(L, "Attempt to modify a readonly table");
+}
+
+/* Of an error with a code it gives the text alone, as that of Redis does. */
+static int base_pcall(lua_State *L)
+{
+    const int n = box_pcall(L);
+
+    if (lua_toboolean(L, 1) || !lua_istable(L, 2)) return n;
+    lua_getfield(L, 2, "err");
+    if (lua_isstring(L, 3))
+        lua_replace(L, 2);
+    else
+        lua_pop(L, 1);
+    return n;
+}
+
+static const luaL_Reg redis[] = {
+    {"call", redis_call},
+    {"pcall", redis_pcall},
+    {"error_reply", redis_error_reply},
+    {"status_reply", redis_status_reply},
+    {"sha1hex", redis_sha1hex},
+    {"log", redis_log},
+    {"setresp", redis_setresp},
+    {"replicate_commands", redis_replicate_commands},
+    {"set_repl", redis_set_repl},
+    {NULL, NULL},
+};
+static const struct {
+    const char *name;
+    int value;
+} constants[] = {
+    {"LOG_DEBUG", 0},
+    {"LOG_VERBOSE", 1},
+    {"LOG_NOTICE", 2},
+    {"LOG_WARNING", WARNING},
+    {"REPL_NONE", 0},
+    {"REPL_AOF", 1},
+    {"REPL_SLAVE", 2},
+    {"REPL_REPLICA", 2},
+    {"REPL_ALL", REPLICATE_ALL},
+    {"REDIS_VERSION_NUM", REDIS_VERSION_NUMBER},
+};
+static const luaL_Reg chance[] = {
+    {"random", math_random},
+    {"randomseed", math_randomseed},
+    {NULL, NULL},
+};
+static const luaL_Reg strangers[] = {
+    {"__index", on_unknown},
+    {"__newindex", on_new},
+    {NULL, NULL},
+};
+
+int script_open(lua_State *L)
+{
+    library_open_rest(L);
+    json_open(L);
+    msgpack_open(L);
+    struct_open(L);
+    bit_open(L);
+    lua_settop(L, 0);
+
+    lua_newtable(L);
+    luaL_register(L, NULL, redis);
+    for (size_t i = 0; i < sizeof constants / sizeof *constants; i++) {
+        lua_pushinteger(L, constants[i].value);
+        lua_setfield(L, 1, constants[i].name);
+    }
+    lua_pushliteral(L, REDIS_VERSION);
+    lua_setfield(L, 1, "REDIS_VERSION");
+    lua_setglobal(L, "redis");
+    lua_getglobal(L, "math");
+    luaL_register(L, NULL, chance);
+
+    lua_pushcfunction(L, base_pcall);
+    lua_setglobal(L, "pcall");
+    lua_pushvalue(L, LUA_GLOBALSINDEX);
+    lua_newtable(L);
+    luaL_register(L, NULL, strangers);
+    lua_setmetatable(L, -2);
+    return 0;
+}

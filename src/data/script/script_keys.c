@@ -1,0 +1,139 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* KEYS, SCAN, DBSIZE and RANDOMKEY inside a script.
+ *
+ * For a client, src/route/fanout.c sends these commands to every shard and combines the replies.  A
+ * script has only its own shard.  The view decides whether that shard is sufficient, and this file
+ * turns the shard's partial replies into the replies of Redis. */
+#include "base/text.h"
+#include "data/script/script.h"
+
+enum {
+    SCAN_DEFAULT_COUNT = 10,
+    STEPS_PER_KEY = 4, /* that a scan examines */
+};
+
+/* A cursor is the upper part of a key's place.  A client's SCAN adds the keyspace above these bits. */
+#define CURSOR_MASK ((UINT64_C(1) << (KEY_PLACE_BITS - KEY_PLACE_CURSOR_CUT)) - 1)
+
+struct listing {
+    struct bytes glob;
+    const struct bytes *type; /* NULL: any type */
+    uint64_t count;           /* the keys that are still to be examined */
+    uint64_t from;            /* the place at which to continue */
+    struct key_place end;     /* no match is at or after this place */
+    uint64_t n_found;         /* the keys in script_run.found */
+};
+
+/* Reads the arguments of SCAN.  Returns the error if one is invalid. */
+static enum outcome parse_scan(const struct command_call *call, struct listing *l)
+{
+    int64_t n;
+
+    if (!parse_i64(call->args[1], &n) || n < 0) return OUTCOME_CURSOR;
+    l->from = ((uint64_t)n & CURSOR_MASK) << KEY_PLACE_CURSOR_CUT;
+    l->count = SCAN_DEFAULT_COUNT;
+    for (uint32_t i = 2; i < call->n_args; i += 2) {
+        if (i + 1 == call->n_args) return OUTCOME_SYNTAX;
+        if (bytes_equal_nocase(call->args[i], "count")) {
+            if (!parse_i64(call->args[i + 1], &n)) return OUTCOME_NOT_INT;
+            if (n < 1) return OUTCOME_SYNTAX;
+            l->count = (uint64_t)n;
+        } else if (bytes_equal_nocase(call->args[i], "match")) {
+            l->glob = call->args[i + 1];
+        } else if (bytes_equal_nocase(call->args[i], "type")) {
+            l->type = &call->args[i + 1];
+        } else {
+            return OUTCOME_SYNTAX;
+        }
+    }
+    return OUTCOME_NONE;
+}
+
+/* Examines the next `count` keys of the shard, and appends the matches to r->found. */
+static void scan_once(struct script_run *r, const struct command_call *call,
+                      struct listing *l, uint64_t count)
+{
+    char from_text[I64_TEXT_MAX], count_text[I64_TEXT_MAX];
+    const struct bytes args[] = {
+        BYTES_OF("SCAN"),
+        {(const uint8_t *)from_text, format_i64(from_text, (int64_t)l->from)},
+        BYTES_OF("COUNT"),
+        {(const uint8_t *)count_text, format_i64(count_text, (int64_t)count)},
+        BYTES_OF("MATCH"),
+        l->glob,
+        BYTES_OF("TYPE"),
+        l->type != NULL ? *l->type : BYTES_OF(""),
+    };
+    struct command_call part = *call;
+    struct bytes place;
+    int64_t n, from;
+
+    part.command = command_row(COMMAND_SCAN);
+    part.args = args;
+    part.n_args = l->type != NULL ? 8 : 6;
+    command_run(&part);
+    struct cursor in = cursor_of(buf_bytes(&r->heard));
+    check(reply_read_head(&in, '*', &n) && reply_read_bulk(&in, &place) &&
+          reply_read_head(&in, '*', &n));
+    l->from = parse_i64(place, &from) ? (uint64_t)from : l->end.v; /* else "end" */
+    l->n_found += (uint64_t)n;
+    buf_put(&r->found, in.at, cursor_left(&in));
+    r->heard.len = 0;
+}
+
+/* Replies to KEYS or SCAN.  The limits of the script are checked after each part of the scan. */
+static void list_keys(lua_State *L, struct script_run *r, const struct command_call *call,
+                      struct listing *l)
+{
+    r->found.len = 0;
+    while (l->count > 0 && l->from < l->end.v) {
+        const uint64_t count = l->count < call->steps_max ? l->count : call->steps_max;
+        scan_once(r, call, l, count);
+        l->count -= count;
+        box_count(L, count * STEPS_PER_KEY);
+        if (r->found.len > SCRIPT_BYTES_MAX)
+            box_stop(
+                L,
+                "a script may list at most 64 MB of keys; use SCAN with a smaller COUNT");
+    }
+    if (call->command->id == COMMAND_SCAN) {
+        reply_array(call->reply, 2);
+        reply_bulk_int(call->reply, l->from < l->end.v
+                                        ? (int64_t)(l->from >> KEY_PLACE_CURSOR_CUT)
+                                        : 0);
+    }
+    reply_array(call->reply, l->n_found);
+    buf_put(call->reply->out, r->found.at, r->found.len);
+}
+
+bool script_lists_keys(const struct command *c)
+{
+    return c->id == COMMAND_KEYS || c->id == COMMAND_SCAN || c->id == COMMAND_DBSIZE ||
+           c->id == COMMAND_RANDOMKEY;
+}
+
+void script_list_keys(lua_State *L, struct script_run *r, const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+    const struct view *view = call->view;
+    struct listing l = {.glob = id == COMMAND_KEYS ? call->args[1] : BYTES_OF("*"),
+                        .count = UINT64_MAX,
+                        .end = {UINT64_C(1) << KEY_PLACE_BITS}};
+    struct key_place begin = {0};
+    enum outcome o = id == COMMAND_SCAN ? parse_scan(call, &l) : OUTCOME_NONE;
+
+    if (o == OUTCOME_NONE && view->may_list != NULL)
+        o = view->may_list(view->ctx, id == COMMAND_RANDOMKEY ? NULL : &l.glob, &begin,
+                           &l.end);
+    if (o == OUTCOME_CLAIMED || o == OUTCOME_CLOSED || o == OUTCOME_LUA_KEY_TXN) {
+        r->refused = o;
+        box_stop(L, call->command->name);
+    }
+    if (l.from < begin.v) l.from = begin.v;
+    if (o != OUTCOME_NONE)
+        eval_refuse(call, o);
+    else if (id == COMMAND_KEYS || id == COMMAND_SCAN)
+        list_keys(L, r, call, &l);
+    else
+        command_run(call);
+}

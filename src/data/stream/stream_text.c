@@ -1,0 +1,199 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Ids and entries of streams as clients write and read them. */
+#include "data/stream/stream.h"
+
+enum { ID_TEXT_MAX = 127, U64_DIGITS = 20 };
+
+bool stream_refuse(const struct command_call *call, enum outcome o)
+{
+    eval_refuse(call, o);
+    return false;
+}
+
+bool stream_refuse_subcommand(const struct command_call *call, const char *container)
+{
+    reply_errorf(call->reply, outcome_row(OUTCOME_X_SUBCOMMAND)->text,
+                 (int)call->args[1].len, (const char *)call->args[1].at, container);
+    return false;
+}
+
+/* ---- arguments ---- */
+
+/* Redis takes spaces, a plus and zeros before the numbers of an id. */
+static bool get_decimal(struct cursor *in, uint64_t *v)
+{
+    while (cursor_left(in) > 0 && *in->at == ' ')
+        in->at++;
+    if (cursor_left(in) > 0 && *in->at == '+') in->at++;
+    const uint8_t *first = in->at;
+    for (*v = 0; cursor_left(in) > 0 && *in->at >= '0' && *in->at <= '9'; in->at++)
+        if (__builtin_mul_overflow(*v, 10, v) ||
+            __builtin_add_overflow(*v, *in->at - '0', v))
+            return false;
+    return in->at != first;
+}
+
+/* `seq`: of an id that names none. */
+static bool id_parse(struct bytes text, uint64_t seq, struct stream_id *id)
+{
+    struct cursor in = cursor_of(text);
+    uint8_t dash;
+
+    id->seq = seq;
+    if (text.len > ID_TEXT_MAX || !get_decimal(&in, &id->ms)) return false;
+    return !get_u8(&in, &dash) ||
+           (dash == '-' && get_decimal(&in, &id->seq) && cursor_left(&in) == 0);
+}
+
+bool stream_id_parse(struct bytes text, struct stream_id *id)
+{
+    return id_parse(text, 0, id);
+}
+
+bool stream_id_next(struct stream_id *id)
+{
+    if (stream_id_equal(*id, STREAM_ID_MAX)) return false;
+    if (++id->seq == 0) id->ms++;
+    return true;
+}
+
+bool stream_id_previous(struct stream_id *id)
+{
+    if (stream_id_equal(*id, STREAM_ID_MIN)) return false;
+    if (id->seq-- == 0) id->ms--;
+    return true;
+}
+
+bool stream_arg_id(const struct command_call *call, uint32_t at, struct stream_id *id)
+{
+    return stream_id_parse(call->args[at], id) || stream_refuse(call, OUTCOME_X_ID);
+}
+
+bool stream_arg_bound(const struct command_call *call, uint32_t at, bool is_end,
+                      struct stream_id *id)
+{
+    struct bytes text = call->args[at];
+    const bool excluded = text.len > 1 && text.at[0] == '(';
+
+    if (text.len == 1 && (text.at[0] == '-' || text.at[0] == '+')) {
+        *id = text.at[0] == '-' ? STREAM_ID_MIN : STREAM_ID_MAX;
+        return true;
+    }
+    if (excluded) text = (struct bytes){text.at + 1, text.len - 1};
+    if (!id_parse(text, is_end ? UINT64_MAX : 0, id))
+        return stream_refuse(call, OUTCOME_X_ID);
+    if (!excluded || (is_end ? stream_id_previous(id) : stream_id_next(id))) return true;
+    return stream_refuse(call, is_end ? OUTCOME_X_END : OUTCOME_X_START);
+}
+
+bool stream_arg_name(const struct command_call *call, uint32_t at)
+{
+    return call->args[at].len <= STREAM_NAME_MAX ||
+           stream_refuse(call, OUTCOME_X_NAME_LONG);
+}
+
+bool stream_is_option(const struct command_call *call, uint32_t at, const char *word)
+{
+    return at + 1 < call->n_args && bytes_equal_nocase(call->args[at], word);
+}
+
+/* ---- replies ---- */
+
+static uint8_t *digits_before(uint8_t *end, uint64_t v)
+{
+    do {
+        *--end = (uint8_t)('0' + v % 10);
+        v /= 10;
+    } while (v > 0);
+    return end;
+}
+
+void stream_reply_id(struct reply *r, struct stream_id id)
+{
+    uint8_t text[2 * U64_DIGITS + 1];
+    uint8_t *const end = text + sizeof text, *at = digits_before(end, id.seq);
+
+    *--at = '-';
+    at = digits_before(at, id.ms);
+    reply_bulk(r, (struct bytes){at, (size_t)(end - at)});
+}
+
+bool stream_reply_room(struct stream *s, uint64_t bytes)
+{
+    if (++s->given > ELEMENTS_READ_MAX) s->refusal = OUTCOME_READS_MANY;
+    if (s->refusal == OUTCOME_NONE) s->refusal = eval_reply_room(s->call, bytes);
+    return s->refusal == OUTCOME_NONE;
+}
+
+bool stream_reply_entry(struct stream *s, struct stream_id id,
+                        const struct element *entry)
+{
+    struct reply *r = s->call->reply;
+    struct bytes name, value = entry->value;
+    struct stream_fields f;
+
+    if (!stream_reply_room(s, value.len)) return false;
+    if (value.at == NULL) {
+        s->value.len = 0;
+        elements_read(&s->e, entry, &s->value);
+        value = buf_bytes(&s->value);
+    }
+    stream_fields_open(&f, s->head.shapes, value);
+    reply_array(r, 2);
+    stream_reply_id(r, id);
+    reply_array(r, 2 * f.n);
+    while (stream_fields_next(&f, &name, &value)) {
+        reply_bulk(r, name);
+        reply_bulk(r, value);
+    }
+    return true;
+}
+
+static bool range_next(struct stream_walk *w, const struct stream_range *range)
+{
+    return range->backwards ? stream_before(w) && !stream_id_less(w->at.id, range->from)
+                            : stream_next(w) && !stream_id_less(range->to, w->at.id);
+}
+
+uint64_t stream_reply_range(struct stream *s, const struct stream_range *range)
+{
+    const struct stream_key key = {.part = PART_ENTRIES,
+                                   .id = range->backwards ? range->to : range->from};
+    struct stream_walk w;
+    uint64_t n = 0;
+
+    if (range->backwards)
+        stream_seek_behind(&w, s->tree, &key);
+    else
+        stream_seek(&w, s->tree, &key);
+    while (n < range->most && range_next(&w, range) &&
+           stream_reply_entry(s, w.at.id, &w.element))
+        n++;
+    stream_walk_end(&w);
+    return n;
+}
+
+void stream_reply_move(struct reply *r, size_t from, size_t to)
+{
+    struct buf *out = r->out;
+    const size_t len = out->len - from;
+
+    buf_reserve(out, len);
+    memmove(out->at + to + len, out->at + to, out->len - to);
+    memcpy(out->at + to, out->at + out->len, len);
+}
+
+void stream_reply_array_at(struct reply *r, size_t at, uint64_t n)
+{
+    const size_t end = r->out->len;
+
+    reply_array(r, n);
+    stream_reply_move(r, end, at);
+}
+
+void stream_reply_end(const struct stream *s, size_t start)
+{
+    if (s->refusal == OUTCOME_NONE) return;
+    s->call->reply->out->len = start;
+    eval_refuse(s->call, s->refusal);
+}

@@ -1,0 +1,216 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/string/hll.h"
+
+#include <math.h>
+
+enum {
+    FORM_AT = 4,
+    STALE = 0x80, /* in the last byte of the head */
+    RANK_BITS = 64 - HLL_INDEX_BITS,
+    REGISTER_MAX = 63,
+    SPARSE_BYTES_MAX = 3000, /* Redis' default */
+    SPARSE_VALUE_MAX = 32,
+};
+
+bool hll_is_dense(struct bytes value)
+{
+    return value.at[FORM_AT] == 0;
+}
+
+bool hll_is_sketch(struct bytes value)
+{
+    if (value.len < HLL_HEAD || memcmp(value.at, "HYLL", FORM_AT) != 0) return false;
+    return hll_is_dense(value) ? value.len == HLL_DENSE_BYTES : value.at[FORM_AT] == 1;
+}
+
+/* ---- dense: four registers in three bytes ---- */
+
+static uint8_t dense_load(const uint8_t *value, size_t index)
+{
+    const uint8_t *at = value + HLL_HEAD + index / 4 * 3;
+
+    return (at[0] | at[1] << 8 | at[2] << 16) >> index % 4 * 6 & REGISTER_MAX;
+}
+
+static void dense_store(uint8_t *value, size_t index, uint8_t rank)
+{
+    const uint32_t flips = (uint32_t)(dense_load(value, index) ^ rank) << index % 4 * 6;
+
+    for (size_t i = 0; i < 3; i++)
+        value[HLL_HEAD + index / 4 * 3 + i] ^= (uint8_t)(flips >> 8 * i);
+}
+
+/* ---- adding ---- */
+
+/* MurmurHash64A, with the seed that Redis has. */
+static uint64_t murmur(struct bytes b)
+{
+    const uint64_t m = UINT64_C(0xc6a4a7935bd1e995);
+    uint64_t h = UINT64_C(0xadc83b19) ^ b.len * m;
+    size_t at = 0;
+
+    for (; b.len - at >= 8; at += 8) {
+        const uint64_t k = load_u64le(b.at + at) * m;
+        h = (h ^ (k ^ k >> 47) * m) * m;
+    }
+    if (at < b.len) {
+        uint64_t tail = 0;
+        memcpy(&tail, b.at + at, b.len - at);
+        h = (h ^ tail) * m;
+    }
+    h = (h ^ h >> 47) * m;
+    return h ^ h >> 47;
+}
+
+static uint8_t rank_of(uint64_t hash)
+{
+    return (uint8_t)(1 +
+                     __builtin_ctzll(hash >> HLL_INDEX_BITS | UINT64_C(1) << RANK_BITS));
+}
+
+static bool lift(struct hll *h, size_t index, uint8_t rank)
+{
+    const bool grows = rank > h->registers[index];
+
+    h->registers[index] = grows ? rank : h->registers[index];
+    return grows;
+}
+
+bool hll_add(struct hll *h, struct bytes element)
+{
+    const uint64_t hash = murmur(element);
+
+    return lift(h, hash % HLL_REGISTERS, rank_of(hash));
+}
+
+bool hll_add_dense(uint8_t value[HLL_DENSE_BYTES], struct bytes element)
+{
+    const uint64_t hash = murmur(element);
+
+    if (rank_of(hash) <= dense_load(value, hash % HLL_REGISTERS)) return false;
+    dense_store(value, hash % HLL_REGISTERS, rank_of(hash));
+    value[HLL_HEAD - 1] |= STALE;
+    return true;
+}
+
+/* ---- from bytes and to bytes ---- */
+
+static bool merge_sparse(struct hll *h, struct cursor in)
+{
+    size_t index = 0;
+    uint8_t code, low;
+
+    while (get_u8(&in, &code)) {
+        const uint8_t rank = code >= 0x80 ? (code >> 2 & 31) + 1 : 0;
+        size_t n = code & (rank > 0 ? 3u : 63u);
+
+        if (code >> 6 == 1) {
+            if (!get_u8(&in, &low)) return false;
+            n = n << 8 | low;
+        }
+        if (++n > HLL_REGISTERS - index) return false;
+        for (size_t i = 0; rank > 0 && i < n; i++)
+            lift(h, index + i, rank);
+        index += n;
+    }
+    return index == HLL_REGISTERS;
+}
+
+bool hll_merge(struct hll *h, struct bytes value)
+{
+    if (!hll_is_dense(value))
+        return merge_sparse(h,
+                            (struct cursor){value.at + HLL_HEAD, value.at + value.len});
+    for (size_t i = 0; i < HLL_REGISTERS; i++)
+        lift(h, i, dense_load(value.at, i));
+    h->dense = true;
+    return true;
+}
+
+/* Equal registers from this one on, as many as one run can tell. */
+static size_t run_len(const struct hll *h, size_t index)
+{
+    const uint8_t *at = h->registers + index;
+    const size_t rest = HLL_REGISTERS - index, most = at[0] > 0 && rest > 4 ? 4 : rest;
+    size_t n = 1;
+
+    while (n + 8 <= most && load_u64le(at + n) == 0)
+        n += 8;
+    while (n < most && at[n] == at[0])
+        n++;
+    return n;
+}
+
+static bool put_sparse(const struct hll *h, struct buf *out)
+{
+    for (size_t index = 0; index < HLL_REGISTERS;) {
+        const size_t rank = h->registers[index], more = run_len(h, index) - 1;
+
+        if (more > 63) buf_put_u8(out, (uint8_t)(0x40 | more >> 8));
+        buf_put_u8(out, (uint8_t)(rank > 0 ? 0x80 | (rank - 1) << 2 | more : more));
+        if (rank > SPARSE_VALUE_MAX || out->len > SPARSE_BYTES_MAX) return false;
+        index += more + 1;
+    }
+    return true;
+}
+
+void hll_encode(const struct hll *h, struct buf *out)
+{
+    static const uint8_t head[HLL_HEAD] = {'H', 'Y', 'L', 'L', 1, [HLL_HEAD - 1] = STALE};
+
+    check(out->len == 0);
+    buf_put(out, head, sizeof head);
+    if (!h->dense && put_sparse(h, out)) return;
+    out->len = HLL_HEAD;
+    out->at[FORM_AT] = 0;
+    memset(buf_extend(out, HLL_DENSE_BYTES - HLL_HEAD), 0, HLL_DENSE_BYTES - HLL_HEAD);
+    for (size_t i = 0; i < HLL_REGISTERS; i++)
+        dense_store(out->at, i, h->registers[i]);
+}
+
+/* ---- the estimate: both series are summed until a double does not change any more ---- */
+
+/* Corrects for the share x < 1 of registers that are empty. */
+static double sigma(double x)
+{
+    double sum = x, before = -1, weight = 1;
+
+    while (sum != before) {
+        before = sum;
+        x *= x;
+        sum += x * weight;
+        weight *= 2;
+    }
+    return sum;
+}
+
+/* Corrects for the share 1 - x of registers that are full. */
+static double tau(double x)
+{
+    double sum = 1 - x, before = -1, weight = 1;
+
+    while (sum != before) {
+        before = sum;
+        x = sqrt(x);
+        weight /= 2;
+        sum -= (1 - x) * (1 - x) * weight;
+    }
+    return sum / 3;
+}
+
+int64_t hll_count(const struct hll *h)
+{
+    const double m = HLL_REGISTERS, alpha = 0.7213475204444817; /* 1 / (2 ln 2) */
+    uint32_t with_rank[REGISTER_MAX + 1] = {0};
+
+    for (size_t i = 0; i < HLL_REGISTERS; i++)
+        with_rank[h->registers[i]]++;
+    if (with_rank[0] == HLL_REGISTERS) return 0;
+
+    double z = m * tau(1 - with_rank[RANK_BITS + 1] / m);
+    for (size_t rank = RANK_BITS; rank > 0; rank--)
+        z = (z + with_rank[rank]) / 2;
+    z += m * sigma(with_rank[0] / m);
+    /* Only registers that somebody has made up count beyond 63 bits. */
+    return z * 0x1p63 > alpha * m * m ? (int64_t)(alpha * m * m / z + 0.5) : INT64_MAX;
+}

@@ -1,0 +1,221 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "host/config/text_file.h"
+
+static bool begins(struct bytes b, const char *with)
+{
+    const size_t len = strlen(with);
+
+    return b.len >= len && memcmp(b.at, with, len) == 0;
+}
+
+static void skip(struct bytes *b, size_t n)
+{
+    b->at += n;
+    b->len -= n;
+}
+
+/* ---- encodings ---- */
+
+static size_t put_utf8(uint8_t *out, uint32_t c)
+{
+    if (c < 0x80) {
+        out[0] = (uint8_t)c;
+        return 1;
+    }
+    const size_t more = c < 0x800 ? 1 : c < 0x10000 ? 2 : 3;
+    static const uint8_t heads[] = {0, 0xc0, 0xe0, 0xf0};
+    out[0] = (uint8_t)(heads[more] | c >> 6 * more);
+    for (size_t i = 1; i <= more; i++)
+        out[i] = (uint8_t)(0x80 | (c >> 6 * (more - i) & 0x3f));
+    return more + 1;
+}
+
+static const char *decode_utf16(struct bytes in, bool big, uint8_t *out, size_t *len)
+{
+    size_t n = 0;
+
+    for (size_t i = 0; i + 1 < in.len; i += 2) {
+        uint32_t c = load_u16le(in.at + i);
+        if (big) c = (c << 8 | c >> 8) & 0xffff;
+        if (c >= 0xd800 && c < 0xdc00 && i + 3 < in.len) {
+            uint32_t low = load_u16le(in.at + i + 2);
+            if (big) low = (low << 8 | low >> 8) & 0xffff;
+            if (low < 0xdc00 || low > 0xdfff)
+                return "is not sound UTF-16: save it as UTF-8";
+            c = 0x10000 + ((c - 0xd800) << 10) + (low - 0xdc00);
+            i += 2;
+        } else if (c >= 0xd800 && c < 0xe000) {
+            return "is not sound UTF-16: save it as UTF-8";
+        }
+        n += put_utf8(out + n, c);
+    }
+    *len = n;
+    return in.len % 2 == 0 ? NULL : "is not sound UTF-16: save it as UTF-8";
+}
+
+const char *plain_decode(struct bytes in, uint8_t *out, size_t *len)
+{
+    const bool little = begins(in, "\xff\xfe"), big = begins(in, "\xfe\xff");
+
+    if (little || big) {
+        skip(&in, 2);
+        const char *why = decode_utf16(in, big, out, len);
+        if (why != NULL) return why;
+    } else {
+        if (begins(in, "\xef\xbb\xbf")) skip(&in, 3);
+        if (in.len > 0) memcpy(out, in.at, in.len);
+        *len = in.len;
+    }
+    if (*len > 0 && memchr(out, 0, *len) != NULL)
+        return "holds zero bytes, and is no text: save it as UTF-8";
+    return NULL;
+}
+
+/* A name that an editor saved in a code page is another one to the system. */
+static bool is_utf8(struct bytes b)
+{
+    while (b.len > 0) {
+        const uint8_t c = b.at[0];
+        const size_t more = c < 0x80 ? 0 : c < 0xe0 ? 1 : c < 0xf0 ? 2 : 3;
+        if ((c >= 0x80 && c < 0xc2) || c > 0xf4 || b.len <= more) return false;
+        for (size_t i = 1; i <= more; i++)
+            if ((b.at[i] & 0xc0) != 0x80) return false;
+        skip(&b, more + 1);
+    }
+    return true;
+}
+
+bool plain_is_text(struct bytes b)
+{
+    for (size_t i = 0; i < b.len; i++)
+        if (b.at[i] < ' ' && b.at[i] != '\t' && b.at[i] != '\n' && b.at[i] != '\r')
+            return false;
+    return is_utf8(b);
+}
+
+/* ---- lines ---- */
+
+bool plain_line(struct bytes *text, struct bytes *line)
+{
+    size_t len = 0;
+
+    if (text->len == 0) return false;
+    while (len < text->len && text->at[len] != '\n' && text->at[len] != '\r')
+        len++;
+    *line = (struct bytes){text->at, len};
+    skip(text, len);
+    skip(text, begins(*text, "\r\n") ? 2 : text->len > 0);
+    return true;
+}
+
+/* A no-break space comes along when text is copied from a page, a mark when files are joined. */
+static const char *const blanks[] = {" ", "\t", "\xc2\xa0", "\xef\xbb\xbf"};
+enum { BLANKS = sizeof blanks / sizeof blanks[0] };
+
+static size_t blank_at(struct bytes b)
+{
+    for (size_t i = 0; i < BLANKS; i++)
+        if (begins(b, blanks[i])) return strlen(blanks[i]);
+    return 0;
+}
+
+static size_t blank_before(struct bytes b)
+{
+    for (size_t i = 0; i < BLANKS; i++) {
+        const size_t len = strlen(blanks[i]);
+        if (b.len >= len && memcmp(b.at + b.len - len, blanks[i], len) == 0) return len;
+    }
+    return 0;
+}
+
+struct bytes plain_trim(struct bytes b)
+{
+    size_t n;
+
+    while ((n = blank_at(b)) > 0)
+        skip(&b, n);
+    while ((n = blank_before(b)) > 0)
+        b.len -= n;
+    return b;
+}
+
+/* ---- values ---- */
+
+/* Behind the opening quote. */
+static const char *quoted(struct bytes in, uint8_t quote, uint8_t *out, size_t *len)
+{
+    size_t n = 0;
+
+    while (in.len > 0 && in.at[0] != quote) {
+        if (quote == '"' && in.at[0] == '\\') {
+            skip(&in, 1);
+            if (in.len == 0 || (in.at[0] != '"' && in.at[0] != '\\'))
+                return "within double quotes a backslash is written \\\\ and a quote "
+                       "\\\"; single quotes keep both as they are";
+        }
+        out[n++] = in.at[0];
+        skip(&in, 1);
+    }
+    if (in.len == 0)
+        return "the value begins with a quote, and the closing one is missing";
+    skip(&in, 1);
+    in = plain_trim(in);
+    if (in.len > 0 && in.at[0] != '#')
+        return "behind the closing quote only a # comment may follow";
+    *len = n;
+    return NULL;
+}
+
+static bool has_curly_quotes(struct bytes b)
+{
+    static const char *const all[] = {"\xe2\x80\x98", "\xe2\x80\x99", "\xe2\x80\x9a",
+                                      "\xe2\x80\x9c", "\xe2\x80\x9d", "\xe2\x80\x9e",
+                                      "\xc2\xab",     "\xc2\xbb"};
+
+    for (size_t i = 0; i < sizeof all / sizeof all[0]; i++)
+        if (begins(b, all[i])) return true;
+    return false;
+}
+
+/* Up to the comment.  A text that may be a comment or not is refused: the operator has to
+ * say it. */
+static const char *bare(struct bytes in, size_t *len)
+{
+    size_t end = 0;
+
+    for (; end < in.len; end++) {
+        const struct bytes rest = {in.at + end, in.len - end};
+        const struct bytes next = {rest.at + 1, rest.len - 1};
+        const bool apart = end == 0 || blank_before((struct bytes){in.at, end}) > 0;
+        if (rest.at[0] == '"')
+            return "a quote within a value: put the whole value in quotes, '...'";
+        if (rest.at[0] == ';' && apart)
+            return "comments begin with #; if the ; belongs to the value, put that in "
+                   "quotes";
+        if (rest.at[0] != '#') continue;
+        if (apart) break;
+        if (blank_at(next) > 0)
+            return "a comment needs a blank before its #; if the # belongs to the value, "
+                   "put that in quotes";
+    }
+    *len = plain_trim((struct bytes){in.at, end}).len;
+    return NULL;
+}
+
+static const char *read_value(struct bytes in, uint8_t *out, size_t *len)
+{
+    if (has_curly_quotes(in)) return "quotes must be ' or \", not curly ones";
+    if (in.len > 0 && (in.at[0] == '"' || in.at[0] == '\''))
+        return quoted((struct bytes){in.at + 1, in.len - 1}, in.at[0], out, len);
+    const char *why = bare(in, len);
+    if (why == NULL && *len > 0) memcpy(out, in.at, *len);
+    return why;
+}
+
+const char *plain_value(struct bytes in, uint8_t *out, size_t *len)
+{
+    const char *why = read_value(plain_trim(in), out, len);
+
+    if (why != NULL || is_utf8((struct bytes){out, *len})) return why;
+    return "the value is not UTF-8: save the file as that";
+}

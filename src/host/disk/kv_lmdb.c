@@ -1,0 +1,543 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "host/disk/kv_lmdb.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <lmdb.h>
+#include <malloc.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#include "base/check.h"
+#include "base/file_error.h"
+#include "host/disk/lmdb_file.h"
+#include "host/disk/lmdb_lock.h"
+#include "host/os/allocation.h"
+
+#define MAP_USUAL_BYTES (UINT64_C(256) << 30)
+#define MAP_LEAST_BYTES (UINT64_C(1) << 30)
+enum { PROBE_BYTES = 2 << 20, UNEXPLAINED_MAX = 3 };
+
+struct kv_reader {
+    struct kv_lmdb *l;
+    struct kv_reader *next; /* in the pool */
+    MDB_txn *txn;
+    MDB_cursor *cursor;
+};
+
+/* A write transaction lives in kv_lmdb_run(). */
+struct kv_txn {
+    MDB_txn *txn;
+    MDB_dbi dbi;
+    MDB_cursor *cursor;
+    uint64_t changes;
+};
+
+struct kv_lmdb {
+    MDB_env *env;
+    MDB_dbi dbi;
+    uint64_t map_bytes;
+    char probe[KV_LMDB_DIR_MAX + 16];
+    int witness;          /* a descriptor of data.mdb that LMDB knows nothing of */
+    uint32_t unexplained; /* errors since the last commit that have no cause to be seen */
+    struct kv_reader
+        *pool; /* closed: reset, so that they keep no pages; they keep their slot */
+    uint32_t readers_open;
+    uint64_t changes_most; /* of one transaction, since kv_lmdb_rest() */
+};
+
+static MDB_val val_of(struct bytes b)
+{
+    return (MDB_val){.mv_size = b.len, .mv_data = (void *)(uintptr_t)b.at};
+}
+
+static struct bytes bytes_of(MDB_val v)
+{
+    return (struct bytes){v.mv_data, v.mv_size};
+}
+
+static bool say(const char *text)
+{
+    return write(STDERR_FILENO, text, strlen(text)) >= 0;
+}
+
+/* From whatever thread, and in a handler of signals: nothing but the end. */
+static _Noreturn void fatal(const char *why, const char *remedy)
+{
+    (void)(say("fatal: the store cannot be read: ") && say(why) && say("\n") &&
+           say(remedy) && say("\n"));
+    _exit(1);
+}
+
+static _Noreturn void unreadable(const char *why)
+{
+    fatal(why, "mend the disk, or restore the data directory or let its replicas rebuild "
+               "it");
+}
+
+/* A page of the map that the disk does not give, or that the file lacks.  There is no other
+ * map of a file in the process. */
+static void on_bus_error(int number)
+{
+    (void)number;
+    unreadable("a page of data.mdb is missing or can't be read (SIGBUS)");
+}
+
+/* A read that fails for another reason than that nothing is there means damage, or a disk
+ * that does not answer: no state may be built on that. */
+static bool found(int rc)
+{
+    if (rc == MDB_NOTFOUND) return false;
+    if (rc == ENOMEM) fatal(trouble_text(rc), trouble_remedy(rc));
+    if (rc != 0) unreadable(mdb_strerror(rc));
+    return true;
+}
+
+static int errno_of(int rc)
+{
+    if (rc == 0) return 0;
+    if (rc == MDB_MAP_FULL) return EOVERFLOW;
+    if (rc == MDB_PAGE_FULL) return EMSGSIZE;
+    return rc > 0 ? rc : EILSEQ;
+}
+
+/* ---- reading ---- */
+
+static void *reader_fail(struct kv_reader *r)
+{
+    if (r->txn != NULL) mdb_txn_abort(r->txn);
+    free(r);
+    return NULL;
+}
+
+static struct kv_reader *reader_new(struct kv_lmdb *l)
+{
+    struct kv_reader *r = calloc(1, sizeof *r);
+    if (r == NULL) return NULL;
+
+    r->l = l;
+    if (mdb_txn_begin(l->env, NULL, MDB_RDONLY, &r->txn) != 0) return reader_fail(r);
+    if (mdb_cursor_open(r->txn, l->dbi, &r->cursor) != 0) return reader_fail(r);
+    return r;
+}
+
+static void refresh(struct kv_reader *r)
+{
+    const int rc = mdb_txn_renew(r->txn);
+
+    /* The job that it happened to has not been reported yet. */
+    if (rc == MDB_PANIC)
+        fatal(trouble_text(ENOTRECOVERABLE), trouble_remedy(ENOTRECOVERABLE));
+    if (rc != 0) unreadable(mdb_strerror(rc));
+    check(mdb_cursor_renew(r->txn, r->cursor) == 0);
+}
+
+static struct kv_reader *reader_open(void *engine)
+{
+    struct kv_lmdb *l = engine;
+    struct kv_reader *r = l->pool;
+
+    if (r != NULL) {
+        l->pool = r->next;
+        refresh(r);
+    } else {
+        r = reader_new(l);
+    }
+    if (r != NULL) l->readers_open++;
+    return r;
+}
+
+static void reader_renew(void *engine, struct kv_reader *r)
+{
+    (void)engine;
+    mdb_txn_reset(r->txn);
+    refresh(r);
+}
+
+static void reader_close(void *engine, struct kv_reader *r)
+{
+    struct kv_lmdb *l = engine;
+
+    mdb_txn_reset(r->txn);
+    r->next = l->pool;
+    l->pool = r;
+    l->readers_open--;
+}
+
+static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *value)
+{
+    MDB_val k = val_of(key), v;
+
+    if (!found(mdb_get(r->txn, r->l->dbi, &k, &v))) return false;
+    *value = bytes_of(v);
+    return true;
+}
+
+static bool cursor_move(MDB_cursor *cursor, MDB_val k, MDB_cursor_op op,
+                        struct bytes *key, struct bytes *value)
+{
+    MDB_val v;
+
+    if (!found(mdb_cursor_get(cursor, &k, &v, op))) return false;
+    *key = bytes_of(k);
+    *value = bytes_of(v);
+    return true;
+}
+
+static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
+                        struct bytes *value)
+{
+    return cursor_move(r->cursor, val_of(from), MDB_SET_RANGE, key, value);
+}
+
+static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
+{
+    return cursor_move(r->cursor, (MDB_val){0}, MDB_NEXT, key, value);
+}
+
+/* ---- writing ---- */
+
+static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
+{
+    MDB_val k = val_of(key), v = val_of(value);
+
+    txn->changes++;
+    return errno_of(mdb_cursor_put(txn->cursor, &k, &v, 0));
+}
+
+static int txn_remove(struct kv_txn *txn, struct bytes key)
+{
+    MDB_val k = val_of(key);
+    const int rc = mdb_del(txn->txn, txn->dbi, &k, NULL);
+
+    txn->changes++;
+    return rc == MDB_NOTFOUND ? 0 : errno_of(rc);
+}
+
+static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
+{
+    MDB_val k = val_of(key), v;
+
+    /* Through the cursor, for it is then where the put that follows goes. */
+    if (!found(mdb_cursor_get(txn->cursor, &k, &v, MDB_SET))) return false;
+    *value = bytes_of(v);
+    return true;
+}
+
+static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key,
+                     struct bytes *value)
+{
+    return cursor_move(txn->cursor, val_of(from), MDB_SET_RANGE, key, value);
+}
+
+/* Whether there is room, said by the system itself: a write beside the store. */
+static int probe(const struct kv_lmdb *l)
+{
+    static uint8_t zeros[PROBE_BYTES]; /* not const, or they would lie in the program */
+    struct rlimit most;
+    struct stat st;
+
+    if (getrlimit(RLIMIT_FSIZE, &most) == 0 && fstat(l->witness, &st) == 0 &&
+        most.rlim_cur != RLIM_INFINITY &&
+        (uint64_t)st.st_size + PROBE_BYTES > most.rlim_cur)
+        return EFBIG;
+    const int fd = open(l->probe, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    if (fd < 0) return errno;
+    const ssize_t n = write(fd, zeros, sizeof zeros);
+    int error = n < 0 ? errno : 0;
+    if (n >= 0 && n < (ssize_t)sizeof zeros) error = ENOSPC;
+    if (write(fd, zeros, 1) < 0) error = errno; /* why it was short */
+    if (error == 0 && fdatasync(fd) != 0) error = errno;
+    close(fd);
+    unlink(l->probe);
+    return error;
+}
+
+/* To LMDB a write that was cut short, since the disk is full, is EIO like one that the disk failed at.
+ * Nothing of that transaction counts, and the next one writes all of its pages again; so it is broken
+ * only if the disk could not keep what it had taken.  The system tells that of each error once to
+ * every descriptor that was open by then, thus to the witness, too (errseq_t, since Linux 4.13; ext4,
+ * xfs, btrfs and NFS do).  If neither that nor the probe finds anything, files of the log that went
+ * at the same time may have made room since; three times in a row they have not. */
+static int cause_of_eio(struct kv_lmdb *l)
+{
+    if (fdatasync(l->witness) != 0) return errno;
+    const int error = probe(l);
+    if (error != 0) return error;
+    return ++l->unexplained < UNEXPLAINED_MAX ? ENOSPC : EIO;
+}
+
+/* After it could not write its root page LMDB begins no transaction any more. */
+static bool has_given_up(const struct kv_lmdb *l)
+{
+    MDB_txn *txn;
+    const int rc = mdb_txn_begin(l->env, NULL, 0, &txn);
+
+    if (rc == 0) mdb_txn_abort(txn);
+    return rc == MDB_PANIC;
+}
+
+static int run(struct kv_lmdb *l, struct kv_job *job)
+{
+    struct kv_txn txn = {.dbi = l->dbi};
+    int rc = errno_of(mdb_txn_begin(l->env, NULL, 0, &txn.txn));
+    if (rc != 0) return rc;
+    rc = errno_of(mdb_cursor_open(txn.txn, l->dbi, &txn.cursor));
+    if (rc == 0) rc = job->run(job, &txn);
+    if (txn.cursor != NULL) mdb_cursor_close(txn.cursor);
+    if (txn.changes > l->changes_most) l->changes_most = txn.changes;
+    if (rc != 0) {
+        mdb_txn_abort(txn.txn);
+        return rc;
+    }
+    return errno_of(mdb_txn_commit(txn.txn));
+}
+
+int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job)
+{
+    if (!job->writes) return job->run(job, NULL);
+
+    int rc = run(l, job);
+    if (rc == 0) l->unexplained = 0;
+    if (rc == EIO) rc = cause_of_eio(l);
+    return trouble_passes(rc) && has_given_up(l) ? ENOTRECOVERABLE : rc;
+}
+
+/* ---- resting ----
+ *
+ * LMDB allocates a copy of each page that a transaction changes, and keeps them all for the next one: up to 512 MB,
+ * for ever.  It frees one only where a nested transaction has replaced it.  So that is done to values of a page each,
+ * in a transaction that is then given up; nothing is written. */
+
+enum { REST_PAGES = 256, DIRTY_PAGES_MAX = 1 << 17 };
+
+static int touch_pages(const struct kv_lmdb *l, MDB_txn *txn, size_t page_bytes)
+{
+    int rc = 0;
+
+    for (uint32_t i = 0; rc == 0 && i < REST_PAGES; i++) {
+        uint8_t name[] = {0xff, (uint8_t)i};
+        MDB_val k = {sizeof name, name}, v = {page_bytes / 4 * 3, NULL};
+        rc = mdb_put(txn, l->dbi, &k, &v, MDB_RESERVE);
+    }
+    return rc;
+}
+
+static int replace_pages(const struct kv_lmdb *l, MDB_txn *outer, size_t page_bytes)
+{
+    MDB_txn *txn;
+    int rc = mdb_txn_begin(l->env, outer, 0, &txn);
+
+    if (rc != 0) return rc;
+    rc = touch_pages(l, txn, page_bytes);
+    if (rc == 0) return mdb_txn_commit(txn);
+    mdb_txn_abort(txn);
+    return rc;
+}
+
+void kv_lmdb_rest(struct kv_lmdb *l)
+{
+    const uint64_t changes = l->changes_most;
+    MDB_txn *txn;
+    MDB_stat stat;
+
+    if (changes < 4 * REST_PAGES || mdb_env_stat(l->env, &stat) != 0) return;
+    if (mdb_txn_begin(l->env, NULL, 0, &txn) != 0) return;
+    l->changes_most = 0;
+    const uint64_t most = changes + stat.ms_branch_pages;
+    int rc = touch_pages(l, txn, stat.ms_psize);
+    for (uint64_t n = 0; rc == 0 && n < most && n < DIRTY_PAGES_MAX; n += REST_PAGES)
+        rc = replace_pages(l, txn, stat.ms_psize);
+    mdb_txn_abort(txn);
+    (void)malloc_trim(0);
+}
+
+/* ---- opening ---- */
+
+static const char *advice(int rc)
+{
+    switch (rc) {
+    case MDB_VERSION_MISMATCH: return "it was written by another version of LMDB";
+    case MDB_INVALID: return "data.mdb is not an LMDB file, or is damaged";
+    case MDB_CORRUPTED:
+    case MDB_PAGE_NOTFOUND:
+        return "data.mdb is damaged; restore it from a copy or let the replicas rebuild "
+               "it";
+    case MDB_READERS_FULL: return "too many readers";
+    case ENOENT: return "the directory does not exist";
+    case EACCES:
+    case EPERM: return "permission denied; this user must be able to read and write it";
+    case EROFS: return "the file system is read-only";
+    case EAGAIN: return "another process has it open";
+    case ENOSPC: return "the disk is full";
+    case ENOMEM: return "out of memory or address space; raise the limit (ulimit -v)";
+    case EMFILE: return "too many open files; raise the limit (ulimit -n)";
+    case EFBIG:
+        return "a file is too large for this process; raise the limit (ulimit -f)";
+    default: return mdb_strerror(rc);
+    }
+}
+
+static void *fail(struct kv_lmdb *l, const char *dir, int rc, struct kv_lmdb_error *error)
+{
+    snprintf(error->text, sizeof error->text, "cannot open the store in %s: %s", dir,
+             advice(rc));
+    if (l->env != NULL) mdb_env_close(l->env);
+    if (l->witness >= 0) close(l->witness);
+    free(l);
+    return NULL;
+}
+
+static int open_env(struct kv_lmdb *l, const struct kv_lmdb_config *config,
+                    const char *dir)
+{
+    int rc = mdb_env_create(&l->env);
+
+    if (rc == 0) rc = mdb_env_set_mapsize(l->env, l->map_bytes);
+    if (rc == 0) rc = mdb_env_set_maxreaders(l->env, config->readers);
+    if (rc == 0) rc = mdb_env_open(l->env, dir, MDB_NOTLS | MDB_NORDAHEAD, 0600);
+    return rc;
+}
+
+/* Address space costs nothing, so the disk is full before the map is, also if it grows to twice its
+ * size meanwhile. */
+static uint64_t map_bytes(const struct kv_lmdb_config *config)
+{
+    struct statvfs disk;
+
+    if (config->map_bytes != 0) return config->map_bytes;
+    if (statvfs(config->dir, &disk) != 0) return MAP_USUAL_BYTES;
+    const uint64_t twice = (uint64_t)disk.f_blocks * disk.f_frsize / MAP_LEAST_BYTES * 2 *
+                           MAP_LEAST_BYTES;
+    return twice > MAP_USUAL_BYTES ? twice : MAP_USUAL_BYTES;
+}
+
+/* A smaller map is better than none where address space is limited (ulimit -v). */
+static int open_env_with_map(struct kv_lmdb *l, const struct kv_lmdb_config *config,
+                             const char *dir)
+{
+    l->map_bytes = map_bytes(config);
+
+    int rc = open_env(l, config, dir);
+    while (rc == ENOMEM && config->map_bytes == 0 && l->map_bytes > MAP_LEAST_BYTES) {
+        mdb_env_close(l->env);
+        l->env = NULL;
+        l->map_bytes /= 2;
+        rc = open_env(l, config, dir);
+    }
+    return rc;
+}
+
+static int open_env_with_readers(struct kv_lmdb *l, const struct kv_lmdb_config *config)
+{
+    struct lmdb_lock lock;
+
+    int rc = lmdb_lock_prepare(&lock, config->dir, config->readers);
+    if (rc != 0) return rc;
+    rc = open_env_with_map(l, config, lock.dir);
+    lmdb_lock_finish(&lock);
+    return rc;
+}
+
+static int open_db(struct kv_lmdb *l)
+{
+    MDB_txn *txn;
+
+    int rc = mdb_txn_begin(l->env, NULL, 0, &txn);
+    if (rc != 0) return rc;
+    rc = mdb_dbi_open(txn, NULL, 0, &l->dbi);
+    if (rc != 0) {
+        mdb_txn_abort(txn);
+        return rc;
+    }
+    return mdb_txn_commit(txn);
+}
+
+static int open_witness(struct kv_lmdb *l, const char *dir)
+{
+    char path[sizeof l->probe];
+
+    snprintf(l->probe, sizeof l->probe, "%s/probe", dir);
+    snprintf(path, sizeof path, "%s/data.mdb", dir);
+    l->witness = open(path, O_RDWR | O_CLOEXEC);
+    return l->witness < 0 ? errno : 0;
+}
+
+struct kv_lmdb *kv_lmdb_open(const struct kv_lmdb_config *config,
+                             struct kv_lmdb_error *error)
+{
+    struct kv_lmdb *l = calloc(1, sizeof *l);
+    exit_unless_allocated(l);
+
+    const struct sigaction act = {.sa_handler = on_bus_error};
+    check(sigaction(SIGBUS, &act, NULL) == 0);
+    signal(SIGXFSZ, SIG_IGN); /* a file that may not grow is EFBIG, and no end */
+    l->witness = -1;
+    int rc = lmdb_file_prepare(config->dir, config->log);
+    if (rc == 0) rc = open_env_with_readers(l, config);
+    if (rc != 0) return fail(l, config->dir, rc, error);
+    check(mdb_env_get_maxkeysize(l->env) >= KV_KEY_MAX);
+    /* Slots of a process that was killed would keep its pages for ever. */
+    int dead;
+    rc = mdb_reader_check(l->env, &dead);
+    if (rc == 0) rc = open_db(l);
+    if (rc == 0) rc = open_witness(l, config->dir);
+    if (rc != 0) return fail(l, config->dir, rc, error);
+    return l;
+}
+
+void kv_lmdb_close(struct kv_lmdb *l)
+{
+    check(l->readers_open == 0);
+
+    while (l->pool != NULL) {
+        struct kv_reader *r = l->pool;
+        l->pool = r->next;
+        mdb_cursor_close(r->cursor);
+        mdb_txn_abort(r->txn);
+        free(r);
+    }
+    mdb_env_close(l->env);
+    close(l->witness);
+    free(l);
+}
+
+struct kv kv_lmdb_kv(struct kv_lmdb *l)
+{
+    static const struct kv_ops ops = {
+        .reader_open = reader_open,
+        .reader_renew = reader_renew,
+        .reader_close = reader_close,
+        .get = reader_get,
+        .seek = reader_seek,
+        .next = reader_next,
+        .put = txn_put,
+        .remove = txn_remove,
+        .txn_get = txn_get,
+        .txn_seek = txn_seek,
+    };
+    return (struct kv){&ops, l};
+}
+
+struct kv_lmdb_stats kv_lmdb_stats(struct kv_lmdb *l)
+{
+    MDB_envinfo info;
+    MDB_stat stat;
+
+    check(mdb_env_info(l->env, &info) == 0);
+    check(mdb_env_stat(l->env, &stat) == 0);
+    return (struct kv_lmdb_stats){
+        .map_bytes = info.me_mapsize,
+        .used_bytes = ((uint64_t)info.me_last_pgno + 1) * stat.ms_psize,
+        .entries = stat.ms_entries,
+        .readers_open = l->readers_open,
+    };
+}

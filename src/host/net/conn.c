@@ -1,0 +1,574 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include "host/loop_state.h"
+#include "host/os/allocation.h"
+#include "host/os/clock.h"
+
+enum {
+    KEEPALIVE_S = 60,
+    SWEEP_MS = 100,
+    ADDRESS_TEXT = INET6_ADDRSTRLEN + 10,
+    PEERS_MAX = 640, /* accepted: members, and at once as many as the server will close */
+    SLICE_BYTES = 16 << 10,
+    TURN_BYTES = 128 << 10, /* of requests */
+    EVENTS_MIN = 4,
+    READS_MAX = 32, /* of one connection, before others have their turn */
+};
+
+/* ---- those with a deadline ---- */
+
+void conn_set_deadline(struct host_conn *c, uint64_t ms)
+{
+    struct loop *loop = c->loop;
+
+    conn_clear_deadline(c);
+    c->deadline_ns = clock_monotonic_ns() + ms * MS_NS;
+    c->timed_next = loop->timed;
+    c->timed_link = &loop->timed;
+    if (c->timed_next != NULL) c->timed_next->timed_link = &c->timed_next;
+    loop->timed = c;
+    if (!uv_is_active((uv_handle_t *)&loop->sweep))
+        uv_timer_start(&loop->sweep, conn_on_sweep, SWEEP_MS, SWEEP_MS);
+}
+
+void conn_clear_deadline(struct host_conn *c)
+{
+    if (c->timed_link == NULL) return;
+    *c->timed_link = c->timed_next;
+    if (c->timed_next != NULL) c->timed_next->timed_link = c->timed_link;
+    c->timed_link = NULL;
+    if (c->loop->timed == NULL) uv_timer_stop(&c->loop->sweep);
+}
+
+/* They are few: dials under way and closes that wait for their last bytes. */
+void conn_on_sweep(uv_timer_t *timer)
+{
+    struct loop *loop = timer->data;
+    const uint64_t now_ns = clock_monotonic_ns();
+
+    for (struct host_conn *c = loop->timed, *next; c != NULL; c = next) {
+        next = c->timed_next;
+        if (c->deadline_ns > now_ns) continue;
+        if (c->state == CONN_DIALING)
+            dial_timeout(c);
+        else
+            conn_close(c);
+    }
+}
+
+/* ---- making and ending ---- */
+
+static bool is_accepted_peer(const struct host_conn *c)
+{
+    return !c->is_client && c->id.v % 2 == 1;
+}
+
+struct host_conn *conn_new(struct loop *loop, struct conn_id id, bool is_client)
+{
+    struct host_conn *c = calloc(1, sizeof *c);
+
+    exit_unless_allocated(c);
+    c->loop = loop;
+    c->id = id;
+    c->is_client = is_client;
+    check(uv_tcp_init(&loop->uv, &c->tcp) == 0);
+    c->tcp.data = c;
+    c->write.data = c;
+    c->resolve.data = c;
+    c->connect.data = c;
+    check(hmap_put(&loop->conns, id.v, c) == NULL);
+    loop->n_clients += is_client;
+    loop->n_peers += is_accepted_peer(c);
+    return c;
+}
+
+/* libuv still holds the memory until the handle is closed and the name is resolved. */
+void conn_free_if_done(struct host_conn *c)
+{
+    if (!c->handle_closed || c->resolving) return;
+    free(c->out);
+    free(c);
+}
+
+void conn_on_handle_closed(uv_handle_t *handle)
+{
+    struct host_conn *c = handle->data;
+
+    if (c->again && c->state == CONN_DIALING) {
+        c->again = false;
+        check(uv_tcp_init(&c->loop->uv, &c->tcp) == 0);
+        c->tcp.data = c;
+        dial_next(c);
+        return;
+    }
+    c->handle_closed = true;
+    conn_free_if_done(c);
+}
+
+void conn_close(struct host_conn *c)
+{
+    struct loop *loop = c->loop;
+
+    if (c->state == CONN_CLOSING) return;
+    c->state = CONN_CLOSING;
+    conn_clear_deadline(c);
+    dial_end(c);
+    check(hmap_remove(&loop->conns, c->id.v) == c);
+    loop->n_clients -= c->is_client;
+    loop->n_peers -= is_accepted_peer(c);
+    if (!uv_is_closing((uv_handle_t *)&c->tcp))
+        uv_close((uv_handle_t *)&c->tcp, conn_on_handle_closed);
+    if (loop->exiting && loop->conns.count == 0) loop->ended = true;
+}
+
+void conn_lost(struct host_conn *c, const char *why)
+{
+    if (c->state == CONN_DIALING || c->state == CONN_OPEN) {
+        if (loop_event(c->loop, c->is_client ? "client closed" : "peer closed", c->id.v,
+                       0)) {
+            if (c->is_client)
+                server_client_closed(c->loop->server, c->id);
+            else
+                server_peer_closed(c->loop->server, c->id, why);
+        }
+    }
+    conn_close(c);
+}
+
+/* ---- reading ----
+ *
+ * libuv has the sockets, and writes the bytes that they do not take at once.  They are read
+ * by the loop, all that can be together. */
+
+static uint8_t *space_of(struct host_conn *c, size_t *room)
+{
+    return c->is_client ? server_client_space(c->loop->server, c->id, room)
+                        : server_peer_space(c->loop->server, c->id, room);
+}
+
+static bool tell_data(struct host_conn *c, size_t len)
+{
+    if (!loop_event(c->loop, "data", c->id.v, len)) return false;
+    if (c->is_client)
+        server_client_data(c->loop->server, c->id, len);
+    else
+        server_peer_data(c->loop->server, c->id, len);
+    return true;
+}
+
+/* False: nothing more is to be read now. */
+static bool has_come(struct host_conn *c, ssize_t done)
+{
+    if (done > 0) return true;
+    if (done != -EAGAIN)
+        conn_lost(c, done == 0 ? "closed by the other side" : strerror((int)-done));
+    return false;
+}
+
+/* Straight into the server's memory, as long as there is more than it has room for. */
+static void read_on(struct host_conn *c)
+{
+    for (int i = 0; i < READS_MAX; i++) {
+        size_t room;
+        uint8_t *at = space_of(c, &room);
+        struct burst_part part = {.fd = c->fd, .at = at, .len = room};
+
+        burst_receive(c->loop->burst, &part, 1);
+        if (!has_come(c, part.done)) return;
+        if (!tell_data(c, (size_t)part.done) || (size_t)part.done < room) return;
+    }
+}
+
+static void take_slice(struct host_conn *c, const struct burst_part *part)
+{
+    if (!has_come(c, part->done)) return;
+
+    size_t left = (size_t)part->done;
+    for (const uint8_t *from = part->at; left > 0;) {
+        size_t room;
+        uint8_t *at = space_of(c, &room);
+
+        if (room > left) room = left;
+        memcpy(at, from, room);
+        if (!tell_data(c, room)) return;
+        from += room;
+        left -= room;
+    }
+    if (part->done == (ssize_t)part->len) read_on(c); /* there may be more */
+}
+
+/* A turn takes so much that what it works on stays in the processor's caches until its end. */
+static void bound_turn(struct loop *loop, const struct burst_part *parts, uint32_t n)
+{
+    size_t bytes = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        if (parts[i].done > 0) bytes += (size_t)parts[i].done;
+    const size_t most = bytes > 0 ? TURN_BYTES * n / bytes : BURST_MAX;
+    loop->events_max = most < EVENTS_MIN  ? EVENTS_MIN
+                       : most > BURST_MAX ? BURST_MAX
+                                          : (uint32_t)most;
+}
+
+static void expect_all(const struct loop *loop, const struct burst_part *parts,
+                       uint32_t n)
+{
+    struct bytes runs[BURST_MAX];
+
+    for (uint32_t i = 0; i < n; i++)
+        runs[i] = (struct bytes){parts[i].at,
+                                 parts[i].done > 0 ? (size_t)parts[i].done : 0};
+    server_clients_expect(loop->server, runs, n);
+}
+
+void conns_receive(struct loop *loop, struct host_conn *const *ready, uint32_t n)
+{
+    struct burst_part parts[BURST_MAX];
+
+    if (n == 1 && !loop->exiting) read_on(ready[0]);
+    if (n <= 1 || loop->exiting) return;
+    for (uint32_t i = 0; i < n; i++)
+        parts[i] = (struct burst_part){.fd = ready[i]->fd,
+                                       .at = loop->slices + (size_t)i * SLICE_BYTES,
+                                       .len = SLICE_BYTES};
+    burst_receive(loop->burst, parts, n);
+    bound_turn(loop, parts, n);
+    expect_all(loop, parts, n);
+    for (uint32_t i = 0; i < n; i++) {
+        struct host_conn *c = ready[i];
+        if (c->state == CONN_OPEN && !loop->exiting) take_slice(c, &parts[i]);
+    }
+}
+
+void conn_read(struct host_conn *c, bool on)
+{
+    struct epoll_event want = {.events = EPOLLIN, .data.ptr = c};
+
+    if (c->state != CONN_OPEN || c->reading == on) return;
+    c->reading = on;
+    check(epoll_ctl(c->loop->ready_fd, on ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, c->fd,
+                    &want) == 0);
+}
+
+void conns_open(struct loop *loop)
+{
+    loop->burst = burst_new();
+    if (!burst_uses_io_uring(loop->burst))
+        log_line(loop->log, LOG_INFO,
+                 "io_uring is not available: using one system call for each socket read "
+                 "and write");
+    loop->slices = malloc((size_t)BURST_MAX * SLICE_BYTES);
+    exit_unless_allocated(loop->slices);
+}
+
+void conns_free(struct loop *loop)
+{
+    burst_free(loop->burst);
+    free(loop->slices);
+}
+
+/* ---- writing ---- */
+
+/* Reported once the actions of the turn are performed: its end is an event. */
+void conn_fail_later(struct host_conn *c, int error)
+{
+    struct loop *loop = c->loop;
+
+    if (c->failed) return;
+    c->failed = true;
+    c->error = error;
+    if (loop->n_failed == loop->failed_cap) {
+        loop->failed_cap = loop->failed_cap == 0 ? 64 : loop->failed_cap * 2;
+        loop->failed = realloc(loop->failed,
+                               loop->failed_cap * sizeof(struct host_conn *));
+        exit_unless_allocated(loop->failed);
+    }
+    loop->failed[loop->n_failed++] = c;
+}
+
+static void on_written(uv_write_t *req, int status)
+{
+    struct host_conn *c = req->data;
+
+    free(c->out);
+    c->out = NULL;
+    if (c->state == CONN_CLOSING) return;
+    if (status < 0) {
+        conn_lost(c, uv_strerror(status));
+        return;
+    }
+    if (c->state == CONN_LINGERING) {
+        if (!c->has_tail) conn_close(c);
+        return;
+    }
+    if (!c->owes_writable) return;
+    c->owes_writable = false;
+    if (loop_event(c->loop, "writable", c->id.v, 0))
+        server_writable(c->loop->server, c->id);
+}
+
+static void write_copy(struct host_conn *c, struct bytes bytes)
+{
+    check(c->out == NULL);
+    check(bytes.len > 0);
+    c->out = malloc(bytes.len);
+    exit_unless_allocated(c->out);
+    memcpy(c->out, bytes.at, bytes.len);
+
+    const uv_buf_t buf = {.base = (char *)c->out, .len = bytes.len};
+    const int error = uv_write(&c->write, (uv_stream_t *)&c->tcp, &buf, 1, on_written);
+    if (error == 0) return;
+    free(c->out);
+    c->out = NULL;
+    conn_fail_later(c, error);
+}
+
+/* server_sent() is told how much was taken, after the turn's last action. */
+static void note_sent(struct loop *loop, struct conn_id conn, size_t taken)
+{
+    if (loop->n_sent == loop->sent_cap) {
+        loop->sent_cap = loop->sent_cap == 0 ? 256 : loop->sent_cap * 2;
+        loop->sent = realloc(loop->sent, loop->sent_cap * sizeof *loop->sent);
+        exit_unless_allocated(loop->sent);
+    }
+    loop->sent[loop->n_sent++] = (struct sent){conn, taken};
+}
+
+/* Of what the socket did not take, a bounded copy waits in libuv. */
+static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
+{
+    size_t taken = done > 0 ? (size_t)done : 0;
+
+    if (done < 0 && done != -EAGAIN) {
+        conn_fail_later(c, (int)done);
+    } else if (c->out == NULL && taken < bytes.len) {
+        const size_t left = bytes.len - taken;
+        const size_t copied = left < SEND_COPY_MAX ? left : SEND_COPY_MAX;
+        write_copy(c, (struct bytes){bytes.at + taken, copied});
+        taken += copied;
+    }
+    /* Bytes for a broken connection are gone; its end is told right after. */
+    if (c->failed) taken = bytes.len;
+    c->unsent = (struct bytes){bytes.at + taken, bytes.len - taken};
+    if (c->unsent.len > 0) c->owes_writable = true;
+    note_sent(c->loop, c->id, taken);
+}
+
+struct sending {
+    struct host_conn *conns[BURST_MAX];
+    struct burst_part parts[BURST_MAX];
+    uint32_t n;
+};
+
+static void sending_end(struct loop *loop, struct sending *s)
+{
+    burst_send(loop->burst, s->parts, s->n);
+    for (uint32_t i = 0; i < s->n; i++)
+        sent(s->conns[i], (struct bytes){s->parts[i].at, s->parts[i].len},
+             s->parts[i].done);
+    s->n = 0;
+}
+
+/* The server gives a connection nothing more before it was told what became of the last. */
+void conns_send(struct loop *loop, const struct server_actions *actions)
+{
+    struct sending s;
+
+    s.n = 0;
+    for (uint32_t i = 0; i < actions->n; i++) {
+        const struct server_action *a = &actions->at[i];
+        struct host_conn *c = a->kind == SERVER_SEND ? hmap_find(&loop->conns, a->conn.v)
+                                                     : NULL;
+        if (c == NULL) continue;
+        loop->more = loop->more || a->more;
+        if (c->out != NULL || c->state != CONN_OPEN || c->failed) {
+            sent(c, a->bytes, -EAGAIN);
+            continue;
+        }
+        s.conns[s.n] = c;
+        s.parts[s.n++] = (struct burst_part){
+            .fd = c->fd, .at = (uint8_t *)(uintptr_t)a->bytes.at, .len = a->bytes.len};
+        if (s.n == BURST_MAX) sending_end(loop, &s);
+    }
+    if (s.n > 0) sending_end(loop, &s);
+}
+
+/* The last bytes of a connection: it is closed when they are written. */
+struct tail {
+    uv_write_t write;
+    struct host_conn *conn;
+    uint8_t at[];
+};
+
+static void on_tail_written(uv_write_t *req, int status)
+{
+    struct tail *tail = req->data;
+    struct host_conn *c = tail->conn;
+
+    (void)status; /* written or not, this was the last */
+    free(tail);
+    conn_close(c);
+}
+
+static void write_tail(struct host_conn *c, struct bytes bytes)
+{
+    struct tail *tail = malloc(sizeof *tail + bytes.len);
+
+    exit_unless_allocated(tail);
+    tail->conn = c;
+    tail->write.data = tail;
+    memcpy(tail->at, bytes.at, bytes.len);
+    const uv_buf_t buf = {.base = (char *)tail->at, .len = bytes.len};
+    c->has_tail = uv_write(&tail->write, (uv_stream_t *)&c->tcp, &buf, 1,
+                           on_tail_written) == 0;
+    if (!c->has_tail) free(tail);
+}
+
+/* A SEND of the same turn may have left bytes behind: they are in nobody's hands once the
+ * server has let go, so they are copied whole. */
+void conn_give_up(struct host_conn *c)
+{
+    if (c->state != CONN_OPEN || c->failed) {
+        conn_close(c);
+        return;
+    }
+    conn_read(c, false);
+    if (c->unsent.len > 0) write_tail(c, c->unsent);
+    c->unsent.len = 0;
+    if (c->out == NULL && !c->has_tail) {
+        conn_close(c);
+        return;
+    }
+    c->state = CONN_LINGERING;
+    conn_set_deadline(c, LINGER_TIMEOUT_MS);
+}
+
+/* ---- new ones ---- */
+
+static void peer_address(const uv_tcp_t *tcp, char text[ADDRESS_TEXT])
+{
+    struct sockaddr_storage at;
+    char host[INET6_ADDRSTRLEN] = "";
+    int len = sizeof at;
+
+    snprintf(text, ADDRESS_TEXT, "?:0");
+    if (uv_tcp_getpeername(tcp, (struct sockaddr *)&at, &len) != 0) return;
+    if (at.ss_family == AF_INET) {
+        const struct sockaddr_in *in = (const struct sockaddr_in *)&at;
+        uv_ip4_name(in, host, sizeof host);
+        snprintf(text, ADDRESS_TEXT, "%s:%u", host, (unsigned)ntohs(in->sin_port));
+    } else if (at.ss_family == AF_INET6) {
+        const struct sockaddr_in6 *in = (const struct sockaddr_in6 *)&at;
+        uv_ip6_name(in, host, sizeof host);
+        snprintf(text, ADDRESS_TEXT, "[%s]:%u", host, (unsigned)ntohs(in->sin6_port));
+    }
+}
+
+void conn_opened(struct host_conn *c, bool dialed)
+{
+    char address[ADDRESS_TEXT];
+
+    c->state = CONN_OPEN;
+    check(uv_fileno((uv_handle_t *)&c->tcp, &c->fd) == 0);
+    conn_clear_deadline(c);
+    /* Neither can fail on a socket that is connected, and neither matters if it does. */
+    uv_tcp_nodelay(&c->tcp, 1);
+    uv_tcp_keepalive(&c->tcp, 1, KEEPALIVE_S);
+    peer_address(&c->tcp, address);
+    if (!loop_event(c->loop, c->is_client ? "client open" : "peer open", c->id.v,
+                    dialed)) {
+        conn_close(c);
+        return;
+    }
+    if (c->is_client)
+        server_client_open(c->loop->server, c->id, bytes_of_str(address), false);
+    else
+        server_peer_open(c->loop->server, c->id, bytes_of_str(address), dialed);
+    conn_read(c, true);
+}
+
+/* Out of descriptors, libuv gives up one that it keeps for this, so that a connection can be
+ * taken and closed rather than left to be reported again and again. */
+static void complain(struct loop *loop, int status)
+{
+    const uint64_t now_ns = clock_monotonic_ns();
+    /* A lack of descriptors has its own interval, so that other errors do not hide it. */
+    const bool no_descriptors = status == UV_EMFILE || status == UV_ENFILE;
+    uint64_t *logged_ns = &loop->accept_complained_ns[no_descriptors];
+
+    if (*logged_ns != 0 && now_ns - *logged_ns < 60 * SEC_NS) return;
+    *logged_ns = now_ns;
+    log_linef(loop->log, LOG_WARNING, "cannot accept a connection: %s%s",
+              uv_strerror(status),
+              no_descriptors
+                  ? "; raise the limit of open files (ulimit -n) or lower --maxclients"
+                  : "");
+}
+
+/* So many that what the server needs itself, for a new file of the log, is never theirs.  CONFIG SET
+ * may have allowed more than the start made sure of. */
+static uint32_t clients_most(const struct loop *loop)
+{
+    const rlim_t needed = (rlim_t)loop->n_clients + 1 + FDS_RESERVED;
+    struct rlimit limit;
+
+    if (loop->n_clients < loop->clients_max || getrlimit(RLIMIT_NOFILE, &limit) != 0)
+        return loop->clients_max;
+    const rlim_t before = limit.rlim_cur;
+    if (needed > before) {
+        limit.rlim_cur = needed * 2 < limit.rlim_max ? needed * 2 : limit.rlim_max;
+        if (setrlimit(RLIMIT_NOFILE, &limit) != 0) limit.rlim_cur = before;
+    }
+    return limit.rlim_cur < FDS_RESERVED + loop->clients_max
+               ? loop->clients_max
+               : (uint32_t)(limit.rlim_cur - FDS_RESERVED);
+}
+
+/* False: it is told so, and closed. */
+static bool takes_client(struct loop *loop)
+{
+    const uint32_t most = clients_most(loop);
+
+    if (loop->n_clients < most || !loop_event(loop, "clients most", most, 0)) return true;
+    server_clients_most(loop->server, most);
+    if (loop->n_clients < most + FDS_OPERATORS) return true;
+    server_client_refused(loop->server);
+    return false;
+}
+
+void conn_on_accept(uv_stream_t *listener, int status)
+{
+    static const char full[] = "-ERR max number of clients reached\r\n";
+    struct loop *loop = listener->data;
+    const bool is_client = listeners_have(&loop->for_clients, listener);
+
+    if (status != 0) {
+        complain(loop, status);
+        return;
+    }
+    const bool refused = is_client && !takes_client(loop);
+    struct host_conn *c = conn_new(loop, (struct conn_id){loop->next_id}, is_client);
+    loop->next_id += 2;
+    if (uv_accept(listener, (uv_stream_t *)&c->tcp) != 0 || loop->exiting) {
+        conn_close(c);
+        return;
+    }
+    if (loop->n_peers > PEERS_MAX && !is_client) {
+        conn_close(c);
+        return;
+    }
+    if (refused) {
+        const uv_buf_t buf = {.base = (char *)(uintptr_t)full, .len = sizeof full - 1};
+        uv_try_write((uv_stream_t *)&c->tcp, &buf, 1);
+        conn_close(c);
+        return;
+    }
+    conn_opened(c, false);
+}

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "host/net/socket_batch.h"
+
+#include <errno.h>
+#include <liburing.h>
+#include <stdlib.h>
+#include <sys/socket.h>
+
+#include "base/check.h"
+#include "host/net/uring_probe.h"
+#include "host/os/allocation.h"
+
+/* Fewer are made one by one: the ring has a price of its own. */
+enum { RING_MIN = 2 };
+
+struct burst {
+    struct io_uring ring;
+    bool has_ring;
+};
+
+struct burst *burst_new(void)
+{
+    struct burst *b = calloc(1, sizeof *b);
+
+    exit_unless_allocated(b);
+    b->has_ring = uring_probe() && io_uring_queue_init(BURST_MAX, &b->ring, 0) == 0;
+    return b;
+}
+
+bool burst_uses_io_uring(const struct burst *b)
+{
+    return b->has_ring;
+}
+
+void burst_free(struct burst *b)
+{
+    if (b->has_ring) io_uring_queue_exit(&b->ring);
+    free(b);
+}
+
+static void one_by_one(struct burst_part *parts, uint32_t n, bool receive)
+{
+    for (uint32_t i = 0; i < n; i++) {
+        struct burst_part *p = &parts[i];
+        do
+            p->done = receive ? recv(p->fd, p->at, p->len, MSG_DONTWAIT)
+                              : send(p->fd, p->at, p->len, MSG_DONTWAIT | MSG_NOSIGNAL);
+        while (p->done < 0 && errno == EINTR);
+        if (p->done < 0) p->done = -errno;
+    }
+}
+
+/* With MSG_DONTWAIT each is done before the call returns, in the order in which they were given. */
+static void by_ring(struct burst *b, struct burst_part *parts, uint32_t n, bool receive)
+{
+    for (uint32_t i = 0; i < n; i++) {
+        struct io_uring_sqe *sqe = io_uring_get_sqe(&b->ring);
+        const struct burst_part *p = &parts[i];
+
+        check(sqe != NULL); /* the ring is empty between calls */
+        if (receive)
+            io_uring_prep_recv(sqe, p->fd, p->at, p->len, MSG_DONTWAIT);
+        else
+            io_uring_prep_send(sqe, p->fd, p->at, p->len, MSG_DONTWAIT | MSG_NOSIGNAL);
+        io_uring_sqe_set_data64(sqe, i);
+    }
+    for (uint32_t left = n; left > 0;) {
+        struct io_uring_cqe *cqe;
+        const int error = io_uring_submit_and_wait(&b->ring, left);
+
+        check(error >= 0 || error == -EINTR || error == -EAGAIN || error == -EBUSY);
+        while (io_uring_peek_cqe(&b->ring, &cqe) == 0) {
+            parts[io_uring_cqe_get_data64(cqe)].done = cqe->res;
+            io_uring_cqe_seen(&b->ring, cqe);
+            left--;
+        }
+    }
+}
+
+static void perform(struct burst *b, struct burst_part *parts, uint32_t n, bool receive)
+{
+    check(n <= BURST_MAX);
+    if (b->has_ring && n >= RING_MIN)
+        by_ring(b, parts, n, receive);
+    else
+        one_by_one(parts, n, receive);
+}
+
+void burst_receive(struct burst *b, struct burst_part *parts, uint32_t n)
+{
+    perform(b, parts, n, true);
+}
+
+void burst_send(struct burst *b, struct burst_part *parts, uint32_t n)
+{
+    perform(b, parts, n, false);
+}

@@ -1,0 +1,48 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "host/os/clock.h"
+
+#include <time.h>
+
+/* It goes on while the machine sleeps: leases run out then, and deadlines pass. */
+uint64_t clock_monotonic_ns(void)
+{
+    struct timespec t;
+
+    check(clock_gettime(CLOCK_BOOTTIME, &t) == 0);
+    return (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
+}
+
+uint64_t clock_coarse_ns(void)
+{
+    struct timespec t;
+
+    check(clock_gettime(CLOCK_MONOTONIC_COARSE, &t) == 0);
+    return (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
+}
+
+/* Reading the CPU clock is a system call, so the result is reused until the coarse clock advances. */
+uint64_t clock_run_time_ns(void)
+{
+    enum { GAP_MAX_MS = 200 };
+    static _Thread_local uint64_t last_ns, last_cpu_ns, total_ns;
+    const uint64_t now_ns = clock_coarse_ns(), gap_ns = now_ns - last_ns;
+    struct timespec t;
+
+    if (gap_ns == 0) return total_ns;
+    check(clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t) == 0);
+    const uint64_t cpu_ns = (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
+    const uint64_t least_ns =
+        (gap_ns < GAP_MAX_MS * MS_NS ? gap_ns : GAP_MAX_MS * MS_NS) * 2 / 3;
+    total_ns += cpu_ns - last_cpu_ns > least_ns ? cpu_ns - last_cpu_ns : least_ns;
+    last_ns = now_ns;
+    last_cpu_ns = cpu_ns;
+    return total_ns;
+}
+
+struct wall clock_wall(void)
+{
+    struct timespec t;
+
+    check(clock_gettime(CLOCK_REALTIME, &t) == 0);
+    return (struct wall){(int64_t)t.tv_sec * 1000 + t.tv_nsec / 1000000};
+}

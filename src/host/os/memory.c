@@ -1,0 +1,285 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "host/os/memory.h"
+
+#include <malloc.h>
+#include <pthread.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include "base/check.h"
+#include "host/os/allocation.h"
+#include "host/os/priority.h"
+
+enum {
+    ADVISE_BYTES = 8 << 20,
+    MAPPED_BYTES = 128 << 10, /* from here on each is mapped by itself */
+    PAGES_READY = 3,
+    SMALL_PAGE = 4 << 10,  /* the smallest page size of any system */
+    HEAP_SLACK = 16 << 20, /* free at its end, before it is given back */
+};
+
+/* The first touch of hundreds of MB in pages of 4 KB takes longer than the copy itself.  The
+ * kernel need not follow the advice.  It is for all of what was mapped for this piece: one that is
+ * advised in part can't be moved without a copy when it grows. */
+static void advise(void *at, size_t size)
+{
+    const uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
+    const uintptr_t from = (uintptr_t)at / page * page;
+    const uintptr_t upto = ((uintptr_t)at + size + page - 1) / page * page;
+
+    madvise((void *)from, upto - from, MADV_HUGEPAGE);
+}
+
+/* ---- large pages ----
+ *
+ * The first touch of one takes milliseconds on some machines, which the loop must not: a thread has
+ * some ready as soon as the first is asked for. */
+
+static struct {
+    pthread_mutex_t lock;
+    pthread_cond_t taken;
+    void *ready[PAGES_READY];
+    uint32_t n;
+    bool begun;
+} pages = {.lock = PTHREAD_MUTEX_INITIALIZER, .taken = PTHREAD_COND_INITIALIZER};
+
+static void *page_new(void)
+{
+    uint8_t *page = aligned_alloc(MEM_HUGE, MEM_HUGE);
+
+    if (page != NULL) advise(page, MEM_HUGE);
+    return page;
+}
+
+static void *pages_prepare(void *arg)
+{
+    (void)arg;
+    priority_lower();
+    for (;;) {
+        uint8_t *page = page_new();
+        if (page == NULL) return NULL; /* whoever needs one next is told */
+        for (size_t at = 0; at < MEM_HUGE; at += SMALL_PAGE)
+            page[at] = 0;
+        check(pthread_mutex_lock(&pages.lock) == 0);
+        while (pages.n == PAGES_READY)
+            check(pthread_cond_wait(&pages.taken, &pages.lock) == 0);
+        pages.ready[pages.n++] = page;
+        check(pthread_mutex_unlock(&pages.lock) == 0);
+    }
+}
+
+static void *page_take(void)
+{
+    void *page = NULL;
+    pthread_t thread;
+
+    check(pthread_mutex_lock(&pages.lock) == 0);
+    if (pages.n > 0) page = pages.ready[--pages.n];
+    const bool first = !pages.begun;
+    pages.begun = true;
+    check(pthread_cond_signal(&pages.taken) == 0);
+    check(pthread_mutex_unlock(&pages.lock) == 0);
+    if (first && pthread_create(&thread, NULL, pages_prepare, NULL) == 0)
+        pthread_detach(thread);
+    return page != NULL ? page : page_new();
+}
+
+/* One that has grown to the size of a page need not lie as one. */
+static bool page_put(void *page)
+{
+    if ((uintptr_t)page % MEM_HUGE != 0) return false;
+    check(pthread_mutex_lock(&pages.lock) == 0);
+    const bool kept = pages.n < PAGES_READY;
+    if (kept) pages.ready[pages.n++] = page;
+    check(pthread_mutex_unlock(&pages.lock) == 0);
+    return kept;
+}
+
+/* ---- parts of large pages ---- */
+
+enum { PARTS = 32, PARTS_AT = MEM_HUGE - PARTS * MEM_PART };
+
+struct parted { /* the beginning of a page */
+    struct parted *next, *prev;
+    uint32_t free; /* a bit for each part */
+};
+static_assert(sizeof(struct parted) <= PARTS_AT, "the parts leave room for it");
+
+static struct {
+    pthread_mutex_t lock;
+    struct parted *first; /* of those that have a free part */
+} parts = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+static void parted_add(struct parted *page)
+{
+    page->prev = NULL;
+    page->next = parts.first;
+    if (parts.first != NULL) parts.first->prev = page;
+    parts.first = page;
+}
+
+static void parted_remove(struct parted *page)
+{
+    if (page->next != NULL) page->next->prev = page->prev;
+    if (page->prev != NULL)
+        page->prev->next = page->next;
+    else
+        parts.first = page->next;
+}
+
+static void *part_take(void)
+{
+    check(pthread_mutex_lock(&parts.lock) == 0);
+    if (parts.first == NULL) {
+        struct parted *fresh = page_take();
+        if (fresh != NULL) {
+            fresh->free = UINT32_MAX;
+            parted_add(fresh);
+        }
+    }
+    struct parted *page = parts.first;
+    uint8_t *part = NULL;
+    if (page != NULL) {
+        part = (uint8_t *)page + PARTS_AT + __builtin_ctz(page->free) * MEM_PART;
+        page->free &= page->free - 1;
+        if (page->free == 0) parted_remove(page);
+    }
+    check(pthread_mutex_unlock(&parts.lock) == 0);
+    return part;
+}
+
+/* The only page with free parts stays, for the next one to be taken. */
+static void part_put(uint8_t *part)
+{
+    const size_t at = (uintptr_t)part % MEM_HUGE;
+    struct parted *page = (struct parted *)(void *)(part - at);
+
+    check(pthread_mutex_lock(&parts.lock) == 0);
+    if (page->free == 0) parted_add(page);
+    page->free |= UINT32_C(1) << (at - PARTS_AT) / MEM_PART;
+    const bool goes = page->free == UINT32_MAX &&
+                      (page->next != NULL || page->prev != NULL);
+    if (goes) parted_remove(page);
+    check(pthread_mutex_unlock(&parts.lock) == 0);
+    if (goes && !page_put(page)) free(page);
+}
+
+/* ---- small pieces ----
+ *
+ * A command takes some buffers and frees them again, which through malloc() is a tenth of its time.  So each thread
+ * keeps a few of each size; but not where a sanitizer is to see them go. */
+
+enum { SMALL_BYTES = 2048, SMALL_STEP = 16, SMALL_SIZES = SMALL_BYTES / SMALL_STEP + 1 };
+#ifdef SENNIT_CHECK_SLOW
+enum { SMALL_KEPT = 0 };
+#else
+enum { SMALL_KEPT = 32 };
+#endif
+
+static _Thread_local struct small {
+    void *first; /* each begins with the next one's address */
+    int n;
+} smalls[SMALL_SIZES];
+
+/* The sizes of glibc's own pieces are 8 more than a multiple of 16, so no byte is wasted. */
+static struct small *small_of(size_t size)
+{
+    return &smalls[(size + 7) / SMALL_STEP];
+}
+
+static void *small_take(size_t size)
+{
+    struct small *s = small_of(size);
+    void *piece = s->first;
+
+    if (UNLIKELY(piece == NULL))
+        return malloc(SMALL_KEPT > 0 ? (size_t)(s - smalls) * SMALL_STEP + 8 : size);
+    memcpy(&s->first, piece, sizeof s->first);
+    s->n--;
+    return piece;
+}
+
+static void small_put(void *piece, size_t size)
+{
+    struct small *s = small_of(size);
+
+    if (UNLIKELY(s->n >= SMALL_KEPT)) {
+        free(piece);
+        return;
+    }
+    memcpy(piece, &s->first, sizeof s->first);
+    s->first = piece;
+    s->n++;
+}
+
+/* ---- all of it ---- */
+
+static void give_back(void *old, size_t size)
+{
+    if (size <= SMALL_BYTES)
+        small_put(old, size);
+    else if (size == MEM_PART)
+        part_put(old);
+    else if (size != MEM_HUGE || !page_put(old))
+        free(old);
+}
+
+static void *allocate(size_t size)
+{
+    if (size <= SMALL_BYTES) return small_take(size);
+    if (size == MEM_PART) return part_take();
+    return size == MEM_HUGE ? page_take() : malloc(size);
+}
+
+/* To a part or from one, and to what is small. */
+static void *move(void *old, size_t size_old, size_t size_new)
+{
+    void *fresh = allocate(size_new);
+
+    if (fresh == NULL) return NULL;
+    memcpy(fresh, old, size_old < size_new ? size_old : size_new);
+    give_back(old, size_old);
+    return fresh;
+}
+
+static NOT_INLINED void *resize_any(void *old, size_t size_old, size_t size_new)
+{
+    void *fresh;
+
+    if (size_new == 0) {
+        give_back(old, size_old);
+        return NULL;
+    }
+    if (old == NULL)
+        fresh = allocate(size_new);
+    else if (size_old == MEM_PART || size_new == MEM_PART || size_new <= SMALL_BYTES)
+        fresh = move(old, size_old, size_new);
+    else
+        fresh = realloc(old, size_new);
+    exit_unless_allocated(fresh);
+    if (size_new >= ADVISE_BYTES && size_new > size_old) advise(fresh, size_new);
+    return fresh;
+}
+
+static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+{
+    (void)ctx;
+    if (size_old == 0 && size_new <= SMALL_BYTES && small_of(size_new)->n > 0)
+        return small_take(size_new);
+    if (size_new > 0 || size_old > SMALL_BYTES)
+        return resize_any(old, size_old, size_new);
+    small_put(old, size_old);
+    return NULL;
+}
+
+/* glibc would raise the size from which it maps as soon as such a piece is freed, and then keep
+ * what tables give back, for it lies between others. */
+struct mem memory_new(size_t limit)
+{
+    (void)mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES);
+    (void)mallopt(M_TRIM_THRESHOLD, HEAP_SLACK);
+    return (struct mem){.resize = resize, .limit = limit};
+}

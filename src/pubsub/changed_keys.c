@@ -1,0 +1,120 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* feed - the keys that change at this server, for each server whose clients have caches.
+ *
+ *   CHANGED  u64 number, counted also for a message that can't be sent; u8 1: any key may have changed; then
+ *            for each key: varint CLIENT ID of its writer at the receiver or 0, blob key.  Each sweep sends
+ *            one, so that silence means loss
+ */
+#include "pubsub/pubsub.h"
+
+enum { MESSAGE_BYTES = 64 << 10, SILENT_MS = 1000 };
+
+/* A site answers its clients by itself, and notes a write when that arrives. */
+static bool notes_itself(const struct server *s, const struct other *o,
+                         const struct news_change *c)
+{
+    const struct meta_shard *shard = c->site.v != 0 ? meta_shard(&s->meta, c->site)
+                                                    : NULL;
+
+    return shard != NULL && shard->settled && meta_server_has(shard, o->id);
+}
+
+static void feed(struct server *s, struct other *o, bool all, struct bytes changed)
+{
+    struct cursor in = cursor_of(changed);
+    struct news_change c;
+
+    do {
+        size_t start;
+        struct buf *body = channel_say(s, o->id, CHANNEL_CHANGED, &start);
+        o->feed_sent++;
+        if (body == NULL) return;
+        buf_put_u64(body, o->feed_sent);
+        buf_put_u8(body, all);
+        while (body->len - start < MESSAGE_BYTES && news_next(&in, &c)) {
+            if (notes_itself(s, o, &c)) continue;
+            buf_put_varint(body, c.writer.server.v == o->id.v ? c.writer.client : 0);
+            buf_put_blob(body, c.key);
+        }
+        peer_said(s, o->id, start);
+        all = false;
+    } while (cursor_left(&in) > 0);
+}
+
+static void feed_others(struct server *s, bool all, struct bytes changed)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->channel->others, &at, &key, &value)) {
+        struct other *o = value;
+        if (o->wishes.tracks) feed(s, o, all, changed);
+    }
+}
+
+void feeds_flush(struct server *s)
+{
+    struct news *n = &s->news;
+    uint64_t *version = &s->channel->tracking.map_version;
+    const bool all = n->all_changed || *version != s->meta.version;
+
+    if (LIKELY(!all && n->changed.len == 0)) return;
+    const struct bytes changed = buf_bytes(&n->changed);
+    struct cursor in = cursor_of(changed);
+    struct news_change c;
+
+    feed_others(s, all, changed);
+    if (all) tracking_all_changed(s);
+    while (news_next(&in, &c))
+        tracking_changed(s, c.key, c.writer.server.v == 0 ? c.writer.client : 0);
+    *version = s->meta.version;
+    n->all_changed = false;
+    n->changed.len = 0;
+}
+
+void feed_begin(struct server *s, struct other *o)
+{
+    feed(s, o, true, BYTES_OF(""));
+}
+
+void feeds_expect(struct server *s)
+{
+    for (uint32_t i = 0; i < s->meta.n_servers; i++)
+        if (s->meta.servers[i]->id.v != s->identity.server.v)
+            channel_other(s, s->meta.servers[i]->id)->fed = s->now;
+}
+
+/* A server that is not heard at all answers no reads either, so its silence counts once.  One that speaks
+ * and sends no feed, as release 0.1.0 does, empties the caches each second. */
+void feeds_sweep(struct server *s)
+{
+    news_sweep(&s->news, s->wall);
+    if (!s->news.tracked) return;
+    feed_others(s, false, BYTES_OF(""));
+    for (uint32_t i = 0; s->channel->wishes.tracks && i < s->meta.n_servers; i++) {
+        const struct server_id id = s->meta.servers[i]->id;
+        if (id.v == s->identity.server.v) continue;
+        struct other *o = channel_other(s, id);
+        if (s->now.ns < o->fed.ns + SILENT_MS * MS_NS || peer_heard(s, id).ns < o->fed.ns)
+            continue;
+        o->fed = s->now;
+        if (s->config.mutant != MUTANT_tracking_trusts) tracking_all_changed(s);
+    }
+}
+
+bool feed_take(struct server *s, struct other *o, struct cursor *in)
+{
+    uint64_t number, writer;
+    struct bytes key;
+    uint8_t all;
+
+    if (!get_u64(in, &number) || !get_u8(in, &all)) return false;
+    if (all != 0 || number != o->feed_got + 1) tracking_all_changed(s);
+    while (cursor_left(in) > 0) {
+        if (!get_varint(in, &writer) || !get_blob(in, &key)) return false;
+        tracking_changed(s, key, writer);
+    }
+    o->feed_got = number;
+    o->fed = peer_heard(s, o->id);
+    return true;
+}

@@ -1,0 +1,355 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <stdio.h>
+
+#include "base/text.h"
+#include "pubsub/pubsub.h"
+
+enum { KNOWN_WITHIN_MS = 200 };
+
+static const char *const subscribed[] = {"subscribe", "psubscribe", "ssubscribe"};
+static const char *const unsubscribed[] = {"unsubscribe", "punsubscribe", "sunsubscribe"};
+
+/* ---- SUBSCRIBE ---- */
+
+/* Redis counts channels and patterns together, and shard channels apart. */
+static uint32_t listens(const struct asker *c, enum channel_kind kind)
+{
+    return kind == CHANNEL_SHARD
+               ? c->n_listens[CHANNEL_SHARD]
+               : c->n_listens[CHANNEL_NAME] + c->n_listens[CHANNEL_PATTERN];
+}
+
+/* Messages until then came before it listened. */
+static void tell(struct reply *r, struct listener *l)
+{
+    struct asker *c = l->asker;
+    const enum channel_kind kind = l->channel->kind;
+
+    if (!l->told) c->n_listens[kind]++;
+    l->told = true;
+    reply_push(r, 3);
+    reply_bulk_str(r, subscribed[kind]);
+    reply_bulk(r, channel_name(l->channel));
+    reply_int(r, listens(c, kind));
+}
+
+struct subscribe {
+    struct task task;
+    struct listener **at;
+    uint32_t n;
+};
+
+static bool all_known(struct server *s, const struct subscribe *t, bool give_up)
+{
+    for (uint32_t i = 0; i < t->n; i++)
+        if (!t->at[i]->told && !channel_is_known(s, t->at[i]->channel->since, give_up))
+            return false;
+    return true;
+}
+
+static void subscribe_tell(struct subscribe *t)
+{
+    struct reply r = {&t->task.answer->bytes, t->task.resp};
+
+    for (uint32_t i = 0; i < t->n; i++)
+        tell(&r, t->at[i]);
+}
+
+static bool subscribe_step(struct server *s, struct task *task)
+{
+    struct subscribe *t = (struct subscribe *)(void *)task;
+
+    if (!all_known(s, t, false)) {
+        task_pause(s, task->deadline);
+        return false;
+    }
+    subscribe_tell(t);
+    return true;
+}
+
+/* A server that is connected and says nothing. */
+static void subscribe_late(struct server *s, struct task *task)
+{
+    struct subscribe *t = (struct subscribe *)(void *)task;
+
+    (void)all_known(s, t, true);
+    subscribe_tell(t);
+}
+
+static void subscribe_end(struct server *s, struct task *task)
+{
+    struct subscribe *t = (struct subscribe *)(void *)task;
+
+    mem_free(s->mem, t->at, t->n * sizeof(struct listener *));
+}
+
+static const struct task_kind subscribe_kind = {.size = sizeof(struct subscribe),
+                                                .step = subscribe_step,
+                                                .too_late = subscribe_late,
+                                                .end = subscribe_end};
+
+/* Clients of Sentinels would wait for events that nobody sends.  Refused, they ask who the master is instead. */
+static bool is_for_sentinels(const struct bytes *args, uint32_t n_args)
+{
+    for (uint32_t i = 1; i < n_args; i++)
+        if (bytes_equal(args[i], BYTES_OF("+switch-master"))) return true;
+    return false;
+}
+
+static void subscribe(struct server *s, struct asker *c, enum channel_kind kind,
+                      const struct bytes *args, uint32_t n_args)
+{
+    if (is_for_sentinels(args, n_args)) {
+        asker_error(s, c, "ERR there are no events of Sentinels; ask who the master is");
+        return;
+    }
+    struct subscribe *t = task_new(s, c, &subscribe_kind);
+
+    t->task.answer->mute = false; /* CLIENT REPLY does not suppress push messages */
+    t->n = n_args - 1;
+    t->at = mem_alloc(s->mem, t->n * sizeof(struct listener *));
+    for (uint32_t i = 0; i < t->n; i++) {
+        t->at[i] = listener_find(s, c, kind, args[i + 1]);
+        if (t->at[i] == NULL) t->at[i] = listener_new(s, c, kind, args[i + 1]);
+    }
+    t->task.deadline.ns = s->now.ns + KNOWN_WITHIN_MS * MS_NS;
+    task_start(s, &t->task);
+}
+
+/* ---- wishes ---- */
+
+static void confirm(struct server *s, struct task *t)
+{
+    const struct asker *c = t->answer->asker;
+
+    (void)channel_is_known(s, s->channel->wished, true);
+    if (c != NULL && c->tracker != NULL) c->tracker->begun = true;
+    if (c != NULL) monitor_confirmed(s, c->conn);
+    reply_ok(&(struct reply){&t->answer->bytes, t->resp});
+}
+
+static bool confirm_step(struct server *s, struct task *t)
+{
+    if (!channel_is_known(s, s->channel->wished, false)) {
+        task_pause(s, t->deadline);
+        return false;
+    }
+    confirm(s, t);
+    return true;
+}
+
+void channel_confirm(struct server *s, struct asker *c)
+{
+    static const struct task_kind kind = {
+        .size = sizeof(struct task), .step = confirm_step, .too_late = confirm};
+    struct task *t = task_new(s, c, &kind);
+
+    channels_wish(s);
+    t->deadline.ns = s->now.ns + KNOWN_WITHIN_MS * MS_NS;
+    task_start(s, t);
+}
+
+/* ---- UNSUBSCRIBE ---- */
+
+static void unsubscribe_reply(struct reply *r, const struct asker *c,
+                              enum channel_kind kind, struct bytes name)
+{
+    reply_push(r, 3);
+    reply_bulk_str(r, unsubscribed[kind]);
+    if (name.at == NULL)
+        reply_null(r);
+    else
+        reply_bulk(r, name);
+    reply_int(r, listens(c, kind));
+}
+
+static void leave(struct server *s, struct reply *r, struct listener *l)
+{
+    const struct asker *c = l->asker;
+    const struct channel *channel = l->channel; /* stays until the others have heard */
+
+    listener_free(s, l);
+    unsubscribe_reply(r, c, channel->kind, channel_name(channel));
+}
+
+static void leave_all(struct server *s, struct reply *r, struct asker *c,
+                      enum channel_kind kind)
+{
+    bool any = false;
+
+    for (struct listener *next, *l = c->listeners; l != NULL; l = next) {
+        next = l->next;
+        if (l->channel->kind != kind) continue;
+        leave(s, r, l);
+        any = true;
+    }
+    if (!any) unsubscribe_reply(r, c, kind, (struct bytes){NULL, 0});
+}
+
+static void unsubscribe(struct server *s, struct asker *c, enum channel_kind kind,
+                        const struct bytes *args, uint32_t n_args)
+{
+    struct answer *a = answer_open(c);
+    struct reply r = {&a->bytes, c->resp};
+
+    a->mute = false; /* CLIENT REPLY does not suppress push messages */
+    if (n_args == 1) leave_all(s, &r, c, kind);
+    for (uint32_t i = 1; i < n_args; i++) {
+        struct listener *l = listener_find(s, c, kind, args[i]);
+        if (l != NULL)
+            leave(s, &r, l);
+        else
+            unsubscribe_reply(&r, c, kind, args[i]);
+    }
+    answer_ready(s, a);
+}
+
+/* ---- PUBSUB ---- */
+
+static uint64_t count_everywhere(const struct server *s, enum channel_kind kind,
+                                 struct bytes name)
+{
+    const struct channel *c = roster_find(&s->channel->own, kind, name);
+    uint64_t at = 0, key, n = c != NULL ? c->n : 0;
+    void *value;
+
+    while (hmap_next(&s->channel->others, &at, &key, &value)) {
+        const struct other *o = value;
+        c = roster_find(&o->roster, kind, name);
+        if (c != NULL && peer_way(s, o->id).v != 0) n += c->n;
+    }
+    return n;
+}
+
+static void numsub(struct reply *r, const struct server *s, enum channel_kind kind,
+                   const struct bytes *args, uint32_t n_args)
+{
+    reply_array(r, 2 * (uint64_t)(n_args - 2));
+    for (uint32_t i = 2; i < n_args; i++) {
+        reply_bulk(r, args[i]);
+        reply_int(r, (int64_t)count_everywhere(s, kind, args[i]));
+    }
+}
+
+/* The names of one kind that somebody listens to, each once; how many. */
+struct listing {
+    struct reply *out; /* NULL: they are only counted */
+    enum channel_kind kind;
+    struct bytes pattern;
+    uint64_t n;
+};
+
+static void list(struct listing *l, const struct roster *r,
+                 const struct roster *const *before, uint32_t n_before)
+{
+    struct channel *c = NULL;
+    uint64_t at = 0;
+
+    while (roster_next(r, &at, &c)) {
+        bool seen = c->n == 0 || c->kind != l->kind ||
+                    (l->pattern.at != NULL && !glob_match(l->pattern, channel_name(c)));
+        for (uint32_t i = 0; !seen && i < n_before; i++) {
+            const struct channel *same = roster_find(before[i], c->kind, channel_name(c));
+            seen = same != NULL && same->n > 0;
+        }
+        if (seen) continue;
+        if (l->out != NULL) reply_bulk(l->out, channel_name(c));
+        l->n++;
+    }
+}
+
+static void list_all(const struct server *s, struct listing *l)
+{
+    const uint64_t most = s->channel->others.count + 1;
+    const struct roster **rosters = mem_alloc(s->mem, most * sizeof *rosters);
+    uint64_t at = 0, key;
+    uint32_t n = 0;
+    void *value;
+
+    rosters[n++] = &s->channel->own;
+    while (hmap_next(&s->channel->others, &at, &key, &value)) {
+        const struct other *o = value;
+        if (peer_way(s, o->id).v != 0) rosters[n++] = &o->roster;
+    }
+    for (uint32_t i = 0; i < n; i++)
+        list(l, rosters[i], rosters, i);
+    mem_free(s->mem, rosters, most * sizeof *rosters);
+}
+
+static void channels(struct reply *r, const struct server *s, enum channel_kind kind,
+                     const struct bytes *args, uint32_t n_args)
+{
+    struct buf names = buf_new(s->mem);
+    struct reply out = {&names, r->version};
+    struct listing l = {.out = &out, .kind = kind};
+
+    if (n_args == 3) l.pattern = args[2];
+    list_all(s, &l);
+    reply_array(r, l.n);
+    buf_put(r->out, names.at, names.len);
+    buf_free(&names);
+}
+
+static void pubsub(struct server *s, struct asker *c, const struct command *command,
+                   const struct bytes *args, uint32_t n_args)
+{
+    struct listing patterns = {.kind = CHANNEL_PATTERN};
+
+    if (n_args > 3 && (command->id == COMMAND_PUBSUB_CHANNELS ||
+                       command->id == COMMAND_PUBSUB_SHARDCHANNELS)) {
+        struct reply error = answer_now(c);
+        reply_errorf(
+            &error,
+            "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
+            "PUBSUB HELP.",
+            (int)args[1].len, (const char *)args[1].at);
+        answer_now_done(s, c);
+        return;
+    }
+    struct reply r = answer_now(c);
+    switch ((int)command->id) {
+    case COMMAND_PUBSUB_CHANNELS: channels(&r, s, CHANNEL_NAME, args, n_args); break;
+    case COMMAND_PUBSUB_SHARDCHANNELS:
+        channels(&r, s, CHANNEL_SHARD, args, n_args);
+        break;
+    case COMMAND_PUBSUB_NUMSUB: numsub(&r, s, CHANNEL_NAME, args, n_args); break;
+    case COMMAND_PUBSUB_SHARDNUMSUB: numsub(&r, s, CHANNEL_SHARD, args, n_args); break;
+    case COMMAND_PUBSUB_NUMPAT:
+        list_all(s, &patterns);
+        reply_int(&r, (int64_t)patterns.n);
+        break;
+    }
+    answer_now_done(s, c);
+}
+
+/* ---- all of them ---- */
+
+bool channel_allows(const struct command *command)
+{
+    switch ((int)command->id) {
+    case COMMAND_SUBSCRIBE:
+    case COMMAND_PSUBSCRIBE:
+    case COMMAND_SSUBSCRIBE:
+    case COMMAND_UNSUBSCRIBE:
+    case COMMAND_PUNSUBSCRIBE:
+    case COMMAND_SUNSUBSCRIBE:
+    case COMMAND_PING:
+    case COMMAND_QUIT:
+    case COMMAND_RESET: return true;
+    }
+    return false;
+}
+
+void channel_command(struct server *s, struct asker *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
+{
+    switch ((int)command->id) {
+    case COMMAND_SUBSCRIBE: subscribe(s, c, CHANNEL_NAME, args, n_args); break;
+    case COMMAND_PSUBSCRIBE: subscribe(s, c, CHANNEL_PATTERN, args, n_args); break;
+    case COMMAND_SSUBSCRIBE: subscribe(s, c, CHANNEL_SHARD, args, n_args); break;
+    case COMMAND_UNSUBSCRIBE: unsubscribe(s, c, CHANNEL_NAME, args, n_args); break;
+    case COMMAND_PUNSUBSCRIBE: unsubscribe(s, c, CHANNEL_PATTERN, args, n_args); break;
+    case COMMAND_SUNSUBSCRIBE: unsubscribe(s, c, CHANNEL_SHARD, args, n_args); break;
+    default: pubsub(s, c, command, args, n_args);
+    }
+}

@@ -1,0 +1,10 @@
+core_sources += files(
+    'changed_keys.c',
+    'commands.c',
+    'monitor.c',
+    'notify.c',
+    'peer_messages.c',
+    'pubsub.c',
+    'subscriptions.c',
+    'tracking.c',
+)

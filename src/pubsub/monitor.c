@@ -1,0 +1,146 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* monitor - MONITOR: the commands of this server's other clients, a line each as Redis writes it.
+ *
+ * A script runs on the server that has its shard, which may be neither the client's server nor the
+ * monitor's.  The commands of scripts are therefore sent to every server that has a monitor. */
+#include "pubsub/pubsub.h"
+
+enum {
+    LINE_BYTES = 256 << 10, /* the rest of a command is counted, not shown */
+    SCRIPT_LINES_BYTES =
+        8 << 20, /* in one event loop iteration; further commands are counted */
+};
+
+static void put_escaped(struct buf *line, uint8_t byte)
+{
+    static const char special[] = "\\\"\n\r\t\a\b", letters[] = "\\\"nrtab";
+    const char *at = memchr(special, byte, sizeof special - 1);
+
+    if (at != NULL)
+        buf_putf(line, "\\%c", letters[at - special]);
+    else if (byte < ' ' || byte > '~')
+        buf_putf(line, "\\x%02x", byte);
+    else
+        buf_put_u8(line, byte);
+}
+
+static void put_word(struct buf *line, struct bytes word)
+{
+    size_t i = 0;
+
+    buf_put(line, " \"", 2);
+    for (; i < word.len && line->len < LINE_BYTES; i++)
+        put_escaped(line, word.at[i]);
+    if (i < word.len) buf_putf(line, "... (%zu more bytes)", word.len - i);
+    buf_put_u8(line, '"');
+}
+
+/* Of HELLO only the version is shown: a password may stand anywhere in one that is mistyped. */
+static bool is_secret(const struct command *command, const struct bytes *args, uint32_t i)
+{
+    if (command->id == COMMAND_HELLO) return i > 1 || (i == 1 && args[1].len > 1);
+    return command->id == COMMAND_AUTH && i > 0;
+}
+
+static void put_head(struct buf *line, const struct server *s, uint8_t database,
+                     const char *source)
+{
+    buf_putf(line, "+%lld.%03lld000 [%u %s]", (long long)(s->wall.ms / 1000),
+             (long long)(s->wall.ms % 1000), (unsigned)database, source);
+}
+
+/* Appends the arguments and the end of the line.  `command` is NULL if none of them can be secret. */
+static void put_args(struct buf *line, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
+{
+    uint32_t i = 0;
+
+    for (; i < n_args && line->len < LINE_BYTES; i++) {
+        const bool secret = command != NULL && is_secret(command, args, i);
+        put_word(line, secret ? BYTES_OF("(redacted)") : args[i]);
+    }
+    if (i < n_args) buf_putf(line, " \"... (%u more arguments)\"", n_args - i);
+    buf_put(line, "\r\n", 2);
+}
+
+void monitor_deliver(struct server *s, struct bytes lines, const struct asker *except)
+{
+    uint64_t at = 0, conn;
+    void *monitor;
+
+    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor)) {
+        struct asker *c = monitor;
+        /* These lines are not push messages, so CLIENT REPLY OFF suppresses them. */
+        if (c == except || c->reply_off) continue;
+        struct answer *a = channel_push(s, c, lines.len);
+        if (a == NULL) continue;
+        buf_put(&a->bytes, lines.at, lines.len);
+        answer_pushed(s, a);
+    }
+}
+
+void monitor_show(struct server *s, const struct asker *c, const struct command *command,
+                  const struct bytes *args, uint32_t n_args)
+{
+    struct buf line = buf_new(s->mem);
+
+    if ((command->flags & CF_ADMIN) != 0) return;
+    monitor_flush(s);
+    put_head(&line, s, c->database, c->address);
+    put_args(&line, command, args, n_args);
+    monitor_deliver(s, buf_bytes(&line), c);
+    buf_free(&line);
+}
+
+/* The line is only buffered, because the script's own reply is being written at this moment. */
+void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args,
+                            uint32_t n_args)
+{
+    struct server *s = ctx;
+    struct channels *all = s->channel;
+    struct buf line = buf_new(s->mem);
+
+    if (all->script_lines.len >= SCRIPT_LINES_BYTES) {
+        all->n_script_lines_omitted++;
+        return;
+    }
+    put_head(&line, s, database, "lua");
+    put_args(&line, NULL, args, n_args);
+    buf_put(&all->script_lines, line.at, line.len);
+    buf_free(&line);
+}
+
+void monitor_flush(struct server *s)
+{
+    struct channels *all = s->channel;
+
+    if (all->script_lines.len == 0) return;
+    if (all->n_script_lines_omitted > 0) {
+        put_head(&all->script_lines, s, 0, "lua");
+        buf_putf(&all->script_lines, " \"... (%llu more commands)\"\r\n",
+                 (unsigned long long)all->n_script_lines_omitted);
+        all->n_script_lines_omitted = 0;
+    }
+    monitor_deliver(s, buf_bytes(&all->script_lines), NULL);
+    channel_send_to_monitors(s, buf_bytes(&all->script_lines));
+    buf_free(&all->script_lines);
+}
+
+/* The OK waits until the other servers know of the monitor, so that it misses no later script. */
+void monitor_begin(struct server *s, struct asker *c)
+{
+    hmap_put(&s->channel->new_monitors, c->conn.v, c);
+    channel_confirm(s, c);
+}
+
+void monitor_confirmed(struct server *s, struct conn_id conn)
+{
+    struct asker *c = hmap_remove(&s->channel->new_monitors, conn.v);
+
+    if (c != NULL) hmap_put(&s->channel->monitors, conn.v, c);
+}
+
+bool monitor_exists(const struct server *s)
+{
+    return s->channel->monitors.count > 0 || s->channel->new_monitors.count > 0;
+}

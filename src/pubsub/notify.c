@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* notify - keyspace events, published as messages.  The setting in force is the union of all servers'. */
+#include "pubsub/pubsub.h"
+
+#include "script/cache.h"
+
+void notify_follow(struct server *s)
+{
+    struct wishes all = s->channel->wishes;
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->channel->others, &at, &key, &value)) {
+        const struct other *o = value;
+        if (peer_find(s, o->id) == NULL) continue; /* it was removed */
+        all.events |= o->wishes.events;
+        all.tracks |= o->wishes.tracks;
+        all.monitors |= o->wishes.monitors;
+    }
+    s->news.events.flags = (all.events & (EVENT_BY_KEY | EVENT_BY_NAME)) != 0 ? all.events
+                                                                              : 0;
+    s->news.tracked = all.tracks;
+    all.monitors |= monitor_exists(s); /* also below META_FEATURE_MONITOR */
+    s->scripts->monitor = all.monitors ? monitor_script_command : NULL;
+}
+
+/* `name` holds the channel's prefix, before and after. */
+static void publish(struct server *s, struct buf *name, struct bytes rest,
+                    struct bytes message)
+{
+    buf_put(name, rest.at, rest.len);
+    channel_deliver(s, CHANNEL_NAME, buf_bytes(name), message);
+    channel_send(s, CHANNEL_NAME, buf_bytes(name), message);
+    name->len -= rest.len;
+}
+
+void notify_shard(struct server *s, struct shard *shard)
+{
+    struct bytes events;
+
+    if (LIKELY(!shard_events(shard, &events))) return;
+    const uint32_t flags = s->news.events.flags;
+    const unsigned database = meta_group_database(&s->meta, shard_group(shard));
+    struct buf by_key = buf_new(s->mem), by_name = buf_new(s->mem);
+
+    buf_putf(&by_key, "__keyspace@%u__:", database);
+    buf_putf(&by_name, "__keyevent@%u__:", database);
+    do {
+        struct cursor in = cursor_of(events);
+        struct event e;
+        while (event_next(&in, &e)) {
+            if ((flags & EVENT_BY_KEY) != 0) publish(s, &by_key, e.key, e.name);
+            if ((flags & EVENT_BY_NAME) != 0) publish(s, &by_name, e.name, e.key);
+        }
+    } while (shard_events(shard, &events));
+    buf_free(&by_key);
+    buf_free(&by_name);
+}

@@ -1,0 +1,425 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The messages between servers about channels; integers little-endian, u8 first:
+ *
+ *   LISTEN  u64 from, u64 upto, u32 events and u8 tracks of struct wishes, then for each channel that changed in
+ *           between: u8 kind, varint listeners, blob name.  from 0: there are no others
+ *   HEARD   u64 upto; 0: something is missing, begin anew
+ *   SAY     u64 number, from 1 in each life of the sender; u8 kind with SAY_FIRST and SAY_LAST; in the first part the
+ *           name as a blob; bytes of the message.  One that another connection has overtaken is dropped
+ *   CHANGED changed_keys.c
+ *
+ * From level 4 on, `tracks` has the bit WANTS_SCRIPT_LINES if the sender has a monitor.  Such a server
+ * receives SAY messages of kind SAY_MONITOR, with an empty name and complete lines of MONITOR.
+ */
+#include "pubsub/pubsub.h"
+
+enum { SAY_FIRST = 1 << 6, SAY_LAST = 1 << 7, SAY_KIND = SAY_FIRST - 1 };
+enum { SAY_MONITOR = CHANNEL_KINDS };
+enum { WANTS_KEYS = 1, WANTS_SCRIPT_LINES = 2 };
+enum {
+    CHANNEL_FEATURE = 3, /* the level from which on there is such a message */
+    LISTEN_BYTES = 64 << 10,
+    LISTENS_PER_TURN = 16,
+    PART_BYTES = 128 << 10, /* what is no longer keeps its place among others: peer.h */
+    CLEARED_PER_SWEEP = 4096,
+    HEARD_WITHIN_MS = 300,
+};
+
+struct other *channel_other(struct server *s, struct server_id id)
+{
+    struct other *o = hmap_find(&s->channel->others, id.v);
+    const struct peer *p = peer_find(s, id);
+
+    if (o != NULL) return o;
+    o = mem_zero(s->mem, sizeof *o);
+    o->id = id;
+    if (p != NULL) o->life = p->incarnation;
+    o->roster = roster_new(s->mem);
+    o->part = buf_new(s->mem);
+    hmap_put(&s->channel->others, id.v, o);
+    return o;
+}
+
+struct buf *channel_say(struct server *s, struct server_id to, enum channel_what what,
+                        size_t *start)
+{
+    const struct group_id none = {0};
+    struct buf *body = s->meta.cluster.feature < CHANNEL_FEATURE
+                           ? NULL
+                           : peer_say(s, to, none, MESSAGE_CHANNEL, start);
+
+    if (body != NULL) buf_put_u8(body, (uint8_t)what);
+    return body;
+}
+
+/* ---- who listens here ---- */
+
+static void changes_remove(struct channels *all, struct channel *c)
+{
+    if (c->change == 0) return;
+    *(c->older != NULL ? &c->older->newer : &all->oldest) = c->newer;
+    *(c->newer != NULL ? &c->newer->older : &all->newest) = c->older;
+}
+
+void channel_changed(struct server *s, struct channel *c)
+{
+    struct channels *all = s->channel;
+
+    changes_remove(all, c);
+    c->change = ++all->changes;
+    c->older = all->newest;
+    c->newer = NULL;
+    *(all->newest != NULL ? &all->newest->newer : &all->oldest) = c;
+    all->newest = c;
+    all->to_say = true;
+}
+
+void channels_wish(struct server *s)
+{
+    struct channels *all = s->channel;
+    const struct wishes now = {s->config.limits.events, all->tracking.trackers.count > 0,
+                               monitor_exists(s) &&
+                                   s->meta.cluster.feature >= META_FEATURE_MONITOR};
+
+    if (now.events != all->wishes.events || now.tracks != all->wishes.tracks ||
+        now.monitors != all->wishes.monitors) {
+        all->wishes = now;
+        all->wished = ++all->changes;
+        all->to_say = true;
+    }
+    notify_follow(s);
+}
+
+/* The first change that it has not been told of. */
+static const struct channel *unsaid(const struct channels *all, const struct other *o)
+{
+    const struct channel *c = all->newest;
+
+    if (o->said == 0) return all->oldest;
+    while (c != NULL && c->change > o->said)
+        c = c->older;
+    return c != NULL ? c->newer : all->oldest;
+}
+
+/* False: there is more, for which this turn has no room. */
+static bool tell(struct server *s, struct other *o)
+{
+    const struct channels *all = s->channel;
+    const struct channel *c = unsaid(all, o);
+
+    o->said_at = s->now;
+    for (uint32_t i = 0; i < LISTENS_PER_TURN; i++) {
+        size_t start;
+        struct buf *body = channel_say(s, o->id, CHANNEL_LISTEN, &start);
+        if (body == NULL) return false;
+        const size_t upto_at = body->len + sizeof(uint64_t);
+        buf_put_u64(body, o->said);
+        buf_put_u64(body, all->changes);
+        buf_put_u32(body, all->wishes.events);
+        buf_put_u8(body, (uint8_t)((all->wishes.tracks ? WANTS_KEYS : 0) |
+                                   (all->wishes.monitors ? WANTS_SCRIPT_LINES : 0)));
+        for (; c != NULL && body->len - start < LISTEN_BYTES; c = c->newer) {
+            buf_put_u8(body, (uint8_t)c->kind);
+            buf_put_varint(body, c->n);
+            buf_put_blob(body, channel_name(c));
+            o->said = c->change;
+        }
+        if (c == NULL) o->said = all->changes;
+        store_u64le(body->at + upto_at, o->said);
+        peer_said(s, o->id, start);
+        if (c == NULL) return true;
+    }
+    return false;
+}
+
+/* Channels that nobody listens to any more, of which all have been told. */
+static void forget(struct channels *all)
+{
+    for (struct channel *older, *c = all->newest; c != NULL && c->change > all->cleaned;
+         c = older) {
+        older = c->older;
+        if (c->n > 0) continue;
+        changes_remove(all, c);
+        roster_remove(&all->own, c);
+    }
+    all->cleaned = all->changes;
+}
+
+void channels_turn_end(struct server *s)
+{
+    struct channels *all = s->channel;
+    bool whole = true;
+
+    monitor_flush(s);
+    if (!all->to_say) return;
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct server_id id = s->meta.servers[i]->id;
+        const struct conn_id way = peer_way(s, id);
+        if (way.v == 0 || id.v == s->identity.server.v) continue;
+        struct other *o = channel_other(s, id);
+        if (o->way.v != way.v) {
+            o->way = way;
+            o->said = o->heard = 0;
+        }
+        if (o->said < all->changes) whole = tell(s, o) && whole;
+    }
+    if (whole) forget(all);
+    all->to_say = !whole;
+}
+
+/* One without a connection may have it back in a moment. */
+bool channel_is_known(struct server *s, uint64_t change, bool give_up)
+{
+    if (s->meta.cluster.feature < CHANNEL_FEATURE ||
+        s->config.mutant == MUTANT_channel_unheard)
+        return true;
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct server_id id = s->meta.servers[i]->id;
+        if (id.v == s->identity.server.v) continue;
+        struct other *o = channel_other(s, id);
+        if (o->late || (o->heard >= change && o->way.v == peer_way(s, id).v)) continue;
+        if (!give_up) return false;
+        o->late = true;
+    }
+    return true;
+}
+
+/* ---- who listens elsewhere ---- */
+
+static void forget_roster(struct server *s, struct other *o)
+{
+    struct channels *all = s->channel;
+
+    (void)roster_clear(&all->going, UINT32_MAX); /* mostly long done */
+    roster_move(&all->going, &o->roster);
+    o->theirs = 0;
+}
+
+/* One that was started again has nobody yet who listens. */
+void channels_up(struct server *s)
+{
+    struct channels *all = s->channel;
+    uint64_t at = 0, key;
+    void *value;
+
+    if (all->changes > 0) all->to_say = true;
+    while (hmap_next(&all->others, &at, &key, &value)) {
+        struct other *o = value;
+        const struct peer *p = peer_find(s, o->id);
+        if (p == NULL || p->incarnation.v == o->life.v) continue;
+        o->life = p->incarnation;
+        o->got = 0;
+        o->wishes = (struct wishes){0};
+        forget_roster(s, o);
+    }
+}
+
+/* One that speaks and has not heard what it was told drops all while it starts. */
+static bool has_missed(const struct server *s, const struct other *o)
+{
+    return o->heard < o->said &&
+           peer_heard(s, o->id).ns > o->said_at.ns + HEARD_WITHIN_MS * MS_NS;
+}
+
+void channels_sweep(struct server *s)
+{
+    struct channels *all = s->channel;
+    uint64_t at = 0, key;
+    void *value;
+
+    (void)roster_clear(&all->going, CLEARED_PER_SWEEP);
+    channels_wish(s);
+    feeds_sweep(s);
+    while (hmap_next(&all->others, &at, &key, &value)) {
+        struct other *o = value;
+        if (!has_missed(s, o)) continue;
+        o->said = o->heard;
+        all->to_say = true;
+    }
+}
+
+static void answer_heard(struct server *s, const struct other *o)
+{
+    size_t start;
+    struct buf *body = channel_say(s, o->id, CHANNEL_HEARD, &start);
+
+    if (body == NULL) return;
+    buf_put_u64(body, o->theirs);
+    peer_said(s, o->id, start);
+}
+
+static bool take_count(struct roster *r, struct cursor *in)
+{
+    uint8_t kind;
+    uint64_t n;
+    struct bytes name;
+
+    if (!get_u8(in, &kind) || kind >= CHANNEL_KINDS || !get_varint(in, &n) ||
+        n > UINT32_MAX || !get_blob(in, &name))
+        return false;
+    struct channel *c = roster_find(r, kind, name);
+    if (c == NULL && n > 0) c = roster_add(r, kind, name);
+    if (c == NULL) return true;
+    c->n = (uint32_t)n;
+    if (n == 0) roster_remove(r, c);
+    return true;
+}
+
+static bool take_listen(struct server *s, struct other *o, struct cursor *in)
+{
+    uint64_t from, upto;
+    uint32_t events;
+    uint8_t tracks;
+
+    if (!get_u64(in, &from) || !get_u64(in, &upto) || upto < from) return false;
+    if (!get_u32(in, &events) || !get_u8(in, &tracks)) return false;
+    if (from == 0 && s->config.mutant != MUTANT_channel_again) forget_roster(s, o);
+    if (from == o->theirs) {
+        while (cursor_left(in) > 0)
+            if (!take_count(&o->roster, in)) return false;
+        o->theirs = upto;
+        if ((tracks & WANTS_KEYS) != 0 && !o->wishes.tracks) feed_begin(s, o);
+        o->wishes = (struct wishes){events, (tracks & WANTS_KEYS) != 0,
+                                    (tracks & WANTS_SCRIPT_LINES) != 0};
+        notify_follow(s);
+    } else if (upto > o->theirs) {
+        o->theirs = 0; /* something was lost between two connections */
+    }
+    answer_heard(s, o);
+    return true;
+}
+
+static bool take_heard(struct server *s, struct other *o, struct cursor *in)
+{
+    uint64_t upto;
+
+    if (!get_u64(in, &upto)) return false;
+    o->late = false;
+    if (upto > o->heard) o->heard = upto;
+    if (upto == 0) {
+        o->said = o->heard = 0;
+        s->channel->to_say = true;
+    }
+    return true;
+}
+
+/* ---- messages ---- */
+
+static void send_to(struct server *s, struct other *o, unsigned kind, struct bytes name,
+                    struct bytes message)
+{
+    size_t at = 0;
+
+    do {
+        const size_t left = message.len - at;
+        const size_t len = left < PART_BYTES ? left : PART_BYTES;
+        const uint8_t first = at == 0 ? SAY_FIRST : 0;
+        const uint8_t last = len == left ? SAY_LAST : 0;
+        size_t start;
+        struct buf *body = channel_say(s, o->id, CHANNEL_SAY, &start);
+        if (body == NULL) return; /* the parts before this one are dropped there */
+        buf_put_u64(body, ++o->sent);
+        buf_put_u8(body, (uint8_t)(kind | first | last));
+        if (first != 0) buf_put_blob(body, name);
+        buf_put(body, message.at + at, len);
+        peer_said(s, o->id, start);
+        at += len;
+    } while (at < message.len);
+}
+
+void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
+                  struct bytes message)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->channel->others, &at, &key, &value)) {
+        struct other *o = value;
+        if (roster_listeners(&o->roster, kind, name) > 0)
+            send_to(s, o, kind, name, message);
+    }
+}
+
+void channel_send_to_monitors(struct server *s, struct bytes lines)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->channel->others, &at, &key, &value)) {
+        struct other *o = value;
+        if (o->wishes.monitors) send_to(s, o, SAY_MONITOR, BYTES_OF(""), lines);
+    }
+}
+
+uint64_t channel_others(const struct server *s, enum channel_kind kind, struct bytes name)
+{
+    uint64_t at = 0, key, sum = 0;
+    void *value;
+
+    while (hmap_next(&s->channel->others, &at, &key, &value)) {
+        const struct other *o = value;
+        if (peer_way(s, o->id).v == 0) continue;
+        sum += roster_listeners(&o->roster, kind, name);
+    }
+    return sum;
+}
+
+static bool deliver(struct server *s, struct bytes whole)
+{
+    struct cursor in = cursor_of(whole);
+    struct bytes name;
+    uint8_t kind;
+
+    if (!get_u8(&in, &kind) || (kind & SAY_KIND) == CHANNEL_PATTERN ||
+        (kind & SAY_KIND) > SAY_MONITOR || !get_blob(&in, &name))
+        return false;
+    const struct bytes message = {in.at, cursor_left(&in)};
+    if ((kind & SAY_KIND) == SAY_MONITOR)
+        monitor_deliver(s, message, NULL);
+    else
+        channel_deliver(s, kind & SAY_KIND, name, message);
+    return true;
+}
+
+static bool take_say(struct server *s, struct other *o, struct cursor *in)
+{
+    uint64_t number;
+
+    if (!get_u64(in, &number) || cursor_left(in) == 0) return false;
+    if (number <= o->got) return true;
+    if (number != o->got + 1) o->part.len = 0;
+    o->got = number;
+
+    const struct bytes body = {in->at, cursor_left(in)};
+    const uint8_t flags = body.at[0];
+
+    if ((flags & SAY_FIRST) != 0) {
+        o->part.len = 0;
+        if ((flags & SAY_LAST) != 0) return deliver(s, body);
+        buf_put(&o->part, body.at, body.len);
+        return true;
+    }
+    if (o->part.len == 0) return true; /* its first part is lost */
+    if (o->part.len + body.len > 2 * CHANNEL_MESSAGE_MAX) return false;
+    buf_put(&o->part, body.at + 1, body.len - 1);
+    if ((flags & SAY_LAST) == 0) return true;
+    const bool sound = deliver(s, buf_bytes(&o->part));
+    buf_free(&o->part);
+    return sound;
+}
+
+bool channel_message(struct server *s, const struct heard *heard)
+{
+    struct cursor in = cursor_of(heard->body);
+    struct other *o = channel_other(s, heard->from);
+    uint8_t what;
+
+    if (!get_u8(&in, &what)) return false;
+    switch (what) {
+    case CHANNEL_LISTEN: return take_listen(s, o, &in);
+    case CHANNEL_HEARD: return take_heard(s, o, &in);
+    case CHANNEL_SAY: return take_say(s, o, &in);
+    case CHANNEL_CHANGED: return feed_take(s, o, &in);
+    default: return false;
+    }
+}

@@ -1,0 +1,172 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "pubsub/pubsub.h"
+
+#include "base/text.h"
+
+/* ---- listeners ---- */
+
+struct listener *listener_find(const struct server *s, const struct asker *c,
+                               enum channel_kind kind, struct bytes name)
+{
+    const struct channel *channel = roster_find(&s->channel->own, kind, name);
+
+    return channel != NULL ? hmap_find(&channel->here, c->conn.v) : NULL;
+}
+
+struct listener *listener_new(struct server *s, struct asker *c, enum channel_kind kind,
+                              struct bytes name)
+{
+    struct roster *own = &s->channel->own;
+    struct channel *channel = roster_find(own, kind, name);
+    struct listener *l = mem_zero(s->mem, sizeof *l);
+
+    if (channel == NULL) channel = roster_add(own, kind, name);
+    l->asker = c;
+    l->channel = channel;
+    l->next = c->listeners;
+    l->prev = &c->listeners;
+    if (l->next != NULL) l->next->prev = &l->next;
+    c->listeners = l;
+    check(hmap_put(&channel->here, c->conn.v, l) == NULL);
+    channel->n++;
+    channel_changed(s, channel);
+    if (channel->n == 1) channel->since = channel->change;
+    return l;
+}
+
+void listener_free(struct server *s, struct listener *l)
+{
+    struct channel *channel = l->channel;
+
+    *l->prev = l->next;
+    if (l->next != NULL) l->next->prev = l->prev;
+    if (l->told) l->asker->n_listens[channel->kind]--;
+    hmap_remove(&channel->here, l->asker->conn.v);
+    mem_free(s->mem, l, sizeof *l);
+    channel->n--;
+    channel_changed(s, channel);
+}
+
+void channels_leave(struct server *s, struct asker *c)
+{
+    while (c->listeners != NULL)
+        listener_free(s, c->listeners);
+    tracking_leave(s, c);
+    hmap_remove(&s->channel->monitors, c->conn.v);
+    hmap_remove(&s->channel->new_monitors, c->conn.v);
+}
+
+/* ---- messages ---- */
+
+struct answer *channel_push(struct server *s, struct asker *c, size_t len)
+{
+    if (c->owed_bytes <= LISTENER_OWED_MAX && (len == 0 || mem_room(s->mem, len)))
+        return c->held_pushes != NULL ? c->held_pushes : answer_push(c);
+    c->overrun = true;
+    asker_touch(s, c);
+    return NULL;
+}
+
+static void push(struct server *s, struct asker *c, const struct channel *channel,
+                 struct bytes name, struct bytes message)
+{
+    static const char *const kinds[] = {"message", "pmessage", "smessage"};
+    struct answer *a = channel_push(s, c, message.len);
+
+    if (a == NULL) return;
+    struct reply r = {&a->bytes, c->resp};
+
+    reply_push(&r, channel->kind == CHANNEL_PATTERN ? 4 : 3);
+    reply_bulk_str(&r, kinds[channel->kind]);
+    if (channel->kind == CHANNEL_PATTERN) reply_bulk(&r, channel_name(channel));
+    reply_bulk(&r, name);
+    reply_bulk(&r, message);
+    answer_pushed(s, a);
+}
+
+static void push_all(struct server *s, const struct channel *channel, struct bytes name,
+                     struct bytes message)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&channel->here, &at, &key, &value)) {
+        const struct listener *l = value;
+        if (l->told) push(s, l->asker, channel, name, message);
+    }
+}
+
+void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name,
+                     struct bytes message)
+{
+    const struct roster *own = &s->channel->own;
+    const struct channel *c = roster_find(own, kind, name);
+
+    if (c != NULL) push_all(s, c, name, message);
+    if (kind != CHANNEL_NAME) return;
+    for (c = own->patterns; c != NULL; c = c->next_pattern)
+        if (c->n > 0 && glob_match(channel_name(c), name)) push_all(s, c, name, message);
+}
+
+static void publish(struct server *s, struct bytes said)
+{
+    struct cursor in = cursor_of(said);
+    struct bytes name, message;
+    uint8_t kind;
+
+    while (get_u8(&in, &kind) && get_blob(&in, &name) && get_blob(&in, &message)) {
+        channel_deliver(s, kind, name, message);
+        channel_send(s, kind, name, message);
+    }
+}
+
+static uint64_t listeners(void *ctx, enum channel_kind kind, struct bytes name)
+{
+    struct server *s = ctx;
+
+    return roster_listeners(&s->channel->own, kind, name) + channel_others(s, kind, name);
+}
+
+/* ---- life ---- */
+
+void channels_begin(struct server *s)
+{
+    s->channel = mem_zero(s->mem, sizeof *s->channel);
+    s->channel->own = roster_new(s->mem);
+    s->channel->going = roster_new(s->mem);
+    s->channel->others = hmap_new(s->mem);
+    s->channel->monitors = hmap_new(s->mem);
+    s->channel->new_monitors = hmap_new(s->mem);
+    s->channel->script_lines = buf_new(s->mem);
+    s->channel->tracking = tracking_new(s->mem);
+    s->news = news_new(s->mem);
+    s->news.bug_uncommitted = s->config.mutant == MUTANT_event_uncommitted;
+    channels_wish(s);
+    peers_listen(s, MESSAGE_CHANNEL, channel_message);
+    s->route->publish = publish;
+    s->route->counts = (struct outbox){NULL, listeners, s};
+    s->route->outbox = (struct outbox){&s->route->said, listeners, s};
+}
+
+void channels_free(struct server *s)
+{
+    struct channels *all = s->channel;
+    uint64_t at = 0, key;
+    void *value;
+
+    (void)roster_clear(&all->own, UINT32_MAX);
+    (void)roster_clear(&all->going, UINT32_MAX);
+    while (hmap_next(&all->others, &at, &key, &value)) {
+        struct other *o = value;
+        (void)roster_clear(&o->roster, UINT32_MAX);
+        buf_free(&o->part);
+        mem_free(s->mem, o, sizeof *o);
+    }
+    hmap_free(&all->others);
+    hmap_free(&all->monitors);
+    hmap_free(&all->new_monitors);
+    buf_free(&all->script_lines);
+    tracking_free(s);
+    news_free(&s->news);
+    mem_free(s->mem, all, sizeof *all);
+}

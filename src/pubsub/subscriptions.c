@@ -1,0 +1,110 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "pubsub/subscriptions.h"
+
+#include "base/hash.h"
+#include "base/text.h"
+
+struct roster roster_new(struct mem *mem)
+{
+    return (struct roster){.mem = mem, .by_hash = hmap_new(mem)};
+}
+
+static uint64_t hash_of(enum channel_kind kind, struct bytes name)
+{
+    return hash64_seed(name, kind);
+}
+
+struct channel *roster_find(const struct roster *r, enum channel_kind kind,
+                            struct bytes name)
+{
+    struct channel *c = r->by_hash.count > 0 ? hmap_find(&r->by_hash, hash_of(kind, name))
+                                             : NULL;
+
+    while (c != NULL && (c->kind != kind || !bytes_equal(channel_name(c), name)))
+        c = c->next;
+    return c;
+}
+
+uint64_t roster_listeners(const struct roster *r, enum channel_kind kind,
+                          struct bytes name)
+{
+    const struct channel *c = roster_find(r, kind, name);
+    uint64_t n = c != NULL ? c->n : 0;
+
+    if (kind != CHANNEL_NAME) return n;
+    for (c = r->patterns; c != NULL; c = c->next_pattern)
+        if (glob_match(channel_name(c), name)) n += c->n;
+    return n;
+}
+
+struct channel *roster_add(struct roster *r, enum channel_kind kind, struct bytes name)
+{
+    struct channel *c = mem_zero(r->mem, sizeof *c + name.len);
+
+    c->kind = kind;
+    c->here = hmap_new(r->mem);
+    c->len = (uint32_t)name.len;
+    if (name.len > 0) memcpy(c->name, name.at, name.len);
+    c->next = hmap_put(&r->by_hash, hash_of(kind, name), c);
+    r->n[kind]++;
+    if (kind != CHANNEL_PATTERN) return c;
+    c->next_pattern = r->patterns;
+    c->prev_pattern = &r->patterns;
+    if (r->patterns != NULL) r->patterns->prev_pattern = &c->next_pattern;
+    r->patterns = c;
+    return c;
+}
+
+void roster_remove(struct roster *r, struct channel *c)
+{
+    const uint64_t hash = hash_of(c->kind, channel_name(c));
+    struct channel *first = hmap_remove(&r->by_hash, hash);
+    struct channel **at = &first;
+
+    while (*at != c)
+        at = &(*at)->next;
+    *at = c->next;
+    if (first != NULL) hmap_put(&r->by_hash, hash, first);
+    r->n[c->kind]--;
+    if (c->kind == CHANNEL_PATTERN) {
+        *c->prev_pattern = c->next_pattern;
+        if (c->next_pattern != NULL) c->next_pattern->prev_pattern = c->prev_pattern;
+    }
+    hmap_free(&c->here);
+    mem_free(r->mem, c, sizeof *c + c->len);
+}
+
+void roster_move(struct roster *to, struct roster *from)
+{
+    *to = *from;
+    if (to->patterns != NULL) to->patterns->prev_pattern = &to->patterns;
+    *from = roster_new(to->mem);
+}
+
+bool roster_clear(struct roster *r, uint32_t most)
+{
+    for (; r->by_hash.count > 0 && most > 0; most--) {
+        struct channel *c = NULL;
+        if (roster_next(r, &r->cleared, &c))
+            roster_remove(r, c);
+        else
+            r->cleared = 0; /* a removal may move others to where it was passed */
+    }
+    if (r->by_hash.count > 0) return false;
+    hmap_free(&r->by_hash);
+    return true;
+}
+
+bool roster_next(const struct roster *r, uint64_t *at, struct channel **c)
+{
+    uint64_t key;
+    void *value;
+
+    if (*c != NULL && (*c)->next != NULL) {
+        *c = (*c)->next;
+        return true;
+    }
+    if (!hmap_next(&r->by_hash, at, &key, &value)) return false;
+    *c = value;
+    return true;
+}

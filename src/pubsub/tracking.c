@@ -1,0 +1,345 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "pubsub/tracking.h"
+
+#include "base/hash.h"
+#include "pubsub/pubsub.h"
+
+enum {
+    AGAIN_BYTES_MAX = 256 << 10, /* then all keys are invalidated instead */
+    FORGOTTEN_PER_TURN = 1024,   /* keys, while nobody tracks or memory is short */
+};
+
+struct reader {
+    uint64_t tracker, command;
+};
+
+struct tracked {
+    struct tracked *older, *newer;
+    struct reader *readers;
+    uint32_t n, cap;
+    size_t len;
+    uint8_t key[];
+};
+
+/* ---- invalidations ---- */
+
+static void push_broken(struct server *s, const struct tracker *t)
+{
+    struct answer *a = t->asker->resp == 3 ? channel_push(s, t->asker, 0) : NULL;
+
+    if (a == NULL) return;
+    struct reply r = {&a->bytes, 3};
+    reply_push(&r, 2);
+    reply_bulk_str(&r, "tracking-redir-broken");
+    reply_int(&r, (int64_t)t->redirect);
+    answer_pushed(s, a);
+}
+
+/* `key` NULL: all keys.  In RESP2 only a subscriber can be told anything. */
+static void push(struct server *s, const struct tracker *t, const struct bytes *key)
+{
+    struct asker *c = t->target;
+
+    if (c == NULL) {
+        push_broken(s, t);
+        return;
+    }
+    if (c->resp == 2 && (t->redirect == 0 || c->listeners == NULL)) return;
+    struct answer *a = channel_push(s, c, 0);
+    if (a == NULL) return;
+    struct reply r = {&a->bytes, c->resp};
+    reply_push(&r, c->resp == 2 ? 3 : 2);
+    if (c->resp == 2) reply_bulk_str(&r, "message");
+    reply_bulk_str(&r, c->resp == 2 ? "__redis__:invalidate" : "invalidate");
+    if (key == NULL) {
+        reply_null(&r);
+    } else {
+        reply_array(&r, 1);
+        reply_bulk(&r, *key);
+    }
+    answer_pushed(s, a);
+}
+
+/* TR2.  It is not only put off: the read may stand behind a command that blocks for long. */
+static void invalidate(struct server *s, struct tracker *t, const struct bytes *key,
+                       uint64_t read)
+{
+    if (!t->begun) return;
+    push(s, t, key);
+    if (read < answers_first_open(t->asker) || s->config.mutant == MUTANT_tracking_passes)
+        return;
+    hmap_put(&s->channel->tracking.repeating, t->id, t);
+    if (key != NULL && t->again.len < AGAIN_BYTES_MAX) {
+        buf_put_u64(&t->again, read);
+        buf_put_blob(&t->again, *key);
+    } else {
+        t->all_again = t->last_read;
+    }
+}
+
+/* False: some reads are not answered yet. */
+static bool repeat(struct server *s, struct tracker *t)
+{
+    const uint64_t open = answers_first_open(t->asker);
+    struct cursor in = cursor_of(buf_bytes(&t->again));
+    struct bytes key;
+    uint64_t read;
+    size_t kept = 0;
+
+    if (open == t->repeated) return false;
+    t->repeated = open == UINT64_MAX ? 0 : open;
+    for (const uint8_t *at = in.at; get_u64(&in, &read) && get_blob(&in, &key);
+         at = in.at) {
+        if (read < open) {
+            push(s, t, &key);
+        } else {
+            memmove(t->again.at + kept, at, (size_t)(in.at - at));
+            kept += (size_t)(in.at - at);
+        }
+    }
+    t->again.len = kept;
+    if (kept == 0) buf_free(&t->again);
+    if (t->all_again != 0) push(s, t, NULL);
+    if (t->all_again < open) t->all_again = 0;
+    return kept == 0 && t->all_again == 0;
+}
+
+static void repeat_all(struct server *s)
+{
+    struct hmap *repeating = &s->channel->tracking.repeating, due = *repeating;
+    uint64_t at = 0, id;
+    void *t;
+
+    *repeating = hmap_new(s->mem);
+    while (hmap_next(&due, &at, &id, &t))
+        if (!repeat(s, t)) hmap_put(repeating, id, t);
+    hmap_free(&due);
+}
+
+/* ---- the table ---- */
+
+static struct bytes key_of(const struct tracked *k)
+{
+    return (struct bytes){k->key, k->len};
+}
+
+static uint64_t hash_of(const struct server *s, struct bytes key)
+{
+    return hash64_seed(key, s->incarnation.v);
+}
+
+static struct tracked *tracked_new(struct server *s, struct bytes key)
+{
+    struct tracking *all = &s->channel->tracking;
+    struct tracked *k = mem_zero(s->mem, sizeof *k + key.len);
+
+    k->len = key.len;
+    if (key.len > 0) memcpy(k->key, key.at, key.len);
+    k->older = all->newest;
+    *(k->older != NULL ? &k->older->newer : &all->oldest) = k;
+    all->newest = k;
+    all->bytes += sizeof *k + k->len;
+    hmap_put(&all->table, hash_of(s, key), k);
+    return k;
+}
+
+static void tracked_free(struct server *s, struct tracked *k)
+{
+    struct tracking *all = &s->channel->tracking;
+
+    *(k->older != NULL ? &k->older->newer : &all->oldest) = k->newer;
+    *(k->newer != NULL ? &k->newer->older : &all->newest) = k->older;
+    all->bytes -= sizeof *k + k->len + k->cap * sizeof *k->readers;
+    hmap_remove(&all->table, hash_of(s, key_of(k)));
+    if (all->table.count == 0) hmap_free(&all->table);
+    mem_free(s->mem, k->readers, k->cap * sizeof *k->readers);
+    mem_free(s->mem, k, sizeof *k + k->len);
+}
+
+/* Readers that have gone make room first. */
+static void readers_grow(struct server *s, struct tracked *k)
+{
+    struct tracking *all = &s->channel->tracking;
+    const size_t size = k->cap * sizeof *k->readers;
+
+    for (uint32_t i = k->n; i-- > 0;)
+        if (hmap_find(&all->trackers, k->readers[i].tracker) == NULL)
+            k->readers[i] = k->readers[--k->n];
+    if (k->n < k->cap) return;
+    k->cap = 2 * k->cap + 1;
+    k->readers = mem_resize(s->mem, k->readers, size, k->cap * sizeof *k->readers);
+    all->bytes += k->cap * sizeof *k->readers - size;
+}
+
+void tracking_read(struct server *s, const struct tracker *t, struct bytes key)
+{
+    if ((t->flags & TRACKING_BCAST) != 0 || key.len > KEY_MAX) return;
+
+    struct tracked *k = hmap_find(&s->channel->tracking.table, hash_of(s, key));
+    if (k == NULL) k = tracked_new(s, key);
+    if (!bytes_equal(key_of(k), key)) s->news.all_changed = true; /* two keys, one hash */
+    for (uint32_t i = 0; i < k->n; i++) {
+        if (k->readers[i].tracker != t->id) continue;
+        k->readers[i].command = t->last_read;
+        return;
+    }
+    if (k->n == k->cap) readers_grow(s, k);
+    k->readers[k->n++] = (struct reader){t->id, t->last_read};
+}
+
+static bool is_own(const struct tracker *t, uint64_t writer)
+{
+    return (t->flags & TRACKING_NOLOOP) != 0 && t->asker->number == writer;
+}
+
+/* TR4.  A writer with NOLOOP is not told, so it stays a reader. */
+static void tracked_end(struct server *s, struct tracked *k, uint64_t writer)
+{
+    const struct bytes key = key_of(k);
+    uint32_t kept = 0;
+
+    for (uint32_t i = 0; i < k->n; i++) {
+        struct tracker *t = hmap_find(&s->channel->tracking.trackers,
+                                      k->readers[i].tracker);
+        if (t == NULL) continue;
+        if (is_own(t, writer))
+            k->readers[kept++] = k->readers[i];
+        else
+            invalidate(s, t, &key, k->readers[i].command);
+    }
+    k->n = kept;
+    if (kept == 0) tracked_free(s, k);
+}
+
+static bool has_prefix_of(const struct tracker *t, struct bytes key)
+{
+    struct cursor in = cursor_of(buf_bytes(&t->prefixes));
+    struct bytes prefix;
+
+    while (get_blob(&in, &prefix))
+        if (prefix.len <= key.len &&
+            bytes_equal(prefix, (struct bytes){key.at, prefix.len}))
+            return true;
+    return false;
+}
+
+void tracking_changed(struct server *s, struct bytes key, uint64_t writer)
+{
+    struct tracking *all = &s->channel->tracking;
+    struct tracked *k = hmap_find(&all->table, hash_of(s, key));
+    uint64_t at = 0, id;
+    void *value;
+
+    if (k != NULL) tracked_end(s, k, writer);
+    while (hmap_next(&all->broadcast, &at, &id, &value)) {
+        struct tracker *t = value;
+        if (!is_own(t, writer) && has_prefix_of(t, key))
+            invalidate(s, t, &key, t->last_read);
+    }
+}
+
+/* The table stays: to free a million keys would hold up the loop, and each costs one message too many at most. */
+void tracking_all_changed(struct server *s)
+{
+    uint64_t at = 0, id;
+    void *value;
+
+    while (hmap_next(&s->channel->tracking.trackers, &at, &id, &value)) {
+        struct tracker *t = value;
+        invalidate(s, t, NULL, t->last_read);
+    }
+}
+
+static bool is_too_large(const struct server *s)
+{
+    const struct tracking *all = &s->channel->tracking;
+    const uint64_t keys_max = s->config.limits.tracked_keys_max;
+
+    return all->bytes > TRACKING_BYTES_MAX ||
+           (keys_max != 0 && all->table.count > keys_max);
+}
+
+void tracking_turn_end(struct server *s)
+{
+    struct tracking *all = &s->channel->tracking;
+
+    feeds_flush(s);
+    for (uint32_t n = 0; all->oldest != NULL; n++) {
+        const bool unwanted = all->trackers.count == 0 || !mem_room(s->mem, 0);
+        if (!is_too_large(s) && (!unwanted || n >= FORGOTTEN_PER_TURN)) break;
+        tracked_end(s, all->oldest, 0);
+    }
+    if (all->repeating.count > 0) repeat_all(s);
+}
+
+/* ---- life ---- */
+
+void tracking_on(struct server *s, struct asker *c, uint32_t flags, struct asker *target)
+{
+    struct tracking *all = &s->channel->tracking;
+    struct tracker *t = c->tracker;
+
+    feeds_flush(s);
+    if (all->trackers.count == 0) feeds_expect(s);
+    if (t == NULL) {
+        t = c->tracker = mem_alloc(s->mem, sizeof *t);
+        *t = (struct tracker){.asker = c,
+                              .id = ++all->last_id,
+                              .prefixes = buf_new(s->mem),
+                              .again = buf_new(s->mem)};
+        hmap_put(&all->trackers, t->id, t);
+    }
+    t->flags = flags;
+    t->redirect = target != NULL ? target->number : 0;
+    t->target = target != NULL ? target : c;
+    if (target != NULL) target->is_target = true;
+    if ((flags & TRACKING_BCAST) != 0) hmap_put(&all->broadcast, t->id, t);
+}
+
+void tracking_off(struct server *s, struct asker *c)
+{
+    struct tracking *all = &s->channel->tracking;
+    struct tracker *t = c->tracker;
+
+    if (t == NULL) return;
+    hmap_remove(&all->trackers, t->id);
+    hmap_remove(&all->broadcast, t->id);
+    hmap_remove(&all->repeating, t->id);
+    if (all->broadcast.count == 0) hmap_free(&all->broadcast); /* each change walks it */
+    buf_free(&t->prefixes);
+    buf_free(&t->again);
+    mem_free(s->mem, t, sizeof *t);
+    c->tracker = NULL;
+}
+
+void tracking_leave(struct server *s, struct asker *c)
+{
+    uint64_t at = 0, id;
+    void *value;
+
+    tracking_off(s, c);
+    if (!c->gone || !c->is_target) return;
+    while (hmap_next(&s->channel->tracking.trackers, &at, &id, &value)) {
+        struct tracker *t = value;
+        if (t->target == c) t->target = NULL;
+    }
+}
+
+struct tracking tracking_new(struct mem *mem)
+{
+    return (struct tracking){.trackers = hmap_new(mem),
+                             .broadcast = hmap_new(mem),
+                             .repeating = hmap_new(mem),
+                             .table = hmap_new(mem)};
+}
+
+void tracking_free(struct server *s)
+{
+    struct tracking *all = &s->channel->tracking;
+
+    check(all->trackers.count == 0);
+    while (all->oldest != NULL)
+        tracked_free(s, all->oldest);
+    hmap_free(&all->trackers);
+    hmap_free(&all->repeating);
+}

@@ -1,0 +1,337 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The life of the core: its log, its own writes, the list of members, the end of a turn. */
+#include "replication/multi/causal_state.h"
+
+/* ---- begin and end ---- */
+
+static struct causal *new_core(const struct causal_config *config)
+{
+    struct mem *mem = config->mem;
+    struct causal *c = mem_zero(mem, sizeof *c);
+
+    check(config->start != 0 && config->self.v != 0);
+    c->config = *config;
+    c->mem = mem;
+    c->vector = c->on_disk = c->before = c->grew = c->read = c->read_too = c->untold =
+        c->mark.vector = vector_new(mem);
+    c->writers = writers_new(mem);
+    c->text = buf_new(mem);
+    c->drawn = (uint64_t)config->self.v << 32 | (uint32_t)config->start; /* M1 */
+    c->ask_wait_ns = config->resend_ns;
+    return c;
+}
+
+struct causal *causal_new(const struct causal_config *config, struct bytes saved,
+                          struct log_index base)
+{
+    struct causal *c = new_core(config);
+
+    if (saved.len > 0 && !causal_load(c, saved, base)) {
+        causal_free(c);
+        return NULL;
+    }
+    c->last = c->durable = c->saved = base;
+    vector_join(&c->on_disk, &c->vector);
+    vector_join(&c->grew, &c->vector); /* the first own write tells all of it */
+    return c;
+}
+
+void causal_begin(struct causal *c, struct instant now)
+{
+    c->now = now;
+    c->has_begun = true;
+    c->untold.n = 0; /* the first BEAT has it */
+}
+
+static void free_peers(struct causal *c, struct causal_peer *peers, uint32_t n)
+{
+    for (uint32_t i = 0; i < n; i++) {
+        vector_free(&peers[i].vector);
+        vector_free(&peers[i].more);
+    }
+    mem_free(c->mem, peers, n * sizeof *peers);
+}
+
+void causal_free(struct causal *c)
+{
+    struct vector *vectors[] = {&c->vector, &c->on_disk,  &c->before, &c->grew,
+                                &c->read,   &c->read_too, &c->untold, &c->mark.vector};
+
+    for (uint32_t i = 0; i < sizeof vectors / sizeof *vectors; i++)
+        vector_free(vectors[i]);
+    for (uint32_t i = 0; i < c->n_spans; i++)
+        vector_free(&c->spans[i].grew);
+    mem_free(c->mem, c->spans, c->spans_cap * sizeof *c->spans);
+    causal_take_none(c);
+    mem_free(c->mem, c->aside, c->aside_cap * sizeof *c->aside);
+    mem_free(c->mem, c->fresh, c->fresh_cap * sizeof *c->fresh);
+    mem_free(c->mem, c->msgs, c->msgs_cap * sizeof *c->msgs);
+    free_peers(c, c->peers, c->n_peers);
+    writers_free(&c->writers);
+    buf_free(&c->text);
+    mem_free(c->mem, c, sizeof *c);
+}
+
+/* ---- members ---- */
+
+struct causal_peer *causal_peer_find(const struct causal *c, struct server_id id)
+{
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        if (c->peers[i].id.v == id.v) return &c->peers[i];
+    return NULL;
+}
+
+/* A site that stays keeps all that is known of it. */
+static struct causal_peer take_over(struct causal *c, struct server_id id)
+{
+    const struct vector none = vector_new(c->mem);
+    struct causal_peer *old = causal_peer_find(c, id);
+    struct causal_peer p = {.id = id, .vector = none, .more = none};
+
+    if (old == NULL) return p;
+    p = *old;
+    old->vector = old->more = none;
+    return p;
+}
+
+static void replace_peers(struct causal *c, const struct server_id *ids, uint32_t n)
+{
+    struct causal_peer *peers;
+    uint32_t others = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        others += ids[i].v != c->config.self.v;
+    check(others < CAUSAL_SITES_MAX);
+    peers = mem_alloc(c->mem, others * sizeof *peers);
+    others = 0;
+    for (uint32_t i = 0; i < n; i++)
+        if (ids[i].v != c->config.self.v) peers[others++] = take_over(c, ids[i]);
+    free_peers(c, c->peers, c->n_peers);
+    c->peers = peers;
+    c->n_peers = others;
+}
+
+void causal_members(struct causal *c, uint64_t version, const struct server_id *ids,
+                    uint32_t n, bool ready)
+{
+    if (version < c->members || (version == c->members && ready == c->ready)) return;
+    if (version > c->members) {
+        replace_peers(c, ids, n);
+        causal_take_none(c); /* a removed site may have written it (M13) */
+        c->asked = 0;
+        c->helps = false;
+    }
+    c->members = version;
+    c->ready = ready;
+    c->mark.is_set = false;
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        c->peers[i].answer = true;
+}
+
+void causal_peer_up(struct causal *c, struct server_id peer, struct instant now)
+{
+    struct causal_peer *p = causal_peer_find(c, peer);
+
+    c->now = now;
+    if (p == NULL || p->up) return;
+    p->up = true;
+    p->beat_at = now;
+}
+
+void causal_peer_lost(struct causal *c, struct server_id peer, struct instant now)
+{
+    struct causal_peer *p = causal_peer_find(c, peer);
+
+    c->now = now;
+    if (p == NULL) return;
+    p->up = p->cut = false;
+    p->cursor = CAUSAL_WAITS;
+    p->asked_until.ns = 0;
+    memset(p->flight, 0, sizeof p->flight);
+}
+
+/* ---- own writes ---- */
+
+/* Nobody has more of it than there is here, nor will anybody take more (M2). */
+static bool may_keep_writer(const struct causal *c)
+{
+    const uint64_t w = c->last_writer, n = vector_of(&c->vector, w);
+    const uint64_t starts = causal_starts(c);
+
+    if (w == 0 || c->members == 0) return false;
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        const struct causal_peer *p = &c->peers[i];
+        if (p->starts != starts || p->members != c->members) return false;
+        if (vector_of(&p->vector, w) > n || vector_of(&p->more, w) > n) return false;
+    }
+    return true;
+}
+
+static uint64_t writer_of(const struct causal *c)
+{
+    if (c->writer != 0) return c->writer;
+    if (may_keep_writer(c)) return c->last_writer;                          /* M2 */
+    return c->config.bug_new_writer && c->last_writer != 0 ? c->last_writer /* M1 */
+                                                           : c->drawn;
+}
+
+void causal_stamp(struct causal *c, struct wall wall, struct stamp *out)
+{
+    const int64_t wall_us = wall.ms * 1000;
+    const int64_t after = c->time > c->clock ? c->time : c->clock;
+    const uint64_t writer = writer_of(c);
+
+    c->stamped = (struct dot){writer, vector_of(&c->vector, writer) + 1};
+    *out = (struct stamp){
+        .dot = c->stamped,
+        .changes = 1,
+        .time = wall_us > after || c->config.bug_later_time ? wall_us
+                                                            : after + 1, /* M5 */
+        .grew = c->grew.at,
+        .n_grew = c->grew.n,
+    };
+}
+
+/* ---- the log ---- */
+
+void causal_logged(struct causal *c, struct log_index index, const struct stamp *s)
+{
+    const bool is_own = c->stamped.n > 0 && dot_order(s->dot, c->stamped) == 0;
+    const struct dot last = stamp_last(s);
+
+    check(index.v > c->last.v);
+    check(vector_next(&c->vector, s->dot) || c->config.bug_no_holes ||
+          c->config.bug_new_writer);
+    c->last = index;
+    c->stamped.n = 0;
+    if (s->time > c->time) c->time = s->time;
+    vector_raise(&c->vector, last);
+    writers_place(&c->writers, s->dot.writer);
+    c->fresh = rows_open(c->mem, c->fresh, &c->n_fresh, &c->fresh_cap, c->n_fresh,
+                         sizeof *c->fresh);
+    c->fresh[c->n_fresh - 1] = (struct causal_fresh){index, last};
+    if (s->dot.writer >> 32 == c->config.self.v) c->last_writer = s->dot.writer;
+    if (is_own) {
+        c->writer = s->dot.writer;
+        c->grew.n = 0;
+    } else {
+        vector_raise(&c->grew, last);
+    }
+    if (!c->has_begun) causal_durable(c, index); /* a start has read it from there */
+}
+
+void causal_durable(struct causal *c, struct log_index upto)
+{
+    uint32_t n = 0;
+
+    if (upto.v <= c->durable.v) return;
+    c->durable = upto;
+    for (; n < c->n_fresh && c->fresh[n].index.v <= upto.v; n++) {
+        const struct dot dot = c->fresh[n].dot;
+        vector_raise(&c->on_disk, dot);
+        causal_reach_grows(c, c->fresh[n].index, dot);
+        if (dot.writer != c->writer)
+            vector_raise(&c->untold, dot);
+        else
+            c->own_durable = c->fresh[n].index;
+    }
+    if (n == 0) return;
+    c->n_fresh -= n;
+    memmove(c->fresh, c->fresh + n, c->n_fresh * sizeof *c->fresh);
+}
+
+void causal_loaded(struct causal *c, bool there)
+{
+    c->load_out = false;
+    /* A log that can't be read there begins behind it. */
+    if (!there) causal_log_begins(c, (struct log_index){c->load.v + 1});
+}
+
+/* ---- the turn's end ---- */
+
+bool causal_due(struct causal *c, uint64_t at_ns)
+{
+    if (c->now.ns >= at_ns) return true;
+    if (at_ns < c->wake) c->wake = at_ns;
+    return false;
+}
+
+void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
+                 const struct far *far)
+{
+    c->msgs = rows_open(c->mem, c->msgs, &c->n_msgs, &c->msgs_cap, c->n_msgs,
+                        sizeof *c->msgs);
+    c->msgs[c->n_msgs - 1] = (struct causal_msg){
+        .to = p->id,
+        .body = {(const uint8_t *)at, len},
+        .far = far != NULL ? *far : (struct far){0},
+    };
+}
+
+static void watch(struct causal_lag *lag, const struct vector *has,
+                  const struct vector *lacks, struct instant now)
+{
+    const struct dot old = lag->dot;
+    struct dot next = {0};
+
+    if (old.n > 0 && vector_sees(has, old) && !vector_sees(lacks, old)) return;
+    for (uint32_t i = 0; i < has->n; i++) {
+        const uint64_t writer = has->at[i].writer, n = vector_of(lacks, writer);
+        if (n < has->at[i].n &&
+            (next.n == 0 || (next.writer <= old.writer && writer > old.writer)))
+            next = (struct dot){writer, n + 1};
+    }
+    *lag = (struct causal_lag){next, now};
+}
+
+/* Most shards are idle most of the time, and there are thousands. */
+static void let_go(struct causal *c)
+{
+    if (c->n_msgs > 0 || c->n_fresh > 0 || c->n_aside > 0) return;
+    buf_free(&c->text);
+    mem_free(c->mem, c->msgs, c->msgs_cap * sizeof *c->msgs);
+    mem_free(c->mem, c->fresh, c->fresh_cap * sizeof *c->fresh);
+    mem_free(c->mem, c->aside, c->aside_cap * sizeof *c->aside);
+    c->msgs = NULL;
+    c->fresh = NULL;
+    c->aside = NULL;
+    c->msgs_cap = c->fresh_cap = c->aside_cap = 0;
+}
+
+static void give(struct causal *c, struct causal_out *out)
+{
+    for (uint32_t i = 0; i < c->n_msgs; i++)
+        c->msgs[i].body.at = c->text.at + (size_t)c->msgs[i].body.at;
+    out->msgs = c->msgs;
+    out->n_msgs = c->n_msgs;
+    out->load_wanted = !c->load_out && c->load.v > 0;
+    out->load_from = c->load;
+    c->load_out = c->load.v > 0;
+    out->wake.ns = c->wake == UINT64_MAX ? 0 : c->wake;
+    out->progressed = c->progressed;
+    out->early = c->early;
+    c->progressed = false;
+    c->early.v = 0;
+}
+
+void causal_turn_end(struct causal *c, struct instant now, struct wall wall, bool forgets,
+                     struct causal_out *out)
+{
+    *out = (struct causal_out){0};
+    c->now = now;
+    c->wake = UINT64_MAX;
+    c->text.len = 0;
+    c->n_msgs = 0;
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        struct causal_peer *p = &c->peers[i];
+        watch(&p->lacks, &c->on_disk, &p->vector, now);
+        watch(&p->brings, &p->vector, &c->vector, now);
+    }
+    out->joined = causal_has_joined(c);
+    out->settled = causal_settle(c, wall, forgets);
+    causal_send(c);
+    causal_tell(c, wall, &out->cut);
+    give(c, out);
+    let_go(c);
+    causal_verify(c);
+}

@@ -1,0 +1,96 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The core, as a checkpoint keeps it:
+ *
+ *   i64 highest time, i64 clock, u64 last own writer
+ *   varint n, the writers in the order of their places: u64 writer, varint n before the spans
+ *   varint n, the spans of the log: varint index of the first entry, vector grew
+ *
+ * A writer costs 9 to 13 bytes, and in each span in which it wrote as much again.  With five sites
+ * that is 1 to 3 KB.  Thousands of writers are some ten KB, as the vector has to be there; but a start
+ * brings a new one only if it could not ask the others (M2). */
+#include "replication/multi/causal_state.h"
+
+void causal_save(struct causal *c, struct buf *out)
+{
+    buf_put_u64(out, (uint64_t)c->time);
+    buf_put_u64(out, (uint64_t)c->clock);
+    buf_put_u64(out, c->last_writer);
+    buf_put_varint(out, c->on_disk.n); /* they have the first places */
+    for (uint32_t i = 0; i < c->on_disk.n; i++) {
+        buf_put_u64(out, c->writers.at[i]);
+        buf_put_varint(out, vector_of(&c->before, c->writers.at[i]));
+    }
+    buf_put_varint(out, c->n_spans);
+    for (uint32_t i = 0; i < c->n_spans; i++) {
+        buf_put_varint(out, c->spans[i].from.v);
+        vector_encode(out, &c->spans[i].grew);
+    }
+    c->saved = c->durable;
+}
+
+static bool load_spans(struct causal *c, struct cursor *in, struct log_index base)
+{
+    struct log_index from, before = {0};
+    uint64_t n;
+
+    if (!get_varint(in, &n)) return false;
+    for (; n > 0; n--, before = from) {
+        if (!get_varint(in, &from.v) || from.v <= before.v || from.v > base.v)
+            return false;
+        struct vector *grew = &causal_span_new(c, from)->grew;
+        if (!vector_decode(in, grew)) return false;
+        vector_join(&c->vector, grew);
+    }
+    return true;
+}
+
+static bool load_writers(struct causal *c, struct cursor *in)
+{
+    uint64_t n;
+    struct dot d;
+
+    if (!get_varint(in, &n)) return false;
+    for (uint64_t i = 0; i < n; i++) {
+        if (!get_u64(in, &d.writer) || !get_varint(in, &d.n)) return false;
+        if (writers_place(&c->writers, d.writer) != i) return false;
+        vector_raise(&c->before, d);
+    }
+    vector_join(&c->vector, &c->before);
+    return true;
+}
+
+bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
+{
+    struct cursor in = cursor_of(saved);
+    uint64_t time, clock;
+
+    if (!get_u64(&in, &time) || !get_u64(&in, &clock) || !get_u64(&in, &c->last_writer))
+        return false;
+    if (!load_writers(c, &in) || !load_spans(c, &in, base) || cursor_left(&in) > 0)
+        return false;
+    c->time = (int64_t)time;
+    c->clock = (int64_t)clock;
+    for (uint32_t i = 0; i < c->writers.n; i++) /* N2 */
+        if (vector_of(&c->vector, c->writers.at[i]) == 0) return false;
+    return c->vector.n == c->writers.n;
+}
+
+/* Of its log only what comes behind `base` can be read: nobody has the entries of both. */
+struct causal *causal_joined(const struct causal *a, const struct causal *b,
+                             struct log_index base)
+{
+    struct causal *c = causal_new(&a->config, (struct bytes){NULL, 0}, base);
+
+    c->time = a->time > b->time ? a->time : b->time;
+    c->clock = a->clock > b->clock ? a->clock : b->clock;
+    c->last_writer = a->last_writer;
+    vector_join(&c->before, &a->vector);
+    vector_join(&c->before, &b->vector);
+    for (uint32_t i = 0; i < c->before.n; i++) /* N2 */
+        (void)writers_place(&c->writers, c->before.at[i].writer);
+    vector_join(&c->vector, &c->before);
+    vector_join(&c->on_disk, &c->before);
+    vector_join(&c->grew, &c->before);
+    causal_log_begins(c, (struct log_index){base.v + 1});
+    return c;
+}

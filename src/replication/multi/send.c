@@ -1,0 +1,200 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Entries for other sites, as they lie in the log.
+ *
+ * Each site has a cursor in it.  Most of the time all cursors stand at the same entry, and one body
+ * serves them all.  A cursor is set by the vector that its site has told; what is lost on the way is
+ * seen by that site, which asks for it. */
+#include "replication/multi/causal_state.h"
+
+enum {
+    TURN_ENTRIES = 4096,     /* looked at for one site in one turn */
+    LOST_NS_PER_BYTE = 1000, /* 1 MB/s: by then the slowest link has brought it */
+};
+
+#define ASKED_NS (3 * SEC_NS)
+
+/* One message; `from` to `next` were looked at for it. */
+struct parcel {
+    struct log_index from, next;
+    size_t at, len; /* in the text of the turn */
+    struct far far;
+    struct dot first, last; /* n 0: it is empty */
+    uint64_t bytes;
+    bool
+        is_plain; /* good for all that stand at `from`, ask for nothing and lack `first` */
+};
+
+/* ---- what is on its way ---- */
+
+static uint64_t in_flight(const struct causal_peer *p)
+{
+    return p->flight[0].bytes + p->flight[1].bytes;
+}
+
+static void wait_for_it(const struct causal *c, struct causal_peer *p)
+{
+    p->lost_at.ns = c->now.ns + in_flight(p) * LOST_NS_PER_BYTE;
+}
+
+static void fly(const struct causal *c, struct causal_peer *p,
+                const struct parcel *parcel)
+{
+    struct causal_flight *f = &p->flight[p->flight[0].bytes > 0];
+
+    f->last = parcel->last;
+    f->bytes += parcel->bytes;
+    p->bytes_sent += parcel->bytes;
+    wait_for_it(c, p);
+}
+
+void causal_send_heard(struct causal *c, struct causal_peer *p)
+{
+    while (in_flight(p) > 0 && vector_sees(&p->vector, p->flight[0].last)) {
+        p->flight[0] = p->flight[1];
+        p->flight[1] = (struct causal_flight){0};
+        wait_for_it(c, p);
+    }
+}
+
+/* ---- where a cursor stands ---- */
+
+/* One that asks again goes on where it is, unless all that was sent has come or is lost. */
+bool causal_send_all(struct causal *c, struct causal_peer *p)
+{
+    if (c->now.ns >= p->asked_until.ns || in_flight(p) == 0 || c->now.ns >= p->lost_at.ns)
+        p->cursor = CAUSAL_LOST;
+    p->asked_until.ns = c->now.ns + ASKED_NS;
+    return true;
+}
+
+/* Entries that may still arrive are waited for: they would come twice, and may be large. */
+static bool find_place(struct causal *c, struct causal_peer *p)
+{
+    if (in_flight(p) > 0 && !causal_due(c, p->lost_at.ns)) return false;
+    memset(p->flight, 0, sizeof p->flight);
+
+    bool cut = causal_lacks(c, p, &c->before);
+    if (cut && p->cursor == CAUSAL_LOST) {
+        const size_t at = c->text.len;
+        buf_put_u8(&c->text, CAUSAL_CUT);
+        causal_post(c, p, at, 1, NULL);
+        p->asked_until.ns = 0; /* its log may still do for this site's own entries */
+        cut = causal_lacks(c, p, &c->before);
+    }
+    p->cursor = cut ? CAUSAL_BEYOND : CAUSAL_SET;
+    if (!cut) p->next = causal_first_for(c, p, c->first);
+    return !cut;
+}
+
+/* ---- one message ---- */
+
+/* False: the message is full without it. */
+static bool add(struct causal *c, const struct causal_peer *p, struct parcel *parcel,
+                const struct causal_entry *e)
+{
+    const struct dot dot = causal_dot_of(e->payload);
+
+    if (!causal_is_for(c, p, dot.writer)) return true;
+    if (vector_sees(&p->vector, dot)) {
+        parcel->is_plain = false;
+        return true;
+    }
+    if (parcel->last.n > 0 &&
+        parcel->bytes + e->payload.len > c->config.message_bytes_max)
+        return false;
+    if (parcel->last.n == 0) parcel->first = dot;
+    if (dot.writer != parcel->first.writer) parcel->is_plain = false;
+    parcel->last = dot;
+    parcel->bytes += e->payload.len;
+    if (e->block == NULL || e->payload.len < BLOCK_BYTES_MIN) {
+        buf_put_blob(&c->text, e->payload);
+        return true;
+    }
+    buf_put_varint(&c->text, e->payload.len);
+    parcel->far = (struct far){
+        .block = e->block,
+        .from = (uint64_t)(e->payload.at - e->block->bytes.at),
+        .len = e->payload.len,
+        .at = c->text.len - parcel->at,
+    };
+    return true;
+}
+
+/* An entry that is on disk only.  Where nothing of a whole span is for the site, reading goes on
+ * behind it. */
+static bool pass_by(struct causal *c, const struct causal_peer *p, struct parcel *parcel)
+{
+    const struct log_index next = causal_first_for(c, p, parcel->next);
+
+    if (next.v > parcel->next.v) {
+        parcel->next = next;
+        parcel->is_plain = false;
+        return true;
+    }
+    if (!c->load_out && (c->load.v == 0 || next.v < c->load.v)) c->load = next;
+    return false;
+}
+
+/* True: there is more. */
+static bool fill(struct causal *c, const struct causal_peer *p, struct parcel *parcel)
+{
+    const struct log_index upto = c->config.bug_before_durable ? c->last : c->durable;
+    const struct log_index end = {parcel->from.v + TURN_ENTRIES};
+
+    while (parcel->next.v <= upto.v) {
+        struct causal_entry e = {0};
+        if (parcel->far.block != NULL || parcel->next.v >= end.v) return true;
+        switch (c->config.entry_at(c->config.ctx, parcel->next, &e)) {
+        case CAUSAL_THERE:
+            if (!add(c, p, parcel, &e)) return true;
+            break;
+        case CAUSAL_LOCAL: break;
+        case CAUSAL_AWAY:
+            if (!pass_by(c, p, parcel)) return false;
+            continue;
+        }
+        parcel->next.v++;
+    }
+    return false;
+}
+
+static bool suits(const struct causal *c, const struct causal_peer *p,
+                  const struct parcel *parcel)
+{
+    return parcel->is_plain && parcel->from.v == p->next.v &&
+           c->now.ns >= p->asked_until.ns &&
+           (parcel->first.n == 0 || !vector_sees(&p->vector, parcel->first));
+}
+
+static void send_to(struct causal *c, struct causal_peer *p, struct parcel *parcel)
+{
+    if (!suits(c, p, parcel)) {
+        *parcel = (struct parcel){
+            .from = p->next,
+            .next = p->next,
+            .at = c->text.len,
+            .is_plain = c->now.ns >= p->asked_until.ns,
+        };
+        buf_put_u8(&c->text, CAUSAL_ENTRIES);
+        if (fill(c, p, parcel)) c->wake = c->now.ns;
+        if (parcel->last.n == 0) c->text.len = parcel->at;
+        parcel->len = c->text.len - parcel->at;
+    }
+    p->next = parcel->next;
+    if (parcel->last.n == 0) return;
+    causal_post(c, p, parcel->at, parcel->len, &parcel->far);
+    fly(c, p, parcel);
+}
+
+void causal_send(struct causal *c)
+{
+    struct parcel parcel = {0};
+
+    if (!c->load_out) c->load.v = 0;
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        struct causal_peer *p = &c->peers[i];
+        if (!p->up || p->cursor == CAUSAL_WAITS) continue;
+        if (p->cursor != CAUSAL_SET && !find_place(c, p)) continue;
+        if (in_flight(p) < c->config.flight_bytes_max) send_to(c, p, &parcel);
+    }
+}

@@ -1,0 +1,106 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* How far the log reaches back, and from where on it is to be read for a site.
+ *
+ * The log on disk is divided into spans.  Each knows what is in it, and `before` knows what came
+ * before them all.  For one that has seen all of `before`, reading begins at the first span of which
+ * it lacks something; for any other the log does not go back far enough.
+ *
+ *              spans[0].from      spans[1].from          durable
+ *     before ..    │ grew             │ grew   ...          │
+ */
+#include "replication/multi/causal_state.h"
+
+/* Spans are joined until none is longer than this part of all that came after it.  So their number
+ * grows with the logarithm of the log's length, and little is read in vain. */
+enum { SPAN_PART = 2 };
+
+static void drop(struct causal *c, uint32_t i)
+{
+    vector_free(&c->spans[i].grew);
+    c->n_spans--;
+    memmove(&c->spans[i], &c->spans[i + 1], (c->n_spans - i) * sizeof *c->spans);
+}
+
+/* Between these two entries the log is likely to be cut.  It then goes back far enough for all that
+ * have what is gone. */
+static bool is_border(const struct causal *c, struct log_index a, struct log_index b)
+{
+    const uint64_t cuts[] = {c->saved.v, c->settled.index.v, c->mark.index.v};
+
+    for (uint32_t i = 0; i < 3; i++)
+        if (a.v <= cuts[i] && cuts[i] < b.v) return true;
+    return false;
+}
+
+static void thin_out(struct causal *c)
+{
+    if (c->spans == NULL) return; /* the first one begins */
+    for (uint32_t i = 0; i + 2 < c->n_spans;) {
+        struct causal_span *s = &c->spans[i];
+        const uint64_t after = c->durable.v - s[2].from.v;
+        if (is_border(c, s->from, s[1].from) ||
+            (s[2].from.v - s->from.v) * SPAN_PART > after) {
+            i++;
+            continue;
+        }
+        vector_join(&s->grew, &s[1].grew);
+        drop(c, i + 1);
+    }
+}
+
+struct causal_span *causal_span_new(struct causal *c, struct log_index from)
+{
+    c->spans = rows_open(c->mem, c->spans, &c->n_spans, &c->spans_cap, c->n_spans,
+                         sizeof *c->spans);
+    struct causal_span *s = &c->spans[c->n_spans - 1];
+    *s = (struct causal_span){from, vector_new(c->mem)};
+    return s;
+}
+
+void causal_reach_grows(struct causal *c, struct log_index index, struct dot dot)
+{
+    struct causal_span *s = c->n_spans > 0 ? &c->spans[c->n_spans - 1] : NULL;
+
+    if (s == NULL || is_border(c, s->from, index) ||
+        index.v - s->from.v >= c->config.mark_entries) {
+        thin_out(c);
+        s = causal_span_new(c, index);
+    }
+    vector_raise(&s->grew, dot);
+}
+
+void causal_log_begins(struct causal *c, struct log_index first)
+{
+    if (first.v <= c->first.v) return;
+    c->first = first;
+    causal_durable(c, (struct log_index){first.v - 1});
+    while (c->n_spans > 0 && c->spans[0].from.v < first.v) { /* all of it, or a part */
+        vector_join(&c->before, &c->spans[0].grew);
+        drop(c, 0);
+    }
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        struct causal_peer *p = &c->peers[i];
+        if (p->cursor == CAUSAL_SET && p->next.v < first.v) p->cursor = CAUSAL_LOST;
+    }
+}
+
+bool causal_lacks(const struct causal *c, const struct causal_peer *p,
+                  const struct vector *v)
+{
+    for (uint32_t i = 0; i < v->n; i++)
+        if (causal_is_for(c, p, v->at[i].writer) && !vector_sees(&p->vector, v->at[i]))
+            return true;
+    return false;
+}
+
+struct log_index causal_first_for(const struct causal *c, const struct causal_peer *p,
+                                  struct log_index from)
+{
+    for (uint32_t i = 0; i < c->n_spans; i++) {
+        const bool is_last = i + 1 == c->n_spans;
+        if (!is_last && c->spans[i + 1].from.v <= from.v) continue;
+        if (!causal_lacks(c, p, &c->spans[i].grew)) continue;
+        return c->spans[i].from.v < from.v ? from : c->spans[i].from;
+    }
+    return (struct log_index){c->durable.v + 1};
+}

@@ -1,0 +1,142 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The core's knowledge, for others to read; and whether it is sound. */
+#include "replication/multi/causal_state.h"
+
+struct settled causal_settled(const struct causal *c)
+{
+    return c->settled;
+}
+
+const struct vector *causal_vector(const struct causal *c)
+{
+    return &c->vector;
+}
+
+const struct vector *causal_durable_vector(const struct causal *c)
+{
+    return &c->on_disk;
+}
+
+struct writers *causal_writers(struct causal *c)
+{
+    return &c->writers;
+}
+
+struct dot causal_last(const struct causal *c)
+{
+    return (struct dot){c->writer, vector_of(&c->vector, c->writer)};
+}
+
+struct log_index causal_own_durable(const struct causal *c)
+{
+    return c->own_durable;
+}
+
+uint32_t causal_copies(const struct causal *c, struct dot own)
+{
+    uint32_t copies = 0;
+
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        copies += vector_sees(&c->peers[i].vector, own);
+    return copies;
+}
+
+/* Changes that `has` has and `lacks` lacks. */
+static uint64_t count(const struct vector *has, const struct vector *lacks)
+{
+    uint64_t sum = 0;
+
+    for (uint32_t i = 0; i < has->n; i++) {
+        const uint64_t n = vector_of(lacks, has->at[i].writer);
+        if (n < has->at[i].n) sum += has->at[i].n - n;
+    }
+    return sum;
+}
+
+bool causal_site(const struct causal *c, uint32_t i, struct instant now,
+                 struct causal_site *out)
+{
+    if (i >= c->n_peers) return false;
+
+    const struct causal_peer *p = &c->peers[i];
+    *out = (struct causal_site){
+        .id = p->id,
+        .up = p->up,
+        .follows = p->members == c->members,
+        .to_send = count(&c->on_disk, &p->vector),
+        .to_come = count(&p->vector, &c->on_disk),
+        .behind_ns = p->lacks.dot.n > 0 ? now.ns - p->lacks.since.ns : 0,
+        .bytes_sent = p->bytes_sent,
+        .heard = p->heard,
+    };
+    return true;
+}
+
+struct server_id causal_waits_for(const struct causal *c)
+{
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        const struct causal_peer *p = &c->peers[i];
+        if (causal_settle_waits(c, p) ||
+            (c->mark.is_set && c->mark.is_kept && p->brings.dot.n > 0))
+            return p->id;
+    }
+    return (struct server_id){0};
+}
+
+/* ---- invariants ---- */
+
+static void verify_log(const struct causal *c)
+{
+    struct vector all = vector_copy(c->mem, &c->on_disk),
+                  spans = vector_copy(c->mem, &c->before);
+
+    for (uint32_t i = 0; i < c->n_fresh; i++) { /* N1 */
+        check(c->fresh[i].index.v > (i > 0 ? c->fresh[i - 1].index : c->durable).v);
+        vector_raise(&all, c->fresh[i].dot);
+    }
+    check(vector_covers(&all, &c->vector) && vector_covers(&c->vector, &all));
+    check(c->writers.n == c->vector.n);         /* N2 */
+    for (uint32_t i = 0; i < c->n_spans; i++) { /* N3 */
+        check(i == 0 || c->spans[i].from.v > c->spans[i - 1].from.v);
+        check(c->spans[i].from.v >= c->first.v);
+        vector_join(&spans, &c->spans[i].grew);
+    }
+    check(vector_covers(&spans, &c->on_disk) && vector_covers(&c->on_disk, &spans));
+    vector_free(&all);
+    vector_free(&spans);
+}
+
+static void verify_aside(const struct causal *c) /* N5 */
+{
+    for (uint32_t i = 1; i < c->n_aside; i++)
+        check(dot_order(c->aside[i - 1].dot, c->aside[i].dot) < 0);
+    check(c->aside_bytes <= c->config.aside_bytes_max);
+}
+
+static void verify_peers(const struct causal *c)
+{
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        const struct causal_peer *p = &c->peers[i];
+        check(p->cursor != CAUSAL_SET || p->next.v >= c->first.v);    /* N4 */
+        check(p->up || p->flight[0].bytes + p->flight[1].bytes == 0); /* N8 */
+        check(p->id.v != c->config.self.v);                           /* N9 */
+        check(causal_peer_find(c, p->id) == p);                       /* N9 */
+    }
+}
+
+void causal_verify(const struct causal *c)
+{
+    const struct causal_mark *m = &c->mark;
+
+    check(c->settled.time_ms * 1000 <= c->clock);          /* N6 */
+    check(!m->is_set || m->clock <= c->clock);             /* N6 */
+    check(!m->is_set || m->index.v >= c->settled.index.v); /* N7 */
+    verify_peers(c);
+#ifdef SENNIT_CHECK_SLOW
+    verify_log(c);
+    verify_aside(c);
+#else
+    (void)verify_log;
+    (void)verify_aside;
+#endif
+}

@@ -1,0 +1,643 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The server that writes a bucket, and reads it.
+ *
+ *     ASK its last owner ──► PREPARE to all ──► a majority promises ──► FETCH, if the newest
+ *     is not here ──► ACCEPT to all
+ *
+ * The own log is one of the members', and answers by becoming durable. */
+#include "data/effect.h"
+#include "replication/paxos/paxos_state.h"
+
+enum {
+    DOUBLED_MAX = 6,
+    CALM = 64,  /* pauses: a bucket that was owned for so long is no duel */
+    TENURE = 8, /* pauses: an owner that is asked to leave begins writes for so long */
+    NS_PER_BYTE = 50, /* of a large write, which takes so long to arrive */
+};
+
+static uint32_t bit(uint32_t member)
+{
+    return UINT32_C(1) << member;
+}
+
+static struct paxos_owner *owner_of(struct heap_node *due)
+{
+    return (struct paxos_owner *)(void *)due; /* its first field */
+}
+
+static void say_to_others(struct paxos *p, const struct paxos_heard *m)
+{
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (i != p->self) paxos_say(p, i, m);
+}
+
+static void due_in(struct paxos *p, struct paxos_owner *o, uint64_t ns)
+{
+    heap_set(&p->dues, &o->due, p->now.ns + ns);
+}
+
+static bool may_act(const struct paxos *p)
+{
+    return p->self < p->n_members && p->epoch_known == p->epoch;
+}
+
+/* ---- taking a bucket ---- */
+
+static size_t owner_size(const struct paxos *p)
+{
+    return sizeof(struct paxos_owner) + p->n_members * sizeof(struct paxos_told);
+}
+
+static struct paxos_owner *owner_new(struct paxos *p, struct paxos_bucket *b)
+{
+    struct paxos_owner *o = mem_zero(p->mem, owner_size(p));
+
+    o->bucket = b;
+    o->writes_end = &o->writes;
+    b->owner = o;
+    return o;
+}
+
+/* Nobody can know any more what became of them. */
+static void give_up_writes(struct paxos *p, struct paxos_owner *o)
+{
+    while (o->writes != NULL) {
+        struct paxos_ticket *t = o->writes;
+        o->writes = t->next;
+        paxos_settle(p, t, PAXOS_LOST);
+    }
+    o->writes_end = &o->writes;
+}
+
+void paxos_owner_free(struct paxos *p, struct paxos_bucket *b)
+{
+    struct paxos_owner *o = b->owner;
+
+    if (o == NULL) return;
+    give_up_writes(p, o);
+    p->info.owned -= o->phase == PHASE_OWNS;
+    heap_remove(&p->dues, &o->due);
+    mem_free(p->mem, o, owner_size(p));
+    b->owner = NULL;
+}
+
+static void say_left(struct paxos *p, uint32_t members, uint32_t bucket,
+                     struct server_id to)
+{
+    const struct paxos_heard m = {.kind = SAY_LEFT, .bucket = bucket, .round = to.v};
+
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (members & bit(i)) paxos_say(p, i, &m);
+}
+
+/* Another server has it now, and gets to write. */
+static void rest(struct paxos *p, struct paxos_bucket *b, struct server_id heir)
+{
+    struct paxos_owner *o = b->owner;
+    const uint64_t pause_ns = p->config.pause_ns;
+    const bool owned = o->phase == PHASE_OWNS;
+
+    if (owned && p->now.ns > o->since.ns + CALM * pause_ns) {
+        b->losses = 0;
+    } else {
+        p->info.counts.duels++;
+        minute_count(&p->duels, (int64_t)(p->now.ns / MS_NS));
+    }
+    if (b->losses < DOUBLED_MAX) b->losses++;
+    b->contended_until.ns = p->now.ns + p->config.resend_ns;
+    p->info.owned -= owned;
+    o->phase = PHASE_RESTS;
+    o->heir = heir;
+    say_left(p, o->asked, b->number, heir);
+    due_in(p, o, prng_range(&p->prng, pause_ns, pause_ns << b->losses));
+}
+
+void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round)
+{
+    const struct paxos_owner *o = b->owner;
+
+    if (o == NULL || o->phase == PHASE_ASKS || o->phase == PHASE_RESTS) return;
+    if (round > o->round) rest(p, b, round_server(round));
+}
+
+static void prepare(struct paxos *p, const struct paxos_owner *o)
+{
+    const struct paxos_heard m = {
+        .kind = SAY_PREPARE, .bucket = o->bucket->number, .round = o->round};
+
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (i != p->self && !(o->promised & bit(i))) paxos_say(p, i, &m);
+}
+
+static void take(struct paxos *p, struct paxos_bucket *b)
+{
+    struct paxos_owner *o = b->owner;
+    const uint64_t promised = paxos_keeps(p, RULE_ROUND_ONCE) ? b->now.promised
+                                                              : b->now.accepted.round;
+    const uint64_t above = b->heard > promised ? b->heard : promised;
+    const struct paxos_stamp s = {
+        .kind = PAXOS_PROMISE,
+        .epoch = p->epoch,
+        .bucket = b->number,
+        .ballot = {.round = round_after(above, p->config.self)}};
+
+    o->phase = PHASE_TAKES;
+    o->promised = 0;
+    due_in(p, o, p->config.resend_ns);
+    if (s.ballot.round == 0 || p->config.log->promise(p->config.ctx, &s) != PAXOS_TOOK)
+        return;
+    o->round = s.ballot.round;
+    o->best = b->now.accepted;
+    o->best_from = p->self;
+    p->info.counts.trips++;
+    prepare(p, o);
+}
+
+/* ---- handing it over ---- */
+
+/* A write that is under way when its bucket is taken has an outcome that nobody can know.  So the last owner is
+ * asked first; it ends its writes, and says who may go on.  No promise rests on that. */
+static void ask(struct paxos *p, struct paxos_bucket *b, struct server_id server)
+{
+    const struct paxos_heard m = {.kind = SAY_ASK, .bucket = b->number};
+    const uint32_t to = paxos_place(p, server);
+
+    if (to == p->n_members || to == p->self || !p->members[to].up ||
+        p->members[to].silent || p->config.asks_nobody) {
+        take(p, b);
+        return;
+    }
+    if (b->owner->phase != PHASE_ASKS) due_in(p, b->owner, p->config.resend_ns);
+    b->owner->phase = PHASE_ASKS;
+    b->owner->heir = server;
+    paxos_say(p, to, &m);
+}
+
+/* To the next one in turn. */
+static void leave(struct paxos *p, struct paxos_owner *o)
+{
+    uint32_t next = p->self;
+
+    if (o->phase != PHASE_OWNS || o->writes != NULL || o->asked == 0) return;
+    if (!o->wrote && !o->prefetched) return; /* A request is about to write. */
+    do
+        next = (next + 1) % p->n_members;
+    while (!(o->asked & bit(next)));
+    o->bucket->losses = 0;
+    rest(p, o->bucket, p->members[next].id);
+}
+
+void paxos_asked(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+{
+    struct paxos_owner *o = b->owner;
+
+    if (o != NULL && o->phase != PHASE_RESTS) {
+        o->asked |= bit(m->from);
+        leave(p, o);
+        return;
+    }
+    const struct server_id last = o != NULL ? o->heir : round_server(b->now.promised);
+    say_left(p, bit(m->from), b->number,
+             last.v == p->config.self.v ? p->members[m->from].id : last);
+}
+
+static void on_left(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+{
+    struct paxos_owner *o = b->owner;
+
+    if (o->phase != PHASE_ASKS) return;
+    if (o->tries++ < p->n_members)
+        ask(p, b, (struct server_id){(uint32_t)m->round});
+    else /* they send it round in a circle */
+        due_in(p, o, p->config.pause_ns);
+}
+
+void paxos_ask_no_more(struct paxos *p, struct server_id peer)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&p->buckets, &at, &key, &value)) {
+        struct paxos_owner *o = ((struct paxos_bucket *)value)->owner;
+        if (o != NULL && o->phase == PHASE_ASKS && o->heir.v == peer.v) due_in(p, o, 0);
+    }
+}
+
+static bool is_to_leave(const struct paxos *p, const struct paxos_owner *o)
+{
+    return o->asked != 0 && o->wrote &&
+           p->now.ns > o->since.ns + TENURE * p->config.pause_ns;
+}
+
+static void acquire(struct paxos *p, struct paxos_bucket *b)
+{
+    (void)owner_new(p, b);
+    ask(p, b, round_server(b->now.promised));
+}
+
+bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now)
+{
+    p->now = now;
+    if (!may_act(p)) return false;
+    struct paxos_bucket *b = paxos_bucket(p, bucket);
+    /* Another server would request a contended bucket before this one uses it. */
+    if (now.ns < b->contended_until.ns) return false;
+    if (b->owner != NULL) return true;
+    acquire(p, b);
+    b->owner->prefetched = true;
+    return true;
+}
+
+bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now)
+{
+    p->now = now;
+    if (!may_act(p)) return false;
+    struct paxos_bucket *b = paxos_bucket(p, bucket);
+    if (b->owner == NULL) acquire(p, b);
+    b->owner->prefetched = false;
+    return b->owner->phase == PHASE_OWNS && !is_to_leave(p, b->owner);
+}
+
+static void owns(struct paxos *p, struct paxos_owner *o)
+{
+    o->phase = PHASE_OWNS;
+    o->since = p->now;
+    o->tries = 0;
+    memset(o->at, 0, p->n_members * sizeof *o->at);
+    heap_remove(&p->dues, &o->due);
+    p->info.owned++;
+    p->info.counts.taken++;
+    p->progressed = true;
+    leave(p, o);
+}
+
+static void fetch(struct paxos *p, struct paxos_owner *o)
+{
+    p->scratch.len = 0;
+    p->config.log->known(p->config.ctx, o->bucket->number, &p->scratch);
+    const struct paxos_heard m = {.kind = SAY_FETCH,
+                                  .bucket = o->bucket->number,
+                                  .round = o->round,
+                                  .ballot = o->best,
+                                  .body = buf_bytes(&p->scratch)};
+    o->phase = PHASE_FETCHES;
+    p->info.counts.trips++;
+    paxos_say(p, o->best_from, &m);
+    due_in(p, o, p->config.resend_ns);
+}
+
+/* P1: it has promised itself, on disk. */
+static void look_at_promises(struct paxos *p, struct paxos_owner *o)
+{
+    if (!(o->promised & bit(p->self)) || !paxos_majority(p, o->promised)) return;
+    if (ballot_is(o->best, o->bucket->now.accepted) || !paxos_keeps(p, RULE_HIGHEST))
+        owns(p, o);
+    else
+        fetch(p, o);
+}
+
+static void on_promise(struct paxos *p, const struct paxos_heard *m,
+                       struct paxos_owner *o)
+{
+    if (o->phase != PHASE_TAKES || m->round != o->round) return;
+    o->promised |= bit(m->from);
+    if (ballot_compare(m->ballot, o->best) > 0) {
+        o->best = m->ballot;
+        o->best_from = m->from;
+    }
+    look_at_promises(p, o);
+}
+
+/* ---- writing ---- */
+
+struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket)
+{
+    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+    const struct ballot base = b->now.accepted;
+    const uint64_t round = b->owner->round;
+    const bool grows = paxos_keeps(p, RULE_NUMBER_GROWS);
+
+    return (struct paxos_stamp){
+        .kind = PAXOS_WRITE,
+        .epoch = p->epoch,
+        .bucket = bucket,
+        .ballot = {round, base.round == round ? base.number + grows : 1},
+        .base = base,
+    };
+}
+
+/* Returns the payload of an entry without effects.  It is valid until p->scratch changes. */
+static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
+{
+    struct buf meta = buf_new(p->mem);
+
+    paxos_stamp_put(&meta, s);
+    p->scratch.len = 0;
+    entry_put_meta(&p->scratch, buf_bytes(&meta));
+    buf_free(&meta);
+    return buf_bytes(&p->scratch);
+}
+
+/* A write of nothing: who has the ballot says so, and who has another one is sent the state. */
+static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
+                       struct ballot ballot, struct ballot base)
+{
+    const struct paxos_stamp s = {.kind = PAXOS_WRITE,
+                                  .epoch = p->epoch,
+                                  .bucket = bucket,
+                                  .ballot = ballot,
+                                  .base = base};
+
+    paxos_say_payload(p, to, bucket, empty_payload(p, &s), NULL);
+}
+
+static void on_fetched(struct paxos *p, const struct paxos_heard *m,
+                       struct paxos_owner *o)
+{
+    const struct ballot first = {o->round, 1};
+    const struct paxos_stamp s = {.kind = PAXOS_STATE,
+                                  .epoch = p->epoch,
+                                  .bucket = m->bucket,
+                                  .ballot = paxos_keeps(p, RULE_NEW_BALLOT) ? first
+                                                                            : o->best,
+                                  .deleted = m->deleted};
+
+    if (o->phase != PHASE_FETCHES || m->round != o->round ||
+        !ballot_is(m->ballot, o->best))
+        return;
+    switch (p->config.log->state(p->config.ctx, &s, m->body)) {
+    case PAXOS_TOOK: break;
+    case PAXOS_LACKS: fetch(p, o); return;
+    case PAXOS_NOT_NOW:
+    case PAXOS_SENSELESS: return; /* it is asked for again */
+    }
+    owns(p, o);
+    for (uint32_t i = 0; i < p->n_members && paxos_keeps(p, RULE_NEW_BALLOT); i++)
+        if (i != p->self) say_ballot(p, i, m->bucket, first, o->best);
+}
+
+uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes payload,
+                     struct block *block)
+{
+    struct paxos_bucket *b = paxos_bucket(p, s->bucket);
+    struct paxos_owner *o = b->owner;
+    struct paxos_ticket *t = paxos_ticket(p);
+
+    o->wrote = true;
+    t->number = s->ballot.number;
+    *o->writes_end = t;
+    o->writes_end = &t->next;
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (i != p->self) paxos_say_payload(p, i, s->bucket, payload, block);
+    if (o->due.place == 0 || block != NULL)
+        due_in(p, o, p->config.resend_ns + payload.len * NS_PER_BYTE);
+    return t->id;
+}
+
+uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket)
+{
+    const struct paxos_stamp s = paxos_next(p, bucket);
+    const struct bytes payload = empty_payload(p, &s);
+
+    if (p->config.log->write(p->config.ctx, &s, payload, NULL) != PAXOS_TOOK) return 0;
+    return paxos_wrote(p, &s, payload, NULL);
+}
+
+/* The oldest writes that a majority has on disk. */
+static void settle_writes(struct paxos *p, struct paxos_owner *o)
+{
+    while (o->writes != NULL) {
+        struct paxos_ticket *t = o->writes;
+        uint32_t have = 0;
+        for (uint32_t i = 0; i < p->n_members; i++)
+            if (o->at[i].acked >= t->number) have |= bit(i);
+        if (!paxos_majority(p, have)) return;
+        o->writes = t->next;
+        if (o->writes == NULL) o->writes_end = &o->writes;
+        paxos_settle(p, t, PAXOS_AGREED);
+    }
+}
+
+/* A member that is there, and has not said that it has the newest state. */
+static bool lacks(const struct paxos *p, const struct paxos_owner *o, uint32_t member)
+{
+    const struct ballot ballot = o->bucket->now.accepted;
+
+    return member != p->self && p->members[member].up && ballot.round == o->round &&
+           o->at[member].acked < ballot.number;
+}
+
+static bool any_lacks(const struct paxos *p, const struct paxos_owner *o)
+{
+    uint32_t i = 0;
+
+    while (i < p->n_members && !lacks(p, o, i))
+        i++;
+    return i < p->n_members;
+}
+
+static void acked(struct paxos *p, struct paxos_owner *o, uint32_t member,
+                  uint64_t number)
+{
+    if (number <= o->at[member].acked) return;
+    o->at[member].acked = number;
+    o->tries = 0;
+    if (o->phase == PHASE_OWNS && !any_lacks(p, o)) heap_remove(&p->dues, &o->due);
+    settle_writes(p, o);
+    leave(p, o);
+}
+
+void paxos_own_durable(struct paxos *p, struct paxos_bucket *b)
+{
+    struct paxos_owner *o = b->owner;
+
+    if (o == NULL) return;
+    if (o->phase == PHASE_TAKES && b->disk.promised == o->round) {
+        o->promised |= bit(p->self);
+        look_at_promises(p, o);
+    }
+    if (b->disk.accepted.round == o->round) acked(p, o, p->self, b->disk.accepted.number);
+}
+
+static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos_owner *o)
+{
+    const struct paxos_bucket *b = o->bucket;
+    struct paxos_heard fill = {.kind = SAY_FILL,
+                               .bucket = m->bucket,
+                               .ballot = b->now.accepted,
+                               .deleted = b->now.deleted};
+
+    if (o->phase != PHASE_OWNS || m->ballot.round != o->round) return;
+    if (m->ballot.number < o->at[m->from].filled) return; /* that is on its way */
+    p->scratch.len = 0;
+    if (!p->config.log->put_state(p->config.ctx, m->bucket, m->body, &p->scratch)) return;
+    fill.body = buf_bytes(&p->scratch);
+    o->at[m->from].filled = fill.ballot.number;
+    paxos_say(p, m->from, &fill);
+}
+
+static void on_refused(struct paxos *p, const struct paxos_heard *m,
+                       struct paxos_bucket *b)
+{
+    if (m->promised > b->heard) b->heard = m->promised;
+    paxos_hear_epoch(p, m->epoch); /* then it owns nothing */
+    if (b->owner != NULL && b->owner->round == m->round && b->owner->phase != PHASE_RESTS)
+        rest(p, b, round_server(m->promised));
+}
+
+/* ---- reading ---- */
+
+/* Of those that are there.  Without a majority a read waits for the others, too. */
+static bool may_agree(const struct paxos *p, const struct paxos_ticket *t)
+{
+    const uint32_t all = bit(p->n_members) - 1;
+    uint32_t up = 0;
+
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (p->members[i].up) up |= bit(i);
+    return paxos_majority(p, (paxos_majority(p, up) ? up : all) & ~t->differ);
+}
+
+void paxos_look(struct paxos *p, struct paxos_ticket *t)
+{
+    if (t->saw.v <= p->durable.v || !paxos_keeps(p, RULE_DISK_FIRST))
+        t->agree |= bit(p->self);
+    if (paxos_majority(p, t->agree) ||
+        (!paxos_keeps(p, RULE_AGREED) && paxos_majority(p, t->agree | t->differ)))
+        paxos_settle(p, t, PAXOS_AGREED);
+    else if (!may_agree(p, t))
+        paxos_settle(p, t, PAXOS_LOST);
+}
+
+uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
+                    struct instant now)
+{
+    const struct paxos_bucket *b = paxos_bucket(p, bucket);
+    struct paxos_ticket *t = paxos_ticket(p);
+    const struct paxos_heard m = {.kind = SAY_READ,
+                                  .bucket = bucket,
+                                  .round = t->id,
+                                  .promised = b->now.accepted.round,
+                                  .body = looks};
+
+    p->now = now;
+    t->reads = true;
+    t->saw = b->index;
+    t->until.ns = now.ns + p->config.resend_ns;
+    t->earlier = p->last_read;
+    *(p->last_read != NULL ? &p->last_read->later : &p->reads) = t;
+    p->last_read = t;
+    if (p->epoch_known != p->epoch && paxos_keeps(p, RULE_KNOWN_MEMBERS)) {
+        paxos_settle(p, t, PAXOS_LOST);
+        return t->id;
+    }
+    say_to_others(p, &m);
+    paxos_look(p, t);
+    return t->id;
+}
+
+static void on_seen(struct paxos *p, const struct paxos_heard *m)
+{
+    struct paxos_ticket *t = hmap_find(&p->tickets, m->round);
+
+    if (t == NULL || !t->reads || t->outcome != PAXOS_WAITS) return;
+    *(m->agrees ? &t->agree : &t->differ) |= bit(m->from);
+    paxos_look(p, t);
+}
+
+/* ---- answers, and none ---- */
+
+bool paxos_hear(struct paxos *p, const struct paxos_heard *m)
+{
+    struct paxos_bucket *b = paxos_bucket(p, m->bucket);
+    struct paxos_owner *o = b->owner;
+
+    if (m->kind == SAY_SEEN)
+        on_seen(p, m);
+    else if (m->kind == SAY_REFUSED)
+        on_refused(p, m, b);
+    else if (o == NULL || (m->epoch != p->epoch && paxos_keeps(p, RULE_OLDER_EPOCH)))
+        return true;
+    else if (m->kind == SAY_LEFT)
+        on_left(p, m, b);
+    else if (m->kind == SAY_PROMISE)
+        on_promise(p, m, o);
+    else if (m->kind == SAY_FETCHED)
+        on_fetched(p, m, o);
+    else if (m->kind == SAY_BEHIND)
+        on_behind(p, m, o);
+    else if (m->ballot.round == o->round)
+        acked(p, o, m->from, m->ballot.number);
+    return true;
+}
+
+static bool say_again(struct paxos *p, struct paxos_owner *o)
+{
+    const struct ballot ballot = o->bucket->now.accepted;
+    bool any = false;
+
+    for (uint32_t i = 0; i < p->n_members; i++) {
+        if (!lacks(p, o, i)) continue;
+        say_ballot(p, i, o->bucket->number, ballot, ballot);
+        any = true;
+    }
+    return any;
+}
+
+static void owner_due(struct paxos *p, struct paxos_owner *o)
+{
+    heap_remove(&p->dues, &o->due);
+    switch (o->phase) {
+    case PHASE_ASKS:
+        p->members[paxos_place(p, o->heir)].silent = true;
+        take(p, o->bucket);
+        return;
+    case PHASE_TAKES:
+        if (o->tries++ == DOUBLED_MAX) { /* whoever still wants it asks for it again */
+            paxos_owner_free(p, o->bucket);
+            p->progressed = true;
+            return;
+        }
+        if (o->round == o->bucket->now.promised) {
+            prepare(p, o);
+            due_in(p, o, p->config.resend_ns);
+            return;
+        }
+        take(p, o->bucket);
+        return;
+    case PHASE_FETCHES: /* the one that has the newest may be gone, and counts no more then */
+        take(p, o->bucket);
+        return;
+    case PHASE_OWNS:
+        if (say_again(p, o)) due_in(p, o, p->config.resend_ns << o->tries);
+        if (o->tries < DOUBLED_MAX) o->tries++;
+        return;
+    case PHASE_RESTS:
+        paxos_owner_free(p, o->bucket);
+        p->progressed = true;
+        return;
+    }
+}
+
+void paxos_due(struct paxos *p)
+{
+    struct heap_node *next;
+
+    while ((next = heap_min(&p->dues)) != NULL && next->key <= p->now.ns)
+        owner_due(p, owner_of(next));
+    while (p->reads != NULL && p->reads->until.ns <= p->now.ns)
+        paxos_settle(p, p->reads, PAXOS_LOST);
+}
+
+void paxos_tell_again(struct paxos *p, uint32_t member)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&p->buckets, &at, &key, &value)) {
+        struct paxos_owner *o = ((struct paxos_bucket *)value)->owner;
+        if (o == NULL || o->phase == PHASE_RESTS) continue;
+        o->at[member].filled = 0;
+        due_in(p, o, 0);
+    }
+}

@@ -1,0 +1,352 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* survey - confirms a read of a range of buckets, such as KEYS or DBSIZE.
+ *
+ * paxos_read() compares named keys, so it cannot detect a key that this server has missed.
+ * A survey instead asks each member for its ballot of every bucket in the range, and compares
+ * these with the ballots that the local read saw.  The read stands if each bucket is
+ *
+ *   chosen   a majority has accepted its ballot, or a later ballot of the same round; and
+ *   recent   a majority has no higher ballot, so no acknowledged write is missing.
+ *
+ * Otherwise this server catches up.  It waits briefly for writes in flight, and then repairs
+ * each remaining bucket by taking it and making an empty write.  The survey then reports
+ * PAXOS_LOST, and the caller evaluates the read again.
+ *
+ * Under load some member is always ahead in some bucket, so the second attempt would fail
+ * like the first.  It does not have to be recent, though: after the catch-up this server has
+ * every write that was acknowledged before the request arrived. */
+#include "replication/paxos/paxos_state.h"
+
+enum {
+    SURVEYED_MAX = 8 * PAXOS_BUCKETS, /* buckets of all running surveys */
+    REPAIRS_MAX = 256,                /* concurrent repairs of one survey */
+    RESEND_DOUBLINGS_MAX = 4,
+};
+
+enum survey_phase {
+    SURVEY_ASKS = 1,    /* no majority has replied yet */
+    SURVEY_AWAITS_REST, /* the remaining members may still show that a ballot is chosen */
+    SURVEY_AWAITS_WRITES,
+    SURVEY_REPAIRS,
+};
+
+struct surveyed {
+    struct ballot read;    /* that the local read saw */
+    struct ballot highest; /* that any member has reported */
+    uint32_t holders;      /* other members that have accepted `read` */
+    uint32_t ahead;        /* other members that have a higher ballot */
+};
+
+struct repair {
+    uint32_t bucket;
+    uint64_t ticket; /* of the empty write; 0 while the bucket is being taken */
+};
+
+struct paxos_survey {
+    struct paxos_survey *next;
+    struct paxos_ticket *ticket;
+    struct paxos_catch_up range;
+    enum survey_phase phase;
+    bool must_be_recent;
+    uint32_t
+        replied;     /* members; this server is one when its disk has what the read saw */
+    uint32_t judged; /* `replied` at the last comparison */
+    uint32_t resends;
+    struct instant due;
+    uint32_t next_bucket; /* the catch-up has handled all buckets before this one */
+    uint32_t n_repairs;
+    struct repair repairs[REPAIRS_MAX];
+    struct surveyed buckets[];
+};
+
+static uint32_t bit(uint32_t member)
+{
+    return UINT32_C(1) << member;
+}
+
+static uint32_t members_up(const struct paxos *p)
+{
+    uint32_t up = 0;
+
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (p->members[i].up) up |= bit(i);
+    return up;
+}
+
+static uint32_t length_of(const struct paxos_survey *v)
+{
+    return v->range.last - v->range.first + 1;
+}
+
+static size_t survey_size(uint32_t n_buckets)
+{
+    return sizeof(struct paxos_survey) + n_buckets * sizeof(struct surveyed);
+}
+
+static bool has_majority(const struct paxos *p)
+{
+    return p->self < p->n_members && p->epoch_known == p->epoch &&
+           paxos_majority(p, members_up(p));
+}
+
+/* ---- starting ---- */
+
+bool paxos_may_survey(const struct paxos *p)
+{
+    return has_majority(p) && p->n_surveys < PAXOS_SURVEYS_MAX &&
+           p->n_surveyed < SURVEYED_MAX;
+}
+
+static bool has_caught_up(const struct paxos *p, const struct paxos_range_read *read)
+{
+    for (uint32_t i = 0; i < PAXOS_SURVEYS_MAX; i++) {
+        const struct paxos_catch_up *c = &p->catch_ups[i];
+        if (c->epoch == p->epoch && c->started.ns >= read->arrived.ns &&
+            c->first <= read->first && c->last >= read->last)
+            return true;
+    }
+    return false;
+}
+
+static void ask_members(struct paxos *p, struct paxos_survey *v)
+{
+    const struct paxos_heard m = {.kind = SAY_SURVEY,
+                                  .bucket = v->range.first,
+                                  .round = v->ticket->id,
+                                  .promised = v->range.last};
+
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (i != p->self && !(v->replied & bit(i))) paxos_say(p, i, &m);
+    v->due.ns = p->now.ns + (p->config.resend_ns << v->resends);
+    if (v->resends < RESEND_DOUBLINGS_MAX) v->resends++;
+}
+
+static struct paxos_survey *survey_new(struct paxos *p, struct paxos_ticket *t,
+                                       const struct paxos_range_read *read)
+{
+    const uint32_t n = read->last - read->first + 1;
+    struct paxos_survey *v = mem_zero(p->mem, survey_size(n));
+
+    v->ticket = t;
+    v->range = (struct paxos_catch_up){read->first, read->last, p->epoch, p->now};
+    v->next_bucket = read->first;
+    for (uint32_t i = 0; i < n; i++)
+        v->buckets[i].read = paxos_accepted(p, read->first + i);
+    v->next = p->surveys;
+    p->surveys = v;
+    p->n_surveys++;
+    p->n_surveyed += n;
+    return v;
+}
+
+uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
+                      struct instant now)
+{
+    struct paxos_ticket *t = paxos_ticket(p);
+
+    p->now = now;
+    t->surveys = true;
+    t->saw = p->last;
+    const bool caught_up = has_caught_up(p, read) || !paxos_keeps(p, RULE_SURVEY_RECENT);
+    if (read->without_messages && caught_up) {
+        paxos_settle(p, t, PAXOS_AGREED);
+        return t->id;
+    }
+    struct paxos_survey *v = survey_new(p, t, read);
+    v->must_be_recent = !caught_up;
+    v->phase = read->without_messages ? SURVEY_REPAIRS : SURVEY_ASKS;
+    if (!read->without_messages) ask_members(p, v);
+    for (uint32_t i = 0; read->without_messages && i < length_of(v); i++)
+        v->buckets[i].highest.round = UINT64_MAX; /* any bucket may be behind */
+    return t->id;
+}
+
+/* ---- messages ---- */
+
+bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m)
+{
+    const struct paxos_heard reply = {.kind = SAY_BALLOTS,
+                                      .bucket = m->bucket,
+                                      .round = m->round,
+                                      .promised = m->promised};
+
+    if (m->promised < m->bucket || m->promised >= PAXOS_BUCKETS) return false;
+    paxos_hold(p, &(struct paxos_held){p->last, p->members[m->from].id, reply});
+    return true;
+}
+
+void paxos_say_ballots(struct paxos *p, uint32_t to, struct paxos_heard reply)
+{
+    p->scratch.len = 0;
+    for (uint32_t i = reply.bucket; i <= reply.promised; i++) {
+        const struct paxos_bucket *b = hmap_find(&p->buckets, i);
+        if (b == NULL || b->disk.accepted.round == 0) continue;
+        buf_put_varint(&p->scratch, i);
+        ballot_put(&p->scratch, b->disk.accepted);
+        ballot_put(&p->scratch, b->disk.previous);
+    }
+    reply.body = buf_bytes(&p->scratch);
+    paxos_say(p, to, &reply);
+}
+
+static bool contains(struct ballot later, struct ballot earlier)
+{
+    return later.round == earlier.round && later.number >= earlier.number;
+}
+
+bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m)
+{
+    struct paxos_survey *v = p->surveys;
+    struct cursor in = cursor_of(m->body);
+    struct ballot accepted, previous;
+    uint64_t bucket;
+
+    paxos_hear_epoch(p, m->epoch);
+    while (v != NULL && v->ticket->id != m->round)
+        v = v->next;
+    if (v == NULL || v->phase > SURVEY_AWAITS_REST || (v->replied & bit(m->from)))
+        return true;
+    while (cursor_left(&in) > 0) {
+        if (!get_varint(&in, &bucket) || bucket < v->range.first ||
+            bucket > v->range.last || !ballot_get(&in, &accepted) ||
+            !ballot_get(&in, &previous))
+            return false;
+        struct surveyed *b = &v->buckets[bucket - v->range.first];
+        if (contains(accepted, b->read) || contains(previous, b->read))
+            b->holders |= bit(m->from);
+        if (ballot_compare(accepted, b->read) > 0) b->ahead |= bit(m->from);
+        if (ballot_compare(accepted, b->highest) > 0) b->highest = accepted;
+    }
+    v->replied |= bit(m->from);
+    return true;
+}
+
+/* ---- comparing ---- */
+
+static bool is_chosen(const struct paxos *p, const struct paxos_survey *v,
+                      const struct surveyed *b)
+{
+    return b->read.round == 0 || !paxos_keeps(p, RULE_SURVEY_CHOSEN) ||
+           paxos_majority(p, b->holders | (v->judged & bit(p->self)));
+}
+
+/* Returns true if the read stands.  Otherwise the survey may move to its next phase. */
+static bool judge(struct paxos *p, struct paxos_survey *v)
+{
+    const bool overdue = p->now.ns >= v->due.ns;
+    bool chosen = true, recent = true;
+
+    if (v->ticket->saw.v <= p->durable.v) v->replied |= bit(p->self);
+    if (!paxos_majority(p, v->replied)) {
+        if (overdue) ask_members(p, v);
+        return false;
+    }
+    if (v->judged == v->replied && !overdue) return false;
+    v->judged = v->replied;
+    for (const struct surveyed *b = v->buckets; b < v->buckets + length_of(v); b++) {
+        chosen = chosen && is_chosen(p, v, b);
+        recent = recent && (b->ahead == 0 || paxos_majority(p, v->replied & ~b->ahead));
+    }
+    if (chosen && (recent || !v->must_be_recent)) return true;
+    const bool awaits_rest = !chosen && (members_up(p) & ~v->replied) != 0;
+    if (awaits_rest && v->phase == SURVEY_AWAITS_REST && !overdue) return false;
+    v->phase = awaits_rest && v->phase == SURVEY_ASKS ? SURVEY_AWAITS_REST
+                                                      : SURVEY_AWAITS_WRITES;
+    v->due.ns = p->now.ns + p->config.resend_ns;
+    return false;
+}
+
+/* ---- catching up ---- */
+
+static bool needs_repair(const struct paxos *p, const struct paxos_survey *v,
+                         uint32_t bucket)
+{
+    const struct surveyed *b = &v->buckets[bucket - v->range.first];
+    const struct ballot now = paxos_accepted(p, bucket);
+
+    return (v->must_be_recent && ballot_compare(now, b->highest) < 0) ||
+           (ballot_is(now, b->read) && !is_chosen(p, v, b));
+}
+
+/* Returns true when the empty write is agreed. */
+static bool repair_step(struct paxos *p, struct repair *r)
+{
+    if (r->ticket == 0 && paxos_owns(p, r->bucket, p->now))
+        r->ticket = paxos_write_nothing(p, r->bucket);
+    if (r->ticket == 0) return false;
+    const enum paxos_outcome outcome = paxos_outcome(p, r->ticket);
+    if (outcome == PAXOS_WAITS) return false;
+    paxos_drop(p, r->ticket);
+    r->ticket = 0;
+    return outcome == PAXOS_AGREED;
+}
+
+/* Returns true when no bucket of the range needs a repair any more. */
+static bool catch_up(struct paxos *p, struct paxos_survey *v)
+{
+    uint32_t kept = 0;
+
+    if (p->now.ns >= v->due.ns) {
+        v->phase = SURVEY_REPAIRS;
+        v->due.ns = p->now.ns + p->config.resend_ns; /* to retry if the log was full */
+    }
+    for (uint32_t i = 0; i < v->n_repairs; i++)
+        if (!repair_step(p, &v->repairs[i])) v->repairs[kept++] = v->repairs[i];
+    v->n_repairs = kept;
+    for (; v->next_bucket <= v->range.last; v->next_bucket++) {
+        if (!needs_repair(p, v, v->next_bucket)) continue;
+        if (v->phase != SURVEY_REPAIRS || v->n_repairs == REPAIRS_MAX) return false;
+        struct repair r = {.bucket = v->next_bucket};
+        if (!repair_step(p, &r)) v->repairs[v->n_repairs++] = r;
+    }
+    return v->n_repairs == 0;
+}
+
+/* ---- each event loop iteration ---- */
+
+static enum paxos_outcome survey_step(struct paxos *p, struct paxos_survey *v)
+{
+    if (v->ticket->dropped || v->range.epoch != p->epoch || !has_majority(p))
+        return PAXOS_LOST;
+    if (v->phase <= SURVEY_AWAITS_REST && judge(p, v)) return PAXOS_AGREED;
+    if (v->phase <= SURVEY_AWAITS_REST || !catch_up(p, v)) return PAXOS_WAITS;
+    if (v->must_be_recent) p->catch_ups[p->n_catch_ups++ % PAXOS_SURVEYS_MAX] = v->range;
+    return PAXOS_LOST;
+}
+
+static void survey_end(struct paxos *p, struct paxos_survey **link,
+                       enum paxos_outcome outcome)
+{
+    struct paxos_survey *v = *link;
+
+    *link = v->next;
+    for (uint32_t i = 0; i < v->n_repairs; i++)
+        if (v->repairs[i].ticket != 0) paxos_drop(p, v->repairs[i].ticket);
+    paxos_settle(p, v->ticket, outcome);
+    p->n_surveys--;
+    p->n_surveyed -= length_of(v);
+    mem_free(p->mem, v, survey_size(length_of(v)));
+}
+
+struct instant paxos_surveys_turn(struct paxos *p)
+{
+    struct instant wake = {0};
+
+    for (struct paxos_survey **link = &p->surveys; *link != NULL;) {
+        struct paxos_survey *v = *link;
+        const enum paxos_outcome outcome = survey_step(p, v);
+        if (outcome != PAXOS_WAITS) {
+            survey_end(p, link, outcome);
+            continue;
+        }
+        if (wake.ns == 0 || v->due.ns < wake.ns) wake = v->due;
+        link = &v->next;
+    }
+    return wake;
+}
+
+void paxos_surveys_free(struct paxos *p)
+{
+    while (p->surveys != NULL)
+        survey_end(p, &p->surveys, PAXOS_LOST);
+}

@@ -1,0 +1,14 @@
+# The ordered core.
+core_sources += files(
+    'election.c',
+    'follower.c',
+    'idle.c',
+    'log.c',
+    'membership.c',
+    'message.c',
+    'raft.c',
+    'read.c',
+    'replicate.c',
+    'restore.c',
+    'trust.c',
+)

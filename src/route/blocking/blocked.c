@@ -1,0 +1,616 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "route/blocking/blocked.h"
+
+#include "route/outage.h"
+#include "route/request_run.h"
+#include "route/request_wait.h"
+
+enum {
+    LEGS_MAX = 64,
+    STEPS_PER_TURN = 1024,
+};
+#define NEVER UINT64_MAX
+
+struct blocked_shard { /* at which clients of this server wait */
+    struct chain_link link;
+    struct slot *slot;
+    struct chain legs; /* the oldest first */
+    uint64_t n_legs;
+    uint64_t lease;
+    bool unsure;      /* some may have no place under that lease */
+    struct term term; /* as it was known at `renewed` */
+    struct instant renewed;
+    struct request *renewal; /* that is out; or NULL */
+};
+
+enum leg_next { LEG_SLEEPS = 0, LEG_LOOKS, LEG_TAKES };
+
+/* A command as one leader sees it: all of it, or one key of a pop whose keys lie in several shards. */
+struct leg {
+    struct chain_link link;
+    struct blocked *of;
+    struct blocked_shard *shard;
+    uint64_t routed; /* version of the meta view that said which */
+    uint64_t ticket;
+    struct buf command; /* forward_put_command() form */
+    enum leg_next next;
+    bool placed;             /* now or before */
+    uint64_t lease;          /* of its place; 0: none is known */
+    struct server_id leader; /* that may keep one; 0: none */
+};
+
+struct blocked {
+    struct chain_link due;
+    struct heap_node end;
+    struct answer *answer;
+    struct blocking call; /* without its arguments */
+    uint8_t resp, database;
+    bool once;           /* CLIENT REQUEST */
+    struct request *out; /* B1; or NULL */
+    struct leg *tried;   /* by it, or by the last one */
+    bool slept, late;
+    bool passed;   /* B2: its client has gone on */
+    bool answered; /* the reply is in `answer` */
+    enum unblock unblock;
+    enum outcome failure; /* why a leg has not had a place yet */
+    uint32_t n_legs;
+    struct leg legs[];
+};
+
+static void make_due(struct server *s, struct blocked *b)
+{
+    chain_add(&s->route->blocked.due, &b->due);
+}
+
+/* ---- legs ---- */
+
+static void leg_join(struct server *s, struct leg *leg, struct group_id group)
+{
+    struct slot *slot = server_slot(s, group);
+    struct blocked_shard *shard = slot->route->blocked;
+
+    if (shard == NULL) {
+        shard = slot->route->blocked = mem_alloc(s->mem, sizeof *shard);
+        *shard = (struct blocked_shard){.slot = slot, .renewed = s->now};
+        chain_add(&s->route->blocked.shards, &shard->link);
+    }
+    leg->shard = shard;
+    leg->routed = s->meta.version;
+    chain_add(&shard->legs, &leg->link);
+    shard->n_legs++;
+}
+
+static void leg_unqueue(struct server *s, struct leg *leg)
+{
+    if (leg->leader.v != 0)
+        waiters_say(s, leg->leader, leg->shard->slot->group, WAITER_LEAVE, leg->ticket);
+    leg->leader.v = 0;
+}
+
+static void leg_leave(struct server *s, struct leg *leg)
+{
+    leg_unqueue(s, leg);
+    chain_remove(&leg->shard->legs, &leg->link);
+    leg->shard->n_legs--;
+}
+
+/* Its keys may be another shard's by now.  False: they lie apart. */
+static bool leg_follow(struct server *s, struct leg *leg)
+{
+    const struct forward f = {.n_commands = 1,
+                              .commands = cursor_of(buf_bytes(&leg->command))};
+    struct group_id group = leg->shard->slot->group;
+    struct decoded d;
+
+    if (leg->routed == s->meta.version) return true;
+    leg->routed = s->meta.version;
+    const bool together = decode(s, f, &d) &&
+                          keys_group(s, leg->of->database, &d, &group);
+    decoded_free(s, &d);
+    if (together && group.v != leg->shard->slot->group.v) {
+        leg_leave(s, leg);
+        leg_join(s, leg, group);
+    }
+    return together;
+}
+
+static void leg_wake(struct server *s, struct leg *leg, enum leg_next next)
+{
+    if (next > leg->next) leg->next = next;
+    make_due(s, leg->of);
+}
+
+void blocked_call(struct server *s, uint64_t ticket)
+{
+    struct leg *leg = hmap_find(&s->route->blocked.legs, ticket);
+
+    if (leg != NULL) leg_wake(s, leg, LEG_TAKES);
+}
+
+/* ---- tries ---- */
+
+struct placed {
+    uint8_t result;
+    struct server_id leader;
+    uint64_t lease;
+    struct bytes rest;
+};
+
+static bool placed_read(const struct forward_reply *reply, enum outcome o,
+                        struct placed *p)
+{
+    if (o != OUTCOME_NONE) return false;
+
+    struct cursor in = cursor_of(reply->bytes);
+    return get_u8(&in, &p->result) && (p->result == TRY_SLEEP || p->result == TRY_COME) &&
+           get_u32(&in, &p->leader.v) && get_u64(&in, &p->lease) &&
+           get_bytes(&in, cursor_left(&in), &p->rest);
+}
+
+static void on_placed(struct leg *leg, const struct placed *p)
+{
+    struct forward pinned;
+
+    leg->of->failure = OUTCOME_NONE;
+    leg->placed = true;
+    leg->leader = p->leader;
+    leg->lease = p->lease;
+    leg->shard->unsure |= p->lease != leg->shard->lease;
+    if (p->result == TRY_COME) leg->next = LEG_TAKES;
+    if (!forward_decode(p->rest, &pinned) || pinned.n_commands != 1) return;
+    leg->command.len = 0;
+    buf_put(&leg->command, pinned.commands.at, cursor_left(&pinned.commands));
+}
+
+/* An answer that is about the cluster and not about the command, from this server or from the leader. */
+static enum outcome trouble_of(const struct forward_reply *reply, enum outcome o)
+{
+    static const enum outcome all[] = {
+        OUTCOME_NOLEADER, OUTCOME_NOQUORUM,  OUTCOME_CLOSED,        OUTCOME_CLAIMED,
+        OUTCOME_STALE,    OUTCOME_UNCERTAIN, OUTCOME_UNCERTAIN_LATE};
+
+    if (o == OUTCOME_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-'))
+        return OUTCOME_NONE;
+    for (size_t i = 0; i < sizeof all / sizeof *all; i++)
+        if (o == OUTCOME_NONE ? outcome_is_reply(all[i], reply->bytes) : o == all[i])
+            return all[i];
+    return OUTCOME_NONE;
+}
+
+static bool is_uncertain(enum outcome o)
+{
+    return o == OUTCOME_UNCERTAIN || o == OUTCOME_UNCERTAIN_LATE;
+}
+
+/* A newcomer hears of an outage, as any command does; a waiter sits it out, up to B4. */
+static bool may_wait_on(const struct server *s, const struct blocked *b,
+                        const struct request *r, enum outcome trouble)
+{
+    if (trouble == OUTCOME_NONE || b->passed) return false;
+    if (is_uncertain(trouble))
+        return r->reads_only || s->config.mutant == MUTANT_waiter_pops_again;
+    return b->tried->placed || b->unblock != UNBLOCK_NOT ||
+           (trouble != OUTCOME_NOQUORUM && !outage_lasts(s, b->tried->shard->slot));
+}
+
+static void refuse(struct blocked *b, enum outcome o)
+{
+    reply_error(&(struct reply){&b->answer->bytes, b->resp}, outcome_row(o)->text);
+    b->answered = true;
+}
+
+/* It only takes note: this is called from the midst of walks over requests and answers. */
+static void on_tried(struct server *s, struct request *r,
+                     const struct forward_reply *reply, enum outcome o)
+{
+    struct blocked *b = r->ctx;
+    struct leg *leg = b->tried;
+    struct asker *c = b->answer->asker;
+    struct placed placed;
+
+    b->out = NULL;
+    make_due(s, b);
+    if (placed_read(reply, o, &placed)) {
+        on_placed(leg, &placed);
+        return;
+    }
+    const enum outcome trouble = trouble_of(reply, o);
+    if (r->target.v != 0) leg->leader = r->target;
+    if (slot_leads(leg->shard->slot)) leg->leader = s->identity.server;
+    if (may_wait_on(s, b, r, trouble)) {
+        if (!leg->placed) b->failure = trouble;
+        leg->lease = 0;
+        leg->shard->unsure = true;
+        return;
+    }
+    if (c != NULL && is_uncertain(trouble)) asker_doubt(c);
+    if (o != OUTCOME_NONE) {
+        refuse(b, o);
+        return;
+    }
+    if (c != NULL) asker_note(c, r->group, position_in(&reply->position), r->writes);
+    if (reply->bytes.len > 0 && reply->bytes.at[0] != '-') leg->leader.v = 0; /* served */
+    buf_put(&b->answer->bytes, reply->bytes.at, reply->bytes.len);
+    b->answered = true;
+}
+
+static struct request *request_of(struct server *s, const struct blocked_shard *shard,
+                                  struct forward head, uint8_t flags, uint64_t number)
+{
+    struct request *r = request_new(s, FORWARD_BLOCK, shard->slot->group, head.resp);
+
+    head.kind = FORWARD_BLOCK;
+    head.n_watches = 1;
+    forward_encode(&r->body, &head);
+    forward_put_watch(&r->body, &(struct forward_watch){{&flags, 1}, {number}});
+    r->origin = FROM_SERVER;
+    return r;
+}
+
+static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
+{
+    const struct asker *c = b->answer->asker;
+    const bool writes = (b->call.command->flags & CF_WRITE) != 0;
+    const bool looks = writes && leg->next == LEG_LOOKS;
+    const uint8_t flags = (uint8_t)((looks ? TRY_LOOKS : 0) |
+                                    (b->slept && leg->placed ? TRY_AGAIN : 0));
+    const struct forward head = {.resp = b->resp, .once = asker_once(c), .n_commands = 1};
+
+    leg->next = LEG_SLEEPS;
+    if (s->meta.databases[b->database] == NULL) {
+        leg_unqueue(s, leg); /* SWAPDB: it sleeps until a write makes a keyspace */
+        return;
+    }
+    if (!leg_follow(s, leg)) {
+        refuse(b, OUTCOME_CROSSSLOT);
+        return;
+    }
+    struct request *r = b->out = request_of(s, leg->shard, head, flags, leg->ticket);
+    buf_put(&r->body, leg->command.at, leg->command.len);
+    r->writes = writes && !looks;
+    r->reads_only = !r->writes;
+    r->position = asker_must_see(c, r->group);
+    r->done = on_tried;
+    r->ctx = b;
+    b->tried = leg;
+    request_submit(s, r);
+}
+
+/* ---- a command ---- */
+
+static void let_go(struct server *s, struct blocked *b)
+{
+    struct asker *c = b->answer->asker;
+
+    b->passed = true;
+    if (c == NULL || c->blocked != b) return;
+    c->blocked = NULL;
+    c->held = false;
+    asker_go_on(s, c);
+}
+
+static void command_free(struct server *s, struct blocked *b)
+{
+    for (uint32_t i = 0; i < b->n_legs; i++) {
+        leg_leave(s, &b->legs[i]);
+        hmap_remove(&s->route->blocked.legs, b->legs[i].ticket);
+        buf_free(&b->legs[i].command);
+    }
+    chain_remove(&s->route->blocked.due, &b->due);
+    heap_remove(&s->route->blocked.ends, &b->end);
+    mem_free(s->mem, b, sizeof *b + b->n_legs * sizeof *b->legs);
+}
+
+/* With a request id the client may come back for its element. */
+static void finish(struct server *s, struct blocked *b)
+{
+    struct answer *a = b->answer;
+    const bool gone = a->asker == NULL || b->unblock == UNBLOCK_GONE;
+
+    if (!gone) a->asker->waited_in_vain = !b->answered;
+    if (!b->answered) {
+        calls_restart(s, a);
+        if (b->unblock == UNBLOCK_ERROR)
+            refuse(b, OUTCOME_UNBLOCKED);
+        else if (b->unblock == UNBLOCK_CUT_OFF)
+            refuse(b, OUTCOME_NOQUORUM);
+        else if (b->unblock == UNBLOCK_NOT && b->failure != OUTCOME_NONE)
+            refuse(b, b->failure);
+        else
+            reply_null_array(&(struct reply){&a->bytes, b->resp});
+    } else if (gone && b->call.pops && !b->once) { /* B3 */
+        pop_unheard(s, b->tried->shard->slot->group,
+                    (struct popped){b->call.type, b->call.low}, buf_bytes(&a->bytes));
+    }
+    let_go(s, b);
+    command_free(s, b);
+    answer_ready(s, a);
+}
+
+/* However short its time is, it gets what was there when it came. */
+static bool is_over(const struct blocked *b)
+{
+    return b->unblock != UNBLOCK_NOT || (b->late && b->slept);
+}
+
+/* A try that has done nothing need not be waited for. */
+static void withdraw(struct server *s, struct request *r)
+{
+    if (r->state == REQUEST_WAITING || (r->state == REQUEST_SENT && r->reads_only))
+        request_finish(s, r, NULL, OUTCOME_CLOSED);
+}
+
+static struct leg *next_leg(struct blocked *b)
+{
+    for (uint32_t i = 0; i < b->n_legs; i++)
+        if (b->legs[i].next != LEG_SLEEPS) return &b->legs[i];
+    b->slept = true;
+    return NULL;
+}
+
+/* False: it has ended. */
+static bool step(struct server *s, struct blocked *b)
+{
+    struct leg *leg;
+
+    if (b->out != NULL && is_over(b)) withdraw(s, b->out);
+    while (b->out == NULL && !b->answered && !is_over(b) && (leg = next_leg(b)) != NULL) {
+        if (b->slept) calls_restart(s, b->answer);
+        try_leg(s, b, leg);
+    }
+    chain_remove(&s->route->blocked.due, &b->due);
+    if (b->out == NULL && (b->answered || is_over(b))) {
+        finish(s, b);
+        return false;
+    }
+    /* So the pops of a pipeline share a write of the log. */
+    if (b->out != NULL && b->out->state == REQUEST_GATED && b->call.pops) let_go(s, b);
+    return true;
+}
+
+/* 0: it can't wait, and the ordinary way of commands says why.  *slot is NULL if its keys lie apart. */
+static uint32_t count_legs(struct server *s, const struct asker *c,
+                           const struct blocking *call, struct slot **slot)
+{
+    const struct meta_keyspace *keyspace;
+    enum outcome o;
+
+    if (request_route(s, c->database, call->command, call->args, call->n_args, slot,
+                      &keyspace, &o))
+        return 1;
+    if (o != OUTCOME_CROSSSLOT || !call->pops || call->n_keys > LEGS_MAX ||
+        c->once_len > 0 || s->config.limits.cross_shard == 0)
+        return 0;
+    for (uint32_t i = call->first; i < call->first + call->n_keys; i++)
+        if (call->args[i].len > KEY_MAX ||
+            meta_route(&s->meta, c->database, call->args[i]) == NULL)
+            return 0;
+    return call->n_keys;
+}
+
+/* A worker whose last wait was in vain will hardly find something now.  It looks first, and so is not told
+ * UNCERTAIN if the leader is lost just then. */
+static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
+{
+    const struct asker *c = b->answer->asker;
+    const struct blocking *call = &b->call;
+    struct bytes narrow[BLOCKING_NARROW_ARGS];
+    struct leg *leg = &b->legs[nth];
+
+    leg->of = b;
+    leg->ticket = ++s->route->next_request;
+    leg->next = c->waited_in_vain ? LEG_LOOKS : LEG_TAKES;
+    leg->command = buf_new(s->mem);
+    if (b->n_legs == 1)
+        forward_put_command(&leg->command, call->args, call->n_args);
+    else
+        forward_put_command(&leg->command, narrow, blocking_narrow(call, nth, narrow));
+    hmap_put(&s->route->blocked.legs, leg->ticket, leg);
+    leg_join(s, leg,
+             meta_route(&s->meta, c->database, call->args[call->first + nth])->group);
+}
+
+bool blocked_command(struct server *s, struct asker *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
+{
+    struct blocking call = {.command = command, .args = args, .n_args = n_args};
+    struct slot *slot;
+
+    if (!blocking_read(&call, s->wall, s->mem)) return false;
+    const uint32_t n_legs = count_legs(s, c, &call, &slot);
+    if (n_legs == 0) return false;
+    if (s->meta.cluster.feature < META_FEATURE_TYPES) {
+        /* The leader may know a newer level already, and would answer null at once. */
+        asker_outcome(s, c, OUTCOME_NO_TYPES);
+        return true;
+    }
+    struct answer *a = answer_open(c);
+    if (slot != NULL && c->once_len == 0 && request_pop(s, a, slot, &call)) {
+        c->waited_in_vain = false;
+        return true;
+    }
+
+    struct blocked *b = mem_zero(s->mem, sizeof *b + n_legs * sizeof *b->legs);
+    const bool ends = call.ms > 0 && call.ms < (NEVER - s->now.ns) / MS_NS;
+    b->answer = a;
+    b->call = call;
+    b->resp = c->resp;
+    b->database = c->database;
+    b->once = c->once_len > 0;
+    b->n_legs = n_legs;
+    b->tried = b->legs;
+    for (uint32_t i = 0; i < n_legs; i++)
+        leg_begin(s, b, i);
+    b->call.args = NULL;
+    heap_set(&s->route->blocked.ends, &b->end,
+             ends ? s->now.ns + call.ms * MS_NS : NEVER);
+    if (step(s, b) && !b->passed) {
+        c->blocked = b;
+        c->held = true;
+    }
+    return true;
+}
+
+bool blocked_end(struct server *s, struct asker *c, enum unblock why)
+{
+    struct blocked *b = c->blocked;
+
+    if (b == NULL || (b->unblock != UNBLOCK_NOT && why != UNBLOCK_GONE)) return false;
+    b->unblock = why;
+    make_due(s, b);
+    return true;
+}
+
+/* ---- leases ---- */
+
+static void on_renewed(struct server *s, struct request *r,
+                       const struct forward_reply *reply, enum outcome o)
+{
+    struct blocked_shard *shard = r->ctx;
+    struct placed p = {.lease = NEVER}; /* if it is refused, each is to hear why */
+
+    shard->renewal = NULL;
+    if (!placed_read(reply, o, &p) && trouble_of(reply, o) != OUTCOME_NONE) return;
+    if (p.lease == shard->lease && !shard->unsure) return;
+    shard->lease = p.lease;
+    shard->unsure = false;
+    for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
+        struct leg *leg = OWNER_OF(at, struct leg, link);
+        const bool is_out = leg->of->out != NULL && leg->of->tried == leg;
+        if (leg->lease != 0 && s->config.mutant == MUTANT_waiter_forgotten) continue;
+        if (leg->lease != p.lease && !is_out) leg_wake(s, leg, LEG_LOOKS);
+    }
+}
+
+static void renew(struct server *s, struct blocked_shard *shard)
+{
+    struct term term;
+    const bool led_anew = request_term(s, shard->slot->group, &term) &&
+                          term.v != shard->term.v;
+
+    if (!led_anew && !shard->unsure &&
+        s->now.ns < shard->renewed.ns + WAITERS_RENEW_MS * MS_NS)
+        return;
+    struct request *r = request_of(s, shard, (struct forward){.resp = 2}, TRY_LOOKS,
+                                   shard->n_legs);
+    r->reads_only = r->patient = true;
+    r->done = on_renewed;
+    r->ctx = shard;
+    if (led_anew) shard->term = term;
+    shard->renewed = s->now;
+    shard->renewal = r;
+    request_submit(s, r);
+}
+
+static void disown(struct request *r)
+{
+    if (r == NULL) return;
+    r->done = NULL;
+    r->ctx = NULL;
+}
+
+static void shard_forget(struct server *s, struct blocked_shard *shard)
+{
+    disown(shard->renewal);
+    shard->slot->route->blocked = NULL;
+    chain_remove(&s->route->blocked.shards, &shard->link);
+    mem_free(s->mem, shard, sizeof *shard);
+}
+
+/* Also when a database gets a keyspace.  Those whose keys have stayed keep their places. */
+static void route_anew(struct server *s, const struct blocked_shard *shard)
+{
+    for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
+        struct leg *leg = OWNER_OF(at, struct leg, link);
+        if (leg->routed >= s->meta.version_others) continue;
+        if (leg->of->out != NULL) withdraw(s, leg->of->out);
+        leg_wake(s, leg, LEG_LOOKS);
+    }
+}
+
+/* B4.  A pop that is in flight still gets its own reply, which may be UNCERTAIN. */
+static void release_all(struct server *s, const struct blocked_shard *shard)
+{
+    for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
+        struct blocked *b = OWNER_OF(at, struct leg, link)->of;
+        if (b->unblock != UNBLOCK_NOT) continue;
+        b->unblock = UNBLOCK_CUT_OFF;
+        make_due(s, b);
+    }
+}
+
+void blocked_sweep(struct server *s)
+{
+    struct blocked_room *room = &s->route->blocked;
+
+    waiters_sweep(s);
+    for (struct chain_link *at = room->shards.first, *next; at != NULL; at = next) {
+        struct blocked_shard *shard = OWNER_OF(at, struct blocked_shard, link);
+        next = at->next;
+        if (room->keyspaces != s->meta.version_others) route_anew(s, shard);
+        if (outage_is_cut_off(s, shard->slot->group)) release_all(s, shard);
+        if (shard->renewal != NULL) continue;
+        if (shard->n_legs == 0)
+            shard_forget(s, shard);
+        else
+            renew(s, shard);
+    }
+    room->keyspaces = s->meta.version_others;
+}
+
+/* ---- the turn ---- */
+
+bool blocked_turn(struct server *s)
+{
+    struct blocked_room *room = &s->route->blocked;
+    const struct asker *going_on = s->route->going_on;
+
+    for (uint32_t n = 0; n < STEPS_PER_TURN; n++) {
+        struct heap_node *end = heap_min(&room->ends);
+        if (end != NULL && end->key <= s->now.ns) {
+            struct blocked *b = OWNER_OF(end, struct blocked, end);
+            heap_set(&room->ends, end, NEVER);
+            b->late = true;
+            (void)step(s, b);
+        } else if (room->due.first != NULL) {
+            (void)step(s, OWNER_OF(room->due.first, struct blocked, due));
+        } else if (!waiters_serve(s)) {
+            break;
+        }
+    }
+    return s->route->going_on != going_on;
+}
+
+struct instant blocked_wake(const struct server *s)
+{
+    const struct heap_node *end = heap_min(&s->route->blocked.ends);
+
+    if (s->route->blocked.due.first != NULL || s->route->waiters.changed.first != NULL)
+        return s->now;
+    return (struct instant){end == NULL || end->key == NEVER ? 0 : end->key};
+}
+
+void blocked_begin(struct server *s)
+{
+    s->route->blocked.legs = hmap_new(s->mem);
+    s->route->blocked.ends = heap_new(s->mem);
+    peers_listen(s, MESSAGE_WAITER, waiters_heard);
+}
+
+void blocked_free(struct server *s)
+{
+    struct blocked_room *room = &s->route->blocked;
+
+    for (struct heap_node *end; (end = heap_min(&room->ends)) != NULL;) {
+        struct blocked *b = OWNER_OF(end, struct blocked, end);
+        disown(b->out);
+        let_go(s, b);
+        if (b->answer->asker == NULL) answer_free(s, b->answer);
+        command_free(s, b);
+    }
+    while (room->shards.first != NULL)
+        shard_forget(s, OWNER_OF(room->shards.first, struct blocked_shard, link));
+    hmap_free(&room->legs);
+    heap_free(&room->ends);
+    waiters_free(s);
+}

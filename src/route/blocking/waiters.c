@@ -1,0 +1,617 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "route/blocking/waiters.h"
+
+#include "base/hash.h"
+#include "data/collection/blocking.h"
+#include "route/request_run.h"
+
+enum {
+    CALLED_MAX = 64, /* of one queue at a time, which bounds each walk over it */
+    CALL_MS = 1000,  /* for a call to be followed */
+    LEASE_MS = 5 * WAITERS_RENEW_MS,
+    FEW_KEYS = 64, /* more have to ask for memory */
+};
+
+struct queues { /* of a shard, in one term */
+    struct chain_link link;
+    struct server *server;
+    struct slot *slot;
+    struct term term;
+    uint64_t seed;         /* of the hashes, which stand for what they are made of */
+    struct hmap keys;      /* struct awaited */
+    struct hmap by_demand; /* struct queue */
+    struct chain leases;
+};
+
+struct awaited { /* a key */
+    struct chain_link changed;
+    struct queues *all;
+    uint64_t hash;
+    struct chain queues;
+};
+
+struct queue {
+    struct chain_link link;
+    struct awaited *key;
+    uint64_t hash;
+    struct chain places;
+    struct demand demand; /* its bytes follow */
+    uint8_t bytes[];
+};
+
+struct place {
+    struct chain_link link;
+    struct queue *queue; /* NULL: the command names this key twice */
+    struct waiter *waiter;
+};
+
+struct waiter {
+    struct chain_link link, called;
+    struct server_lease *lease;
+    uint64_t ticket;
+    uint64_t parked; /* serial of its request that waits here; 0: none */
+    struct instant called_at;
+    uint32_t n_places;
+    struct place places[];
+};
+
+struct server_lease {
+    struct chain_link link;
+    struct queues *all;
+    struct server_id server;
+    uint64_t id;
+    struct instant renewed;
+    struct chain waiters;
+    struct hmap by_ticket;
+};
+
+/* ---- queues ---- */
+
+static void mark_changed(struct awaited *key)
+{
+    chain_add(&key->all->server->route->waiters.changed, &key->changed);
+}
+
+static void on_staged(void *ctx, const struct effect *e)
+{
+    const struct queues *all = ctx;
+    uint64_t at = 0, hash;
+    void *key;
+
+    if (all->keys.count == 0) return;
+    while (e->kind == EFFECT_WIPE && hmap_next(&all->keys, &at, &hash, &key))
+        mark_changed(key);
+    key = hmap_find(&all->keys, hash64_seed(e->key, all->seed));
+    if (key != NULL) mark_changed(key);
+    if (e->kind != EFFECT_RENAME) return;
+    key = hmap_find(&all->keys, hash64_seed(e->value, all->seed));
+    if (key != NULL) mark_changed(key);
+}
+
+static uint64_t hash_of(const struct queues *all, const struct demand *d)
+{
+    const uint64_t kind = (uint64_t)d->type << 1 | d->takes;
+
+    return hash64_seed(d->detail, hash64_seed(d->key, all->seed) + kind);
+}
+
+static struct awaited *awaited_of(struct queues *all, struct bytes name)
+{
+    const uint64_t hash = hash64_seed(name, all->seed);
+    struct awaited *key = hmap_find(&all->keys, hash);
+
+    if (key != NULL) return key;
+    key = mem_alloc(all->server->mem, sizeof *key);
+    *key = (struct awaited){.all = all, .hash = hash};
+    hmap_put(&all->keys, hash, key);
+    return key;
+}
+
+static size_t queue_size(const struct demand *d)
+{
+    return sizeof(struct queue) + d->key.len + d->detail.len;
+}
+
+static struct queue *queue_of(struct queues *all, const struct demand *d)
+{
+    const uint64_t hash = hash_of(all, d);
+    struct queue *q = hmap_find(&all->by_demand, hash);
+
+    if (q != NULL) return q;
+    q = mem_alloc(all->server->mem, queue_size(d));
+    *q = (struct queue){.key = awaited_of(all, d->key), .hash = hash, .demand = *d};
+    if (d->key.len > 0) memcpy(q->bytes, d->key.at, d->key.len);
+    if (d->detail.len > 0) memcpy(q->bytes + d->key.len, d->detail.at, d->detail.len);
+    q->demand.key.at = q->bytes;
+    q->demand.detail.at = q->bytes + d->key.len;
+    chain_add(&q->key->queues, &q->link);
+    hmap_put(&all->by_demand, hash, q);
+    return q;
+}
+
+static void queue_free(struct server *s, struct queue *q)
+{
+    struct awaited *key = q->key;
+
+    hmap_remove(&key->all->by_demand, q->hash);
+    chain_remove(&key->queues, &q->link);
+    mem_free(s->mem, q, queue_size(&q->demand));
+    if (key->queues.first != NULL) return;
+    hmap_remove(&key->all->keys, key->hash);
+    chain_remove(&s->route->waiters.changed, &key->changed);
+    mem_free(s->mem, key, sizeof *key);
+}
+
+static struct waiter *waiter_at(struct chain_link *place)
+{
+    return OWNER_OF(place, struct place, link)->waiter;
+}
+
+/* How many stand before `w`, or before a newcomer (NULL); CALLED_MAX at most. */
+static uint32_t rank_of(const struct queues *all, const struct demand *d,
+                        const struct waiter *w)
+{
+    const struct queue *q = hmap_find(&all->by_demand, hash_of(all, d));
+    uint32_t rank = 0;
+
+    if (q == NULL || all->server->config.mutant == MUTANT_waiter_passed) return 0;
+    for (struct chain_link *at = q->places.first;
+         at != NULL && waiter_at(at) != w && rank < CALLED_MAX; at = at->next)
+        rank++;
+    return rank;
+}
+
+/* ---- waiters and leases ---- */
+
+static struct waiter *waiter_new(struct server *s, struct server_lease *lease,
+                                 uint64_t ticket, const struct blocking *b)
+{
+    struct waiter *w = mem_zero(s->mem, sizeof *w + b->n_keys * sizeof *w->places);
+
+    w->lease = lease;
+    w->ticket = ticket;
+    w->n_places = b->n_keys;
+    s->route->waiters.n++;
+    chain_add(&lease->waiters, &w->link);
+    hmap_put(&lease->by_ticket, ticket, w);
+    for (uint32_t i = 0; i < b->n_keys; i++) {
+        const struct demand d = blocking_demand(b, i);
+        struct queue *q = queue_of(lease->all, &d);
+        if (q->places.last != NULL && waiter_at(q->places.last) == w) continue;
+        w->places[i] = (struct place){.queue = q, .waiter = w};
+        chain_add(&q->places, &w->places[i].link);
+    }
+    return w;
+}
+
+/* An element that was kept for it is the next one's. */
+static void waiter_free(struct server *s, struct waiter *w)
+{
+    if (w == NULL) return;
+    for (uint32_t i = 0; i < w->n_places; i++) {
+        struct queue *q = w->places[i].queue;
+        if (q == NULL) continue;
+        chain_remove(&q->places, &w->places[i].link);
+        if (q->places.first == NULL)
+            queue_free(s, q);
+        else if (q->demand.takes && s->config.mutant != MUTANT_waiter_keeps_turn)
+            mark_changed(q->key);
+    }
+    chain_remove(&s->route->waiters.called, &w->called);
+    chain_remove(&w->lease->waiters, &w->link);
+    hmap_remove(&w->lease->by_ticket, w->ticket);
+    s->route->waiters.n--;
+    mem_free(s->mem, w, sizeof *w + w->n_places * sizeof *w->places);
+}
+
+static struct server_lease *lease_find(const struct queues *all, struct server_id server)
+{
+    for (struct chain_link *at = all->leases.first; at != NULL; at = at->next) {
+        struct server_lease *lease = OWNER_OF(at, struct server_lease, link);
+        if (lease->server.v == server.v) return lease;
+    }
+    return NULL;
+}
+
+static void lease_free(struct server *s, struct server_lease *lease)
+{
+    while (lease->waiters.first != NULL)
+        waiter_free(s, OWNER_OF(lease->waiters.first, struct waiter, link));
+    hmap_free(&lease->by_ticket);
+    chain_remove(&lease->all->leases, &lease->link);
+    mem_free(s->mem, lease, sizeof *lease);
+}
+
+static void queues_free(struct server *s, struct queues *all)
+{
+    while (all->leases.first != NULL)
+        lease_free(s, OWNER_OF(all->leases.first, struct server_lease, link));
+    if (all->slot->shard != NULL) shard_await(all->slot->shard, NULL, NULL);
+    all->slot->route->queues = NULL;
+    hmap_free(&all->keys);
+    hmap_free(&all->by_demand);
+    chain_remove(&s->route->waiters.shards, &all->link);
+    mem_free(s->mem, all, sizeof *all);
+}
+
+static bool is_led(const struct queues *all)
+{
+    return slot_leads(all->slot) && shard_term(all->slot->shard).v == all->term.v;
+}
+
+static struct queues *queues_of(struct server *s, struct slot *slot)
+{
+    struct queues *all = slot->route->queues;
+
+    if (all != NULL && is_led(all)) return all;
+    if (all != NULL) queues_free(s, all);
+    all = slot->route->queues = mem_alloc(s->mem, sizeof *all);
+    *all = (struct queues){.server = s,
+                           .slot = slot,
+                           .term = shard_term(slot->shard),
+                           .seed = prng_next(&s->prng),
+                           .keys = hmap_new(s->mem),
+                           .by_demand = hmap_new(s->mem)};
+    chain_add(&s->route->waiters.shards, &all->link);
+    shard_await(slot->shard, on_staged, all);
+    return all;
+}
+
+static struct server_lease *lease_renew(struct server *s, struct slot *slot,
+                                        const struct request *r)
+{
+    const struct server_id from = r->origin == FROM_PEER ? r->peer : s->identity.server;
+    struct queues *all = queues_of(s, slot);
+    struct server_lease *lease = lease_find(all, from);
+
+    if (lease == NULL) {
+        lease = mem_alloc(s->mem, sizeof *lease);
+        *lease = (struct server_lease){.all = all,
+                                       .server = from,
+                                       .id = prng_next(&s->prng) | 1,
+                                       .by_ticket = hmap_new(s->mem)};
+        chain_add(&all->leases, &lease->link);
+    }
+    lease->renewed = s->now;
+    return lease;
+}
+
+/* ---- calls ---- */
+
+static void hear(struct server *s, struct server_id from, struct group_id group,
+                 enum waiter_word word, uint64_t ticket)
+{
+    const struct slot *slot = server_slot_find(s, group);
+    const struct queues *all = slot == NULL ? NULL : slot->route->queues;
+    const struct server_lease *lease = all == NULL ? NULL : lease_find(all, from);
+
+    if (word == WAITER_CALL)
+        blocked_call(s, ticket);
+    else if (lease != NULL)
+        waiter_free(s, hmap_find(&lease->by_ticket, ticket));
+}
+
+void waiters_say(struct server *s, struct server_id to, struct group_id group,
+                 enum waiter_word word, uint64_t ticket)
+{
+    size_t start;
+
+    if (to.v == s->identity.server.v) {
+        hear(s, to, group, word, ticket);
+        return;
+    }
+    struct buf *body = peer_say(s, to, group, MESSAGE_WAITER, &start);
+    if (body == NULL) return; /* the lease ends for it */
+    buf_put_u8(body, (uint8_t)word);
+    buf_put_u64(body, ticket);
+    peer_said(s, to, start);
+}
+
+bool waiters_heard(struct server *s, const struct heard *heard)
+{
+    struct cursor in = cursor_of(heard->body);
+    uint64_t ticket;
+    uint8_t word;
+
+    if (!get_u8(&in, &word) || !get_u64(&in, &ticket) || cursor_left(&in) > 0)
+        return false;
+    if (word != WAITER_CALL && word != WAITER_LEAVE) return false;
+    hear(s, heard->from, heard->group, (enum waiter_word)word, ticket);
+    return true;
+}
+
+static void expect_back(struct server *s, struct waiter *w)
+{
+    w->called_at = s->now;
+    chain_add(&s->route->waiters.called, &w->called);
+}
+
+/* Parked requests that are to be tried are only noted, since a try changes the queue. */
+static void call_first(struct server *s, const struct queue *q, uint64_t supply,
+                       struct buf *unparked)
+{
+    const struct slot *slot = q->key->all->slot;
+    uint64_t rank = 0;
+
+    for (struct chain_link *at = q->places.first;
+         at != NULL && (rank < CALLED_MAX || !q->demand.takes); at = at->next, rank++) {
+        struct waiter *w = waiter_at(at);
+        if (w->parked != 0 && hmap_find(&slot->route->lines, w->parked) != NULL) {
+            if (rank > 0 && rank < supply) continue;
+            expect_back(s, w);
+            buf_put_u64(unparked, w->parked);
+        } else if (rank < supply && !chain_has(&s->route->waiters.called, &w->called)) {
+            expect_back(s, w);
+            waiters_say(s, w->lease->server, slot->group, WAITER_CALL, w->ticket);
+        }
+    }
+}
+
+static struct blocking_look look_at(const struct server *s, const struct slot *slot,
+                                    bool waited)
+{
+    return (struct blocking_look){shard_view(slot->shard, s->wall), s->mem, s->wall,
+                                  waited};
+}
+
+bool waiters_serve(struct server *s)
+{
+    struct chain *changed = &s->route->waiters.changed;
+
+    if (changed->first == NULL) return false;
+    struct awaited *key = OWNER_OF(changed->first, struct awaited, changed);
+    struct slot *slot = key->all->slot;
+    if (!is_led(key->all)) {
+        queues_free(s, key->all);
+        return true;
+    }
+    const struct blocking_look look = look_at(s, slot, true);
+    struct buf unparked = buf_new(s->mem);
+    chain_remove(changed, &key->changed);
+    for (struct chain_link *at = key->queues.first; at != NULL; at = at->next) {
+        const struct queue *q = OWNER_OF(at, struct queue, link);
+        const uint64_t supply = blocking_supply(&look, &q->demand);
+        if (supply > 0 || q->demand.takes) call_first(s, q, supply, &unparked);
+    }
+    for (size_t at = 0; at < unparked.len; at += sizeof(uint64_t))
+        lanes_freed(s, slot, load_u64le(unparked.at + at));
+    buf_free(&unparked);
+    return true;
+}
+
+bool waiters_may_pass(const struct server *s, const struct slot *slot,
+                      const struct blocking *b)
+{
+    const struct queues *all = slot->route->queues;
+
+    if (b->type == ITEM_STREAM || shard_is_site(slot->shard) ||
+        shard_is_acceptor(slot->shard))
+        return false;
+    const struct blocking_look look = look_at(s, slot, false);
+    for (uint32_t i = 0; i < b->n_keys; i++) {
+        const struct demand d = blocking_demand(b, i);
+        if (all != NULL && all->keys.count > 0 && rank_of(all, &d, NULL) > 0)
+            return false;
+        if (blocking_supply(&look, &d) > 0) return true;
+    }
+    return false;
+}
+
+/* ---- a try ---- */
+
+struct attempt {
+    struct slot *slot;
+    struct server_lease *lease;
+    struct waiter *waiter; /* NULL: a newcomer */
+    uint64_t ticket;
+    uint8_t flags;
+    struct blocking call;
+    struct bytes *args; /* of the call */
+    struct shard_request request;
+    struct reply reply;
+    struct shard_gate *gate;
+};
+
+enum turn {
+    TURN_EMPTY = 1, /* its keys have nothing */
+    TURN_LATER,     /* what they have is for others */
+    TURN_SOON,      /* there is something for it, when those before it have theirs */
+    TURN_NOW,
+};
+
+static enum turn turn_of(const struct server *s, const struct attempt *t, uint32_t *nth)
+{
+    const struct blocking_look look = look_at(s, t->slot, (t->flags & TRY_AGAIN) != 0);
+    enum turn turn = TURN_EMPTY;
+
+    *nth = 0;
+    if ((t->call.command->flags & CF_WRITE) &&
+        shard_has_done(t->slot->shard, t->request.once))
+        return TURN_NOW;
+    for (; *nth < t->call.n_keys; ++*nth) {
+        const struct demand d = blocking_demand(&t->call, *nth);
+        const uint64_t supply = blocking_supply(&look, &d);
+        if (supply == 0) continue;
+        if (supply == SUPPLY_ALL) return TURN_NOW;
+        const uint32_t rank = rank_of(t->lease->all, &d, t->waiter);
+        if (rank == 0) return TURN_NOW; /* W1 */
+        if (rank < supply && rank < CALLED_MAX) return TURN_SOON;
+        turn = TURN_LATER;
+    }
+    return turn;
+}
+
+/* A pop sees that key alone: those before it may have elements for others. */
+static enum shard_refusal take(struct server *s, struct attempt *t, uint32_t nth)
+{
+    struct bytes narrow[BLOCKING_NARROW_ARGS];
+    const struct bytes *args = t->call.pops ? narrow : t->call.args;
+    const uint32_t n_args = t->call.pops ? blocking_narrow(&t->call, nth, narrow)
+                                         : t->call.n_args;
+    struct shard_request q = t->request;
+
+    q.args = &args;
+    q.n_args = &n_args;
+    const enum shard_refusal refusal = shard_run(t->slot->shard, &q, &t->reply, t->gate);
+    if (refusal == SHARD_TAKEN) waiter_free(s, t->waiter);
+    return refusal;
+}
+
+static void put_result(const struct server *s, const struct attempt *t,
+                       enum try_result result)
+{
+    buf_put_u8(t->reply.out, (uint8_t)result);
+    buf_put_u32(t->reply.out, s->identity.server.v);
+    buf_put_u64(t->reply.out, t->lease->id);
+}
+
+static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
+{
+    const uint64_t each = 2 * (sizeof(struct queue) + sizeof(struct awaited));
+    struct waiter *w = t->waiter;
+
+    if (w == NULL && t->call.n_keys > FEW_KEYS &&
+        !mem_room(s->mem, t->call.n_keys * each))
+        return SHARD_NO_MEMORY;
+    if (w == NULL) w = waiter_new(s, t->lease, t->ticket, &t->call);
+    chain_remove(&s->route->waiters.called, &w->called);
+    w->parked = due && !(t->flags & TRY_LOOKS) ? t->request.ticket : 0;
+    if (w->parked != 0) return SHARD_CLAIMED;
+    if (due) expect_back(s, w);
+    put_result(s, t, due ? TRY_COME : TRY_SLEEP);
+    return SHARD_TAKEN;
+}
+
+/* A reader of streams is evaluated before it sleeps.  That makes the consumer of XREADGROUP.  And XREAD gets a
+ * gate: the id that stands for "$" from now on must be one that every later leader has. */
+static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
+{
+    struct buf *out = t->reply.out;
+
+    t->request.once.len = 0;
+    enum shard_refusal refusal = take(s, t, 0);
+    if (refusal != SHARD_TAKEN || out->at[0] == '-') return refusal;
+    out->len = 0;
+    t->waiter = NULL;
+    t->gate->wrote = false; /* nothing that could not be done twice */
+    if (t->call.command->flags & CF_WRITE) return stand(s, t, false);
+
+    const struct blocking_look look = look_at(s, t->slot, false);
+    struct buf ids = buf_new(s->mem);
+    if (s->config.mutant != MUTANT_waiter_unpinned)
+        blocking_pin(&look, &t->call, t->args, &ids);
+    refusal = stand(s, t, false);
+    forward_encode(out,
+                   &(struct forward){.kind = FORWARD_BLOCK, .resp = 2, .n_commands = 1});
+    forward_put_command(out, t->args, t->call.n_args);
+    buf_free(&ids);
+    return refusal;
+}
+
+static enum shard_refusal try_command(struct server *s, struct attempt *t)
+{
+    const enum shard_refusal refusal = shard_may_run(t->slot->shard, &t->request);
+    uint32_t nth;
+
+    if (refusal != SHARD_TAKEN) return refusal;
+    t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
+    const enum turn turn = turn_of(s, t, &nth);
+    if (turn == TURN_NOW && !(t->flags & TRY_LOOKS)) return take(s, t, nth);
+    if (turn == TURN_EMPTY && t->call.type == ITEM_STREAM && !(t->flags & TRY_AGAIN) &&
+        (t->waiter == NULL || !(t->call.command->flags & CF_WRITE)))
+        return stand_at_end(s, t);
+    return stand(s, t, turn >= TURN_SOON);
+}
+
+/* More waiters here than their server has: it has begun anew, or its word was lost that one has left. */
+static void compare_counts(struct server *s, struct attempt *t, const struct request *r,
+                           uint64_t n)
+{
+    if (t->lease->by_ticket.count > n) {
+        lease_free(s, t->lease);
+        t->lease = lease_renew(s, t->slot, r);
+    }
+    put_result(s, t, TRY_SLEEP);
+}
+
+static bool attempt_read(const struct server *s, const struct decoded *d,
+                         struct attempt *t)
+{
+    if (d->n_watches != 1 || d->watches->key.len != 1) return false;
+    if (d->n != 1) return d->n == 0;
+    t->ticket = d->watches->change.v;
+    t->flags = d->watches->key.at[0];
+    t->args = d->flat;
+    t->call = (struct blocking){
+        .command = d->commands[0], .args = d->flat, .n_args = d->n_flat};
+    return blocking_read(&t->call, s->wall, s->mem);
+}
+
+enum shard_refusal run_block(struct server *s, struct slot *slot, struct request *r,
+                             struct forward f, struct shard_position position,
+                             struct answer *a, struct shard_gate *gate)
+{
+    struct attempt t = {.slot = slot, .reply = {&a->bytes, r->resp}, .gate = gate};
+    enum shard_refusal refusal = SHARD_TAKEN;
+    struct decoded d;
+
+    if (!decode(s, f, &d) || !attempt_read(s, &d, &t)) {
+        reply_error(&t.reply, outcome_row(OUTCOME_SYNTAX)->text);
+    } else if (shard_is_site(slot->shard) || shard_is_acceptor(slot->shard)) {
+        reply_error(&t.reply, outcome_row(OUTCOME_WAIT_MODE)->text);
+    } else if (d.n == 0) {
+        t.lease = lease_renew(s, slot, r);
+        compare_counts(s, &t, r, d.watches->change.v);
+    } else {
+        const struct bytes whole = {f.commands.at, cursor_left(&f.commands)};
+        struct decoded command = d;
+        command.n_watches = 0;
+        t.lease = lease_renew(s, slot, r);
+        t.request = shard_request_of(s, &command, r);
+        t.request.position = position;
+        t.request.lent = NULL;
+        t.request.once = f.once;
+        t.request.asked = f.once.len > 0 ? hash64_seed(whole, r->resp) : 0;
+        refusal = request_belongs_here(s, r->group, &command) ? try_command(s, &t)
+                                                              : SHARD_CLOSED;
+    }
+    decoded_free(s, &d);
+    return refusal;
+}
+
+/* ---- time ---- */
+
+static void leases_sweep(struct server *s, const struct queues *all)
+{
+    for (struct chain_link *at = all->leases.first, *next; at != NULL; at = next) {
+        struct server_lease *lease = OWNER_OF(at, struct server_lease, link);
+        const bool cut_off = lease->server.v != s->identity.server.v &&
+                             peer_way(s, lease->server).v == 0;
+        next = at->next;
+        if (cut_off || s->now.ns > lease->renewed.ns + LEASE_MS * MS_NS)
+            lease_free(s, lease);
+    }
+}
+
+void waiters_sweep(struct server *s)
+{
+    struct waiters *waiters = &s->route->waiters;
+
+    while (waiters->called.first != NULL) {
+        const struct waiter *w = OWNER_OF(waiters->called.first, struct waiter, called);
+        if (s->now.ns <= w->called_at.ns + CALL_MS * MS_NS) break;
+        lease_free(s, w->lease);
+    }
+    for (struct chain_link *at = waiters->shards.first, *next; at != NULL; at = next) {
+        struct queues *all = OWNER_OF(at, struct queues, link);
+        next = at->next;
+        leases_sweep(s, all);
+        if (all->leases.first == NULL || !is_led(all)) queues_free(s, all);
+    }
+}
+
+void waiters_free(struct server *s)
+{
+    while (s->route->waiters.shards.first != NULL)
+        queues_free(s, OWNER_OF(s->route->waiters.shards.first, struct queues, link));
+}

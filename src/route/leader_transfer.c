@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "route/leader_transfer.h"
+
+#include "route/route.h"
+
+bool lead_read(struct forward f, struct server_id *to)
+{
+    struct bytes args[2];
+
+    if (f.n_commands != 1 || forward_peek_args(&f) != 2) return false;
+    forward_next_command(&f, args);
+    if (!bytes_equal(args[0], BYTES_OF("LEAD")) || args[1].len != 4) return false;
+    to->v = load_u32le(args[1].at);
+    return true;
+}
+
+enum lead_state lead_look(struct server *s, const struct slot *slot, struct server_id to,
+                          struct term since, struct reply *reply)
+{
+    const struct raft_info info = shard_status(slot->shard);
+    const struct server_id self = s->identity.server;
+    if (info.leader.v == self.v && info.term.v == since.v && to.v != self.v) {
+        if (info.transferring) return LEAD_WAITS;
+        reply_errorf(reply,
+                     "ERR shard %u was not handed over: the other server is not there, "
+                     "or did not catch up in time; '%s' goes on to lead",
+                     slot->group.v, meta_server_name(&s->meta, self));
+        return LEAD_ENDED;
+    }
+    if (info.leader.v == 0) return LEAD_WAITS;
+    if (to.v == 0 ? info.leader.v != self.v : info.leader.v == to.v)
+        reply_int(reply, info.leader.v);
+    else
+        reply_errorf(reply, "ERR shard %u is led by server '%s' now, whatever was asked",
+                     slot->group.v, meta_server_name(&s->meta, info.leader));
+    return LEAD_ENDED;
+}

@@ -1,0 +1,232 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* CONFLICTS [keyspace] [COUNT count]: writes that had not seen each other, the newest first.
+ *
+ * Each shard that many write to is asked for its last ones, as one site has met them
+ * (src/shard/multi/site_versions.c), and the newest of all are told. */
+#include <stdlib.h>
+
+#include "base/text.h"
+#include "route/route.h"
+
+enum { COUNT = 10, COUNT_MAX = 1000 };
+
+struct conflict {
+    int64_t ms;
+    size_t at, len, error; /* in the task's `told`, and how long the error behind it is */
+};
+
+struct conflicts {
+    struct task task;
+    struct group_id *groups;
+    uint32_t n_groups, cap, at;
+    int64_t count;
+    struct buf told;  /* as shards tell them */
+    struct buf found; /* of struct conflict */
+};
+
+static void end(struct server *s, struct task *t)
+{
+    struct conflicts *c = (struct conflicts *)(void *)t;
+
+    mem_free(s->mem, c->groups, c->cap * sizeof *c->groups);
+    buf_free(&c->told);
+    buf_free(&c->found);
+}
+
+/* ---- what shards say ---- */
+
+static bool take(struct conflicts *c, struct bytes reply)
+{
+    struct cursor in = cursor_of(reply);
+    int64_t n;
+
+    if (!reply_read_head(&in, '*', &n)) return false;
+    for (; n >= 3; n -= 3) {
+        struct conflict one = {.at = c->told.len};
+        struct bytes told, error;
+        if (!reply_read_head(&in, ':', &one.ms) || !reply_read_bulk(&in, &told) ||
+            !reply_read_bulk(&in, &error))
+            return false;
+        one.len = told.len;
+        one.error = error.len;
+        buf_put(&c->told, told.at, told.len);
+        buf_put(&c->told, error.at, error.len);
+        buf_put(&c->found, &one, sizeof one);
+    }
+    return true;
+}
+
+/* ---- the answer ---- */
+
+static int newest_first(const void *a, const void *b)
+{
+    const struct conflict *x = a, *y = b;
+
+    return x->ms != y->ms ? (x->ms < y->ms ? 1 : -1) : (x->at > y->at) - (x->at < y->at);
+}
+
+static void put_name(const struct server *s, struct reply *r, uint32_t id)
+{
+    const struct meta_server *server = meta_server(&s->meta, (struct server_id){id});
+
+    if (server != NULL)
+        reply_bulk(r, (struct bytes){(const uint8_t *)server->name.at, server->name.len});
+    else
+        reply_bulk_int(r, id);
+}
+
+static void put_value(const struct server *s, struct reply *r, struct cursor *in)
+{
+    struct bytes value;
+    uint32_t id;
+    uint8_t none;
+
+    if (!get_u32(in, &id) || !get_u8(in, &none) || !get_blob(in, &value)) {
+        in->at = in->end;
+        reply_null(r);
+        return;
+    }
+    reply_array(r, 2);
+    put_name(s, r, id);
+    if (none)
+        reply_null(r);
+    else
+        reply_bulk(r, value);
+}
+
+static uint32_t values_in(struct cursor in)
+{
+    struct bytes value;
+    uint32_t id, n = 0;
+    uint8_t none;
+
+    while (get_u32(&in, &id) && get_u8(&in, &none) && get_blob(&in, &value))
+        n++;
+    return n;
+}
+
+static void put_conflict(const struct server *s, const struct conflicts *c,
+                         struct reply *r, const struct conflict *one)
+{
+    struct cursor in = cursor_of((struct bytes){c->told.at + one->at, one->len});
+    struct bytes key = {NULL, 0};
+    uint8_t policy = 0;
+
+    const bool ok = get_u8(&in, &policy) && policy > 0 && policy < CONFLICT_END &&
+                    get_blob(&in, &key);
+    const uint32_t n = ok ? values_in(in) : 0;
+    reply_map(r, 6);
+    reply_pair_int(r, "time-ms", one->ms);
+    reply_bulk_str(r, "key");
+    reply_bulk(r, key);
+    reply_pair_str(r, "policy",
+                   ok ? policy_conflict_name((enum policy_conflict)policy) : "");
+    reply_bulk_str(r, "kept");
+    if (n > 0)
+        put_value(s, r, &in);
+    else
+        reply_null(r);
+    reply_bulk_str(r, "aside");
+    reply_array(r, n > 0 ? n - 1 : 0);
+    for (uint32_t i = 1; i < n; i++)
+        put_value(s, r, &in);
+    reply_bulk_str(r, "error");
+    reply_bulk(r, (struct bytes){c->told.at + one->at + one->len, one->error});
+}
+
+static void answer(const struct server *s, struct conflicts *c)
+{
+    struct reply r = {&c->task.answer->bytes, c->task.resp};
+    struct conflict *found = (struct conflict *)(void *)c->found.at;
+    const size_t there = c->found.len / sizeof *found;
+    const size_t n = there < (size_t)c->count ? there : (size_t)c->count;
+
+    if (there > 0) qsort(found, there, sizeof *found, newest_first);
+    reply_array(&r, n);
+    for (size_t i = 0; i < n; i++)
+        put_conflict(s, c, &r, &found[i]);
+}
+
+/* ---- one shard after the other ---- */
+
+static bool step(struct server *s, struct task *t)
+{
+    struct conflicts *c = (struct conflicts *)(void *)t;
+    char text[I64_TEXT_MAX];
+
+    if (t->n_calls > 0) {
+        if (t->last.outcome != OUTCOME_NONE) return task_fail(t, t->last.outcome);
+        if (!take(c, t->last.bytes)) return task_pass(t); /* an error */
+        c->at++;
+    }
+    if (c->at == c->n_groups) {
+        answer(s, c);
+        return true;
+    }
+    const struct bytes args[2] = {
+        BYTES_OF("CONFLICTS"),
+        {(const uint8_t *)text, format_i64(text, c->count)},
+    };
+    struct request *r = request_new(s, FORWARD_COMMANDS, c->groups[c->at], 2);
+    const struct forward head = {.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1};
+    forward_encode(&r->body, &head);
+    forward_put_command(&r->body, args, 2);
+    r->reads_only = true;
+    r->read = READ_ANY;
+    task_call(s, t, r);
+    return false;
+}
+
+/* False: it is answered with an error. */
+static bool read_args(struct server *s, struct asker *a, const struct bytes *args,
+                      uint32_t n_args, const struct meta_keyspace **only, int64_t *count)
+{
+    uint32_t i = 1;
+
+    *only = NULL;
+    *count = COUNT;
+    if (n_args % 2 == 0) {
+        *only = meta_keyspace_named(&s->meta, args[i++]);
+        if (*only == NULL) {
+            asker_outcome(s, a, OUTCOME_NOKEYSPACE);
+            return false;
+        }
+        if ((*only)->policy.mode != MODE_MULTI) {
+            asker_outcome(s, a, OUTCOME_MODE);
+            return false;
+        }
+    }
+    if (i == n_args) return true;
+    if (i + 2 != n_args || !bytes_equal_nocase(args[i], "count")) {
+        asker_outcome(s, a, OUTCOME_SYNTAX);
+        return false;
+    }
+    if (parse_i64(args[i + 1], count) && *count > 0 && *count <= COUNT_MAX) return true;
+    asker_error(s, a, "ERR COUNT is a number from 1 to 1000");
+    return false;
+}
+
+void conflicts_begin(struct server *s, struct asker *a, const struct bytes *args,
+                     uint32_t n_args)
+{
+    static const struct task_kind conflicts = {
+        .size = sizeof(struct conflicts), .step = step, .end = end};
+    const struct meta_keyspace *only;
+    int64_t count;
+
+    if (!read_args(s, a, args, n_args, &only, &count)) return;
+    struct conflicts *c = task_new(s, a, &conflicts);
+    c->count = count;
+    c->told = buf_new(s->mem);
+    c->found = buf_new(s->mem);
+    c->cap = s->meta.n_shards;
+    c->groups = mem_alloc(s->mem, c->cap * sizeof *c->groups);
+    for (uint32_t i = 0; i < s->meta.n_shards; i++) {
+        const struct meta_shard *shard = s->meta.shards[i];
+        const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
+        if (k == NULL || k->policy.mode != MODE_MULTI || (only != NULL && only != k))
+            continue;
+        c->groups[c->n_groups++] = shard->group;
+    }
+    task_start(s, &c->task);
+}

@@ -1,0 +1,263 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* gather - asks every server for a report of its replicas, and answers with what came. */
+#include "route/outage.h"
+#include "route/route.h"
+#include "route/stats/report.h"
+
+enum {
+    REPLICAS_WAIT_MS = 1000,
+    DIGESTS_TAKEN_WAIT_MS = 60000,
+    MISSED_WAIT_MS = 100,
+};
+
+/* ---- life ---- */
+
+static struct gather *gather_new(struct server *s, enum report_kind ask,
+                                 uint32_t keyspace)
+{
+    struct gather *g = mem_zero(s->mem, sizeof *g);
+    struct gather **end = &s->route->gathers;
+
+    g->ask = ask;
+    g->keyspace = keyspace;
+    while (*end != NULL)
+        end = &(*end)->next;
+    *end = g;
+    return g;
+}
+
+static void gather_free(struct server *s, struct gather *g)
+{
+    for (uint32_t i = 0; i < g->n_parts; i++) {
+        report_rows_free(s, g->parts[i].rows, g->parts[i].n_rows);
+        buf_free(&g->parts[i].body);
+    }
+    mem_free(s->mem, g->parts, g->n_parts * sizeof *g->parts);
+    if (g->own != NULL) digests_free(s, g->own);
+    mem_free(s->mem, g, sizeof *g);
+}
+
+/* ---- asking ---- */
+
+static uint64_t wait_ns(const struct server *s, const struct gather *g,
+                        const struct peer *p)
+{
+    const uint64_t timeout_ns = s->config.limits.request_timeout_ns;
+    uint64_t most_ns = timeout_ns;
+
+    const bool missed = p->missed.ns != 0 && p->heard.ns <= p->missed.ns;
+
+    if (missed || !outage_may_ask(s, p->id))
+        most_ns = MISSED_WAIT_MS * MS_NS;
+    else if (g->ask == REPORT_ASK_REPLICAS)
+        most_ns = REPLICAS_WAIT_MS * MS_NS;
+    return most_ns < timeout_ns ? most_ns : timeout_ns;
+}
+
+static void ask_server(struct server *s, const struct gather *g, struct gather_part *part)
+{
+    const struct report ask = {.kind = g->ask, .id = g->id, .keyspace = g->keyspace};
+    const struct peer *p = peer_find(s, part->server);
+    size_t start;
+    struct buf *body = peer_say(s, part->server, (struct group_id){META_GROUP},
+                                MESSAGE_REPORT, &start);
+
+    if (body == NULL) {
+        part->state = PART_LOST;
+        return;
+    }
+    report_encode(body, &ask);
+    peer_said(s, part->server, start);
+    part->incarnation = p->incarnation;
+    part->deadline.ns = s->now.ns + wait_ns(s, g, p);
+}
+
+/* All are asked in the same turn: without writes they then tell of the same positions. */
+static void gather_begin(struct server *s, struct gather *g)
+{
+    const struct meta *m = &s->meta;
+
+    g->begun = true;
+    g->id = prng_next(&s->prng);
+    g->parts = mem_zero(s->mem, (m->n_servers + 1) * sizeof *g->parts);
+    g->parts[g->n_parts++].server = s->identity.server;
+    for (uint32_t i = 0; i < m->n_servers; i++)
+        if (m->servers[i]->id.v != s->identity.server.v)
+            g->parts[g->n_parts++].server = m->servers[i]->id;
+    g->parts = mem_resize(s->mem, g->parts, (m->n_servers + 1) * sizeof *g->parts,
+                          g->n_parts * sizeof *g->parts);
+    for (uint32_t i = 0; i < g->n_parts; i++) {
+        g->parts[i].state = PART_ASKED;
+        g->parts[i].body = buf_new(s->mem);
+        if (i > 0) ask_server(s, g, &g->parts[i]);
+    }
+    if (g->ask == REPORT_ASK_DIGESTS) g->own = digests_begin(s, g->keyspace);
+}
+
+struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace)
+{
+    struct gather *g = gather_new(s, ask, keyspace);
+
+    g->wanted = 1;
+    gather_begin(s, g);
+    return g;
+}
+
+/* ---- answers ---- */
+
+static struct gather_part *part_find(const struct gather *g, struct server_id id)
+{
+    for (uint32_t i = 0; i < g->n_parts; i++)
+        if (g->parts[i].server.v == id.v) return &g->parts[i];
+    return NULL;
+}
+
+const struct gather_part *gather_part(const struct gather *g, struct server_id id)
+{
+    return part_find(g, id);
+}
+
+const struct report_row *gather_row(const struct gather_part *part, struct group_id group)
+{
+    if (part == NULL) return NULL;
+    uint32_t lo = 0, hi = part->n_rows;
+
+    while (lo < hi) {
+        const uint32_t mid = lo + (hi - lo) / 2;
+        if (part->rows[mid].group.v < group.v)
+            lo = mid + 1;
+        else
+            hi = mid;
+    }
+    return lo < part->n_rows && part->rows[lo].group.v == group.v ? &part->rows[lo]
+                                                                  : NULL;
+}
+
+static void keep_rows(struct server *s, struct gather_part *part, struct report r)
+{
+    buf_put(&part->body, r.rows.at, cursor_left(&r.rows));
+    r.rows = cursor_of(buf_bytes(&part->body));
+    part->state = PART_ANSWERED;
+    part->n_rows = r.n_rows;
+    if (r.n_rows > 0) part->rows = mem_alloc(s->mem, r.n_rows * sizeof *part->rows);
+    for (uint32_t i = 0; i < r.n_rows; i++)
+        report_next_row(&r, &part->rows[i]);
+}
+
+void gather_answer(struct server *s, struct server_id from, const struct report *r)
+{
+    const enum report_kind of = r->kind == REPORT_REPLICAS ? REPORT_ASK_REPLICAS
+                                                           : REPORT_ASK_DIGESTS;
+    struct gather *g = s->route->gathers;
+
+    while (g != NULL && (!g->begun || g->id != r->id))
+        g = g->next;
+    struct gather_part *part = g == NULL ? NULL : part_find(g, from);
+    if (part == NULL || g->ask != of) return; /* of an older question */
+    if (part->state != PART_ASKED && part->state != PART_TAKEN) return; /* too late */
+    if (r->kind != REPORT_TAKEN) {
+        keep_rows(s, part, *r);
+    } else if (part->state == PART_ASKED) {
+        part->state = PART_TAKEN;
+        part->deadline.ns = s->now.ns + DIGESTS_TAKEN_WAIT_MS * MS_NS;
+    }
+}
+
+/* ---- the end ---- */
+
+/* Of another server.  True: nothing more will come. */
+static bool part_ended(struct server *s, struct gather_part *part)
+{
+    struct peer *p = peer_find(s, part->server);
+
+    if (part->state != PART_ASKED && part->state != PART_TAKEN) return true;
+    if (p == NULL || p->way == NULL || p->incarnation.v != part->incarnation.v) {
+        part->state = PART_LOST;
+    } else if (s->now.ns >= part->deadline.ns) {
+        part->state = PART_SILENT;
+        p->missed = s->now;
+    }
+    return part->state == PART_LOST || part->state == PART_SILENT;
+}
+
+bool gather_ended(struct server *s, const struct gather *g)
+{
+    bool all = g->own == NULL || digests_ready(s, g->own);
+
+    for (uint32_t i = 1; i < g->n_parts; i++)
+        all = part_ended(s, &g->parts[i]) && all;
+    return all;
+}
+
+void gather_close(struct server *s, struct gather *g)
+{
+    struct gather **at = &s->route->gathers;
+
+    if (--g->wanted > 0) return;
+    while (*at != g)
+        at = &(*at)->next;
+    *at = g->next;
+    gather_free(s, g);
+}
+
+/* Older ones are before it in the list. */
+static bool must_wait(const struct server *s, const struct gather *g)
+{
+    const struct gather *other = s->route->gathers;
+
+    while (other != g && (other->ask != g->ask || other->keyspace != g->keyspace))
+        other = other->next;
+    return other != g;
+}
+
+/* ---- a client that asks ---- */
+
+struct gather_task {
+    struct task task;
+    struct gather *gather;
+    gather_reply_fn *reply;
+};
+
+static void own_part(struct server *s, struct gather *g)
+{
+    struct gather_part *own = &g->parts[0];
+
+    if (own->state == PART_ANSWERED) return;
+    own->state = PART_ANSWERED;
+    own->n_rows = g->own == NULL ? report_replicas(s, g->keyspace, &own->rows, &own->body)
+                                 : digests_rows(s, g->own, &own->rows);
+}
+
+static bool gather_step(struct server *s, struct task *t)
+{
+    struct gather_task *w = (struct gather_task *)(void *)t;
+    struct reply r = {&t->answer->bytes, t->resp};
+
+    if (!w->gather->begun && must_wait(s, w->gather)) return false;
+    if (!w->gather->begun) gather_begin(s, w->gather);
+    if (!gather_ended(s, w->gather)) return false;
+    own_part(s, w->gather);
+    w->reply(s, w->gather, &r);
+    return true;
+}
+
+static void gather_end(struct server *s, struct task *t)
+{
+    gather_close(s, ((struct gather_task *)(void *)t)->gather);
+}
+
+void gather_ask(struct server *s, struct asker *c, enum report_kind ask,
+                uint32_t keyspace, gather_reply_fn *reply)
+{
+    static const struct task_kind kind = {
+        .size = sizeof(struct gather_task), .step = gather_step, .end = gather_end};
+    struct gather *g = s->route->gathers;
+    struct gather_task *w = task_new(s, c, &kind);
+
+    while (g != NULL && (g->begun || g->ask != ask || g->keyspace != keyspace))
+        g = g->next;
+    w->gather = g != NULL ? g : gather_new(s, ask, keyspace);
+    w->gather->wanted++;
+    w->reply = reply;
+    task_start_late(s, &w->task); /* others may ask the same in this turn */
+}

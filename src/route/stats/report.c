@@ -1,0 +1,376 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* report - what this server says of its own replicas, to itself and to other servers. */
+#include "route/stats/report.h"
+
+#include "peer/clocks.h"
+#include "route/outage.h"
+#include "route/request_run.h"
+#include "route/route.h"
+
+enum {
+    DIGESTS_WAIT_MS = 60000,
+    TO_FORGET_COUNTED = 100000, /* in one report, of all sites here */
+};
+
+struct digest_one {
+    struct group_id group;
+    struct log_index wanted; /* nothing older will do */
+    struct report_row row;
+    bool known;
+};
+
+struct digests {
+    uint32_t keyspace;
+    struct digest_one *all;
+    uint32_t n, cap;
+    struct instant deadline;
+    struct server_id
+        peer; /* the server that waits for them, in s->route->digests; gather.c keeps its
+               * own */
+    uint64_t peer_id;
+    struct digests *next;
+};
+
+static bool is_of(const struct meta_shard *shard, uint32_t keyspace)
+{
+    return keyspace == REPORT_ALL || shard->keyspace == keyspace;
+}
+
+/* With a replica here that is to stay. */
+static struct slot *slot_kept(const struct server *s, struct group_id group)
+{
+    struct slot *slot = server_slot_find(s, group);
+
+    return slot_replica(slot) == NULL ? NULL : slot;
+}
+
+/* How many replicas of a keyspace are here. */
+static uint32_t count_here(const struct server *s, uint32_t keyspace)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < s->meta.n_shards; i++)
+        n += is_of(s->meta.shards[i], keyspace) &&
+             slot_kept(s, s->meta.shards[i]->group) != NULL;
+    return n < REPORT_ROWS_MAX ? n : REPORT_ROWS_MAX;
+}
+
+/* ---- replicas ---- */
+
+static enum report_role role_of(const struct raft_info *info, struct server_id self)
+{
+    switch (info->role) {
+    case RAFT_LEADER: return REPORT_LEADER;
+    case RAFT_PRECANDIDATE:
+    case RAFT_CANDIDATE: return REPORT_CANDIDATE;
+    case RAFT_FOLLOWER: break;
+    }
+    return raft_members_has_voter(&info->config, self) ? REPORT_FOLLOWER : REPORT_LEARNER;
+}
+
+/* Why a write would be refused here: a leader's word on it is what others judge by.  Followers that
+ * can't log what they are sent say so, too. */
+static const char *refusal_here(const struct server *s, const struct slot *slot)
+{
+    static const struct bytes set[] = {{(const uint8_t *)"SET", 3},
+                                       {(const uint8_t *)"k", 1},
+                                       {(const uint8_t *)"v", 1}};
+    const struct command *container;
+    const struct command *const command = command_find(set, 3, &container);
+    const struct shard_request write = {
+        .commands = &command,
+        .n_commands = 1,
+        .memory_full = !request_has_room(s, set, 3),
+        .log_full = s->wal_full,
+        .log_behind = !wal_room(s->wal),
+        .clock_off = clocks_off(s, s->identity.server),
+    };
+    const enum shard_refusal refusal = shard_may_write(slot->shard, &write);
+
+    if (refusal == SHARD_DAMAGED && s->meta.n_servers > 1) return NULL;
+    if (refusal == SHARD_NOT_READY && shard_is_site(slot->shard))
+        return "it has begun just now, and is not ready yet";
+    return refusal_text(refusal == SHARD_NOT_LEADER && s->wal_full ? SHARD_NO_ROOM
+                                                                   : refusal);
+}
+
+static struct report_row replica_here(const struct server *s, const struct slot *slot)
+{
+    const char *refusal = refusal_here(s, slot), *trouble = shard_trouble(slot->shard);
+    const struct raft_info info = shard_status(slot->shard);
+    const bool is_site = shard_is_site(slot->shard);
+    if (trouble == NULL && info.role == RAFT_LEADER && !is_site &&
+        clocks_off(s, s->identity.server))
+        trouble = "it leads with a clock that is off, for want of another";
+    return (struct report_row){
+        .group = slot->group,
+        .role = shard_is_acceptor(slot->shard) ? REPORT_ACCEPTOR
+                : is_site                      ? REPORT_SITE
+                                               : role_of(&info, s->identity.server),
+        .leader = info.leader,
+        .term = info.term,
+        .applied = shard_applied(slot->shard),
+        .commit = info.commit,
+        .keys = store_count(shard_store(slot->shard)),
+        .trouble = bytes_of_str(refusal != NULL   ? refusal
+                                : trouble != NULL ? trouble
+                                                  : ""),
+    };
+}
+
+static void put_site(const struct server *s, const struct slot *slot, uint64_t count_most,
+                     struct buf *out)
+{
+    const struct shard_site_info info = shard_site_info(slot->shard, s->wall, count_most);
+    struct causal_site other;
+
+    report_put_site(out, &(struct report_site){
+                             .to_forget = info.to_forget,
+                             .to_forget_ms = info.to_forget_ms,
+                             .waits_for = info.waits_for,
+                             .conflicts = info.conflicts,
+                             .conflicts_lately = info.conflicts_lately,
+                         });
+    for (uint32_t i = 0; shard_site(slot->shard, i, s->now, s->wall, &other); i++)
+        report_put_send(
+            out, &(struct report_send){
+                     .to = other.id,
+                     .writes = other.heard.ns == 0 ? REPORT_UNKNOWN : other.to_send,
+                     .behind_ms = other.behind_ns / MS_NS,
+                     .sent_bytes = other.bytes_sent,
+                 });
+}
+
+struct report_acceptor report_agreement(const struct server *s, const struct slot *slot)
+{
+    const struct paxos_info info = shard_agreement(slot->shard, s->now);
+
+    return (struct report_acceptor){
+        .owned = info.owned,
+        .taken = info.counts.taken,
+        .duels = info.counts.duels,
+        .duels_lately = info.duels_lately,
+        .writes = info.counts.writes,
+        .trips = info.counts.trips,
+        .reads = info.counts.reads,
+        .again = info.counts.again,
+        .waits = info.waits + lanes_waiting(slot),
+    };
+}
+
+static void put_acceptor(const struct server *s, const struct meta_shard *shard,
+                         const struct slot *slot, struct buf *out)
+{
+    const struct report_acceptor a = report_agreement(s, slot);
+
+    report_put_acceptor(out, &a);
+    for (uint32_t i = 0; i < shard->n_voters; i++)
+        if (shard->voters[i].v != s->identity.server.v &&
+            outage_may_ask(s, shard->voters[i]))
+            buf_put_u32(out, shard->voters[i].v);
+}
+
+uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
+                         struct buf *more)
+{
+    const uint32_t cap = count_here(s, keyspace);
+    uint32_t n = 0;
+
+    *rows = cap == 0 ? NULL : mem_alloc(s->mem, cap * sizeof **rows);
+    for (uint32_t i = 0; i < s->meta.n_shards && n < cap; i++) {
+        const struct meta_shard *shard = s->meta.shards[i];
+        const struct slot *slot = slot_kept(s, shard->group);
+        if (slot == NULL || !is_of(shard, keyspace)) continue;
+        struct report_row *row = &(*rows)[n++];
+        const size_t at = more->len;
+        *row = replica_here(s, slot);
+        if (row->role == REPORT_SITE)
+            put_site(s, slot, TO_FORGET_COUNTED / cap, more);
+        else if (row->role == REPORT_ACCEPTOR)
+            put_acceptor(s, shard, slot, more);
+        row->more.len = more->len - at;
+    }
+    check(n == cap);
+    size_t at = 0;
+    for (uint32_t i = 0; i < n && more->len > 0; i++) { /* which does not move any more */
+        (*rows)[i].more.at = more->at + at;
+        at += (*rows)[i].more.len;
+    }
+    return n;
+}
+
+void report_rows_free(struct server *s, struct report_row *rows, uint32_t n)
+{
+    mem_free(s->mem, rows, n * sizeof *rows);
+}
+
+/* ---- digests ---- */
+
+static void digest_want(struct server *s, struct slot *slot)
+{
+    shard_want_digest(slot->shard);
+    slot_touch(s, slot);
+}
+
+struct digests *digests_begin(struct server *s, uint32_t keyspace)
+{
+    struct digests *d = mem_zero(s->mem, sizeof *d);
+
+    d->keyspace = keyspace;
+    d->deadline.ns = s->now.ns + DIGESTS_WAIT_MS * MS_NS;
+    d->cap = count_here(s, keyspace);
+    if (d->cap > 0) d->all = mem_zero(s->mem, d->cap * sizeof *d->all);
+    for (uint32_t i = 0; i < s->meta.n_shards && d->n < d->cap; i++) {
+        const struct meta_shard *shard = s->meta.shards[i];
+        struct slot *slot = slot_kept(s, shard->group);
+        if (slot == NULL || !is_of(shard, keyspace)) continue;
+        d->all[d->n++] = (struct digest_one){.group = shard->group,
+                                             .wanted = shard_applied(slot->shard)};
+        digest_want(s, slot);
+    }
+    return d;
+}
+
+/* True: it is there, or will never be. */
+static bool digest_look(struct server *s, struct digest_one *one)
+{
+    struct slot *slot = slot_kept(s, one->group);
+    struct digest d;
+
+    if (one->known || slot == NULL) return true;
+    if (!shard_digest(slot->shard, &d)) return false;
+    one->known = d.index.v >= one->wanted.v;
+    one->row = (struct report_row){
+        .group = one->group, .applied = {d.position}, .digest = d.hash, .keys = d.keys};
+    if (!one->known) digest_want(s, slot); /* an older one, asked for by another */
+    return one->known;
+}
+
+bool digests_ready(struct server *s, struct digests *d)
+{
+    bool all = true;
+
+    for (uint32_t i = 0; i < d->n; i++)
+        all = digest_look(s, &d->all[i]) && all;
+    return all || s->now.ns >= d->deadline.ns;
+}
+
+uint32_t digests_rows(struct server *s, const struct digests *d, struct report_row **rows)
+{
+    uint32_t cap = 0, n = 0;
+
+    for (uint32_t i = 0; i < d->n; i++)
+        cap += d->all[i].known;
+    *rows = cap == 0 ? NULL : mem_alloc(s->mem, cap * sizeof **rows);
+    for (uint32_t i = 0; i < d->n; i++)
+        if (d->all[i].known) (*rows)[n++] = d->all[i].row;
+    return n;
+}
+
+void digests_free(struct server *s, struct digests *d)
+{
+    mem_free(s->mem, d->all, d->cap * sizeof *d->all);
+    mem_free(s->mem, d, sizeof *d);
+}
+
+/* ---- to other servers ---- */
+
+static void say(struct server *s, struct server_id to, const struct report *head,
+                const struct report_row *rows)
+{
+    size_t start;
+    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT,
+                                &start);
+
+    if (body == NULL) return; /* the asker knows by the time that passes */
+    report_encode(body, head);
+    for (uint32_t i = 0; i < head->n_rows; i++)
+        report_put_row(body, head->kind, &rows[i]);
+    peer_said(s, to, start);
+}
+
+static void say_replicas(struct server *s, struct server_id to, const struct report *ask)
+{
+    struct report_row *rows;
+    struct buf more = buf_new(s->mem);
+    const uint32_t n = report_replicas(s, ask->keyspace, &rows, &more);
+
+    say(s, to, &(struct report){.kind = REPORT_REPLICAS, .id = ask->id, .n_rows = n},
+        rows);
+    report_rows_free(s, rows, n);
+    buf_free(&more);
+}
+
+static void say_digests(struct server *s, const struct digests *d)
+{
+    struct report_row *rows;
+    const uint32_t n = digests_rows(s, d, &rows);
+
+    say(s, d->peer,
+        &(struct report){.kind = REPORT_DIGESTS, .id = d->peer_id, .n_rows = n}, rows);
+    report_rows_free(s, rows, n);
+}
+
+/* A server has one question about a keyspace at a time: a newer one means that it has
+ * given up on the older one, or lives again. */
+static void take_digests(struct server *s, struct server_id from,
+                         const struct report *ask)
+{
+    struct digests **at = &s->route->digests;
+
+    while (*at != NULL) {
+        struct digests *old = *at;
+        if (old->peer.v == from.v && old->keyspace == ask->keyspace) {
+            *at = old->next;
+            digests_free(s, old);
+        } else {
+            at = &old->next;
+        }
+    }
+    *at = digests_begin(s, ask->keyspace);
+    (*at)->peer = from;
+    (*at)->peer_id = ask->id;
+    say(s, from, &(struct report){.kind = REPORT_TAKEN, .id = ask->id}, NULL);
+}
+
+bool report_message(struct server *s, const struct heard *heard)
+{
+    const struct server_id from = heard->from;
+    struct report r;
+
+    if (!report_decode(heard->body, &r)) return false;
+    switch (r.kind) {
+    case REPORT_ASK_REPLICAS: say_replicas(s, from, &r); return true;
+    case REPORT_ASK_DIGESTS: take_digests(s, from, &r); return true;
+    case REPORT_TAKEN:
+    case REPORT_REPLICAS:
+    case REPORT_DIGESTS: gather_answer(s, from, &r); return true;
+    case REPORT_KIND_END: break;
+    }
+    return false;
+}
+
+void reports_turn(struct server *s)
+{
+    struct digests **at = &s->route->digests;
+
+    while (*at != NULL) {
+        struct digests *d = *at;
+        if (!digests_ready(s, d)) {
+            at = &d->next;
+            continue;
+        }
+        *at = d->next;
+        say_digests(s, d);
+        digests_free(s, d);
+    }
+}
+
+void reports_free(struct server *s)
+{
+    while (s->route->digests != NULL) {
+        struct digests *d = s->route->digests;
+        s->route->digests = d->next;
+        digests_free(s, d);
+    }
+}

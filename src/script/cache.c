@@ -1,0 +1,166 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "script/cache.h"
+
+/* The functions that replace these take memory, and locks, of their own. */
+#define OPENSSL_SUPPRESS_DEPRECATED
+#include <openssl/sha.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+
+void script_sha(struct bytes text, char out[SCRIPT_SHA_LEN + 1])
+{
+    uint8_t digest[SHA_DIGEST_LENGTH];
+    SHA_CTX sha;
+
+    SHA1_Init(&sha);
+    SHA1_Update(&sha, text.at, text.len);
+    SHA1_Final(digest, &sha);
+    for (size_t i = 0; i < sizeof digest; i++)
+        snprintf(out + 2 * i, 3, "%02x", digest[i]);
+}
+
+static uint64_t key_of(const char *sha)
+{
+    return hash64((struct bytes){(const uint8_t *)sha, SCRIPT_SHA_LEN});
+}
+
+static size_t bytes_of(const struct script *script)
+{
+    return sizeof *script + script->text.len;
+}
+
+static void link_newest(struct scripts *s, struct script *script)
+{
+    script->newer = NULL;
+    script->older = s->newest;
+    *(s->newest != NULL ? &s->newest->newer : &s->oldest) = script;
+    s->newest = script;
+}
+
+static void unlink_it(struct scripts *s, struct script *script)
+{
+    *(script->older != NULL ? &script->older->newer : &s->oldest) = script->newer;
+    *(script->newer != NULL ? &script->newer->older : &s->newest) = script->older;
+}
+
+static void drop(struct scripts *s, struct script *script)
+{
+    unlink_it(s, script);
+    hmap_remove(&s->by_sha, key_of(script->sha));
+    for (uint32_t i = 0; script->box != NULL && i < SCRIPT_BOXES_MAX; i++)
+        if (s->boxed[i] == script) s->boxed[i] = NULL;
+    box_free(script->box);
+    s->bytes -= bytes_of(script);
+    mem_free(s->mem, (void *)(uintptr_t)script->text.at, script->text.len);
+    mem_free(s->mem, script, sizeof *script);
+}
+
+/* The place of the box that was made first is its own. */
+static void take_box(struct scripts *s, struct script *script, struct box *box)
+{
+    struct script **place = &s->boxed[s->next_box++ % SCRIPT_BOXES_MAX];
+
+    if (*place != NULL) {
+        box_free((*place)->box);
+        (*place)->box = NULL;
+    }
+    *place = script;
+    script->box = box;
+}
+
+static struct box *box_of_text(const struct scripts *s, struct bytes text,
+                               struct buf *why)
+{
+    struct box *box = box_new(s->mem);
+
+    box_add(box, s->open);
+    if (box_load(box, SCRIPT_NAME, shebang_skip(text), why)) return box;
+    box_free(box);
+    return NULL;
+}
+
+struct box *script_box(struct scripts *s, struct script *script)
+{
+    if (script->box != NULL) return script->box;
+    struct buf why = buf_new(s->mem);
+    struct box *box = box_of_text(s, script->text, &why);
+    check(box != NULL); /* scripts_keep() has seen to it */
+    buf_free(&why);
+    take_box(s, script, box);
+    return box;
+}
+
+struct script *scripts_find(struct scripts *s, struct bytes sha)
+{
+    char lower[SCRIPT_SHA_LEN];
+
+    if (sha.len != sizeof lower) return NULL;
+    for (size_t i = 0; i < sizeof lower; i++)
+        lower[i] = (char)(sha.at[i] | 0x20);
+    struct script *script = hmap_find(&s->by_sha, key_of(lower));
+    if (script == NULL || memcmp(script->sha, lower, sizeof lower) != 0) return NULL;
+    unlink_it(s, script);
+    link_newest(s, script);
+    return script;
+}
+
+struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *why)
+{
+    char sha[SCRIPT_SHA_LEN + 1];
+
+    if (text.len > SCRIPT_TEXT_MAX) {
+        buf_putf(why, "it is longer than %d bytes", SCRIPT_TEXT_MAX);
+        return NULL;
+    }
+    script_sha(text, sha);
+    struct script *script = scripts_find(s, bytes_of_str(sha));
+    if (script != NULL) return script;
+    uint8_t flags;
+    if (!shebang_of_script(text, &flags, why)) return NULL;
+    struct box *box = box_of_text(s, text, why);
+    if (box == NULL) return NULL;
+    struct script *other = hmap_find(&s->by_sha, key_of(sha));
+    if (other != NULL) drop(s, other); /* somebody has looked for two with one key */
+
+    script = mem_zero(s->mem, sizeof *script);
+    uint8_t *copy = mem_alloc(s->mem, text.len);
+    if (text.len > 0) memcpy(copy, text.at, text.len);
+    script->text = (struct bytes){copy, text.len};
+    script->flags = flags;
+    memcpy(script->sha, sha, sizeof sha);
+    take_box(s, script, box);
+    link_newest(s, script);
+    s->bytes += bytes_of(script);
+    hmap_put(&s->by_sha, key_of(sha), script);
+    while (s->bytes > SCRIPTS_BYTES_MAX)
+        drop(s, s->oldest);
+    return script;
+}
+
+void scripts_forget(struct scripts *s)
+{
+    while (s->oldest != NULL)
+        drop(s, s->oldest);
+}
+
+struct scripts *scripts_new(struct mem *mem, lua_CFunction open)
+{
+    static const uint64_t default_limit_ns = SCRIPT_LIMIT_DEFAULT_NS;
+    struct scripts *s = mem_zero(mem, sizeof *s);
+
+    s->mem = mem;
+    s->limit_ns = &default_limit_ns;
+    s->open = open;
+    s->functions.mem = mem;
+    s->by_sha = hmap_new(mem);
+    return s;
+}
+
+void scripts_free(struct scripts *s)
+{
+    scripts_forget(s);
+    functions_clear(&s->functions);
+    hmap_free(&s->by_sha);
+    mem_free(s->mem, s, sizeof *s);
+}

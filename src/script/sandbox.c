@@ -1,0 +1,397 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "script/sandbox.h"
+
+#include <lauxlib.h>
+#include <stdalign.h>
+#include <stdio.h>
+
+#include "base/ids.h"
+#include "script/internals.h"
+#include "script/library.h"
+#include "script/meter.h"
+
+enum {
+    PIECE_SIZE = 64 * 1024,  /* holds the library, and what a small run needs */
+    STEPS_PER_PCALL = 20,    /* with an error that it catches */
+    HANDLER_CALLS_MAX = 200, /* about as often as Lua calls one that keeps failing */
+    LOAD_BYTES_MAX = 16 << 20,
+    JUMPS_MAX = 8192, /* in a text */
+    WHY_MAX = 250,
+};
+
+#define TIMED_OUT                                                                        \
+    "it ran for more than %d ms; split the work, or raise busy-reply-threshold"
+
+/* The state's memory, taken from the front to the back and never given back singly. */
+struct piece {
+    struct piece *below;
+    size_t size, used;
+    size_t kept; /* each run finds this much of it as it is in `copy` */
+    uint8_t *copy;
+    alignas(max_align_t) uint8_t at[];
+};
+
+struct box {
+    struct mem *mem;
+    struct piece *top;
+    struct meter meter;
+    size_t bytes_left;
+    bool allocation_timed_out; /* Lua reports that as "not enough memory" */
+    lua_State *lua;
+};
+
+static void *take(struct box *b, size_t size)
+{
+    size = (size + alignof(max_align_t) - 1) & ~(alignof(max_align_t) - 1);
+    if (b->top == NULL || b->top->size - b->top->used < size) {
+        struct piece *p = mem_alloc(b->mem, sizeof *p + PIECE_SIZE + size);
+        *p = (struct piece){.below = b->top, .size = PIECE_SIZE + size};
+        b->top = p;
+    }
+    b->top->used += size;
+    return b->top->at + b->top->used - size;
+}
+
+/* Lua's allocator.  Lua relies on it that shrinking never fails. */
+static void *resize(void *ctx, void *old, size_t size_old, size_t size)
+{
+    struct box *b = ctx;
+
+    if (size <= size_old) return size > 0 ? old : NULL;
+    if (size > b->bytes_left || !meter_allocate(&b->meter, size)) {
+        b->meter.steps_left = 0;
+        b->allocation_timed_out = b->meter.timed_out;
+        return NULL;
+    }
+    b->bytes_left -= size;
+    void *fresh = take(b, size);
+    if (size_old > 0) memcpy(fresh, old, size_old);
+    return fresh;
+}
+
+static struct box *box_of(lua_State *L)
+{
+    void *b;
+
+    lua_getallocf(L, &b);
+    return b;
+}
+
+/* The linker makes Lua call this function instead of luaS_newlstr(); see internals.h. */
+__attribute__((used)) void *box_create_string(lua_State *L, const char *text,
+                                              size_t len) __asm__("__wrap_luaS_newlstr");
+
+void *box_create_string(lua_State *L, const char *text, size_t len)
+{
+    size_t compared_bytes = 0;
+
+    if (len < INTERNALS_SAMPLED_LEN || lua_getallocf(L, NULL) != resize ||
+        box_is_legacy(L))
+        return internals_intern_sampled(L, text, len);
+    void *string = internals_intern(L, text, len, &compared_bytes);
+    meter_intern(&box_of(L)->meter, len, compared_bytes);
+    return string;
+}
+
+bool box_is_legacy(lua_State *L)
+{
+    return box_of(L)->meter.legacy;
+}
+
+int box_stop(lua_State *L, const char *why)
+{
+    lua_Debug at;
+    int level = 0; /* of the innermost function that has lines */
+
+    box_of(L)->meter.steps_left = 0;
+    while (lua_getstack(L, level, &at) && lua_getinfo(L, "l", &at) && at.currentline < 0)
+        level++;
+    luaL_where(L, level);
+    lua_pushstring(L, why);
+    lua_concat(L, 2);
+    return lua_error(L);
+}
+
+bool box_was_stopped(const struct box *b)
+{
+    return b->meter.steps_left == 0;
+}
+
+static void stop_at_limit(lua_State *L)
+{
+    const struct meter *m = &box_of(L)->meter;
+    char why[WHY_MAX] = "too many steps";
+
+    if (m->timed_out)
+        snprintf(why, sizeof why, TIMED_OUT, (int)(m->timer.limit_ns / MS_NS));
+    box_stop(L, why);
+}
+
+void box_count(lua_State *L, size_t steps)
+{
+    if (!meter_count(&box_of(L)->meter, steps)) stop_at_limit(L);
+}
+
+void box_count_unless_legacy(lua_State *L, size_t steps)
+{
+    if (steps > 0 && !box_is_legacy(L)) box_count(L, steps);
+}
+
+void box_count_walk(lua_State *L, int at)
+{
+    box_count(L, meter_walk_steps(&box_of(L)->meter, at));
+}
+
+size_t box_parse_steps(lua_State *L, int at)
+{
+    if (lua_type(L, at) != LUA_TSTRING) return 0;
+    return strspn(lua_tostring(L, at), "0123456789abcdefABCDEFxX.+- \f\n\r\t\v") /
+           BOX_PARSED_BYTES_PER_STEP;
+}
+
+void box_check_time(lua_State *L)
+{
+    if (!meter_has_time(&box_of(L)->meter)) stop_at_limit(L);
+}
+
+static void on_steps(lua_State *L, lua_Debug *frame)
+{
+    box_count(L, meter_hook_steps(&box_of(L)->meter, frame));
+    box_check_time(L);
+}
+
+/* False: the error is on top.  The end of the run is raised again. */
+static bool attempt(lua_State *L, int n_args, int n_results)
+{
+    box_count(L, STEPS_PER_PCALL);
+    const bool done = lua_pcall(L, n_args, n_results, 0) == 0;
+    if (!done && box_was_stopped(box_of(L))) lua_error(L);
+    return done;
+}
+
+int box_pcall(lua_State *L)
+{
+    luaL_checkany(L, 1);
+    lua_pushboolean(L, attempt(L, lua_gettop(L) - 1, LUA_MULTRET));
+    lua_insert(L, 1);
+    return lua_gettop(L);
+}
+
+/* Replaces the error on top by the handler's answer.  As in Lua, a handler is given its own errors too. */
+static void handle(lua_State *L, int handler)
+{
+    for (int i = 0; i < HANDLER_CALLS_MAX; i++) {
+        lua_pushvalue(L, handler);
+        lua_insert(L, -2);
+        if (attempt(L, 1, 1)) return;
+    }
+    lua_pop(L, 1);
+    lua_pushliteral(L, "error in error handling");
+}
+
+/* The handler is called once the stack is unwound.  Lua would call it where the error is raised: for the
+ * last step that is inside the hook, where no steps are counted.  Programs have no `debug` to look at
+ * the stack with. */
+int box_xpcall(lua_State *L)
+{
+    luaL_checkany(L, 2);
+    lua_settop(L, 2);
+    lua_insert(L, 1);
+    const bool done = attempt(L, 0, LUA_MULTRET);
+    if (!done) handle(L, 1);
+    lua_pushboolean(L, done);
+    lua_replace(L, 1);
+    return lua_gettop(L);
+}
+
+static void keep(struct box *b)
+{
+    meter_keep(&b->meter);
+    for (struct piece *p = b->top; p != NULL; p = p->below) {
+        p->copy = mem_resize(b->mem, p->copy, p->kept, p->used);
+        p->kept = p->used;
+        memcpy(p->copy, p->at, p->kept);
+    }
+}
+
+static void drop_top(struct box *b)
+{
+    struct piece *p = b->top;
+
+    b->top = p->below;
+    mem_free(b->mem, p->copy, p->kept);
+    mem_free(b->mem, p, sizeof *p + p->size);
+}
+
+static void put_back(struct box *b)
+{
+    while (b->top->kept == 0)
+        drop_top(b);
+    for (struct piece *p = b->top; p != NULL; p = p->below) {
+        memcpy(p->at, p->copy, p->kept);
+        p->used = p->kept;
+    }
+}
+
+/* Nothing here may raise an error: nobody would catch it. */
+static void tell(lua_State *L, struct buf *why)
+{
+    size_t len;
+
+    if (lua_type(L, -1) != LUA_TSTRING) {
+        buf_putf(why, "the error is a %s, not a text", lua_typename(L, lua_type(L, -1)));
+        return;
+    }
+    const char *text = lua_tolstring(L, -1, &len);
+    buf_put(why, text, len < WHY_MAX ? len : WHY_MAX);
+}
+
+static void begin(struct box *b, struct box_bound bound)
+{
+    b->bytes_left = bound.bytes;
+    b->allocation_timed_out = false;
+    meter_begin(&b->meter, bound.steps);
+}
+
+static bool call(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
+                 struct buf *why)
+{
+    begin(b, bound);
+    if (lua_cpcall(b->lua, f, arg) == 0) return true;
+    if (b->allocation_timed_out)
+        buf_putf(why, TIMED_OUT, (int)(b->meter.timer.limit_ns / MS_NS));
+    else
+        tell(b->lua, why);
+    return false;
+}
+
+bool box_run(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
+             struct buf *why)
+{
+    const bool done = call(b, bound, f, arg, why);
+    put_back(b);
+    return done;
+}
+
+static bool keep_if(struct box *b, bool done)
+{
+    if (done)
+        keep(b);
+    else
+        put_back(b);
+    return done;
+}
+
+bool box_prepare(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
+                 struct buf *why)
+{
+    return keep_if(b, call(b, bound, f, arg, why));
+}
+
+struct load {
+    const char *name;
+    struct bytes text;
+};
+
+static bool is_in_name(uint8_t c)
+{
+    return c == '_' || (c >= '0' && c <= '9') || ((c | 0x20) >= 'a' && (c | 0x20) <= 'z');
+}
+
+/* Lua's compiler walks a chain of these once for each link, and can't be interrupted: 20,000 take half a second.
+ * Those in comments and strings count too, which spares a second lexer. */
+static size_t count_jumps(struct bytes text)
+{
+    size_t n = 0;
+
+    for (size_t at = 0, from = 0; at <= text.len; at++) {
+        if (at < text.len && is_in_name(text.at[at])) continue;
+        const struct bytes word = {text.at + from, at - from};
+        n += bytes_equal(word, BYTES_OF("or")) || bytes_equal(word, BYTES_OF("and")) ||
+             bytes_equal(word, BYTES_OF("elseif")) ||
+             bytes_equal(word, BYTES_OF("break"));
+        from = at + 1;
+    }
+    return n;
+}
+
+static int load(lua_State *L)
+{
+    const struct load *l = lua_touserdata(L, 1);
+    const char *text = (const char *)l->text.at;
+
+    /* Lua trusts compiled programs, which can break out. */
+    if (l->text.len > 0 && text[0] == LUA_SIGNATURE[0])
+        return luaL_error(L, "%s: it is compiled; give its text", l->name);
+    if (l->text.len > 0 && count_jumps(l->text) > JUMPS_MAX)
+        return luaL_error(
+            L, "%s: more than %d of the words and, or, elseif and break; split it",
+            l->name, (int)JUMPS_MAX);
+    lua_pushfstring(L, "=%s", l->name);
+    if (luaL_loadbuffer(L, text, l->text.len, lua_tostring(L, -1)) != 0)
+        return lua_error(L);
+    lua_setfield(L, LUA_REGISTRYINDEX, l->name);
+    return 0;
+}
+
+bool box_load(struct box *b, const char *name, struct bytes text, struct buf *why)
+{
+    struct load l = {name, text};
+
+    return keep_if(b,
+                   call(b, (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX}, load, &l, why));
+}
+
+static int on_panic(lua_State *L)
+{
+    (void)L;
+    check_failed("an error of Lua is caught", __FILE__, __LINE__);
+}
+
+static struct box *create(struct mem *mem, bool legacy)
+{
+    struct box *b = mem_zero(mem, sizeof *b);
+
+    b->mem = mem;
+    b->meter = (struct meter){.hook = on_steps, .legacy = legacy};
+    begin(b, (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX});
+    b->lua = lua_newstate(resize, b);
+    check(b->lua != NULL);
+    lua_atpanic(b->lua, on_panic);
+    lua_gc(b->lua, LUA_GCSTOP, 0);
+    check(lua_cpcall(b->lua, internals_verify, NULL) == 0);
+    check(lua_cpcall(b->lua, library_open, NULL) == 0);
+    b->meter.lua = b->lua;
+    keep(b);
+    return b;
+}
+
+struct box *box_new(struct mem *mem)
+{
+    return create(mem, false);
+}
+
+struct box *box_new_legacy(struct mem *mem)
+{
+    return create(mem, true);
+}
+
+void box_set_timer(struct box *b, struct box_timer timer)
+{
+    b->meter.timer = timer;
+}
+
+void box_add(struct box *b, lua_CFunction f)
+{
+    begin(b, (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX});
+    check(lua_cpcall(b->lua, f, NULL) == 0);
+    keep(b);
+}
+
+void box_free(struct box *b)
+{
+    if (b == NULL) return;
+    while (b->top != NULL)
+        drop_top(b);
+    mem_free(b->mem, b, sizeof *b);
+}

@@ -1,0 +1,109 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* claimed - a member that lost its disk, and was started without --join.
+ *
+ * It founds a cluster of its own.  The others of its old one dial it by its name and find that out, and
+ * say where their cluster is joined.  As long as it has served no key, what it has begun is worth nothing:
+ *
+ *   1  identity: state CLAIMED, with that address.  The process begins again
+ *   2  the log's files go, and then all that the engine holds; identity: state JOINS, the address
+ *   3  it asks to join there, as if it had been told so by --join
+ *
+ * Ended anywhere in between, it goes on at the next start.  If it has served keys, or nobody names an
+ * address (0.1.0 does not), it never serves any more, and an operator says which data count.
+ */
+#include "base/file_error.h"
+#include "server/lifecycle.h"
+
+/* The server that dialed has so long to say where to join: peer/peer.c. */
+enum { WORD_MS = 5000 };
+
+void claimed_suspect(struct server *s)
+{
+    if (s->keys_at.ns <= s->now.ns || s->meta.n_servers > 1) return;
+    s->keys_at.ns = s->now.ns + 2 * WORD_MS * MS_NS;
+}
+
+void claimed_by(struct server *s, const char *by, struct bytes join)
+{
+    const bool served = s->keys_at.ns <= s->now.ns || s->meta.n_servers > 1;
+
+    if (s->identity.state == IDENTITY_CLAIMED) return;
+    if (!served && join.len < sizeof s->identity.join) {
+        memcpy(s->identity.join, join.at, join.len);
+        s->identity.join[join.len] = 0;
+    }
+    if (s->identity.join[0] == 0)
+        server_log(
+            s, LOG_ERROR,
+            "a member of another cluster, at %s, knows this server as its member '%s', "
+            "and this data directory is not that member's",
+            by, s->identity.name);
+    s->identity.state = IDENTITY_CLAIMED;
+    s->keys_at = s->now; /* never: serves_keys() */
+    identity_save(s);
+}
+
+void claimed_refuse(struct server *s)
+{
+    if (s->identity.join[0] != 0) {
+        server_exit(
+            s, SERVER_AGAIN,
+            "a cluster that is joined at %s knows this server as its member '%s', "
+            "whose data are not here.  Nothing was kept here yet: it begins again, "
+            "and asks to join there",
+            s->identity.join, s->identity.name);
+        return;
+    }
+    server_exit(
+        s, 1,
+        "this data directory is not that of member '%s' of the cluster that looks "
+        "for it here.  Start the server with that member's own data; or, if they "
+        "are lost, remove this directory and start with --join OTHER, the peer address "
+        "of another member: the log then names the one command that lets it in.  If it "
+        "is this directory that counts: sennit recover",
+        s->identity.name);
+}
+
+/* ---- the next start ---- */
+
+/* All that the engine holds goes with it; then start_job_done(). */
+static void forget(struct server *s)
+{
+    s->identity.state = IDENTITY_JOINS;
+    s->identity.cluster.v = 0;
+    s->identity.server.v = 0;
+    identity_save(s);
+}
+
+bool claimed_begin(struct server *s)
+{
+    if (s->identity.state != IDENTITY_JOINS &&
+        (s->identity.state != IDENTITY_CLAIMED || s->identity.join[0] == 0))
+        return false;
+    for (uint32_t i = 0; i < s->config.n_wal_files; i++)
+        server_act(s, SERVER_WAL)->wal_op = (struct wal_op){
+            .kind = WAL_OP_REMOVE, .id = i + 1, .file = s->config.wal_files[i].file};
+    s->life->old_files = s->config.n_wal_files;
+    s->config.n_wal_files = 0;
+    if (s->life->old_files == 0) forget(s);
+    return true;
+}
+
+void claimed_file_gone(struct server *s, int error)
+{
+    if (error != 0)
+        server_exit(
+            s, 1,
+            "a file of wal/ can't be removed: %s; %s, and start again, or remove the "
+            "data directory",
+            trouble_text(error), trouble_remedy(error));
+    else if (--s->life->old_files == 0)
+        forget(s);
+}
+
+void claimed_join(struct server *s)
+{
+    if (s->config.join.len == 0) s->config.join = bytes_of_str(s->identity.join);
+    server_log(s, LOG_INFO, "asks to join the cluster that knows it, at %.*s",
+               (int)s->config.join.len, (const char *)s->config.join.at);
+}

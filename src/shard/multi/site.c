@@ -1,0 +1,544 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "shard/multi/site.h"
+
+#include "base/hash.h"
+
+enum {
+    SAVED_FORMAT = 1,
+    FORGET_PER_ENTRY = 128,
+    FORGET_STEPS = 512,
+    TIME_KNOWN_MS = 100,      /* looked at again so soon */
+    BACK_BYTES_MAX = 4 << 20, /* of entries read back at once */
+};
+
+/* ---- life ---- */
+
+static enum causal_at entry_at(void *ctx, struct log_index index,
+                               struct causal_entry *out);
+
+struct causal *site_core(struct shard *s, struct bytes saved, struct log_index base)
+{
+    struct causal_config config = s->config.causal;
+
+    config.mem = s->config.mem;
+    config.self = s->config.self;
+    config.take = site_take;
+    config.entry_at = entry_at;
+    config.ctx = s;
+    return causal_new(&config, saved, base);
+}
+
+static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
+                             struct log_index base)
+{
+    struct mem *mem = s->config.mem;
+    struct site *site = mem_zero(mem, sizeof *site);
+    site->lww = lww;
+    site->ready = true;
+    site->conflict = lww ? CONFLICT_LWW : CONFLICT_SIBLINGS;
+    s->view.many = &site_many;
+    site->causal = site_core(s, saved, base);
+    check(site->causal != NULL); /* we wrote it */
+    site->cell = cell_new(mem, lww);
+    site->element = cell_new(mem, false);
+    site->grew = vector_new(mem);
+    site->whole = buf_new(mem);
+    site->found_key = buf_new(mem);
+    site->meta = buf_new(mem);
+    site->packed = buf_new(mem);
+    site->seen = buf_new(mem);
+    site->search.key = site->search.field = buf_new(mem);
+    site->shown = buf_new(mem);
+    site->intent.ranges = site->intent.encoded = buf_new(mem);
+    site->to_restore = site->to_restore_joined = site->extensions = buf_new(mem);
+    site->said = buf_new(mem);
+    site->script = buf_new(mem);
+    site->back.bytes = buf_new(mem);
+    return site;
+}
+
+static void back_free(struct site *site, struct mem *mem)
+{
+    struct site_back *b = &site->back;
+
+    mem_free(mem, b->entries, b->cap * sizeof *b->entries);
+    buf_free(&b->bytes);
+    b->entries = NULL;
+    b->n = b->cap = 0;
+}
+
+void site_free(struct shard *s)
+{
+    struct site *site = s->site;
+
+    if (site == NULL) return;
+    causal_free(site->causal);
+    site_state_free(s);
+    site_conflicts_free(s);
+    site_losses_free(s);
+    site_extensions_free(s);
+    if (site->digested != NULL) site_digest_done(s);
+    mem_free(s->config.mem, site->letters, site->letters_cap * sizeof *site->letters);
+    buf_free(&site->said);
+    back_free(site, s->config.mem);
+    merge_free(site->merge);
+    buf_free(&site->script);
+    cell_free(&site->cell);
+    cell_free(&site->element);
+    vector_free(&site->grew);
+    buf_free(&site->whole);
+    buf_free(&site->found_key);
+    buf_free(&site->meta);
+    buf_free(&site->packed);
+    buf_free(&site->seen);
+    buf_free(&site->search.key);
+    buf_free(&site->search.field);
+    buf_free(&site->shown);
+    buf_free(&site->intent.ranges);
+    buf_free(&site->intent.encoded);
+    buf_free(&site->to_restore);
+    buf_free(&site->to_restore_joined);
+    mem_free(s->config.mem, site, sizeof *site);
+    s->site = NULL;
+}
+
+/* Behind the membership of a checkpoint: u8 format, u8 (1: lww, 2: ready), what causal_save()
+ * gave. */
+void site_put_saved(const struct shard *s, struct causal *c, struct buf *out)
+{
+    buf_put_u8(out, SAVED_FORMAT);
+    buf_put_u8(out, (uint8_t)(s->site->lww | (s->site->ready || s->site->joined) << 1));
+    causal_save(c, out);
+}
+
+void site_save(struct shard *s, struct buf *out)
+{
+    causal_durable(s->site->causal, s->applied); /* the state is as of there */
+    site_put_saved(s, s->site->causal, out);
+}
+
+struct bytes site_saved(struct bytes extra)
+{
+    struct cursor in = cursor_of(extra);
+    struct raft_config config;
+    uint8_t format, flags;
+
+    const bool ok = raft_config_get(&in, &config) && get_u8(&in, &format) &&
+                    get_u8(&in, &flags);
+    check(ok);
+    return (struct bytes){in.at, cursor_left(&in)};
+}
+
+struct cells *site_cells(struct shard *s, const struct store_base *base)
+{
+    struct causal *core = site_core(s, site_saved(base->extra), base->index);
+    struct buf vector = buf_new(s->config.mem);
+
+    check(core != NULL); /* we wrote it */
+    struct cells *cells = cells_new(s->config.mem, s->site->lww, causal_writers(core));
+    vector_encode(&vector, causal_vector(core));
+    cells->position = hash64(buf_bytes(&vector));
+    buf_free(&vector);
+    causal_free(core);
+    return cells;
+}
+
+/* Parts of keys that will be over are in the digest up to the end of this minute, since others have
+ * not forgotten them by then. */
+struct kv_job *site_digest(struct shard *s)
+{
+    const struct store_base base = store_base(s->store);
+    struct site *site = s->site;
+
+    site->digested = site_cells(s, &base);
+    site->digested->from_ms = (s->wall.ms / MINUTE_MS + 1) * MINUTE_MS;
+    struct kv_job *job = store_digest(s->store, site->digested, false);
+    if (job == NULL) site_digest_done(s);
+    return job;
+}
+
+void site_digest_done(struct shard *s)
+{
+    cells_free(s->site->digested);
+    s->site->digested = NULL;
+}
+
+bool site_open(struct shard *s, struct cursor saved, struct log_index base)
+{
+    uint8_t format, flags;
+
+    if (!get_u8(&saved, &format) || format != SAVED_FORMAT) return false;
+    if (!get_u8(&saved, &flags) || flags > 3) return false;
+    s->site = site_new(s, flags & 1, (struct bytes){saved.at, cursor_left(&saved)}, base);
+    s->site->ready = flags >> 1;
+    return true;
+}
+
+bool shard_is_site(const struct shard *s)
+{
+    return s->site != NULL || s->acceptor != NULL;
+}
+
+void shard_policy(struct shard *s, const struct policy *p)
+{
+    if (p->mode == MODE_PAXOS) {
+        if (s->acceptor == NULL) acceptor_new(s);
+        return;
+    }
+    if (s->site == NULL)
+        s->site = site_new(s, p->conflict == CONFLICT_LWW, (struct bytes){NULL, 0},
+                           (struct log_index){0});
+    check(s->site->lww == (p->conflict == CONFLICT_LWW));
+    s->site->conflict = p->conflict;
+    s->site->strict = p->strict;
+    if (bytes_equal(buf_bytes(&s->site->script), p->script)) return;
+    merge_free(s->site->merge);
+    s->site->merge = NULL;
+    s->site->script.len = 0;
+    buf_put(&s->site->script, p->script.at, p->script.len);
+}
+
+void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
+                 uint32_t n)
+{
+    struct site *site = s->site;
+
+    site->list = version;
+    site->n_ids = n;
+    check(n <= CAUSAL_SITES_MAX);
+    memcpy(site->ids, ids, n * sizeof *ids);
+    causal_members(site->causal, version + 1, ids, n, site->ready); /* 0: none yet */
+}
+
+static bool site_of(const struct shard *s, struct server_id id, struct causal_site *out)
+{
+    for (uint32_t i = 0; causal_site(s->site->causal, i, s->now, out); i++)
+        if (out->id.v == id.v) return true;
+    return false;
+}
+
+bool shard_has_all_of(const struct shard *s, struct server_id leaver)
+{
+    struct causal_site site;
+
+    if (s->site == NULL) return true; /* nobody has a write alone */
+    return site_of(s, leaver, &site) && site.follows && site.to_come == 0;
+}
+
+bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n)
+{
+    struct causal_site site;
+
+    for (uint32_t i = 0; i < n && s->site != NULL; i++) {
+        const bool self = ids[i].v == s->config.self.v;
+        if (self ? !s->site->ready : !site_of(s, ids[i], &site) || !site.follows)
+            return false;
+    }
+    return true;
+}
+
+/* ---- the log, for the core ---- */
+
+void site_log_ends(struct shard *s)
+{
+    causal_log_begins(s->site->causal, (struct log_index){s->applied.v + 1});
+}
+
+/* Entries that were read back from the disk stay until the next part is. */
+static bool read_back(const struct site *site, struct log_index index,
+                      struct raft_entry *out)
+{
+    const struct site_back *b = &site->back;
+
+    if (index.v < b->from.v || index.v - b->from.v >= b->n) return false;
+    *out = b->entries[index.v - b->from.v];
+    return true;
+}
+
+void site_loaded(struct shard *s, const struct wal_read_done *done)
+{
+    struct site_back *b = &s->site->back;
+    const uint32_t n = done->failed ? 0 : done->n_records;
+    uint64_t bytes = 0;
+
+    back_free(s->site, s->config.mem);
+    for (uint32_t i = 0; i < n; i++)
+        bytes += done->records[i].body.len;
+    buf_reserve(&b->bytes, bytes);
+    b->entries = mem_alloc(s->config.mem, n * sizeof *b->entries);
+    b->cap = n;
+    for (uint32_t i = 0; i < n; i++) {
+        struct raft_entry e;
+        if (!shard_entry(&done->records[i], &e)) break;
+        if (i == 0) b->from = e.index;
+        uint8_t *const at = b->bytes.at + b->bytes.len;
+        buf_put(&b->bytes, e.payload.at, e.payload.len);
+        e.payload.at = at;
+        b->entries[b->n++] = e;
+    }
+    s->site->loading = false;
+    if (s->site->causal_loads) causal_loaded(s->site->causal, b->n > 0);
+    s->site->causal_loads = false;
+}
+
+bool site_entry(struct shard *s, struct log_index index, struct raft_entry *out)
+{
+    return raft_entry_at(s->raft, index, out) || read_back(s->site, index, out);
+}
+
+void site_load_log(struct shard *s, struct log_index from, struct shard_out *out)
+{
+    if (s->site->loading) return; /* then it is asked for again */
+    s->site->loading = out->load_wanted = true;
+    out->load = (struct raft_load){from, raft_last(s->raft), BACK_BYTES_MAX};
+}
+
+static enum causal_at entry_at(void *ctx, struct log_index index,
+                               struct causal_entry *out)
+{
+    struct raft_entry e;
+    struct bytes meta;
+
+    if (!site_entry(ctx, index, &e)) return CAUSAL_AWAY;
+    if (e.kind != RAFT_COMMAND) return CAUSAL_LOCAL;
+    (void)entry_effects(e.payload, &meta);
+    if (meta.len == 0) return CAUSAL_LOCAL;
+    out->payload = e.payload;
+    out->block = e.block;
+    return CAUSAL_THERE;
+}
+
+/* ---- positions of clients ---- */
+
+/* A change that WATCH found is known again only by the site that told it, in the same life. */
+struct log_index site_change(const struct shard *s, struct log_index change)
+{
+    enum { INDEX_BITS = 44, LIFE_BITS = 18 };
+    const uint64_t life = s->config.causal.start & ((UINT64_C(1) << LIFE_BITS) - 1);
+
+    /* The bit above tells it from the end of an error, and from SHARD_CHANGE_ABSENT. */
+    return (struct log_index){UINT64_C(1) << (INDEX_BITS + LIFE_BITS) |
+                              life << INDEX_BITS | change.v};
+}
+
+/* A log is of one site; what a client has been told others can tell by a dot.  Its writer stands for
+ * the term, its number for the index.  That of the last own write is behind all that the site had
+ * seen by then. */
+struct shard_position site_position(const struct shard *s)
+{
+    const uint64_t writer = causal_last(s->site->causal).writer;
+    const struct vector *durable = causal_durable_vector(s->site->causal);
+
+    return (struct shard_position){{vector_of(durable, writer)}, {writer}, true};
+}
+
+/* An entry of nothing stands for all that was seen since the last one, which may not be durable yet. */
+struct shard_position shard_session(struct shard *s)
+{
+    struct shard_gate gate;
+
+    if (s->site == NULL || !site_may_log(s)) return (struct shard_position){0};
+    evaluation_begin(s, s->wall);
+    causal_stamp(s->site->causal, s->wall, &s->site->stamp);
+    struct dot dot = causal_last(s->site->causal);
+    if (s->site->stamp.n_grew > 0 || dot.n == 0) {
+        site_put_stamp(s);
+        dot = s->site->stamp.dot;
+        evaluation_end(s, READ_ANY, &gate);
+    }
+    return (struct shard_position){{dot.n}, {dot.writer}, true};
+}
+
+static struct dot dot_of(const struct shard_position *p)
+{
+    return (struct dot){p->term.v, p->index.v};
+}
+
+uint32_t site_copies(const struct shard *s, const struct shard_position *p)
+{
+    return causal_copies(s->site->causal, dot_of(p));
+}
+
+bool shard_told(struct shard *s, struct log_index index)
+{
+    struct raft_entry e;
+    struct stamp stamp;
+    struct bytes meta = {NULL, 0};
+
+    if (s->site == NULL) return true;
+    while (index.v > 0 && site_entry(s, index, &e) && meta.len == 0) {
+        (void)entry_effects(e.payload, &meta);
+        index.v--; /* one without a stamp goes with the one before it */
+    }
+    return meta.len == 0 || !stamp_decode(meta, &s->site->grew, &stamp) ||
+           causal_copies(s->site->causal, stamp.dot) > 0;
+}
+
+/* ---- forgetting ---- */
+
+/* True: there may be more of it now. */
+static bool forget_next(struct shard *s, int64_t before_ms, struct log_index seen,
+                        uint32_t *steps)
+{
+    struct effect out;
+    struct bytes key;
+    struct item item;
+
+    if (!store_due(s->store, (struct wall){before_ms}, steps, &key)) return false;
+    const bool was_key = site_load(s, key, &item);
+    if (meta_is_bundle(item.meta)) return false;
+    if (item.change.v > seen.v) return false; /* the next `settled` speaks of it */
+    cell_forget(&s->site->cell, before_ms);
+    site_store(s, key, was_key, &out);
+    if (out.kind == EFFECT_PUT && out.deadline_ms == item.deadline_ms) return false;
+    if (out.kind == EFFECT_CLEAR && was_key) out.flags |= EFFECT_EXPIRED;
+    if (out.kind == EFFECT_CLEAR && was_key) news_site_expired(s, out.key);
+    shard_emit(s, &out);
+    return true;
+}
+
+/* The next key that is due, if it is a bundle.  That takes an entry of its own, which may travel. */
+static bool forget_bundle(struct shard *s, struct wall now, struct settled settled,
+                          uint32_t *steps)
+{
+    struct shard_gate gate;
+    struct bytes key;
+    struct item item;
+
+    if (!site_may_log(s) || !s->site->ready) return false;
+    if (!store_due(s->store, (struct wall){settled.time_ms}, steps, &key)) return false;
+    if (!store_find(s->store, key, &item) || !meta_is_bundle(item.meta)) return false;
+    evaluation_begin(s, now);
+    const bool any = site_bundle_forget(s, key, settled);
+    evaluation_end(s, READ_ANY, &gate);
+    return any;
+}
+
+bool site_expire(struct shard *s, struct wall now)
+{
+    struct settled settled = causal_settled(s->site->causal);
+    uint32_t steps = FORGET_STEPS, n = 0;
+    struct shard_gate gate;
+
+    site_extend_queued(s);
+    if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s)))
+        return true;
+    settled.time_ms -= s->config.clock_skew_ms;
+    for (; n < FORGET_PER_ENTRY && site_may_log(s); n++) {
+        const bool first = n == 0;
+
+        evaluation_begin(s, now);
+        site_stays_here(s);
+        while (n < FORGET_PER_ENTRY &&
+               forget_next(s, settled.time_ms, settled.index, &steps))
+            n++;
+        if (first) once_sweep(s);
+        evaluation_end(s, READ_ANY, &gate);
+        if (!forget_bundle(s, now, settled, &steps)) break;
+    }
+    return n >= FORGET_PER_ENTRY || steps == 0;
+}
+
+/* ---- other sites ---- */
+
+void site_peer(struct shard *s, struct server_id peer, bool lost, bool up)
+{
+    if (lost) causal_peer_lost(s->site->causal, peer, s->now);
+    if (up) causal_peer_up(s->site->causal, peer, s->now);
+}
+
+bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
+                struct block *block, bool has_room, struct instant now)
+{
+    s->now = now;
+    if (s->acceptor != NULL) return acceptor_hear(s, from, body, block, has_room);
+    if (s->site == NULL || !s->site->begun) return true; /* it will come again */
+    s->site->has_room = has_room;
+    evaluation_close(s);
+    if (site_is_state(body)) return site_state_hear(s, from, body);
+    const bool sound = causal_receive(s->site->causal, from, body, block, now, s->wall);
+    site_extend_queued(s);
+    (void)site_restore_queued(s);
+    return sound;
+}
+
+static struct causal_msg *letter_new(struct shard *s)
+{
+    struct site *site = s->site;
+
+    if (site->n_letters == site->letters_cap) {
+        const uint32_t cap = site->letters_cap == 0 ? 4 : 2 * site->letters_cap;
+        site->letters = mem_resize(s->config.mem, site->letters,
+                                   site->letters_cap * sizeof *site->letters,
+                                   cap * sizeof *site->letters);
+        site->letters_cap = cap;
+    }
+    return &site->letters[site->n_letters++];
+}
+
+void site_say(struct shard *s, struct server_id to, struct bytes body)
+{
+    struct site *site = s->site;
+
+    if (site->n_letters == 0) site->said.len = 0;
+    *letter_new(s) = (struct causal_msg){
+        .to = to, .body = {(const uint8_t *)(uintptr_t)site->said.len, body.len}};
+    buf_put(&site->said, body.at, body.len);
+}
+
+/* Messages of this file's callers since the last turn, and behind them the core's. */
+static void give_letters(struct shard *s, const struct causal_out *c,
+                         struct shard_out *out)
+{
+    struct site *site = s->site;
+
+    for (uint32_t i = 0; i < site->n_letters; i++)
+        site->letters[i].body.at = site->said.at + (uintptr_t)site->letters[i].body.at;
+    for (uint32_t i = 0; i < c->n_msgs; i++)
+        *letter_new(s) = c->msgs[i];
+    out->letters = site->letters;
+    out->n_letters = site->n_letters;
+    site->n_letters = 0;
+}
+
+static struct instant sooner(struct instant a, struct instant b)
+{
+    return b.ns != 0 && (a.ns == 0 || b.ns < a.ns) ? b : a;
+}
+
+void site_turn(struct shard *s, struct shard_out *out)
+{
+    struct site *site = s->site;
+    struct causal_out c;
+    struct wall due;
+
+    causal_durable(site->causal, s->applied);
+    if (s->ready && !site->begun) {
+        causal_begin(site->causal, s->now);
+        site->begun = true;
+    }
+    if (!site->begun) {
+        const struct instant later = {s->now.ns + TIME_KNOWN_MS * MS_NS};
+        if (s->wall.ms == 0) out->wake = sooner(out->wake, later);
+        return;
+    }
+    site_state_turn(s, out);
+    const bool forgets = store_next_deadline(s->store, &due) && due.ms <= s->wall.ms;
+    causal_turn_end(site->causal, s->now, s->wall, forgets, &c);
+    give_letters(s, &c, out);
+    out->progressed = out->progressed || c.progressed;
+    out->early = c.early;
+    out->malformed = site->malformed;
+    site->malformed.v = 0;
+    if (c.load_wanted) {
+        site->causal_loads = true;
+        site_load_log(s, c.load_from, out);
+    }
+    if (c.joined && !site->joined) site->joined = s->want_checkpoint = true;
+    if (site->joined && !site->ready && !s->want_checkpoint && s->job == NULL) {
+        site->ready = true;
+        shard_sites(s, site->list, site->ids, site->n_ids);
+    }
+    if (c.cut.v != 0) site_state_want(s, c.cut);
+    out->wake = sooner(sooner(out->wake, c.wake), site_state_wake(s));
+}

@@ -1,0 +1,111 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The writes that a site takes.  A command that is not named here is refused, since its effects may be
+ * such as sites can't join. */
+#include "shard/multi/site.h"
+#include "store/multi/crdt_collections.h"
+
+enum use {
+    USE_REFUSED = 0,
+    USE_NO_KEY,   /* it writes none by itself */
+    USE_ELEMENTS, /* it leaves a collection in its place */
+    USE_WHOLE,    /* it may remove or copy all of one */
+};
+
+#define ELEMENTS(id) [COMMAND_##id] = USE_ELEMENTS
+#define WHOLE(id) [COMMAND_##id] = USE_WHOLE
+/* clang-format off */
+static const uint8_t commands[COMMAND_END] = {
+    ELEMENTS(HSET), ELEMENTS(HMSET), ELEMENTS(HSETNX), ELEMENTS(HDEL), ELEMENTS(HINCRBY),
+    ELEMENTS(HINCRBYFLOAT), ELEMENTS(HGETDEL), ELEMENTS(HGETEX), ELEMENTS(HSETEX),
+    ELEMENTS(SADD), ELEMENTS(SREM), ELEMENTS(SPOP), ELEMENTS(SMOVE),
+    WHOLE(SDIFFSTORE), WHOLE(SINTERSTORE), WHOLE(SUNIONSTORE),
+    ELEMENTS(ZADD), ELEMENTS(ZINCRBY), ELEMENTS(ZREM), ELEMENTS(ZPOPMIN), ELEMENTS(ZPOPMAX),
+    ELEMENTS(ZMPOP), ELEMENTS(ZREMRANGEBYLEX), ELEMENTS(ZREMRANGEBYRANK),
+    ELEMENTS(ZREMRANGEBYSCORE),
+    WHOLE(ZDIFFSTORE), WHOLE(ZINTERSTORE), WHOLE(ZUNIONSTORE), WHOLE(ZRANGESTORE),
+    ELEMENTS(GEOADD), WHOLE(GEOSEARCHSTORE), WHOLE(GEORADIUS), WHOLE(GEORADIUSBYMEMBER),
+    WHOLE(SORT),
+    ELEMENTS(LPUSH), ELEMENTS(RPUSH), ELEMENTS(LPUSHX), ELEMENTS(RPUSHX), ELEMENTS(LPOP),
+    ELEMENTS(RPOP), ELEMENTS(LMPOP), ELEMENTS(LMOVE), ELEMENTS(RPOPLPUSH), ELEMENTS(LSET),
+    ELEMENTS(LREM), ELEMENTS(LTRIM),
+    ELEMENTS(EXPIRE), ELEMENTS(PEXPIRE), ELEMENTS(EXPIREAT), ELEMENTS(PEXPIREAT),
+    ELEMENTS(PERSIST),
+    WHOLE(SET), WHOLE(DEL), WHOLE(UNLINK), WHOLE(COPY), WHOLE(RENAME), WHOLE(RENAMENX),
+    WHOLE(RESTORE),
+};
+/* clang-format on */
+
+static enum use use_of(const struct command *c)
+{
+    static const struct {
+        char name[12];
+        enum use use;
+    } groups[] = {{"string", USE_WHOLE},      {"bitmap", USE_WHOLE},
+                  {"hyperloglog", USE_WHOLE}, {"scripting", USE_NO_KEY},
+                  {"lock", USE_NO_KEY},       {"server", USE_NO_KEY},
+                  {"cluster", USE_NO_KEY}};
+
+    if (LIKELY(commands[c->id] != USE_REFUSED)) return commands[c->id];
+    for (size_t i = 0; i < sizeof groups / sizeof *groups; i++)
+        if (strcmp(c->group, groups[i].name) == 0) return groups[i].use;
+    return USE_REFUSED;
+}
+
+/* A collection that another type hides does not count: no command could make it smaller. */
+static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
+{
+    struct store_bundle sb;
+    struct item item;
+    uint64_t n = 0;
+
+    if (!store_find(s->store, key, &item) || !meta_is_bundle(item.meta)) return false;
+    const enum item_type shown = site_shown_type(s, item);
+    store_bundle_read(&sb, s->store, &item);
+    for (enum item_type type = ITEM_HASH; bundle_has_type(type); type++)
+        if (shown == ITEM_STRING || (type == shown && use == USE_WHOLE))
+            n += bundle_count(&sb.bundle, type);
+    bundle_close(&sb.bundle);
+    return n > MANY_REMOVED_MAX;
+}
+
+/* RESTORE ... AT brings further elements of a backup. */
+static bool restores_more(const struct command_call *call)
+{
+    for (uint32_t i = 4; call->command->id == COMMAND_RESTORE && i < call->n_args; i++)
+        if (bytes_equal_nocase(call->args[i], "at")) return true;
+    return false;
+}
+
+static bool pops(enum command_id id)
+{
+    return id == COMMAND_LPOP || id == COMMAND_RPOP || id == COMMAND_LMPOP ||
+           id == COMMAND_LMOVE || id == COMMAND_RPOPLPUSH || id == COMMAND_SPOP ||
+           id == COMMAND_SMOVE || id == COMMAND_ZPOPMIN || id == COMMAND_ZPOPMAX ||
+           id == COMMAND_ZMPOP || id == COMMAND_GETDEL;
+}
+
+static void begin_intent(struct site_intent *intent, enum command_id id, enum use use)
+{
+    intent->rule = MERGE_NONE;
+    intent->ranges.len = 0;
+    intent->overwrites = use == USE_WHOLE;
+    intent->pops = pops(id);
+    intent->pushes_left = id == COMMAND_LPUSH;
+}
+
+enum outcome site_admit(void *ctx, const struct command_call *call)
+{
+    struct shard *s = ctx;
+    enum use use = use_of(call->command);
+    uint32_t at = 0;
+
+    if (use == USE_REFUSED) return OUTCOME_MANY_REFUSED;
+    begin_intent(&s->site->intent, call->command->id, use);
+    for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)
+        if (call->args[i].len > BUNDLE_ELEMENT_MAX) return OUTCOME_MANY_VALUE;
+    if (use == USE_NO_KEY || !store_may_have_pages(s->store)) return OUTCOME_NONE;
+    if (restores_more(call)) use = USE_ELEMENTS;
+    while ((at = command_next_key(call->command, at, call->args, call->n_args)) != 0)
+        if (removes_too_much(s, call->args[at], use)) return OUTCOME_MANY_LARGE;
+    return OUTCOME_NONE;
+}

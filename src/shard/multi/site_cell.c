@@ -1,0 +1,224 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A key of a multi-master shard as a command sees it, and as a write changes it. */
+#include "data/multi/merged.h"
+#include "meta/meta.h"
+#include "shard/multi/site.h"
+#include "store/multi/crdt_collections.h"
+
+/* ---- from the store ---- */
+
+void site_read(struct shard *s, struct bytes key, struct bytes *value)
+{
+    struct buf *whole = &s->site->whole;
+
+    if (value->at != NULL || value->len == 0) return;
+    whole->len = 0;
+    store_read(s->store, key, 0, value->len, whole);
+    *value = buf_bytes(whole);
+}
+
+static void decode(struct shard *s, struct bytes key, struct item *item)
+{
+    struct site *site = s->site;
+
+    site->has_found = false;
+    if (item->meta.len == 0) site_read(s, key, &item->value);
+    struct cell_bytes bytes = {item->meta, item->value};
+    if (UNLIKELY(meta_is_bundle(item->meta)))
+        (void)store_cell(s->store, key, CELL_STRING, &site->whole, &bytes);
+    check(
+        cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), &site->cell));
+}
+
+static bool was_found(const struct site *site, struct bytes key)
+{
+    return site->has_found && bytes_equal(buf_bytes(&site->found_key), key);
+}
+
+bool site_load(struct shard *s, struct bytes key, struct item *item)
+{
+    struct site *site = s->site;
+    const bool again = was_found(site, key);
+
+    if (again)
+        *item = site->found;
+    else if (!store_find(s->store, key, item))
+        *item = (struct item){0};
+    if (!again || !site->has_cell) decode(s, key, item);
+    site->has_found = false;
+    return item->type == ITEM_STRING;
+}
+
+/* ---- what readers see ---- */
+
+/* Compiles the merge function if necessary.  All replicas must stop a run at the same step, so the
+ * cluster's feature level decides how steps are counted. */
+static void compile_merge(struct shard *s, struct buf *why)
+{
+    struct site *site = s->site;
+    const struct meta *m = s->config.meta;
+    const bool legacy = m != NULL && m->cluster.feature < META_FEATURE_MERGE_COST;
+
+    if (site->merge != NULL && merge_is_legacy(site->merge) == legacy) return;
+    merge_free(site->merge);
+    site->merge = (legacy ? merge_new_legacy : merge_new)(s->config.mem,
+                                                          buf_bytes(&site->script), why);
+}
+
+/* The application's own rule, for all values that are alive. */
+static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
+{
+    struct site *site = s->site;
+    const uint32_t cap = site->cell.reg.n;
+    const struct version **at = mem_alloc(s->config.mem, cap * sizeof *at);
+    struct bytes *values = mem_alloc(s->config.mem, cap * sizeof *values);
+    struct buf why = buf_new(s->config.mem);
+
+    compile_merge(s, &why);
+    const uint32_t n = reg_alive(&site->cell.reg, site->now.ms, at);
+    for (uint32_t i = 0; i < n; i++)
+        values[i] = at[i]->value;
+    site->shown.len = 0;
+    const bool ok = site->merge != NULL && n > 1 &&
+                    merge_run(site->merge, key, values, n, &site->shown, &why);
+    if (ok) *out = buf_bytes(&site->shown);
+    if (why.len > 0) site_merge_failed(s, key, buf_bytes(&why));
+    buf_free(&why);
+    mem_free(s->config.mem, values, cap * sizeof *values);
+    mem_free(s->config.mem, at, cap * sizeof *at);
+    return ok;
+}
+
+/* Several versions, a counter, or a bundle. */
+static void show_packed(struct shard *s, struct bytes key, struct item *item)
+{
+    struct site *site = s->site;
+    struct shown shown;
+
+    if (meta_is_bundle(item->meta) && bundle_show(item, site->now.ms)) return;
+    decode(s, key, item);
+    if (!cell_shown(&site->cell, site->now.ms, &shown)) {
+        item->deadline_ms = 1; /* long ago */
+        item->value = (struct bytes){NULL, 0};
+        return;
+    }
+    item->deadline_ms = shown.deadline_ms;
+    item->block = NULL;
+    const bool by_script = site->script.len > 0 && !shown.counts &&
+                           !merged_loses_nothing(&site->cell.reg, site->now.ms);
+    if (!by_script || !show_merged(s, key, &item->value))
+        item->value = merged_value(&site->cell, &shown, ITEM_STRING, site->now.ms,
+                                   &site->shown);
+}
+
+void site_show(struct shard *s, struct bytes key, struct item *item)
+{
+    if (UNLIKELY(item->meta.len == 0 || meta_is_bundle(item->meta)))
+        show_packed(s, key, item);
+    item->meta = (struct bytes){NULL, 0};
+}
+
+bool site_find(struct shard *s, struct bytes key, struct item *item)
+{
+    struct site *site = s->site;
+
+    site->has_found = false;
+    if (!store_find(s->store, key, item) || item->type == ITEM_MARK) return false;
+    site->found = *item;
+    site_show(s, key, item);
+    site->found_key.len = 0;
+    buf_put(&site->found_key, key.at, key.len);
+    site->has_found = true;
+    site->has_cell = site->found.meta.len == 0;
+    return true;
+}
+
+/* ---- to the store ---- */
+
+/* A version whose value lies in pieces got another beside it. */
+static void fetch(struct shard *s, struct bytes key)
+{
+    struct cell *c = &s->site->cell;
+
+    if (c->reg.n + c->counter.n < 2) return;
+    for (uint32_t i = 0; i < c->reg.n; i++)
+        site_read(s, key, &c->reg.at[i].value);
+}
+
+/* A version alone is told by its deadline, and so is the item. */
+int64_t site_due_ms(const struct site *site, bool alone)
+{
+    const struct reg *r = &site->cell.reg;
+
+    if (!alone || r->at[0].gone) return cell_due_ms(&site->cell, site->now.ms);
+    const int64_t last = reg_deadline_ms(r, r->at[0].dot);
+    return last == INT64_MAX ? 0 : last;
+}
+
+/* The value stays where it is, perhaps in pieces. */
+static void leave_value(struct effect *out)
+{
+    out->kind = EFFECT_DEADLINE;
+    out->type = ITEM_NONE;
+    out->value = (struct bytes){NULL, 0};
+}
+
+/* The cell as an item; the keys that there are by it are told by its flags. */
+static void put_cell(struct shard *s, struct bytes key, int8_t more, struct effect *out)
+{
+    struct site *site = s->site;
+
+    *out = (struct effect){.key = key};
+    if (cell_is_empty(&site->cell)) {
+        out->kind = EFFECT_CLEAR;
+        out->flags = more == 0 ? EFFECT_ABSENT : 0;
+        return;
+    }
+    site->meta.len = 0;
+    fetch(s, key);
+    out->kind = EFFECT_PUT;
+    out->flags = more > 0 ? EFFECT_CREATED : more < 0 ? EFFECT_ENDED : 0;
+    out->type = cell_is_key(&site->cell) ? ITEM_STRING : ITEM_MARK;
+    out->value = cell_encode(&site->meta, &site->packed, &site->cell,
+                             causal_writers(site->causal));
+    out->meta = buf_bytes(&site->meta);
+    out->deadline_ms = site_due_ms(site, site->meta.len > 0);
+    if (out->value.at == NULL && out->value.len > 0) leave_value(out);
+}
+
+void site_store(struct shard *s, struct bytes key, bool was_key, struct effect *out)
+{
+    const bool is_key = cell_is_key(&s->site->cell);
+
+    put_cell(s, key, (int8_t)(is_key - was_key), out);
+}
+
+static bool lost(const struct site *site, const struct write *w)
+{
+    const struct reg *r = &site->cell.reg;
+
+    return site->lww && (w->kind == WRITE_PUT || w->kind == WRITE_REMOVE) && r->n == 1 &&
+           r->at[0].rule.len == 0 && !dot_equal(r->at[0].dot, w->dot);
+}
+
+bool site_join(struct shard *s, const struct site_write *w, bool was_key,
+               struct effect *out, int8_t *more)
+{
+    struct site *site = s->site;
+    const struct site_cell at = {w->key, CELL_STRING, &site->cell};
+    const bool is_own = w->write.dot.writer >> 32 == s->config.self.v;
+    struct clash clash = {0};
+
+    if (!cell_write(&site->cell, &w->write, w->more == NULL ? &clash : NULL))
+        return false;
+    if (w->more == NULL) site_check_write(s, &at, &w->write, &clash);
+    site_note_delete(s, &at, &w->write, is_own && w->more == NULL && site->intent.pops);
+    *more = w->more != NULL ? *w->more : (int8_t)(cell_is_key(&site->cell) - was_key);
+    out->kind = 0;
+    if (*more == 0 && lost(site, &w->write)) return true;
+    put_cell(s, w->key, *more, out);
+    if (w->block != NULL && out->value.at == w->write.value.at) out->block = w->block;
+    if (w->write.kind == WRITE_DEADLINE && out->kind == EFFECT_PUT && out->meta.len > 0)
+        leave_value(out);
+    return true;
+}

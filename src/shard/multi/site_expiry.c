@@ -1,0 +1,184 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Restores the elements of a collection that expired at one site while another extended its TTL.
+ * Needs feature level 4.
+ *
+ * A client that adds an element to an expired collection must start with an empty one.  Removing
+ * the old elements would be final, although an extension may still be on its way.  So the site
+ * hides them instead (site_collection.c): it gives each element the collection's expiry time, and an
+ * element with an expiry time is not in the collection that commands read.
+ *
+ * A version of the collection's head covers a hidden element if it belongs to a collection that
+ * began before the element expired, and its TTL had not ended when the element was hidden.  The
+ * site that hides removes all head versions that it has seen, so such a version is a concurrent
+ * extension.  Any site that has both restores the element, by a write that removes its expiry time.
+ * When the hiding is settled and nothing covers the element, a write removes it for good.
+ *
+ * Both decisions are ordinary writes to the element's cell.  So the sites converge even if they
+ * decide differently, and it does no harm if several sites restore the same element. */
+#include "shard/multi/site.h"
+
+enum {
+    QUEUE_BYTES_MAX = 1 << 20, /* keys beyond this wait until the hiding is settled */
+    KEYS_PER_CALL = 128,
+};
+
+/* ---- one key ---- */
+
+static bool covers(const struct shard *s, const struct version *head,
+                   const struct bundle_hidden *x)
+{
+    const struct bundle_head h = bundle_head_of(head);
+
+    return h.begun / 1000 <= x->until_ms && h.until_ms >= x->hidden_ms &&
+           !s->config.bugs.never_restores;
+}
+
+static const struct reg *load_head(struct shard *s, struct bundle *b, enum item_type type)
+{
+    return &site_bundle_load(s->site, b, (struct cell_name){.type = type})->reg;
+}
+
+/* Looks only at the first candidate of each head version, so that it takes O(log n). */
+static bool find_covered(struct shard *s, struct bundle *b, enum item_type type,
+                         struct buf *room, struct bundle_hidden *x)
+{
+    if (!bundle_first_hidden(b, type, 0, room, x)) return false;
+    const struct reg *head = load_head(s, b, type);
+    for (uint32_t i = 0; i < head->n; i++) {
+        const int64_t begun_ms = bundle_head_of(&head->at[i]).begun / 1000;
+
+        if (bundle_first_hidden(b, type, begun_ms, room, x) && covers(s, &head->at[i], x))
+            return true;
+    }
+    return false;
+}
+
+static void restore(struct shard *s, struct store_bundle *sb,
+                    const struct bundle_hidden *x)
+{
+    site_bundle_write_hidden(s, sb, x, EFFECT_DEADLINE);
+    if (news_is_tracked(s))
+        news_note(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
+}
+
+uint32_t site_restore(struct shard *s, struct store_bundle *sb, uint32_t most)
+{
+    struct buf room = buf_new(s->config.mem);
+    struct bundle_hidden x;
+    uint32_t n = 0;
+
+    for (enum item_type type = ITEM_HASH; bundle_has_type(type); type++)
+        for (; n < most && find_covered(s, &sb->bundle, type, &room, &x); n++)
+            restore(s, sb, &x);
+    buf_free(&room);
+    return n;
+}
+
+void site_discard_hidden(struct shard *s, struct store_bundle *sb)
+{
+    struct buf room = buf_new(s->config.mem);
+    struct bundle_hidden x;
+    uint32_t n = 0;
+
+    for (enum item_type type = ITEM_HASH; bundle_has_type(type); type++)
+        while (n++ < MANY_REMOVED_MAX &&
+               bundle_first_hidden(&sb->bundle, type, 0, &room, &x))
+            site_bundle_write_hidden(s, sb, &x, EFFECT_REMOVE);
+    buf_free(&room);
+}
+
+bool site_resolve_hidden(struct shard *s, struct store_bundle *sb, struct cell_name name)
+{
+    struct bundle_hidden x = {.name = name};
+    bool covered = false;
+
+    if (name.field.len == 0 ||
+        !bundle_hidden_part(site_bundle_load(s->site, &sb->bundle, name), 0, &x))
+        return false;
+    const struct reg *head = load_head(s, &sb->bundle, name.type);
+    for (uint32_t i = 0; i < head->n; i++)
+        covered = covered || covers(s, &head->at[i], &x);
+    if (covered)
+        restore(s, sb, &x);
+    else
+        site_bundle_write_hidden(s, sb, &x, EFFECT_REMOVE);
+    return true;
+}
+
+/* ---- the keys that received writes have changed ---- */
+
+static void push_key(struct buf *queue, struct bytes key)
+{
+    uint8_t len[sizeof(uint32_t)];
+
+    store_u32le(len, (uint32_t)key.len);
+    if (queue->len > QUEUE_BYTES_MAX) return;
+    if (queue->len >= key.len + sizeof len) {
+        const uint8_t *last = queue->at + queue->len - sizeof len;
+
+        if (memcmp(last, len, sizeof len) == 0 &&
+            bytes_equal((struct bytes){last - key.len, key.len}, key))
+            return;
+    }
+    buf_put(queue, key.at, key.len);
+    buf_put(queue, len, sizeof len);
+}
+
+static struct bytes pop_key(struct buf *queue)
+{
+    const uint32_t len = load_u32le(queue->at + queue->len - sizeof len);
+
+    queue->len -= len + sizeof len;
+    return (struct bytes){queue->at + queue->len, len};
+}
+
+void site_restore_later(struct shard *s, struct store_bundle *sb, enum item_type type)
+{
+    struct buf room = buf_new(s->config.mem);
+    struct bundle_hidden x;
+
+    if (bundle_first_hidden(&sb->bundle, type, 0, &room, &x)) {
+        push_key(&s->site->to_restore, sb->key);
+        if (s->site->taker != NULL) push_key(&s->site->to_restore_joined, sb->key);
+    }
+    buf_free(&room);
+}
+
+static uint32_t restore_key(struct shard *s, struct bytes key, uint32_t most)
+{
+    struct store_bundle sb;
+    struct shard_gate gate;
+    struct item item;
+
+    evaluation_close(s);
+    if (!store_find(s->store, key, &item) || !meta_is_bundle(item.meta)) return 0;
+    evaluation_begin(s, s->wall);
+    store_bundle_open(&sb, s->store, key, s->next_index, s->site->now);
+    const uint32_t n = site_restore(s, &sb, most);
+    if (n > 0)
+        store_bundle_stage(&sb);
+    else
+        bundle_close(&sb.bundle);
+    evaluation_end(s, READ_ANY, &gate);
+    return n;
+}
+
+bool site_restore_queued(struct shard *s)
+{
+    struct site *site = s->site;
+    struct buf *queue = &site->to_restore;
+    uint32_t left = MANY_REMOVED_MAX;
+
+    if (queue->len == 0 && site->taker == NULL && site->to_restore_joined.len > 0)
+        queue = &site->to_restore_joined;
+    if (LIKELY(queue->len == 0)) return false;
+    for (uint32_t n = 0; n < KEYS_PER_CALL && queue->len > 0 && left > 0; n++) {
+        const size_t len = queue->len;
+
+        if (!site->ready || !site_may_log(s)) return false;
+        left -= restore_key(s, pop_key(queue), left);
+        if (left == 0) queue->len = len; /* the key may have more */
+    }
+    if (queue->len == 0) buf_free(queue);
+    return queue->len > 0;
+}

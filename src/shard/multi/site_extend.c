@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies a TTL extension to a sketch or bitmap that this site has changed concurrently.
+ *
+ * A TTL belongs to the versions that its writer had seen.  PFADD and SETBIT write a new version,
+ * which inherits the old TTL, so a concurrent extension misses that version.  The site that wrote
+ * the version always receives the extension afterwards.  It then writes the merged value again,
+ * with the longer TTL and the same merge rule.  This is an ordinary write, so the sites converge.
+ * A write of the TTL alone could miss the next version in the same way. */
+#include "data/multi/merged.h"
+#include "shard/multi/site.h"
+
+enum { EXTENSIONS_MAX = 1024 }; /* further ones are recorded as conflicts */
+
+struct site_extension {
+    struct buf key;
+    int64_t written_ms, until_ms; /* until_ms is INT64_MAX for PERSIST */
+};
+
+static struct site_extension *queued(const struct site *site, size_t *n)
+{
+    *n = site->extensions.len / sizeof(struct site_extension);
+    return (struct site_extension *)(void *)site->extensions.at;
+}
+
+/* Returns whether the cell merges exactly, and has a version of this site that was alive when the
+ * extension was written but ends before it.  Versions that `w` names, if it is given, are ignored. */
+static bool is_missed(const struct shard *s, const struct cell *c,
+                      const struct site_extension *x, const struct write *w)
+{
+    for (uint32_t i = 0; i < c->reg.n && c->counter.n == 0; i++) {
+        const struct version *v = &c->reg.at[i];
+
+        if (v->rule.len == 0 || v->dot.writer >> 32 != s->config.self.v) continue;
+        const int64_t until = cell_until(c, v->dot);
+        if (x->written_ms <= until && until < x->until_ms &&
+            (w == NULL || !write_names(w, v->dot)))
+            return merged_loses_nothing(&c->reg, x->written_ms);
+    }
+    return false;
+}
+
+bool site_extend_later(struct shard *s, const struct site_cell *at, const struct write *w)
+{
+    struct site_extension x = {buf_new(s->config.mem), w->time / 1000,
+                               w->deadline_ms != 0 ? w->deadline_ms : INT64_MAX};
+    size_t n;
+    struct site_extension *all = queued(s->site, &n);
+
+    for (size_t i = 0; i < n; i++) { /* a TTL that is refreshed again and again */
+        if (!bytes_equal(buf_bytes(&all[i].key), at->key) ||
+            all[i].until_ms < x.written_ms)
+            continue;
+        all[i].until_ms = x.until_ms;
+        return true;
+    }
+    if (n == EXTENSIONS_MAX || !is_missed(s, at->cell, &x, w) || !site_may_merge(s))
+        return false;
+    buf_put(&x.key, at->key.at, at->key.len);
+    buf_put(&s->site->extensions, &x, sizeof x);
+    return true;
+}
+
+static void rewrite(struct shard *s, const struct site_extension *x,
+                    const struct shown *shown)
+{
+    struct site *site = s->site;
+    const struct wall now = site->now;
+    struct buf copy = buf_new(s->config.mem);
+    struct bytes value = merged_value(&site->cell, shown, ITEM_STRING, x->written_ms,
+                                      &site->shown);
+    const int64_t longest = shown->deadline_ms > x->until_ms ? shown->deadline_ms
+                                                             : x->until_ms;
+
+    site->intent.ranges.len = 0;
+    site_merge_by(s, rule_kind(shown->value->rule), &(struct bit_range){0, 0, true});
+    site_read(s, buf_bytes(&x->key), &value);
+    buf_put(&copy, value.at, value.len);
+    site_put_stamp(s);
+    site->now.ms = x->written_ms; /* the versions may have expired since */
+    shard_emit(
+        s, &(struct effect){.kind = EFFECT_PUT,
+                            .type = ITEM_STRING,
+                            .key = buf_bytes(&x->key),
+                            .deadline_ms = shown->deadline_ms == 0 || longest == INT64_MAX
+                                               ? 0
+                                               : longest,
+                            .value = buf_bytes(&copy)});
+    site->now = now;
+    buf_free(&copy);
+}
+
+static void extend(struct shard *s, const struct site_extension *x)
+{
+    struct shard_gate gate;
+    struct shown shown;
+    struct item item;
+
+    evaluation_begin(s, s->wall);
+    (void)site_load(s, buf_bytes(&x->key), &item);
+    if (site_shown_type(s, item) == ITEM_STRING &&
+        is_missed(s, &s->site->cell, x, NULL) &&
+        cell_shown(&s->site->cell, x->written_ms, &shown))
+        rewrite(s, x, &shown);
+    evaluation_end(s, READ_ANY, &gate);
+}
+
+void site_extend_queued(struct shard *s)
+{
+    enum { PER_CALL = 64 };
+    size_t n;
+    struct site_extension *all = queued(s->site, &n);
+
+    for (uint32_t i = 0; i < PER_CALL && n > 0 && site_may_log(s); i++) {
+        extend(s, &all[--n]);
+        buf_free(&all[n].key);
+        s->site->extensions.len -= sizeof *all;
+    }
+}
+
+void site_extensions_free(struct shard *s)
+{
+    size_t n;
+    struct site_extension *all = queued(s->site, &n);
+
+    while (n > 0)
+        buf_free(&all[--n].key);
+    buf_free(&s->site->extensions);
+}

@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A site, as it tells of itself for status. */
+#include "shard/multi/site.h"
+
+enum { LOOK_BACK = 4096 /* entries of the log */ };
+
+/* When the oldest of the last `n` own changes was made; 0: not known.  Of very many, one that is not as
+ * old stands for it. */
+static int64_t written_us(struct shard *s, uint64_t n)
+{
+    struct log_index at = s->applied;
+    struct raft_entry e;
+    struct stamp stamp = {.time = 0};
+    struct bytes meta;
+    int64_t time = 0;
+
+    for (uint32_t steps = 0; n > 0 && steps < LOOK_BACK && at.v > 0; steps++, at.v--) {
+        if (!site_entry(s, at, &e)) break;
+        if (e.kind != RAFT_COMMAND) continue;
+        (void)entry_effects(e.payload, &meta);
+        if (meta.len == 0 || !stamp_decode(meta, &s->site->grew, &stamp)) continue;
+        if (stamp.dot.writer >> 32 != s->config.self.v) continue;
+        time = stamp.time;
+        n -= stamp.changes < n ? stamp.changes : n;
+    }
+    return time;
+}
+
+/* The core knows for how long one entry has been lacking.  While others go through, each takes its place,
+ * and what is lacking may be older. */
+bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wall,
+                struct causal_site *out)
+{
+    if (s->site == NULL) return false;
+    if (!causal_site(s->site->causal, i, now, out)) return false;
+    if (out->to_send == 0 || !out->up) return true;
+    const int64_t since_us = written_us(s, out->to_send);
+    const int64_t behind_ms = since_us == 0 ? 0 : wall.ms - since_us / 1000;
+    if (behind_ms > 0 && (uint64_t)behind_ms * MS_NS > out->behind_ns)
+        out->behind_ns = (uint64_t)behind_ms * MS_NS;
+    return true;
+}
+
+struct shard_site_info shard_site_info(struct shard *s, struct wall now,
+                                       uint64_t count_most)
+{
+    if (s->site == NULL) return (struct shard_site_info){0};
+    struct site *site = s->site;
+    struct shard_site_info info = {
+        .conflicts = site->conflicts.n,
+        .conflicts_lately = minute_lately(site->conflicts.lately, now.ms),
+    };
+    struct wall due;
+
+    if (!store_next_deadline(s->store, &due) || due.ms > now.ms) return info;
+    info.to_forget = store_count_due(s->store, now, count_most);
+    info.to_forget_ms = (uint64_t)(now.ms - due.ms);
+    info.waits_for = causal_waits_for(site->causal);
+    return info;
+}

@@ -1,0 +1,121 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Derives the options of a write from its command: the merge rule, the expired parts
+ * that stay, and the exact result of an increment.
+ *
+ * All of these need feature level 4.  The level is checked only here, where a write is made.  The
+ * write carries its options, so every site applies it in the same way, whatever level that site
+ * has learned of so far. */
+#include <math.h>
+
+#include "crdt/edits.h"
+#include "meta/meta.h"
+#include "shard/multi/site.h"
+
+bool site_may_merge(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return m == NULL || m->cluster.feature >= META_FEATURE_MERGE;
+}
+
+void site_merge_by(void *ctx, enum merge_rule rule, const struct bit_range *bits)
+{
+    struct site_intent *intent = &((struct shard *)ctx)->site->intent;
+
+    intent->rule = rule;
+    if (bits != NULL && intent->ranges.len <= EDITS_MAX * sizeof *bits)
+        buf_put(&intent->ranges, bits, sizeof *bits);
+}
+
+/* Appends the edit history of a write that changes bits in place. */
+static void put_edits(struct shard *s, const struct cell *c, const struct write *w,
+                      struct buf *rule)
+{
+    const struct buf *ranges = &s->site->intent.ranges;
+    const uint32_t n = (uint32_t)(ranges->len / sizeof(struct bit_range));
+    struct mem *mem = s->config.mem;
+    struct shown shown;
+
+    if (n == 0 || n > EDITS_MAX) return;
+    if (cell_shown(c, s->site->now.ms, &shown) && shown.counts) return;
+    const struct version **at = mem_alloc(mem, c->reg.n * sizeof *at);
+    edits_put_rule(rule,
+                   (struct edited){mem, at, reg_alive(&c->reg, s->site->now.ms, at)},
+                   &(struct version){.dot = w->dot, .time = w->time},
+                   (const struct bit_range *)(const void *)ranges->at, n);
+    mem_free(mem, at, c->reg.n * sizeof *at);
+}
+
+static struct bytes rule_of(struct shard *s, const struct cell *c, const struct write *w,
+                            enum item_type type)
+{
+    struct site_intent *intent = &s->site->intent;
+    const bool of_score = intent->rule == MERGE_MAX || intent->rule == MERGE_MIN;
+    const struct version *own = reg_version(&c->reg, w->dot);
+
+    intent->encoded.len = 0;
+    if (type != (of_score ? ITEM_ZSET : ITEM_STRING)) return (struct bytes){NULL, 0};
+    /* This entry has already replaced all older versions, and it must still do so at a site
+     * that receives one of them later. */
+    if (c->reg.lww && own != NULL && own->rule.len == 0) return (struct bytes){NULL, 0};
+    if (intent->rule == MERGE_BITS)
+        put_edits(s, c, w, &intent->encoded);
+    else
+        buf_put_u8(&intent->encoded, (uint8_t)intent->rule);
+    return buf_bytes(&intent->encoded);
+}
+
+void site_choose_options(struct shard *s, const struct cell *c, enum item_type type,
+                         struct write *w)
+{
+    const bool merges = w->kind == WRITE_PUT && s->site->intent.rule != MERGE_NONE;
+
+    if (LIKELY(!merges && w->kind != WRITE_ADD) || !site_may_merge(s)) return;
+    if (merges) w->rule = rule_of(s, c, w, type);
+    /* Every extension of a TTL that ended before this time has arrived. */
+    const int64_t settled_ms = causal_settled(s->site->causal).time_ms -
+                               s->config.clock_skew_ms;
+    w->keeps_from_ms = settled_ms > 0 ? settled_ms : 1;
+    if (s->config.bugs.drops_rows) w->keeps_from_ms = INT64_MAX;
+}
+
+/* Sums of a few such numbers are exact as doubles. */
+static bool is_small_integer(double v)
+{
+    return fabs(v) < 0x1p40 && v == (double)(int64_t)v && (v != 0 || !signbit(v));
+}
+
+/* Returns whether adding up the cell gives the same result in any order, also after `e`. */
+static bool sum_is_exact(const struct cell *c, const struct effect *e)
+{
+    const bool of_score = e->type == ITEM_ZSET;
+
+    for (uint32_t i = 0; i < c->counter.n; i++) {
+        const struct counter_row *row = &c->counter.at[i];
+
+        if (counter_row_is_empty(row)) continue;
+        if (row->result.len > 0) return false;
+        if (of_score ? !is_small_integer(row->all.sum.part) : row->all.sum.part != 0)
+            return false;
+    }
+    for (uint32_t i = 0; of_score && i < c->reg.n; i++)
+        if (!is_small_integer(score_load(c->reg.at[i].value.at))) return false;
+    return of_score ? is_small_integer(e->part) : e->part == 0;
+}
+
+struct bytes site_exact_result(struct shard *s, const struct cell *c,
+                               const struct write *w, const struct effect *e,
+                               int64_t now_ms)
+{
+    struct buf *out = &s->site->intent.encoded;
+
+    if (LIKELY(sum_is_exact(c, e)) || !site_may_merge(s)) return (struct bytes){NULL, 0};
+    struct cell after = cell_new(s->config.mem, false);
+    const struct vector nothing = vector_new(s->config.mem);
+    cell_join(&after, c, &nothing, c, &nothing); /* a copy */
+    check(cell_write(&after, w, NULL));
+    out->len = 0;
+    cell_put_result(out, &after, now_ms, e->value);
+    cell_free(&after);
+    return buf_bytes(out);
+}

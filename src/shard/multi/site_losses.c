@@ -1,0 +1,261 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides which concurrent writes have lost something, and records them for CONFLICTS.
+ *
+ * The cell shows most losses by itself (struct clash).  It cannot show a delete that is overruled
+ * by a write that arrives later, because a delete usually leaves nothing behind.  So a site
+ * remembers its recent deletes in a small table in memory.  The site of the winning write receives
+ * the delete second, and needs no table.
+ *
+ * The records do not affect the data, so sites of different versions may record different conflicts. */
+#include <inttypes.h>
+
+#include "base/hash.h"
+#include "data/multi/merged.h"
+#include "data/number.h"
+#include "shard/multi/site.h"
+
+enum { DELETES = 1024 }; /* a newer delete replaces one with the same hash */
+
+struct site_delete {
+    uint64_t hash; /* of the key, type and field */
+    struct dot dot;
+    struct dot removed; /* one of the versions that the delete had seen */
+    int64_t lacked_us;  /* until this time some site had not received the delete */
+    bool popped;        /* a client of this site has received the element */
+};
+
+void site_losses_free(struct shard *s)
+{
+    if (s->site->deletes != NULL)
+        mem_free(s->config.mem, s->site->deletes, DELETES * sizeof *s->site->deletes);
+}
+
+/* ---- recent deletes ---- */
+
+static uint64_t hash_of(const struct site_cell *at)
+{
+    return hash64_seed(at->key, hash64_seed(at->name.field, at->name.type));
+}
+
+/* Heads and the marks of DEL hold no value of a client. */
+static bool holds_values(struct cell_name name)
+{
+    return name.type == ITEM_STRING || name.field.len > 0;
+}
+
+void site_note_delete(struct shard *s, const struct site_cell *at, const struct write *w,
+                      bool popped)
+{
+    struct site *site = s->site;
+
+    if (w->kind != WRITE_REMOVE || w->only_seen || !holds_values(at->name)) return;
+    if (site->deletes == NULL)
+        site->deletes = mem_zero(s->config.mem, DELETES * sizeof *site->deletes);
+    const uint64_t hash = hash_of(at);
+    site->deletes[hash % DELETES] = (struct site_delete){
+        hash, w->dot, write_first_name(w), w->time, popped};
+}
+
+void site_note_lacked_deletes(struct shard *s)
+{
+    const struct site *site = s->site;
+
+    for (uint32_t i = 0; site->deletes != NULL && i < DELETES; i++) {
+        struct site_delete *d = &site->deletes[i];
+
+        if (d->removed.n != 0 && causal_copies(site->causal, d->dot) + 1 < site->n_ids)
+            d->lacked_us = s->wall.ms * 1000;
+    }
+}
+
+static struct site_delete *find_delete(const struct shard *s, const struct site_cell *at)
+{
+    if (s->site->deletes == NULL) return NULL;
+    const uint64_t hash = hash_of(at);
+    struct site_delete *d = &s->site->deletes[hash % DELETES];
+    return d->hash == hash && d->removed.n != 0 ? d : NULL;
+}
+
+/* ---- recording ---- */
+
+static void record(struct shard *s, const struct site_cell *at, struct version lost)
+{
+    if (!(lost.gone && s->config.bugs.hides_deletes))
+        site_clash(s, at->key, at->name, &at->cell->reg, &lost);
+}
+
+static void record_text(struct shard *s, const struct site_cell *at, struct dot dot,
+                        struct buf *text)
+{
+    record(s, at, (struct version){.dot = dot, .value = buf_bytes(text)});
+    buf_free(text);
+}
+
+static void record_delete(struct shard *s, const struct site_cell *at,
+                          struct site_delete *d)
+{
+    record(s, at, (struct version){.dot = d->dot, .gone = true});
+    d->removed.n = 0;
+}
+
+static int64_t time_of(const struct shard *s, const struct site_cell *at)
+{
+    return at->name.type == ITEM_STRING ? s->wall.ms : BUNDLE_NOW_MS;
+}
+
+static bool all_equal(const struct reg *r, struct version lost)
+{
+    const struct bytes value = lost.dot.n != 0 ? lost.value : r->at[0].value;
+
+    for (uint32_t i = 0; i < r->n; i++)
+        if (r->at[i].gone || !bytes_equal(r->at[i].value, value)) return false;
+    return !lost.gone;
+}
+
+/* Records concurrent versions, unless those that are alive at `at_ms` merge.  Returns whether it
+ * has recorded them. */
+static bool record_clash(struct shard *s, const struct site_cell *at, struct version lost,
+                         int64_t at_ms)
+{
+    const struct reg *r = &at->cell->reg;
+
+    /* Adding a member twice, or with the same score, loses nothing. */
+    if ((at->name.type == ITEM_SET || at->name.type == ITEM_ZSET) && all_equal(r, lost))
+        return false;
+    if (lost.dot.n == 0 && merged_loses_nothing(r, at_ms)) return false;
+    record(s, at, lost);
+    return true;
+}
+
+/* Records increments that are not visible because the value is not a number. */
+static void check_increments(struct shard *s, const struct site_cell *at)
+{
+    const struct cell *c = at->cell;
+    struct buf text = buf_new(s->config.mem);
+    struct shown shown;
+    long double number;
+    uint32_t i = 0;
+
+    if (c->counter.n == 0 || c->reg.n == 0 || at->name.type == ITEM_ZSET) return;
+    if (!cell_shown(c, time_of(s, at), &shown) || !shown.counts || shown.value == NULL)
+        return;
+    const struct bytes base = shown.value->value;
+    if (base.len == 0 || (base.at != NULL && number_parse(base, &number))) return;
+    while (counter_row_is_empty(&c->counter.at[i]))
+        i++;
+    buf_putf(&text, "INCRBY ");
+    check(number_put_sum(&text, (struct bytes){NULL, 0}, shown.sum));
+    record_text(s, at, counter_row_dot(&c->counter.at[i]), &text);
+}
+
+/* Records a longer TTL that was meant for a string which another write has replaced. */
+static void check_ttl(struct shard *s, const struct site_cell *at, const struct write *w)
+{
+    struct buf text = buf_new(s->config.mem);
+    struct shown shown;
+
+    if (!cell_shown(at->cell, w->time / 1000, &shown) || shown.value == NULL) return;
+    /* The site that wrote such a value extends it (site_extend.c). */
+    if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v)
+        return;
+    /* A later value without a TTL may have been written because the old one had expired. */
+    if (shown.deadline_ms == 0
+            ? shown.value->time < w->time
+            : w->deadline_ms != 0 && w->deadline_ms <= shown.deadline_ms)
+        return;
+    if (w->deadline_ms == 0)
+        buf_putf(&text, "PERSIST");
+    else
+        buf_putf(&text, "PEXPIREAT %" PRId64, w->deadline_ms);
+    record_text(s, at, w->dot, &text);
+}
+
+/* Records that two sites have removed an element which one of them gave to a client. */
+static void record_double_pop(struct shard *s, const struct site_cell *at,
+                              const struct write *w, struct site_delete *d)
+{
+    struct version first = {.dot = d->dot, .gone = true};
+    const struct reg kept = {.n = 1, .at = &first};
+
+    site_clash(s, at->key, at->name, &kept,
+               &(struct version){.dot = w->dot, .gone = true});
+    d->popped = false;
+}
+
+void site_check_write(struct shard *s, const struct site_cell *at, const struct write *w,
+                      const struct clash *clash)
+{
+    if (!holds_values(at->name) || w->only_seen) return;
+    if (w->kind == WRITE_DEADLINE) {
+        if (at->name.type != ITEM_STRING) return;
+        const bool is_own = w->dot.writer >> 32 == s->config.self.v;
+        if ((is_own || !site_extend_later(s, at, w)) && clash->any) check_ttl(s, at, w);
+        return;
+    }
+    check_increments(s, at);
+    if (w->kind == WRITE_ADD) return;
+    /* The versions may have expired while the write was on its way. */
+    const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000 : BUNDLE_NOW_MS;
+    if (UNLIKELY(clash->any) && record_clash(s, at, clash->lost, at_ms)) return;
+    if (LIKELY(w->dot.writer >> 32 == s->config.self.v)) return;
+
+    struct site_delete *d = find_delete(s, at);
+    if (d == NULL || !write_names(w, d->removed)) return;
+    if (w->kind == WRITE_PUT)
+        record_delete(s, at, d);
+    else if (d->popped)
+        record_double_pop(s, at, w, d);
+}
+
+/* ---- the join of two states ---- */
+
+/* Returns the latest version that the other side has not seen, or NULL. */
+static const struct version *latest_unseen(const struct site_side *side,
+                                           const struct site_side *other, int64_t now_ms)
+{
+    const struct reg *r = &side->cell->reg;
+    const struct version *latest = NULL;
+
+    for (uint32_t i = 0; i < r->n; i++) {
+        const struct version *v = &r->at[i];
+
+        if (vector_sees(other->seen, v->dot) || reg_deadline_ms(r, v->dot) < now_ms)
+            continue;
+        if (latest == NULL || version_is_later(v, latest)) latest = v;
+    }
+    return latest;
+}
+
+static bool has_unseen_rows(const struct site_side *side, const struct site_side *other)
+{
+    const struct counter *c = &side->cell->counter;
+
+    for (uint32_t i = 0; i < c->n; i++)
+        if (!vector_sees(other->seen, (struct dot){c->at[i].all.writer, c->at[i].all.n}))
+            return true;
+    return false;
+}
+
+bool site_check_join(struct shard *s, const struct site_cell *joined,
+                     const struct site_side *ours, const struct site_side *theirs)
+{
+    if (!holds_values(joined->name)) return false;
+    const struct version *a = latest_unseen(ours, theirs, time_of(s, joined));
+    const struct version *b = latest_unseen(theirs, ours, time_of(s, joined));
+    const bool ours_is_new = a != NULL || has_unseen_rows(ours, theirs);
+    const bool theirs_is_new = b != NULL || has_unseen_rows(theirs, ours);
+    struct version lost = {.dot.n = 0};
+
+    if (ours_is_new && theirs_is_new) check_increments(s, joined);
+    if (a != NULL && b != NULL && !(a->gone && b->gone)) {
+        if (joined->cell->reg.lww && (a->rule.len == 0 || b->rule.len == 0))
+            lost = version_is_later(a, b) ? *b : *a;
+        if (record_clash(s, joined, lost, time_of(s, joined))) return true;
+    }
+    struct site_delete *d = b != NULL && !b->gone ? find_delete(s, joined) : NULL;
+    /* The other site may have joined our state first, and then it has seen the delete. */
+    if (d != NULL && vector_sees(ours->seen, d->dot) &&
+        (!vector_sees(theirs->seen, d->dot) || b->time <= d->lacked_us))
+        record_delete(s, joined, d);
+    return ours_is_new || theirs_is_new;
+}

@@ -1,0 +1,632 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* state - a site that the others' logs no longer reach takes all that another one has, and serves and
+ * writes meanwhile [M12].
+ *
+ * The two are joined into a store of its own, as of a checkpoint of each.  The own
+ * log is joined into that, from the checkpoint on, until nothing of it is left; then the new store takes
+ * the place of the old one, between two entries.  Until that moment nobody sees any of it, and a crash
+ * leaves things as they were.  To join into living data would be wrong: a write made meanwhile would
+ * replace what its vector does not tell of.
+ *
+ *     WANT   u8 kind, u64 number of the transfer, varint items taken so far, u8 (1: that is all)
+ *     PART   u8 kind, u64 number, varint items before it, u8 (1: the last), at the beginning blob what
+ *            the site had saved with its checkpoint; then each item, which is one cell: u8 type, blob key,
+ *            but for a string blob field (data/multi/crdt_collection.h), blob meta, blob value
+ *
+ * One part is asked for after the other, so the receiver sets the pace.  The sender holds its
+ * checkpoint open until all has arrived, or until nobody has asked for a while. */
+#include "base/hash.h"
+#include "shard/multi/site.h"
+#include "store/multi/crdt_collections.h"
+
+enum {
+    STATE_WANT = 0x40, /* no kind of causal.h's messages */
+    STATE_PART,
+    PART_BYTES = 512 * 1024,
+    PART_ELEMENTS =
+        2000, /* a part is joined in one turn, and they cost more than strings */
+    ASK_AGAIN_MS = 2000,
+    GIVE_UP_MS = 20000,
+    JOIN_PER_TURN = 500,
+    REPLAY_PER_TURN = 2000,
+};
+
+bool site_is_state(struct bytes body)
+{
+    return body.len > 0 && body.at[0] >= STATE_WANT;
+}
+
+/* A store as of the last checkpoint, whatever becomes of it: its reader is never renewed. */
+static struct store *open_store(const struct shard *s, uint32_t bits, bool *found)
+{
+    const struct store_config config = {
+        .group = {s->config.group.v | bits}, .kv = s->config.kv, .mem = s->config.mem};
+
+    return store_open(&config, found);
+}
+
+/* ---- the site that gives ---- */
+
+struct site_giver {
+    struct server_id to;
+    uint64_t number;
+    struct store *store;
+    struct cell_walk at, before; /* of the next part, and of the one that was sent last */
+    uint64_t given, given_before; /* items */
+    struct instant asked;
+    struct buf part;
+};
+
+static void giver_end(struct shard *s, struct site_giver *g)
+{
+    store_free(g->store);
+    buf_free(&g->part);
+    mem_free(s->config.mem, g, sizeof *g);
+    s->site->giver = NULL;
+}
+
+static void put_item(struct buf *out, const struct cell_found *cell)
+{
+    buf_put_u8(out, (uint8_t)cell->name.type);
+    buf_put_blob(out, cell->key);
+    if (cell->name.type != ITEM_STRING) buf_put_blob(out, cell->name.field);
+    buf_put_blob(out, cell->bytes.meta);
+    buf_put_blob(out, cell->bytes.value);
+}
+
+static void fill_part(struct site_giver *g)
+{
+    struct buf *out = &g->part, room = buf_new(out->mem);
+    struct cell_found cell;
+    uint32_t elements = 0;
+    bool more = true;
+
+    g->before = g->at;
+    g->given_before = g->given;
+    buf_put_u8(out, STATE_PART);
+    buf_put_u64(out, g->number);
+    buf_put_varint(out, g->given);
+    const size_t last = out->len;
+    buf_put_u8(out, 0);
+    if (g->given == 0) buf_put_blob(out, site_saved(store_base(g->store).extra));
+    while (out->len < PART_BYTES && elements < PART_ELEMENTS) {
+        more = store_next_cell(g->store, &g->at, &room, &cell);
+        if (!more) break;
+        put_item(out, &cell);
+        elements += cell.name.type != ITEM_STRING;
+        g->given++;
+    }
+    out->at[last] = !more;
+    buf_free(&room);
+}
+
+static struct site_giver *giver_new(struct shard *s, struct server_id to, uint64_t number)
+{
+    struct site_giver *g = mem_zero(s->config.mem, sizeof *g);
+    bool found;
+
+    g->to = to;
+    g->number = number;
+    g->part = buf_new(s->config.mem);
+    g->store = open_store(s, 0, &found);
+    return g;
+}
+
+/* Several may ask; one is answered at a time, for each holds pages of the engine. */
+static void on_want(struct shard *s, struct server_id from, uint64_t number,
+                    uint64_t taken, bool all)
+{
+    struct site *site = s->site;
+    struct site_giver *g = site->giver;
+
+    if (g != NULL && g->to.v != from.v) return;
+    if (g != NULL && (g->number != number || all)) {
+        giver_end(s, g);
+        g = NULL;
+    }
+    if (all) return;
+    if (g == NULL) {
+        struct term term;
+        if (taken != 0 || store_mixed(s->store, &term).v != 0)
+            return; /* it begins anew */
+        g = site->giver = giver_new(s, from, number);
+        site_note_lacked_deletes(s);
+        if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
+    }
+    g->asked = s->now;
+    if (taken == g->given_before && g->given > 0) { /* the part was lost */
+        g->at = g->before;
+        g->given = g->given_before;
+    }
+    if (taken != g->given) return;
+    g->part.len = 0;
+    fill_part(g);
+    site_say(s, from, buf_bytes(&g->part));
+}
+
+/* ---- the site that takes ---- */
+
+enum state_step {
+    STATE_CLEARS = 0, /* what an earlier try has left goes */
+    STATE_MARKS,      /* an own checkpoint is made */
+    STATE_TAKES,
+    STATE_ADDS,  /* what only this site has */
+    STATE_KEEPS, /* all of it is written */
+    STATE_REPLAYS,
+    STATE_SWITCHES,
+};
+
+struct site_taker {
+    enum state_step step;
+    struct server_id from;
+    uint64_t number, taken;
+    bool ended;
+    struct instant asked, heard;
+    struct store *next, *own;
+    struct causal *joined, *ours, *theirs; /* of each of the three states */
+    struct cell_walk at;                   /* of the walk over our own */
+    struct log_index applied;              /* in `next` */
+    struct term applied_term;
+    struct cell mine, other;
+    uint64_t new_key; /* hash of the last key of which one side lacked a write */
+    struct buf room, whole;
+    struct kv_job *job;
+    bool loads;  /* the next entry is on disk only */
+    bool near;   /* little is left to be kept */
+    bool failed; /* it ends once no job is out */
+};
+
+static void taker_end(struct shard *s)
+{
+    struct site_taker *t = s->site->taker;
+    struct causal *cores[] = {t->joined, t->ours, t->theirs};
+
+    check(t->job == NULL);
+    for (uint32_t i = 0; i < 3; i++)
+        if (cores[i] != NULL) causal_free(cores[i]);
+    if (t->own != NULL) store_free(t->own);
+    if (t->next != NULL) store_free(t->next);
+    cell_free(&t->mine);
+    cell_free(&t->other);
+    buf_free(&t->room);
+    buf_free(&t->whole);
+    mem_free(s->config.mem, t, sizeof *t);
+    s->site->taker = NULL;
+}
+
+void site_state_free(struct shard *s)
+{
+    if (s->site->giver != NULL) giver_end(s, s->site->giver);
+    if (s->site->taker == NULL) return;
+    s->site->taker->job = NULL; /* it will never run */
+    taker_end(s);
+}
+
+void site_state_want(struct shard *s, struct server_id from)
+{
+    struct site_taker *t;
+    bool found;
+
+    if (s->site->taker != NULL) return;
+    t = s->site->taker = mem_zero(s->config.mem, sizeof *t);
+    site_note_lacked_deletes(s);
+    t->from = from;
+    t->number = prng_next(&s->prng);
+    t->heard = s->now;
+    t->mine = cell_new(s->config.mem, s->site->lww);
+    t->other = cell_new(s->config.mem, s->site->lww);
+    t->room = buf_new(s->config.mem);
+    t->whole = buf_new(s->config.mem);
+    t->next = open_store(s, SHARD_GROUP_NEXT, &found);
+    t->step = found ? STATE_CLEARS : STATE_MARKS;
+    s->want_checkpoint = true;
+}
+
+/* Behind which the log has to stay. */
+struct log_index site_holds(const struct shard *s, struct log_index base)
+{
+    const struct site_taker *t = s->site->taker;
+
+    if (t == NULL || t->step < STATE_TAKES) return base;
+    const struct log_index of =
+        store_base(t->step < STATE_REPLAYS ? t->own : t->next).index;
+    return of.v < base.v ? of : base;
+}
+
+/* ---- joining ---- */
+
+/* Of the string in site->cell, where its key has nothing else. */
+static void put_string(struct shard *s, struct site_taker *t, struct bytes key)
+{
+    struct site *site = s->site;
+    struct buf meta = buf_new(s->config.mem);
+    struct effect e = {
+        .kind = EFFECT_PUT,
+        .type = cell_is_key(&site->cell) ? ITEM_STRING : ITEM_MARK,
+        .key = key,
+        .value = cell_encode(&meta, &t->room, &site->cell, causal_writers(t->joined)),
+    };
+
+    e.flags = e.type == ITEM_STRING ? EFFECT_CREATED : 0;
+    e.meta = buf_bytes(&meta);
+    e.deadline_ms = site_due_ms(site, meta.len > 0);
+    store_apply(t->next, t->applied, &e);
+    buf_free(&meta);
+}
+
+/* Stores a joined cell in its bundle.  Several types at a key are a new conflict only if one side
+ * lacked a write of that key. */
+static void put_in_bundle(struct shard *s, struct site_taker *t,
+                          const struct site_cell *at)
+{
+    const enum item_type type = at->name.type;
+    const bool is_element = at->name.field.len > 0;
+    struct causal *const causal = s->site->causal;
+    struct store_bundle sb;
+
+    store_bundle_open(&sb, t->next, at->key, t->applied, s->wall);
+    const bool is_first = !is_element || bundle_count(&sb.bundle, type) == 0;
+    bundle_put(&sb.bundle, at->name, at->cell, causal_writers(t->joined));
+    if (is_element && at->cell->reg.deadlines.n + at->cell->row_times.n > 0)
+        site_restore_later(s, &sb, type);
+    if (is_first && cell_is_key(at->cell) && t->new_key == hash64(at->key)) {
+        s->site->causal = t->joined; /* its table of writers decodes the cells */
+        site_check_types(s, &sb);
+        s->site->causal = causal;
+    }
+    store_bundle_stage(&sb);
+    store_commit(t->next, t->applied);
+}
+
+/* The join of our cell with theirs goes into the new store.  False: theirs is malformed. */
+static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_found *our,
+                      struct cell_bytes their)
+{
+    const bool is_string = our->name.type == ITEM_STRING;
+    struct cell *joined = is_string ? &s->site->cell : &s->site->element;
+    struct item item;
+
+    joined->reg.lww = cell_name_is_lww(our->name, s->site->lww);
+    t->mine.reg.lww = t->other.reg.lww = joined->reg.lww;
+    if (!cell_decode(their.meta, their.value, causal_writers(t->theirs), &t->other))
+        return false;
+    if (!is_string && !bundle_takes_cell(our->name, &t->other)) return false;
+    check(cell_decode(our->bytes.meta, our->bytes.value, causal_writers(t->ours),
+                      &t->mine));
+    cell_join(joined, &t->mine, causal_vector(t->ours), &t->other,
+              causal_vector(t->theirs));
+    if (cell_is_empty(joined)) return true;
+    const bool is_new = site_check_join(
+        s, &(struct site_cell){our->key, our->name, joined},
+        &(struct site_side){&t->mine, causal_vector(t->ours)},
+        &(struct site_side){&t->other, causal_vector(t->theirs)});
+    if (is_new) t->new_key = hash64(our->key);
+    if (is_string && !store_find(t->next, our->key, &item)) {
+        put_string(s, t, our->key);
+        return true;
+    }
+    put_in_bundle(s, t, &(struct site_cell){our->key, our->name, joined});
+    return true;
+}
+
+static bool take_item(struct shard *s, struct site_taker *t, struct cursor *in)
+{
+    struct cell_found our = {0};
+    struct cell_bytes their;
+    uint8_t type;
+
+    if (!get_u8(in, &type) || !get_blob(in, &our.key)) return false;
+    our.name.type = type;
+    if (type != ITEM_STRING && type != ITEM_MARK && !bundle_has_type(type)) return false;
+    if (type != ITEM_STRING && !get_blob(in, &our.name.field)) return false;
+    if (!get_blob(in, &their.meta) || !get_blob(in, &their.value)) return false;
+    if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
+    (void)store_cell(t->own, our.key, our.name, &t->whole, &our.bytes);
+    t->taken++;
+    return join_cell(s, t, &our, their);
+}
+
+/* False: it makes no sense, and the transfer is given up. */
+static bool take_part(struct shard *s, struct site_taker *t, struct cursor *in, bool last)
+{
+    struct bytes saved;
+
+    if (t->taken == 0 && t->theirs == NULL) {
+        if (!get_blob(in, &saved)) return false;
+        t->theirs = site_core(s, saved, (struct log_index){UINT64_MAX});
+        if (t->theirs == NULL) return false;
+        t->joined = causal_joined(t->ours, t->theirs, store_base(t->own).index);
+    }
+    while (cursor_left(in) > 0)
+        if (!take_item(s, t, in)) return false;
+    t->ended = last;
+    return true;
+}
+
+static void ask(struct shard *s, struct site_taker *t)
+{
+    t->room.len = 0;
+    buf_put_u8(&t->room, STATE_WANT);
+    buf_put_u64(&t->room, t->number);
+    buf_put_varint(&t->room, t->taken);
+    buf_put_u8(&t->room, t->ended);
+    site_say(s, t->from, buf_bytes(&t->room));
+    t->asked = s->now;
+}
+
+static void on_part(struct shard *s, struct server_id from, uint64_t number,
+                    uint64_t before, struct cursor *in)
+{
+    struct site_taker *t = s->site->taker;
+    uint8_t last;
+
+    if (t == NULL || t->step != STATE_TAKES || t->ended || t->failed) return;
+    if (t->from.v != from.v || t->number != number || t->taken != before) return;
+    t->heard = s->now;
+    if (t->job != NULL) return; /* keep_some(); it is asked for again */
+    if (!get_u8(in, &last) || !take_part(s, t, in, last == 1)) {
+        s->site->malformed = from;
+        t->failed = true;
+        return;
+    }
+    ask(s, t);
+}
+
+bool site_state_hear(struct shard *s, struct server_id from, struct bytes body)
+{
+    struct cursor in = cursor_of(body);
+    uint64_t number, items;
+    uint8_t kind, all;
+
+    if (!get_u8(&in, &kind) || !get_u64(&in, &number) || !get_varint(&in, &items))
+        return false;
+    if (kind == STATE_WANT) {
+        if (!get_u8(&in, &all) || all > 1 || cursor_left(&in) > 0) return false;
+        on_want(s, from, number, items, all);
+        return true;
+    }
+    if (kind != STATE_PART) return false;
+    on_part(s, from, number, items, &in);
+    return true;
+}
+
+/* ---- step by step ---- */
+
+static struct store_base base_of(struct shard *s, struct site_taker *t)
+{
+    struct raft_config config;
+    const bool known = raft_config_at(s->raft, t->applied, &config);
+
+    check(known);
+    t->room.len = 0;
+    raft_config_encode(&t->room, &config);
+    site_put_saved(s, t->joined, &t->room);
+    return (struct store_base){t->applied, t->applied_term, buf_bytes(&t->room)};
+}
+
+static void give_job(struct shard *s, struct site_taker *t, struct kv_job *job,
+                     struct shard_out *out)
+{
+    if (job == NULL) return;
+    t->job = job;
+    s->job = job;
+    s->job_kind = SHARD_JOB_STATE;
+    out->job = job;
+}
+
+/* The table of the new store is written before it grows large.  A store tells by an item's index whether
+ * it is written, and all that is joined has the same index.  So until the join ends, a checkpoint is as of
+ * the index before, and nothing is joined while one is written: its end empties the store's memory. */
+static void keep_some(struct shard *s, struct site_taker *t, bool all,
+                      struct shard_out *out)
+{
+    if (s->job != NULL || out->job != NULL) return;
+    if (!all && store_table_bytes(t->next) < s->config.table_bytes_max) return;
+    struct store_base base = base_of(s, t);
+    if (t->step < STATE_KEEPS) base.index.v--;
+    give_job(s, t, store_checkpoint(t->next, &base), out);
+}
+
+static void mark(struct shard *s, struct site_taker *t)
+{
+    struct term term;
+    bool found;
+
+    /* All that was acknowledged by now is in it. */
+    if (s->want_checkpoint || s->job != NULL || store_mixed(s->store, &term).v != 0)
+        return;
+    t->own = open_store(s, 0, &found);
+    check(found);
+    const struct store_base base = store_base(t->own);
+    t->ours = site_core(s, site_saved(base.extra), base.index);
+    t->applied = base.index;
+    t->applied_term = base.term;
+    t->step = STATE_TAKES;
+    ask(s, t);
+}
+
+/* Cells that the other has were joined as they came. */
+static void add_own(struct shard *s, struct site_taker *t)
+{
+    struct cell_found our;
+    struct cell_bytes there;
+
+    for (uint32_t n = 0; n < JOIN_PER_TURN; n++) {
+        if (!store_next_cell(t->own, &t->at, &t->whole, &our)) {
+            t->step = STATE_KEEPS;
+            return;
+        }
+        if (s->config.bugs.own_elements_lost && our.name.field.len > 0) continue;
+        if (!store_cell(t->next, our.key, our.name, &t->room, &there))
+            check(join_cell(s, t, &our, (struct cell_bytes){0}));
+    }
+}
+
+/* The shard's knowledge of itself goes along. */
+static void add_system(struct site_taker *t)
+{
+    struct key_place from = system_kind_place(0), place;
+    struct bytes key;
+    struct item item;
+    uint32_t skip = 0;
+
+    while (store_walk_all(t->own, from, skip, &place, &key, &item)) {
+        const struct effect e = {
+            .kind = EFFECT_PUT,
+            .flags = EFFECT_SYSTEM | EFFECT_CREATED,
+            .type = item.type,
+            .key = key,
+            .value = item.value,
+        };
+        store_apply(t->next, store_base(t->own).index, &e);
+        skip = place.v == from.v ? skip + 1 : 1;
+        from = place;
+    }
+}
+
+/* The own log behind the checkpoint, as far as the other had not seen it. */
+static void replay(struct shard *s, struct site_taker *t)
+{
+    struct store *const store = s->store;
+    struct causal *const causal = s->site->causal;
+
+    t->loads = false;
+    s->site->has_found = false; /* that was in the other store */
+    s->store = t->next;
+    s->site->causal = t->joined;
+    for (uint32_t n = 0; n < REPLAY_PER_TURN && t->applied.v < s->applied.v; n++) {
+        struct raft_entry e;
+        if (!site_entry(s, (struct log_index){t->applied.v + 1}, &e)) {
+            t->loads = true;
+            break;
+        }
+        if (e.kind == RAFT_COMMAND && !s->config.bugs.unreplayed)
+            site_replay_joined(s, &e);
+        t->applied = e.index;
+        t->applied_term = e.term;
+    }
+    causal_durable(t->joined, t->applied);
+    s->store = store;
+    s->site->causal = causal;
+}
+
+/* All of the log up to the switch is in what is kept: a start would join it again with a state that has
+ * seen more.  The most is kept while the shard goes on; then it stands still for the rest. */
+static void approach(struct shard *s, struct site_taker *t, struct shard_out *out)
+{
+    s->site->switches = t->near && t->applied.v + REPLAY_PER_TURN >= s->applied.v;
+    /* Also an entry without an effect has a place in the vector. */
+    if (t->applied.v < raft_last(s->raft).v) {
+        keep_some(s, t, false, out);
+    } else if (store_base(t->next).index.v < t->applied.v) {
+        t->near = true;
+        keep_some(s, t, true, out);
+    } else {
+        s->site->switches = true;
+        t->step = STATE_SWITCHES;
+        give_job(s, t, store_take_place(t->next, s->store), out);
+    }
+}
+
+static void step(struct shard *s, struct site_taker *t, struct shard_out *out)
+{
+    switch (t->step) {
+    case STATE_CLEARS:
+        if (s->job == NULL && out->job == NULL) give_job(s, t, store_drop(t->next), out);
+        return;
+    case STATE_MARKS: mark(s, t); return;
+    case STATE_TAKES:
+        if (t->ended) t->step = STATE_ADDS;
+        keep_some(s, t, false, out);
+        return;
+    case STATE_ADDS:
+        add_own(s, t);
+        if (t->step == STATE_KEEPS) add_system(t);
+        keep_some(s, t, false, out);
+        return;
+    case STATE_KEEPS: keep_some(s, t, true, out); return;
+    case STATE_REPLAYS:
+        replay(s, t);
+        if (t->loads) site_load_log(s, (struct log_index){t->applied.v + 1}, out);
+        if (s->job == NULL && out->job == NULL) approach(s, t, out);
+        return;
+    case STATE_SWITCHES: return;
+    }
+}
+
+/* It is what the engine has by now. */
+static void take_over(struct shard *s, struct site_taker *t)
+{
+    struct store *const store = s->store;
+    struct causal *const causal = s->site->causal;
+    struct causal_site other;
+
+    s->store = t->next;
+    s->site->causal = t->joined;
+    t->next = store;
+    t->joined = causal;
+    s->site->switches = false;
+    if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
+    if (news_is_tracked(s)) s->config.news->all_changed = true;
+    causal_begin(s->site->causal, s->now);
+    shard_sites(s, s->site->list, s->site->ids, s->site->n_ids);
+    for (uint32_t i = 0; causal_site(causal, i, s->now, &other); i++)
+        if (other.up) causal_peer_up(s->site->causal, other.id, s->now);
+    taker_end(s);
+    close_rebuild(s);
+}
+
+void site_state_job_done(struct shard *s, int error)
+{
+    struct site_taker *t = s->site->taker;
+    const enum state_step at = t->step;
+
+    store_job_done(t->next, t->job, error);
+    t->job = NULL;
+    if (error != 0) { /* for want of room, as for a checkpoint; all of it begins anew */
+        s->site->switches = false;
+        taker_end(s);
+        return;
+    }
+    if (at == STATE_CLEARS) t->step = STATE_MARKS;
+    if (at == STATE_TAKES) ask(s, t);
+    if (at == STATE_KEEPS) t->step = STATE_REPLAYS;
+    if (at == STATE_SWITCHES) take_over(s, t);
+}
+
+void site_state_turn(struct shard *s, struct shard_out *out)
+{
+    struct site_taker *t = s->site->taker;
+    struct site_giver *g = s->site->giver;
+
+    if (g != NULL && s->now.ns > g->asked.ns + GIVE_UP_MS * MS_NS) giver_end(s, g);
+    if (t == NULL) return;
+    if (t->step == STATE_TAKES && !t->ended) {
+        if (s->now.ns > t->heard.ns + GIVE_UP_MS * MS_NS) t->failed = true;
+        if (s->now.ns > t->asked.ns + ASK_AGAIN_MS * MS_NS) ask(s, t);
+    }
+    if (t->job != NULL) return;
+    if (t->failed)
+        taker_end(s);
+    else
+        step(s, t, out);
+}
+
+/* Something else will step the shard when there is more to do. */
+static bool waits(const struct shard *s, const struct site_taker *t)
+{
+    if (t->job != NULL || s->job != NULL || t->loads) return true;
+    if (s->site->store_waits) return true; /* for the disk */
+    if (s->retry_at.ns > s->now.ns) return true;
+    return t->step == STATE_REPLAYS && t->applied.v == s->applied.v;
+}
+
+struct instant site_state_wake(const struct shard *s)
+{
+    const struct site_taker *t = s->site->taker;
+
+    if (t == NULL) return (struct instant){0};
+    if (t->step == STATE_TAKES && !t->ended)
+        return (struct instant){t->asked.ns + ASK_AGAIN_MS * MS_NS + 1};
+    return waits(s, t) ? (struct instant){0} : s->now;
+}

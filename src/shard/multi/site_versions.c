@@ -1,0 +1,329 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Values that were written side by side, as clients are told of them: VGET's contexts, and the
+ * conflicts of late.
+ *
+ * A context is a text that VGET gives and VSET or VDEL bring back, here or at another site: the dots of
+ * the versions that the client has read.
+ *
+ *   in hexadecimal digits: u8 format 1, each dot: u64 writer, varint n; u64 XXH3-64 of all before it,
+ *   seeded by the shard and the key, so that a context of another key is told from one of this
+ */
+#include "base/hash.h"
+#include "base/hex.h"
+#include "data/multi/merged.h"
+#include "shard/multi/site.h"
+
+enum {
+    CONTEXT_FORMAT = 1,
+    SIBLINGS_MAX = 100,       /* that clients may write; others' are taken all the same */
+    CONFLICT_VALUE_MAX = 256, /* bytes of a value that are kept */
+};
+
+/* ---- contexts ---- */
+
+static uint64_t seed_of(const struct shard *s, struct bytes key)
+{
+    return hash64_seed(key, s->config.group.v);
+}
+
+void site_context_put(const struct shard *s, struct bytes key,
+                      const struct site_context *c, struct buf *text)
+{
+    struct buf bytes = buf_new(s->config.mem);
+
+    buf_put_u8(&bytes, CONTEXT_FORMAT);
+    for (uint32_t i = 0; i < c->n; i++) {
+        buf_put_u64(&bytes, c->dots[i].writer);
+        buf_put_varint(&bytes, c->dots[i].n);
+    }
+    buf_put_u64(&bytes, hash64_seed(buf_bytes(&bytes), seed_of(s, key)));
+    hex_put(text, buf_bytes(&bytes));
+    buf_free(&bytes);
+}
+
+/* Of the key in site->cell. */
+static void reply_context(const struct shard *s, struct bytes key, struct reply *reply)
+{
+    const struct reg *r = &s->site->cell.reg;
+    struct buf text = buf_new(s->config.mem);
+    struct site_context c = {.n = 0};
+
+    for (; c.n < r->n && c.n < SITE_CONTEXT_MAX; c.n++) /* the rest stays */
+        c.dots[c.n] = r->at[c.n].dot;
+    site_context_put(s, key, &c, &text);
+    reply_bulk(reply, buf_bytes(&text));
+    buf_free(&text);
+}
+
+static bool dots_get(struct cursor in, struct site_context *out)
+{
+    out->n = 0;
+    while (cursor_left(&in) > 0) {
+        struct dot *d = &out->dots[out->n];
+        if (out->n == SITE_CONTEXT_MAX) return false;
+        if (!get_u64(&in, &d->writer) || !get_varint(&in, &d->n) || d->n == 0)
+            return false;
+        out->n++;
+    }
+    return true;
+}
+
+bool site_context(const struct shard *s, struct bytes key, struct bytes text,
+                  struct site_context *out)
+{
+    struct buf bytes = buf_new(s->config.mem);
+    bool ok = false;
+
+    out->n = 0;
+    if (text.len == 0) return true; /* of a key that was never read */
+    if (text.len <= 2 * SITE_CONTEXT_BYTES && hex_get(text, &bytes) && bytes.len > 8) {
+        const struct bytes body = {bytes.at, bytes.len - sizeof(uint64_t)};
+        ok = load_u64le(bytes.at + body.len) == hash64_seed(body, seed_of(s, key)) &&
+             body.at[0] == CONTEXT_FORMAT &&
+             dots_get((struct cursor){body.at + 1, body.at + body.len}, out);
+    }
+    buf_free(&bytes);
+    return ok;
+}
+
+static bool names_versions(const struct command *c)
+{
+    return c->id == COMMAND_VSET || c->id == COMMAND_VDEL;
+}
+
+bool site_names_versions(const struct shard_request *q)
+{
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (names_versions(q->commands[i])) return true;
+    return false;
+}
+
+bool site_lacks(const struct shard *s, const struct shard_request *q)
+{
+    struct site_context context;
+
+    for (uint32_t i = 0; i < q->n_commands; i++) {
+        if (!names_versions(q->commands[i])) continue;
+        if (!site_context(s, q->args[i][1], q->args[i][2], &context)) continue;
+        for (uint32_t d = 0; d < context.n; d++)
+            if (!vector_sees(causal_vector(s->site->causal), context.dots[d]))
+                return true;
+    }
+    return false;
+}
+
+/* ---- VGET, VSET, VDEL ---- */
+
+static uint32_t drop_equal(const struct version **at, uint32_t n)
+{
+    uint32_t kept = 0;
+
+    for (uint32_t i = 0; i < n; i++) {
+        bool again = false;
+        for (uint32_t k = 0; k < kept && !again; k++)
+            again = bytes_equal(at[k]->value, at[i]->value);
+        if (!again) at[kept++] = at[i];
+    }
+    return kept;
+}
+
+static void reply_merged(struct site *site, const struct shown *shown,
+                         struct reply *reply)
+{
+    reply_array(reply, 1);
+    reply_bulk(reply,
+               merged_value(&site->cell, shown, ITEM_STRING, site->now.ms, &site->shown));
+}
+
+/* False: the key has elements, and that is answered. */
+static bool load_string(struct shard *s, struct bytes key, struct reply *reply)
+{
+    struct item item;
+
+    site_load(s, key, &item);
+    evaluation_saw(s, item.type != ITEM_NONE, &item);
+    if (site_shown_type(s, item) == ITEM_STRING) return true;
+    reply_error(reply, outcome_row(OUTCOME_WRONGTYPE)->text);
+    return false;
+}
+
+static void versions(void *ctx, struct bytes key, struct reply *reply)
+{
+    struct shard *s = ctx;
+    struct site *site = s->site;
+    const struct reg *r = &site->cell.reg;
+    struct shown shown;
+
+    if (!load_string(s, key, reply)) return;
+    reply_array(reply, 2);
+    reply_context(s, key, reply);
+    if (cell_shown(&site->cell, site->now.ms, &shown) &&
+        (shown.counts || (r->n > 1 && merged_loses_nothing(r, site->now.ms)))) {
+        reply_merged(site, &shown, reply);
+        return;
+    }
+    const uint32_t cap = r->n;
+    const struct version **at = mem_alloc(s->config.mem, cap * sizeof *at);
+    const uint32_t n = drop_equal(at, reg_alive(r, site->now.ms, at));
+    reply_array(reply, n);
+    for (uint32_t i = 0; i < n; i++) {
+        struct bytes value = at[i]->value;
+        site_read(s, key, &value);
+        reply_bulk(reply, value);
+    }
+    mem_free(s->config.mem, at, cap * sizeof *at);
+}
+
+static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool adds,
+                        struct reply *reply)
+{
+    struct shard *s = ctx;
+    struct site_context context;
+    struct shown shown;
+    uint32_t beside = 0;
+
+    if (!site_context(s, key, text, &context)) {
+        reply_error(reply, "ERR this context is not one that VGET gave of this key");
+        return false;
+    }
+    if (!load_string(s, key, reply)) return false;
+    if (cell_shown(&s->site->cell, s->site->now.ms, &shown) && shown.counts) {
+        reply_error(reply,
+                    "MODE the key is a counter; use SET and DEL, which keep what they "
+                    "have not seen");
+        return false;
+    }
+    const struct reg *r = &s->site->cell.reg;
+    for (uint32_t i = 0; i < r->n; i++)
+        beside += !dot_is_among(r->at[i].dot, context.dots, context.n);
+    if (!adds && beside == r->n) { /* also under `lww`, where a delete would take all */
+        reply_ok(reply);
+        return false;
+    }
+    if (!adds || beside < r->n || beside < SIBLINGS_MAX) return true;
+    reply_errorf(
+        reply,
+        "ERR the key '%.*s' has %u values that were written side by side, and no "
+        "more are taken from clients; settle them by VGET and VSET",
+        (int)(key.len < 64 ? key.len : 64), (const char *)key.at, beside);
+    return false;
+}
+
+/* ---- conflicts ---- */
+
+/* Appends the member of a set, or the score and the member of a sorted set. */
+static void put_member(struct buf *out, struct cell_name name, struct bytes value)
+{
+    const struct bytes member = part_member(name.field);
+    char score[DOUBLE_TEXT_MAX];
+
+    if (name.type == ITEM_ZSET) {
+        double_format(score, score_load(value.at));
+        buf_putf(out, "%s ", score);
+    }
+    buf_put(out, member.at, member.len);
+}
+
+/* One that lies in pieces is still in the store: what met it is not there yet. */
+static void put_value(const struct shard *s, struct bytes key, struct cell_name name,
+                      const struct version *v, struct buf *out)
+{
+    struct buf text = buf_new(s->config.mem);
+    struct bytes value = v->value;
+
+    if (!v->gone && (name.type == ITEM_SET || name.type == ITEM_ZSET)) {
+        put_member(&text, name, value);
+        value = buf_bytes(&text);
+    }
+    const size_t len = value.len < CONFLICT_VALUE_MAX ? value.len : CONFLICT_VALUE_MAX;
+
+    buf_put_u32(out, (uint32_t)(v->dot.writer >> 32));
+    buf_put_u8(out, v->gone);
+    buf_put_varint(out, len);
+    if (value.at == NULL && len > 0)
+        store_read(s->store, key, 0, len, out);
+    else
+        buf_put(out, value.at, len);
+    buf_free(&text);
+}
+
+void site_clash(struct shard *s, struct bytes key, struct cell_name name,
+                const struct reg *r, const struct version *lost)
+{
+    struct site_conflicts *c = &s->site->conflicts;
+    if (c->at == NULL) c->at = mem_zero(s->config.mem, SITE_CONFLICTS * sizeof *c->at);
+    struct site_conflict *one = &c->at[c->n++ % SITE_CONFLICTS];
+    const struct version **at = mem_alloc(s->config.mem, (r->n + 1) * sizeof *at);
+    const uint32_t n = reg_alive(r, INT64_MIN, at);
+
+    minute_count(&c->lately, s->wall.ms);
+    one->when = s->wall;
+    one->told.mem = one->error.mem = s->config.mem;
+    one->told.len = one->error.len = 0;
+    buf_put_u8(&one->told, (uint8_t)s->site->conflict);
+    buf_put_blob(&one->told, key);
+    if (n > 0)
+        for (uint32_t i = n; i-- > 0;) /* the latest is shown */
+            put_value(s, key, name, at[i], &one->told);
+    else if (r->n > 0)
+        put_value(s, key, name, &r->at[0], &one->told);
+    if (lost->dot.n != 0) put_value(s, key, name, lost, &one->told);
+    if (s->config.counts != NULL) s->config.counts->conflicts[s->site->conflict]++;
+    mem_free(s->config.mem, at, (r->n + 1) * sizeof *at);
+}
+
+static struct site_conflict *conflict_of(struct shard *s, struct bytes key)
+{
+    const struct site_conflicts *c = &s->site->conflicts;
+
+    for (uint64_t i = c->n; i > 0 && i + SITE_CONFLICTS > c->n; i--) {
+        struct site_conflict *one = &c->at[(i - 1) % SITE_CONFLICTS];
+        struct cursor in = {one->told.at + 1, one->told.at + one->told.len};
+        struct bytes its;
+        if (get_blob(&in, &its) && bytes_equal(its, key)) return one;
+    }
+    return NULL;
+}
+
+void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
+{
+    struct site_conflict *one = conflict_of(s, key);
+
+    if (one == NULL) { /* it was met long ago, or before the last start */
+        site_clash(s, key, CELL_STRING, &s->site->cell.reg, &(struct version){0});
+        one = conflict_of(s, key);
+    }
+    one->error.len = 0;
+    buf_put(&one->error, why.at, why.len);
+}
+
+static void conflicts(void *ctx, uint64_t count, struct reply *reply)
+{
+    const struct shard *s = ctx;
+    const struct site_conflicts *c = &s->site->conflicts;
+    const uint64_t there = c->n < SITE_CONFLICTS ? c->n : SITE_CONFLICTS;
+    const uint64_t n = count < there ? count : there;
+
+    reply_array(reply, 3 * n);
+    for (uint64_t i = 0; i < n; i++) {
+        const struct site_conflict *one = &c->at[(c->n - 1 - i) % SITE_CONFLICTS];
+        reply_int(reply, one->when.ms);
+        reply_bulk(reply, buf_bytes(&one->told));
+        reply_bulk(reply, buf_bytes(&one->error));
+    }
+}
+
+void site_conflicts_free(struct shard *s)
+{
+    struct site_conflicts *c = &s->site->conflicts;
+
+    if (c->at == NULL) return;
+    for (uint32_t i = 0; i < SITE_CONFLICTS && i < c->n; i++) {
+        buf_free(&c->at[i].told);
+        buf_free(&c->at[i].error);
+    }
+    mem_free(s->config.mem, c->at, SITE_CONFLICTS * sizeof *c->at);
+}
+
+const struct view_many site_many = {versions, may_replace, conflicts, site_admit,
+                                    site_merge_by};

@@ -1,0 +1,405 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The entries of a site: its own as commands make them, others' as they come, and all again at a start. */
+#include "shard/multi/site.h"
+
+/* ---- own writes ---- */
+
+void site_begin(struct shard *s, struct wall now)
+{
+    s->site->now = now;
+    s->site->stamped = s->site->stays_here = s->site->has_found = false;
+    s->site->changes = 0;
+}
+
+void site_stays_here(struct shard *s)
+{
+    s->site->stays_here = true;
+}
+
+void site_put_stamp(struct shard *s)
+{
+    struct site *site = s->site;
+
+    if (site->stamped) return;
+    causal_stamp(site->causal, site->now, &site->stamp);
+    site->meta.len = 0;
+    stamp_encode(&site->meta, &site->stamp);
+    entry_put_meta(&s->entry, buf_bytes(&site->meta));
+    site->stamped = true;
+}
+
+void site_count(struct shard *s, struct bytes payload)
+{
+    struct site *site = s->site;
+    struct bytes meta;
+
+    if (!site->stamped || site->changes <= 1) return;
+    site->stamp.changes = (uint16_t)(site->changes < UINT16_MAX ? site->changes
+                                                                : UINT16_MAX);
+    (void)entry_effects(payload, &meta);
+    stamp_count((uint8_t *)(uintptr_t)meta.at, site->stamp.changes);
+}
+
+bool site_applies(struct shard *s, const struct effect *e)
+{
+    struct site *site = s->site;
+
+    site->has_found = false;
+    if (!site->stands || site->store_waits || store_has_staged(s->store)) return false;
+    store_apply(s->store, s->next_index, e);
+    site->stored = s->next_index;
+    return true;
+}
+
+void site_logged(struct shard *s, struct log_index at)
+{
+    struct site *site = s->site;
+
+    if (site->stamped) causal_logged(site->causal, at, &site->stamp);
+    if (site->store_waits) return;
+    store_commit(s->store, at);
+    site->stored = at;
+}
+
+bool site_is_ahead(const struct shard *s)
+{
+    return s->site->stored.v > s->applied.v;
+}
+
+bool site_may_freeze(struct shard *s)
+{
+    s->site->store_waits = site_is_ahead(s) && !s->config.bugs.runs_ahead;
+    return !s->site->store_waits;
+}
+
+struct write site_write_of(const struct effect *e, const struct stamp *stamp)
+{
+    static const enum write_kind kinds[EFFECT_KIND_END] = {
+        [EFFECT_PUT] = WRITE_PUT,           [EFFECT_ADD] = WRITE_ADD,
+        [EFFECT_CLEAR] = WRITE_REMOVE,      [EFFECT_REMOVE] = WRITE_REMOVE,
+        [EFFECT_DEADLINE] = WRITE_DEADLINE,
+    };
+
+    return (struct write){
+        .kind = kinds[e->kind],
+        .dot = stamp->dot,
+        .time = stamp->time,
+        .value = e->value,
+        .deadline_ms = e->deadline_ms,
+        .seen = e->meta,
+    };
+}
+
+struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
+                      int64_t only_ms)
+{
+    struct site *site = s->site;
+    const int64_t now_ms = only_ms != 0       ? only_ms
+                           : e->field.len > 0 ? BUNDLE_NOW_MS
+                                              : site->now.ms;
+    struct site_context named;
+
+    site_put_stamp(s);
+    site->changes++;
+    if (e->kind == EFFECT_ADD && site->conflict != CONFLICT_CRDT) e->kind = EFFECT_PUT;
+    struct write w = site_write_of(e, &site->stamp);
+    w.only_ms = only_ms;
+    site_choose_options(s, c, e->type, &w);
+    const struct amount more = {e->delta, e->part};
+    const bool by_context = site_context(s, e->key, e->context, &named);
+    check(by_context); /* may_replace() has seen to it */
+    const struct context context = {named.dots, named.n};
+    const size_t from = site->seen.len;
+    cell_see(&site->seen, c, &w, more, e->by_context ? &context : NULL, now_ms);
+    if (s->config.bugs.unnamed && !site_is_of_bundle(e) &&
+        (e->kind == EFFECT_PUT || e->kind == EFFECT_CLEAR))
+        site->seen.len = 0;
+    if (e->kind == EFFECT_ADD) { /* each site has its own sum */
+        w.seen = (struct bytes){site->seen.at + from, site->seen.len - from};
+        w.value.len = 0;
+        w.value = e->value = site_exact_result(s, c, &w, e, now_ms);
+    }
+    w.seen = e->meta = buf_bytes(&site->seen);
+    e->deadline_ms = w.deadline_ms;
+    return w;
+}
+
+/* Others are told what a command has emitted, and what it saw. */
+static void emit(struct shard *s, struct effect *e)
+{
+    struct site *site = s->site;
+    struct item item;
+    bool was_key = site_load(s, e->key, &item);
+
+    if (UNLIKELY(e->field.len > 0 || meta_is_bundle(item.meta))) {
+        if (news_is_tracked(s)) news_note(s, e);
+        if (site_bundle_emit(s, e, &item)) return;
+        was_key = site_load(s, e->key, &item);
+    }
+    site->seen.len = 0;
+    const struct site_write w = {
+        .write = site_see(s, &site->cell, e, 0), .key = e->key, .block = e->block};
+    struct effect staged;
+    int8_t keys;
+    const bool ok = site_join(s, &w, was_key, &staged, &keys);
+    check(ok);
+    e->flags = e->kind == EFFECT_CLEAR ? (keys == 0 ? EFFECT_ABSENT : 0)
+                                       : (keys > 0 ? EFFECT_CREATED : 0);
+    if (staged.kind != 0) shard_put(s, e, &staged);
+}
+
+void site_emit(struct shard *s, const struct effect *e)
+{
+    struct effect own = *e;
+
+    if (s->site->stays_here) {
+        shard_put(s, e, e);
+    } else if ((e->flags & EFFECT_SYSTEM) != 0) {
+        site_put_stamp(s);
+        shard_put(s, e, e);
+    } else if ((e->flags & EFFECT_EXPIRED) == 0) { /* time is no write */
+        emit(s, &own);
+    }
+}
+
+/* ---- entries with a stamp, of whichever site ---- */
+
+/* The entry's own copy: what its effects do here is noted in it (W1). */
+struct joined {
+    struct shard *s;
+    const struct stamp *stamp;
+    struct block *block;
+    bool again;  /* it is in the log: at a start, or for a state that was joined */
+    bool noted;  /* what it did here is known, too */
+    bool direct; /* not staged: nothing else is, and no checkpoint waits */
+};
+
+static int8_t more_noted(const struct effect *e)
+{
+    if (e->kind == EFFECT_CLEAR) return (e->flags & EFFECT_ABSENT) != 0 ? 0 : -1;
+    return (e->flags & EFFECT_CREATED) != 0;
+}
+
+static void note_more(uint8_t *flags, enum effect_kind kind, int8_t more)
+{
+    const uint8_t is = kind == EFFECT_CLEAR ? (more == 0 ? EFFECT_ABSENT : 0)
+                                            : (more > 0 ? EFFECT_CREATED : 0);
+
+    *flags = (uint8_t)((*flags & EFFECT_META) | is);
+}
+
+static void to_store(const struct joined *j, struct log_index index,
+                     const struct effect *e)
+{
+    if (j->direct)
+        store_apply(j->s->store, index, e);
+    else
+        store_stage(j->s->store, index, e);
+    close_note(j->s, e);
+    if (news_is_tracked(j->s)) news_note(j->s, e);
+}
+
+/* An item of the shard itself is the last that came.  Another site may have had one where there is
+ * none here, or the other way round. */
+static void join_system(const struct joined *j, struct log_index index, struct effect *e,
+                        uint8_t *flags)
+{
+    struct item item;
+
+    if (!j->noted) {
+        const bool there = store_find_system(j->s->store, e->key, &item);
+        if (e->kind == EFFECT_CLEAR && !there) return;
+        e->flags = EFFECT_SYSTEM | (e->kind == EFFECT_PUT && !there ? EFFECT_CREATED : 0);
+        if (!j->again) *flags = e->flags;
+    }
+    to_store(j, index, e);
+}
+
+/* For a mutant: the names that follow the rule stay. */
+static void drop_rule(struct write *w)
+{
+    const struct bytes rule = write_rule(w);
+
+    if (rule.len == 0) return;
+    w->seen.len -= (size_t)(rule.at + rule.len - w->seen.at);
+    w->seen.at = rule.at + rule.len;
+}
+
+/* `flags`: of the effect, where it lies in the entry. */
+static void join_effect(const struct joined *j, struct log_index index, struct effect *e,
+                        uint8_t *flags)
+{
+    struct shard *s = j->s;
+    const int8_t noted = more_noted(e);
+    struct effect out;
+    struct item item;
+    int8_t more;
+
+    e->block = j->block;
+    if ((e->flags & EFFECT_SYSTEM) != 0) {
+        join_system(j, index, e, flags);
+        return;
+    }
+    struct site_write w = {
+        .write = site_write_of(e, j->stamp),
+        .key = e->key,
+        .block = e->block,
+        .more = j->noted && !s->config.bugs.recounts ? &noted : NULL,
+    };
+    if (s->config.bugs.last_wins) w.write.time = INT64_MAX;
+    if (s->config.bugs.ignores_rules && !site_is_of_bundle(e)) drop_rule(&w.write);
+    /* Another site may be the first to remove a collection that has expired. */
+    const bool was_over = UNLIKELY(s->events != NULL) && !j->again &&
+                          site_find(s, e->key, &item) && item.deadline_ms != 0 &&
+                          item.deadline_ms < s->wall.ms;
+    const bool was_key = site_load(s, e->key, &item);
+    if (UNLIKELY(site_is_of_bundle(e) || meta_is_bundle(item.meta))) {
+        site_bundle_join(s, index, e, w.write, !j->noted);
+        if (j->direct) store_commit(s->store, index);
+        if (news_is_tracked(s)) news_note(s, e);
+        if (was_over && !site_find(s, e->key, &item)) news_site_expired(s, e->key);
+        return;
+    }
+    const bool ok = site_join(s, &w, was_key, &out, &more);
+    check(ok); /* is_sound() */
+    if (!j->again) note_more(flags, e->kind, more);
+    if (out.kind != 0) to_store(j, index, &out);
+}
+
+static void join_all(const struct joined *j, struct log_index index, struct bytes payload)
+{
+    struct cursor in = entry_effects(payload, NULL);
+    struct effect e;
+
+    while (cursor_left(&in) > 0) {
+        uint8_t *flags = (uint8_t *)(uintptr_t)in.at + 1;
+        const enum effect_result got = effect_decode(&in, &e);
+        check(got == EFFECT_OK);
+        join_effect(j, index, &e, flags);
+        if (j->s->config.bugs.halves && !j->again) return;
+    }
+}
+
+bool site_may_log(const struct shard *s)
+{
+    return s->ready && !s->site->switches && raft_may_propose(s->raft) == RAFT_PROPOSED;
+}
+
+/* W3: all of it is looked at before any of it is applied; and what its keys have is fetched meanwhile. */
+static bool is_sound(struct shard *s, const struct causal_entry *entry)
+{
+    struct cursor in = entry_effects(entry->payload, NULL);
+    enum effect_result got;
+    struct effect e;
+
+    while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
+        if ((e.flags & EFFECT_SYSTEM) != 0) continue;
+        const struct write w = site_write_of(&e, &entry->stamp);
+        if (w.kind == 0) return false;
+        if (site_is_of_bundle(&e) ? !site_bundle_takes(&e, w, s->site->lww)
+                                  : !write_is_sound(&w, s->site->lww))
+            return false;
+        store_expect_effect(s->store, &e);
+    }
+    store_expected(s->store);
+    return got == EFFECT_END;
+}
+
+bool site_take(void *ctx, const struct causal_entry *e)
+{
+    struct shard *s = ctx;
+    struct bytes payload = e->payload;
+    struct shard_gate gate;
+
+    if (!site_may_log(s) || !s->site->has_room) return false;
+    if (!is_sound(s, e)) {
+        s->site->malformed.v = (uint32_t)(e->stamp.dot.writer >> 32);
+        return false;
+    }
+    evaluation_begin(s, s->wall);
+    s->site->stamp = e->stamp;
+    s->site->stamped = true;
+    if (e->block == NULL) {
+        buf_put(&s->entry, payload.at, payload.len);
+        payload = buf_bytes(&s->entry);
+    } else {
+        s->entry_block = block_ref(e->block);
+        s->entry_lent = payload;
+    }
+    const struct joined j = {
+        .s = s,
+        .stamp = &e->stamp,
+        .block = e->block,
+        .direct = !s->site->store_waits && !store_has_staged(s->store),
+    };
+    join_all(&j, s->next_index, payload);
+    evaluation_end(s, READ_ANY, &gate);
+    return true;
+}
+
+void site_replay(struct shard *s, const struct raft_entry *entry)
+{
+    struct site *site = s->site;
+    struct stamp stamp;
+    struct bytes meta;
+    struct effect e;
+    struct cursor in = entry_effects(entry->payload, &meta);
+
+    if (meta.len == 0) {
+        while (effect_decode(&in, &e) == EFFECT_OK) {
+            if (e.kind == EFFECT_REMOVE)
+                site_bundle_forget_again(s, entry->index, &e);
+            else
+                to_store(&(struct joined){.s = s, .direct = true}, entry->index, &e);
+        }
+        return;
+    }
+    const bool ok = stamp_decode(meta, &site->grew, &stamp);
+    check(ok);
+    causal_logged(site->causal, entry->index, &stamp);
+    site->now.ms = stamp.time / 1000; /* a start does not know the time yet */
+    const struct joined j = {.s = s,
+                             .stamp = &stamp,
+                             .block = entry->block,
+                             .again = true,
+                             .noted = true,
+                             .direct = true};
+    join_all(&j, entry->index, entry->payload);
+}
+
+void site_replay_joined(struct shard *s, const struct raft_entry *entry)
+{
+    struct site *site = s->site;
+    struct stamp stamp;
+    struct bytes meta;
+    struct effect e;
+    struct cursor in = entry_effects(entry->payload, &meta);
+
+    if (meta.len == 0) { /* what was forgotten here may have come back from there */
+        const struct joined j = {.s = s, .again = true, .direct = true};
+        while (effect_decode(&in, &e) == EFFECT_OK)
+            if ((e.flags & EFFECT_SYSTEM) != 0) join_system(&j, entry->index, &e, NULL);
+        return;
+    }
+    const bool ok = stamp_decode(meta, &site->grew, &stamp);
+    check(ok);
+    if (vector_sees(causal_vector(site->causal), stamp.dot)) return;
+    causal_logged(site->causal, entry->index, &stamp);
+    const struct joined j = {
+        .s = s, .stamp = &stamp, .block = entry->block, .again = true, .direct = true};
+    join_all(&j, entry->index, entry->payload);
+}
+
+/* W2, before a checkpoint in parts is made whole: some of it is newer than the entries that are
+ * joined first. */
+void site_note_writer(struct shard *s, const struct raft_entry *entry)
+{
+    struct stamp stamp;
+    struct bytes meta;
+
+    (void)entry_effects(entry->payload, &meta);
+    if (entry->kind != RAFT_COMMAND || meta.len == 0) return;
+    const bool ok = stamp_decode(meta, &s->site->grew, &stamp);
+    check(ok);
+    (void)writers_place(causal_writers(s->site->causal), stamp.dot.writer);
+}

@@ -1,0 +1,205 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "shard/notifications.h"
+
+#include "base/hash.h"
+#include "shard/multi/site.h"
+#include "shard/paxos/acceptor.h"
+
+enum {
+    KEPT_BYTES = 64 << 10,       /* larger buffers are given back */
+    HELD_BYTES_MAX = 32 << 20,   /* of one shard; further events are dropped */
+    CHANGED_BYTES_MAX = 4 << 20, /* in one turn; then all keys count as changed */
+    LAPSES_MAX = 1 << 16,        /* then the first is noted before its time */
+};
+
+/* ---- changed keys ---- */
+
+bool news_next(struct cursor *in, struct news_change *out)
+{
+    return get_u32(in, &out->site.v) && get_u32(in, &out->writer.server.v) &&
+           get_u32(in, &out->writer.client) && get_blob(in, &out->key);
+}
+
+/* The effects on the elements of one key count once. */
+static void note(struct news *n, const struct news_change *c)
+{
+    struct buf *out = &n->changed;
+    const size_t at = out->len;
+
+    if (at > CHANGED_BYTES_MAX) {
+        n->all_changed = true;
+        return;
+    }
+    buf_put_u32(out, c->site.v);
+    buf_put_u32(out, c->writer.server.v);
+    buf_put_u32(out, c->writer.client);
+    buf_put_blob(out, c->key);
+    if (at > 0 && bytes_equal((struct bytes){out->at + n->last_at, at - n->last_at},
+                              (struct bytes){out->at + at, out->len - at}))
+        out->len = at;
+    else
+        n->last_at = at;
+}
+
+static struct group_id site_group(const struct shard *s)
+{
+    return s->site != NULL ? s->config.group : (struct group_id){0};
+}
+
+void news_note(struct shard *s, const struct effect *e)
+{
+    struct news *n = s->config.news;
+    struct news_change c = {.key = e->key, .site = site_group(s)};
+
+    if ((e->flags & EFFECT_SYSTEM) != 0) return;
+    if (e->kind == EFFECT_WIPE) {
+        n->all_changed = true;
+        return;
+    }
+    if (s->request != NULL && (e->flags & EFFECT_EXPIRED) == 0 && !e->by_fields)
+        c.writer = s->request->writer;
+    note(n, &c);
+    c.key = e->value;
+    if (e->kind == EFFECT_RENAME) note(n, &c);
+}
+
+/* ---- keys that end without an effect ---- */
+
+struct lapse {
+    struct heap_node due; /* first; by wall time */
+    struct group_id site;
+    size_t len;
+    uint8_t key[];
+};
+
+static void lapse_end(struct news *n, struct heap_node *due)
+{
+    struct lapse *l = (struct lapse *)(void *)due;
+    const struct bytes key = {l->key, l->len};
+
+    if (n->tracked) note(n, &(struct news_change){.key = key, .site = l->site});
+    heap_remove(&n->lapses_due, due);
+    hmap_remove(&n->lapses, hash64_seed(key, l->site.v));
+    mem_free(n->lapses.mem, l, sizeof *l + l->len);
+}
+
+/* A site keeps an expired key until it has heard all others, and an acceptor leaves it to the bucket's owner. */
+void news_read(struct shard *s, struct bytes key, int64_t deadline_ms)
+{
+    struct news *n = s->config.news;
+
+    if (s->site == NULL && s->acceptor == NULL) return;
+    if (s->request == NULL || deadline_ms < s->request->now.ms) return;
+    const uint64_t hash = hash64_seed(key, site_group(s).v);
+    struct lapse *l = hmap_find(&n->lapses, hash);
+    if (l != NULL && l->due.key <= (uint64_t)deadline_ms) return;
+    if (l == NULL) {
+        l = mem_zero(s->config.mem, sizeof *l + key.len);
+        l->site = site_group(s);
+        l->len = key.len;
+        if (key.len > 0) memcpy(l->key, key.at, key.len);
+        hmap_put(&n->lapses, hash, l);
+    }
+    heap_set(&n->lapses_due, &l->due, (uint64_t)deadline_ms);
+    if (n->lapses.count > LAPSES_MAX || !mem_room(s->config.mem, 0))
+        lapse_end(n, heap_min(&n->lapses_due));
+}
+
+void news_sweep(struct news *n, struct wall now)
+{
+    struct heap_node *due;
+
+    while ((due = heap_min(&n->lapses_due)) != NULL &&
+           (!n->tracked || (int64_t)due->key < now.ms))
+        lapse_end(n, due);
+    if (n->changed.len == 0 && n->changed.cap > KEPT_BYTES) buf_free(&n->changed);
+    if (n->events.out.cap + n->events.changes.cap + n->events.keys.cap > KEPT_BYTES)
+        events_free(&n->events);
+}
+
+/* ---- events ---- */
+
+/* Each site forgets the key, and the first of them announces it. */
+void news_site_expired(struct shard *s, struct bytes key)
+{
+    const struct effect e = {.kind = EFFECT_CLEAR, .flags = EFFECT_EXPIRED, .key = key};
+
+    if (s->events != NULL && s->site->ids[0].v == s->config.self.v)
+        event_effect(s->events, &e);
+}
+
+/* In shard.held_events, before the events of one request. */
+struct held {
+    struct shard_position entry; /* index 0: it only read */
+    uint64_t ticket;             /* of a Paxos write, which counts instead */
+    size_t len;
+};
+
+void news_hold(struct shard *s, bool wrote)
+{
+    struct buf *events = &s->events->out;
+    struct held h = {.len = events->len};
+
+    events->len = 0;
+    if (h.len == 0 || s->held_events.len - s->held_at + h.len > HELD_BYTES_MAX) return;
+    if (wrote) h.entry = (struct shard_position){s->next_index, s->lead_term, false};
+    if (wrote) raft_hurry(s->raft);
+    if (wrote && s->acceptor != NULL) h.ticket = s->acceptor->ticket;
+    if (h.ticket != 0) paxos_share(s->acceptor->core, h.ticket);
+    buf_put(&s->held_events, &h, sizeof h);
+    buf_put(&s->held_events, events->at, h.len);
+}
+
+/* N1.  A leader that was deposed learns as a follower what has become of its entries. */
+static enum shard_gate_state fate_of(const struct shard *s, const struct held *h)
+{
+    if (s->config.news->bug_uncommitted && h->entry.index.v <= s->acked.v)
+        return GATE_OPEN;
+    if (h->ticket != 0) return acceptor_gate(s, &(struct shard_gate){.round = h->ticket});
+    if (h->entry.index.v > s->applied.v)
+        return s->applied_term.v > h->entry.term.v ? GATE_LOST : GATE_WAITS;
+    return s->site != NULL || shard_position(s, &h->entry) == POSITION_HERE ? GATE_OPEN
+                                                                            : GATE_LOST;
+}
+
+bool shard_events(struct shard *s, struct bytes *events)
+{
+    struct buf *all = &s->held_events;
+    struct held h;
+
+    if (LIKELY(all->len == 0)) return false;
+    while (s->held_at < all->len) {
+        memcpy(&h, all->at + s->held_at, sizeof h);
+        const enum shard_gate_state fate = fate_of(s, &h);
+        if (fate == GATE_WAITS) break;
+        if (h.ticket != 0) paxos_drop(s->acceptor->core, h.ticket);
+        *events = (struct bytes){all->at + s->held_at + sizeof h, h.len};
+        s->held_at += sizeof h + h.len;
+        if (fate == GATE_OPEN) return true;
+    }
+    if (s->held_at < all->len / 2) return false; /* not worth the move yet */
+    buf_cut_front(all, s->held_at);
+    s->held_at = 0;
+    if (all->len == 0) buf_free(all);
+    return false;
+}
+
+/* ---- life ---- */
+
+struct news news_new(struct mem *mem)
+{
+    return (struct news){.events = events_new(mem),
+                         .changed = buf_new(mem),
+                         .lapses = hmap_new(mem),
+                         .lapses_due = heap_new(mem)};
+}
+
+void news_free(struct news *n)
+{
+    n->tracked = false;
+    news_sweep(n, (struct wall){0});
+    events_free(&n->events);
+    buf_free(&n->changed);
+    hmap_free(&n->lapses);
+    heap_free(&n->lapses_due);
+}

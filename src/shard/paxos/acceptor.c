@@ -1,0 +1,425 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Life of an acceptor, and the requests of its clients. */
+#include "shard/paxos/acceptor.h"
+
+#include "base/hash.h"
+#include "meta/meta.h"
+
+enum {
+    SAVED_ACCEPTOR = 2, /* 1 is a site's */
+    EXPIRED_PER_TURN = 64,
+    EXPIRED_STEPS = 512,
+    STRAY_MS =
+        10000, /* so long after its end any server deletes a key that has no owner */
+};
+
+/* ---- life ---- */
+
+void acceptor_new(struct shard *s)
+{
+    struct mem *mem = s->config.mem;
+    struct acceptor *a = mem_zero(mem, sizeof *a);
+    struct paxos_config config = s->config.paxos;
+
+    config.mem = mem;
+    config.log = &acceptor_log;
+    config.ctx = s;
+    a->core = paxos_new(&config);
+    a->change = buf_new(mem);
+    a->looks = buf_new(mem);
+    a->scratch = buf_new(mem);
+    s->acceptor = a;
+}
+
+void acceptor_free(struct shard *s)
+{
+    struct acceptor *a = s->acceptor;
+
+    if (a == NULL) return;
+    acceptor_sweep_end(s);
+    paxos_free(a->core);
+    buf_free(&a->change);
+    buf_free(&a->looks);
+    buf_free(&a->scratch);
+    mem_free(s->config.mem, a->letters, a->letters_cap * sizeof *a->letters);
+    mem_free(s->config.mem, a, sizeof *a);
+    s->acceptor = NULL;
+}
+
+void acceptor_save(const struct shard *s, struct buf *out)
+{
+    (void)s;
+    buf_put_u8(out, SAVED_ACCEPTOR);
+}
+
+/* The records of buckets are items of the store. */
+static void load(struct shard *s)
+{
+    const struct key_place end = system_kind_place(SYSTEM_BUCKET + 1);
+    struct key_place from = system_kind_place(SYSTEM_BUCKET), at;
+    uint32_t skip = 0;
+    struct bytes key;
+    struct item item;
+
+    while (store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
+        const bool ok = key.len == 3 && paxos_load(s->acceptor->core,
+                                                   acceptor_bucket_of(key), item.value);
+        check(ok); /* we wrote it */
+        s->acceptor->n_records++;
+        skip = at.v == from.v ? skip + 1 : 1;
+        from = at;
+    }
+}
+
+bool acceptor_open(struct shard *s, struct cursor saved)
+{
+    uint8_t kind;
+
+    if (cursor_left(&saved) != 1 || !get_u8(&saved, &kind) || kind != SAVED_ACCEPTOR)
+        return false;
+    acceptor_new(s);
+    load(s);
+    return true;
+}
+
+bool shard_is_acceptor(const struct shard *s)
+{
+    return s->acceptor != NULL;
+}
+
+void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
+                   uint32_t n, const struct server_id *old, uint32_t n_old)
+{
+    paxos_members(s->acceptor->core, epoch, ids, n, old, n_old);
+}
+
+uint32_t shard_members_now(const struct shard *s, struct server_id ids[PAXOS_MEMBERS_MAX])
+{
+    return paxos_members_now(s->acceptor->core, ids);
+}
+
+struct paxos_info shard_agreement(const struct shard *s, struct instant now)
+{
+    return paxos_info(s->acceptor->core, now);
+}
+
+/* ---- requests ---- */
+
+/* B1 */
+struct names {
+    uint32_t bucket;
+    bool any, apart;
+};
+
+static void name(struct names *n, struct bytes key)
+{
+    const uint32_t bucket = key_slot(key);
+
+    n->apart = n->apart || (n->any && n->bucket != bucket);
+    n->any = true;
+    n->bucket = bucket;
+}
+
+static struct names names_of(const struct shard_request *q)
+{
+    struct names n = {.any = false};
+
+    for (uint32_t i = 0; i < q->n_watches; i++)
+        name(&n, q->watches[i].key);
+    for (uint32_t i = 0; i < q->n_commands; i++) {
+        uint32_t at = 0;
+        while ((at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0)
+            name(&n, q->args[i][at]);
+    }
+    return n;
+}
+
+bool acceptor_has(const struct shard *s, struct bytes key)
+{
+    return key_slot(key) == s->acceptor->bucket;
+}
+
+bool shard_prefetch(struct shard *s, struct bytes key, struct instant now)
+{
+    if (now.ns > s->now.ns) s->now = now;
+    return paxos_prefetch(s->acceptor->core, key_slot(key), s->now);
+}
+
+static enum shard_refusal answer_with(struct reply *reply, enum outcome o)
+{
+    reply_error(reply, outcome_row(o)->text);
+    return SHARD_TAKEN;
+}
+
+static bool is_flush(const struct shard_request *q)
+{
+    return q->n_commands == 1 && q->commands[0]->id == COMMAND_FLUSHALL;
+}
+
+/* False: the request was carried out before, or may not be remembered; the answer says so. */
+static bool is_new(struct shard *s, const struct shard_request *q, struct reply *reply)
+{
+    if (once_again(s, q, reply)) return false;
+    if (!once_room(s)) s->refused = SHARD_ONCE_FULL;
+    return s->refused == SHARD_TAKEN;
+}
+
+/* An older server would take the position of a write for a position in this acceptor's log. */
+static bool gives_positions(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return m != NULL && m->cluster.feature >= META_FEATURE_COPIES;
+}
+
+/* The others are sent it, and it is answered when a majority has it on disk.  A command that changes nothing is
+ * written, too: by then the bucket may be another server's. */
+static enum shard_refusal run_write(struct shard *s, const struct shard_request *q,
+                                    struct reply *reply, struct shard_gate *gate)
+{
+    struct acceptor *a = s->acceptor;
+    const enum shard_refusal refusal = shard_may_write(s, q);
+
+    if (refusal != SHARD_TAKEN) return refusal;
+    if (!paxos_owns(a->core, a->bucket, s->now)) return SHARD_BUSY;
+    evaluation_begin(s, q->now);
+    const struct paxos_stamp stamp = paxos_next(a->core, a->bucket);
+    acceptor_stamp(s, &stamp, true);
+    if (is_flush(q))
+        acceptor_flush_bucket(s, reply);
+    else if (q->once.len == 0)
+        (void)evaluation_run(s, q, reply, true);
+    else if (is_new(s, q, reply))
+        (void)evaluation_once(s, q, reply);
+    if (s->refused != SHARD_TAKEN) return s->refused;
+    const bool changes = a->changes;
+    evaluation_end(s, READ_ANY, gate);
+    *gate = (struct shard_gate){.term = s->lead_term,
+                                .round = a->ticket,
+                                .ahead_bytes = gate->ahead_bytes,
+                                .agreed = a->ticket != 0,
+                                .wrote = changes};
+    if ((changes || q->once.len > 0) && gives_positions(s)) gate->saw.v = a->bucket + 1;
+    return SHARD_TAKEN;
+}
+
+/* On what is here: a majority has to say that it has the same. */
+static enum shard_refusal run_read(struct shard *s, const struct shard_request *q,
+                                   struct reply *reply, struct shard_gate *gate)
+{
+    struct acceptor *a = s->acceptor;
+
+    evaluation_begin(s, q->now);
+    a->looks.len = 0;
+    a->looking = true;
+    a->needs_owner = false;
+    a->walked_first = PAXOS_BUCKETS;
+    a->walked_last = 0;
+    (void)evaluation_run(s, q, reply, false);
+    a->looking = false;
+    if (a->needs_owner) return run_write(s, q, reply, gate);
+    if (s->refused != SHARD_TAKEN) return s->refused;
+    const bool has_keys = a->bucket != PAXOS_BUCKETS;
+    if (a->walked_first <= a->walked_last) {
+        const struct key_place own = acceptor_place(a->bucket);
+        if (has_keys) acceptor_walked(s, own, &own);
+        acceptor_confirm_range(s, q, a->walked_first, a->walked_last, gate);
+    } else if (has_keys) {
+        const uint64_t ticket = paxos_read(a->core, a->bucket, buf_bytes(&a->looks),
+                                           s->now);
+        *gate = (struct shard_gate){
+            .term = s->lead_term, .round = ticket, .agreed = true};
+    }
+    return SHARD_TAKEN;
+}
+
+static bool has_flag(const struct shard_request *q, uint32_t flag)
+{
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (q->commands[i]->flags & flag) return true;
+    return false;
+}
+
+enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
+                                struct reply *reply, struct shard_gate *gate)
+{
+    const struct names names = names_of(q);
+    const bool writes = has_flag(q, CF_WRITE);
+
+    *gate = (struct shard_gate){0};
+    if (names.apart) return answer_with(reply, OUTCOME_BUCKETS);
+    if (has_flag(q, CF_FANOUT) && !paxos_may_survey(s->acceptor->core)) return SHARD_BUSY;
+    if (!names.any && is_flush(q))
+        return acceptor_flush_skips(s, q, reply, gate) ? SHARD_TAKEN
+                                                       : run_write(s, q, reply, gate);
+    if (!names.any && writes) return answer_with(reply, OUTCOME_MODE);
+    if (!names.any) {
+        s->acceptor->bucket = PAXOS_BUCKETS; /* a script may look at no key */
+        return run_read(s, q, reply, gate);
+    }
+    s->acceptor->bucket = names.bucket;
+    const bool ends = shard_sees_deadline(s, q) &&
+                      s->config.paxos.without != RULE_EXPIRY_AGREED;
+    return writes || q->settles || ends ? run_write(s, q, reply, gate)
+                                        : run_read(s, q, reply, gate);
+}
+
+enum shard_gate_state acceptor_gate(const struct shard *s, const struct shard_gate *gate)
+{
+    switch (paxos_outcome(s->acceptor->core, gate->round)) {
+    case PAXOS_AGREED: return GATE_OPEN;
+    case PAXOS_WAITS: return GATE_WAITS;
+    case PAXOS_LOST: break;
+    }
+    return GATE_LOST;
+}
+
+/* A change is known again by the entry that brought it here, so nobody has to be asked. */
+enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q,
+                                  struct log_index *changes, struct shard_gate *gate)
+{
+    *gate = (struct shard_gate){0};
+    evaluation_begin(s, q->now);
+    for (uint32_t i = 0; i < q->n_watches; i++)
+        changes[i] = evaluation_change(s, q->watches[i].key, q->now);
+    return SHARD_TAKEN;
+}
+
+void shard_gate_end(struct shard *s, const struct shard_gate *gate)
+{
+    if (gate->agreed) paxos_drop(s->acceptor->core, gate->round);
+}
+
+/* ---- deadlines, and ids that are old ---- */
+
+static void begin_own(struct shard *s, struct wall now, uint32_t bucket)
+{
+    const struct paxos_stamp stamp = paxos_next(s->acceptor->core, bucket);
+
+    evaluation_begin(s, now);
+    acceptor_stamp(s, &stamp, true);
+}
+
+/* Nobody waits for it. */
+static void end_own(struct shard *s)
+{
+    struct shard_gate gate;
+
+    evaluation_end(s, READ_ANY, &gate);
+    paxos_drop(s->acceptor->core, s->acceptor->ticket);
+}
+
+static void forget_end(struct shard *s)
+{
+    if (s->acceptor->forgets != PAXOS_BUCKETS) end_own(s);
+    s->acceptor->forgets = PAXOS_BUCKETS;
+}
+
+bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change)
+{
+    struct acceptor *a = s->acceptor;
+    const uint32_t bucket = acceptor_bucket_of(key);
+
+    if (bucket == a->forgets) return true;
+    forget_end(s); /* to take a bucket is an entry, too */
+    if (!paxos_has(a->core, bucket) &&
+        (change.v > s->ages.older.v || !paxos_owns(a->core, bucket, s->now)))
+        return false;
+    begin_own(s, s->wall, bucket);
+    a->forgets = bucket;
+    return true;
+}
+
+/* The owner of a bucket deletes what is over.  A bucket that nobody writes any more is left to whoever comes first. */
+static bool is_ours(struct shard *s, struct bytes key, struct wall now)
+{
+    const uint32_t bucket = key_slot(key);
+    struct item item;
+
+    if (paxos_has(s->acceptor->core, bucket)) return true;
+    return store_find(s->store, key, &item) && item.deadline_ms + STRAY_MS < now.ms &&
+           paxos_owns(s->acceptor->core, bucket, s->now);
+}
+
+bool acceptor_expire(struct shard *s, struct wall now)
+{
+    struct acceptor *a = s->acceptor;
+    uint32_t steps = EXPIRED_STEPS;
+    struct bytes key;
+    uint32_t n = 0;
+
+    while (n < EXPIRED_PER_TURN &&
+           store_due(s->store, (struct wall){now.ms - 1}, &steps, &key) &&
+           is_ours(s, key, now)) {
+        begin_own(s, now, key_slot(key));
+        if (!command_expire(&s->view, key, now)) break;
+        end_own(s);
+        n++;
+    }
+    a->forgets = PAXOS_BUCKETS;
+    once_sweep(s);
+    forget_end(s);
+    return n > 0;
+}
+
+/* ---- other servers ---- */
+
+void acceptor_peer(struct shard *s, struct server_id peer, bool lost, bool up)
+{
+    if (lost) paxos_peer_lost(s->acceptor->core, peer);
+    if (up) paxos_peer_up(s->acceptor->core, peer);
+}
+
+bool acceptor_hear(struct shard *s, struct server_id from, struct bytes body,
+                   struct block *block, bool has_room)
+{
+    struct acceptor *a = s->acceptor;
+
+    if (!s->ready) return true; /* it will come again */
+    a->refuses = !has_room;
+    const bool ok = paxos_receive(a->core, from, body, block, s->now);
+    a->refuses = false;
+    return ok;
+}
+
+static void count(struct shard *s)
+{
+    struct paxos_counts *old = &s->acceptor->counted, *all = &s->config.counts->paxos;
+    const struct paxos_counts now = shard_agreement(s, s->now).counts;
+
+    all->taken += now.taken - old->taken;
+    all->duels += now.duels - old->duels;
+    all->writes += now.writes - old->writes;
+    all->reads += now.reads - old->reads;
+    all->trips += now.trips - old->trips;
+    all->again += now.again - old->again;
+    *old = now;
+}
+
+void acceptor_turn(struct shard *s, struct shard_out *out)
+{
+    struct acceptor *a = s->acceptor;
+    struct paxos_out p;
+
+    if (!s->ready) return;
+    const struct log_index logged = raft_last(s->raft);
+    paxos_durable(a->core, s->applied);
+    acceptor_sweep_turn(s);
+    paxos_turn_end(a->core, s->now, &p);
+    if (raft_last(s->raft).v > logged.v)
+        out->wake = s->now; /* the log is given that by the next turn */
+    if (s->config.counts != NULL) count(s);
+    if (p.n_msgs > a->letters_cap) {
+        a->letters = mem_resize(s->config.mem, a->letters,
+                                a->letters_cap * sizeof *a->letters,
+                                p.n_msgs * sizeof *a->letters);
+        a->letters_cap = p.n_msgs;
+    }
+    for (uint32_t i = 0; i < p.n_msgs; i++)
+        a->letters[i] = (struct causal_msg){p.msgs[i].to, p.msgs[i].body, p.msgs[i].far};
+    out->letters = a->letters;
+    out->n_letters = p.n_msgs;
+    out->progressed = out->progressed || p.progressed;
+    if (p.wake.ns != 0 && (out->wake.ns == 0 || p.wake.ns < out->wake.ns))
+        out->wake = p.wake;
+}

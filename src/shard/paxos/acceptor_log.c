@@ -1,0 +1,512 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The entries of an acceptor: own ones as commands make them, others' as they come, and all again at a start. */
+#include "base/hash.h"
+#include "shard/paxos/acceptor.h"
+
+enum { BUCKET_SHIFT = KEY_PLACE_BITS - 14 };
+static_assert(PAXOS_BUCKETS == 1 << 14, "a bucket is what cluster clients call a slot");
+
+/* ---- an entry that is being made ---- */
+
+void acceptor_begin(struct shard *s)
+{
+    s->acceptor->stamped = s->acceptor->deletes = s->acceptor->changes = false;
+}
+
+static void set_stamp(struct acceptor *a, const struct paxos_stamp *stamp, bool is_own)
+{
+    a->stamp = *stamp;
+    a->stamped = true;
+    a->is_own = is_own;
+    a->ticket = 0;
+    a->change.len = 0;
+    ballot_put(&a->change, stamp->ballot);
+}
+
+void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_own)
+{
+    struct acceptor *a = s->acceptor;
+
+    set_stamp(a, stamp, is_own);
+    a->scratch.len = 0;
+    paxos_stamp_put(&a->scratch, stamp);
+    entry_put_meta(&s->entry, buf_bytes(&a->scratch));
+}
+
+/* As the store is to have it. */
+static struct effect marked(struct acceptor *a, const struct effect *e)
+{
+    struct effect own = *e;
+
+    if (!a->stamped) return own;
+    if (e->kind == EFFECT_CLEAR && (e->flags & EFFECT_SYSTEM) == 0) a->deletes = true;
+    if (e->kind != EFFECT_CLEAR && e->meta.len == 0) own.meta = buf_bytes(&a->change);
+    return own;
+}
+
+void acceptor_emit(struct shard *s, const struct effect *e)
+{
+    const struct effect staged = marked(s->acceptor, e);
+
+    s->acceptor->changes = true;
+    shard_put(s, e, &staged);
+}
+
+static struct bytes bucket_key(uint8_t at[3], uint32_t bucket)
+{
+    at[0] = SYSTEM_BUCKET;
+    at[1] = (uint8_t)(bucket >> 8);
+    at[2] = (uint8_t)bucket;
+    return (struct bytes){at, 3};
+}
+
+/* Tells the core, and makes the item of what it knows now. */
+static void note(struct shard *s, struct log_index at, uint8_t key[3],
+                 struct effect *record)
+{
+    struct acceptor *a = s->acceptor;
+    const bool is_new = !paxos_knows(a->core, a->stamp.bucket);
+
+    a->n_records += is_new;
+    paxos_logged(a->core, at, &a->stamp, a->deletes);
+    a->scratch.len = 0;
+    paxos_save(a->core, a->stamp.bucket, &a->scratch);
+    *record = (struct effect){.kind = EFFECT_PUT,
+                              .type = ITEM_STRING,
+                              .flags = EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0),
+                              .key = bucket_key(key, a->stamp.bucket),
+                              .value = buf_bytes(&a->scratch)};
+}
+
+void acceptor_logged(struct shard *s, struct log_index at, struct bytes payload,
+                     struct block *block)
+{
+    struct acceptor *a = s->acceptor;
+    struct effect record;
+    uint8_t key[3];
+
+    if (!a->stamped) return;
+    note(s, at, key, &record);
+    store_stage(s->store, at, &record);
+    if (a->is_own) a->ticket = paxos_wrote(a->core, &a->stamp, payload, block);
+    a->stamped = false;
+}
+
+void acceptor_replay(struct shard *s, const struct raft_entry *entry)
+{
+    struct acceptor *a = s->acceptor;
+    struct bytes meta;
+    struct cursor in = entry_effects(entry->payload, &meta);
+    struct paxos_stamp stamp;
+    struct effect e;
+    uint8_t key[3];
+
+    acceptor_begin(s);
+    if (meta.len > 0) {
+        const bool ok = paxos_stamp_get(meta, &stamp);
+        check(ok);
+        set_stamp(a, &stamp, false);
+    }
+    while (effect_decode(&in, &e) == EFFECT_OK) {
+        e.block = entry->block;
+        e = marked(a, &e);
+        store_apply(s->store, entry->index, &e);
+        close_note(s, &e);
+    }
+    if (!a->stamped) return;
+    note(s, entry->index, key, &e);
+    store_apply(s->store, entry->index, &e);
+    a->stamped = false;
+}
+
+/* ---- entries of other servers ---- */
+
+static bool may_log(const struct shard *s)
+{
+    return s->ready && !s->acceptor->refuses &&
+           raft_may_propose(s->raft) == RAFT_PROPOSED;
+}
+
+static void end(struct shard *s)
+{
+    struct shard_gate gate;
+
+    evaluation_end(s, READ_ANY, &gate);
+}
+
+static enum paxos_took take_promise(void *ctx, const struct paxos_stamp *stamp)
+{
+    struct shard *s = ctx;
+
+    if (!may_log(s)) return PAXOS_NOT_NOW;
+    evaluation_begin(s, s->wall);
+    acceptor_stamp(s, stamp, false);
+    end(s);
+    return PAXOS_TOOK;
+}
+
+/* Keys belong to a bucket, and what is remembered of requests for them. */
+static bool is_in_bucket(struct bytes key, bool system, uint32_t bucket)
+{
+    if (!system) return key.len <= KEY_MAX && key_slot(key) == bucket;
+    return key.len > 3 && key.len <= SYSTEM_KEY_MAX && key.at[0] == SYSTEM_AGREED &&
+           acceptor_bucket_of(key) == bucket;
+}
+
+/* B2: all of it is looked at before any of it is applied. */
+static bool is_sound(struct bytes payload, uint32_t bucket)
+{
+    struct cursor in = entry_effects(payload, NULL);
+    enum effect_result got;
+    struct effect e;
+
+    while ((got = effect_decode(&in, &e)) == EFFECT_OK)
+        if (e.kind == EFFECT_WIPE || e.kind == EFFECT_REMOVE || e.meta.len > 0 ||
+            !is_in_bucket(e.key, (e.flags & EFFECT_SYSTEM) != 0, bucket))
+            return false;
+    return got == EFFECT_END;
+}
+
+static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp,
+                                  struct bytes payload, struct block *block)
+{
+    struct shard *s = ctx;
+    struct effect e;
+
+    if (!is_sound(payload, stamp->bucket)) return PAXOS_SENSELESS;
+    if (!may_log(s)) return PAXOS_NOT_NOW;
+    evaluation_begin(s, s->wall);
+    set_stamp(s->acceptor, stamp, false);
+    if (block == NULL || payload.len < BLOCK_BYTES_MIN) {
+        buf_put(&s->entry, payload.at, payload.len);
+        payload = buf_bytes(&s->entry);
+        block = NULL;
+    } else {
+        s->entry_block = block_ref(block);
+        s->entry_lent = payload;
+    }
+    struct cursor in = entry_effects(payload, NULL);
+    while (effect_decode(&in, &e) == EFFECT_OK) {
+        e.block = block;
+        const struct effect staged = marked(s->acceptor, &e);
+        store_stage(s->store, s->next_index, &staged);
+        close_note(s, &staged);
+        if (news_is_tracked(s)) news_note(s, &staged);
+    }
+    end(s);
+    return PAXOS_TOOK;
+}
+
+/* ---- a whole bucket ---- */
+
+struct key_place acceptor_place(uint32_t bucket)
+{
+    return (struct key_place){(uint64_t)bucket << BUCKET_SHIFT};
+}
+
+uint32_t acceptor_bucket_at(struct key_place place)
+{
+    const uint64_t bucket = place.v >> BUCKET_SHIFT;
+
+    return bucket < PAXOS_BUCKETS ? (uint32_t)bucket : PAXOS_BUCKETS;
+}
+
+/* Something of a bucket, in the order of places: its keys, then what is remembered of requests. */
+struct known {
+    struct key_place place;
+    struct bytes key, meta;
+    bool system;
+    bool there; /* a value travels, too */
+    struct item item;
+};
+
+struct walk {
+    struct shard *s;
+    uint32_t bucket;
+    struct key_place at;
+    uint32_t skip;
+    struct known now;
+};
+
+static struct walk walk_from(struct shard *s, uint32_t bucket)
+{
+    return (struct walk){.s = s, .bucket = bucket, .at = acceptor_place(bucket)};
+}
+
+static bool walk_part(struct walk *w, struct key_place end)
+{
+    struct known *k = &w->now;
+
+    *k = (struct known){.system = key_place_is_system(w->at)};
+    if (!store_walk(w->s->store, w->at, w->skip, &k->place, &k->key, &k->item) ||
+        k->place.v >= end.v)
+        return false;
+    k->meta = k->item.meta;
+    w->skip = k->place.v == w->at.v ? w->skip + 1 : 1;
+    w->at = k->place;
+    return true;
+}
+
+static bool walk_next(struct walk *w)
+{
+    if (!key_place_is_system(w->at)) {
+        if (walk_part(w, acceptor_place(w->bucket + 1))) return true;
+        w->at = system_agreed_place(w->bucket);
+        w->skip = 0;
+    }
+    return walk_part(w, system_agreed_place(w->bucket + 1));
+}
+
+enum { LISTED_VALUE = 1, LISTED_SYSTEM = 2 };
+
+static void put_listed(struct buf *out, const struct known *k, bool with_value)
+{
+    buf_put_u8(out, (with_value ? LISTED_VALUE : 0) | (k->system ? LISTED_SYSTEM : 0));
+    buf_put_blob(out, k->key);
+    buf_put_blob(out, k->meta);
+}
+
+/* Each u8 flags, blob key, blob meta. */
+static void put_known(void *ctx, uint32_t bucket, struct buf *out)
+{
+    struct walk w = walk_from(ctx, bucket);
+
+    while (walk_next(&w))
+        put_listed(out, &w.now, false);
+}
+
+static const struct known *find_known(const struct known *list, uint32_t n,
+                                      struct key_place place, struct bytes key)
+{
+    uint32_t from = 0, to = n;
+
+    while (from < to) {
+        const uint32_t middle = from + (to - from) / 2;
+        if (list[middle].place.v < place.v)
+            from = middle + 1;
+        else
+            to = middle;
+    }
+    for (; from < n && list[from].place.v == place.v; from++)
+        if (bytes_equal(list[from].key, key)) return &list[from];
+    return NULL;
+}
+
+static struct known *list_room(struct mem *mem, struct known *list, uint32_t n,
+                               uint32_t *cap)
+{
+    if (n < *cap) return list;
+    const uint32_t more = *cap == 0 ? 64 : 2 * *cap;
+    list = mem_resize(mem, list, *cap * sizeof *list, more * sizeof *list);
+    *cap = more;
+    return list;
+}
+
+/* As if the key were there. */
+static struct effect put_of(const struct known *k)
+{
+    return (struct effect){.kind = EFFECT_PUT,
+                           .flags = k->system ? EFFECT_SYSTEM : 0,
+                           .type = k->item.type,
+                           .key = k->key,
+                           .deadline_ms = k->item.deadline_ms,
+                           .meta = k->meta,
+                           .value = k->item.value};
+}
+
+static bool is_ballot(struct bytes meta)
+{
+    struct cursor in = cursor_of(meta);
+    struct ballot ballot;
+
+    return ballot_get(&in, &ballot) && cursor_left(&in) == 0;
+}
+
+static bool get_listed(struct cursor *in, uint32_t bucket, struct known *k)
+{
+    uint64_t deadline;
+    uint8_t flags, type;
+
+    if (!get_u8(in, &flags) || flags > (LISTED_VALUE | LISTED_SYSTEM) ||
+        !get_blob(in, &k->key) || !get_blob(in, &k->meta) || !is_ballot(k->meta))
+        return false;
+    k->there = (flags & LISTED_VALUE) != 0;
+    k->system = (flags & LISTED_SYSTEM) != 0;
+    if (!is_in_bucket(k->key, k->system, bucket)) return false;
+    k->place = k->system ? system_place_of(k->key) : key_place_of(k->key);
+    if (!k->there) return true;
+    if (!get_u8(in, &type) || !get_u64(in, &deadline) || !get_blob(in, &k->item.value))
+        return false;
+    k->item.type = (enum item_type)type;
+    k->item.deadline_ms = (int64_t)deadline;
+    const struct effect e = put_of(k);
+    return type != ITEM_MARK && effect_is_sound(&e);
+}
+
+/* The list of put_known() or put_state().  False: malformed. */
+static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket,
+                      struct known **list, uint32_t *n, uint32_t *cap)
+{
+    struct cursor in = cursor_of(text);
+
+    *list = NULL;
+    *n = *cap = 0;
+    while (cursor_left(&in) > 0) {
+        struct known k = {.there = false};
+        if (!get_listed(&in, bucket, &k)) return false;
+        if (*n > 0 && k.place.v < (*list)[*n - 1].place.v) return false;
+        *list = list_room(mem, *list, *n, cap);
+        (*list)[(*n)++] = k;
+    }
+    return true;
+}
+
+static void put_value(struct shard *s, struct bytes key, const struct item *item,
+                      struct buf *out)
+{
+    buf_put_varint(out, item->value.len);
+    if (item->value.at != NULL || item->value.len == 0)
+        buf_put(out, item->value.at, item->value.len);
+    else
+        store_read(s->store, key, 0, item->value.len, out);
+}
+
+/* As put_known(); with flag 1 there follow u8 type, i64 deadline, blob value, else the receiver has them. */
+static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
+{
+    struct shard *s = ctx;
+    struct walk w = walk_from(s, bucket);
+    struct known *list;
+    uint32_t n, cap;
+
+    const bool ok = read_list(s->config.mem, known, bucket, &list, &n, &cap);
+    while (ok && walk_next(&w)) {
+        const struct item *item = &w.now.item;
+        const struct known *k = find_known(list, n, w.now.place, w.now.key);
+        const bool has = k != NULL && bytes_equal(k->meta, w.now.meta);
+        put_listed(out, &w.now, !has);
+        if (has) continue;
+        buf_put_u8(out, (uint8_t)item->type);
+        buf_put_u64(out, (uint64_t)item->deadline_ms);
+        put_value(s, w.now.key, item, out);
+    }
+    mem_free(s->config.mem, list, cap * sizeof *list);
+    return ok;
+}
+
+static bool find(struct shard *s, const struct known *k, struct item *out)
+{
+    return k->system ? store_find_system(s->store, k->key, out)
+                     : store_find(s->store, k->key, out);
+}
+
+static bool lacks_any(struct shard *s, const struct known *list, uint32_t n)
+{
+    struct item item;
+
+    for (uint32_t i = 0; i < n; i++)
+        if (!list[i].there &&
+            (!find(s, &list[i], &item) || !bytes_equal(item.meta, list[i].meta)))
+            return true;
+    return false;
+}
+
+/* All that is here and not on the list; the store may not change while it is walked. */
+static void clear_others(struct shard *s, uint32_t bucket, const struct known *list,
+                         uint32_t n)
+{
+    struct walk w = walk_from(s, bucket);
+    struct buf gone = buf_new(s->config.mem);
+    struct effect e = {.kind = EFFECT_CLEAR};
+
+    while (walk_next(&w)) {
+        if (find_known(list, n, w.now.place, w.now.key) != NULL) continue;
+        buf_put_u8(&gone, w.now.system ? EFFECT_SYSTEM : 0);
+        buf_put_blob(&gone, w.now.key);
+    }
+    struct cursor in = cursor_of(buf_bytes(&gone));
+    while (get_u8(&in, &e.flags) && get_blob(&in, &e.key))
+        shard_put(s, &e, &e);
+    buf_free(&gone);
+}
+
+static void put_changed(struct shard *s, const struct known *k)
+{
+    struct item item;
+
+    if (!k->there) return;
+    struct effect e = put_of(k);
+    if (!find(s, k, &item)) e.flags |= EFFECT_CREATED;
+    shard_put(s, &e, &e);
+}
+
+static enum paxos_took take_state(void *ctx, const struct paxos_stamp *stamp,
+                                  struct bytes state)
+{
+    struct shard *s = ctx;
+    struct known *list;
+    uint32_t n, cap;
+    enum paxos_took took = PAXOS_SENSELESS;
+
+    if (read_list(s->config.mem, state, stamp->bucket, &list, &n, &cap))
+        took = !may_log(s)             ? PAXOS_NOT_NOW
+               : lacks_any(s, list, n) ? PAXOS_LACKS
+                                       : PAXOS_TOOK;
+    if (took == PAXOS_TOOK) {
+        evaluation_begin(s, s->wall);
+        acceptor_stamp(s, stamp, false);
+        clear_others(s, stamp->bucket, list, n);
+        for (uint32_t i = 0; i < n; i++)
+            put_changed(s, &list[i]);
+        end(s);
+    }
+    mem_free(s->config.mem, list, cap * sizeof *list);
+    return took;
+}
+
+/* ---- what a reader has looked at ---- */
+
+static void put_look(struct shard *s, uint32_t bucket, struct bytes key, bool found,
+                     const struct item *item, struct buf *out)
+{
+    buf_put_blob(out, key);
+    buf_put_u8(out, found);
+    if (found)
+        buf_put(out, item->meta.at, item->meta.len);
+    else
+        ballot_put(out, paxos_deleted(s->acceptor->core, bucket));
+}
+
+void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct item *item)
+{
+    struct acceptor *a = s->acceptor;
+
+    if (a->looking) put_look(s, a->bucket, key, found, item, &a->looks);
+}
+
+static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
+{
+    struct shard *s = ctx;
+    struct buf *own = &s->acceptor->scratch;
+    struct cursor in = cursor_of(looks);
+    struct ballot change;
+    struct bytes key;
+    struct item item;
+    uint8_t found;
+
+    own->len = 0;
+    while (get_blob(&in, &key) && get_u8(&in, &found) && ballot_get(&in, &change)) {
+        const bool there = store_find(s->store, key, &item);
+        put_look(s, bucket, key, there, &item, own);
+    }
+    return bytes_equal(buf_bytes(own), looks);
+}
+
+const struct paxos_log acceptor_log = {
+    .promise = take_promise,
+    .write = take_write,
+    .state = take_state,
+    .known = put_known,
+    .put_state = put_state,
+    .agrees = agrees,
+};

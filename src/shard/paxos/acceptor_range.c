@@ -1,0 +1,94 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* acceptor_range - the requests that cover a range of buckets in MODE paxos: reads that walk
+ * over keys or count them, and FLUSHALL.  A survey (replication/paxos/survey.c) confirms each such read. */
+#include "base/hash.h"
+#include "base/text.h"
+#include "meta/meta.h"
+#include "shard/paxos/acceptor.h"
+
+enum { FLUSHED_PER_CALL = 500 };
+
+void acceptor_walked(struct shard *s, struct key_place from, const struct key_place *to)
+{
+    struct acceptor *a = s->acceptor;
+    const uint32_t first = acceptor_bucket_at(from);
+    const uint32_t last = to == NULL ? PAXOS_BUCKETS - 1 : acceptor_bucket_at(*to);
+
+    if (first < a->walked_first) a->walked_first = first;
+    if (last > a->walked_last) a->walked_last = last;
+}
+
+/* Limits a range of buckets to the hash slots of this shard.  The result may be empty. */
+static void clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *last)
+{
+    const struct meta *m = s->config.meta;
+    const struct meta_shard *record = m == NULL ? NULL : meta_shard(m, s->config.group);
+
+    if (*last >= PAXOS_BUCKETS) *last = PAXOS_BUCKETS - 1;
+    if (record == NULL) return;
+    if (*first < record->slot_first) *first = record->slot_first;
+    if (*last > record->slot_last) *last = record->slot_last;
+}
+
+void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
+                            uint32_t first, uint32_t last, struct shard_gate *gate)
+{
+    const struct meta *m = s->config.meta;
+
+    clamp_to_shard(s, &first, &last);
+    if (first > last) return;
+    const struct paxos_range_read read = {
+        .first = first,
+        .last = last,
+        .arrived = q->since.ns != 0 ? q->since : s->now,
+        .without_messages = m != NULL && m->cluster.feature < META_FEATURE_SURVEY,
+    };
+    const uint64_t ticket = paxos_survey(s->acceptor->core, &read, s->now);
+    *gate = (struct shard_gate){.term = s->lead_term, .round = ticket, .agreed = true};
+}
+
+bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
+                          struct reply *reply, struct shard_gate *gate)
+{
+    struct key_place at = {0};
+    int64_t place;
+    struct bytes key;
+    struct item item;
+
+    if (q->n_args[0] > 1 && parse_i64(q->args[0][1], &place)) at.v = (uint64_t)place;
+    uint32_t first = acceptor_bucket_at(at), last = PAXOS_BUCKETS - 1;
+    clamp_to_shard(s, &first, &last);
+    const bool found = first <= last && store_walk(s->store, at, 0, &at, &key, &item);
+    if (!found) {
+        reply_ok(reply);
+    } else if (key_slot(key) > first) {
+        last = key_slot(key) - 1u;
+        reply_int(reply, (int64_t)acceptor_place(key_slot(key)).v);
+    } else {
+        s->acceptor->bucket = key_slot(key);
+        return false;
+    }
+    acceptor_confirm_range(s, q, first, last, gate);
+    return true;
+}
+
+void acceptor_flush_bucket(struct shard *s, struct reply *reply)
+{
+    struct acceptor *a = s->acceptor;
+    struct key_place at = acceptor_place(a->bucket);
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t n = 0; n < FLUSHED_PER_CALL; n++) {
+        if (!store_walk(s->store, at, 0, &at, &key, &item) ||
+            key_slot(key) != a->bucket) {
+            at = acceptor_place(a->bucket + 1);
+            break;
+        }
+        a->looks.len = 0;
+        buf_put(&a->looks, key.at, key.len); /* what walk gives is borrowed */
+        shard_emit(s,
+                   &(struct effect){.kind = EFFECT_CLEAR, .key = buf_bytes(&a->looks)});
+    }
+    reply_int(reply, (int64_t)at.v);
+}

@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A sweep takes every bucket once, and writes nothing into those that have something.  By its end this server has
+ * all that was agreed on before it began, and a majority of those that count now has it, too. */
+#include "shard/paxos/acceptor.h"
+
+static uint64_t write_nothing(struct shard *s, uint32_t bucket)
+{
+    const struct paxos_stamp stamp = paxos_next(s->acceptor->core, bucket);
+    struct shard_gate gate;
+
+    evaluation_begin(s, s->wall);
+    acceptor_stamp(s, &stamp, true);
+    evaluation_end(s, READ_ANY, &gate);
+    return s->acceptor->ticket;
+}
+
+/* Another server may have taken the bucket meanwhile.  Of an empty one it is enough to ask. */
+static uint64_t prove(struct shard *s, const struct acceptor_swept *b)
+{
+    const struct bytes nothing = {NULL, 0};
+    struct paxos *core = s->acceptor->core;
+
+    const bool writes = s->config.paxos.without != RULE_SWEEP_WRITES;
+    if (writes && (b->differs || !paxos_is_empty(core, b->bucket)))
+        return write_nothing(s, b->bucket);
+    return paxos_read(core, b->bucket, nothing, s->now);
+}
+
+/* True: the bucket is done. */
+static bool go_on(struct shard *s, struct acceptor_swept *b)
+{
+    struct paxos *core = s->acceptor->core;
+
+    if (b->ticket == 0) {
+        if (!paxos_owns(core, b->bucket, s->now)) return false;
+        b->ticket = prove(s, b);
+    }
+    const enum paxos_outcome outcome = paxos_outcome(core, b->ticket);
+    if (outcome == PAXOS_WAITS) return false;
+    paxos_drop(core, b->ticket);
+    b->ticket = 0;
+    b->differs = outcome != PAXOS_AGREED;
+    return !b->differs;
+}
+
+static void stop(struct acceptor *a)
+{
+    struct acceptor_sweep *w = &a->sweep;
+
+    for (uint32_t i = 0; i < w->n; i++)
+        if (w->at[i].ticket != 0) paxos_drop(a->core, w->at[i].ticket);
+    w->n = 0;
+    w->active = false;
+}
+
+void acceptor_sweep_turn(struct shard *s)
+{
+    struct acceptor *a = s->acceptor;
+    struct acceptor_sweep *w = &a->sweep;
+    uint32_t kept = 0;
+
+    if (!w->active || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
+    if (w->epoch != paxos_epoch(a->core)) stop(a); /* and it is asked for again */
+    for (uint32_t i = 0; i < w->n; i++)
+        if (!go_on(s, &w->at[i])) w->at[kept++] = w->at[i];
+    w->n = kept;
+    while (w->active && w->n < ACCEPTOR_SWEEPS && w->next <= w->last) {
+        struct acceptor_swept b = {.bucket = w->next++};
+        if (!go_on(s, &b)) w->at[w->n++] = b;
+    }
+    if (!w->active || w->n > 0) return;
+    w->active = false;
+    w->done = w->number;
+}
+
+void acceptor_sweep_end(struct shard *s)
+{
+    stop(s->acceptor);
+}
+
+uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last)
+{
+    struct acceptor_sweep *w = &s->acceptor->sweep;
+
+    stop(s->acceptor);
+    w->active = true;
+    w->epoch = paxos_epoch(s->acceptor->core);
+    w->next = s->config.paxos.without == RULE_SWEEP ? last + 1 : first;
+    w->last = last;
+    return ++w->number;
+}
+
+bool shard_swept(const struct shard *s, uint64_t sweep)
+{
+    return s->acceptor->sweep.done >= sweep;
+}
+
+bool shard_sweeps(const struct shard *s)
+{
+    return s->acceptor->sweep.active;
+}

@@ -1,0 +1,800 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "shard/txn/txn.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/hash.h"
+#include "shard/shard_internal.h"
+#include "shard/txn/backup_hold.h"
+
+enum { COMMITTED_MAX = 1024 };
+enum { TXN_FORMAT = 1, ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
+
+/* Of one shard; NULL where no transaction has come yet: there may be thousands of shards. */
+struct claims {
+    struct hmap open;  /* an id's hash -> struct txn_open */
+    struct hmap keys;  /* a claim without its lowest bit -> how it is claimed */
+    struct hmap marks; /* hashes of ids that are not to be prepared in this term */
+    uint32_t n_prepared, n_writes;
+    struct hmap wants; /* ticket -> struct want */
+    struct hmap lines; /* as `keys` -> the first place of a want there */
+    uint32_t n_plain;  /* wants that claim nothing */
+    uint64_t
+        committed[COMMITTED_MAX]; /* entries of this term, each at its index' remainder */
+};
+
+/* A request that waits for claimed keys has a place in the line of each, in order of arrival.  It is told
+ * (shard_freed()) once none of them is claimed; if it is to claim them itself, once those before it that want
+ * the same have gone, too. */
+struct want {
+    uint64_t ticket;
+    bool claims;
+    uint32_t n;
+    struct place {
+        uint64_t claim;
+        struct want *want;
+        struct place *next, *prev; /* of the first one: the last */
+    } of[];
+};
+
+/* How a key is claimed, in place of a pointer: by one that writes it, or by so many that read it. */
+enum { CLAIM_WRITES = 1, CLAIM_READER = 2 };
+/* In place of a key's: what SCAN and FLUSHALL want.  Nobody claims it; each claim is one of it. */
+enum { CLAIM_ALL = 0 };
+
+/* ---- items ---- */
+
+static struct bytes item_key(uint8_t room[KEY_BYTES], const struct txn_id *id,
+                             uint32_t part)
+{
+    room[0] = SYSTEM_TXN;
+    store_u32le(room + 1, id->server.v);
+    store_u64le(room + 5, id->incarnation.v);
+    store_u64le(room + 13, id->number);
+    store_u32le(room + 21, part);
+    return (struct bytes){room, KEY_BYTES};
+}
+
+static bool item_id(struct bytes key, struct txn_id *id, uint32_t *part)
+{
+    if (key.len != KEY_BYTES || key.at[0] != SYSTEM_TXN) return false;
+    id->server.v = load_u32le(key.at + 1);
+    id->incarnation.v = load_u64le(key.at + 5);
+    id->number = load_u64le(key.at + 13);
+    *part = load_u32le(key.at + 21);
+    return true;
+}
+
+static uint64_t id_hash(const struct txn_id *id)
+{
+    uint8_t room[KEY_BYTES];
+
+    return hash64(item_key(room, id, 0));
+}
+
+struct head {
+    uint8_t state, n_groups;
+    uint32_t parts;
+    struct cursor rest; /* behind the groups */
+};
+
+/* The log and the engine were checked by sum: what does not decode was not written by us. */
+static struct head read_head(struct bytes value, struct txn *txn)
+{
+    struct cursor in = cursor_of(value);
+    struct head h = {0};
+    uint8_t format = 0;
+
+    check(get_u8(&in, &format) && format == TXN_FORMAT);
+    check(get_u8(&in, &h.state) && h.state > TXN_NOTHING && h.state < TXN_STATE_END);
+    check(get_u32(&in, &h.parts) && h.parts > 0);
+    check(get_u8(&in, &h.n_groups) && h.n_groups <= TXN_GROUPS_MAX);
+    txn->n_groups = h.n_groups;
+    for (uint32_t i = 0; i < h.n_groups; i++)
+        check(get_u32(&in, &txn->groups[i].v));
+    h.rest = in;
+    return h;
+}
+
+/* The values of all its parts. */
+static void read_parts(struct shard *s, const struct txn_id *id, struct buf *out)
+{
+    uint8_t room[KEY_BYTES];
+    uint32_t parts = 1;
+
+    for (uint32_t i = 0; i < parts; i++) {
+        struct item item;
+        struct txn txn;
+        const bool found = store_find_system(s->store, item_key(room, id, i), &item);
+        check(found);
+        if (i == 0) parts = read_head(item.value, &txn).parts;
+        buf_put(out, item.value.at, item.value.len);
+    }
+}
+
+static void put_head(struct buf *out, const struct txn *txn, enum txn_state state,
+                     uint32_t parts)
+{
+    buf_put_u8(out, TXN_FORMAT);
+    buf_put_u8(out, (uint8_t)state);
+    buf_put_u32(out, parts);
+    buf_put_u8(out, (uint8_t)txn->n_groups);
+    for (uint32_t i = 0; i < txn->n_groups; i++)
+        buf_put_u32(out, txn->groups[i].v);
+}
+
+static void emit_part(struct shard *s, const struct txn_id *id, uint32_t part,
+                      struct bytes value, uint8_t flags)
+{
+    uint8_t room[KEY_BYTES];
+    const struct effect e = {
+        .kind = value.len > 0 ? EFFECT_PUT : EFFECT_CLEAR,
+        .flags = EFFECT_SYSTEM | flags,
+        .type = value.len > 0 ? ITEM_STRING : ITEM_NONE,
+        .key = item_key(room, id, part),
+        .value = value,
+    };
+
+    shard_emit(s, &e);
+}
+
+static void clear_parts(struct shard *s, const struct txn_id *id, uint32_t from,
+                        uint32_t upto)
+{
+    for (uint32_t i = upto; i-- > from;)
+        emit_part(s, id, i, (struct bytes){NULL, 0}, 0);
+}
+
+/* ---- claims ---- */
+
+static uint64_t claim_key(uint64_t claim)
+{
+    return claim | 1; /* no key of a map is 0 then */
+}
+
+static uintptr_t claimed(const struct claims *c, uint64_t claim)
+{
+    if (claim_key(claim) == claim_key(CLAIM_ALL))
+        return c->n_writes > 0 ? CLAIM_WRITES : (uintptr_t)c->n_prepared * CLAIM_READER;
+    return (uintptr_t)hmap_find(&c->keys, claim_key(claim));
+}
+
+static void claim_set(struct claims *c, uint64_t claim, uintptr_t how)
+{
+    if (how != 0)
+        hmap_put(&c->keys, claim_key(claim), (void *)how);
+    else
+        hmap_remove(&c->keys, claim_key(claim));
+}
+
+/* Whether it can't be claimed so, nor used. */
+static bool is_taken(const struct claims *c, uint64_t claim)
+{
+    const uintptr_t how = claimed(c, claim);
+
+    return how != 0 && ((claim & 1) != 0 || how == CLAIM_WRITES);
+}
+
+static void claims_take(struct claims *c, const struct txn_open *o)
+{
+    for (uint32_t i = 0; i < o->n_claims; i++) {
+        const uint64_t claim = o->claims[i];
+        const bool writes = (claim & 1) != 0;
+        claim_set(c, claim, claimed(c, claim) + (writes ? CLAIM_WRITES : CLAIM_READER));
+        c->n_writes += writes;
+    }
+    c->n_prepared++;
+}
+
+static void claims_give_back(struct claims *c, const struct txn_open *o)
+{
+    for (uint32_t i = 0; i < o->n_claims; i++) {
+        const uint64_t claim = o->claims[i];
+        const bool writes = (claim & 1) != 0;
+        claim_set(c, claim, claimed(c, claim) - (writes ? CLAIM_WRITES : CLAIM_READER));
+        c->n_writes -= writes;
+    }
+    c->n_prepared--;
+}
+
+/* ---- who waits for them ---- */
+
+static struct place *line_first(const struct claims *c, uint64_t claim)
+{
+    return hmap_find(&c->lines, claim_key(claim));
+}
+
+static void line_join(struct claims *c, struct place *p)
+{
+    struct place *first = line_first(c, p->claim);
+
+    p->prev = first == NULL ? p : first->prev;
+    if (first == NULL) {
+        hmap_put(&c->lines, claim_key(p->claim), p);
+    } else {
+        first->prev->next = p;
+        first->prev = p;
+    }
+}
+
+static void line_leave(struct claims *c, const struct place *p)
+{
+    struct place *first = line_first(c, p->claim), *next = p->next;
+
+    if (first != p)
+        p->prev->next = next;
+    else if (next != NULL)
+        hmap_put(&c->lines, claim_key(p->claim), next);
+    else
+        hmap_remove(&c->lines, claim_key(p->claim));
+    if (next != NULL)
+        next->prev = p->prev;
+    else
+        first->prev = p->prev;
+}
+
+/* C3.  A key that both only read is no reason to wait. */
+static bool is_behind(const struct claims *c, const struct want *w)
+{
+    if (line_first(c, CLAIM_ALL) != NULL) return true;
+    for (uint32_t i = 0; i < w->n; i++) {
+        const struct place *p = line_first(c, w->of[i].claim);
+        for (; p != NULL && p->want != w; p = p->next)
+            if (((p->claim | w->of[i].claim) & 1) != 0) return true;
+    }
+    return false;
+}
+
+static bool may_go(const struct claims *c, const struct want *w)
+{
+    for (uint32_t i = 0; i < w->n; i++)
+        if (is_taken(c, w->of[i].claim)) return false;
+    return !w->claims || !is_behind(c, w);
+}
+
+static void line_look(struct shard *s, uint64_t claim)
+{
+    bool barred = false; /* to those that claim */
+
+    for (const struct place *p = line_first(s->claims, claim); p != NULL; p = p->next) {
+        const bool claims = p->want->claims;
+        if (!(barred && claims) && may_go(s->claims, p->want))
+            tell_freed(s, p->want->ticket);
+        barred |= claims && (p->claim & 1) != 0;
+        if (barred && s->claims->n_plain == 0) return;
+    }
+}
+
+void txn_wake(struct shard *s, bool all)
+{
+    uint64_t at = 0, ticket;
+    void *w;
+
+    while (s->claims != NULL && hmap_next(&s->claims->wants, &at, &ticket, &w))
+        if (all || may_go(s->claims, w)) tell_freed(s, ticket);
+}
+
+static void want_free(struct shard *s, struct want *w)
+{
+    mem_free(s->config.mem, w, sizeof *w + w->n * sizeof *w->of);
+}
+
+void shard_wants_no_more(struct shard *s, uint64_t ticket)
+{
+    struct want *w = s->claims == NULL ? NULL : hmap_remove(&s->claims->wants, ticket);
+
+    if (w == NULL) return;
+    s->claims->n_plain -= !w->claims;
+    for (uint32_t i = 0; i < w->n; i++)
+        line_leave(s->claims, &w->of[i]);
+    for (uint32_t i = 0; i < w->n; i++) {
+        if (claim_key(w->of[i].claim) == claim_key(CLAIM_ALL))
+            txn_wake(s, false);
+        else
+            line_look(s, w->of[i].claim);
+    }
+    want_free(s, w);
+}
+
+/* ---- what is open ---- */
+
+static size_t open_size(const struct txn_open *o)
+{
+    return sizeof *o + o->n_claims * sizeof *o->claims;
+}
+
+static void open_drop(struct shard *s, const struct txn_id *id)
+{
+    struct txn_open *o = hmap_remove(&s->claims->open, id_hash(id));
+
+    if (o == NULL) return;
+    if (o->state == TXN_PREPARED) {
+        claims_give_back(s->claims, o);
+        line_look(s, CLAIM_ALL);
+        for (uint32_t i = 0; i < o->n_claims; i++)
+            line_look(s, o->claims[i]);
+    }
+    mem_free(s->config.mem, o, open_size(o));
+}
+
+static void open_add(struct shard *s, const struct txn_id *id, struct log_index change,
+                     bool inherited)
+{
+    struct buf whole = buf_new(s->config.mem);
+    struct txn txn = {.id = *id};
+    uint32_t n_claims = 0;
+
+    read_parts(s, id, &whole);
+    struct head h = read_head(buf_bytes(&whole), &txn);
+    if (h.state == TXN_PREPARED) check(get_u32(&h.rest, &n_claims));
+    struct txn_open *o = mem_alloc(s->config.mem,
+                                   sizeof *o + n_claims * sizeof *o->claims);
+    *o = (struct txn_open){.txn = txn,
+                           .state = (enum txn_state)h.state,
+                           .change = change,
+                           .since = s->now,
+                           .left = inherited,
+                           .n_claims = n_claims};
+    for (uint32_t i = 0; i < n_claims; i++)
+        check(get_u64(&h.rest, &o->claims[i]));
+    buf_free(&whole);
+    if (o->state == TXN_PREPARED) claims_take(s->claims, o);
+    const void *old = hmap_put(&s->claims->open, id_hash(id), o);
+    check(old == NULL);
+}
+
+static void claims_begin(struct shard *s)
+{
+    if (s->claims != NULL) return;
+    s->claims = mem_alloc(s->config.mem, sizeof *s->claims);
+    *s->claims = (struct claims){.open = hmap_new(s->config.mem),
+                                 .keys = hmap_new(s->config.mem),
+                                 .marks = hmap_new(s->config.mem),
+                                 .wants = hmap_new(s->config.mem),
+                                 .lines = hmap_new(s->config.mem)};
+}
+
+static void wants_free(struct shard *s)
+{
+    uint64_t at = 0, ticket;
+    void *w;
+
+    while (hmap_next(&s->claims->wants, &at, &ticket, &w))
+        want_free(s, w);
+    hmap_free(&s->claims->wants);
+    hmap_free(&s->claims->lines);
+    s->claims->n_plain = 0;
+}
+
+void txn_free(struct shard *s)
+{
+    uint64_t at = 0, hash;
+    void *value;
+
+    if (s->claims == NULL) return;
+    while (hmap_next(&s->claims->open, &at, &hash, &value))
+        mem_free(s->config.mem, value, open_size(value));
+    wants_free(s);
+    hmap_free(&s->claims->open);
+    hmap_free(&s->claims->keys);
+    hmap_free(&s->claims->marks);
+    mem_free(s->config.mem, s->claims, sizeof *s->claims);
+    s->claims = NULL;
+}
+
+/* Part 0 is written last and cleared last, so the others are there, or gone, when it tells. */
+void txn_note(struct shard *s, struct log_index index, const struct effect *e,
+              bool inherited)
+{
+    struct txn_id id;
+    uint32_t part;
+
+    if ((e->flags & EFFECT_SYSTEM) == 0 || !item_id(e->key, &id, &part) || part != 0)
+        return;
+    claims_begin(s);
+    open_drop(s, &id);
+    if (e->kind == EFFECT_PUT) open_add(s, &id, index, inherited);
+}
+
+void txn_rebuild(struct shard *s)
+{
+    const struct key_place end = system_kind_place(SYSTEM_TXN + 1);
+    struct key_place from = system_kind_place(SYSTEM_TXN), at;
+    uint32_t skip = 0;
+    struct bytes key;
+    struct item item;
+
+    txn_free(s);
+    while (store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
+        const struct log_index change = item.change;
+        struct txn_id id;
+        uint32_t part;
+        skip = at.v == from.v ? skip + 1 : 1;
+        from = at;
+        if (!item_id(key, &id, &part) || part != 0) continue;
+        claims_begin(s);
+        open_add(s, &id, change, true);
+    }
+}
+
+/* ---- who has to wait ---- */
+
+static uint64_t claim_of(struct bytes key, bool writes)
+{
+    return (hash64(key) & ~UINT64_C(1)) | writes;
+}
+
+static bool key_waits(struct shard *s, struct bytes key, bool writes, struct wall now)
+{
+    const uintptr_t how = claimed(s->claims, claim_of(key, writes));
+
+    if (how == 0) return false;
+    /* A read would log that the key is past its deadline, which is a write. */
+    return writes || how == CLAIM_WRITES || evaluation_is_past(s, key, now);
+}
+
+static bool command_waits(struct shard *s, const struct shard_request *q, uint32_t i)
+{
+    const struct command *c = q->commands[i];
+    const bool writes = (c->flags & CF_WRITE) != 0;
+    uint32_t at = 0;
+
+    if (c->flags & CF_FANOUT) return is_taken(s->claims, CLAIM_ALL | writes);
+    while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
+        if (key_waits(s, q->args[i][at], writes, q->now)) return true;
+    return false;
+}
+
+static bool is_claimed(struct shard *s, const struct shard_request *q)
+{
+    if (q->once.len > 0 && key_waits(s, q->once, true, q->now)) return true;
+    for (uint32_t i = 0; i < q->n_watches; i++)
+        if (key_waits(s, q->watches[i].key, false, q->now)) return true;
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (command_waits(s, q, i)) return true;
+    return false;
+}
+
+static void claims_put(struct buf *claims, struct bytes key, bool writes)
+{
+    buf_put_u64(claims, claim_of(key, writes));
+}
+
+static int by_value(const void *a, const void *b)
+{
+    const uint64_t x = load_u64le(a), y = load_u64le(b);
+
+    return x < y ? -1 : x > y;
+}
+
+/* Each key once; one that is read and written is written. */
+static void claims_of(const struct shard *s, const struct shard_request *q,
+                      struct buf *out)
+{
+    if (q->once.len > 0) claims_put(out, q->once, true);
+    for (uint32_t i = 0; i < q->n_watches; i++)
+        claims_put(out, q->watches[i].key, false);
+    for (uint32_t i = 0; i < q->n_commands; i++) {
+        const struct command *c = q->commands[i];
+        const bool writes = (c->flags & CF_WRITE) != 0;
+        uint32_t at = 0;
+        if (s->config.txn_bugs.free_read && q->claims && !writes) continue;
+        if (c->flags & CF_FANOUT) buf_put_u64(out, CLAIM_ALL | writes);
+        while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
+            claims_put(out, q->args[i][at], writes);
+    }
+    const size_t n = out->len / sizeof(uint64_t);
+    size_t kept = 0;
+    if (n > 0) qsort(out->at, n, sizeof(uint64_t), by_value);
+    for (size_t i = 0; i < n; i++) {
+        const uint64_t claim = load_u64le(out->at + i * sizeof claim);
+        if (kept > 0 &&
+            (load_u64le(out->at + (kept - 1) * sizeof claim) | 1) == (claim | 1))
+            kept--;
+        store_u64le(out->at + kept++ * sizeof claim, claim);
+    }
+    out->len = kept * sizeof(uint64_t);
+}
+
+static struct want *want_new(struct shard *s, const struct shard_request *q,
+                             struct buf *claims)
+{
+    claims_of(s, q, claims);
+    const uint32_t n = (uint32_t)(claims->len / sizeof(uint64_t));
+    struct want *w = mem_zero(s->config.mem, sizeof *w + n * sizeof *w->of);
+
+    w->ticket = q->ticket;
+    w->claims = q->claims;
+    w->n = n;
+    for (uint32_t i = 0; i < n; i++)
+        w->of[i] = (struct place){.claim = load_u64le(claims->at + i * sizeof(uint64_t)),
+                                  .want = w};
+    buf_free(claims);
+    return w;
+}
+
+static void want_add(struct shard *s, struct want *w)
+{
+    hmap_put(&s->claims->wants, w->ticket, w);
+    s->claims->n_plain += !w->claims;
+    for (uint32_t i = 0; i < w->n; i++)
+        line_join(s->claims, &w->of[i]);
+}
+
+bool txn_is_behind(struct shard *s, const struct shard_request *q)
+{
+    const struct claims *c = s->claims;
+
+    if (q->claims && shard_holds(s) && !s->config.txn_bugs.unheld) return true;
+    if (c == NULL || (c->n_prepared == 0 && c->wants.count == 0)) return false;
+
+    const struct want *own = hmap_find(&c->wants, q->ticket);
+    bool waits = is_claimed(s, q);
+    if (own != NULL) return waits || !may_go(c, own);
+    /* Requests that claim nothing hold up nobody, and need not stand behind. */
+    if (s->lead_term.v == 0 || (!waits && !q->claims)) return waits;
+    struct buf claims = buf_new(s->config.mem);
+    struct want *w = want_new(s, q, &claims);
+    waits = waits || is_behind(c, w);
+    if (waits && q->ticket != 0)
+        want_add(s, w);
+    else
+        want_free(s, w);
+    return waits;
+}
+
+/* Queues the running request until this claim is free.  Returns true. */
+static bool wait_for(struct shard *s, uint64_t claim)
+{
+    const struct shard_request *q = s->request;
+
+    if (s->lead_term.v == 0 || q->ticket == 0) return true;
+    struct buf claims = buf_new(s->config.mem);
+    buf_put_u64(&claims, claim);
+    shard_wants_no_more(s, q->ticket);
+    want_add(s, want_new(s, q, &claims));
+    return true;
+}
+
+/* As one that writes it: so nobody else claims it while the request waits. */
+bool txn_meets(struct shard *s, struct bytes key, bool writes)
+{
+    return s->claims != NULL && key_waits(s, key, writes, s->request->now) &&
+           wait_for(s, claim_of(key, true));
+}
+
+bool txn_meets_any_write(struct shard *s)
+{
+    return s->claims != NULL && is_taken(s->claims, CLAIM_ALL) && wait_for(s, CLAIM_ALL);
+}
+
+bool txn_has_claimed(const struct shard *s, struct bytes key)
+{
+    return s->claims != NULL && claimed(s->claims, claim_of(key, true)) != 0;
+}
+
+/* ---- preparing ---- */
+
+static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes claims,
+                          struct bytes effects, struct wall now)
+{
+    /* Its events are announced by whichever leader commits it. */
+    const bool tells = s->events != NULL && s->events->out.len <= TXN_BYTES_MAX;
+    const struct bytes events = tells ? buf_bytes(&s->events->out) : BYTES_OF("");
+    struct buf whole = buf_new(s->config.mem);
+    const uint64_t head = 7 + txn->n_groups * sizeof(uint32_t) + sizeof(uint32_t);
+    const uint64_t len = head + claims.len + sizeof(uint32_t) + events.len + effects.len;
+    const uint32_t parts = (uint32_t)((len + SYSTEM_VALUE_MAX - 1) / SYSTEM_VALUE_MAX);
+
+    buf_reserve(&whole, len);
+    put_head(&whole, txn, TXN_PREPARED, parts);
+    buf_put_u32(&whole, (uint32_t)(claims.len / sizeof(uint64_t)));
+    buf_put(&whole, claims.at, claims.len);
+    buf_put_u32(&whole, (uint32_t)events.len);
+    buf_put(&whole, events.at, events.len);
+    buf_put(&whole, effects.at, effects.len);
+    check(whole.len == len);
+    evaluation_begin(s, now);
+    for (uint32_t i = parts; i-- > 0;) {
+        const size_t from = (size_t)i * SYSTEM_VALUE_MAX;
+        const size_t left = whole.len - from;
+        const struct bytes part = {whole.at + from,
+                                   left < SYSTEM_VALUE_MAX ? left : SYSTEM_VALUE_MAX};
+        emit_part(s, &txn->id, i, part, EFFECT_CREATED);
+    }
+    buf_free(&whole);
+}
+
+static bool has_room(const struct shard *s, const struct txn_id *id)
+{
+    return s->claims == NULL || (s->claims->open.count < TXN_OPEN_MAX &&
+                                 hmap_find(&s->claims->open, id_hash(id)) == NULL);
+}
+
+static bool is_marked(const struct shard *s, const struct txn_id *id)
+{
+    return s->claims != NULL && hmap_find(&s->claims->marks, id_hash(id)) != NULL;
+}
+
+static void prepare(struct shard *s, const struct shard_request *q, const struct txn *txn,
+                    struct reply *reply, struct shard_gate *gate, enum txn_vote *vote)
+{
+    const size_t before = reply->out->len;
+    struct buf claims = buf_new(s->config.mem), effects = buf_new(s->config.mem);
+
+    claims_of(s, q, &claims);
+    *gate = (struct shard_gate){0};
+    *vote = evaluation_try(s, q, reply, &effects);
+    if (*vote != TXN_YES) evaluation_end(s, READ_LINEARIZABLE, gate);
+    if (claims.len + effects.len > TXN_BYTES_MAX) *vote = TXN_LONG;
+    if (*vote == TXN_YES) {
+        emit_prepared(s, txn, buf_bytes(&claims), buf_bytes(&effects), q->now);
+        evaluation_end(s, READ_ANY, gate);
+    } else if (*vote == TXN_CHANGED || *vote == TXN_LONG) {
+        reply->out->len = before;
+    }
+    buf_free(&claims);
+    buf_free(&effects);
+}
+
+enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
+                                 const struct txn *txn, struct reply *reply,
+                                 struct shard_gate *gate, enum txn_vote *vote)
+{
+    enum shard_refusal refusal = evaluation_may_run(s, q);
+    if (refusal == SHARD_TAKEN) refusal = shard_may_write(s, q);
+    if (refusal != SHARD_TAKEN) return refusal;
+    if (is_marked(s, &txn->id)) return SHARD_NOT_LEADER;
+    if (!has_room(s, &txn->id)) return SHARD_FULL;
+    prepare(s, q, txn, reply, gate, vote);
+    return SHARD_TAKEN;
+}
+
+/* ---- the end ---- */
+
+static enum shard_refusal may_log(const struct shard *s)
+{
+    static const struct shard_request none = {.n_commands = 0};
+
+    return shard_may_write(s, &none);
+}
+
+static void emit_effects(struct shard *s, struct bytes whole)
+{
+    struct txn txn;
+    struct cursor in = read_head(whole, &txn).rest;
+    struct bytes claims, events;
+    struct effect e;
+    enum effect_result got;
+    uint32_t n = 0;
+
+    check(get_u32(&in, &n) && get_bytes(&in, n * sizeof(uint64_t), &claims));
+    check(get_u32(&in, &n) && get_bytes(&in, n, &events));
+    if (s->events != NULL) buf_put(&s->events->out, events.at, events.len);
+    while ((got = effect_decode(&in, &e)) == EFFECT_OK)
+        shard_emit(s, &e);
+    check(got == EFFECT_END);
+}
+
+enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
+                                enum txn_end end, struct shard_gate *gate)
+{
+    const enum shard_refusal refusal = may_log(s);
+    if (refusal != SHARD_TAKEN) return refusal;
+    *gate = (struct shard_gate){0};
+    struct txn_open *o = shard_open(s, id);
+    if (o != NULL && end == TXN_LEFT) o->left = true;
+    if (o == NULL || o->state != TXN_PREPARED || end == TXN_LEFT) return SHARD_TAKEN;
+
+    const bool commit = end == TXN_COMMITS;
+    struct buf whole = buf_new(s->config.mem);
+    struct txn txn = o->txn;
+    struct txn known;
+    read_parts(s, id, &whole);
+    const uint32_t parts = read_head(buf_bytes(&whole), &known).parts;
+    const bool leaves = commit && !s->config.txn_bugs.undone;
+    evaluation_begin(s, s->wall);
+    if (commit) emit_effects(s, buf_bytes(&whole));
+    clear_parts(s, id, leaves ? 1 : 0, parts);
+    if (leaves) {
+        whole.len = 0;
+        put_head(&whole, &txn, TXN_DONE, 1);
+        emit_part(s, id, 0, buf_bytes(&whole), 0);
+    }
+    evaluation_end(s, READ_ANY, gate);
+    if (commit) s->claims->committed[gate->index.v % COMMITTED_MAX] = gate->index.v;
+    buf_free(&whole);
+    return SHARD_TAKEN;
+}
+
+bool txn_has_decided(const struct shard *s, struct log_index index)
+{
+    return s->claims != NULL && s->claims->committed[index.v % COMMITTED_MAX] == index.v;
+}
+
+/* T4, T5 of the rules: the mark first, then a proof that no other leader prepares it. */
+enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool prepared,
+                              enum txn_state *state, struct shard_gate *gate)
+{
+    const enum shard_refusal refusal = may_log(s);
+    if (refusal != SHARD_TAKEN) return refusal;
+    if (!raft_may_read(s->raft)) return SHARD_BUSY;
+
+    uint8_t room[KEY_BYTES];
+    struct item item;
+    const struct txn_open *o = shard_open(s, id);
+    *state = o != NULL ? o->state : TXN_NOTHING;
+    if (o == NULL && prepared && !s->config.txn_bugs.unmarked) {
+        claims_begin(s);
+        hmap_put(&s->claims->marks, id_hash(id), s->claims);
+    }
+    evaluation_begin(s, s->wall);
+    const bool found = store_find_system(s->store, item_key(room, id, 0), &item);
+    check(found == (o != NULL));
+    evaluation_saw(s, found, &item);
+    evaluation_end(s, s->config.txn_bugs.unproved ? READ_ANY : READ_LINEARIZABLE, gate);
+    return SHARD_TAKEN;
+}
+
+enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids, uint32_t n)
+{
+    const enum shard_refusal refusal = may_log(s);
+    if (refusal != SHARD_TAKEN) return refusal;
+
+    struct shard_gate gate;
+    evaluation_begin(s, s->wall);
+    for (uint32_t i = 0; i < n; i++) {
+        const struct txn_open *o = shard_open(s, &ids[i]);
+        if (o != NULL && o->state == TXN_DONE) clear_parts(s, &ids[i], 0, 1);
+    }
+    evaluation_end(s, READ_ANY, &gate);
+    return SHARD_TAKEN;
+}
+
+void txn_term_ends(struct shard *s)
+{
+    if (s->claims == NULL) return;
+    hmap_free(&s->claims->marks);
+    s->claims->marks = hmap_new(s->config.mem);
+    memset(s->claims->committed, 0, sizeof s->claims->committed);
+    txn_wake(s, true);
+    wants_free(s);
+}
+
+/* ---- looking in ---- */
+
+struct txn_open *shard_open(const struct shard *s, const struct txn_id *id)
+{
+    struct txn_open *o = s->claims == NULL ? NULL
+                                           : hmap_find(&s->claims->open, id_hash(id));
+
+    return o != NULL && txn_id_equal(&o->txn.id, id) ? o : NULL;
+}
+
+struct txn_open *shard_open_next(const struct shard *s, uint64_t *at)
+{
+    uint64_t hash;
+    void *value;
+
+    if (s->claims == NULL || !hmap_next(&s->claims->open, at, &hash, &value)) return NULL;
+    return value;
+}
+
+uint32_t shard_n_open(const struct shard *s, uint32_t *prepared)
+{
+    *prepared = s->claims == NULL ? 0 : s->claims->n_prepared;
+    return s->claims == NULL ? 0 : (uint32_t)s->claims->open.count;
+}
+
+bool shard_settled(const struct shard *s, struct log_index upto)
+{
+    uint32_t prepared;
+    uint64_t at = 0;
+    const struct txn_open *o;
+
+    (void)shard_n_open(s, &prepared);
+    while (prepared > 0 && (o = shard_open_next(s, &at)) != NULL)
+        if (o->state == TXN_PREPARED && o->change.v <= upto.v) return false;
+    return true;
+}

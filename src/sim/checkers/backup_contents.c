@@ -1,0 +1,78 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/checkers/backup_contents.h"
+
+#include <inttypes.h>
+
+void copied_clear(struct copied *c)
+{
+    if (c->rest.mem == NULL) c->rest = c->bytes = buf_new(&c->world->mem);
+    c->rest.len = c->bytes.len = 0;
+    c->n = c->before = 0;
+}
+
+void copied_begin(struct copied *c, const struct answer_read *head)
+{
+    c->told = -1;
+    for (uint32_t i = 0; i + 1 < head->n; i++)
+        if (head->parts[i].type == '$' && bytes_equal(head->parts[i].b, BYTES_OF("keys")))
+            c->told = head->parts[i + 1].n;
+    c->reader = (struct copy_reader){0};
+    c->before = c->n;
+}
+
+static void take_record(struct copied *c, const struct copy_record *r)
+{
+    if (r->kind == COPY_PIECE) {
+        buf_put(&c->bytes, r->value.at, r->value.len);
+        c->keys[c->n - 1].value_len += r->value.len;
+    }
+    if (r->kind != COPY_KEY) return;
+    if (c->n == c->cap) {
+        const uint32_t cap = c->cap > 0 ? 2 * c->cap : 64;
+        c->keys = mem_resize(&c->world->mem, c->keys, c->cap * sizeof *c->keys,
+                             cap * sizeof *c->keys);
+        c->cap = cap;
+    }
+    const size_t at = c->bytes.len;
+    buf_put(&c->bytes, r->key.at, r->key.len);
+    buf_put(&c->bytes, r->value.at, r->value.len);
+    c->keys[c->n++] = (struct copied_key){at, r->key.len, at + r->key.len, r->value.len};
+}
+
+void copied_take(struct copied *c, struct bytes piece)
+{
+    struct copy_record record;
+    size_t at = 0, used;
+
+    buf_put(&c->rest, piece.at, piece.len);
+    for (;;) {
+        const struct bytes rest = {c->rest.at + at, c->rest.len - at};
+        const enum copy_result r = copy_read(&c->reader, rest, &record, &used);
+        if (r == COPY_MORE || (r == COPY_DONE && rest.len == 0)) break;
+        if (r != COPY_READ) world_fail(c->world, "a backup does not check (B1)");
+        take_record(c, &record);
+        at += used;
+    }
+    buf_cut_front(&c->rest, at);
+}
+
+void copied_end(struct copied *c)
+{
+    if (!c->reader.ended || c->told != c->n - c->before)
+        world_fail(c->world,
+                   "a backup of %" PRId64 " keys ended with %" PRIu32
+                   " as if it were whole (B1)",
+                   c->told, c->n - c->before);
+}
+
+bool copied_value(const struct copied *c, struct bytes key, struct bytes *value)
+{
+    for (uint32_t i = 0; i < c->n; i++) {
+        const struct copied_key *k = &c->keys[i];
+        if (!bytes_equal(key, (struct bytes){c->bytes.at + k->key_at, k->key_len}))
+            continue;
+        *value = (struct bytes){c->bytes.at + k->value_at, k->value_len};
+        return true;
+    }
+    return false;
+}

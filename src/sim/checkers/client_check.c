@@ -1,0 +1,205 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Whether what clients were told can be true. */
+#include <inttypes.h>
+#include <string.h>
+
+#include "sim/checkers/checks.h"
+#include "sim/faults/disaster.h"
+#include "sim/workloads/client_state.h"
+
+enum { JUDGE_BUDGET = 400000 };
+
+/* ---- one order for all that was answered ---- */
+
+static void tell_history(struct world *w, const struct object *o, struct linear_op *ops,
+                         uint32_t n, uint32_t placed)
+{
+    struct buf text = buf_new(&w->mem);
+
+    for (uint32_t i = 0; i < n; i++)
+        linear_tell(&text, &w->clients->values, &ops[i]);
+    world_fail(w,
+               "the history of %s is not linearizable (at most %u of %u placed):\n%.*s",
+               o->key, placed, n, (int)(text.len < 5200 ? text.len : 5200),
+               (const char *)text.at);
+}
+
+/* A state that was the newest at some time since then is not older than that. */
+static void let_reads_lag(struct linear_op *ops, uint32_t n, uint64_t lag_ns)
+{
+    for (uint32_t i = 0; i < n; i++)
+        if (ops[i].kind == LINEAR_READ) ops[i].call -= lag_ns;
+}
+
+/* The history up to a copy, which is its end: what was answered before the copy began is there, and the rest may
+ * be. */
+static void judge_copy(struct world *w, struct object *o, const struct linear_op *copy)
+{
+    struct linear_op *ops = mem_alloc(&w->mem, o->n_ops * sizeof *ops);
+    uint32_t n = 0, placed = 0;
+
+    for (uint32_t i = 0; i < o->n_ops; i++) {
+        struct linear_op op = o->ops[i];
+        const bool told = o->states[i] == OP_TOLD && op.done < copy->call;
+        const bool reads = op.kind == LINEAR_READ || op.kind == LINEAR_TOUCH;
+        if (o->states[i] >= OP_DROPPED || op.call > copy->done || (reads && !told))
+            continue;
+        op.unknown = !told;
+        ops[n++] = op;
+    }
+    ops[n++] = *copy;
+    const enum linear_result r = linear_check(&w->clients->values, ops, n, 0,
+                                              JUDGE_BUDGET, &placed);
+    if (r == LINEAR_NO) tell_history(w, o, ops, n, placed);
+    mem_free(&w->mem, ops, o->n_ops * sizeof *ops);
+}
+
+static void judge(struct world *w, struct object *o)
+{
+    struct clients *cs = w->clients;
+    struct linear_op *ops = mem_alloc(&w->mem, (o->n_ops + 1) * sizeof *ops);
+    uint32_t n = 0, placed = 0;
+
+    for (uint32_t i = 0; i < o->n_ops; i++) {
+        const bool read = o->ops[i].kind == LINEAR_READ;
+        if (o->states[i] == OP_TOLD || (o->states[i] == OP_UNKNOWN && !read))
+            ops[n++] = o->ops[i];
+    }
+    enum linear_result r = linear_check(&cs->values, ops, n, 0, JUDGE_BUDGET, &placed);
+    if (r == LINEAR_NO && w->plan->maxlag_ms > 0) {
+        w->report.marks[MARK_lagged]++;
+        let_reads_lag(ops, n, w->plan->maxlag_ms * MS_NS);
+        r = linear_check(&cs->values, ops, n, 0, JUDGE_BUDGET, &placed);
+    }
+    switch (r) {
+    case LINEAR_YES: w->report.marks[MARK_histories]++; break;
+    case LINEAR_UNDECIDED: w->report.marks[MARK_undecided]++; break;
+    case LINEAR_NO: tell_history(w, o, ops, n, placed); break;
+    }
+    mem_free(&w->mem, ops, (o->n_ops + 1) * sizeof *ops);
+    for (uint32_t i = 0; i < o->n_ops; i++)
+        if (o->states[i] == OP_COPIED) judge_copy(w, o, &o->ops[i]);
+}
+
+/* ---- where answers may be lost: never without a trace ---- */
+
+/* Where it is kept: the line's term.  False: nowhere. */
+static bool is_kept_aside(const struct world *w, struct bytes value, struct term *term)
+{
+    static const char word[] = "\"term\":";
+    const struct bytes all = buf_bytes(&w->rolled_back);
+
+    for (size_t i = 0; value.len > 0 && i + value.len + 2 <= all.len; i++) {
+        if (all.at[i] != '"' || all.at[i + 1 + value.len] != '"' ||
+            memcmp(all.at + i + 1, value.at, value.len) != 0)
+            continue;
+        size_t at = i;
+        while (memcmp(all.at + at, word, sizeof word - 1) != 0)
+            at--; /* each line has one before its value */
+        term->v = 0;
+        for (at += sizeof word - 1; all.at[at] >= '0' && all.at[at] <= '9'; at++)
+            term->v = term->v * 10 + (uint64_t)(all.at[at] - '0');
+        return true;
+    }
+    return false;
+}
+
+/* The write that the object was found to hold in the end; NULL: none. */
+static const struct linear_op *last_write(const struct object *o)
+{
+    uint32_t value = 0;
+
+    for (uint32_t i = 0; i < o->n_ops; i++)
+        if (o->ops[i].kind == LINEAR_READ && o->states[i] == OP_TOLD)
+            value = o->ops[i].out;
+    for (uint32_t i = 0; i < o->n_ops; i++)
+        if (o->ops[i].kind == LINEAR_WRITE && o->ops[i].a == value) return &o->ops[i];
+    return NULL;
+}
+
+static bool answers_async(const struct clients *cs)
+{
+    return cs->policy != NULL && strstr(cs->policy, "ACK async") != NULL;
+}
+
+/* Within an epoch only ACK async loses what was answered. */
+static bool was_given_up(struct world *w, struct bytes value)
+{
+    struct term term;
+
+    if (!is_kept_aside(w, value, &term)) return false;
+    w->report.marks[MARK_answers_lost]++;
+    return answers_async(w->clients) ||
+           term_epoch(term) < checks_epoch(w, world_first_group(w));
+}
+
+/* Behind a snapshot nobody can tell what it contains, and so it is kept aside. */
+static void judge_wait(struct world *w, const struct object *o,
+                       const struct linear_op *op)
+{
+    const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
+    struct term term;
+
+    if (!op->held || w->report.marks[MARK_snapshots] > w->clients->snapshots_before)
+        return;
+    if (is_kept_aside(w, value, &term))
+        world_fail(w, "%s: WAIT found SET %.*s at a majority, and it is lost", o->key,
+                   (int)value.len, (const char *)value.at);
+}
+
+/* A read may show what is lost later, but nothing that was not written, or was refused. */
+static void judge_sight(struct world *w, const struct object *o,
+                        const struct linear_op *read)
+{
+    for (uint32_t i = 0; i < o->n_ops; i++) {
+        const struct linear_op *op = &o->ops[i];
+        if (op->kind == LINEAR_WRITE && op->a == read->out && op->call <= read->done &&
+            o->states[i] != OP_DROPPED)
+            return;
+    }
+    const struct bytes value = linear_value_bytes(&w->clients->values, read->out);
+    world_fail(w, "%s: a read at %.3f ms was told %.*s, which nobody can have written",
+               o->key, (double)read->call / 1e6, (int)value.len, (const char *)value.at);
+}
+
+/* An answered write that is not kept aside has taken effect, and so the last value is its own, or
+ * that of a write which it did not come after. */
+static void judge_lossy(struct world *w, const struct object *o)
+{
+    const struct linear_op *last = last_write(o);
+
+    for (uint32_t i = 0; i < o->n_ops; i++) {
+        const struct linear_op *op = &o->ops[i];
+        if (o->states[i] != OP_TOLD) continue;
+        if (op->kind == LINEAR_READ && op->out != 0) judge_sight(w, o, op);
+        if (op->kind != LINEAR_WRITE) continue;
+        judge_wait(w, o, op);
+        const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
+        const bool told = w->report.marks[MARK_untold] > 0; /* of what nobody can name */
+        const bool given_up = told || was_given_up(w, value) ||
+                              disaster_lost(w, value, op->done);
+        if (last != NULL && (last->unknown || last->done >= op->call)) continue;
+        if (given_up) continue;
+        world_fail(
+            w, "%s: SET %.*s at %.3f ms was answered, is lost, and is not in rollback/",
+            o->key, (int)value.len, (const char *)value.at, (double)op->call / 1e6);
+    }
+    w->report.marks[MARK_histories]++;
+}
+
+/* Used before a recovery, and perhaps lost in part. */
+static bool spans_disaster(const struct world *w, const struct object *o)
+{
+    return w->recovered_ns > 0 && o->n_ops > 0 && o->ops[0].call < w->recovered_ns;
+}
+
+void clients_judge(struct world *w)
+{
+    const struct clients *cs = w->clients;
+    const bool may_lose = cs->may_lose || answers_async(cs);
+
+    for (uint32_t i = 0; i < cs->n_objects; i++) {
+        if (clients_are_lossy(cs)) judge_lossy(w, cs->objects[i]);
+        if (!may_lose && !spans_disaster(w, cs->objects[i])) judge(w, cs->objects[i]);
+    }
+}

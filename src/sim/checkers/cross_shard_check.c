@@ -1,0 +1,237 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/cross_shard_state.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "sim/checkers/backup_contents.h"
+#include "sim/checkers/serial.h"
+
+enum { CIRCLE_TOLD = 6 };
+
+/* ---- verdict ---- */
+
+static const char *tell(const struct across *x, uint32_t number, char out[400])
+{
+    static const char *const forms[FORMS] = {
+        [FORM_EXEC] = "EXEC",     [FORM_MGET] = "MGET",
+        [FORM_MSET] = "MSET",     [FORM_APPEND] = "APPEND",
+        [FORM_WATCH] = "WATCH",   [FORM_MSETNX] = "MSETNX",
+        [FORM_RENAME] = "RENAME", [FORM_RENAMENX] = "RENAMENX",
+        [FORM_COPY] = "COPY",     [FORM_KEYSPACE] = "KEYSPACE",
+        [FORM_END] = "end"};
+    static const char *const ends[] = {[DEED_OPEN] = "open",
+                                       [DEED_DONE] = "done",
+                                       [DEED_REFUSED] = "refused",
+                                       [DEED_UNKNOWN] = "unknown"};
+    const struct deed *d = &x->deeds[number];
+    int at = snprintf(out, 400, "%s %" PRIu32 " (client %" PRIu32 " at %.3f ms, %s)",
+                      forms[d->form], number, d->client, (double)d->call / 1e6,
+                      ends[d->state]);
+
+    for (uint32_t i = 0; i < d->n; i++)
+        at += snprintf(out + at, 400 - (size_t)at, " k%" PRIu32 "%s%s%s", d->of[i].key,
+                       d->of[i].reads ? " read" : "", d->of[i].writes ? " written" : "",
+                       d->of[i].version > 0 ? " there" : "");
+    return out;
+}
+
+static int by_index(const void *a, const void *b)
+{
+    const struct version *x = a, *y = b;
+
+    if (x->index == y->index) return x->nth < y->nth ? -1 : x->nth > y->nth;
+    return x->index < y->index ? -1 : 1;
+}
+
+static struct touch *touch_of(struct deed *d, uint32_t key)
+{
+    for (uint32_t i = 0; i < d->n; i++)
+        if (d->of[i].key == key) return &d->of[i];
+    return NULL;
+}
+
+static bool is_end(const struct across *x, const struct key *k, uint32_t version)
+{
+    return version > 0 && x->deeds[k->versions[version - 1].deed].form == FORM_END;
+}
+
+/* A1: each version is one that somebody asked for, as it was asked and told. */
+static void judge_key(struct across *x, uint32_t number)
+{
+    struct key *k = &x->keys[number];
+    char text[400];
+
+    if (k->n > 0) qsort(k->versions, k->n, sizeof *k->versions, by_index);
+    for (uint32_t i = 0; i < k->n; i++) {
+        const struct version *v = &k->versions[i];
+        struct touch *t = touch_of(&x->deeds[v->deed], number);
+        const char *odd = NULL;
+        check(t != NULL && t->writes);
+        if (t->version != 0) odd = "was carried out twice";
+        if (t->under == NO_KEY && v->before != 0) odd = "was done in part";
+        if (form_is_new(x->deeds[v->deed].form) && i > 0 && !is_end(x, k, i))
+            odd = "was to write to a new key only";
+        if (t->length != 0 && t->length != v->length) odd = "was told another length";
+        t->version = i + 1;
+        if (odd != NULL)
+            world_fail(x->world, "k%" PRIu32 ": %s %s (A1)", number,
+                       tell(x, v->deed, text), odd);
+    }
+}
+
+static void judge_deed(struct across *x, uint32_t number)
+{
+    const struct deed *d = &x->deeds[number];
+    const bool empties = d->form == FORM_RENAME || d->form == FORM_RENAMENX;
+    uint32_t writes = (uint32_t)empties + d->strays, there = d->besides;
+    char text[400];
+
+    for (uint32_t i = 0; i < d->n; i++) {
+        writes += d->of[i].writes;
+        there += d->of[i].version > 0;
+    }
+    const bool refused = d->state == DEED_REFUSED || d->declined;
+    const bool whole = there == writes;
+    const bool right = refused ? there == 0
+                               : whole || (there == 0 && d->state != DEED_DONE);
+    if (!right)
+        world_fail(x->world, "%s: %" PRIu32 " of %" PRIu32 " writes are there (A1)",
+                   tell(x, number, text), there, writes);
+}
+
+/* UINT32_MAX: it never had this value. */
+static uint32_t version_of(const struct key *k, uint64_t hash)
+{
+    uint32_t i = 0;
+
+    if (hash == 0) return 0;
+    while (i < k->n && k->versions[i].hash != hash)
+        i++;
+    return i < k->n ? i + 1 : UINT32_MAX;
+}
+
+/* Where a key has ended there was nothing more than once.  A write behind it tells when; a mere read does
+ * not: false. */
+static bool put_read(struct across *x, uint32_t deed, uint32_t key, uint64_t hash,
+                     struct serial_access *out)
+{
+    const struct key *k = &x->keys[key];
+    const struct touch *t = touch_of(&x->deeds[deed], key);
+    char text[400];
+
+    *out = (struct serial_access){
+        .txn = deed, .key = key, .version = version_of(k, hash)};
+    if (out->version == UINT32_MAX)
+        world_fail(x->world, "k%" PRIu32 ": %s read what was never committed (A2)", key,
+                   tell(x, deed, text));
+    if (hash != 0 || !k->ended) return true;
+    if (t->version > 0 && is_end(x, k, t->version - 1)) out->version = t->version - 1;
+    return t->version > 0;
+}
+
+/* Text that was appended to was read, also if nobody was told. */
+static uint32_t put_accesses(struct across *x, uint32_t number, struct serial_access *out)
+{
+    const struct deed *d = &x->deeds[number];
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < d->n; i++) {
+        const struct touch *t = &d->of[i];
+        if (t->reads && d->state == DEED_DONE)
+            n += put_read(x, number, t->key, t->read, &out[n]);
+        if (t->version == 0) continue;
+        const uint64_t before = x->keys[t->key].versions[t->version - 1].before;
+        if (t->under != NO_KEY) n += put_read(x, number, t->under, before, &out[n]);
+        out[n++] = (struct serial_access){
+            .txn = number, .key = t->key, .version = t->version, .writes = true};
+    }
+    return n;
+}
+
+static void judge_order(struct across *x)
+{
+    struct mem *mem = &x->world->mem;
+    struct serial_txn *txns = mem_alloc(mem, (x->n_deeds + 1) * sizeof *txns);
+    struct serial_access *accesses = mem_alloc(mem, (x->n_deeds + 1) * 3 * TOUCHED_MAX *
+                                                        sizeof *accesses);
+    uint32_t n = 0, circle[CIRCLE_TOLD];
+
+    for (uint32_t i = 0; i < x->n_deeds; i++) {
+        txns[i] = (struct serial_txn){x->deeds[i].call, x->deeds[i].done};
+        n += put_accesses(x, i, accesses + n);
+    }
+    const uint32_t found = serial_check(mem, txns, x->n_deeds, accesses, n, circle,
+                                        CIRCLE_TOLD);
+    if (found == 0) return;
+    struct buf text = buf_new(mem);
+    char one[400];
+    for (uint32_t i = 0; i < found && i < CIRCLE_TOLD; i++)
+        buf_putf(&text, "\n  %s", tell(x, circle[i], one));
+    world_fail(x->world, "%" PRIu32 " transactions each come before the next (A3):%.*s",
+               found, (int)text.len, (const char *)text.at);
+}
+
+/* ---- backups ---- */
+
+void across_copied(struct world *w, const struct copied *copy, uint64_t begun_ns)
+{
+    struct across *x = w->across;
+    struct bytes value;
+    char name[24];
+
+    x->backups = across_more(&w->mem, x->backups, x->n_backups, &x->backups_cap,
+                             sizeof *x->backups);
+    struct backup *b = &x->backups[x->n_backups++];
+    *b = (struct backup){.begun = begun_ns, .n = x->n_keys};
+    b->hashes = mem_zero(&w->mem, (b->n + 1) * sizeof *b->hashes);
+    for (uint32_t i = 0; i < b->n; i++) {
+        snprintf(name, sizeof name, "own:k%" PRIu32, i);
+        if (copied_value(copy, bytes_of_str(name), &value)) b->hashes[i] = hash64(value);
+    }
+}
+
+/* B4 */
+static void judge_copied(struct across *x, const struct backup *b, uint32_t number)
+{
+    const struct deed *d = &x->deeds[number];
+    uint32_t there = 0, missing = 0;
+    char text[400];
+
+    for (uint32_t i = 0; i < d->n; i++) {
+        const struct touch *t = &d->of[i];
+        const uint64_t hash = t->key < b->n ? b->hashes[t->key] : 0;
+        if (t->version == 0 || (hash == 0 && x->keys[t->key].ended)) continue;
+        const uint32_t copied = version_of(&x->keys[t->key], hash);
+        if (copied >= t->version)
+            there++;
+        else
+            missing++;
+    }
+    if (missing == 0 || (there == 0 && d->done >= b->begun)) return;
+    world_fail(x->world,
+               "%s: a backup has %" PRIu32 " of its writes, and %" PRIu32 " not (B4)",
+               tell(x, number, text), there, missing);
+}
+
+void across_judge(struct world *w)
+{
+    struct across *x = w->across;
+
+    if (x == NULL) return;
+    if (x->gaps) {
+        w->report.marks[MARK_undecided]++;
+        return;
+    }
+    for (uint32_t i = 0; i < x->n_keys; i++)
+        judge_key(x, i);
+    for (uint32_t i = 0; i < x->n_deeds; i++)
+        judge_deed(x, i);
+    judge_order(x);
+    for (uint32_t i = 0; i < x->n_backups; i++)
+        for (uint32_t k = 0; k < x->n_deeds; k++)
+            judge_copied(x, &x->backups[i], k);
+    w->report.marks[MARK_serial]++;
+}

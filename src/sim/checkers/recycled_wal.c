@@ -1,0 +1,71 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/checkers/recycled_wal.h"
+
+#include <inttypes.h>
+
+#include "context/context.h"
+#include "wal/wal_state.h"
+
+/* Of a record's head, as wal.h lays it out: behind the kind lie the low bits of the life's number. */
+enum { AT_LENGTH = 32, AT_KIND = 56, LIFE_MASK = 0xffffff };
+
+static bool head_read(struct machine *m, const struct wal_segment *segment, uint64_t lsn,
+                      uint8_t head[WAL_RECORD_HEAD])
+{
+    const uint64_t offset = wal_offset_of(segment, lsn);
+    uint64_t got = 0;
+
+    return offset + WAL_RECORD_HEAD + WAL_NOTE <= segment->length &&
+           disk_read(&m->disk, segment->file, offset, head, WAL_RECORD_HEAD, &got) == 0 &&
+           got == WAL_RECORD_HEAD;
+}
+
+static void check_segment(struct world *w, struct machine *m,
+                          const struct wal_segment *segment, uint64_t upto)
+{
+    uint8_t head[WAL_RECORD_HEAD];
+    uint64_t lsn = segment->base;
+
+    while (lsn < upto && head_read(m, segment, lsn, head)) {
+        const uint32_t life = load_u32le(head + AT_KIND) >> 8;
+        if (life != (segment->seq & LIFE_MASK))
+            world_fail(
+                w,
+                "%s read a record from wal-%08" PRIx32 " at %" PRIu64
+                " that life %" PRIu32 " of the file has left, in life %" PRIu64 " (K16)",
+                m->name, segment->file, wal_offset_of(segment, lsn), life, segment->seq);
+        lsn += wal_record_size(load_u32le(head + AT_LENGTH));
+    }
+}
+
+/* Whether the start could have gone on with what is left there. */
+static bool has_leftover(struct machine *m, const struct wal_segment *segment,
+                         uint64_t end)
+{
+    uint8_t head[WAL_RECORD_HEAD];
+    struct wal_stand stand;
+    uint64_t size;
+
+    return head_read(m, segment, end, head) &&
+           wal_record_probe((struct bytes){head, sizeof head}, segment->length,
+                            segment->seq, &stand, &size) &&
+           stand.seq < segment->seq;
+}
+
+void recycled_check(struct world *w, uint32_t machine)
+{
+    struct machine *m = &w->machines[machine];
+    struct life *l = m->life;
+
+    if (l->log_judged || !l->server->wal_open || m->damaged) return;
+    l->log_judged = true;
+    const struct wal *wal = l->server->wal;
+    for (size_t i = 0; i < wal->n_segments; i++) {
+        const struct wal_segment *segment = &wal->segments[i];
+        if (!segment->bound || segment->base >= wal->written) break;
+        const bool ends = segment->end >= wal->written;
+        const uint64_t upto = ends ? wal->written : segment->end;
+        check_segment(w, m, segment, upto);
+        w->report.marks[MARK_leftovers] += ends && has_leftover(m, segment, upto);
+    }
+}

@@ -1,0 +1,183 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/checkers/serial.h"
+
+#include <stdlib.h>
+
+#include "base/check.h"
+
+struct edge {
+    uint32_t from, to;
+};
+
+/* Nodes: the transactions, and behind them the instants at which they were sent, in their order. */
+struct graph {
+    uint32_t n, n_edges;
+    struct edge *edges;
+    uint32_t *before; /* of each node: how many come before it and are not placed yet */
+};
+
+static void edge_add(struct graph *g, uint32_t from, uint32_t to)
+{
+    if (from == to) return;
+    g->edges[g->n_edges++] = (struct edge){from, to};
+    g->before[to]++;
+}
+
+/* ---- what was read and written ---- */
+
+static int by_version(const void *a, const void *b)
+{
+    const struct serial_access *x = a, *y = b;
+
+    if (x->key != y->key) return x->key < y->key ? -1 : 1;
+    if (x->version != y->version) return x->version < y->version ? -1 : 1;
+    if (x->writes != y->writes) return x->writes ? -1 : 1;
+    return x->txn < y->txn ? -1 : x->txn > y->txn;
+}
+
+static void add_accesses(struct graph *g, struct serial_access *of, uint32_t n)
+{
+    uint32_t here = 0, last = 0; /* where this version begins, and the one before it */
+
+    if (n > 0) qsort(of, n, sizeof *of, by_version);
+    for (uint32_t i = 0; i < n; i++) {
+        const bool other = i > 0 && of[i].key != of[i - 1].key;
+        if (other || (i > 0 && of[i].version != of[i - 1].version)) {
+            last = other ? i : here;
+            here = i;
+        }
+        check(of[i].writes == (i == here && of[i].version > 0));
+        for (uint32_t k = last; of[i].writes && k < here; k++)
+            edge_add(g, of[k].txn, of[i].txn);
+        if (of[here].writes) edge_add(g, of[here].txn, of[i].txn);
+    }
+}
+
+/* ---- what was answered before another was sent ---- */
+
+struct instant_sent {
+    uint64_t at;
+    uint32_t txn;
+};
+
+static int by_time(const void *a, const void *b)
+{
+    const struct instant_sent *x = a, *y = b;
+
+    if (x->at != y->at) return x->at < y->at ? -1 : 1;
+    return x->txn < y->txn ? -1 : x->txn > y->txn;
+}
+
+/* The first that was sent after `at`; n: none. */
+static uint32_t next_sent(const struct instant_sent *sent, uint32_t n, uint64_t at)
+{
+    uint32_t low = 0, high = n;
+
+    while (low < high) {
+        const uint32_t middle = (low + high) / 2;
+        if (sent[middle].at > at)
+            high = middle;
+        else
+            low = middle + 1;
+    }
+    return low;
+}
+
+static void add_instants(struct graph *g, struct mem *mem, const struct serial_txn *txns,
+                         uint32_t n)
+{
+    struct instant_sent *sent = mem_alloc(mem, (n + 1) * sizeof *sent);
+
+    for (uint32_t i = 0; i < n; i++)
+        sent[i] = (struct instant_sent){txns[i].call, i};
+    if (n > 0) qsort(sent, n, sizeof *sent, by_time);
+    for (uint32_t i = 0; i < n; i++) {
+        edge_add(g, n + i, sent[i].txn);
+        if (i > 0) edge_add(g, n + i - 1, n + i);
+        const uint32_t next = next_sent(sent, n, txns[i].done);
+        if (next < n) edge_add(g, i, n + next);
+    }
+    mem_free(mem, sent, (n + 1) * sizeof *sent);
+}
+
+/* ---- is there an order? ---- */
+
+static int by_from(const void *a, const void *b)
+{
+    const struct edge *x = a, *y = b;
+
+    if (x->from != y->from) return x->from < y->from ? -1 : 1;
+    return x->to < y->to ? -1 : x->to > y->to;
+}
+
+/* Places each node that has nobody before it.  Those that are left are in circles, or behind one. */
+static void place(struct graph *g, struct mem *mem)
+{
+    uint32_t *ready = mem_alloc(mem, (g->n + 1) * sizeof *ready);
+    uint32_t *first = mem_zero(mem, (g->n + 1) * sizeof *first); /* edge of each node */
+    uint32_t n = 0;
+
+    if (g->n_edges > 0) qsort(g->edges, g->n_edges, sizeof *g->edges, by_from);
+    for (uint32_t i = g->n_edges; i-- > 0;)
+        first[g->edges[i].from] = i;
+    for (uint32_t i = 0; i < g->n; i++)
+        if (g->before[i] == 0) ready[n++] = i;
+    for (uint32_t at = 0; at < n; at++)
+        for (uint32_t i = first[ready[at]];
+             i < g->n_edges && g->edges[i].from == ready[at]; i++)
+            if (--g->before[g->edges[i].to] == 0) ready[n++] = g->edges[i].to;
+    mem_free(mem, ready, (g->n + 1) * sizeof *ready);
+    mem_free(mem, first, (g->n + 1) * sizeof *first);
+}
+
+/* Somebody who is not placed either. */
+static uint32_t one_before(const struct graph *g, uint32_t node)
+{
+    uint32_t i = 0;
+
+    while (g->edges[i].to != node || g->before[g->edges[i].from] == 0)
+        i++;
+    return g->edges[i].from;
+}
+
+/* Backwards from anyone who is left one comes into a circle. */
+static uint32_t find_circle(const struct graph *g, uint32_t n_txns, uint32_t *circle,
+                            uint32_t max)
+{
+    uint32_t node = 0, n = 0, from = 0;
+
+    while (node < g->n && g->before[node] == 0)
+        node++;
+    if (node == g->n) return 0;
+    for (uint32_t i = 0; i < g->n; i++)
+        node = one_before(g, node);
+    const uint32_t start = node;
+    do {
+        n += node < n_txns;
+        node = one_before(g, node);
+    } while (node != start);
+    do {
+        if (node < n_txns && n - ++from < max) circle[n - from] = node;
+        node = one_before(g, node);
+    } while (node != start);
+    return n;
+}
+
+uint32_t serial_check(struct mem *mem, const struct serial_txn *txns, uint32_t n,
+                      struct serial_access *accesses, uint32_t n_accesses,
+                      uint32_t *circle, uint32_t max)
+{
+    const size_t room = (2 * (size_t)n_accesses + 3 * (size_t)n + 1) *
+                        sizeof(struct edge);
+    struct graph g = {.n = 2 * n};
+
+    g.edges = mem_alloc(mem, room);
+    g.before = mem_zero(mem, (g.n + 1) * sizeof *g.before);
+    add_accesses(&g, accesses, n_accesses);
+    add_instants(&g, mem, txns, n);
+    place(&g, mem);
+    const uint32_t found = find_circle(&g, n, circle, max);
+    mem_free(mem, g.edges, room);
+    mem_free(mem, g.before, (g.n + 1) * sizeof *g.before);
+    return found;
+}

@@ -1,0 +1,664 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "context/context.h"
+#include "crdt/rows.h"
+#include "sim/checkers/sites_state.h"
+#include "sim/workloads/client.h"
+
+struct sites *sites_new(struct world *w)
+{
+    const char *policy = clients_policy(w);
+
+    if ((w->plan->traits & PLAN_SITES) == 0) return NULL;
+    struct sites *s = mem_zero(&w->mem, sizeof *s);
+    s->world = w;
+    s->lww = strstr(policy, "lww") != NULL;
+    s->merges = strstr(policy, "merge") != NULL;
+    s->in_memory = strstr(policy, "memory") != NULL;
+    s->oracle = oracle_new(&w->mem, s->lww);
+    s->names = hmap_new(&w->mem);
+    s->reply = buf_new(&w->mem);
+    s->text = buf_new(&w->mem);
+    return s;
+}
+
+uint32_t sites_key(struct sites *s, struct bytes name)
+{
+    for (uint32_t i = s->n_keys; i-- > 0;)
+        if (bytes_equal(name, bytes_of_str(s->keys[i].name))) return i;
+    check(name.len < KEY_TEXT_MAX);
+    s->keys = rows_open(&s->world->mem, s->keys, &s->n_keys, &s->keys_cap, s->n_keys,
+                        sizeof *s->keys);
+    struct site_key *k = &s->keys[s->n_keys - 1];
+    *k = (struct site_key){0};
+    snprintf(k->name, sizeof k->name, "%.*s", (int)name.len, (const char *)name.at);
+    k->has_elements = strncmp(k->name, "own:c", 5) == 0;
+    k->has_rules = strncmp(k->name, "own:m", 5) == 0;
+    k->counts = strncmp(k->name, "own:n", 5) == 0;
+    k->is_ours = k->counts || strncmp(k->name, "own:t", 5) == 0;
+    return s->n_keys - 1;
+}
+
+struct shard *sites_replica(const struct world *w, uint32_t machine)
+{
+    const struct machine *m = &w->machines[machine];
+
+    return w->sites->group.v == 0 ? NULL : world_replica(m, w->sites->group);
+}
+
+void sites_tell_sight(const struct sites *s, const struct sight *seen, struct buf *out)
+{
+    for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
+        if (seen->n[i] > 0)
+            buf_putf(out, " %" PRIx64 ":%" PRIu16, oracle_writer_id(s->oracle, i),
+                     seen->n[i]);
+}
+
+/* ---- entries ---- */
+
+struct came {
+    uint32_t writer,
+        n; /* the writer's place in the oracle, the number of its first change */
+    uint16_t changes;
+    int64_t time_us;
+    uint64_t hash;
+    struct cursor effects;
+};
+
+/* False: it does not travel. */
+static bool read_entry(struct sites *s, const struct raft_entry *e, struct came *out)
+{
+    uint64_t writer, n, time_us, hash;
+    struct effect effect;
+    struct bytes meta;
+
+    out->effects = entry_effects(e->payload, &meta);
+    if (e->kind != RAFT_COMMAND || meta.len == 0) return false;
+    struct cursor in = cursor_of(meta);
+    const bool ok = get_u16(&in, &out->changes) && get_u64(&in, &writer) &&
+                    get_varint(&in, &n) && get_u64(&in, &time_us);
+    check(ok && n + out->changes <= UINT16_MAX);
+    hash = hash64(meta);
+    /* Flags are each site's own. */
+    for (struct cursor c = out->effects; effect_decode(&c, &effect) == EFFECT_OK;) {
+        const uint64_t parts[] = {hash,
+                                  (uint64_t)effect.kind,
+                                  hash64(effect.key),
+                                  hash64(effect.value),
+                                  hash64(effect.meta),
+                                  (uint64_t)effect.deadline_ms,
+                                  (uint64_t)effect.delta};
+        hash = hash64((struct bytes){(const uint8_t *)parts, sizeof parts});
+    }
+    out->writer = oracle_writer(s->oracle, writer);
+    out->n = (uint32_t)n;
+    out->time_us = (int64_t)time_us;
+    out->hash = hash;
+    return true;
+}
+
+static uint64_t name_of(uint32_t writer, uint32_t n)
+{
+    return (uint64_t)(writer + 1) << 32 | n;
+}
+
+const struct write *sites_write_of(struct sites *s, uint32_t entry,
+                                   const struct effect *e)
+{
+    const struct oracle_write *of = oracle_write(s->oracle, entry);
+    const struct stamp stamp = {.dot = {oracle_writer_id(s->oracle, of->writer), of->n},
+                                .time = of->time_us};
+    struct write *w = mem_alloc(&s->world->mem, sizeof *w + e->meta.len);
+    struct effect copy = *e;
+
+    if (e->meta.len > 0) copy.meta.at = memcpy(w + 1, e->meta.at, e->meta.len);
+    copy.value.at = NULL;
+    *w = site_write_of(&copy, &stamp);
+    (void)site_cell_name(&copy, w);
+    return w;
+}
+
+/* Y15 */
+static void check_level(struct sites *s, uint32_t machine, uint32_t entry,
+                        const struct effect *e)
+{
+    struct dot kept[CELL_KEPT_MAX], follows;
+    bool too_early = false;
+
+    for (uint32_t i = 0; i < s->world->plan->machines; i++)
+        too_early = too_early || s->world->machines[i].feature < META_FEATURE_MERGE;
+    if (!too_early) return;
+    const struct write *w = sites_write_of(s, entry, e);
+    if (write_rule(w).len > 0 || (w->kind == WRITE_DEADLINE && e->field.len > 0) ||
+        (w->kind == WRITE_ADD &&
+         (e->value.len > 0 || write_kept_rows(w, kept, &follows) > 0 || follows.n > 0)))
+        world_fail(s->world, "s%" PRIu32 " has used feature level 4 too early (Y15)",
+                   machine + 1);
+}
+
+static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
+                        const struct effect *e, int64_t now_ms)
+{
+    static const enum deed_kind kinds[] = {[EFFECT_PUT] = DEED_PUT,
+                                           [EFFECT_ADD] = DEED_ADD,
+                                           [EFFECT_CLEAR] = DEED_REMOVE,
+                                           [EFFECT_DEADLINE] = DEED_DEADLINE};
+    const struct oracle_write *w = oracle_write(s->oracle, entry);
+    const uint32_t key = sites_key(s, e->key);
+    struct sight seen = s->logs[machine].seen;
+    struct oracle_item item;
+
+    seen.n[w->writer] = (uint16_t)w->n; /* also what the entry has done before */
+    if (s->keys[key].has_rules) {
+        sites_tell_merge(s, key, entry, &seen, e);
+        return;
+    }
+    if (s->keys[key].has_elements) {
+        sites_tell_element(s, entry, e);
+        return;
+    }
+    sites_say(s, machine, e);
+    (void)sites_shown(s, key, &seen, now_ms, &item, &s->text);
+    const struct write *write = sites_write_of(s, entry, e);
+    const struct ask *a = sites_is_rewrite(s, write, e)
+                              ? NULL
+                              : sites_claim(s, machine, entry, e, buf_bytes(&s->text));
+    uint8_t *value = mem_alloc(&s->world->mem, e->value.len + 1);
+    if (e->value.len > 0) memcpy(value, e->value.at, e->value.len);
+    const bool by_context = a != NULL && a->by_context && !s->lww;
+    const struct deed deed = {
+        .kind = kinds[e->kind],
+        .key = key,
+        .value = {value, e->value.len},
+        .amount = e->delta,
+        .deadline_ms = e->deadline_ms,
+        .context = by_context ? a->context : NULL,
+        .n_context = by_context ? a->n_context : 0,
+        .write = write,
+    };
+    if (!oracle_deed(s->oracle, &deed, now_ms))
+        sites_fail_effect(s, machine, e, "and there was nothing to live so long (Y3)");
+    if (e->kind == EFFECT_ADD && s->world->plan->first_feature == 0 &&
+        oracle_dropped_row(s->oracle, s->most_settled_ms))
+        sites_fail_effect(s, machine, e, "which drops a row that may be extended (Y13)");
+}
+
+/* Returns whether the entry only removes or restores elements that no client has named. */
+static bool is_sweep(struct cursor in)
+{
+    struct effect e;
+
+    while (effect_decode(&in, &e) == EFFECT_OK)
+        if (e.field.len == 0 || (e.meta.at[0] & (SITE_ONLY_SEEN | SITE_EXPIRY)) == 0)
+            return false;
+    return true;
+}
+
+/* A write of this site, in its log for the first time. */
+static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
+                      int64_t now_ms)
+{
+    const struct site_log *log = &s->logs[machine];
+    const uint32_t last = c->n + c->changes - 1;
+    const struct oracle_write write = {c->writer, c->n, last, c->time_us, &log->seen};
+    struct cursor in = c->effects;
+    struct effect e;
+
+    if (c->time_us <= log->time_us)
+        world_fail(s->world,
+                   "s%" PRIu32 " has written something at %" PRId64
+                   " us, and had seen what was written at %" PRId64 " us (Y6)",
+                   machine + 1, c->time_us, log->time_us);
+    const uint32_t entry = oracle_tell(s->oracle, &write);
+    s->entries = rows_open(&s->world->mem, s->entries, &s->n_entries, &s->entries_cap,
+                           entry, sizeof *s->entries);
+    s->entries[entry] = (struct site_entry){
+        .hash = c->hash, .machine = machine, .index = log->n + 1};
+    (void)hmap_put(&s->names, name_of(c->writer, c->n), (void *)(uintptr_t)(entry + 1));
+    (void)hmap_put(&s->names, name_of(c->writer, last), (void *)(uintptr_t)(entry + 1));
+    const bool sweeps = is_sweep(in);
+    while (effect_decode(&in, &e) == EFFECT_OK) {
+        if ((e.flags & EFFECT_SYSTEM) != 0) continue;
+        check_level(s, machine, entry, &e);
+        if (sweeps) sites_check_sweep(s, machine, entry, &e);
+        tell_effect(s, machine, entry, &e, now_ms);
+    }
+    return entry;
+}
+
+/* Y1 */
+static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
+{
+    const struct site_log *log = &s->logs[machine];
+    const struct oracle_write *w = oracle_write(s->oracle, entry);
+
+    if (log->seen.n[w->writer] + 1U != w->n)
+        world_fail(s->world,
+                   "s%" PRIu32 " has taken write %" PRIu32 " of %" PRIx64
+                   " behind %" PRIu16 " (Y1)",
+                   machine + 1, w->n, oracle_writer_id(s->oracle, w->writer),
+                   log->seen.n[w->writer]);
+    for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
+        if (w->past->n[i] > log->seen.n[i])
+            world_fail(s->world,
+                       "s%" PRIu32 " has taken write %" PRIu32 " of %" PRIx64
+                       ", which had seen write %" PRIu16 " of %" PRIx64
+                       ", before it (Y1)",
+                       machine + 1, w->n, oracle_writer_id(s->oracle, w->writer),
+                       w->past->n[i], oracle_writer_id(s->oracle, i));
+}
+
+/* Y9.  A writer that had lost something by then has not seen it, and writes under another name. */
+static void check_late(struct sites *s, uint32_t machine, uint32_t entry)
+{
+    const struct site_log *log = &s->logs[machine];
+    const struct oracle_write *w = oracle_write(s->oracle, entry);
+    const uint32_t from = s->entries[entry].machine;
+
+    if (from == machine) return;
+    if (w->time_us / 1000 >= log->settled.time_ms &&
+        (s->logs[from].forgot || sight_covers(w->past, &log->settled_sight)))
+        return;
+    world_fail(s->world,
+               "s%" PRIu32 " has taken write %" PRIu32 " of %" PRIx64 ", of %" PRId64
+               " ms, and had called %" PRId64 " ms settled (Y9)",
+               machine + 1, w->n, oracle_writer_id(s->oracle, w->writer),
+               w->time_us / 1000, log->settled.time_ms);
+}
+
+static void push(struct sites *s, struct site_log *log, uint32_t entry_or_0)
+{
+    log->at = rows_open(&s->world->mem, log->at, &log->n, &log->cap, log->n,
+                        sizeof *log->at);
+    log->at[log->n - 1] = entry_or_0;
+    if (entry_or_0 == 0) return;
+    const struct oracle_write *w = oracle_write(s->oracle, entry_or_0 - 1);
+    if (w->last > log->seen.n[w->writer]) log->seen.n[w->writer] = (uint16_t)w->last;
+    if (w->time_us > log->time_us) log->time_us = w->time_us;
+}
+
+static void touch_keys(struct sites *s, uint32_t machine, uint32_t entry,
+                       struct cursor effects)
+{
+    struct effect e;
+
+    while (effect_decode(&effects, &e) == EFFECT_OK) {
+        if ((e.flags & EFFECT_SYSTEM) != 0) continue;
+        if (s->n_touched < TOUCHED_MAX) s->touched[s->n_touched++] = sites_key(s, e.key);
+        s->overruled = s->overruled || sites_is_overruled(s, machine, entry, &e);
+    }
+}
+
+static void take(struct sites *s, uint32_t machine, const struct raft_entry *e,
+                 int64_t now_ms)
+{
+    const struct server *server = s->world->machines[machine].life->server;
+    struct site_log *log = &s->logs[machine];
+    struct came c;
+
+    if (!read_entry(s, e, &c)) {
+        push(s, log, 0);
+        return;
+    }
+    const uintptr_t known = (uintptr_t)hmap_find(&s->names, name_of(c.writer, c.n));
+    uint32_t entry = (uint32_t)known - 1;
+    const bool same = known != 0 && s->entries[entry].hash == c.hash;
+    const uint64_t id = oracle_writer_id(s->oracle, c.writer);
+    if (!same && known != 0 && !oracle_is_lost(s->oracle, entry))
+        world_fail(s->world,
+                   "s%" PRIu32 " has write %" PRIu32 " of %" PRIx64
+                   ", and there is another of that name (Y2)",
+                   machine + 1, c.n, id);
+    if (!same && id >> 32 != server_self(server).v)
+        world_fail(s->world,
+                   "s%" PRIu32 " has write %" PRIu32 " of %" PRIx64
+                   ", which that one does not have (Y2)",
+                   machine + 1, c.n, id);
+    if (!same) entry = learn(s, machine, &c, now_ms);
+    const struct site_entry *known_as = &s->entries[entry];
+    if (known_as->machine != machine &&
+        known_as->index > s->logs[known_as->machine].durable)
+        world_fail(s->world,
+                   "s%" PRIu32 " has write %" PRIu32 " of %" PRIx64
+                   ", which is not on that one's disk yet (Y2)",
+                   machine + 1, c.n, id);
+    oracle_lose(s->oracle, entry, false);
+    check_order(s, machine, entry);
+    check_late(s, machine, entry);
+    push(s, log, entry + 1);
+    touch_keys(s, machine, entry, c.effects);
+}
+
+/* ---- lives ---- */
+
+static bool has_another(const struct sites *s, uint32_t machine, uint32_t entry)
+{
+    for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
+        if (i != machine && oracle_sees(s->oracle, &s->logs[i].seen, entry)) return true;
+    return false;
+}
+
+/* The log has lost its end; gone: none of that can be on its way to others. */
+static void cut(struct sites *s, uint32_t machine, uint32_t upto, bool gone)
+{
+    struct site_log *log = &s->logs[machine];
+    const uint32_t n = log->n;
+
+    log->forgot = log->forgot || n > upto;
+    log->n = 0;
+    log->time_us = 0;
+    log->seen = log->taken;
+    for (uint32_t i = 0; i < upto; i++)
+        push(s, log, log->at[i]);
+    for (uint32_t i = upto; i < n; i++) {
+        const uint32_t entry = log->at[i] - 1;
+        if (log->at[i] == 0 || has_another(s, machine, entry)) continue;
+        oracle_lose(s->oracle, entry, true);
+        s->entries[entry].gone = gone;
+    }
+}
+
+void sites_give_up(struct world *w, uint32_t machine)
+{
+    if (w->sites != NULL) w->sites->logs[machine].given_up = true;
+}
+
+/* Its log is as it was at some time before. */
+void sites_put_back(struct world *w, uint32_t machine)
+{
+    if (w->sites == NULL) return;
+    w->sites->logs[machine].taken = (struct sight){{0}};
+    w->sites->logs[machine].put_back = true;
+}
+
+void sites_wiped(struct world *w, uint32_t machine)
+{
+    if (w->sites == NULL) return;
+    w->sites->logs[machine].taken = (struct sight){{0}};
+    cut(w->sites, machine, 0, true);
+}
+
+/* A power cut may have taken the end, and others may stand there now. */
+static void take_up(struct sites *s, uint32_t machine, const struct raft *raft,
+                    const struct raft_info *info)
+{
+    struct site_log *log = &s->logs[machine];
+    uint32_t n = log->n < info->last.v ? log->n : (uint32_t)info->last.v;
+    struct raft_entry e;
+    struct came c;
+
+    for (; n > info->base.v; n--) {
+        const struct log_index at = {n};
+        if (raft_term_at(raft, at).v == info->term.v) continue; /* of this life */
+        if (!raft_entry_at(raft, at, &e)) break;
+        const bool travels = read_entry(s, &e, &c);
+        if (travels ? log->at[n - 1] != 0 && s->entries[log->at[n - 1] - 1].hash == c.hash
+                    : log->at[n - 1] == 0)
+            break;
+    }
+    if (n < log->n || log->put_back) cut(s, machine, n, s->in_memory || log->put_back);
+    log->put_back = false;
+}
+
+static bool is_whole(const struct sites *s, const struct sight *seen)
+{
+    for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++) {
+        if (seen->n[i] == 0) continue;
+        const uintptr_t last = (uintptr_t)hmap_find(&s->names, name_of(i, seen->n[i]));
+        if (last == 0) return false;
+        if (!sight_covers(seen, oracle_write(s->oracle, (uint32_t)last - 1)->past))
+            return false;
+    }
+    return true;
+}
+
+/* A state may have been on its way when the only site that had its entries lost them. */
+static void find_again(struct sites *s, const struct sight *seen)
+{
+    for (uint32_t entry = 0; entry < s->n_entries; entry++) {
+        const struct oracle_write *w = oracle_write(s->oracle, entry);
+        const uintptr_t named = (uintptr_t)hmap_find(&s->names, name_of(w->writer, w->n));
+
+        if (s->entries[entry].gone && named == entry + 1 &&
+            w->last <= seen->n[w->writer] &&
+            s->logs[s->entries[entry].machine].seen.n[w->writer] < w->n)
+            oracle_lose(s->oracle, entry, false);
+    }
+}
+
+/* Y1, by the site's own word.  It says more than its log when it has just taken the state of another
+ * site. */
+static void check_vector(struct sites *s, uint32_t machine, const struct shard *shard)
+{
+    const struct vector *v = causal_vector(shard->site->causal);
+    struct site_log *log = &s->logs[machine];
+    struct sight says = {{0}};
+
+    for (uint32_t i = 0; i < v->n; i++)
+        says.n[oracle_writer(s->oracle, v->at[i].writer)] = (uint16_t)v->at[i].n;
+    const bool same = memcmp(&says, &log->seen, sizeof says) == 0;
+    const bool may_take = log->core != shard->site->causal;
+    log->core = shard->site->causal;
+    if (same) return;
+    if (!may_take || !sight_covers(&says, &log->seen) || !is_whole(s, &says)) {
+        struct buf text = buf_new(&s->world->mem);
+        sites_tell_sight(s, &says, &text);
+        buf_putf(&text, "\n");
+        sites_tell(s->world, &text);
+        world_fail(s->world, "s%" PRIu32 " says that it has seen%.*s (Y1)", machine + 1,
+                   (int)text.len, (const char *)text.at);
+    }
+    s->world->report.marks[MARK_states]++;
+    world_say(s->world, "     s%" PRIu32 " has taken a state, its log ends at %" PRIu32,
+              machine + 1, log->n);
+    log->taken = log->seen = says;
+    find_again(s, &says);
+}
+
+/* ---- after a turn ---- */
+
+/* A second ago or two: a site that joins asks before it is seen here. */
+static struct sight seen_by_all(const struct sites *s, uint32_t but)
+{
+    struct sight all = {{0}};
+    bool any = false;
+
+    for (uint32_t i = 0; i < s->world->plan->machines; i++) {
+        const struct sight *seen = &s->logs[i].lately[1];
+        if (i == but || sites_replica(s->world, i) == NULL) continue;
+        for (uint32_t k = 0; k < ORACLE_WRITERS_MAX; k++)
+            if (!any || seen->n[k] < all.n[k]) all.n[k] = seen->n[k];
+        any = true;
+    }
+    return all;
+}
+
+static void note_lately(struct sites *s, struct site_log *log)
+{
+    const uint64_t now_ns = s->world->time.now_ns;
+
+    if (now_ns < log->lately_ns + SEC_NS) return;
+    log->lately_ns = now_ns;
+    log->lately[1] = log->lately[0];
+    log->lately[0] = log->seen;
+}
+
+static void begin_life(struct sites *s, uint32_t machine, const struct shard *shard,
+                       const struct raft_info *info)
+{
+    struct site_log *log = &s->logs[machine];
+    const uint64_t life = s->world->machines[machine].life->number;
+
+    if (log->life == life && log->shard == shard) return;
+    if (log->life == life) { /* it was given up here, and is placed here again */
+        log->taken = (struct sight){{0}};
+        cut(s, machine, 0, false);
+    }
+    if (log->n == 0) log->birth = seen_by_all(s, machine);
+    log->shard = shard;
+    take_up(s, machine, shard_raft(shard), info);
+    log->life = life;
+    log->serves_ns = 0; /* an answer may be on its way since the last one */
+    log->clashes = 0;
+    log->core = NULL;
+}
+
+/* Such an entry is in no memory any more when a large one has come in the same turn. */
+static bool begins_term(const struct raft *raft, struct log_index at)
+{
+    return raft_term_at(raft, at).v != raft_term_at(raft, (struct log_index){at.v - 1}).v;
+}
+
+static void read_log(struct sites *s, uint32_t machine, const struct shard *shard,
+                     const struct raft_info *info)
+{
+    struct site_log *log = &s->logs[machine];
+    const struct wall asked = shard->site->now, stepped = shard->wall;
+    struct raft_entry e;
+
+    s->n_touched = 0;
+    s->overruled = false;
+    while (log->n < info->last.v) {
+        const struct log_index next = {log->n + 1};
+        if (!raft_entry_at(shard_raft(shard), next, &e)) {
+            check(next.v <= info->base.v || begins_term(shard_raft(shard), next));
+            push(s, log, 0);
+            continue;
+        }
+        /* A request may have been evaluated, and the shard not stepped since. */
+        take(s, machine, &e, asked.ms > stepped.ms ? asked.ms : stepped.ms);
+    }
+}
+
+static void note_settled(struct sites *s, struct site_log *log, const struct shard *shard)
+{
+    const struct settled now = causal_settled(shard->site->causal);
+
+    if (now.index.v < log->settled.index.v) {
+        log->settled = (struct settled){0};
+        log->settled_sight = (struct sight){{0}};
+    }
+    for (uint64_t i = log->settled.index.v; i < now.index.v && i < log->n; i++) {
+        if (log->at[i] == 0) continue;
+        const struct oracle_write *w = oracle_write(s->oracle, log->at[i] - 1);
+        if (w->last > log->settled_sight.n[w->writer])
+            log->settled_sight.n[w->writer] = (uint16_t)w->last;
+    }
+    log->settled = now;
+    if (now.time_ms > s->most_settled_ms) s->most_settled_ms = now.time_ms;
+}
+
+static void look_halved(struct sites *s, uint32_t machine, struct shard *shard)
+{
+    struct site_log *log = &s->logs[machine];
+    struct term term;
+    const struct log_index at = store_mixed(shard_store(shard), &term);
+
+    if (at.v != 0 && log->core == NULL) s->world->report.marks[MARK_halves]++;
+    if (at.v != 0 && at.v != log->halved.v)
+        faults_moment(s->world, MOMENT_HALVED, machine);
+    log->halved = at;
+}
+
+/* A server may have a replica, and send what it is asked to another all the same. */
+static void look_serving(struct sites *s, uint32_t machine)
+{
+    const struct server *server = s->world->machines[machine].life->server;
+    struct site_log *log = &s->logs[machine];
+
+    if (slot_replica(server_slot_find(server, s->group)) == NULL) {
+        log->serves_ns = 0;
+        return;
+    }
+    if (log->serves_ns != 0) return;
+    log->serves_ns = s->world->time.now_ns;
+    if (!sight_covers(&log->seen, &log->birth))
+        world_fail(s->world,
+                   "s%" PRIu32
+                   " serves, and lacks what all others had when it joined (Y11)",
+                   machine + 1);
+}
+
+void sites_after_job(struct world *w, uint32_t machine)
+{
+    const struct shard *shard = w->sites != NULL ? sites_replica(w, machine) : NULL;
+
+    if (shard == NULL || !shard_is_site(shard) || !shard_leads(shard)) return;
+    if (w->sites->logs[machine].core != shard->site->causal)
+        check_vector(w->sites, machine, shard);
+}
+
+bool sites_after_turn(struct world *w, uint32_t machine, struct shard *shard)
+{
+    struct sites *s = w->sites;
+    struct raft_info info;
+
+    if (shard_is_acceptor(shard)) return true; /* clients judge those */
+    if (!shard_is_site(shard)) /* or what is left of one that was given up */
+        return s != NULL && s->group.v != 0 && s->group.v == shard_group(shard).v;
+    if (s == NULL) return true; /* The workload of this plan has its own checker. */
+    raft_info(shard_raft(shard), &info);
+    if (!info.ready) return true; /* a start has not read its log yet */
+    struct site_log *log = &s->logs[machine];
+    s->group = shard_group(shard);
+    begin_life(s, machine, shard,
+               &info); /* before a checkpoint hides where the log was cut */
+    if (!shard_leads(shard)) return true;
+    look_halved(s, machine, shard);
+    const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];
+    w->report.marks[MARK_clashes] += clashes - log->clashes;
+    read_log(s, machine, shard, &info);
+    if (s->overruled && clashes == log->clashes && log->core == shard->site->causal)
+        world_fail(w, "s%" PRIu32 " has not recorded an overruled delete (Y14)",
+                   machine + 1);
+    log->clashes = clashes;
+    check_vector(s, machine, shard);
+    look_serving(s, machine);
+    sight_add(&log->ever, &log->seen);
+    note_lately(s, log);
+    if (info.commit.v > log->durable) log->durable = info.commit.v;
+    note_settled(s, log, shard);
+    if (shard->open) return true; /* it shows more than its log has */
+    for (uint32_t i = 0; i < s->n_touched; i++)
+        sites_look_at(s, machine, shard, s->touched[i]);
+    if (s->n_keys > 0)
+        sites_look_at(s, machine, shard, (uint32_t)(log->turns++ % s->n_keys));
+    return true;
+}
+
+/* ---- telling ---- */
+
+/* The key that should have been forgotten first. */
+static void tell_due(struct shard *shard, struct buf *out)
+{
+    uint32_t steps = 100;
+    struct bytes key;
+    struct wall due;
+
+    if (!store_next_deadline(shard_store(shard), &due)) return;
+    if (!store_due(shard_store(shard), due, &steps, &key)) return;
+    buf_putf(out, "; %.*s was due at %" PRId64, (int)key.len, (const char *)key.at,
+             due.ms);
+}
+
+void sites_tell(struct world *w, struct buf *out)
+{
+    const struct sites *s = w->sites;
+
+    for (uint32_t i = 0; s != NULL && i < w->plan->machines; i++) {
+        struct shard *shard = sites_replica(w, i);
+        if (shard == NULL) continue;
+        const struct settled settled = causal_settled(shard->site->causal);
+        buf_putf(out,
+                 "  s%" PRIu32 " is at %" PRId64 " ms, settled at %" PRId64
+                 ", waits for server %" PRIu32 ", and has seen",
+                 i + 1, shard->wall.ms, settled.time_ms,
+                 causal_waits_for(shard->site->causal).v);
+        sites_tell_sight(s, &s->logs[i].seen, out);
+        tell_due(shard, out);
+        buf_putf(out, "\n");
+    }
+}

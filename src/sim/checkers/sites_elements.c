@@ -1,0 +1,383 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Y3 for keys with elements.  Every write is kept with what its site had seen.  It counts at a site until
+ * that has seen a PUT or a removal of the same element whose writer had seen it; under `lww`, or one that is later.  Like the oracle, this
+ * joins nothing and forgets nothing.  It reads the dots that a write names only where the write is
+ * about single parts: to hide, restore or sweep them, or to keep a row. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/text.h"
+#include "crdt/rows.h"
+#include "data/collection/collection.h"
+#include "sim/checkers/sites_state.h"
+
+struct element_write {
+    uint32_t entry;
+    enum effect_kind kind;
+    bool only_seen; /* a removal that is never one by time */
+    struct buf text;
+    int64_t number; /* that is added; or a head's deadline */
+    const struct write *write;
+    uint32_t part;    /* the write that began the row of an ADD; else this write */
+    int64_t begun_us; /* of a head that changes a deadline alone; else -1 */
+};
+
+struct site_element {
+    enum item_type type;
+    struct buf field; /* empty: the string, or a head */
+    struct element_write *at;
+    uint32_t n, cap;
+};
+
+/* ---- writes ---- */
+
+/* They are kept in the order of fields, which is that of a list. */
+static struct site_element *element_of(struct mem *mem, struct site_key *k,
+                                       enum item_type type, struct bytes field)
+{
+    uint32_t i = 0;
+
+    for (; i < k->n_elements; i++) {
+        const int order = bytes_compare(buf_bytes(&k->elements[i].field), field);
+        if (order == 0 && k->elements[i].type == type) return &k->elements[i];
+        if (order > 0) break;
+    }
+    k->elements = rows_open(mem, k->elements, &k->n_elements, &k->elements_cap, i,
+                            sizeof *k->elements);
+    k->elements[i] = (struct site_element){.type = type, .field = buf_new(mem)};
+    buf_put(&k->elements[i].field, field.at, field.len);
+    return &k->elements[i];
+}
+
+static struct site_element *element_written(struct sites *s, const struct effect *e)
+{
+    const enum item_type type = site_cell_name(e, &(struct write){0}).type;
+    const uint32_t key = sites_key(s, e->key);
+
+    return element_of(&s->world->mem, &s->keys[key], type, e->field);
+}
+
+static bool names(const struct site_element *x, uint32_t write, uint32_t named)
+{
+    return write_names(x->at[write].write, x->at[x->at[named].part].write->dot);
+}
+
+static uint32_t part_of(const struct site_element *x, const struct write *w)
+{
+    if (w->kind != WRITE_ADD || write_names(w, w->dot)) return x->n;
+    for (uint32_t i = x->n; i-- > 0;)
+        if (x->at[i].kind == EFFECT_ADD && x->at[i].part == i &&
+            write_names(w, x->at[i].write->dot))
+            return i;
+    return x->n;
+}
+
+void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e)
+{
+    struct mem *mem = &s->world->mem;
+    struct site_element *x = element_written(s, e);
+    const struct write *write = sites_write_of(s, entry, e);
+    struct element_write w = {.entry = entry,
+                              .kind = write->kind == WRITE_DEADLINE ? EFFECT_DEADLINE
+                                                                    : e->kind,
+                              .only_seen = write->only_seen,
+                              .text = buf_new(mem),
+                              .number = e->delta,
+                              .write = write,
+                              .part = part_of(x, write),
+                              .begun_us = -1};
+
+    if (w.kind == EFFECT_DEADLINE && write->deadline_ms == 0)
+        s->world->report.marks[MARK_restored]++;
+    if (e->type == ITEM_MARK && e->value.len > sizeof w.number)
+        w.begun_us = (int64_t)load_u64le(e->value.at + sizeof w.number);
+    if (e->type == ITEM_MARK)
+        w.number = (int64_t)load_u64le(e->value.at);
+    else if (e->type == ITEM_ZSET && e->kind == EFFECT_ADD)
+        w.number = SITES_SCORE_STEP;
+    else if (e->type == ITEM_ZSET)
+        buf_putf(&w.text, "%.0f", score_load(e->value.at));
+    else
+        buf_put(&w.text, e->value.at, e->value.len);
+    x->at = rows_open(mem, x->at, &x->n, &x->cap, x->n, sizeof w);
+    x->at[x->n - 1] = w;
+}
+
+/* ---- what follows from them ---- */
+
+struct look {
+    struct sites *s;
+    const struct site_key *key;
+    uint32_t machine;
+    struct shard *shard;
+};
+
+static bool is_head(const struct site_element *x)
+{
+    return x->type != ITEM_STRING && x->field.len == 0;
+}
+
+/* Returns whether the ADD at `k` begins a new row of the same writer without keeping this one. */
+static bool replaces_row(const struct site_element *x, uint32_t k, uint32_t i)
+{
+    return x->at[i].kind == EFFECT_ADD && x->at[k].part == k && k > x->at[i].part &&
+           x->at[k].write->dot.writer == x->at[i].write->dot.writer && !names(x, k, i);
+}
+
+static bool counts(const struct look *l, const struct site_element *x, uint32_t i)
+{
+    const struct oracle *o = l->s->oracle;
+    const struct sight *seen = &l->s->logs[l->machine].seen;
+    const bool by_time = l->s->lww && !is_head(x);
+    const uint32_t entry = x->at[i].entry;
+
+    if (x->at[i].kind != EFFECT_PUT && x->at[i].kind != EFFECT_ADD) return false;
+    if (!oracle_sees(o, seen, entry)) return false;
+    for (uint32_t k = by_time ? 0 : i + 1; k < x->n; k++) {
+        const uint32_t other = x->at[k].entry;
+
+        if (x->at[k].kind == EFFECT_DEADLINE || !oracle_sees(o, seen, other)) continue;
+        if (x->at[k].kind == EFFECT_ADD) {
+            if (replaces_row(x, k, i)) return false;
+            continue;
+        }
+        if (x->at[k].only_seen && !names(x, k, i)) continue;
+        if (other == entry ? k > i
+            : by_time && !x->at[k].only_seen
+                ? oracle_is_later(o, other, entry)
+                : oracle_sees(o, oracle_write(o, other)->past, entry))
+            return false;
+    }
+    return true;
+}
+
+static bool sets_expiry(const struct look *l, const struct site_element *x, uint32_t k,
+                        uint32_t i)
+{
+    return x->at[k].kind == EFFECT_DEADLINE && names(x, k, i) &&
+           oracle_sees(l->s->oracle, &l->s->logs[l->machine].seen, x->at[k].entry);
+}
+
+/* Returns the write that hides write `i`, or NULL.  Of concurrent expiry times the longest holds,
+ * and under `lww` the latest. */
+static const struct write *hidden_by(const struct look *l, const struct site_element *x,
+                                     uint32_t i)
+{
+    const struct oracle *o = l->s->oracle;
+    const struct write *longest = NULL;
+
+    for (uint32_t k = 0; k < x->n; k++) {
+        const uint32_t entry = x->at[k].entry;
+        bool holds = sets_expiry(l, x, k, i);
+
+        for (uint32_t by = 0; holds && by < x->n; by++) {
+            const uint32_t other = x->at[by].entry;
+
+            if (!sets_expiry(l, x, by, i)) continue;
+            holds = !(other == entry ? by > k
+                      : l->s->lww    ? oracle_is_later(o, other, entry)
+                                  : oracle_sees(o, oracle_write(o, other)->past, entry));
+        }
+        if (!holds) continue;
+        if (x->at[k].write->deadline_ms == 0) return NULL;
+        if (longest == NULL || x->at[k].write->deadline_ms > longest->deadline_ms)
+            longest = x->at[k].write;
+    }
+    return longest;
+}
+
+/* Into s->text; false: it is not there. */
+static bool value_of(const struct look *l, const struct site_element *x)
+{
+    const struct element_write *latest = NULL;
+    struct buf *out = &l->s->text;
+    int64_t sum = 0, base = 0;
+
+    for (uint32_t i = 0; i < x->n; i++) {
+        const struct element_write *w = &x->at[i];
+
+        if (!counts(l, x, i) || hidden_by(l, x, i) != NULL) continue;
+        if (w->kind == EFFECT_ADD)
+            sum += w->number; /* always more than 0 */
+        else if (latest == NULL || oracle_is_later(l->s->oracle, w->entry, latest->entry))
+            latest = w;
+    }
+    out->len = 0;
+    if (sum > 0 && (latest == NULL || parse_i64(buf_bytes(&latest->text), &base)))
+        buf_putf(out, "%" PRId64, base + sum);
+    else if (latest != NULL)
+        buf_put(out, latest->text.at, latest->text.len);
+    return sum > 0 || latest != NULL;
+}
+
+static int64_t begun_us(const struct element_write *head)
+{
+    return head->begun_us >= 0 ? head->begun_us : head->write->time;
+}
+
+/* Returns whether the site has seen a TTL of the same collection that reaches past the hiding. */
+static bool is_extended(const struct look *l, enum item_type type,
+                        const struct write *hides)
+{
+    for (uint32_t e = 0; e < l->key->n_elements; e++) {
+        const struct site_element *x = &l->key->elements[e];
+
+        for (uint32_t i = 0; x->type == type && is_head(x) && i < x->n; i++)
+            if (begun_us(&x->at[i]) / 1000 <= hides->deadline_ms &&
+                (x->at[i].number == 0 || x->at[i].number >= hides->time / 1000) &&
+                counts(l, x, i))
+                return true;
+    }
+    return false;
+}
+
+void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
+                       const struct effect *e)
+{
+    const struct write *w = sites_write_of(s, entry, e);
+    const struct site_element *x = element_written(s, e);
+    const struct look l = {s, &s->keys[sites_key(s, e->key)], machine, NULL};
+
+    for (uint32_t i = 0; w->kind == WRITE_REMOVE && i < x->n; i++) {
+        const struct write *hides = counts(&l, x, i) ? hidden_by(&l, x, i) : NULL;
+
+        /* Under `lww` an element also goes because a later DEL has left it behind. */
+        if (hides != NULL && write_names(w, x->at[x->at[i].part].write->dot) && !s->lww &&
+            is_extended(&l, x->type, hides))
+            world_fail(s->world,
+                       "s%" PRIu32
+                       " removes an element of %s whose TTL was extended (Y13)",
+                       machine + 1, l.key->name);
+    }
+}
+
+bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry,
+                        const struct effect *e)
+{
+    const uint32_t key = sites_key(s, e->key);
+    const struct look l = {s, &s->keys[key], machine, NULL};
+
+    if (!l.key->has_elements || e->kind != EFFECT_REMOVE || e->field.len == 0 ||
+        (e->meta.at[0] & (SITE_ONLY_SEEN | SITE_EXPIRY)) != 0)
+        return false;
+    const struct site_element *x = element_written(s, e);
+    for (uint32_t i = 0; i < x->n; i++)
+        if (x->at[i].kind == EFFECT_PUT && x->at[i].entry != entry && counts(&l, x, i) &&
+            hidden_by(&l, x, i) == NULL)
+            return true;
+    return false;
+}
+
+struct typed {
+    enum item_type type;
+    int64_t count, time_us;
+    int64_t until_ms; /* as PEXPIRETIME has it */
+};
+
+static struct typed typed_of(const struct look *l, enum item_type type)
+{
+    struct typed t = {.type = type, .until_ms = -1};
+    bool for_ever = false;
+
+    for (uint32_t e = 0; e < l->key->n_elements; e++) {
+        const struct site_element *x = &l->key->elements[e];
+
+        if (x->type != type) continue;
+        if (!is_head(x)) t.count += value_of(l, x);
+        for (uint32_t i = 0; is_head(x) && i < x->n; i++) {
+            if (!counts(l, x, i)) continue;
+            const int64_t time_us = begun_us(&x->at[i]);
+            if (time_us > t.time_us) t.time_us = time_us;
+            if (x->at[i].number > t.until_ms) t.until_ms = x->at[i].number;
+            for_ever = for_ever || x->at[i].number == 0;
+        }
+    }
+    if (for_ever) t.until_ms = -1;
+    return t;
+}
+
+static struct typed shown_of(const struct look *l)
+{
+    struct typed shown = typed_of(l, ITEM_STRING);
+
+    for (enum item_type type = ITEM_HASH; type <= ITEM_LIST; type++) {
+        const struct typed t = typed_of(l, type);
+
+        if (t.count == 0 || (t.until_ms > 0 && l->shard->wall.ms > t.until_ms)) continue;
+        if (shown.type == ITEM_STRING || t.time_us > shown.time_us) shown = t;
+    }
+    if (shown.count == 0) shown.until_ms = -2;
+    return shown;
+}
+
+/* In the end, when all is settled. */
+void sites_judge_cleared(struct sites *s, uint32_t machine, uint32_t key)
+{
+    const struct look l = {s, &s->keys[key], machine, NULL};
+    const struct site_element *marks = NULL, *end = l.key->elements + l.key->n_elements;
+
+    for (const struct site_element *x = l.key->elements; x < end; x++)
+        if (x->type == ITEM_MARK) marks = x;
+    for (uint32_t m = 0; marks != NULL && m < marks->n; m++) {
+        const uint32_t del = marks->at[m].entry;
+
+        if (!oracle_sees(s->oracle, &s->logs[machine].seen, del)) continue;
+        for (const struct site_element *x = l.key->elements; x < end; x++)
+            for (uint32_t i = 0; x->field.len > 0 && i < x->n; i++)
+                if (oracle_is_later(s->oracle, del, x->at[i].entry) && counts(&l, x, i))
+                    world_fail(s->world,
+                               "at s%" PRIu32
+                               " an element of %s outlives a later DEL (Y12)",
+                               machine + 1, l.key->name);
+    }
+}
+
+/* ---- what the site answers ---- */
+
+static void expect_text(const struct look *l, enum command_id id, struct bytes arg)
+{
+    struct answer_read got;
+
+    if (sites_ask_site(l->s, l->shard, id, l->key->name, arg, &got) &&
+        !bytes_equal(got.parts[0].b, buf_bytes(&l->s->text)))
+        sites_fail_look(l->s, l->machine, l->key->name, command_row(id)->name, &got);
+}
+
+static void expect_number(const struct look *l, enum command_id id, struct bytes arg,
+                          int64_t n)
+{
+    l->s->text.len = 0;
+    buf_putf(&l->s->text, "%" PRId64, n);
+    expect_text(l, id, arg);
+}
+
+bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,
+                            uint32_t key)
+{
+    static const struct {
+        enum command_id count, get;
+    } reads[] = {[ITEM_STRING] = {COMMAND_EXISTS, COMMAND_GET},
+                 [ITEM_HASH] = {COMMAND_HLEN, COMMAND_HGET},
+                 [ITEM_SET] = {COMMAND_SCARD, COMMAND_SISMEMBER},
+                 [ITEM_ZSET] = {COMMAND_ZCARD, COMMAND_ZSCORE},
+                 [ITEM_LIST] = {COMMAND_LLEN, COMMAND_LINDEX}};
+    const struct look l = {s, &s->keys[key], machine, shard};
+    const struct typed t = shown_of(&l);
+    struct bytes arg = {NULL, 0};
+    char rank[I64_TEXT_MAX];
+
+    expect_number(&l, COMMAND_PEXPIRETIME, arg, t.until_ms);
+    expect_number(&l, reads[t.type].count, arg, t.count);
+    for (uint32_t e = 0, n = 0; e < l.key->n_elements; e++) {
+        const struct site_element *x = &l.key->elements[e];
+
+        if (x->type != t.type || is_head(x) || !value_of(&l, x)) continue;
+        if (t.type == ITEM_LIST)
+            arg = (struct bytes){(const uint8_t *)rank, format_i64(rank, n++)};
+        else if (t.type != ITEM_STRING)
+            arg = part_member(buf_bytes(&x->field));
+        if (t.type == ITEM_SET) buf_put_u8(&s->text, '1');
+        expect_text(&l, reads[t.type].get, arg);
+    }
+    return t.count > 0;
+}

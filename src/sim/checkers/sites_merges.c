@@ -1,0 +1,151 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks Y3 for keys whose writes have merge rules.  The names of these keys start with "own:m" and
+ * end in a letter for the command that writes them (multi_collections.c):
+ *
+ *   s  PFADD             a site shows the union of all sketches that it has seen
+ *   z  ZADD GT           the highest score
+ *   o  SETBIT to 1       the OR of all values
+ *   b  SETBIT to 0 or 1  for each bit, the latest write that changed it
+ *
+ * The expected value is computed from all writes that the site has seen, and not from the versions
+ * that it holds.  Writes of feature level 3 have no rule and can be lost.  For a key with such a
+ * write, the only check is that all sites finally agree. */
+#include <inttypes.h>
+
+#include "crdt/rows.h"
+#include "data/string/hll.h"
+#include "sim/checkers/sites_state.h"
+
+struct merge_write {
+    uint32_t entry;
+    struct buf value;
+    struct buf
+        changed; /* the bits in which the value differs from what its site had shown */
+};
+
+static char letter_of(const struct site_key *k)
+{
+    return k->name[strlen(k->name) - 1];
+}
+
+static bool is_later(const struct sites *s, const struct merge_write *a,
+                     const struct merge_write *b)
+{
+    if (a->entry == b->entry) return a > b;
+    return oracle_is_later(s->oracle, a->entry, b->entry);
+}
+
+static bool bit_at(const struct buf *b, size_t bit)
+{
+    return bit / 8 < b->len && (b->at[bit / 8] & 0x80 >> bit % 8) != 0;
+}
+
+static bool expected_bit(const struct sites *s, const struct site_key *k,
+                         const struct sight *seen, size_t bit)
+{
+    const struct merge_write *last = NULL;
+
+    for (const struct merge_write *w = k->merges; w < k->merges + k->n_merges; w++)
+        if (bit_at(&w->changed, bit) && oracle_sees(s->oracle, seen, w->entry) &&
+            (last == NULL || is_later(s, w, last)))
+            last = w;
+    return last != NULL && bit_at(&last->value, bit);
+}
+
+/* Puts the expected reply into s->text.  Returns false if the site has seen no write. */
+static bool expect(struct sites *s, const struct site_key *k, const struct sight *seen)
+{
+    struct hll sketch = {0};
+    double score = 0;
+    size_t len = 0;
+
+    s->text.len = 0;
+    for (uint32_t i = 0; i < k->n_merges; i++) {
+        const struct buf *value = &k->merges[i].value;
+
+        if (!oracle_sees(s->oracle, seen, k->merges[i].entry)) continue;
+        if (value->len > len) len = value->len;
+        if (letter_of(k) == 's') check(hll_merge(&sketch, buf_bytes(value)));
+        if (letter_of(k) == 'z' && score_load(value->at) > score)
+            score = score_load(value->at);
+    }
+    if (len == 0) return false;
+    if (letter_of(k) == 's') {
+        buf_putf(&s->text, "%" PRId64, hll_count(&sketch));
+    } else if (letter_of(k) == 'z') {
+        buf_putf(&s->text, "%.0f", score);
+    } else {
+        memset(buf_extend(&s->text, len), 0, len);
+        for (size_t bit = 0; bit < len * 8; bit++)
+            s->text.at[bit / 8] |= (uint8_t)(expected_bit(s, k, seen, bit)
+                                             << (7 - bit % 8));
+    }
+    return true;
+}
+
+void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
+                      const struct sight *seen, const struct effect *e)
+{
+    struct site_key *k = &s->keys[key];
+    struct mem *mem = &s->world->mem;
+    struct merge_write w = {entry, buf_new(mem), buf_new(mem)};
+
+    if (e->kind != EFFECT_PUT || e->type == ITEM_MARK)
+        return; /* the head of a sorted set */
+    const bool has_rule = write_rule(sites_write_of(s, entry, e)).len > 0;
+    if (!has_rule && s->world->plan->first_feature == 0)
+        sites_fail_effect(s, s->entries[entry].machine, e, "without a merge rule (Y3)");
+    k->may_lose = k->may_lose || !has_rule;
+    buf_put(&w.value, e->value.at, e->value.len);
+    buf_put(&w.changed, e->value.at, e->value.len);
+    (void)expect(s, k, seen);
+    for (size_t i = 0; i < w.changed.len && i < s->text.len; i++)
+        w.changed.at[i] ^= s->text.at[i];
+    k->merges = rows_open(mem, k->merges, &k->n_merges, &k->merges_cap, k->n_merges,
+                          sizeof w);
+    k->merges[k->n_merges - 1] = w;
+    s->world->report.marks[MARK_merged] += has_rule;
+}
+
+static bool read_key(struct sites *s, struct shard *shard, const struct site_key *k,
+                     struct answer_read *got)
+{
+    const char letter = letter_of(k);
+    const enum command_id id = letter == 's'   ? COMMAND_PFCOUNT
+                               : letter == 'z' ? COMMAND_ZSCORE
+                                               : COMMAND_GET;
+
+    return sites_ask_site(s, shard, id, k->name,
+                          letter == 'z' ? BYTES_OF("a") : (struct bytes){NULL, 0}, got);
+}
+
+bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard,
+                          uint32_t key)
+{
+    const struct site_key *k = &s->keys[key];
+    struct answer_read got;
+
+    if (!expect(s, k, &s->logs[machine].seen)) return false;
+    if (!k->may_lose && read_key(s, shard, k, &got) &&
+        !bytes_equal(got.parts[0].b, buf_bytes(&s->text)))
+        sites_fail_look(s, machine, k->name, "a read of", &got);
+    return true;
+}
+
+void sites_judge_merges(struct sites *s, uint32_t machine, uint32_t key)
+{
+    const struct site_key *k = &s->keys[key];
+    struct answer_read got;
+
+    if (!read_key(s, sites_replica(s->world, machine), k, &got)) return;
+    s->text.len = 0;
+    buf_put(&s->text, got.parts[0].b.at, got.parts[0].b.len);
+    for (uint32_t i = 0; i < machine; i++) {
+        struct shard *other = sites_replica(s->world, i);
+
+        if (other != NULL && read_key(s, other, k, &got) &&
+            !bytes_equal(got.parts[0].b, buf_bytes(&s->text)))
+            world_fail(s->world, "s%" PRIu32 " and s%" PRIu32 " disagree about %s (Y10)",
+                       i + 1, machine + 1, k->name);
+    }
+}

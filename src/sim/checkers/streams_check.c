@@ -1,0 +1,307 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* In a group an entry goes one way: not delivered, pending, acknowledged.  So no search for an order is needed.
+ * Answers set bounds on the two moments, and each reply must fit those bounds. */
+#include "sim/workloads/streams.h"
+
+struct judge {
+    struct world *world;
+    const struct errand *errands, *end;
+    const struct mention *mentions;
+    const struct mention *entries; /* of the stream, with those that were deleted */
+    uint32_t n_entries;
+    struct course *courses; /* of each entry */
+    uint32_t group;
+};
+
+struct course {
+    uint64_t added_by_ns;                    /* the stream had it at that time */
+    uint64_t deleted_from_ns, deleted_by_ns; /* NEVER_NS: it can't be, or need not be */
+    /* In the group at hand: */
+    uint64_t delivered_by_ns;
+    uint64_t acked_from_ns, acked_by_ns; /* likewise */
+    uint32_t n_reads, n_removals;        /* that were told so */
+    bool noack;                          /* such a read has delivered it */
+};
+
+static _Noreturn void fail(const struct judge *j, uint64_t id, const struct errand *e,
+                           const char *what)
+{
+    world_fail(j->world,
+               "entry " ID_FORMAT " %s\n  seen by request %d, of g%u, asked at %" PRIu64
+               " ms",
+               ID_PARTS(id), what, (int)(e - j->errands), e->group, e->asked_ns / MS_NS);
+}
+
+static void lower(uint64_t *bound_ns, uint64_t ns)
+{
+    if (ns < *bound_ns) *bound_ns = ns;
+}
+
+static bool is_of_group(const struct judge *j, const struct errand *e)
+{
+    return e->group == j->group && e->fate != FATE_REFUSED && e->kind != ERRAND_ADD &&
+           e->kind != ERRAND_DELETE && e->kind != ERRAND_RANGE;
+}
+
+/* Its place among `n` in the order of ids, or that of the next greater one. */
+static uint32_t place_of(const struct mention *all, uint32_t n, uint64_t id)
+{
+    uint32_t low = 0;
+
+    while (low < n) {
+        const uint32_t middle = (low + n) / 2;
+        if (all[middle].id < id)
+            low = middle + 1;
+        else
+            n = middle;
+    }
+    return low;
+}
+
+static bool names(const struct judge *j, const struct errand *e, uint64_t id)
+{
+    const uint32_t at = place_of(j->mentions + e->first, e->n, id);
+
+    return at < e->n && j->mentions[e->first + at].id == id;
+}
+
+static struct course *course_of(const struct judge *j, const struct errand *e,
+                                uint32_t nth)
+{
+    const struct mention *m = &j->mentions[e->first + nth];
+    const uint32_t at = place_of(j->entries, j->n_entries, m->id);
+
+    if (nth > 0 && m[-1].id >= m->id) fail(j, m->id, e, "is out of order (G1, G2)");
+    if (at == j->n_entries || j->entries[at].id != m->id)
+        fail(j, m->id, e, "is not in the stream (G1)");
+    if (m->added_by >= 0 && m->added_by != j->entries[at].added_by)
+        fail(j, m->id, e, "has another content in the end (G1)");
+    return &j->courses[at];
+}
+
+/* ---- the stream ---- */
+
+/* The XRANGE has the entries that are left.  One that XDEL names has been in an earlier reply. */
+static void find_entries(struct judge *j)
+{
+    const struct errand *range = j->end - 1;
+    struct mention *all = mem_zero(
+        &j->world->mem, (range->n + (size_t)(j->end - j->errands)) * sizeof *all);
+    uint32_t n = range->n;
+
+    memcpy(all, j->mentions + range->first, n * sizeof *all);
+    for (const struct errand *e = j->errands; e < j->end; e++) {
+        if (e->kind != ERRAND_DELETE || e->fate == FATE_REFUSED) continue;
+        const uint64_t id = j->mentions[e->first].id;
+        const uint32_t at = place_of(all, n, id);
+        if (at < n && all[at].id == id) continue;
+        const struct mention *m = j->mentions;
+        while (m->id != id || m->added_by < 0)
+            m++;
+        memmove(all + at + 1, all + at, (n++ - at) * sizeof *all);
+        all[at] = *m;
+    }
+    j->entries = all;
+    j->n_entries = n;
+}
+
+static void judge_deleted(const struct judge *j)
+{
+    for (struct course *c = j->courses; c < j->courses + j->n_entries; c++)
+        c->deleted_from_ns = c->deleted_by_ns = NEVER_NS;
+    for (const struct errand *e = j->errands; e < j->end; e++)
+        for (uint32_t i = 0; i < e->n; i++) {
+            const struct mention *m = &j->mentions[e->first + i];
+            struct course *c = course_of(j, e, i);
+            if (m->added_by >= 0 && c->deleted_by_ns < e->asked_ns)
+                fail(j, m->id, e, "is there after its XDEL (G8)");
+            if (e->kind != ERRAND_DELETE || e->fate == FATE_REFUSED) continue;
+            lower(&c->deleted_from_ns, e->asked_ns);
+            lower(&c->deleted_by_ns, e->told_ns);
+        }
+}
+
+static void judge_stream(const struct judge *j)
+{
+    struct hmap seen = hmap_new(&j->world->mem);
+    uint64_t by_ns = NEVER_NS;
+
+    for (uint32_t i = j->n_entries; i-- > 0;) {
+        const struct mention *entry = &j->entries[i];
+        check(entry->added_by < j->end - j->errands);
+        const struct errand *e = &j->errands[entry->added_by];
+        if (e->kind != ERRAND_ADD || e->fate == FATE_REFUSED)
+            fail(j, entry->id, e, "was refused, and is there (G1)");
+        if (hmap_put(&seen, (uint64_t)entry->added_by, j->courses) != NULL)
+            fail(j, entry->id, e, "was added twice (G1)");
+        if (by_ns < e->asked_ns) fail(j, entry->id, e, "lies before an older one (G1)");
+        lower(&by_ns, e->told_ns);
+        j->courses[i].added_by_ns = by_ns;
+    }
+    hmap_free(&seen);
+}
+
+/* ---- the bounds in a group ---- */
+
+static void note_ack(struct course *c, const struct errand *e)
+{
+    lower(&c->acked_by_ns, e->told_ns);
+    if (e->fate == FATE_OPEN && c->n_removals == 0) lower(&c->acked_from_ns, e->asked_ns);
+    if (!e->removed) return;
+    c->acked_from_ns = e->asked_ns;
+    c->n_removals++;
+}
+
+/* A read that is not filled has left nothing of what was there when it was asked. */
+static void note_dry(const struct judge *j, const struct errand *e)
+{
+    for (uint32_t i = 0; i < j->n_entries && j->courses[i].added_by_ns < e->asked_ns; i++)
+        lower(&j->courses[i].delivered_by_ns, e->told_ns);
+}
+
+/* The group may have passed over it. */
+static bool may_be_skipped(const struct course *c)
+{
+    return c->n_reads == 0 && c->deleted_from_ns != NEVER_NS;
+}
+
+/* No XACK is needed for an entry that was never pending.  A claim removes one that was deleted. */
+static void note_unacked(struct course *c, bool open_noack)
+{
+    lower(&c->acked_from_ns, c->deleted_from_ns);
+    if (c->noack || may_be_skipped(c) || (c->n_reads == 0 && open_noack))
+        c->acked_from_ns = 0;
+}
+
+static void find_bounds(const struct judge *j)
+{
+    bool open_noack = false;
+
+    for (struct course *c = j->courses; c < j->courses + j->n_entries; c++) {
+        c->delivered_by_ns = c->acked_from_ns = c->acked_by_ns = NEVER_NS;
+        c->n_reads = c->n_removals = 0;
+        c->noack = false;
+    }
+    for (const struct errand *e = j->errands; e < j->end; e++) {
+        if (!is_of_group(j, e)) continue;
+        open_noack |= e->noack && e->fate == FATE_OPEN;
+        if (errand_reads(e) && e->n < ENTRIES_AT_ONCE &&
+            (e->n > 0 || e->kind == ERRAND_READ))
+            note_dry(j, e);
+        for (uint32_t i = 0; i < e->n; i++) {
+            struct course *c = course_of(j, e, i);
+            lower(&c->delivered_by_ns, e->told_ns);
+            c->n_reads += errand_reads(e);
+            c->noack |= e->noack;
+            if (e->kind == ERRAND_ACK) note_ack(c, e);
+        }
+    }
+    for (uint32_t i = 0; i < j->n_entries; i++)
+        note_unacked(&j->courses[i], open_noack);
+    for (uint32_t i = j->n_entries; i-- > 1;)
+        lower(&j->courses[i - 1].delivered_by_ns, j->courses[i].delivered_by_ns);
+}
+
+/* ---- replies against the bounds ---- */
+
+static void judge_owner(const struct judge *j, const struct errand *pending,
+                        const struct mention *m)
+{
+    int64_t least = 1, most = 1;
+    bool owned = false;
+
+    for (const struct errand *e = j->errands;
+         e < j->end && e->asked_ns <= pending->told_ns; e++) {
+        if (!is_of_group(j, e) || (!errand_reads(e) && e->kind != ERRAND_CLAIM)) continue;
+        if (e->fate == FATE_DONE && !names(j, e, m->id)) continue;
+        owned |= e->consumer == m->owner;
+        most += !errand_reads(e);
+        least += !errand_reads(e) && e->told_ns < pending->asked_ns;
+    }
+    if (!owned) fail(j, m->id, pending, "has an owner that never got it (G5)");
+    if (m->deliveries < least || m->deliveries > most)
+        fail(j, m->id, pending, "has a wrong count of deliveries (G5)");
+}
+
+static void judge_mention(const struct judge *j, const struct errand *e, uint32_t nth)
+{
+    const struct mention *m = &j->mentions[e->first + nth];
+    const struct course *c = course_of(j, e, nth);
+
+    if (errand_reads(e) && c->n_reads > 1) fail(j, m->id, e, "is new to two reads (G2)");
+    if (errand_reads(e) && c->delivered_by_ns < e->asked_ns)
+        fail(j, m->id, e, "is new after the group has passed it (G2)");
+    if (errand_reads(e) && nth > 0)
+        for (const struct course *over = course_of(j, e, nth - 1) + 1; over < c; over++)
+            if (over->deleted_from_ns > e->told_ns)
+                fail(j, m->id, e, "is delivered, and not the one before it (G2)");
+    if (c->noack && !errand_reads(e) && (e->kind != ERRAND_ACK || e->removed))
+        fail(j, m->id, e, "is pending after a read with NOACK (G7)");
+    if ((e->kind != ERRAND_ACK || e->removed) && c->acked_by_ns < e->asked_ns)
+        fail(j, m->id, e, "is pending after its XACK (G4)");
+    if (e->removed && c->n_removals > 1) fail(j, m->id, e, "is removed twice (G4)");
+    if (e->kind == ERRAND_ACK && e->told_ns < c->acked_from_ns)
+        fail(j, m->id, e, "is not pending, and no XACK has removed it (G3)");
+    if (e->kind == ERRAND_PENDING) judge_owner(j, e, m);
+}
+
+static void judge_absent(const struct judge *j, const struct errand *pending)
+{
+    for (uint32_t i = 0; i < j->n_entries; i++) {
+        const struct course *c = &j->courses[i];
+        if (c->delivered_by_ns < pending->asked_ns &&
+            pending->told_ns < c->acked_from_ns && !names(j, pending, j->entries[i].id))
+            fail(j, j->entries[i].id, pending,
+                 "is not pending, and no XACK has removed it (G3)");
+    }
+}
+
+/* Each open read explains one run of entries.  The oldest is spent first, on as long a run as can be: no other
+ * choice explains more. */
+static void judge_unheard(const struct judge *j)
+{
+    const struct errand *e = j->errands;
+    uint32_t left = 0; /* of its COUNT */
+
+    for (uint32_t i = 0; i < j->n_entries; i++) {
+        const struct course *c = &j->courses[i];
+        if (c->delivered_by_ns == NEVER_NS) return; /* of an open XADD that came late */
+        if (may_be_skipped(c)) continue;
+        j->world->report.marks[c->n_reads > 0 ? MARK_consumed : MARK_unheard]++;
+        if (c->n_reads > 0 || left > 0) {
+            left = c->n_reads > 0 ? 0 : left - 1;
+            continue;
+        }
+        while (e < j->end &&
+               !(is_of_group(j, e) && errand_reads(e) && e->fate == FATE_OPEN))
+            e++;
+        if (e == j->end || e->asked_ns > c->delivered_by_ns)
+            world_fail(j->world, "entry " ID_FORMAT " went to nobody of g%u (G3)",
+                       ID_PARTS(j->entries[i].id), j->group);
+        e++;
+        left = ENTRIES_AT_ONCE - 1;
+    }
+}
+
+void consumers_judge(struct world *w, const struct history *h)
+{
+    struct judge j = {.world = w,
+                      .errands = (const void *)h->errands.at,
+                      .end = (const void *)(h->errands.at + h->errands.len),
+                      .mentions = (const void *)h->mentions.at};
+
+    find_entries(&j);
+    j.courses = mem_zero(&w->mem, (j.n_entries + 1) * sizeof *j.courses);
+    judge_deleted(&j);
+    judge_stream(&j);
+    for (; j.group < GROUPS; j.group++) {
+        find_bounds(&j);
+        for (const struct errand *e = j.errands; e < j.end; e++) {
+            if (!is_of_group(&j, e) || e->fate != FATE_DONE) continue;
+            for (uint32_t i = 0; i < e->n; i++)
+                judge_mention(&j, e, i);
+            if (e->kind == ERRAND_PENDING) judge_absent(&j, e);
+        }
+        judge_unheard(&j);
+    }
+}

@@ -1,0 +1,156 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/checkers/trees.h"
+
+#include <inttypes.h>
+
+#include "base/hash.h"
+#include "data/collection/hash_order.h"
+
+enum { ID_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
+
+struct audit { /* of one replica */
+    struct world *world;
+    const struct machine *machine;
+    struct shard *shard;
+    struct tree_id id;   /* of the tree at hand */
+    struct hmap reached; /* hashes of the keys of pages */
+    struct hmap dead;    /* hashes of ids */
+    uint64_t digest;
+};
+
+static _Noreturn void fail(const struct audit *a, const char *what)
+{
+    world_fail(a->world, "%s, group %" PRIu32 " at %" PRIu64 ": %s", a->machine->name,
+               shard_group(a->shard).v, shard_applied(a->shard).v, what);
+}
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    struct audit *a = ctx;
+    uint8_t key[PAGE_KEY_BYTES];
+
+    page_key(key, a->id, number);
+    hmap_put(&a->reached, hash64((struct bytes){key, sizeof key}), a);
+    return store_page(shard_store(a->shard), a->id, number);
+}
+
+/* A staged deadline comes there with its commit. */
+static bool is_indexed(struct store *store, const struct timed *timed)
+{
+    struct wall next;
+
+    if (timed->count == 0 || store_has_staged(store)) return true;
+    return store_next_deadline(store, &next) && next.ms <= timed->first_ms;
+}
+
+static void visit_key(struct audit *a, struct bytes key, const struct item *item)
+{
+    const struct tree_pages pages = {.find = find_page, .ctx = a};
+    struct buf last = buf_new(&a->world->mem);
+    struct collection c;
+    struct tree_walk walk;
+    struct element e;
+    uint64_t n = 0;
+
+    if (!item_has_fields(item->type)) return;
+    a->digest = hash64_pair(key, item->value, a->digest + (uint64_t)item->deadline_ms);
+    collection_open(&c, item->value, &pages, last.mem);
+    a->id = c.id;
+    a->world->report.marks[MARK_chunked] += item->type == ITEM_CHUNKS;
+    for (tree_seek(&walk, &c.tree, buf_bytes(&last)); tree_next(&walk, &e); n++) {
+        if (bytes_compare(buf_bytes(&last), e.key) >= 0)
+            fail(a, "elements out of order (E4)");
+        last.len = 0;
+        buf_put(&last, e.key.at, e.key.len);
+        a->digest = hash64_pair(e.key, e.apart != 0 ? find_page(a, e.apart) : e.value,
+                                a->digest);
+    }
+    if (n != c.tree.count) fail(a, "a tree miscounts its elements (E4)");
+    if (item->type == ITEM_HASH && !hash_order_is_sound(item->value))
+        fail(a, "the order of a hash does not match its fields (E4)");
+    if (!is_indexed(shard_store(a->shard), &c.timed))
+        fail(a, "a deadline of a field is forgotten (E7)");
+    tree_walk_end(&walk);
+    collection_close(&c);
+    buf_free(&last);
+}
+
+static void visit_system(struct audit *a, struct bytes key, const struct item *item)
+{
+    (void)item;
+    if (key.at[0] == SYSTEM_DEAD)
+        hmap_put(&a->dead, hash64((struct bytes){key.at + 1, ID_BYTES}), a);
+}
+
+static void visit_page(struct audit *a, struct bytes key, const struct item *item)
+{
+    const bool reached = hmap_find(&a->reached, hash64(key)) != NULL;
+    const bool dead = hmap_find(&a->dead, hash64((struct bytes){key.at, ID_BYTES})) !=
+                      NULL;
+
+    if (!reached && !dead) fail(a, "a page is left behind (E5)");
+    if (reached && dead) fail(a, "the tree of a key is to be swept (E5)");
+    a->world->report.marks[MARK_pages_dead] += dead;
+    a->world->report.marks[MARK_values_apart] += item->type == ITEM_APART;
+}
+
+static void visit_all(struct audit *a, enum place_kind kind,
+                      void (*visit)(struct audit *a, struct bytes key,
+                                    const struct item *item))
+{
+    struct key_place from = {(uint64_t)kind << KEY_PLACE_BITS}, at;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t skip = 0;
+         store_walk(shard_store(a->shard), from, skip, &at, &key, &item); from = at) {
+        skip = at.v == from.v ? skip + 1 : 1;
+        visit(a, key, &item);
+    }
+}
+
+static void compare(const struct audit *a, struct hmap *states)
+{
+    const uint64_t at = (uint64_t)shard_group(a->shard).v << 32 |
+                        shard_applied(a->shard).v;
+    void *digest = (void *)(uintptr_t)(a->digest | 1); /* NOLINT: no address */
+    const void *other = hmap_put(states, at, digest);
+
+    if (other != NULL && other != digest)
+        fail(a, "another replica had other collections there (E6)");
+}
+
+/* True: it has nothing to sweep. */
+static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
+{
+    struct audit a = {.world = m->world,
+                      .machine = m,
+                      .shard = s,
+                      .reached = hmap_new(states->mem),
+                      .dead = hmap_new(states->mem)};
+
+    visit_all(&a, PLACE_KEY, visit_key);
+    visit_all(&a, PLACE_SYSTEM, visit_system);
+    visit_all(&a, PLACE_PAGE, visit_page);
+    if (!store_has_staged(shard_store(s))) compare(&a, states);
+    const bool tidy = a.dead.count == 0;
+    hmap_free(&a.reached);
+    hmap_free(&a.dead);
+    return tidy;
+}
+
+bool trees_audit(struct world *w, struct hmap *states, struct bytes fleeting)
+{
+    bool tidy = true;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct machine *m = &w->machines[i];
+        struct shard *s;
+        struct item item;
+
+        if (m->life == NULL) continue;
+        for (uint32_t at = 0; (s = server_shard(m->life->server, &at)) != NULL;)
+            tidy &= audit(m, s, states) && !store_find(shard_store(s), fleeting, &item);
+    }
+    return tidy;
+}

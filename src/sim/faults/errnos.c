@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/faults/errnos.h"
+
+#include <errno.h>
+#include <inttypes.h>
+
+#include "base/file_error.h"
+#include "sim/world/world.h"
+
+enum {
+    N_ERRNOS = 12,
+    FAULTS_PER_SEED = 6, /* as many as the plan draws at most */
+    PAIRS = N_ERRNOS * PLACE_END,
+    STRIDE = 31,       /* through them, so that a few seeds see some of all */
+    GOES_ON_MS = 1000, /* to end for a broken disk */
+};
+
+_Static_assert(PAIRS % STRIDE != 0, "some are left out");
+
+static const int errnos[N_ERRNOS] = {ENOSPC, EDQUOT, EFBIG, EMFILE, ENFILE, ENOMEM,
+                                     EINTR,  EAGAIN, EIO,   EROFS,  ENXIO,  EUCLEAN};
+
+static void draw(const struct world *w, const struct fault *f, enum errno_place *place,
+                 int *error)
+{
+    const uint64_t at = (w->seed * FAULTS_PER_SEED + (uint64_t)f->n) * STRIDE % PAIRS;
+
+    *error = errnos[at % N_ERRNOS];
+    *place = (enum errno_place)(at / N_ERRNOS);
+}
+
+void errnos_begin(struct machine *m, const struct fault *f)
+{
+    enum errno_place place;
+    int error;
+
+    draw(m->world, f, &place, &error);
+    m->errnos[place] = error;
+    world_say(m->world, "     place %d of %s: %s", (int)place, m->name,
+              trouble_text(error));
+}
+
+void errnos_end(struct machine *m, const struct fault *f)
+{
+    enum errno_place place;
+    int error;
+
+    draw(m->world, f, &place, &error);
+    m->errnos[place] = 0;
+}
+
+enum errno_place errnos_place(const struct wal_op *op)
+{
+    return (enum errno_place)(PLACE_LOG + 2 * (int)op->kind + op->beside);
+}
+
+/* A file that can't be removed is met again at the next start, and rollback/ is tried again whatever
+ * it is. */
+static bool ends_server(const struct machine *m, enum errno_place place, int error)
+{
+    if (place == PLACE_ROLLBACK || place / 2 == WAL_OP_REMOVE) return false;
+    return !trouble_passes(error) || !m->life->ready;
+}
+
+int errnos_at(struct machine *m, enum errno_place place)
+{
+    struct world *w = m->world;
+    struct life *l = m->life;
+    const int error = m->errnos[place];
+
+    if (l->broken_ns != 0 && w->time.now_ns > l->broken_ns + GOES_ON_MS * MS_NS)
+        world_fail(w, "%s goes on with a disk that is broken", m->name);
+    if (error == 0 || place / 2 == WAL_OP_READ) return 0;
+    w->report.marks[trouble_passes(error) ? MARK_writes_lacked : MARK_writes_broken]++;
+    if (!ends_server(m, place, error) || l->broken_ns != 0) return error;
+    l->broken_ns = w->time.now_ns;
+    m->may_exit++;
+    return error;
+}

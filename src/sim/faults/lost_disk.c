@@ -1,0 +1,176 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/faults/lost_disk.h"
+
+#include "sim/workloads/client.h"
+
+enum { LOOK_MS = 200 };
+
+static void on_look(void *ctx, uint64_t number, uint64_t unused);
+
+static void look_later(struct world *w, uint64_t number)
+{
+    timeline_at(&w->time, w->time.now_ns + LOOK_MS * MS_NS, on_look, w, number, 0);
+}
+
+/* ---- whose disk may go ---- */
+
+static bool was_lost(const struct world *w, struct server_id id)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (w->machines[i].lost_id.v == id.v) return true;
+    return false;
+}
+
+static bool is_whole(struct world *w, struct group_id group)
+{
+    const int leader = world_leader(w, group);
+
+    if (leader < 0) return false;
+    const struct raft_info info = shard_status(
+        world_replica(&w->machines[leader], group));
+    if (!info.ready || info.joint || !info.config_committed) return false;
+    for (uint32_t i = 0; i < info.config.n_voters; i++)
+        if (was_lost(w, info.config.voters[i])) return false;
+    return info.config.n_voters >= 3;
+}
+
+/* All acceptors have what was agreed on, as far as this one knows. */
+static bool is_agreed(const struct world *w, const struct shard *s)
+{
+    struct server_id ids[PAXOS_MEMBERS_MAX];
+    const uint32_t n = shard_members_now(s, ids);
+
+    for (uint32_t i = 0; i < n; i++)
+        if (was_lost(w, ids[i])) return false;
+    return n >= 3;
+}
+
+static bool one_may_go(struct world *w)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct life *l = w->machines[i].life;
+        if (l == NULL || !l->ready) continue;
+        const struct shard *s;
+        for (uint32_t k = 0; (s = server_shard(l->server, &k)) != NULL;) {
+            if (shard_is_acceptor(s) && !is_agreed(w, s)) return false;
+            if (shard_is_site(s)) continue; /* what only it has is lost, and no more */
+            if (!is_whole(w, shard_group(s))) return false;
+        }
+    }
+    return true;
+}
+
+/* ---- and how it is back ---- */
+
+static void on_again(void *ctx, uint64_t number, uint64_t machine)
+{
+    struct world *w = ctx;
+    struct machine *m = &w->machines[machine];
+
+    (void)number;
+    m->power = true;
+    if (m->life == NULL) world_start(w, m->index);
+}
+
+/* ---- what is found ---- */
+
+uint32_t lost_members(struct world *w)
+{
+    const uint32_t n = w->plan->machines;
+
+    if ((w->plan->traits & PLAN_FOUND) == 0) return n;
+    w->machines[n - 1].removed = true; /* until it has a disk */
+    return n - 1;
+}
+
+static struct machine *finder(struct world *w)
+{
+    struct machine *m = &w->machines[w->plan->machines - 1];
+
+    return (w->plan->traits & PLAN_FOUND) != 0 && m->removed ? m : NULL;
+}
+
+/* The other machine has the disk now, and its server goes by the same name. */
+static void keep_old_disk(struct world *w, uint64_t number, struct machine *from,
+                          struct machine *to)
+{
+    const struct disk disk = from->disk;
+    struct kv_memory *kv = from->kv;
+
+    world_wipe(w, to->index);
+    from->disk = to->disk;
+    from->kv = to->kv;
+    to->disk = disk;
+    to->kv = kv;
+    memcpy(to->name, from->name, sizeof to->name);
+    to->lost_number = number + 1;
+}
+
+static void on_found(void *ctx, uint64_t machine, uint64_t lost_number)
+{
+    struct world *w = ctx;
+    struct machine *m = &w->machines[machine];
+
+    if (w->calm || !m->removed || m->lost_number != lost_number) return;
+    m->removed = false;
+    m->removal_asked = m->power = true;
+    world_start(w, m->index);
+}
+
+static void lose(struct world *w, uint64_t number, struct machine *m)
+{
+    const struct fault *f = &w->story.faults[number];
+
+    m->lost_id = server_self(m->life->server);
+    w->disks_lost++;
+    w->report.marks[MARK_power_cuts]++;
+    world_kill(w, m->index, true);
+    if (finder(w) != NULL) keep_old_disk(w, number, m, finder(w));
+    world_wipe(w, m->index);
+    if (w->founder == m->index) w->founder = m->index == 0;
+    timeline_at(&w->time, w->time.now_ns + f->lasts_ns, on_again, w, number, m->index);
+}
+
+/* Until the disk can go; and then, now and again, the operator's word, until it is a member. */
+static void on_look(void *ctx, uint64_t number, uint64_t unused)
+{
+    struct world *w = ctx;
+    struct fault *f = &w->story.faults[number];
+    struct machine *m = &w->machines[f->a];
+    const bool is_there = m->life != NULL && m->life->ready;
+
+    (void)unused;
+    if (f->b == 0) {
+        if (w->calm) return;
+        f->b = is_there && one_may_go(w);
+        if (f->b != 0) lose(w, number, m);
+    } else if (is_there) {
+        w->report.marks[MARK_renewed]++;
+        w->disks_lost--;
+        if (finder(w) != NULL && finder(w)->lost_number == number + 1)
+            timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2 * SEC_NS),
+                        on_found, w, finder(w)->index, number + 1);
+        return;
+    } else if (prng_chance(&w->faults, 150)) {
+        clients_server(w, ORDER_RENEW, f->a, 0);
+    }
+    look_later(w, number);
+}
+
+void lost_begins(struct world *w, uint64_t number)
+{
+    struct fault *f = &w->story.faults[number];
+
+    if (f->a == MACHINE_LEADER) {
+        const int leader = world_leader(w, world_first_group(w));
+        f->a = leader < 0 ? 0 : (uint32_t)leader;
+    }
+    if ((w->plan->traits & PLAN_FOUND) != 0) f->a %= w->plan->machines - 1;
+    f->b = 0; /* not lost yet */
+    on_look(w, number, 0);
+}
+
+bool lost_are_back(struct world *w)
+{
+    return w->disks_lost == 0;
+}

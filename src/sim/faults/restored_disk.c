@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/faults/restored_disk.h"
+
+#include "sim/checkers/checks.h"
+#include "sim/checkers/sites.h"
+
+struct disk_copy {
+    struct disk disk;
+    struct kv_memory *kv;
+};
+
+/* ---- a copy ---- */
+
+static void copy_files(struct world *w, const struct disk *from, struct disk *to)
+{
+    struct wal_file *files = mem_alloc(&w->mem, DISK_FILES_MAX * sizeof *files);
+    const uint32_t n = disk_list(from, files, DISK_FILES_MAX);
+
+    disk_init(to, &w->mem);
+    for (uint32_t i = 0; i < n; i++) {
+        const struct wal_file *f = &files[i];
+        uint8_t *all = mem_alloc(&w->mem, f->length + 1);
+        uint64_t got = 0;
+        /* Sectors that can't be read are no matter of this story. */
+        int error = disk_read((struct disk *)(uintptr_t)from, f->file, 0, all, f->length,
+                              &got);
+        if (error == 0) error = disk_create(to, f->file, f->length);
+        if (error == 0) error = disk_write(to, f->file, 0, (struct bytes){all, got});
+        if (error == 0) error = disk_sync(to, f->file, UINT64_MAX);
+        check(error == 0);
+        mem_free(&w->mem, all, f->length + 1);
+    }
+    mem_free(&w->mem, files, DISK_FILES_MAX * sizeof *files);
+}
+
+struct engine_copy {
+    struct kv_job job;
+    struct kv from;
+};
+
+static int copy_keys(struct kv_job *job, struct kv_txn *txn)
+{
+    const struct kv *from = &((struct engine_copy *)(void *)job)->from;
+    struct kv_reader *reader = from->ops->reader_open(from->engine);
+    struct bytes key, value;
+    int error = 0;
+
+    for (bool more = from->ops->seek(reader, (struct bytes){NULL, 0}, &key, &value);
+         more && error == 0; more = from->ops->next(reader, &key, &value))
+        error = job->ops->put(txn, key, value);
+    from->ops->reader_close(from->engine, reader);
+    return error;
+}
+
+/* ---- how it is taken, and comes back ---- */
+
+static bool votes(const struct machine *m)
+{
+    for (uint32_t i = 0;;) {
+        const struct shard *s = server_shard(m->life->server, &i);
+        if (s == NULL) return false;
+        if (shard_is_site(s)) continue;
+        const struct raft_info info = shard_status(s);
+        for (uint32_t k = 0; k < info.config.n_voters; k++)
+            if (info.config.voters[k].v == server_self(m->life->server).v) return true;
+    }
+}
+
+void copies_take(struct machine *m)
+{
+    struct world *w = m->world;
+
+    if (m->copy != NULL || m->life == NULL || !m->life->ready || votes(m)) return;
+    world_kill(w, m->index, false);
+    struct disk_copy *c = m->copy = mem_alloc(&w->mem, sizeof *c);
+    copy_files(w, &m->disk, &c->disk);
+    c->kv = kv_memory_new(&w->mem);
+    const struct kv to = kv_memory_kv(c->kv);
+    struct engine_copy copy = {{.run = copy_keys, .writes = true, .ops = to.ops},
+                               kv_memory_kv(m->kv)};
+    const int error = kv_memory_run(c->kv, &copy.job, 0);
+    check(error == 0);
+    world_start(w, m->index);
+}
+
+void copies_drop(struct machine *m)
+{
+    if (m->copy == NULL) return;
+    disk_free(&m->copy->disk);
+    kv_memory_free(m->copy->kv);
+    mem_free(&m->world->mem, m->copy, sizeof *m->copy);
+    m->copy = NULL;
+}
+
+void copies_return(struct machine *m)
+{
+    struct world *w = m->world;
+    struct disk_copy *c = m->copy;
+
+    if (c == NULL) return;
+    if (m->life == NULL || !m->life->ready || votes(m)) {
+        copies_drop(m);
+        return;
+    }
+    world_kill(w, m->index, false);
+    checks_wiped(w, m->index);
+    sites_put_back(w, m->index);
+    disk_free(&m->disk);
+    kv_memory_free(m->kv);
+    m->disk = c->disk;
+    m->kv = c->kv;
+    m->copy = NULL;
+    mem_free(&w->mem, c, sizeof *c);
+    w->report.marks[MARK_put_back_disks]++;
+    world_start(w, m->index);
+}

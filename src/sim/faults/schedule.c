@@ -1,0 +1,243 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The story of a run: the faults that a seed draws from a plan, and how they are told. */
+#include <inttypes.h>
+
+#include "base/hash.h"
+#include "sim/faults/plan.h"
+
+struct prng prng_for(uint64_t seed, uint64_t concern)
+{
+    const uint64_t both[2] = {seed, concern};
+
+    return prng_seed(hash64((struct bytes){(const uint8_t *)both, sizeof both}));
+}
+
+static uint32_t some_machine(const struct plan *plan, struct prng *p)
+{
+    if (plan->machines > 1 && prng_chance(p, 400)) return MACHINE_LEADER;
+    return (uint32_t)prng_below(p, plan->machines);
+}
+
+/* Two sides, neither empty. */
+static void draw_sides(const struct plan *plan, struct prng *p, struct fault *f)
+{
+    const uint32_t all = (1u << plan->machines) - 1;
+
+    if (plan->machines <= 1) return;
+    f->a = (uint32_t)prng_range(p, 1, all - 1);
+    f->b = all & ~f->a;
+    /* Sometimes a single link, so that the graph is not a partition. */
+    if (prng_chance(p, 400)) {
+        const uint32_t from = (uint32_t)prng_below(p, plan->machines);
+        const uint32_t step = (uint32_t)prng_range(p, 1, plan->machines - 1);
+        f->a = 1u << from;
+        f->b = 1u << (from + step) % plan->machines;
+    }
+}
+
+static struct fault draw_fault(const struct plan *plan, const struct plan_fault *row,
+                               uint32_t victim, struct prng *p)
+{
+    struct fault f = {.kind = row->kind};
+
+    f.at_ns = prng_below(p, plan->storm_ms) * MS_NS + prng_below(p, MS_NS);
+    f.lasts_ns = prng_range(p, row->short_ms, row->long_ms) * MS_NS;
+    f.n = row->low + (int64_t)prng_below(p, (uint64_t)(row->high - row->low) + 1);
+    f.a = some_machine(plan, p);
+    switch (row->kind) {
+    case FAULT_CUT:
+    case FAULT_CUT_BOTH:
+    case FAULT_CUT_AT_JOINT: draw_sides(plan, p, &f); break;
+    case FAULT_KILL_NEW_LEADER:
+    case FAULT_DEPOSE:
+    case FAULT_FORCE: f.a = MACHINE_LEADER; break;
+    case FAULT_FLIP:
+    case FAULT_FLIP_LIVE:
+    case FAULT_SHORTEN:
+    case FAULT_SPOIL:
+    case FAULT_SPOIL_LIVE:
+        if ((plan->traits & PLAN_ONE_VICTIM) != 0) f.a = victim;
+        break;
+    case FAULT_FAILOVER:
+    case FAULT_DEAF_AT_FAILOVER: f.a = (uint32_t)prng_below(p, plan->machines); break;
+    case FAULT_POWER:
+        if ((plan->traits & PLAN_POWER_VICTIM) != 0) f.a = victim;
+        break;
+    case FAULT_WALL_JUMP:
+        if ((plan->traits & PLAN_WRONG_CLOCK) != 0) f.a = victim;
+        break;
+    case FAULT_PAUSE:
+        if (f.n != 0) f.a = MACHINE_LEADER;
+        f.n = 0;
+        break;
+    case FAULT_REPLICAS: f.n = f.n / 2 * 2 + 1; break; /* 1, 3, 5 */
+    case FAULT_SERVER:
+        f.a = (uint32_t)prng_below(p, plan->machines);
+        f.b = (uint32_t)prng_below(p, plan->machines);
+        break;
+    case FAULT_KILL:
+    case FAULT_KILL_ASKED:
+    case FAULT_PAUSE_ASKED:
+    case FAULT_KILL_HALVED:
+    case FAULT_KILL_INSTALLED:
+    case FAULT_AWAY:
+    case FAULT_DISASTER:
+    case FAULT_ALTER:
+    case FAULT_POWER_ALL:
+    case FAULT_CUT_CLIENTS:
+    case FAULT_BREAK:
+    case FAULT_SLOW_LINKS:
+    case FAULT_FRAMES:
+    case FAULT_DISK_SLOW:
+    case FAULT_DISK_STALL:
+    case FAULT_DISK_FULL:
+    case FAULT_ERRNO:
+    case FAULT_SYNC_ERROR:
+    case FAULT_ENGINE_ERROR:
+    case FAULT_WRONG_SECRET:
+    case FAULT_CLOCK_RATE:
+    case FAULT_STOP:
+    case FAULT_START:
+    case FAULT_UPGRADE:
+    case FAULT_LOST:
+    case FAULT_OUTCAST:
+    case FAULT_KIND_END: break;
+    case FAULT_COPY: f.a = plan->machines - 1; break;
+    }
+    return f;
+}
+
+static void story_put(struct story *story, const struct fault *f)
+{
+    uint32_t at = story->n;
+
+    if (story->n == STORY_MAX) return;
+    for (; at > 0 && story->faults[at - 1].at_ns > f->at_ns; at--)
+        story->faults[at] = story->faults[at - 1];
+    story->faults[at] = *f;
+    story->n++;
+}
+
+/* It comes in the middle.  Links are cut and machines stand still before it only: behind it the old
+ * ones are to hear of it, and the others to be as busy as can be. */
+static void place_around_disaster(const struct plan *plan, struct fault *f)
+{
+    const uint64_t storm_ns = plan->storm_ms * MS_NS;
+
+    if (f->kind == FAULT_DISASTER) f->at_ns = storm_ns / 4 + f->at_ns / 8;
+    if (f->kind == FAULT_CUT_BOTH || f->kind == FAULT_PAUSE) f->at_ns = f->at_ns * 3 / 8;
+    if (f->kind == FAULT_CUT_BOTH && f->at_ns + f->lasts_ns > storm_ns * 3 / 8)
+        f->lasts_ns = storm_ns * 3 / 8 - f->at_ns;
+}
+
+uint32_t plan_victim(const struct plan *plan, uint64_t seed)
+{
+    struct prng p = prng_for(seed, PRNG_STORY);
+
+    return (uint32_t)prng_below(&p, plan->machines);
+}
+
+void story_draw(struct story *story, const struct plan *plan, uint64_t seed)
+{
+    struct prng p = prng_for(seed, PRNG_STORY);
+    const uint32_t victim = (uint32_t)prng_below(&p, plan->machines);
+    uint32_t started = 1, upgraded = 0, errnos = 0;
+
+    memset(story, 0, sizeof *story);
+    for (uint32_t i = 0; i < PLAN_FAULTS_MAX && plan->faults[i].kind != 0; i++) {
+        const struct plan_fault *row = &plan->faults[i];
+        const uint64_t times = prng_range(&p, row->few, row->many);
+        for (uint64_t k = 0; k < times; k++) {
+            struct fault f = draw_fault(plan, row, victim, &p);
+            if (f.kind == FAULT_START) f.a = started++;
+            if (f.kind == FAULT_START) f.at_ns /= 2;
+            if (f.kind == FAULT_ERRNO) f.n = errnos++;
+            if (f.kind == FAULT_UPGRADE) f.a = upgraded++ % plan->machines;
+            if ((plan->traits & PLAN_RECOVERS) != 0) place_around_disaster(plan, &f);
+            story_put(story, &f);
+        }
+    }
+}
+
+static const char *fault_name(enum fault_kind kind)
+{
+    switch (kind) {
+    case FAULT_KILL: return "kill";
+    case FAULT_POWER: return "power cut";
+    case FAULT_POWER_ALL: return "power cut of all";
+    case FAULT_CUT: return "cut one way";
+    case FAULT_CUT_BOTH: return "cut both ways";
+    case FAULT_CUT_CLIENTS: return "cut from clients";
+    case FAULT_DEPOSE: return "cut from its followers, with a slow clock,";
+    case FAULT_BREAK: return "break connections";
+    case FAULT_SLOW_LINKS: return "slow links";
+    case FAULT_FRAMES: return "frames lost, doubled, overtaken";
+    case FAULT_DISK_SLOW: return "slow disk";
+    case FAULT_DISK_STALL: return "disk stands still";
+    case FAULT_DISK_FULL: return "disk full";
+    case FAULT_ERRNO: return "writes fail";
+    case FAULT_SYNC_ERROR: return "sync fails";
+    case FAULT_FLIP: return "bits flipped, killed";
+    case FAULT_FLIP_LIVE: return "bits flipped under way";
+    case FAULT_CLOCK_RATE: return "clock rate";
+    case FAULT_WALL_JUMP: return "wall clock jumps";
+    case FAULT_PAUSE: return "paused";
+    case FAULT_STOP: return "stopped by the operator";
+    case FAULT_FAILOVER: return "hand-over";
+    case FAULT_DEAF_AT_FAILOVER: return "hand-over, and the old leader goes deaf,";
+    case FAULT_REPLICAS: return "number of replicas";
+    case FAULT_ALTER: return "another policy";
+    case FAULT_START: return "first start";
+    case FAULT_UPGRADE: return "a newer version";
+    case FAULT_KILL_NEW_LEADER: return "kill, as it begins,";
+    case FAULT_KILL_ASKED: return "kill, as it has been asked for a transaction,";
+    case FAULT_PAUSE_ASKED: return "paused, as it has been asked for a transaction,";
+    case FAULT_KILL_INSTALLED: return "kill, as it has taken in a snapshot,";
+    case FAULT_KILL_HALVED: return "kill, as a checkpoint is half written,";
+    case FAULT_SHORTEN: return "log file shortened, killed";
+    case FAULT_SPOIL: return "sectors unreadable, killed";
+    case FAULT_SPOIL_LIVE: return "sectors unreadable under way";
+    case FAULT_ENGINE_ERROR: return "engine's commit fails";
+    case FAULT_WRONG_SECRET: return "wrong secret";
+    case FAULT_CUT_AT_JOINT: return "cut when a joint membership begins";
+    case FAULT_SERVER: return "drained, active again, removed, or replaced:";
+    case FAULT_AWAY: return "gone";
+    case FAULT_DISASTER: return "all but one lost";
+    case FAULT_FORCE: return "trouble, and FORCE";
+    case FAULT_LOST: return "disk lost";
+    case FAULT_COPY: return "back to an older copy of its disk";
+    case FAULT_OUTCAST: return "cut off and removed";
+    case FAULT_KIND_END: break;
+    }
+    check(false);
+    return "";
+}
+
+static void tell_mask(struct buf *out, uint32_t mask)
+{
+    for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
+        if ((mask & (1u << i)) != 0) buf_putf(out, "s%" PRIu32, i + 1);
+}
+
+void fault_tell(struct buf *out, uint32_t number, const struct fault *f)
+{
+    buf_putf(out, "  %3" PRIu32 "  at %9.3f ms  %s", number, (double)f->at_ns / 1e6,
+             fault_name(f->kind));
+    if (f->kind == FAULT_CUT || f->kind == FAULT_CUT_BOTH ||
+        f->kind == FAULT_CUT_AT_JOINT) {
+        buf_putf(out, " ");
+        tell_mask(out, f->a);
+        buf_putf(out, f->kind == FAULT_CUT ? " -> " : " <-> ");
+        tell_mask(out, f->b);
+    } else if (f->kind != FAULT_POWER_ALL && f->kind != FAULT_FRAMES &&
+               f->kind != FAULT_REPLICAS && f->kind != FAULT_ALTER &&
+               f->kind != FAULT_FORCE && f->kind != FAULT_DISASTER) {
+        if (f->a == MACHINE_LEADER)
+            buf_putf(out, " of the leader");
+        else
+            buf_putf(out, " s%" PRIu32, f->a + 1);
+    }
+    if (f->n != 0) buf_putf(out, " (%" PRId64 ")", f->n);
+    if (f->lasts_ns > 0) buf_putf(out, " for %.0f ms", (double)f->lasts_ns / 1e6);
+    buf_putf(out, "\n");
+}

@@ -1,0 +1,257 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/client_caching.h"
+
+#include <stdio.h>
+
+#include "base/text.h"
+#include "sim/workloads/caller.h"
+
+enum {
+    CACHERS = 3,
+    WRITERS = 2,
+    KEYS = 1024, /* own:C0 ...: each is written for KEY_MS */
+    KEY_MS = 100,
+    WRITES = 4096,   /* own:E0 ...: each is written once */
+    AUDITED = 40,    /* so many of the last keys are read although they are cached */
+    STALE_MS = 4000, /* a deposed leader has noticed by then */
+    TICK_MS = 30,
+    KEY_PREFIX_BYTES = sizeof "own:C" - 1,
+};
+
+struct cached {
+    uint64_t read_ns;  /* 0: it is not in the cache */
+    int64_t value;     /* -1: no such key */
+    uint64_t stale_ns; /* since when another is known; 0: none is */
+};
+
+struct cacher { /* or a writer */
+    struct cachers *all;
+    struct prng prng;
+    struct caller caller;
+    uint32_t waits; /* for so many answers */
+    enum { ASKED_NOTHING = 0, ASKED_OTHER, ASKED_KEY, ASKED_WRITE } asked;
+    uint32_t key;
+    struct cached cache[KEYS];
+    bool heard[WRITES];
+};
+
+struct cachers {
+    struct world *world;
+    struct cacher list[CACHERS + WRITERS];
+    uint64_t begun_ns;
+    uint32_t writes,
+        found; /* found: in the end, all that were announced before this one */
+    bool announced[WRITES];
+    bool ends;
+};
+
+static uint32_t key_now(const struct cachers *all)
+{
+    return (uint32_t)((all->world->time.now_ns - all->begun_ns) / (KEY_MS * MS_NS) %
+                      KEYS);
+}
+
+/* False: the key is not one of these. */
+static bool number_of(struct bytes key, const char *prefix, int64_t *n)
+{
+    return key.len > KEY_PREFIX_BYTES && memcmp(key.at, prefix, KEY_PREFIX_BYTES) == 0 &&
+           parse_i64(
+               (struct bytes){key.at + KEY_PREFIX_BYTES, key.len - KEY_PREFIX_BYTES}, n);
+}
+
+/* ---- what comes ---- */
+
+static void pushed(struct cacher *c, const struct answer_read *a)
+{
+    const struct answer_part *last = &a->parts[a->n - 1];
+    struct world *w = c->all->world;
+    int64_t n;
+
+    if (!bytes_equal(a->parts[1].b, BYTES_OF("invalidate"))) {
+        if (!number_of(last->b, "own:E", &n)) return;
+        if (c->heard[n]) world_fail(w, "write %d is announced twice (E1)", (int)n);
+        c->heard[n] = c->all->announced[n] = true;
+        w->report.marks[MARK_heard]++;
+    } else if (last->type == '_') {
+        memset(c->cache, 0, sizeof c->cache);
+    } else if (number_of(last->b, "own:C", &n)) {
+        c->cache[n] = (struct cached){0};
+        w->report.marks[MARK_invalidated]++;
+    }
+}
+
+static void keep(struct cacher *c, const struct answer_part *reply)
+{
+    struct world *w = c->all->world;
+    struct cached *at = &c->cache[c->key];
+    int64_t value = -1;
+
+    check(reply->type == '_' || parse_i64(reply->b, &value));
+    if (at->read_ns == 0) *at = (struct cached){w->time.now_ns, value, 0};
+    if (at->value != value && at->stale_ns == 0) at->stale_ns = w->time.now_ns;
+}
+
+/* All that was read before this write was sent is stale, unless the write may be lost. */
+static void written(const struct cacher *writer)
+{
+    const struct world *w = writer->all->world;
+
+    for (uint32_t i = 0; i < CACHERS && (w->plan->traits & PLAN_LOSSY) == 0; i++) {
+        struct cached *at = &writer->all->list[i].cache[writer->key];
+        if (at->read_ns != 0 && at->read_ns < writer->caller.asked_ns &&
+            at->stale_ns == 0)
+            at->stale_ns = w->time.now_ns;
+    }
+}
+
+/* With each answer: only then is the server known to run. */
+static void judge(const struct cacher *c)
+{
+    struct world *w = c->all->world;
+
+    for (uint32_t key = 0; key <= key_now(c->all); key++) {
+        const uint64_t since_ns = c->cache[key].stale_ns;
+        if (since_ns != 0 && w->time.now_ns > since_ns + STALE_MS * MS_NS)
+            world_fail(w, "own:C%u stays stale in a cache at s%u (E3)", key,
+                       c->caller.target + 1);
+    }
+}
+
+static void answered(void *ctx, const struct answer_read *a)
+{
+    struct cacher *c = ctx;
+    const char type = a->parts[0].type;
+
+    if (type == '>') {
+        pushed(c, a);
+        return;
+    }
+    c->waits--;
+    if (c->asked == ASKED_KEY && type != '-') keep(c, &a->parts[0]);
+    if (c->asked == ASKED_KEY) judge(c);
+    if (c >= c->all->list + CACHERS && c->waits == 1 && type == '+') written(c);
+    if (c->asked == ASKED_WRITE && type == '$') c->all->found = c->key + 1;
+}
+
+static void gone(void *ctx)
+{
+    struct cacher *c = ctx;
+
+    c->waits = 0;
+    c->asked = ASKED_NOTHING;
+    memset(c->cache, 0, sizeof c->cache);
+    memset(c->heard, 0, sizeof c->heard);
+}
+
+/* ---- what is asked ---- */
+
+static void write_next(struct cacher *c)
+{
+    struct cachers *all = c->all;
+    char text[80];
+
+    if (all->ends || all->writes == WRITES || prng_chance(&c->prng, 700)) return;
+    snprintf(text, sizeof text, "SET own:C%u %u\r\nSET own:E%u x\r\n", key_now(all),
+             all->writes, all->writes);
+    c->key = key_now(all);
+    all->writes++;
+    c->waits = 2;
+    caller_ask(&c->caller, text);
+}
+
+static void greet(struct cacher *c)
+{
+    char text[160];
+
+    snprintf(text, sizeof text,
+             "HELLO 3\r\nCONFIG SET notify-keyspace-events E$\r\n"
+             "SUBSCRIBE __keyevent@0__:set\r\nCLIENT TRACKING ON%s\r\n",
+             prng_chance(&c->prng, 300) ? " BCAST PREFIX own:C" : "");
+    c->waits = 3;
+    c->asked = ASKED_OTHER;
+    caller_ask(&c->caller, text);
+}
+
+static void read_next(struct cacher *c)
+{
+    struct cachers *all = c->all;
+    char text[40];
+
+    if (all->ends && (c != all->list || cachers_finished(all->world))) return;
+    c->asked = all->ends ? ASKED_WRITE : ASKED_KEY;
+    c->key = all->ends ? all->found : key_now(all);
+    if (!all->ends && c->cache[c->key].read_ns != 0 && c->key >= AUDITED)
+        c->key -= (uint32_t)prng_below(&c->prng, AUDITED);
+    snprintf(text, sizeof text, "GET own:%c%u\r\n", all->ends ? 'E' : 'C', c->key);
+    c->waits = 1;
+    caller_ask(&c->caller, text);
+}
+
+static void on_tick(void *ctx, uint64_t number, uint64_t unused)
+{
+    struct world *w = ctx;
+    struct cacher *c = &w->cachers->list[number];
+    const uint64_t most_ms = w->cachers->ends && number == 0 ? 2 : TICK_MS;
+
+    (void)unused;
+    if (caller_tick(&c->caller, c->waits > 0) && c->waits == 0) {
+        if (number >= CACHERS)
+            write_next(c);
+        else if (c->asked == ASKED_NOTHING)
+            greet(c);
+        else
+            read_next(c);
+    }
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS),
+                on_tick, w, number, 0);
+}
+
+/* ---- the whole ---- */
+
+struct cachers *cachers_new(struct world *w)
+{
+    if (!w->plan->cachers) return NULL;
+
+    struct cachers *all = mem_zero(&w->mem, sizeof *all);
+    all->world = w;
+    for (uint32_t i = 0; i < CACHERS + WRITERS; i++) {
+        struct cacher *c = &all->list[i];
+        c->all = all;
+        c->prng = prng_for(w->seed, PRNG_CLIENTS + 520 + i);
+        c->caller = (struct caller){.world = w,
+                                    .node = ROAM_NODE + i,
+                                    .target = i % w->plan->machines,
+                                    .in = buf_new(&w->mem),
+                                    .answered = answered,
+                                    .gone = gone,
+                                    .ctx = c};
+    }
+    return all;
+}
+
+void cachers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    caller_stream(&w->cachers->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+}
+
+void cachers_begin(struct world *w)
+{
+    if (w->cachers == NULL) return;
+    w->cachers->begun_ns = w->time.now_ns;
+    for (uint32_t i = 0; i < CACHERS + WRITERS; i++)
+        on_tick(w, i, 0);
+}
+
+void cachers_finish(struct world *w)
+{
+    if (w->cachers != NULL) w->cachers->ends = true;
+}
+
+bool cachers_finished(struct world *w)
+{
+    struct cachers *all = w->cachers;
+
+    while (all != NULL && all->found < all->writes && !all->announced[all->found])
+        all->found++;
+    return all == NULL || all->found == all->writes;
+}

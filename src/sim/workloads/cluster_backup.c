@@ -1,0 +1,241 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/cluster_backup.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "sim/checkers/backup_contents.h"
+#include "sim/workloads/caller.h"
+#include "sim/workloads/cross_shard.h"
+
+enum { GROUPS_MAX = 16 };
+
+struct one { /* at one server */
+    struct holder *all;
+    struct caller caller;
+    bool waits;
+    uint32_t groups[GROUPS_MAX]; /* that it leads */
+    uint32_t n;
+};
+
+struct holder {
+    struct world *world;
+    struct prng prng;
+    struct one list[PLAN_MACHINES_MAX];
+    enum { RESTS = 0, HOLDS, FIXES, TAKES } phase;
+    uint32_t n_waiting;
+    uint32_t server, group; /* TAKES: at which we are */
+    bool failed;            /* this time */
+    bool finishing, finished;
+    uint64_t begun_ns;
+    struct copied copy;
+};
+
+/* ---- asking ---- */
+
+static void ask(struct one *c, const char *text)
+{
+    c->waits = true;
+    c->all->n_waiting++;
+    caller_ask(&c->caller, text);
+}
+
+static void hold(struct holder *h)
+{
+    struct buf text = buf_new(&h->world->mem);
+
+    buf_putf(&text, "BACKUP HOLD");
+    for (uint32_t g = 1; g <= world_first_group(h->world).v; g++)
+        buf_putf(&text, " %" PRIu32, g);
+    buf_putf(&text, "\r\n");
+    buf_put_u8(&text, 0);
+    h->begun_ns = h->world->time.now_ns;
+    h->phase = HOLDS;
+    for (uint32_t i = 0; i < h->world->plan->machines; i++) {
+        h->list[i].n = 0;
+        if (h->list[i].caller.up) ask(&h->list[i], (const char *)text.at);
+    }
+    buf_free(&text);
+}
+
+static void fix(struct holder *h)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < h->world->plan->machines; i++)
+        n += h->list[i].n;
+    h->failed = h->failed || n < world_first_group(h->world).v;
+    if (h->failed) return;
+    h->phase = FIXES;
+    for (uint32_t i = 0; i < h->world->plan->machines; i++)
+        if (h->list[i].n > 0) ask(&h->list[i], "BACKUP FIX\r\n");
+}
+
+/* The next shard's copy, of this server or the one after it. */
+static void take(struct holder *h)
+{
+    char text[40];
+
+    while (h->server < h->world->plan->machines && h->group == h->list[h->server].n) {
+        h->server++;
+        h->group = 0;
+    }
+    if (h->server < h->world->plan->machines) {
+        struct one *c = &h->list[h->server];
+        snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n",
+                 c->groups[h->group++]);
+        h->copy.told = -1;
+        ask(c, text);
+        return;
+    }
+    across_copied(h->world, &h->copy, h->begun_ns);
+    h->world->report.marks[MARK_copies]++;
+    h->finished = h->finishing;
+    h->phase = RESTS;
+}
+
+/* ---- answers ---- */
+
+static void refused(struct one *c, struct bytes text)
+{
+    static const char *const may_be[] = {"NOLEADER ", "NOQUORUM ", "UNCERTAIN ",
+                                         "FULL ",     "TXNABORT ", "ERR nothing is held"};
+    struct world *w = c->all->world;
+    bool known = false;
+
+    for (uint32_t i = 0; i < sizeof may_be / sizeof *may_be; i++)
+        known = known || (text.len > strlen(may_be[i]) &&
+                          memcmp(text.at, may_be[i], strlen(may_be[i])) == 0);
+    world_say(w, "     holder at s%u: %.*s", c->caller.target + 1, (int)text.len,
+              (const char *)text.at);
+    if (!known)
+        world_fail(w, "who holds all shards was answered: %.*s",
+                   (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
+    c->all->failed = true;
+}
+
+static void take_piece(struct holder *h, struct one *c, const struct answer_read *a)
+{
+    const struct answer_part *p = &a->parts[0];
+
+    if (p->type == '*') {
+        copied_begin(&h->copy, a);
+    } else if (p->type == '$') {
+        copied_take(&h->copy, p->b);
+    } else {
+        copied_end(&h->copy);
+        take(h);
+        return;
+    }
+    ask(c, "BACKUP NEXT\r\n");
+}
+
+static void take_answer(void *ctx, const struct answer_read *a)
+{
+    struct one *c = ctx;
+    struct holder *h = c->all;
+
+    if (!c->waits) world_fail(h->world, "an answer to nothing");
+    c->waits = false;
+    h->n_waiting--;
+    if (a->parts[0].type == '-') refused(c, a->parts[0].b);
+    if (h->failed) return;
+    if (h->phase == TAKES) {
+        take_piece(h, c, a);
+        return;
+    }
+    for (uint32_t i = 1; i < a->n && h->phase == HOLDS; i++)
+        c->groups[c->n++] = (uint32_t)a->parts[i].n;
+    if (h->n_waiting > 0) return;
+    if (h->phase == HOLDS) {
+        fix(h);
+        return;
+    }
+    h->phase = TAKES;
+    h->server = h->group = 0;
+    copied_clear(&h->copy);
+    take(h);
+}
+
+static void lose_answer(void *ctx)
+{
+    struct one *c = ctx;
+    struct holder *h = c->all;
+
+    h->n_waiting -= c->waits;
+    c->waits = false;
+    h->failed = h->failed || h->phase != RESTS;
+}
+
+/* ---- connections and time ---- */
+
+void holder_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    uint32_t i = 0;
+
+    while (i + 1 < w->plan->machines && w->holder->list[i].caller.stream != s)
+        i++;
+    caller_stream(&w->holder->list[i].caller, s, kind);
+}
+
+static void begin_anew(struct holder *h)
+{
+    for (uint32_t i = 0; i < h->world->plan->machines; i++)
+        caller_give_up(&h->list[i].caller);
+    h->phase = RESTS;
+    h->failed = false;
+}
+
+static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct world *w = ctx;
+    struct holder *h = w->holder;
+    bool any = false;
+
+    (void)unused;
+    (void)unused_too;
+    if (h->failed) begin_anew(h);
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        h->list[i].caller.target = i;
+        any = caller_tick(&h->list[i].caller, h->list[i].waits) || any;
+    }
+    if (any && h->phase == RESTS && !h->finished && !h->failed) hold(h);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&h->prng, 5 * MS_NS, SEC_NS),
+                on_tick, w, 0, 0);
+}
+
+struct holder *holder_new(struct world *w)
+{
+    if ((w->plan->traits & PLAN_BACKUPS) == 0 || (w->plan->traits & PLAN_APART) == 0)
+        return NULL;
+
+    struct holder *h = mem_zero(&w->mem, sizeof *h);
+    h->world = h->copy.world = w;
+    h->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
+    for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
+        h->list[i] = (struct one){.all = h,
+                                  .caller = {.world = w,
+                                             .node = TAKER_NODE,
+                                             .in = buf_new(&w->mem),
+                                             .answered = take_answer,
+                                             .gone = lose_answer,
+                                             .ctx = &h->list[i]}};
+    return h;
+}
+
+void holder_begin(struct world *w)
+{
+    if (w->holder != NULL) on_tick(w, 0, 0);
+}
+
+/* A copy that was begun in the storm does not count. */
+void holder_finish(struct world *w)
+{
+    if (w->holder == NULL) return;
+    w->holder->failed = w->holder->finishing = true;
+}
+
+bool holder_finished(struct world *w)
+{
+    return w->holder == NULL || w->holder->finished;
+}

@@ -1,0 +1,449 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/collections.h"
+
+#include <stdio.h>
+
+#include "base/text.h"
+#include "sim/checkers/collection_model.h"
+#include "sim/checkers/trees.h"
+#include "sim/workloads/caller.h"
+#include "sim/workloads/client.h"
+#include "sim/workloads/workload.h"
+
+enum {
+    COLLECTORS = 3,
+    STEPS_MAX = 16,
+    NUMBER_FIRST = 10000, /* so that all in a trail have five digits */
+    NUMBER_BYTES = 5,
+    AUDIT_MS = 400,
+    TOLD_MAX = 60,
+    SCRIPT_BYTES = 512,
+};
+#define TRAIL "own:{a}trail"
+
+enum ending { ENDS_WELL = 0, ENDS_FAILING, ENDS_ASTRAY, ENDS_SPENT, ENDINGS };
+
+/* The last line of a script, which has its replies in `told`; and how the answer begins. */
+static const struct {
+    const char *line, *error;
+} endings[ENDINGS] = {
+    [ENDS_WELL] = {"return told", NULL},
+    [ENDS_FAILING] = {"redis.call('GET')", "-ERR Wrong number of args"},
+    /* The key is another shard's. */
+    [ENDS_ASTRAY] = {"redis.call('GET', 'elsewhere')", "-ERR Script attempted"},
+    /* That call counts for all steps at once.  A loop would take 0.2 s. */
+    [ENDS_SPENT] = {"pcall(string.rep, '', 1e9) return told",
+                    "-ERR the script was stopped"},
+};
+#define SCRIPT_OF_ONE "local told = redis.pcall(unpack(ARGV))"
+/* ARGV has the number for the trail, and then commands, each behind the count of its words.  The trail gets
+ * one digit first and the others last, so that its length shows a script that is there in part. */
+#define SCRIPT_OF_ALL                                                                    \
+    "local told, at = {redis.call('GET', KEYS[1])}, 2 "                                  \
+    "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(1, 1)) end "       \
+    "while ARGV[at] do "                                                                 \
+    "  told[#told + 1] = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])) "              \
+    "  at = at + 1 + ARGV[at] "                                                          \
+    "end "                                                                               \
+    "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(2)) end"
+
+struct deed { /* a transaction */
+    struct naive_step steps[STEPS_MAX];
+    uint32_t n;
+    uint32_t number;    /* in the trail; 0: it only reads */
+    bool scripted;      /* all of it is one script, and no EXEC */
+    enum ending ending; /* of that script, or of one around the last step */
+};
+
+struct collector {
+    struct collectors *all;
+    struct prng prng;
+    struct caller caller;
+    uint32_t waits;   /* for so many answers; the last one is judged */
+    struct deed deed; /* no steps: it has asked something else */
+    struct naive model;
+    struct buf trail; /* that the model has gone through */
+    uint32_t owed;    /* the number that its connection's next trail must have; 0: none */
+    bool surveys;     /* with what it waits for */
+    uint32_t surveyed; /* keys, in the calm */
+};
+
+struct collectors {
+    struct world *world;
+    enum naive_kind kind;
+    struct collector list[COLLECTORS];
+    struct buf deeds; /* those that write, by their numbers */
+    struct buf text, words;
+    struct hmap states; /* trees.h */
+    bool ends, tidy;
+};
+
+/* ---- asking ---- */
+
+static bool is_stopped(const struct deed *d)
+{
+    return d->ending == ENDS_ASTRAY || d->ending == ENDS_SPENT;
+}
+
+/* Two words. */
+static void put_eval(struct reply *r, const struct deed *d, const char *script,
+                     enum ending ending)
+{
+    char text[SCRIPT_BYTES];
+
+    snprintf(text, sizeof text, "%s %s", script, endings[ending].line);
+    reply_bulk_str(r, d->number != 0 ? "EVAL" : "EVAL_RO");
+    reply_bulk_str(r, text);
+}
+
+static void put_step(struct collector *c, const struct naive_step *step,
+                     enum ending ending)
+{
+    const bool scripted = ending != ENDS_WELL ||
+                          (step->key == step->other && prng_chance(&c->prng, 200));
+    struct buf *words = &c->all->words;
+    struct reply r = {&c->all->text, 2};
+
+    words->len = 0;
+    reply_array(&r, naive_words(step, words) + (scripted ? 4 : 0));
+    if (scripted) {
+        put_eval(&r, &c->deed, SCRIPT_OF_ONE, ending);
+        reply_bulk_int(&r, 1);
+        reply_bulk_str(&r, naive_key_name(step->key));
+    }
+    buf_put(r.out, words->at, words->len);
+}
+
+static void put_exec(struct collector *c)
+{
+    const struct deed *d = &c->deed;
+    struct buf *text = &c->all->text;
+
+    buf_putf(text, "MULTI\r\nGET " TRAIL "\r\n");
+    for (uint32_t i = 0; i < d->n; i++)
+        put_step(c, &d->steps[i], i + 1 == d->n ? d->ending : ENDS_WELL);
+    if (d->number != 0) buf_putf(text, "APPEND " TRAIL " %u\r\n", d->number);
+    buf_putf(text, "EXEC\r\n");
+    c->waits = 3 + d->n + (d->number != 0);
+}
+
+/* Its reply begins as that of the EXEC.  Keys beside the trail are named or not.  A script that is
+ * to be stopped names all, so that script_halves is caught only where a whole script is seen in part. */
+static void put_script(struct collector *c)
+{
+    const struct deed *d = &c->deed;
+    const uint32_t n_keys = is_stopped(d) || prng_chance(&c->prng, 500) ? 2 * d->n : 0;
+    struct reply r = {&c->all->text, 2}, args = {&c->all->words, 2};
+    uint32_t n_args = 1;
+
+    args.out->len = 0;
+    reply_bulk_int(&args, d->number);
+    for (uint32_t i = 0; i < d->n; i++) {
+        const uint32_t n = naive_words(&d->steps[i], r.out);
+        reply_bulk_int(&args, n);
+        buf_put(args.out, r.out->at, r.out->len);
+        r.out->len = 0;
+        n_args += 1 + n;
+    }
+    reply_array(&r, 4 + n_keys + n_args);
+    put_eval(&r, d, SCRIPT_OF_ALL, d->ending);
+    reply_bulk_int(&r, 1 + n_keys);
+    reply_bulk_str(&r, TRAIL);
+    for (uint32_t i = 0; i < n_keys / 2; i++) {
+        reply_bulk_str(&r, naive_key_name(d->steps[i].key));
+        reply_bulk_str(&r, naive_key_name(d->steps[i].other));
+    }
+    buf_put(r.out, args.out->at, args.out->len);
+    c->waits = 1;
+}
+
+static void ask(struct collector *c)
+{
+    struct collectors *all = c->all;
+
+    all->text.len = 0;
+    (c->deed.scripted ? put_script : put_exec)(c);
+    buf_put_u8(&all->text, 0);
+    if (c->deed.number != 0) buf_put(&all->deeds, &c->deed, sizeof c->deed);
+    caller_ask(&c->caller, (const char *)all->text.at);
+}
+
+static bool has_tag_of_trail(const struct naive_step *step)
+{
+    return strstr(naive_key_name(step->key), "{a}") != NULL &&
+           strstr(naive_key_name(step->other), "{a}") != NULL;
+}
+
+static void act(struct collector *c)
+{
+    /* Several shards are not flushed at one moment, nor reached by one script. */
+    const bool one_shard = strstr(clients_policy(c->all->world), "SHARDS") == NULL;
+    struct deed *d = &c->deed;
+
+    *d = (struct deed){0};
+    if (one_shard && prng_chance(&c->prng, 4)) {
+        c->waits = 1;
+        caller_ask(&c->caller, "KEYSPACE FLUSH own\r\n");
+        return;
+    }
+    /* A read by itself has a follower show what it has received (READ any). */
+    if (prng_chance(&c->prng, 150)) {
+        c->waits = 1;
+        caller_ask(&c->caller, "STRLEN " TRAIL "\r\n");
+        return;
+    }
+    const bool writes = prng_chance(&c->prng, 800);
+    if (writes) d->number = NUMBER_FIRST + (uint32_t)(c->all->deeds.len / sizeof *d);
+    if (writes && prng_chance(&c->prng, 180))
+        d->ending = (enum ending)prng_range(&c->prng, ENDS_FAILING, ENDS_SPENT);
+    d->scripted = prng_chance(&c->prng, 350);
+    for (uint64_t left = prng_range(&c->prng, 1, 4); left > 0;) {
+        const uint32_t n = naive_draw(&c->prng, c->all->kind, writes, d->steps + d->n);
+        if (d->scripted && !one_shard && !has_tag_of_trail(d->steps + d->n)) continue;
+        d->n += n;
+        left--;
+    }
+    /* A script around a step names one key, and would go astray at a second. */
+    const struct naive_step *last = &d->steps[d->n - 1];
+    if (!d->scripted && last->key != last->other) d->ending = ENDS_WELL;
+    ask(c);
+}
+
+static void survey(struct collector *c)
+{
+    struct deed *d = &c->deed;
+
+    *d = (struct deed){0};
+    while (naive_survey(c->all->kind, c->surveyed, d->n, &d->steps[d->n]))
+        check(++d->n < STEPS_MAX);
+    c->surveys = true;
+    ask(c);
+}
+
+/* ---- judging ---- */
+
+static struct bytes run(struct collector *c, const struct naive_step *step)
+{
+    struct reply r = {&c->all->text, 2};
+
+    r.out->len = 0;
+    naive_run(&c->model, step, &r);
+    return buf_bytes(r.out);
+}
+
+static void judge_length(const struct collector *c, size_t len)
+{
+    if (len % NUMBER_BYTES != 0)
+        world_fail(c->all->world, "s%u shows a part of a script (E2)",
+                   c->caller.target + 1);
+}
+
+static void follow(struct collector *c, struct bytes trail)
+{
+    const struct deed *deeds = (const void *)c->all->deeds.at;
+
+    judge_length(c, trail.len);
+    if (trail.len < c->trail.len ||
+        !bytes_equal(buf_bytes(&c->trail), (struct bytes){trail.at, c->trail.len})) {
+        c->model = (struct naive){0};
+        c->trail.len = 0;
+        c->owed = 0; /* flushed */
+    }
+    while (c->trail.len < trail.len) {
+        const struct bytes text = {trail.at + c->trail.len, NUMBER_BYTES};
+        int64_t number;
+        check(parse_i64(text, &number));
+        const struct deed *d = &deeds[number - NUMBER_FIRST];
+        if (is_stopped(d))
+            world_fail(c->all->world, "transaction %d was stopped, and is there (E2)",
+                       (int)number);
+        for (uint32_t i = 0; i < d->n; i++)
+            (void)run(c, &d->steps[i]);
+        buf_put(&c->trail, text.at, text.len);
+        c->all->world->report.marks[MARK_failed] += d->ending == ENDS_FAILING;
+        if (c->owed == number) c->owed = 0;
+    }
+    if (c->owed != 0)
+        world_fail(c->all->world, "transaction %u was answered, and is not there (E4)",
+                   c->owed);
+}
+
+static void put_line(struct buf *out, const char *before, struct bytes resp, size_t from)
+{
+    buf_putf(out, "%s", before);
+    for (size_t i = from; i < resp.len && i < from + TOLD_MAX; i++)
+        if (resp.at[i] != '\r') buf_put_u8(out, resp.at[i] == '\n' ? ' ' : resp.at[i]);
+}
+
+static _Noreturn void differs(struct collector *c, const struct naive_step *step,
+                              struct bytes told, struct bytes expected)
+{
+    struct world *w = c->all->world;
+    struct buf why = buf_new(&w->mem), words = buf_new(&w->mem);
+    size_t same = 0;
+
+    while (same < told.len && same < expected.len && told.at[same] == expected.at[same])
+        same++;
+    same -= same % (TOLD_MAX / 2);
+    (void)naive_words(step, &words);
+    put_line(&why, "\n  asked: ", buf_bytes(&words), 0);
+    put_line(&why, "\n  told:  ", told, same);
+    put_line(&why, "\n  model: ", expected, same);
+    world_fail(w, "a reply of s%u is not the model's behind byte %zu (E1)%.*s",
+               c->caller.target + 1, same, (int)why.len, (const char *)why.at);
+}
+
+static void judge(struct collector *c, struct cursor in)
+{
+    struct bytes told, trail = {NULL, 0};
+
+    check(reply_read_whole(&in, &told));
+    struct cursor first = cursor_of(told);
+    check(bytes_equal(told, BYTES_OF("$-1\r\n")) || reply_read_bulk(&first, &trail));
+    follow(c, trail);
+
+    const struct naive before = c->model; /* the next trail may lack this one */
+    for (uint32_t i = 0; i < c->deed.n; i++) {
+        struct bytes expected = run(c, &c->deed.steps[i]);
+        check(reply_read_whole(&in, &told));
+        if (i + 1 == c->deed.n && c->deed.ending != ENDS_WELL) {
+            expected = bytes_of_str(endings[c->deed.ending].error);
+            if (told.len > expected.len) told.len = expected.len;
+        }
+        if (expected.len > 0 && !bytes_equal(told, expected))
+            differs(c, &c->deed.steps[i], told, expected);
+    }
+    c->model = before;
+    c->surveyed += c->surveys;
+    c->all->world->report.marks[MARK_collected]++;
+}
+
+/* An empty trail could be flushed unseen. */
+static void owe(struct collector *c)
+{
+    if (c->trail.len > 0 && !(c->all->world->plan->traits & PLAN_LOSSY))
+        c->owed = c->deed.number;
+}
+
+static void answered(void *ctx, struct bytes reply)
+{
+    struct collector *c = ctx;
+    const struct deed *d = &c->deed;
+    struct world *w = c->all->world;
+    struct cursor in = cursor_of(reply);
+    int64_t n;
+
+    if (--c->waits > 0) return;
+    if (d->n == 0) {
+        if (reply_read_int(reply, &n)) judge_length(c, (size_t)n); /* STRLEN */
+        return;
+    }
+    const bool is_error = is_stopped(d) || (d->scripted && d->ending == ENDS_FAILING);
+    if (!is_error && reply_read_head(&in, '*', &n)) {
+        judge(c, in);
+        owe(c);
+        return;
+    }
+    if (is_error && reply_begins(reply, endings[d->ending].error)) {
+        if (!is_stopped(d)) owe(c);
+        w->report.marks[MARK_stopped] += d->ending == ENDS_ASTRAY;
+        w->report.marks[MARK_spent] += d->ending == ENDS_SPENT;
+        return;
+    }
+    if (reply.at[0] != '-' || reply_begins(reply, "-ERR "))
+        world_fail(w, "a transaction is answered %.*s", (int)reply.len,
+                   (const char *)reply.at);
+    world_say(w, "     collector at s%u: %.*s", c->caller.target + 1, (int)reply.len - 2,
+              (const char *)reply.at);
+    caller_next(&c->caller);
+    caller_give_up(&c->caller);
+}
+
+/* ---- connections and time ---- */
+
+static void gone(void *ctx)
+{
+    struct collector *c = ctx;
+
+    c->waits = c->owed = 0;
+}
+
+void collectors_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    caller_stream(&w->collectors->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+}
+
+static void on_tick(void *ctx, uint64_t number, uint64_t unused)
+{
+    struct world *w = ctx;
+    struct collector *c = &w->collectors->list[number];
+
+    (void)unused;
+    if (c->surveyed == NAIVE_KEYS) return;
+    if (caller_tick(&c->caller, c->waits > 0) && c->waits == 0)
+        (c->all->ends ? survey : act)(c);
+    /* In bursts, so that several entries are staged at once. */
+    const uint64_t most_ms = w->time.now_ns % SEC_NS < 50 * MS_NS ? 5 : 200;
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS),
+                on_tick, w, number, 0);
+}
+
+static void on_audit(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct world *w = ctx;
+    struct collectors *all = w->collectors;
+
+    (void)unused;
+    (void)unused_too;
+    all->tidy = trees_audit(w, &all->states,
+                            bytes_of_str(naive_key_name(NAIVE_FLEETING)));
+    for (uint32_t i = 0; i < COLLECTORS; i++)
+        all->tidy &= all->list[i].surveyed == NAIVE_KEYS;
+    if (!all->tidy)
+        timeline_at(&w->time, w->time.now_ns + AUDIT_MS * MS_NS, on_audit, w, 0, 0);
+}
+
+struct collectors *collectors_new(struct world *w)
+{
+    if (!w->plan->collectors) return NULL;
+
+    struct collectors *all = mem_zero(&w->mem, sizeof *all);
+    all->world = w;
+    all->kind = w->plan->long_strings   ? NAIVE_STRINGS
+                : w->plan->small_hashes ? NAIVE_SMALL_HASHES
+                                        : NAIVE_COLLECTIONS;
+    all->deeds = all->text = all->words = buf_new(&w->mem);
+    all->states = hmap_new(&w->mem);
+    for (uint32_t i = 0; i < COLLECTORS; i++) {
+        struct collector *c = &all->list[i];
+        c->all = all;
+        c->prng = prng_for(w->seed, PRNG_CLIENTS + 900 + i);
+        c->trail = buf_new(&w->mem);
+        c->caller = (struct caller){.world = w,
+                                    .node = ROAM_NODE + i,
+                                    .target = i % w->plan->machines,
+                                    .in = buf_new(&w->mem),
+                                    .replied = answered,
+                                    .gone = gone,
+                                    .ctx = c};
+    }
+    return all;
+}
+
+void collectors_begin(struct world *w)
+{
+    if (w->collectors == NULL) return;
+    for (uint32_t i = 0; i < COLLECTORS; i++)
+        on_tick(w, i, 0);
+    on_audit(w, 0, 0);
+}
+
+void collectors_finish(struct world *w)
+{
+    if (w->collectors != NULL) w->collectors->ends = true;
+}
+
+bool collectors_finished(struct world *w)
+{
+    return w->collectors == NULL || w->collectors->tidy;
+}

@@ -1,0 +1,95 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* counter_reader - a workload (workload.h) for MODE multi with fewer replicas than servers.  Two
+ * clients each increment a counter, and all clients read both, often through forwarding.
+ *
+ *   CR1  on one connection a counter never decreases, and each increment shows in later replies
+ *
+ * A LOST reply or a new connection resets what the client may expect. */
+#include "base/text.h"
+#include "resp/reply.h"
+#include "sim/workloads/workload.h"
+
+enum { WRITERS = 2 };
+
+struct reader {
+    int64_t seen[WRITERS]; /* the highest value of each counter on this connection */
+    uint32_t connection;
+    uint32_t counter; /* of the pending request */
+    bool increments;
+    bool finishing, finished; /* the last request, sent after all faults have ended */
+};
+
+struct readers {
+    struct reader list[CREW_MEMBERS];
+    bool created;
+    uint32_t n_finished;
+};
+
+static void ask(struct member *m)
+{
+    struct readers *all = m->crew->state;
+    struct reader *r = &all->list[m->number];
+    const uint64_t dice = prng_below(&m->prng, 10);
+
+    if (!all->created) {
+        if (m->number == 0)
+            member_ask(m, "KEYSPACE CREATE m MODE multi CONFLICT crdt REPLICAS 3");
+        return;
+    }
+    if (r->finished) return;
+    if (r->connection != m->caller.conns)
+        *r = (struct reader){.connection = m->caller.conns};
+    r->finishing = m->crew->ends;
+    r->increments = dice < 2 && m->number < WRITERS;
+    r->counter = r->increments ? m->number : (uint32_t)prng_below(&m->prng, WRITERS);
+    if (r->increments)
+        member_ask(m, "INCR m:%u", r->counter);
+    else if (dice == 2)
+        member_ask(m, "EVAL \"return redis.call('GET', KEYS[1])\" 1 m:%u", r->counter);
+    else
+        member_ask(m, "GET m:%u", r->counter);
+}
+
+static int64_t value_of(struct bytes reply)
+{
+    struct cursor in = cursor_of(reply);
+    struct bytes text;
+    int64_t n;
+
+    if (reply_begins(reply, "$-1")) return 0;
+    check(reply_read_int(reply, &n) ||
+          (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
+    return n;
+}
+
+static void told(struct member *m, enum fate fate, struct bytes reply)
+{
+    struct readers *all = m->crew->state;
+    struct reader *r = &all->list[m->number];
+    struct world *w = m->crew->world;
+
+    if (!all->created) {
+        all->created = fate == FATE_DONE;
+        return;
+    }
+    w->report.marks[MARK_stale] += reply_begins(reply, "-STALE");
+    if (reply_begins(reply, "-LOST")) memset(r->seen, 0, sizeof r->seen);
+    if (fate != FATE_DONE) return;
+    const int64_t value = value_of(reply);
+    if (value < r->seen[r->counter] + r->increments)
+        world_fail(
+            w, "member %u got %d for counter %u after %d on the same connection (CR1)",
+            m->number, (int)value, r->counter, (int)r->seen[r->counter]);
+    r->seen[r->counter] = value;
+    r->finished = r->finishing;
+    all->n_finished += r->finished;
+    m->crew->done = all->n_finished == CREW_MEMBERS;
+}
+
+const struct trade trade_counters = {
+    .state_bytes = sizeof(struct readers),
+    .ask = ask,
+    .told = told,
+    .pause_ms = 40,
+    .stuck = "a connection cannot read its counters although all faults have ended",
+};

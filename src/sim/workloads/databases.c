@@ -1,0 +1,200 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* tenant - a trade (workload.h): each client has two numbered databases to itself, which its first writes create.
+ * It sets, moves, reads and flushes one key there, whose name is the same in all databases.
+ *
+ *   N1  each reply follows from the client's own writes: all that were answered, none that was refused, and
+ *       each open one once at most, at any later time
+ *
+ * So a FLUSHDB that reaches another database shows, and so does a MOVE that is done by half.  Database 0 is
+ * that of the ordinary clients, whose histories show the same. */
+#include "base/text.h"
+#include "resp/reply.h"
+#include "sim/workloads/workload.h"
+
+enum {
+    SIDES = 2,
+    OPEN_MAX = 8, /* then it only reads, since each may double the cases */
+};
+
+enum chore_kind { CHORE_SELECT = 1, CHORE_GET, CHORE_SET, CHORE_MOVE, CHORE_FLUSH };
+
+struct chore {
+    enum chore_kind kind;
+    uint32_t side; /* which of its databases */
+    int64_t value;
+};
+
+struct possible {          /* a state of its databases */
+    int64_t values[SIDES]; /* 0: no key */
+    uint32_t spent;        /* a bit for each open write that has happened */
+};
+
+struct tenant {
+    struct chore chore, open[OPEN_MAX];
+    uint32_t n_open;
+    struct buf cases; /* struct possible */
+    uint32_t side;
+    uint32_t selected_on; /* the number of the connection that has `side`; 0: none */
+    uint32_t last_reads;  /* sides that were read in the calm */
+    bool is_last;         /* the chore is such a read */
+};
+
+struct tenants {
+    struct tenant list[CREW_MEMBERS];
+    int64_t n_values;
+    uint32_t n_finished;
+};
+
+/* ---- the model ---- */
+
+/* The reply as a number; OK and null are 0. */
+static int64_t apply(struct possible *p, const struct chore *c)
+{
+    int64_t *here = &p->values[c->side], *there = &p->values[1 - c->side];
+
+    switch (c->kind) {
+    case CHORE_SELECT: break;
+    case CHORE_GET: return *here;
+    case CHORE_SET: *here = c->value; break;
+    case CHORE_FLUSH: *here = 0; break;
+    case CHORE_MOVE:
+        if (*here == 0 || *there != 0) break;
+        *there = *here;
+        *here = 0;
+        return 1;
+    }
+    return 0;
+}
+
+static size_t count_of(const struct buf *cases)
+{
+    return cases->len / sizeof(struct possible);
+}
+
+static struct possible case_at(const struct buf *cases, size_t i)
+{
+    return ((const struct possible *)(const void *)cases->at)[i];
+}
+
+/* An open write need never happen, so a case with more of them left explains all that this one does. */
+static void add_case(struct buf *cases, struct possible p)
+{
+    for (size_t i = 0; i < count_of(cases); i++) {
+        const struct possible other = case_at(cases, i);
+        if (memcmp(other.values, p.values, sizeof p.values) == 0 &&
+            (other.spent & ~p.spent) == 0)
+            return;
+    }
+    buf_put(cases, &p, sizeof p);
+}
+
+/* Only the cases that give this reply are kept.  False: none does. */
+static bool explain(struct tenant *t, int64_t reply)
+{
+    struct buf kept = buf_new(t->cases.mem);
+
+    for (size_t i = 0; i < count_of(&t->cases); i++) {
+        struct possible now = case_at(&t->cases, i);
+        for (uint32_t k = 0; k < t->n_open; k++) {
+            struct possible later = now;
+            later.spent |= 1u << k;
+            (void)apply(&later, &t->open[k]);
+            if (later.spent != now.spent) add_case(&t->cases, later);
+        }
+        if (apply(&now, &t->chore) == reply) add_case(&kept, now);
+    }
+    buf_free(&t->cases);
+    t->cases = kept;
+    return kept.len > 0;
+}
+
+/* ---- the client ---- */
+
+static uint32_t database_of(const struct member *m, uint32_t side)
+{
+    return 1 + SIDES * m->number + side;
+}
+
+static struct chore draw(struct member *m, struct tenant *t)
+{
+    static const enum chore_kind kinds[] = {CHORE_SELECT, CHORE_SELECT, CHORE_GET,
+                                            CHORE_GET,    CHORE_SET,    CHORE_MOVE,
+                                            CHORE_MOVE,   CHORE_FLUSH};
+    struct tenants *all = m->crew->state;
+    enum chore_kind kind = kinds[prng_below(&m->prng, sizeof kinds / sizeof *kinds)];
+    uint32_t side = kind == CHORE_SELECT ? 1 - t->side : t->side;
+
+    t->is_last = m->crew->ends;
+    if (t->is_last) side = t->last_reads;
+    if (t->is_last || t->n_open == OPEN_MAX) kind = CHORE_GET;
+    if (side != t->side || t->selected_on != m->caller.conns) kind = CHORE_SELECT;
+    return (struct chore){kind, side, ++all->n_values};
+}
+
+static void ask(struct member *m)
+{
+    struct tenants *all = m->crew->state;
+    struct tenant *t = &all->list[m->number];
+
+    if (t->last_reads == SIDES) return;
+    const struct chore c = t->chore = draw(m, t);
+    switch (c.kind) {
+    case CHORE_SELECT: member_ask(m, "SELECT %u", database_of(m, c.side)); break;
+    case CHORE_GET: member_ask(m, "GET door"); break;
+    case CHORE_SET: member_ask(m, "SET door %d", (int)c.value); break;
+    case CHORE_MOVE: member_ask(m, "MOVE door %u", database_of(m, 1 - c.side)); break;
+    case CHORE_FLUSH: member_ask(m, "FLUSHDB"); break;
+    }
+}
+
+static int64_t number_of(struct bytes reply)
+{
+    struct cursor in = cursor_of(reply);
+    struct bytes text;
+    int64_t n;
+
+    if (reply_begins(reply, "+OK") || reply_begins(reply, "$-1")) return 0;
+    check(reply_read_int(reply, &n) ||
+          (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
+    return n;
+}
+
+static void told(struct member *m, enum fate fate, struct bytes reply)
+{
+    struct tenants *all = m->crew->state;
+    struct tenant *t = &all->list[m->number];
+    struct world *w = m->crew->world;
+    const struct chore *c = &t->chore;
+
+    if (fate == FATE_OPEN && c->kind >= CHORE_SET) t->open[t->n_open++] = *c;
+    if (fate != FATE_DONE) return;
+    const int64_t n = number_of(reply);
+    if (!explain(t, n))
+        world_fail(
+            w, "member %u is told %d in database %u, which its writes don't explain (N1)",
+            m->number, (int)n, database_of(m, c->side));
+    w->report.marks[MARK_moved] += c->kind == CHORE_MOVE && n == 1;
+    t->side = c->side;
+    t->selected_on = m->caller.conns;
+    if (t->is_last && c->kind == CHORE_GET && ++t->last_reads == SIDES)
+        m->crew->done = ++all->n_finished == CREW_MEMBERS;
+}
+
+static void begin(struct crew *crew)
+{
+    struct tenants *all = crew->state;
+
+    for (struct tenant *t = all->list; t < all->list + CREW_MEMBERS; t++) {
+        t->cases = buf_new(&crew->world->mem);
+        add_case(&t->cases, (struct possible){0});
+    }
+}
+
+const struct trade trade_databases = {
+    .state_bytes = sizeof(struct tenants),
+    .begin = begin,
+    .ask = ask,
+    .told = told,
+    .pause_ms = 60,
+    .stuck = "in the calm, a database can't be read",
+};

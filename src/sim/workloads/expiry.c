@@ -1,0 +1,167 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/expiry.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "sim/workloads/caller.h"
+
+enum {
+    MINDED_MAX = 12, /* keys at a time */
+    SKEW_MS = 500,   /* as all servers of the simulator allow */
+    SLEW = 100,      /* the time may go faster or slower by one in so many */
+    REMOVED_MS = 5000,
+};
+
+struct minded {
+    uint64_t number; /* 0: none */
+    int64_t lives_ms;
+    uint64_t from_ns, upto_ns; /* it lives from some time in between */
+    bool until;                /* a time of day: both are the same */
+};
+
+struct minder {
+    struct world *world;
+    struct prng prng;
+    struct caller caller;
+    enum { RESTS = 0, WRITES, READS } state;
+    struct minded keys[MINDED_MAX];
+    struct minded *at; /* what is asked of */
+    uint64_t n_written;
+};
+
+/* ---- judging ---- */
+
+static uint64_t tolerance_ns(const struct minded *k)
+{
+    return (uint64_t)(SKEW_MS + k->lives_ms / SLEW) * MS_NS;
+}
+
+static void judge_read(struct minder *m, bool there)
+{
+    struct world *w = m->world;
+    struct minded *k = m->at;
+    const uint64_t lives_ns = (uint64_t)k->lives_ms * MS_NS;
+    const uint64_t earliest_ns = k->from_ns + lives_ns - tolerance_ns(k);
+    const uint64_t latest_ns = k->upto_ns + lives_ns + tolerance_ns(k);
+
+    if (!there && w->time.now_ns < earliest_ns)
+        world_fail(w,
+                   "minded:%" PRIu64 ", to live for %" PRId64 " ms, is gone %" PRIu64
+                   " ms too early (D1)",
+                   k->number, k->lives_ms, (earliest_ns - w->time.now_ns) / MS_NS);
+    if (there && m->caller.asked_ns > latest_ns)
+        world_fail(w,
+                   "minded:%" PRIu64 ", to live for %" PRId64 " ms, is there %" PRIu64
+                   " ms too long (D2)",
+                   k->number, k->lives_ms, (m->caller.asked_ns - latest_ns) / MS_NS);
+    w->report.marks[MARK_minded] += !there;
+    if (!there) k->number = 0;
+}
+
+void minder_judge(struct world *w)
+{
+    const int64_t now_ms = world_unix(w).ms;
+
+    for (uint32_t i = 0; i < w->plan->machines && w->minder != NULL; i++) {
+        const struct machine *m = &w->machines[i];
+        for (uint32_t k = 0; m->life != NULL;) {
+            struct shard *s = server_shard(m->life->server, &k);
+            struct wall first;
+            if (s == NULL) break;
+            if (world_leader(w, shard_group(s)) != (int)i) continue;
+            if (!store_next_deadline(shard_store(s), &first)) continue;
+            if (first.ms + SKEW_MS + REMOVED_MS < now_ms)
+                world_fail(w,
+                           "group %" PRIu32 ": %s leads and holds a key that was to go "
+                           "%" PRId64 " ms ago (D3)",
+                           shard_group(s).v, m->name, now_ms - first.ms);
+        }
+    }
+}
+
+/* ---- asking ---- */
+
+static void ask_of(struct minder *m, struct minded *k)
+{
+    const bool fresh = k->number == 0;
+    char text[100];
+
+    m->at = k;
+    m->state = fresh ? WRITES : READS;
+    if (!fresh) {
+        snprintf(text, sizeof text, "GET minded:%" PRIu64 "\r\n", k->number);
+        caller_ask(&m->caller, text);
+        return;
+    }
+    k->number = ++m->n_written;
+    k->lives_ms = (int64_t)prng_range(&m->prng, 1000, 15000);
+    k->from_ns = m->world->time.now_ns;
+    k->until = prng_chance(&m->prng, 400);
+    snprintf(text, sizeof text, "SET minded:%" PRIu64 " v %s %" PRId64 "\r\n", k->number,
+             k->until ? "PXAT" : "PX",
+             k->until ? world_unix(m->world).ms + k->lives_ms : k->lives_ms);
+    caller_ask(&m->caller, text);
+}
+
+static void take_answer(void *ctx, const struct answer_read *a)
+{
+    struct minder *m = ctx;
+    const char type = a->parts[0].type;
+
+    if (m->state == RESTS) world_fail(m->world, "an answer to nothing");
+    if (m->state == WRITES && type != '+') m->at->number = 0;
+    if (m->state == WRITES)
+        m->at->upto_ns = m->at->until ? m->at->from_ns : m->world->time.now_ns;
+    if (m->state == READS && type != '-') judge_read(m, type != '_');
+    m->state = RESTS;
+}
+
+static void lose_answer(void *ctx)
+{
+    struct minder *m = ctx;
+
+    if (m->state == WRITES) m->at->number = 0; /* perhaps it was written */
+    m->state = RESTS;
+}
+
+/* ---- connections and time ---- */
+
+void minder_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    caller_stream(&w->minder->caller, s, kind);
+}
+
+static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct world *w = ctx;
+    struct minder *m = w->minder;
+
+    (void)unused;
+    (void)unused_too;
+    if (caller_tick(&m->caller, m->state != RESTS) && m->state == RESTS)
+        ask_of(m, &m->keys[prng_below(&m->prng, MINDED_MAX)]);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, 5 * MS_NS, 60 * MS_NS),
+                on_tick, w, 0, 0);
+}
+
+struct minder *minder_new(struct world *w)
+{
+    if ((w->plan->traits & PLAN_WRONG_CLOCK) == 0) return NULL;
+
+    struct minder *m = mem_zero(&w->mem, sizeof *m);
+    m->world = w;
+    m->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
+    m->caller = (struct caller){.world = w,
+                                .node = MINDER_NODE,
+                                .in = buf_new(&w->mem),
+                                .answered = take_answer,
+                                .gone = lose_answer,
+                                .ctx = m};
+    return m;
+}
+
+void minder_begin(struct world *w)
+{
+    if (w->minder != NULL) on_tick(w, 0, 0);
+}

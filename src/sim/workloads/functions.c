@@ -1,0 +1,135 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* librarian - a trade (workload.h): one client replaces a library again and again, and the others call its
+ * function, which answers the library's version.
+ *
+ *   F1  no FCALL runs a version whose FUNCTION LOAD was refused
+ *   F2  a LOAD that was answered while all servers could be reached is a promise.  No later FCALL runs an older
+ *       version, whatever fails afterwards, unless the LOAD of that one is open and may have come late */
+#include "resp/reply.h"
+#include "sim/workloads/workload.h"
+
+enum {
+    LOADER = 0,
+    LOAD_PAUSE_MS = 300,
+    MENDS_MS = 5000, /* from the end of a fault until the servers have found each other */
+};
+
+struct version {
+    enum fate fate; /* of its LOAD */
+    bool ran;
+};
+
+struct librarians {
+    struct buf versions;        /* from 1 on */
+    int64_t newest, promised;   /* 0: none */
+    int64_t owed[CREW_MEMBERS]; /* `promised` when it called */
+    bool is_last;               /* `promised` is of the calm, and no LOAD follows */
+    uint32_t finished;          /* a bit for each member that has called since */
+};
+
+static struct version *version_of(const struct librarians *all, int64_t number)
+{
+    return (struct version *)(void *)all->versions.at + number - 1;
+}
+
+static bool was_fair_since(const struct world *w, uint64_t since_ns)
+{
+    for (uint32_t i = 0; i < w->story.n; i++) {
+        const struct fault *f = &w->story.faults[i];
+        const uint64_t from_ns = w->storm_ns + f->at_ns;
+        if (w->storm_ns != 0 && !w->story.left_out[i] && from_ns <= w->time.now_ns &&
+            since_ns < from_ns + f->lasts_ns + MENDS_MS * MS_NS)
+            return false;
+    }
+    return true;
+}
+
+static void load(struct member *m)
+{
+    struct librarians *all = m->crew->state;
+
+    buf_put(&all->versions, &(struct version){FATE_OPEN, false}, sizeof(struct version));
+    member_ask(m,
+               "FUNCTION LOAD REPLACE \"#!lua name=shelf\\nredis.register_function{"
+               "function_name='version', flags={'no-writes'}, "
+               "callback=function() return %d end}\"",
+               (int)++all->newest);
+}
+
+static void loaded(struct member *m, enum fate fate)
+{
+    struct librarians *all = m->crew->state;
+    struct world *w = m->crew->world;
+    struct version *v = version_of(all, all->newest);
+
+    v->fate = fate;
+    if (fate == FATE_REFUSED && v->ran)
+        world_fail(w, "version %d has run, and its LOAD is refused (F1)",
+                   (int)all->newest);
+    if (fate == FATE_DONE && was_fair_since(w, m->caller.asked_ns)) {
+        all->promised = all->newest;
+        all->is_last = m->crew->ends;
+    }
+    m->next_ns += prng_below(&m->prng, LOAD_PAUSE_MS * MS_NS);
+}
+
+static void called(struct member *m, struct bytes reply)
+{
+    struct librarians *all = m->crew->state;
+    struct world *w = m->crew->world;
+    const int64_t owed = all->owed[m->number];
+    int64_t number;
+
+    check(reply_read_int(reply, &number));
+    if (number < 1 || number > all->newest ||
+        version_of(all, number)->fate == FATE_REFUSED)
+        world_fail(w, "version %d runs, which was not loaded (F1)", (int)number);
+    if (number < owed && version_of(all, number)->fate == FATE_DONE)
+        world_fail(w, "s%u answers by version %d, after %d was promised (F2)",
+                   m->caller.target + 1, (int)number, (int)owed);
+    version_of(all, number)->ran = true;
+    w->report.marks[MARK_called]++;
+    if (all->is_last && owed == all->promised) all->finished |= 1u << m->number;
+    m->crew->done = (all->finished | 1u << LOADER) == (1u << CREW_MEMBERS) - 1;
+}
+
+static void ask(struct member *m)
+{
+    static const char *const calls[] = {"FCALL version 0", "FCALL version 1 shelf",
+                                        "FCALL_RO version 0", "FCALL_RO version 1 shelf"};
+    struct librarians *all = m->crew->state;
+
+    if (m->number == LOADER && prng_chance(&m->prng, 200)) {
+        caller_next(&m->caller);
+        caller_give_up(&m->caller);
+    } else if (m->number == LOADER) {
+        if (!all->is_last) load(m);
+    } else if (all->promised > 0) {
+        all->owed[m->number] = all->promised;
+        member_ask(m, "%s", calls[prng_below(&m->prng, sizeof calls / sizeof *calls)]);
+    }
+}
+
+static void told(struct member *m, enum fate fate, struct bytes reply)
+{
+    if (m->number == LOADER)
+        loaded(m, fate);
+    else if (fate == FATE_DONE)
+        called(m, reply);
+}
+
+static void begin(struct crew *crew)
+{
+    struct librarians *all = crew->state;
+
+    all->versions = buf_new(&crew->world->mem);
+}
+
+const struct trade trade_functions = {
+    .state_bytes = sizeof(struct librarians),
+    .begin = begin,
+    .ask = ask,
+    .told = told,
+    .pause_ms = 40,
+    .stuck = "in the calm, a library is not loaded or not called",
+};

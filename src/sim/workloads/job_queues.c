@@ -1,0 +1,426 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/job_queues.h"
+
+#include <stdio.h>
+
+#include "base/text.h"
+#include "sim/workloads/caller.h"
+
+enum {
+    WORKERS = ROAMERS_MAX - 1,
+    PUSHED_MAX = 3,
+    SLACK_MS = 60,     /* more than all messages and syncs of a hand-over take */
+    SETTLES_MS = 5000, /* until the cluster's level has lists */
+};
+
+enum job { JOB_SENT = 1, JOB_PUSHED, JOB_REFUSED, JOB_GOT };
+
+enum task {
+    TASK_POP = 0, /* or push */
+    TASK_MOVE,    /* from jobs0 to jobs1 */
+    TASK_NEWS,    /* XREAD, or XADD */
+};
+
+struct notice {     /* an entry of the stream; its id is its number, from 1 */
+    enum job state; /* PUSHED: somebody was told of it.  REFUSED: or of its absence */
+    uint64_t sent_ns;
+};
+
+struct worker { /* or the pusher */
+    struct workers *all;
+    struct prng prng;
+    struct caller caller;
+    enum task task;
+    bool waits, hung_up;
+    uint64_t next_ns;
+    uint64_t timeout_ns;  /* 0: none */
+    uint64_t hangs_up_ns; /* 0: it does not */
+    uint64_t passed_ns;   /* when a later one got a job, or its entry came; 0: not yet */
+    uint32_t read; /* the id behind which it reads; with $ the least that it can be */
+    uint64_t reads_from_ns; /* an entry that was sent earlier may lie before its $ */
+};
+
+struct workers {
+    struct world *world;
+    struct worker list[WORKERS + 1];
+    struct buf jobs;   /* u8 enum job each */
+    size_t pushing;    /* the first job of the push that is out */
+    uint32_t n_pushed; /* that are JOB_PUSHED */
+    uint32_t n_unsure; /* pops */
+    uint64_t moved_ns; /* when the last job was got, or came into empty lists */
+    struct buf news;
+    uint32_t newest; /* id that somebody was told of */
+    bool sorted;     /* the jobs lie in sorted sets, with their numbers as scores */
+    bool ends, drains, drained;
+};
+
+static bool nothing_fails(const struct workers *all)
+{
+    return all->world->plan->faults[0].kind == 0;
+}
+
+static uint32_t number_of(const struct worker *p)
+{
+    return (uint32_t)(p - p->all->list);
+}
+
+static bool pops(const struct worker *p)
+{
+    return number_of(p) < WORKERS || p->all->drains;
+}
+
+static bool is_uncertain(const struct answer_read *a)
+{
+    const struct bytes code = BYTES_OF("UNCERTAIN"), text = a->parts[0].b;
+
+    return a->parts[0].type == '-' && text.len >= code.len &&
+           bytes_equal((struct bytes){text.at, code.len}, code);
+}
+
+/* ---- the stream ---- */
+
+static uint32_t n_news(const struct workers *all)
+{
+    return (uint32_t)(all->news.len / sizeof(struct notice));
+}
+
+static struct notice *news_of(const struct workers *all, uint32_t id)
+{
+    return (struct notice *)(void *)all->news.at + id - 1;
+}
+
+static void news_is(struct workers *all, uint32_t id, enum job state)
+{
+    struct notice *entry = news_of(all, id);
+
+    if (entry->state != JOB_SENT && entry->state != state)
+        world_fail(all->world, "entry %u is there, and was skipped or refused (Q7)", id);
+    entry->state = state;
+    if (state == JOB_REFUSED || id <= all->newest) return;
+    all->newest = id;
+    for (struct worker *p = all->list; p < all->list + WORKERS; p++)
+        if (p->task == TASK_NEWS && p->passed_ns == 0 &&
+            entry->sent_ns >= p->reads_from_ns)
+            p->passed_ns = all->world->time.now_ns;
+}
+
+/* `from` is to hold $ or an id.  The moment at which $ is fixed has a bound only where nothing fails. */
+static void news_begin(struct worker *p, char *from, size_t size)
+{
+    const struct workers *all = p->all;
+    const uint64_t now_ns = all->world->time.now_ns;
+
+    if (prng_chance(&p->prng, 300)) {
+        snprintf(from, size, "$");
+        p->read = all->newest;
+        p->reads_from_ns = nothing_fails(all) ? now_ns + SLACK_MS * MS_NS : UINT64_MAX;
+        return;
+    }
+    snprintf(from, size, "%u", p->read);
+    p->reads_from_ns = 0;
+    if (p->read < all->newest) p->passed_ns = now_ns;
+}
+
+/* The field of an entry is its id.  An entry is five parts of the reply, behind four. */
+static void news_got(struct worker *p, const struct answer_read *a)
+{
+    struct workers *all = p->all;
+    int64_t id;
+
+    for (uint32_t i = 4; i < a->n; i += 5) {
+        if (!parse_i64(a->parts[i + 3].b, &id) || id <= p->read || id > n_news(all))
+            world_fail(all->world, "worker %u reads an entry that is not new (Q7)",
+                       number_of(p));
+        while (++p->read < id)
+            if (news_of(all, p->read)->sent_ns >= p->reads_from_ns)
+                news_is(all, p->read, JOB_REFUSED);
+        news_is(all, p->read, JOB_PUSHED);
+        p->reads_from_ns = 0;
+        all->world->report.marks[MARK_news_read]++;
+    }
+}
+
+static void news_add(struct worker *p)
+{
+    struct workers *all = p->all;
+    const struct notice entry = {JOB_SENT, all->world->time.now_ns};
+    char text[80];
+
+    buf_put(&all->news, &entry, sizeof entry);
+    snprintf(text, sizeof text, "XADD news %u %u x\r\n", n_news(all), n_news(all));
+    caller_ask(&p->caller, text);
+}
+
+/* ---- pops ---- */
+
+/* A reader tends to go on, or it would never come to the end of the stream and wait. */
+static enum task draw_task(struct worker *p)
+{
+    if (prng_chance(&p->prng, p->task == TASK_NEWS ? 500 : 80)) return TASK_NEWS;
+    return !p->all->sorted && prng_chance(&p->prng, 200) ? TASK_MOVE : TASK_POP;
+}
+
+static void pop(struct worker *p)
+{
+    static const struct {
+        const char *pop, *many, *side;
+    } words[2][2] = {
+        {{"BLPOP", "BLMPOP", "LEFT"}, {"BRPOP", "BLMPOP", "RIGHT"}},
+        {{"BZPOPMIN", "BZMPOP", "MIN"}, {"BZPOPMAX", "BZMPOP", "MAX"}},
+    };
+    const uint64_t now_ns = p->all->world->time.now_ns;
+    const uint32_t ms = prng_chance(&p->prng, 500)
+                            ? (uint32_t)prng_range(&p->prng, 1, 400)
+                            : 0;
+    const bool hangs_up = nothing_fails(p->all) && prng_chance(&p->prng, 400);
+    const char *keys = prng_chance(&p->prng, 500) ? "jobs0 jobs1" : "jobs1 jobs0";
+    const bool sorted = p->all->sorted, high = prng_chance(&p->prng, 500);
+    char text[80], from[12];
+
+    p->task = draw_task(p);
+    p->timeout_ns = ms * MS_NS;
+    p->hangs_up_ns = hangs_up ? now_ns + prng_below(&p->prng, 200 * MS_NS) : 0;
+    p->passed_ns = 0;
+    if (p->task == TASK_NEWS) {
+        news_begin(p, from, sizeof from);
+        snprintf(text, sizeof text, "XREAD COUNT 5 BLOCK %u STREAMS news %s\r\n", ms,
+                 from);
+    } else if (p->task == TASK_MOVE) {
+        snprintf(text, sizeof text, "BLMOVE jobs0 jobs1 %s LEFT 0.%03u\r\n",
+                 words[sorted][high].side, ms);
+    } else if (prng_chance(&p->prng, 700)) {
+        snprintf(text, sizeof text, "%s %s 0.%03u\r\n", words[sorted][high].pop, keys,
+                 ms);
+    } else {
+        snprintf(text, sizeof text, "%s 0.%03u 2 %s %s\r\n", words[sorted][high].many, ms,
+                 keys, words[sorted][high].side);
+    }
+    caller_ask(&p->caller, text);
+}
+
+/* A job that was moved is still to be got, and may be before its mover is told. */
+static void got(struct worker *p, const struct answer_read *a)
+{
+    struct workers *all = p->all;
+    struct world *w = all->world;
+    const struct bytes text = a->parts[a->n - 1 - all->sorted].b;
+    const bool moves = p->task == TASK_MOVE;
+    const bool of_jobs0 = moves || bytes_equal(a->parts[1].b, BYTES_OF("jobs0"));
+    int64_t job;
+
+    if (!parse_i64(text, &job) || (uint64_t)job >= all->jobs.len ||
+        all->jobs.at[job] == JOB_REFUSED || (all->jobs.at[job] == JOB_GOT && !moves))
+        world_fail(w, "worker %u gets job %.*s, which is in no list (Q1)", number_of(p),
+                   (int)text.len, (const char *)text.at);
+    if (!bytes_equal(text, a->parts[a->n - 1].b))
+        world_fail(w, "job %d has another score (Q1)", (int)job);
+    if (!moves) {
+        all->n_pushed -= all->jobs.at[job] == JOB_PUSHED;
+        all->jobs.at[job] = JOB_GOT;
+    }
+    all->moved_ns = w->time.now_ns;
+    w->report.marks[moves ? MARK_jobs_moved : MARK_jobs_got]++;
+    for (struct worker *other = all->list; other < all->list + WORKERS; other++)
+        if ((other->task == TASK_POP || (other->task == TASK_MOVE && of_jobs0)) &&
+            other->passed_ns == 0 &&
+            other->caller.asked_ns + SLACK_MS * MS_NS < p->caller.asked_ns)
+            other->passed_ns = w->time.now_ns;
+}
+
+static void popped(struct worker *p, const struct answer_read *a)
+{
+    struct workers *all = p->all;
+    const uint64_t waited_ns = all->world->time.now_ns - p->caller.asked_ns;
+
+    all->n_unsure += is_uncertain(a) && p->task == TASK_POP;
+    if (a->parts[0].type == '-') return;
+    if (a->parts[0].type != '_') {
+        (p->task == TASK_NEWS ? news_got : got)(p, a);
+        return;
+    }
+    if (!all->drains && (p->timeout_ns == 0 || waited_ns < p->timeout_ns / 100 * 99))
+        world_fail(all->world, "worker %u is told too early that there is no job (Q3)",
+                   number_of(p));
+    if (all->drains && all->n_pushed > all->n_unsure)
+        world_fail(all->world, "%u jobs are lost, and %u pops were in doubt (Q2)",
+                   all->n_pushed, all->n_unsure);
+    all->drained = all->drains;
+}
+
+/* One that hangs up still reads what its server has sent before that knew. */
+static void wait_on(struct worker *p)
+{
+    const struct workers *all = p->all;
+    struct world *w = all->world;
+    const uint64_t long_ago_ns = w->time.now_ns - SLACK_MS * MS_NS;
+
+    if (p->passed_ns != 0 && p->passed_ns < long_ago_ns)
+        world_fail(w, "worker %u %s", number_of(p),
+                   p->task == TASK_NEWS ? "waits beside an entry (Q6)"
+                                        : "was passed by one that came later (Q5)");
+    if (p->task == TASK_POP && all->n_pushed > 0 && all->moved_ns < long_ago_ns &&
+        p->caller.asked_ns < long_ago_ns)
+        world_fail(
+            w, "worker %u waits, and a job that nobody has got does not come (Q2, Q6)",
+            number_of(p));
+    if (p->timeout_ns != 0 && p->caller.asked_ns + p->timeout_ns < long_ago_ns)
+        world_fail(w, "worker %u waits beyond its time (Q6)", number_of(p));
+    if (p->hangs_up_ns == 0 || w->time.now_ns < p->hangs_up_ns || all->ends) return;
+    p->hung_up = true;
+    net_shut(&w->net, p->caller.stream, 0);
+}
+
+/* ---- pushes ---- */
+
+static void push(struct worker *p)
+{
+    struct workers *all = p->all;
+    char text[80];
+    size_t len = (size_t)snprintf(text, sizeof text, "%s jobs%u",
+                                  all->sorted ? "ZADD" : "RPUSH",
+                                  (unsigned)prng_below(&p->prng, 2));
+
+    all->pushing = all->jobs.len;
+    for (uint64_t n = prng_range(&p->prng, 1, PUSHED_MAX); n > 0; n--) {
+        if (all->sorted)
+            len += (size_t)snprintf(text + len, sizeof text - len, " %zu", all->jobs.len);
+        len += (size_t)snprintf(text + len, sizeof text - len, " %zu%s", all->jobs.len,
+                                n == 1 ? "\r\n" : "");
+        buf_put_u8(&all->jobs, JOB_SENT);
+    }
+    caller_ask(&p->caller, text);
+}
+
+static void pushed(struct workers *all, const struct answer_read *a)
+{
+    const bool refused = a->parts[0].type != ':';
+
+    if (is_uncertain(a)) return;
+    if (all->n_pushed == 0) all->moved_ns = all->world->time.now_ns;
+    for (size_t job = all->pushing; job < all->jobs.len; job++) {
+        if (all->jobs.at[job] == JOB_GOT && refused)
+            world_fail(all->world, "job %zu was got, and its push is refused (Q1)", job);
+        if (all->jobs.at[job] == JOB_GOT) continue;
+        all->jobs.at[job] = refused ? JOB_REFUSED : JOB_PUSHED;
+        all->n_pushed += !refused;
+    }
+}
+
+/* ---- connections and time ---- */
+
+static void answered(void *ctx, const struct answer_read *a)
+{
+    struct worker *p = ctx;
+    struct workers *all = p->all;
+    const uint64_t pause_ms = nothing_fails(all) ? 200 : 30;
+
+    if (a->parts[0].type == '-' && nothing_fails(all))
+        world_fail(all->world, "worker %u is told %.*s (Q6)", number_of(p),
+                   (int)a->parts[0].b.len, (const char *)a->parts[0].b.at);
+    if (pops(p))
+        popped(p, a);
+    else if (p->task == TASK_POP)
+        pushed(all, a);
+    else if (!is_uncertain(a))
+        news_is(all, n_news(all), a->parts[0].type == '$' ? JOB_PUSHED : JOB_REFUSED);
+    p->waits = false;
+    if (!all->drains)
+        p->next_ns = all->world->time.now_ns +
+                     prng_below(&p->prng, pause_ms * MS_NS / (pops(p) ? 2 : 1));
+}
+
+static void gone(void *ctx)
+{
+    struct worker *p = ctx;
+
+    p->all->n_unsure += p->waits && pops(p) && p->task == TASK_POP && !p->hung_up;
+    if (p->hung_up) caller_next(&p->caller);
+    p->waits = p->hung_up = false;
+}
+
+/* Nobody waits, and what was popped for one that hung up is back. */
+static bool all_rest(const struct workers *all)
+{
+    for (const struct worker *p = all->list; p < all->list + WORKERS; p++)
+        if (p->waits || p->caller.asked_ns + SLACK_MS * MS_NS > all->world->time.now_ns)
+            return false;
+    return true;
+}
+
+static void ask(struct worker *p)
+{
+    struct workers *all = p->all;
+
+    if (all->drained || (all->ends && number_of(p) < WORKERS)) return;
+    all->drains |= all->ends && all_rest(all);
+    p->waits = true;
+    if (number_of(p) == WORKERS)
+        p->task = !all->drains && prng_chance(&p->prng, 300) ? TASK_NEWS : TASK_POP;
+    if (all->drains)
+        caller_ask(&p->caller, all->sorted ? "ZMPOP 2 jobs0 jobs1 MIN\r\n"
+                                           : "LMPOP 2 jobs0 jobs1 LEFT\r\n");
+    else if (pops(p))
+        pop(p);
+    else
+        (p->task == TASK_NEWS ? news_add : push)(p);
+}
+
+static void on_tick(void *ctx, uint64_t number, uint64_t unused)
+{
+    struct world *w = ctx;
+    struct worker *p = &w->workers->list[number];
+
+    (void)unused;
+    if (caller_tick(&p->caller, p->waits && number == WORKERS) && !p->hung_up) {
+        if (p->waits && number < WORKERS && nothing_fails(p->all)) wait_on(p);
+        if (!p->waits && w->time.now_ns >= p->next_ns) ask(p);
+    }
+    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 10 * MS_NS),
+                on_tick, w, number, 0);
+}
+
+void workers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    caller_stream(&w->workers->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+}
+
+struct workers *workers_new(struct world *w)
+{
+    if (!w->plan->workers) return NULL;
+
+    struct workers *all = mem_zero(&w->mem, sizeof *all);
+    all->world = w;
+    all->jobs = all->news = buf_new(&w->mem);
+    all->sorted = w->seed % 2 == 0;
+    for (uint32_t i = 0; i <= WORKERS; i++) {
+        struct worker *p = &all->list[i];
+        p->all = all;
+        p->prng = prng_for(w->seed, PRNG_CLIENTS + 550 + i);
+        p->caller = (struct caller){.world = w,
+                                    .node = ROAM_NODE + i,
+                                    .target = i % w->plan->machines,
+                                    .in = buf_new(&w->mem),
+                                    .answered = answered,
+                                    .gone = gone,
+                                    .ctx = p};
+    }
+    return all;
+}
+
+void workers_begin(struct world *w)
+{
+    for (uint32_t i = 0; i <= WORKERS && w->workers != NULL; i++) {
+        w->workers->list[i].next_ns = w->time.now_ns + SETTLES_MS * MS_NS;
+        on_tick(w, i, 0);
+    }
+}
+
+void workers_finish(struct world *w)
+{
+    if (w->workers != NULL) w->workers->ends = true;
+}
+
+bool workers_finished(struct world *w)
+{
+    return w->workers == NULL || w->workers->drained;
+}

@@ -1,0 +1,353 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/locks.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/text.h"
+#include "sim/workloads/caller.h"
+
+enum {
+    LOCKERS = 4,
+    DRIFT = 1000, /* clocks of machines differ by less than one in so many */
+    ABANDONED_TTL_MS = 6000,
+    /* K5 allows for the transfers themselves, and for one that ends in an election. */
+    ABANDONED_LATE_MS = 4000,
+};
+
+enum locker_state {
+    RESTS = 0,
+    TRIES, /* tokens */
+    ACQUIRES,
+    RENEWS,
+    WRITES,
+    RELEASES,
+    READS,
+    ABANDONS /* acquires a lock that it never renews or releases */
+};
+
+struct locker {
+    struct lockers *all;
+    struct prng prng;
+    struct caller caller;
+    enum locker_state state;
+    uint32_t answers; /* that are still to come, the last one counts */
+    uint64_t ttl_ms;  /* asked for */
+    bool waits;
+    uint64_t newest;    /* all.newest when it asked; of TRIES the last token */
+    uint64_t token;     /* 0: it has no lock */
+    uint64_t until_ns;  /* it counts on the lock */
+    uint64_t passed_ns; /* a later token was told; 0: not yet */
+    uint64_t next_ns;
+    bool slept;
+};
+
+struct lockers {
+    struct world *world;
+    struct locker list[LOCKERS];
+    uint64_t newest; /* the largest token that anybody was told */
+    bool ends, judged;
+    uint64_t free_by_ns; /* the abandoned lock must have ended by then; 0: unknown */
+};
+
+/* ---- judging ---- */
+
+static uint64_t now_of(const struct locker *l)
+{
+    return l->all->world->time.now_ns;
+}
+
+static void count_on(struct locker *l)
+{
+    const uint64_t lives_ns = l->ttl_ms * MS_NS;
+    const uint64_t until_ns = l->caller.asked_ns + lives_ns - lives_ns / DRIFT;
+
+    if (until_ns > l->until_ns) l->until_ns = until_ns;
+}
+
+static void lose(struct locker *l, const char *how)
+{
+    if (l->until_ns > now_of(l))
+        world_fail(l->all->world,
+                   "locker %u lost token %" PRIu64 " %s, %" PRIu64
+                   " ms before its lease ends (K2)",
+                   (unsigned)(l - l->all->list), l->token, how,
+                   (l->until_ns - now_of(l)) / MS_NS);
+}
+
+static void pass(struct lockers *all, const struct locker *by, uint64_t token)
+{
+    for (uint32_t i = 0; i < LOCKERS; i++) {
+        struct locker *l = &all->list[i];
+        if (l == by || l->token == 0 || l->token >= token) continue;
+        lose(l, "to another");
+        if (l->passed_ns == 0) l->passed_ns = now_of(l);
+    }
+}
+
+static void grow(struct locker *l, uint64_t token)
+{
+    if (token <= l->newest)
+        world_fail(l->all->world,
+                   "token %" PRIu64 " is given, and %" PRIu64 " was told before (K1)",
+                   token, l->newest);
+    l->newest = token;
+}
+
+static void take_token(struct locker *l, uint64_t token)
+{
+    struct lockers *all = l->all;
+
+    grow(l, token);
+    all->world->report.marks[MARK_locked]++;
+    l->token = token;
+    l->until_ns = 0;
+    l->passed_ns = token < all->newest ? now_of(l) : 0;
+    if (!l->waits) count_on(l); /* else it may have begun at any time since */
+    if (token > all->newest) all->newest = token;
+    pass(all, l, token);
+}
+
+static void succeed(struct locker *l, const char *what)
+{
+    if (l->passed_ns != 0 && l->passed_ns < l->caller.asked_ns)
+        world_fail(l->all->world,
+                   "%s succeeds with token %" PRIu64 ", and %" PRIu64
+                   " was told before (K3)",
+                   what, l->token, l->all->newest);
+}
+
+/* The text has the tokens in the order of their writes, each with a dot behind it. */
+static void judge_writes(struct lockers *all, struct bytes text)
+{
+    int64_t last = 0, token;
+
+    for (size_t at = 0, end; at < text.len; at = end + 1) {
+        for (end = at; text.at[end] != '.';)
+            end++;
+        if (!parse_i64((struct bytes){text.at + at, end - at}, &token) || token < last)
+            world_fail(all->world,
+                       "behind the write of token %" PRId64 " comes one of %" PRId64
+                       " (K4)",
+                       last, token);
+        last = token;
+    }
+    all->judged = true;
+}
+
+/* Checks K2 and K5 against a reply to the request for the abandoned lock. */
+static void judge_abandoned(struct locker *l, char type)
+{
+    struct lockers *all = l->all;
+
+    if (type == ':') {
+        lose(l, "to its next request");
+        count_on(l);
+    }
+    if (type == '_' && all->free_by_ns != 0 && l->caller.asked_ns > all->free_by_ns)
+        world_fail(all->world,
+                   "an abandoned lock is still held %d ms after its TTL has passed (K5)",
+                   ABANDONED_LATE_MS);
+    if (type == ':')
+        all->free_by_ns = now_of(l) + (ABANDONED_TTL_MS + ABANDONED_LATE_MS) * MS_NS;
+    else if (type == '-')
+        all->free_by_ns = 0; /* the lock may have been granted again */
+}
+
+/* ---- asking ---- */
+
+static void ask(struct locker *l, enum locker_state state, const char *text)
+{
+    l->state = state;
+    l->answers = state == WRITES ? 4 : state == TRIES ? 2 : 1;
+    l->newest = l->all->newest;
+    caller_ask(&l->caller, text);
+}
+
+/* Two locks that nobody else wants, at the same moment. */
+static void try_tokens(struct locker *l)
+{
+    const unsigned number = (unsigned)(l - l->all->list);
+    char text[120];
+
+    snprintf(text, sizeof text,
+             "LOCK ACQUIRE {lock}a%u 1\r\nLOCK ACQUIRE {lock}b%u 1\r\n", number, number);
+    ask(l, TRIES, text);
+}
+
+/* Returns whether this client is the one that abandons a lock.  K5 holds only without unplanned failovers. */
+static bool abandons(const struct locker *l)
+{
+    const struct plan_fault *faults = l->all->world->plan->faults;
+
+    for (uint32_t i = 0; i < PLAN_FAULTS_MAX && faults[i].kind != 0; i++)
+        if (faults[i].kind != FAULT_FAILOVER && faults[i].kind != FAULT_STOP)
+            return false;
+    return l == &l->all->list[LOCKERS - 1];
+}
+
+static void ask_for_abandoned(struct locker *l)
+{
+    char text[60];
+
+    l->ttl_ms = ABANDONED_TTL_MS;
+    snprintf(text, sizeof text, "LOCK ACQUIRE {lock}abandoned %d\r\n", ABANDONED_TTL_MS);
+    ask(l, ABANDONS, text);
+}
+
+static void ask_for_lock(struct locker *l)
+{
+    const unsigned number = (unsigned)(l - l->all->list);
+    const uint64_t wait_ms = prng_range(&l->prng, 1, 8000);
+    char text[120], wait[32] = "";
+
+    l->ttl_ms = prng_range(&l->prng, 100, 3000);
+    l->waits = prng_chance(&l->prng, 700);
+    if (l->waits) snprintf(wait, sizeof wait, " WAIT %" PRIu64, wait_ms);
+    snprintf(text, sizeof text, "LOCK ACQUIRE {lock} %" PRIu64 " OWNER locker%u%s\r\n",
+             l->ttl_ms, number, wait);
+    ask(l, ACQUIRES, text);
+}
+
+static void use_lock(struct locker *l)
+{
+    const uint64_t what = l->slept ? 0 : prng_below(&l->prng, 10);
+    char text[160];
+
+    if (what < 3) {
+        if (prng_chance(&l->prng, 500)) l->ttl_ms = prng_range(&l->prng, 50, 8000);
+        snprintf(text, sizeof text, "LOCK RENEW {lock} %" PRIu64 " %" PRIu64 "\r\n",
+                 l->token, l->ttl_ms);
+        ask(l, RENEWS, text);
+    } else if (what < 8) {
+        snprintf(text, sizeof text,
+                 "MULTI\r\nFENCE {lock} %" PRIu64 "\r\nAPPEND {lock}text %" PRIu64
+                 ".\r\nEXEC\r\n",
+                 l->token, l->token);
+        ask(l, WRITES, text);
+    } else {
+        l->until_ns = 0;
+        snprintf(text, sizeof text, "LOCK RELEASE {lock} %" PRIu64 "\r\n", l->token);
+        ask(l, RELEASES, text);
+    }
+}
+
+/* ---- answers ---- */
+
+static void take_error(struct locker *l, struct bytes text)
+{
+    const bool fenced = text.len > 7 && memcmp(text.at, "FENCED ", 7) == 0;
+
+    if (!fenced) return;
+    l->all->world->report.marks[MARK_fenced]++;
+    lose(l, "to time");
+    l->token = l->until_ns = 0;
+}
+
+static void take_answer(void *ctx, const struct answer_read *a)
+{
+    struct locker *l = ctx;
+    const struct answer_part *first = &a->parts[0];
+
+    if (l->state == RESTS) world_fail(l->all->world, "an answer to nothing");
+    if (l->state == TRIES && first->type == ':') grow(l, (uint64_t)first->n);
+    if (--l->answers > 0) return;
+    if (l->state == ABANDONS)
+        judge_abandoned(l, first->type);
+    else if (first->type == '-')
+        take_error(l, first->b);
+    else if (l->state == ACQUIRES && first->type == ':')
+        take_token(l, (uint64_t)first->n);
+    else if (l->state == RENEWS) {
+        succeed(l, "RENEW");
+        count_on(l);
+        if (l->passed_ns != 0) lose(l, "to another");
+    } else if (l->state == WRITES)
+        succeed(l, "a write");
+    else if (l->state == RELEASES)
+        l->token = 0;
+    else if (l->state == READS)
+        judge_writes(l->all, first->b);
+    l->state = RESTS;
+    /* It may sleep through the end of its lease. */
+    l->slept = !abandons(l) && prng_chance(&l->prng, 150);
+    l->next_ns = now_of(l) + prng_below(&l->prng, l->slept ? 5 * SEC_NS : 50 * MS_NS);
+}
+
+static void lose_answer(void *ctx)
+{
+    struct locker *l = ctx;
+
+    /* The lock may have been granted or released all the same. */
+    if (l->state == ACQUIRES || l->state == RELEASES) l->until_ns = 0;
+    if (l->state == ABANDONS) l->all->free_by_ns = 0;
+    l->state = RESTS;
+}
+
+/* ---- connections and time ---- */
+
+void lockers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    caller_stream(&w->lockers->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+}
+
+static void on_tick(void *ctx, uint64_t number, uint64_t unused)
+{
+    struct world *w = ctx;
+    struct lockers *all = w->lockers;
+    struct locker *l = &all->list[number];
+
+    (void)unused;
+    if (caller_tick(&l->caller, l->state != RESTS) && l->state == RESTS &&
+        now_of(l) >= l->next_ns) {
+        if (all->ends && number == 0 && !all->judged)
+            ask(l, READS, "GET {lock}text\r\n");
+        else if (!all->ends && abandons(l))
+            ask_for_abandoned(l);
+        else if (!all->ends && l->token == 0 && prng_chance(&l->prng, 100))
+            try_tokens(l);
+        else if (!all->ends && l->token == 0)
+            ask_for_lock(l);
+        else if (!all->ends)
+            use_lock(l);
+    }
+    timeline_at(&w->time, w->time.now_ns + prng_range(&l->prng, MS_NS, 20 * MS_NS),
+                on_tick, w, number, 0);
+}
+
+struct lockers *lockers_new(struct world *w)
+{
+    if ((w->plan->traits & PLAN_LOCKERS) == 0) return NULL;
+
+    struct lockers *all = mem_zero(&w->mem, sizeof *all);
+    all->world = w;
+    for (uint32_t i = 0; i < LOCKERS; i++) {
+        struct locker *l = &all->list[i];
+        l->all = all;
+        l->prng = prng_for(w->seed, PRNG_CLIENTS + 400 + i);
+        l->caller = (struct caller){.world = w,
+                                    .node = ROAM_NODE + i,
+                                    .target = i % w->plan->machines,
+                                    .in = buf_new(&w->mem),
+                                    .answered = take_answer,
+                                    .gone = lose_answer,
+                                    .ctx = l};
+    }
+    return all;
+}
+
+void lockers_begin(struct world *w)
+{
+    for (uint32_t i = 0; i < LOCKERS && w->lockers != NULL; i++)
+        on_tick(w, i, 0);
+}
+
+void lockers_finish(struct world *w)
+{
+    if (w->lockers != NULL) w->lockers->ends = true;
+}
+
+bool lockers_finished(struct world *w)
+{
+    return w->lockers == NULL || w->lockers->judged;
+}

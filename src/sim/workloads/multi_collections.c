@@ -1,0 +1,153 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/multi_collections.h"
+
+#include <inttypes.h>
+
+#include "sim/checkers/sites.h"
+#include "sim/workloads/caller.h"
+
+enum {
+    KINDS = 5, /* keys at a time: one of each type, and one that gets all types */
+    KEY_ASKS =
+        400, /* then come new keys, since the judge's work grows with their writes */
+    NAMES = 8,
+    NAME_BYTES = 90, /* times its number: so a few fill pages */
+    LARGE_BYTES = 1100,
+};
+
+struct scorer {
+    struct caller caller;
+    bool waits;
+};
+
+struct scorers {
+    struct prng prng;
+    struct scorer at[PLAN_MACHINES_MAX];
+    struct buf line;
+    uint64_t asked;
+};
+
+/* k: the key, o: the one of all types, m: a name, n: a number, v: a large value, s: SITES_SCORE_STEP */
+static const char *const lines[KINDS][8] = {
+    {"HSET k m n", "HSET k m n m n", "HSET k m v", "HINCRBY k m n", "HINCRBY k m n",
+     "HINCRBY k m n", "HDEL k m", "HDEL k m m m"},
+    {"SADD k m", "SADD k m", "SADD k m m m", "SADD k m m", "SREM k m", "SREM k m m",
+     "SPOP k", "SMOVE k o m"},
+    {"ZADD k n m", "ZADD k n m n m", "ZINCRBY k s m", "ZINCRBY k s m", "ZINCRBY k s m",
+     "ZREM k m", "ZPOPMAX k", "ZREMRANGEBYRANK k 1 2"},
+    {"LPUSH k m", "RPUSH k m n", "RPUSH k v", "LPOP k", "RPOP k", "LSET k 0 n",
+     "LTRIM k 0 5", "RPOPLPUSH k k"},
+    {"DEL k", "DEL o", "SET o n", "SET o v", "PEXPIRE k n", "PEXPIRE k n", "PERSIST k",
+     "RENAME k o"},
+};
+
+/* With plan->merges.  r: the start of a key of sites_merges.c, b: one of 200 bits, f: one of 5 bits,
+ * which is so few that no edit history drops one, t: a short TTL */
+static const char *const merge_lines[] = {
+    "PFADD r.s n n",   "SETBIT r.o b 1", "SETBIT r.b f 0", "SETBIT r.b f 1",
+    "ZADD r.z GT n a", "PEXPIRE k t",    "PEXPIRE k t",    "PEXPIRE k 9000"};
+
+static void put_word(struct scorers *all, char letter, uint64_t kind)
+{
+    const uint64_t n = prng_range(&all->prng, 1, 3000), round = all->asked / KEY_ASKS;
+    struct buf *out = &all->line;
+
+    switch (letter) {
+    case 'k': buf_putf(out, "own:c%" PRIu64 ".%" PRIu64, round, kind); break;
+    case 'o': buf_putf(out, "own:c%" PRIu64 ".%d", round, KINDS - 1); break;
+    case 'm': buf_putf(out, "%0*d", (int)(n % NAMES) * NAME_BYTES, 0); break;
+    case 'n': buf_putf(out, "%" PRIu64, n); break;
+    case 'v': buf_putf(out, "v%0*" PRIu64, LARGE_BYTES, n); break;
+    case 's': buf_putf(out, "%d", SITES_SCORE_STEP); break;
+    case 'r': buf_putf(out, "own:m%" PRIu64, round); break;
+    case 'b': buf_putf(out, "%" PRIu64, n % 200); break;
+    case 'f': buf_putf(out, "%" PRIu64, n % 5 * 7); break;
+    case 't': buf_putf(out, "%" PRIu64, n / 3 + 1); break;
+    default: buf_put_u8(out, (uint8_t)letter);
+    }
+}
+
+static void ask(struct scorers *all, struct scorer *s)
+{
+    struct prng *prng = &all->prng;
+    const uint64_t type = prng_below(prng, KINDS - 1), how = prng_below(prng, 10);
+    const char *line = lines[how == 0 ? KINDS - 1 : type][prng_below(prng, 8)];
+    const bool merges = s->caller.world->plan->merges && prng_chance(prng, 400);
+    const uint64_t kind = !merges && (how == 1 || how == 2) ? KINDS - 1 : type;
+
+    if (merges)
+        line = merge_lines[prng_below(prng, sizeof merge_lines / sizeof *merge_lines)];
+    all->line.len = 0;
+    for (char before = ' '; *line != 0; before = *line++) {
+        if (before == '.')
+            buf_put_u8(&all->line, (uint8_t)*line);
+        else
+            put_word(all, *line, kind);
+    }
+    buf_put(&all->line, "\r\n", sizeof "\r\n");
+    caller_ask(&s->caller, (const char *)all->line.at);
+    s->waits = true;
+    all->asked++;
+}
+
+static void on_gone(void *ctx)
+{
+    struct scorer *s = ctx;
+
+    s->waits = false;
+}
+
+static void on_answer(void *ctx, const struct answer_read *a)
+{
+    struct scorer *s = ctx;
+
+    s->caller.world->report.marks[MARK_scored] += a->parts[0].type != '-';
+    s->waits = false;
+}
+
+static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
+{
+    struct world *w = ctx;
+    struct scorers *all = w->scorers;
+    struct scorer *s = &all->at[machine];
+
+    (void)unused;
+    if (w->calm) return;
+    s->caller.target = (uint32_t)machine;
+    if (caller_tick(&s->caller, s->waits) && !s->waits) ask(all, s);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&all->prng, MS_NS, 120 * MS_NS),
+                on_tick, w, machine, 0);
+}
+
+/* A stream that is nobody's any more is closed by whoever gets it. */
+void scorers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    uint32_t i = w->plan->machines - 1;
+
+    while (i > 0 && w->scorers->at[i].caller.stream != s)
+        i--;
+    caller_stream(&w->scorers->at[i].caller, s, kind);
+}
+
+struct scorers *scorers_new(struct world *w)
+{
+    if (!w->plan->scorers) return NULL;
+
+    struct scorers *all = mem_zero(&w->mem, sizeof *all);
+    all->prng = prng_for(w->seed, PRNG_CLIENTS + 350);
+    all->line = buf_new(&w->mem);
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        all->at[i].caller = (struct caller){.world = w,
+                                            .node = MINDER_NODE,
+                                            .in = buf_new(&w->mem),
+                                            .answered = on_answer,
+                                            .gone = on_gone,
+                                            .ctx = &all->at[i]};
+    return all;
+}
+
+void scorers_begin(struct world *w)
+{
+    for (uint32_t i = 0; w->scorers != NULL && i < w->plan->machines; i++)
+        on_tick(w, i, 0);
+}

@@ -1,0 +1,209 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Open-loop clients: a workload (workload.h) that sends a request every few milliseconds without waiting for
+ * replies, as a client library does when many threads share one connection.
+ *
+ * Each client has its own counters in the keyspace "own", which it increments and reads.  The seed chooses
+ * the mix of commands for each client.  The checker has two rules:
+ *
+ *   O1  In a run without faults, every request succeeds within ROUND_TRIPS_MAX round trips.
+ *   O2  A reply includes every earlier increment that was acknowledged to the client, and no increment that
+ *       the client sent later.
+ */
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "resp/reply.h"
+#include "sim/workloads/workload.h"
+
+enum {
+    KEYS = 1024,
+    HOT_KEYS = 4,
+    OUTSTANDING_MAX = 4096, /* A client with this many open requests stops sending. */
+    /* The slowest path is in MODE paxos, through a server without a replica: one round trip to that
+     * server, one to a replica, two for earlier reads, two to acquire the hash slot and one to write. */
+    ROUND_TRIPS_MAX = 8,
+};
+
+enum operation { OP_INCR, OP_GET, OP_EXEC, OP_EVAL, OP_NO_CHANGE, OP_PUBLISH, OP_END };
+
+/* Each mix is a set of operations, with one bit for each. */
+static const uint32_t mixes[] = {
+    1 << OP_INCR,
+    1 << OP_GET,
+    1 << OP_INCR | 1 << OP_GET,
+    1 << OP_INCR | 1 << OP_PUBLISH,
+    1 << OP_INCR | 1 << OP_NO_CHANGE,
+    1 << OP_EXEC | 1 << OP_EVAL | 1 << OP_GET,
+};
+
+enum reply_kind { REPLY_OTHER, REPLY_READ, REPLY_INCREMENT };
+
+/* A reply that a client is waiting for. */
+struct expected {
+    enum reply_kind kind;
+    uint32_t key;
+    uint32_t most; /* The client had sent this many increments of the key. */
+    uint64_t sent_ns;
+};
+
+struct sender {
+    uint32_t tags[KEYS]; /* The hash tag of each counter. */
+    uint32_t sent[KEYS], acknowledged[KEYS];
+    struct expected queue[OUTSTANDING_MAX];
+    uint32_t first, n;
+};
+
+/* ---- sending ---- */
+
+static struct sender *sender_of(const struct member *m)
+{
+    return (struct sender *)m->crew->state + m->number;
+}
+
+/* Chooses the hash tags.  Without faults, no two clients share a hash slot, because rule O1 does not allow for
+ * a slot that moves between servers in MODE paxos.  With faults, all clients use the same slots. */
+static void choose_tags(struct crew *crew)
+{
+    const bool shared = crew->world->story.n > 0;
+
+    for (uint32_t id = 0; id < CREW_MEMBERS; id++) {
+        struct sender *s = (struct sender *)crew->state + id;
+        for (uint32_t tag = 0, n = 0; n < KEYS; tag++) {
+            char text[16];
+            snprintf(text, sizeof text, "%u", tag);
+            if (shared || (uint32_t)key_slot(bytes_of_str(text)) % CREW_MEMBERS == id)
+                s->tags[n++] = tag;
+        }
+    }
+}
+
+static void expect(struct member *m, enum reply_kind kind, uint32_t key)
+{
+    struct sender *s = sender_of(m);
+
+    s->sent[key] += kind == REPLY_INCREMENT;
+    s->queue[(s->first + s->n++) % OUTSTANDING_MAX] = (struct expected){
+        kind, key, s->sent[key], m->crew->world->time.now_ns};
+}
+
+static enum operation draw_operation(struct member *m)
+{
+    const uint64_t turn = m->crew->world->seed + m->number;
+    const uint32_t mix = mixes[turn % (sizeof mixes / sizeof *mixes)];
+
+    for (;;) {
+        const uint64_t op = prng_below(&m->prng, OP_END);
+        if (mix & (1u << op)) return (enum operation)op;
+    }
+}
+
+static void send_request(struct member *m)
+{
+    enum { REPLIES_MAX = 3 };
+    const uint32_t id = m->number;
+    const uint32_t key = (uint32_t)prng_below(
+        &m->prng, prng_chance(&m->prng, 500) ? HOT_KEYS : KEYS);
+    const uint32_t tag = sender_of(m)->tags[key];
+
+    if (m->crew->ends) {
+        m->crew->done = !crew_waits(m->crew);
+        return;
+    }
+    if (sender_of(m)->n + REPLIES_MAX > OUTSTANDING_MAX) return;
+    const enum operation op = draw_operation(m);
+    switch (op) {
+    case OP_INCR: member_ask(m, "INCR own:{%u}%u", tag, id); break;
+    case OP_GET: member_ask(m, "GET own:{%u}%u", tag, id); break;
+    case OP_EXEC:
+        member_ask(m, "MULTI\r\nINCR own:{%u}%u\r\nEXEC", tag, id);
+        expect(m, REPLY_OTHER, key);
+        expect(m, REPLY_OTHER, key);
+        break;
+    case OP_EVAL:
+        member_ask(m, "EVAL \"return redis.call('INCR', KEYS[1])\" 1 own:{%u}%u", tag,
+                   id);
+        break;
+    case OP_NO_CHANGE: member_ask(m, "DEL own:{%u}%uabsent", tag, id); break;
+    case OP_PUBLISH: member_ask(m, "PUBLISH changes %u", key); break;
+    case OP_END: check(false);
+    }
+    const bool increments = op == OP_INCR || op == OP_EXEC || op == OP_EVAL;
+    expect(m,
+           increments     ? REPLY_INCREMENT
+           : op == OP_GET ? REPLY_READ
+                          : REPLY_OTHER,
+           key);
+}
+
+/* ---- checking ---- */
+
+/* Returns the counter's value in a reply to GET, INCR, or an EXEC of one INCR. */
+static int64_t value_of(struct bytes reply)
+{
+    struct cursor in = cursor_of(reply);
+    struct bytes text;
+    int64_t n;
+
+    if (reply_begins(reply, "$-1")) return 0;
+    if (reply_begins(reply, "*1\r\n"))
+        reply = (struct bytes){reply.at + 4, reply.len - 4};
+    check(reply_read_int(reply, &n) ||
+          (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
+    return n;
+}
+
+static void check_latency(struct member *m, const struct expected *e, enum fate fate)
+{
+    struct world *w = m->crew->world;
+    const uint64_t round_trip_us = 2 * (uint64_t)w->plan->net_us_high +
+                                   w->plan->sync_us_high;
+    const uint64_t took_us = (w->time.now_ns - e->sent_ns) / 1000;
+
+    if (fate != FATE_DONE)
+        world_fail(w, "a request of open-loop client %u failed without any fault (O1)",
+                   m->number);
+    if (took_us > ROUND_TRIPS_MAX * round_trip_us)
+        world_fail(w,
+                   "open-loop client %u waited %u ms for a reply, more than %u round "
+                   "trips (O1)",
+                   m->number, (unsigned)(took_us / 1000), ROUND_TRIPS_MAX);
+}
+
+static void check_value(struct member *m, const struct expected *e, struct bytes reply)
+{
+    struct sender *s = sender_of(m);
+    const int64_t value = value_of(reply);
+
+    s->acknowledged[e->key] += e->kind == REPLY_INCREMENT;
+    if (value < s->acknowledged[e->key] || value > e->most)
+        world_fail(m->crew->world,
+                   "open-loop client %u received %d for counter %u, but expected %u to "
+                   "%u (O2)",
+                   m->number, (int)value, e->key, s->acknowledged[e->key], e->most);
+}
+
+static void receive_reply(struct member *m, enum fate fate, struct bytes reply)
+{
+    struct world *w = m->crew->world;
+    struct sender *s = sender_of(m);
+    const struct expected e = s->queue[s->first];
+    const bool disconnected = reply.len == 0;
+
+    s->first = (s->first + 1) % OUTSTANDING_MAX;
+    s->n = disconnected ? 0 : s->n - 1;
+    m->waits = s->n > 0;
+    if (w->story.n == 0) check_latency(m, &e, fate);
+    if (fate != FATE_DONE || e.kind == REPLY_OTHER) return;
+    check_value(m, &e, reply);
+    w->report.marks[MARK_overlapped] += m->waits;
+}
+
+const struct trade trade_open_loop = {
+    .state_bytes = CREW_MEMBERS * sizeof(struct sender),
+    .begin = choose_tags,
+    .ask = send_request,
+    .told = receive_reply,
+    .open_loop = true,
+    .stuck = "an open-loop client receives no reply after the faults have ended",
+};

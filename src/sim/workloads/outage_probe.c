@@ -1,0 +1,376 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/outage_probe.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "sim/workloads/reply.h"
+
+enum {
+    SAMPLE_MS = 5,
+    SOON_MS = 100,
+    FAILOVER_MS = 950,  /* P3: a majority that is away for longer may be known to be */
+    PATIENCE_MS = 4500, /* ... and with one a leader is waited for at the least */
+    QUICK_MS = 1000,    /* ... and a refusal that comes later has waited */
+    YOUNG_MS = 10000,   /* a server that began so lately may know nothing yet */
+    DIAL_MS = 3000,
+    ASKED_MS = 1600, /* a server that is silent for longer is not asked */
+    KNOWN_MS = 1200, /* a server without a replica has to find the leader, and dial it */
+};
+
+enum probe { RESTS = 0, SETS, WAITS };
+
+struct prober {
+    struct net_stream *stream; /* NULL: not connected */
+    bool up, leaves;
+    bool led; /* its server, when it was asked */
+    uint32_t machine;
+    struct buf in;
+    enum probe probe;
+    uint64_t asked_ns, next_ns;
+    uint64_t led_ns;     /* when it was asked: struct probers has it */
+    uint64_t value;      /* the last that was set */
+    bool unsure;         /* ... was answered UNCERTAIN */
+    uint64_t refused_ns; /* the first refusal of this outage; 0: none */
+    uint64_t life, life_ns, knows_ns;
+    uint64_t stood_ns; /* when it was last seen not to run */
+};
+
+struct probers {
+    struct world *world;
+    struct prng prng;
+    uint64_t conns;
+    bool over;
+    struct prober of[PLAN_MACHINES_MAX];
+    uint32_t running, voters; /* masks of machines */
+    uint64_t changed_ns;      /* `running` has, or has stood still for a moment */
+    uint64_t lost_ns;         /* no majority since; 0: there is one */
+    uint64_t known_ns; /* when a majority was last away for longer than a failover */
+    uint64_t led_ns;   /* when somebody was last seen to lead */
+    uint64_t found_ns; /* ... and had done so for long enough to be found */
+    struct term term;  /* of the newest leader */
+    uint64_t term_ns;  /* ready since */
+    int leader;        /* now; -1: nobody */
+};
+
+/* ---- what there is ---- */
+
+static bool is_running(const struct machine *m)
+{
+    return m->life != NULL && m->life->ready && m->power && m->paused == 0;
+}
+
+static uint32_t count_bits(uint32_t mask)
+{
+    uint32_t n = 0;
+
+    for (; mask != 0; mask &= mask - 1)
+        n++;
+    return n;
+}
+
+static void look_at_leader(struct probers *p, struct group_id group)
+{
+    struct world *w = p->world;
+    const int leader = world_leader(w, group);
+    const struct shard *s = leader < 0 ? NULL
+                                       : world_replica(&w->machines[leader], group);
+
+    p->leader = -1;
+    if (s == NULL || !shard_leads(s) || !is_running(&w->machines[leader])) return;
+    p->leader = leader;
+    p->led_ns = w->time.now_ns;
+    if (shard_term(s).v == p->term.v) {
+        const uint64_t since_ns = p->term_ns > p->changed_ns ? p->term_ns : p->changed_ns;
+        if (p->led_ns > since_ns + KNOWN_MS * MS_NS) p->found_ns = p->led_ns;
+        return;
+    }
+    p->term = shard_term(s);
+    p->term_ns = w->time.now_ns;
+}
+
+static void look(struct probers *p)
+{
+    struct world *w = p->world;
+    const struct group_id group = world_first_group(w);
+    const uint64_t now_ns = w->time.now_ns;
+    uint32_t running = 0;
+
+    look_at_leader(p, group);
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct machine *m = &w->machines[i];
+        const struct shard *s = world_replica(m, group);
+        struct prober *o = &p->of[i];
+        if (s != NULL) p->voters |= 1U << i;
+        if (is_running(m))
+            running |= 1U << i;
+        else
+            o->stood_ns = now_ns; /* what was asked before says nothing of now */
+        if (o->stood_ns == now_ns) o->refused_ns = 0;
+        if (m->life != NULL && m->life->number != o->life) {
+            o->life = m->life->number;
+            o->life_ns = now_ns;
+        }
+        const bool knows = is_running(m) && p->leader >= 0 &&
+                           (s == NULL ||
+                            (shard_leader(s).v != 0 && shard_term(s).v == p->term.v));
+        if (!knows) o->knows_ns = 0;
+        if (knows && o->knows_ns == 0) o->knows_ns = now_ns;
+    }
+    if (running != p->running) p->changed_ns = now_ns;
+    p->running = running;
+    const bool lost = count_bits(running & p->voters) <= count_bits(p->voters) / 2;
+    if (!lost) p->lost_ns = 0;
+    if (lost && p->lost_ns == 0) p->lost_ns = now_ns;
+    if (lost && now_ns >= p->lost_ns + FAILOVER_MS * MS_NS) p->known_ns = now_ns;
+    for (uint32_t i = 0; !lost && i < w->plan->machines; i++)
+        p->of[i].refused_ns = 0;
+}
+
+/* ---- asking ---- */
+
+static void value_text(const struct prober *o, char out[40])
+{
+    snprintf(out, 40, "<%" PRIu32 "=%" PRIu64 ">", o->machine, o->value);
+}
+
+static void ask(struct probers *p, struct prober *o, enum probe probe)
+{
+    char text[120], value[40];
+
+    if (probe == SETS) o->value++;
+    value_text(o, value);
+    if (probe == SETS)
+        snprintf(text, sizeof text, "SET probe%" PRIu32 " %s\r\n", o->machine, value);
+    else
+        snprintf(text, sizeof text, "WAIT 2 300\r\n");
+    const size_t sent = net_send(&p->world->net, o->stream, 0, bytes_of_str(text));
+    check(sent == strlen(text)); /* nothing else is on its way */
+    o->probe = probe;
+    o->asked_ns = p->world->time.now_ns;
+    o->led_ns = (p->voters & 1U << o->machine) != 0 ? p->led_ns : p->found_ns;
+    o->led = p->leader == (int)o->machine;
+}
+
+static void ask_next(struct probers *p, struct prober *o)
+{
+    ask(p, o, o->unsure ? WAITS : SETS);
+}
+
+/* ---- answers ---- */
+
+static bool starts(struct bytes b, const char *word)
+{
+    const size_t len = strlen(word);
+
+    return b.len >= len && memcmp(b.at, word, len) == 0;
+}
+
+/* P1; also while it waits. */
+static void judge_outage(struct probers *p, const struct prober *o)
+{
+    const uint64_t now_ns = p->world->time.now_ns;
+
+    if (o->probe == WAITS || p->lost_ns == 0 || o->refused_ns == 0) return;
+    /* A server without a replica has to ask, and one that has just stood still may be asked. */
+    const bool holds = (p->voters & 1U << o->machine) != 0;
+    const uint64_t since_ns = p->changed_ns + (holds ? 0 : ASKED_MS * MS_NS);
+    if (o->asked_ns < o->refused_ns || since_ns >= o->asked_ns) return;
+    if (now_ns - o->asked_ns <= SOON_MS * MS_NS) return;
+    world_fail(p->world,
+               "s%" PRIu32 " has refused for want of a majority, and lets the next one "
+               "wait for %" PRIu64 " ms (P1)",
+               o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
+}
+
+/* P2 */
+static void judge_return(struct probers *p, const struct prober *o)
+{
+    const uint64_t now_ns = p->world->time.now_ns;
+    const bool holds = (p->voters & 1U << o->machine) != 0;
+    uint64_t from_ns = o->knows_ns + (holds ? 0 : KNOWN_MS * MS_NS);
+
+    if (o->probe == WAITS || o->knows_ns == 0 || p->leader < 0) return;
+    if (p->changed_ns + SAMPLE_MS * MS_NS >= p->term_ns)
+        return; /* who leads may be alone */
+    if (o->asked_ns < from_ns) return;
+    if (now_ns - o->asked_ns <= SOON_MS * MS_NS) return;
+    world_fail(p->world,
+               "s%" PRIu32 " knows of a leader, and a request there takes more than "
+               "%" PRIu64 " ms (P2)",
+               o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
+}
+
+static void refused(struct probers *p, struct prober *o)
+{
+    struct world *w = p->world;
+    const uint64_t now_ns = w->time.now_ns;
+    const bool young = now_ns < o->life_ns + YOUNG_MS * MS_NS;
+
+    w->report.marks[MARK_refusals]++;
+    /* A read is also refused as its leader steps down, which is no more than a failover may be. */
+    if (o->refused_ns == 0 && p->lost_ns != 0 && o->probe == SETS &&
+        o->asked_ns > o->stood_ns)
+        o->refused_ns = now_ns;
+    if (o->probe != SETS || young || now_ns - o->asked_ns >= QUICK_MS * MS_NS) return;
+    if (now_ns <= p->known_ns + KNOWN_MS * MS_NS) return;
+    if (o->led_ns + PATIENCE_MS * MS_NS > now_ns)
+        world_fail(w,
+                   "s%" PRIu32 " refuses after %" PRIu64 " ms, and there was a leader "
+                   "%" PRIu64 " ms before it was asked (P3)",
+                   o->machine + 1, (now_ns - o->asked_ns) / MS_NS,
+                   (o->asked_ns - o->led_ns) / MS_NS);
+}
+
+/* A server that led until nobody answered knows why. */
+static void uncertain(struct probers *p, struct prober *o)
+{
+    const uint64_t now_ns = p->world->time.now_ns;
+
+    o->unsure = true;
+    if (o->led && p->lost_ns != 0 && o->asked_ns > o->stood_ns &&
+        now_ns >= p->lost_ns + FAILOVER_MS * MS_NS)
+        o->refused_ns = now_ns;
+}
+
+static void take_wait(struct probers *p, struct prober *o, int64_t n)
+{
+    if (n != 0)
+        world_fail(p->world,
+                   "s%" PRIu32 ": WAIT replied %" PRId64 " after UNCERTAIN (P4)",
+                   o->machine + 1, n);
+    o->unsure = prng_chance(&p->prng, 500); /* ask again, or write the next value */
+    p->world->report.marks[MARK_counted_none]++;
+}
+
+static void take_answer(struct probers *p, struct prober *o, const struct answer_part *a)
+{
+    look(p);
+    judge_outage(p, o);
+    judge_return(p, o);
+    if (o->probe == SETS) o->unsure = false;
+    if (a->type == '-' && starts(a->b, "UNCERTAIN "))
+        uncertain(p, o);
+    else if (a->type == '-' && (starts(a->b, "NOLEADER ") || starts(a->b, "NOQUORUM ")))
+        refused(p, o);
+    else if (a->type == '-')
+        world_fail(p->world, "a prober was answered: %.*s", (int)a->b.len,
+                   (const char *)a->b.at);
+    else if (o->probe == WAITS)
+        take_wait(p, o, a->n);
+    /* A connection that has written before is another case for WAIT than one that has
+     * not. */
+    o->leaves = o->probe == SETS && a->type == '+' && prng_chance(&p->prng, 300);
+    o->probe = RESTS;
+    /* A prober that is refused asks again at once; else it is in no hurry. */
+    o->next_ns = p->world->time.now_ns +
+                 (a->type == '-' ? 0 : prng_below(&p->prng, 200 * MS_NS));
+}
+
+static void take_bytes(struct probers *p, struct prober *o)
+{
+    struct answer_read a;
+    struct buf *arrived = net_readable(o->stream, 0);
+
+    buf_put(&o->in, arrived->at, arrived->len);
+    net_took(&p->world->net, o->stream, 0, arrived->len);
+    while (answer_take(buf_bytes(&o->in), &a) == ANSWER_WHOLE) {
+        if (o->probe == RESTS) world_fail(p->world, "an answer to nothing");
+        if (!p->over) take_answer(p, o, &a.parts[0]);
+        buf_cut_front(&o->in, a.used);
+    }
+}
+
+/* ---- connections and time ---- */
+
+static void give_up(struct prober *o)
+{
+    o->stream = NULL;
+    o->up = o->unsure = false; /* WAIT speaks of its connection */
+    o->in.len = 0;
+    o->probe = RESTS;
+    o->leaves = false;
+    o->refused_ns = 0;
+}
+
+void probers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    struct probers *p = w->probers;
+    struct prober *o = &p->of[s->ends[1].node];
+
+    if (o->stream != s) { /* one given up before it was there */
+        if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
+        return;
+    }
+    switch (kind) {
+    case INPUT_OPEN: o->up = true; break;
+    case INPUT_READ: take_bytes(p, o); break;
+    case INPUT_CLOSED:
+    case INPUT_DIAL_FAILED: give_up(o); break;
+    case INPUT_WRITABLE: break;
+    case INPUT_WAL_DONE:
+    case INPUT_JOB_DONE:
+    case INPUT_ROLLBACK_DONE: check(false); break;
+    }
+}
+
+static void step(struct probers *p, struct prober *o)
+{
+    struct world *w = p->world;
+    const uint64_t now_ns = w->time.now_ns;
+
+    if (o->stream != NULL && !o->up && now_ns > o->asked_ns + DIAL_MS * MS_NS) give_up(o);
+    if (o->stream == NULL) {
+        if (now_ns < o->next_ns) return;
+        o->next_ns = now_ns + SOON_MS * MS_NS;
+        o->asked_ns = now_ns;
+        o->stream = net_dial(&w->net, PROBER_NODE, 0, (struct conn_id){++p->conns},
+                             o->machine, false);
+    } else if (o->up && o->probe != RESTS) {
+        judge_outage(p, o);
+        judge_return(p, o);
+    } else if (o->up && now_ns >= o->next_ns && o->leaves) {
+        net_close(&w->net, o->stream, 0);
+        give_up(o);
+    } else if (o->up && now_ns >= o->next_ns) {
+        ask_next(p, o);
+    }
+}
+
+static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct world *w = ctx;
+    struct probers *p = w->probers;
+
+    (void)unused;
+    (void)unused_too;
+    if (p->over) return;
+    look(p);
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        step(p, &p->of[i]);
+    timeline_at(&w->time, w->time.now_ns + SAMPLE_MS * MS_NS, on_tick, w, 0, 0);
+}
+
+struct probers *probers_new(struct world *w)
+{
+    if ((w->plan->traits & PLAN_PROBERS) == 0) return NULL;
+
+    struct probers *p = mem_zero(&w->mem, sizeof *p);
+    p->world = w;
+    p->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        p->of[i].machine = i;
+        p->of[i].in = buf_new(&w->mem);
+    }
+    return p;
+}
+
+void probers_begin(struct world *w)
+{
+    if (w->probers != NULL) on_tick(w, 0, 0);
+}
+
+void probers_finish(struct world *w)
+{
+    if (w->probers != NULL) w->probers->over = true;
+}

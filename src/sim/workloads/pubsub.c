@@ -1,0 +1,276 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/pubsub.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "sim/workloads/caller.h"
+
+enum {
+    HEARERS = 3,
+    SAYERS = 2,
+    SAID_MAX = 5,
+    PAYLOAD_MAX = 40,
+    SETTLES_MS =
+        5000, /* servers greet each other once more when all speak a newer level */
+};
+
+struct heard_of {  /* a sayer, since SUBSCRIBE was answered */
+    uint32_t next; /* its next message */
+    bool begun;    /* `next` is known, else it is that one at most */
+};
+
+struct speaker { /* a hearer or a sayer */
+    struct hearers *all;
+    struct prng prng;
+    struct caller caller;
+    uint32_t waits; /* for so many answers */
+    uint64_t next_ns;
+    /* A hearer: */
+    bool hears, by_pattern;
+    struct hmap last; /* connection of a sayer -> its last message, and 1 */
+    struct heard_of sayers[SAYERS];
+    uint32_t final; /* the last message of the calm that it has heard */
+    /* A sayer: */
+    uint32_t said; /* on this connection */
+};
+
+struct hearers {
+    struct world *world;
+    struct speaker list[HEARERS + SAYERS];
+    bool ends;
+    uint32_t final;  /* messages in the calm */
+    int64_t counted; /* by the answer to the last of these */
+    uint32_t passed; /* servers from which one has reached all */
+};
+
+static bool nothing_fails(const struct hearers *all)
+{
+    return all->world->plan->faults[0].kind == 0;
+}
+
+static uint32_t number_of(const struct speaker *p)
+{
+    return (uint32_t)(p - p->all->list);
+}
+
+/* ---- hearers ---- */
+
+static void judge(struct speaker *p, uint32_t sayer, uint32_t conn, uint32_t n)
+{
+    struct world *w = p->all->world;
+    const uint64_t key = (uint64_t)sayer << 32 | conn;
+    const uintptr_t last = (uintptr_t)hmap_find(&p->last, key);
+    struct heard_of *of = &p->sayers[sayer];
+
+    if (last > n)
+        world_fail(w,
+                   "hearer %u hears message %" PRIu32 " of sayer %" PRIu32
+                   " behind %" PRIuPTR " (H1)",
+                   number_of(p), n, sayer, last - 1);
+    hmap_put(&p->last, key, (void *)((uintptr_t)n + 1)); /* NOLINT: no address */
+    if (nothing_fails(p->all) && (of->begun ? n != of->next : n > of->next))
+        world_fail(w,
+                   "hearer %u has missed message %" PRIu32 " of sayer %" PRIu32 " (H2)",
+                   number_of(p), of->next, sayer);
+    *of = (struct heard_of){n + 1, true};
+    w->report.marks[MARK_heard]++;
+}
+
+static void hear(struct speaker *p, struct bytes message)
+{
+    char text[PAYLOAD_MAX] = "";
+    char *at = text;
+
+    check(message.len < sizeof text);
+    memcpy(text, message.at, message.len);
+    const uint32_t sayer = (uint32_t)strtoul(at, &at, 10);
+    const uint32_t conn = (uint32_t)strtoul(at + 1, &at, 10);
+    const uint32_t n = (uint32_t)strtoul(at + 1, NULL, 10);
+    if (sayer == SAYERS)
+        p->final = n;
+    else
+        judge(p, sayer, conn, n);
+}
+
+static void hearer_answered(struct speaker *p, const struct answer_read *a)
+{
+    const struct bytes what = a->parts[1].b;
+
+    if (bytes_equal(what, BYTES_OF("message"))) {
+        hear(p, a->parts[3].b);
+        return;
+    }
+    if (bytes_equal(what, BYTES_OF("pmessage"))) {
+        hear(p, a->parts[4].b);
+        return;
+    }
+    if (a->parts[0].type != '*' || p->waits == 0)
+        world_fail(p->all->world, "hearer %u is told what it did not ask", number_of(p));
+    p->waits--;
+    if (bytes_equal(what, BYTES_OF("pong"))) return;
+    p->hears = what.at[p->by_pattern] == 's'; /* [p]subscribe, [p]unsubscribe */
+    for (uint32_t i = 0; i < SAYERS; i++)
+        p->sayers[i] = (struct heard_of){p->all->list[HEARERS + i].said, false};
+    p->next_ns = p->all->world->time.now_ns + prng_below(&p->prng, 300 * MS_NS);
+}
+
+static void hearer_tick(struct speaker *p)
+{
+    if (p->hears && p->all->ends) { /* it may have missed the end of its connection */
+        p->next_ns = p->all->world->time.now_ns + SEC_NS;
+        p->waits = 1;
+        caller_ask(&p->caller, "PING\r\n");
+        return;
+    }
+    if (!p->hears) p->by_pattern = prng_chance(&p->prng, 300);
+    char text[40];
+    snprintf(text, sizeof text, "%s%sSUBSCRIBE news%s\r\n", p->by_pattern ? "P" : "",
+             p->hears ? "UN" : "", p->by_pattern ? "*" : "");
+    p->waits = 1;
+    caller_ask(&p->caller, text);
+}
+
+/* ---- sayers ---- */
+
+static void say(struct speaker *p)
+{
+    char text[SAID_MAX * 80];
+    size_t len = 0;
+
+    p->waits = (uint32_t)prng_range(&p->prng, 1, SAID_MAX);
+    for (uint32_t i = 0; i < p->waits; i++)
+        len += (size_t)snprintf(text + len, sizeof text - len,
+                                "PUBLISH news %" PRIu32 ".%" PRIu32 ".%" PRIu32 "\r\n",
+                                number_of(p) - HEARERS, p->caller.conns, p->said++);
+    caller_ask(&p->caller, text);
+}
+
+static bool all_have_heard(const struct hearers *all)
+{
+    for (uint32_t i = 0; i < HEARERS; i++)
+        if (all->list[i].final != all->final || !all->list[i].hears) return false;
+    return all->counted == HEARERS;
+}
+
+/* One message from each server, and the same again until all have it. */
+static void say_last(struct speaker *p)
+{
+    struct hearers *all = p->all;
+    char text[80];
+
+    if (all->final > 0 && all_have_heard(all)) {
+        all->passed++;
+        all->final++; /* nobody has that one */
+        caller_next(&p->caller);
+        caller_give_up(&p->caller);
+        return;
+    }
+    snprintf(text, sizeof text, "PUBLISH news %u.0.%" PRIu32 "\r\n", SAYERS,
+             ++all->final);
+    p->waits = 1;
+    caller_ask(&p->caller, text);
+}
+
+static void sayer_answered(struct speaker *p, const struct answer_read *a)
+{
+    struct hearers *all = p->all;
+    const uint64_t most_ns = all->ends ? 200 * MS_NS : 20 * MS_NS;
+
+    if (a->parts[0].type != ':')
+        world_fail(all->world, "PUBLISH answers %.*s", (int)a->parts[0].b.len,
+                   (const char *)a->parts[0].b.at);
+    if (all->ends) all->counted = a->parts[0].n;
+    if (all->ends)
+        world_say(all->world,
+                  "     s%u has sent message %" PRIu32 " to %" PRId64 " clients",
+                  p->caller.target + 1, all->final, all->counted);
+    if (--p->waits == 0)
+        p->next_ns = all->world->time.now_ns + prng_range(&p->prng, most_ns / 2, most_ns);
+}
+
+/* ---- connections and time ---- */
+
+static void answered(void *ctx, const struct answer_read *a)
+{
+    struct speaker *p = ctx;
+
+    if (number_of(p) < HEARERS)
+        hearer_answered(p, a);
+    else
+        sayer_answered(p, a);
+}
+
+static void gone(void *ctx)
+{
+    struct speaker *p = ctx;
+
+    p->hears = false;
+    p->waits = p->said = 0;
+    hmap_free(&p->last); /* the next server may have to hear yet what this one has said */
+}
+
+void hearers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    caller_stream(&w->hearers->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+}
+
+static void on_tick(void *ctx, uint64_t number, uint64_t unused)
+{
+    struct world *w = ctx;
+    struct speaker *p = &w->hearers->list[number];
+
+    (void)unused;
+    if (caller_tick(&p->caller, p->waits > 0) && p->waits == 0 &&
+        w->time.now_ns >= p->next_ns) {
+        if (number < HEARERS)
+            hearer_tick(p);
+        else if (!w->hearers->ends)
+            say(p);
+        else if (number == HEARERS && !hearers_finished(w))
+            say_last(p);
+    }
+    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 20 * MS_NS),
+                on_tick, w, number, 0);
+}
+
+struct hearers *hearers_new(struct world *w)
+{
+    if (!w->plan->hearers) return NULL;
+
+    struct hearers *all = mem_zero(&w->mem, sizeof *all);
+    all->world = w;
+    for (uint32_t i = 0; i < HEARERS + SAYERS; i++) {
+        struct speaker *p = &all->list[i];
+        p->all = all;
+        p->prng = prng_for(w->seed, PRNG_CLIENTS + 500 + i);
+        p->last = hmap_new(&w->mem);
+        p->caller = (struct caller){.world = w,
+                                    .node = ROAM_NODE + i,
+                                    .target = i % w->plan->machines,
+                                    .in = buf_new(&w->mem),
+                                    .answered = answered,
+                                    .gone = gone,
+                                    .ctx = p};
+    }
+    return all;
+}
+
+void hearers_begin(struct world *w)
+{
+    for (uint32_t i = 0; i < HEARERS + SAYERS && w->hearers != NULL; i++) {
+        w->hearers->list[i].next_ns = w->time.now_ns + SETTLES_MS * MS_NS;
+        on_tick(w, i, 0);
+    }
+}
+
+void hearers_finish(struct world *w)
+{
+    if (w->hearers != NULL) w->hearers->ends = true;
+}
+
+bool hearers_finished(struct world *w)
+{
+    return w->hearers == NULL || w->hearers->passed == w->plan->machines;
+}

@@ -1,0 +1,174 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/shard_backup.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "sim/checkers/backup_contents.h"
+#include "sim/workloads/caller.h"
+#include "sim/workloads/client.h"
+
+struct taker {
+    struct world *world;
+    struct prng prng;
+    struct caller caller;
+    bool finishing, finished;
+    bool idles; /* takes its time before it asks for the next piece */
+    enum { RESTS = 0, BEGINS, TAKES } state;
+    uint64_t begun_ns, told_ns; /* BEGIN and its answer */
+    struct copied copy;
+};
+
+/* ---- asking ---- */
+
+static void begin(struct taker *t)
+{
+    char text[40];
+
+    snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n",
+             world_first_group(t->world).v);
+    caller_ask(&t->caller, text);
+    t->begun_ns = t->caller.asked_ns;
+    t->state = BEGINS;
+}
+
+/* ---- answers ---- */
+
+static bool starts(struct bytes b, const char *word)
+{
+    const size_t len = strlen(word);
+
+    return b.len >= len && memcmp(b.at, word, len) == 0;
+}
+
+static void lose_answer(void *ctx)
+{
+    struct taker *t = ctx;
+
+    t->world->report.marks[MARK_copies_ended] += t->state == TAKES;
+    t->state = RESTS;
+    t->idles = false;
+}
+
+/* MOVED names the leader; after any other error another server is asked. */
+static void refused(struct taker *t, struct bytes text)
+{
+    static const char *const may_be[] = {"MOVED ",     "NOLEADER ", "NOQUORUM ",
+                                         "UNCERTAIN ", "FULL ",     "ERR the copy was"};
+    struct world *w = t->world;
+    bool known = false;
+
+    world_say(w, "     taker at s%u: %.*s", t->caller.target + 1, (int)text.len,
+              (const char *)text.at);
+    for (uint32_t i = 0; i < sizeof may_be / sizeof may_be[0]; i++)
+        known = known || starts(text, may_be[i]);
+    if (!known)
+        world_fail(w, "who takes a backup was answered: %.*s",
+                   (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
+    caller_next(&t->caller);
+    for (uint32_t i = 0; i < w->plan->machines && starts(text, "MOVED "); i++) {
+        const size_t len = strlen(w->machines[i].client_address);
+        if (text.len > len &&
+            memcmp(text.at + text.len - len, w->machines[i].client_address, len) == 0)
+            t->caller.target = i;
+    }
+    caller_give_up(&t->caller);
+}
+
+static void take_end(struct taker *t)
+{
+    struct world *w = t->world;
+
+    copied_end(&t->copy);
+    world_say(w, "     taker: %" PRIu32 " keys of s%u, %zu bytes", t->copy.n,
+              t->caller.target + 1, t->copy.bytes.len);
+    w->report.marks[MARK_copies]++;
+    clients_copied(w, &t->copy, t->begun_ns, t->told_ns);
+    t->finished = t->finishing;
+    t->state = RESTS;
+}
+
+static void take_answer(void *ctx, const struct answer_read *a)
+{
+    struct taker *t = ctx;
+    const struct answer_part *p = &a->parts[0];
+
+    if (t->state == RESTS) world_fail(t->world, "an answer to nothing");
+    if (p->type == '-') {
+        refused(t, p->b);
+        return;
+    }
+    if (t->state == BEGINS) {
+        copied_clear(&t->copy);
+        copied_begin(&t->copy, a);
+        t->told_ns = t->world->time.now_ns;
+        t->state = TAKES;
+    } else if (p->type == '$') {
+        copied_take(&t->copy, p->b);
+    } else {
+        take_end(t);
+    }
+    t->idles = t->state == TAKES && prng_chance(&t->prng, 600);
+    if (t->state == TAKES && !t->idles) caller_ask(&t->caller, "BACKUP NEXT\r\n");
+}
+
+/* ---- connections and time ---- */
+
+void taker_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    caller_stream(&w->taker->caller, s, kind);
+}
+
+static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct world *w = ctx;
+    struct taker *t = w->taker;
+
+    (void)unused;
+    (void)unused_too;
+    const bool up = caller_tick(&t->caller, t->state != RESTS);
+    if (up && t->state == RESTS && !t->finished) {
+        begin(t);
+    } else if (up && t->idles) {
+        t->idles = false;
+        caller_ask(&t->caller, "BACKUP NEXT\r\n");
+    }
+    timeline_at(&w->time, w->time.now_ns + prng_range(&t->prng, 5 * MS_NS, SEC_NS),
+                on_tick, w, 0, 0);
+}
+
+struct taker *taker_new(struct world *w)
+{
+    if ((w->plan->traits & PLAN_BACKUPS) == 0 || (w->plan->traits & PLAN_APART) != 0)
+        return NULL;
+
+    struct taker *t = mem_zero(&w->mem, sizeof *t);
+    t->world = w;
+    t->prng = prng_for(w->seed, PRNG_CLIENTS + 200);
+    t->caller = (struct caller){.world = w,
+                                .node = TAKER_NODE,
+                                .in = buf_new(&w->mem),
+                                .answered = take_answer,
+                                .gone = lose_answer,
+                                .ctx = t};
+    t->copy.world = w;
+    return t;
+}
+
+void taker_begin(struct world *w)
+{
+    if (w->taker != NULL) on_tick(w, 0, 0);
+}
+
+/* One that was begun in the storm does not count. */
+void taker_finish(struct world *w)
+{
+    if (w->taker == NULL) return;
+    caller_give_up(&w->taker->caller);
+    w->taker->finishing = true;
+}
+
+bool taker_finished(struct world *w)
+{
+    return w->taker == NULL || w->taker->finished;
+}

@@ -1,0 +1,345 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/streams.h"
+
+#include "base/text.h"
+#include "resp/reply.h"
+#include "tree/tree.h"
+
+enum {
+    FOREMAN = CREW_MEMBERS - 1, /* it never sleeps; it makes the groups and reads last */
+    RECENT = 8,
+    WAKES_MS = 10000, /* twice as long as a leader keeps the places of a silent server */
+};
+
+/* The foreman goes on when a step is done, behind a read when that has found nothing. */
+static const struct step {
+    enum errand_kind kind;
+    uint32_t group;
+} steps[] = {
+    {ERRAND_CREATE, 0},
+    {ERRAND_CREATE, 1},
+    /* In the calm, for as long as anybody waits: */
+    {ERRAND_READ, 0},
+    {ERRAND_READ, 1},
+    {ERRAND_ADD, 0},
+    /* And then: */
+    {ERRAND_READ, 0},
+    {ERRAND_READ, 1},
+    {ERRAND_PENDING, 0},
+    {ERRAND_PENDING, 1},
+    {ERRAND_RANGE, 0},
+};
+enum { STEP_CALM = 2, STEP_LAST_READS = 5 };
+
+struct consumer {
+    uint32_t errand; /* its last */
+    uint32_t renamed;
+    uint64_t held[ENTRIES_AT_ONCE]; /* to be acknowledged */
+    uint32_t n_held;
+};
+
+struct consumers {
+    struct history history;
+    struct consumer list[CREW_MEMBERS];
+    uint64_t recent[GROUPS][RECENT]; /* ids that were delivered; 0: none */
+    uint64_t newest;                 /* id that an XADD was answered with */
+    uint64_t offered; /* the same, when sleepers were given time to wake; 0: not yet */
+    uint32_t step;
+    bool winds_up; /* the foreman has begun the steps of the calm */
+    bool paused;   /* before this step */
+};
+
+static struct errand *errand_of(const struct member *m)
+{
+    const struct consumers *all = m->crew->state;
+
+    return (struct errand *)(void *)all->history.errands.at + all->list[m->number].errand;
+}
+
+static void mention(const struct member *m, struct mention what)
+{
+    struct consumers *all = m->crew->state;
+    struct errand *e = errand_of(m);
+
+    if (e->n++ == 0) e->first = (uint32_t)(all->history.mentions.len / sizeof what);
+    buf_put(&all->history.mentions, &what, sizeof what);
+}
+
+/* ---- asking ---- */
+
+static const struct errand *errand_begin(struct member *m, struct step step)
+{
+    struct consumers *all = m->crew->state;
+    struct consumer *c = &all->list[m->number];
+    const struct errand e = {.kind = step.kind,
+                             .group = step.group,
+                             .consumer = c->renamed * CREW_MEMBERS + m->number,
+                             .asked_ns = m->crew->world->time.now_ns,
+                             .told_ns = NEVER_NS};
+
+    c->errand = (uint32_t)(all->history.errands.len / sizeof e);
+    buf_put(&all->history.errands, &e, sizeof e);
+    return errand_of(m);
+}
+
+/* `id` is for XACK and XDEL, and for a claim, which is XAUTOCLAIM without one. */
+static void errand_send(struct member *m, struct step step, uint64_t id)
+{
+    const struct consumers *all = m->crew->state;
+    const uint32_t g = step.group, name = errand_begin(m, step)->consumer;
+    const uint32_t n = (uint32_t)prng_below(&m->prng, 400);
+    struct errand *e = errand_of(m);
+
+    e->noack = errand_reads(e) && g == 1 && prng_chance(&m->prng, 200);
+    const char *noack = e->noack ? " NOACK" : "";
+    switch (step.kind) {
+    case ERRAND_CREATE:
+        member_ask(m, "XGROUP CREATE own:events g%u 0 MKSTREAM", g);
+        break;
+    case ERRAND_ADD:
+        member_ask(m, "XADD own:events * %u %0*d", all->list[m->number].errand,
+                   n % 23 == 0 ? TREE_APART_MIN : (int)n % 90, 0);
+        break;
+    case ERRAND_READ:
+        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d%s STREAMS own:events >", g, name,
+                   ENTRIES_AT_ONCE, noack);
+        break;
+    case ERRAND_WAIT:
+        m->sleeps = n % 2 == 0;
+        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u%s STREAMS own:events >",
+                   g, name, ENTRIES_AT_ONCE, m->sleeps ? 0 : n, noack);
+        break;
+    case ERRAND_CLAIM:
+        if (id != 0)
+            member_ask(m, "XCLAIM own:events g%u %u 0 " ID_FORMAT, g, name, ID_PARTS(id));
+        else
+            member_ask(m, "XAUTOCLAIM own:events g%u %u %u 0 COUNT %d", g, name, 5 * n,
+                       ENTRIES_AT_ONCE);
+        break;
+    case ERRAND_ACK:
+        mention(m, (struct mention){.id = id, .added_by = -1});
+        member_ask(m, "XACK own:events g%u " ID_FORMAT, g, ID_PARTS(id));
+        break;
+    case ERRAND_DELETE:
+        mention(m, (struct mention){.id = id, .added_by = -1});
+        member_ask(m, "XDEL own:events " ID_FORMAT, ID_PARTS(id));
+        break;
+    case ERRAND_PENDING: member_ask(m, "XPENDING own:events g%u - + 1000000", g); break;
+    case ERRAND_RANGE: member_ask(m, "XRANGE own:events - +"); break;
+    }
+}
+
+/* Some claims and XACKs are of entries that another one holds, or has acknowledged. */
+static void work(struct member *m)
+{
+    static const enum errand_kind kinds[] = {
+        ERRAND_WAIT, ERRAND_WAIT,  ERRAND_WAIT,  ERRAND_WAIT, ERRAND_READ,    ERRAND_ADD,
+        ERRAND_ADD,  ERRAND_CLAIM, ERRAND_CLAIM, ERRAND_ACK,  ERRAND_PENDING,
+    };
+    struct consumers *all = m->crew->state;
+    struct consumer *c = &all->list[m->number];
+    struct step step = {kinds[prng_below(&m->prng, sizeof kinds / sizeof *kinds)],
+                        m->number % GROUPS};
+    uint64_t id = all->recent[step.group][prng_below(&m->prng, RECENT)];
+
+    if (c->n_held > 0 && prng_chance(&m->prng, 850)) {
+        step.kind = ERRAND_ACK;
+        id = c->held[--c->n_held];
+    }
+    if (step.kind == ERRAND_ACK && id == 0) return;
+    if (step.kind == ERRAND_ADD && id != 0 && prng_chance(&m->prng, 200)) {
+        step.kind = ERRAND_DELETE;
+        if (all->newest != 0 && prng_chance(&m->prng, 500)) id = all->newest;
+    }
+    if (step.kind == ERRAND_CLAIM && prng_chance(&m->prng, 500)) id = 0;
+    if (step.kind == ERRAND_WAIT && m->number == FOREMAN) step.kind = ERRAND_ADD;
+    errand_send(m, step, id);
+}
+
+/* Sleepers get an entry and their time, until none is left. */
+static void wind_up(struct member *m)
+{
+    struct consumers *all = m->crew->state;
+
+    all->winds_up = all->step >= STEP_CALM;
+    if (all->step == STEP_LAST_READS && crew_waits(m->crew)) all->step = STEP_CALM;
+    if (all->step == STEP_CALM && !all->paused && crew_waits(m->crew)) {
+        all->paused = true;
+        all->offered = all->newest;
+        m->next_ns = m->crew->world->time.now_ns + WAKES_MS * MS_NS;
+        return;
+    }
+    all->paused = all->step == STEP_CALM;
+    errand_send(m, steps[all->step], 0);
+}
+
+static void ask(struct member *m)
+{
+    const struct consumers *all = m->crew->state;
+
+    if (all->step >= STEP_CALM && !m->crew->ends)
+        work(m);
+    else if (m->number == FOREMAN)
+        wind_up(m);
+}
+
+/* ---- replies ---- */
+
+static int64_t take_head(struct cursor *in, char type)
+{
+    int64_t n;
+
+    check(reply_read_head(in, type, &n));
+    return n;
+}
+
+static struct bytes take_bulk(struct cursor *in)
+{
+    struct bytes text;
+
+    check(reply_read_bulk(in, &text));
+    return text;
+}
+
+static int64_t number_of(struct bytes text)
+{
+    int64_t n;
+
+    check(parse_i64(text, &n));
+    return n;
+}
+
+static uint64_t take_id(struct cursor *in)
+{
+    const struct bytes text = take_bulk(in);
+    const uint8_t *dash = memchr(text.at, '-', text.len);
+
+    check(dash != NULL);
+    const size_t len = (size_t)(dash - text.at);
+    const int64_t sequence = number_of((struct bytes){dash + 1, text.len - len - 1});
+    check(sequence < 1 << SEQUENCE_BITS);
+    return (uint64_t)(number_of((struct bytes){text.at, len}) << SEQUENCE_BITS |
+                      sequence);
+}
+
+/* A client whose server has lost its power may not have heard of that yet. */
+static bool is_served(const struct member *m)
+{
+    const struct net_end *end = &m->caller.stream->ends[1];
+    const struct life *life = m->crew->world->machines[end->node].life;
+
+    return life != NULL && life->number == end->life;
+}
+
+static void mind_sleepers(const struct crew *crew, uint32_t group, uint64_t id)
+{
+    const struct consumers *all = crew->state;
+
+    for (const struct member *m = crew->members; m < crew->members + FOREMAN; m++)
+        if (id <= all->offered && m->sleeps && errand_of(m)->group == group &&
+            is_served(m))
+            world_fail(crew->world, "member %u sleeps beside entry " ID_FORMAT " (G6)",
+                       m->number, ID_PARTS(id));
+}
+
+static void take_entries(const struct member *m, struct cursor *in)
+{
+    struct consumers *all = m->crew->state;
+    struct consumer *c = &all->list[m->number];
+    const struct errand *e = errand_of(m);
+
+    for (int64_t n = take_head(in, '*'); n > 0; n--) {
+        check(take_head(in, '*') == 2);
+        const uint64_t id = take_id(in);
+        check(take_head(in, '*') == 2);
+        mention(m, (struct mention){.id = id, .added_by = number_of(take_bulk(in))});
+        (void)take_bulk(in);
+        if (e->kind == ERRAND_RANGE) continue;
+        check(e->n <= ENTRIES_AT_ONCE);
+        c->held[e->n - 1] = id;
+        c->n_held = e->n;
+        all->recent[e->group][(e->first + e->n) % RECENT] = id;
+        if (e->kind == ERRAND_READ && m->number == FOREMAN)
+            mind_sleepers(m->crew, e->group, id);
+    }
+}
+
+static void take_pending(const struct member *m, struct cursor *in)
+{
+    for (int64_t n = take_head(in, '*'); n > 0; n--) {
+        check(take_head(in, '*') == 4);
+        struct mention pending = {.id = take_id(in), .added_by = -1};
+        pending.owner = number_of(take_bulk(in));
+        (void)take_head(in, ':');
+        pending.deliveries = take_head(in, ':');
+        mention(m, pending);
+    }
+}
+
+static void take_reply(const struct member *m, struct cursor in)
+{
+    struct consumers *all = m->crew->state;
+    struct errand *e = errand_of(m);
+    struct cursor behind = in;
+    struct bytes text;
+
+    switch (e->kind) {
+    case ERRAND_CREATE:
+    case ERRAND_DELETE: break;
+    case ERRAND_ADD: {
+        const uint64_t id = take_id(&in);
+        mention(m, (struct mention){.id = id, .added_by = all->list[m->number].errand});
+        if (id > all->newest) all->newest = id;
+        break;
+    }
+    case ERRAND_READ:
+    case ERRAND_WAIT:
+        if (take_head(&in, '*') < 0) break;
+        check(take_head(&in, '*') == 2);
+        (void)take_bulk(&in);
+        take_entries(m, &in);
+        break;
+    case ERRAND_CLAIM: /* XAUTOCLAIM has a cursor before its entries */
+        if (take_head(&behind, '*') == 3 && reply_read_bulk(&behind, &text)) in = behind;
+        take_entries(m, &in);
+        break;
+    case ERRAND_ACK: e->removed = take_head(&in, ':') == 1; break;
+    case ERRAND_PENDING: take_pending(m, &in); break;
+    case ERRAND_RANGE: take_entries(m, &in); break;
+    }
+}
+
+static void told(struct member *m, enum fate fate, struct bytes reply)
+{
+    struct consumers *all = m->crew->state;
+    struct errand *e = errand_of(m);
+    struct world *w = m->crew->world;
+
+    e->fate = fate;
+    all->list[m->number].renamed += fate == FATE_OPEN;
+    if (e->kind == ERRAND_CREATE)
+        all->step += fate == FATE_DONE || reply_begins(reply, "-BUSYGROUP");
+    if (fate != FATE_DONE || e->kind == ERRAND_CREATE) return;
+    e->told_ns = w->time.now_ns;
+    take_reply(m, cursor_of(reply));
+    if (m->number != FOREMAN || !all->winds_up) return;
+    all->step += e->kind != ERRAND_READ || e->n == 0;
+    m->crew->done = e->kind == ERRAND_RANGE;
+    if (m->crew->done) consumers_judge(w, &all->history);
+}
+
+static void begin(struct crew *crew)
+{
+    struct consumers *all = crew->state;
+
+    all->history.errands = all->history.mentions = buf_new(&crew->world->mem);
+}
+
+const struct trade trade_streams = {
+    .state_bytes = sizeof(struct consumers),
+    .begin = begin,
+    .ask = ask,
+    .told = told,
+    .pause_ms = 30,
+    .stuck = "in the calm, a reader of a stream does not wake (G6)",
+};

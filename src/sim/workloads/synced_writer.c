@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* synced_writer - a workload (workload.h) for WAITAOF in keyspaces with DURABILITY memory.  Each client
+ * has a keyspace of MODE multi, in which it repeats INCR and WAITAOF on one counter.
+ *
+ *   SW1  a value that WAITAOF has counted at all three replicas survives every power cut, so
+ *        the next INCR returns more */
+#include "resp/reply.h"
+#include "sim/workloads/workload.h"
+
+struct writer {
+    bool created, waits;
+    uint32_t wrote_on; /* the connection of an INCR that WAITAOF has not followed yet */
+    int64_t written, synced;
+};
+
+static void ask(struct member *m)
+{
+    struct writer *w = (struct writer *)m->crew->state + m->number;
+
+    w->waits = w->wrote_on == m->caller.conns;
+    w->wrote_on = 0;
+    if (!w->created)
+        member_ask(m, "KEYSPACE CREATE w%u MODE multi CONFLICT crdt DURABILITY memory",
+                   m->number);
+    else if (w->waits)
+        member_ask(m, "WAITAOF 1 2 3000");
+    else
+        member_ask(m, "INCR w%u:n", m->number);
+}
+
+static void told(struct member *m, enum fate fate, struct bytes reply)
+{
+    struct writer *w = (struct writer *)m->crew->state + m->number;
+    struct world *world = m->crew->world;
+
+    if (!w->created) {
+        w->created = fate == FATE_DONE;
+        return;
+    }
+    if (fate != FATE_DONE) return;
+    if (w->waits) {
+        if (!reply_begins(reply, "*2\r\n:1\r\n:2\r\n")) return;
+        w->synced = w->written;
+        world->report.marks[MARK_held]++;
+        if (m->crew->ends) m->crew->done = true;
+        return;
+    }
+    check(reply_read_int(reply, &w->written));
+    w->wrote_on = m->caller.conns;
+    if (w->written <= w->synced)
+        world_fail(world, "member %u got %d from INCR after WAITAOF had counted %d (SW1)",
+                   m->number, (int)w->written, (int)w->synced);
+}
+
+const struct trade trade_synced_writes = {
+    .state_bytes = CREW_MEMBERS * sizeof(struct writer),
+    .ask = ask,
+    .told = told,
+    .pause_ms = 100,
+    .stuck = "WAITAOF does not count all replicas although all faults have ended",
+};

@@ -1,0 +1,135 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/workloads/workload.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+enum { LINE_BYTES = 2048, SAID_MAX = 100 };
+
+void member_ask(struct member *m, const char *format, ...)
+{
+    char line[LINE_BYTES];
+    va_list args;
+
+    va_start(args, format);
+    const int len = vsnprintf(line, sizeof line, format, args);
+    va_end(args);
+    check(len > 0 && (size_t)len + sizeof "\r\n" <= sizeof line);
+    world_say(m->crew->world, "     member %u asks s%u: %.*s", m->number,
+              m->caller.target + 1, SAID_MAX, line);
+    memcpy(line + len, "\r\n", sizeof "\r\n");
+    caller_ask(&m->caller, line);
+    m->waits = true;
+}
+
+bool crew_waits(const struct crew *crew)
+{
+    for (uint32_t i = 0; i < CREW_MEMBERS; i++)
+        if (crew->members[i].waits) return true;
+    return false;
+}
+
+static void tell(struct member *m, enum fate fate, struct bytes reply)
+{
+    struct world *w = m->crew->world;
+    const struct trade *trade = w->plan->trade;
+
+    m->waits = m->sleeps = false;
+    if (!trade->open_loop)
+        m->next_ns = w->time.now_ns + prng_below(&m->prng, trade->pause_ms * MS_NS);
+    w->report.marks[MARK_open] += fate == FATE_OPEN;
+    trade->told(m, fate, reply);
+}
+
+bool reply_begins(struct bytes reply, const char *text)
+{
+    return reply.len >= strlen(text) && memcmp(reply.at, text, strlen(text)) == 0;
+}
+
+static void say_reply(const struct member *m, struct bytes reply)
+{
+    char text[SAID_MAX + 1];
+    size_t len = 0;
+
+    for (size_t i = 0; i < reply.len && len < SAID_MAX; i++)
+        if (reply.at[i] != '\r')
+            text[len++] = reply.at[i] == '\n' ? ' ' : (char)reply.at[i];
+    text[len] = 0;
+    world_say(m->crew->world, "     member %u is told %s", m->number, text);
+}
+
+static void replied(void *ctx, struct bytes reply)
+{
+    struct member *m = ctx;
+
+    check(m->waits);
+    say_reply(m, reply);
+    /* A repeated KEYSPACE CREATE finds that an earlier attempt has succeeded. */
+    if (reply_begins(reply, "-ERR keyspace")) reply = BYTES_OF("+OK\r\n");
+    if (reply_begins(reply, "-ERR") || reply_begins(reply, "-WRONGTYPE") ||
+        reply_begins(reply, "-NOGROUP"))
+        world_fail(m->crew->world, "member %u is told %.*s", m->number,
+                   (int)reply.len - 2, (const char *)reply.at);
+    tell(m,
+         reply_begins(reply, "-UNCERTAIN") ? FATE_OPEN
+         : reply_begins(reply, "-")        ? FATE_REFUSED
+                                           : FATE_DONE,
+         reply);
+}
+
+static void gone(void *ctx)
+{
+    struct member *m = ctx;
+
+    if (m->waits) tell(m, FATE_OPEN, BYTES_OF(""));
+}
+
+static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct member *m = ctx;
+    struct world *w = m->crew->world;
+
+    (void)unused;
+    (void)unused_too;
+    if (m->crew->done) return;
+    if (caller_tick(&m->caller, m->waits && !m->sleeps) &&
+        (w->plan->trade->open_loop || (!m->waits && w->time.now_ns >= m->next_ns)))
+        w->plan->trade->ask(m);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, MS_NS, 10 * MS_NS),
+                on_tick, m, 0, 0);
+}
+
+void crew_begin(struct world *w)
+{
+    const struct trade *trade = w->plan->trade;
+
+    if (trade == NULL) return;
+    struct crew *crew = w->crew = mem_zero(&w->mem, sizeof *crew);
+    crew->world = w;
+    crew->state = mem_zero(&w->mem, trade->state_bytes);
+    if (trade->begin != NULL) trade->begin(crew);
+    for (uint32_t i = 0; i < CREW_MEMBERS; i++) {
+        struct member *m = &crew->members[i];
+        m->crew = crew;
+        m->number = i;
+        m->prng = prng_for(w->seed, PRNG_CLIENTS + 600 + i);
+        m->caller = (struct caller){.world = w,
+                                    .node = ROAM_NODE + i,
+                                    .target = i % w->plan->machines,
+                                    .in = buf_new(&w->mem),
+                                    .replied = replied,
+                                    .gone = gone,
+                                    .ctx = m};
+        on_tick(m, 0, 0);
+    }
+}
+
+void crew_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    caller_stream(&w->crew->members[s->ends[0].node - ROAM_NODE].caller, s, kind);
+}
+
+bool crew_finished(struct world *w)
+{
+    return w->crew->done;
+}

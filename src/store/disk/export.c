@@ -1,0 +1,331 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The keys of a shard as of its last checkpoint, in a reader of its own, as the stream of a
+ * backup (data/backup_format.h).  It outlives the store that it was made of, but not its engine. */
+#include "store/disk/export.h"
+#include "base/check.h"
+#include "data/backup_format.h"
+#include "data/multi/merged.h"
+#include "data/string/chunks.h"
+#include "store/disk/export_dump.h"
+#include "store/multi/cells.h"
+
+struct store_export {
+    struct kv kv;
+    struct mem *mem;
+    struct kv_reader *reader;
+    struct root root;
+    struct copy_writer writer;
+    struct group_id group;
+    enum { AT_HEAD = 0, AT_KEY, AT_VALUE, AT_DONE } at;
+    struct ekey key;        /* of the last one given; len 0: none yet */
+    uint64_t length, given; /* AT_VALUE: of its value */
+    struct dump_out dump;   /* of a collection, while there may be more of it */
+    bool dumps;
+    bool chunks; /* AT_VALUE: it is read from the tree that `dump` has open */
+
+    struct cells *cells; /* NULL: the shard has one writer */
+    /* Values of the key at hand, if its record has not just one: the latest last. */
+    const struct version **values;
+    uint32_t n_values, next, values_cap;
+    int64_t until_ms;     /* its deadline */
+    struct version count; /* of a counter */
+    struct buf sum;       /* which has this value */
+};
+
+void store_export_take_cells(struct store_export *x, struct cells **cells)
+{
+    x->cells = *cells;
+    *cells = NULL;
+}
+
+void store_export_close(struct store_export *x)
+{
+    if (x->dumps || x->chunks) dump_out_close(&x->dump);
+    mem_free(x->mem, x->values, x->values_cap * sizeof *x->values);
+    buf_free(&x->sum);
+    if (x->cells != NULL) cells_free(x->cells);
+    x->kv.ops->reader_close(x->kv.engine, x->reader);
+    root_free(&x->root, x->mem);
+    mem_free(x->mem, x, sizeof *x);
+}
+
+struct store_export *store_export_open(struct mem *mem, struct kv kv,
+                                       struct group_id group)
+{
+    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    if (reader == NULL) return NULL;
+
+    struct ekey key;
+    struct bytes value;
+    ekey_root(&key, group);
+    if (!kv.ops->get(reader, ekey_bytes(&key), &value)) {
+        kv.ops->reader_close(kv.engine, reader);
+        return NULL;
+    }
+    struct store_export *x = mem_zero(mem, sizeof *x);
+    x->kv = kv;
+    x->mem = mem;
+    x->reader = reader;
+    x->group = group;
+    x->sum = buf_new(mem);
+    check(root_decode(value, mem, &x->root));
+    if (x->root.towards.v == 0) return x;
+    store_export_close(x);
+    return NULL;
+}
+
+struct store_base store_export_base(const struct store_export *x)
+{
+    return root_base(&x->root);
+}
+
+uint64_t store_export_keys(const struct store_export *x)
+{
+    return x->root.keys;
+}
+
+/* ---- the stream ---- */
+
+static bool next_key(struct store_export *x, struct bytes *key, struct bytes *value)
+{
+    const struct kv_ops *ops = x->kv.ops;
+    struct data_key at;
+
+    if (x->key.len > 0) {
+        if (!ops->next(x->reader, key, value)) return false;
+    } else {
+        ekey_kind(&x->key, 'D', x->root.gen);
+        if (!ops->seek(x->reader, ekey_bytes(&x->key), key, value)) return false;
+    }
+    if (!ekey_is_of(*key, 'D', x->root.gen)) return false;
+    check(data_key_decode(*key, &at));
+    /* Behind all keys lies what a shard knows of itself, which is not a user's to restore. */
+    return key_place_kind((struct key_place){at.place}) == PLACE_KEY;
+}
+
+/* The record of a bundle becomes that of the collection that it shows, if there is one. */
+static void decode(const struct store_export *x, struct bytes value, struct record *r)
+{
+    check(record_decode(value, r));
+    if (x->cells == NULL || !meta_is_bundle(r->meta)) return;
+
+    struct item item = {.value = r->value};
+    if (!bundle_show(&item, x->cells->from_ms)) return;
+    r->type = item.type;
+    r->deadline_ms = item.deadline_ms;
+    r->value = item.value;
+    r->length = item.value.len;
+}
+
+/* Of the key at x->key. */
+static void read_record(const struct store_export *x, struct data_key *at,
+                        struct record *out)
+{
+    struct bytes value;
+
+    check(x->kv.ops->get(x->reader, ekey_bytes(&x->key), &value));
+    decode(x, value, out);
+    check(data_key_decode(ekey_bytes(&x->key), at));
+}
+
+/* As VGET has them: a counter's value, or all that were written side by side. */
+static void unpack(struct store_export *x)
+{
+    struct cells *c = x->cells;
+    const uint32_t cap = x->values_cap;
+    struct data_key at;
+    struct record r;
+    struct shown shown;
+
+    read_record(x, &at, &r);
+    cells_load(c, x->kv.ops, x->reader, x->root.gen, &at, &r);
+    if (!cell_shown(&c->cell, c->from_ms, &shown)) return;
+    x->until_ms = shown.deadline_ms;
+    if (cap <= c->cell.reg.n) {
+        x->values_cap = c->cell.reg.n + 1;
+        x->values = mem_resize(x->mem, x->values, cap * sizeof *x->values,
+                               x->values_cap * sizeof *x->values);
+    }
+    if (!shown.counts) x->n_values = reg_alive(&c->cell.reg, c->from_ms, x->values);
+    if (!shown.counts && shown.value->rule.len == 0) return;
+    /* A restore writes no merge rules, so the backup holds the merged value. */
+    x->count.value = merged_value(&c->cell, &shown, ITEM_STRING, c->from_ms, &x->sum);
+    if (!shown.counts && !merged_loses_nothing(&c->cell.reg, c->from_ms)) {
+        x->count.dot = shown.value->dot;
+        x->values[x->n_values - 1] = &x->count;
+        return;
+    }
+    x->values[0] = &x->count;
+    x->n_values = 1;
+}
+
+static bool find_next(struct store_export *x, struct record *r)
+{
+    struct bytes key, value;
+
+    while (next_key(x, &key, &value)) {
+        decode(x, value, r);
+        check(key.len <= sizeof x->key.at);
+        memcpy(x->key.at, key.at, key.len);
+        x->key.len = (uint32_t)key.len;
+        x->n_values = x->next = 0;
+        if (r->type == ITEM_MARK) continue;
+        if (x->cells == NULL || item_has_fields(r->type)) return true;
+        if (r->meta.len > 0 && !meta_is_bundle(r->meta)) return true;
+        unpack(x);
+        if (x->n_values > 0) return true;
+    }
+    return false;
+}
+
+/* Where a part of the last value lies, as far as it lies in one run. */
+static struct bytes value_run(const struct store_export *x, uint64_t from)
+{
+    struct data_key of;
+    struct record r;
+    struct ekey key;
+    struct bytes run;
+
+    read_record(x, &of, &r);
+    const struct bytes whole = x->next > 0 ? x->values[x->next - 1]->value : r.value;
+    if (x->next > 0 || (r.flags & RECORD_PIECES) == 0)
+        return (struct bytes){whole.at + from, whole.len - from};
+
+    const uint64_t at = from % STORE_PIECE_BYTES;
+    ekey_piece(&key, x->root.gen, of.place, of.suffix,
+               (uint32_t)(from / STORE_PIECE_BYTES));
+    check(x->kv.ops->get(x->reader, ekey_bytes(&key), &run));
+    check(run.len > at);
+    return (struct bytes){run.at + at, run.len - at};
+}
+
+static_assert(STORE_PIECE_BYTES % COPY_PIECE_BYTES == 0, "a piece lies in one run");
+
+/* The key at x->key, with its next value. */
+static void put_key(struct store_export *x, struct buf *out, const struct record *r)
+{
+    const bool packed = x->next < x->n_values;
+    const struct bytes value = packed ? x->values[x->next++]->value : r->value;
+    struct data_key of;
+
+    x->length = packed ? value.len : r->length;
+    x->given = 0;
+    x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    check(data_key_decode(ekey_bytes(&x->key), &of));
+    copy_put_key(&x->writer, out, r->type, packed ? x->until_ms : r->deadline_ms,
+                 (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
+                 x->at == AT_VALUE ? (struct bytes){NULL, 0} : value);
+}
+
+/* The next part of the collection at x->key; false: that was all. */
+static bool put_dump(struct store_export *x, struct buf *out)
+{
+    const struct copy_part part = {x->dump.done, x->dump.all};
+    struct buf whole = buf_new(x->mem);
+    struct data_key of;
+    struct record r;
+
+    x->dumps = dump_out_part(&x->dump, &x->length);
+    if (!x->dumps) {
+        dump_out_close(&x->dump);
+        return false;
+    }
+    read_record(x, &of, &r);
+    x->given = 0;
+    x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    if (x->at == AT_KEY) dump_out_read(&x->dump, x->length, &whole);
+    if (x->at == AT_VALUE || x->dump.done - part.before < part.all ||
+        x->dump.c.timed.count > 0)
+        copy_put_part(&x->writer, out, part);
+    copy_put_key(&x->writer, out, r.type, r.deadline_ms,
+                 (r.flags & RECORD_LONG_KEY) != 0 ? r.key : of.suffix, x->length,
+                 buf_bytes(&whole));
+    buf_free(&whole);
+    return true;
+}
+
+/* A backup has a string in chunks as any other. */
+static void read_chunks(struct store_export *x, uint64_t len, struct buf *out)
+{
+    chunks_read(&x->dump.c.tree, x->given, len, out);
+    x->chunks = x->given + len < x->length;
+    if (!x->chunks) dump_out_close(&x->dump);
+}
+
+static void put_chunks(struct store_export *x, struct buf *out, const struct record *r)
+{
+    struct buf whole = buf_new(x->mem);
+    struct data_key of;
+
+    dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, r);
+    x->chunks = true;
+    x->length = chunks_len(&x->dump.c.tree);
+    x->given = 0;
+    x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    if (x->at == AT_KEY) read_chunks(x, x->length, &whole);
+    check(data_key_decode(ekey_bytes(&x->key), &of));
+    copy_put_key(&x->writer, out, ITEM_STRING, r->deadline_ms,
+                 (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
+                 buf_bytes(&whole));
+    buf_free(&whole);
+}
+
+static void put_next(struct store_export *x, struct buf *out)
+{
+    struct data_key at;
+    struct record r;
+
+    if (x->dumps && put_dump(x, out)) return;
+    if (x->next < x->n_values) {
+        read_record(x, &at, &r);
+        put_key(x, out, &r);
+    } else if (!find_next(x, &r)) {
+        check(x->cells != NULL || x->writer.keys == x->root.keys);
+        copy_put_end(&x->writer, out);
+        x->at = AT_DONE;
+    } else if (r.type == ITEM_CHUNKS) {
+        put_chunks(x, out, &r);
+    } else if (item_has_fields(r.type)) {
+        dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, &r);
+        check(put_dump(x, out)); /* each has a first part */
+    } else if (x->n_values > 1) {
+        copy_put_beside(&x->writer, out, x->n_values);
+    } else {
+        put_key(x, out, &r);
+    }
+}
+
+static void put_piece(struct store_export *x, struct buf *out)
+{
+    const uint64_t left = x->length - x->given;
+    const uint64_t len = left < COPY_PIECE_BYTES ? left : COPY_PIECE_BYTES;
+    struct buf made = buf_new(x->mem);
+
+    if (x->dumps) dump_out_read(&x->dump, len, &made);
+    if (x->chunks) read_chunks(x, len, &made);
+    const struct bytes run = made.len > 0 ? buf_bytes(&made) : value_run(x, x->given);
+    check(run.len >= len);
+    copy_put_piece(&x->writer, out, (struct bytes){run.at, len});
+    buf_free(&made);
+    x->given += len;
+    if (x->given == x->length) x->at = AT_KEY;
+}
+
+bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out)
+{
+    check(bytes_max >= COPY_RECORD_MAX);
+    const size_t begin = out->len;
+
+    while (x->at != AT_DONE && out->len - begin + COPY_RECORD_MAX <= bytes_max) {
+        switch (x->at) {
+        case AT_HEAD:
+            copy_put_head(&x->writer, out, x->group, x->root.term, x->root.index);
+            x->at = AT_KEY;
+            break;
+        case AT_KEY: put_next(x, out); break;
+        case AT_VALUE: put_piece(x, out); break;
+        case AT_DONE: break;
+        }
+    }
+    return out->len > begin;
+}

@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "store/disk/export_dump.h"
+
+#include "base/check.h"
+#include "data/backup_format.h"
+#include "data/collection/hash_order.h"
+
+/* elements_part() measures a part in the order of the tree.  That is correct for an ordered hash
+ * only because such a hash is always a single part. */
+static_assert((int)HASH_ORDER_FIELDS_MAX <= (int)COPY_PART_ELEMENTS &&
+                  HASH_ORDER_FIELDS_MAX * 3 * HASH_ORDER_BYTES_MAX < COPY_PIECE_BYTES,
+              "an ordered hash fits into one part");
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    const struct dump_out *d = ctx;
+    uint8_t key[PAGE_KEY_BYTES];
+    const struct bytes name = {key, sizeof key};
+    struct bytes value;
+    struct record r;
+    struct ekey at;
+
+    page_key(key, d->c.id, number);
+    ekey_data(&at, d->gen, page_place_of(name).v, name);
+    check(d->kv.ops->get(d->reader, ekey_bytes(&at), &value) && record_decode(value, &r));
+    return (struct bytes){(r.flags & RECORD_PIECES) != 0 ? NULL : r.value.at,
+                          (size_t)r.length};
+}
+
+static struct bytes engine_piece(const struct dump_out *d, uint64_t number, uint64_t from)
+{
+    uint8_t key[PAGE_KEY_BYTES];
+    const struct bytes name = {key, sizeof key};
+    struct bytes piece;
+    struct ekey at;
+
+    page_key(key, d->c.id, number);
+    ekey_piece(&at, d->gen, page_place_of(name).v, name,
+               (uint32_t)(from / STORE_PIECE_BYTES));
+    check(d->kv.ops->get(d->reader, ekey_bytes(&at), &piece));
+    return piece;
+}
+
+static void read_large(void *ctx, const struct element *element, struct buf *out)
+{
+    buf_reserve(out, element->value.len);
+    for (uint64_t from = 0; from < element->value.len; from += STORE_PIECE_BYTES) {
+        const struct bytes piece = engine_piece(ctx, element->apart, from);
+        buf_put(out, piece.at, piece.len);
+    }
+}
+
+void dump_out_open(struct dump_out *d, struct kv kv, struct kv_reader *reader,
+                   uint32_t gen, struct mem *mem, const struct record *r)
+{
+    *d = (struct dump_out){
+        .kv = kv, .reader = reader, .gen = gen, .type = r->type, .run = buf_new(mem)};
+    d->pages = (struct tree_pages){.find = find_page, .ctx = d};
+    collection_open(&d->c, r->value, &d->pages, mem);
+    dump_walk_begin(&d->walk, &d->c, d->type);
+    d->all = collection_count(&d->c, d->type);
+    d->made = buf_new(mem);
+    if (d->type == ITEM_STREAM) stream_dump_open(&d->stream, &d->c, read_large, d);
+}
+
+void dump_out_close(struct dump_out *d)
+{
+    if (d->type == ITEM_STREAM) stream_dump_close(&d->stream);
+    buf_free(&d->made);
+    ordered_walk_end(&d->walk);
+    collection_close(&d->c);
+    buf_free(&d->run);
+}
+
+/* The elements are looked at twice: their length comes before them. */
+static uint64_t elements_part(struct dump_out *d)
+{
+    struct tree_walk ahead;
+    struct element element;
+    uint64_t length = 0;
+
+    tree_seek_rank(&ahead, &d->c.tree, d->done);
+    for (; d->done < d->all && d->left < COPY_PART_ELEMENTS && length < COPY_PIECE_BYTES;
+         d->done++) {
+        check(tree_next(&ahead, &element));
+        length += dump_element_length(&d->c, d->type, &element);
+        d->left++;
+    }
+    tree_walk_end(&ahead);
+    dump_put_head(&d->made, &d->c, d->type, d->left);
+    return length;
+}
+
+bool dump_out_part(struct dump_out *d, uint64_t *length)
+{
+    if (d->ended && d->done >= d->all) return false;
+    d->made.len = 0;
+    *length = DUMP_TAIL;
+    if (d->type == ITEM_STREAM) {
+        stream_dump_part(&d->stream, COPY_PIECE_BYTES, COPY_PART_ELEMENTS, &d->made);
+        d->done = d->stream.done;
+    } else {
+        *length += elements_part(d);
+    }
+    *length += d->made.len;
+    d->large = buf_bytes(&d->made);
+    d->large_at = 0;
+    d->ended = false;
+    d->crc = 0;
+    return true;
+}
+
+/* A value comes by pieces, since there may be 512 MB of it. */
+static void put_large(struct dump_out *d)
+{
+    const size_t len = d->large.len < STORE_PIECE_BYTES ? d->large.len
+                                                        : STORE_PIECE_BYTES;
+    const struct bytes piece = d->large.at != NULL
+                                   ? (struct bytes){d->large.at + d->large_at, len}
+                                   : engine_piece(d, d->large_page, d->large_at);
+
+    buf_put(&d->run, piece.at, piece.len);
+    d->large_at += piece.len;
+    d->large.len -= piece.len;
+}
+
+static void put_next(struct dump_out *d)
+{
+    struct element element;
+
+    if (d->large.len > 0) {
+        put_large(d);
+    } else if (d->left > 0) {
+        check(ordered_walk_next(&d->walk, &element));
+        dump_put_element(&d->run, &d->c, d->type, &element);
+        if (d->type == ITEM_HASH || d->type == ITEM_LIST) {
+            d->large = element.value;
+            d->large_page = element.apart;
+            d->large_at = 0;
+        }
+        d->left--;
+    } else {
+        check(!d->ended);
+        d->ended = true;
+    }
+}
+
+void dump_out_read(struct dump_out *d, uint64_t len, struct buf *out)
+{
+    while (d->run.len < len) {
+        const size_t before = d->run.len;
+        put_next(d);
+        if (d->ended)
+            dump_put_tail(&d->run, d->made.at[0], d->crc);
+        else
+            d->crc = crc64(d->crc,
+                           (struct bytes){d->run.at + before, d->run.len - before});
+    }
+    buf_put(out, d->run.at, (size_t)len);
+    buf_cut_front(&d->run, (size_t)len);
+}

@@ -1,0 +1,271 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "store/memory/index.h"
+
+#include <string.h>
+
+#include "base/check.h"
+
+enum {
+    WAYS = 8,      /* a line of it */
+    FULL_WAYS = 6, /* on the average: then some sets are full, and another is added */
+    TAG_SHIFT = 48,
+    TAG_BITS = 64 - TAG_SHIFT,
+    TAG_FROM =
+        16, /* bits of the hash: with more sets than that a set is split by its tags alone */
+    FURTHER = 1, /* low bit of an entry that leads to a further set; nodes are aligned */
+};
+static_assert(sizeof(uintptr_t) == sizeof(uint64_t), "a pointer and a tag share 64 bits");
+
+static const size_t SET = sizeof(uint64_t) * WAYS;
+
+/* Places are hashes in their lower bits only, and of system items in fewer. */
+static uint64_t mix(uint64_t place)
+{
+    place *= UINT64_C(0x9E3779B97F4A7C15);
+    return place ^ place >> 32;
+}
+
+static uint64_t tag_of(uint64_t hash)
+{
+    return hash >> TAG_FROM << TAG_SHIFT;
+}
+
+/* Entry 0 is an empty one: no node lies at 0. */
+static uint64_t entry_of(uint64_t tag, const void *at)
+{
+    check((uintptr_t)at >> TAG_SHIFT == 0); /* true of a process' addresses */
+    return tag | (uintptr_t)at;
+}
+
+static void *pointer_of(uint64_t entry)
+{
+    return (void *)(uintptr_t)(entry & ((UINT64_C(1) << TAG_SHIFT) - 1) &
+                               ~(uint64_t)FURTHER);
+}
+
+struct node *index_node(const uint64_t *entry)
+{
+    return pointer_of(*entry);
+}
+
+static uint64_t *further_of(const uint64_t *set)
+{
+    return (set[WAYS - 1] & FURTHER) != 0 ? pointer_of(set[WAYS - 1]) : NULL;
+}
+
+/* ---- sets ---- */
+
+/* A set lies in one line of the processor's caches: its piece has room for that. */
+static uint64_t *first_set(void *piece)
+{
+    uint8_t *at = piece;
+
+    return (uint64_t *)(void *)(at + (-(uintptr_t)at & (SET - 1)));
+}
+
+/* Piece 0 has set 0, piece i the sets from 2^(i-1) on. */
+static uint64_t *set_at(const struct index *x, uint64_t number)
+{
+    if (number == 0) return first_set(x->piece[0]);
+    const uint32_t piece = 64 - (uint32_t)__builtin_clzll(number);
+    return first_set(x->piece[piece]) + (number - (UINT64_C(1) << (piece - 1))) * WAYS;
+}
+
+/* The sets up to a power of two, and of the next ones those that there are. */
+static uint64_t number_of(const struct index *x, uint64_t hash)
+{
+    const uint32_t bits = 64 - (uint32_t)__builtin_clzll(x->sets);
+    const uint64_t number = hash & ((UINT64_C(1) << bits) - 1);
+
+    return number < x->sets ? number : hash & ((UINT64_C(1) << (bits - 1)) - 1);
+}
+
+static uint64_t *set_of(const struct index *x, uint64_t hash)
+{
+    return set_at(x, number_of(x, hash));
+}
+
+static size_t piece_size(uint32_t piece)
+{
+    return SET + (piece == 0 ? SET : SET << (piece - 1));
+}
+
+static void set_free(struct index *x, uint64_t *set)
+{
+    for (uint64_t *next, *at = further_of(set); at != NULL; at = next) {
+        next = further_of(at);
+        mem_free(x->mem, at, SET);
+    }
+}
+
+void index_clear(struct index *x)
+{
+    for (uint64_t i = 0; i < x->sets; i++)
+        set_free(x, set_at(x, i));
+    for (uint32_t i = 0; i < INDEX_PIECES && x->piece[i] != NULL; i++)
+        mem_free(x->mem, x->piece[i], piece_size(i));
+    *x = (struct index){.mem = x->mem};
+}
+
+static void set_put(struct index *x, uint64_t *set, uint64_t entry)
+{
+    check(set != NULL);
+    for (uint64_t *at = set; at != NULL; at = further_of(at)) {
+        set = at;
+        for (uint32_t i = 0; i < WAYS; i++)
+            if (set[i] == 0) {
+                set[i] = entry;
+                return;
+            }
+    }
+    uint64_t *further = mem_zero(x->mem, SET);
+    further[0] = set[WAYS - 1];
+    further[1] = entry;
+    set[WAYS - 1] = entry_of(0, further) | FURTHER;
+}
+
+/* ---- growth ---- */
+
+static void piece_new(struct index *x, uint32_t piece)
+{
+    check(piece < INDEX_PIECES);
+    x->piece[piece] = mem_alloc(x->mem,
+                                piece_size(piece)); /* each set is cleared as it comes */
+}
+
+/* Whether an entry of the set that is split belongs to the new one: the hash' highest bit that counts. */
+static bool goes(uint64_t entry, uint32_t bit)
+{
+    if (bit >= TAG_FROM && bit < TAG_FROM + TAG_BITS)
+        return (entry >> (TAG_SHIFT + bit - TAG_FROM) & 1) != 0;
+    return (mix(index_node(&entry)->place) >> bit & 1) != 0;
+}
+
+/* One more set, with the entries that it takes from its elder. */
+static void grow(struct index *x)
+{
+    const uint64_t number = x->sets;
+    const uint32_t bit = 63 - (uint32_t)__builtin_clzll(number);
+    check(bit < INDEX_PIECES);
+
+    if ((number & (number - 1)) == 0) piece_new(x, bit + 1);
+    x->sets++;
+    uint64_t *elder = set_at(x, number - (UINT64_C(1) << bit));
+    uint64_t *set = set_at(x, number);
+    uint64_t entries[WAYS];
+
+    memset(set, 0, SET);
+    for (uint64_t *next, *from = elder; from != NULL; from = next) {
+        next = further_of(from);
+        memcpy(entries, from, SET);
+        if (from == elder)
+            memset(elder, 0, SET);
+        else
+            mem_free(x->mem, from, SET);
+        for (uint32_t i = 0; i < WAYS; i++)
+            if (entries[i] != 0 && (entries[i] & FURTHER) == 0)
+                set_put(x, goes(entries[i], bit) ? set : elder, entries[i]);
+    }
+    mem_expect(elder + WAYS);
+}
+
+/* ---- entries ---- */
+
+/* A bit for each entry with this tag.  All are looked at, since nobody could guess where a search would end. */
+static uint32_t ways_with(const uint64_t *set, uint64_t tag)
+{
+    uint32_t ways = 0;
+
+    for (uint32_t i = 0; i < WAYS; i++)
+        ways |= (uint32_t)((set[i] ^ tag) >> TAG_SHIFT == 0) << i;
+    return ways;
+}
+
+uint64_t *index_find(const struct index *x, uint64_t place, struct bytes key)
+{
+    if (x->sets == 0) return NULL;
+
+    const bool is_page = key_place_kind((struct key_place){place}) == PLACE_PAGE;
+    const uint64_t hash = mix(place);
+    for (uint64_t *set = set_of(x, hash); set != NULL; set = further_of(set))
+        for (uint32_t ways = ways_with(set, tag_of(hash)); ways != 0; ways &= ways - 1) {
+            uint64_t *entry = &set[__builtin_ctz(ways)];
+            if (*entry == 0 || (*entry & FURTHER) != 0) continue;
+            const struct node *n = index_node(entry);
+            if (UNLIKELY(is_page)) node_expect_page(n);
+            if (n->place == place && bytes_equal(node_key(n), key)) return entry;
+        }
+    return NULL;
+}
+
+void index_replace(uint64_t *entry, struct node *n)
+{
+    *entry = entry_of(*entry >> TAG_SHIFT << TAG_SHIFT, n);
+}
+
+void index_add(struct index *x, struct node *n)
+{
+    if (x->sets == 0) {
+        piece_new(x, 0);
+        memset(set_at(x, 0), 0, SET);
+        x->sets = 1;
+    }
+    if (x->used >= x->sets * FULL_WAYS) grow(x);
+
+    const uint64_t hash = mix(n->place);
+    set_put(x, set_of(x, hash), entry_of(tag_of(hash), n));
+    x->used++;
+}
+
+uint64_t *index_entry(const struct index *x, const struct node *n)
+{
+    if (x->sets == 0) return NULL;
+
+    const uint64_t hash = mix(n->place);
+    const uint64_t entry = entry_of(tag_of(hash), n);
+    for (uint64_t *set = set_of(x, hash); set != NULL; set = further_of(set))
+        for (uint32_t i = 0; i < WAYS; i++)
+            if (set[i] == entry) return &set[i];
+    return NULL;
+}
+
+void index_remove(struct index *x, uint64_t *entry)
+{
+    *entry = 0;
+    x->used--;
+}
+
+/* ---- looking ahead ---- */
+
+void index_expect(const struct index *x, uint64_t place)
+{
+    if (x->sets > 0) mem_expect(set_of(x, mix(place)));
+}
+
+/* The further set, if the node is not in this one; it is asked for, too. */
+static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
+{
+    const uint32_t ways = ways_with(set, tag);
+
+    if (ways != 0) {
+        node_expect(pointer_of(set[__builtin_ctz(ways)])); /* perhaps of another key */
+        return NULL;
+    }
+    const uint64_t *further = further_of(set);
+    if (further == NULL) return NULL;
+    mem_expect(further);
+    mem_expect(further + WAYS - 1); /* it may lie in two lines */
+    return further;
+}
+
+void index_expect_nodes(const struct index *x, const uint64_t *places, uint32_t n)
+{
+    const uint64_t *further[INDEX_EXPECTED];
+
+    check(n <= INDEX_EXPECTED);
+    if (x->sets == 0) return;
+    for (uint32_t i = 0; i < n; i++)
+        further[i] = expect_in(set_of(x, mix(places[i])), tag_of(mix(places[i])));
+    for (uint32_t i = 0; i < n; i++)
+        if (further[i] != NULL) (void)expect_in(further[i], tag_of(mix(places[i])));
+}

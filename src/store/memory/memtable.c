@@ -1,0 +1,211 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "store/memory/memtable.h"
+
+#include "base/check.h"
+
+enum {
+    FIRST = 16,   /* nodes in the first piece */
+    BATCH = 4096, /* nodes whose order is made at once: some 0.1 ms */
+};
+
+static int order_of_tied(const void *ctx, uint32_t a, uint32_t b)
+{
+    return suffix_order(node_key(table_node(ctx, a)), node_key(table_node(ctx, b)));
+}
+
+struct table *table_new(struct mem *mem, struct grave *grave)
+{
+    struct table *t = mem_zero(mem, sizeof *t);
+
+    t->mem = mem;
+    t->order = (struct runs){.mem = mem, .tie = order_of_tied, .ctx = t};
+    arena_mem_init(&t->hints, grave);
+    t->due = omap_new(&t->hints.mem);
+    return t;
+}
+
+static size_t piece_size(uint32_t piece)
+{
+    return (size_t)FIRST * sizeof(struct node *) << piece;
+}
+
+/* The map of hints goes with the arena that it lies in. */
+void table_free(struct table *t)
+{
+    runs_free(&t->order);
+    mem_free(t->mem, t->tail, t->tail_cap * sizeof *t->tail);
+    for (uint32_t i = 0; t->piece != NULL && i < TABLE_PIECES && t->piece[i] != NULL; i++)
+        mem_free(t->mem, t->piece[i], piece_size(i));
+    if (t->piece != NULL) mem_free(t->mem, t->piece, TABLE_PIECES * sizeof *t->piece);
+    arena_release_all(&t->hints.arena);
+    mem_free(t->mem, t, sizeof *t);
+}
+
+/* Piece i has the numbers from FIRST * (2^i - 1) on. */
+static struct node **place_of(const struct table *t, uint32_t number)
+{
+    const uint32_t from = number / FIRST + 1;
+    const uint32_t piece = 31 - (uint32_t)__builtin_clz(from);
+
+    return t->piece[piece] + (number - FIRST * ((1U << piece) - 1));
+}
+
+struct node *table_node(const struct table *t, uint32_t number)
+{
+    return *place_of(t, number);
+}
+
+uint64_t table_bytes(const struct table *t)
+{
+    return t->bytes + t->n * sizeof(struct node *) + t->order.bytes +
+           t->hints.arena.bytes;
+}
+
+static void count(struct table *t, const struct node *n)
+{
+    t->bytes += node_cost(n);
+    if (n->fleeting) t->fleeting += node_size(n);
+    if (n->what == NODE_GONE) t->gone += node_size(n);
+}
+
+void table_replace(struct table *t, const struct node *old, struct node *n)
+{
+    n->number = old->number;
+    *place_of(t, n->number) = n;
+    count(t, n);
+    t->bytes -= node_cost(old);
+    if (old->fleeting) t->fleeting -= node_size(old);
+    if (old->what == NODE_GONE) t->gone -= node_size(old);
+}
+
+/* ---- order ---- */
+
+void table_order(struct table *t)
+{
+    runs_add(&t->order, t->tail, t->n_tail);
+    t->n_tail = 0;
+}
+
+static void tail_put(struct table *t, const struct node *n)
+{
+    if (t->n_tail == t->tail_cap) {
+        const uint32_t cap = t->tail_cap > 0 ? 2 * t->tail_cap : FIRST;
+        t->tail = mem_resize(t->mem, t->tail, t->tail_cap * sizeof *t->tail,
+                             cap * sizeof *t->tail);
+        t->tail_cap = cap;
+    }
+    t->tail[t->n_tail++] = (struct runs_item){n->place, n->number};
+    if (t->n_tail == BATCH) table_order(t);
+}
+
+void table_put(struct table *t, struct node *n)
+{
+    const uint32_t from = t->n / FIRST + 1;
+
+    if (t->n % FIRST == 0 && (from & (from - 1)) == 0) {
+        const uint32_t piece = 31 - (uint32_t)__builtin_clz(from);
+        check(piece < TABLE_PIECES);
+        if (t->piece == NULL)
+            t->piece = mem_zero(t->mem, TABLE_PIECES * sizeof *t->piece);
+        t->piece[piece] = mem_alloc(t->mem, piece_size(piece));
+    }
+    n->number = t->n++;
+    *place_of(t, n->number) = n;
+    count(t, n);
+    tail_put(t, n);
+}
+
+struct runs_walk table_walk_from(const struct table *t, uint64_t place,
+                                 const struct runs_walk *near)
+{
+    check(t->n_tail == 0);
+    return runs_from(&t->order, place, near);
+}
+
+struct node *table_walk_next(const struct table *t, struct runs_walk *walk)
+{
+    struct runs_item item;
+
+    return runs_next(&t->order, walk, &item) ? table_node(t, item.number) : NULL;
+}
+
+struct table_march table_march_from(const struct table *t, uint64_t place)
+{
+    struct table_march m = {.table = t, .walk = table_walk_from(t, place, NULL)};
+
+    for (uint32_t i = 0; i < TABLE_AHEAD; i++)
+        (void)table_march_next(&m);
+    return m;
+}
+
+/* First where the node's address lies is fetched, and half way to its turn the node. */
+const struct node *table_march_next(struct table_march *m)
+{
+    struct node *const *now = m->next[m->at];
+    struct node *const *soon = m->next[(m->at + TABLE_AHEAD / 2) % TABLE_AHEAD];
+    struct runs_item item;
+
+    if (soon != NULL) node_expect(*soon);
+    m->next[m->at] = NULL;
+    if (runs_next(&m->table->order, &m->walk, &item)) {
+        m->next[m->at] = place_of(m->table, item.number);
+        mem_expect(m->next[m->at]);
+    }
+    m->at = (m->at + 1) % TABLE_AHEAD;
+    return now != NULL ? *now : NULL;
+}
+
+/* ---- deadlines ---- */
+
+static void put_hint(struct table *t, struct hint *hint)
+{
+    void **slot = omap_slot(t->due, (uint64_t)hint->deadline_ms);
+
+    hint->next = *slot;
+    *slot = hint;
+}
+
+void table_put_due(struct table *t, const struct node *n)
+{
+    struct hint *hint = mem_alloc(&t->hints.mem, sizeof *hint);
+
+    hint->deadline_ms = node_due_ms(n);
+    hint->number = n->number;
+    put_hint(t, hint);
+}
+
+struct hint *table_first_due(const struct table *t, int64_t *deadline_ms)
+{
+    uint64_t key;
+    void *chain;
+
+    if (!omap_seek(t->due, 0, &key, &chain)) return NULL;
+    *deadline_ms = (int64_t)key;
+    return chain;
+}
+
+void table_drop_due(struct table *t, bool park)
+{
+    uint64_t key;
+    void *chain;
+    check(omap_seek(t->due, 0, &key, &chain));
+
+    struct hint *hint = chain;
+    if (hint->next == NULL)
+        omap_remove(t->due, key);
+    else
+        *omap_slot(t->due, key) = hint->next;
+    if (park) {
+        hint->next = t->parked;
+        t->parked = hint;
+    }
+}
+
+void table_unpark(struct table *t)
+{
+    while (t->parked != NULL) {
+        struct hint *hint = t->parked;
+        t->parked = hint->next;
+        put_hint(t, hint);
+    }
+}

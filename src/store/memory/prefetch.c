@@ -1,0 +1,82 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Looking ahead: the processor fetches what the next commands or effects will need.  Of the collection that was found
+ * last that is the page with the element, as the record is in its caches. */
+#include "data/collection/collection.h"
+#include "store/store_state.h"
+
+enum { LARGE = 20000 }; /* elements; a smaller tree stays in the caches */
+static_assert((int)STORE_EXPECTED <= (int)INDEX_EXPECTED, "the index takes them at once");
+
+struct ahead {
+    struct store *s;
+    struct collection c;
+};
+
+static void expect_place(struct store *s, uint64_t place)
+{
+    if (s->n_expected == STORE_EXPECTED) store_expected(s);
+    index_expect(&s->index, place);
+    s->expected[s->n_expected++] = place;
+}
+
+/* The record, if it is of that collection; else the key is fetched. */
+static const struct node *expect_key(struct store *s, struct bytes key)
+{
+    const struct node *n = hand_record(&s->at_hand, key);
+    bool hidden;
+
+    if (n == NULL) {
+        const uint64_t place = key_place_of(key).v;
+        if (UNLIKELY(place == s->at_hand.record)) n = newest_find(s, place, key, &hidden);
+        if (n == NULL) expect_place(s, place);
+    }
+    return n != NULL && node_is_of_tree(n) && n->meta_len == 0 ? n : NULL;
+}
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    const struct ahead *a = ctx;
+
+    return store_page(a->s, a->c.id, number);
+}
+
+/* By its key in the tree; if that is empty, by its name. */
+static void expect_element(struct store *s, const struct node *record, struct bytes field,
+                           struct bytes name)
+{
+    struct ahead a;
+    const struct tree_pages pages = {
+        .find = find_page, .ctx = &a, .finger = store_finger(s)};
+    uint8_t room[sizeof(uint64_t)];
+
+    a.s = s;
+    collection_open(&a.c, node_value(record), &pages, s->config.mem);
+    if (a.c.tree.count < LARGE) return;
+    if (field.len == 0) field = part_field_begin(room, sizeof room, name);
+    expect_place(s, place_of_page(s, a.c.id, tree_expect(&a.c.tree, field)));
+}
+
+void store_expect_effect(struct store *s, const struct effect *e)
+{
+    const struct node *n = expect_key(s, e->key);
+
+    if (n != NULL && e->field.len > 0 && e->field.at[0] == PART_FIELDS)
+        expect_element(s, n, e->field, e->field);
+}
+
+/* Most commands on a hash or set name the element behind the key, and those on a sorted set last. */
+void store_expect_command(struct store *s, struct bytes key, struct bytes next,
+                          struct bytes last)
+{
+    const struct node *n = expect_key(s, key);
+    const enum item_type type = n != NULL ? node_type(n) : ITEM_NONE;
+
+    if (next.len > 0 && (type == ITEM_HASH || type == ITEM_SET || type == ITEM_ZSET))
+        expect_element(s, n, (struct bytes){NULL, 0}, type == ITEM_ZSET ? last : next);
+}
+
+void store_expected(struct store *s)
+{
+    index_expect_nodes(&s->index, s->expected, s->n_expected);
+    s->n_expected = 0;
+}

@@ -1,0 +1,151 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "store/memory/runs.h"
+
+#include <string.h>
+
+#include "base/check.h"
+
+enum { DIGIT_BITS = 8, DIGITS = 1 << DIGIT_BITS, FEW = 32, NEAR = 4 };
+
+void runs_free(struct runs *r)
+{
+    for (uint32_t i = 0; i < r->n; i++)
+        mem_free(r->mem, r->run[i].at, r->run[i].n * sizeof(struct runs_item));
+    if (r->run != NULL) mem_free(r->mem, r->run, RUNS_MAX * sizeof *r->run);
+    r->run = NULL;
+    r->n = 0;
+    r->bytes = 0;
+}
+
+static bool is_before(const struct runs *r, const struct runs_item *a,
+                      const struct runs_item *b)
+{
+    if (LIKELY(a->key != b->key)) return a->key < b->key;
+    return r->tie(r->ctx, a->number, b->number) < 0;
+}
+
+static void sort_few(const struct runs *r, struct runs_item *items, uint32_t n)
+{
+    for (uint32_t i = 1; i < n; i++) {
+        const struct runs_item item = items[i];
+        uint32_t to = i;
+
+        for (; to > 0 && is_before(r, &item, &items[to - 1]); to--)
+            items[to] = items[to - 1];
+        items[to] = item;
+    }
+}
+
+/* Into `to` in the order of one digit; false: it is the same in all. */
+static bool sort_digit(const struct runs_item *from, struct runs_item *to, uint32_t n,
+                       uint32_t shift)
+{
+    uint32_t at[DIGITS] = {0};
+
+    for (uint32_t i = 0; i < n; i++)
+        at[from[i].key >> shift & (DIGITS - 1)]++;
+    if (at[from[0].key >> shift & (DIGITS - 1)] == n) return false;
+    for (uint32_t digit = 0, sum = 0; digit < DIGITS; digit++) {
+        const uint32_t count = at[digit];
+        at[digit] = sum;
+        sum += count;
+    }
+    for (uint32_t i = 0; i < n; i++)
+        to[at[from[i].key >> shift & (DIGITS - 1)]++] = from[i];
+    return true;
+}
+
+/* By the keys' digits, then those whose keys are the same. */
+static void sort(const struct runs *r, struct runs_item *items, uint32_t n)
+{
+    if (n > FEW) {
+        struct runs_item *other = mem_alloc(r->mem, n * sizeof *other);
+        struct runs_item *from = items, *to = other;
+
+        for (uint32_t shift = 0; shift < 64; shift += DIGIT_BITS) {
+            if (!sort_digit(from, to, n, shift)) continue;
+            struct runs_item *sorted = to;
+            to = from;
+            from = sorted;
+        }
+        if (from != items) memcpy(items, from, n * sizeof *items);
+        mem_free(r->mem, other, n * sizeof *other);
+    }
+    sort_few(r, items, n);
+}
+
+/* The last two become one. */
+static void merge(struct runs *r)
+{
+    const struct run a = r->run[r->n - 2], b = r->run[r->n - 1];
+    struct run out = {mem_alloc(r->mem, (a.n + b.n) * sizeof *out.at), a.n + b.n};
+    uint32_t i = 0, j = 0;
+
+    for (uint32_t to = 0; to < out.n; to++) {
+        const bool from_b = i == a.n || (j < b.n && is_before(r, &b.at[j], &a.at[i]));
+        out.at[to] = from_b ? b.at[j++] : a.at[i++];
+    }
+    mem_free(r->mem, a.at, a.n * sizeof *a.at);
+    mem_free(r->mem, b.at, b.n * sizeof *b.at);
+    r->run[--r->n - 1] = out;
+}
+
+void runs_add(struct runs *r, struct runs_item *items, uint32_t n)
+{
+    if (n == 0) return;
+    check(r->n < RUNS_MAX);
+    if (r->run == NULL) r->run = mem_zero(r->mem, RUNS_MAX * sizeof *r->run);
+
+    struct run *run = &r->run[r->n++];
+    *run = (struct run){mem_alloc(r->mem, n * sizeof *items), n};
+    sort(r, items, n);
+    memcpy(run->at, items, n * sizeof *items);
+    r->bytes += n * sizeof *items;
+    while (r->n > 1 && (r->n == RUNS_MAX || r->run[r->n - 2].n / 2 <= r->run[r->n - 1].n))
+        merge(r);
+}
+
+/* The first item with such a key. */
+static uint32_t find(const struct run *run, uint64_t key, uint32_t near)
+{
+    uint32_t from = 0, upto = run->n;
+
+    if (near <= run->n && (near == 0 || run->at[near - 1].key < key)) {
+        from = near;
+        for (uint32_t i = 0; i < NEAR; i++, from++)
+            if (from == run->n || run->at[from].key >= key) return from;
+    }
+    while (from < upto) {
+        const uint32_t middle = from + (upto - from) / 2;
+        if (run->at[middle].key < key)
+            from = middle + 1;
+        else
+            upto = middle;
+    }
+    return from;
+}
+
+struct runs_walk runs_from(const struct runs *r, uint64_t key,
+                           const struct runs_walk *near)
+{
+    struct runs_walk walk = {0};
+
+    for (uint32_t i = 0; i < r->n; i++)
+        walk.at[i] = find(&r->run[i], key, near != NULL ? near->at[i] : 0);
+    return walk;
+}
+
+bool runs_next(const struct runs *r, struct runs_walk *walk, struct runs_item *item)
+{
+    uint32_t best = RUNS_MAX;
+
+    for (uint32_t i = 0; i < r->n; i++) {
+        if (walk->at[i] == r->run[i].n) continue;
+        if (best == RUNS_MAX ||
+            is_before(r, &r->run[i].at[walk->at[i]], &r->run[best].at[walk->at[best]]))
+            best = i;
+    }
+    if (best == RUNS_MAX) return false;
+    *item = r->run[best].at[walk->at[best]++];
+    return true;
+}

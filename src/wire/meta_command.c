@@ -1,0 +1,110 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "wire/meta_command.h"
+
+enum { NUMBERS_MAX = 4, ARGUMENTS_MAX = 6 };
+
+struct number { /* in struct order, which holds it as it travels */
+    uint16_t at, bytes;
+};
+
+struct argument { /* all 0: there are no more */
+    uint16_t text;
+    bool each; /* one for each row; places are those in the first */
+    struct number numbers[NUMBERS_MAX];
+};
+
+/* The sizes must agree, else there is an array of -1. */
+#define NUMBER(field_, bytes_)                                                           \
+    {offsetof(struct order, field_),                                                     \
+     sizeof(char[sizeof(((struct order *)0)->field_) == (bytes_) ? (bytes_) : -1])},
+#define U32(field_) NUMBER(field_, 4)
+#define U64(field_) NUMBER(field_, 8)
+#define TEXT(field_) {.text = offsetof(struct order, field_)},
+#define NUMBERS(...) {.numbers = {__VA_ARGS__}},
+#define EACH(...) {.each = true, .numbers = {__VA_ARGS__}},
+#define ORDER(name_, from_, does_, ...) [ORDER_##name_] = {#name_, {__VA_ARGS__}},
+static const struct layout {
+    const char *name;
+    struct argument arguments[ARGUMENTS_MAX];
+} layouts[ORDER_KIND_END] = {
+#include "wire/meta_command.def"
+};
+
+static size_t size_of(const struct argument *a)
+{
+    size_t size = 0;
+
+    for (uint32_t i = 0; i < NUMBERS_MAX; i++)
+        size += a->numbers[i].bytes;
+    return size;
+}
+
+static bool is_end(const struct argument *a)
+{
+    return a->text == 0 && size_of(a) == 0;
+}
+
+static void put_argument(struct buf *out, const struct argument *a, const uint8_t *from)
+{
+    struct bytes text;
+
+    if (a->text != 0) {
+        memcpy(&text, from + a->text, sizeof text);
+        buf_put_blob(out, text);
+        return;
+    }
+    buf_put_varint(out, size_of(a));
+    for (uint32_t i = 0; i < NUMBERS_MAX; i++)
+        buf_put(out, from + a->numbers[i].at, a->numbers[i].bytes);
+}
+
+void order_encode(struct buf *out, const struct order *o)
+{
+    check(o->kind > ORDER_NONE && o->kind < ORDER_KIND_END);
+    check(o->n_rows <= ORDER_ROWS_MAX);
+
+    const struct layout *l = &layouts[o->kind];
+    uint32_t n = 1;
+    for (const struct argument *a = l->arguments; !is_end(a); a++)
+        n += a->each ? o->n_rows : 1;
+    buf_put_varint(out, n);
+    buf_put_blob(out, bytes_of_str(l->name));
+    for (const struct argument *a = l->arguments; !is_end(a); a++)
+        for (uint32_t i = 0; i < (a->each ? o->n_rows : 1); i++)
+            put_argument(out, a, (const uint8_t *)o + i * sizeof o->rows[0]);
+}
+
+static bool get_argument(struct order *o, const struct argument *a, struct bytes in)
+{
+    uint8_t *to = (uint8_t *)o;
+
+    if (is_end(a) || o->n_rows == ORDER_ROWS_MAX) return false;
+    if (a->text != 0) {
+        memcpy(to + a->text, &in, sizeof in);
+        return true;
+    }
+    if (in.len != size_of(a)) return false;
+    if (a->each) to += o->n_rows++ * sizeof o->rows[0];
+    for (uint32_t i = 0; i < NUMBERS_MAX; i++) {
+        memcpy(to + a->numbers[i].at, in.at, a->numbers[i].bytes);
+        in.at += a->numbers[i].bytes;
+    }
+    return true;
+}
+
+bool order_decode(const struct bytes *args, uint32_t n_args, struct order *out)
+{
+    struct order o = {.kind = ORDER_KIND_END - 1};
+
+    while (o.kind != ORDER_NONE &&
+           !bytes_equal(args[0], bytes_of_str(layouts[o.kind].name)))
+        o.kind--;
+    const struct argument *a = layouts[o.kind].arguments;
+    for (uint32_t i = 1; i < n_args && o.kind != ORDER_NONE; i++) {
+        if (!get_argument(&o, a, args[i])) return false;
+        a += !a->each;
+    }
+    if (!is_end(a) && o.n_rows == 0) return false;
+    *out = o;
+    return true;
+}

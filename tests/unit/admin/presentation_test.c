@@ -1,0 +1,100 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Clients show by their commands what they are, and are answered accordingly.  Real
+ * libraries are in tests/system/test_present.py. */
+#include "server/lifecycle.h"
+#include "unit.h"
+
+struct talk {
+    enum server_present present;
+    const char *commands[4];
+    const char *refused; /* for each command 'x' if it is, else '.' */
+    const char *mode;    /* redis_mode after them */
+    bool cluster;        /* cluster_enabled */
+};
+
+static const struct talk talks[] = {
+    {PRESENT_AUTO, {"GET a"}, ".", "standalone", true},
+    {PRESENT_AUTO, {"INFO", "CLUSTER SLOTS"}, "..", "cluster", true},
+    {PRESENT_AUTO, {"SENTINEL MASTERS", "INFO", "CLUSTER NODES"}, "...", "cluster", true},
+    {PRESENT_AUTO, {"GET a", "SENTINEL MASTERS"}, "..", "standalone", true},
+    {PRESENT_AUTO,
+     {"INFO", "SENTINEL MASTERS", "CLUSTER INFO", "SENTINEL MYID"},
+     ".xxx",
+     "standalone",
+     false},
+    {PRESENT_AUTO,
+     {"CONFIG GET", "SENTINEL MASTERS", "CLUSTER NODES"},
+     ".xx",
+     "standalone",
+     false},
+    {PRESENT_AUTO, {"INFO", "SENTINEL MYID", "CLUSTER INFO"}, "...", "cluster", true},
+    {PRESENT_AUTO, {"INFO", "CLUSTER INFO", "SENTINEL MASTERS"}, "...", "cluster", true},
+    {PRESENT_SINGLE, {"CLUSTER SLOTS", "SENTINEL MASTERS"}, "xx", "standalone", false},
+    {PRESENT_CLUSTER, {"CLUSTER SLOTS", "SENTINEL MASTERS"}, ".x", "cluster", true},
+    {PRESENT_CLUSTER,
+     {"INFO", "SENTINEL MASTERS", "CLUSTER INFO"},
+     ".x.",
+     "cluster",
+     true},
+    {PRESENT_SENTINEL, {"SENTINEL MASTERS", "CLUSTER SLOTS"}, ".x", "standalone", false},
+    {PRESENT_SENTINEL, {"SENTINEL MASTERS", "INFO"}, "..", "sentinel", false},
+    {PRESENT_SENTINEL, {"INFO", "SENTINEL MASTERS"}, ".x", "standalone", false},
+};
+
+/* "SENTINEL MASTERS"; more arguments are none of its name. */
+static const struct command *command_of(const char *text)
+{
+    const struct command *container;
+    struct bytes words[2] = {bytes_of_str(text), {NULL, 0}};
+    const char *space = strchr(text, ' ');
+
+    if (space != NULL) {
+        words[0].len = (size_t)(space - text);
+        words[1] = bytes_of_str(space + 1);
+    }
+    const struct command *command = command_find(words, space == NULL ? 1 : 2,
+                                                 &container);
+    assert_non_null(command);
+    return command;
+}
+
+static void a_connection_is_answered_as_what_its_client_takes_us_for(void **state)
+{
+    static struct server s; /* knows of no keyspace */
+
+    (void)state;
+    for (size_t i = 0; i < sizeof talks / sizeof talks[0]; i++) {
+        const struct talk *t = &talks[i];
+        struct asker c = {0};
+        s.config.present = t->present;
+        for (size_t j = 0; t->refused[j] != 0; j++) {
+            const char *why = present_refusal(&s, &c, command_of(t->commands[j]));
+            if ((why != NULL) != (t->refused[j] == 'x'))
+                fail_msg("talk %zu, %s: %s", i, t->commands[j], why == NULL ? "ok" : why);
+        }
+        const struct present p = present_to(&s, &c);
+        assert_string_equal(p.mode, t->mode);
+        assert_int_equal(p.cluster, t->cluster);
+    }
+}
+
+static void our_tools_are_answered_cluster_under_each_setting(void **state)
+{
+    static struct server s;
+    struct asker c = {.lib_name = "sennit"};
+
+    (void)state;
+    for (int p = PRESENT_AUTO; p <= PRESENT_SENTINEL; p++) {
+        s.config.present = (enum server_present)p;
+        assert_null(present_refusal(&s, &c, command_of("CLUSTER NODES")));
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_connection_is_answered_as_what_its_client_takes_us_for),
+        cmocka_unit_test(our_tools_are_answered_cluster_under_each_setting),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

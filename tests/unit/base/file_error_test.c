@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "base/file_error.h"
+
+#include <ctype.h>
+#include <errno.h>
+#include <string.h>
+
+#include "unit.h"
+
+enum { ERRNO_MAX = 200 };
+
+/* "wal-00000001 could not be written: %s; %s" reads as a sentence, and has no number in it. */
+static void every_errno_is_words(void **state)
+{
+    (void)state;
+    for (int error = 0; error <= ERRNO_MAX; error++) {
+        const char *const texts[] = {trouble_text(error), trouble_remedy(error)};
+        for (size_t i = 0; i < 2; i++) {
+            assert_true(strlen(texts[i]) >= 4);
+            assert_true(islower((unsigned char)texts[i][0]));
+            assert_true(texts[i][strlen(texts[i]) - 1] != '.');
+            assert_null(strpbrk(texts[i], "0123456789%"));
+        }
+    }
+}
+
+static void what_lacks_is_told_from_what_is_broken(void **state)
+{
+    (void)state;
+    assert_false(trouble_passes(0));
+    assert_true(trouble_passes(ENOSPC));
+    assert_true(trouble_passes(EDQUOT));
+    assert_true(trouble_passes(EFBIG));
+    assert_false(trouble_passes(EIO));
+    assert_false(trouble_passes(EROFS));
+    assert_string_equal(trouble_text(ENOSPC), "no space is left on the disk");
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(every_errno_is_words),
+        cmocka_unit_test(what_lacks_is_told_from_what_is_broken),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,203 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Lines of the log about states that hold, and about events that come again and again. */
+#include "context/log_repeats.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "server/lifecycle.h"
+#include "unit.h"
+
+/* ---- what reactor.c would do ---- */
+
+static char said[1 << 16];
+static uint32_t n_said;
+
+void server_log(struct server *s, enum server_log_level level, const char *format, ...)
+{
+    const size_t len = strlen(said);
+    va_list args;
+
+    (void)s;
+    (void)level;
+    va_start(args, format);
+    const int n = vsnprintf(said + len, sizeof said - len - 1, format, args);
+    va_end(args);
+    assert_true(n >= 0 && len + (size_t)n + 2 < sizeof said);
+    said[len + (size_t)n] = '\n';
+    said[len + (size_t)n + 1] = 0;
+    n_said++;
+}
+
+/* ---- */
+
+static struct server *server_at(uint64_t seconds)
+{
+    static struct server s;
+
+    if (seconds == 0) memset(&s, 0, sizeof s);
+    s.now.ns = (100 + seconds) * SEC_NS;
+    said[0] = 0;
+    n_said = 0;
+    notices_turn(&s);
+    return &s;
+}
+
+static void refuse(struct server *s, const char *address)
+{
+    notice_event(s, NOTICE_REFUSED, notice_of(address, "no"), LOG_WARNING, "refused %s",
+                 address);
+}
+
+static void an_event_is_said_at_once_and_then_once_a_minute(void **state)
+{
+    struct server *s = server_at(0);
+
+    (void)state;
+    refuse(s, "10.0.0.1:1");
+    assert_string_equal(said, "refused 10.0.0.1:1\n");
+    for (uint32_t i = 0; i < 1000; i++)
+        refuse(s, "10.0.0.1:2"); /* another port is no other address */
+    refuse(s, "10.0.0.2:1");
+    assert_string_equal(said, "refused 10.0.0.1:1\nrefused 10.0.0.2:1\n");
+    s = server_at(59);
+    assert_int_equal(n_said, 0);
+    s = server_at(60);
+    assert_string_equal(said,
+                        "refused 10.0.0.1:2 (1000 times since this was last said)\n");
+    s = server_at(500);
+    assert_int_equal(n_said, 0);
+    refuse(s, "10.0.0.1:3");
+    assert_string_equal(said, "refused 10.0.0.1:3\n");
+}
+
+static void lose(struct server *s, enum server_log_level level)
+{
+    notice_state(s, NOTICE_SERVER, 7, level, "s7 is away");
+}
+
+static void find(struct server *s)
+{
+    notice_end(s, NOTICE_SERVER, 7, "s7 is back");
+}
+
+static void a_state_is_said_with_its_end(void **state)
+{
+    struct server *s = server_at(0);
+
+    (void)state;
+    find(s); /* which never was away */
+    assert_int_equal(n_said, 0);
+    lose(s, LOG_WARNING);
+    s = server_at(300);
+    lose(s, LOG_WARNING);
+    assert_int_equal(n_said, 0);
+    find(s);
+    find(s);
+    assert_string_equal(said, "s7 is back\n");
+}
+
+static void an_error_that_lasts_is_said_once_a_minute(void **state)
+{
+    struct server *s = server_at(0);
+    uint32_t n = 0;
+
+    (void)state;
+    for (uint64_t t = 0; t < 300; t++) {
+        s = server_at(t);
+        lose(s, LOG_ERROR);
+        n += n_said;
+        if (t == 60) assert_string_equal(said, "s7 is away (for 60 s now)\n");
+    }
+    assert_int_equal(n, 5);
+}
+
+/* It comes and goes each second: its beginnings are said once a minute, and no end alone. */
+static void a_state_that_flaps_is_not_noisy(void **state)
+{
+    uint32_t n = 0;
+
+    (void)state;
+    for (uint64_t t = 0; t < 100; t++) {
+        struct server *s = server_at(t);
+        if (t % 2 == 0)
+            lose(s, LOG_WARNING);
+        else
+            find(s);
+        n += n_said;
+    }
+    assert_int_equal(n, 4);
+    /* One that goes on past the minute is said then. */
+    struct server *s = server_at(100);
+    lose(s, LOG_WARNING);
+    assert_int_equal(n_said, 0);
+    s = server_at(200);
+    assert_string_equal(said, "s7 is away\n");
+    find(s);
+    assert_string_equal(said, "s7 is away\ns7 is back\n");
+}
+
+static void too_many_keys_share_a_line(void **state)
+{
+    struct server *s = server_at(0);
+    char address[32];
+
+    (void)state;
+    for (uint32_t i = 0; i < 10000; i++) {
+        snprintf(address, sizeof address, "10.0.%u.%u:1", i >> 8, i & 255);
+        refuse(s, address);
+    }
+    assert_int_equal(n_said, NOTICES_MAX);
+    s = server_at(60);
+    assert_int_equal(n_said, 1);
+    refuse(s, "10.9.9.9:1");
+    assert_int_equal(n_said, 2);
+}
+
+static void the_most_severe_suppressed_line_is_logged(void **state)
+{
+    struct server *s = server_at(0);
+
+    (void)state;
+    notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "first");
+    notice_event(s, NOTICE_JOINING, 0, LOG_WARNING, "worst");
+    notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "last");
+    (void)server_at(60);
+    assert_string_equal(said, "worst (2 times since this was last said)\n");
+}
+
+static void a_flood_of_warnings_does_not_hide_an_error(void **state)
+{
+    struct server *s = server_at(0);
+
+    (void)state;
+    for (uint32_t i = 0; i < 2 * NOTICES_MAX; i++)
+        notice_event(s, NOTICE_SCRIPT, i, LOG_WARNING, "script %u", i);
+    s = server_at(1);
+    lose(s, LOG_ERROR);
+    find(s);
+    assert_string_equal(said, "s7 is away\ns7 is back\n");
+}
+
+static void a_lasting_error_is_repeated_with_its_current_text(void **state)
+{
+    (void)state;
+    notice_state(server_at(0), NOTICE_MAJORITY, 0, LOG_ERROR, "1 shard");
+    notice_state(server_at(60), NOTICE_MAJORITY, 0, LOG_ERROR, "9 shards");
+    assert_string_equal(said, "9 shards (for 60 s now)\n");
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(an_event_is_said_at_once_and_then_once_a_minute),
+        cmocka_unit_test(a_state_is_said_with_its_end),
+        cmocka_unit_test(an_error_that_lasts_is_said_once_a_minute),
+        cmocka_unit_test(a_state_that_flaps_is_not_noisy),
+        cmocka_unit_test(too_many_keys_share_a_line),
+        cmocka_unit_test(the_most_severe_suppressed_line_is_logged),
+        cmocka_unit_test(a_flood_of_warnings_does_not_hide_an_error),
+        cmocka_unit_test(a_lasting_error_is_repeated_with_its_current_text),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,226 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The answer to a client that waits for its KEYSPACE command. */
+#include "mem_test_alloc.h"
+#include "route/stats/report.h"
+#include "server/rooms.h"
+#include "unit.h"
+
+/* ---- what the other files would do ---- */
+
+static struct mem mem;
+static struct answer answer;
+static struct request *submitted;
+static uint64_t known; /* the newest entry of the meta shard */
+static bool answered;
+
+struct request *request_to_meta(struct server *s, uint8_t resp, const struct bytes *args,
+                                uint32_t n_args)
+{
+    (void)resp;
+    (void)args;
+    (void)n_args;
+    submitted = mem_zero(s->mem, sizeof *submitted);
+    return submitted;
+}
+
+struct request *request_order(struct server *s, uint8_t resp, const struct order *order)
+{
+    (void)order;
+    return request_to_meta(s, resp, NULL, 0);
+}
+
+void request_submit(struct server *s, struct request *r)
+{
+    (void)s;
+    assert_ptr_equal(r, submitted);
+}
+
+struct log_index reconcile_known(const struct server *s)
+{
+    (void)s;
+    return (struct log_index){known};
+}
+
+struct answer *answer_open(struct asker *c)
+{
+    answer = (struct answer){.asker = c, .bytes = buf_new(&mem)};
+    answered = false;
+    return &answer;
+}
+
+void answer_ready(struct server *s, struct answer *a)
+{
+    (void)s;
+    assert_ptr_equal(a, &answer);
+    answered = true;
+}
+
+void answer_error(struct server *s, struct answer *a, enum outcome o)
+{
+    (void)o;
+    answer_ready(s, a);
+}
+
+void answer_free(struct server *s, struct answer *a)
+{
+    (void)s;
+    (void)a;
+}
+
+static struct gather_part parts[2] = {{.state = PART_ANSWERED}, {.state = PART_ANSWERED}};
+static struct gather gather = {.parts = parts, .n_parts = 2};
+static struct report_row other; /* what the other server says of the meta shard */
+
+struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace)
+{
+    (void)s;
+    assert_int_equal(ask, REPORT_ASK_REPLICAS);
+    assert_int_equal(keyspace, 0);
+    assert_int_equal(gather.wanted, 0);
+    gather.wanted = 1;
+    return &gather;
+}
+
+bool gather_ended(struct server *s, const struct gather *g)
+{
+    (void)s;
+    return g->wanted > 0;
+}
+
+void gather_close(struct server *s, struct gather *g)
+{
+    (void)s;
+    g->wanted = 0;
+}
+
+const struct report_row *gather_row(const struct gather_part *part, struct group_id group)
+{
+    assert_ptr_equal(part, &parts[1]);
+    assert_int_equal(group.v, META_GROUP);
+    return &other;
+}
+
+void asker_doubt(struct asker *c)
+{
+    (void)c;
+}
+
+void asker_go_on(struct server *s, struct asker *c)
+{
+    (void)s;
+    (void)c;
+}
+
+/* ---- the tests ---- */
+
+static const struct command alter = {.id = COMMAND_KEYSPACE_ALTER};
+
+static void apply(struct server *s, struct buf *effects)
+{
+    struct cursor in = cursor_of(buf_bytes(effects));
+    struct effect e;
+
+    while (effect_decode(&in, &e) == EFFECT_OK)
+        assert_true(meta_apply(&s->meta, &e));
+    buf_free(effects);
+}
+
+/* Its view has `default`, settled. */
+static struct server *rig_new(void)
+{
+    static const struct meta_server founder = {.name = {1, "a"}};
+    static struct server s;
+    static struct rooms rooms;
+    struct buf effects = buf_new(&mem);
+
+    mem = mem_for_test();
+    s = (struct server){.mem = &mem, .now = {SEC_NS}};
+    rooms_give(&rooms, &s, NULL);
+    s.config.limits.request_timeout_ns = 5 * SEC_NS;
+    meta_init(&s.meta, &mem, META_FEATURE);
+    meta_found(&(struct meta_change){&effects}, (struct cluster_id){7}, META_FEATURE,
+               &founder);
+    apply(&s, &effects);
+    assert_true(
+        meta_arrived(&s.meta, (struct group_id){1}, 0, &(struct meta_change){&effects}));
+    apply(&s, &effects);
+    return &s;
+}
+
+static void rig_free(struct server *s)
+{
+    buf_free(&answer.bytes);
+    meta_free(&s->meta);
+    assert_int_equal(gather.wanted, 0);
+    assert_int_equal(mem.used, 0);
+}
+
+/* A change that entry 5 of the meta shard has begun. */
+static void begin(struct server *s, struct asker *c)
+{
+    const struct forward_reply reply = {.bytes = BYTES_OF(":1\r\n")};
+
+    keyspace_change(s, c, &alter, NULL, 0);
+    submitted->index.v = 5;
+    task_result(s, submitted, &reply, OUTCOME_NONE);
+    mem_free(s->mem, submitted, sizeof *submitted);
+}
+
+/* The meta leader that answered may be gone before this server hears what it began: the view
+ * shows what was in force before, and that it is settled. */
+static void an_older_view_does_not_tell_the_end(void **state)
+{
+    (void)state;
+    for (int late = 0; late < 2; late++) {
+        struct server *s = rig_new();
+        struct asker c = {.resp = 2};
+        begin(s, &c);
+        known = 4;
+        other.applied.v = 5;
+        tasks_turn(s);
+        assert_false(answered);
+        if (late)
+            s->now.ns = 60 * SEC_NS;
+        else
+            known = 5;
+        tasks_turn(s);
+        assert_true(answered);
+        assert_memory_equal(answer.bytes.at, late ? "-UNCERTAIN" : "+OK", late ? 10 : 3);
+        rig_free(s);
+    }
+}
+
+/* Each server follows READ by its own view; one that stays behind is not waited for for ever. */
+static void the_others_are_given_time_to_hear_of_an_alter(void **state)
+{
+    (void)state;
+    for (int late = 0; late < 2; late++) {
+        struct server *s = rig_new();
+        struct asker c = {.resp = 2};
+        begin(s, &c);
+        known = 7;
+        other.applied.v = 6;
+        for (int i = 0; i < 9; i++) {
+            tasks_turn(s);
+            assert_false(answered);
+            s->now.ns += 100 * MS_NS;
+        }
+        if (late)
+            s->now.ns += 100 * MS_NS;
+        else
+            other.applied.v = 7;
+        tasks_turn(s);
+        assert_true(answered);
+        assert_memory_equal(answer.bytes.at, "+OK", 3);
+        rig_free(s);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(an_older_view_does_not_tell_the_end),
+        cmocka_unit_test(the_others_are_given_time_to_hear_of_an_alter),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

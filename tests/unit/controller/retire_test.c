@@ -1,0 +1,564 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica that has to go, and what of it is kept aside first. */
+#include "peer/idle_heartbeat.h"
+
+#include <stdlib.h>
+
+#include "controller/rollback.h"
+#include "mem_test_alloc.h"
+#include "server/rooms.h"
+#include "unit.h"
+
+/* The world that the other files would give, and the calls that reached it. */
+static struct {
+    struct server s;
+    struct rooms rooms;
+    struct mem mem;
+    struct slot slot, *of_all[1];
+    struct slot *meta_slot;
+    struct meta_shard target;
+    struct raft_info info;
+    struct server_action action;
+    struct kv_job *job;
+    struct kv_job drop;
+    uint64_t read_from;
+    uint32_t n_reads, n_rollbacks, n_forgets, n_exits;
+    uint64_t kept_from; /* the first entry of the last file of rollback/ */
+    bool busy;
+    bool sites, may_have, regained; /* the shard is of MODE multi */
+    uint64_t told; /* another site has entries up to here; 0: nobody has any */
+} world;
+
+static struct slot *open_world(void)
+{
+    memset(&world, 0, sizeof world);
+    world.mem = mem_for_test();
+    world.s.mem = &world.mem;
+    rooms_give(&world.rooms, &world.s, &world.slot);
+    world.s.slot_timers = heap_new(&world.mem);
+    world.s.due = heap_new(&world.mem);
+    world.slot.group.v = 7;
+    world.slot.shard =
+        (struct shard *)(void *)&world; /* there is one; never looked into */
+    world.info.config.rules.early = true;
+    return &world.slot;
+}
+
+static void close_world(void)
+{
+    heap_free(&world.s.slot_timers);
+    heap_free(&world.s.due);
+    assert_int_equal(world.mem.used, 0);
+}
+
+struct server_action *server_act(struct server *s, enum server_action_kind kind)
+{
+    (void)s;
+    world.n_rollbacks += kind == SERVER_ROLLBACK;
+    world.action.kind = kind;
+    return &world.action;
+}
+
+/* The entries come first, then the name. */
+struct bytes server_keep(struct server *s, struct bytes b)
+{
+    struct cursor in = cursor_of(b);
+    uint32_t group;
+    uint64_t term;
+
+    (void)s;
+    if (get_u32(&in, &group) && group == world.slot.group.v && get_u64(&in, &term))
+        assert_true(get_u64(&in, &world.kept_from));
+    return b;
+}
+
+void server_log(struct server *s, enum server_log_level level, const char *format, ...)
+{
+    (void)s;
+    (void)level;
+    (void)format;
+}
+
+void server_exit(struct server *s, int code, const char *format, ...)
+{
+    (void)s;
+    (void)format;
+    assert_int_equal(code, 1);
+    world.n_exits++;
+}
+
+struct slot *server_slot_find(const struct server *s, struct group_id group)
+{
+    (void)s;
+    if (group.v == META_GROUP) return world.meta_slot;
+    return group.v == world.slot.group.v ? &world.slot : NULL;
+}
+
+void slot_retry(struct server *s, struct slot *slot)
+{
+    slot_touch(s, slot);
+}
+
+void slot_touch(struct server *s, struct slot *slot)
+{
+    (void)s;
+    slot->dirty = true;
+}
+
+void slot_job(struct server *s, struct slot *slot, struct kv_job *job)
+{
+    (void)s;
+    (void)slot;
+    assert_null(world.job);
+    world.job = job;
+}
+
+const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
+{
+    (void)m;
+    (void)group;
+    return &world.target;
+}
+
+bool meta_server_has(const struct meta_shard *shard, struct server_id id)
+{
+    (void)shard;
+    (void)id;
+    return false;
+}
+
+bool meta_server_may_have(const struct meta_shard *shard, struct server_id id)
+{
+    (void)shard;
+    (void)id;
+    return world.may_have;
+}
+
+bool meta_has_sites(const struct meta *m, const struct meta_shard *shard)
+{
+    (void)m;
+    (void)shard;
+    return world.sites;
+}
+
+bool shard_told(struct shard *s, struct log_index index)
+{
+    (void)s;
+    return index.v <= world.told;
+}
+
+bool shard_regained(const struct shard *s)
+{
+    (void)s;
+    return world.regained;
+}
+
+struct raft_info shard_status(const struct shard *s)
+{
+    (void)s;
+    return world.info;
+}
+
+bool raft_entry_at(const struct raft *raft, struct log_index index,
+                   struct raft_entry *out)
+{
+    (void)raft;
+    *out = (struct raft_entry){index, {3}, RAFT_COMMAND, {NULL, 0}, NULL};
+    return true;
+}
+
+bool raft_members_has(const struct raft_members *members, struct server_id id)
+{
+    (void)members;
+    (void)id;
+    return false;
+}
+
+bool raft_answers_early(const struct raft *raft)
+{
+    (void)raft;
+    return world.info.config.rules.early;
+}
+
+struct log_index raft_placed_at(const struct raft *raft)
+{
+    (void)raft;
+    return world.info.config_index;
+}
+
+struct term raft_term_at(const struct raft *raft, struct log_index index)
+{
+    (void)raft;
+    (void)index;
+    return (struct term){0};
+}
+
+const struct raft *shard_raft(const struct shard *s)
+{
+    (void)s;
+    return NULL;
+}
+
+struct store *shard_store(struct shard *s)
+{
+    (void)s;
+    return NULL;
+}
+
+bool shard_leads(const struct shard *s)
+{
+    (void)s;
+    return false;
+}
+
+bool shard_busy(const struct shard *s)
+{
+    (void)s;
+    return world.busy;
+}
+
+bool shard_entry(const struct wal_record *record, struct raft_entry *out)
+{
+    *out = (struct raft_entry){
+        record->index, record->term, RAFT_COMMAND, {NULL, 0}, NULL};
+    return true;
+}
+
+void shard_promises(const struct shard *s, struct buf *out)
+{
+    (void)s;
+    (void)out;
+}
+
+void shard_return(struct shard *s, struct bytes promises)
+{
+    (void)s;
+    (void)promises;
+}
+
+void shard_free(struct shard *s)
+{
+    (void)s;
+}
+
+struct kv_job *store_drop(struct store *store)
+{
+    (void)store;
+    return &world.drop;
+}
+
+void store_job_done(struct store *store, struct kv_job *job, int error)
+{
+    (void)store;
+    (void)job;
+    (void)error;
+}
+
+struct lsn wal_append(struct wal *wal, const struct wal_record *record)
+{
+    (void)wal;
+    world.n_forgets += record->kind == WAL_FORGET;
+    return (struct lsn){0};
+}
+
+void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_index from,
+              struct log_index upto, uint64_t bytes_max)
+{
+    (void)wal;
+    (void)tag;
+    (void)group;
+    (void)upto;
+    (void)bytes_max;
+    world.n_reads++;
+    world.read_from = from.v;
+}
+
+void answers_check(struct server *s, struct slot *slot)
+{
+    (void)s;
+    (void)slot;
+}
+
+void requests_replica_gone(struct server *s, struct slot *slot)
+{
+    (void)s;
+    (void)slot;
+}
+
+void vouch_end(struct server *s, struct slot *slot)
+{
+    (void)s;
+    (void)slot;
+}
+
+struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
+                     enum message_kind kind, size_t *start)
+{
+    (void)s;
+    (void)to;
+    (void)group;
+    (void)kind;
+    (void)start;
+    return NULL;
+}
+
+void peer_said(struct server *s, struct server_id to, size_t start)
+{
+    (void)s;
+    (void)to;
+    (void)start;
+}
+
+static void job_done(struct slot *slot, int error)
+{
+    struct kv_job *job = world.job;
+
+    world.job = NULL;
+    assert_non_null(job);
+    assert_true(retire_job_done(&world.s, slot, job, error));
+}
+
+/* ---- the tests ---- */
+
+/* The only copy of what was answered early: the world tries for as long as rollback/ can't be
+ * written, and all that time there is no tombstone, and nothing is forgotten. */
+static void a_tail_is_kept_before_its_log_goes(void **state)
+{
+    struct slot *slot = open_world();
+    (void)state;
+    world.info.commit.v = 10;
+    world.info.last.v = 12;
+    retire_begin(&world.s, slot);
+    assert_int_equal(world.n_rollbacks, 1);
+    assert_int_equal(world.action.group.v, slot->group.v);
+    for (int turn = 0; turn < 3; turn++)
+        retire_step(&world.s, slot);
+    assert_null(world.job);
+
+    server_rollback_done(&world.s, slot->group);
+    assert_true(slot->dirty);
+    retire_step(&world.s, slot);
+    job_done(slot, 0); /* the tombstone */
+    assert_int_equal(world.n_forgets, 0);
+    job_done(slot, 0); /* the store */
+    assert_int_equal(world.n_forgets, 1);
+    assert_null(slot->shard);
+    close_world();
+}
+
+static bool hears(const struct slot *slot, const struct buf *body)
+{
+    const struct heard heard = {{2}, slot->group, buf_bytes(body), NULL};
+
+    return retire_message(&world.s, &heard);
+}
+
+/* Its leader says that the tail is committed: there is nothing to keep.  Of another entry, or of
+ * another term's, it says nothing. */
+static void a_tail_that_is_committed_is_not_kept(void **state)
+{
+    static const struct {
+        uint64_t last, term;
+        uint32_t kept;
+    } said[] = {{12, 3, 0}, {11, 3, 1}, {12, 2, 1}, {12, 0, 1}, {0, 0, 1}};
+
+    (void)state;
+    for (uint32_t i = 0; i < sizeof said / sizeof said[0]; i++) {
+        struct slot *slot = open_world();
+        struct buf body = buf_new(&world.mem);
+        world.info.commit.v = 10;
+        world.info.last.v = 12;
+        world.info.last_term.v = 3;
+        buf_put_u8(&body, 2); /* out */
+        buf_put_u64(&body, 9);
+        if (said[i].last > 0) buf_put_u64(&body, said[i].last);
+        if (said[i].last > 0) buf_put_u64(&body, said[i].term);
+        assert_true(hears(slot, &body));
+        assert_int_equal(slot->steward->retiring, RETIRE_WAIT);
+        assert_int_equal(world.n_rollbacks, said[i].kept);
+        buf_put_u8(&body, 0);
+        assert_false(hears(slot, &body));
+        buf_free(&body);
+        close_world();
+    }
+}
+
+/* Changes to which the log does not reach back may be missing in rollback/, and that is
+ * counted. */
+static void what_nobody_can_compare_is_counted(void **state)
+{
+    static const struct {
+        bool apart;
+        uint32_t epoch; /* that has begun without it */
+        uint64_t base, unknown;
+        uint32_t counted;
+    } cases[] = {{true, 0, 9, 0, 0},
+                 {true, 0, 9, 9, 1},
+                 {false, 1, 9, 0, 1},
+                 {false, 1, 1, 0, 0},
+                 {false, 0, 9, 0, 0}};
+
+    (void)state;
+    for (uint32_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        struct slot *slot = open_world();
+        world.info.apart = cases[i].apart;
+        world.info.apart_unknown.v = cases[i].unknown;
+        world.info.base.v = cases[i].base;
+        world.info.commit.v = world.info.last.v = 10;
+        world.target.epoch = cases[i].epoch;
+        retire_begin(&world.s, slot);
+        assert_int_equal(world.s.stats.discarded_unknown, cases[i].counted);
+        close_world();
+    }
+}
+
+/* Of each write that no other site is known to have. */
+static void a_site_keeps_what_only_it_knows(void **state)
+{
+    static const struct {
+        uint64_t base, told, kept_from;
+        uint32_t unknown;
+    } cases[] = {{4, 12, 0, 0}, {4, 9, 10, 0}, {4, 4, 5, 0}, {4, 0, 5, 1}, {1, 0, 2, 0}};
+
+    (void)state;
+    for (uint32_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        struct slot *slot = open_world();
+        world.sites = true;
+        world.info.config.rules.early = false;
+        world.info.base.v = cases[i].base;
+        world.info.commit.v = world.info.last.v = 12;
+        world.told = cases[i].told;
+        retire_begin(&world.s, slot);
+        assert_true(slot->withheld);
+        assert_int_equal(world.n_rollbacks, cases[i].kept_from != 0);
+        assert_int_equal(world.kept_from, cases[i].kept_from);
+        assert_int_equal(world.s.stats.discarded_unknown, cases[i].unknown);
+        close_world();
+    }
+}
+
+/* While it is to go it serves nobody, and stays: nobody is asked, for its record tells. */
+static void a_site_goes_once_its_record_has_it_nowhere(void **state)
+{
+    struct slot *slot = open_world();
+    struct slot meta = {.shard = slot->shard};
+
+    (void)state;
+    world.of_all[0] = slot;
+    world.s.all_slots = world.of_all;
+    world.s.n_slots = 1;
+    world.meta_slot = &meta;
+    world.s.meta.founded = true;
+    world.s.meta.version = 1;
+    world.sites = world.may_have = world.regained = true;
+    world.info.base.v = 1;
+    world.info.last.v = world.told = 12;
+    slot->withheld = true;
+    const struct {
+        bool may_have, regained, goes;
+    } steps[] = {{true, true, false}, {false, false, false}, {false, true, true}};
+    for (uint32_t i = 0; i < sizeof steps / sizeof steps[0]; i++) {
+        world.may_have = steps[i].may_have;
+        world.regained = steps[i].regained;
+        world.s.now.ns += 2 * SEC_NS;
+        retire_turn(&world.s);
+        assert_int_equal(slot->steward->retiring != RETIRE_NOT, steps[i].goes);
+    }
+    retire_step(&world.s, slot);
+    job_done(slot, 0);
+    job_done(slot, 0);
+    assert_null(slot->shard);
+    assert_false(slot->withheld);
+    close_world();
+}
+
+static void a_replica_without_a_tail_waits_for_nothing(void **state)
+{
+    struct slot *slot = open_world();
+    (void)state;
+    world.info.commit.v = world.info.last.v = 10;
+    retire_begin(&world.s, slot);
+    retire_step(&world.s, slot);
+    job_done(slot, 0);
+    job_done(slot, 0);
+    assert_null(slot->shard);
+    close_world();
+}
+
+/* Entries that are read back from the log are kept piece by piece, each before the next
+ * is read. */
+static void what_is_read_back_is_kept_in_turn(void **state)
+{
+    struct slot *slot = open_world();
+    const struct wal_record records[] = {
+        {.kind = WAL_ENTRY, .index = {5}, .term = {3}},
+        {.kind = WAL_ENTRY, .index = {6}, .term = {3}},
+    };
+    (void)state;
+    world.info.apart = true;
+    slot->steward->keep_from.v = 5;
+    slot->steward->keep_upto.v = 6;
+    retire_begin(&world.s, slot);
+    slot->loading = true; /* the shard's own, from before */
+    retire_step(&world.s, slot);
+    assert_int_equal(world.n_reads, 0);
+    slot->loading = false;
+    for (uint32_t i = 0; i < 2; i++) {
+        retire_step(&world.s, slot);
+        assert_int_equal(world.n_reads, i + 1);
+        assert_int_equal(world.read_from, 5 + i);
+        slot->loading = false;
+        retire_loaded(&world.s, slot,
+                      &(struct wal_read_done){.records = &records[i], .n_records = 1});
+        assert_int_equal(world.n_rollbacks, i + 1);
+        retire_step(&world.s, slot);
+        assert_int_equal(world.n_reads, i + 1);
+        assert_null(world.job);
+        server_rollback_done(&world.s, slot->group);
+    }
+    retire_step(&world.s, slot);
+    job_done(slot, 0);
+    job_done(slot, 0);
+    assert_null(slot->shard);
+    close_world();
+}
+
+/* Its log and its store go with its data directory, which somebody removes then. */
+static void a_removed_server_ends_when_its_tails_are_kept(void **state)
+{
+    struct slot *slot = open_world();
+    (void)state;
+    world.of_all[0] = slot;
+    world.s.all_slots = world.of_all;
+    world.s.n_slots = 1;
+    world.s.removed = true;
+    world.info.commit.v = 10;
+    world.info.last.v = 12;
+    for (int turn = 0; turn < 3; turn++) {
+        retire_all(&world.s);
+        retire_step(&world.s, slot);
+    }
+    assert_int_equal(world.n_rollbacks, 1);
+    assert_int_equal(world.n_exits, 0);
+    server_rollback_done(&world.s, slot->group);
+    retire_step(&world.s, slot);
+    retire_all(&world.s);
+    assert_int_equal(world.n_exits, 1);
+    assert_null(world.job);
+    close_world();
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_tail_is_kept_before_its_log_goes),
+        cmocka_unit_test(a_tail_that_is_committed_is_not_kept),
+        cmocka_unit_test(what_nobody_can_compare_is_counted),
+        cmocka_unit_test(a_site_keeps_what_only_it_knows),
+        cmocka_unit_test(a_site_goes_once_its_record_has_it_nowhere),
+        cmocka_unit_test(a_replica_without_a_tail_waits_for_nothing),
+        cmocka_unit_test(what_is_read_back_is_kept_in_turn),
+        cmocka_unit_test(a_removed_server_ends_when_its_tails_are_kept),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

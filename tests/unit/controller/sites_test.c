@@ -1,0 +1,267 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A site of a multi-master shard: which list it is told, when it serves, and when a move is done. */
+#include "controller/controller.h"
+#include "route/outage.h"
+#include "server/rooms.h"
+#include "unit.h"
+
+/* ---- what the other files would do: bit per server id ---- */
+
+static struct {
+    struct server s;
+    struct rooms rooms;
+    struct slot slot;
+    struct meta_server leaving, *servers[1];
+    uint32_t heard, ready, emptied;
+    uint64_t version; /* of the list that was told last */
+    uint32_t n_listed, listed, retries;
+    enum notice_kind noted; /* the last notice */
+    uint64_t noted_of;
+} world;
+
+static struct slot *open_world(void)
+{
+    memset(&world, 0, sizeof world);
+    rooms_give(&world.rooms, &world.s, &world.slot);
+    world.s.identity.server.v = 1;
+    world.slot.shard = (struct shard *)(void *)&world; /* never looked into */
+    world.heard = world.ready = UINT32_MAX;
+    return &world.slot;
+}
+
+bool outage_hears(const struct server *s, struct server_id id)
+{
+    (void)s;
+    return (world.heard & 1u << id.v) != 0;
+}
+
+void slot_touch(struct server *s, struct slot *slot)
+{
+    (void)s;
+    (void)slot;
+}
+
+void slot_retry(struct server *s, struct slot *slot)
+{
+    (void)s;
+    (void)slot;
+    world.retries++;
+}
+
+void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
+                  enum server_log_level level, const char *format, ...)
+{
+    (void)s;
+    (void)level;
+    (void)format;
+    world.noted = kind;
+    world.noted_of = of;
+}
+
+void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
+                 uint32_t n)
+{
+    (void)s;
+    world.version = version;
+    world.n_listed = n;
+    world.listed = 0;
+    for (uint32_t i = 0; i < n; i++)
+        world.listed |= 1u << ids[i].v;
+}
+
+struct shard_position shard_session(struct shard *s)
+{
+    (void)s;
+    return (struct shard_position){.settled = true};
+}
+
+bool shard_is_acceptor(const struct shard *s)
+{
+    (void)s;
+    return false;
+}
+
+uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last)
+{
+    (void)s;
+    (void)first;
+    (void)last;
+    return 0;
+}
+
+bool shard_swept(const struct shard *s, uint64_t sweep)
+{
+    (void)s;
+    (void)sweep;
+    return false;
+}
+
+bool shard_sweeps(const struct shard *s)
+{
+    (void)s;
+    return false;
+}
+
+void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
+                   uint32_t n, const struct server_id *old, uint32_t n_old)
+{
+    (void)s;
+    (void)epoch;
+    (void)ids;
+    (void)n;
+    (void)old;
+    (void)n_old;
+}
+
+void shard_policy(struct shard *s, const struct policy *p)
+{
+    (void)s;
+    (void)p;
+}
+
+const struct policy *reconcile_policy(const struct server *s,
+                                      const struct meta_shard *shard)
+{
+    (void)s;
+    (void)shard;
+    return NULL;
+}
+
+void peers_tell(struct server *s, struct shard *shard)
+{
+    (void)s;
+    (void)shard;
+}
+
+bool shard_has_all_of(const struct shard *s, struct server_id leaver)
+{
+    (void)s;
+    return (world.emptied & 1u << leaver.v) != 0;
+}
+
+bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n)
+{
+    (void)s;
+    for (uint32_t i = 0; i < n; i++)
+        if (!(world.ready & 1u << ids[i].v)) return false;
+    return true;
+}
+
+/* ---- the tests ---- */
+
+/* Servers 1 and 2 are to be the sites, 3 is to go. */
+static const struct meta_shard moving = {
+    .version = 5, .n_voters = 2, .voters = {{1}, {2}}, .n_old = 1, .old = {{3}}};
+
+static void the_list_has_who_is_to_go_until_the_end(void **state)
+{
+    (void)state;
+    struct slot *slot = open_world();
+    struct meta_shard done = moving;
+
+    sites_follow(&world.s, slot, &moving);
+    assert_int_equal(world.version, 10);
+    assert_int_equal(world.n_listed, 3);
+    assert_int_equal(world.listed, 1u << 1 | 1u << 2 | 1u << 3);
+    done.settled = true;
+    done.n_old = 0;
+    sites_follow(&world.s, slot, &done);
+    assert_int_equal(world.version, 11);
+    assert_int_equal(world.listed, 1u << 1 | 1u << 2);
+    assert_int_equal(world.retries, 0);
+}
+
+static void a_site_serves_once_it_is_ready(void **state)
+{
+    (void)state;
+    struct slot *slot = open_world();
+
+    world.ready = 0;
+    sites_follow(&world.s, slot, &moving);
+    assert_null(slot_replica(slot));
+    sites_look(&world.s, slot, &moving);
+    assert_int_equal(world.retries, 1);
+    world.ready = 1u << 1; /* whatever the others lack */
+    sites_look(&world.s, slot, &moving);
+    assert_non_null(slot_replica(slot));
+    assert_int_equal(world.retries, 2);
+}
+
+static void one_that_is_to_go_serves_nobody_and_is_told_the_list(void **state)
+{
+    (void)state;
+    struct slot *slot = open_world();
+    struct meta_shard done = moving;
+
+    world.s.identity.server.v = 3;
+    sites_follow(&world.s, slot, &moving);
+    assert_null(slot_replica(slot));
+    assert_int_equal(world.version, 10);
+    done.settled = true;
+    done.n_old = 0;
+    sites_follow(&world.s, slot, &done); /* it is not told that it is out */
+    assert_int_equal(world.version, 10);
+    slot->steward->retiring = RETIRE_WAIT;
+    sites_look(&world.s, slot, &(struct meta_shard){.n_voters = 1, .voters = {{3}}});
+    assert_null(slot_replica(slot)); /* placed here again: by a new replica */
+}
+
+static void a_move_is_done_when_those_that_are_there_have_all(void **state)
+{
+    (void)state;
+    struct slot *slot = open_world();
+
+    assert_false(sites_have_settled(&world.s, slot, &moving));
+    world.emptied = 1u << 3;
+    assert_true(sites_have_settled(&world.s, slot, &moving));
+    world.ready = 1u << 1;
+    assert_false(sites_have_settled(&world.s, slot, &moving));
+    world.heard = 1u << 1; /* the other one may take long to come */
+    assert_true(sites_have_settled(&world.s, slot, &moving));
+}
+
+/* Only an operator gives up the writes that a silent server has told nobody. */
+static void who_is_to_go_and_silent_is_waited_for_unless_removed(void **state)
+{
+    (void)state;
+    struct slot *slot = open_world();
+
+    world.heard = ~(1u << 3);
+    world.leaving = (struct meta_server){.id = {3}, .state = SERVER_DRAINING};
+    world.servers[0] = &world.leaving;
+    world.s.meta.servers = world.servers;
+    world.s.meta.n_servers = 1;
+    assert_false(sites_have_settled(&world.s, slot, &moving));
+    world.leaving.state = SERVER_LEAVING;
+    assert_true(sites_have_settled(&world.s, slot, &moving));
+    world.heard = UINT32_MAX;
+    assert_false(sites_have_settled(&world.s, slot, &moving));
+}
+
+static void what_is_not_taken_of_a_server_is_told(void **state)
+{
+    (void)state;
+    struct slot *slot = open_world();
+
+    sites_refused(&world.s, slot, &(struct shard_out){.n_letters = 1});
+    assert_int_equal(world.noted, 0);
+    sites_refused(&world.s, slot, &(struct shard_out){.early = {2}});
+    assert_int_equal(world.noted, NOTICE_EARLY);
+    assert_int_equal(world.noted_of, 2);
+    sites_refused(&world.s, slot, &(struct shard_out){.malformed = {3}});
+    assert_int_equal(world.noted, NOTICE_SENSELESS);
+    assert_int_equal(world.noted_of, 3);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_list_has_who_is_to_go_until_the_end),
+        cmocka_unit_test(a_site_serves_once_it_is_ready),
+        cmocka_unit_test(one_that_is_to_go_serves_nobody_and_is_told_the_list),
+        cmocka_unit_test(a_move_is_done_when_those_that_are_there_have_all),
+        cmocka_unit_test(who_is_to_go_and_silent_is_waited_for_unless_removed),
+        cmocka_unit_test(what_is_not_taken_of_a_server_is_told),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

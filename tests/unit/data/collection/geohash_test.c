@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "unit.h"
+
+#include "base/prng.h"
+#include "data/collection/geohash.h"
+
+static double between(struct prng *prng, double low, double high)
+{
+    return low + (high - low) * (double)prng_below(prng, 1001) / 1000;
+}
+
+static uint32_t ranges_with(const struct area *a, double score)
+{
+    struct score_range ranges[GEOHASH_RANGES_MAX];
+    uint32_t found = 0;
+
+    for (uint32_t i = geohash_cover(a, ranges); i-- > 0;)
+        found += ranges[i].from <= score && score < ranges[i].to;
+    return found;
+}
+
+/* The point lies on the rim: from some metres away to the other side of the earth, over poles and the date line. */
+static void a_cover_has_each_point_of_its_area_once(void **state)
+{
+    struct prng prng = prng_seed(1);
+    uint32_t within = 0;
+
+    (void)state;
+    for (uint32_t i = 0; i < 50000; i++) {
+        const double far = 180.0 / (1 << i % 23);
+        struct point p = {between(&prng, -180, 180),
+                          between(&prng, -85.05112878, 85.05112878)};
+        struct area a = {.centre = {p.longitude + between(&prng, -far, far),
+                                    p.latitude + between(&prng, -far, far)},
+                         .is_box = i % 2};
+        double distance;
+
+        if (a.centre.longitude > 180) a.centre.longitude -= 360;
+        if (!geohash_takes(a.centre)) continue;
+        const double score = (double)geohash_score(p);
+        p = geohash_point(score);
+        const struct point abreast = {a.centre.longitude, p.latitude};
+        a.width = 2 * geohash_distance(a.is_box ? abreast : a.centre, p);
+        a.height = 2 * geohash_distance(a.centre, a.is_box ? abreast : p);
+        assert_true(geohash_is_within(&a, p, &distance));
+        assert_int_equal(ranges_with(&a, score), 1);
+        within++;
+    }
+    assert_true(within > 40000);
+}
+
+static void a_cover_ends_near_its_area(void **state)
+{
+    const struct area a = {{0, 0}, false, 1000, 1000};
+
+    (void)state;
+    assert_int_equal(ranges_with(&a, (double)geohash_score((struct point){0.01, 0})), 0);
+    assert_int_equal(ranges_with(&a, (double)geohash_score((struct point){0, -0.01})), 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_cover_has_each_point_of_its_area_once),
+        cmocka_unit_test(a_cover_ends_near_its_area),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

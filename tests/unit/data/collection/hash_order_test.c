@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the stored order of small hashes.  tests/system/test_small_order.py compares the order
+ * of replies with Redis. */
+#include "unit.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "data/collection/hash_order.h"
+#include "data/naive_view.h"
+
+static int setup(void **state)
+{
+    const int failed = naive_setup(state);
+
+    ((struct naive *)*state)->view.orders_hashes = true;
+    return failed;
+}
+
+static void run_on_field(struct naive *n, const char *format, uint32_t field)
+{
+    char line[64];
+    const char *at = strchr(format, '#');
+
+    snprintf(line, sizeof line, "%.*s%u%s", (int)(at - format), format, field, at + 1);
+    naive_run(n, line);
+}
+
+static bool is_ordered(const struct naive *n)
+{
+    struct collection hash;
+
+    collection_open(&hash, n->entries[0].value, NULL, NULL);
+    return hash_is_ordered(&hash);
+}
+
+static void expect_order(struct naive *n, const uint32_t *fields, uint32_t count)
+{
+    char wanted[NAIVE_TEXT_MAX], name[16];
+    int len = snprintf(wanted, sizeof wanted, "*%u", count);
+
+    for (uint32_t i = 0; i < count; i++) {
+        const int digits = snprintf(name, sizeof name, "%u", fields[i]);
+        len += snprintf(wanted + len, sizeof wanted - (size_t)len, " $%d %s", digits,
+                        name);
+    }
+    expect(n, "HKEYS h", wanted, "");
+    assert_true(hash_order_is_sound(n->entries[0].value));
+}
+
+static void order_matches_a_list_at_every_size(void **state)
+{
+    struct naive *n = *state;
+    uint32_t fields[HASH_ORDER_FIELDS_MAX], count = 0;
+
+    while (count < HASH_ORDER_FIELDS_MAX) {
+        fields[count] = count * 7919 % 1000;
+        run_on_field(n, "HSET h # v", fields[count++]);
+        run_on_field(n, "HSET h # longer", fields[prng_below(&n->prng, count)]);
+        expect_order(n, fields, count);
+    }
+    while (count > 1) {
+        const uint64_t at = prng_below(&n->prng, count--);
+        run_on_field(n, "HDEL h #", fields[at]);
+        memmove(fields + at, fields + at + 1, (count - at) * sizeof *fields);
+        expect_order(n, fields, count);
+    }
+}
+
+static void a_hash_that_exceeds_a_limit_loses_its_order_permanently(void **state)
+{
+    struct naive *n = *state;
+    char line[100];
+
+    for (uint32_t i = 0; i <= HASH_ORDER_FIELDS_MAX; i++)
+        run_on_field(n, "HSET h # v", i);
+    naive_run(n, "HDEL h 1 2");
+    naive_run(n, "HSET h 1 v");
+    assert_false(is_ordered(n));
+    for (int digits = HASH_ORDER_BYTES_MAX; digits <= HASH_ORDER_BYTES_MAX + 1;
+         digits++) {
+        for (int is_name = 0; is_name <= 1; is_name++) {
+            naive_run(n, "DEL h");
+            snprintf(line, sizeof line, "HSET h 0 v %0*d %0*d", is_name ? digits : 1, 0,
+                     is_name ? 1 : digits, 0);
+            naive_run(n, line);
+            assert_int_equal(is_ordered(n), digits == HASH_ORDER_BYTES_MAX);
+        }
+    }
+}
+
+static void only_the_creating_effect_decides_whether_a_hash_is_ordered(void **state)
+{
+    struct naive *n = *state;
+
+    n->view.orders_hashes = false;
+    naive_run(n, "HSET h 3 v");
+    n->view.orders_hashes = true;
+    naive_run(n, "HSET h 1 v");
+    assert_false(is_ordered(n));
+
+    naive_run(n, "DEL h");
+    naive_run(n, "HSET h 3 v");
+    n->view.orders_hashes = false; /* A new leader may not have seen the level yet. */
+    naive_run(n, "HSET h 1 v 2 v");
+    expect_order(n, (uint32_t[]){3, 1, 2}, 3);
+}
+
+static void a_field_that_is_set_after_it_expired_comes_last(void **state)
+{
+    struct naive *n = *state;
+
+    for (uint32_t i = 0; i < 400; i++) {
+        run_on_field(n, "HSET h # v", i);
+        run_on_field(n, "HPEXPIRE h 10 FIELDS 1 #", i);
+    }
+    naive_run(n, "HSET h 900 v 800 v");
+    naive_run(n, "HPEXPIRE h 11 FIELDS 1 7"); /* It is the last to be removed. */
+    n->now.ms += 12;
+    n->replica = true;
+    expect_order(n, (uint32_t[]){900, 800}, 2);
+    n->replica = false;
+    naive_run(n, "HSET h 7 v");
+    expect_order(n, (uint32_t[]){900, 800, 7}, 3);
+}
+
+static void a_corrupt_order_is_detected(void **state)
+{
+    struct naive *n = *state;
+    struct collection hash;
+    uint8_t copy[100];
+
+    naive_run(n, "HSET h a 1 b 2 c 3");
+    const struct bytes record = n->entries[0].value;
+    collection_open(&hash, record, NULL, NULL);
+    const size_t at = (size_t)(hash.head.at - record.at);
+    const struct {
+        size_t at;
+        uint8_t byte;
+    } changes[] = {{at, 3}, {at, record.at[at + 1]}, {at + 3 /* the count */, 2}};
+
+    for (size_t i = 0; i < sizeof changes / sizeof *changes; i++) {
+        memcpy(copy, record.at, record.len);
+        copy[changes[i].at] = changes[i].byte;
+        assert_false(hash_order_is_sound((struct bytes){copy, record.len}));
+    }
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, naive_teardown)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(order_matches_a_list_at_every_size),
+        TEST(a_hash_that_exceeds_a_limit_loses_its_order_permanently),
+        TEST(only_the_creating_effect_decides_whether_a_hash_is_ordered),
+        TEST(a_field_that_is_set_after_it_expired_comes_last),
+        TEST(a_corrupt_order_is_detected),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,395 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Every flag through every way in which people save a config file.  Both lists grow by
+ * themselves: flags by setting.def, and each spelling is tried with all of them. */
+#include "host/config/config_load.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "mem_test_alloc.h"
+#include "unit.h"
+
+enum { TEXT_MAX = 1024, VALUES_MAX = 16 };
+
+static char path[64];
+
+static int make_file(void **state)
+{
+    (void)state;
+    strcpy(path, "/tmp/sennit-config-XXXXXX");
+    const int fd = mkstemp(path);
+    return fd < 0 || close(fd) != 0;
+}
+
+static int remove_file(void **state)
+{
+    (void)state;
+    return unlink(path);
+}
+
+static void save(const void *at, size_t len)
+{
+    FILE *f = fopen(path, "w");
+
+    assert_non_null(f);
+    assert_int_equal(fwrite(at, 1, len, f), len);
+    assert_int_equal(fclose(f), 0);
+}
+
+/* ---- spellings ---- */
+
+#define JUST(before, between, after)                                                     \
+    snprintf(out, TEXT_MAX, "%s" before "%s" between "%s" after, "", name, value)
+
+static void as_clean(char *out, const char *name, const char *value)
+{
+    JUST("", " = ", "\n");
+}
+
+static void as_comment_behind(char *out, const char *name, const char *value)
+{
+    JUST("", " = ", "   # disk 2\n");
+}
+
+static void as_comment_at_once(char *out, const char *name, const char *value)
+{
+    JUST("#x = 1\n", "=", " #disk 2");
+}
+
+static void as_double_quotes(char *out, const char *name, const char *value)
+{
+    JUST("", " = \"", "\"\n");
+}
+
+static void as_single_quotes(char *out, const char *name, const char *value)
+{
+    JUST("", "='", "' # disk 2\n");
+}
+
+static void as_crlf(char *out, const char *name, const char *value)
+{
+    JUST("# Windows\r\n\r\n", " = ", "\r\n");
+}
+
+static void as_cr(char *out, const char *name, const char *value)
+{
+    JUST("# an old Mac\r\r", " = ", "\r# end\r");
+}
+
+static void as_tabs(char *out, const char *name, const char *value)
+{
+    JUST("\t", "\t=\t", "\t\n");
+}
+
+static void as_no_last_newline(char *out, const char *name, const char *value)
+{
+    JUST("\n", " = ", "");
+}
+
+static void as_marked(char *out, const char *name, const char *value)
+{
+    JUST("\xef\xbb\xbf", " = ", "\r\n");
+}
+
+static void as_joined_files(char *out, const char *name, const char *value)
+{
+    JUST("# one\n\xef\xbb\xbf", " = ", "\n");
+}
+
+static void as_copied_from_a_page(char *out, const char *name, const char *value)
+{
+    JUST("\xc2\xa0", "\xc2\xa0=\xc2\xa0", "\xc2\xa0\n");
+}
+
+static const struct {
+    const char *what;
+    void (*write)(char *out, const char *name, const char *value);
+    unsigned utf16; /* 1: little-endian, 2: big */
+} spellings[] = {
+    {"clean", as_clean, 0},
+    {"a comment behind it", as_comment_behind, 0},
+    {"a comment at once", as_comment_at_once, 0},
+    {"double quotes", as_double_quotes, 0},
+    {"single quotes", as_single_quotes, 0},
+    {"CR LF", as_crlf, 0},
+    {"CR", as_cr, 0},
+    {"tabs", as_tabs, 0},
+    {"no last newline", as_no_last_newline, 0},
+    {"a byte order mark", as_marked, 0},
+    {"joined files", as_joined_files, 0},
+    {"no-break spaces", as_copied_from_a_page, 0},
+    {"UTF-16", as_crlf, 1},
+    {"UTF-16, big-endian", as_clean, 2},
+};
+enum { SPELLINGS = sizeof spellings / sizeof spellings[0] };
+
+static void save_text(const char *text, unsigned utf16)
+{
+    char wide[2 * TEXT_MAX + 2] = {0};
+    const size_t len = strlen(text);
+
+    if (utf16 == 0) {
+        save(text, len);
+        return;
+    }
+    memcpy(wide, utf16 == 1 ? "\xff\xfe" : "\xfe\xff", 2);
+    for (size_t i = 0; i < len; i++)
+        wide[2 + 2 * i + (utf16 == 2)] = text[i];
+    save(wide, 2 + 2 * len);
+}
+
+/* ---- flags ---- */
+
+/* Values of each kind, all of them another than the default. */
+static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
+                        char room[VALUES_MAX][SETTING_TEXT_MAX])
+{
+    size_t n = 0;
+
+    switch (at->kind) {
+    case SETTING_IS_FIXED:
+    case SETTING_IS_WORLDS: break;
+    case SETTING_IS_NAME: out[n++] = "rack-1.b_c"; break;
+    case SETTING_IS_PATH:
+        out[n++] = "/srv/a";
+        out[n++] = "/srv/my disk";
+        out[n++] = "/srv/a#b";
+        break;
+    case SETTING_IS_ENDPOINT_OR_OFF: out[n++] = "off"; /* fall through */
+    case SETTING_IS_ENDPOINT:
+        out[n++] = "localhost:7001";
+        out[n++] = "[::1]:7001";
+        break;
+    case SETTING_IS_WORD:
+        for (const struct setting_word *w = at->words; w->word != NULL; w++)
+            out[n++] = w->word;
+        break;
+    case SETTING_IS_EVENTS:
+        out[n++] = "KEA";
+        out[n++] = "Ex$";
+        break;
+    case SETTING_IS_SWITCH:
+        out[n++] = "yes";
+        out[n++] = "No";
+        break;
+    case SETTING_IS_SIZE:
+    case SETTING_IS_TIME:
+    case SETTING_IS_MICROS:
+    case SETTING_IS_COUNT:
+        setting_plain(at, at->most, room[n]);
+        out[n] = room[n];
+        n++;
+        setting_text(at, at->most, room[n]);
+        out[n] = room[n];
+        n++;
+        setting_plain(at, at->most / 2, room[n]);
+        out[n] = room[n];
+        n++;
+        break;
+    }
+    assert_in_range(n, 1, VALUES_MAX);
+    return n;
+}
+
+static bool load(struct config *c, struct config_error *why, int n,
+                 const char *const *args)
+{
+    return config_load(c, n, args, why);
+}
+
+/* All flags, but for what tells of the file itself. */
+static void assert_same(const struct config *a, const struct config *b, const char *what,
+                        const char *name)
+{
+    char one[CONFIG_PATH_MAX + 1], other[CONFIG_PATH_MAX + 1];
+
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        if (!settings[id].is_flag || id == SETTING_CONFIG) continue;
+        config_value(a, id, one, sizeof one);
+        config_value(b, id, other, sizeof other);
+        if (strcmp(one, other) != 0)
+            fail_msg("%s, with %s: %s is '%s' instead of '%s'", name, what,
+                     settings[id].name, other, one);
+    }
+}
+
+static void try_value(const struct setting *at, const char *name, const char *value)
+{
+    static struct config by_flag, by_file;
+    struct config_error why = {""};
+    char flag[TEXT_MAX], text[TEXT_MAX];
+
+    snprintf(flag, sizeof flag, "--%s=%s", name, value);
+    if (!load(&by_flag, &why, 2, (const char *const[]){"--insecure", flag}) &&
+        at->kind != SETTING_IS_SWITCH)
+        fail_msg("%s: %s", flag, why.text);
+    for (size_t i = 0; i < SPELLINGS; i++) {
+        spellings[i].write(text, name, value);
+        save_text(text, spellings[i].utf16);
+        /* This one comes from the file alone: the flag would beat it. */
+        const bool is_insecure = at == &settings[SETTING_INSECURE];
+        const char *const args[] = {"--config", path, "--insecure"};
+        if (!load(&by_file, &why, is_insecure ? 2 : 3, args))
+            fail_msg("%s = %s with %s: %s", name, value, spellings[i].what, why.text);
+        assert_same(&by_flag, &by_file, spellings[i].what, flag);
+    }
+}
+
+static void every_flag_is_read_from_every_file(void **state)
+{
+    char room[VALUES_MAX][SETTING_TEXT_MAX];
+    const char *values[VALUES_MAX];
+
+    (void)state;
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        const struct setting *at = &settings[id];
+        if (!at->is_flag || id == SETTING_CONFIG) continue;
+        const size_t n = values_of(at, values, room);
+        for (size_t i = 0; i < n; i++) {
+            try_value(at, at->name, values[i]);
+            if (at->redis != NULL) try_value(at, at->redis, values[i]);
+        }
+    }
+}
+
+/* A value of CONFIG GET can be copied into a file or a flag, with "ms" added to a time. */
+static void what_config_get_tells_is_read_as_the_same(void **state)
+{
+    static struct config c, again;
+    struct config_error why;
+    char room[VALUES_MAX][SETTING_TEXT_MAX], flag[TEXT_MAX], value[TEXT_MAX / 2];
+    const char *values[VALUES_MAX];
+
+    (void)state;
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        if (!settings[id].is_flag || id == SETTING_CONFIG) continue;
+        for (size_t i = values_of(&settings[id], values, room); i-- > 0;) {
+            snprintf(flag, sizeof flag, "--%s=%s", settings[id].name, values[i]);
+            assert_true(load(&c, &why, 2, (const char *const[]){"--insecure", flag}));
+            config_value(&c, id, value, sizeof value);
+            snprintf(flag, sizeof flag, "--%s=%s%s", settings[id].name, value,
+                     settings[id].kind == SETTING_IS_TIME ? "ms" : "");
+            assert_true(load(&again, &why, 2, (const char *const[]){"--insecure", flag}));
+            assert_same(&c, &again, "what CONFIG GET tells", flag);
+        }
+    }
+}
+
+static void every_flag_is_in_the_help(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct buf text = buf_new(&mem);
+    char flag[64];
+
+    (void)state;
+    config_help(&text);
+    buf_put(&text, "", 1);
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        if (!settings[id].is_flag) continue;
+        snprintf(flag, sizeof flag, "\n  --%s", settings[id].name);
+        if (id > 0) assert_non_null(strstr((const char *)text.at, flag));
+        assert_true(settings[id].wants != NULL || settings[id].kind == SETTING_IS_SWITCH);
+    }
+    for (const char *line = strtok((char *)text.at, "\n"); line != NULL;
+         line = strtok(NULL, "\n"))
+        assert_in_range(strlen(line), 20, 80);
+    buf_free(&text);
+}
+
+/* ---- the rest ---- */
+
+static void a_file_that_is_no_text_is_refused(void **state)
+{
+    static struct config c;
+    struct config_error why;
+    const char *const args[] = {"--config", path};
+
+    (void)state;
+    save("n\0a\0m\0e\0=\0a\0", 12);
+    assert_false(load(&c, &why, 2, args));
+    assert_non_null(strstr(why.text, "UTF-8"));
+    save("\xff\xfe"
+         "a",
+         3);
+    assert_false(load(&c, &why, 2, args));
+    assert_non_null(strstr(why.text, path));
+}
+
+/* 0.1.0 made a directory of the odd name; host.c looks whether it did. */
+static void the_line_of_data_is_kept_where_it_could_be_read_otherwise(void **state)
+{
+    static struct config c;
+    struct config_error why;
+    const char *const args[] = {"--config", path, "--data", "x"};
+    static const char *const lines[][2] = {
+        {"data = /srv/a\n", ""},
+        {"data = /srv/a # disk 2\r\n", "/srv/a # disk 2"},
+        {"data = \"a\"", "\"a\""},
+        {"data = 'a'\ndata = b", ""},
+    };
+
+    (void)state;
+    for (size_t i = 0; i < sizeof lines / sizeof lines[0]; i++) {
+        save_text(lines[i][0], 0);
+        assert_true(load(&c, &why, 2, args));
+        assert_string_equal(c.data_verbatim, lines[i][1]);
+        assert_true(load(&c, &why, 4, args));
+        assert_string_equal(c.data_verbatim, "");
+    }
+}
+
+static void a_secret_is_the_first_line_of_any_file(void **state)
+{
+    static const struct {
+        const char *file;
+        size_t len;
+        const char *secret;
+        bool doubtful;
+    } files[] = {
+        {"hunter2", 7, "hunter2", false},
+        {"hunter2\n", 8, "hunter2", false},
+        {"hunter2\r\n", 9, "hunter2", false},
+        {"hunter2\r", 8, "hunter2", false},
+        {"hunter2\nmore\n", 13, "hunter2", false},
+        {"hunter2\rmore\r", 13, "hunter2", false},
+        {"\xef\xbb\xbfhunter2\r\n", 12, "hunter2", false},
+        {"\xff\xfeh\0u\0n\0t\0e\0r\0002\0\r\0\n\0", 20, "hunter2", false},
+        {"a # b\"c", 7, "a # b\"c", false},
+        {"\"hunter2\"\n", 10, "\"hunter2\"", true},
+        {"'hunter2'\n", 10, "'hunter2'", true},
+        {"# mine\n", 7, "# mine", true},
+        {"hunter2 \n", 9, "hunter2 ", true},
+        {"\x01\r\x02\xff\n\x03", 6, "\x01\r\x02\xff", false}, /* random bytes */
+    };
+    struct secret s;
+    struct config_error why;
+
+    (void)state;
+    for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
+        save(files[i].file, files[i].len);
+        assert_true(secret_load(path, &s, &why));
+        assert_int_equal(s.len, strlen(files[i].secret));
+        assert_memory_equal(s.at, files[i].secret, s.len);
+        assert_int_equal(secret_is_doubtful(&s), files[i].doubtful);
+    }
+    save("\nhunter2\n", 9);
+    assert_false(secret_load(path, &s, &why));
+    save("\xef\xbb\xbf", 3);
+    assert_false(secret_load(path, &s, &why));
+}
+
+#define TEST(f) cmocka_unit_test_setup_teardown(f, make_file, remove_file)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(every_flag_is_read_from_every_file),
+        TEST(what_config_get_tells_is_read_as_the_same),
+        TEST(every_flag_is_in_the_help),
+        TEST(a_file_that_is_no_text_is_refused),
+        TEST(the_line_of_data_is_kept_where_it_could_be_read_otherwise),
+        TEST(a_secret_is_the_first_line_of_any_file),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

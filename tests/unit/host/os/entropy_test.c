@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "host/os/entropy.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "unit.h"
+
+static uint64_t boot_of(const char *text)
+{
+    char path[] = "/tmp/sennit-boot-XXXXXX";
+    const int fd = mkstemp(path);
+
+    assert_true(fd >= 0);
+    assert_int_equal(write(fd, text, strlen(text)), strlen(text));
+    close(fd);
+    const uint64_t boot = entropy_boot_at(path);
+    unlink(path);
+    return boot;
+}
+
+static void each_boot_has_its_number(void **state)
+{
+    const uint64_t one = boot_of("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c1\n");
+
+    (void)state;
+    assert_int_not_equal(one, 0);
+    assert_int_equal(one, boot_of("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c1"));
+    assert_int_not_equal(one, boot_of("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c2\n"));
+}
+
+/* No /proc, a file that a container has masked, a sandbox that makes one up. */
+static void what_tells_nothing_is_no_boot(void **state)
+{
+    static const char *const texts[] = {"", "\n", "not available\n",
+                                        "00000000-0000-0000-0000-000000000000\n"};
+    (void)state;
+    assert_int_equal(entropy_boot_at("/nonexistent/boot_id"), 0);
+    assert_int_equal(entropy_boot_at("/tmp"), 0);
+    assert_int_equal(entropy_boot_at("/dev/null"), 0);
+    for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++)
+        assert_int_equal(boot_of(texts[i]), 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(each_boot_has_its_number),
+        cmocka_unit_test(what_tells_nothing_is_no_boot),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

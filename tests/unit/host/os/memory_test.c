@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "unit.h"
+
+#include <malloc.h>
+#include <string.h>
+
+#include "base/prng.h"
+#include "host/os/memory.h"
+
+enum { HELD = 100, STEPS = 20000 };
+
+/* The sizes that come from large pages, and what grows to one of them or beyond. */
+static const size_t sizes[] = {0, 100, MEM_PART - 1, MEM_PART, MEM_PART + 1, MEM_HUGE};
+
+static void expect_filled(const uint8_t *at, size_t size, uint8_t with)
+{
+    if (size == 0) return;
+    assert_int_equal(at[0], with);
+    assert_int_equal(at[size / 2], with);
+    assert_int_equal(at[size - 1], with);
+}
+
+static void no_piece_touches_another(void **state)
+{
+    struct mem mem = memory_new(0);
+    struct prng p = prng_seed(1);
+    uint8_t *at[HELD] = {NULL};
+    size_t held[HELD] = {0};
+
+    (void)state;
+    for (uint32_t n = 0; n < STEPS; n++) {
+        const uint32_t i = (uint32_t)prng_below(&p, HELD);
+        const uint64_t kind = prng_chance(&p, 980) ? prng_below(&p, 5) : 5;
+        const size_t size = prng_chance(&p, 500) ? MEM_PART : sizes[kind];
+        expect_filled(at[i], held[i], (uint8_t)i);
+        at[i] = mem_resize(&mem, at[i], held[i], size);
+        expect_filled(at[i], held[i] < size ? held[i] : size, (uint8_t)i);
+        held[i] = size;
+        if (size > 0) memset(at[i], (int)i, size);
+    }
+    for (uint32_t i = 0; i < HELD; i++) {
+        expect_filled(at[i], held[i], (uint8_t)i);
+        mem_free(&mem, at[i], held[i]);
+    }
+    assert_int_equal(mem.used, 0);
+}
+
+/* Small ones are kept and given out again, for sizes that are nearly the same. */
+static void small_pieces_have_their_whole_size(void **state)
+{
+    struct mem mem = memory_new(0);
+    struct prng p = prng_seed(2);
+    uint8_t *at[HELD] = {NULL};
+    size_t held[HELD] = {0};
+
+    (void)state;
+    for (uint32_t n = 0; n < 20 * STEPS; n++) {
+        const uint32_t i = (uint32_t)prng_below(&p, HELD);
+        const size_t size = prng_below(&p, 70) + (prng_chance(&p, 500) ? 2010 : 0);
+        expect_filled(at[i], held[i], (uint8_t)i);
+        at[i] = mem_resize(&mem, at[i], held[i], size);
+        expect_filled(at[i], held[i] < size ? held[i] : size, (uint8_t)i);
+        held[i] = size;
+        assert_true(malloc_usable_size(at[i]) >= size);
+        if (size > 0) memset(at[i], (int)i, size);
+    }
+    for (uint32_t i = 0; i < HELD; i++)
+        mem_free(&mem, at[i], held[i]);
+    assert_int_equal(mem.used, 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(no_piece_touches_another),
+        cmocka_unit_test(small_pieces_have_their_whole_size),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

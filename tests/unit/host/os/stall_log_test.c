@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests which slow event loop iterations are logged. */
+#include "host/os/stall_log.h"
+
+#include "base/ids.h"
+#include "unit.h"
+
+/* Records an iteration and returns the duration in the line that is due, or 0. */
+static uint64_t iterate(struct stall_log *l, uint64_t at_s, uint64_t took_ms)
+{
+    struct stall line;
+
+    stall_log_add(l, (struct stall){.took_ns = took_ms * MS_NS});
+    return stall_log_take(l, at_s * SEC_NS, false, &line) ? line.took_ns / MS_NS : 0;
+}
+
+static void the_worst_stall_of_a_minute_is_logged(void **state)
+{
+    struct stall_log l = {0};
+
+    (void)state;
+    assert_int_equal(iterate(&l, 0, 9), 0);
+    assert_int_equal(iterate(&l, 1, 100), 100);
+    assert_int_equal(iterate(&l, 2, 20), 0);
+    assert_int_equal(iterate(&l, 3, 150), 0);
+    assert_int_equal(iterate(&l, 60, 30), 0);
+    assert_int_equal(iterate(&l, 61, 1), 150);
+    assert_int_equal(iterate(&l, 200, 1), 0);
+    assert_int_equal(iterate(&l, 201, 10), 10);
+}
+
+static void a_much_longer_stall_is_logged_immediately(void **state)
+{
+    struct stall_log l = {0};
+    uint32_t lines = 0;
+
+    (void)state;
+    for (uint64_t ms = 10; ms < 10000; ms++)
+        lines += iterate(&l, 1, ms) != 0;
+    assert_int_equal(lines, 10); /* 10, 20, 40 ... 5120 */
+}
+
+static void a_flush_returns_the_pending_stalls(void **state)
+{
+    struct stall_log l = {0};
+    struct stall line;
+
+    (void)state;
+    assert_int_equal(iterate(&l, 1, 100), 100);
+    stall_log_add(&l, (struct stall){.took_ns = 120 * MS_NS, .step = "data"});
+    stall_log_add(&l, (struct stall){.took_ns = 15 * MS_NS, .step = "sending"});
+    assert_true(stall_log_take(&l, 2 * SEC_NS, true, &line));
+    assert_string_equal(line.step, "data");
+    assert_int_equal(line.count, 2);
+    assert_false(stall_log_take(&l, 2 * SEC_NS, true, &line));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_worst_stall_of_a_minute_is_logged),
+        cmocka_unit_test(a_much_longer_stall_is_logged_immediately),
+        cmocka_unit_test(a_flush_returns_the_pending_stalls),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

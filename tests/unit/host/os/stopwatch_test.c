@@ -1,0 +1,35 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "host/os/stopwatch.h"
+
+#include "unit.h"
+
+static void the_longest_step_is_known(void **state)
+{
+    struct stopwatch w = {0};
+    (void)state;
+
+    stopwatch_begin(&w, 100);
+    stopwatch_step(&w, "data", 0);
+    stopwatch_step(&w, "data", 4);
+    stopwatch_step(&w, "job done", 5);
+    stopwatch_begin(&w, 180); /* it runs already */
+    stopwatch_step(&w, "sending", 25);
+    assert_int_equal(stopwatch_end(&w, 131, 26), 31);
+    assert_string_equal(w.slowest, "job done");
+    assert_int_equal(w.slowest_ns, 20);
+
+    stopwatch_begin(&w, 200);
+    stopwatch_step(&w, "actions", 30);
+    assert_int_equal(stopwatch_end(&w, 201, 30), 1);
+    assert_string_equal(w.slowest, "actions");
+    assert_int_equal(w.slowest_ns, 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_longest_step_is_known),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,153 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "replication/paxos/rig.h"
+
+#include "mem_test_alloc.h"
+#include "replication/paxos/paxos_state.h"
+#include "unit.h"
+
+enum { SEEDS = 500, BROKEN_SEEDS = 1000 };
+
+static void members_agree(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+        const char *problem = rig_play(seed, PAXOS_RULE_NONE);
+        if (problem != NULL) fail_msg("seed %llu: %s", (unsigned long long)seed, problem);
+    }
+}
+
+/* Without any rule something goes wrong that it is there for. */
+static void each_rule_is_needed(void **state)
+{
+    static const struct {
+        const char *name;
+        enum paxos_rule rule;
+    } rules[] = {
+        {"number grows", RULE_NUMBER_GROWS}, {"disk first", RULE_DISK_FIRST},
+        {"promise", RULE_PROMISE},           {"base", RULE_BASE},
+        {"highest", RULE_HIGHEST},           {"agreed", RULE_AGREED},
+        {"both sets", RULE_BOTH_SETS},       {"more than half", RULE_MORE_THAN_HALF},
+    };
+
+    (void)state;
+    for (size_t i = 0; i < sizeof rules / sizeof *rules; i++) {
+        uint64_t seed = 1;
+        while (seed <= BROKEN_SEEDS && rig_play(seed, rules[i].rule) == NULL)
+            seed++;
+        if (seed > BROKEN_SEEDS)
+            fail_msg("nothing shows that '%s' is broken", rules[i].name);
+    }
+}
+
+/* Too rare for chance. */
+static void stories_end_well_with_their_rule_alone(void **state)
+{
+    static const struct {
+        enum paxos_rule rule;
+        const char *story;
+    } stories[] = {
+        /* B has the first write of A, which A has forgotten, and takes the second for it. */
+        {RULE_ROUND_ONCE, "Aa A>C C>A A>B A/C B/A A! Aa A>C C>A"},
+        /* A has not heard that it is no member any more, and writes with B; C asks D. */
+        {RULE_OLDER_EPOCH,
+         "At Af A/B A/C A! B2 C2 D2 Bs B>C B>D C>B D>B B>C B>D C>B D>B C3 D3 B/A C/A D/A "
+         "Aa A>B B>A A>B B>A A>B B>A Cr C>D D>C"},
+        /* A has taken part in the change, and knows the old members alone: it asks B.  C and D have written since. */
+        {RULE_KNOWN_MEMBERS,
+         "C2 D2 Cs C>A C>B C>D A>C B>C D>C C>A C>B C>D A>C B>C D>C C3 D3 C/A C/B "
+         "Ca C>D D>C C>D D>C C>D D>C Ar A>B B>A"},
+        /* C has B's write without having promised anything, and takes an old state of A's. */
+        {RULE_ACCEPT_PROMISES,
+         "Aa A>C C>A A/C Aa A]C C>A A>B B>A Ba B/C B>A A>B B/A B>C C>B "
+         "B>C C>B A>C Ar A>C C>A"},
+        /* An old state comes a second time. */
+        {RULE_NEVER_BACK, "Aa A>C C>A A/C Aa A>C C>A A=C C>A Aa A]C C>A A>C A/B "
+                          "Ba B>C C>B B>C C>B B>C C>B"},
+        /* A finds at C a write that B knows nothing of, and takes it over as it was. */
+        {RULE_NEW_BALLOT, "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C "
+                          "At A/B A>C C>A A>C C>A Ar A>C C>A"},
+        /* The same, and A has it in a new round, C in the old one, which B's is above. */
+        {RULE_SAME_ROUND,
+         "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C At A/B A>C C>A A>C C>A A/C "
+         "Ar A>C C>A A/C A/B B! Ba B>C C>B B>C C>B B>C C>B"},
+        /* A never had the key, and B has deleted it; C has it. */
+        {RULE_LAST_DELETION,
+         "Ba B>A B>C A>B C>B B>A B>C A>B C>B Bx B/A B>C C>B Bd Bf B/A B/C "
+         "Aq A>B B>A A/C Cx C/B C>A A>C C>A A>C C>A A>C"},
+    };
+
+    (void)state;
+    for (size_t i = 0; i < sizeof stories / sizeof *stories; i++) {
+        const char *problem = rig_tell(stories[i].story, PAXOS_RULE_NONE);
+        if (problem != NULL) fail_msg("story %zu: %s", i, problem);
+        if (rig_tell(stories[i].story, stories[i].rule) == NULL)
+            fail_msg("story %zu ends well without its rule", i);
+    }
+}
+
+static enum paxos_took note_promise(void *ctx, const struct paxos_stamp *s)
+{
+    *(uint64_t *)ctx = s->ballot.round;
+    return PAXOS_NOT_NOW;
+}
+
+/* The round that server 1 of three wants to log after this PREPARE; 0: none. */
+static uint64_t promise_for(struct server_id from, uint64_t round, bool is_sound)
+{
+    static const struct server_id ids[] = {{1}, {2}, {3}};
+    static const struct paxos_log log = {.promise = note_promise};
+    struct mem mem = mem_for_test();
+    struct buf letter = buf_new(&mem);
+    uint64_t promised = 0;
+    struct paxos *p = paxos_new(&(struct paxos_config){.mem = &mem,
+                                                       .self = ids[0],
+                                                       .resend_ns = 100,
+                                                       .pause_ns = 1,
+                                                       .log = &log,
+                                                       .ctx = &promised});
+
+    paxos_members(p, 1, ids, 3, NULL, 0);
+    buf_put_u8(&letter, SAY_PREPARE);
+    buf_put_varint(&letter, 1); /* epoch */
+    buf_put_varint(&letter, 0); /* bucket */
+    buf_put_varint(&letter, round);
+    assert_int_equal(
+        paxos_receive(p, from, buf_bytes(&letter), NULL, (struct instant){1}), is_sound);
+    paxos_free(p);
+    buf_free(&letter);
+    return promised;
+}
+
+static void the_last_round_is_not_given_away_and_has_no_next(void **state)
+{
+    const struct server_id member = {2};
+    const uint64_t first = round_after(0, member);
+    const uint64_t last = round_after(UINT64_MAX - (1 << ROUND_SERVER_BITS), member);
+
+    (void)state;
+    assert_true(last > first);
+    assert_int_equal(round_after(last, member), 0);
+    assert_int_equal(promise_for(member, first, true), first);
+    assert_int_equal(promise_for(member, last, false), 0);
+}
+
+static void a_server_that_is_no_member_gets_no_promise(void **state)
+{
+    const struct server_id removed = {4};
+
+    (void)state;
+    assert_int_equal(promise_for(removed, round_after(0, removed), true), 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(members_agree),
+        cmocka_unit_test(each_rule_is_needed),
+        cmocka_unit_test(stories_end_well_with_their_rule_alone),
+        cmocka_unit_test(the_last_round_is_not_given_away_and_has_no_next),
+        cmocka_unit_test(a_server_that_is_no_member_gets_no_promise),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

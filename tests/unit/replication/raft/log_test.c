@@ -1,0 +1,413 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* log against arrays that are slow and plainly right. */
+#include "unit.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/prng.h"
+#include "mem_test_alloc.h"
+#include "replication/raft/log.h"
+
+enum { MODEL_MAX = 20000 };
+
+struct model {
+    uint64_t base, last, mem_first;
+    uint64_t terms[MODEL_MAX]; /* by index */
+    uint64_t values[MODEL_MAX];
+    uint32_t sizes[MODEL_MAX];
+};
+
+static uint8_t pattern[3 * LOG_CHUNK_BYTES];
+
+/* A payload is its value, then as much of a pattern as its size asks for. */
+static struct bytes payload_of(const struct model *m, uint64_t i)
+{
+    memcpy(pattern, &m->values[i], sizeof m->values[i]);
+    return (struct bytes){pattern, m->sizes[i]};
+}
+
+/* Some lie in blocks, small ones too: the log takes what it is given. */
+static void append(struct log *log, const struct model *m, uint64_t i)
+{
+    struct bytes payload = payload_of(m, i);
+    struct block *block = NULL;
+
+    if (m->values[i] % 4 == 0) {
+        struct buf copy = buf_new(log->mem);
+        buf_put(&copy, payload.at, payload.len);
+        block = block_take(&copy);
+        payload = buf_bytes(&block->bytes);
+    }
+    log_append(log, (struct term){m->terms[i]}, RAFT_COMMAND, payload, block);
+    assert_true(block == NULL || log_at(log, log->last)->payload.at == payload.at);
+    block_unref(block);
+}
+
+static void compare_entry(const struct log *log, const struct model *m, uint64_t i)
+{
+    const struct raft_entry *e = log_at(log, (struct log_index){i});
+
+    if (i < m->mem_first || i > m->last) {
+        assert_null(e);
+        return;
+    }
+    assert_non_null(e);
+    assert_int_equal(e->index.v, i);
+    assert_int_equal(e->term.v, m->terms[i]);
+    assert_true(bytes_equal(e->payload, payload_of(m, i)));
+}
+
+static void compare(const struct log *log, const struct model *m, struct prng *p)
+{
+    log_verify(log);
+    assert_int_equal(log->base.v, m->base);
+    assert_int_equal(log->last.v, m->last);
+    assert_int_equal(log->mem_first.v, m->mem_first);
+    for (uint32_t n = 0; n < 20; n++) {
+        const uint64_t i = prng_range(p, m->base, m->last);
+        const uint64_t term = prng_below(p, m->terms[m->last] + 2);
+        uint64_t meet = i;
+        assert_int_equal(log_term_at(log, (struct log_index){i}).v, m->terms[i]);
+        compare_entry(log, m, i);
+        while (meet > m->base && m->terms[meet] > term)
+            meet--;
+        assert_int_equal(log_find_term(log, (struct log_index){i}, (struct term){term}).v,
+                         meet);
+    }
+    assert_int_equal(log_term_at(log, (struct log_index){m->last + 1}).v, 0);
+    if (m->base > 0)
+        assert_int_equal(log_term_at(log, (struct log_index){m->base - 1}).v, 0);
+}
+
+static void model_cut_front(struct model *m, uint64_t mem_first)
+{
+    m->mem_first = mem_first > m->mem_first ? mem_first : m->mem_first;
+}
+
+static void append_one(struct log *log, struct model *m, struct prng *p)
+{
+    const uint64_t i = ++m->last;
+
+    m->terms[i] = m->terms[i - 1] + (prng_chance(p, 100) ? prng_below(p, 3) : 0);
+    m->values[i] = prng_next(p);
+    m->sizes[i] = (uint32_t)prng_below(p, prng_chance(p, 20) ? sizeof pattern : 200);
+    append(log, m, i);
+}
+
+static void do_one(struct log *log, struct model *m, struct prng *p)
+{
+    const uint64_t what = prng_below(p, 100);
+    const uint64_t most = prng_chance(p, 20) ? 2 * LOG_PIECE : 30; /* at once */
+
+    if (what < 80 && m->last < MODEL_MAX - 2 * LOG_PIECE) {
+        for (uint64_t n = most == 30 ? 1 : prng_below(p, most); n > 0; n--)
+            append_one(log, m, p);
+    } else if (what < 88) {
+        const uint64_t far = m->last - m->base < most ? m->last - m->base : most;
+        m->last -= prng_below(p, far + 1);
+        log_truncate(log, (struct log_index){m->last});
+        if (m->mem_first > m->last + 1) m->mem_first = m->last + 1;
+    } else if (what < 94) {
+        const uint64_t upto = prng_range(p, m->base, m->last);
+        const uint64_t bytes_max = prng_below(p, 40000);
+        log_evict(log, (struct log_index){upto}, bytes_max);
+        while (m->mem_first <= upto && m->mem_first < log->mem_first.v)
+            m->mem_first++;
+        assert_true(log->bytes <= bytes_max || log->mem_first.v > upto);
+    } else if (what < 95) {
+        assert_true(log_rest(log) || log->bytes > LOG_REST_BYTES);
+        model_cut_front(m, log->mem_first.v);
+    } else if (what < 99) {
+        const uint64_t to = m->base + prng_below(p, (m->last - m->base) / 2 + 1);
+        log_compact(log, (struct log_index){to});
+        m->base = to;
+        model_cut_front(m, to + 1);
+    } else if (m->last < MODEL_MAX - 10) {
+        m->terms[m->last + 5] = m->terms[m->last] + 1;
+        m->base = m->last = m->last + 5;
+        m->mem_first = m->base + 1;
+        log_reset(log, (struct log_index){m->base}, (struct term){m->terms[m->base]});
+    }
+}
+
+static void a_log_does_what_arrays_do(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 20; seed++) {
+        struct mem mem = mem_for_test();
+        struct prng p = prng_seed(seed);
+        struct model *m = calloc(1, sizeof *m);
+        struct log log;
+
+        m->mem_first = 1;
+        log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+        for (uint32_t n = 0; n < 1500; n++) {
+            do_one(&log, m, &p);
+            compare(&log, m, &p);
+        }
+        log_free(&log);
+        assert_int_equal(mem.used, 0);
+        free(m);
+    }
+}
+
+static void append_small(struct log *log, uint64_t n)
+{
+    while (n-- > 0)
+        log_append(log, (struct term){3}, RAFT_COMMAND, BYTES_OF("x"), NULL);
+}
+
+/* A message is a slice of the log as it lies in memory.  Slices cover it without a gap. */
+static void entries_lie_side_by_side_in_slices(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct log log;
+    uint32_t slices = 0;
+
+    (void)state;
+    log_init(&log, &mem, (struct log_index){10}, (struct term){2});
+    for (uint64_t i = 11; i <= 10 + 4 * LOG_PIECE; i++) {
+        append_small(&log, 1);
+        if (i % 7 == 0) log_evict(&log, (struct log_index){i / 2}, 0);
+    }
+    uint64_t i = log.mem_first.v, n;
+    while (i <= log.last.v) {
+        const struct raft_entry *e = log_slice(&log, (struct log_index){i}, &n);
+        assert_in_range(n, 1, LOG_PIECE);
+        for (; n > 0; n--)
+            assert_int_equal(e++->index.v, i++);
+        slices++;
+    }
+    assert_int_equal(i, log.last.v + 1);
+    assert_in_range(slices, 2, 3);
+    assert_null(log_slice(&log, (struct log_index){i}, &n));
+    assert_int_equal(n, 0);
+    log_free(&log);
+    assert_int_equal(mem.used, 0);
+}
+
+/* The largest piece of memory that was asked for at once. */
+static void *resize_noted(void *ctx, void *old, size_t size_old, size_t size_new)
+{
+    size_t *largest = ctx;
+
+    (void)size_old;
+    if (size_new > *largest) *largest = size_new;
+    if (size_new > 0) return realloc(old, size_new);
+    free(old);
+    return NULL;
+}
+
+static void a_long_log_grows_without_moving(void **state)
+{
+    size_t largest = 0;
+    struct mem mem = {.resize = resize_noted, .ctx = &largest};
+    struct log log;
+
+    (void)state;
+    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    append_small(&log, LOG_PIECE);
+    const struct raft_entry *first = log_at(&log, (struct log_index){1});
+    append_small(&log, 99 * LOG_PIECE);
+    log_verify(&log);
+    assert_ptr_equal(log_at(&log, (struct log_index){1}), first);
+    assert_int_equal(largest, MEM_PART);
+    for (uint64_t i = 1; i <= 100 * LOG_PIECE; i++)
+        assert_int_equal(log_at(&log, (struct log_index){i})->index.v, i);
+    log_free(&log);
+    assert_int_equal(mem.used, 0);
+}
+
+static void pieces_go_from_either_end(void **state)
+{
+    const size_t piece_bytes = LOG_PIECE * sizeof(struct raft_entry);
+    struct mem mem = mem_for_test();
+    struct log log;
+
+    (void)state;
+    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    append_small(&log, 10 * LOG_PIECE);
+    const size_t full = mem.used;
+    log_truncate(&log, (struct log_index){6 * LOG_PIECE - 1}); /* across a border */
+    assert_true(mem.used <= full - 3 * piece_bytes);
+    append_small(&log, 2);
+    assert_int_equal(log_at(&log, log.last)->index.v, 6 * LOG_PIECE + 1);
+    log_verify(&log);
+
+    const size_t cut = mem.used;
+    log_compact(&log, (struct log_index){4 * LOG_PIECE + 5});
+    assert_true(mem.used <= cut - 3 * piece_bytes);
+    assert_null(log_at(&log, (struct log_index){4 * LOG_PIECE + 5}));
+    for (uint64_t i = log.mem_first.v; i <= log.last.v; i++)
+        assert_int_equal(log_at(&log, (struct log_index){i})->index.v, i);
+    log_verify(&log);
+    log_free(&log);
+    assert_int_equal(mem.used, 0);
+}
+
+static void a_log_that_moves_along_allocates_nothing(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct log log;
+    uint8_t payload[100] = {0};
+    size_t used = 0;
+
+    (void)state;
+    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    for (uint64_t i = 1; i <= 100000; i++) {
+        log_append(&log, (struct term){1}, RAFT_COMMAND, (struct bytes){payload, 100},
+                   NULL);
+        if (i % 100 == 0) log_evict(&log, (struct log_index){i}, 100000);
+        if (i == 10000) used = mem.used;
+        if (i > 10000)
+            assert_true(mem.used <= used + (LOG_SPARE_MAX + 1) * LOG_CHUNK_BYTES);
+    }
+    log_free(&log);
+    assert_int_equal(mem.used, 0);
+}
+
+/* However its last entry goes: a large value is not kept by a log that has nothing in memory,
+ * where nobody counts it. */
+static void an_empty_log_keeps_no_block(void **state)
+{
+    (void)state;
+    for (int way = 0; way < 4; way++) {
+        struct mem mem = mem_for_test();
+        struct log log;
+        struct buf bytes = buf_new(&mem);
+
+        log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+        memset(buf_extend(&bytes, BLOCK_BYTES_MIN), 1, BLOCK_BYTES_MIN);
+        struct block *block = block_take(&bytes);
+        log_append(&log, (struct term){1}, RAFT_COMMAND, buf_bytes(&block->bytes), block);
+        block_unref(block);
+        assert_true(mem.used > BLOCK_BYTES_MIN);
+        switch (way) {
+        case 0: log_compact(&log, (struct log_index){1}); break;
+        case 1: log_evict(&log, (struct log_index){1}, 0); break;
+        case 2: log_truncate(&log, (struct log_index){0}); break;
+        case 3: log_reset(&log, (struct log_index){9}, (struct term){2}); break;
+        }
+        assert_int_equal(log.bytes, 0);
+        assert_true(mem.used < 4096);
+        log_append(&log, (struct term){2}, RAFT_COMMAND, BYTES_OF("small"), NULL);
+        log_verify(&log);
+        log_free(&log);
+        assert_int_equal(mem.used, 0);
+    }
+}
+
+/* Cut anywhere, and put together again, the terms are those of the log that was never cut. */
+static void a_log_reaches_back_to_what_led_up_to_it(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 200; seed++) {
+        struct mem mem = mem_for_test();
+        struct prng p = prng_seed(seed);
+        const uint64_t cut = prng_range(&p, 10, 60);
+        struct log whole, before, log;
+
+        log_init(&whole, &mem, (struct log_index){10}, (struct term){1});
+        log_init(&before, &mem, (struct log_index){10}, (struct term){1});
+        for (uint64_t i = 11; i <= 60; i++) {
+            const struct term term = {1 + i / prng_range(&p, 9, 12)};
+            const struct term last = log_term_at(&whole, whole.last);
+            log_append(&whole, term.v > last.v ? term : last, RAFT_COMMAND, BYTES_OF("x"),
+                       NULL);
+        }
+        for (uint64_t i = 11; i <= cut; i++)
+            log_pass(&before, log_term_at(&whole, (struct log_index){i}));
+        log_init(&log, &mem, before.last, log_term_at(&whole, before.last));
+        for (uint64_t i = cut + 1; i <= 60; i++)
+            log_append(&log, log_term_at(&whole, (struct log_index){i}), RAFT_COMMAND,
+                       BYTES_OF("x"), NULL);
+        log_reach_back(&log, &before);
+        log_verify(&log);
+        assert_int_equal(log.base.v, 10);
+        assert_int_equal(log.mem_first.v, cut + 1);
+        assert_int_equal(log.n_runs, whole.n_runs);
+        for (uint64_t i = 10; i <= 60; i++)
+            assert_int_equal(log_term_at(&log, (struct log_index){i}).v,
+                             log_term_at(&whole, (struct log_index){i}).v);
+        log_truncate(&log, (struct log_index){prng_range(&p, 10, 60)});
+        log_verify(&log);
+        log_compact(&log, (struct log_index){prng_range(&p, 10, log.last.v)});
+        log_verify(&log);
+        log_free(&log);
+        log_free(&whole);
+        assert_int_equal(mem.used, 0);
+    }
+}
+
+static void a_log_at_rest_holds_little_and_goes_on(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct log log;
+    (void)state;
+
+    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    for (uint32_t i = 0; i < 5000; i++)
+        log_append(&log, (struct term){1}, RAFT_COMMAND, BYTES_OF("some hundred bytes"),
+                   NULL);
+    assert_true(log_rest(&log));
+    log_verify(&log);
+    assert_true(mem.used < 2 * LOG_REST_BYTES);
+    assert_int_equal(log_term_at(&log, (struct log_index){1}).v, 1);
+    assert_null(log_at(&log, (struct log_index){4900}));
+    assert_true(bytes_equal(log_at(&log, (struct log_index){5000})->payload,
+                            BYTES_OF("some hundred bytes")));
+    log_append(&log, (struct term){2}, RAFT_COMMAND, BYTES_OF("more"), NULL);
+    log_verify(&log);
+    assert_non_null(log_at(&log, (struct log_index){5001}));
+    append_small(&log, 3 * LOG_PIECE);
+    log_verify(&log);
+    assert_int_equal(log_at(&log, log.last)->index.v, 5001 + 3 * LOG_PIECE);
+    assert_true(
+        bytes_equal(log_at(&log, (struct log_index){5001})->payload, BYTES_OF("more")));
+    assert_true(log_rest(&log));
+    log_verify(&log);
+    log_compact(&log, log.last);
+    assert_true(log_rest(&log));
+    log_verify(&log);
+    assert_int_equal(mem.used, log.runs_cap * sizeof *log.runs);
+    log_free(&log);
+    assert_int_equal(mem.used, 0);
+}
+
+static void a_long_log_comes_to_rest_in_steps(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct log log;
+    uint32_t steps = 1;
+
+    (void)state;
+    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    append_small(&log, 200 * LOG_PIECE);
+    const uint64_t bytes = log.bytes;
+    while (!log_rest(&log)) {
+        log_verify(&log);
+        assert_true(log.bytes + (uint64_t)steps * (LOG_REST_STEP + 100) > bytes);
+        steps++;
+    }
+    assert_int_equal(steps, (bytes + LOG_REST_STEP - 1) / LOG_REST_STEP);
+    assert_true(mem.used < 2 * LOG_REST_BYTES);
+    log_free(&log);
+    assert_int_equal(mem.used, 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_log_does_what_arrays_do),
+        cmocka_unit_test(entries_lie_side_by_side_in_slices),
+        cmocka_unit_test(a_long_log_grows_without_moving),
+        cmocka_unit_test(pieces_go_from_either_end),
+        cmocka_unit_test(a_log_that_moves_along_allocates_nothing),
+        cmocka_unit_test(an_empty_log_keeps_no_block),
+        cmocka_unit_test(a_log_reaches_back_to_what_led_up_to_it),
+        cmocka_unit_test(a_log_at_rest_holds_little_and_goes_on),
+        cmocka_unit_test(a_long_log_comes_to_rest_in_steps),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

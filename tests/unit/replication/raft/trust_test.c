@@ -1,0 +1,121 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* trust: every state and every event, against rules that are shorter than the table. */
+#include "unit.h"
+
+#include "base/buf.h"
+#include "mem_test_alloc.h"
+#include "replication/raft/raft.h"
+
+static jmp_buf impossible;
+
+/* Instead of the one that aborts. */
+_Noreturn void check_failed(const char *what, const char *file, int line)
+{
+    (void)what;
+    (void)file;
+    (void)line;
+    longjmp(impossible, 1);
+}
+
+/* RAFT_TRUST_END: it is a failed check. */
+static enum raft_trust after(uint32_t trust, uint32_t event)
+{
+    if (setjmp(impossible) != 0) return RAFT_TRUST_END;
+    return raft_trust_after((enum raft_trust)trust, (enum raft_trust_event)event);
+}
+
+static enum raft_trust expected(enum raft_trust from, enum raft_trust_event event)
+{
+    const bool whole = from == RAFT_TRUST_WHOLE;
+
+    switch (event) {
+    case RAFT_TRUST_ON_DAMAGE: return RAFT_TRUST_DAMAGED; /* nothing weighs more */
+    case RAFT_TRUST_ON_RETURN: /* with nothing it may not stand, whatever it had lost before */
+        return raft_trust_elects(from) ? RAFT_TRUST_RETURNED : from;
+    /* these tell nothing new of one that is doubtful already */
+    case RAFT_TRUST_ON_POWER_CUT: return whole ? RAFT_TRUST_REBOOTED : from;
+    case RAFT_TRUST_ON_ACCUSED: return whole ? RAFT_TRUST_DAMAGED : from;
+    case RAFT_TRUST_ON_CLEARED:
+    case RAFT_TRUST_ON_DECREED: return RAFT_TRUST_WHOLE;
+    case RAFT_TRUST_ON_ELECTED:
+        return raft_trust_elects(from) ? RAFT_TRUST_WHOLE : RAFT_TRUST_END;
+    case RAFT_TRUST_EVENT_END: break;
+    }
+    return RAFT_TRUST_END;
+}
+
+static void each_event_moves_each_state_as_its_rule_says(void **state)
+{
+    (void)state;
+    for (uint32_t from = 0; from < RAFT_TRUST_END; from++)
+        for (uint32_t event = 1; event < RAFT_TRUST_EVENT_END; event++)
+            assert_int_equal(after(from, event), expected((enum raft_trust)from,
+                                                          (enum raft_trust_event)event));
+}
+
+static void what_is_no_state_or_no_event_is_a_failed_check(void **state)
+{
+    (void)state;
+    assert_int_equal(after(RAFT_TRUST_END, RAFT_TRUST_ON_CLEARED), RAFT_TRUST_END);
+    assert_int_equal(after(RAFT_TRUST_WHOLE, 0), RAFT_TRUST_END);
+    assert_int_equal(after(RAFT_TRUST_WHOLE, RAFT_TRUST_EVENT_END), RAFT_TRUST_END);
+}
+
+/* R102, R103 */
+static void a_replica_may_do_what_its_state_allows(void **state)
+{
+    static const struct {
+        bool elects, counts, recalls;
+    } may[RAFT_TRUST_END] = {
+        [RAFT_TRUST_WHOLE] = {true, true, true},
+        [RAFT_TRUST_REBOOTED] = {true, false, false},
+        [RAFT_TRUST_RETURNED] = {false, false, true},
+        [RAFT_TRUST_DAMAGED] = {false, false, false},
+    };
+    (void)state;
+    for (enum raft_trust t = 0; t < RAFT_TRUST_END; t++) {
+        assert_int_equal(raft_trust_elects(t), may[t].elects);
+        assert_int_equal(raft_trust_counts(t), may[t].counts);
+        assert_int_equal(raft_trust_recalls(t), may[t].recalls);
+    }
+}
+
+/* docs/disk.md, STATE: bits that no state has are refused. */
+static void each_state_has_its_bits_on_disk(void **state)
+{
+    static const int trust_of[8] = {RAFT_TRUST_WHOLE,
+                                    RAFT_TRUST_DAMAGED,
+                                    -1,
+                                    RAFT_TRUST_REBOOTED,
+                                    -1,
+                                    RAFT_TRUST_RETURNED,
+                                    -1,
+                                    -1};
+    struct mem mem = mem_for_test();
+    (void)state;
+    for (uint32_t bits = 0; bits < 256; bits++) {
+        uint8_t record[11] = {1, 2, (uint8_t)bits};
+        const struct bytes in = {record, sizeof record};
+        const int want = bits < 8 ? trust_of[bits] : -1;
+        struct raft_state s;
+        assert_int_equal(raft_state_decode(in, &s), want >= 0);
+        if (want < 0) continue;
+        assert_int_equal(s.trust, want);
+        struct buf out = buf_new(&mem);
+        raft_state_encode(&out, &s);
+        assert_int_equal(out.len, sizeof record);
+        assert_memory_equal(out.at, record, sizeof record);
+        buf_free(&out);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(each_event_moves_each_state_as_its_rule_says),
+        cmocka_unit_test(what_is_no_state_or_no_event_is_a_failed_check),
+        cmocka_unit_test(a_replica_may_do_what_its_state_allows),
+        cmocka_unit_test(each_state_has_its_bits_on_disk),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

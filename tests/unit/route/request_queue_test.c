@@ -1,0 +1,349 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* L1 to L3 of route/request_queue.h. */
+#include "route/request_queue.h"
+
+#include "mem_test_alloc.h"
+#include "route/request_wait.h"
+#include "server/rooms.h"
+#include "unit.h"
+
+enum { MANY = 8 };
+
+static struct {
+    struct mem mem;
+    struct server s;
+    struct rooms rooms;
+    struct slot slot;
+    struct asker asker;
+    struct answer answers[MANY];
+    struct request requests[MANY];
+    uint64_t next_serial;
+    uint32_t tried[MANY], n_tried; /* by request_go(), as places in requests */
+    bool stuck[MANY];
+    uint64_t wants[MANY]; /* what it is parked for, unless that is free; 0: nothing */
+    uint64_t free;
+    uint32_t finished, gone; /* requests; and a server that can't be reached */
+} w;
+
+/* ---- what the other files would do ---- */
+
+struct slot *server_slot(struct server *s, struct group_id group)
+{
+    (void)s;
+    (void)group;
+    return &w.slot;
+}
+
+void slot_retry(struct server *s, struct slot *slot)
+{
+    (void)s;
+    slot->retry = true;
+}
+
+void slot_touch(struct server *s, struct slot *slot)
+{
+    (void)s;
+    (void)slot;
+}
+
+struct asker *request_asker(const struct request *r)
+{
+    return r->origin == FROM_CLIENT ? r->answer->asker : NULL;
+}
+
+static void send(uint32_t i, uint64_t term)
+{
+    struct request *r = &w.requests[i];
+
+    r->target.v = 2;
+    r->term.v = term;
+    r->way.v = 9;
+    r->state = REQUEST_SENT;
+    lane_put_out(&w.s, r, false);
+}
+
+bool peer_reachable(const struct server *s, struct server_id id)
+{
+    (void)s;
+    return id.v != w.gone;
+}
+
+void request_finish(struct server *s, struct request *r,
+                    const struct forward_reply *reply, enum outcome o)
+{
+    assert_null(reply);
+    assert_int_equal(o, OUTCOME_NOLEADER);
+    lane_leave(s, r);
+    w.finished++;
+}
+
+bool request_go(struct server *s, struct slot *slot, struct request *r)
+{
+    const uint32_t i = (uint32_t)(r - w.requests);
+    (void)s;
+    (void)slot;
+    w.tried[w.n_tried++] = i;
+    r->parked = 0;
+    if (w.stuck[i]) return false;
+    if (w.wants[i] != 0 && w.wants[i] != w.free) {
+        r->parked = w.wants[i];
+        return false;
+    }
+    if (w.wants[i] != 0) w.free = 0;
+    send(i, 1);
+    return true;
+}
+
+/* ---- the rig ---- */
+
+static void begin(void)
+{
+    memset(&w, 0, sizeof w);
+    w.mem = mem_for_test();
+    w.s.mem = &w.mem;
+    rooms_give(&w.rooms, &w.s, &w.slot);
+    w.asker.server = &w.s;
+    w.rooms.route.peer_lanes = hmap_new(&w.mem);
+}
+
+static void end(void)
+{
+    for (uint32_t i = 0; i < MANY; i++)
+        lane_leave(&w.s, &w.requests[i]);
+    assert_null(w.asker.lanes);
+    assert_null(w.slot.route->lanes);
+    assert_int_equal(w.slot.route->lines.count, 0);
+    hmap_free(&w.slot.route->lines);
+    hmap_free(&w.rooms.route.peer_lanes);
+    assert_int_equal(w.mem.used, 0);
+}
+
+static void wait_here(uint32_t i)
+{
+    w.requests[i].state = REQUEST_WAITING;
+    lane_put_waiting(&w.s, &w.requests[i]);
+}
+
+static void ask(uint32_t i)
+{
+    w.answers[i].asker = &w.asker;
+    w.requests[i] = (struct request){.origin = FROM_CLIENT,
+                                     .serial = ++w.next_serial,
+                                     .answer = &w.answers[i],
+                                     .timer.place = 1};
+}
+
+static void ask_as_peer(uint32_t i, uint32_t peer, uint64_t client)
+{
+    w.requests[i] = (struct request){.origin = FROM_PEER,
+                                     .serial = ++w.next_serial,
+                                     .peer = {peer},
+                                     .timer.place = 1,
+                                     .peer_id = client << FORWARD_COUNT_BITS | i};
+}
+
+static bool may_go(uint32_t i, uint32_t target, uint64_t term, uint64_t conn)
+{
+    return lane_may_go(lane_find(&w.asker, (struct group_id){0}), &w.requests[i],
+                       (struct way){{target}, {term}, {conn}});
+}
+
+/* ---- claims ---- */
+
+static void beside_what_is_out_only_the_same_way_is_open(void **state)
+{
+    (void)state;
+    begin();
+    ask(0);
+    ask(1);
+    assert_true(may_go(0, 2, 1, 9));
+    send(0, 1);
+    assert_true(may_go(1, 2, 1, 9));
+    assert_false(may_go(1, 3, 1, 9)); /* another leader */
+    assert_false(may_go(1, 2, 2, 9)); /* another term */
+    assert_false(may_go(1, 2, 1, 8)); /* another connection */
+    assert_false(may_go(1, 2, 0, 9)); /* to whoever leads */
+    lane_comes_back(&w.s, &w.requests[0], false);
+    assert_true(may_go(1, 3, 0, 8)); /* nothing is out any more */
+    end();
+}
+
+static void what_comes_back_waits_in_front_and_is_given_up_once_passed(void **state)
+{
+    (void)state;
+    begin();
+    for (uint32_t i = 0; i < 3; i++) {
+        ask(i);
+        send(i, 1);
+    }
+    ask(3);
+    wait_here(3);
+    assert_false(lane_has_passed(&w.requests[0]));
+    lane_comes_back(&w.s, &w.requests[0], false);
+    wait_here(0);
+    assert_ptr_equal(w.requests[0].lane->next, &w.requests[0]);
+    assert_false(may_go(3, 2, 1, 9));
+    lane_answered(&w.requests[1]);
+    assert_true(lane_has_passed(&w.requests[0]));
+    assert_false(lane_has_passed(&w.requests[2]));
+    lane_comes_back(&w.s, &w.requests[1], false);
+    assert_false(w.slot.retry);
+    lane_comes_back(&w.s, &w.requests[2], false); /* the last that was out */
+    assert_true(w.slot.retry);
+    end();
+}
+
+static void one_that_waits_holds_up_its_client_alone(void **state)
+{
+    (void)state;
+    begin();
+    ask_as_peer(0, 2, 7);
+    ask_as_peer(1, 2, 8);
+    ask_as_peer(2, 2, 7);
+    ask_as_peer(3, 3, 7); /* another server's number 7 */
+    assert_false(lane_waits(&w.s, &w.requests[0]));
+    wait_here(0);
+    assert_false(lane_waits(&w.s, &w.requests[1]));
+    assert_true(lane_waits(&w.s, &w.requests[2]));
+    assert_false(lane_waits(&w.s, &w.requests[3]));
+    for (uint32_t i = 1; i < 4; i++)
+        wait_here(i);
+    w.stuck[0] = true;
+    lanes_try(&w.s, &w.slot);
+    assert_int_equal(w.n_tried, 3);
+    assert_int_equal(w.tried[0], 0);
+    assert_int_equal(w.tried[1], 1);
+    assert_int_equal(w.tried[2], 3);
+    lanes_verify(&w.slot);
+    w.stuck[0] = false;
+    lanes_try(&w.s, &w.slot);
+    assert_int_equal(w.n_tried, 5);
+    assert_int_equal(w.tried[4], 2);
+    end();
+}
+
+/* Requests 0 to n - 1, of a client each, that wait for 5. */
+static void line_up(uint32_t n)
+{
+    begin();
+    for (uint32_t i = 0; i < n; i++) {
+        ask_as_peer(i, 2 + i % 2, i);
+        w.wants[i] = 5;
+        wait_here(i);
+    }
+    lanes_try(&w.s, &w.slot);
+    assert_int_equal(w.n_tried, n);
+    assert_null(w.slot.route->lanes);
+    lanes_try(&w.s, &w.slot); /* costs nothing */
+    assert_int_equal(w.n_tried, n);
+    w.n_tried = 0;
+}
+
+static const struct shard_line *line(void)
+{
+    return hmap_find(&w.slot.route->lines, 5);
+}
+
+static void a_line_is_served_in_order_until_one_waits_again(void **state)
+{
+    (void)state;
+    line_up(4);
+    assert_int_equal(line()->n, 4);
+    lanes_freed(&w.s, &w.slot, 6);
+    assert_int_equal(w.n_tried, 0);
+    for (uint32_t i = 0; i < 2; i++) {
+        w.free = 5;
+        lanes_freed(&w.s, &w.slot, 5);
+        assert_int_equal(w.n_tried, 2 * i + 2);
+        assert_int_equal(w.tried[2 * i], i);
+        assert_int_equal(w.tried[2 * i + 1], i + 1);
+        assert_int_equal(line()->n, 3 - i);
+    }
+    end();
+}
+
+static void one_that_is_refused_for_something_else_holds_up_nobody(void **state)
+{
+    (void)state;
+    line_up(3);
+    w.stuck[0] = true; /* waits in the slot's list from here on */
+    w.wants[1] = 6;
+    w.free = 5;
+    lanes_freed(&w.s, &w.slot, 5);
+    assert_int_equal(w.n_tried, 3);
+    assert_null(line());
+    assert_ptr_equal(w.slot.route->lanes, w.requests[0].lane);
+    assert_null(w.slot.route->lanes->later);
+    assert_int_equal(w.requests[2].state, REQUEST_SENT);
+    lane_comes_back(&w.s, &w.requests[2], false);
+    end();
+}
+
+static void a_line_lets_go_of_whose_time_is_over_and_whose_server_is_lost(void **state)
+{
+    (void)state;
+    line_up(5);
+    w.slot.retry = false;
+    lane_unpark(&w.s, &w.requests[1]);
+    assert_true(w.slot.retry);
+    assert_ptr_equal(w.slot.route->lanes, w.requests[1].lane);
+    assert_int_equal(line()->n, 4);
+    w.gone = 2; /* 0, 2 and 4 came from there */
+    w.free = 5;
+    lanes_freed(&w.s, &w.slot, 5);
+    assert_int_equal(w.finished, 3);
+    assert_int_equal(w.n_tried, 1);
+    assert_int_equal(w.tried[0], 3);
+    end();
+}
+
+static void a_line_ends_with_its_leader_and_its_client(void **state)
+{
+    (void)state;
+    line_up(3);
+    lines_end(&w.s, &w.slot);
+    assert_int_equal(w.finished, 3);
+    assert_null(line());
+    ask(3);
+    w.wants[3] = 5;
+    wait_here(3);
+    lanes_try(&w.s, &w.slot);
+    assert_int_equal(line()->n, 1);
+    lanes_asker_gone(&w.asker);
+    assert_int_equal(w.finished, 4);
+    end();
+}
+
+static void one_that_waits_for_claimed_keys_outlives_its_client(void **state)
+{
+    (void)state;
+    begin();
+    ask(0);
+    const uint64_t ticket = w.wants[0] = w.requests[0].serial;
+    wait_here(0);
+    lanes_try(&w.s, &w.slot);
+    assert_null(w.slot.route->lanes);
+    assert_int_equal(w.rooms.route.n_parked, 0); /* these wait for locks */
+    lanes_asker_gone(&w.asker);
+    assert_int_equal(w.finished, 0);
+    w.free = ticket;
+    lanes_freed(&w.s, &w.slot, ticket);
+    assert_int_equal(w.requests[0].state, REQUEST_SENT);
+    lane_comes_back(&w.s, &w.requests[0], false);
+    end();
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(beside_what_is_out_only_the_same_way_is_open),
+        cmocka_unit_test(what_comes_back_waits_in_front_and_is_given_up_once_passed),
+        cmocka_unit_test(one_that_waits_holds_up_its_client_alone),
+        cmocka_unit_test(a_line_is_served_in_order_until_one_waits_again),
+        cmocka_unit_test(one_that_is_refused_for_something_else_holds_up_nobody),
+        cmocka_unit_test(a_line_lets_go_of_whose_time_is_over_and_whose_server_is_lost),
+        cmocka_unit_test(a_line_ends_with_its_leader_and_its_client),
+        cmocka_unit_test(one_that_waits_for_claimed_keys_outlives_its_client),
+    };
+    return cmocka_run_group_tests_name("lane", tests, NULL, NULL);
+}

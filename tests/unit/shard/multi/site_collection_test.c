@@ -1,0 +1,385 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Collections at the sites of a multi-master shard.  The laws of their cells are in tests/unit/crdt. */
+#include <math.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "data/collection/collection.h"
+#include "mem_test_alloc.h"
+#include "shard/multi/site.h"
+#include "shard/shard_world.h"
+
+static struct shards *sites_under(enum policy_conflict conflict)
+{
+    static struct policy policy;
+
+    policy = policy_default(MODE_MULTI);
+    policy.conflict = conflict;
+    return shards_new_sites(3, &policy);
+}
+
+static struct shards *three_sites(void)
+{
+    return sites_under(CONFLICT_CRDT);
+}
+
+__attribute__((format(printf, 3, 4))) static const char *ask(struct shards *w,
+                                                             uint32_t id,
+                                                             const char *format, ...)
+{
+    char line[4000];
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(line, sizeof line, format, args);
+    va_end(args);
+    shards_expect(w, id, line, NULL);
+    return (const char *)w->reply.at;
+}
+
+static void part(struct shards *w, bool cut)
+{
+    shards_run(w, 500);
+    for (uint32_t id = 1; id <= w->n; id++) {
+        shards_isolate(w, id, cut);
+        w->cut[id][id] = false;
+    }
+    shards_run(w, cut ? 0 : 20000);
+}
+
+static void forget(struct shards *w, uint32_t sites)
+{
+    for (int i = 0; i < 40; i++) {
+        shards_run(w, 500);
+        for (uint32_t id = 1; id <= sites; id++)
+            (void)shard_expire(w->at[id].shard, w->wall, w->now);
+    }
+}
+
+static void expect_digests_equal(struct shards *w)
+{
+    for (uint32_t id = 2; id <= w->n; id++)
+        assert_int_equal(shards_digest(w, id), shards_digest(w, 1));
+}
+
+static void expect_nothing_stored(struct shards *w)
+{
+    const struct key_place keys = {0}, pages = {(uint64_t)PLACE_PAGE << KEY_PLACE_BITS};
+    struct key_place at;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t id = 1; id <= w->n; id++) {
+        struct store *store = shard_store(w->at[id].shard);
+        assert_false(store_walk_all(store, keys, 0, &at, &key, &item));
+        assert_false(store_walk_all(store, pages, 0, &at, &key, &item));
+        assert_int_equal(store_count(store), 0);
+    }
+}
+
+/* Larger than a table, so the join is written in several checkpoints. */
+static void outlive_logs(struct shards *w)
+{
+    for (uint32_t id = 1; id <= 2; id++) {
+        for (int i = 0; i < 400; i++)
+            ask(w, id, "HSET much %u.%d %03500d", id, i, i);
+        shard_want_checkpoint(w->at[id].shard);
+        shards_run(w, 1000);
+    }
+}
+
+static const char *const writes[][2] = {
+    {"EXISTS", ""},     {"HSET", "a 1 b 2"}, {"HINCRBY", "a 3"}, {"SADD", "a b"},
+    {"ZINCRBY", "2 a"}, {"RPUSH", "a b"},    {"SET", "5"},       {"HDEL", "a"},
+    {"ZADD", "1 a"},    {"LPOP", ""},        {"DEL", ""},        {"PEXPIRE", "100"},
+};
+enum {
+    FIRSTS = 7,
+    WRITES = sizeof writes / sizeof *writes,
+    KEYS = FIRSTS * WRITES * WRITES
+};
+
+static void write_nth(struct shards *w, uint32_t id, uint32_t key, uint32_t n)
+{
+    ask(w, id, "%s k%u %s", writes[n][0], key, writes[n][1]);
+}
+
+/* Each pair of writes after each beginning.  Sites 1 and 2 meet them in opposite orders. */
+static void play_pairs(enum policy_conflict conflict, bool by_state, struct buf *shown)
+{
+    struct shards *w = sites_under(conflict);
+
+    for (uint32_t k = 0; k < KEYS; k++)
+        write_nth(w, 3, k, k / WRITES / WRITES);
+    part(w, true);
+    for (uint32_t id = 1; id <= 2; id++) {
+        for (uint32_t k = 0; k < KEYS; k++)
+            write_nth(w, id, k, (id == 1 ? k : k / WRITES) % WRITES);
+        shards_run(w, 500);
+    }
+    if (by_state) outlive_logs(w);
+    part(w, false);
+    forget(w, 1);
+    expect_digests_equal(w);
+    for (uint32_t id = 1; id <= w->n; id++) {
+        assert_int_equal(w->at[id].counts.snapshots_installed > 0, by_state);
+        assert_string_equal(ask(w, id, "HLEN much"), by_state ? ":800\r\n" : ":0\r\n");
+        for (uint32_t k = 0; k < KEYS; k++) {
+            ask(w, id, "DUMP k%u", k);
+            buf_put(&shown[id - 1], w->reply.at, w->reply.len);
+        }
+    }
+    while (ask(w, 2, "FLUSHALL")[0] != '+')
+        shards_run(w, 100);
+    forget(w, w->n);
+    expect_nothing_stored(w);
+    shards_free(w);
+}
+
+static void compare_plays(enum policy_conflict conflict)
+{
+    struct mem mem = mem_for_test();
+    struct buf shown[6];
+
+    for (int i = 0; i < 6; i++)
+        shown[i] = buf_new(&mem);
+    play_pairs(conflict, false, shown);
+    play_pairs(conflict, true, shown + 3);
+    for (int i = 6; i-- > 0;) {
+        assert_true(bytes_equal(buf_bytes(&shown[i]), buf_bytes(&shown[0])));
+        buf_free(&shown[i]);
+    }
+}
+
+static void writes_commute_and_a_join_is_as_good_as_the_logs(void **state)
+{
+    (void)state;
+    compare_plays(CONFLICT_CRDT);
+    compare_plays(CONFLICT_LWW);
+}
+
+static void expect_everywhere(struct shards *w, const char *line, const char *reply)
+{
+    for (uint32_t id = 1; id <= w->n; id++)
+        assert_string_equal(ask(w, id, "%s", line), reply);
+}
+
+static void under_lww_the_later_of_a_write_and_a_removal_holds(void **state)
+{
+    struct shards *w = sites_under(CONFLICT_LWW);
+    (void)state;
+
+    ask(w, 3, "SADD s gone back stays");
+    part(w, true);
+    ask(w, 1, "SADD s gone");
+    ask(w, 1, "SREM s back");
+    ask(w, 2, "SREM s gone");
+    ask(w, 2, "SADD s back");
+    part(w, false);
+    for (int i = 0; i < 2; i++) {
+        expect_everywhere(w, "SMISMEMBER s gone back stays", "*3\r\n:0\r\n:1\r\n:1\r\n");
+        forget(w, w->n);
+    }
+    expect_digests_equal(w);
+    shards_free(w);
+}
+
+static void play_del(bool by_state)
+{
+    struct shards *w = sites_under(CONFLICT_LWW);
+
+    ask(w, 3, "SADD gone a");
+    ask(w, 3, "SADD text a");
+    ask(w, 3, "SADD emptied a");
+    ask(w, 3, "SADD s a");
+    part(w, true);
+    for (int i = 0; i < 500; i++)
+        ask(w, 1, "SADD s older%d", i);
+    ask(w, 1, "SADD gone older");
+    ask(w, 1, "SADD text older");
+    ask(w, 1, "SADD emptied older");
+    shards_run(w, 500);
+    ask(w, 2, "DEL s gone");
+    ask(w, 2, "SET text t");
+    ask(w, 2, "SREM emptied a");
+    shards_run(w, 500);
+    ask(w, 1, "SADD s older7 later");
+    if (by_state) outlive_logs(w);
+    part(w, false);
+    shards_crash(w, 3);
+    shards_start(w, 3, false);
+    forget(w, w->n);
+    expect_everywhere(w, "SCARD s", ":2\r\n");
+    expect_everywhere(w, "SMISMEMBER s older7 later", "*2\r\n:1\r\n:1\r\n");
+    expect_everywhere(w, "EXISTS gone", ":0\r\n");
+    expect_everywhere(w, "GET text", "$1\r\nt\r\n");
+    expect_everywhere(w, "SISMEMBER emptied older", ":1\r\n");
+    assert_int_equal(w->at[1].counts.expired, 0);
+    expect_digests_equal(w);
+    shards_free(w);
+}
+
+static void under_lww_a_del_takes_older_elements_that_it_has_not_seen(void **state)
+{
+    (void)state;
+    play_del(false);
+    play_del(true);
+}
+
+static void the_type_begun_last_shows_whichever_has_got_a_deadline(void **state)
+{
+    struct shards *w = three_sites();
+    (void)state;
+
+    part(w, true);
+    ask(w, 1, "HSET k a 1");
+    shards_run(w, 500);
+    ask(w, 2, "SADD k b");
+    shards_run(w, 500);
+    ask(w, 1, "EXPIRE k 1000");
+    part(w, false);
+    expect_everywhere(w, "TYPE k", "+set\r\n");
+    for (uint32_t id = 1; id <= w->n; id++)
+        assert_true(w->at[id].counts.conflicts[CONFLICT_CRDT] > 0);
+    shards_free(w);
+}
+
+/* Each site removes what has expired before it begins the key anew, site 2 later than site 1. */
+static void under_lww_what_has_expired_takes_no_new_element_along(void **state)
+{
+    struct shards *w = sites_under(CONFLICT_LWW);
+    (void)state;
+
+    ask(w, 3, "SADD s a b");
+    ask(w, 3, "PEXPIRE s 100");
+    part(w, true);
+    ask(w, 1, "SADD s a");
+    ask(w, 2, "SADD s c");
+    part(w, false);
+    expect_everywhere(w, "SMISMEMBER s a b c", "*3\r\n:1\r\n:0\r\n:1\r\n");
+    expect_digests_equal(w);
+    shards_free(w);
+}
+
+static void a_digest_tells_of_one_element(void **state)
+{
+    struct shards *w = three_sites();
+    (void)state;
+
+    for (int i = 0; i < 300; i++)
+        ask(w, 1 + (uint32_t)i % 3, "ZINCRBY board 1 player%d", i);
+    part(w, true);
+    expect_digests_equal(w);
+    ask(w, 1, "ZINCRBY board 1 player0");
+    assert_in_range(w->at[1].shard->entry.len, 1, 120); /* whatever the size of the set */
+    assert_int_not_equal(shards_digest(w, 1), shards_digest(w, 2));
+    shards_free(w);
+}
+
+static uint64_t stored_bytes(struct shards *w, uint32_t id)
+{
+    struct item item;
+
+    assert_true(store_find(shard_store(w->at[id].shard), BYTES_OF("board"), &item));
+    return item.value.len;
+}
+
+/* B3 */
+static void a_collection_that_never_rests_forgets_and_so_does_a_start(void **state)
+{
+    struct shards *w = three_sites();
+    (void)state;
+
+    ask(w, 1, "ZINCRBY board 1 stays");
+    ask(w, 1, "ZINCRBY board 1 %0300d", 0);
+    ask(w, 1, "ZREM board %0300d", 0);
+    assert_true(stored_bytes(w, 1) > 300);
+    for (int i = 0; i < 100; i++) {
+        ask(w, 1, "ZINCRBY board 1 stays");
+        (void)shard_expire(w->at[1].shard, w->wall, w->now);
+        shards_run(w, 100);
+    }
+    assert_true(stored_bytes(w, 1) < 300);
+    shards_crash(w, 1);
+    shards_start(w, 1, false);
+    shards_run(w, 3000);
+    assert_true(stored_bytes(w, 1) < 300);
+    assert_string_equal(ask(w, 1, "ZSCORE board stays"), "$3\r\n101\r\n");
+    expect_digests_equal(w);
+    shards_free(w);
+}
+
+/* W1 */
+static void a_start_counts_a_string_that_took_the_place_of_a_collection(void **state)
+{
+    struct shards *w = three_sites();
+    (void)state;
+
+    ask(w, 1, "RPUSH k a b");
+    ask(w, 1, "PEXPIRE k 100");
+    shards_run(w, 500);
+    ask(w, 1, "SET k text");
+    shards_run(w, 500);
+    shards_crash(w, 1);
+    shards_start(w, 1, false);
+    shards_run(w, 3000);
+    assert_int_equal(store_count(shard_store(w->at[1].shard)), 1);
+    assert_string_equal(ask(w, 1, "DEL k"), ":1\r\n");
+    shards_free(w);
+}
+
+static bool takes(uint8_t type, struct bytes field, struct write w)
+{
+    const struct effect e = {.kind = EFFECT_REMOVE, .field = field, .meta = {&type, 1}};
+
+    return site_bundle_takes(&e, w, false);
+}
+
+static void writes_that_no_command_makes_are_refused(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct buf name = buf_new(&mem);
+    uint8_t score[SCORE_BYTES];
+    const struct write put = {.kind = WRITE_PUT, .value = {score, sizeof score}};
+    const struct write empty = {.kind = WRITE_PUT};
+    (void)state;
+
+    part_put_field(&name, BYTES_OF("a"));
+    const struct bytes field = buf_bytes(&name), head = {NULL, 0};
+    score_store(score, 1);
+    assert_true(takes(ITEM_ZSET, field, put));
+    assert_false(takes(ITEM_ZSET, field, empty));
+    assert_false(takes(ITEM_ZSET, head, empty));
+    assert_false(takes(ITEM_ZSET, BYTES_OF("\2a"), put));
+    assert_false(takes(ITEM_SET, field, put));
+    assert_false(takes(ITEM_LIST, field, put));
+    assert_false(takes(ITEM_STRING, field, put));
+    assert_false(takes(ITEM_ZSET | SITE_ONLY_SEEN, field, put));
+    assert_false(takes(ITEM_MARK, head, put));
+    assert_false(takes(ITEM_MARK, field, (struct write){.kind = WRITE_REMOVE}));
+    assert_false(takes(ITEM_TYPE_END, field, put));
+    assert_false(takes(ITEM_HASH, field, (struct write){.kind = WRITE_ADD}));
+    assert_false(
+        takes(ITEM_HASH, field, (struct write){.kind = WRITE_PUT, .deadline_ms = 1}));
+    assert_false(
+        site_bundle_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
+    score_store(score, NAN);
+    assert_false(takes(ITEM_ZSET, field, put));
+    buf_free(&name);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(writes_commute_and_a_join_is_as_good_as_the_logs),
+        cmocka_unit_test(under_lww_the_later_of_a_write_and_a_removal_holds),
+        cmocka_unit_test(under_lww_a_del_takes_older_elements_that_it_has_not_seen),
+        cmocka_unit_test(the_type_begun_last_shows_whichever_has_got_a_deadline),
+        cmocka_unit_test(under_lww_what_has_expired_takes_no_new_element_along),
+        cmocka_unit_test(a_digest_tells_of_one_element),
+        cmocka_unit_test(a_collection_that_never_rests_forgets_and_so_does_a_start),
+        cmocka_unit_test(a_start_counts_a_string_that_took_the_place_of_a_collection),
+        cmocka_unit_test(writes_that_no_command_makes_are_refused),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

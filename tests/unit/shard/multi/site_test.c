@@ -1,0 +1,493 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sites of a multi-master shard: whole replicas, with logs, engines, and messages that get lost. */
+#include <stdio.h>
+#include <string.h>
+
+#include "data/backup_format.h"
+#include "shard/multi/site.h"
+#include "shard/shard_world.h"
+#include "store/disk/export.h"
+
+static struct policy policy_of(enum policy_conflict conflict)
+{
+    struct policy p = policy_default(MODE_MULTI);
+
+    p.conflict = conflict;
+    return p;
+}
+
+/* The same answer at every site. */
+static void expect_all(struct shards *w, const char *line, const char *reply)
+{
+    for (uint32_t id = 1; id <= w->n; id++)
+        shards_expect(w, id, line, reply);
+}
+
+static void part(struct shards *w, bool cut)
+{
+    for (uint32_t id = 1; id <= w->n; id++)
+        shards_isolate(w, id, cut);
+    for (uint32_t id = 1; id <= w->n; id++)
+        w->cut[id][id] = false;
+    shards_run(w, cut ? 0 : 2000);
+}
+
+static void who_is_alone_writes_and_is_heard_later(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shards *w = shards_new_sites(3, &crdt);
+    (void)state;
+
+    part(w, true);
+    shards_expect(w, 1, "INCRBY n 1", ":1\r\n");
+    shards_expect(w, 2, "INCRBY n 10", ":10\r\n");
+    shards_expect(w, 3, "INCRBYFLOAT n 0.5", "$3\r\n0.5\r\n");
+    shards_expect(w, 3, "SET own 3", "+OK\r\n");
+    part(w, false);
+    expect_all(w, "GET n", "$4\r\n11.5\r\n");
+    expect_all(w, "GET own", "$1\r\n3\r\n");
+    expect_all(w, "DBSIZE", ":2\r\n");
+    shards_free(w);
+}
+
+/* W3 */
+static void a_transaction_is_seen_whole(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shards *w = shards_new_sites(2, &crdt);
+    const char *both[] = {"SET x 1", "SET y 1", "SET x 2", "DEL z"};
+    (void)state;
+
+    shards_expect(w, 2, "SET z 1", "+OK\r\n");
+    shards_run(w, 500);
+    assert_int_equal(shards_exec(w, 1, both, 4, NULL, 0), SHARD_TAKEN);
+    for (int i = 0; i < 100; i++) {
+        shards_run(w, 5);
+        const char *reads[] = {"GET x", "GET y", "EXISTS z"};
+        assert_int_equal(shards_exec(w, 2, reads, 3, NULL, 0), SHARD_TAKEN);
+        if (strcmp((const char *)w->reply.at, "*3\r\n$1\r\n2\r\n$1\r\n1\r\n:0\r\n") == 0)
+            break;
+        assert_string_equal((const char *)w->reply.at, "*3\r\n$-1\r\n$-1\r\n:1\r\n");
+        assert_true(i < 99);
+    }
+    shards_free(w);
+}
+
+/* W1, W2: a checkpoint that was cut short has some keys that are newer than the rest, and the log is
+ * joined with them once more. */
+static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shards *w = shards_new_sites(2, &crdt);
+    char line[64];
+    (void)state;
+
+    w->part_keys = 8;
+    shards_crash(w, 1);
+    shards_start(w, 1, false);
+    shards_run(w, 3000);
+    for (int round = 0; round < 3; round++) {
+        for (int k = 0; k < 60; k++) {
+            snprintf(line, sizeof line, "INCR k%d", (k * 7 + round) % 60);
+            shards_expect(w, 1 + (uint32_t)(k + round) % 2, line, NULL);
+            snprintf(line, sizeof line, "DEL k%d", (k * 11) % 60);
+            if (k % 3 == round) shards_expect(w, 1 + (uint32_t)k % 2, line, NULL);
+        }
+        shards_run(w, 500);
+        shard_want_checkpoint(w->at[1].shard);
+        shards_pump(w); /* a part a turn */
+        struct term term;
+        for (int i = 0; i < 3 && store_mixed(shard_store(w->at[1].shard), &term).v == 0;
+             i++)
+            shards_run(w, 5);
+        shards_crash(w, 1);
+        shards_start(w, 1, false);
+        shards_run(w, 3000);
+        assert_int_equal(shards_ask(w, 1, "DBSIZE"), SHARD_TAKEN);
+        const struct buf mine = w->reply;
+        w->reply = buf_new(&w->mem);
+        shards_expect(w, 2, "DBSIZE", (const char *)mine.at);
+        buf_free(&w->reply);
+        w->reply = mine;
+        for (int k = 0; k < 60; k++) {
+            char value[64];
+            snprintf(line, sizeof line, "GET k%d", k);
+            assert_int_equal(shards_ask(w, 1, line), SHARD_TAKEN);
+            snprintf(value, sizeof value, "%s", (const char *)w->reply.at);
+            shards_expect(w, 2, line, value);
+        }
+    }
+    shards_free(w);
+}
+
+/* M12 */
+static void a_site_that_no_log_reaches_takes_a_state_and_keeps_its_own(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shards *w = shards_new_sites(3, &crdt);
+    char line[4000];
+    (void)state;
+
+    shards_expect(w, 3, "SET gone 1", "+OK\r\n");
+    shards_run(w, 500);
+    shards_isolate(w, 3, true);
+    shards_expect(w, 3, "SET mine 1", "+OK\r\n");
+    shards_expect(w, 3, "INCRBY n 5", ":5\r\n");
+    shards_expect(w, 1, "DEL gone", ":1\r\n");
+    for (int i = 0; i < 300; i++) {
+        snprintf(line, sizeof line, "SET k%d %03500d", i % 50, i);
+        shards_expect(w, 1 + (uint32_t)i % 2, line, "+OK\r\n");
+        shards_expect(w, 1, "INCR n", NULL);
+    }
+    for (uint32_t id = 1; id <= 2; id++) /* and the log goes with it */
+        shard_want_checkpoint(w->at[id].shard);
+    shards_run(w, 1000);
+    shards_isolate(w, 3, false);
+    shards_run(w, 10000);
+    assert_true(w->at[3].counts.snapshots_installed > 0);
+    expect_all(w, "GET n", "$3\r\n305\r\n");
+    expect_all(w, "GET mine", "$1\r\n1\r\n");
+    expect_all(w, "GET gone", "$-1\r\n");
+    expect_all(w, "DBSIZE", ":52\r\n");
+    shards_crash(w, 3);
+    shards_start(w, 3, false);
+    shards_run(w, 3000);
+    expect_all(w, "GET n", "$3\r\n305\r\n");
+    expect_all(w, "DBSIZE", ":52\r\n");
+    shards_free(w);
+}
+
+static void run_and_forget(struct shards *w)
+{
+    for (int i = 0; i < 20; i++) {
+        shards_run(w, 500);
+        for (uint32_t id = 1; id <= w->n; id++)
+            (void)shard_expire(w->at[id].shard, w->wall, w->now);
+    }
+}
+
+static void a_delete_is_forgotten_once_all_have_it(void **state)
+{
+    const struct policy lww = policy_of(CONFLICT_LWW);
+    struct shards *w = shards_new_sites(2, &lww);
+    struct wall at;
+    (void)state;
+
+    shards_expect(w, 1, "SET k 1", "+OK\r\n");
+    shards_run(w, 500);
+    shards_isolate(w, 2, true);
+    shards_expect(w, 1, "DEL k", ":1\r\n");
+    run_and_forget(w);
+    assert_true(
+        store_next_deadline(shard_store(w->at[1].shard), &at)); /* its mark waits */
+    shards_isolate(w, 2, false);
+    run_and_forget(w);
+    for (uint32_t id = 1; id <= 2; id++) {
+        struct item item;
+        assert_false(store_find(shard_store(w->at[id].shard), BYTES_OF("k"), &item));
+    }
+    shards_free(w);
+}
+
+static struct causal_site link_of(struct shards *w, uint32_t id, uint32_t to)
+{
+    struct causal_site site = {.id = {0}};
+
+    for (uint32_t i = 0; site.id.v != to; i++)
+        assert_true(shard_site(w->at[id].shard, i, w->now, w->wall, &site));
+    return site;
+}
+
+static struct shard_site_info info_of(struct shards *w, uint32_t id, uint64_t count_most)
+{
+    return shard_site_info(w->at[id].shard, w->wall, count_most);
+}
+
+static void a_site_tells_who_lacks_what_and_what_waits(void **state)
+{
+    const struct policy lww = policy_of(CONFLICT_LWW);
+    struct shards *w = shards_new_sites(3, &lww);
+    (void)state;
+
+    shards_expect(w, 1, "MSET a 1 b 1 c 1", "+OK\r\n");
+    shards_run(w, 3000);
+    assert_int_equal(link_of(w, 1, 3).to_send, 0);
+    assert_int_equal(link_of(w, 1, 3).behind_ns, 0);
+    shards_isolate(w, 3, true);
+    shards_expect(w, 1, "DEL a b", ":2\r\n");
+    shards_expect(w, 1, "SET c 2", "+OK\r\n");
+    shards_expect(w, 3, "SET c 3", "+OK\r\n");
+    shards_run(w, 5000);
+    assert_int_equal(link_of(w, 1, 2).to_send, 0);
+    assert_int_equal(link_of(w, 1, 3).to_send, 3); /* changes, not commands */
+    assert_int_equal(link_of(w, 2, 3).to_send, 3); /* it would pass it on */
+    assert_in_range(link_of(w, 1, 3).behind_ns / MS_NS, 5000, 5500);
+
+    struct shard_site_info info = info_of(w, 1, 100);
+    assert_int_equal(info.to_forget, 2);
+    assert_in_range(info.to_forget_ms, 5000, 5500);
+    assert_int_equal(info.waits_for.v, 3);
+    assert_int_equal(info_of(w, 1, 1).to_forget, 1);
+
+    shards_isolate(w, 3, false);
+    run_and_forget(w);
+    info = info_of(w, 1, 100);
+    assert_int_equal(link_of(w, 1, 3).to_send, 0);
+    assert_int_equal(info.to_forget, 0);
+    assert_int_equal(info.waits_for.v, 0);
+    assert_int_equal(info.conflicts, 1);
+    assert_in_range(info.conflicts_lately, 0, 1);
+    shards_run(w, 120000);
+    assert_int_equal(info_of(w, 1, 100).conflicts_lately, 0);
+    assert_int_equal(info_of(w, 1, 100).conflicts, 1);
+    shards_free(w);
+}
+
+static void context_of(struct shards *w, uint32_t id, const char *key, char out[256])
+{
+    char line[64];
+
+    snprintf(line, sizeof line, "VGET %s", key);
+    assert_int_equal(shards_ask(w, id, line), SHARD_TAKEN);
+    const char *text = strchr((const char *)w->reply.at, '$');
+    assert_int_equal(sscanf(strchr(text, '\n'), "%255s", out), 1);
+}
+
+static void a_context_replaces_what_it_names(void **state)
+{
+    const struct policy siblings = policy_of(CONFLICT_SIBLINGS);
+    struct shards *w = shards_new_sites(2, &siblings);
+    char line[512], context[256];
+    (void)state;
+
+    part(w, true);
+    shards_expect(w, 1, "SET k a", "+OK\r\n");
+    shards_expect(w, 2, "SET k b", "+OK\r\n");
+    part(w, false);
+    context_of(w, 1, "k", context);
+    assert_non_null(strstr((const char *)w->reply.at, "*2\r\n$1\r\na\r\n$1\r\nb\r\n"));
+    shards_expect(w, 2, "SET other 1", "+OK\r\n");
+    snprintf(line, sizeof line, "VSET other %s c", context);
+    shards_expect(w, 2, line,
+                  "-ERR this context is not one that VGET gave of this key\r\n");
+    snprintf(line, sizeof line, "VSET k %s c", context);
+    shards_expect(w, 2, line, "+OK\r\n");
+    shards_run(w, 500);
+    expect_all(w, "GET k", "$1\r\nc\r\n");
+    snprintf(line, sizeof line, "VDEL k %s",
+             context); /* of versions that are none any more */
+    shards_expect(w, 1, line, "+OK\r\n");
+    expect_all(w, "GET k", "$1\r\nc\r\n");
+    shards_free(w);
+}
+
+/* Though they have other logs, and one has forgotten more than the other. */
+static void sites_with_the_same_writes_have_the_same_digest(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shards *w = shards_new_sites(2, &crdt);
+    struct digest first, second;
+    (void)state;
+
+    part(w, true);
+    shards_expect(w, 1, "SET k a", "+OK\r\n");
+    shards_expect(w, 2, "SET k b", "+OK\r\n");
+    shards_expect(w, 2, "INCR n", ":1\r\n");
+    shards_expect(w, 1, "SET short 1 PX 10", "+OK\r\n");
+    assert_true(shards_digest(w, 1) != shards_digest(w, 2));
+    part(w, false);
+    shards_expect(w, 1, "DEL n", ":1\r\n"); /* an emptied row stays for a while */
+    shards_run(w, 3000);
+    for (int i = 0; i < 3; i++)
+        (void)shard_expire(w->at[1].shard, w->wall, w->now);
+    shards_run(w, 500);
+    assert_true(shards_digest(w, 1) == shards_digest(w, 2));
+    assert_true(shard_digest(w->at[1].shard, &first));
+    assert_true(shard_digest(w->at[2].shard, &second));
+    assert_int_equal(first.position, second.position);
+    assert_int_equal(first.keys, 1);
+    assert_int_equal(second.keys, 1);
+    shards_free(w);
+}
+
+/* Its site was drained, say, and the next one has not heard of its last write. */
+static void a_client_that_moves_waits_for_its_write_even_if_the_site_is_down(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shards *w = shards_new_sites(2, &crdt);
+    (void)state;
+
+    shards_isolate(w, 2, true);
+    shards_expect(w, 1, "SET k a", "+OK\r\n");
+    const struct shard_position session = shard_position_at(w->at[1].shard,
+                                                            (struct log_index){0});
+    struct shard_position wrote = session;
+    wrote.settled = false;
+    w->position = wrote;
+    assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
+    shard_peer_lost(w->at[2].shard, (struct server_id){1}, w->now);
+    w->position = wrote;
+    assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
+    w->position = session;
+    assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
+    w->position = (struct shard_position){0};
+    shards_isolate(w, 2, false);
+    shard_peer_up(w->at[2].shard, (struct server_id){1}, w->now);
+    shards_run(w, 3000);
+    w->position = wrote;
+    shards_expect(w, 2, "GET k", "$1\r\na\r\n");
+    shards_free(w);
+}
+
+/* "k=v " for each KEY, with "n:" before several values of one. */
+static void put_copy(struct shard *s, struct buf *text)
+{
+    struct store_export *x = shard_export(s);
+    struct buf out = buf_new(text->mem);
+    struct copy_reader reader = {0};
+    struct copy_record r;
+    size_t at = 0, used;
+
+    assert_non_null(x);
+    while (store_export_read(x, COPY_RECORD_MAX, &out))
+        continue;
+    while (copy_read(&reader, (struct bytes){out.at + at, out.len - at}, &r, &used) ==
+           COPY_READ) {
+        at += used;
+        if (r.kind == COPY_BESIDE) buf_putf(text, "%d:", (int)r.values);
+        if (r.kind == COPY_KEY)
+            buf_putf(text, "%.*s=%.*s ", (int)r.key.len, (const char *)r.key.at,
+                     (int)r.value.len, (const char *)r.value.at);
+    }
+    assert_true(reader.ended);
+    buf_put_u8(text, 0);
+    buf_free(&out);
+    store_export_close(x);
+}
+
+static void a_copy_has_all_that_readers_see(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shards *w = shards_new_sites(2, &crdt);
+    struct buf text = buf_new(&w->mem);
+    (void)state;
+
+    part(w, true);
+    shards_expect(w, 1, "SET k a", "+OK\r\n");
+    shards_expect(w, 2, "SET k b", "+OK\r\n");
+    shards_expect(w, 1, "INCR n", ":1\r\n");
+    shards_expect(w, 2, "INCR n", ":1\r\n");
+    shards_expect(w, 2, "SET one 1", "+OK\r\n");
+    shards_expect(w, 2, "INCR gone", ":1\r\n");
+    shards_expect(w, 2, "DEL gone", ":1\r\n");
+    part(w, false);
+    shard_want_checkpoint(w->at[1].shard);
+    shards_run(w, 500);
+    put_copy(w->at[1].shard, &text);
+    assert_non_null(strstr((const char *)text.at, "2:k=a k=b "));
+    assert_non_null(strstr((const char *)text.at, "n=2 "));
+    assert_non_null(strstr((const char *)text.at, "one=1 "));
+    assert_null(strstr((const char *)text.at, "gone"));
+    buf_free(&text);
+    shards_free(w);
+}
+
+static uint64_t log_end(const struct shards *w, uint32_t id)
+{
+    return shards_info(w, id).last.v;
+}
+
+/* Asked and evaluated, and no turn ends. */
+static void in_turn(struct shards *w, uint32_t id, const char *line, const char *reply)
+{
+    assert_int_equal(shards_ask(w, id, line), SHARD_TAKEN);
+    assert_string_equal((const char *)w->reply.at, reply);
+}
+
+static void what_a_turn_writes_is_one_entry(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shards *w = shards_new_sites(2, &crdt);
+    (void)state;
+
+    shards_run(w, 500);
+    const uint64_t before = log_end(w, 1);
+    in_turn(w, 1, "SET a 1", "+OK\r\n");
+    in_turn(w, 1, "INCR n", ":1\r\n");
+    in_turn(w, 1, "INCR n", ":2\r\n");
+    in_turn(w, 1, "GET a", "$1\r\n1\r\n");
+    assert_int_equal(w->gate.index.v, before + 1); /* as long as it is not durable */
+    in_turn(w, 1, "GET b", "$-1\r\n");
+    assert_int_equal(w->gate.index.v, before + 1);
+    assert_int_equal(shards_ask(w, 1, "VGET a"), SHARD_TAKEN);
+    assert_int_equal(w->gate.index.v, before + 1);
+    in_turn(w, 1, "DEL a", ":1\r\n");
+    shards_pump(w);
+    assert_int_equal(log_end(w, 1), before + 1);
+    shards_run(w, 500);
+    expect_all(w, "GET n", "$1\r\n2\r\n");
+    expect_all(w, "DBSIZE", ":1\r\n");
+    shards_free(w);
+}
+
+/* An entry has one dot, by which a version is told from those beside it. */
+static void versions_of_one_turn_stay_apart(void **state)
+{
+    const struct policy siblings = policy_of(CONFLICT_SIBLINGS);
+    struct shards *w = shards_new_sites(2, &siblings);
+    char line[512], context[256];
+    (void)state;
+
+    context_of(w, 1, "k", context);
+    for (int i = 1; i <= 3; i++) {
+        snprintf(line, sizeof line, "VSET k %s v%d", context, i);
+        in_turn(w, 1, line, "+OK\r\n");
+        in_turn(w, 1, "SET other 1", "+OK\r\n");
+    }
+    shards_run(w, 500);
+    for (uint32_t id = 1; id <= 2; id++) {
+        assert_int_equal(shards_ask(w, id, "VGET k"), SHARD_TAKEN);
+        assert_non_null(strstr((const char *)w->reply.at,
+                               "*3\r\n$2\r\nv1\r\n$2\r\nv2\r\n$2\r\nv3\r\n"));
+    }
+    shards_free(w);
+}
+
+static void a_watch_hears_of_a_write_in_the_same_turn(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shards *w = shards_new_sites(2, &crdt);
+    struct shard_watch watch = {.key = BYTES_OF("k")};
+    const char *lines[] = {"SET seen 1"};
+    (void)state;
+
+    in_turn(w, 1, "SET k 1", "+OK\r\n");
+    assert_int_equal(shards_watch(w, 1, watch.key, &watch.change), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, 1, lines, 1, &watch, 1), SHARD_TAKEN);
+    assert_string_equal((const char *)w->reply.at, "*1\r\n+OK\r\n");
+    in_turn(w, 1, "SET k 2", "+OK\r\n");
+    assert_int_equal(shards_exec(w, 1, lines, 1, &watch, 1), SHARD_TAKEN);
+    assert_string_equal((const char *)w->reply.at, "*-1\r\n");
+    shards_free(w);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(who_is_alone_writes_and_is_heard_later),
+        cmocka_unit_test(a_transaction_is_seen_whole),
+        cmocka_unit_test(a_crash_within_a_checkpoint_counts_no_key_twice),
+        cmocka_unit_test(a_site_that_no_log_reaches_takes_a_state_and_keeps_its_own),
+        cmocka_unit_test(a_delete_is_forgotten_once_all_have_it),
+        cmocka_unit_test(a_site_tells_who_lacks_what_and_what_waits),
+        cmocka_unit_test(a_context_replaces_what_it_names),
+        cmocka_unit_test(sites_with_the_same_writes_have_the_same_digest),
+        cmocka_unit_test(a_copy_has_all_that_readers_see),
+        cmocka_unit_test(
+            a_client_that_moves_waits_for_its_write_even_if_the_site_is_down),
+        cmocka_unit_test(what_a_turn_writes_is_one_entry),
+        cmocka_unit_test(versions_of_one_turn_stay_apart),
+        cmocka_unit_test(a_watch_hears_of_a_write_in_the_same_turn),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

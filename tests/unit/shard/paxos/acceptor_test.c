@@ -1,0 +1,246 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Acceptors of a Paxos shard: whole replicas, with logs and engines.  The rules that they keep among each other are
+ * those of tests/unit/replication/paxos. */
+#include <stdio.h>
+#include <string.h>
+
+#include "base/hash.h"
+#include "shard/paxos/acceptor.h"
+#include "shard/shard_world.h"
+
+static struct shards *three(void)
+{
+    static const struct policy paxos = {.mode = MODE_PAXOS};
+
+    return shards_new_sites(3, &paxos);
+}
+
+/* As a client: asked again while the keys are another's, or others have something newer. */
+static void expect(struct shards *w, uint32_t id, const char *line, const char *reply)
+{
+    enum shard_gate_state gate = GATE_LOST;
+
+    for (int tries = 0; gate == GATE_LOST; tries++) {
+        assert_true(tries < 100);
+        if (shards_ask(w, id, line) == SHARD_TAKEN) {
+            const struct shard_gate ours = w->gate;
+            shards_run(w, 20);
+            gate = shard_gate(w->at[id].shard, &ours);
+            shard_gate_end(w->at[id].shard, &ours);
+        }
+        shards_run(w, 20);
+    }
+    assert_int_equal(gate, GATE_OPEN);
+    assert_string_equal((const char *)w->reply.at, reply);
+}
+
+static void expect_once(struct shards *w, uint32_t id, const char *once, const char *line,
+                        const char *reply)
+{
+    w->once = once;
+    expect(w, id, line, reply);
+    w->once = NULL;
+}
+
+static void each_writes_and_reads_what_others_wrote(void **state)
+{
+    struct shards *w = three();
+    char sum[16];
+    (void)state;
+
+    for (uint32_t i = 1; i <= 30; i++) {
+        snprintf(sum, sizeof sum, ":%u\r\n", i);
+        expect(w, 1 + i % 3, "INCR n", sum);
+    }
+    expect(w, 2, "GET n", "$2\r\n30\r\n");
+    shards_free(w);
+}
+
+static void a_request_is_carried_out_once_by_all(void **state)
+{
+    struct shards *w = three();
+    (void)state;
+
+    expect_once(w, 1, "x", "INCRBY n 5", ":5\r\n");
+    expect_once(w, 2, "x", "INCRBY n 5", ":5\r\n");
+    expect_once(w, 3, "y", "INCRBY n 5", ":10\r\n");
+    shards_crash(w, 1);
+    expect_once(w, 2, "y", "INCRBY n 5", ":10\r\n");
+    shards_start(w, 1, false);
+    shards_run(w, 3000);
+    expect_once(w, 1, "y", "INCRBY n 5", ":10\r\n");
+    expect(w, 3, "DBSIZE", ":1\r\n");
+    shards_free(w);
+}
+
+/* The script reads no key, so comparing the keys that it has read cannot reveal the missed write. */
+static void a_script_lists_a_key_that_its_replica_has_missed(void **state)
+{
+    struct shards *w = three();
+    (void)state;
+
+    expect(w, 1, "SET {a}old 1", "+OK\r\n");
+    shards_crash(w, 3);
+    expect(w, 1, "SET {a}new 1", "+OK\r\n");
+    shards_crash(w, 1); /* It would send the write again. */
+    shards_start(w, 3, false);
+    expect(w, 3, "EVAL_RO return(#redis.call('KEYS','{a}*')) 1 {a}old", ":2\r\n");
+    shards_free(w);
+}
+
+/* The owner of the keys does it, and if they have none, any server. */
+static void ids_are_forgotten_when_they_are_old(void **state)
+{
+    struct shards *w = three();
+    char once[16], incr[16], sum[16];
+    (void)state;
+
+    for (uint32_t i = 0; i < 40; i++) {
+        snprintf(once, sizeof once, "id%u", i);
+        snprintf(incr, sizeof incr, "INCR n%u", i % 7);
+        snprintf(sum, sizeof sum, ":%u\r\n", i / 7 + 1);
+        expect_once(w, 1 + i % 3, once, incr, sum);
+    }
+    assert_true(shard_remembered(w->at[2].shard) > 0);
+    shards_crash(w, 1); /* its keys are nobody's */
+    for (uint32_t i = 0; i < 60; i++) {
+        shards_run(w, 500);
+        for (uint32_t id = 2; id <= 3; id++)
+            (void)shard_expire(w->at[id].shard, w->wall, w->now);
+    }
+    assert_int_equal(shard_remembered(w->at[2].shard), 0);
+    assert_int_equal(shard_remembered(w->at[3].shard), 0);
+    shards_free(w);
+}
+
+/* ---- what others say of a bucket ---- */
+
+static struct paxos_stamp next_state(uint32_t bucket, uint64_t number)
+{
+    return (struct paxos_stamp){
+        .kind = PAXOS_STATE,
+        .epoch = 1,
+        .bucket = bucket,
+        .ballot = {UINT64_C(99) << ROUND_SERVER_BITS | 1, number}};
+}
+
+static void spoil(struct prng *prng, struct buf *text)
+{
+    for (uint64_t n = prng_range(prng, 1, 3); n > 0 && text->len > 0; n--) {
+        const size_t at = prng_below(prng, text->len);
+        if (prng_chance(prng, 300))
+            text->len = at;
+        else
+            text->at[at] = (uint8_t)(prng_chance(prng, 500) ? prng_next(prng)
+                                                            : text->at[at] ^ 1u);
+    }
+}
+
+/* B2 */
+static void a_damaged_state_is_taken_whole_or_not_at_all(void **state)
+{
+    struct shards *w = three();
+    struct shard *from = w->at[1].shard, *to = w->at[2].shard;
+    const uint32_t bucket = key_slot(BYTES_OF("{a}"));
+    struct buf known = buf_new(&w->mem), sound = buf_new(&w->mem),
+               text = buf_new(&w->mem);
+    struct prng prng = prng_seed(7);
+    uint32_t took = 0, senseless = 0;
+    (void)state;
+
+    expect(w, 1, "SET {a}1 one", "+OK\r\n");
+    expect(w, 1, "SET {a}2 two PX 100000", "+OK\r\n");
+    expect_once(w, 1, "id", "SET {a}3 three", "+OK\r\n");
+    assert_true(acceptor_log.put_state(from, bucket, buf_bytes(&known), &sound));
+    for (uint64_t i = 1; i <= 20000; i++) {
+        text.len = 0;
+        buf_put(&text, sound.at, sound.len);
+        spoil(&prng, &text);
+        const struct paxos_stamp s = next_state(bucket, i);
+        const enum paxos_took got = acceptor_log.state(to, &s, buf_bytes(&text));
+        took += got == PAXOS_TOOK;
+        senseless += got == PAXOS_SENSELESS;
+        known.len = 0;
+        acceptor_log.known(to, bucket, &known);
+        spoil(&prng, &known);
+        text.len = 0;
+        (void)acceptor_log.put_state(from, bucket, buf_bytes(&known), &text);
+        if (i % 16 == 0) shards_run(w, 5);
+    }
+    assert_true(took > 100 && senseless > 100);
+    const struct paxos_stamp last = next_state(bucket, 20001);
+    assert_int_equal(acceptor_log.state(to, &last, buf_bytes(&sound)), PAXOS_TOOK);
+    shards_run(w, 100);
+    expect(w, 3, "MGET {a}1 {a}2 {a}3",
+           "*3\r\n$3\r\none\r\n$3\r\ntwo\r\n$5\r\nthree\r\n");
+    expect_once(w, 3, "id", "SET {a}3 three", "+OK\r\n");
+    buf_free(&known);
+    buf_free(&sound);
+    buf_free(&text);
+    shards_free(w);
+}
+
+/* The value was left out for one who had it. */
+static void a_state_without_what_is_missing_here_is_not_taken(void **state)
+{
+    struct shards *w = three();
+    struct shard *from = w->at[1].shard, *to = w->at[2].shard;
+    const uint32_t bucket = key_slot(BYTES_OF("{a}"));
+    struct buf known = buf_new(&w->mem), text = buf_new(&w->mem);
+    const struct paxos_stamp s = next_state(bucket, 1);
+    (void)state;
+
+    expect(w, 1, "SET {a}1 old", "+OK\r\n");
+    shards_isolate(w, 2, true);
+    expect(w, 1, "SET {a}1 new", "+OK\r\n");
+    acceptor_log.known(from, bucket, &known);
+    assert_true(acceptor_log.put_state(from, bucket, buf_bytes(&known), &text));
+    assert_int_equal(acceptor_log.state(to, &s, buf_bytes(&text)), PAXOS_LACKS);
+    shards_isolate(w, 2, false);
+    expect(w, 2, "GET {a}1", "$3\r\nnew\r\n");
+    buf_free(&known);
+    buf_free(&text);
+    shards_free(w);
+}
+
+static void a_write_of_other_keys_is_refused_whole(void **state)
+{
+    struct shards *w = three();
+    struct shard *s = w->at[2].shard;
+    const uint32_t bucket = key_slot(BYTES_OF("{a}"));
+    const struct effect mine = {.kind = EFFECT_PUT,
+                                .type = ITEM_STRING,
+                                .flags = EFFECT_CREATED,
+                                .key = BYTES_OF("{a}1")},
+                        other = {.kind = EFFECT_CLEAR, .key = BYTES_OF("{b}1")};
+    struct paxos_stamp stamp = next_state(bucket, 1);
+    struct buf meta = buf_new(&w->mem), payload = buf_new(&w->mem);
+    (void)state;
+
+    stamp.kind = PAXOS_WRITE;
+    paxos_stamp_put(&meta, &stamp);
+    entry_put_meta(&payload, buf_bytes(&meta));
+    effect_encode(&payload, &mine);
+    effect_encode(&payload, &other);
+    assert_int_equal(acceptor_log.write(s, &stamp, buf_bytes(&payload), NULL),
+                     PAXOS_SENSELESS);
+    expect(w, 2, "EXISTS {a}1", ":0\r\n");
+    buf_free(&meta);
+    buf_free(&payload);
+    shards_free(w);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(each_writes_and_reads_what_others_wrote),
+        cmocka_unit_test(a_request_is_carried_out_once_by_all),
+        cmocka_unit_test(a_script_lists_a_key_that_its_replica_has_missed),
+        cmocka_unit_test(ids_are_forgotten_when_they_are_old),
+        cmocka_unit_test(a_damaged_state_is_taken_whole_or_not_at_all),
+        cmocka_unit_test(a_state_without_what_is_missing_here_is_not_taken),
+        cmocka_unit_test(a_write_of_other_keys_is_refused_whole),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

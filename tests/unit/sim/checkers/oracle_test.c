@@ -1,0 +1,186 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The simulator's oracle of multi-master sites, on histories whose outcome is known.  The ids
+ * are those of docs/scenarios.md. */
+#include "unit.h"
+
+#include "sim/checkers/oracle.h"
+
+enum { A, B, C, SITES, ROOM = 4 << 20 };
+
+static uint8_t room[ROOM];
+static size_t used;
+static struct mem mem;
+static struct oracle *o;
+static struct sight seen[SITES];
+static int64_t time_us;
+
+/* Nothing of an oracle is freed. */
+static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+{
+    uint8_t *fresh = room + used;
+
+    (void)ctx;
+    if (size_new == 0) return NULL;
+    used += (size_new + 15) / 16 * 16;
+    assert_true(used <= ROOM);
+    if (size_old > 0) memcpy(fresh, old, size_old < size_new ? size_old : size_new);
+    return fresh;
+}
+
+static void begin(bool lww)
+{
+    used = 0;
+    mem = (struct mem){.resize = resize};
+    o = oracle_new(&mem, lww);
+    memset(seen, 0, sizeof seen);
+    time_us = 0;
+}
+
+static struct dot writes(uint32_t site, struct deed deed)
+{
+    static const struct write without_rule;
+    const uint32_t writer = oracle_writer(o, site + 1);
+    const uint32_t n = seen[site].n[writer] + 1U;
+    const struct oracle_write w = {writer, n, n, ++time_us, &seen[site]};
+
+    deed.write = &without_rule;
+    (void)oracle_tell(o, &w);
+    assert_true(oracle_deed(o, &deed, 1));
+    seen[site].n[writer] = (uint16_t)w.n;
+    return (struct dot){site + 1, w.n};
+}
+
+static struct dot sets(uint32_t site, const char *value)
+{
+    return writes(site, (struct deed){.kind = DEED_PUT, .value = bytes_of_str(value)});
+}
+
+static void removes(uint32_t site)
+{
+    writes(site, (struct deed){.kind = DEED_REMOVE});
+}
+
+static void adds(uint32_t site, int64_t amount)
+{
+    writes(site, (struct deed){.kind = DEED_ADD, .amount = amount});
+}
+
+static void ends(uint32_t site, int64_t ms)
+{
+    writes(site, (struct deed){.kind = DEED_DEADLINE, .deadline_ms = ms});
+}
+
+static void hears(uint32_t site, uint32_t other)
+{
+    for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
+        if (seen[other].n[i] > seen[site].n[i]) seen[site].n[i] = seen[other].n[i];
+}
+
+static struct oracle_item item_at(uint32_t site, int64_t now_ms)
+{
+    struct oracle_item item;
+
+    (void)oracle_item(o, 0, &seen[site], now_ms, &item);
+    return item;
+}
+
+/* The latest value is the last. */
+static void shows(uint32_t site, uint32_t n, const char *last)
+{
+    const struct oracle_item item = item_at(site, 1);
+
+    assert_int_equal(item.n, n);
+    if (n > 0) assert_true(bytes_equal(item.values[n - 1], bytes_of_str(last)));
+}
+
+static void a_write_replaces_what_it_has_seen(void **state)
+{
+    (void)state;
+    begin(false);
+    sets(A, "a");
+    sets(B, "b"); /* S1 */
+    hears(C, A);
+    hears(C, B);
+    shows(C, 2, "b");
+    sets(C, "c"); /* VV5 */
+    hears(A, C);
+    shows(A, 1, "c");
+    removes(A);
+    sets(B, "d");
+    hears(B, A);
+    shows(B, 1, "d");
+}
+
+static void a_context_names_what_is_replaced(void **state)
+{
+    (void)state;
+    begin(false);
+    const struct dot read = sets(A, "a");
+    sets(B, "b");
+    hears(A, B);
+    writes(A, (struct deed){.kind = DEED_REMOVE, .context = &read, .n_context = 1});
+    shows(A, 1, "b"); /* VV10 */
+    writes(A, (struct deed){.kind = DEED_PUT, .value = BYTES_OF("c"), .context = &read});
+    shows(A, 2, "c"); /* VV1 */
+}
+
+static void under_lww_the_latest_counts(void **state)
+{
+    (void)state;
+    begin(true);
+    sets(A, "a");
+    sets(B, "b");
+    hears(A, B);
+    shows(A, 1, "b"); /* S1 */
+    removes(C);
+    hears(A, C);
+    shows(A, 0, NULL);
+}
+
+static void what_a_set_has_not_seen_is_still_added(void **state)
+{
+    (void)state;
+    begin(false);
+    adds(A, 5);
+    hears(B, A);
+    adds(B, 2);
+    sets(A, "100"); /* C4 */
+    hears(A, B);
+    assert_int_equal(item_at(A, 1).sum, 2);
+    removes(A);
+    adds(B, 1);
+    hears(A, B);
+    assert_int_equal(item_at(A, 1).sum, 1); /* C3 */
+    adds(A, 3);
+    assert_int_equal(item_at(A, 1).sum, 4);
+}
+
+static void a_deadline_that_nobody_replaced_holds(void **state)
+{
+    (void)state;
+    begin(false);
+    sets(A, "a");
+    hears(B, A);
+    hears(C, A);
+    ends(A, 40);
+    ends(B, 10);
+    hears(C, A);
+    assert_int_equal(item_at(C, 1).deadline_ms, 40);
+    ends(C, 5);
+    hears(C, B);
+    assert_int_equal(item_at(C, 1).deadline_ms, 10);
+    assert_int_equal(item_at(C, 10).n, 1); /* the last ms with it */
+    assert_int_equal(item_at(C, 11).n, 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_write_replaces_what_it_has_seen),
+        cmocka_unit_test(a_context_names_what_is_replaced),
+        cmocka_unit_test(under_lww_the_latest_counts),
+        cmocka_unit_test(what_a_set_has_not_seen_is_still_added),
+        cmocka_unit_test(a_deadline_that_nobody_replaced_holds),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

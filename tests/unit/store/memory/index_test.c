@@ -1,0 +1,96 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "unit.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/prng.h"
+#include "mem_test_alloc.h"
+#include "store/memory/index.h"
+
+enum {
+    KEYS = 500000,
+    STEPS = 2000000
+}; /* more sets than a tag's first bit can tell apart */
+
+/* Two keys of each thousand share their place. */
+static struct node *version_new(struct arena *arena, uint32_t key, uint32_t version)
+{
+    char name[16];
+    const int len = snprintf(name, sizeof name, "key:%u", key);
+    const struct bytes at = {(const uint8_t *)name, (size_t)len};
+    const uint64_t place = key % 1000 == 1 ? key - 1 : key;
+
+    return node_new(arena, 0,
+                    &(struct node_content){.what = NODE_RECORD,
+                                           .place = place * 0x9E3779B97F4A7C15 >> 2,
+                                           .key = at,
+                                           .type = ITEM_STRING,
+                                           .change = {version}});
+}
+
+static struct node *find(const struct index *x, const struct node *like)
+{
+    const uint64_t *entry = index_find(x, like->place, node_key(like));
+    return entry != NULL ? index_node(entry) : NULL;
+}
+
+static void each_key_is_found_while_it_grows_and_keys_come_and_go(void **state)
+{
+    (void)state;
+    struct mem mem = mem_for_test(), own = mem_for_test();
+    struct grave grave = {.mem = &mem};
+    struct arena arena = {.grave = &grave}, probes = {.grave = &grave};
+    struct index index = {.mem = &own};
+    struct prng rng = prng_seed(3);
+    struct node **newest = calloc(KEYS, sizeof *newest);
+    uint64_t living = 0;
+
+    for (uint32_t i = 0; i < STEPS; i++) {
+        const uint32_t key = (uint32_t)prng_below(&rng, i < KEYS ? i + 1 : KEYS);
+        const struct node *probe = version_new(&probes, key, i);
+
+        assert_ptr_equal(find(&index, probe), newest[key]);
+        index_expect(&index, probe->place);
+        index_expect_nodes(&index, &probe->place, 1);
+        if (newest[key] == NULL) {
+            newest[key] = version_new(&arena, key, i);
+            index_add(&index, newest[key]);
+            living++;
+        } else if (prng_chance(&rng, 300)) {
+            index_remove(&index, index_entry(&index, newest[key]));
+            newest[key] = NULL;
+            living--;
+        } else {
+            struct node *n = version_new(&arena, key, i);
+            index_replace(index_find(&index, n->place, node_key(n)), n);
+            assert_null(index_entry(&index, newest[key]));
+            newest[key] = n;
+        }
+        arena_rewind(&probes);
+    }
+    assert_int_equal(index.used, living);
+    assert_true(own.used < living * 16);
+    for (uint32_t key = 0; key < KEYS; key++) {
+        assert_ptr_equal(find(&index, version_new(&probes, key, 0)), newest[key]);
+        arena_rewind(&probes);
+    }
+
+    index_clear(&index);
+    assert_null(find(&index, version_new(&probes, 0, 0)));
+    arena_release_all(&arena);
+    arena_release_all(&probes);
+    grave_empty(&grave, UINT32_MAX);
+    assert_int_equal(mem.used, 0);
+    assert_int_equal(own.used, 0);
+    free(newest);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(each_key_is_found_while_it_grows_and_keys_come_and_go),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,86 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "unit.h"
+
+#include <stdlib.h>
+
+#include "base/prng.h"
+#include "mem_test_alloc.h"
+#include "store/memory/runs.h"
+
+enum { MOST = 50000 };
+
+/* Those with the same key come in falling order. */
+static int the_greater_first(const void *ctx, uint32_t a, uint32_t b)
+{
+    (void)ctx;
+    return a > b ? -1 : a < b;
+}
+
+static int compare(const void *a, const void *b)
+{
+    const struct runs_item *x = a, *y = b;
+
+    if (x->key != y->key) return x->key < y->key ? -1 : 1;
+    return the_greater_first(NULL, x->number, y->number);
+}
+
+static void expect_same(const struct runs *r, const struct runs_item *sorted, uint32_t n,
+                        uint64_t from)
+{
+    static struct runs_walk near; /* of other runs, as a rule */
+    struct runs_walk walk = near = runs_from(r, from, &near);
+    struct runs_item item;
+
+    for (uint32_t i = 0; i < n; i++) {
+        if (sorted[i].key < from) continue;
+        assert_true(runs_next(r, &walk, &item));
+        assert_int_equal(item.key, sorted[i].key);
+        assert_int_equal(item.number, sorted[i].number);
+    }
+    assert_false(runs_next(r, &walk, &item));
+}
+
+/* Keys of 64 bits, of few bits, and all the same; one at a time, and thousands. */
+static void they_are_in_order_however_they_came(void **state)
+{
+    (void)state;
+    struct mem mem = mem_for_test();
+    struct prng rng = prng_seed(5);
+    struct runs_item *sorted = malloc(MOST * sizeof *sorted);
+    struct runs_item *batch = malloc(MOST * sizeof *batch);
+
+    for (uint32_t round = 0; round < 60; round++) {
+        struct runs r = {.mem = &mem, .tie = the_greater_first};
+        const uint32_t shift = (uint32_t)prng_below(&rng, 64);
+        uint32_t n = 0;
+
+        while (n < MOST / 60 * (round + 1)) {
+            const uint32_t most = prng_chance(&rng, 500) ? 5 : 5000;
+            uint32_t len = 1 + (uint32_t)prng_below(&rng, most);
+            if (len > MOST - n) len = MOST - n;
+            for (uint32_t i = 0; i < len; i++)
+                batch[i] = sorted[n + i] = (struct runs_item){prng_next(&rng) >> shift,
+                                                              n + i};
+            n += len;
+            runs_add(&r, batch, len);
+        }
+        qsort(sorted, n, sizeof *sorted, compare);
+        expect_same(&r, sorted, n, 0);
+        expect_same(&r, sorted, n, sorted[n / 2].key);
+        for (uint32_t i = 0; i < 10; i++)
+            expect_same(&r, sorted, n, sorted[n - n / (i + 2)].key + i % 2);
+        expect_same(&r, sorted, n, sorted[n - 1].key + 1);
+        runs_free(&r);
+    }
+    assert_int_equal(mem.used, 0);
+    free(sorted);
+    free(batch);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(they_are_in_order_however_they_came),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

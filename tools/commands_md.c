@@ -30,9 +30,9 @@ struct refusal {
 };
 
 static const struct refusal refusals[] = {
-#define OUTCOME(name_, code_, retry_, text_) {code_, #retry_, text_},
+#define ERROR_CODE(name_, code_, retry_, text_) {code_, #retry_, text_},
 #include "data/error_code.def"
-#undef OUTCOME
+#undef ERROR_CODE
 };
 enum { REFUSALS = sizeof refusals / sizeof *refusals };
 

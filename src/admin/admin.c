@@ -12,10 +12,10 @@
 
 struct server_id admin_leader(const struct server *s, struct group_id group)
 {
-    const struct slot *slot = server_slot_find(s, group);
+    const struct group_state *gs = server_group_state_find(s, group);
 
-    if (slot == NULL) return (struct server_id){0};
-    return slot->shard != NULL ? shard_leader(slot->shard) : slot->route->hint;
+    if (gs == NULL) return (struct server_id){0};
+    return gs->shard != NULL ? shard_leader(gs->shard) : gs->route->hint;
 }
 
 void admin_address(struct bytes text, struct address *out)
@@ -118,7 +118,7 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out,
 
     *position = 0;
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        const struct shard *shard = s->all_slots[i]->shard;
+        const struct shard *shard = s->all_groups[i]->shard;
         struct raft_peer peer;
         if (shard == NULL) continue;
         const uint64_t applied = shard_applied(shard).v;
@@ -157,7 +157,8 @@ static void reply_replica(const struct server *s, struct server_id master,
     reply_int(r, (int64_t)position);
 }
 
-static void reply_role(const struct server *s, const struct asker *c, struct reply *r)
+static void reply_role(const struct server *s, const struct client_ctx *c,
+                       struct reply *r)
 {
     const struct present as = present_to(s, c);
     struct admin_replica *all;
@@ -185,7 +186,7 @@ static void reply_role(const struct server *s, const struct asker *c, struct rep
 
 /* ---- who answers what ---- */
 
-void admin_command(struct server *s, struct asker *c, const struct command *command,
+void admin_command(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct reply *r)
 {
     const char *refusal = present_refusal(s, c, command);

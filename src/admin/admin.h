@@ -7,9 +7,9 @@
  *   report.c        KEYSPACE DIGEST and SHARD LIST; health.h KEYSPACE HEALTH
  *   backup.h        shards' keys given out, piece after piece
  *
- *     struct reply r = answer_now(asker);
+ *     struct reply r = pending_reply_now(asker);
  *     admin_command(s, asker, command, args, n_args, &r);       one reply, at once
- *     answer_now_done(s, asker);
+ *     pending_reply_now_done(s, asker);
  *
  * D1  nothing here changes what a client of keys sees, but for CONFIG SET
  */
@@ -26,7 +26,7 @@ struct clients_figures { /* by the room of connections, for INFO */
 typedef void clients_figures_fn(const struct server *s, struct clients_figures *out);
 
 struct admin {
-    struct asker *asking;           /* whose command admin.c answers */
+    struct client_ctx *asking;      /* whose command admin.c answers */
     uint64_t deal_seen, deal_epoch; /* cluster.c */
     struct backup *backups;
     uint32_t n_backups; /* clients that take copies */
@@ -34,7 +34,7 @@ struct admin {
 };
 
 /* ---- admin.c: writes one reply ---- */
-void admin_command(struct server *s, struct asker *c, const struct command *command,
+void admin_command(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct reply *r);
 struct server_id admin_leader(const struct server *s,
                               struct group_id group); /* 0: unknown */
@@ -93,7 +93,7 @@ struct present {
 };
 /* Returns the Redis version that HELLO and INFO report. */
 const char *present_version(const struct server *s);
-struct present present_to(const struct server *s, const struct asker *c);
+struct present present_to(const struct server *s, const struct client_ctx *c);
 /* Masters under --present cluster: the members that steer_offers() accepts, by their ids.  The
  * slots are dealt out evenly in this order.  So servers that reach the same ones tell the same. */
 struct deal {
@@ -104,9 +104,9 @@ void present_deal(const struct server *s, struct deal *out);
 /* Of the i-th master; those of the next begin at `end`. */
 struct slot_range deal_slots(const struct deal *d, uint32_t i);
 /* Slots whose keys this connection is told of by commands that tell of all. */
-struct slot_range present_slots(const struct server *s, const struct asker *c);
+struct slot_range present_slots(const struct server *s, const struct client_ctx *c);
 /* Notes what a command shows of its client.  NULL, or the error by which it is answered. */
-const char *present_refusal(const struct server *s, struct asker *c,
+const char *present_refusal(const struct server *s, struct client_ctx *c,
                             const struct command *command);
 
 /* Another server as ROLE and INFO tell of it, if it can be reached.  Positions are sums
@@ -135,18 +135,18 @@ void admin_latency(struct server *s, const struct command *command,
 void admin_servers(struct server *s, struct reply *r); /* servers.c */
 
 /* ---- report.c: answered once every server was heard, or is known to be silent ---- */
-void admin_digest(struct server *s, struct asker *c, struct bytes name);
-void admin_shard_list(struct server *s, struct asker *c, const struct bytes *args,
+void admin_digest(struct server *s, struct client_ctx *c, struct bytes name);
+void admin_shard_list(struct server *s, struct client_ctx *c, const struct bytes *args,
                       uint32_t n_args);
-void admin_health(struct server *s, struct asker *c, const struct bytes *args,
+void admin_health(struct server *s, struct client_ctx *c, const struct bytes *args,
                   uint32_t n_args); /* health.c */
 
 /* ---- backup.c ---- */
-void backup_command(struct server *s, struct asker *c, const struct command *command,
+void backup_command(struct server *s, struct client_ctx *c, const struct command *command,
                     const struct bytes *args, uint32_t n_args);
 void backup_end(struct server *s,
-                struct asker *c); /* of a client that has one, or none */
-void backups_turn(struct server *s);
+                struct client_ctx *c); /* of a client that has one, or none */
+void backups_on_iteration(struct server *s);
 void backups_free(struct server *s);
 
 /* ---- life ---- */

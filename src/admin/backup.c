@@ -55,12 +55,12 @@ static void backup_free(struct server *s, struct backup *b)
     s->admin->n_backups--;
     source_close(b);
     backup_let_go(s, b);
-    b->asker->backup = NULL;
+    b->client_ctx->backup = NULL;
     mem_free(s->mem, b->parts, b->parts_cap * sizeof *b->parts);
     mem_free(s->mem, b, sizeof *b);
 }
 
-void backup_end(struct server *s, struct asker *c)
+void backup_end(struct server *s, struct client_ctx *c)
 {
     if (c->backup != NULL) backup_free(s, c->backup);
 }
@@ -71,16 +71,16 @@ void backups_free(struct server *s)
         backup_free(s, s->admin->backups);
 }
 
-struct backup *backup_new(struct server *s, struct asker *c)
+struct backup *backup_new(struct server *s, struct client_ctx *c)
 {
     if (s->admin->n_backups >= BACKUPS_MAX) {
-        asker_error(s, c,
-                    "FULL this server gives out as many copies as it may at a time; "
-                    "try again later");
+        client_ctx_error(s, c,
+                         "FULL this server gives out as many copies as it may at a time; "
+                         "try again later");
         return NULL;
     }
     struct backup *b = mem_zero(s->mem, sizeof *b);
-    b->asker = c;
+    b->client_ctx = c;
     b->next = s->admin->backups;
     s->admin->backups = c->backup = b;
     s->admin->n_backups++;
@@ -122,7 +122,7 @@ static bool is_known(const struct server *s, struct group_id group)
 static void give(struct server *s, struct backup *b, struct group_id group,
                  struct store_export *source, struct reply *r)
 {
-    const struct asker *c = b->asker;
+    const struct client_ctx *c = b->client_ctx;
 
     source_close(b);
     b->group = group;
@@ -139,36 +139,37 @@ static void give(struct server *s, struct backup *b, struct group_id group,
 static void open(struct server *s, struct begin *w)
 {
     struct reply r = {&w->task.answer->bytes, w->task.resp};
-    struct store_export *source = shard_export(server_slot_find(s, w->group)->shard);
+    struct store_export *source = shard_export(
+        server_group_state_find(s, w->group)->shard);
 
     if (source == NULL) {
         reply_error(&r, "ERR too many readers of the engine are open; try again later");
         return;
     }
     check(store_export_base(source).index.v >= w->wanted.v);
-    give(s, w->task.answer->asker->backup, w->group, source, &r);
+    give(s, w->task.answer->client_ctx->backup, w->group, source, &r);
 }
 
 /* Waits for a checkpoint of all that the log held.  True: there is one, or never will
  * be. */
 static bool is_written(struct server *s, struct begin *w)
 {
-    struct slot *slot = server_slot_find(s, w->group);
+    struct group_state *gs = server_group_state_find(s, w->group);
     struct term term;
 
-    if (slot_replica(slot) == NULL || !is_known(s, w->group))
-        return task_fail(&w->task, OUTCOME_NOLEADER);
-    struct store *store = shard_store(slot->shard);
+    if (group_state_replica(gs) == NULL || !is_known(s, w->group))
+        return task_fail(&w->task, ERROR_NOLEADER);
+    struct store *store = shard_store(gs->shard);
     if (store_base(store).index.v >= w->wanted.v && store_mixed(store, &term).v == 0) {
         open(s, w);
         return true;
     }
-    if (shard_applied(slot->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns)
+    if (shard_applied(gs->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns)
         return false;
     w->ask_at.ns = s->now.ns + ASK_AGAIN_MS * MS_NS;
-    if (shard_busy(slot->shard)) return false;
-    shard_want_checkpoint(slot->shard);
-    slot_touch(s, slot);
+    if (shard_busy(gs->shard)) return false;
+    shard_want_checkpoint(gs->shard);
+    group_state_touch(s, gs);
     return false;
 }
 
@@ -176,29 +177,30 @@ static bool is_written(struct server *s, struct begin *w)
 static bool is_swept(struct server *s, struct begin *w)
 {
     const struct meta_shard *record = meta_shard(&s->meta, w->group);
-    struct slot *slot = server_slot_find(s, w->group);
+    struct group_state *gs = server_group_state_find(s, w->group);
 
-    if (slot_replica(slot) == NULL || record == NULL || !shard_is_acceptor(slot->shard))
+    if (group_state_replica(gs) == NULL || record == NULL ||
+        !shard_is_acceptor(gs->shard))
         return true;
-    if (w->sweep != 0 && shard_swept(slot->shard, w->sweep)) return true;
-    if (!shard_sweeps(slot->shard)) {
-        w->sweep = shard_sweep(slot->shard, record->slot_first, record->slot_last);
-        slot_touch(s, slot);
+    if (w->sweep != 0 && shard_swept(gs->shard, w->sweep)) return true;
+    if (!shard_sweeps(gs->shard)) {
+        w->sweep = shard_sweep(gs->shard, record->slot_first, record->slot_last);
+        group_state_touch(s, gs);
     }
-    w->wanted = shard_status(slot->shard).last;
+    w->wanted = shard_status(gs->shard).last;
     return false;
 }
 
 static bool begin_step(struct server *s, struct task *t)
 {
     struct begin *w = (struct begin *)(void *)t;
-    const struct slot *slot = server_slot_find(s, w->group);
+    const struct group_state *gs = server_group_state_find(s, w->group);
 
     if (t->deadline.ns == 0) {
         /* A majority has confirmed that this server led when BEGIN came, or nobody has. */
-        if (t->last.outcome != OUTCOME_NONE) return task_fail(t, t->last.outcome);
-        if (!slot_leads(slot) || shard_term(slot->shard).v != w->term.v)
-            return task_fail(t, OUTCOME_NOLEADER);
+        if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
+        if (!group_state_leads(gs) || shard_term(gs->shard).v != w->term.v)
+            return task_fail(t, ERROR_NOLEADER);
         t->deadline.ns = s->now.ns + WAIT_MS * MS_NS;
     }
     return is_swept(s, w) && is_written(s, w);
@@ -216,24 +218,24 @@ static void begin_too_late(struct server *s, struct task *t)
 
 static void begin_end(struct server *s, struct task *t)
 {
-    struct asker *c = t->answer->asker;
+    struct client_ctx *c = t->answer->client_ctx;
 
     if (c != NULL && c->backup != NULL && c->backup->source == NULL) backup_end(s, c);
 }
 
 /* Where the leader is, in Redis Cluster's words; nothing is known of it: NOLEADER. */
-static void moved(struct server *s, struct asker *c, const struct meta_shard *shard)
+static void moved(struct server *s, struct client_ctx *c, const struct meta_shard *shard)
 {
     const struct server_id leader = admin_leader(s, shard->group);
     const struct meta_server *server = meta_server(&s->meta, leader);
     char text[META_ADDRESS_MAX + 32];
 
     if (server == NULL || leader.v == s->identity.server.v) {
-        asker_outcome(s, c, OUTCOME_NOLEADER);
+        client_ctx_error_code(s, c, ERROR_NOLEADER);
         return;
     }
     snprintf(text, sizeof text, "MOVED %u %s", shard->slot_first, server->client.at);
-    asker_error(s, c, text);
+    client_ctx_error(s, c, text);
 }
 
 struct group_id backup_shard(struct bytes number)
@@ -244,13 +246,14 @@ struct group_id backup_shard(struct bytes number)
     return (struct group_id){is_number ? (uint32_t)v : META_GROUP};
 }
 
-bool backup_is_here(struct server *s, struct asker *c, struct group_id group)
+bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id group)
 {
     if (group.v == META_GROUP || !is_known(s, group)) {
-        asker_error(s, c, "ERR there is no such shard; SHARD LIST shows those there are");
+        client_ctx_error(s, c,
+                         "ERR there is no such shard; SHARD LIST shows those there are");
         return false;
     }
-    if (slot_leads(server_slot_find(s, group))) return true;
+    if (group_state_leads(server_group_state_find(s, group))) return true;
     moved(s, c, meta_shard(&s->meta, group));
     return false;
 }
@@ -266,14 +269,14 @@ struct request *backup_round(struct server *s, struct group_id group)
     return r;
 }
 
-static void tell_ended(struct server *s, struct asker *c)
+static void tell_ended(struct server *s, struct client_ctx *c)
 {
-    asker_error(s, c,
-                "ERR the copy was ended: for a minute nothing was asked of it, or "
-                "it went on by less than 1 MB in a second; begin again");
+    client_ctx_error(s, c,
+                     "ERR the copy was ended: for a minute nothing was asked of it, or "
+                     "it went on by less than 1 MB in a second; begin again");
 }
 
-static void begin(struct server *s, struct asker *c, struct bytes number)
+static void begin(struct server *s, struct client_ctx *c, struct bytes number)
 {
     const struct group_id group = backup_shard(number);
     struct store_export *fixed = backup_fixed(c->backup, group);
@@ -283,9 +286,9 @@ static void begin(struct server *s, struct asker *c, struct bytes number)
         fixed = NULL;
     }
     if (fixed != NULL) {
-        struct reply r = answer_now(c);
+        struct reply r = pending_reply_now(c);
         give(s, c->backup, group, fixed, &r);
-        answer_now_done(s, c);
+        pending_reply_now_done(s, c);
         return;
     }
     if (c->backup != NULL && c->backup->ended && c->backup->n_parts > 0) {
@@ -299,7 +302,7 @@ static void begin(struct server *s, struct asker *c, struct bytes number)
                                           .too_late = begin_too_late,
                                           .end = begin_end};
     struct begin *w = task_new(s, c, &kind);
-    const struct raft_info info = shard_status(server_slot_find(s, group)->shard);
+    const struct raft_info info = shard_status(server_group_state_find(s, group)->shard);
 
     w->group = group;
     w->term = info.term;
@@ -310,12 +313,12 @@ static void begin(struct server *s, struct asker *c, struct bytes number)
 
 /* ---- NEXT ---- */
 
-static void next(struct server *s, struct asker *c)
+static void next(struct server *s, struct client_ctx *c)
 {
     struct backup *b = c->backup;
 
     if (b == NULL || (b->source == NULL && !b->ended)) {
-        asker_error(s, c, "ERR no copy has been begun here; BACKUP BEGIN shard");
+        client_ctx_error(s, c, "ERR no copy has been begun here; BACKUP BEGIN shard");
         return;
     }
     if (b->ended) {
@@ -323,17 +326,17 @@ static void next(struct server *s, struct asker *c)
         return;
     }
     if (!mem_room(s->mem, 2 * GIVEN_BYTES)) {
-        asker_outcome(s, c, OUTCOME_FULL_MEMORY);
+        client_ctx_error_code(s, c, ERROR_FULL_MEMORY);
         return;
     }
     struct buf piece = buf_new(s->mem);
     const bool any = store_export_read(b->source, GIVEN_BYTES, &piece);
-    struct reply r = answer_now(c);
+    struct reply r = pending_reply_now(c);
     if (any)
         reply_bulk(&r, buf_bytes(&piece));
     else
         reply_null(&r);
-    answer_now_done(s, c);
+    pending_reply_now_done(s, c);
     b->given += piece.len;
     b->used = s->now;
     buf_free(&piece);
@@ -351,21 +354,21 @@ static bool is_too_old(const struct server *s, const struct backup *b)
            s->now.ns - b->used.ns > IDLE_MS * MS_NS;
 }
 
-void backups_turn(struct server *s)
+void backups_on_iteration(struct server *s)
 {
     for (struct backup *b = s->admin->backups; b != NULL; b = b->next) {
-        backup_hold_turn(s, b);
+        backup_hold_on_iteration(s, b);
         if (!is_too_old(s, b)) continue;
         server_log(s, LOG_WARNING,
                    "the copy that client %llu takes was ended: it is too slow",
-                   (unsigned long long)b->asker->number);
+                   (unsigned long long)b->client_ctx->number);
         source_close(b);
         backup_let_go(s, b);
         b->ended = true;
     }
 }
 
-void backup_command(struct server *s, struct asker *c, const struct command *command,
+void backup_command(struct server *s, struct client_ctx *c, const struct command *command,
                     const struct bytes *args, uint32_t n_args)
 {
     switch ((int)command->id) {
@@ -375,7 +378,7 @@ void backup_command(struct server *s, struct asker *c, const struct command *com
     case COMMAND_BACKUP_NEXT: next(s, c); return;
     default:
         backup_end(s, c);
-        asker_simple(s, c, "OK");
+        client_ctx_simple(s, c, "OK");
         return;
     }
 }

@@ -17,7 +17,7 @@ struct backup_part {
 };
 
 struct backup {
-    struct asker *asker;
+    struct client_ctx *client_ctx;
     struct backup_part *parts; /* that HOLD named */
     uint32_t n_parts, parts_cap;
     struct instant held_until;   /* 0: nothing is held, or all of it is frozen */
@@ -31,19 +31,19 @@ struct backup {
 };
 
 /* NULL: there are as many as may be, and the client was told. */
-struct backup *backup_new(struct server *s, struct asker *c);
+struct backup *backup_new(struct server *s, struct client_ctx *c);
 struct group_id backup_shard(
     struct bytes number); /* META_GROUP: it is no number of one */
 /* False: there is none, or it is led elsewhere, and the client was told. */
-bool backup_is_here(struct server *s, struct asker *c, struct group_id group);
+bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id group);
 /* Asks a majority whether this server leads. */
 struct request *backup_round(struct server *s, struct group_id group);
 
 /* ---- hold.c ---- */
-void backup_hold(struct server *s, struct asker *c, const struct bytes *args,
+void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args,
                  uint32_t n_args);
-void backup_fix(struct server *s, struct asker *c);
+void backup_fix(struct server *s, struct client_ctx *c);
 void backup_let_go(struct server *s, struct backup *b);
 /* The copy that FIX took; NULL: it took none of this shard, or it was begun before. */
 struct store_export *backup_fixed(struct backup *b, struct group_id group);
-void backup_hold_turn(struct server *s, struct backup *b);
+void backup_hold_on_iteration(struct server *s, struct backup *b);

@@ -100,10 +100,12 @@ static uint64_t epoch(const struct told *t)
     if (t->deal.n > 0) return epoch_of_deal(s, &t->deal);
 
     const struct meta_shard *shard = admin_default_shard(s, 0);
-    const struct slot *slot = shard == NULL ? NULL : server_slot_find(s, shard->group);
+    const struct group_state *gs = shard == NULL
+                                       ? NULL
+                                       : server_group_state_find(s, shard->group);
 
-    if (slot == NULL) return 0;
-    return slot->shard != NULL ? shard_term(slot->shard).v : slot->route->hint_term.v;
+    if (gs == NULL) return 0;
+    return gs->shard != NULL ? shard_term(gs->shard).v : gs->route->hint_term.v;
 }
 
 static void node_slots(const struct told *t, struct server_id id, struct buf *out)
@@ -128,7 +130,7 @@ static bool is_host_name(const char *host)
 
 /* `sennit status` of 0.1.0 reads servers' names there.  It is known by what no library does: it
  * asks twice at once, and before that nothing but AUTH; or it has asked SERVER LIST. */
-static bool reads_names(const struct server *s, struct asker *c)
+static bool reads_names(const struct server *s, struct client_ctx *c)
 {
     const uint64_t before = s->config.password.len > 0 ? 1 : 0;
 
@@ -184,11 +186,11 @@ static void nodes(const struct told *t, struct reply *r)
 /* 0: nobody, as far as this server can know.  Without a replica it hears of no election. */
 static struct server_id leads(const struct server *s, const struct meta_shard *shard)
 {
-    const struct slot *slot = server_slot_find(s, shard->group);
+    const struct group_state *gs = server_group_state_find(s, shard->group);
     const struct server_id master = admin_master(s, shard);
 
     if (outage_is_cut_off(s, shard->group)) return (struct server_id){0};
-    if (slot != NULL && slot->shard != NULL) return admin_leader(s, shard->group);
+    if (gs != NULL && gs->shard != NULL) return admin_leader(s, shard->group);
     return admin_is_up(s, master) ? master : (struct server_id){0};
 }
 
@@ -267,13 +269,13 @@ static void slots(const struct told *t, struct reply *r)
 static uint64_t offset_of(const struct server *s, const struct meta_shard *shard,
                           struct server_id id)
 {
-    const struct slot *slot = server_slot_find(s, shard->group);
+    const struct group_state *gs = server_group_state_find(s, shard->group);
     struct raft_peer peer;
 
-    if (slot == NULL || slot->shard == NULL) return 0;
-    if (id.v != s->identity.server.v && raft_peer_of(shard_raft(slot->shard), id, &peer))
+    if (gs == NULL || gs->shard == NULL) return 0;
+    if (id.v != s->identity.server.v && raft_peer_of(shard_raft(gs->shard), id, &peer))
         return peer.match.v;
-    return shard_applied(slot->shard).v;
+    return shard_applied(gs->shard).v;
 }
 
 /* Where slots are dealt out, positions are those of the first shard. */

@@ -133,7 +133,7 @@ static bool is_fit(const struct server *s, const struct setting *at, struct byte
 static void set(struct server *s, const struct bytes *pairs, uint32_t n, struct reply *r)
 {
     if (n % 2 != 0) {
-        reply_errorf(r, outcome_row(OUTCOME_ARITY)->text, "config|set");
+        reply_errorf(r, error_row(ERROR_ARITY)->text, "config|set");
         return;
     }
     for (uint32_t i = 0; i < n; i += 2) {

@@ -11,9 +11,9 @@
 
 enum { NAMES_SHOWN = 3, NAMES_TEXT = (NAMES_SHOWN + 1) * (META_NAME_MAX + 2) };
 
-static bool is_damaged_alone(struct bytes trouble)
+static bool is_damaged_alone(struct bytes problem)
 {
-    return bytes_equal(trouble, bytes_of_str(refusal_text(SHARD_DAMAGED)));
+    return bytes_equal(problem, bytes_of_str(refusal_text(SHARD_DAMAGED)));
 }
 
 /* ---- a shard ---- */
@@ -61,7 +61,7 @@ static bool leads_rather(const struct around *a, const struct report_row *row)
 {
     if (a->has_sites)
         return (row->role == REPORT_SITE || row->role == REPORT_ACCEPTOR) &&
-               (a->lead == NULL || (row->trouble.len == 0 && a->lead->trouble.len > 0));
+               (a->lead == NULL || (row->problem.len == 0 && a->lead->problem.len > 0));
     return row->role == REPORT_LEADER &&
            (a->lead == NULL || row->term.v > a->lead->term.v);
 }
@@ -101,10 +101,10 @@ static void sort_voters(struct around *a)
         const struct report_row *row = row_at(a, id);
         if (!has_answered(a, id)) {
             a->silent.all[a->silent.n++] = id;
-        } else if (row == NULL || row->trouble.len > 0 ||
+        } else if (row == NULL || row->problem.len > 0 ||
                    (a->lead != NULL && row != a->lead && !a->has_sites &&
                     row->leader.v != a->leader.v)) {
-            if (a->ailing.n == 0 && row != NULL) a->ails = row->trouble;
+            if (a->ailing.n == 0 && row != NULL) a->ails = row->problem;
             a->ailing.all[a->ailing.n++] = id;
         }
     }
@@ -139,7 +139,7 @@ static uint32_t able(const struct around *a)
 static void look_at_members(struct server *s, const struct gather *g,
                             const struct meta_shard *shard, struct around *a)
 {
-    const struct slot *slot = server_slot_find(s, shard->group);
+    const struct group_state *gs = server_group_state_find(s, shard->group);
     struct raft_info info = {.role = RAFT_FOLLOWER};
 
     *a = (struct around){.server = s, .gather = g, .shard = shard};
@@ -147,7 +147,7 @@ static void look_at_members(struct server *s, const struct gather *g,
     a->has_sites = meta_has_sites(&s->meta, shard);
     a->agree = meta_has_acceptors(&s->meta, shard);
     find_leader(a);
-    if (slot_replica(slot) != NULL && !a->has_sites) info = shard_status(slot->shard);
+    if (group_state_replica(gs) != NULL && !a->has_sites) info = shard_status(gs->shard);
     if (info.config.n_voters > 0) {
         look_at_set(a, info.config.voters, info.config.n_voters, &info.config.rules);
         if (info.config.n_old > 0)
@@ -298,14 +298,14 @@ static void say_leaderless(const struct around *a, struct health *h)
 /* The leader has the word, and a missing voter may be why. */
 static void say_refused(const struct around *a, struct health *h)
 {
-    const struct bytes trouble = a->refusal;
+    const struct bytes problem = a->refusal;
     struct health missing = {.why = ""};
 
     if (a->silent.n > 0) say_missing(a, &missing);
     say(h->why, "%s%s says: %.*s%s%s", meta_server_name(&a->server->meta, a->leader),
-        a->has_sites ? "" : ", which leads it,", (int)trouble.len,
-        (const char *)trouble.at, a->silent.n > 0 ? "; " : "", missing.why);
-    say(h->help, "%s", refusal_help(trouble));
+        a->has_sites ? "" : ", which leads it,", (int)problem.len,
+        (const char *)problem.at, a->silent.n > 0 ? "; " : "", missing.why);
+    say(h->help, "%s", refusal_help(problem));
 }
 
 static void say_too_few(const struct around *a, uint32_t servers, struct health *h)
@@ -360,9 +360,9 @@ static void say_by_choice(const struct around *a, struct health *h)
 /* The leader says it itself, but for one of 0.1.0 that lacks followers. */
 static struct bytes refusal_of(const struct around *a)
 {
-    if (a->lead == NULL || a->has_sites || a->lead->trouble.len > 0 || a->voters.n == 1 ||
+    if (a->lead == NULL || a->has_sites || a->lead->problem.len > 0 || a->voters.n == 1 ||
         a->voters.n - a->silent.n >= acked_by(&a->rules, a->voters.n))
-        return a->lead == NULL ? BYTES_OF("") : a->lead->trouble;
+        return a->lead == NULL ? BYTES_OF("") : a->lead->problem;
     return bytes_of_str(refusal_text(SHARD_LONELY));
 }
 
@@ -578,7 +578,7 @@ static void health_reply(struct server *s, const struct gather *g, struct reply 
     health_free(s, &l);
 }
 
-void admin_health(struct server *s, struct asker *c, const struct bytes *args,
+void admin_health(struct server *s, struct client_ctx *c, const struct bytes *args,
                   uint32_t n_args)
 {
     admin_ask_replicas(s, c, args, n_args, health_reply);

@@ -22,28 +22,29 @@ struct fix {
 
 static struct shard *shard_of(const struct server *s, const struct backup_part *p)
 {
-    return slot_replica(server_slot_find(s, p->group));
+    return group_state_replica(server_group_state_find(s, p->group));
 }
 
 static enum hold_state held(const struct server *s, const struct backup *b, uint32_t i)
 {
     const struct shard *shard = shard_of(s, &b->parts[i]);
 
-    return shard == NULL ? HOLD_NONE : shard_held(shard, b->asker->number);
+    return shard == NULL ? HOLD_NONE : shard_held(shard, b->client_ctx->number);
 }
 
 void backup_let_go(struct server *s, struct backup *b)
 {
     for (uint32_t i = 0; i < b->n_parts; i++) {
         struct backup_part *p = &b->parts[i];
-        if (held(s, b, i) != HOLD_NONE) shard_let_go(shard_of(s, p), b->asker->number);
+        if (held(s, b, i) != HOLD_NONE)
+            shard_let_go(shard_of(s, p), b->client_ctx->number);
         if (p->copy != NULL) store_export_close(p->copy);
         p->copy = NULL;
     }
     b->held_until.ns = 0;
 }
 
-void backup_hold_turn(struct server *s, struct backup *b)
+void backup_hold_on_iteration(struct server *s, struct backup *b)
 {
     uint32_t n_free = 0;
 
@@ -60,7 +61,7 @@ void backup_hold_turn(struct server *s, struct backup *b)
 
 static bool hold_step(struct server *s, struct task *t)
 {
-    const struct backup *b = t->answer->asker->backup;
+    const struct backup *b = t->answer->client_ctx->backup;
     struct reply r = {&t->answer->bytes, t->resp};
 
     if (b->held_until.ns == 0) {
@@ -70,7 +71,7 @@ static bool hold_step(struct server *s, struct task *t)
     }
     for (uint32_t i = 0; i < b->n_parts; i++) {
         const enum hold_state state = held(s, b, i);
-        if (state == HOLD_NONE) return task_fail(t, OUTCOME_NOLEADER);
+        if (state == HOLD_NONE) return task_fail(t, ERROR_NOLEADER);
         if (state != HOLD_QUIET) return false;
     }
     reply_array(&r, b->n_parts);
@@ -84,16 +85,16 @@ static void hold_all(struct server *s, struct backup *b, const struct bytes *arg
                      uint32_t n_args)
 {
     for (uint32_t i = 0; i < n_args; i++) {
-        struct slot *slot = server_slot_find(s, backup_shard(args[i]));
-        if (!slot_leads(slot) || slot->group.v == META_GROUP ||
-            shard_is_site(slot->shard) || !shard_hold(slot->shard, b->asker->number))
+        struct group_state *gs = server_group_state_find(s, backup_shard(args[i]));
+        if (!group_state_leads(gs) || gs->group.v == META_GROUP ||
+            shard_is_site(gs->shard) || !shard_hold(gs->shard, b->client_ctx->number))
             continue;
-        b->parts[b->n_parts++].group = slot->group;
-        slot_touch(s, slot);
+        b->parts[b->n_parts++].group = gs->group;
+        group_state_touch(s, gs);
     }
 }
 
-void backup_hold(struct server *s, struct asker *c, const struct bytes *args,
+void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args,
                  uint32_t n_args)
 {
     static const struct task_kind kind = {.size = sizeof(struct task), .step = hold_step};
@@ -114,7 +115,7 @@ static void take_copies(struct server *s, struct backup *b, struct reply *r)
 {
     for (uint32_t i = 0; i < b->n_parts; i++) {
         struct backup_part *p = &b->parts[i];
-        p->copy = shard_take_copy(shard_of(s, p), b->asker->number);
+        p->copy = shard_take_copy(shard_of(s, p), b->client_ctx->number);
         if (p->copy != NULL) continue;
         backup_let_go(s, b);
         reply_error(r, "ERR too many readers of the engine are open; try again later");
@@ -127,10 +128,10 @@ static void take_copies(struct server *s, struct backup *b, struct reply *r)
 static bool fix_step(struct server *s, struct task *t)
 {
     struct fix *f = (struct fix *)(void *)t;
-    struct backup *b = t->answer->asker->backup;
+    struct backup *b = t->answer->client_ctx->backup;
     uint32_t n_written = 0;
 
-    if (t->last.outcome != OUTCOME_NONE) return task_fail(t, t->last.outcome);
+    if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
     if (f->n_asked < b->n_parts) {
         task_call(s, t, backup_round(s, b->parts[f->n_asked++].group));
         return false;
@@ -138,7 +139,7 @@ static bool fix_step(struct server *s, struct task *t)
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + WAIT_MS * MS_NS;
     for (uint32_t i = 0; i < b->n_parts; i++) {
         const enum hold_state state = held(s, b, i);
-        if (state == HOLD_NONE) return task_fail(t, OUTCOME_NOLEADER);
+        if (state == HOLD_NONE) return task_fail(t, ERROR_NOLEADER);
         n_written += state == HOLD_WRITTEN;
     }
     if (n_written < b->n_parts) return false;
@@ -159,13 +160,13 @@ static void fix_too_late(struct server *s, struct task *t)
 
 static void fix_end(struct server *s, struct task *t)
 {
-    const struct asker *c = t->answer->asker;
+    const struct client_ctx *c = t->answer->client_ctx;
 
     if (c != NULL && c->backup != NULL && c->backup->used.ns == 0)
         backup_let_go(s, c->backup);
 }
 
-void backup_fix(struct server *s, struct asker *c)
+void backup_fix(struct server *s, struct client_ctx *c)
 {
     static const struct task_kind kind = {.size = sizeof(struct fix),
                                           .step = fix_step,
@@ -176,21 +177,22 @@ void backup_fix(struct server *s, struct asker *c)
 
     if (b != NULL && b->n_parts > 0 && b->used.ns != 0 && !b->ended) {
         b->used = s->now; /* its client is still at those of another server */
-        asker_simple(s, c, "OK");
+        client_ctx_simple(s, c, "OK");
         return;
     }
     for (uint32_t i = 0; good && i < b->n_parts; i++) {
         good = held(s, b, i) == HOLD_QUIET;
         if (!good) break;
         shard_fix(shard_of(s, &b->parts[i]), c->number);
-        slot_touch(s, server_slot_find(s, b->parts[i].group));
+        group_state_touch(s, server_group_state_find(s, b->parts[i].group));
     }
     if (!good) {
         if (b != NULL) backup_let_go(s, b);
-        asker_error(s, c,
-                    "ERR nothing is held, or not any more: BACKUP HOLD shard [shard ...] "
-                    "names each "
-                    "shard once, and holds for 5 s");
+        client_ctx_error(
+            s, c,
+            "ERR nothing is held, or not any more: BACKUP HOLD shard [shard ...] "
+            "names each "
+            "shard once, and holds for 5 s");
         return;
     }
     struct fix *f = task_new(s, c, &kind);

@@ -47,7 +47,7 @@ struct info {
         forgets; /* of the one that has waited longest, and all that waits */
 
     uint32_t n_acceptors; /* shards here of MODE paxos, and sums over them */
-    uint64_t buckets, duels_lately, agree_waits;
+    uint64_t buckets, ballot_conflicts_recent, agree_waits;
 };
 
 /* Where clients add up what each master tells, keys are those of the shards led here. */
@@ -56,19 +56,19 @@ static void count_shards(struct info *i)
     if (i->counted) return;
     i->counted = true;
     for (uint32_t at = 0; at < i->s->n_slots; at++) {
-        const struct slot *slot = i->s->all_slots[at];
-        if (slot->shard == NULL) continue;
-        const struct store *store = shard_store(slot->shard);
-        const struct raft_info raft = shard_status(slot->shard);
-        const bool leads = shard_leads(slot->shard);
-        if (slot->group.v != META_GROUP && (leads || !i->as.deals))
-            i->keys[meta_group_database(&i->s->meta, slot->group)] += store_count(store);
-        i->table_bytes += store_table_bytes(store);
-        i->changes += shard_applied(slot->shard).v - store_base(store).index.v;
+        const struct group_state *gs = i->s->all_groups[at];
+        if (gs->shard == NULL) continue;
+        const struct store *store = shard_store(gs->shard);
+        const struct raft_info raft = shard_status(gs->shard);
+        const bool leads = shard_leads(gs->shard);
+        if (gs->group.v != META_GROUP && (leads || !i->as.deals))
+            i->keys[meta_group_database(&i->s->meta, gs->group)] += store_count(store);
+        i->table_bytes += store_memtable_bytes(store);
+        i->changes += shard_applied(gs->shard).v - store_base(store).index.v;
         i->power_losses += raft.power_losses;
         i->silent += raft.quiet;
-        i->locks += shard_locks(slot->shard);
-        i->led += leads && !shard_is_site(slot->shard);
+        i->locks += shard_locks(gs->shard);
+        i->led += leads && !shard_is_site(gs->shard);
         i->followed += !leads;
     }
 }
@@ -124,7 +124,7 @@ static void look_at_sites(struct info *i)
 
     i->sites = mem_zero(s->mem, s->meta.n_servers * sizeof *i->sites);
     for (uint32_t at = 0; at < s->n_slots; at++) {
-        struct shard *shard = s->all_slots[at]->shard;
+        struct shard *shard = s->all_groups[at]->shard;
         struct causal_site other;
         if (shard == NULL || !shard_is_site(shard) || shard_is_acceptor(shard)) continue;
         i->n_sites++;
@@ -141,12 +141,12 @@ static void look_at_sites(struct info *i)
 static void look_at_acceptors(struct info *i)
 {
     for (uint32_t at = 0; at < i->s->n_slots; at++) {
-        const struct slot *slot = i->s->all_slots[at];
-        if (slot->shard == NULL || !shard_is_acceptor(slot->shard)) continue;
-        const struct report_acceptor one = report_agreement(i->s, slot);
+        const struct group_state *gs = i->s->all_groups[at];
+        if (gs->shard == NULL || !shard_is_acceptor(gs->shard)) continue;
+        const struct report_acceptor one = report_agreement(i->s, gs);
         i->n_acceptors++;
         i->buckets += one.owned;
-        i->duels_lately += one.duels_lately;
+        i->ballot_conflicts_recent += one.ballot_conflicts_recent;
         i->agree_waits += one.waits;
     }
 }

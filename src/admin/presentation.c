@@ -15,14 +15,14 @@
 #include "admin/admin.h"
 #include "base/hash.h"
 
-static bool is_ours(const struct asker *c)
+static bool is_ours(const struct client_ctx *c)
 {
     return strcmp(c->lib_name, "sennit") == 0;
 }
 
 /* The setting, or what this client takes the server for.  Our own tools say that they are it, and
  * read CLUSTER NODES under each setting. */
-static enum server_present presented(const struct server *s, const struct asker *c)
+static enum server_present presented(const struct server *s, const struct client_ctx *c)
 {
     if (is_ours(c)) return PRESENT_CLUSTER;
     if (s->config.present != PRESENT_AUTO) return s->config.present;
@@ -42,7 +42,7 @@ static bool is_a_master(const struct server *s)
     return false;
 }
 
-struct present present_to(const struct server *s, const struct asker *c)
+struct present present_to(const struct server *s, const struct client_ctx *c)
 {
     const struct meta_shard *shard = admin_default_shard(s, 0);
     const enum server_present as = presented(s, c);
@@ -88,7 +88,7 @@ const char *present_version(const struct server *s)
     return s->config.limits.redis_compatibility ? "7.4.0" : REDIS_VERSION;
 }
 
-struct slot_range present_slots(const struct server *s, const struct asker *c)
+struct slot_range present_slots(const struct server *s, const struct client_ctx *c)
 {
     struct deal d = {0};
 
@@ -116,7 +116,7 @@ static enum client_shown shows(enum client_shown before, const struct command *c
     return before == SHOWN_NOTHING && looks ? SHOWN_LOOKS : before;
 }
 
-const char *present_refusal(const struct server *s, struct asker *c,
+const char *present_refusal(const struct server *s, struct client_ctx *c,
                             const struct command *command)
 {
     const enum server_present set = s->config.present;

@@ -129,12 +129,12 @@ static void digest_reply(struct server *s, const struct gather *g, struct reply 
     reply_rows(s, g, r, digest_rows);
 }
 
-void admin_digest(struct server *s, struct asker *c, struct bytes name)
+void admin_digest(struct server *s, struct client_ctx *c, struct bytes name)
 {
     const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, name);
 
     if (keyspace == NULL)
-        asker_outcome(s, c, OUTCOME_NOKEYSPACE);
+        client_ctx_error_code(s, c, ERROR_NOKEYSPACE);
     else
         gather_ask(s, c, REPORT_ASK_DIGESTS, keyspace->id, digest_reply);
 }
@@ -200,7 +200,7 @@ struct replica { /* -1: not known */
     struct server_id leader;
     struct term term;
     int64_t applied, commit, lag, keys;
-    struct bytes trouble;
+    struct bytes problem;
 };
 
 struct around { /* what is known of a shard as a whole */
@@ -218,7 +218,7 @@ struct around { /* what is known of a shard as a whole */
 static void look_around(struct server *s, const struct gather *g,
                         const struct meta_shard *shard, struct around *out)
 {
-    const struct slot *slot = server_slot_find(s, shard->group);
+    const struct group_state *gs = server_group_state_find(s, shard->group);
 
     *out = (struct around){.shard = shard, .gather = g};
     for (uint32_t i = 0; i < g->n_parts; i++) {
@@ -230,11 +230,11 @@ static void look_around(struct server *s, const struct gather *g,
     }
     out->leader = admin_leader(s, shard->group);
     out->rules = rules_asked(s, shard);
-    if (slot == NULL || slot->shard == NULL) return;
-    out->info = shard_status(slot->shard);
+    if (gs == NULL || gs->shard == NULL) return;
+    out->info = shard_status(gs->shard);
     out->rules = rules_of(&out->info.config);
     out->term = out->info.term;
-    if (out->info.role == RAFT_LEADER) out->raft = shard_raft(slot->shard);
+    if (out->info.role == RAFT_LEADER) out->raft = shard_raft(gs->shard);
 }
 
 static bool as_leader_sees(const struct around *a, struct server_id id,
@@ -269,16 +269,16 @@ static void told(const struct around *a, const struct report_row *row,
     out->commit = (int64_t)row->commit.v;
     out->lag = a->commit > row->applied.v ? (int64_t)(a->commit - row->applied.v) : 0;
     out->keys = (int64_t)row->keys;
-    out->trouble = row->trouble;
+    out->problem = row->problem;
     if (row->role == REPORT_LEADER && row->term.v < a->lead.v) {
         out->role = "unknown"; /* one leader for each shard */
-        out->trouble = BYTES_OF("it has not heard that another leads, in a newer term");
+        out->problem = BYTES_OF("it has not heard that another leads, in a newer term");
     }
-    if (out->trouble.len > 0 || !as_leader_sees(a, out->server, &p)) return;
+    if (out->problem.len > 0 || !as_leader_sees(a, out->server, &p)) return;
     if (p.snapshotting)
-        out->trouble = BYTES_OF("it is sent a snapshot");
-    else if (p.doubtful)
-        out->trouble = BYTES_OF("its log is damaged and being repaired");
+        out->problem = BYTES_OF("it is sent a snapshot");
+    else if (p.needs_repair)
+        out->problem = BYTES_OF("its log is damaged and being repaired");
 }
 
 /* Fills in a replica that sent no row.  A server that did not reply may be down, so its last
@@ -297,7 +297,7 @@ static void untold(const struct around *a, struct replica *out)
                             .commit = -1,
                             .lag = -1,
                             .keys = -1};
-    out->trouble = bytes_of_str(silence_of(part, "no replica there yet"));
+    out->problem = bytes_of_str(silence_of(part, "no replica there yet"));
     if (!as_leader_sees(a, out->server, &p)) return;
     const uint64_t commit = a->info.commit.v, last = a->info.last.v;
     if (replied) out->role = p.learner ? "learner" : "follower";
@@ -337,7 +337,7 @@ static void reply_replica(const struct server *s, const struct around *a,
     reply_pair_str(r, "durability", a->rules.durability);
     reply_pair_int(r, "copies", a->rules.copies);
     reply_pair_int(r, "settled", a->shard->settled);
-    reply_pair_bytes(r, "trouble", p->trouble);
+    reply_pair_bytes(r, "trouble", p->problem);
 }
 
 /* ---- SHARD LIST: sites, which have no leader ---- */
@@ -404,7 +404,7 @@ static void reply_site(const struct server *s, const struct gather *g,
     reply_pair_int(r, "conflicts", told ? (int64_t)site.conflicts : -1);
     reply_pair_int(r, "conflicts-minute", told ? (int64_t)site.conflicts_lately : -1);
     reply_pair_bytes(r, "trouble",
-                     told ? row->trouble
+                     told ? row->problem
                           : bytes_of_str(silence_of(part, "no replica there yet")));
 }
 
@@ -441,8 +441,8 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
         {"keys", told ? row->keys : 0},
         {"buckets", a.owned},
         {"ballots", a.taken},
-        {"duels", a.duels},
-        {"duels-minute", a.duels_lately},
+        {"duels", a.ballot_conflicts},
+        {"duels-minute", a.ballot_conflicts_recent},
         {"writes", a.writes},
         {"round-trips", a.trips},
         {"reads", a.reads},
@@ -459,7 +459,7 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
         reply_pair_int(r, figures[i].name, told ? (int64_t)figures[i].v : -1);
     reply_reaches(s, a, r);
     reply_pair_bytes(r, "trouble",
-                     told ? row->trouble
+                     told ? row->problem
                           : bytes_of_str(silence_of(part, "no replica there yet")));
 }
 
@@ -497,7 +497,7 @@ static void shards_reply(struct server *s, const struct gather *g, struct reply 
     reply_rows(s, g, r, shard_rows);
 }
 
-void admin_ask_replicas(struct server *s, struct asker *c, const struct bytes *args,
+void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                         uint32_t n_args, gather_reply_fn *reply)
 {
     const struct meta_keyspace *only = n_args == 3
@@ -505,15 +505,15 @@ void admin_ask_replicas(struct server *s, struct asker *c, const struct bytes *a
                                            : NULL;
 
     if (n_args > 3)
-        asker_outcome(s, c, OUTCOME_SYNTAX);
+        client_ctx_error_code(s, c, ERROR_SYNTAX);
     else if (n_args == 3 && only == NULL)
-        asker_outcome(s, c, OUTCOME_NOKEYSPACE);
+        client_ctx_error_code(s, c, ERROR_NOKEYSPACE);
     else
         gather_ask(s, c, REPORT_ASK_REPLICAS, only == NULL ? REPORT_ALL : only->id,
                    reply);
 }
 
-void admin_shard_list(struct server *s, struct asker *c, const struct bytes *args,
+void admin_shard_list(struct server *s, struct client_ctx *c, const struct bytes *args,
                       uint32_t n_args)
 {
     admin_ask_replicas(s, c, args, n_args, shards_reply);

@@ -65,7 +65,7 @@ void admin_servers(struct server *s, struct reply *r)
         const struct meta_server *server = s->meta.servers[i];
         const uint32_t held = meta_held(&s->meta, server->id);
         const struct holds h = holds_of(s, server->id);
-        char trouble[CLOCKS_TROUBLE_MAX];
+        char problem[CLOCKS_PROBLEM_MAX];
 
         reply_map(r, 14);
         reply_pair_int(r, "id", server->id.v);
@@ -85,9 +85,9 @@ void admin_servers(struct server *s, struct reply *r)
         /* The id of the server that takes its place; its own: the next of its name.  0:
          * any that can. */
         reply_pair_int(r, "successor", server->successor.v);
-        clocks_trouble(s, server->id, trouble);
+        clocks_problem(s, server->id, problem);
         reply_bulk_str(r, "trouble");
-        reply_bulk_str(r, trouble);
+        reply_bulk_str(r, problem);
         pair_broken_links(s, server->id, r);
     }
 }

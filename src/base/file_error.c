@@ -71,17 +71,17 @@ static const struct row *row_of(int error)
     return &unknown;
 }
 
-const char *trouble_text(int error)
+const char *file_error_text(int error)
 {
     return row_of(error)->text;
 }
 
-const char *trouble_remedy(int error)
+const char *file_error_remedy(int error)
 {
     return row_of(error)->remedy;
 }
 
-bool trouble_passes(int error)
+bool file_error_is_transient(int error)
 {
     return row_of(error)->passes;
 }

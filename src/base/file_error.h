@@ -15,6 +15,6 @@
 
 /* The clause of a sentence: "no space is left on the disk".  Known for what calls on files give;
  * any other errno is "an error that it has no name for". */
-const char *trouble_text(int error);
-const char *trouble_remedy(int error); /* "free space there" */
-bool trouble_passes(int error);
+const char *file_error_text(int error);
+const char *file_error_remedy(int error); /* "free space there" */
+bool file_error_is_transient(int error);

@@ -38,7 +38,7 @@ size_t mem_left(
 
 /* The processor fetches this line, which may be nobody's.  GCC drops the call of a function that does nothing but
  * that; the empty instruction is an effect in its eyes. */
-static inline void mem_expect(const void *at)
+static inline void mem_prefetch(const void *at)
 {
     __builtin_prefetch(at);
     __asm__ volatile("");

@@ -56,7 +56,7 @@ int wrong_use(const char *format, ...)
     return 2;
 }
 
-int trouble(const char *format, ...)
+int problem(const char *format, ...)
 {
     va_list args;
 
@@ -270,7 +270,7 @@ bool is_meant(bool yes, const char *format, ...)
     if (bytes_equal_nocase(bytes_of_str(answer), "y") ||
         bytes_equal_nocase(bytes_of_str(answer), "yes"))
         return true;
-    trouble("nothing was changed");
+    problem("nothing was changed");
     return false;
 }
 
@@ -279,7 +279,7 @@ bool is_meant(bool yes, const char *format, ...)
 bool target_open(const struct target *t, struct client *c)
 {
     if (client_open(c, &t->server, CALL_TIMEOUT_MS, &t->password)) return true;
-    trouble("%s; is a server running there? (--server HOST:PORT names another one)",
+    problem("%s; is a server running there? (--server HOST:PORT names another one)",
             c->error);
     client_close(c);
     return false;
@@ -311,7 +311,7 @@ int tell_error(const struct value *reply)
 {
     const char *advice = advice_on(reply->text);
 
-    trouble("%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    problem("%.*s", (int)reply->text.len, (const char *)reply->text.at);
     if (advice != NULL) fprintf(stderr, "        %s\n", advice);
     return 1;
 }

@@ -82,7 +82,7 @@ const struct subcommand *family_find(const struct family *f, const struct words 
 
 bool wants_help(int n, const char *const *args);          /* --help or -h anywhere */
 PRINTF_LIKE(1, 2) int wrong_use(const char *format, ...); /* told on stderr; 2 */
-PRINTF_LIKE(1, 2) int trouble(const char *format, ...);   /* told on stderr; 1 */
+PRINTF_LIKE(1, 2) int problem(const char *format, ...);   /* told on stderr; 1 */
 int unknown_flag(const char *command, const char *flag, const char *const *flags,
                  size_t n);
 

@@ -313,7 +313,7 @@ void client_take(struct client *c, struct kept *out)
     c->n_values = c->values_cap = 0;
 }
 
-void kept_free(struct kept *k)
+void read_cache_free(struct kept *k)
 {
     free(k->values);
     free(k->bytes);

@@ -62,7 +62,7 @@ struct kept {
     uint8_t *bytes;
 };
 void client_take(struct client *c, struct kept *out);
-void kept_free(struct kept *k);
+void read_cache_free(struct kept *k);
 
 /* For pipelines: bytes of commands as they are, and the next reply. */
 MUST_USE bool client_send(struct client *c, struct bytes bytes);

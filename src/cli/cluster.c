@@ -199,7 +199,7 @@ static void print_list_json(const struct value *servers, const struct value *sha
 
 static int no_list(const struct client *c, const struct value *reply)
 {
-    if (c->error[0] != 0) return trouble("SERVER LIST: %s", c->error);
+    if (c->error[0] != 0) return problem("SERVER LIST: %s", c->error);
     return tell_error(reply);
 }
 
@@ -213,14 +213,14 @@ static int list(struct client *c, const struct order *o)
     client_take(c, &servers);
     int code = 0;
     if (!client_call(c, 2, ask_shards, &reply))
-        code = trouble("SHARD LIST: %s", c->error);
+        code = problem("SHARD LIST: %s", c->error);
     else if (reply->kind != VALUE_ARRAY)
         code = tell_error(reply);
     else if (o->json)
         print_list_json(servers.reply, reply);
     else
         print_list(servers.reply, reply, o->coloured);
-    kept_free(&servers);
+    read_cache_free(&servers);
     return code;
 }
 
@@ -287,14 +287,14 @@ static void tell_stuck(struct link *link, const struct order *o)
             continue;
         told = keyspace;
         if (renews(o)) {
-            trouble("keyspace %.*s has a shard that can't go on without what %s held: "
+            problem("keyspace %.*s has a shard that can't go on without what %s held: "
                     "sennit cluster failover %.*s --force goes on with what the others "
                     "have; what %s alone had acknowledged is lost",
                     (int)keyspace.len, (const char *)keyspace.at, name, (int)keyspace.len,
                     (const char *)keyspace.at, name);
             continue;
         }
-        trouble(
+        problem(
             "%s is not reachable, and %.*s has a shard that can't go on without it: "
             "start it; or if its data are lost for good, sennit cluster failover %.*s "
             "--force goes on with what the others have",
@@ -360,7 +360,7 @@ static int wait_for(struct link *link, const struct order *o, int64_t id)
     for (;; sleep_ms(POLL_MS)) {
         const struct value *reply;
         if (!ask_any(link, &reply))
-            return trouble(
+            return problem(
                 "it goes on, but no server is there any more to tell (%s); ask "
                 "later: sennit cluster list --server HOST:PORT",
                 link->error);
@@ -371,9 +371,9 @@ static int wait_for(struct link *link, const struct order *o, int64_t id)
         const bool stays = bytes_equal(state, BYTES_OF("active"));
         if (bytes_equal(state, BYTES_OF("drained")))
             return ended(o, "holds nothing any more");
-        if (stays && !renews(o)) return trouble("%s was activated again meanwhile", name);
+        if (stays && !renews(o)) return problem("%s was activated again meanwhile", name);
         if (stays && !still_awaits(o, row, &told_to_start))
-            return trouble("%s is there again with its data, and stays as it was", name);
+            return problem("%s is there again with its data, and stays as it was", name);
         const int64_t left = stays ? -1 : number_of(row, "to-go");
         const bool gone = number_of(row, "reachable") == 0;
         if (left != told) {
@@ -428,7 +428,7 @@ static void warn_of_unreplicated_writes(struct link *link, const char *name)
             number_of(row, "applied") >= 0 || bytes_equal(keyspace, warned))
             continue;
         warned = keyspace;
-        trouble(
+        problem(
             "warning: %s is unreachable, and keyspace %.*s is MODE multi: writes that %s "
             "has acknowledged but not replicated will be lost; to keep them, reconnect "
             "%s first",
@@ -479,9 +479,9 @@ static int carry_out(struct link *link, const struct order *o)
     if (waits && !ask_list(c, &reply)) return no_list(c, reply);
     if (waits) id = id_to_watch(reply, o);
     if (!client_call(c, order_words(o, args), args, &reply))
-        return trouble("%s", c->error);
+        return problem("%s", c->error);
     if (reply->kind == VALUE_ERROR && renews(o) && is_unknown_there(reply))
-        return trouble("an older version of sennit answered, and can't do that yet: "
+        return problem("an older version of sennit answered, and can't do that yet: "
                        "upgrade the other servers first, then say it again");
     if (reply->kind == VALUE_ERROR) return tell_error(reply);
     if (waits && !o->no_wait) return wait_for(link, o, id);
@@ -529,7 +529,7 @@ int command_cluster(int n, const char *const *args)
     o.wait.json = o.json;
     if (is_sub(&o, "wait")) return cluster_wait(&target, &o.wait);
 
-    if (!link_open(&link, &target, CALL_TIMEOUT_MS)) return trouble("%s", link.error);
+    if (!link_open(&link, &target, CALL_TIMEOUT_MS)) return problem("%s", link.error);
     const int code = carry_out(&link, &o);
     link_close(&link);
     return code;

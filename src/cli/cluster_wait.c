@@ -122,9 +122,9 @@ static void print_result(const struct waiter *w, enum wait_code code)
         puts("safe to stop one server: all servers are connected and all replicas have "
              "caught up");
     } else if (code == WAIT_NO_REPLY) {
-        trouble("cannot query the cluster: %s", w->link.error);
+        problem("cannot query the cluster: %s", w->link.error);
     } else {
-        trouble("not safe to stop a server after %s:", time_text(waited_ms, waited));
+        problem("not safe to stop a server after %s:", time_text(waited_ms, waited));
         print_list(stderr, "  ", &w->state.obstacles);
     }
 }

@@ -154,7 +154,7 @@ static int info(struct client *c, const struct order *o)
     const char *const list[] = {"SHARD", "LIST", o->words.all[1]};
     const struct value *reply;
 
-    if (!client_call(c, 3, ask, &reply)) return trouble("%s", c->error);
+    if (!client_call(c, 3, ask, &reply)) return problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return tell_error(reply);
     const struct bytes mode = value_text(value_of(reply, "mode"));
     const bool multi = bytes_equal(mode, BYTES_OF("multi")),
@@ -169,7 +169,7 @@ static int info(struct client *c, const struct order *o)
     if (multi && told) tell_sites(o, reply);
     if (paxos && told) tell_acceptors(o, reply);
     if (o->json) puts("}");
-    return told ? 0 : trouble("%s", c->error);
+    return told ? 0 : problem("%s", c->error);
 }
 
 static int conflicts(struct client *c, const struct order *o)
@@ -179,7 +179,7 @@ static int conflicts(struct client *c, const struct order *o)
 
     for (int i = 1; i < o->words.n; i++)
         args[i] = o->words.all[i];
-    if (!client_call(c, o->words.n, args, &reply)) return trouble("%s", c->error);
+    if (!client_call(c, o->words.n, args, &reply)) return problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return tell_error(reply);
     if (o->json)
         conflicts_json(reply, stdout);
@@ -229,7 +229,7 @@ static int list(struct client *c, const struct order *o)
     uint32_t shown = 0;
     int code = 0;
 
-    if (!client_call(c, 2, ask, &reply)) return trouble("%s", c->error);
+    if (!client_call(c, 2, ask, &reply)) return problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return tell_error(reply);
     client_take(c, &names);
     if (o->json) putchar('[');
@@ -238,7 +238,7 @@ static int list(struct client *c, const struct order *o)
         const struct bytes text = value_text(value_at(names.reply, i));
         snprintf(name, sizeof name, "%.*s", (int)text.len, (const char *)text.at);
         const char *const args[] = {"KEYSPACE", "INFO", name};
-        if (!client_call(c, 3, args, &reply)) code = trouble("%s", c->error);
+        if (!client_call(c, 3, args, &reply)) code = problem("%s", c->error);
         if (code != 0 || reply->kind != VALUE_ARRAY) continue; /* dropped meanwhile */
         if (o->json && shown++ > 0) putchar(',');
         if (o->json) json_map(stdout, reply);
@@ -249,7 +249,7 @@ static int list(struct client *c, const struct order *o)
     else if (code == 0)
         grid_print(&g, stdout, o->coloured);
     grid_free(&g);
-    kept_free(&names);
+    read_cache_free(&names);
     return code;
 }
 
@@ -310,7 +310,7 @@ static void tell_unwritable(struct client *c, const char *name)
     }
     const struct bytes summary = value_text(value_of(health, "summary")),
                        help = value_text(value_of(health, "help"));
-    trouble("%.*s; %.*s", (int)summary.len, (const char *)summary.at, (int)help.len,
+    problem("%.*s; %.*s", (int)summary.len, (const char *)summary.at, (int)help.len,
             (const char *)help.at);
 }
 
@@ -327,7 +327,7 @@ static int carry_out(struct client *c, const struct order *o)
     if ((drops || strcmp(verb, "flush") == 0) && !may_delete(c, o, drops)) return 1;
     for (int i = 0; i < o->words.n; i++)
         args[1 + i] = o->words.all[i];
-    if (!client_call(c, o->words.n + 1, args, &reply)) return trouble("%s", c->error);
+    if (!client_call(c, o->words.n + 1, args, &reply)) return problem("%s", c->error);
     if (reply->kind == VALUE_ERROR) return tell_error(reply);
     json_or_text(stdout, o->json, reply);
     if (strcmp(verb, "create") == 0 || strcmp(verb, "alter") == 0)

@@ -50,7 +50,7 @@ static int list(struct client *c, const struct words *words, bool json, bool col
     const char *const ask[] = {"LOCK", "LIST", words->all[1]};
     const struct value *reply;
 
-    if (!client_call(c, 1 + words->n, ask, &reply)) return trouble("%s", c->error);
+    if (!client_call(c, 1 + words->n, ask, &reply)) return problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return tell_error(reply);
     if (json) {
         json_rows(stdout, reply);

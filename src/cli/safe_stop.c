@@ -350,8 +350,8 @@ enum safe_stop_result safe_stop_check(struct safe_stop *s, struct link *link)
         result = evaluate(s, link, servers.reply, shards.reply, queried_ms);
     else
         s->n_baseline = 0;
-    kept_free(&servers);
-    kept_free(&shards);
+    read_cache_free(&servers);
+    read_cache_free(&shards);
     return result;
 }
 

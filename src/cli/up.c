@@ -147,7 +147,7 @@ static bool start_server(struct up *up, struct up_server *s, const struct up_ser
 
     if (pid == 0) become_server(up, s, join, parent);
     if (pid < 0) {
-        trouble("up: cannot start a process: %s", strerror(errno));
+        problem("up: cannot start a process: %s", strerror(errno));
         return false;
     }
     s->pid = pid;
@@ -178,12 +178,12 @@ static uint32_t collect(struct up *up, bool told)
         struct up_server *s = &up->servers[i];
         if (s->pid == 0 || waitpid(s->pid, &s->status, WNOHANG) != s->pid) continue;
         if (told && WIFSIGNALED(s->status))
-            trouble("%s (process %ld) was ended by signal %d", s->name, (long)s->pid,
+            problem("%s (process %ld) was ended by signal %d", s->name, (long)s->pid,
                     WTERMSIG(s->status));
         else if (told && s->status == 0)
-            trouble("%s (process %ld) was shut down", s->name, (long)s->pid);
+            problem("%s (process %ld) was shut down", s->name, (long)s->pid);
         else if (told)
-            trouble("%s (process %ld) ended with code %d", s->name, (long)s->pid,
+            problem("%s (process %ld) ended with code %d", s->name, (long)s->pid,
                     WEXITSTATUS(s->status));
         s->pid = 0;
         if (told && s->status != 0) print_log_tail(up, s);
@@ -263,7 +263,7 @@ static int stop_all(struct up *up)
         collect(up, false);
     }
     if (running(up) > 0) {
-        trouble(
+        problem(
             "up: %u servers did not stop within %d s and are ended by force; what was "
             "acknowledged is on their disks",
             running(up), UP_STOP_MS / 1000);
@@ -343,7 +343,7 @@ static bool ports_are_free(const struct up *up)
     for (uint32_t i = 0; i < 2 * up->n; i++) {
         const uint16_t port = (uint16_t)(up->port + i / 2 + i % 2 * CONFIG_PEER_OFFSET);
         if (port_is_free(port)) continue;
-        trouble(
+        problem(
             "up: port %u is in use by another program: stop that one, or choose other "
             "ports with --port (%u servers take as many from there on, and as many "
             "%d above)",
@@ -442,7 +442,7 @@ static int wait_ready(struct up *up)
         if (is_stop(wait_signal(up, UP_POLL_MS))) return 2;
         if (collect(up, true) > 0 && !goes_on(up)) return 1;
         if (clock_monotonic_ns() < give_up_ns) continue;
-        trouble("up: %s was not ready after %d s", s->name, UP_READY_MS / 1000);
+        problem("up: %s was not ready after %d s", s->name, UP_READY_MS / 1000);
         print_log_tail(up, s);
         return 1;
     }
@@ -459,7 +459,7 @@ static int wait_open(struct up *up, const struct up_server *s)
         if (is_stop(wait_signal(up, UP_POLL_MS))) return 2;
         if (collect(up, true) > 0) return 1;
         if (clock_monotonic_ns() < give_up_ns) continue;
-        trouble("up: %s did not open its port within %d s", s->name, UP_READY_MS / 1000);
+        problem("up: %s did not open its port within %d s", s->name, UP_READY_MS / 1000);
         return 1;
     }
     client_close(&c);
@@ -591,7 +591,7 @@ static int wait_whole(struct up *up, bool *whole)
         if (is_stop(wait_signal(up, UP_POLL_MS))) return 2;
         if (collect(up, true) > 0 && !goes_on(up)) return 1;
         if (clock_monotonic_ns() < give_up_ns) continue;
-        trouble(
+        problem(
             "up: after %d s some shards still have fewer voters than they should, and "
             "may stop if a server does; the status below shows them",
             UP_WHOLE_MS / 1000);
@@ -736,12 +736,12 @@ static bool prepare(struct up *up)
     const ssize_t len = readlink("/proc/self/exe", up->program, sizeof up->program - 1);
 
     if (len <= 0) {
-        trouble("up: cannot find this program in /proc: %s", strerror(errno));
+        problem("up: cannot find this program in /proc: %s", strerror(errno));
         return false;
     }
     up->program[len] = 0;
     if (mkdir(up->dir, 0700) != 0 && errno != EEXIST) {
-        trouble("up: cannot make --dir %s: %s", up->dir, strerror(errno));
+        problem("up: cannot make --dir %s: %s", up->dir, strerror(errno));
         return false;
     }
     for (uint32_t i = 0; i < UP_NODES_MAX; i++) {
@@ -820,10 +820,10 @@ static int run(struct up *up)
         const int number = wait_signal(up, 1000);
         if (is_stop(number)) break;
         if (collect(up, true) > 0 && running(up) > 0)
-            trouble("up: %u of %u servers go on; start `sennit up` again for all of them",
+            problem("up: %u of %u servers go on; start `sennit up` again for all of them",
                     running(up), up->n);
         if (running(up) > 0) continue;
-        return all_exited_cleanly(up) ? 0 : trouble("up: no server is left");
+        return all_exited_cleanly(up) ? 0 : problem("up: no server is left");
     }
     printf("\nstopping %u servers\n", running(up));
     fflush(stdout);

@@ -42,51 +42,52 @@ enum {
 static struct client *client_find(const struct server *s, struct conn_id conn)
 {
     struct client *c = hmap_find(&s->client->by_conn, conn.v);
-    return c == NULL || c->asker.gone ? NULL : c;
+    return c == NULL || c->client_ctx.gone ? NULL : c;
 }
 
 static void answers_of_client_free(struct server *s, struct client *c)
 {
-    while (c->asker.answers != NULL) {
-        struct answer *a = c->asker.answers;
-        c->asker.answers = a->next;
-        a->asker = NULL;
-        answer_free(s, a);
+    while (c->client_ctx.answers != NULL) {
+        struct pending_reply *a = c->client_ctx.answers;
+        c->client_ctx.answers = a->next;
+        a->client_ctx = NULL;
+        pending_reply_free(s, a);
     }
-    c->asker.last_answer = NULL;
+    c->client_ctx.last_answer = NULL;
 }
 
 static void client_free(struct server *s, struct client *c)
 {
     answers_of_client_free(s, c);
-    hmap_remove(&s->client->by_conn, c->asker.conn.v);
+    hmap_remove(&s->client->by_conn, c->client_ctx.conn.v);
     mem_free(s->mem, c, sizeof *c);
 }
 
 static void client_release(struct server *s, struct client *c) /* C2 */
 {
-    if (c->asker.gone && !c->send_busy && !c->asker.dirty && !c->asker.going_on)
+    if (c->client_ctx.gone && !c->send_busy && !c->client_ctx.dirty &&
+        !c->client_ctx.going_on)
         client_free(s, c);
 }
 
 /* Requests that are under way keep their answers, as orphans. */
 static void answers_leave(struct server *s, struct client *c)
 {
-    struct answer *a = c->asker.answers;
+    struct pending_reply *a = c->client_ctx.answers;
 
-    c->asker.answers = NULL;
-    c->asker.last_answer = NULL;
-    c->asker.n_filling = 0;
-    c->asker.n_open = 0;
+    c->client_ctx.answers = NULL;
+    c->client_ctx.last_answer = NULL;
+    c->client_ctx.n_filling = 0;
+    c->client_ctx.n_open = 0;
     while (a != NULL) {
-        struct answer *next = a->next;
+        struct pending_reply *next = a->next;
         a->next = NULL;
         if (a->in_flight && c->send_busy) {
-            c->asker.answers = a;
+            c->client_ctx.answers = a;
         } else {
-            a->asker = NULL;
+            a->client_ctx = NULL;
             a->orphan = true;
-            if (a->state == ANSWER_READY) answer_free(s, a);
+            if (a->state == PENDING_REPLY_READY) pending_reply_free(s, a);
         }
         a = next;
     }
@@ -105,9 +106,9 @@ static void extra_end(struct server *s, struct client *c)
 
 static void client_remove(struct server *s, struct client *c)
 {
-    check(!c->asker.gone);
+    check(!c->client_ctx.gone);
 
-    c->asker.gone = true;
+    c->client_ctx.gone = true;
     if (c->prev != NULL)
         c->prev->next = c->next;
     else
@@ -121,19 +122,19 @@ static void client_remove(struct server *s, struct client *c)
     if (s->client->receiving == c) s->client->receiving = NULL;
 
     if (c->steps != NULL) exec_steps_free(s, c);
-    blocked_end(s, &c->asker, UNBLOCK_GONE);
+    blocked_end(s, &c->client_ctx, UNBLOCK_GONE);
     answers_leave(s, c);
-    channels_leave(s, &c->asker);
-    backup_end(s, &c->asker);
-    lanes_asker_gone(&c->asker);
+    pubsub_leave(s, &c->client_ctx);
+    backup_end(s, &c->client_ctx);
+    request_queues_client_gone(&c->client_ctx);
     resp_parser_free(&c->parser);
     buf_free(&c->in);
     buf_free(&c->queue);
     buf_free(&c->watches);
     buf_free(&c->watched_in);
-    if (c->asker.deferred.cap > 0) buf_free(&c->asker.deferred);
-    mem_free(s->mem, c->asker.positions,
-             c->asker.positions_cap * sizeof *c->asker.positions);
+    if (c->client_ctx.deferred.cap > 0) buf_free(&c->client_ctx.deferred);
+    mem_free(s->mem, c->client_ctx.positions,
+             c->client_ctx.positions_cap * sizeof *c->client_ctx.positions);
     client_release(s, c);
 }
 
@@ -143,24 +144,25 @@ static void orphans_free(struct server *s)
     for (uint32_t i = 0; i < s->route->timers.count; i++) {
         struct request *r = (struct request *)(void *)((char *)s->route->timers.nodes[i] -
                                                        offsetof(struct request, timer));
-        if (r->answer != NULL && r->answer->asker == NULL) answer_free(s, r->answer);
+        if (r->answer != NULL && r->answer->client_ctx == NULL)
+            pending_reply_free(s, r->answer);
         r->answer = NULL;
     }
 }
 
 /* A request behind a gate has no timer: it gets one, by which requests_free() finds it.
  */
-static void gated_free(struct server *s, struct slot *slot)
+static void awaiting_free(struct server *s, struct group_state *gs)
 {
-    while (slot->route->gated != NULL) {
-        struct answer *a = slot->route->gated;
-        slot->route->gated = a->gate_next;
-        a->gate_next = NULL;
+    while (gs->route->awaiting != NULL) {
+        struct pending_reply *a = gs->route->awaiting;
+        gs->route->awaiting = a->condition_next;
+        a->condition_next = NULL;
         if (a->request != NULL)
             heap_set(&s->route->timers, &a->request->timer, s->now.ns);
-        if (a->asker == NULL) answer_free(s, a);
+        if (a->client_ctx == NULL) pending_reply_free(s, a);
     }
-    slot->route->gated_end = &slot->route->gated;
+    gs->route->awaiting_end = &gs->route->awaiting;
 }
 
 void clients_prepare(struct server *s)
@@ -180,9 +182,10 @@ void clients_add_up(const struct server *s, struct clients_figures *out)
         .pause_left_ms = until_ns > s->now.ns ? (until_ns - s->now.ns) / MS_NS : 0,
     };
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
-        out->blocked += c->asker.held || c->asker.draining || c->postponed;
+        out->blocked += c->client_ctx.held || c->client_ctx.draining || c->postponed;
         if (c->in.len - c->in_at > out->in_most) out->in_most = c->in.len - c->in_at;
-        if (c->asker.owed_bytes > out->out_most) out->out_most = c->asker.owed_bytes;
+        if (c->client_ctx.owed_bytes > out->out_most)
+            out->out_most = c->client_ctx.owed_bytes;
     }
 }
 
@@ -196,24 +199,24 @@ void clients_free(struct server *s)
     reports_free(s);
     backups_free(s);
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        lines_end(s, s->all_slots[i]);
-        gated_free(s, s->all_slots[i]);
+        lines_end(s, s->all_groups[i]);
+        awaiting_free(s, s->all_groups[i]);
     }
     orphans_free(s);
     s->route->dirty = NULL;
     s->route->going_on = NULL;
     while (hmap_next(&s->client->by_conn, &at, &key, &value)) {
         struct client *c = value;
-        c->send_busy = c->asker.dirty = c->asker.going_on = false;
+        c->send_busy = c->client_ctx.dirty = c->client_ctx.going_on = false;
         answers_of_client_free(s, c);
-        if (c->asker.gone)
+        if (c->client_ctx.gone)
             client_release(s, c);
         else
             client_remove(s, c);
         at = 0; /* the table has changed */
     }
     if (s->client->receive != NULL) mem_free(s->mem, s->client->receive, RECEIVE_BYTES);
-    answers_free(s);
+    pending_replies_free(s);
     calls_free(s);
     hmap_free(&s->client->by_conn);
     mem_free(s->mem, s->client, sizeof *s->client);
@@ -222,14 +225,14 @@ void clients_free(struct server *s)
 static void drop(struct server *s, struct client *c, enum server_log_level level,
                  const char *why)
 {
-    if (c->dropped || c->asker.gone) return;
+    if (c->dropped || c->client_ctx.gone) return;
     c->dropped = true;
     c->why = why;
-    blocked_end(s, &c->asker, UNBLOCK_GONE);
-    notice_event(s, NOTICE_CLIENT, notice_of(c->asker.address, why), level,
+    blocked_end(s, &c->client_ctx, UNBLOCK_GONE);
+    notice_event(s, NOTICE_CLIENT, notice_of(c->client_ctx.address, why), level,
                  "client %llu at %s is disconnected: %s",
-                 (unsigned long long)c->asker.number, c->asker.address, why);
-    asker_touch(s, &c->asker);
+                 (unsigned long long)c->client_ctx.number, c->client_ctx.address, why);
+    client_ctx_touch(s, &c->client_ctx);
 }
 
 void client_drop(struct server *s, struct client *c, const char *why)
@@ -240,10 +243,10 @@ void client_drop(struct server *s, struct client *c, const char *why)
 /* The last thing that is said; earlier commands are answered first. */
 static void say_and_close(struct server *s, struct client *c, const char *error)
 {
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
 
     reply_error(&r, error);
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
     calls_failed(s, error, 1);
     c->closing = true;
 }
@@ -291,7 +294,7 @@ static void extra_sweep(struct server *s)
 {
     for (uint32_t i = s->client->n_extra; i > 0; i--) {
         struct client *c = s->client->extra[i - 1];
-        if (c->asker.commands_total == 0 &&
+        if (c->client_ctx.commands_total == 0 &&
             s->now.ns > c->born.ns + EXTRA_SILENT_MS * MS_NS)
             extra_refuse(s, c);
     }
@@ -323,29 +326,29 @@ static void client_link(struct server *s, struct client *c)
         s->client->first = c;
     s->client->last = c;
     s->client->n++;
-    hmap_put(&s->client->by_conn, c->asker.conn.v, c);
+    hmap_put(&s->client->by_conn, c->client_ctx.conn.v, c);
 }
 
 void server_client_open(struct server *s, struct conn_id conn, struct bytes address,
                         bool is_local_socket)
 {
     struct client *c = mem_zero(s->mem, sizeof *c);
-    const size_t len = address.len < sizeof c->asker.address
+    const size_t len = address.len < sizeof c->client_ctx.address
                            ? address.len
-                           : sizeof c->asker.address - 1;
+                           : sizeof c->client_ctx.address - 1;
 
-    c->asker.conn = conn;
-    c->asker.number = ++s->client->next_number;
-    c->asker.server = s;
+    c->client_ctx.conn = conn;
+    c->client_ctx.number = ++s->client->next_number;
+    c->client_ctx.server = s;
     c->in = buf_new(s->mem);
     c->queue = buf_new(s->mem);
     c->watches = buf_new(s->mem);
     c->watched_in = buf_new(s->mem);
     resp_parser_init(&c->parser, s->mem);
     c->local = is_local_socket;
-    if (len > 0) memcpy(c->asker.address, address.at, len);
-    c->asker.resp = 2;
-    c->asker.authenticated = s->config.password.len == 0;
+    if (len > 0) memcpy(c->client_ctx.address, address.at, len);
+    c->client_ctx.resp = 2;
+    c->client_ctx.authenticated = s->config.password.len == 0;
     c->born = c->active = s->now;
     client_link(s, c);
     s->stats.connections++;
@@ -360,7 +363,7 @@ void server_client_closed(struct server *s, struct conn_id conn)
 
     if (c == NULL) return;
     c->send_busy = false;
-    if (c->asker.gone)
+    if (c->client_ctx.gone)
         client_release(s, c);
     else if (c->steps != NULL)
         c->disconnected = true;
@@ -377,8 +380,8 @@ static size_t unread(const struct client *c)
 
 static bool may_parse(const struct client *c)
 {
-    return !(c->asker.held || c->asker.draining || c->early || c->postponed ||
-             c->asker.choked || c->closing || c->dropped || c->asker.gone ||
+    return !(c->client_ctx.held || c->client_ctx.draining || c->early || c->postponed ||
+             c->client_ctx.choked || c->closing || c->dropped || c->client_ctx.gone ||
              c->steps != NULL);
 }
 
@@ -406,7 +409,7 @@ uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room
 
     const size_t more = space_wanted(c);
     if (more > RECEIVE_BYTES && !mem_room(s->mem, more)) {
-        say_and_close(s, c, outcome_row(OUTCOME_FULL_MEMORY)->text);
+        say_and_close(s, c, error_row(ERROR_FULL_MEMORY)->text);
         return s->client->receive;
     }
     s->client->receiving = NULL;
@@ -424,23 +427,23 @@ static void protocol_error(struct server *s, struct client *c, const char *error
 {
     char text[128];
 
-    server_log(s, LOG_DEBUG, "client %llu at %s: %s", (unsigned long long)c->asker.number,
-               c->asker.address, error);
+    server_log(s, LOG_DEBUG, "client %llu at %s: %s",
+               (unsigned long long)c->client_ctx.number, c->client_ctx.address, error);
     snprintf(text, sizeof text, "ERR %s", error);
     say_and_close(s, c, text);
 }
 
 static bool is_tls_hello(const struct client *c, struct bytes run)
 {
-    return c->asker.commands_total == 0 && run.len >= 2 && run.at[0] == TLS_HANDSHAKE &&
-           run.at[1] == 3;
+    return c->client_ctx.commands_total == 0 && run.len >= 2 &&
+           run.at[0] == TLS_HANDSHAKE && run.at[1] == 3;
 }
 
 static struct resp_limits limits_of(const struct server *s, const struct client *c)
 {
     const uint64_t most = s->config.limits.value_bytes_max;
 
-    if (UNLIKELY(!c->asker.authenticated))
+    if (UNLIKELY(!c->client_ctx.authenticated))
         return (struct resp_limits){RESP_UNAUTH_BULK_MAX, RESP_UNAUTH_ARGS_MAX,
                                     64 * 1024};
     return (struct resp_limits){most, FORWARD_ARGS_MAX, 64 * 1024};
@@ -448,24 +451,26 @@ static struct resp_limits limits_of(const struct server *s, const struct client 
 
 static bool is_owed_much(const struct server *s, const struct client *c, uint32_t halves)
 {
-    return c->asker.owed_bytes > s->config.limits.client_output_pause_bytes / 2 * halves;
+    return c->client_ctx.owed_bytes >
+           s->config.limits.client_output_pause_bytes / 2 * halves;
 }
 
 /* A client's commands under way, and the answers owed to it, are bounded: past two halves
  * of the bounds nothing more is begun for it, until it is under one. */
 static bool is_past(const struct server *s, const struct client *c, uint32_t halves)
 {
-    return is_owed_much(s, c, halves) || c->asker.n_filling >= FILLING_MAX / 2 * halves ||
-           c->asker.asked_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves;
+    return is_owed_much(s, c, halves) ||
+           c->client_ctx.n_filling >= FILLING_MAX / 2 * halves ||
+           c->client_ctx.asked_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves;
 }
 
 static void note_asked(struct client *c, size_t len)
 {
-    struct answer *a = c->asker.last_answer;
+    struct pending_reply *a = c->client_ctx.last_answer;
 
-    if (a == NULL || a->state != ANSWER_FILLING || a->asked > 0) return;
+    if (a == NULL || a->state != PENDING_REPLY_FILLING || a->asked > 0) return;
     a->asked = len;
-    c->asker.asked_bytes += len;
+    c->client_ctx.asked_bytes += len;
 }
 
 /* The keys of the next commands are fetched together.  Returns the bytes that were looked at. */
@@ -483,7 +488,7 @@ static size_t look_ahead(const struct server *s, struct bytes run)
     return at;
 }
 
-void server_clients_expect(const struct server *s, const struct bytes *runs, uint32_t n)
+void server_clients_prefetch(const struct server *s, const struct bytes *runs, uint32_t n)
 {
     struct resp_peeked keys[STORE_EXPECTED];
     uint32_t found = 0;
@@ -501,9 +506,10 @@ void server_clients_expect(const struct server *s, const struct bytes *runs, uin
 static inline bool must_wait(struct server *s, struct client *c,
                              const struct command *command, uint32_t n_args)
 {
-    if ((UNLIKELY(c->asker.deferred.len > 0) && publish_blocks(s, &c->asker, command)) ||
-        (c->asker.n_open > 0 && session_waits_for_all(c, command)))
-        c->asker.draining = true;
+    if ((UNLIKELY(c->client_ctx.deferred.len > 0) &&
+         publish_blocks(s, &c->client_ctx, command)) ||
+        (c->client_ctx.n_open > 0 && session_waits_for_all(c, command)))
+        c->client_ctx.draining = true;
     else if (UNLIKELY(s->keys_at.ns != 0) && session_wants_keys(command))
         c->early = true;
     else if (UNLIKELY(s->client->pause != PAUSE_NONE) &&
@@ -523,7 +529,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
     for (uint32_t n = 0; at < run.len && may_parse(c); n++) {
         if (n == TURN_COMMANDS_MAX || at >= TURN_BYTES_MAX ||
             (n > 0 && scripts_must_yield(s->scripts))) {
-            asker_go_on(s, &c->asker);
+            client_ctx_resume(s, &c->client_ctx);
             break;
         }
         const struct resp_limits limits = limits_of(s, c);
@@ -544,13 +550,13 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
         if (s->route->lent != NULL)
             s->route->lent_at = (size_t)(rest.at - s->route->lent->bytes.at);
-        c->asker.last_command = NULL; /* until it is known to be one */
+        c->client_ctx.last_command = NULL; /* until it is known to be one */
         session_command(s, c, command, parsed.args, parsed.n_args);
         if (UNLIKELY(c->lookup == LOOKUP_RUNS)) return at - parsed.used;
         c->lookup = LOOKUP_NONE;
-        calls_note(s, &c->asker, parsed.args, parsed.n_args);
+        calls_note(s, &c->client_ctx, parsed.args, parsed.n_args);
         note_asked(c, parsed.used);
-        if (UNLIKELY(is_past(s, c, 2))) c->asker.choked = true;
+        if (UNLIKELY(is_past(s, c, 2))) c->client_ctx.choked = true;
     }
     return at;
 }
@@ -621,54 +627,54 @@ void server_client_data(struct server *s, struct conn_id conn, size_t len)
     }
     if (unread(c) > s->config.limits.client_input_bytes_max)
         client_drop(s, c, "a command is longer than client-query-buffer-limit");
-    if (!may_parse(c)) asker_touch(s, &c->asker);
+    if (!may_parse(c)) client_ctx_touch(s, &c->client_ctx);
 }
 
 /* ---- bytes out ---- */
 
-static struct answer *first_take(struct client *c)
+static struct pending_reply *first_take(struct client *c)
 {
-    struct answer *a = c->asker.answers;
+    struct pending_reply *a = c->client_ctx.answers;
 
-    c->asker.answers = a->next;
-    if (c->asker.answers == NULL) c->asker.last_answer = NULL;
-    c->asker.owed_bytes -= a->counted;
-    a->asker = NULL;
+    c->client_ctx.answers = a->next;
+    if (c->client_ctx.answers == NULL) c->client_ctx.last_answer = NULL;
+    c->client_ctx.owed_bytes -= a->counted;
+    a->client_ctx = NULL;
     a->next = NULL;
     return a;
 }
 
-static bool is_ready(const struct answer *a)
+static bool is_ready(const struct pending_reply *a)
 {
-    return a != NULL && a->state == ANSWER_READY && !a->hangs_up;
+    return a != NULL && a->state == PENDING_REPLY_READY && !a->hangs_up;
 }
 
 /* The answers before it have left, so that the client repeats no more than it must. */
 static bool is_to_hang_up(const struct client *c)
 {
-    return c->asker.answers != NULL && c->asker.answers->hangs_up;
+    return c->client_ctx.answers != NULL && c->client_ctx.answers->hangs_up;
 }
 
 /* The READY answers behind the first, as far as they are worth the copy. */
 static void join(struct server *s, struct client *c)
 {
-    struct answer *first = c->asker.answers;
+    struct pending_reply *first = c->client_ctx.answers;
 
     while (is_ready(first->next)) {
-        struct answer *a = first->next;
+        struct pending_reply *a = first->next;
         if (answer_len(first) + answer_len(a) > SEND_JOIN_BYTES) return;
         buf_put(&first->bytes, a->bytes.at, a->bytes.len);
         first->counted += a->counted;
         first->replies += a->replies;
         first->next = a->next;
-        if (c->asker.last_answer == a) c->asker.last_answer = first;
-        a->asker = NULL;
-        answer_free(s, a);
+        if (c->client_ctx.last_answer == a) c->client_ctx.last_answer = first;
+        a->client_ctx = NULL;
+        pending_reply_free(s, a);
     }
 }
 
 /* The bytes that are to be sent next and are there. */
-static struct bytes answer_run(const struct answer *a)
+static struct bytes answer_run(const struct pending_reply *a)
 {
     const struct far *far = &a->far;
 
@@ -686,21 +692,21 @@ static struct bytes answer_run(const struct answer *a)
 void client_flush(struct server *s, struct client *c)
 {
     if (c->send_busy) return;
-    while (is_ready(c->asker.answers) &&
-           c->asker.answers->sent == answer_len(c->asker.answers))
-        answer_free(s, first_take(c)); /* muted */
-    struct answer *a = c->asker.answers;
+    while (is_ready(c->client_ctx.answers) &&
+           c->client_ctx.answers->sent == answer_len(c->client_ctx.answers))
+        pending_reply_free(s, first_take(c)); /* muted */
+    struct pending_reply *a = c->client_ctx.answers;
     if (!is_ready(a)) return;
 
     if (!a->in_flight) join(s, c);
     const struct bytes run = answer_run(a);
     if (run.len == 0) { /* it is still being read */
-        asker_go_on(s, &c->asker);
+        client_ctx_resume(s, &c->client_ctx);
         return;
     }
     a->given = a->sent + run.len;
     struct server_action *send = server_act(s, SERVER_SEND);
-    send->conn = c->asker.conn;
+    send->conn = c->client_ctx.conn;
     send->bytes = run;
     send->more = a->given < answer_len(a) || is_ready(a->next);
     a->in_flight = true; /* C3 */
@@ -709,7 +715,7 @@ void client_flush(struct server *s, struct client *c)
 
 static void sent(struct server *s, struct client *c, size_t taken)
 {
-    struct answer *a = c->asker.answers;
+    struct pending_reply *a = c->client_ctx.answers;
 
     check(a != NULL && a->in_flight);
     check(taken <= a->given - a->sent);
@@ -719,12 +725,13 @@ static void sent(struct server *s, struct client *c, size_t taken)
 
     c->send_busy = false;
     if (a->sent < answer_len(a)) {
-        asker_touch(s, &c->asker);
+        client_ctx_touch(s, &c->client_ctx);
         return;
     }
-    answer_free(s, first_take(c));
-    if (c->asker.choked || c->closing || is_ready(c->asker.answers) || is_to_hang_up(c))
-        asker_touch(s, &c->asker);
+    pending_reply_free(s, first_take(c));
+    if (c->client_ctx.choked || c->closing || is_ready(c->client_ctx.answers) ||
+        is_to_hang_up(c))
+        client_ctx_touch(s, &c->client_ctx);
 }
 
 bool client_sent(struct server *s, struct conn_id conn, size_t taken)
@@ -734,7 +741,7 @@ bool client_sent(struct server *s, struct conn_id conn, size_t taken)
     if (c == NULL) return false;
     if (!c->send_busy) return true;
     s->stats.bytes_out += taken;
-    if (c->asker.gone) {
+    if (c->client_ctx.gone) {
         c->send_busy = false;
         client_release(s, c);
     } else {
@@ -748,9 +755,9 @@ bool client_writable(struct server *s, struct conn_id conn)
     struct client *c = hmap_find(&s->client->by_conn, conn.v);
 
     if (c == NULL) return false;
-    if (c->asker.gone || !c->send_busy) return true;
+    if (c->client_ctx.gone || !c->send_busy) return true;
     c->send_busy = false;
-    asker_touch(s, &c->asker);
+    client_ctx_touch(s, &c->client_ctx);
     return true;
 }
 
@@ -760,7 +767,7 @@ static void client_close(struct server *s, struct client *c, const char *why)
 {
     struct server_action *close = server_act(s, SERVER_CLOSE);
 
-    close->conn = c->asker.conn;
+    close->conn = c->client_ctx.conn;
     close->text = why;
     client_remove(s, c);
 }
@@ -779,14 +786,14 @@ static bool may_keep(struct server *s, const struct client *c)
  * sends all of a pipeline before it reads would wait for us, and we for it. */
 static void reading_adjust(struct server *s, struct client *c)
 {
-    const bool waits = !may_parse(c) || c->asker.going_on;
-    const bool reads = c->asker.choked && is_owed_much(s, c, 1);
+    const bool waits = !may_parse(c) || c->client_ctx.going_on;
+    const bool reads = c->client_ctx.choked && is_owed_much(s, c, 1);
     const bool full = reads ? !may_keep(s, c) : waits && unread(c) >= RECEIVE_BYTES;
     const bool pause = c->closing || full;
 
     if (pause == c->paused) return;
     c->paused = pause;
-    server_act(s, pause ? SERVER_PAUSE : SERVER_RESUME)->conn = c->asker.conn;
+    server_act(s, pause ? SERVER_PAUSE : SERVER_RESUME)->conn = c->client_ctx.conn;
 }
 
 /* Those that were not read from for want of memory send nothing that would tell when there is
@@ -799,26 +806,26 @@ void clients_sweep(struct server *s)
     if (!s->client->want_memory) return;
     s->client->want_memory = false;
     for (struct client *c = s->client->first; c != NULL; c = c->next)
-        if (c->paused) asker_touch(s, &c->asker);
+        if (c->paused) client_ctx_touch(s, &c->client_ctx);
 }
 
-static void client_turn_end(struct server *s, struct client *c)
+static void client_end_iteration(struct server *s, struct client *c)
 {
     const struct server_limits *limits = &s->config.limits;
 
-    if (UNLIKELY(c->asker.deferred.len > 0)) publish_deferred(s, &c->asker);
+    if (UNLIKELY(c->client_ctx.deferred.len > 0)) publish_deferred(s, &c->client_ctx);
     if (UNLIKELY(c->steps != NULL)) { /* the connection is not closed half way through */
-        if (exec_steps_may_continue(c)) asker_go_on(s, &c->asker);
+        if (exec_steps_may_continue(c)) client_ctx_resume(s, &c->client_ctx);
         if (c->disconnected) return;
         client_flush(s, c);
         reading_adjust(s, c);
         return;
     }
-    if (c->asker.overrun)
+    if (c->client_ctx.overrun)
         client_drop(s, c,
                     "32 MB of messages are owed to it, or memory has no room for more; "
                     "it must read them faster");
-    if (c->asker.owed_bytes > limits->client_output_bytes_max)
+    if (c->client_ctx.owed_bytes > limits->client_output_bytes_max)
         client_drop(s, c,
                     "more is owed to it than client-output-bytes-max; it must read "
                     "its answers faster");
@@ -827,13 +834,14 @@ static void client_turn_end(struct server *s, struct client *c)
         return;
     }
     client_flush(s, c);
-    if (is_to_hang_up(c) || (c->closing && c->asker.answers == NULL && !c->send_busy)) {
+    if (is_to_hang_up(c) ||
+        (c->closing && c->client_ctx.answers == NULL && !c->send_busy)) {
         client_close(s, c, "closed as asked or after an error");
         return;
     }
-    if (c->asker.choked && !is_past(s, c, 1)) {
-        c->asker.choked = false;
-        asker_go_on(s, &c->asker);
+    if (c->client_ctx.choked && !is_past(s, c, 1)) {
+        c->client_ctx.choked = false;
+        client_ctx_resume(s, &c->client_ctx);
     }
     reading_adjust(s, c);
 }
@@ -845,16 +853,16 @@ void clients_go_on(struct server *s)
 
     s->route->going_on = NULL;
     while (c != NULL) {
-        struct client *next = client_of(c->asker.going_next);
-        c->asker.going_on = false;
+        struct client *next = client_of(c->client_ctx.going_next);
+        c->client_ctx.going_on = false;
         if (UNLIKELY(c->steps != NULL)) exec_steps_continue(s, c);
-        if (c->asker.gone) {
+        if (c->client_ctx.gone) {
             client_release(s, c);
         } else if (UNLIKELY(c->disconnected) && c->steps == NULL) {
             client_remove(s, c);
         } else {
             in_run(s, c);
-            asker_touch(s, &c->asker);
+            client_ctx_touch(s, &c->client_ctx);
         }
         c = next;
     }
@@ -876,30 +884,30 @@ static void clients_early(struct server *s)
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
         if (!c->early) continue;
         c->early = false;
-        asker_go_on(s, &c->asker);
+        client_ctx_resume(s, &c->client_ctx);
     }
 }
 
-bool clients_turn_end(struct server *s)
+bool clients_end_iteration(struct server *s)
 {
     const uint32_t n_dirty = s->n_dirty;
 
     clients_early(s);
     clients_go_on(s);
-    reports_turn(s);
-    tasks_turn(s);
-    if (UNLIKELY(s->client->pause != PAUSE_NONE)) pause_turn(s);
-    backups_turn(s);
-    calls_turn_end(s);
-    tracking_turn_end(s);
+    reports_on_iteration(s);
+    tasks_on_iteration(s);
+    if (UNLIKELY(s->client->pause != PAUSE_NONE)) pause_on_iteration(s);
+    backups_on_iteration(s);
+    calls_end_iteration(s);
+    tracking_end_iteration(s);
     while (s->route->dirty != NULL) {
         struct client *c = client_of(s->route->dirty);
-        s->route->dirty = c->asker.dirty_next;
-        c->asker.dirty = false;
-        if (c->asker.gone)
+        s->route->dirty = c->client_ctx.dirty_next;
+        c->client_ctx.dirty = false;
+        if (c->client_ctx.gone)
             client_release(s, c);
         else
-            client_turn_end(s, c);
+            client_end_iteration(s, c);
     }
     return s->route->going_on != NULL || s->route->tasks.due.first != NULL ||
            s->n_dirty > n_dirty;

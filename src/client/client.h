@@ -3,7 +3,7 @@
  * sent. README.md lists the files.
  *
  *     server_client_data(s, conn, len);      events.h: bytes have come, and are parsed
- *     clients_turn_end(s);                   the turn's answers leave
+ *     clients_end_iteration(s);                   the turn's answers leave
  *
  * C1  while a client is held, or much is owed to it, nothing more of it is parsed, and then read
  * C2  a client that is `gone` is in no list of clients; it is freed once neither the world (bytes of a
@@ -19,7 +19,7 @@
 #include "txn/transact.h"
 
 struct client {
-    struct asker asker; /* first: client_of() */
+    struct client_ctx client_ctx; /* first: client_of() */
     struct resp_parser parser;
     struct buf in; /* bytes that are not parsed yet */
     size_t in_at;  /* bytes of `in` already consumed */
@@ -40,7 +40,7 @@ struct client {
 
     /* Its next command needs a keyspace that the view lacks: database.c. */
     enum { LOOKUP_NONE = 0, LOOKUP_RUNS, LOOKUP_DONE } lookup;
-    enum outcome lookup_failure; /* DONE */
+    enum error_code lookup_failure; /* DONE */
 
     /* MULTI and WATCH */
     bool multi;
@@ -59,13 +59,13 @@ struct client {
     struct group_id watch_group; /* asker.queue_group at MULTI */
     struct exec_steps *steps;    /* the EXEC that is running in steps; NULL: none */
     bool disconnected;           /* the client is removed when that EXEC has finished */
-    bool once_fresh;             /* no command has come after CLIENT REQUEST yet */
+    bool dedup_fresh;            /* no command has come after CLIENT REQUEST yet */
 
     bool send_busy;             /* bytes were given that the world has not taken yet */
     struct client *next, *prev; /* all clients, oldest first */
 };
 
-static inline struct client *client_of(struct asker *a) /* NULL: NULL */
+static inline struct client *client_of(struct client_ctx *a) /* NULL: NULL */
 {
     return (struct client *)(void *)a;
 }
@@ -109,7 +109,7 @@ void client_drop(struct server *s, struct client *c, const char *why);
 void client_flush(struct server *s, struct client *c);
 void clients_go_on(struct server *s); /* those that have more to be parsed */
 /* Goes on with those, with reports, tasks and backups, then flushes.  True: more is to be done at once. */
-bool clients_turn_end(struct server *s);
+bool clients_end_iteration(struct server *s);
 void clients_sweep(struct server *s);
 void clients_free(struct server *s); /* all, with what they own */
 bool client_sent(struct server *s, struct conn_id conn,
@@ -142,7 +142,7 @@ void pause_end(struct server *s);
 bool pause_postpones(const struct server *s, const struct client *c,
                      const struct command *command, uint32_t n_args);
 /* Ends the current pause if its time is over, or schedules a wake-up for that time. */
-void pause_turn(struct server *s);
+void pause_on_iteration(struct server *s);
 
 /* ---- shutdown.c ---- */
 /* Executes SHUTDOWN. */
@@ -155,7 +155,7 @@ void unknown_reply(struct server *s, struct client *c, const struct bytes *args,
                    uint32_t n_args);
 
 /* ---- session_tracking.c ---- */
-void session_tracking_command(struct server *s, struct asker *c,
+void session_tracking_command(struct server *s, struct client_ctx *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args);
 
@@ -163,7 +163,7 @@ void session_tracking_command(struct server *s, struct asker *c,
 void observe_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
 /* Tracks the keys that a command is about to read, if the client has a cache. */
-void observe_reads(struct server *s, struct asker *c, const struct command *command,
+void observe_reads(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args);
 
 /* ---- database.c ---- */
@@ -171,7 +171,7 @@ void database_select(struct server *s, struct client *c, struct bytes number);
 void database_swap(struct server *s, struct client *c, const struct bytes *args);
 static inline uint8_t client_database(const struct client *c) /* of its next command */
 {
-    return c->multi ? c->queue_database : c->asker.database;
+    return c->multi ? c->queue_database : c->client_ctx.database;
 }
 /* False: the next two have nothing to do.  Hot path. */
 static inline bool database_may_lack(const struct server *s, const struct client *c,
@@ -193,9 +193,9 @@ bool database_answers(struct server *s, struct client *c, const struct command *
 void cut_off_sweep(struct server *s);
 
 /* ---- wait.c ---- */
-void wait_begin(struct server *s, struct asker *c, const struct bytes *args);
+void wait_begin(struct server *s, struct client_ctx *c, const struct bytes *args);
 /* Starts WAITAOF numlocal numreplicas timeout. */
-void waitaof_begin(struct server *s, struct asker *c, const struct bytes *args);
+void waitaof_begin(struct server *s, struct client_ctx *c, const struct bytes *args);
 
 /* ---- token.c: SESSION TOKEN, SESSION RESUME ---- */
 void token_give(struct server *s, struct client *c);

@@ -16,7 +16,7 @@ enum { REPEAT_MS = 5000 };
 
 /* A BCAST tracker is a subscriber to changed keys.  Other trackers need nothing: their caches
  * are invalidated (TR3 in pubsub/tracking.h), and their next read fails. */
-static bool is_subscriber(const struct asker *c)
+static bool is_subscriber(const struct client_ctx *c)
 {
     return c->listeners != NULL ||
            (c->tracker != NULL && (c->tracker->flags & TRACKING_BCAST) != 0);
@@ -27,9 +27,9 @@ static void disconnect_subscribers(struct server *s)
     uint32_t n = 0;
 
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (c->closing || !is_subscriber(&c->asker)) continue;
+        if (c->closing || !is_subscriber(&c->client_ctx)) continue;
         c->closing = true;
-        asker_touch(s, &c->asker);
+        client_ctx_touch(s, &c->client_ctx);
         n++;
     }
     if (n > 0)

@@ -21,36 +21,36 @@ static bool has_old_servers(const struct server *s)
 void database_select(struct server *s, struct client *c, struct bytes number)
 {
     uint8_t database = 0;
-    enum outcome o = database_read(number, &database);
+    enum error_code o = database_read(number, &database);
 
-    if (database != 0 && has_old_servers(s)) o = OUTCOME_DB_VERSION;
-    if (o != OUTCOME_NONE) {
-        asker_outcome(s, &c->asker, o);
+    if (database != 0 && has_old_servers(s)) o = ERROR_DB_VERSION;
+    if (o != ERROR_NONE) {
+        client_ctx_error_code(s, &c->client_ctx, o);
         return;
     }
-    c->asker.database = database;
-    asker_simple(s, &c->asker, "OK");
+    c->client_ctx.database = database;
+    client_ctx_simple(s, &c->client_ctx, "OK");
 }
 
 void database_swap(struct server *s, struct client *c, const struct bytes *args)
 {
     uint8_t databases[2];
-    const enum outcome first = database_read(args[1], &databases[0]);
-    const enum outcome second = database_read(args[2], &databases[1]);
+    const enum error_code first = database_read(args[1], &databases[0]);
+    const enum error_code second = database_read(args[2], &databases[1]);
 
-    if (first != OUTCOME_NONE && first != OUTCOME_DB_INDEX)
-        asker_error(s, &c->asker, "ERR invalid first DB index");
-    else if (second != OUTCOME_NONE && second != OUTCOME_DB_INDEX)
-        asker_error(s, &c->asker, "ERR invalid second DB index");
-    else if (first != OUTCOME_NONE || second != OUTCOME_NONE)
-        asker_outcome(s, &c->asker, OUTCOME_DB_INDEX);
+    if (first != ERROR_NONE && first != ERROR_DB_INDEX)
+        client_ctx_error(s, &c->client_ctx, "ERR invalid first DB index");
+    else if (second != ERROR_NONE && second != ERROR_DB_INDEX)
+        client_ctx_error(s, &c->client_ctx, "ERR invalid second DB index");
+    else if (first != ERROR_NONE || second != ERROR_NONE)
+        client_ctx_error_code(s, &c->client_ctx, ERROR_DB_INDEX);
     else if (databases[0] == databases[1])
-        asker_simple(s, &c->asker, "OK");
+        client_ctx_simple(s, &c->client_ctx, "OK");
     else if (s->meta.cluster.feature < META_FEATURE_DBS)
-        asker_outcome(s, &c->asker,
-                      s->meta.founded ? OUTCOME_DB_VERSION : OUTCOME_NOLEADER);
+        client_ctx_error_code(s, &c->client_ctx,
+                              s->meta.founded ? ERROR_DB_VERSION : ERROR_NOLEADER);
     else
-        keyspace_swap(s, &c->asker, databases);
+        keyspace_swap(s, &c->client_ctx, databases);
 }
 
 /* ---- the lookup: a task whose answer is empty ---- */
@@ -60,9 +60,9 @@ struct lookup {
     uint32_t wanted; /* a bit for each database that is still to be given a keyspace */
 };
 
-static bool lookup_end(struct task *t, enum outcome failure)
+static bool lookup_end(struct task *t, enum error_code failure)
 {
-    struct client *c = client_of(t->answer->asker);
+    struct client *c = client_of(t->answer->client_ctx);
 
     c->lookup = LOOKUP_DONE;
     c->lookup_failure = failure;
@@ -82,52 +82,53 @@ static struct request *ask_position(struct server *s)
 
 static struct request *ask_keyspace(struct server *s, uint32_t database)
 {
-    const struct order order = {.kind = ORDER_DATABASE, .databases = {database}};
-    struct request *r = request_order(s, 2, &order);
+    const struct meta_command order = {.kind = META_COMMAND_DATABASE,
+                                       .databases = {database}};
+    struct request *r = request_meta_command(s, 2, &order);
 
     r->writes = false; /* it may be said twice, and is if a leader is lost */
     r->reads_only = true;
     return r;
 }
 
-static enum outcome failure_of(const struct task_result *last)
+static enum error_code failure_of(const struct task_result *last)
 {
     const struct bytes full = BYTES_OF("-FULL a cluster");
 
-    if (last->outcome != OUTCOME_NONE) return OUTCOME_NOLEADER;
-    if (last->bytes.len == 0 || last->bytes.at[0] != '-') return OUTCOME_NONE;
+    if (last->outcome != ERROR_NONE) return ERROR_NOLEADER;
+    if (last->bytes.len == 0 || last->bytes.at[0] != '-') return ERROR_NONE;
     return last->bytes.len > full.len && memcmp(last->bytes.at, full.at, full.len) == 0
-               ? OUTCOME_DB_FULL
-               : OUTCOME_NOLEADER;
+               ? ERROR_DB_FULL
+               : ERROR_NOLEADER;
 }
 
 /* The calls are: the position; then for each database the order, and the position again. */
 static bool lookup_step(struct server *s, struct task *t)
 {
     struct lookup *l = (struct lookup *)(void *)t;
-    const enum outcome failure = failure_of(&t->last);
+    const enum error_code failure = failure_of(&t->last);
 
-    if (failure != OUTCOME_NONE) return lookup_end(t, failure);
+    if (failure != ERROR_NONE) return lookup_end(t, failure);
     if (t->n_calls % 2 == 0) {
         task_call(s, t, ask_position(s));
         return false;
     }
     t->deadline = t->last.deadline;
     if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.founded) return false;
-    if (has_old_servers(s)) return lookup_end(t, OUTCOME_DB_VERSION);
+    if (has_old_servers(s)) return lookup_end(t, ERROR_DB_VERSION);
     for (uint32_t n = 0; n < DATABASES; n++) {
         if ((l->wanted & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
         l->wanted &= ~(1u << n);
         task_call(s, t, ask_keyspace(s, n));
         return false;
     }
-    return lookup_end(t, OUTCOME_NONE);
+    return lookup_end(t, ERROR_NONE);
 }
 
 static void lookup_too_late(struct server *s, struct task *t)
 {
     (void)s;
-    (void)lookup_end(t, OUTCOME_NOLEADER);
+    (void)lookup_end(t, ERROR_NOLEADER);
 }
 
 /* ---- commands ---- */
@@ -137,7 +138,7 @@ static bool needs_shard(const struct client *c, const struct command *command,
                         const struct bytes *args, uint32_t n_args)
 {
     struct blocking call = {.command = command, .args = args, .n_args = n_args};
-    const struct server *s = c->asker.server;
+    const struct server *s = c->client_ctx.server;
 
     if (c->multi)
         return (command->flags & (CF_SHARD | CF_KEYLESS | CF_FANOUT)) != 0 ||
@@ -167,30 +168,31 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
         .size = sizeof(struct lookup), .step = lookup_step, .too_late = lookup_too_late};
 
     if (c->lookup == LOOKUP_DONE || !s->meta.founded) return false;
-    if (!c->asker.authenticated || !command_arity_ok(command, n_args)) return false;
+    if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return false;
     uint8_t from = client_database(c);
     uint8_t to = database_written(command, args, n_args, from);
     /* The commands that are queued after SWAPDB must find a keyspace under both numbers. */
     if (c->multi && command->id == COMMAND_SWAPDB &&
-        (database_read(args[1], &from) != OUTCOME_NONE ||
-         database_read(args[2], &to) != OUTCOME_NONE))
+        (database_read(args[1], &from) != ERROR_NONE ||
+         database_read(args[2], &to) != ERROR_NONE))
         return false;
     if (s->meta.databases[from] != NULL && s->meta.databases[to] != NULL) return false;
     const bool makes = needs_shard(c, command, args, n_args);
     if (!makes && !looks_at_keys(command)) return false;
 
-    struct lookup *l = task_new(s, &c->asker, &kind);
+    struct lookup *l = task_new(s, &c->client_ctx, &kind);
     l->wanted = makes ? 1u << from | 1u << to : 0;
     c->lookup = LOOKUP_RUNS;
     task_start_late(s, &l->task);
     return true;
 }
 
-static void answer_empty(struct server *s, struct asker *c, const struct command *command,
-                         const struct bytes *args, uint32_t n_args)
+static void answer_empty(struct server *s, struct client_ctx *c,
+                         const struct command *command, const struct bytes *args,
+                         uint32_t n_args)
 {
     struct workbench *w = workbench_new(s->mem, s->wall);
-    struct reply r = answer_now(c);
+    struct reply r = pending_reply_now(c);
     const size_t start = r.out->len;
 
     /* A shard's part of KEYS and SCAN is not what a client gets: command_run(). */
@@ -204,7 +206,7 @@ static void answer_empty(struct server *s, struct asker *c, const struct command
         reply_bulk_int(&r, 0);
         reply_array(&r, 0);
     }
-    answer_now_done(s, c);
+    pending_reply_now_done(s, c);
     workbench_free(w);
 }
 
@@ -212,14 +214,14 @@ bool database_answers(struct server *s, struct client *c, const struct command *
                       const struct bytes *args, uint32_t n_args)
 {
     if (c->lookup != LOOKUP_DONE) return false;
-    if (c->lookup_failure != OUTCOME_NONE)
-        asker_outcome(s, &c->asker, c->lookup_failure);
-    else if (c->multi || s->meta.databases[c->asker.database] != NULL)
+    if (c->lookup_failure != ERROR_NONE)
+        client_ctx_error_code(s, &c->client_ctx, c->lookup_failure);
+    else if (c->multi || s->meta.databases[c->client_ctx.database] != NULL)
         return false;
     else if (needs_shard(c, command, args,
                          n_args)) /* swapped away as soon as it was made */
-        asker_outcome(s, &c->asker, OUTCOME_CLOSED);
+        client_ctx_error_code(s, &c->client_ctx, ERROR_CLOSED);
     else
-        answer_empty(s, &c->asker, command, args, n_args);
+        answer_empty(s, &c->client_ctx, command, args, n_args);
     return true;
 }

@@ -13,7 +13,8 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
 void server_clients_most(struct server *s, uint32_t most);
 void server_client_refused(struct server *s);
 /* These bytes have come on some connections, and are given next: a hint that changes nothing. */
-void server_clients_expect(const struct server *s, const struct bytes *runs, uint32_t n);
+void server_clients_prefetch(const struct server *s, const struct bytes *runs,
+                             uint32_t n);
 /* Room to receive into: at least 1 byte; then server_client_data() with what came. */
 uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room);
 void server_client_data(struct server *s, struct conn_id conn, size_t len);

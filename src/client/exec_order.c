@@ -87,7 +87,7 @@ static bool visits_only(const struct meta *m, uint8_t database, enum command_id 
     return true;
 }
 
-static bool may_inline(struct server *s, const struct asker *c,
+static bool may_inline(struct server *s, const struct client_ctx *c,
                        const struct exec_order *o, const struct exec_command *e)
 {
     const struct meta_shard *home = o->home.v == 0 ? NULL : meta_shard(&s->meta, o->home);
@@ -120,7 +120,8 @@ static bool uses_functions(const struct command *command)
            command->id == COMMAND_FUNCTION_DUMP || command->id == COMMAND_FUNCTION_STATS;
 }
 
-static void assign_roles(struct server *s, const struct asker *c, struct exec_order *o)
+static void assign_roles(struct server *s, const struct client_ctx *c,
+                         struct exec_order *o)
 {
     uint32_t last_function_use = 0, tries_left = INLINED_MAX;
 
@@ -178,7 +179,7 @@ static int by_value(const void *a, const void *b)
     return x < y ? -1 : x > y;
 }
 
-bool exec_order_make(struct server *s, const struct asker *c, struct exec_order *o)
+bool exec_order_make(struct server *s, const struct client_ctx *c, struct exec_order *o)
 {
     bool has_fence = false;
 

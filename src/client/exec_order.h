@@ -48,7 +48,7 @@ struct exec_order {
 
 /* Assigns the role and the step of each command. Returns false if the transaction has FENCE or
  * a request id and its writes are not all in one batch. */
-MUST_USE bool exec_order_make(struct server *s, const struct asker *c,
+MUST_USE bool exec_order_make(struct server *s, const struct client_ctx *c,
                               struct exec_order *o);
 
 /* Returns the command that is at `position` in the order of execution. */

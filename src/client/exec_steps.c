@@ -13,15 +13,15 @@
 #include "script/cache.h"
 
 enum {
-    STEPS_PER_TURN = 64,
+    STEPS_PER_ITERATION = 64,
     SHORT_REPLY_BYTES = 256, /* replacing such a reply with an error would save nothing */
 };
 
 struct exec_steps {
-    struct answer *answer; /* of EXEC */
-    struct answer pushes;  /* collects the push messages that wait for the reply */
-    struct buf queue;      /* the encoded commands point into it */
-    struct buf args;       /* of the command that was decoded last */
+    struct pending_reply *answer; /* of EXEC */
+    struct pending_reply pushes;  /* collects the push messages that wait for the reply */
+    struct buf queue;             /* the encoded commands point into it */
+    struct buf args;              /* of the command that was decoded last */
     struct buf replies;
     struct exec_order order;
     uint32_t first, end;       /* positions of the commands of the current step */
@@ -35,7 +35,7 @@ struct exec_steps {
     bool stopped;       /* the remaining steps are skipped */
 
     /* The state of the connection at EXEC. */
-    uint8_t database, once_len;
+    uint8_t database, dedup_len;
     struct buf watches, watched_in;
     uint32_t n_watches;
     bool watches_apart;
@@ -46,17 +46,17 @@ struct exec_steps {
 
 static void guards_restore(struct client *c, const struct exec_steps *x)
 {
-    c->asker.once_len = x->once_len;
-    c->asker.n_watches = x->n_watches;
-    c->asker.watches_apart = x->watches_apart;
-    c->asker.queue_group = c->watch_group;
+    c->client_ctx.dedup_len = x->dedup_len;
+    c->client_ctx.n_watches = x->n_watches;
+    c->client_ctx.watches_apart = x->watches_apart;
+    c->client_ctx.queue_group = c->watch_group;
     c->queue_routed = x->watches_routed;
     buf_put(&c->watches, x->watches.at, x->watches.len);
     buf_put(&c->watched_in, x->watched_in.at, x->watched_in.len);
 }
 
-static enum outcome batch_append(struct server *s, struct client *c,
-                                 const struct exec_command *e)
+static enum error_code batch_append(struct server *s, struct client *c,
+                                    const struct exec_command *e)
 {
     struct exec_steps *x = c->steps;
     char text[I64_TEXT_MAX];
@@ -67,38 +67,38 @@ static enum outcome batch_append(struct server *s, struct client *c,
     if (e->command->id ==
         COMMAND_SCAN) { /* a shard expects a place instead of a cursor */
         if (!fanout_cursor_read(&s->meta, x->order.home, args[1], &place))
-            return OUTCOME_CLOSED;
+            return ERROR_CLOSED;
         args[1] = (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)place)};
     }
-    if (x->sets_tracking) observe_reads(s, &c->asker, e->command, args, n_args);
+    if (x->sets_tracking) observe_reads(s, &c->client_ctx, e->command, args, n_args);
     return multi_append(s, c, e->command, args, n_args);
 }
 
 static void batch_start(struct server *s, struct client *c)
 {
     struct exec_steps *x = c->steps;
-    enum outcome o = OUTCOME_NONE;
+    enum error_code o = ERROR_NONE;
     bool inlines = false;
 
-    c->queue_database = c->asker.database;
+    c->queue_database = c->client_ctx.database;
     if (x->is_guarded) guards_restore(c, x);
-    for (uint32_t i = x->first; o == OUTCOME_NONE && i < x->end; i++) {
+    for (uint32_t i = x->first; o == ERROR_NONE && i < x->end; i++) {
         const struct exec_command *e = exec_order_at(&x->order, i);
         inlines |= (e->command->flags & CF_FANOUT) != 0;
         o = batch_append(s, c, e);
     }
     /* The keyspaces may have changed since the order was made. */
-    if (o == OUTCOME_NONE && inlines) {
-        if (!c->queue_keys && c->asker.n_watches == 0)
-            c->asker.queue_group = x->order.home;
-        if (multi_sole_group(c).v != x->order.home.v) o = OUTCOME_CLOSED;
+    if (o == ERROR_NONE && inlines) {
+        if (!c->queue_keys && c->client_ctx.n_watches == 0)
+            c->client_ctx.queue_group = x->order.home;
+        if (multi_sole_group(c).v != x->order.home.v) o = ERROR_CLOSED;
     }
-    if (o == OUTCOME_NONE) {
+    if (o == ERROR_NONE) {
         multi_submit(s, c);
         return;
     }
     multi_reset(c);
-    asker_outcome(s, &c->asker, o);
+    client_ctx_error_code(s, &c->client_ctx, o);
 }
 
 /* WAIT and WAITAOF do not block inside MULTI, so they are changed to wait for zero replicas. */
@@ -120,7 +120,8 @@ static void command_start(struct server *s, struct client *c,
     x->sets_tracking |= exec_command_sets_tracking(e->command);
     if (command_is_wait(e->command)) wait_for_nothing(args, n_args);
     if (e->command->id == COMMAND_MONITOR)
-        asker_error(s, &c->asker, "ERR MONITOR isn't allowed for DENY BLOCKING client");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR MONITOR isn't allowed for DENY BLOCKING client");
     else
         session_execute(s, c, e->command, args, n_args);
 }
@@ -154,16 +155,16 @@ static void step_start(struct server *s, struct client *c)
     struct exec_steps *x = c->steps;
     const struct exec_command *e = x->is_batch ? NULL
                                                : exec_order_at(&x->order, x->first);
-    const bool reply_off = c->asker.reply_off;
+    const bool reply_off = c->client_ctx.reply_off;
 
     /* CLIENT REPLY applies to the reply to EXEC as a whole, so the steps are not muted. */
     const bool sets_mode = e != NULL && e->command->id == COMMAND_CLIENT_REPLY;
-    if (!sets_mode) c->asker.reply_off = false;
+    if (!sets_mode) c->client_ctx.reply_off = false;
     if (e == NULL)
         batch_start(s, c);
     else
         command_start(s, c, e);
-    if (!sets_mode) c->asker.reply_off = reply_off;
+    if (!sets_mode) c->client_ctx.reply_off = reply_off;
     x->running = true;
 }
 
@@ -178,10 +179,10 @@ static void reply_keep(struct server *s, struct exec_steps *x, struct exec_comma
     e->done = true;
     e->reply_at = x->replies.len;
     if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_MAX)
-        reply_error(&r, outcome_row(OUTCOME_REPLY_LONG)->text);
+        reply_error(&r, error_row(ERROR_REPLY_LONG)->text);
     else if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_FREE &&
              !mem_room(s->mem, total + reply.len)) /* the replies are copied once more */
-        reply_error(&r, outcome_row(OUTCOME_REPLY_MEMORY)->text);
+        reply_error(&r, error_row(ERROR_REPLY_MEMORY)->text);
     else
         buf_put(&x->replies, reply.at, reply.len);
     e->reply_len = x->replies.len - e->reply_at;
@@ -206,9 +207,9 @@ static void order_make(struct server *s, struct client *c)
     struct exec_steps *x = c->steps;
 
     x->first = x->end = 0;
-    if (exec_order_make(s, &c->asker, &x->order)) return;
+    if (exec_order_make(s, &c->client_ctx, &x->order)) return;
     x->stopped = true;
-    reply_error(&(struct reply){&x->failure, 2}, outcome_row(OUTCOME_EXEC_SPLIT)->text);
+    reply_error(&(struct reply){&x->failure, 2}, error_row(ERROR_EXEC_SPLIT)->text);
 }
 
 static void batch_collect(struct server *s, struct client *c, struct bytes replies)
@@ -217,7 +218,7 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
     struct cursor in = cursor_of(replies);
     int64_t n;
 
-    if (outcome_is_reply(OUTCOME_EXEC_KEYS, replies) && !x->order.keys_too_many) {
+    if (error_is_reply(ERROR_EXEC_KEYS, replies) && !x->order.keys_too_many) {
         x->order.keys_too_many = true; /* the shard has undone the batch */
         order_make(s, c);
         return;
@@ -262,7 +263,7 @@ static void command_collect(struct server *s, struct exec_steps *x, struct bytes
 /* Removes the step's answer from the client's list and appends its bytes to `out`. */
 static void answer_extract(struct server *s, struct client *c, struct buf *out)
 {
-    struct answer *before = c->steps->answer, *a = before->next;
+    struct pending_reply *before = c->steps->answer, *a = before->next;
     const size_t far_at = a->far.block != NULL ? a->far.at : a->bytes.len;
 
     buf_put(out, a->bytes.at, far_at);
@@ -272,10 +273,10 @@ static void answer_extract(struct server *s, struct client *c, struct buf *out)
     }
     c->steps->hangs_up |= a->hangs_up;
     before->next = a->next;
-    if (a->next == NULL) c->asker.last_answer = before;
-    c->asker.owed_bytes -= a->counted;
-    a->asker = NULL;
-    answer_free(s, a);
+    if (a->next == NULL) c->client_ctx.last_answer = before;
+    c->client_ctx.owed_bytes -= a->counted;
+    a->client_ctx = NULL;
+    pending_reply_free(s, a);
 }
 
 static void step_collect(struct server *s, struct client *c)
@@ -315,32 +316,32 @@ static void put_replies(const struct exec_steps *x, struct reply *r)
         if (e->done)
             buf_put(r->out, x->replies.at + e->reply_at, e->reply_len);
         else
-            reply_error(r, outcome_row(OUTCOME_EXEC_SKIPPED)->text);
+            reply_error(r, error_row(ERROR_EXEC_SKIPPED)->text);
     }
 }
 
 static void finish(struct server *s, struct client *c)
 {
     struct exec_steps *x = c->steps;
-    struct answer *a = x->answer;
+    struct pending_reply *a = x->answer;
     const bool failed = x->failure.len > 0;
 
     if (failed) {
         buf_put(&a->bytes, x->failure.at, x->failure.len);
-        c->asker.database = x->database;
+        c->client_ctx.database = x->database;
     } else {
-        put_replies(x, &(struct reply){&a->bytes, c->asker.resp});
+        put_replies(x, &(struct reply){&a->bytes, c->client_ctx.resp});
     }
-    if (c->asker.tracker != NULL) c->asker.tracker->caching = false;
-    answer_ready(s, a);
+    if (c->client_ctx.tracker != NULL) c->client_ctx.tracker->caching = false;
+    pending_reply_ready(s, a);
     a->hangs_up |= x->hangs_up;
 
     const bool lacks_array = failed || a->mute;
     if (lacks_array || x->pushes.bytes.len > 0) {
-        struct answer *after = answer_push(&c->asker);
+        struct pending_reply *after = pending_reply_push(&c->client_ctx);
         if (lacks_array) put_confirmations(x, &after->bytes);
         buf_put(&after->bytes, x->pushes.bytes.at, x->pushes.bytes.len);
-        answer_pushed(s, after);
+        pending_reply_pushed(s, after);
     }
     exec_steps_free(s, c);
 }
@@ -372,43 +373,45 @@ void exec_steps_begin(struct server *s, struct client *c)
     struct exec_steps *x = c->steps = mem_alloc(s->mem, sizeof *x);
 
     *x = (struct exec_steps){
-        .answer = answer_open(&c->asker),
-        .pushes = {.state = ANSWER_READY, .bytes = buf_new(s->mem), .asker = &c->asker},
+        .answer = pending_reply_open(&c->client_ctx),
+        .pushes = {.state = PENDING_REPLY_READY,
+                   .bytes = buf_new(s->mem),
+                   .client_ctx = &c->client_ctx},
         .queue = c->queue,
         .args = buf_new(s->mem),
         .replies = buf_new(s->mem),
         .failure = buf_new(s->mem),
         .order = {.home = multi_sole_group(c),
-                  .has_watches = c->asker.n_watches > 0,
-                  .has_request_id = c->asker.once_len > 0},
-        .database = c->asker.database,
-        .once_len = c->asker.once_len,
+                  .has_watches = c->client_ctx.n_watches > 0,
+                  .has_request_id = c->client_ctx.dedup_len > 0},
+        .database = c->client_ctx.database,
+        .dedup_len = c->client_ctx.dedup_len,
         .watches = c->watches,
         .watched_in = c->watched_in,
-        .n_watches = c->asker.n_watches,
-        .watches_apart = c->asker.watches_apart,
+        .n_watches = c->client_ctx.n_watches,
+        .watches_apart = c->client_ctx.watches_apart,
         .watches_routed = c->queue_routed,
     };
     commands_index(s, x, c->n_queued);
     c->queue = c->watches = c->watched_in = buf_new(s->mem);
     multi_reset(c);
-    c->asker.reply_skip = false; /* it has been applied to the answer of EXEC */
-    c->asker.held_pushes = &x->pushes;
+    c->client_ctx.reply_skip = false; /* it has been applied to the answer of EXEC */
+    c->client_ctx.held_pushes = &x->pushes;
     order_make(s, c);
-    asker_go_on(s, &c->asker);
+    client_ctx_resume(s, &c->client_ctx);
 }
 
 bool exec_steps_may_continue(const struct client *c)
 {
-    for (const struct answer *a = c->steps->answer->next; a != NULL; a = a->next)
-        if (a->state != ANSWER_READY) return false;
+    for (const struct pending_reply *a = c->steps->answer->next; a != NULL; a = a->next)
+        if (a->state != PENDING_REPLY_READY) return false;
     return true;
 }
 
 /* Returns whether a large value in the step's answer is still being read from disk. */
 static bool is_loading(const struct exec_steps *x)
 {
-    for (const struct answer *a = x->answer->next; a != NULL; a = a->next)
+    for (const struct pending_reply *a = x->answer->next; a != NULL; a = a->next)
         if (a->far.block != NULL && far_there(&a->far) < a->far.len) return true;
     return false;
 }
@@ -417,7 +420,7 @@ void exec_steps_continue(struct server *s, struct client *c)
 {
     struct exec_steps *x = c->steps;
 
-    for (uint32_t n = 0; n < STEPS_PER_TURN; n++) {
+    for (uint32_t n = 0; n < STEPS_PER_ITERATION; n++) {
         if (!exec_steps_may_continue(c) || is_loading(x)) return;
         if (n > 0 && scripts_must_yield(s->scripts)) return;
         if (x->running) step_collect(s, c);
@@ -434,8 +437,8 @@ void exec_steps_free(struct server *s, struct client *c)
     struct exec_steps *x = c->steps;
 
     c->steps = NULL;
-    c->asker.held_pushes = NULL;
-    c->asker.owed_bytes -= x->pushes.counted;
+    c->client_ctx.held_pushes = NULL;
+    c->client_ctx.owed_bytes -= x->pushes.counted;
     buf_free(&x->pushes.bytes);
     buf_free(&x->queue);
     buf_free(&x->args);

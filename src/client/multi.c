@@ -10,17 +10,17 @@ enum { QUEUE_KEPT_BYTES = 16 * 1024 };
 void multi_unwatch(struct client *c)
 {
     c->watches.len = c->watched_in.len = 0;
-    c->asker.n_watches = 0;
-    c->asker.watches_apart = false;
+    c->client_ctx.n_watches = 0;
+    c->client_ctx.watches_apart = false;
 }
 
 void multi_reset(struct client *c)
 {
-    c->multi = c->asker.failed = false;
+    c->multi = c->client_ctx.failed = false;
     c->queue_writes = c->queue_has_effect = c->queue_keys = c->queue_apart = false;
     c->queue_has_steps = false;
     c->n_queued = c->n_unrouted = 0;
-    c->asker.once_len = 0;
+    c->client_ctx.dedup_len = 0;
     c->queue.len = 0;
     if (c->queue.cap > QUEUE_KEPT_BYTES) buf_free(&c->queue);
     multi_unwatch(c);
@@ -34,8 +34,8 @@ bool multi_may_span_shards(const struct server *s)
 
 bool multi_joins_group(const struct client *c, struct group_id group)
 {
-    return (!c->queue_keys && c->asker.n_watches == 0) ||
-           c->asker.queue_group.v == group.v;
+    return (!c->queue_keys && c->client_ctx.n_watches == 0) ||
+           c->client_ctx.queue_group.v == group.v;
 }
 
 const char *multi_size_error(const struct server *s, const struct client *c,
@@ -50,8 +50,7 @@ const char *multi_size_error(const struct server *s, const struct client *c,
     if (before + bytes > s->config.limits.client_input_bytes_max)
         return "ERR what is watched and queued is longer than client-query-buffer-limit";
     const bool needs_room = (flags & CF_DENYOOM) != 0 || before + bytes > FREE_BYTES;
-    if (needs_room && !mem_room(s->mem, bytes))
-        return outcome_row(OUTCOME_FULL_MEMORY)->text;
+    if (needs_room && !mem_room(s->mem, bytes)) return error_row(ERROR_FULL_MEMORY)->text;
     return NULL;
 }
 
@@ -59,58 +58,60 @@ const char *multi_size_error(const struct server *s, const struct client *c,
  * meta view is not here yet. */
 static struct group_id keyless_group(const struct server *s, const struct client *c)
 {
-    if (c->n_queued > c->n_unrouted || c->asker.n_watches > 0)
-        return c->asker.queue_group;
+    if (c->n_queued > c->n_unrouted || c->client_ctx.n_watches > 0)
+        return c->client_ctx.queue_group;
     const struct meta_shard *shard = meta_route(&s->meta, c->queue_database,
                                                 BYTES_OF(""));
     return shard == NULL ? (struct group_id){0} : shard->group;
 }
 
 /* Finds the shard of a command that is to be queued. Returns the error if there is none. */
-static enum outcome queue_route(struct server *s, struct client *c,
-                                const struct command *command, const struct bytes *args,
-                                uint32_t n_args, struct group_id *group)
+static enum error_code queue_route(struct server *s, struct client *c,
+                                   const struct command *command,
+                                   const struct bytes *args, uint32_t n_args,
+                                   struct group_id *group)
 {
-    struct slot *slot;
+    struct group_state *gs;
     const struct meta_keyspace *keyspace;
-    enum outcome o;
+    enum error_code o;
 
     if (command_next_key(command, 0, args, n_args) == 0) {
         *group = keyless_group(s, c);
-        return group->v == 0 ? OUTCOME_NOLEADER : OUTCOME_NONE;
+        return group->v == 0 ? ERROR_NOLEADER : ERROR_NONE;
     }
-    const bool together = request_route(s, c->queue_database, command, args, n_args,
-                                        &slot, &keyspace, &o);
-    if (together && multi_joins_group(c, slot->group)) {
-        *group = slot->group;
-        return OUTCOME_NONE;
+    const bool together = request_route(s, c->queue_database, command, args, n_args, &gs,
+                                        &keyspace, &o);
+    if (together && multi_joins_group(c, gs->group)) {
+        *group = gs->group;
+        return ERROR_NONE;
     }
-    if (together) o = OUTCOME_CROSSSLOT;
-    if (o != OUTCOME_CROSSSLOT || !multi_may_span_shards(s) ||
+    if (together) o = ERROR_CROSSSLOT;
+    if (o != ERROR_CROSSSLOT || !multi_may_span_shards(s) ||
         (!together && !plan_splits(command)))
-        return o == OUTCOME_NONE ? OUTCOME_SYNTAX : o;
+        return o == ERROR_NONE ? ERROR_SYNTAX : o;
     c->queue_apart = true; /* EXEC makes a plan */
     *group = meta_route(&s->meta, c->queue_database, args[1])->group;
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* A number that is wrong is refused by EXEC, as in Redis. */
 static void queue_select(struct client *c, struct bytes number)
 {
-    if (database_read(number, &c->queue_database) == OUTCOME_NONE)
-        c->queue_apart |= c->queue_database != c->asker.database;
+    if (database_read(number, &c->queue_database) == ERROR_NONE)
+        c->queue_apart |= c->queue_database != c->client_ctx.database;
 }
 
-enum outcome multi_append(struct server *s, struct client *c,
-                          const struct command *command, const struct bytes *args,
-                          uint32_t n_args)
+enum error_code multi_append(struct server *s, struct client *c,
+                             const struct command *command, const struct bytes *args,
+                             uint32_t n_args)
 {
     if (command->flags & (CF_SHARD | CF_KEYLESS | CF_FANOUT)) {
         struct group_id group;
-        const enum outcome o = queue_route(s, c, command, args, n_args, &group);
-        if (o != OUTCOME_NONE) return o;
-        if (!c->queue_keys && c->asker.n_watches == 0) c->queue_routed = s->meta.version;
-        c->asker.queue_group = group;
+        const enum error_code o = queue_route(s, c, command, args, n_args, &group);
+        if (o != ERROR_NONE) return o;
+        if (!c->queue_keys && c->client_ctx.n_watches == 0)
+            c->queue_routed = s->meta.version;
+        c->client_ctx.queue_group = group;
         c->queue_keys |= command_next_key(command, 0, args, n_args) != 0;
     } else {
         c->n_unrouted++;
@@ -121,7 +122,7 @@ enum outcome multi_append(struct server *s, struct client *c,
     c->queue_writes |= (command->flags & CF_WRITE) != 0;
     c->queue_has_effect |= command_has_effect(command);
     c->queue_has_steps |= (command->flags & (CF_SHARD | CF_KEYLESS)) == 0;
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 static void refuse_in_multi(struct server *s, struct client *c,
@@ -133,10 +134,10 @@ static void refuse_in_multi(struct server *s, struct client *c,
         text, sizeof text,
         "ERR '%s' can't be part of a transaction; send it before MULTI or after EXEC",
         command->name);
-    asker_error(s, &c->asker,
-                command->id == COMMAND_SHUTDOWN /* Redis defines this text */
-                    ? "ERR Command not allowed inside a transaction"
-                    : text);
+    client_ctx_error(s, &c->client_ctx,
+                     command->id == COMMAND_SHUTDOWN /* Redis defines this text */
+                         ? "ERR Command not allowed inside a transaction"
+                         : text);
 }
 
 void multi_queue(struct server *s, struct client *c, const struct command *command,
@@ -149,27 +150,27 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
     const char *why = multi_size_error(s, c, args, n_args, command->flags);
     if (c->n_queued == FORWARD_COMMANDS_MAX) why = "ERR too many commands are queued";
     if (why != NULL) {
-        asker_error(s, &c->asker, why);
+        client_ctx_error(s, &c->client_ctx, why);
         return;
     }
-    const enum outcome o = multi_append(s, c, command, args, n_args);
-    if (o == OUTCOME_NONE)
-        asker_simple(s, &c->asker, "QUEUED");
+    const enum error_code o = multi_append(s, c, command, args, n_args);
+    if (o == ERROR_NONE)
+        client_ctx_simple(s, &c->client_ctx, "QUEUED");
     else
-        asker_outcome(s, &c->asker, o);
+        client_ctx_error_code(s, &c->client_ctx, o);
 }
 
 void multi_begin(struct server *s, struct client *c)
 {
     if (c->multi) {
-        asker_plain_error(s, &c->asker, "ERR MULTI calls can not be nested");
+        client_ctx_plain_error(s, &c->client_ctx, "ERR MULTI calls can not be nested");
         return;
     }
     c->multi = true;
-    c->watch_group = c->asker.queue_group;
-    c->queue_database = c->asker.database;
-    c->asker.failed = false;
-    asker_simple(s, &c->asker, "OK");
+    c->watch_group = c->client_ctx.queue_group;
+    c->queue_database = c->client_ctx.database;
+    c->client_ctx.failed = false;
+    client_ctx_simple(s, &c->client_ctx, "OK");
 }
 
 static enum policy_read read_of(const struct server *s, struct group_id group)
@@ -183,12 +184,13 @@ static enum policy_read read_of(const struct server *s, struct group_id group)
 
 static void exec_submit(struct server *s, struct client *c)
 {
-    struct request *r = request_new(s, FORWARD_EXEC, c->asker.queue_group, c->asker.resp);
+    struct request *r = request_new(s, FORWARD_EXEC, c->client_ctx.queue_group,
+                                    c->client_ctx.resp);
     const struct forward f = {
         .kind = FORWARD_EXEC,
-        .resp = c->asker.resp,
-        .once = asker_once(&c->asker),
-        .n_watches = c->asker.n_watches,
+        .resp = c->client_ctx.resp,
+        .dedup = client_ctx_dedup(&c->client_ctx),
+        .n_watches = c->client_ctx.n_watches,
         .n_commands = c->n_queued,
     };
 
@@ -196,27 +198,28 @@ static void exec_submit(struct server *s, struct client *c)
     buf_put(&r->body, c->watches.at, c->watches.len);
     buf_put(&r->body, c->queue.at, c->queue.len);
     r->origin = FROM_CLIENT;
-    r->client = c->asker.conn;
+    r->client = c->client_ctx.conn;
     r->writes = c->queue_writes;
     r->reads_only = !c->queue_writes;
     r->by_sha = true;
-    r->read = read_of(s, c->asker.queue_group);
+    r->read = read_of(s, c->client_ctx.queue_group);
     r->routed = c->queue_routed;
-    r->database = c->asker.database;
-    if (c->asker.n_watches > 0) r->position = asker_must_see(&c->asker, r->group);
-    r->answer = answer_open(&c->asker);
+    r->database = c->client_ctx.database;
+    if (c->client_ctx.n_watches > 0)
+        r->position = client_ctx_must_see(&c->client_ctx, r->group);
+    r->answer = pending_reply_open(&c->client_ctx);
     r->answer->pending = r;
-    if (r->routed < s->meta.version_keyspaces) c->asker.none_older = r->routed;
+    if (r->routed < s->meta.version_keyspaces) c->client_ctx.none_older = r->routed;
     multi_reset(c);
     request_submit(s, r);
-    c->asker.routed = s->meta.version;
+    c->client_ctx.routed = s->meta.version;
 }
 
 static void exec_apart(struct server *s, struct client *c)
 {
-    struct plan *p = plan_new(s, &c->asker, true);
+    struct plan *p = plan_new(s, &c->client_ctx, true);
 
-    p->n_watches = c->asker.n_watches;
+    p->n_watches = c->client_ctx.n_watches;
     p->watches = c->watches;
     buf_put(&p->watched_in, c->watched_in.at, c->watched_in.len);
     p->n_commands = c->n_queued;
@@ -224,48 +227,49 @@ static void exec_apart(struct server *s, struct client *c)
     p->routed = c->queue_routed;
     c->watches = buf_new(s->mem);
     c->queue = buf_new(s->mem);
-    const enum outcome o = multi_may_span_shards(s) ? plan_make(p, &c->asker)
-                                                    : OUTCOME_CROSSSLOT;
+    const enum error_code o = multi_may_span_shards(s) ? plan_make(p, &c->client_ctx)
+                                                       : ERROR_CROSSSLOT;
     multi_reset(c);
-    if (o == OUTCOME_NONE) {
-        transact(s, &c->asker, p);
+    if (o == ERROR_NONE) {
+        transact(s, &c->client_ctx, p);
         return;
     }
     plan_free(p);
-    asker_outcome(s, &c->asker, o);
+    client_ctx_error_code(s, &c->client_ctx, o);
 }
 
 void multi_across_shards(struct server *s, struct client *c, const struct bytes *args,
                          uint32_t n_args)
 {
     if (!multi_may_span_shards(s)) {
-        asker_outcome(s, &c->asker, OUTCOME_CROSSSLOT);
+        client_ctx_error_code(s, &c->client_ctx, ERROR_CROSSSLOT);
         return;
     }
-    struct plan *p = plan_new(s, &c->asker, false);
+    struct plan *p = plan_new(s, &c->client_ctx, false);
     forward_put_command(&p->commands, args, n_args);
     p->n_commands = 1;
-    const enum outcome o = plan_make(p, &c->asker);
-    if (o == OUTCOME_NONE) {
-        transact(s, &c->asker, p);
+    const enum error_code o = plan_make(p, &c->client_ctx);
+    if (o == ERROR_NONE) {
+        transact(s, &c->client_ctx, p);
         return;
     }
     plan_free(p);
-    asker_outcome(s, &c->asker, o);
+    client_ctx_error_code(s, &c->client_ctx, o);
 }
 
 static bool watches_elsewhere(const struct client *c)
 {
     for (size_t i = 0; i < c->watched_in.len; i++)
-        if (c->watched_in.at[i] != c->asker.database) return true;
+        if (c->watched_in.at[i] != c->client_ctx.database) return true;
     return false;
 }
 
 struct group_id multi_sole_group(const struct client *c)
 {
-    const bool apart = c->queue_apart || c->asker.watches_apart || watches_elsewhere(c);
+    const bool apart = c->queue_apart || c->client_ctx.watches_apart ||
+                       watches_elsewhere(c);
 
-    return apart ? (struct group_id){0} : c->asker.queue_group;
+    return apart ? (struct group_id){0} : c->client_ctx.queue_group;
 }
 
 void multi_submit(struct server *s, struct client *c)
@@ -279,19 +283,19 @@ void multi_submit(struct server *s, struct client *c)
 void multi_exec(struct server *s, struct client *c)
 {
     if (!c->multi) {
-        asker_plain_error(s, &c->asker, "ERR EXEC without MULTI");
+        client_ctx_plain_error(s, &c->client_ctx, "ERR EXEC without MULTI");
         return;
     }
-    if (c->asker.failed) {
+    if (c->client_ctx.failed) {
         multi_reset(c);
-        asker_plain_error(s, &c->asker, outcome_row(OUTCOME_EXECABORT)->text);
+        client_ctx_plain_error(s, &c->client_ctx, error_row(ERROR_EXECABORT)->text);
         return;
     }
-    if (c->n_queued == 0 && c->asker.n_watches == 0) {
+    if (c->n_queued == 0 && c->client_ctx.n_watches == 0) {
         multi_reset(c);
-        struct reply r = answer_now(&c->asker);
+        struct reply r = pending_reply_now(&c->client_ctx);
         reply_array(&r, 0);
-        answer_now_done(s, &c->asker);
+        pending_reply_now_done(s, &c->client_ctx);
         return;
     }
     if (c->queue_has_steps)
@@ -303,9 +307,9 @@ void multi_exec(struct server *s, struct client *c)
 void multi_discard(struct server *s, struct client *c)
 {
     if (!c->multi) {
-        asker_plain_error(s, &c->asker, "ERR DISCARD without MULTI");
+        client_ctx_plain_error(s, &c->client_ctx, "ERR DISCARD without MULTI");
         return;
     }
     multi_reset(c);
-    asker_simple(s, &c->asker, "OK");
+    client_ctx_simple(s, &c->client_ctx, "OK");
 }

@@ -20,9 +20,9 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
                  const struct bytes *args, uint32_t n_args);
 /* Routes a command and appends it to the queue, without a reply. Returns the error if its keys
  * cannot be routed. */
-MUST_USE enum outcome multi_append(struct server *s, struct client *c,
-                                   const struct command *command,
-                                   const struct bytes *args, uint32_t n_args);
+MUST_USE enum error_code multi_append(struct server *s, struct client *c,
+                                      const struct command *command,
+                                      const struct bytes *args, uint32_t n_args);
 /* Returns the shard of all queued and watched keys, or 0 if they are in several shards. */
 struct group_id multi_sole_group(const struct client *c);
 /* Sends the queue to its shards as one atomic transaction, and calls multi_reset(). */

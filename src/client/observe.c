@@ -11,7 +11,7 @@ static bool is_cached(const struct tracker *t, const struct command *command)
     return (t->flags & TRACKING_OPTOUT) == 0 || !t->caching;
 }
 
-void observe_reads(struct server *s, struct asker *c, const struct command *command,
+void observe_reads(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
     uint32_t at = 0;
@@ -22,7 +22,7 @@ void observe_reads(struct server *s, struct asker *c, const struct command *comm
         tracking_read(s, c->tracker, args[at]);
 }
 
-static void observe(struct server *s, struct asker *c, const struct command *command,
+static void observe(struct server *s, struct client_ctx *c, const struct command *command,
                     const struct bytes *args, uint32_t n_args)
 {
     if (s->channel->monitors.count > 0) monitor_show(s, c, command, args, n_args);
@@ -38,7 +38,7 @@ static void observe_queue(struct server *s, struct client *c)
         const uint32_t n = forward_peek_args(&f);
         struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
         forward_next_command(&f, args);
-        observe(s, &c->asker, command_find(args, n, &container), args, n);
+        observe(s, &c->client_ctx, command_find(args, n, &container), args, n);
         mem_free(s->mem, args, n * sizeof *args);
     }
 }
@@ -46,14 +46,15 @@ static void observe_queue(struct server *s, struct client *c)
 void observe_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
-    struct tracker *t = c->asker.tracker;
+    struct tracker *t = c->client_ctx.tracker;
     const enum command_id id = command->id;
 
     if (!command_arity_ok(command, n_args)) return;
-    if (!c->asker.authenticated && (command->flags & CF_NOAUTH) == 0) return;
+    if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return;
     if (t != NULL) feeds_flush(s); /* earlier writes need not invalidate this read */
-    if (id == COMMAND_EXEC && c->n_queued > 0 && !c->asker.failed) observe_queue(s, c);
-    observe(s, &c->asker, command, args, n_args);
+    if (id == COMMAND_EXEC && c->n_queued > 0 && !c->client_ctx.failed)
+        observe_queue(s, c);
+    observe(s, &c->client_ctx, command, args, n_args);
 
     /* CLIENT CACHING holds for the next command but CLIENT, or for a whole transaction. */
     const bool goes_on = c->multi ? id != COMMAND_EXEC && id != COMMAND_DISCARD

@@ -25,7 +25,7 @@ bool pause_postpones(const struct server *s, const struct client *c,
                      const struct command *command, uint32_t n_args)
 {
     if (command == NULL || !command_arity_ok(command, n_args)) return false;
-    if (!c->asker.authenticated && (command->flags & CF_NOAUTH) == 0) return false;
+    if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return false;
     if (s->client->pause == PAUSE_WRITE) return is_write(c, command);
     /* An operator can always end a pause that was made too long by mistake. */
     return command->id != COMMAND_CLIENT_UNPAUSE && command->id != COMMAND_AUTH;
@@ -38,11 +38,11 @@ void pause_end(struct server *s)
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
         if (!c->postponed) continue;
         c->postponed = false;
-        asker_go_on(s, &c->asker);
+        client_ctx_resume(s, &c->client_ctx);
     }
 }
 
-void pause_turn(struct server *s)
+void pause_on_iteration(struct server *s)
 {
     if (s->now.ns >= s->client->pause_until.ns)
         pause_end(s);
@@ -55,19 +55,19 @@ void pause_turn(struct server *s)
 /* Returns whether the client's last command may wait for as long as the client likes. */
 static bool waits_on_purpose(const struct client *c)
 {
-    const struct command *last = c->asker.last_command;
+    const struct command *last = c->client_ctx.last_command;
 
-    if (c->asker.blocked != NULL) return true;
+    if (c->client_ctx.blocked != NULL) return true;
     return last != NULL && (command_is_wait(last) || last->id == COMMAND_CLIENT_PAUSE ||
                             last->id == COMMAND_SHUTDOWN);
 }
 
 static bool has_running_command(const struct client *c)
 {
-    const uint64_t first = answers_first_open(&c->asker);
+    const uint64_t first = pending_replies_first_open(&c->client_ctx);
 
     if (first > c->commands_before_pause) return false;
-    return first < c->asker.commands_total || !waits_on_purpose(c);
+    return first < c->client_ctx.commands_total || !waits_on_purpose(c);
 }
 
 static void reply_paused(struct server *s, struct task *t)
@@ -79,7 +79,7 @@ static void reply_paused(struct server *s, struct task *t)
 static bool drain_step(struct server *s, struct task *t)
 {
     for (const struct client *c = s->client->first; c != NULL; c = c->next)
-        if (s->client->pause != PAUSE_NONE && &c->asker != t->answer->asker &&
+        if (s->client->pause != PAUSE_NONE && &c->client_ctx != t->answer->client_ctx &&
             has_running_command(c))
             return false;
     reply_paused(s, t);
@@ -98,9 +98,9 @@ static void pause_begin(struct server *s, struct client *c, enum pause_mode mode
     if (mode > all->pause) all->pause = mode;
     if (until_ns > all->pause_until.ns) all->pause_until.ns = until_ns;
     for (struct client *other = all->first; other != NULL; other = other->next)
-        other->commands_before_pause = other->asker.commands_total;
+        other->commands_before_pause = other->client_ctx.commands_total;
 
-    struct task *t = task_new(s, &c->asker, &drain);
+    struct task *t = task_new(s, &c->client_ctx, &drain);
     t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
     task_start(s, t);
 }
@@ -113,7 +113,7 @@ void pause_command(struct server *s, struct client *c, const struct bytes *args,
     int64_t ms = 0;
 
     if (n_args > 4)
-        error = outcome_row(OUTCOME_SYNTAX)->text;
+        error = error_row(ERROR_SYNTAX)->text;
     else if (n_args == 4 && !writes && !bytes_equal_nocase(args[3], "all"))
         error = "ERR CLIENT PAUSE mode must be WRITE or ALL";
     else if (!parse_i64(args[2], &ms))
@@ -123,7 +123,7 @@ void pause_command(struct server *s, struct client *c, const struct bytes *args,
     else if (ms > PAUSE_MS_MAX)
         error = "ERR timeout is out of range";
     if (error != NULL)
-        asker_error(s, &c->asker, error);
+        client_ctx_error(s, &c->client_ctx, error);
     else
         pause_begin(s, c, writes ? PAUSE_WRITE : PAUSE_ALL, ms);
 }

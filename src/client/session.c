@@ -14,8 +14,8 @@ static void wrong_arity(struct server *s, struct client *c, const struct command
 {
     char text[128];
 
-    snprintf(text, sizeof text, outcome_row(OUTCOME_ARITY)->text, command->name);
-    asker_error(s, &c->asker, text);
+    snprintf(text, sizeof text, error_row(ERROR_ARITY)->text, command->name);
+    client_ctx_error(s, &c->client_ctx, text);
 }
 
 /* ---- AUTH, HELLO ---- */
@@ -38,14 +38,14 @@ static bool authenticate(struct server *s, struct client *c, struct bytes user,
     const bool right = secret.len == 0 || secrets_equal(password, secret);
 
     if (!right || !bytes_equal(user, BYTES_OF("default"))) {
-        notice_event(s, NOTICE_PASSWORD, notice_of(c->asker.address, ""), LOG_WARNING,
-                     "client %llu at %s gave a wrong user or password",
-                     (unsigned long long)c->asker.number, c->asker.address);
-        asker_error(s, &c->asker,
-                    "WRONGPASS invalid username-password pair or user is disabled.");
+        notice_event(s, NOTICE_PASSWORD, notice_of(c->client_ctx.address, ""),
+                     LOG_WARNING, "client %llu at %s gave a wrong user or password",
+                     (unsigned long long)c->client_ctx.number, c->client_ctx.address);
+        client_ctx_error(s, &c->client_ctx,
+                         "WRONGPASS invalid username-password pair or user is disabled.");
         return false;
     }
-    c->asker.authenticated = true;
+    c->client_ctx.authenticated = true;
     return true;
 }
 
@@ -53,17 +53,18 @@ static void auth(struct server *s, struct client *c, const struct bytes *args,
                  uint32_t n_args)
 {
     if (n_args > 3) {
-        asker_outcome(s, &c->asker, OUTCOME_SYNTAX);
+        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
     if (n_args == 2 && s->config.password.len == 0) {
-        asker_error(s, &c->asker,
-                    "ERR AUTH <password> called without any password configured for "
-                    "the default user. Are you sure your configuration is correct?");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR AUTH <password> called without any password configured for "
+                         "the default user. Are you sure your configuration is correct?");
         return;
     }
     const struct bytes user = n_args == 3 ? args[1] : BYTES_OF("default");
-    if (authenticate(s, c, user, args[n_args - 1])) asker_simple(s, &c->asker, "OK");
+    if (authenticate(s, c, user, args[n_args - 1]))
+        client_ctx_simple(s, &c->client_ctx, "OK");
 }
 
 struct hello_options {
@@ -101,57 +102,57 @@ static const char *hello_read(const struct bytes *args, uint32_t n_args,
 static void hello(struct server *s, struct client *c, const struct bytes *args,
                   uint32_t n_args)
 {
-    struct hello_options o = {.version = c->asker.resp};
+    struct hello_options o = {.version = c->client_ctx.resp};
     const char *wrong = hello_read(args, n_args, &o);
 
     if (wrong != NULL) {
-        asker_error(s, &c->asker, wrong);
+        client_ctx_error(s, &c->client_ctx, wrong);
         return;
     }
     if (o.auth && !authenticate(s, c, o.user, o.password)) return;
-    if (!c->asker.authenticated) {
-        asker_error(s, &c->asker,
-                    "NOAUTH HELLO must be called with the client already "
-                    "authenticated, otherwise the HELLO <proto> AUTH <user> <pass> "
-                    "option can be used to authenticate the client and select the "
-                    "RESP protocol version at the same time");
+    if (!c->client_ctx.authenticated) {
+        client_ctx_error(s, &c->client_ctx,
+                         "NOAUTH HELLO must be called with the client already "
+                         "authenticated, otherwise the HELLO <proto> AUTH <user> <pass> "
+                         "option can be used to authenticate the client and select the "
+                         "RESP protocol version at the same time");
         return;
     }
     if (o.named && !session_name_set(s, c, o.name)) return;
-    c->asker.resp = (uint8_t)o.version;
+    c->client_ctx.resp = (uint8_t)o.version;
 
-    const struct present as = present_to(s, &c->asker);
-    struct reply r = answer_now(&c->asker);
+    const struct present as = present_to(s, &c->client_ctx);
+    struct reply r = pending_reply_now(&c->client_ctx);
     reply_map(&r, 7);
     reply_pair_str(&r, "server",
                    s->config.limits.redis_compatibility ? "redis" : "sennit");
     reply_pair_str(&r, "version", present_version(s));
     reply_bulk_str(&r, "proto");
-    reply_int(&r, c->asker.resp);
+    reply_int(&r, c->client_ctx.resp);
     reply_bulk_str(&r, "id");
-    reply_int(&r, (int64_t)c->asker.number);
+    reply_int(&r, (int64_t)c->client_ctx.number);
     reply_pair_str(&r, "mode", as.mode);
     reply_pair_str(&r, "role", as.replica ? "replica" : "master");
     reply_bulk_str(&r, "modules");
     reply_array(&r, 0);
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
 }
 
 void session_reset(struct server *s, struct client *c)
 {
     multi_reset(c);
-    channels_leave(s, &c->asker);
-    backup_end(s, &c->asker);
-    c->asker.resp = 2;
-    c->asker.database = 0;
-    c->asker.authenticated = s->config.password.len == 0;
-    c->asker.reply_off = c->reply_skip_next = false;
+    pubsub_leave(s, &c->client_ctx);
+    backup_end(s, &c->client_ctx);
+    c->client_ctx.resp = 2;
+    c->client_ctx.database = 0;
+    c->client_ctx.authenticated = s->config.password.len == 0;
+    c->client_ctx.reply_off = c->reply_skip_next = false;
     c->no_evict = c->no_touch = false;
-    c->asker.shown = SHOWN_NOTHING;
-    c->asker.session = false;
-    c->asker.n_positions = 0;
-    c->asker.uncertain_at = 0;
-    c->asker.name[0] = 0;
+    c->client_ctx.shown = SHOWN_NOTHING;
+    c->client_ctx.session = false;
+    c->client_ctx.n_positions = 0;
+    c->client_ctx.uncertain_at = 0;
+    c->client_ctx.name[0] = 0;
 }
 
 /* ---- KEYSPACE, SERVER ---- */
@@ -161,10 +162,10 @@ static void keyspace_look(struct server *s, struct client *c, const struct bytes
 {
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
 
     meta_command(&s->meta, NULL, args, n_args, &change, &r);
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
     check(effects.len == 0);
     buf_free(&effects);
 }
@@ -174,7 +175,7 @@ static void keyspace_look(struct server *s, struct client *c, const struct bytes
 /* A client that listens takes what it reads for a message, in RESP2. */
 static bool reads_messages(const struct client *c)
 {
-    return c->asker.listeners != NULL && c->asker.resp == 2;
+    return c->client_ctx.listeners != NULL && c->client_ctx.resp == 2;
 }
 
 static void refuse_listener(struct server *s, struct client *c,
@@ -186,17 +187,17 @@ static void refuse_listener(struct server *s, struct client *c,
              "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / "
              "QUIT / RESET are allowed in this context",
              command->name);
-    asker_error(s, &c->asker, text);
+    client_ctx_error(s, &c->client_ctx, text);
 }
 
 static void pong(struct server *s, struct client *c, struct bytes text)
 {
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
 
     reply_array(&r, 2);
     reply_bulk_str(&r, "pong");
     reply_bulk(&r, text);
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
 }
 
 static void keyless(struct server *s, struct client *c, const struct command *command,
@@ -206,7 +207,7 @@ static void keyless(struct server *s, struct client *c, const struct command *co
         pong(s, c, n_args == 2 ? args[1] : BYTES_OF(""));
         return;
     }
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
     const struct command_call call = {
         .command = command,
         .args = args,
@@ -220,24 +221,24 @@ static void keyless(struct server *s, struct client *c, const struct command *co
 
     if (command->id == COMMAND_UNWATCH) multi_unwatch(c);
     command_run(&call);
-    texts_command(s, command, args);
-    answer_now_done(s, &c->asker);
-    publish_in_order(s, &c->asker);
+    script_cache_command(s, command, args);
+    pending_reply_now_done(s, &c->client_ctx);
+    publish_in_order(s, &c->client_ctx);
 }
 
 static void admin(struct server *s, struct client *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args)
 {
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
     const size_t start = r.out->len;
 
-    admin_command(s, &c->asker, command, args, n_args, &r);
+    admin_command(s, &c->client_ctx, command, args, n_args, &r);
     if (s->config.limits.events == s->channel->wishes.events) {
-        answer_now_done(s, &c->asker);
+        pending_reply_now_done(s, &c->client_ctx);
         return;
     }
     r.out->len = start; /* the OK of this CONFIG SET waits for the other servers */
-    channel_confirm(s, &c->asker);
+    channel_confirm(s, &c->client_ctx);
 }
 
 static void other(struct server *s, struct client *c, const struct command *command,
@@ -252,21 +253,21 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_WATCH: watch_command(s, c, command, args, n_args); return;
     case COMMAND_SELECT: database_select(s, c, args[1]); return;
     case COMMAND_SWAPDB: database_swap(s, c, args); return;
-    case COMMAND_WAIT: wait_begin(s, &c->asker, args); return;
-    case COMMAND_WAITAOF: waitaof_begin(s, &c->asker, args); return;
-    case COMMAND_MONITOR: monitor_begin(s, &c->asker); return;
+    case COMMAND_WAIT: wait_begin(s, &c->client_ctx, args); return;
+    case COMMAND_WAITAOF: waitaof_begin(s, &c->client_ctx, args); return;
+    case COMMAND_MONITOR: monitor_begin(s, &c->client_ctx); return;
     case COMMAND_SHUTDOWN: shutdown_command(s, c, args, n_args); return;
     case COMMAND_READONLY:
-    case COMMAND_READWRITE: asker_simple(s, &c->asker, "OK"); return;
+    case COMMAND_READWRITE: client_ctx_simple(s, &c->client_ctx, "OK"); return;
     case COMMAND_QUIT:
-        asker_simple(s, &c->asker, "OK");
+        client_ctx_simple(s, &c->client_ctx, "OK");
         c->closing = true;
         return;
     case COMMAND_RESET:
         session_reset(s, c);
-        asker_simple(s, &c->asker, "RESET");
+        client_ctx_simple(s, &c->client_ctx, "RESET");
         return;
-    case COMMAND_FAILOVER: failover_begin(s, &c->asker, args, n_args); return;
+    case COMMAND_FAILOVER: failover_begin(s, &c->client_ctx, args, n_args); return;
     case COMMAND_KEYSPACE_CREATE:
     case COMMAND_KEYSPACE_ALTER:
     case COMMAND_KEYSPACE_DROP:
@@ -274,29 +275,33 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_SERVER_REMOVE:
     case COMMAND_SERVER_REPLACE:
     case COMMAND_SERVER_ACTIVATE:
-        keyspace_change(s, &c->asker, command, args, n_args);
+        keyspace_change(s, &c->client_ctx, command, args, n_args);
         return;
     case COMMAND_KEYSPACE_LIST:
     case COMMAND_KEYSPACE_INFO: keyspace_look(s, c, args, n_args); return;
-    case COMMAND_KEYSPACE_DIGEST: admin_digest(s, &c->asker, args[2]); return;
-    case COMMAND_KEYSPACE_HEALTH: admin_health(s, &c->asker, args, n_args); return;
-    case COMMAND_SHARD_LIST: admin_shard_list(s, &c->asker, args, n_args); return;
+    case COMMAND_KEYSPACE_DIGEST: admin_digest(s, &c->client_ctx, args[2]); return;
+    case COMMAND_KEYSPACE_HEALTH: admin_health(s, &c->client_ctx, args, n_args); return;
+    case COMMAND_SHARD_LIST: admin_shard_list(s, &c->client_ctx, args, n_args); return;
     case COMMAND_FUNCTION_LOAD:
     case COMMAND_FUNCTION_RESTORE:
     case COMMAND_FUNCTION_DELETE:
-    case COMMAND_FUNCTION_FLUSH: functions_change(s, &c->asker, args, n_args); return;
+    case COMMAND_FUNCTION_FLUSH:
+        functions_change(s, &c->client_ctx, args, n_args);
+        return;
     case COMMAND_SESSION_TOKEN: token_give(s, c); return;
     case COMMAND_SESSION_RESUME: token_resume(s, c, args[2]); return;
     case COMMAND_BACKUP_BEGIN:
     case COMMAND_BACKUP_HOLD:
     case COMMAND_BACKUP_FIX:
     case COMMAND_BACKUP_NEXT:
-    case COMMAND_BACKUP_END: backup_command(s, &c->asker, command, args, n_args); return;
+    case COMMAND_BACKUP_END:
+        backup_command(s, &c->client_ctx, command, args, n_args);
+        return;
     }
     if (command->id >= COMMAND_CLIENT && command->id < COMMAND_COMMAND)
         session_client_command(s, c, command, args, n_args);
     else if (command->id >= COMMAND_SUBSCRIBE)
-        channel_command(s, &c->asker, command, args, n_args);
+        channel_command(s, &c->client_ctx, command, args, n_args);
     else
         admin(s, c, command, args, n_args);
 }
@@ -305,7 +310,8 @@ void session_execute(struct server *s, struct client *c, const struct command *c
                      const struct bytes *args, uint32_t n_args)
 {
     if (command->flags & CF_FANOUT)
-        fanout_begin(s, &c->asker, command, args, n_args, present_slots(s, &c->asker));
+        fanout_begin(s, &c->client_ctx, command, args, n_args,
+                     present_slots(s, &c->client_ctx));
     else if ((command->flags & CF_KEYLESS) && command->id != COMMAND_SELECT)
         keyless(s, c, command, args, n_args);
     else
@@ -331,7 +337,8 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     if (command == NULL) return false;
     if (c->multi) return c->queue_has_steps && command->id == COMMAND_EXEC;
     if (command->flags & CF_FANOUT) return true;
-    if (command->flags & CF_BLOCKING) return c->asker.lanes != NULL; /* it joins none */
+    if (command->flags & CF_BLOCKING)
+        return c->client_ctx.request_queues != NULL; /* it joins none */
     switch ((int)command->id) {
     case COMMAND_WATCH:
     case COMMAND_MONITOR: /* no line passes its OK */
@@ -370,10 +377,10 @@ bool session_wants_keys(const struct command *command)
 }
 
 /* The id of CLIENT REQUEST is for the next command; if that is MULTI, for its EXEC. */
-static void once_step(struct client *c)
+static void dedup_step(struct client *c)
 {
-    if (!c->once_fresh && !c->multi) c->asker.once_len = 0;
-    c->once_fresh = false;
+    if (!c->dedup_fresh && !c->multi) c->client_ctx.dedup_len = 0;
+    c->dedup_fresh = false;
 }
 
 /* True: it would be carried out twice although an id was given. */
@@ -392,7 +399,7 @@ static void refuse_once(struct server *s, struct client *c, const struct command
         "ERR CLIENT REQUEST is for commands on keys and for MULTI and EXEC; '%s' was "
         "not carried out",
         command->name);
-    asker_error(s, &c->asker, text);
+    client_ctx_error(s, &c->client_ctx, text);
 }
 
 void session_command(struct server *s, struct client *c, const struct command *command,
@@ -400,27 +407,27 @@ void session_command(struct server *s, struct client *c, const struct command *c
 {
     const bool may_lack = command != NULL && database_may_lack(s, c, command);
     if (UNLIKELY(may_lack) && database_waits(s, c, command, args, n_args)) return;
-    c->asker.reply_skip = c->reply_skip_next;
+    c->client_ctx.reply_skip = c->reply_skip_next;
     c->reply_skip_next = false;
-    once_step(c);
-    c->asker.commands_total++;
+    dedup_step(c);
+    c->client_ctx.commands_total++;
     s->stats.commands++;
     if (UNLIKELY(command == NULL)) {
         unknown_reply(s, c, args, n_args);
         return;
     }
-    c->asker.last_command = command;
-    if (UNLIKELY(c->asker.tracker != NULL || s->channel->monitors.count > 0) &&
+    c->client_ctx.last_command = command;
+    if (UNLIKELY(c->client_ctx.tracker != NULL || s->channel->monitors.count > 0) &&
         (!c->multi || is_of_multi(command)))
         observe_command(s, c, command, args, n_args);
     calls_begin(s, command, n_args);
     if (UNLIKELY(!command_arity_ok(command, n_args)))
         wrong_arity(s, c, command);
-    else if (UNLIKELY(!c->asker.authenticated) && !(command->flags & CF_NOAUTH))
-        asker_outcome(s, &c->asker, OUTCOME_NOAUTH);
+    else if (UNLIKELY(!c->client_ctx.authenticated) && !(command->flags & CF_NOAUTH))
+        client_ctx_error_code(s, &c->client_ctx, ERROR_NOAUTH);
     else if (UNLIKELY(reads_messages(c)) && !channel_allows(command))
         refuse_listener(s, c, command);
-    else if (UNLIKELY(c->asker.once_len > 0) && !c->multi && is_never_once(command))
+    else if (UNLIKELY(c->client_ctx.dedup_len > 0) && !c->multi && is_never_once(command))
         refuse_once(s, c, command);
     else if (UNLIKELY(may_lack) && database_answers(s, c, command, args, n_args))
         return;
@@ -428,9 +435,9 @@ void session_command(struct server *s, struct client *c, const struct command *c
         multi_queue(s, c, command, args, n_args);
     else if (LIKELY(command->flags & CF_SHARD)) {
         if (UNLIKELY(command->flags & CF_BLOCKING) &&
-            blocked_command(s, &c->asker, command, args, n_args))
+            blocked_command(s, &c->client_ctx, command, args, n_args))
             return;
-        if (UNLIKELY(!request_command(s, &c->asker, command, args, n_args)))
+        if (UNLIKELY(!request_command(s, &c->client_ctx, command, args, n_args)))
             multi_across_shards(s, c, args, n_args);
     } else
         session_execute(s, c, command, args, n_args);

@@ -19,16 +19,17 @@ static void keep(char to[CLIENT_NAME_MAX + 1], struct bytes text)
 bool session_name_set(struct server *s, struct client *c, struct bytes name)
 {
     if (!is_plain(name)) {
-        asker_error(s, &c->asker,
-                    "ERR Client names cannot contain spaces, newlines or special "
-                    "characters.");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR Client names cannot contain spaces, newlines or special "
+                         "characters.");
         return false;
     }
     if (name.len > CLIENT_NAME_MAX) {
-        asker_error(s, &c->asker, "ERR Client names cannot be longer than 64 bytes.");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR Client names cannot be longer than 64 bytes.");
         return false;
     }
-    keep(c->asker.name, name);
+    keep(c->client_ctx.name, name);
     return true;
 }
 
@@ -37,23 +38,24 @@ static void setinfo(struct server *s, struct client *c, const struct bytes *args
     const bool is_name = bytes_equal_nocase(args[2], "lib-name");
 
     if (!is_name && !bytes_equal_nocase(args[2], "lib-ver")) {
-        struct reply r = answer_now(&c->asker);
+        struct reply r = pending_reply_now(&c->client_ctx);
         reply_errorf(&r, "ERR Unrecognized option '%.*s'",
                      (int)(args[2].len < 64 ? args[2].len : 64),
                      (const char *)args[2].at);
-        answer_now_done(s, &c->asker);
+        pending_reply_now_done(s, &c->client_ctx);
         return;
     }
     if (!is_plain(args[3]) || args[3].len > CLIENT_NAME_MAX) {
-        asker_error(s, &c->asker,
-                    is_name ? "ERR lib-name cannot contain spaces, newlines or special "
-                              "characters, nor be longer than 64 bytes."
-                            : "ERR lib-ver cannot contain spaces, newlines or special "
-                              "characters, nor be longer than 64 bytes.");
+        client_ctx_error(s, &c->client_ctx,
+                         is_name
+                             ? "ERR lib-name cannot contain spaces, newlines or special "
+                               "characters, nor be longer than 64 bytes."
+                             : "ERR lib-ver cannot contain spaces, newlines or special "
+                               "characters, nor be longer than 64 bytes.");
         return;
     }
-    keep(is_name ? c->asker.lib_name : c->lib_ver, args[3]);
-    asker_simple(s, &c->asker, "OK");
+    keep(is_name ? c->client_ctx.lib_name : c->lib_ver, args[3]);
+    client_ctx_simple(s, &c->client_ctx, "OK");
 }
 
 /* ---- LIST, INFO ---- */
@@ -62,7 +64,7 @@ static uint32_t answers_count(const struct client *c)
 {
     uint32_t n = 0;
 
-    for (const struct answer *a = c->asker.answers; a != NULL; a = a->next)
+    for (const struct pending_reply *a = c->client_ctx.answers; a != NULL; a = a->next)
         n++;
     return n;
 }
@@ -74,40 +76,41 @@ static void line(const struct server *s, const struct client *c, struct buf *out
     const struct bytes laddr = s->config.advertise_client;
     char flags[4] = "N";
 
-    if (c->asker.listeners != NULL)
+    if (c->client_ctx.listeners != NULL)
         flags[0] = 'P';
-    else if (hmap_find(&s->channel->monitors, c->asker.conn.v) != NULL)
+    else if (hmap_find(&s->channel->monitors, c->client_ctx.conn.v) != NULL)
         flags[0] = 'O';
     else if (c->multi)
         flags[0] = 'x';
-    else if (c->asker.held || c->asker.draining || c->postponed)
+    else if (c->client_ctx.held || c->client_ctx.draining || c->postponed)
         flags[0] = 'b';
     else if (c->closing)
         flags[0] = 'c';
-    else if (c->asker.tracker != NULL)
+    else if (c->client_ctx.tracker != NULL)
         flags[0] = 't';
     else if (c->local)
         flags[0] = 'U';
-    buf_putf(out,
-             "id=%llu addr=%s laddr=%.*s fd=%llu name=%s age=%llu idle=%llu flags=%s ",
-             (unsigned long long)c->asker.number, c->asker.address, (int)laddr.len,
-             laddr.len > 0 ? (const char *)laddr.at : "",
-             (unsigned long long)c->asker.conn.v, c->asker.name, age, idle, flags);
     buf_putf(
-        out,
-        "db=%u sub=%u psub=%u ssub=%u multi=%d qbuf=%zu qbuf-free=%zu argv-mem=0 "
-        "multi-mem=%zu rbs=0 rbp=0 obl=0 oll=%u omem=%llu tot-mem=%llu ",
-        c->asker.database, c->asker.n_listens[CHANNEL_NAME],
-        c->asker.n_listens[CHANNEL_PATTERN], c->asker.n_listens[CHANNEL_SHARD],
-        c->multi ? (int)c->n_queued : -1, c->in.len - c->in_at, c->in.cap - c->in.len,
-        c->queue.len, answers_count(c), (unsigned long long)c->asker.owed_bytes,
-        (unsigned long long)sizeof *c + c->in.cap + c->queue.cap + c->asker.owed_bytes);
+        out, "id=%llu addr=%s laddr=%.*s fd=%llu name=%s age=%llu idle=%llu flags=%s ",
+        (unsigned long long)c->client_ctx.number, c->client_ctx.address, (int)laddr.len,
+        laddr.len > 0 ? (const char *)laddr.at : "",
+        (unsigned long long)c->client_ctx.conn.v, c->client_ctx.name, age, idle, flags);
     buf_putf(out,
-             "events=%s cmd=%s user=default redir=%lld resp=%u lib-name=%s lib-ver=%s\n",
-             c->send_busy ? "rw" : "r",
-             c->asker.last_command == NULL ? "NULL" : c->asker.last_command->name,
-             (long long)tracking_redirect(c->asker.tracker), c->asker.resp,
-             c->asker.lib_name, c->lib_ver);
+             "db=%u sub=%u psub=%u ssub=%u multi=%d qbuf=%zu qbuf-free=%zu argv-mem=0 "
+             "multi-mem=%zu rbs=0 rbp=0 obl=0 oll=%u omem=%llu tot-mem=%llu ",
+             c->client_ctx.database, c->client_ctx.n_listens[CHANNEL_NAME],
+             c->client_ctx.n_listens[CHANNEL_PATTERN],
+             c->client_ctx.n_listens[CHANNEL_SHARD], c->multi ? (int)c->n_queued : -1,
+             c->in.len - c->in_at, c->in.cap - c->in.len, c->queue.len, answers_count(c),
+             (unsigned long long)c->client_ctx.owed_bytes,
+             (unsigned long long)sizeof *c + c->in.cap + c->queue.cap +
+                 c->client_ctx.owed_bytes);
+    buf_putf(
+        out, "events=%s cmd=%s user=default redir=%lld resp=%u lib-name=%s lib-ver=%s\n",
+        c->send_busy ? "rw" : "r",
+        c->client_ctx.last_command == NULL ? "NULL" : c->client_ctx.last_command->name,
+        (long long)tracking_redirect(c->client_ctx.tracker), c->client_ctx.resp,
+        c->client_ctx.lib_name, c->lib_ver);
 }
 
 static bool is_listed(const struct client *c, const struct bytes *ids, uint32_t n_ids)
@@ -115,7 +118,7 @@ static bool is_listed(const struct client *c, const struct bytes *ids, uint32_t 
     if (n_ids == 0) return true;
     for (uint32_t i = 0; i < n_ids; i++) {
         int64_t id;
-        if (parse_i64(ids[i], &id) && id >= 0 && (uint64_t)id == c->asker.number)
+        if (parse_i64(ids[i], &id) && id >= 0 && (uint64_t)id == c->client_ctx.number)
             return true;
     }
     return false;
@@ -128,9 +131,9 @@ static void reply_lines(struct server *s, struct client *c, const struct bytes *
 
     for (const struct client *o = s->client->first; o != NULL; o = o->next)
         if (is_listed(o, ids, n_ids)) line(s, o, &text);
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
     reply_verbatim(&r, "txt", buf_bytes(&text));
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
     buf_free(&text);
 }
 
@@ -148,11 +151,11 @@ static bool type_is_normal(struct bytes type, bool *known)
 
 static void unknown_type(struct server *s, struct client *c, struct bytes type)
 {
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
 
     reply_errorf(&r, "ERR Unknown client type '%.*s'",
                  (int)(type.len < 64 ? type.len : 64), (const char *)type.at);
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
 }
 
 static void list(struct server *s, struct client *c, const struct bytes *args,
@@ -173,12 +176,12 @@ static void list(struct server *s, struct client *c, const struct bytes *args,
         for (uint32_t i = 3; i < n_args; i++) {
             int64_t id;
             if (parse_i64(args[i], &id) && id > 0) continue;
-            asker_error(s, &c->asker, "ERR Invalid client ID");
+            client_ctx_error(s, &c->client_ctx, "ERR Invalid client ID");
             return;
         }
         reply_lines(s, c, args + 3, n_args - 3);
     } else {
-        asker_outcome(s, &c->asker, OUTCOME_SYNTAX);
+        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
     }
 }
 
@@ -187,9 +190,9 @@ static void info(struct server *s, struct client *c)
     struct buf text = buf_new(s->mem);
 
     line(s, c, &text);
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
     reply_verbatim(&r, "txt", buf_bytes(&text));
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
     buf_free(&text);
 }
 
@@ -222,7 +225,7 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
     } else if (bytes_equal_nocase(name, "user")) {
         if (!bytes_equal(value, BYTES_OF("default"))) return "ERR No such user";
     } else if (bytes_equal_nocase(name, "maxage")) {
-        if (!parse_i64(value, &k->age_s)) return outcome_row(OUTCOME_NOT_INT)->text;
+        if (!parse_i64(value, &k->age_s)) return error_row(ERROR_NOT_INT)->text;
         k->by_age = true;
     } else if (bytes_equal_nocase(name, "skipme")) {
         if (bytes_equal_nocase(value, "yes"))
@@ -230,9 +233,9 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
         else if (bytes_equal_nocase(value, "no"))
             k->skip_me = false;
         else
-            return outcome_row(OUTCOME_SYNTAX)->text;
+            return error_row(ERROR_SYNTAX)->text;
     } else {
-        return outcome_row(OUTCOME_SYNTAX)->text;
+        return error_row(ERROR_SYNTAX)->text;
     }
     return NULL;
 }
@@ -240,8 +243,8 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
 static bool is_meant(const struct server *s, const struct kill *k, const struct client *c)
 {
     if (k->nobody || c->dropped) return false;
-    if (k->by_id && (uint64_t)k->id != c->asker.number) return false;
-    if (k->by_address && !bytes_equal(k->address, bytes_of_str(c->asker.address)))
+    if (k->by_id && (uint64_t)k->id != c->client_ctx.number) return false;
+    if (k->by_address && !bytes_equal(k->address, bytes_of_str(c->client_ctx.address)))
         return false;
     if (k->by_local && !bytes_equal(k->local, s->config.advertise_client)) return false;
     if (k->by_age && (int64_t)((s->now.ns - c->born.ns) / SEC_NS) < k->age_s)
@@ -270,9 +273,9 @@ static void kill_old_form(struct server *s, struct client *c, struct bytes addre
     const struct kill k = {.by_address = true, .address = address};
 
     if (kill_all(s, c, &k) == 0)
-        asker_error(s, &c->asker, "ERR No such client");
+        client_ctx_error(s, &c->client_ctx, "ERR No such client");
     else
-        asker_simple(s, &c->asker, "OK");
+        client_ctx_simple(s, &c->client_ctx, "OK");
 }
 
 static void kill_clients(struct server *s, struct client *c, const struct bytes *args,
@@ -285,11 +288,11 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
         kill_old_form(s, c, args[2]);
         return;
     }
-    const char *wrong = n_args % 2 == 0 ? NULL : outcome_row(OUTCOME_SYNTAX)->text;
+    const char *wrong = n_args % 2 == 0 ? NULL : error_row(ERROR_SYNTAX)->text;
     for (uint32_t i = 2; wrong == NULL && i + 1 < n_args; i += 2)
         wrong = kill_option(&k, args[i], args[i + 1], &type);
     if (wrong != NULL) {
-        asker_error(s, &c->asker, wrong);
+        client_ctx_error(s, &c->client_ctx, wrong);
         return;
     }
     if (type.at != NULL) {
@@ -297,9 +300,9 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
         return;
     }
     const uint32_t n = kill_all(s, c, &k);
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
     reply_int(&r, n);
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
 }
 
 /* ---- the rest ---- */
@@ -312,36 +315,37 @@ static void unblock(struct server *s, struct client *c, const struct bytes *args
     int64_t id;
 
     if (n_args > 4) {
-        asker_outcome(s, &c->asker, OUTCOME_SYNTAX);
+        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
     if (n_args == 4 && !error && !bytes_equal_nocase(args[3], "timeout")) {
-        asker_error(s, &c->asker, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
         return;
     }
     if (!parse_i64(args[2], &id)) {
-        asker_outcome(s, &c->asker, OUTCOME_NOT_INT);
+        client_ctx_error_code(s, &c->client_ctx, ERROR_NOT_INT);
         return;
     }
-    while (other != NULL && other->asker.number != (uint64_t)id)
+    while (other != NULL && other->client_ctx.number != (uint64_t)id)
         other = other->next;
     const enum unblock why = error ? UNBLOCK_ERROR : UNBLOCK_TIMEOUT;
-    struct reply r = answer_now(&c->asker);
-    reply_int(&r, other != NULL && blocked_end(s, &other->asker, why));
-    answer_now_done(s, &c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
+    reply_int(&r, other != NULL && blocked_end(s, &other->client_ctx, why));
+    pending_reply_now_done(s, &c->client_ctx);
 }
 
 static void set_reply(struct server *s, struct client *c, struct bytes mode)
 {
     if (bytes_equal_nocase(mode, "on")) {
-        c->asker.reply_off = c->asker.reply_skip = false;
-        asker_simple(s, &c->asker, "OK");
+        c->client_ctx.reply_off = c->client_ctx.reply_skip = false;
+        client_ctx_simple(s, &c->client_ctx, "OK");
     } else if (bytes_equal_nocase(mode, "off")) {
-        c->asker.reply_off = true;
+        c->client_ctx.reply_off = true;
     } else if (bytes_equal_nocase(mode, "skip")) {
-        if (!c->asker.reply_off) c->reply_skip_next = true;
+        if (!c->client_ctx.reply_off) c->reply_skip_next = true;
     } else {
-        asker_outcome(s, &c->asker, OUTCOME_SYNTAX);
+        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
     }
 }
 
@@ -350,42 +354,42 @@ static void set_flag(struct server *s, struct client *c, bool *flag, struct byte
     const bool on = bytes_equal_nocase(mode, "on");
 
     if (!on && !bytes_equal_nocase(mode, "off")) {
-        asker_outcome(s, &c->asker, OUTCOME_SYNTAX);
+        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
     *flag = on;
-    asker_simple(s, &c->asker, "OK");
+    client_ctx_simple(s, &c->client_ctx, "OK");
 }
 
 static void reply_number(struct server *s, struct client *c)
 {
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
 
-    reply_int(&r, (int64_t)c->asker.number);
-    answer_now_done(s, &c->asker);
+    reply_int(&r, (int64_t)c->client_ctx.number);
+    pending_reply_now_done(s, &c->client_ctx);
 }
 
 static void reply_name(struct server *s, struct client *c)
 {
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
 
-    if (c->asker.name[0] == 0)
+    if (c->client_ctx.name[0] == 0)
         reply_null(&r);
     else
-        reply_bulk_str(&r, c->asker.name);
-    answer_now_done(s, &c->asker);
+        reply_bulk_str(&r, c->client_ctx.name);
+    pending_reply_now_done(s, &c->client_ctx);
 }
 
 static void request_id(struct server *s, struct client *c, struct bytes id)
 {
-    if (id.len == 0 || id.len > FORWARD_ONCE_MAX) {
-        asker_error(s, &c->asker, "ERR a request id is 1 to 128 bytes");
+    if (id.len == 0 || id.len > FORWARD_DEDUP_MAX) {
+        client_ctx_error(s, &c->client_ctx, "ERR a request id is 1 to 128 bytes");
         return;
     }
-    memcpy(c->asker.once, id.at, id.len);
-    c->asker.once_len = (uint8_t)id.len;
-    c->once_fresh = true;
-    asker_simple(s, &c->asker, "OK");
+    memcpy(c->client_ctx.dedup, id.at, id.len);
+    c->client_ctx.dedup_len = (uint8_t)id.len;
+    c->dedup_fresh = true;
+    client_ctx_simple(s, &c->client_ctx, "OK");
 }
 
 void session_client_command(struct server *s, struct client *c,
@@ -396,7 +400,7 @@ void session_client_command(struct server *s, struct client *c,
     case COMMAND_CLIENT_ID: reply_number(s, c); return;
     case COMMAND_CLIENT_GETNAME: reply_name(s, c); return;
     case COMMAND_CLIENT_SETNAME:
-        if (session_name_set(s, c, args[2])) asker_simple(s, &c->asker, "OK");
+        if (session_name_set(s, c, args[2])) client_ctx_simple(s, &c->client_ctx, "OK");
         return;
     case COMMAND_CLIENT_SETINFO: setinfo(s, c, args); return;
     case COMMAND_CLIENT_INFO: info(s, c); return;
@@ -406,7 +410,7 @@ void session_client_command(struct server *s, struct client *c,
     case COMMAND_CLIENT_PAUSE: pause_command(s, c, args, n_args); return;
     case COMMAND_CLIENT_UNPAUSE:
         pause_end(s);
-        asker_simple(s, &c->asker, "OK");
+        client_ctx_simple(s, &c->client_ctx, "OK");
         return;
     case COMMAND_CLIENT_REPLY: set_reply(s, c, args[2]); return;
     case COMMAND_CLIENT_NO_EVICT: set_flag(s, c, &c->no_evict, args[2]); return;
@@ -415,7 +419,7 @@ void session_client_command(struct server *s, struct client *c,
     case COMMAND_CLIENT_CACHING:
     case COMMAND_CLIENT_GETREDIR:
     case COMMAND_CLIENT_TRACKINGINFO:
-        session_tracking_command(s, &c->asker, command, args, n_args);
+        session_tracking_command(s, &c->client_ctx, command, args, n_args);
         return;
     case COMMAND_CLIENT_REQUEST: request_id(s, c, args[2]); return;
     }

@@ -13,7 +13,7 @@ enum { FLAGS = sizeof flag_names / sizeof *flag_names };
 
 struct options {
     uint32_t flags;
-    struct asker *target;
+    struct client_ctx *target;
     struct buf prefixes; /* those that the client has, then the new ones */
     size_t new_at;
 };
@@ -26,9 +26,9 @@ static const char *redirect_read(const struct server *s, struct bytes text,
 
     if (o->target != NULL)
         return "ERR A client can only redirect to a single other client";
-    if (!parse_i64(text, &id)) return outcome_row(OUTCOME_NOT_INT)->text;
+    if (!parse_i64(text, &id)) return error_row(ERROR_NOT_INT)->text;
     for (struct client *c = s->client->last; c != NULL && o->target == NULL; c = c->prev)
-        if (c->asker.number == (uint64_t)id) o->target = &c->asker;
+        if (c->client_ctx.number == (uint64_t)id) o->target = &c->client_ctx;
     return o->target != NULL ? NULL
                              : "ERR The client ID you want redirect to does not exist";
 }
@@ -47,7 +47,7 @@ static const char *options_read(const struct server *s, const struct bytes *args
         else if (i + 1 < n_args && bytes_equal_nocase(args[i], "redirect"))
             wrong = redirect_read(s, args[++i], o);
         else if (i + 1 == n_args || !bytes_equal_nocase(args[i], "prefix"))
-            wrong = outcome_row(OUTCOME_SYNTAX)->text;
+            wrong = error_row(ERROR_SYNTAX)->text;
         else if (o->prefixes.len + args[++i].len >= TRACKING_PREFIX_BYTES_MAX)
             wrong = "ERR the prefixes of one client may take 8 KB in all";
         else
@@ -84,7 +84,7 @@ static int told_len(struct bytes prefix)
 }
 
 /* True: it overlaps one of `others`, and that is answered. */
-static bool overlaps(struct asker *c, struct bytes prefix, struct cursor others,
+static bool overlaps(struct client_ctx *c, struct bytes prefix, struct cursor others,
                      const char *which)
 {
     struct bytes other;
@@ -93,19 +93,19 @@ static bool overlaps(struct asker *c, struct bytes prefix, struct cursor others,
         if (memcmp(prefix.at, other.at,
                    prefix.len < other.len ? prefix.len : other.len) != 0)
             continue;
-        struct reply r = answer_now(c);
+        struct reply r = pending_reply_now(c);
         reply_errorf(&r,
                      "ERR Prefix '%.*s' overlaps with %s prefix '%.*s'. Prefixes for a "
                      "single client must not overlap.",
                      told_len(prefix), (const char *)prefix.at, which, told_len(other),
                      (const char *)other.at);
-        answer_now_done(c->server, c);
+        pending_reply_now_done(c->server, c);
         return true;
     }
     return false;
 }
 
-static void switch_on(struct server *s, struct asker *c, const struct options *o)
+static void switch_on(struct server *s, struct client_ctx *c, const struct options *o)
 {
     const struct bytes all = o->prefixes.len > 0 ? buf_bytes(&o->prefixes) : BYTES_OF("");
     const struct bytes added = {all.at + o->new_at, all.len - o->new_at};
@@ -125,7 +125,7 @@ static void switch_on(struct server *s, struct asker *c, const struct options *o
     channel_confirm(s, c);
 }
 
-static void tracking(struct server *s, struct asker *c, const struct bytes *args,
+static void tracking(struct server *s, struct client_ctx *c, const struct bytes *args,
                      uint32_t n_args)
 {
     const bool on = bytes_equal_nocase(args[2], "on");
@@ -137,14 +137,14 @@ static void tracking(struct server *s, struct asker *c, const struct bytes *args
     const char *wrong = options_read(s, args, n_args, &o);
     if (wrong == NULL && on) wrong = mode_refusal(c->tracker, &o);
     if (wrong != NULL) {
-        asker_error(s, c, wrong);
+        client_ctx_error(s, c, wrong);
     } else if (on) {
         switch_on(s, c, &o);
     } else if (bytes_equal_nocase(args[2], "off")) {
         tracking_off(s, c);
-        asker_simple(s, c, "OK");
+        client_ctx_simple(s, c, "OK");
     } else {
-        asker_outcome(s, c, OUTCOME_SYNTAX);
+        client_ctx_error_code(s, c, ERROR_SYNTAX);
     }
     buf_free(&o.prefixes);
 }
@@ -160,7 +160,7 @@ static void caching(struct reply *r, struct tracker *t, struct bytes word)
             r, "ERR CLIENT CACHING can be called only when the client is in tracking "
                "mode with OPTIN or OPTOUT mode enabled");
     } else if (!yes && !bytes_equal_nocase(word, "no")) {
-        reply_error(r, outcome_row(OUTCOME_SYNTAX)->text);
+        reply_error(r, error_row(ERROR_SYNTAX)->text);
     } else if ((t->flags & (yes ? TRACKING_OPTIN : TRACKING_OPTOUT)) == 0) {
         reply_errorf(
             r, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
@@ -206,7 +206,7 @@ static void info(struct reply *r, const struct tracker *t)
         reply_bulk(r, prefix);
 }
 
-void session_tracking_command(struct server *s, struct asker *c,
+void session_tracking_command(struct server *s, struct client_ctx *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args)
 {
@@ -214,12 +214,12 @@ void session_tracking_command(struct server *s, struct asker *c,
         tracking(s, c, args, n_args);
         return;
     }
-    struct reply r = answer_now(c);
+    struct reply r = pending_reply_now(c);
     if (command->id == COMMAND_CLIENT_CACHING)
         caching(&r, c->tracker, args[2]);
     else if (command->id == COMMAND_CLIENT_GETREDIR)
         reply_int(&r, tracking_redirect(c->tracker));
     else
         info(&r, c->tracker);
-    answer_now_done(s, c);
+    pending_reply_now_done(s, c);
 }

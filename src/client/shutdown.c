@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* shutdown - the SHUTDOWN command.
  *
- * The command only records the request. server_turn_end() then begins the same stop as for
+ * The command only records the request. server_end_iteration() then begins the same stop as for
  * SIGTERM. As in Redis, a successful SHUTDOWN has no reply: the connection closes when the
  * process exits.
  *
@@ -43,12 +43,12 @@ static bool shutdown_step(struct server *s, struct task *t)
     return true;
 }
 
-static void shutdown_abort(struct server *s, struct asker *c)
+static void shutdown_abort(struct server *s, struct client_ctx *c)
 {
     switch (s->client->stop) {
-    case STOP_NONE: asker_error(s, c, "ERR No shutdown in progress."); return;
+    case STOP_NONE: client_ctx_error(s, c, "ERR No shutdown in progress."); return;
     case STOP_SIGNAL:
-        asker_error(s, c, "ERR a shutdown by SIGTERM or SIGINT cannot be aborted");
+        client_ctx_error(s, c, "ERR a shutdown by SIGTERM or SIGINT cannot be aborted");
         return;
     case STOP_COMMAND: break;
     }
@@ -56,7 +56,7 @@ static void shutdown_abort(struct server *s, struct asker *c)
     if (s->phase == PHASE_STOPPING) s->phase = PHASE_RUNNING;
     server_log(s, LOG_INFO, "shutdown aborted by client %llu at %s",
                (unsigned long long)c->number, c->address);
-    asker_simple(s, c, "OK");
+    client_ctx_simple(s, c, "OK");
 }
 
 void shutdown_command(struct server *s, struct client *c, const struct bytes *args,
@@ -69,15 +69,15 @@ void shutdown_command(struct server *s, struct client *c, const struct bytes *ar
     for (uint32_t i = 1; i < n_args; i++)
         options |= option_of(args[i]);
     if (!options_are_valid(options)) {
-        asker_outcome(s, &c->asker, OUTCOME_SYNTAX);
+        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
     if (options == OPTION_ABORT) {
-        shutdown_abort(s, &c->asker);
+        shutdown_abort(s, &c->client_ctx);
         return;
     }
     server_log(s, LOG_INFO, "shutdown requested by client %llu at %s",
-               (unsigned long long)c->asker.number, c->asker.address);
+               (unsigned long long)c->client_ctx.number, c->client_ctx.address);
     if (s->client->stop == STOP_NONE) s->client->stop = STOP_COMMAND;
-    task_start(s, task_new(s, &c->asker, &kind));
+    task_start(s, task_new(s, &c->client_ctx, &kind));
 }

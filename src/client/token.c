@@ -32,20 +32,20 @@ enum {
 
 /* A position that was not committed when it was noted may be by now, for all this server
  * knows. */
-static void settle(struct server *s, struct asker_seen *p)
+static void settle(struct server *s, struct client_ctx_seen *p)
 {
-    struct slot *slot = server_slot_find(s, p->group);
+    struct group_state *gs = server_group_state_find(s, p->group);
 
-    if (slot_leads(slot) && shard_is_site(slot->shard)) {
+    if (group_state_leads(gs) && shard_is_site(gs->shard)) {
         /* The session has come from another site, and this one still lacks what it had seen there. */
-        if (shard_position(slot->shard, &p->seen) != POSITION_HERE) return;
-        const struct shard_position here = shard_session(slot->shard);
+        if (shard_position(gs->shard, &p->seen) != POSITION_HERE) return;
+        const struct shard_position here = shard_session(gs->shard);
         if (here.index.v > 0) p->seen = here; /* 0: it can't log now */
-        slot_touch(s, slot);
+        group_state_touch(s, gs);
         return;
     }
-    if (p->seen.settled || slot == NULL || slot->shard == NULL) return;
-    const struct shard_position here = shard_position_at(slot->shard, p->seen.index);
+    if (p->seen.settled || gs == NULL || gs->shard == NULL) return;
+    const struct shard_position here = shard_position_at(gs->shard, p->seen.index);
     if (here.term.v == p->seen.term.v && here.index.v == p->seen.index.v)
         p->seen.settled = here.settled;
 }
@@ -54,8 +54,8 @@ static uint32_t count_seen(const struct client *c)
 {
     uint32_t n = 0;
 
-    for (uint32_t i = 0; i < c->asker.n_positions; i++)
-        n += c->asker.positions[i].seen.index.v != 0;
+    for (uint32_t i = 0; i < c->client_ctx.n_positions; i++)
+        n += c->client_ctx.positions[i].seen.index.v != 0;
     return n;
 }
 
@@ -64,19 +64,19 @@ void token_give(struct server *s, struct client *c)
     const uint32_t n_seen = count_seen(c);
 
     if (n_seen > TOKEN_SHARDS_MAX) {
-        asker_error(
-            s, &c->asker,
+        client_ctx_error(
+            s, &c->client_ctx,
             "ERR this connection has touched more than 256 shards, the most that a "
             "token holds");
         return;
     }
-    c->asker.session = true;
+    c->client_ctx.session = true;
     struct buf token = buf_new(s->mem), text = buf_new(s->mem);
     buf_put_u8(&token, TOKEN_FORMAT);
     buf_put_u64(&token, s->identity.cluster.v);
     buf_put_varint(&token, n_seen);
-    for (uint32_t i = 0; i < c->asker.n_positions; i++) {
-        struct asker_seen *p = &c->asker.positions[i];
+    for (uint32_t i = 0; i < c->client_ctx.n_positions; i++) {
+        struct client_ctx_seen *p = &c->client_ctx.positions[i];
         if (p->seen.index.v == 0) continue;
         settle(s, p);
         buf_put_varint(&token, p->group.v);
@@ -86,9 +86,9 @@ void token_give(struct server *s, struct client *c)
     }
     buf_put_u64(&token, hash64(buf_bytes(&token)));
     hex_put(&text, buf_bytes(&token));
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
     reply_bulk(&r, buf_bytes(&text));
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
     buf_free(&token);
     buf_free(&text);
 }
@@ -97,12 +97,12 @@ void token_give(struct server *s, struct client *c)
 
 enum token_result { TOKEN_GOOD = 1, TOKEN_MALFORMED, TOKEN_FOREIGN };
 
-static bool position_get(struct cursor *in, struct asker_seen *out)
+static bool position_get(struct cursor *in, struct client_ctx_seen *out)
 {
     uint64_t group;
     uint8_t settled;
 
-    *out = (struct asker_seen){0};
+    *out = (struct client_ctx_seen){0};
     if (!get_varint(in, &group) || group > UINT32_MAX) return false;
     if (!get_varint(in, &out->seen.index.v) || out->seen.index.v == 0) return false;
     if (!get_varint(in, &out->seen.term.v) || out->seen.term.v == 0) return false;
@@ -116,7 +116,7 @@ static bool position_get(struct cursor *in, struct asker_seen *out)
 static enum token_result token_read(struct bytes token, struct cluster_id cluster,
                                     struct client *c)
 {
-    struct asker_seen p;
+    struct client_ctx_seen p;
     uint64_t its_cluster, n;
     uint8_t format;
 
@@ -130,17 +130,17 @@ static enum token_result token_read(struct bytes token, struct cluster_id cluste
     if (n > TOKEN_SHARDS_MAX) return TOKEN_MALFORMED;
     for (uint64_t i = 0; i < n; i++) {
         if (!position_get(&in, &p)) return TOKEN_MALFORMED;
-        if (c != NULL) asker_note(&c->asker, p.group, p.seen, false);
+        if (c != NULL) client_ctx_note(&c->client_ctx, p.group, p.seen, false);
     }
     return cursor_left(&in) == 0 ? TOKEN_GOOD : TOKEN_MALFORMED;
 }
 
 void token_resume(struct server *s, struct client *c, struct bytes text)
 {
-    if (c->asker.n_watches > 0) {
-        asker_error(s, &c->asker,
-                    "ERR a session is resumed before WATCH, not between WATCH and "
-                    "EXEC");
+    if (c->client_ctx.n_watches > 0) {
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR a session is resumed before WATCH, not between WATCH and "
+                         "EXEC");
         return;
     }
     struct buf token = buf_new(s->mem);
@@ -152,20 +152,21 @@ void token_resume(struct server *s, struct client *c, struct bytes text)
     case TOKEN_GOOD:
         if (s->config.mutant ==
             MUTANT_token_ignored) { /* the simulator's: it means nothing */
-            asker_simple(s, &c->asker, "OK");
+            client_ctx_simple(s, &c->client_ctx, "OK");
             break;
         }
-        asker_forget_seen(&c->asker);
+        client_ctx_forget_seen(&c->client_ctx);
         result = token_read(buf_bytes(&token), s->identity.cluster, c);
         check(result == TOKEN_GOOD);
-        c->asker.session = true;
-        asker_simple(s, &c->asker, "OK");
+        c->client_ctx.session = true;
+        client_ctx_simple(s, &c->client_ctx, "OK");
         break;
     case TOKEN_MALFORMED:
-        asker_error(s, &c->asker, "ERR this is no session token");
+        client_ctx_error(s, &c->client_ctx, "ERR this is no session token");
         break;
     case TOKEN_FOREIGN:
-        asker_error(s, &c->asker, "ERR this session token is of another cluster");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR this session token is of another cluster");
         break;
     }
     buf_free(&token);

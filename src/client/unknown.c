@@ -39,7 +39,7 @@ static bool reply_absent(struct server *s, struct client *c, const struct absent
         if (call_begins_with(name, args, n_args)) {
             snprintf(text, sizeof text, "ERR %s is not supported: %s; %s", name,
                      row->reason, row->replacement);
-            asker_error(s, &c->asker, text);
+            client_ctx_error(s, &c->client_ctx, text);
             return true;
         }
         if (*at == ',') at += strlen(", ");
@@ -68,7 +68,7 @@ static void unknown_subcommand(struct server *s, struct client *c,
         snprintf(text, sizeof text, "ERR unknown subcommand '%.*s'. Try %s HELP.", n,
                  (const char *)args[1].at, upper);
     }
-    asker_error(s, &c->asker, text);
+    client_ctx_error(s, &c->client_ctx, text);
 }
 
 /* A browser was made to send an HTTP request here: its body must not be taken for
@@ -99,7 +99,7 @@ static void unknown_command(struct server *s, struct client *c, const struct byt
         used += take + 3;
     }
     buf_put_u8(&text, 0);
-    asker_error(s, &c->asker, (const char *)text.at);
+    client_ctx_error(s, &c->client_ctx, (const char *)text.at);
     buf_free(&text);
 }
 

@@ -40,7 +40,7 @@ static void none(struct wait *w)
 {
     w->copies = 0;
     w->local = false;
-    w->at = w->task.answer->asker->n_positions;
+    w->at = w->task.answer->client_ctx->n_positions;
 }
 
 /* ---- asking the leader ---- */
@@ -53,7 +53,7 @@ static int64_t piece_ms(const struct server *s, const struct wait *w)
     return left_ms < PIECE_MS ? (int64_t)left_ms : PIECE_MS;
 }
 
-static void count(struct server *s, struct wait *w, const struct asker_seen *at)
+static void count(struct server *s, struct wait *w, const struct client_ctx_seen *at)
 {
     char wanted[I64_TEXT_MAX], piece[I64_TEXT_MAX];
     const int64_t ms = piece_ms(s, w);
@@ -88,11 +88,11 @@ static bool counted(struct server *s, struct wait *w)
 
     w->called = false;
     if (is_late(s, w) &&
-        (last->outcome == OUTCOME_NOLEADER || last->outcome == OUTCOME_NOQUORUM)) {
+        (last->outcome == ERROR_NOLEADER || last->outcome == ERROR_NOQUORUM)) {
         none(w);
         return false;
     }
-    if (last->outcome != OUTCOME_NONE || !reply_read_int(last->bytes, &copies))
+    if (last->outcome != ERROR_NONE || !reply_read_int(last->bytes, &copies))
         return task_pass(&w->task);
     if (copies >= w->wanted || is_late(s, w)) {
         if (copies < w->copies) w->copies = copies;
@@ -113,7 +113,7 @@ static bool needs_poll(const struct server *s, const struct wait *w,
 }
 
 /* Returns true when the poll of this shard has ended. */
-static bool poll_step(struct server *s, struct wait *w, const struct asker_seen *at)
+static bool poll_step(struct server *s, struct wait *w, const struct client_ctx_seen *at)
 {
     if (w->poll == NULL) {
         w->poll = copies_begin(s, at->group, at->wrote, w->synced);
@@ -130,7 +130,7 @@ static bool poll_step(struct server *s, struct wait *w, const struct asker_seen 
         task_pause(s, found.ask_at);
         return false;
     }
-    if (found.lost) (void)task_fail(&w->task, OUTCOME_LOST);
+    if (found.lost) (void)task_fail(&w->task, ERROR_LOST);
     if (others < w->copies) w->copies = others;
     w->local = w->local && found.at_leader;
     copies_end(s, w->poll);
@@ -143,20 +143,20 @@ static bool poll_step(struct server *s, struct wait *w, const struct asker_seen 
 static bool wait_step(struct server *s, struct task *t)
 {
     struct wait *w = wait_of(t);
-    const struct asker *c = t->answer->asker;
+    const struct client_ctx *c = t->answer->client_ctx;
     struct reply reply = {&t->answer->bytes, t->resp};
 
     if (w->called && counted(s, w)) return true;
     if (c->uncertain_at != 0) none(w);
     for (; w->at < c->n_positions; w->at++) {
-        const struct asker_seen at = c->positions[w->at];
+        const struct client_ctx_seen at = c->positions[w->at];
         if (at.wrote.index.v == 0) continue;
         if (!needs_poll(s, w, at.group)) {
             count(s, w, &at);
             return false;
         }
         if (!poll_step(s, w, &at)) return false;
-        if (t->failure != OUTCOME_NONE) return true;
+        if (t->failure != ERROR_NONE) return true;
     }
     if (w->synced) {
         reply_array(&reply, 2);
@@ -183,14 +183,14 @@ static int64_t copies_there_are(const struct server *s)
     return n == 0 ? 0 : n - 1; /* one of them leads */
 }
 
-static bool has_written(const struct asker *c)
+static bool has_written(const struct client_ctx *c)
 {
     for (uint32_t i = 0; i < c->n_positions; i++)
         if (c->positions[i].wrote.index.v != 0) return true;
     return false;
 }
 
-static struct wait *wait_new(struct server *s, struct asker *c, int64_t wanted,
+static struct wait *wait_new(struct server *s, struct client_ctx *c, int64_t wanted,
                              int64_t ms)
 {
     static const struct task_kind wait = {
@@ -204,17 +204,17 @@ static struct wait *wait_new(struct server *s, struct asker *c, int64_t wanted,
     return w;
 }
 
-void wait_begin(struct server *s, struct asker *c, const struct bytes *args)
+void wait_begin(struct server *s, struct client_ctx *c, const struct bytes *args)
 {
     int64_t wanted, ms;
 
     if (!parse_i64(args[1], &wanted) || !parse_i64(args[2], &ms) ||
         ms > INT64_MAX / 1000000) {
-        asker_outcome(s, c, OUTCOME_NOT_INT);
+        client_ctx_error_code(s, c, ERROR_NOT_INT);
         return;
     }
     if (ms < 0) {
-        asker_error(s, c, "ERR timeout is negative");
+        client_ctx_error(s, c, "ERR timeout is negative");
         return;
     }
     task_start(s, &wait_new(s, c, wanted, ms)->task);
@@ -224,17 +224,17 @@ void wait_begin(struct server *s, struct asker *c, const struct bytes *args)
 static const char *waitaof_parse(const struct bytes *args, int64_t *local,
                                  int64_t *wanted, int64_t *ms)
 {
-    if (!parse_i64(args[1], local)) return outcome_row(OUTCOME_NOT_INT)->text;
+    if (!parse_i64(args[1], local)) return error_row(ERROR_NOT_INT)->text;
     if (*local < 0 || *local > 1)
         return "ERR value is out of range, value must between 0 and 1";
     if (!parse_i64(args[2], wanted) || *wanted < 0)
         return "ERR value is out of range, must be positive";
-    if (!parse_i64(args[3], ms)) return outcome_row(OUTCOME_X_BLOCK)->text;
+    if (!parse_i64(args[3], ms)) return error_row(ERROR_X_BLOCK)->text;
     if (*ms < 0) return "ERR timeout is negative";
     return *ms > INT64_MAX / 1000000 ? "ERR timeout is out of range" : NULL;
 }
 
-void waitaof_begin(struct server *s, struct asker *c, const struct bytes *args)
+void waitaof_begin(struct server *s, struct client_ctx *c, const struct bytes *args)
 {
     int64_t local = 0, wanted = 0, ms = 0;
     const char *error = waitaof_parse(args, &local, &wanted, &ms);
@@ -242,7 +242,7 @@ void waitaof_begin(struct server *s, struct asker *c, const struct bytes *args)
     if (error == NULL && s->meta.cluster.feature < META_FEATURE_COPIES)
         error = "ERR WAITAOF needs feature level 4; upgrade the remaining servers first";
     if (error != NULL) {
-        asker_error(s, c, error);
+        client_ctx_error(s, c, error);
         return;
     }
     struct wait *w = wait_new(s, c, wanted, ms);

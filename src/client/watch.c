@@ -23,11 +23,11 @@ static void watches_keep(struct client *c, const struct task_result *last,
     struct forward f = {.n_watches = part->n_watches,
                         .watches = cursor_of(buf_bytes(&part->watches))};
 
-    if (c->asker.n_watches == 0) {
+    if (c->client_ctx.n_watches == 0) {
         c->queue_routed = last->routed;
-        c->asker.queue_group = last->group;
+        c->client_ctx.queue_group = last->group;
     }
-    if (c->asker.queue_group.v != last->group.v) c->asker.watches_apart = true;
+    if (c->client_ctx.queue_group.v != last->group.v) c->client_ctx.watches_apart = true;
     for (uint32_t i = 0; i < f.n_watches; i++) {
         struct forward_watch w;
         uint64_t change;
@@ -35,8 +35,8 @@ static void watches_keep(struct client *c, const struct task_result *last,
         if (!get_u64(&in, &change)) return;
         w.change.v = change;
         forward_put_watch(&c->watches, &w);
-        buf_put_u8(&c->watched_in, c->asker.database);
-        c->asker.n_watches++;
+        buf_put_u8(&c->watched_in, c->client_ctx.database);
+        c->client_ctx.n_watches++;
     }
 }
 
@@ -57,16 +57,15 @@ static void watch_call(struct server *s, struct watch *w, const struct plan_part
 static bool watch_step(struct server *s, struct task *t)
 {
     struct watch *w = (struct watch *)(void *)t;
-    struct client *c = client_of(t->answer->asker);
+    struct client *c = client_of(t->answer->client_ctx);
     struct reply reply = {&t->answer->bytes, t->resp};
 
     if (t->n_calls > 0) {
         const struct plan_part *part = &w->plan->parts[t->n_calls - 1];
-        if (t->last.outcome != OUTCOME_NONE || is_error(t->last.bytes))
-            return task_pass(t);
+        if (t->last.outcome != ERROR_NONE || is_error(t->last.bytes)) return task_pass(t);
         if (t->last.bytes.len != part->n_watches * sizeof(uint64_t))
-            return task_fail(t, OUTCOME_NOLEADER);
-        asker_note(&c->asker, t->last.group, t->last.seen, false);
+            return task_fail(t, ERROR_NOLEADER);
+        client_ctx_note(&c->client_ctx, t->last.group, t->last.seen, false);
         watches_keep(c, &t->last, part);
     }
     if (t->n_calls < w->plan->n_parts) {
@@ -86,45 +85,47 @@ static void watch_end(struct server *s, struct task *t)
 static const struct task_kind watch_kind = {
     .size = sizeof(struct watch), .step = watch_step, .end = watch_end};
 
-static enum outcome watch_plan(const struct server *s, const struct client *c,
-                               struct plan *p, const struct bytes *args, uint32_t n_args)
+static enum error_code watch_plan(const struct server *s, const struct client *c,
+                                  struct plan *p, const struct bytes *args,
+                                  uint32_t n_args)
 {
     for (uint32_t i = 1; i < n_args; i++) {
         const struct forward_watch w = {.key = args[i]};
-        const enum outcome o = plan_watch(p, &w);
-        if (o != OUTCOME_NONE) return o;
+        const enum error_code o = plan_watch(p, &w);
+        if (o != ERROR_NONE) return o;
     }
     const bool together = p->n_parts == 1 && multi_joins_group(c, p->parts[0].group);
-    if (!together && !multi_may_span_shards(s)) return OUTCOME_CROSSSLOT;
+    if (!together && !multi_may_span_shards(s)) return ERROR_CROSSSLOT;
     for (uint32_t i = 0; i < p->n_parts; i++)
-        p->parts[i].position = asker_must_see(&c->asker, p->parts[i].group);
-    return OUTCOME_NONE;
+        p->parts[i].position = client_ctx_must_see(&c->client_ctx, p->parts[i].group);
+    return ERROR_NONE;
 }
 
 void watch_command(struct server *s, struct client *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
     if (c->multi) {
-        asker_plain_error(s, &c->asker, "ERR WATCH inside MULTI is not allowed");
+        client_ctx_plain_error(s, &c->client_ctx,
+                               "ERR WATCH inside MULTI is not allowed");
         return;
     }
-    if (n_args - 1 > FORWARD_COMMANDS_MAX - c->asker.n_watches) {
-        asker_error(s, &c->asker, "ERR too many keys are watched");
+    if (n_args - 1 > FORWARD_COMMANDS_MAX - c->client_ctx.n_watches) {
+        client_ctx_error(s, &c->client_ctx, "ERR too many keys are watched");
         return;
     }
     const char *why = multi_size_error(s, c, args + 1, n_args - 1, command->flags);
     if (why != NULL) {
-        asker_error(s, &c->asker, why);
+        client_ctx_error(s, &c->client_ctx, why);
         return;
     }
-    struct plan *p = plan_new(s, &c->asker, false);
-    const enum outcome o = watch_plan(s, c, p, args, n_args);
-    if (o != OUTCOME_NONE) {
+    struct plan *p = plan_new(s, &c->client_ctx, false);
+    const enum error_code o = watch_plan(s, c, p, args, n_args);
+    if (o != ERROR_NONE) {
         plan_free(p);
-        asker_outcome(s, &c->asker, o);
+        client_ctx_error_code(s, &c->client_ctx, o);
         return;
     }
-    struct watch *w = task_new(s, &c->asker, &watch_kind);
+    struct watch *w = task_new(s, &c->client_ctx, &watch_kind);
     w->plan = p;
     task_start(s, &w->task);
 }

@@ -45,5 +45,5 @@ struct server_actions {
     const struct server_action *at;
     uint32_t n;
     struct instant
-        wake; /* call server_turn_end() at this time at the latest; 0: no need */
+        wake; /* call server_end_iteration() at this time at the latest; 0: no need */
 };

@@ -33,13 +33,13 @@ struct server_limits {
     uint32_t checkpoint_part_keys; /* written in one transaction; 16,384 */
     uint64_t log_bytes_checkpoint; /* of WAL between checkpoints; 128 MB, likewise */
     uint64_t request_timeout_ns;   /* 5 s */
-    uint32_t once_max;             /* request ids that a shard remembers; 1,000,000 */
-    uint64_t once_keep_ns;         /* for how long, at least; 10 min */
+    uint32_t dedup_max;            /* request ids that a shard remembers; 1,000,000 */
+    uint64_t dedup_keep_ns;        /* for how long, at least; 10 min */
     uint64_t election_ns, heartbeat_ns;
     uint32_t append_entries_max; /* in one message between replicas */
     uint64_t append_bytes_max;   /* of them, if there are several; 192 KB */
     uint64_t
-        quiet_after_ns; /* a shard that nobody asks for so long falls silent; 0: none */
+        idle_after_ns; /* a shard that nobody asks for so long falls silent; 0: none */
     uint64_t drift_ns;
     uint64_t log_cache_bytes; /* raft entries in memory per group */
     uint64_t uncommitted_bytes_max;

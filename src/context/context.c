@@ -63,7 +63,7 @@ static void list_free(struct server *s, struct action_list *list)
     mem_free(s->mem, list->at, list->cap * sizeof *list->at);
 }
 
-void reactor_hand_out(struct server *s, struct server_actions *out)
+void context_hand_out(struct server *s, struct server_actions *out)
 {
     const struct action_list *list = gathering(s);
 
@@ -108,62 +108,62 @@ void server_exit(struct server *s, int code, const char *format, ...)
 
 /* ---- slots ---- */
 
-struct slot *server_slot_find(const struct server *s, struct group_id group)
+struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
     return hmap_find(&s->slots, group.v);
 }
 
-struct slot *server_slot(struct server *s, struct group_id group)
+struct group_state *server_group_state(struct server *s, struct group_id group)
 {
-    struct slot *slot = server_slot_find(s, group);
-    if (slot != NULL) return slot;
-    slot = s->slot_new(s);
-    slot->group = group;
-    hmap_put(&s->slots, group.v, slot);
-    if (s->n_slots == s->slots_cap) {
-        const uint32_t cap = s->slots_cap == 0 ? 16 : s->slots_cap * 2;
-        s->all_slots = mem_resize(s->mem, s->all_slots,
-                                  s->slots_cap * sizeof *s->all_slots,
-                                  cap * sizeof *s->all_slots);
-        s->dirty = mem_resize(s->mem, s->dirty, s->slots_cap * sizeof *s->dirty,
+    struct group_state *gs = server_group_state_find(s, group);
+    if (gs != NULL) return gs;
+    gs = s->group_state_new(s);
+    gs->group = group;
+    hmap_put(&s->slots, group.v, gs);
+    if (s->n_slots == s->groups_cap) {
+        const uint32_t cap = s->groups_cap == 0 ? 16 : s->groups_cap * 2;
+        s->all_groups = mem_resize(s->mem, s->all_groups,
+                                   s->groups_cap * sizeof *s->all_groups,
+                                   cap * sizeof *s->all_groups);
+        s->dirty = mem_resize(s->mem, s->dirty, s->groups_cap * sizeof *s->dirty,
                               cap * sizeof *s->dirty);
-        s->syncing = mem_resize(s->mem, s->syncing, s->slots_cap * sizeof *s->syncing,
+        s->syncing = mem_resize(s->mem, s->syncing, s->groups_cap * sizeof *s->syncing,
                                 cap * sizeof *s->syncing);
-        s->stepping = mem_resize(s->mem, s->stepping, s->slots_cap * sizeof *s->stepping,
+        s->stepping = mem_resize(s->mem, s->stepping, s->groups_cap * sizeof *s->stepping,
                                  cap * sizeof *s->stepping);
-        s->watched = mem_resize(s->mem, s->watched, s->slots_cap * sizeof *s->watched,
+        s->watched = mem_resize(s->mem, s->watched, s->groups_cap * sizeof *s->watched,
                                 cap * sizeof *s->watched);
-        s->slots_cap = cap;
+        s->groups_cap = cap;
     }
-    s->all_slots[s->n_slots++] = slot;
-    return slot;
+    s->all_groups[s->n_slots++] = gs;
+    return gs;
 }
 
-void slot_touch(struct server *s, struct slot *slot)
+void group_state_touch(struct server *s, struct group_state *gs)
 {
-    if (slot->dirty) return;
-    slot->dirty = true;
-    s->dirty[s->n_dirty++] = slot;
-    slot_watch(s, slot);
+    if (gs->dirty) return;
+    gs->dirty = true;
+    s->dirty[s->n_dirty++] = gs;
+    group_state_watch(s, gs);
 }
 
-void slot_retry(struct server *s, struct slot *slot)
+void group_state_retry(struct server *s, struct group_state *gs)
 {
-    slot->retry = true;
-    slot_touch(s, slot);
+    gs->retry = true;
+    group_state_touch(s, gs);
 }
 
-void slot_watch(struct server *s, struct slot *slot)
+void group_state_watch(struct server *s, struct group_state *gs)
 {
-    if (slot->watched) return;
-    slot->watched = true;
-    s->watched[s->n_watched++] = slot;
+    if (gs->watched) return;
+    gs->watched = true;
+    s->watched[s->n_watched++] = gs;
 }
 
-void slot_job(struct server *s, struct slot *slot, struct kv_job *job)
+void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job)
 {
     job->id = ++s->next_job;
-    hmap_put(&s->jobs, job->id, slot);
+    hmap_put(&s->jobs, job->id, gs);
     server_act(s, SERVER_JOB)->job = job;
     latency_begin(s, LATENCY_JOB, job->id);
     s->n_jobs++;
@@ -213,7 +213,7 @@ static void log_of_script(void *ctx, int level, struct bytes text)
                  (const char *)text.at);
 }
 
-void reactor_begin(struct server *s, const struct server_config *config,
+void context_begin(struct server *s, const struct server_config *config,
                    struct instant now, struct wall wall)
 {
     s->config = *config;
@@ -229,7 +229,7 @@ void reactor_begin(struct server *s, const struct server_config *config,
     s->keys_at.ns = 1; /* serves_keys() says when */
     s->slots = hmap_new(s->mem);
     s->jobs = hmap_new(s->mem);
-    s->slot_timers = heap_new(s->mem);
+    s->group_state_timers = heap_new(s->mem);
     s->due = heap_new(s->mem);
     s->scripts = command_scripts(s->mem);
     s->scripts->log = log_of_script;
@@ -240,13 +240,13 @@ void reactor_begin(struct server *s, const struct server_config *config,
     meta_init(&s->meta, s->mem, s->config.feature);
 }
 
-void reactor_free(struct server *s)
+void context_free(struct server *s)
 {
-    mem_free(s->mem, s->all_slots, s->slots_cap * sizeof *s->all_slots);
-    mem_free(s->mem, s->dirty, s->slots_cap * sizeof *s->dirty);
-    mem_free(s->mem, s->syncing, s->slots_cap * sizeof *s->syncing);
-    mem_free(s->mem, s->stepping, s->slots_cap * sizeof *s->stepping);
-    mem_free(s->mem, s->watched, s->slots_cap * sizeof *s->watched);
+    mem_free(s->mem, s->all_groups, s->groups_cap * sizeof *s->all_groups);
+    mem_free(s->mem, s->dirty, s->groups_cap * sizeof *s->dirty);
+    mem_free(s->mem, s->syncing, s->groups_cap * sizeof *s->syncing);
+    mem_free(s->mem, s->stepping, s->groups_cap * sizeof *s->stepping);
+    mem_free(s->mem, s->watched, s->groups_cap * sizeof *s->watched);
     hmap_free(&s->jobs);
     hmap_free(&s->slots);
     meta_free(&s->meta);

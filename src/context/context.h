@@ -6,10 +6,10 @@
  * pointer of it, to a struct that only the room's own header defines: a lower room can't
  * look into it.
  *
- *     struct slot *slot = server_slot_find(s, group);
- *     if (slot_leads(slot)) {
+ *     struct group_state *slot = server_group_state_find(s, group);
+ *     if (group_state_leads(slot)) {
  *         shard_...(slot->shard, ...);
- *         slot_touch(s, slot);                    its messages and log entries leave with this turn
+ *         group_state_touch(s, slot);                    its messages and log entries leave with this turn
  *     }
  *     server_log(s, LOG_INFO, "...");             so does this line
  *
@@ -33,7 +33,7 @@ struct server;
 
 /* ---- a group, whether it has a replica here or not ---- */
 
-struct slot {
+struct group_state {
     struct group_id group;
     struct shard *shard;    /* NULL: no replica here */
     bool withheld;          /* the replica is to go, or lacks data: it serves nobody */
@@ -49,19 +49,19 @@ struct slot {
         due; /* in server->due: the first deadline of its keys, if it leads */
     struct kv_job
         *job; /* of the shard, to be run once its files of rollback/ are there */
-    struct route_slot *route; /* what the rooms above know of it */
-    struct steward_slot *steward;
+    struct route_group *route; /* what the rooms above know of it */
+    struct controller_group *controller;
 };
 
 /* The replica that is here and serves; NULL: none, nor of a slot that is not there. */
-static inline struct shard *slot_replica(const struct slot *slot)
+static inline struct shard *group_state_replica(const struct group_state *gs)
 {
-    return slot == NULL || slot->withheld ? NULL : slot->shard;
+    return gs == NULL || gs->withheld ? NULL : gs->shard;
 }
 
-static inline bool slot_leads(const struct slot *slot)
+static inline bool group_state_leads(const struct group_state *gs)
 {
-    const struct shard *replica = slot_replica(slot);
+    const struct shard *replica = group_state_replica(gs);
 
     return replica != NULL && shard_leads(replica);
 }
@@ -95,13 +95,13 @@ struct identity {
 };
 
 /* Turns of the loop by how long they took: up to 0.1, 1, 10, 100 ms, and longer. */
-enum { TURN_SPANS = 5 };
+enum { ITERATION_SPANS = 5 };
 
 struct server_stats {
     uint64_t connections, commands, rejected, forwarded, uncertain;
     uint64_t transactions, transaction_conflicts; /* over several shards */
     uint64_t bytes_in, bytes_out, turns, syncs;
-    uint64_t turns_took[TURN_SPANS];
+    uint64_t turns_took[ITERATION_SPANS];
     uint64_t peer_refused;
     uint64_t vouches_differ, vouches_lost;
     uint64_t discarded_entries;
@@ -138,31 +138,32 @@ struct server {
     int wal_full, store_lacks;    /* errno: out_of_space.h */
     struct instant store_room_at; /* the log makes way for the store until then; 0: no */
     struct kv_reader *kv_reader;
-    struct store_kept kept;
+    struct store_read_cache kept;
     struct shard_rate transfer_rate;
     struct shard_counts counts;
-    struct news news;
+    struct notifications notifications;
     struct scripts *scripts; /* script/cache.h */
 
     struct meta meta;
     bool removed; /* from the cluster, as its members say: retire_all() */
 
-    struct hmap slots; /* group -> struct slot */
-    struct slot **all_slots;
-    uint32_t n_slots, slots_cap;
-    struct slot *(*slot_new)(struct server *s); /* with the parts of the rooms above */
-    struct slot **dirty, **stepping;            /* slots_cap places, like all_slots */
+    struct hmap slots; /* group -> struct group_state */
+    struct group_state **all_groups;
+    uint32_t n_slots, groups_cap;
+    struct group_state *(*group_state_new)(
+        struct server *s);                  /* with the parts of the rooms above */
+    struct group_state **dirty, **stepping; /* groups_cap places, like all_groups */
     uint32_t n_dirty;
     /* A sweep looks at what was stepped or asked since the last, and at what is due: a server
      * with thousands of idle shards pays for none of them. */
-    struct slot **watched;
+    struct group_state **watched;
     uint32_t n_watched;
-    struct slot **syncing;
+    struct group_state **syncing;
     uint32_t n_syncing;
-    struct heap slot_timers; /* of shards */
-    struct heap due;         /* by wall time in ms */
-    struct hmap jobs;        /* handed out for a slot: id of the job -> slot */
-    uint32_t n_jobs;         /* handed out */
+    struct heap group_state_timers; /* of shards */
+    struct heap due;                /* by wall time in ms */
+    struct hmap jobs;               /* handed out for a slot: id of the job -> slot */
+    uint32_t n_jobs;                /* handed out */
     uint64_t next_job;
 
     struct action_list lists[2]; /* gathered, and given to the world, in turn */
@@ -172,10 +173,10 @@ struct server {
     struct peers *peer;
     struct route *route;
     struct channels *channel;
-    struct steward *steward;
+    struct controller *controller;
     struct admin *admin;
     struct clients *client;
-    struct life *life;
+    struct lifecycle *lifecycle;
 };
 
 /* ---- what the world is to do ---- */
@@ -187,16 +188,21 @@ void server_log(struct server *s, enum server_log_level level, const char *forma
 void server_exit(struct server *s, int code, const char *format, ...) PRINTF_LIKE(3, 4);
 /* Gives the world the actions gathered since the last time; those that it had then are
  * over. */
-void reactor_hand_out(struct server *s, struct server_actions *out);
+void context_hand_out(struct server *s, struct server_actions *out);
 
 /* ---- groups ---- */
-struct slot *server_slot(struct server *s, struct group_id group); /* made if need be */
-struct slot *server_slot_find(const struct server *s, struct group_id group);
-void slot_touch(struct server *s,
-                struct slot *slot); /* step it at the end of this turn */
-void slot_retry(struct server *s, struct slot *slot); /* with who waits for this group */
-void slot_watch(struct server *s, struct slot *slot); /* look at it in the next sweep */
-void slot_job(struct server *s, struct slot *slot, struct kv_job *job); /* to be run */
+struct group_state *server_group_state(struct server *s,
+                                       struct group_id group); /* made if need be */
+struct group_state *server_group_state_find(const struct server *s,
+                                            struct group_id group);
+void group_state_touch(struct server *s,
+                       struct group_state *gs); /* step it at the end of this turn */
+void group_state_retry(struct server *s,
+                       struct group_state *gs); /* with who waits for this group */
+void group_state_watch(struct server *s,
+                       struct group_state *gs); /* look at it in the next sweep */
+void group_state_job(struct server *s, struct group_state *gs,
+                     struct kv_job *job); /* to be run */
 
 /* ---- time ---- */
 enum { SERVER_NS_PER_BYTE = 64 }; /* 16 MB/s: a slow disk or link */
@@ -205,7 +211,7 @@ enum { SERVER_NS_PER_BYTE = 64 }; /* 16 MB/s: a slow disk or link */
 struct instant server_deadline(const struct server *s, uint64_t bytes);
 
 /* ---- life ---- */
-/* `s` is all 0, and slot_new to be set behind it. */
-void reactor_begin(struct server *s, const struct server_config *config,
+/* `s` is all 0, and group_state_new to be set behind it. */
+void context_begin(struct server *s, const struct server_config *config,
                    struct instant now, struct wall wall);
-void reactor_free(struct server *s); /* once all slots are */
+void context_free(struct server *s); /* once all slots are */

@@ -147,7 +147,7 @@ void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char
     server_log(s, LOG_INFO, "%s", text);
 }
 
-void notices_turn(struct server *s)
+void notices_on_iteration(struct server *s)
 {
     for (uint32_t i = 0; i < NOTICES_MAX; i++) {
         struct notice *n = &s->notices[i];

@@ -59,4 +59,4 @@ void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
                   enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
 void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format,
                 ...) PRINTF_LIKE(4, 5);
-void notices_turn(struct server *s); /* now and then: says what is due */
+void notices_on_iteration(struct server *s); /* now and then: says what is due */

@@ -7,10 +7,10 @@
 #include "base/file_error.h"
 #include "context/context.h"
 
-const char *room_path(const struct server *s, const char *name, char *out,
-                      size_t out_bytes)
+const char *out_of_space_path(const struct server *s, const char *name, char *out,
+                              size_t out_bytes)
 {
-    char dir[ROOM_PATH_MAX] = "";
+    char dir[OUT_OF_SPACE_PATH_MAX] = "";
 
     if (s->config.config_get == NULL ||
         !s->config.config_get(s->config.world, "data", dir, sizeof dir))
@@ -19,50 +19,50 @@ const char *room_path(const struct server *s, const char *name, char *out,
     return out;
 }
 
-void room_of_log(struct server *s, int error)
+void out_of_space_in_log(struct server *s, int error)
 {
-    char path[ROOM_PATH_MAX];
+    char path[OUT_OF_SPACE_PATH_MAX];
 
     if (error == s->wal_full) return;
     s->wal_full = error;
-    (void)room_path(s, "wal", path, sizeof path);
+    (void)out_of_space_path(s, "wal", path, sizeof path);
     if (error != 0)
         server_log(
             s, LOG_ERROR,
             "the log in %s can't grow, since %s; %s. Until then writes are refused; "
             "reads go on, and deletes while there is a little room",
-            path, trouble_text(error), trouble_remedy(error));
+            path, file_error_text(error), file_error_remedy(error));
     else
         server_log(s, LOG_INFO, "the log in %s has room again: writes go on", path);
 }
 
-void room_of_store(struct server *s, int error)
+void out_of_space_in_store(struct server *s, int error)
 {
-    char path[ROOM_PATH_MAX];
+    char path[OUT_OF_SPACE_PATH_MAX];
 
     if (error == s->store_lacks) return;
     s->store_lacks = error;
-    (void)room_path(s, "store", path, sizeof path);
+    (void)out_of_space_path(s, "store", path, sizeof path);
     if (error != 0)
         server_log(
             s, LOG_ERROR,
             "the store in %s can't be written, since %s; %s. The log keeps what it "
             "would hold; writes that add data are refused, deletes and reads go on",
-            path, trouble_text(error), trouble_remedy(error));
+            path, file_error_text(error), file_error_remedy(error));
     else
         server_log(s, LOG_INFO, "the store in %s can be written again", path);
 }
 
-enum outcome room_outcome(const struct server *s)
+enum error_code out_of_space_error(const struct server *s)
 {
     switch (s->wal_full != 0 ? s->wal_full : s->store_lacks) {
-    case EDQUOT: return OUTCOME_FULL_QUOTA;
-    case EFBIG: return OUTCOME_FULL_FILE;
-    case EOVERFLOW: return OUTCOME_FULL_STORE;
+    case EDQUOT: return ERROR_FULL_QUOTA;
+    case EFBIG: return ERROR_FULL_FILE;
+    case EOVERFLOW: return ERROR_FULL_STORE;
     case EMFILE:
-    case ENFILE: return OUTCOME_FULL_FILES;
+    case ENFILE: return ERROR_FULL_FILES;
     case ENOMEM:
-    case ENOBUFS: return OUTCOME_FULL_SYSTEM;
-    default: return OUTCOME_FULL_DISK;
+    case ENOBUFS: return ERROR_FULL_SYSTEM;
+    default: return ERROR_FULL_DISK;
     }
 }

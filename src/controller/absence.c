@@ -17,7 +17,7 @@ enum {
 };
 
 /* Returns for how long the server had been unreachable when this server became the meta leader. */
-static uint64_t inherited_ns(const struct steward *st, struct server_id id)
+static uint64_t inherited_ns(const struct controller *st, struct server_id id)
 {
     struct cursor in = cursor_of(buf_bytes(&st->absences));
     const uint64_t age_ns = st->plans_since.ns - st->absences_at.ns;
@@ -33,8 +33,8 @@ static uint64_t inherited_ns(const struct steward *st, struct server_id id)
 uint64_t absence_ns(const struct server *s, struct server_id id)
 {
     const struct instant heard = peer_heard(s, id);
-    const uint64_t ns = s->now.ns - s->steward->plans_since.ns +
-                        inherited_ns(s->steward, id);
+    const uint64_t ns = s->now.ns - s->controller->plans_since.ns +
+                        inherited_ns(s->controller, id);
 
     return heard.ns != 0 && s->now.ns - heard.ns < ns ? s->now.ns - heard.ns : ns;
 }
@@ -55,8 +55,8 @@ void absence_report(struct server *s)
     struct buf rows = buf_new(s->mem);
 
     if (s->meta.cluster.feature < META_FEATURE_ABSENCE) return;
-    if (s->now.ns < s->steward->absences_due.ns) return;
-    s->steward->absences_due.ns = s->now.ns + REPORT_EVERY_MS * MS_NS;
+    if (s->now.ns < s->controller->absences_due.ns) return;
+    s->controller->absences_due.ns = s->now.ns + REPORT_EVERY_MS * MS_NS;
     encode_absences(s, &rows);
     for (uint32_t i = 0; rows.len > 0 && i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
@@ -73,7 +73,7 @@ void absence_report(struct server *s)
 
 bool absence_message(struct server *s, const struct heard *heard)
 {
-    struct steward *st = s->steward;
+    struct controller *st = s->controller;
     const size_t len = heard->body.len;
 
     if (len == 0 || len % ROW_BYTES != 0 || len / ROW_BYTES > META_SERVERS_MAX)

@@ -16,7 +16,7 @@
  *
  *     keyspace_change(s, asker, command, args, n_args);      answered when it has come about
  *     failover_begin(s, asker, args, n_args);                likewise
- *     reconcile_turn(s);                                     in each turn
+ *     reconcile_on_iteration(s);                                     in each turn
  *
  * S1  a replica leaves only once a membership without it is committed, or its keyspace is dropped; a
  *     site, once the shard's record has it nowhere
@@ -32,7 +32,7 @@ struct force_reports;
 struct closing;
 struct settling;
 
-struct steward_slot { /* of a group */
+struct controller_group { /* of a group */
     enum {
         RETIRE_NOT = 0,
         RETIRE_WAIT,
@@ -59,7 +59,7 @@ struct keyspace_refused {
     uint64_t keys;     /* that it would have hidden */
 };
 
-struct steward {
+struct controller {
     bool meta_rebuild;     /* the meta shard's state was replaced whole */
     uint64_t meta_seen;    /* version of the view that placement was compared with */
     uint32_t feature_seen; /* the level that peers were compared with */
@@ -83,9 +83,9 @@ struct steward {
 /* ---- reconcile.c ---- */
 void reconcile_refuse_newer(struct server *s); /* its end: what there is it can't read */
 void reconcile_rebuild(struct server *s);      /* the view, from the store */
-void reconcile_turn(struct server *s);
+void reconcile_on_iteration(struct server *s);
 void reconcile_follow(struct server *s); /* what a new view asks for, if it is new */
-void reconcile_members(struct server *s, struct slot *slot); /* towards its target */
+void reconcile_members(struct server *s, struct group_state *gs); /* towards its target */
 /* The newest entry of the meta shard that the view shows. */
 struct log_index reconcile_known(const struct server *s);
 /* A change of the meta shard asked for by args, at its leader: a client's KEYSPACE or SERVER, or
@@ -99,7 +99,7 @@ void reconcile_effect(void *ctx, const struct effect *e);
 void reconcile_reset(void *ctx);
 void reconcile_begin(struct server *s); /* the log is open */
 /* One order to the meta leader, from this server itself; false: one is under way. */
-bool reconcile_tell(struct server *s, const struct order *order);
+bool reconcile_tell(struct server *s, const struct meta_command *order);
 const struct policy *reconcile_policy(const struct server *s,
                                       const struct meta_shard *shard);
 
@@ -112,65 +112,72 @@ void absence_report(struct server *s);
 bool absence_message(struct server *s, const struct heard *heard);
 
 /* ---- join_request.c ---- */
-void admit_join(struct server *s, struct conn_id way, struct incarnation life,
+void admit_join(struct server *s, struct conn_id way, struct incarnation incarnation,
                 const struct join *j);
 
 /* ---- keyspace.c ---- */
-void keyspace_change(struct server *s, struct asker *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args);
-void keyspace_swap(struct server *s, struct asker *c, const uint8_t databases[2]);
+void keyspace_change(struct server *s, struct client_ctx *c,
+                     const struct command *command, const struct bytes *args,
+                     uint32_t n_args);
+void keyspace_swap(struct server *s, struct client_ctx *c, const uint8_t databases[2]);
 void keyspaces_note(struct server *s, const struct effect *e); /* it is in the view now */
 
 /* ---- keyspace_close.c ---- */
-bool closings_turn(struct server *s); /* true: there is more to do at once */
-/* At the meta leader: what server `from` reports of a shard (ORDER_CLOSED) is taken down; and the next
+bool closings_on_iteration(struct server *s); /* true: there is more to do at once */
+/* At the meta leader: what server `from` reports of a shard (META_COMMAND_CLOSED) is taken down; and the next
  * keyspace that is settled, if one can be. */
-void closings_report(struct server *s, struct server_id from, const struct order *o);
+void closings_report(struct server *s, struct server_id from,
+                     const struct meta_command *o);
 bool closings_settle(struct server *s, struct meta_change *change);
 void closings_free(struct server *s);
 
 /* ---- functions.c ---- */
-void functions_change(struct server *s, struct asker *c, const struct bytes *args,
+void functions_change(struct server *s, struct client_ctx *c, const struct bytes *args,
                       uint32_t n_args);
 void functions_follow(struct server *s); /* lets FCALL go on once the view is regained */
 
 /* ---- sites.c ---- */
 /* The shard's record is another one, or the replica is. */
-void sites_follow(struct server *s, struct slot *slot, const struct meta_shard *record);
+void sites_follow(struct server *s, struct group_state *gs,
+                  const struct meta_shard *record);
 /* The replica was stepped: it may serve now. */
-void sites_look(struct server *s, struct slot *slot, const struct meta_shard *record);
+void sites_look(struct server *s, struct group_state *gs,
+                const struct meta_shard *record);
 /* ... and other sites sent what it does not take. */
-void sites_refused(struct server *s, const struct slot *slot,
+void sites_refused(struct server *s, const struct group_state *gs,
                    const struct shard_out *out);
 /* As this site sees it, the shard is what its record says. */
-bool sites_have_settled(struct server *s, struct slot *slot,
+bool sites_have_settled(struct server *s, struct group_state *gs,
                         const struct meta_shard *record);
 
 /* ---- retire.c ---- */
-void retire_begin(struct server *s, struct slot *slot);
+void retire_begin(struct server *s, struct group_state *gs);
 /* Of a server that was removed, each turn: once rollback/ has what only it knows of, it ends. */
 void retire_all(struct server *s);
-void retire_step(struct server *s, struct slot *slot);
-void retire_loaded(struct server *s, struct slot *slot, const struct wal_read_done *done);
-bool retire_job_done(struct server *s, struct slot *slot, struct kv_job *job, int error);
+void retire_step(struct server *s, struct group_state *gs);
+void retire_loaded(struct server *s, struct group_state *gs,
+                   const struct wal_read_done *done);
+bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job,
+                     int error);
 heard_fn retire_message; /* false: malformed */
-void retire_turn(struct server *s);
+void retire_on_iteration(struct server *s);
 /* A replica that is made anew where one was: it takes over what that promised.  False: none was. */
-bool retire_return(const struct server *s, struct slot *slot);
-void retire_free(struct server *s, struct slot *slot);
+bool retire_return(const struct server *s, struct group_state *gs);
+void retire_free(struct server *s, struct group_state *gs);
 
 /* ---- rollback.c ---- */
 /* Entries that have gone from a shard's log, and that a client may have been told of: to a file
  * of rollback/, as lines of JSON.  Until it is there slot->n_keeping counts it. */
-void rollback_keep(struct server *s, struct slot *slot, const struct raft_entry *entries,
-                   uint32_t n);
+void rollback_keep(struct server *s, struct group_state *gs,
+                   const struct raft_entry *entries, uint32_t n);
 /* The commands behind `from` in this log.  Those that are not in memory are left to
  * retire.c. */
-void rollback_keep_behind(struct server *s, struct slot *slot, struct log_index from);
+void rollback_keep_behind(struct server *s, struct group_state *gs,
+                          struct log_index from);
 
 /* ---- failover.c ---- */
 /* FAILOVER of a client, which is held until it is answered. */
-void failover_begin(struct server *s, struct asker *c, const struct bytes *args,
+void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *args,
                     uint32_t n_args);
 /* A server by its name or its number; NULL: none. */
 const struct meta_server *failover_server(const struct server *s, struct bytes text);
@@ -178,21 +185,22 @@ const struct meta_server *failover_server(const struct server *s, struct bytes t
 /* ---- force.c ---- */
 /* FAILOVER of a keyspace without its leaders' consent; `to` 0: the replica that has
  * most. */
-void force_begin(struct server *s, struct asker *c, const struct meta_keyspace *keyspace,
-                 struct server_id to);
+void force_begin(struct server *s, struct client_ctx *c,
+                 const struct meta_keyspace *keyspace, struct server_id to);
 /* FAILOVER manual: the one voter moves. */
-void force_move(struct server *s, struct asker *c, const struct meta_keyspace *keyspace,
-                struct server_id to);
-/* At the meta leader: ORDER_FORCE and ORDER_MOVE, answered; and a row of ORDER_FENCED. */
-void force_evaluate(struct server *s, const struct order *o, struct meta_change *change,
-                    struct reply *reply);
-void force_report(struct server *s, struct server_id from, const struct order_row *row);
+void force_move(struct server *s, struct client_ctx *c,
+                const struct meta_keyspace *keyspace, struct server_id to);
+/* At the meta leader: META_COMMAND_FORCE and META_COMMAND_MOVE, answered; and a row of META_COMMAND_FENCED. */
+void force_evaluate(struct server *s, const struct meta_command *o,
+                    struct meta_change *change, struct reply *reply);
+void force_report(struct server *s, struct server_id from,
+                  const struct meta_command_row *row);
 bool force_plan(struct server *s,
                 struct meta_change *change); /* the meta leader's next step */
-void force_turn(struct server *s);           /* now and then: fences, reports, decrees */
-void force_slot_free(struct server *s, struct slot *slot);
+void force_on_iteration(struct server *s);   /* now and then: fences, reports, decrees */
+void force_group_free(struct server *s, struct group_state *gs);
 
 /* ---- life ---- */
-void steward_begin(struct server *s);
-void steward_slot_free(struct server *s, struct slot *slot);
-void steward_free(struct server *s);
+void controller_begin(struct server *s);
+void controller_group_free(struct server *s, struct group_state *gs);
+void controller_free(struct server *s);

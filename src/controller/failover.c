@@ -42,7 +42,7 @@ static const char *read_options(const struct server *s, const struct bytes *args
             continue;
         }
         if (!bytes_equal_nocase(args[i], "to") || i + 1 == n_args)
-            return outcome_row(OUTCOME_SYNTAX)->text;
+            return error_row(ERROR_SYNTAX)->text;
         const struct meta_server *server = failover_server(s, args[++i]);
         if (server == NULL)
             return "ERR no server has that name or id; CLUSTER NODES shows them";
@@ -52,7 +52,7 @@ static const char *read_options(const struct server *s, const struct bytes *args
 }
 
 /* All of them are looked at before the first is moved. */
-static bool can_lead_all(struct server *s, struct asker *c,
+static bool can_lead_all(struct server *s, struct client_ctx *c,
                          const struct meta_keyspace *keyspace, struct server_id to)
 {
     const struct meta_shard *shard;
@@ -60,7 +60,7 @@ static bool can_lead_all(struct server *s, struct asker *c,
     for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace->id, i)) != NULL;
          i++) {
         if (to.v == 0 ? shard->n_voters > 1 : is_voter(shard, to)) continue;
-        struct reply r = answer_now(c);
+        struct reply r = pending_reply_now(c);
         if (to.v == 0)
             reply_errorf(&r,
                          "ERR shard %u has one voter, and nobody to hand the lead "
@@ -71,7 +71,7 @@ static bool can_lead_all(struct server *s, struct asker *c,
                          "ERR server '%s' is no voter of shard %u; SHARD LIST shows "
                          "who is",
                          meta_server(&s->meta, to)->name.at, shard->group.v);
-        answer_now_done(s, c);
+        pending_reply_now_done(s, c);
         return false;
     }
     return true;
@@ -86,10 +86,10 @@ struct failover {
 
 static void prefer(struct server *s, struct failover *f, uint32_t lead)
 {
-    const struct order order = {
-        .kind = ORDER_PREFER, .group = f->task.last.group, .server = {lead}};
+    const struct meta_command order = {
+        .kind = META_COMMAND_PREFER, .group = f->task.last.group, .server = {lead}};
 
-    task_call(s, &f->task, request_order(s, 2, &order));
+    task_call(s, &f->task, request_meta_command(s, 2, &order));
 }
 
 static void hand_over(struct server *s, struct failover *f,
@@ -113,8 +113,8 @@ static bool refused(struct task *t)
 {
     struct reply reply = {&t->answer->bytes, t->resp};
 
-    if (t->last.outcome == OUTCOME_NONE) return task_pass(t);
-    reply_errorf(&reply, "%s (shard %u)", outcome_row(t->last.outcome)->text,
+    if (t->last.outcome == ERROR_NONE) return task_pass(t);
+    reply_errorf(&reply, "%s (shard %u)", error_row(t->last.outcome)->text,
                  t->last.group.v);
     return true;
 }
@@ -145,7 +145,7 @@ static bool failover_step(struct server *s, struct task *t)
 static const struct task_kind failover = {.size = sizeof(struct failover),
                                           .step = failover_step};
 
-void failover_begin(struct server *s, struct asker *c, const struct bytes *args,
+void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *args,
                     uint32_t n_args)
 {
     const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, args[1]);
@@ -154,11 +154,11 @@ void failover_begin(struct server *s, struct asker *c, const struct bytes *args,
     const char *wrong = read_options(s, args, n_args, &to, &force);
 
     if (keyspace == NULL)
-        wrong = outcome_row(OUTCOME_NOKEYSPACE)->text;
+        wrong = error_row(ERROR_NOKEYSPACE)->text;
     else if (keyspace->policy.mode != MODE_RAFT && keyspace->policy.mode != MODE_PRIMARY)
-        wrong = outcome_row(OUTCOME_MODE)->text;
+        wrong = error_row(ERROR_MODE)->text;
     if (wrong != NULL) {
-        asker_error(s, c, wrong);
+        client_ctx_error(s, c, wrong);
         return;
     }
     check(keyspace != NULL);

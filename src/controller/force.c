@@ -39,7 +39,8 @@ struct force {
 
 /* ---- each server: fences, reports, decrees ---- */
 
-static void carry_out(struct server *s, struct slot *slot, const struct meta_shard *shard)
+static void carry_out(struct server *s, struct group_state *gs,
+                      const struct meta_shard *shard)
 {
     struct raft_config config = {.version = shard->version, .n_voters = 1};
 
@@ -53,41 +54,42 @@ static void carry_out(struct server *s, struct slot *slot, const struct meta_sha
             config.learners[config.n_learners++] = shard->learners[i];
     server_log(s, LOG_WARNING, "shard %u: named to lead epoch %u", shard->group.v,
                shard->epoch);
-    shard_decree(slot->shard, shard->epoch, &config, s->now);
-    slot_touch(s, slot);
+    shard_decree(gs->shard, shard->epoch, &config, s->now);
+    group_state_touch(s, gs);
 }
 
 /* True: a row was filled. */
 static bool look_at(struct server *s, const struct meta_shard *shard,
-                    struct order_row *row)
+                    struct meta_command_row *row)
 {
-    struct slot *slot = server_slot_find(s, shard->group);
+    struct group_state *gs = server_group_state_find(s, shard->group);
 
-    if (slot_replica(slot) == NULL) return false;
-    const struct raft_info info = shard_status(slot->shard);
+    if (group_state_replica(gs) == NULL) return false;
+    const struct raft_info info = shard_status(gs->shard);
     const bool bug_unfenced = s->config.mutant == MUTANT_force_unfenced;
     if (term_epoch(info.term) < shard->epoch && !bug_unfenced) {
-        shard_fence(slot->shard, shard->epoch, s->now);
-        slot_touch(s, slot);
+        shard_fence(gs->shard, shard->epoch, s->now);
+        group_state_touch(s, gs);
         return false;
     }
-    if (!info.state_durable || !raft_may_begin(shard_raft(slot->shard), shard->epoch))
+    if (!info.state_durable || !raft_may_begin(shard_raft(gs->shard), shard->epoch))
         return false;
     if (shard->decree == DECREE_NAMED && shard->named.v == s->identity.server.v)
-        carry_out(s, slot, shard);
+        carry_out(s, gs, shard);
     if (shard->decree != DECREE_FENCED) return false;
-    *row = (struct order_row){.group = shard->group,
-                              .epoch = shard->epoch | (info.doubtful ? row_doubtful : 0),
-                              .last_term = info.last_term,
-                              .last = info.last};
+    *row = (struct meta_command_row){.group = shard->group,
+                                     .epoch = shard->epoch |
+                                              (info.needs_repair ? row_doubtful : 0),
+                                     .last_term = info.last_term,
+                                     .last = info.last};
     return true;
 }
 
-void force_turn(struct server *s)
+void force_on_iteration(struct server *s)
 {
-    struct order o = {.kind = ORDER_FENCED, .server = s->identity.server};
+    struct meta_command o = {.kind = META_COMMAND_FENCED, .server = s->identity.server};
 
-    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < ORDER_ROWS_MAX; i++) {
+    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         if (shard->decree != DECREE_NONE)
             o.n_rows += look_at(s, shard, &o.rows[o.n_rows]);
@@ -97,21 +99,22 @@ void force_turn(struct server *s)
 
 /* ---- the meta leader ---- */
 
-void force_report(struct server *s, struct server_id from, const struct order_row *row)
+void force_report(struct server *s, struct server_id from,
+                  const struct meta_command_row *row)
 {
     const uint32_t epoch = row->epoch & ~row_doubtful;
     const struct meta_shard *shard = meta_shard(&s->meta, row->group);
     const struct meta_fenced report = {.id = from,
                                        .last_term = row->last_term,
                                        .last = row->last,
-                                       .doubtful = (row->epoch & row_doubtful) != 0};
+                                       .needs_repair = (row->epoch & row_doubtful) != 0};
 
     if (shard == NULL || shard->decree != DECREE_FENCED || shard->epoch != epoch) return;
     if (!meta_server_may_have(shard, from)) return;
-    struct slot *slot = server_slot(s, row->group);
-    if (slot->steward->fenced == NULL)
-        slot->steward->fenced = mem_zero(s->mem, sizeof *slot->steward->fenced);
-    struct force_reports *reports = slot->steward->fenced;
+    struct group_state *gs = server_group_state(s, row->group);
+    if (gs->controller->fenced == NULL)
+        gs->controller->fenced = mem_zero(s->mem, sizeof *gs->controller->fenced);
+    struct force_reports *reports = gs->controller->fenced;
     if (reports->epoch != epoch)
         *reports = (struct force_reports){.epoch = epoch, .since = s->now};
     for (uint32_t i = 0; i < reports->n; i++)
@@ -124,10 +127,10 @@ void force_report(struct server *s, struct server_id from, const struct order_ro
     reports->newest = s->now;
 }
 
-void force_evaluate(struct server *s, const struct order *o, struct meta_change *change,
-                    struct reply *reply)
+void force_evaluate(struct server *s, const struct meta_command *o,
+                    struct meta_change *change, struct reply *reply)
 {
-    if (o->kind == ORDER_FORCE
+    if (o->kind == META_COMMAND_FORCE
             ? meta_force(&s->meta, o->keyspace, o->server, change)
             : meta_move_voter(&s->meta, o->keyspace, o->server, change)) {
         reply_ok(reply);
@@ -173,22 +176,22 @@ bool force_plan(struct server *s, struct meta_change *change)
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         if (shard->decree != DECREE_FENCED) continue;
-        const struct slot *slot = server_slot_find(s, shard->group);
-        if (slot == NULL || slot->steward->fenced == NULL ||
-            slot->steward->fenced->epoch != shard->epoch)
+        const struct group_state *gs = server_group_state_find(s, shard->group);
+        if (gs == NULL || gs->controller->fenced == NULL ||
+            gs->controller->fenced->epoch != shard->epoch)
             continue;
-        if (!all_have_reported(s, shard, slot->steward->fenced)) continue;
-        if (meta_decree(&s->meta, shard->group, shard->epoch, slot->steward->fenced->at,
-                        slot->steward->fenced->n, change))
+        if (!all_have_reported(s, shard, gs->controller->fenced)) continue;
+        if (meta_decree(&s->meta, shard->group, shard->epoch, gs->controller->fenced->at,
+                        gs->controller->fenced->n, change))
             return true;
     }
     return false;
 }
 
-void force_slot_free(struct server *s, struct slot *slot)
+void force_group_free(struct server *s, struct group_state *gs)
 {
-    if (slot->steward->fenced != NULL)
-        mem_free(s->mem, slot->steward->fenced, sizeof *slot->steward->fenced);
+    if (gs->controller->fenced != NULL)
+        mem_free(s->mem, gs->controller->fenced, sizeof *gs->controller->fenced);
 }
 
 /* ---- the client ---- */
@@ -255,15 +258,15 @@ static void force_too_late(struct server *s, struct task *t)
                      : "");
 }
 
-static void order(struct server *s, struct asker *c, const struct order *o)
+static void order(struct server *s, struct client_ctx *c, const struct meta_command *o)
 {
     static const struct task_kind kind = {
         .size = sizeof(struct force), .step = force_step, .too_late = force_too_late};
     struct force *w = task_new(s, c, &kind);
 
     w->keyspace = o->keyspace;
-    w->moves = o->kind == ORDER_MOVE;
-    task_call(s, &w->task, request_order(s, c->resp, o));
+    w->moves = o->kind == META_COMMAND_MOVE;
+    task_call(s, &w->task, request_meta_command(s, c->resp, o));
     task_start(s, &w->task);
 }
 
@@ -278,7 +281,7 @@ static const struct meta_shard *shard_without(const struct server *s,
     return NULL;
 }
 
-static bool is_member(struct server *s, struct asker *c,
+static bool is_member(struct server *s, struct client_ctx *c,
                       const struct meta_keyspace *keyspace, struct server_id to)
 {
     const struct meta_shard *shard = shard_without(s, keyspace, to);
@@ -288,32 +291,34 @@ static bool is_member(struct server *s, struct asker *c,
     snprintf(text, sizeof text,
              "ERR server '%.64s' has no replica of shard %u; SHARD LIST shows who has",
              meta_server(&s->meta, to)->name.at, shard->group.v);
-    asker_error(s, c, text);
+    client_ctx_error(s, c, text);
     return false;
 }
 
 /* One that has not begun does so with the voters that it was given first. */
-static bool has_begun(struct server *s, struct asker *c,
+static bool has_begun(struct server *s, struct client_ctx *c,
                       const struct meta_keyspace *keyspace)
 {
     if (!meta_has_unborn(&s->meta, keyspace->id)) return true;
 
-    asker_error(s, c, "ERR a shard of the keyspace has not begun yet; try again");
+    client_ctx_error(s, c, "ERR a shard of the keyspace has not begun yet; try again");
     return false;
 }
 
-void force_begin(struct server *s, struct asker *c, const struct meta_keyspace *keyspace,
-                 struct server_id to)
+void force_begin(struct server *s, struct client_ctx *c,
+                 const struct meta_keyspace *keyspace, struct server_id to)
 {
-    const struct order o = {.kind = ORDER_FORCE, .keyspace = keyspace->id, .server = to};
+    const struct meta_command o = {
+        .kind = META_COMMAND_FORCE, .keyspace = keyspace->id, .server = to};
 
     if (is_member(s, c, keyspace, to)) order(s, c, &o);
 }
 
-void force_move(struct server *s, struct asker *c, const struct meta_keyspace *keyspace,
-                struct server_id to)
+void force_move(struct server *s, struct client_ctx *c,
+                const struct meta_keyspace *keyspace, struct server_id to)
 {
-    const struct order o = {.kind = ORDER_MOVE, .keyspace = keyspace->id, .server = to};
+    const struct meta_command o = {
+        .kind = META_COMMAND_MOVE, .keyspace = keyspace->id, .server = to};
 
     if (is_member(s, c, keyspace, to) && has_begun(s, c, keyspace)) order(s, c, &o);
 }

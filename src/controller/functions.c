@@ -16,7 +16,7 @@ static bool change_step(struct server *s, struct task *t)
 {
     struct change *c = (struct change *)(void *)t;
 
-    if (t->last.outcome != OUTCOME_NONE) return task_pass(t);
+    if (t->last.outcome != ERROR_NONE) return task_pass(t);
     /* An error waits, too: a client that is told "already exists" goes on to call the library. */
     if (t->deadline.ns == 0)
         t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
@@ -39,7 +39,7 @@ static void change_end(struct server *s, struct task *t)
     hearing_close(s, &((struct change *)(void *)t)->hearing);
 }
 
-void functions_change(struct server *s, struct asker *c, const struct bytes *args,
+void functions_change(struct server *s, struct client_ctx *c, const struct bytes *args,
                       uint32_t n_args)
 {
     static const struct task_kind kind = {.size = sizeof(struct change),
@@ -49,7 +49,7 @@ void functions_change(struct server *s, struct asker *c, const struct bytes *arg
 
     /* An older meta leader would take it for KEYSPACE. */
     if (s->meta.founded && s->meta.cluster.feature < META_FEATURE_FUNCTION) {
-        asker_outcome(s, c, OUTCOME_NO_FUNCTIONS);
+        client_ctx_error_code(s, c, ERROR_NO_FUNCTIONS);
         return;
     }
     struct task *t = task_new(s, c, &kind);
@@ -61,9 +61,11 @@ void functions_follow(struct server *s)
 {
     if (LIKELY(!s->scripts->functions_stale)) return;
 
-    const struct slot *meta = server_slot_find(s, (struct group_id){META_GROUP});
+    const struct group_state *meta = server_group_state_find(
+        s, (struct group_id){META_GROUP});
     if (meta == NULL || meta->shard == NULL || !shard_regained(meta->shard)) return;
     s->scripts->functions_stale = false;
     for (uint32_t i = 0; i < s->n_slots; i++)
-        if (s->all_slots[i]->route->lanes != NULL) slot_retry(s, s->all_slots[i]);
+        if (s->all_groups[i]->route->request_queues != NULL)
+            group_state_retry(s, s->all_groups[i]);
 }

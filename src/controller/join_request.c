@@ -3,17 +3,17 @@
 #include "controller/controller.h"
 
 static void admitted(struct server *s, struct request *r,
-                     const struct forward_reply *reply, enum outcome o)
+                     const struct forward_reply *reply, enum error_code o)
 {
     struct joined j;
-    if (o == OUTCOME_NONE && joined_decode(reply->bytes, &j)) {
+    if (o == ERROR_NONE && joined_decode(reply->bytes, &j)) {
         if (!j.ok) peer_joiner_waits(s, r->client, j.text);
         peer_joined_reply(s, r->client, &j);
         return;
     }
-    const char *why = o == OUTCOME_NONE ? "the cluster's answer can't be read"
-                                        : outcome_row(o)->text;
-    if (o == OUTCOME_NOLEADER || o == OUTCOME_NOQUORUM)
+    const char *why = o == ERROR_NONE ? "the cluster's answer can't be read"
+                                      : error_row(o)->text;
+    if (o == ERROR_NOLEADER || o == ERROR_NOQUORUM)
         why =
             "no majority of the cluster answers, and without one nobody can join: start "
             "the other servers; where their data are lost for good, sennit recover makes "
@@ -22,16 +22,16 @@ static void admitted(struct server *s, struct request *r,
     peer_joined_reply(s, r->client, &no);
 }
 
-void admit_join(struct server *s, struct conn_id way, struct incarnation life,
+void admit_join(struct server *s, struct conn_id way, struct incarnation incarnation,
                 const struct join *j)
 {
-    const struct order order = {.kind = ORDER_JOIN,
-                                .name = j->name,
-                                .client = j->client,
-                                .peer = j->peer,
-                                .zone = j->zone,
-                                .life = life};
-    struct request *r = request_order(s, 2, &order);
+    const struct meta_command order = {.kind = META_COMMAND_JOIN,
+                                       .name = j->name,
+                                       .client = j->client,
+                                       .peer = j->peer,
+                                       .zone = j->zone,
+                                       .incarnation = incarnation};
+    struct request *r = request_meta_command(s, 2, &order);
     r->done = admitted;
     r->client = way;
     request_submit(s, r);

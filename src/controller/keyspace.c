@@ -35,14 +35,14 @@ void keyspaces_note(struct server *s, const struct effect *e)
     const struct bytes name = {e->key.at + prefix.len, e->key.len - prefix.len};
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name);
     if (k == NULL || k->state != KEYSPACE_REFUSED) return;
-    s->steward->refused[s->steward->n_refused++ % KEYSPACES_REFUSED_KEPT] =
+    s->controller->refused[s->controller->n_refused++ % KEYSPACES_REFUSED_KEPT] =
         (struct keyspace_refused){k->id, k->hidden};
 }
 
 static const struct keyspace_refused *refusal_of(const struct server *s, uint32_t id)
 {
     for (uint32_t i = 0; i < KEYSPACES_REFUSED_KEPT; i++)
-        if (s->steward->refused[i].keyspace == id) return &s->steward->refused[i];
+        if (s->controller->refused[i].keyspace == id) return &s->controller->refused[i];
     return NULL;
 }
 
@@ -145,19 +145,20 @@ static const struct task_kind change_kind = {
     .end = change_end,
 };
 
-void keyspace_swap(struct server *s, struct asker *c, const uint8_t databases[2])
+void keyspace_swap(struct server *s, struct client_ctx *c, const uint8_t databases[2])
 {
-    const struct order order = {.kind = ORDER_SWAP,
-                                .databases = {databases[0], databases[1]}};
+    const struct meta_command order = {.kind = META_COMMAND_SWAP,
+                                       .databases = {databases[0], databases[1]}};
     struct change *w = task_new(s, c, &change_kind);
 
     w->kind = SWAP;
-    task_call(s, &w->task, request_order(s, c->resp, &order));
+    task_call(s, &w->task, request_meta_command(s, c->resp, &order));
     task_start(s, &w->task);
 }
 
-void keyspace_change(struct server *s, struct asker *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+void keyspace_change(struct server *s, struct client_ctx *c,
+                     const struct command *command, const struct bytes *args,
+                     uint32_t n_args)
 {
     struct change *w = task_new(s, c, &change_kind);
 

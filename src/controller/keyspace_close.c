@@ -23,7 +23,7 @@ enum {
 struct closing { /* one shard led here closes itself for one keyspace */
     uint32_t keyspace;
     enum meta_keyspace_state state; /* for which it was begun */
-    struct slot *slot;
+    struct group_state *gs;
     struct term term;
     struct shard_count count;
     struct instant count_at, report_at; /* not before */
@@ -51,17 +51,17 @@ struct settling { /* a keyspace that comes or goes, as the meta leader sees it *
 static struct closing *closing_find(struct server *s, uint32_t keyspace,
                                     struct group_id group)
 {
-    struct closing *c = s->steward->closings;
+    struct closing *c = s->controller->closings;
 
-    while (c != NULL && (c->keyspace != keyspace || c->slot->group.v != group.v))
+    while (c != NULL && (c->keyspace != keyspace || c->gs->group.v != group.v))
         c = c->next;
     return c;
 }
 
 static void report_done(struct server *s, struct request *r,
-                        const struct forward_reply *reply, enum outcome o)
+                        const struct forward_reply *reply, enum error_code o)
 {
-    struct closing *c = s->steward->closings;
+    struct closing *c = s->controller->closings;
 
     (void)reply;
     (void)o; /* if it came to nothing it is told again */
@@ -74,11 +74,11 @@ static void report_done(struct server *s, struct request *r,
 
 static void report(struct server *s, struct closing *c)
 {
-    const struct order order = {.kind = ORDER_CLOSED,
-                                .keyspace = c->keyspace,
-                                .group = c->slot->group,
-                                .keys = c->count.keys};
-    struct request *r = request_order(s, 2, &order);
+    const struct meta_command order = {.kind = META_COMMAND_CLOSED,
+                                       .keyspace = c->keyspace,
+                                       .group = c->gs->group,
+                                       .keys = c->count.keys};
+    struct request *r = request_meta_command(s, 2, &order);
 
     r->done = report_done;
     c->report = r;
@@ -92,7 +92,7 @@ static void report(struct server *s, struct closing *c)
 static bool count_step(struct server *s, struct closing *c, struct bytes name)
 {
     if (s->now.ns < c->count_at.ns) return false;
-    shard_count_prefix(c->slot->shard, name, s->wall, COUNT_STEPS, &c->count);
+    shard_count_prefix(c->gs->shard, name, s->wall, COUNT_STEPS, &c->count);
     if (!c->count.done) return true;
     if (c->count.keys > 0 || c->count.due == 0) return false;
     c->count = (struct shard_count){.done = false};
@@ -103,8 +103,8 @@ static bool count_step(struct server *s, struct closing *c, struct bytes name)
 static void close_shard(struct server *s, struct closing *c, struct bytes name,
                         enum shard_closing level)
 {
-    if (shard_close(c->slot->shard, name, c->keyspace, level) == SHARD_TAKEN)
-        slot_touch(s, c->slot);
+    if (shard_close(c->gs->shard, name, c->keyspace, level) == SHARD_TAKEN)
+        group_state_touch(s, c->gs);
 }
 
 /* Transactions that were prepared before the closing may yet bring a key.  Of a shard that is dropped the others ask
@@ -124,7 +124,7 @@ static bool closing_step(struct server *s, struct closing *c,
 {
     const bool creating = k->state == KEYSPACE_CREATING;
     const struct bytes name = {(const uint8_t *)k->name.at, creating ? k->name.len : 0};
-    struct shard *shard = c->slot->shard;
+    struct shard *shard = c->gs->shard;
     struct shard_closed closed;
 
     const bool is_closed = shard_closed(shard, name, &closed);
@@ -150,20 +150,20 @@ static bool closing_step(struct server *s, struct closing *c,
 }
 
 /* A site does so that serves nobody yet, or no more. */
-static bool leads(const struct slot *slot)
+static bool leads(const struct group_state *gs)
 {
-    return slot != NULL && slot->shard != NULL && slot->steward->retiring == RETIRE_NOT &&
-           shard_leads(slot->shard);
+    return gs != NULL && gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
+           shard_leads(gs->shard);
 }
 
 static bool still_leads(const struct closing *c)
 {
-    return leads(c->slot) && shard_term(c->slot->shard).v == c->term.v;
+    return leads(c->gs) && shard_term(c->gs->shard).v == c->term.v;
 }
 
 static bool closings_step(struct server *s)
 {
-    struct closing **at = &s->steward->closings;
+    struct closing **at = &s->controller->closings;
     bool more = false;
 
     while (*at != NULL) {
@@ -195,7 +195,7 @@ struct opened {
 };
 
 /* Names of keyspaces that are gone belong to default again.  True: there may be more. */
-static bool open_step(struct server *s, struct slot *slot)
+static bool open_step(struct server *s, struct group_state *gs)
 {
     struct opened found[OPENED_AT_ONCE];
     struct key_place place = {0};
@@ -204,15 +204,15 @@ static bool open_step(struct server *s, struct slot *slot)
     uint32_t n = 0, skip = 0;
 
     while (n < OPENED_AT_ONCE &&
-           shard_closed_next(slot->shard, &place, &skip, &name, &closed)) {
+           shard_closed_next(gs->shard, &place, &skip, &name, &closed)) {
         if (!is_gone(s, closed.keyspace) || name.len == 0) continue;
         found[n].len = (uint8_t)name.len;
         memcpy(found[n++].name, name.at, name.len);
     }
     for (uint32_t i = 0; i < n; i++) {
         name = (struct bytes){found[i].name, found[i].len};
-        if (shard_close(slot->shard, name, 0, CLOSING_NOT) != SHARD_TAKEN) return true;
-        slot_touch(s, slot);
+        if (shard_close(gs->shard, name, 0, CLOSING_NOT) != SHARD_TAKEN) return true;
+        group_state_touch(s, gs);
     }
     return n == OPENED_AT_ONCE;
 }
@@ -220,52 +220,52 @@ static bool open_step(struct server *s, struct slot *slot)
 /* ---- what the view asks for ---- */
 
 static void closing_begin(struct server *s, const struct meta_keyspace *k,
-                          struct slot *slot)
+                          struct group_state *gs)
 {
-    if (closing_find(s, k->id, slot->group) != NULL) return;
+    if (closing_find(s, k->id, gs->group) != NULL) return;
     struct closing *c = mem_zero(s->mem, sizeof *c);
     c->keyspace = k->id;
     c->state = k->state;
-    c->slot = slot;
-    c->term = shard_term(slot->shard);
-    c->next = s->steward->closings;
-    s->steward->closings = c;
+    c->gs = gs;
+    c->term = shard_term(gs->shard);
+    c->next = s->controller->closings;
+    s->controller->closings = c;
 }
 
 /* The shards of keyspace `of` that are led here. */
-static struct slot *led_here(struct server *s, uint32_t of, uint32_t *i)
+static struct group_state *led_here(struct server *s, uint32_t of, uint32_t *i)
 {
     const struct meta_shard *shard;
 
     while ((shard = meta_shard_of(&s->meta, of, (*i)++)) != NULL) {
-        struct slot *slot = server_slot_find(s, shard->group);
-        if (leads(slot)) return slot;
+        struct group_state *gs = server_group_state_find(s, shard->group);
+        if (leads(gs)) return gs;
     }
     return NULL;
 }
 
 static void look(struct server *s)
 {
-    struct slot *slot;
+    struct group_state *gs;
 
     for (uint32_t k = 0; k < s->meta.n_keyspaces; k++) {
         const struct meta_keyspace *keyspace = s->meta.keyspaces[k];
         const uint32_t of = meta_closes(keyspace);
         uint32_t i = 0;
-        while (of != 0 && (slot = led_here(s, of, &i)) != NULL)
-            closing_begin(s, keyspace, slot);
+        while (of != 0 && (gs = led_here(s, of, &i)) != NULL)
+            closing_begin(s, keyspace, gs);
     }
     const struct meta_keyspace *whole = meta_keyspace_named(&s->meta,
                                                             BYTES_OF("default"));
     uint32_t i = 0;
-    while (whole != NULL && (slot = led_here(s, whole->id, &i)) != NULL) {
-        const struct term term = shard_term(slot->shard);
-        if (slot->steward->opened_version == s->meta.version &&
-            slot->steward->opened_term.v == term.v)
+    while (whole != NULL && (gs = led_here(s, whole->id, &i)) != NULL) {
+        const struct term term = shard_term(gs->shard);
+        if (gs->controller->opened_version == s->meta.version &&
+            gs->controller->opened_term.v == term.v)
             continue;
-        if (open_step(s, slot)) continue;
-        slot->steward->opened_version = s->meta.version;
-        slot->steward->opened_term = term;
+        if (open_step(s, gs)) continue;
+        gs->controller->opened_version = s->meta.version;
+        gs->controller->opened_term = term;
     }
 }
 
@@ -273,7 +273,7 @@ static void look(struct server *s)
 
 static struct settling *settling_of(struct server *s, const struct meta_keyspace *k)
 {
-    struct settling *t = s->steward->settlings;
+    struct settling *t = s->controller->settlings;
 
     while (t != NULL && (t->keyspace != k->id || t->state != k->state))
         t = t->next;
@@ -282,8 +282,8 @@ static struct settling *settling_of(struct server *s, const struct meta_keyspace
     t->keyspace = k->id;
     t->state = k->state;
     t->since = s->now;
-    t->next = s->steward->settlings;
-    s->steward->settlings = t;
+    t->next = s->controller->settlings;
+    s->controller->settlings = t;
     return t;
 }
 
@@ -295,7 +295,7 @@ static void settling_free(struct server *s, struct settling *t)
 
 static void forget_settled(struct server *s)
 {
-    struct settling **at = &s->steward->settlings;
+    struct settling **at = &s->controller->settlings;
 
     while (*at != NULL) {
         struct settling *t = *at;
@@ -320,7 +320,8 @@ static struct closing_report *report_of(struct settling *t, struct group_id grou
 
 /* Only of what the view shows: so there are no more of them than shards to be closed, and their
  * sites. */
-void closings_report(struct server *s, struct server_id from, const struct order *o)
+void closings_report(struct server *s, struct server_id from,
+                     const struct meta_command *o)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, o->keyspace);
     const struct meta_shard *shard = meta_shard(&s->meta, o->group);
@@ -403,13 +404,13 @@ bool closings_settle(struct server *s, struct meta_change *change)
 
 /* ---- the whole ---- */
 
-bool closings_turn(struct server *s)
+bool closings_on_iteration(struct server *s)
 {
     if (s->phase != PHASE_RUNNING) return false;
-    if (s->steward->closings_seen != s->meta.version ||
-        s->now.ns >= s->steward->closings_at.ns) {
-        s->steward->closings_seen = s->meta.version;
-        s->steward->closings_at.ns = s->now.ns + CHECK_MS * MS_NS;
+    if (s->controller->closings_seen != s->meta.version ||
+        s->now.ns >= s->controller->closings_at.ns) {
+        s->controller->closings_seen = s->meta.version;
+        s->controller->closings_at.ns = s->now.ns + CHECK_MS * MS_NS;
         forget_settled(s);
         look(s);
     }
@@ -418,14 +419,14 @@ bool closings_turn(struct server *s)
 
 void closings_free(struct server *s)
 {
-    while (s->steward->closings != NULL) {
-        struct closing *c = s->steward->closings;
-        s->steward->closings = c->next;
+    while (s->controller->closings != NULL) {
+        struct closing *c = s->controller->closings;
+        s->controller->closings = c->next;
         mem_free(s->mem, c, sizeof *c);
     }
-    while (s->steward->settlings != NULL) {
-        struct settling *t = s->steward->settlings;
-        s->steward->settlings = t->next;
+    while (s->controller->settlings != NULL) {
+        struct settling *t = s->controller->settlings;
+        s->controller->settlings = t->next;
         settling_free(s, t);
     }
 }

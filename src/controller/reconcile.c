@@ -43,20 +43,21 @@ void reconcile_effect(void *ctx, const struct effect *e)
 void reconcile_reset(void *ctx)
 {
     struct server *s = ctx;
-    s->steward->meta_rebuild = true;
+    s->controller->meta_rebuild = true;
 }
 
 /* From the committed items of the meta shard's store. */
 void reconcile_rebuild(struct server *s)
 {
-    const struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
-    s->steward->meta_rebuild = false;
-    if (slot == NULL || slot->shard == NULL) return;
+    const struct group_state *gs = server_group_state_find(s,
+                                                           (struct group_id){META_GROUP});
+    s->controller->meta_rebuild = false;
+    if (gs == NULL || gs->shard == NULL) return;
     const uint64_t version = s->meta.version;
     functions_clear(&s->scripts->functions);
     meta_free(&s->meta);
     meta_init(&s->meta, s->mem, s->config.feature);
-    struct store *store = shard_store(slot->shard);
+    struct store *store = shard_store(gs->shard);
     struct key_place from = {0}, at;
     uint32_t skip = 0;
     struct bytes key;
@@ -70,15 +71,16 @@ void reconcile_rebuild(struct server *s)
     }
     s->meta.version += version + 1;
     s->meta.version_others = s->meta.version_keyspaces = s->meta.version;
-    s->steward->meta_seen = 0; /* all of it may be new */
+    s->controller->meta_seen = 0; /* all of it may be new */
 }
 
 struct log_index reconcile_known(const struct server *s)
 {
-    const struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
+    const struct group_state *gs = server_group_state_find(s,
+                                                           (struct group_id){META_GROUP});
 
-    if (slot == NULL || slot->shard == NULL) return (struct log_index){0};
-    return shard_applied(slot->shard);
+    if (gs == NULL || gs->shard == NULL) return (struct log_index){0};
+    return shard_applied(gs->shard);
 }
 
 /* ---- replicas here ---- */
@@ -208,7 +210,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
     struct shard_config c = {
         .rate = &s->transfer_rate,
         .counts = &s->counts,
-        .news = meta ? NULL : &s->news,
+        .notifications = meta ? NULL : &s->notifications,
         .scripts = s->scripts,
         .meta = &s->meta,
         .group = group,
@@ -221,8 +223,8 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .log_keep_bytes = l->wal_keep_bytes,
         .snapshot_piece_bytes = 128 * 1024,
         .snapshot_pieces_max = 8,
-        .once_max = l->once_max,
-        .once_keep_ns = l->once_keep_ns,
+        .dedup_max = l->dedup_max,
+        .dedup_keep_ns = l->dedup_keep_ns,
         .bug_once_unlogged = s->config.mutant == MUTANT_once_unlogged ||
                              s->config.mutant == MUTANT_paxos_once,
         .bug_position_index = s->config.mutant == MUTANT_position_index ||
@@ -245,7 +247,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .self = s->identity.server,
                 .election_ns = l->election_ns,
                 .heartbeat_ns = l->heartbeat_ns,
-                .quiet_after_ns = l->quiet_after_ns,
+                .idle_after_ns = l->idle_after_ns,
                 .spread = group.v,
                 .drift_ns = l->drift_ns,
                 .append_entries_max = l->append_entries_max,
@@ -306,21 +308,21 @@ static bool begins(const struct server *s, const struct meta_shard *target)
 static void make_replica(struct server *s, struct group_id group,
                          const struct meta_shard *target)
 {
-    struct slot *slot = server_slot(s, group);
-    if (slot->shard != NULL) return;
+    struct group_state *gs = server_group_state(s, group);
+    if (gs->shard != NULL) return;
     const struct shard_config config = reconcile_shard_config(s, group);
-    slot->shard = shard_new(&config, s->now);
-    const bool first = !retire_return(s, slot) && begins(s, target);
+    gs->shard = shard_new(&config, s->now);
+    const bool first = !retire_return(s, gs) && begins(s, target);
     const bool is_site = target != NULL && meta_has_sites(&s->meta, target);
-    if (is_site) shard_policy(slot->shard, reconcile_policy(s, target));
+    if (is_site) shard_policy(gs->shard, reconcile_policy(s, target));
     if (first || is_site) {
         const struct raft_config members = first_config(s, target);
-        shard_found(slot->shard, &members, target->epoch,
+        shard_found(gs->shard, &members, target->epoch,
                     first && (is_site || target->founder.v == s->identity.server.v));
     }
-    shard_begin(slot->shard, s->now);
-    peers_tell(s, slot->shard);
-    slot_touch(s, slot);
+    shard_begin(gs->shard, s->now);
+    peers_tell(s, gs->shard);
+    group_state_touch(s, gs);
 }
 
 static void learn_servers(struct server *s, const struct meta *view)
@@ -335,19 +337,20 @@ static void learn_servers(struct server *s, const struct meta *view)
  * member. */
 static bool view_is_whole(const struct server *s)
 {
-    const struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
-    if (slot == NULL || slot->shard == NULL || !s->meta.founded) return false;
-    const struct raft_info info = shard_status(slot->shard);
+    const struct group_state *gs = server_group_state_find(s,
+                                                           (struct group_id){META_GROUP});
+    if (gs == NULL || gs->shard == NULL || !s->meta.founded) return false;
+    const struct raft_info info = shard_status(gs->shard);
     return info.applied.v == info.last.v;
 }
 
 /* The view goes into the checkpoint, so that a start needs no leader to know it. */
 static void keep_view(struct server *s)
 {
-    struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
-    if (slot == NULL || slot->shard == NULL || !s->meta.founded) return;
-    shard_want_checkpoint(slot->shard);
-    slot_touch(s, slot);
+    struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
+    if (gs == NULL || gs->shard == NULL || !s->meta.founded) return;
+    shard_want_checkpoint(gs->shard);
+    group_state_touch(s, gs);
 }
 
 /* The level has risen: a server that does not speak it, because an older version was
@@ -356,20 +359,20 @@ static void follow_level(struct server *s)
 {
     const uint32_t level = s->meta.cluster.feature;
 
-    if (level == s->steward->feature_seen) return;
-    if (s->steward->feature_seen != 0)
+    if (level == s->controller->feature_seen) return;
+    if (s->controller->feature_seen != 0)
         server_log(s, LOG_INFO, "the cluster is at feature level %u now", level);
-    s->steward->feature_seen = level;
+    s->controller->feature_seen = level;
     peers_refuse_old(s);
 }
 
 void reconcile_follow(struct server *s)
 {
-    const uint64_t seen = s->steward->meta_seen;
+    const uint64_t seen = s->controller->meta_seen;
 
     functions_follow(s);
     if (s->meta.version == seen) return;
-    s->steward->meta_seen = s->meta.version;
+    s->controller->meta_seen = s->meta.version;
     if (meta_was_removed(&s->meta, s->identity.server)) {
         s->removed = true;
         return;
@@ -382,15 +385,16 @@ void reconcile_follow(struct server *s)
         const struct meta_shard *target = s->meta.shards[i];
         const bool same = target->changed <= seen && s->meta.version_others <= seen;
         if (same && target->group.v != META_GROUP) continue;
-        struct slot *slot = server_slot(s, target->group);
-        if (slot->shard == NULL && placed_here(s, target))
+        struct group_state *gs = server_group_state(s, target->group);
+        if (gs->shard == NULL && placed_here(s, target))
             make_replica(s, target->group, target);
-        if (meta_has_sites(&s->meta, target)) sites_follow(s, slot, target);
-        slot_retry(s, slot);
+        if (meta_has_sites(&s->meta, target)) sites_follow(s, gs, target);
+        group_state_retry(s, gs);
     }
     /* Keys may be another shard's now, or this one's again. */
     for (uint32_t i = 0; i < s->n_slots; i++)
-        if (s->all_slots[i]->route->lanes != NULL) requests_slot_turn(s, s->all_slots[i]);
+        if (s->all_groups[i]->route->request_queues != NULL)
+            requests_group_on_iteration(s, s->all_groups[i]);
     if (s->phase == PHASE_OPENING && s->meta.founded) {
         s->phase = PHASE_RUNNING;
         server_act(s, SERVER_READY);
@@ -400,15 +404,15 @@ void reconcile_follow(struct server *s)
 /* Where the others are is known before an election, which can't be held without them: from
  * the store, and from entries of which it is not known yet whether they are committed.  A
  * wrong address costs a dial that is refused. */
-static void learn_from_log(struct server *s, const struct slot *slot)
+static void learn_from_log(struct server *s, const struct group_state *gs)
 {
     struct meta hint;
-    const struct raft_info info = shard_status(slot->shard);
+    const struct raft_info info = shard_status(gs->shard);
     meta_init(&hint, s->mem, s->config.feature);
     for (uint64_t i = info.applied.v + 1; i <= info.last.v; i++) {
         struct raft_entry entry;
         struct effect e;
-        if (!raft_entry_at(shard_raft(slot->shard), (struct log_index){i}, &entry))
+        if (!raft_entry_at(shard_raft(gs->shard), (struct log_index){i}, &entry))
             continue;
         if (entry.kind != RAFT_COMMAND) continue;
         struct cursor in = entry_effects(entry.payload, NULL);
@@ -422,15 +426,15 @@ static void learn_from_log(struct server *s, const struct slot *slot)
 /* The meta shard is here before there is a view that could say so. */
 void reconcile_begin(struct server *s)
 {
-    struct slot *slot = server_slot(s, (struct group_id){META_GROUP});
-    if (slot->shard == NULL) {
+    struct group_state *gs = server_group_state(s, (struct group_id){META_GROUP});
+    if (gs->shard == NULL) {
         struct meta_shard first = {.founder = {1}, .n_voters = 1};
         first.voters[0] = s->identity.server;
-        make_replica(s, slot->group, s->identity.server.v == 1 ? &first : NULL);
+        make_replica(s, gs->group, s->identity.server.v == 1 ? &first : NULL);
     }
     reconcile_rebuild(s);
     s->scripts->functions_stale = true;
-    learn_from_log(s, slot);
+    learn_from_log(s, gs);
 }
 
 /* ---- the meta leader ---- */
@@ -457,10 +461,10 @@ static enum meta_health judge_health(void *ctx, struct server_id id)
 
 static struct server_id judge_leader(void *ctx, struct group_id group)
 {
-    const struct slot *slot = server_slot_find(ctx, group);
+    const struct group_state *gs = server_group_state_find(ctx, group);
 
-    if (slot == NULL) return (struct server_id){0};
-    return slot->shard != NULL ? shard_leader(slot->shard) : slot->route->hint;
+    if (gs == NULL) return (struct server_id){0};
+    return gs->shard != NULL ? shard_leader(gs->shard) : gs->route->hint;
 }
 
 static bool judge_unfit(void *ctx, struct server_id id)
@@ -502,14 +506,14 @@ static void found_cluster(struct server *s, struct meta_change *change)
 
 static void plan(struct server *s)
 {
-    struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
-    if (slot == NULL || slot->shard == NULL || !shard_leads(slot->shard)) {
-        s->steward->plans_since.ns = 0;
+    struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
+    if (gs == NULL || gs->shard == NULL || !shard_leads(gs->shard)) {
+        s->controller->plans_since.ns = 0;
         return;
     }
-    if (s->steward->plans_since.ns == 0) s->steward->plans_since = s->now;
+    if (s->controller->plans_since.ns == 0) s->controller->plans_since = s->now;
     absence_report(s);
-    if (store_has_staged(shard_store(slot->shard))) return; /* one change at a time */
+    if (store_has_staged(shard_store(gs->shard))) return; /* one change at a time */
     const struct meta_judge judge = reconcile_judge(s);
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
@@ -518,11 +522,12 @@ static void plan(struct server *s)
     else if (!closings_settle(s, &change) && !force_plan(s, &change) &&
              !meta_returned(&s->meta, &judge, &change) &&
              !meta_raise(&s->meta, speaks, s, &change))
-        (void)meta_plan(&s->meta, &judge, &s->steward->planner, &change);
+        (void)meta_plan(&s->meta, &judge, &s->controller->planner, &change);
     if (effects.len > 0) {
-        struct shard_gate gate;
-        if (shard_propose_effects(slot->shard, buf_bytes(&effects), &gate) == SHARD_TAKEN)
-            slot_touch(s, slot);
+        struct shard_reply_condition condition;
+        if (shard_propose_effects(gs->shard, buf_bytes(&effects), &condition) ==
+            SHARD_TAKEN)
+            group_state_touch(s, gs);
     }
     buf_free(&effects);
 }
@@ -530,19 +535,19 @@ static void plan(struct server *s)
 /* ---- what the meta leader is told ---- */
 
 static void told(struct server *s, struct request *r, const struct forward_reply *reply,
-                 enum outcome o)
+                 enum error_code o)
 {
     (void)r;
     (void)reply;
     (void)o; /* if it came to nothing it is told again */
-    s->steward->telling = false;
+    s->controller->telling = false;
 }
 
-bool reconcile_tell(struct server *s, const struct order *order)
+bool reconcile_tell(struct server *s, const struct meta_command *order)
 {
-    if (s->steward->telling) return false;
-    struct request *r = request_order(s, 2, order);
-    s->steward->telling = true;
+    if (s->controller->telling) return false;
+    struct request *r = request_meta_command(s, 2, order);
+    s->controller->telling = true;
     r->done = told;
     request_submit(s, r);
     return true;
@@ -559,25 +564,24 @@ static void tell_moved(struct server *s)
     buf_free(&effects);
     if (!moved) return;
 
-    const struct order order = {.kind = ORDER_MOVED,
-                                .server = s->identity.server,
-                                .client = s->config.advertise_client,
-                                .peer = s->config.advertise_peer,
-                                .zone = s->config.zone};
+    const struct meta_command order = {.kind = META_COMMAND_MOVED,
+                                       .server = s->identity.server,
+                                       .client = s->config.advertise_client,
+                                       .peer = s->config.advertise_peer,
+                                       .zone = s->config.zone};
     (void)reconcile_tell(s, &order);
 }
 
 /* A learner is a member before it has anything.  One that is silent and was there before is not
  * waited for.  Of the meta shard all servers are learners, and nobody waits. */
-static bool learners_are_filled(const struct server *s, const struct slot *slot,
+static bool learners_are_filled(const struct server *s, const struct group_state *gs,
                                 const struct raft_info *info)
 {
     struct raft_peer peer;
 
-    for (uint32_t i = 0; i < info->config.n_learners && slot->group.v != META_GROUP;
-         i++) {
+    for (uint32_t i = 0; i < info->config.n_learners && gs->group.v != META_GROUP; i++) {
         const struct server_id id = info->config.learners[i];
-        const bool known = raft_peer_of(shard_raft(slot->shard), id, &peer);
+        const bool known = raft_peer_of(shard_raft(gs->shard), id, &peer);
         if (known && peer.filling) return false;
         if (!reconcile_alive(s, id)) continue;
         if (!known || peer.snapshotting || peer.match.v < info->config_index.v)
@@ -600,29 +604,29 @@ static void target_of(const struct server *s, const struct meta_shard *record,
 
 /* Led here, and its membership is the target: no server outside of it is needed any
  * more. */
-static bool has_arrived(struct server *s, struct slot *slot,
+static bool has_arrived(struct server *s, struct group_state *gs,
                         const struct meta_shard *record)
 {
     struct meta_target target;
-    if (!slot_leads(slot)) return false;
-    const struct raft_info info = shard_status(slot->shard);
+    if (!group_state_leads(gs)) return false;
+    const struct raft_info info = shard_status(gs->shard);
     target_of(s, record, &info, &target);
     return !info.joint && info.config_committed &&
            meta_config_is(&target, reconcile_policy(s, record), &info.config) &&
-           (meta_has_sites(&s->meta, record) ? sites_have_settled(s, slot, record)
-                                             : learners_are_filled(s, slot, &info));
+           (meta_has_sites(&s->meta, record) ? sites_have_settled(s, gs, record)
+                                             : learners_are_filled(s, gs, &info));
 }
 
 static void tell_settled(struct server *s)
 {
-    struct order o = {.kind = ORDER_SETTLED};
-    if (s->steward->telling) return;
-    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < ORDER_ROWS_MAX; i++) {
+    struct meta_command o = {.kind = META_COMMAND_SETTLED};
+    if (s->controller->telling) return;
+    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
         const struct meta_shard *target = s->meta.shards[i];
         if (target->settled) continue;
-        if (!has_arrived(s, server_slot_find(s, target->group), target)) continue;
-        o.rows[o.n_rows++] = (struct order_row){.group = target->group,
-                                                .version = target->version};
+        if (!has_arrived(s, server_group_state_find(s, target->group), target)) continue;
+        o.rows[o.n_rows++] = (struct meta_command_row){.group = target->group,
+                                                       .version = target->version};
     }
     if (o.n_rows > 0) (void)reconcile_tell(s, &o);
 }
@@ -630,15 +634,15 @@ static void tell_settled(struct server *s)
 /* ---- what the meta leader is asked ---- */
 
 /* Answered with a joined body. */
-static void evaluate_join(struct server *s, const struct order *o,
+static void evaluate_join(struct server *s, const struct meta_command *o,
                           struct meta_change *change, struct reply *reply)
 {
     const struct meta_judge judge = reconcile_judge(s);
     struct server_id id;
     struct buf why = buf_new(s->mem);
-    const struct meta_joiner joiner = {o->name, o->client,
-                                       o->peer, o->zone,
-                                       o->life, s->config.mutant == MUTANT_same_id};
+    const struct meta_joiner joiner = {
+        o->name, o->client,      o->peer,
+        o->zone, o->incarnation, s->config.mutant == MUTANT_same_id};
     struct joined j = {.ok = meta_join(&s->meta, &judge, &joiner, change, &id, &why)};
     if (j.ok) {
         j.cluster = s->identity.cluster;
@@ -668,38 +672,42 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
                         uint32_t n_args, struct meta_change *change, struct reply *reply)
 {
     const struct meta_judge judge = reconcile_judge(s);
-    struct order o;
+    struct meta_command o;
 
-    if (!order_decode(args, n_args, &o)) {
+    if (!meta_command_decode(args, n_args, &o)) {
         reply_error(reply, "ERR the order of another server can't be read");
         return;
     }
     switch (o.kind) {
-    case ORDER_NONE: evaluate_command(s, args, n_args, change, reply); return;
-    case ORDER_JOIN: evaluate_join(s, &o, change, reply); return;
-    case ORDER_DATABASE:
+    case META_COMMAND_NONE: evaluate_command(s, args, n_args, change, reply); return;
+    case META_COMMAND_JOIN: evaluate_join(s, &o, change, reply); return;
+    case META_COMMAND_DATABASE:
         meta_database_make(&s->meta, &judge, o.databases[0], change, reply);
         return;
-    case ORDER_SWAP: meta_database_swap(&s->meta, o.databases, change, reply); return;
-    case ORDER_FORCE:
-    case ORDER_MOVE: force_evaluate(s, &o, change, reply); return;
-    case ORDER_MOVED:
+    case META_COMMAND_SWAP:
+        meta_database_swap(&s->meta, o.databases, change, reply);
+        return;
+    case META_COMMAND_FORCE:
+    case META_COMMAND_MOVE: force_evaluate(s, &o, change, reply); return;
+    case META_COMMAND_MOVED:
         (void)meta_update_self(&s->meta, o.server, o.client, o.peer, o.zone, change);
         break;
-    case ORDER_SETTLED:
+    case META_COMMAND_SETTLED:
         for (uint32_t i = 0; i < o.n_rows; i++)
             (void)meta_arrived(&s->meta, o.rows[i].group, o.rows[i].version, change);
         break;
-    case ORDER_PREFER: (void)meta_prefer(&s->meta, o.group, o.server, change); break;
-    case ORDER_CLOSED:
+    case META_COMMAND_PREFER:
+        (void)meta_prefer(&s->meta, o.group, o.server, change);
+        break;
+    case META_COMMAND_CLOSED:
         closings_report(s, from, &o);
         (void)closings_settle(s, change);
         break;
-    case ORDER_FENCED:
+    case META_COMMAND_FENCED:
         for (uint32_t i = 0; i < o.n_rows; i++)
             force_report(s, o.server, &o.rows[i]);
         break;
-    case ORDER_KIND_END: check(false);
+    case META_COMMAND_KIND_END: check(false);
     }
     reply_ok(reply);
 }
@@ -708,7 +716,7 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
 
 struct catching {
     const struct server *server;
-    const struct slot *slot;
+    const struct group_state *gs;
 };
 
 static bool caught_up(void *ctx, struct server_id id)
@@ -716,9 +724,9 @@ static bool caught_up(void *ctx, struct server_id id)
     const struct catching *c = ctx;
     if (id.v == c->server->identity.server.v) return true;
     struct raft_peer peer;
-    const struct raft_info info = shard_status(c->slot->shard);
-    return raft_peer_of(shard_raft(c->slot->shard), id, &peer) && peer.active &&
-           !peer.doubtful && !peer.snapshotting && peer.match.v > 0 &&
+    const struct raft_info info = shard_status(c->gs->shard);
+    return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.active &&
+           !peer.needs_repair && !peer.snapshotting && peer.match.v > 0 &&
            peer.match.v + CAUGHT_UP_ENTRIES >= info.last.v;
 }
 
@@ -727,21 +735,21 @@ static bool filling(void *ctx, struct server_id id)
     const struct catching *c = ctx;
     struct raft_peer peer;
 
-    return raft_peer_of(shard_raft(c->slot->shard), id, &peer) && peer.filling;
+    return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.filling;
 }
 
 /* A leader that is to go hands over to one that stays, if there is one that is ready; else the
  * others elect one when it is out. */
-static bool leave_lead(struct server *s, struct slot *slot,
+static bool leave_lead(struct server *s, struct group_state *gs,
                        const struct meta_target *target, const struct raft_info *info)
 {
-    struct catching c = {s, slot};
+    struct catching c = {s, gs};
     if (is_in(target->voters, target->n_voters, s->identity.server)) return false;
     for (uint32_t i = 0; i < target->n_voters; i++) {
         const struct server_id to = target->voters[i];
         if (!raft_members_has_voter(&info->config, to) || !caught_up(&c, to)) continue;
-        shard_transfer(slot->shard, to, s->now);
-        slot_touch(s, slot);
+        shard_transfer(gs->shard, to, s->now);
+        group_state_touch(s, gs);
         return true;
     }
     return false;
@@ -749,31 +757,31 @@ static bool leave_lead(struct server *s, struct slot *slot,
 
 /* A change that matters here steps the shard or changes its record: so it is enough to
  * look at those that were stepped. */
-void reconcile_members(struct server *s, struct slot *slot)
+void reconcile_members(struct server *s, struct group_state *gs)
 {
-    const struct meta_shard *record = meta_shard(&s->meta, slot->group);
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     if (s->phase == PHASE_STOPPING || record == NULL) return;
-    if (meta_has_sites(&s->meta, record)) sites_look(s, slot, record);
-    if (!slot_leads(slot)) return;
-    const struct raft_info info = shard_status(slot->shard);
+    if (meta_has_sites(&s->meta, record)) sites_look(s, gs, record);
+    if (!group_state_leads(gs)) return;
+    const struct raft_info info = shard_status(gs->shard);
     if (info.joint || !info.config_committed || info.transferring) return;
-    struct catching c = {s, slot};
+    struct catching c = {s, gs};
     struct meta_target target;
     struct raft_config next;
     target_of(s, record, &info, &target);
     const struct policy *policy = reconcile_policy(s, record);
     const struct meta_seen seen = {caught_up, filling, &c};
     if (!meta_next_config(&target, policy, &info.config, &seen, &next)) return;
-    if (leave_lead(s, slot, &target, &info)) return;
-    shard_change_config(slot->shard, &next, s->now);
-    slot_touch(s, slot);
+    if (leave_lead(s, gs, &target, &info)) return;
+    shard_change_config(gs->shard, &next, s->now);
+    group_state_touch(s, gs);
 }
 
-static bool can_lead(const struct server *s, const struct slot *slot,
+static bool can_lead(const struct server *s, const struct group_state *gs,
                      const struct raft_info *info, struct server_id id)
 {
     const struct peer *p = peer_find(s, id);
-    struct catching c = {s, slot};
+    struct catching c = {s, gs};
 
     return p != NULL && p->way != NULL && !clocks_off(s, id) &&
            s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * MS_NS &&
@@ -782,46 +790,46 @@ static bool can_lead(const struct server *s, const struct slot *slot,
 
 /* The server that should lead, if that is another that can now; 0: it is well as it is.
  * While the clock here is off any other that can will do. */
-static struct server_id better_lead(const struct server *s, const struct slot *slot)
+static struct server_id better_lead(const struct server *s, const struct group_state *gs)
 {
     const struct server_id none = {0}, self = s->identity.server;
-    if (!slot_leads(slot)) return none;
-    const struct meta_shard *target = meta_shard(&s->meta, slot->group);
+    if (!group_state_leads(gs)) return none;
+    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
     if (target == NULL || (target->lead.v == self.v && !clocks_off(s, self))) return none;
-    const struct raft_info info = shard_status(slot->shard);
+    const struct raft_info info = shard_status(gs->shard);
     if (info.joint || info.transferring) return none;
-    if (can_lead(s, slot, &info, target->lead)) return target->lead;
+    if (can_lead(s, gs, &info, target->lead)) return target->lead;
     for (uint32_t i = 0; i < info.config.n_voters && clocks_off(s, self); i++)
-        if (can_lead(s, slot, &info, info.config.voters[i])) return info.config.voters[i];
+        if (can_lead(s, gs, &info, info.config.voters[i])) return info.config.voters[i];
     return none;
 }
 
 static void balance_leads(struct server *s)
 {
     uint32_t left = 1 + s->n_slots / SHARDS_EACH_LEAD;
-    if (s->now.ns < s->steward->lead_at.ns) return;
+    if (s->now.ns < s->controller->lead_at.ns) return;
     for (uint32_t i = 0; i < s->n_slots && left > 0; i++) {
-        struct slot *slot = s->all_slots[i];
-        const struct server_id to = better_lead(s, slot);
+        struct group_state *gs = s->all_groups[i];
+        const struct server_id to = better_lead(s, gs);
         if (to.v == 0) continue;
-        s->steward->lead_at.ns = s->now.ns + LEAD_EVERY_MS * MS_NS;
-        shard_transfer(slot->shard, to, s->now);
-        slot_touch(s, slot);
+        s->controller->lead_at.ns = s->now.ns + LEAD_EVERY_MS * MS_NS;
+        shard_transfer(gs->shard, to, s->now);
+        group_state_touch(s, gs);
         left--;
     }
 }
 
-void reconcile_turn(struct server *s)
+void reconcile_on_iteration(struct server *s)
 {
-    if (s->steward->meta_rebuild) reconcile_rebuild(s);
+    if (s->controller->meta_rebuild) reconcile_rebuild(s);
     reconcile_follow(s);
-    retire_turn(s);
-    if (s->now.ns < s->steward->plan_at.ns || s->phase == PHASE_STOPPING) return;
-    s->steward->plan_at.ns = s->now.ns + PLAN_MS * MS_NS;
+    retire_on_iteration(s);
+    if (s->now.ns < s->controller->plan_at.ns || s->phase == PHASE_STOPPING) return;
+    s->controller->plan_at.ns = s->now.ns + PLAN_MS * MS_NS;
     plan(s);
     if (s->phase == PHASE_RUNNING) {
         tell_moved(s);
-        force_turn(s);
+        force_on_iteration(s);
         tell_settled(s);
     }
     balance_leads(s);

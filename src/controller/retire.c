@@ -40,19 +40,19 @@ static int tombstone_run(struct kv_job *job, struct kv_txn *txn)
                          buf_bytes(&j->promises));
 }
 
-bool retire_return(const struct server *s, struct slot *slot)
+bool retire_return(const struct server *s, struct group_state *gs)
 {
     struct bytes promises;
 
-    if (!tombstone_find(s, slot->group, &promises)) return false;
-    shard_return(slot->shard, promises);
+    if (!tombstone_find(s, gs->group, &promises)) return false;
+    shard_return(gs->shard, promises);
     return true;
 }
 
-static void give_job(struct server *s, struct slot *slot, struct kv_job *job)
+static void give_job(struct server *s, struct group_state *gs, struct kv_job *job)
 {
-    slot->steward->retire_job = job;
-    slot_job(s, slot, job);
+    gs->controller->retire_job = job;
+    group_state_job(s, gs, job);
 }
 
 static void tombstone_free(struct server *s, struct kv_job *job)
@@ -63,57 +63,58 @@ static void tombstone_free(struct server *s, struct kv_job *job)
     mem_free(s->mem, j, sizeof *j);
 }
 
-static void bury(struct server *s, struct slot *slot)
+static void bury(struct server *s, struct group_state *gs)
 {
     struct tombstone_job *j = mem_zero(s->mem, sizeof *j);
     j->job = (struct kv_job){
         .run = tombstone_run, .writes = true, .ops = s->config.kv.ops};
-    tombstone_key(slot->group, j->key);
+    tombstone_key(gs->group, j->key);
     j->promises = buf_new(s->mem);
-    shard_promises(slot->shard, &j->promises);
-    slot->steward->retiring = RETIRE_BURY;
-    give_job(s, slot, &j->job);
+    shard_promises(gs->shard, &j->promises);
+    gs->controller->retiring = RETIRE_BURY;
+    give_job(s, gs, &j->job);
 }
 
-static void end(struct server *s, struct slot *slot)
+static void end(struct server *s, struct group_state *gs)
 {
-    const struct wal_record forget = {.kind = WAL_FORGET, .group = slot->group};
+    const struct wal_record forget = {.kind = WAL_FORGET, .group = gs->group};
     wal_append(s->wal, &forget);
-    heap_remove(&s->slot_timers, &slot->timer);
-    heap_remove(&s->due, &slot->due);
-    shard_free(slot->shard);
-    slot->shard = NULL;
-    slot->steward->retiring = RETIRE_NOT;
-    slot->withheld = false;
-    slot->steward->keep_from.v = slot->steward->keep_upto.v = slot->steward->released.v =
-        0;
-    slot->route->hint.v = 0;
-    answers_check(s, slot); /* clients that wait here hear that it is lost */
-    requests_replica_gone(s, slot);
-    s->steward->meta_seen = 0; /* it may have been placed here again meanwhile */
-    server_log(s, LOG_INFO, "shard %u is no longer kept here", slot->group.v);
+    heap_remove(&s->group_state_timers, &gs->timer);
+    heap_remove(&s->due, &gs->due);
+    shard_free(gs->shard);
+    gs->shard = NULL;
+    gs->controller->retiring = RETIRE_NOT;
+    gs->withheld = false;
+    gs->controller->keep_from.v = gs->controller->keep_upto.v =
+        gs->controller->released.v = 0;
+    gs->route->hint.v = 0;
+    pending_replies_check(s, gs); /* clients that wait here hear that it is lost */
+    requests_replica_gone(s, gs);
+    s->controller->meta_seen = 0; /* it may have been placed here again meanwhile */
+    server_log(s, LOG_INFO, "shard %u is no longer kept here", gs->group.v);
 }
 
 /* One file after the other, and only when all are there this copy may go. */
-static void keep_more(struct server *s, struct slot *slot)
+static void keep_more(struct server *s, struct group_state *gs)
 {
-    slot->steward->retiring = RETIRE_WAIT;
-    if (slot->steward->n_keeping > 0) return;
-    if (slot->steward->keep_from.v == 0 ||
-        slot->steward->keep_from.v > slot->steward->keep_upto.v) {
+    gs->controller->retiring = RETIRE_WAIT;
+    if (gs->controller->n_keeping > 0) return;
+    if (gs->controller->keep_from.v == 0 ||
+        gs->controller->keep_from.v > gs->controller->keep_upto.v) {
         if (s->removed)
-            slot->steward->retiring = RETIRE_KEPT;
+            gs->controller->retiring = RETIRE_KEPT;
         else
-            bury(s, slot);
+            bury(s, gs);
         return;
     }
-    slot->steward->retiring = RETIRE_KEEP;
-    slot->loading = true;
-    wal_read(s->wal, slot->group.v, slot->group, slot->steward->keep_from,
-             slot->steward->keep_upto, KEEP_BYTES);
+    gs->controller->retiring = RETIRE_KEEP;
+    gs->loading = true;
+    wal_read(s->wal, gs->group.v, gs->group, gs->controller->keep_from,
+             gs->controller->keep_upto, KEEP_BYTES);
 }
 
-void retire_loaded(struct server *s, struct slot *slot, const struct wal_read_done *done)
+void retire_loaded(struct server *s, struct group_state *gs,
+                   const struct wal_read_done *done)
 {
     struct raft_entry *entries = mem_alloc(s->mem,
                                            (done->n_records + 1) * sizeof *entries);
@@ -123,28 +124,28 @@ void retire_loaded(struct server *s, struct slot *slot, const struct wal_read_do
     for (uint32_t i = 0; i < done->n_records; i++)
         if (shard_entry(&done->records[i], &e) && e.kind == RAFT_COMMAND)
             entries[n++] = e;
-    if (n > 0) rollback_keep(s, slot, entries, n);
+    if (n > 0) rollback_keep(s, gs, entries, n);
     mem_free(s->mem, entries, (done->n_records + 1) * sizeof *entries);
     if (done->failed || done->n_records == 0) {
         server_log(s, LOG_ERROR,
                    "shard %u: entries %llu to %llu gave way to another epoch's, and the "
                    "log can't be read there any more: they are not in rollback/",
-                   slot->group.v, (unsigned long long)slot->steward->keep_from.v,
-                   (unsigned long long)slot->steward->keep_upto.v);
-        slot->steward->keep_from.v = slot->steward->keep_upto.v + 1;
+                   gs->group.v, (unsigned long long)gs->controller->keep_from.v,
+                   (unsigned long long)gs->controller->keep_upto.v);
+        gs->controller->keep_from.v = gs->controller->keep_upto.v + 1;
     } else {
-        slot->steward->keep_from.v = done->records[done->n_records - 1].index.v + 1;
+        gs->controller->keep_from.v = done->records[done->n_records - 1].index.v + 1;
     }
-    keep_more(s, slot);
+    keep_more(s, gs);
 }
 
 /* In place of the shard's own step. */
-void retire_step(struct server *s, struct slot *slot)
+void retire_step(struct server *s, struct group_state *gs)
 {
-    switch (slot->steward->retiring) {
+    switch (gs->controller->retiring) {
     case RETIRE_NOT: return;
     case RETIRE_WAIT: /* for the job, the reading and the files that are under way */
-        if (!shard_busy(slot->shard) && !slot->loading) keep_more(s, slot);
+        if (!shard_busy(gs->shard) && !gs->loading) keep_more(s, gs);
         return;
     case RETIRE_KEEP: return; /* retire_loaded() goes on */
     case RETIRE_KEPT: return; /* retire_all() does */
@@ -154,7 +155,7 @@ void retire_step(struct server *s, struct slot *slot)
 }
 
 /* The log is kept for so long only (wal-keep). */
-static void tell_unknown(struct server *s, struct slot *slot, uint64_t upto)
+static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto)
 {
     s->stats.discarded_unknown++;
     server_log(
@@ -162,62 +163,63 @@ static void tell_unknown(struct server *s, struct slot *slot, uint64_t upto)
         "shard %u goes on without this copy, whose log does not reach back to entry "
         "%llu any more: if the others lack changes up to there, they are not in "
         "rollback/",
-        slot->group.v, (unsigned long long)upto);
+        gs->group.v, (unsigned long long)upto);
 }
 
 /* With entries of others among them, which were to be passed on. */
-static void keep_untold(struct server *s, struct slot *slot)
+static void keep_untold(struct server *s, struct group_state *gs)
 {
-    const struct raft_info info = shard_status(slot->shard);
+    const struct raft_info info = shard_status(gs->shard);
     struct log_index told = info.base, end = info.last;
 
-    if (info.base.v > 1 && !shard_told(slot->shard, info.base))
-        tell_unknown(s, slot, info.base.v);
+    if (info.base.v > 1 && !shard_told(gs->shard, info.base))
+        tell_unknown(s, gs, info.base.v);
     while (told.v < end.v) { /* who has an entry has those before it */
         const struct log_index at = {end.v - (end.v - told.v) / 2};
-        if (shard_told(slot->shard, at))
+        if (shard_told(gs->shard, at))
             told = at;
         else
             end.v = at.v - 1;
     }
-    rollback_keep_behind(s, slot, told);
+    rollback_keep_behind(s, gs, told);
 }
 
 /* Commands that were answered early and are not known to be committed may exist nowhere
  * else.  Where an epoch has begun that this log never heard of, that is so of committed
  * ones, too: nobody is left to compare them with, so all that the log still holds is
  * kept. */
-static void keep_unconfirmed(struct server *s, struct slot *slot,
+static void keep_unconfirmed(struct server *s, struct group_state *gs,
                              const struct meta_shard *target)
 {
-    const struct raft_info info = shard_status(slot->shard);
+    const struct raft_info info = shard_status(gs->shard);
     const bool left_behind = term_epoch(info.last_term) < target->epoch;
-    const bool early = raft_answers_early(shard_raft(slot->shard));
+    const bool early = raft_answers_early(shard_raft(gs->shard));
     const uint64_t unknown = info.apart                       ? info.apart_unknown.v
                              : left_behind && info.base.v > 1 ? info.base.v
                                                               : 0;
-    if (unknown > 0) tell_unknown(s, slot, unknown);
+    if (unknown > 0) tell_unknown(s, gs, unknown);
     if (info.apart || (!early && !left_behind)) return;
-    rollback_keep_behind(s, slot, left_behind ? info.base : info.commit);
+    rollback_keep_behind(s, gs, left_behind ? info.base : info.commit);
 }
 
 /* Without a target there is nothing to keep. */
-static void begin(struct server *s, struct slot *slot, const struct meta_shard *target)
+static void begin(struct server *s, struct group_state *gs,
+                  const struct meta_shard *target)
 {
-    if (slot->shard == NULL || slot->steward->retiring != RETIRE_NOT) return;
+    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
     if (target != NULL && meta_has_sites(&s->meta, target))
-        keep_untold(s, slot);
+        keep_untold(s, gs);
     else if (target != NULL)
-        keep_unconfirmed(s, slot, target);
-    slot->steward->retiring = RETIRE_WAIT;
-    slot->withheld = true;
-    vouch_end(s, slot);
-    slot_retry(s, slot);
+        keep_unconfirmed(s, gs, target);
+    gs->controller->retiring = RETIRE_WAIT;
+    gs->withheld = true;
+    vouch_end(s, gs);
+    group_state_retry(s, gs);
 }
 
-void retire_begin(struct server *s, struct slot *slot)
+void retire_begin(struct server *s, struct group_state *gs)
 {
-    begin(s, slot, meta_shard(&s->meta, slot->group));
+    begin(s, gs, meta_shard(&s->meta, gs->group));
 }
 
 void retire_all(struct server *s)
@@ -225,10 +227,10 @@ void retire_all(struct server *s)
     bool kept = true;
 
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->shard == NULL || slot->group.v == META_GROUP) continue;
-        retire_begin(s, slot);
-        kept = kept && slot->steward->retiring == RETIRE_KEPT;
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard == NULL || gs->group.v == META_GROUP) continue;
+        retire_begin(s, gs);
+        kept = kept && gs->controller->retiring == RETIRE_KEPT;
     }
     if (kept)
         server_exit(
@@ -238,33 +240,34 @@ void retire_all(struct server *s)
             "can go.  To come back it starts with an empty one and --join");
 }
 
-bool retire_job_done(struct server *s, struct slot *slot, struct kv_job *job, int error)
+bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job,
+                     int error)
 {
-    if (slot->steward->retire_job != job) return false;
-    slot->steward->retire_job = NULL;
-    if (slot->steward->retiring == RETIRE_BURY) {
+    if (gs->controller->retire_job != job) return false;
+    gs->controller->retire_job = NULL;
+    if (gs->controller->retiring == RETIRE_BURY) {
         tombstone_free(s, job);
         if (error != 0)
-            slot->steward->retiring = RETIRE_WAIT; /* and again */
+            gs->controller->retiring = RETIRE_WAIT; /* and again */
         else {
-            slot->steward->retiring = RETIRE_DROP;
-            give_job(s, slot, store_drop(shard_store(slot->shard)));
+            gs->controller->retiring = RETIRE_DROP;
+            give_job(s, gs, store_drop(shard_store(gs->shard)));
         }
     } else {
-        store_job_done(shard_store(slot->shard), job, error);
+        store_job_done(shard_store(gs->shard), job, error);
         if (error == 0)
-            end(s, slot);
+            end(s, gs);
         else
-            slot->steward->retiring = RETIRE_WAIT;
+            gs->controller->retiring = RETIRE_WAIT;
     }
-    slot_retry(s, slot);
+    group_state_retry(s, gs);
     return true;
 }
 
-void retire_free(struct server *s, struct slot *slot)
+void retire_free(struct server *s, struct group_state *gs)
 {
-    if (slot->steward->retiring == RETIRE_BURY && slot->steward->retire_job != NULL)
-        tombstone_free(s, slot->steward->retire_job);
+    if (gs->controller->retiring == RETIRE_BURY && gs->controller->retire_job != NULL)
+        tombstone_free(s, gs->controller->retire_job);
 }
 
 /* ---- who says that it must go ---- */
@@ -302,12 +305,12 @@ static bool status_decode(struct bytes body, struct status *out)
            cursor_left(&in) == 0;
 }
 
-static void answer_ask(struct server *s, struct slot *slot, struct server_id from,
+static void answer_ask(struct server *s, struct group_state *gs, struct server_id from,
                        struct log_index last)
 {
-    const struct meta_shard *target = meta_shard(&s->meta, slot->group);
-    if (slot->shard == NULL || !shard_leads(slot->shard) || target == NULL) return;
-    const struct raft_info info = shard_status(slot->shard);
+    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
+    if (gs->shard == NULL || !shard_leads(gs->shard) || target == NULL) return;
+    const struct raft_info info = shard_status(gs->shard);
     if (info.joint || !info.config_committed || raft_members_has(&info.config, from) ||
         meta_server_has(target, from))
         return;
@@ -318,9 +321,9 @@ static void answer_ask(struct server *s, struct slot *slot, struct server_id fro
         /* Of what lies before the base, too: an entry of the base's term is in the base's log. */
         const struct log_index at = last.v > info.base.v ? last : info.base;
         out.last = last;
-        out.last_term = raft_term_at(shard_raft(slot->shard), at);
+        out.last_term = raft_term_at(shard_raft(gs->shard), at);
     }
-    say(s, from, slot->group, &out);
+    say(s, from, gs->group, &out);
 }
 
 bool retire_message(struct server *s, const struct heard *heard)
@@ -329,68 +332,69 @@ bool retire_message(struct server *s, const struct heard *heard)
     const struct group_id group = heard->group;
     struct status m;
     if (!status_decode(heard->body, &m)) return false;
-    struct slot *slot = server_slot_find(s, group);
-    if (slot == NULL) return true;
+    struct group_state *gs = server_group_state_find(s, group);
+    if (gs == NULL) return true;
     if (m.kind == STATUS_ASK) {
-        answer_ask(s, slot, from, m.index);
+        answer_ask(s, gs, from, m.index);
         return true;
     }
     if (m.kind != STATUS_OUT) return false;
     const struct meta_shard *target = meta_shard(&s->meta, group);
-    if (slot->shard == NULL || target == NULL ||
+    if (gs->shard == NULL || target == NULL ||
         meta_server_has(target, s->identity.server))
         return true;
-    const struct raft_info info = shard_status(slot->shard);
+    const struct raft_info info = shard_status(gs->shard);
     /* Where an epoch began without it its own indexes are those of another history. */
     const bool left_behind = term_epoch(info.last_term) < target->epoch;
-    const bool is_older = m.index.v < raft_placed_at(shard_raft(slot->shard)).v;
+    const bool is_older = m.index.v < raft_placed_at(shard_raft(gs->shard)).v;
     if ((is_older && !left_behind) || info.role == RAFT_LEADER) return true;
     const bool committed = m.last.v > 0 && m.last.v == info.last.v &&
                            m.last_term.v == info.last_term.v;
-    begin(s, slot, committed ? NULL : target);
+    begin(s, gs, committed ? NULL : target);
     return true;
 }
 
-static void ask(struct server *s, struct slot *slot, const struct meta_shard *target)
+static void ask(struct server *s, struct group_state *gs, const struct meta_shard *target)
 {
-    const struct raft_info info = shard_status(slot->shard);
+    const struct raft_info info = shard_status(gs->shard);
     const struct status ask = {.kind = STATUS_ASK, .index = info.last};
 
     for (uint32_t v = 0; v < target->n_voters; v++)
-        say(s, target->voters[v], slot->group, &ask);
+        say(s, target->voters[v], gs->group, &ask);
 }
 
 /* An older view may lack the record that has placed it here. */
 static bool view_is_regained(const struct server *s)
 {
-    const struct slot *meta = server_slot_find(s, (struct group_id){META_GROUP});
+    const struct group_state *meta = server_group_state_find(
+        s, (struct group_id){META_GROUP});
 
     return meta != NULL && meta->shard != NULL && shard_regained(meta->shard);
 }
 
 /* Now and then, for each replica here that its record no longer names. */
-void retire_turn(struct server *s)
+void retire_on_iteration(struct server *s)
 {
     bool all_placed = true;
 
-    if (!s->meta.founded || s->now.ns < s->steward->retire_at.ns) return;
-    s->steward->retire_at.ns = s->now.ns + ASK_MS * MS_NS;
-    if (s->steward->retire_seen == s->meta.version) return;
+    if (!s->meta.founded || s->now.ns < s->controller->retire_at.ns) return;
+    s->controller->retire_at.ns = s->now.ns + ASK_MS * MS_NS;
+    if (s->controller->retire_seen == s->meta.version) return;
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->shard == NULL || slot->steward->retiring != RETIRE_NOT) continue;
-        if (slot->group.v == META_GROUP) continue;
-        const struct meta_shard *target = meta_shard(&s->meta, slot->group);
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) continue;
+        if (gs->group.v == META_GROUP) continue;
+        const struct meta_shard *target = meta_shard(&s->meta, gs->group);
         if (target != NULL && meta_server_has(target, s->identity.server)) continue;
         all_placed = false;
         if (target == NULL) {
-            if (slot->group.v < s->meta.cluster.next_group) retire_begin(s, slot);
+            if (gs->group.v < s->meta.cluster.next_group) retire_begin(s, gs);
         } else if (!meta_has_sites(&s->meta, target)) {
-            ask(s, slot, target);
+            ask(s, gs, target);
         } else if (!meta_server_may_have(target, s->identity.server) &&
                    view_is_regained(s)) {
-            retire_begin(s, slot);
+            retire_begin(s, gs);
         }
     }
-    if (all_placed) s->steward->retire_seen = s->meta.version;
+    if (all_placed) s->controller->retire_seen = s->meta.version;
 }

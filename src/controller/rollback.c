@@ -148,13 +148,13 @@ static uint64_t count_changes(struct bytes payload)
     return n;
 }
 
-void rollback_keep(struct server *s, struct slot *slot, const struct raft_entry *entries,
-                   uint32_t n)
+void rollback_keep(struct server *s, struct group_state *gs,
+                   const struct raft_entry *entries, uint32_t n)
 {
     struct buf raw = buf_new(s->mem);
     char name[80];
 
-    buf_put_u32(&raw, slot->group.v);
+    buf_put_u32(&raw, gs->group.v);
     for (uint32_t i = 0; i < n; i++) {
         buf_put_u64(&raw, entries[i].term.v);
         buf_put_u64(&raw, entries[i].index.v);
@@ -162,52 +162,52 @@ void rollback_keep(struct server *s, struct slot *slot, const struct raft_entry 
         buf_put(&raw, entries[i].payload.at, entries[i].payload.len);
         s->stats.discarded_entries += count_changes(entries[i].payload);
     }
-    snprintf(name, sizeof name, "shard-%u-term-%llu-%llu-%llu.jsonl", slot->group.v,
+    snprintf(name, sizeof name, "shard-%u-term-%llu-%llu-%llu.jsonl", gs->group.v,
              (unsigned long long)entries[n - 1].term.v,
              (unsigned long long)entries[0].index.v,
              (unsigned long long)entries[n - 1].index.v);
     struct server_action *a = server_act(s, SERVER_ROLLBACK);
-    a->group = slot->group;
+    a->group = gs->group;
     a->bytes = server_keep(s, buf_bytes(&raw));
     a->text = (const char *)server_keep(
                   s, (struct bytes){(const uint8_t *)name, strlen(name) + 1})
                   .at;
-    slot->steward->n_keeping++;
+    gs->controller->n_keeping++;
     server_log(
         s, LOG_WARNING,
         "shard %u goes on without %u entries of this copy, as far as is known here: "
         "they go to rollback/%s",
-        slot->group.v, n, name);
+        gs->group.v, n, name);
     buf_free(&raw);
 }
 
-void rollback_keep_behind(struct server *s, struct slot *slot, struct log_index from)
+void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_index from)
 {
-    const struct raft *raft = shard_raft(slot->shard);
+    const struct raft *raft = shard_raft(gs->shard);
     uint32_t n = 0;
 
-    const struct raft_info info = shard_status(slot->shard);
+    const struct raft_info info = shard_status(gs->shard);
     if (info.last.v == from.v) return;
     const size_t bytes = (info.last.v - from.v) * sizeof(struct raft_entry);
     struct raft_entry *entries = mem_alloc(s->mem, bytes);
     for (uint64_t i = from.v + 1; i <= info.last.v; i++) {
         if (!raft_entry_at(raft, (struct log_index){i}, &entries[n])) {
-            slot->steward->keep_from.v = from.v + 1;
-            slot->steward->keep_upto.v = i;
+            gs->controller->keep_from.v = from.v + 1;
+            gs->controller->keep_upto.v = i;
         } else if (entries[n].kind == RAFT_COMMAND) {
             n++;
         }
     }
-    if (n > 0) rollback_keep(s, slot, entries, n);
+    if (n > 0) rollback_keep(s, gs, entries, n);
     mem_free(s->mem, entries, bytes);
 }
 
 void server_rollback_done(struct server *s, struct group_id group)
 {
-    struct slot *slot = server_slot_find(s, group);
+    struct group_state *gs = server_group_state_find(s, group);
 
     if (s->phase == PHASE_ENDED) return;
-    check(slot != NULL && slot->steward->n_keeping > 0);
-    slot->steward->n_keeping--;
-    slot_touch(s, slot);
+    check(gs != NULL && gs->controller->n_keeping > 0);
+    gs->controller->n_keeping--;
+    group_state_touch(s, gs);
 }

@@ -20,52 +20,54 @@
 static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX, "a list has room for a record");
 
 /* Records what the local site has, so that its clients see no older data at the next site. */
-static void note_site_left(struct server *s, struct slot *slot)
+static void note_site_left(struct server *s, struct group_state *gs)
 {
-    slot->route->site_left = shard_session(slot->shard);
+    gs->route->site_left = shard_session(gs->shard);
     s->route->any_site_left = true;
-    slot_touch(s, slot);
+    group_state_touch(s, gs);
 }
 
-void sites_look(struct server *s, struct slot *slot, const struct meta_shard *record)
+void sites_look(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     const struct server_id self = s->identity.server;
 
-    if (slot->shard == NULL || slot->steward->retiring != RETIRE_NOT) return;
-    const bool ready = shard_sites_ready(slot->shard, &self, 1);
+    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
+    const bool ready = shard_sites_ready(gs->shard, &self, 1);
     const bool withheld = !meta_server_has(record, self) || !ready;
-    if (!withheld) slot->route->site_left = (struct shard_position){0};
-    if (slot->withheld == withheld) return;
-    if (withheld && ready && meta_server_may_have(record, self)) note_site_left(s, slot);
-    slot->withheld = withheld; /* its requests go to another site meanwhile */
-    slot_retry(s, slot);
+    if (!withheld) gs->route->site_left = (struct shard_position){0};
+    if (gs->withheld == withheld) return;
+    if (withheld && ready && meta_server_may_have(record, self)) note_site_left(s, gs);
+    gs->withheld = withheld; /* its requests go to another site meanwhile */
+    group_state_retry(s, gs);
 }
 
-void sites_follow(struct server *s, struct slot *slot, const struct meta_shard *record)
+void sites_follow(struct server *s, struct group_state *gs,
+                  const struct meta_shard *record)
 {
     struct server_id ids[2 * META_REPLICAS_MAX];
     uint32_t n = 0;
 
-    if (slot->shard == NULL) return;
-    shard_policy(slot->shard, reconcile_policy(s, record));
+    if (gs->shard == NULL) return;
+    shard_policy(gs->shard, reconcile_policy(s, record));
     for (uint8_t i = 0; i < record->n_voters; i++)
         ids[n++] = record->voters[i];
     for (uint8_t i = 0; i < record->n_old; i++)
         ids[n++] = record->old[i];
-    if (shard_is_acceptor(slot->shard)) {
+    if (shard_is_acceptor(gs->shard)) {
         const bool changes = !record->settled && record->n_old > 0;
-        shard_members(slot->shard, record->version * 2 + record->settled + 1,
+        shard_members(gs->shard, record->version * 2 + record->settled + 1,
                       record->voters, record->n_voters, record->old,
                       changes ? record->n_old : 0);
     }
     /* The others' word that it is out would make it forget what they have of its writes. */
     else if (meta_server_may_have(record, s->identity.server))
-        shard_sites(slot->shard, record->version * 2 + record->settled, ids, n);
-    peers_tell(s, slot->shard); /* those that are new on the list */
-    sites_look(s, slot, record);
+        shard_sites(gs->shard, record->version * 2 + record->settled, ids, n);
+    peers_tell(s, gs->shard); /* those that are new on the list */
+    sites_look(s, gs, record);
 }
 
-void sites_refused(struct server *s, const struct slot *slot, const struct shard_out *out)
+void sites_refused(struct server *s, const struct group_state *gs,
+                   const struct shard_out *out)
 {
     if (out->early.v != 0)
         notice_event(
@@ -79,7 +81,7 @@ void sites_refused(struct server *s, const struct slot *slot, const struct shard
             s, NOTICE_SENSELESS, out->malformed.v, LOG_ERROR,
             "shard %u: a write of server '%s' makes no sense, and neither it nor "
             "any later one is taken here: please report it",
-            slot->group.v, meta_server_name(&s->meta, out->malformed));
+            gs->group.v, meta_server_name(&s->meta, out->malformed));
 }
 
 static bool is_given_up(const struct server *s, struct server_id id)
@@ -91,7 +93,7 @@ static bool is_given_up(const struct server *s, struct server_id id)
 
 /* One of those that stay takes every bucket once: then the majority of the new members has all that one of the
  * old had. */
-static bool acceptors_have_settled(struct server *s, struct slot *slot,
+static bool acceptors_have_settled(struct server *s, struct group_state *gs,
                                    const struct meta_shard *record)
 {
     struct server_id sweeper = {0};
@@ -100,29 +102,28 @@ static bool acceptors_have_settled(struct server *s, struct slot *slot,
     for (uint8_t i = 0; i < record->n_voters && sweeper.v == 0; i++)
         if (outage_hears(s, record->voters[i])) sweeper = record->voters[i];
     if (sweeper.v != s->identity.server.v) return false;
-    if (slot->steward->swept_version == record->version &&
-        shard_swept(slot->shard, slot->steward->sweep))
+    if (gs->controller->swept_version == record->version &&
+        shard_swept(gs->shard, gs->controller->sweep))
         return true;
-    if (shard_sweeps(slot->shard)) return false;
-    slot->steward->swept_version = record->version;
-    slot->steward->sweep = shard_sweep(slot->shard, record->slot_first,
-                                       record->slot_last);
-    slot_touch(s, slot);
+    if (shard_sweeps(gs->shard)) return false;
+    gs->controller->swept_version = record->version;
+    gs->controller->sweep = shard_sweep(gs->shard, record->slot_first, record->slot_last);
+    group_state_touch(s, gs);
     return false;
 }
 
-bool sites_have_settled(struct server *s, struct slot *slot,
+bool sites_have_settled(struct server *s, struct group_state *gs,
                         const struct meta_shard *record)
 {
     struct server_id there[META_REPLICAS_MAX];
     uint32_t n = 0;
 
-    if (shard_is_acceptor(slot->shard)) return acceptors_have_settled(s, slot, record);
+    if (shard_is_acceptor(gs->shard)) return acceptors_have_settled(s, gs, record);
     for (uint8_t i = 0; i < record->n_old; i++)
-        if (!shard_has_all_of(slot->shard, record->old[i]) &&
+        if (!shard_has_all_of(gs->shard, record->old[i]) &&
             !is_given_up(s, record->old[i]))
             return false;
     for (uint8_t i = 0; i < record->n_voters; i++)
         if (outage_hears(s, record->voters[i])) there[n++] = record->voters[i];
-    return shard_sites_ready(slot->shard, there, n);
+    return shard_sites_ready(gs->shard, there, n);
 }

@@ -5,7 +5,7 @@
 #include "base/hash.h"
 #include "data/rdb/dump.h"
 
-bool copy_is_timed(uint8_t kind)
+bool backup_is_timed(uint8_t kind)
 {
     return kind == KIND_HASH_TIMED;
 }
@@ -19,8 +19,8 @@ static bool sum_fields(struct bytes payload, struct mem *mem, uint64_t *sum)
 {
     struct undumped u = {.value = buf_new(mem)};
     struct bytes field, value;
-    const bool is_hash = undump_is_whole(payload) &&
-                         undump(payload, &u) == OUTCOME_NONE && u.type == ITEM_HASH;
+    const bool is_hash = undump_is_whole(payload) && undump(payload, &u) == ERROR_NONE &&
+                         u.type == ITEM_HASH;
     struct cursor in = cursor_of(buf_bytes(&u.value));
 
     *sum = 0;
@@ -30,7 +30,7 @@ static bool sum_fields(struct bytes payload, struct mem *mem, uint64_t *sum)
     return is_hash;
 }
 
-bool copy_is_same_hash(struct bytes a, struct bytes b, struct mem *mem)
+bool backup_is_same_hash(struct bytes a, struct bytes b, struct mem *mem)
 {
     uint64_t sum_a, sum_b;
 
@@ -39,7 +39,7 @@ bool copy_is_same_hash(struct bytes a, struct bytes b, struct mem *mem)
 
 /* ---- writing ---- */
 
-static size_t record_begin(struct buf *out, enum copy_kind kind)
+static size_t record_begin(struct buf *out, enum backup_kind kind)
 {
     const size_t at = out->len;
 
@@ -48,42 +48,43 @@ static size_t record_begin(struct buf *out, enum copy_kind kind)
     return at;
 }
 
-static void record_end(struct copy_writer *w, struct buf *out, size_t at)
+static void record_end(struct backup_writer *w, struct buf *out, size_t at)
 {
     const struct bytes body = {out->at + at + FRAME_HEAD, out->len - at - FRAME_HEAD};
 
-    check(body.len <= COPY_BODY_MAX);
+    check(body.len <= BACKUP_BODY_MAX);
     store_u32le(out->at + at, (uint32_t)body.len);
     w->chain = hash64_seed(body, w->chain);
     buf_put_u64(out, w->chain);
 }
 
-void copy_put_head(struct copy_writer *w, struct buf *out, struct group_id group,
-                   struct term term, struct log_index index)
+void backup_put_head(struct backup_writer *w, struct buf *out, struct group_id group,
+                     struct term term, struct log_index index)
 {
-    const size_t at = record_begin(out, COPY_HEAD);
+    const size_t at = record_begin(out, BACKUP_HEAD);
 
     buf_put(out, magic, sizeof magic);
-    buf_put_u8(out, COPY_FORMAT);
+    buf_put_u8(out, BACKUP_FORMAT);
     buf_put_u32(out, group.v);
     buf_put_u64(out, term.v);
     buf_put_u64(out, index.v);
     record_end(w, out, at);
 }
 
-void copy_put_beside(struct copy_writer *w, struct buf *out, uint64_t values)
+void backup_put_beside(struct backup_writer *w, struct buf *out, uint64_t values)
 {
     check(values > 1 && w->beside == 0);
 
-    const size_t at = record_begin(out, COPY_BESIDE);
+    const size_t at = record_begin(out, BACKUP_BESIDE);
     buf_put_varint(out, values);
     record_end(w, out, at);
     w->beside = values;
 }
 
-void copy_put_part(struct copy_writer *w, struct buf *out, struct copy_part part)
+void backup_put_part(struct backup_writer *w, struct buf *out,
+                     struct backup_key_part part)
 {
-    const size_t at = record_begin(out, COPY_PART);
+    const size_t at = record_begin(out, BACKUP_PART);
 
     buf_put_varint(out, part.before);
     buf_put_varint(out, part.all);
@@ -91,14 +92,14 @@ void copy_put_part(struct copy_writer *w, struct buf *out, struct copy_part part
     w->more = part.before > 0;
 }
 
-void copy_put_key(struct copy_writer *w, struct buf *out, enum item_type type,
-                  int64_t deadline_ms, struct bytes key, uint64_t length,
-                  struct bytes value)
+void backup_put_key(struct backup_writer *w, struct buf *out, enum item_type type,
+                    int64_t deadline_ms, struct bytes key, uint64_t length,
+                    struct bytes value)
 {
     check(key.len <= KEY_MAX && length <= VALUE_MAX);
-    check(value.len == (length <= COPY_PIECE_BYTES ? length : 0));
+    check(value.len == (length <= BACKUP_PIECE_BYTES ? length : 0));
 
-    const size_t at = record_begin(out, COPY_KEY);
+    const size_t at = record_begin(out, BACKUP_KEY);
     buf_put_u8(out, (uint8_t)type);
     buf_put_u64(out, (uint64_t)deadline_ms);
     buf_put_blob(out, key);
@@ -111,18 +112,18 @@ void copy_put_key(struct copy_writer *w, struct buf *out, enum item_type type,
     w->bytes += length;
 }
 
-void copy_put_piece(struct copy_writer *w, struct buf *out, struct bytes piece)
+void backup_put_piece(struct backup_writer *w, struct buf *out, struct bytes piece)
 {
-    check(piece.len > 0 && piece.len <= COPY_PIECE_BYTES);
+    check(piece.len > 0 && piece.len <= BACKUP_PIECE_BYTES);
 
-    const size_t at = record_begin(out, COPY_PIECE);
+    const size_t at = record_begin(out, BACKUP_PIECE);
     buf_put(out, piece.at, piece.len);
     record_end(w, out, at);
 }
 
-void copy_put_end(struct copy_writer *w, struct buf *out)
+void backup_put_end(struct backup_writer *w, struct buf *out)
 {
-    const size_t at = record_begin(out, COPY_END);
+    const size_t at = record_begin(out, BACKUP_TRAILER);
 
     buf_put_u64(out, w->keys);
     buf_put_u64(out, w->bytes);
@@ -131,112 +132,113 @@ void copy_put_end(struct copy_writer *w, struct buf *out)
 
 /* ---- reading ---- */
 
-static enum copy_result head_read(struct copy_reader *r, struct cursor c,
-                                  struct copy_record *out)
+static enum backup_result head_read(struct backup_reader *r, struct cursor c,
+                                    struct backup_record *out)
 {
     struct bytes mark;
     uint8_t format;
 
     if (!get_bytes(&c, sizeof magic, &mark) || memcmp(mark.at, magic, sizeof magic) != 0)
-        return COPY_FOREIGN;
-    if (!get_u8(&c, &format) || format == 0) return COPY_BROKEN;
-    if (format > COPY_FORMAT) return COPY_NEWER;
+        return BACKUP_FOREIGN;
+    if (!get_u8(&c, &format) || format == 0) return BACKUP_BROKEN;
+    if (format > BACKUP_FORMAT) return BACKUP_NEWER;
     if (!get_u32(&c, &out->of.group.v) || !get_u64(&c, &out->of.term.v))
-        return COPY_BROKEN;
-    if (!get_u64(&c, &out->of.index.v) || cursor_left(&c) != 0) return COPY_BROKEN;
+        return BACKUP_BROKEN;
+    if (!get_u64(&c, &out->of.index.v) || cursor_left(&c) != 0) return BACKUP_BROKEN;
     r->headed = true;
-    return COPY_READ;
+    return BACKUP_READ;
 }
 
-static enum copy_result beside_read(struct copy_reader *r, struct cursor c,
-                                    struct copy_record *out)
+static enum backup_result beside_read(struct backup_reader *r, struct cursor c,
+                                      struct backup_record *out)
 {
-    if (r->left != 0 || r->beside != 0) return COPY_BROKEN;
-    if (!get_varint(&c, &out->values) || out->values < 2) return COPY_BROKEN;
-    if (cursor_left(&c) != 0) return COPY_BROKEN;
+    if (r->left != 0 || r->beside != 0) return BACKUP_BROKEN;
+    if (!get_varint(&c, &out->values) || out->values < 2) return BACKUP_BROKEN;
+    if (cursor_left(&c) != 0) return BACKUP_BROKEN;
     r->beside = out->values;
-    return COPY_READ;
+    return BACKUP_READ;
 }
 
-static enum copy_result part_read(struct copy_reader *r, struct cursor c,
-                                  struct copy_record *out)
+static enum backup_result part_read(struct backup_reader *r, struct cursor c,
+                                    struct backup_record *out)
 {
-    if (r->left != 0 || r->beside != 0) return COPY_BROKEN;
+    if (r->left != 0 || r->beside != 0) return BACKUP_BROKEN;
     if (!get_varint(&c, &out->part.before) || !get_varint(&c, &out->part.all) ||
         cursor_left(&c) != 0)
-        return COPY_BROKEN;
+        return BACKUP_BROKEN;
     r->part = true;
     r->more = out->part.before > 0;
     if (out->part.before >= out->part.all || (r->more && r->keys == 0))
-        return COPY_BROKEN;
-    return COPY_READ;
+        return BACKUP_BROKEN;
+    return BACKUP_READ;
 }
 
-static enum copy_result key_read(struct copy_reader *r, struct cursor c,
-                                 struct copy_record *out)
+static enum backup_result key_read(struct backup_reader *r, struct cursor c,
+                                   struct backup_record *out)
 {
     uint8_t type;
     uint64_t deadline;
 
-    if (r->left != 0 || !get_u8(&c, &type) || !get_u64(&c, &deadline)) return COPY_BROKEN;
+    if (r->left != 0 || !get_u8(&c, &type) || !get_u64(&c, &deadline))
+        return BACKUP_BROKEN;
     if (type == ITEM_NONE || type == ITEM_CHUNKS || type >= ITEM_TYPE_END)
-        return COPY_BROKEN;
-    if (!get_blob(&c, &out->key) || out->key.len > KEY_MAX) return COPY_BROKEN;
-    if (!get_varint(&c, &out->length) || out->length > VALUE_MAX) return COPY_BROKEN;
+        return BACKUP_BROKEN;
+    if (!get_blob(&c, &out->key) || out->key.len > KEY_MAX) return BACKUP_BROKEN;
+    if (!get_varint(&c, &out->length) || out->length > VALUE_MAX) return BACKUP_BROKEN;
     out->value = (struct bytes){c.at, cursor_left(&c)};
     out->type = (enum item_type)type;
     out->deadline_ms = (int64_t)deadline;
-    if (out->value.len != (out->length <= COPY_PIECE_BYTES ? out->length : 0))
-        return COPY_BROKEN;
-    if (r->part && !item_has_fields(out->type)) return COPY_BROKEN;
+    if (out->value.len != (out->length <= BACKUP_PIECE_BYTES ? out->length : 0))
+        return BACKUP_BROKEN;
+    if (r->part && !item_has_fields(out->type)) return BACKUP_BROKEN;
     r->left = out->length - out->value.len;
     if (r->beside > 0) r->beside--;
     r->keys += r->beside == 0 && !r->more;
     r->part = r->more = false;
     r->bytes += out->length;
-    return COPY_READ;
+    return BACKUP_READ;
 }
 
-static enum copy_result piece_read(struct copy_reader *r, struct cursor c,
-                                   struct copy_record *out)
+static enum backup_result piece_read(struct backup_reader *r, struct cursor c,
+                                     struct backup_record *out)
 {
-    const uint64_t due = r->left < COPY_PIECE_BYTES ? r->left : COPY_PIECE_BYTES;
+    const uint64_t due = r->left < BACKUP_PIECE_BYTES ? r->left : BACKUP_PIECE_BYTES;
 
-    if (due == 0 || cursor_left(&c) != due) return COPY_BROKEN;
+    if (due == 0 || cursor_left(&c) != due) return BACKUP_BROKEN;
     out->value = (struct bytes){c.at, due};
     r->left -= due;
-    return COPY_READ;
+    return BACKUP_READ;
 }
 
-static enum copy_result end_read(struct copy_reader *r, struct cursor c,
-                                 struct copy_record *out)
+static enum backup_result end_read(struct backup_reader *r, struct cursor c,
+                                   struct backup_record *out)
 {
-    if (r->left != 0 || r->beside != 0) return COPY_BROKEN;
-    if (!get_u64(&c, &out->keys) || !get_u64(&c, &out->bytes)) return COPY_BROKEN;
-    if (cursor_left(&c) != 0) return COPY_BROKEN;
-    if (out->keys != r->keys || out->bytes != r->bytes) return COPY_BROKEN;
+    if (r->left != 0 || r->beside != 0) return BACKUP_BROKEN;
+    if (!get_u64(&c, &out->keys) || !get_u64(&c, &out->bytes)) return BACKUP_BROKEN;
+    if (cursor_left(&c) != 0) return BACKUP_BROKEN;
+    if (out->keys != r->keys || out->bytes != r->bytes) return BACKUP_BROKEN;
     r->ended = true;
-    return COPY_READ;
+    return BACKUP_READ;
 }
 
-static enum copy_result body_read(struct copy_reader *r, struct bytes body,
-                                  struct copy_record *out)
+static enum backup_result body_read(struct backup_reader *r, struct bytes body,
+                                    struct backup_record *out)
 {
     struct cursor c = cursor_of(body);
     uint8_t kind;
 
-    if (!get_u8(&c, &kind)) return COPY_BROKEN;
-    *out = (struct copy_record){.kind = (enum copy_kind)kind};
-    if (r->headed == (kind == COPY_HEAD)) return COPY_BROKEN;
-    if (r->part && kind != COPY_KEY) return COPY_BROKEN;
+    if (!get_u8(&c, &kind)) return BACKUP_BROKEN;
+    *out = (struct backup_record){.kind = (enum backup_kind)kind};
+    if (r->headed == (kind == BACKUP_HEAD)) return BACKUP_BROKEN;
+    if (r->part && kind != BACKUP_KEY) return BACKUP_BROKEN;
     switch (kind) {
-    case COPY_HEAD: return head_read(r, c, out);
-    case COPY_KEY: return key_read(r, c, out);
-    case COPY_PIECE: return piece_read(r, c, out);
-    case COPY_END: return end_read(r, c, out);
-    case COPY_BESIDE: return beside_read(r, c, out);
-    case COPY_PART: return part_read(r, c, out);
-    default: return COPY_BROKEN;
+    case BACKUP_HEAD: return head_read(r, c, out);
+    case BACKUP_KEY: return key_read(r, c, out);
+    case BACKUP_PIECE: return piece_read(r, c, out);
+    case BACKUP_TRAILER: return end_read(r, c, out);
+    case BACKUP_BESIDE: return beside_read(r, c, out);
+    case BACKUP_PART: return part_read(r, c, out);
+    default: return BACKUP_BROKEN;
     }
 }
 
@@ -245,33 +247,33 @@ static bool is_foreign(struct bytes in)
 {
     const size_t before = FRAME_HEAD + 1;
 
-    if (in.len > FRAME_HEAD && in.at[FRAME_HEAD] != COPY_HEAD) return true;
+    if (in.len > FRAME_HEAD && in.at[FRAME_HEAD] != BACKUP_HEAD) return true;
     if (in.len <= before) return false;
     const size_t seen = in.len - before < sizeof magic ? in.len - before : sizeof magic;
     return memcmp(in.at + before, magic, seen) != 0;
 }
 
-enum copy_result copy_read(struct copy_reader *r, struct bytes in,
-                           struct copy_record *out, size_t *used)
+enum backup_result backup_read(struct backup_reader *r, struct bytes in,
+                               struct backup_record *out, size_t *used)
 {
-    if (r->ended) return COPY_DONE;
-    if (!r->headed && is_foreign(in)) return COPY_FOREIGN;
-    if (in.len < FRAME_HEAD) return COPY_MORE;
+    if (r->ended) return BACKUP_DONE;
+    if (!r->headed && is_foreign(in)) return BACKUP_FOREIGN;
+    if (in.len < FRAME_HEAD) return BACKUP_MORE;
 
     const uint32_t len = load_u32le(in.at);
-    if (len == 0 || len > COPY_BODY_MAX) return COPY_BROKEN;
-    if (in.len < FRAME_HEAD + (size_t)len + FRAME_TAIL) return COPY_MORE;
+    if (len == 0 || len > BACKUP_BODY_MAX) return BACKUP_BROKEN;
+    if (in.len < FRAME_HEAD + (size_t)len + FRAME_TAIL) return BACKUP_MORE;
     const struct bytes body = {in.at + FRAME_HEAD, len};
     const uint64_t chain = hash64_seed(body, r->chain);
-    if (load_u64le(body.at + len) != chain) return COPY_BROKEN;
+    if (load_u64le(body.at + len) != chain) return BACKUP_BROKEN;
 
-    struct copy_reader next = *r;
-    struct copy_record record;
-    const enum copy_result result = body_read(&next, body, &record);
-    if (result != COPY_READ) return result;
+    struct backup_reader next = *r;
+    struct backup_record record;
+    const enum backup_result result = body_read(&next, body, &record);
+    if (result != BACKUP_READ) return result;
     next.chain = chain;
     *r = next;
     *out = record;
     *used = FRAME_HEAD + (size_t)len + FRAME_TAIL;
-    return COPY_READ;
+    return BACKUP_READ;
 }

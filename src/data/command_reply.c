@@ -369,7 +369,7 @@ static void list(struct reply *r, const struct bytes *args, uint32_t n_args)
         sound = filter != LIST_ALL;
     }
     if (!sound) {
-        reply_error(r, outcome_row(OUTCOME_SYNTAX)->text);
+        reply_error(r, error_row(ERROR_SYNTAX)->text);
         return;
     }
 

@@ -5,22 +5,22 @@
 
 #include "base/check.h"
 
-static const struct outcome_row rows[OUTCOME_END] = {
-#define OUTCOME(name, code, retry, text)                                                 \
-    [OUTCOME_##name] = {code, code " " text, OUTCOME_##retry},
+static const struct error_row rows[ERROR_END] = {
+#define ERROR_CODE(name, code, retry, text)                                              \
+    [ERROR_##name] = {code, code " " text, ERROR_##retry},
 #include "data/error_code.def"
-#undef OUTCOME
+#undef ERROR_CODE
 };
 
-const struct outcome_row *outcome_row(enum outcome o)
+const struct error_row *error_row(enum error_code o)
 {
-    check(o > OUTCOME_NONE && o < OUTCOME_END);
+    check(o > ERROR_NONE && o < ERROR_END);
     return &rows[o];
 }
 
-bool outcome_is_reply(enum outcome o, struct bytes reply)
+bool error_is_reply(enum error_code o, struct bytes reply)
 {
-    const char *text = outcome_row(o)->text;
+    const char *text = error_row(o)->text;
     const size_t len = strlen(text);
 
     return reply.len > len && reply.at[0] == '-' && memcmp(reply.at + 1, text, len) == 0;

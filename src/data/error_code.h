@@ -4,22 +4,22 @@
 
 #include "base/bytes.h"
 
-enum outcome {
-    OUTCOME_NONE = 0,
-#define OUTCOME(name, code, retry, text) OUTCOME_##name,
+enum error_code {
+    ERROR_NONE = 0,
+#define ERROR_CODE(name, code, retry, text) ERROR_##name,
 #include "data/error_code.def"
-#undef OUTCOME
-    OUTCOME_END,
+#undef ERROR_CODE
+    ERROR_END,
 };
 
-enum outcome_retry { OUTCOME_safe, OUTCOME_unsafe, OUTCOME_uncertain };
+enum error_retry { ERROR_safe, ERROR_unsafe, ERROR_uncertain };
 
-struct outcome_row {
+struct error_row {
     const char *code;
     const char *text; /* code and text in one, as an error reply bears them */
-    enum outcome_retry retry;
+    enum error_retry retry;
 };
 
-const struct outcome_row *outcome_row(enum outcome o);
+const struct error_row *error_row(enum error_code o);
 /* Whether a reply, perhaps another server's, is this one. */
-bool outcome_is_reply(enum outcome o, struct bytes reply);
+bool error_is_reply(enum error_code o, struct bytes reply);

@@ -55,7 +55,7 @@ uint32_t command_expire(const struct view *view, struct bytes key, struct wall n
         return 1;
     }
     const uint64_t before = count_timed(&item);
-    timed_emit_cut(view, key, now);
+    field_ttl_emit_cut(view, key, now);
     check(view->find(view->ctx, key, &item));
     return (uint32_t)(before - count_timed(&item));
 }
@@ -73,7 +73,7 @@ const char *eval_type_name(enum item_type type)
 bool eval_is_string(const struct command_call *call, const struct item *item)
 {
     if (LIKELY(item_is_string(item->type) || item->type == ITEM_NONE)) return true;
-    eval_refuse(call, OUTCOME_WRONGTYPE);
+    eval_refuse(call, ERROR_WRONGTYPE);
     return false;
 }
 
@@ -110,13 +110,13 @@ static bool reply_too_long(const struct command_call *call, uint64_t bytes)
     return len > REPLY_BYTES_MAX || bytes > REPLY_BYTES_MAX - len;
 }
 
-enum outcome eval_reply_room(const struct command_call *call, uint64_t bytes)
+enum error_code eval_reply_room(const struct command_call *call, uint64_t bytes)
 {
-    if (reply_too_long(call, bytes)) return OUTCOME_REPLY_LONG;
+    if (reply_too_long(call, bytes)) return ERROR_REPLY_LONG;
     if (reply_len(call) + bytes > REPLY_BYTES_FREE &&
         !mem_room(call->reply->out->mem, bytes))
-        return OUTCOME_REPLY_MEMORY;
-    return OUTCOME_NONE;
+        return ERROR_REPLY_MEMORY;
+    return ERROR_NONE;
 }
 
 static bool may_be_far(const struct command_call *call, const struct item *item)
@@ -146,31 +146,31 @@ static bool reply_far(const struct command_call *call, struct bytes key,
     return true;
 }
 
-enum outcome eval_reply_put(const struct command_call *call, struct bytes key,
-                            const struct item *item)
+enum error_code eval_reply_put(const struct command_call *call, struct bytes key,
+                               const struct item *item)
 {
     const uint64_t len = eval_value_len(call, item);
     /* A value that lies in memory and is not copied takes none. */
     const bool is_there = item->block != NULL && may_be_far(call, item);
-    const enum outcome o = is_there && !reply_too_long(call, len)
-                               ? OUTCOME_NONE
-                               : eval_reply_room(call, len);
+    const enum error_code o = is_there && !reply_too_long(call, len)
+                                  ? ERROR_NONE
+                                  : eval_reply_room(call, len);
 
-    if (UNLIKELY(o != OUTCOME_NONE)) return o;
-    if (reply_far(call, key, item)) return OUTCOME_NONE;
+    if (UNLIKELY(o != ERROR_NONE)) return o;
+    if (reply_far(call, key, item)) return ERROR_NONE;
     buf_reserve(call->reply->out, len + 32);
     reply_bulk_begin(call->reply, len);
     eval_value_put(call, key, item, 0, len, call->reply->out);
     reply_bulk_end(call->reply);
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 bool eval_reply_value(const struct command_call *call, struct bytes key,
                       const struct item *item)
 {
-    const enum outcome o = eval_reply_put(call, key, item);
+    const enum error_code o = eval_reply_put(call, key, item);
 
-    if (LIKELY(o == OUTCOME_NONE)) return true;
+    if (LIKELY(o == ERROR_NONE)) return true;
     eval_refuse(call, o);
     return false;
 }
@@ -254,14 +254,14 @@ void eval_key_deadline(const struct command_call *call, struct bytes key,
     call->view->emit(call->view->ctx, &e);
 }
 
-void eval_refuse(const struct command_call *call, enum outcome o)
+void eval_refuse(const struct command_call *call, enum error_code o)
 {
-    reply_error(call->reply, outcome_row(o)->text);
+    reply_error(call->reply, error_row(o)->text);
 }
 
-void eval_refuse_name(const struct command_call *call, enum outcome o)
+void eval_refuse_name(const struct command_call *call, enum error_code o)
 {
-    reply_errorf(call->reply, outcome_row(o)->text, call->command->name);
+    reply_errorf(call->reply, error_row(o)->text, call->command->name);
 }
 
 uint32_t eval_word(struct bytes word, const char *const *names, uint32_t n)
@@ -276,20 +276,20 @@ uint32_t eval_word(struct bytes word, const char *const *names, uint32_t n)
 bool eval_arg_i64(const struct command_call *call, uint32_t at, int64_t *out)
 {
     if (parse_i64(call->args[at], out)) return true;
-    eval_refuse(call, OUTCOME_NOT_INT);
+    eval_refuse(call, ERROR_NOT_INT);
     return false;
 }
 
 bool eval_numkeys(const struct command_call *call, uint32_t at, uint32_t *n)
 {
     int64_t keys;
-    enum outcome o = OUTCOME_NONE;
+    enum error_code o = ERROR_NONE;
 
     if (!parse_i64(call->args[at], &keys) || keys < 1)
-        o = OUTCOME_NUMKEYS_ZERO;
+        o = ERROR_NUMKEYS_ZERO;
     else if (keys > (int64_t)(call->n_args - at - 1))
-        o = call->command->id == COMMAND_SINTERCARD ? OUTCOME_NUMKEYS : OUTCOME_SYNTAX;
-    if (o != OUTCOME_NONE) {
+        o = call->command->id == COMMAND_SINTERCARD ? ERROR_NUMKEYS : ERROR_SYNTAX;
+    if (o != ERROR_NONE) {
         eval_refuse(call, o);
         return false;
     }
@@ -303,31 +303,31 @@ bool eval_limit(const struct command_call *call, uint32_t at, uint64_t *most)
 
     for (; at < call->n_args; at += 2) {
         if (at + 1 == call->n_args || !bytes_equal_nocase(call->args[at], "limit"))
-            return eval_refused(call, OUTCOME_SYNTAX);
+            return eval_refused(call, ERROR_SYNTAX);
         if (!parse_i64(call->args[at + 1], &limit) || limit < 0)
-            return eval_refused(call, OUTCOME_LIMIT_BELOW);
+            return eval_refused(call, ERROR_LIMIT_BELOW);
     }
     *most = limit > 0 ? (uint64_t)limit : UINT64_MAX;
     return true;
 }
 
-enum outcome eval_mpop_read(const struct bytes *args, uint32_t n_args,
-                            enum item_type type, struct mpop *out)
+enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
+                               enum item_type type, struct mpop *out)
 {
     int64_t keys, count = 1;
 
-    if (!parse_i64(args[1], &keys) || keys < 1) return OUTCOME_NUMKEYS_ZERO;
-    if (keys >= (int64_t)n_args - 2) return OUTCOME_SYNTAX;
+    if (!parse_i64(args[1], &keys) || keys < 1) return ERROR_NUMKEYS_ZERO;
+    if (keys >= (int64_t)n_args - 2) return ERROR_SYNTAX;
     uint32_t at = 2 + (uint32_t)keys;
     const bool low = bytes_equal_nocase(args[at], type == ITEM_LIST ? "left" : "min");
     if (!low && !bytes_equal_nocase(args[at], type == ITEM_LIST ? "right" : "max"))
-        return OUTCOME_SYNTAX;
+        return ERROR_SYNTAX;
     if (at + 2 < n_args && bytes_equal_nocase(args[at + 1], "count")) {
         at += 2;
-        if (!parse_i64(args[at], &count) || count < 1) return OUTCOME_COUNT_ZERO;
+        if (!parse_i64(args[at], &count) || count < 1) return ERROR_COUNT_ZERO;
     }
     *out = (struct mpop){(uint32_t)keys, low, (uint64_t)count};
-    return at + 1 == n_args ? OUTCOME_NONE : OUTCOME_SYNTAX;
+    return at + 1 == n_args ? ERROR_NONE : ERROR_SYNTAX;
 }
 
 /* `at`: of their number, which the keys follow. */
@@ -358,14 +358,14 @@ uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_a
 
 bool eval_knows_absence(const struct command_call *call)
 {
-    if (call->strict) eval_refuse(call, OUTCOME_STRICT);
+    if (call->strict) eval_refuse(call, ERROR_STRICT);
     return !call->strict;
 }
 
 bool eval_room(const struct command_call *call, uint64_t bytes)
 {
     if (mem_room(call->reply->out->mem, bytes)) return true;
-    eval_refuse(call, OUTCOME_FULL_MEMORY);
+    eval_refuse(call, ERROR_FULL_MEMORY);
     return false;
 }
 
@@ -389,9 +389,9 @@ static bool is_admitted(const struct command_call *call)
     const struct view *view = call->view;
 
     if ((call->command->flags & CF_WRITE) == 0 || view->many == NULL) return true;
-    const enum outcome o = view->many->admit(view->ctx, call);
-    if (o != OUTCOME_NONE) eval_refuse(call, o);
-    return o == OUTCOME_NONE;
+    const enum error_code o = view->many->admit(view->ctx, call);
+    if (o != ERROR_NONE) eval_refuse(call, o);
+    return o == ERROR_NONE;
 }
 
 void command_run(const struct command_call *call)
@@ -402,7 +402,7 @@ void command_run(const struct command_call *call)
 
     check(command_arity_ok(c, call->n_args) || (c->flags & CF_FANOUT));
     if (!keys_fit(call)) {
-        eval_refuse(call, OUTCOME_KEY_LONG);
+        eval_refuse(call, ERROR_KEY_LONG);
         return;
     }
     if (UNLIKELY(call->many_write) && !is_admitted(call)) return;

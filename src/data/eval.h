@@ -24,13 +24,13 @@ void eval_value_put(const struct command_call *call, struct bytes key,
                     struct buf *out);
 /* The value as the reply, or as a part of it; else nothing is written, and the outcome says why
  * not. */
-enum outcome eval_reply_put(const struct command_call *call, struct bytes key,
-                            const struct item *item);
+enum error_code eval_reply_put(const struct command_call *call, struct bytes key,
+                               const struct item *item);
 /* The value as the reply, or the error: then nothing may be emitted. */
 bool eval_reply_value(const struct command_call *call, struct bytes key,
                       const struct item *item);
 /* Whether the reply may get so much longer. */
-enum outcome eval_reply_room(const struct command_call *call, uint64_t bytes);
+enum error_code eval_reply_room(const struct command_call *call, uint64_t bytes);
 /* The value if it is short enough to be a number; else nothing, which is none. */
 struct bytes eval_text(const struct item *item);
 
@@ -52,15 +52,15 @@ void eval_key_deadline(const struct command_call *call, struct bytes key,
 unsigned eval_expire_condition(struct bytes word);
 bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms);
 
-void eval_refuse(const struct command_call *call, enum outcome o);
+void eval_refuse(const struct command_call *call, enum error_code o);
 /* The same, for a function whose false means that it has answered. */
-static inline bool eval_refused(const struct command_call *call, enum outcome o)
+static inline bool eval_refused(const struct command_call *call, enum error_code o)
 {
     eval_refuse(call, o);
     return false;
 }
 void eval_refuse_name(const struct command_call *call,
-                      enum outcome o); /* %s: the command */
+                      enum error_code o); /* %s: the command */
 /* For a command that writes only what is not there: refused where nobody can know that (STRICT). */
 bool eval_knows_absence(const struct command_call *call);
 /* Which of `n` names it is, in either case; `n` if none. */
@@ -78,8 +78,8 @@ struct mpop {
     bool low; /* LEFT or MIN */
     uint64_t count;
 };
-enum outcome eval_mpop_read(const struct bytes *args, uint32_t n_args,
-                            enum item_type type, struct mpop *out);
+enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
+                               enum item_type type, struct mpop *out);
 
 /* Replies FULL and gives false if so much more memory would break the bound. */
 bool eval_room(const struct command_call *call, uint64_t bytes);

@@ -105,7 +105,7 @@ struct tree_finger;
 struct command_call;
 
 /* Elements that a command removes where many write, without naming or counting them: each is a write of its own,
- * and all are one entry.  OUTCOME_MANY_LARGE names the number. */
+ * and all are one entry.  ERROR_MANY_LARGE names the number. */
 enum { MANY_REMOVED_MAX = 50000 };
 
 /* Of a shard that many write to (src/shard/multi/site.h). */
@@ -119,7 +119,7 @@ struct view_many {
     /* The newest conflicts, as the part of CONFLICTS that one shard answers. */
     void (*conflicts)(void *ctx, uint64_t count, struct reply *reply);
     /* Before a command that writes: NONE, or why it is refused. */
-    enum outcome (*admit)(void *ctx, const struct command_call *call);
+    enum error_code (*admit)(void *ctx, const struct command_call *call);
     /* Sets the merge rule for the values that the current command writes.  With MERGE_BITS
      * the command calls it once for each range that it changes; otherwise `bits` is NULL. */
     void (*merge_by)(void *ctx, enum merge_rule rule, const struct bit_range *bits);
@@ -163,11 +163,11 @@ struct view {
     /* LOCK and FENCE.  NULL: there are no locks. */
     void (*lock)(void *ctx, const struct command_call *call);
     /* A script or SORT comes upon a key that its request does not name.  NONE, or why it is to be stopped. */
-    enum outcome (*touch)(void *ctx, struct bytes key, bool writes);
+    enum error_code (*touch)(void *ctx, struct bytes key, bool writes);
     /* A script wants to list the keys that match a glob pattern; with NULL, any keys of this shard.
      * Returns NONE, or why it may not.  All matches are in [*begin, *end).  NULL: it always may. */
-    enum outcome (*may_list)(void *ctx, const struct bytes *glob, struct key_place *begin,
-                             struct key_place *end);
+    enum error_code (*may_list)(void *ctx, const struct bytes *glob,
+                                struct key_place *begin, struct key_place *end);
     uint64_t (*entry_bytes)(void *ctx); /* of the effects emitted so far; may be NULL */
     bool orders_hashes; /* New hashes store the order of their fields (hash_order.h). */
     struct data_bugs bugs;

@@ -10,9 +10,9 @@ void eval_ping(const struct command_call *call)
         reply_simple(call->reply, "PONG");
         return;
     }
-    const enum outcome o = call->n_args > 2 ? OUTCOME_ARITY
-                                            : eval_reply_room(call, call->args[1].len);
-    if (o == OUTCOME_NONE)
+    const enum error_code o = call->n_args > 2 ? ERROR_ARITY
+                                               : eval_reply_room(call, call->args[1].len);
+    if (o == ERROR_NONE)
         reply_bulk(call->reply, call->args[1]);
     else
         eval_refuse_name(call, o);
@@ -48,7 +48,7 @@ void eval_publish(const struct command_call *call)
                                                                         : CHANNEL_SHARD;
 
     if (out == NULL || call->args[2].len > CHANNEL_MESSAGE_MAX) {
-        eval_refuse(call, out == NULL ? OUTCOME_PUBLISH_APART : OUTCOME_PUBLISH_LONG);
+        eval_refuse(call, out == NULL ? ERROR_PUBLISH_APART : ERROR_PUBLISH_LONG);
         return;
     }
     reply_int(call->reply, (int64_t)out->listeners(out->ctx, kind, call->args[1]));

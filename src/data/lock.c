@@ -7,5 +7,5 @@ void eval_lock(const struct command_call *call)
     if (call->view->lock != NULL)
         call->view->lock(call->view->ctx, call);
     else
-        eval_refuse(call, OUTCOME_MODE);
+        eval_refuse(call, ERROR_MODE);
 }

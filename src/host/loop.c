@@ -35,12 +35,12 @@ bool loop_event(struct loop *loop, const char *what, uint64_t a, uint64_t b)
 {
     if (loop->exiting) return false;
     trace_put(&loop->trace, what, a, b);
-    if (!loop->turn_open) {
+    if (!loop->iteration_open) {
         /* An event must not be judged by the time of a turn that ended before a long sleep. */
         const struct instant now = loop_now(loop);
         server_time(loop->server, now, clock_wall());
         stopwatch_begin(&loop->watch, now.ns);
-        loop->turn_open = loop->soon = true;
+        loop->iteration_open = loop->soon = true;
     }
     stopwatch_step(&loop->watch, what, clock_coarse_ns());
     return true;
@@ -294,7 +294,7 @@ static void turn_took(struct loop *loop)
     const uint64_t now_ns = loop_now(loop).ns;
     const uint64_t took_ns = stopwatch_end(&loop->watch, now_ns, clock_coarse_ns());
 
-    server_turn_took(loop->server, took_ns);
+    server_iteration_took(loop->server, took_ns);
     stall_log_add(
         &loop->stalls,
         (struct stall){.took_ns = took_ns, .step = w->slowest, .step_ns = w->slowest_ns});
@@ -311,9 +311,9 @@ static void end_turn(struct loop *loop)
     stopwatch_begin(&loop->watch, now.ns);
     stopwatch_step(&loop->watch, "the turn's end", clock_coarse_ns());
     server_time(loop->server, now, clock_wall());
-    server_turn_end(loop->server, &actions);
+    server_end_iteration(loop->server, &actions);
     trace_put(&loop->trace, "turn", actions.n, actions.wake.ns);
-    loop->turn_open = false;
+    loop->iteration_open = false;
     arm_wake(loop, actions.wake);
 
     hand_over_log(loop, &actions);
@@ -500,8 +500,8 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     if (error != 0) {
         snprintf(why, LOOP_ERROR_MAX, "cannot create the event loop: %s; %s",
                  strerror(error),
-                 trouble_passes(error)
-                     ? trouble_remedy(error)
+                 file_error_is_transient(error)
+                     ? file_error_remedy(error)
                      : "check the limits and the system call filter of this process");
         free(loop);
         return NULL;

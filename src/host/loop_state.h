@@ -104,7 +104,7 @@ struct loop {
     bool more;   /* wait behind what was sent */
     bool writes; /* the loop itself, what there is for the log */
 
-    bool turn_open;      /* the server has been told the time of this turn */
+    bool iteration_open; /* the server has been told the time of this turn */
     uint32_t events_max; /* that the next turn takes: few, if each brings much to read */
     bool soon;           /* the turn is to be ended without sleeping before */
     bool stopping, exiting, ended;

@@ -71,7 +71,7 @@ static void turn(struct world *w)
     struct server_actions out;
 
     server_time(w->server, (struct instant){clock_monotonic_ns()}, clock_wall());
-    server_turn_end(w->server, &out);
+    server_end_iteration(w->server, &out);
     struct server_action *list = malloc((out.n + 1) * sizeof *list);
     exit_unless_allocated(list);
     const uint32_t n = out.n;

@@ -213,7 +213,7 @@ static void alter_shards(const struct meta *m, const struct meta_judge *judge,
                          const struct meta_keyspace *old, const struct meta_keyspace *now,
                          struct meta_change *out)
 {
-    const struct place_wish wish = place_wish_of(&now->policy);
+    const struct place_options wish = place_options_of(&now->policy);
     const struct meta_shard *s;
 
     if (!targets_differ(&old->policy, &now->policy)) return;
@@ -424,7 +424,7 @@ void meta_command(const struct meta *m, const struct meta_judge *judge,
 static bool is_database(const struct meta *m, uint32_t database, struct reply *reply)
 {
     if (m->cluster.feature >= META_FEATURE_DBS && database < DATABASES) return true;
-    reply_error(reply, outcome_row(OUTCOME_DB_INDEX)->text);
+    reply_error(reply, error_row(ERROR_DB_INDEX)->text);
     return false;
 }
 

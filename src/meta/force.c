@@ -108,7 +108,7 @@ bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
     for (uint32_t i = 0; i < n; i++) {
         if (!meta_server_may_have(s, reports[i].id)) continue;
         heard++;
-        sound += !reports[i].doubtful;
+        sound += !reports[i].needs_repair;
         const bool longer = best == NULL || is_longer(&reports[i], best);
         const bool equal = best != NULL && !is_longer(best, &reports[i]);
         if (longer || (equal && reports[i].id.v == s->lead.v)) best = &reports[i];

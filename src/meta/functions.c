@@ -150,7 +150,7 @@ void meta_function_command(const struct meta *m, struct scripts *s,
                        .why = buf_new(s->mem)};
 
     if (m->cluster.feature < META_FEATURE_FUNCTION) {
-        reply_error(reply, outcome_row(OUTCOME_NO_FUNCTIONS)->text);
+        reply_error(reply, error_row(ERROR_NO_FUNCTIONS)->text);
     } else if (read_change(&c, id) && fits(&c)) {
         put_effects(&c, out->effects);
         if (id == COMMAND_FUNCTION_LOAD)

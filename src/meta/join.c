@@ -208,7 +208,7 @@ bool meta_join(const struct meta *m, const struct meta_judge *judge,
                struct server_id *id, struct buf *why)
 {
     const struct meta_server *old = meta_server_named(m, joiner->name);
-    const bool again = old != NULL && old->joined.v == joiner->life.v;
+    const bool again = old != NULL && old->joined.v == joiner->incarnation.v;
     const bool one_more = old == NULL || (!again && meta_held(m, old->id) > 0);
     const char *refusal = refusal_of(m, joiner, one_more);
 
@@ -222,7 +222,7 @@ bool meta_join(const struct meta *m, const struct meta_judge *judge,
     struct meta_server server = {.id.v = m->cluster.next_server, .state = SERVER_ACTIVE};
     if (same_id) server = *old;
     if (old != NULL && old->state == SERVER_DRAINING) server.state = SERVER_DRAINING;
-    server.joined = joiner->life;
+    server.joined = joiner->incarnation;
     meta_text_set(&server.name, joiner->name);
     meta_text_set(&server.client, joiner->client);
     meta_text_set(&server.peer, joiner->peer);

@@ -21,7 +21,7 @@
 static void create_shards(const struct meta *m, const struct meta_judge *judge,
                           const struct meta_keyspace *k, struct meta_change *out)
 {
-    const struct place_wish wish = place_wish_of(&k->policy);
+    const struct place_options wish = place_options_of(&k->policy);
     const uint32_t n = k->policy.shards;
     struct place place = place_new(m, judge);
 

@@ -231,7 +231,7 @@ void meta_target_of(const struct meta *m, const struct meta_shard *s,
 /* ---- changes, at the meta leader ---- */
 struct meta_joiner {
     struct bytes name, client, peer, zone;
-    struct incarnation life;
+    struct incarnation incarnation;
     bool bug_same_id; /* the simulator's: another life gets the id of the one before */
 };
 
@@ -344,7 +344,7 @@ struct meta_fenced {
     struct server_id id;
     struct term last_term;
     struct log_index last;
-    bool doubtful; /* its log may lack what it acknowledged */
+    bool needs_repair; /* its log may lack what it acknowledged */
 };
 bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
                  const struct meta_fenced *reports, uint32_t n, struct meta_change *out);

@@ -166,9 +166,9 @@ uint32_t place_voters(uint32_t servers, uint32_t replicas, bool sites)
     return n >= 5 ? 5 : n >= 3 ? 3 : n > 0;
 }
 
-struct place_wish place_wish_of(const struct policy *policy)
+struct place_options place_options_of(const struct policy *policy)
 {
-    return (struct place_wish){
+    return (struct place_options){
         .replicas = policy->replicas,
         .learners = policy->learners,
         .one_voter = policy->mode == MODE_PRIMARY && policy->failover == FAILOVER_MANUAL,
@@ -185,7 +185,7 @@ static bool has_given_seat(const struct place *p, const struct place_server *s)
     return next != NULL && next->active && next->alive;
 }
 
-static uint32_t voters_wanted(const struct place *p, const struct place_wish *wish)
+static uint32_t voters_wanted(const struct place *p, const struct place_options *wish)
 {
     uint32_t n = 0, alive = 0;
 
@@ -245,7 +245,7 @@ static bool roles_of(struct place *p, const struct meta_shard *s)
     return all_known;
 }
 
-static void choose(struct place *p, const struct place_wish *wish)
+static void choose(struct place *p, const struct place_options *wish)
 {
     const uint32_t voters = voters_wanted(p, wish);
     uint32_t learners = wish->sites ? 0 : wish->replicas - voters + wish->learners;
@@ -315,7 +315,7 @@ static void note_old(const struct place *p, const struct meta_shard *before, boo
 }
 
 /* The members that `is` names become the target. */
-static void put_members(struct place *p, const struct place_wish *wish,
+static void put_members(struct place *p, const struct place_options *wish,
                         struct meta_shard *s)
 {
     struct meta_shard next = *s;
@@ -356,7 +356,7 @@ static void keep_sites(struct place *p)
         if (p->servers[i].was == ROLE_VOTER) role_set(p, &p->servers[i], ROLE_VOTER);
 }
 
-bool place_shard(struct place *p, const struct place_wish *wish, struct meta_shard *s)
+bool place_shard(struct place *p, const struct place_options *wish, struct meta_shard *s)
 {
     if (wish->accepts && s->founder.v != 0 && !s->settled) return false;
 
@@ -407,7 +407,8 @@ static bool is_better(const struct move *a, const struct move *b)
     return a->to->replicas < b->to->replicas;
 }
 
-bool place_improve(struct place *p, const struct place_wish *wish, struct meta_shard *s)
+bool place_improve(struct place *p, const struct place_options *wish,
+                   struct meta_shard *s)
 {
     struct move found = {.to = NULL};
 

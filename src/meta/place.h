@@ -57,14 +57,14 @@ struct place {
     bool begins;    /* the shard at hand is a new one */
 };
 
-struct place_wish {
+struct place_options {
     uint32_t replicas, learners;
     bool one_voter; /* FAILOVER manual: nobody is elected */
     bool sites;
     bool
         accepts; /* MODE paxos: one change at a time, and the record names all who counted before it */
 };
-struct place_wish place_wish_of(const struct policy *policy);
+struct place_options place_options_of(const struct policy *policy);
 
 /* `judge` is kept; NULL: all are taken to be alive. */
 struct place place_new(const struct meta *m, const struct meta_judge *judge);
@@ -72,10 +72,11 @@ void place_free(struct place *p);
 /* Moves the members of `s` to what is wished; true when they changed.  A shard without a
  * founder is a new one: it gets silent voters, too, while they are fewer than the others, and
  * as founder the one of those that are alive that leads the fewest. */
-bool place_shard(struct place *p, const struct place_wish *wish, struct meta_shard *s);
+bool place_shard(struct place *p, const struct place_options *wish, struct meta_shard *s);
 /* One move that makes zones or evenness better; true when there is one.  A voter that only an
  * operator moves is left where it is. */
-bool place_improve(struct place *p, const struct place_wish *wish, struct meta_shard *s);
+bool place_improve(struct place *p, const struct place_options *wish,
+                   struct meta_shard *s);
 /* Another one to lead: the one there is no voter, or drains, or leads two more than another
  * voter; true when it changed. */
 bool place_lead(struct place *p, struct meta_shard *s);

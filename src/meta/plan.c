@@ -20,18 +20,18 @@ enum {
 };
 
 /* The meta shard has 3 voters, and 5 once there are five servers. */
-static struct place_wish wish_of_meta(const struct meta *m)
+static struct place_options wish_of_meta(const struct meta *m)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < m->n_servers; i++)
         n += m->servers[i]->state == SERVER_ACTIVE;
-    return (struct place_wish){.replicas = n >= 5 ? 5 : 3};
+    return (struct place_options){.replicas = n >= 5 ? 5 : 3};
 }
 
 /* False: a shard of no keyspace, as one that was just dropped. */
 static bool wish_of(const struct meta *m, const struct meta_shard *s,
-                    struct place_wish *out)
+                    struct place_options *out)
 {
     const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
 
@@ -40,7 +40,7 @@ static bool wish_of(const struct meta *m, const struct meta_shard *s,
         return true;
     }
     if (k == NULL) return false;
-    *out = place_wish_of(&k->policy);
+    *out = place_options_of(&k->policy);
     return true;
 }
 
@@ -102,7 +102,7 @@ typedef bool plan_step(const struct meta *m, struct place *p, struct meta_shard 
 
 static bool step_place(const struct meta *m, struct place *p, struct meta_shard *s)
 {
-    struct place_wish wish;
+    struct place_options wish;
 
     if (s->group.v != META_GROUP && meta_unborn(s)) return false;
     return wish_of(m, s, &wish) && place_shard(p, &wish, s);
@@ -110,7 +110,7 @@ static bool step_place(const struct meta *m, struct place *p, struct meta_shard 
 
 static bool step_improve(const struct meta *m, struct place *p, struct meta_shard *s)
 {
-    struct place_wish wish;
+    struct place_options wish;
 
     return s->settled && wish_of(m, s, &wish) && place_improve(p, &wish, s);
 }

@@ -260,17 +260,17 @@ static int64_t ahead_of_most(const struct server *s, struct server_id id)
            (s->peer->clock.wall_ms - s->peer->clock.ahead_ms);
 }
 
-void clocks_trouble(const struct server *s, struct server_id id,
-                    char out[CLOCKS_TROUBLE_MAX])
+void clocks_problem(const struct server *s, struct server_id id,
+                    char out[CLOCKS_PROBLEM_MAX])
 {
     char text[SPAN_MAX];
 
     out[0] = 0;
     if (clocks_off(s, id))
-        snprintf(out, CLOCKS_TROUBLE_MAX, "its clock is %s the others': set it right",
+        snprintf(out, CLOCKS_PROBLEM_MAX, "its clock is %s the others': set it right",
                  span(ahead_of_most(s, id), text));
     else if (id.v == s->identity.server.v && s->peer->clock.state == CLOCK_APART)
-        snprintf(out, CLOCKS_TROUBLE_MAX,
+        snprintf(out, CLOCKS_PROBLEM_MAX,
                  "its clock is %s the time by which keys expire: see its log",
                  span(-s->peer->clock.apart_ms, text));
 }
@@ -282,7 +282,7 @@ const struct clock *clocks_own(const struct server *s)
 
 /* ---- time ---- */
 
-void clocks_turn(struct server *s)
+void clocks_on_iteration(struct server *s)
 {
     const struct clock before = s->peer->clock;
     uint64_t at = 0, key;

@@ -11,7 +11,7 @@ int64_t clocks_own_ms(const struct server *s); /* what that shows now */
 void clocks_tell(struct server *s, struct server_id to);
 MUST_USE bool clocks_message(struct server *s, struct server_id from,
                              struct bytes body); /* false: malformed */
-void clocks_turn(struct server *s);              /* now and then */
+void clocks_on_iteration(struct server *s);      /* now and then */
 void clocks_load(struct server *s);              /* at the start */
 bool clocks_job_done(struct server *s,
                      const struct kv_job *job); /* false: no job of it */
@@ -22,7 +22,7 @@ bool clocks_wait(struct server *s);
  * can, and is not to be asked what came first. */
 bool clocks_off(const struct server *s, struct server_id id);
 /* The same for people, as this server knows it; empty: all is well. */
-enum { CLOCKS_TROUBLE_MAX = 120 };
-void clocks_trouble(const struct server *s, struct server_id id,
-                    char out[CLOCKS_TROUBLE_MAX]);
+enum { CLOCKS_PROBLEM_MAX = 120 };
+void clocks_problem(const struct server *s, struct server_id id,
+                    char out[CLOCKS_PROBLEM_MAX]);
 const struct clock *clocks_own(const struct server *s); /* for INFO */

@@ -6,7 +6,7 @@
  * with the sum of what it vouches for on this connection, a set of (group, term).
  *
  * Both ends keep that set, changed by the same messages of one stream: an append with
- * RAFT_QUIET adds its group in its term, WAKE takes it out.  A beat counts only when its sum is
+ * RAFT_IDLE adds its group in its term, WAKE takes it out.  A beat counts only when its sum is
  * that of the receiver's set.  So a server that began anew, a leader that was deposed in the
  * meantime, or a message that was lost makes the sums differ, and a life alone keeps no leader.
  *
@@ -101,7 +101,7 @@ static bool say(struct server *s, struct server_id to, struct group_id group,
                 uint8_t kind, uint64_t sum)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, group, MESSAGE_QUIET, &start);
+    struct buf *body = peer_say(s, to, group, MESSAGE_IDLE, &start);
 
     if (body == NULL) return false;
     buf_put_u8(body, kind);
@@ -110,81 +110,81 @@ static bool say(struct server *s, struct server_id to, struct group_id group,
     return true;
 }
 
-void vouch_said(struct server *s, struct slot *slot, const struct raft_msg *msg)
+void vouch_said(struct server *s, struct group_state *gs, const struct raft_msg *msg)
 {
     struct peer *p = peer_find(s, msg->to);
 
     check(p != NULL && p->way != NULL); /* it was just said to it */
-    slot->vouched = true;
+    gs->vouched = true;
     if (is_empty(&p->way->out_vouches)) p->way->beat_at = s->now;
-    put_in(&p->way->out_vouches, slot->group, msg->term);
+    put_in(&p->way->out_vouches, gs->group, msg->term);
 }
 
 /* The group is silent no more, or not led from here.  Before what it has to say now. */
-void vouch_end(struct server *s, struct slot *slot)
+void vouch_end(struct server *s, struct group_state *gs)
 {
     uint64_t at = 0, key;
     void *value;
 
-    if (!slot->vouched) return;
-    slot->vouched = false;
+    if (!gs->vouched) return;
+    gs->vouched = false;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (!take_out(&c->out_vouches, slot->group)) continue;
-        (void)say(s, c->id, slot->group, VOUCH_WAKE, 0); /* lost: the next sum tells */
+        if (!take_out(&c->out_vouches, gs->group)) continue;
+        (void)say(s, c->id, gs->group, VOUCH_WAKE, 0); /* lost: the next sum tells */
     }
 }
 
 /* A leader that sends nothing hears nothing, not even that there is another. */
-void vouch_woken(struct server *s, struct slot *slot)
+void vouch_woken(struct server *s, struct group_state *gs)
 {
     uint64_t at = 0, key;
     void *value;
 
-    if (!slot->followed) return;
-    slot->followed = false;
+    if (!gs->followed) return;
+    gs->followed = false;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        if (hmap_find(&c->in_vouches.terms, slot->group.v) != NULL)
-            (void)say(s, c->id, slot->group, VOUCH_DENY, 1);
+        if (hmap_find(&c->in_vouches.terms, gs->group.v) != NULL)
+            (void)say(s, c->id, gs->group, VOUCH_DENY, 1);
     }
 }
 
 /* ---- hearing ---- */
 
 static struct shard *shard_at(const struct server *s, struct group_id group,
-                              struct slot **slot)
+                              struct group_state **gs)
 {
-    *slot = server_slot_find(s, group);
-    return slot_replica(*slot);
+    *gs = server_group_state_find(s, group);
+    return group_state_replica(*gs);
 }
 
 static void silent(struct server *s, struct group_id group, struct server_id peer)
 {
-    struct slot *slot;
-    struct shard *shard = shard_at(s, group, &slot);
+    struct group_state *gs;
+    struct shard *shard = shard_at(s, group, &gs);
 
-    if (shard != NULL && shard_peer_silent(shard, peer, s->now)) slot_touch(s, slot);
+    if (shard != NULL && shard_peer_silent(shard, peer, s->now)) group_state_touch(s, gs);
 }
 
-void vouch_heard(struct server *s, struct peer_conn *c, struct slot *slot,
+void vouch_heard(struct server *s, struct peer_conn *c, struct group_state *gs,
                  const struct raft_msg *msg)
 {
-    if (msg->kind != RAFT_APPEND || !(msg->flags & RAFT_QUIET)) return;
-    const void *known = hmap_find(&c->in_vouches.terms, slot->group.v);
+    if (msg->kind != RAFT_APPEND || !(msg->flags & RAFT_IDLE)) return;
+    const void *known = hmap_find(&c->in_vouches.terms, gs->group.v);
     if (known != NULL && to_term(known).v > msg->term.v) return; /* late */
     if (is_empty(&c->in_vouches)) c->vouched_at = s->now;
-    put_in(&c->in_vouches, slot->group, msg->term);
-    slot->followed = true;
+    put_in(&c->in_vouches, gs->group, msg->term);
+    gs->followed = true;
 }
 
 static void wake(struct server *s, struct peer_conn *c, struct group_id group)
 {
-    struct slot *slot;
-    struct shard *shard = shard_at(s, group, &slot);
+    struct group_state *gs;
+    struct shard *shard = shard_at(s, group, &gs);
 
     take_out(&c->in_vouches, group);
-    if (shard != NULL && shard_wake(shard, c->id, s->now)) slot_touch(s, slot);
+    if (shard != NULL && shard_wake(shard, c->id, s->now)) group_state_touch(s, gs);
 }
 
 /* All that this server vouches for on a connection is awake again; while it stands, the other
@@ -262,7 +262,7 @@ static bool is_stale(const struct server *s, struct instant since)
 }
 
 /* Before the shards are stepped: a loss wakes them. */
-void vouch_turn(struct server *s)
+void vouch_on_iteration(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
@@ -313,17 +313,18 @@ struct instant vouch_wake(const struct server *s)
 }
 
 /* PS1 */
-void vouch_verify(const struct server *s, const struct slot *slot)
+void vouch_verify(const struct server *s, const struct group_state *gs)
 {
     uint64_t at = 0, key;
     void *value;
     bool found = false;
 
-    const struct raft_info info = shard_status(slot->shard);
-    if (!info.quiet || info.role == RAFT_LEADER || slot_replica(slot) == NULL) return;
+    const struct raft_info info = shard_status(gs->shard);
+    if (!info.quiet || info.role == RAFT_LEADER || group_state_replica(gs) == NULL)
+        return;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        const void *term = hmap_find(&c->in_vouches.terms, slot->group.v);
+        const void *term = hmap_find(&c->in_vouches.terms, gs->group.v);
         found = found || (c->id.v == info.leader.v && term != NULL &&
                           to_term(term).v == info.term.v);
     }

@@ -83,7 +83,7 @@ static void send_report(struct server *s, struct bytes report)
     }
 }
 
-void links_turn(struct server *s)
+void links_on_iteration(struct server *s)
 {
     struct peers *all = s->peer;
     struct buf report = buf_new(s->mem);

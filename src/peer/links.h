@@ -15,6 +15,6 @@ struct server_id links_relay(const struct server *s, struct server_id a,
 /* Returns the number of tunnel bytes that this server has forwarded for other servers. */
 uint64_t links_relayed_bytes(const struct server *s);
 /* Logs this server's broken links, and reports them to the other servers. */
-void links_turn(struct server *s);
+void links_on_iteration(struct server *s);
 /* Stores another server's report. */
 heard_fn links_message;

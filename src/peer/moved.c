@@ -91,7 +91,8 @@ static bool is_dialed(const struct server *s, struct bytes address)
 /* Only while there is no leader: an old --join may name a place that is another's by now. */
 static void look_for_others(struct server *s)
 {
-    const struct slot *root = server_slot_find(s, (struct group_id){META_GROUP});
+    const struct group_state *root = server_group_state_find(
+        s, (struct group_id){META_GROUP});
     const struct bytes join = s->config.join;
 
     if (join.len == 0 || bytes_equal(join, s->config.advertise_peer)) return;
@@ -129,7 +130,7 @@ static void tell_shared(struct server *s)
         (int)s->config.advertise_peer.len, (const char *)s->config.advertise_peer.at);
 }
 
-void moved_turn(struct server *s)
+void moved_on_iteration(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;

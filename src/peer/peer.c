@@ -189,9 +189,9 @@ static struct conn_id dial(struct server *s, const char *address, struct server_
 static void tell_shards_lost(struct server *s, struct server_id id)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->shard != NULL && shard_peer_lost(slot->shard, id, s->now))
-            slot_touch(s, slot);
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard != NULL && shard_peer_lost(gs->shard, id, s->now))
+            group_state_touch(s, gs);
     }
 }
 
@@ -218,9 +218,9 @@ static void peer_lost(struct server *s, struct server_id id)
 static void unsent(struct server *s, struct server_id to)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->shard != NULL && shard_unsent(slot->shard, to, s->now))
-            slot_touch(s, slot);
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard != NULL && shard_unsent(gs->shard, to, s->now))
+            group_state_touch(s, gs);
     }
 }
 
@@ -230,10 +230,10 @@ static void peer_up(struct server *s, struct server_id id)
 {
     s->peer->events->up(s);
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->shard != NULL && shard_peer_up(slot->shard, id, s->now))
-            slot_touch(s, slot);
-        s->peer->events->way(s, slot);
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard != NULL && shard_peer_up(gs->shard, id, s->now))
+            group_state_touch(s, gs);
+        s->peer->events->way(s, gs);
     }
 }
 
@@ -496,7 +496,8 @@ static void flush_batch(struct server *s, struct peer *p)
 
 /* ---- greeting ---- */
 
-static struct peer_conn *conn_of_other_life(struct server *s, const struct peer_conn *c)
+static struct peer_conn *conn_of_other_incarnation(struct server *s,
+                                                   const struct peer_conn *c)
 {
     uint64_t at = 0, key;
     void *value;
@@ -512,14 +513,15 @@ static struct peer_conn *conn_of_other_life(struct server *s, const struct peer_
 
 /* Another life of that server: what the one before said, or is said to have lost, is over.
  * Its connections may not have heard of its end yet. */
-static void life_begins(struct server *s, struct peer *p, const struct peer_conn *c)
+static void incarnation_begins(struct server *s, struct peer *p,
+                               const struct peer_conn *c)
 {
     const bool had_another = p->incarnation.v != 0 &&
                              p->incarnation.v != c->incarnation.v;
 
     p->incarnation = c->incarnation;
     if (!had_another) return;
-    for (struct peer_conn *old; (old = conn_of_other_life(s, c)) != NULL;)
+    for (struct peer_conn *old; (old = conn_of_other_incarnation(s, c)) != NULL;)
         peer_conn_close(s, old, "its server has begun another life");
     tell_shards_lost(s, c->id);
 }
@@ -634,7 +636,7 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
     struct peer *p = peer_get(s, c->id);
     p->heard = s->now;
     if (c->dialed) p->responded = s->now;
-    life_begins(s, p, c);
+    incarnation_begins(s, p, c);
     close_given_up(s, c);
     if (is_better_way(p, c)) {
         if (p->way != NULL) flush_batch(s, p); /* what is said on it goes out on it */
@@ -887,11 +889,12 @@ static bool on_raft(struct server *s, struct peer_conn *c, const struct message 
         if (s->peer->entries[i].payload.len >= BLOCK_BYTES_MIN)
             s->peer->entries[i].block = block;
     if (msg.from.v != c->id.v || msg.to.v != s->identity.server.v) return false;
-    struct slot *slot = server_slot_find(s, m->group);
-    if (slot_replica(slot) == NULL) return true; /* not placed here yet, or no more */
-    shard_receive(slot->shard, &msg, s->now);
-    vouch_heard(s, c, slot, &msg);
-    slot_touch(s, slot);
+    struct group_state *gs = server_group_state_find(s, m->group);
+    if (group_state_replica(gs) == NULL)
+        return true; /* not placed here yet, or no more */
+    shard_receive(gs->shard, &msg, s->now);
+    vouch_heard(s, c, gs, &msg);
+    group_state_touch(s, gs);
     return true;
 }
 
@@ -902,7 +905,7 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
 
     switch (m->kind) {
     case MESSAGE_RAFT: return on_raft(s, c, m, block);
-    case MESSAGE_QUIET: return vouch_message(s, c, m->group, m->body);
+    case MESSAGE_IDLE: return vouch_message(s, c, m->group, m->body);
     case MESSAGE_MOVED: return moved_message(s, c->id, m->body);
     case MESSAGE_CLOCK: return clocks_message(s, c->id, m->body);
     case MESSAGE_RELAY: return relay_message(s, c, m->body);
@@ -1363,12 +1366,12 @@ static void flush_conns(struct server *s, bool tunnels)
     }
 }
 
-void peers_turn_end(struct server *s)
+void peers_end_iteration(struct server *s)
 {
     if (s->wal_open) {
-        moved_turn(s);
+        moved_on_iteration(s);
         dial_who_is_due(s);
-        relay_turn(s);
+        relay_on_iteration(s);
     }
     close_the_mute(s);
     vouch_beats(s);
@@ -1398,7 +1401,7 @@ struct conn_id peer_dial_join(struct server *s)
     return dial(s, address, (struct server_id){0});
 }
 
-void peers_join_turn(struct server *s)
+void peers_join_on_iteration(struct server *s)
 {
     if (s->peer->join_conn != NULL || s->now.ns < s->peer->join_at.ns) return;
     s->peer->join_at.ns = s->now.ns + SEC_NS;

@@ -98,10 +98,10 @@ struct peers_events {
     void (*lost)(struct server *s, struct conn_id way); /* a connection that was up */
     void (*up)(struct server *s); /* there is one, perhaps another than before */
     /* There is a way (again) to a server that may have a replica of this group. */
-    void (*way)(struct server *s, struct slot *slot);
+    void (*way)(struct server *s, struct group_state *gs);
     /* One that is no member asks to be; peer_joined_reply() answers. */
-    void (*asks_to_join)(struct server *s, struct conn_id way, struct incarnation life,
-                         const struct join *j);
+    void (*asks_to_join)(struct server *s, struct conn_id way,
+                         struct incarnation incarnation, const struct join *j);
     void (*joined)(struct server *s, const struct joined *j); /* the answer to us */
     /* A member of another cluster takes us for one of it, and will say where that is joined ... */
     void (*suspected)(struct server *s);
@@ -112,14 +112,14 @@ void peer_joined_reply(struct server *s, struct conn_id conn, const struct joine
 /* It has to wait for an operator, who is told. */
 void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why);
 /* Asks whoever is at --join, once a second. */
-void peers_join_turn(struct server *s);
+void peers_join_on_iteration(struct server *s);
 struct instant peers_join_wake(const struct server *s); /* 0: it waits for an answer */
 
 /* ---- its part of a turn ---- */
 void peers_begin(struct server *s, const struct peers_events *events);
-void peers_turn_end(struct server *s);
+void peers_end_iteration(struct server *s);
 struct instant peers_wake(const struct server *s);
 void peers_free(struct server *s);
 void peer_sent(struct server *s, struct conn_id conn, size_t taken);
 void peer_writable(struct server *s, struct conn_id conn);
-void moved_turn(struct server *s); /* moved.c */
+void moved_on_iteration(struct server *s); /* moved.c */

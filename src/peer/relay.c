@@ -292,7 +292,7 @@ static const char *reason_to_close(const struct server *s, const struct peer_con
     return NULL;
 }
 
-void relay_turn(struct server *s)
+void relay_on_iteration(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
@@ -311,5 +311,5 @@ void relay_turn(struct server *s)
         struct peer *p = peer_find(s, s->meta.servers[i]->id);
         if (p != NULL) open_if_unreachable(s, p);
     }
-    links_turn(s);
+    links_on_iteration(s);
 }

@@ -43,7 +43,7 @@ struct tunnel {
 };
 
 /* Opens tunnels to unreachable servers, and closes tunnels that are no longer needed. */
-void relay_turn(struct server *s);
+void relay_on_iteration(struct server *s);
 /* Handles a RELAY message that arrived on `c`.  Returns false if the message is malformed. */
 MUST_USE bool relay_message(struct server *s, struct peer_conn *c, struct bytes body);
 /* Sends as much of the tunnel's output as its window allows. */

@@ -11,7 +11,7 @@ enum { MESSAGE_BYTES = 64 << 10, SILENT_MS = 1000 };
 
 /* A site answers its clients by itself, and notes a write when that arrives. */
 static bool notes_itself(const struct server *s, const struct other *o,
-                         const struct news_change *c)
+                         const struct notifications_change *c)
 {
     const struct meta_shard *shard = c->site.v != 0 ? meta_shard(&s->meta, c->site)
                                                     : NULL;
@@ -22,7 +22,7 @@ static bool notes_itself(const struct server *s, const struct other *o,
 static void feed(struct server *s, struct other *o, bool all, struct bytes changed)
 {
     struct cursor in = cursor_of(changed);
-    struct news_change c;
+    struct notifications_change c;
 
     do {
         size_t start;
@@ -31,7 +31,7 @@ static void feed(struct server *s, struct other *o, bool all, struct bytes chang
         if (body == NULL) return;
         buf_put_u64(body, o->feed_sent);
         buf_put_u8(body, all);
-        while (body->len - start < MESSAGE_BYTES && news_next(&in, &c)) {
+        while (body->len - start < MESSAGE_BYTES && notifications_next(&in, &c)) {
             if (notes_itself(s, o, &c)) continue;
             buf_put_varint(body, c.writer.server.v == o->id.v ? c.writer.client : 0);
             buf_put_blob(body, c.key);
@@ -54,18 +54,18 @@ static void feed_others(struct server *s, bool all, struct bytes changed)
 
 void feeds_flush(struct server *s)
 {
-    struct news *n = &s->news;
+    struct notifications *n = &s->notifications;
     uint64_t *version = &s->channel->tracking.map_version;
     const bool all = n->all_changed || *version != s->meta.version;
 
     if (LIKELY(!all && n->changed.len == 0)) return;
     const struct bytes changed = buf_bytes(&n->changed);
     struct cursor in = cursor_of(changed);
-    struct news_change c;
+    struct notifications_change c;
 
     feed_others(s, all, changed);
     if (all) tracking_all_changed(s);
-    while (news_next(&in, &c))
+    while (notifications_next(&in, &c))
         tracking_changed(s, c.key, c.writer.server.v == 0 ? c.writer.client : 0);
     *version = s->meta.version;
     n->all_changed = false;
@@ -88,8 +88,8 @@ void feeds_expect(struct server *s)
  * and sends no feed, as release 0.1.0 does, empties the caches each second. */
 void feeds_sweep(struct server *s)
 {
-    news_sweep(&s->news, s->wall);
-    if (!s->news.tracked) return;
+    notifications_sweep(&s->notifications, s->wall);
+    if (!s->notifications.tracked) return;
     feed_others(s, false, BYTES_OF(""));
     for (uint32_t i = 0; s->channel->wishes.tracks && i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;

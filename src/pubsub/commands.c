@@ -12,7 +12,7 @@ static const char *const unsubscribed[] = {"unsubscribe", "punsubscribe", "sunsu
 /* ---- SUBSCRIBE ---- */
 
 /* Redis counts channels and patterns together, and shard channels apart. */
-static uint32_t listens(const struct asker *c, enum channel_kind kind)
+static uint32_t listens(const struct client_ctx *c, enum channel_kind kind)
 {
     return kind == CHANNEL_SHARD
                ? c->n_listens[CHANNEL_SHARD]
@@ -22,7 +22,7 @@ static uint32_t listens(const struct asker *c, enum channel_kind kind)
 /* Messages until then came before it listened. */
 static void tell(struct reply *r, struct listener *l)
 {
-    struct asker *c = l->asker;
+    struct client_ctx *c = l->client_ctx;
     const enum channel_kind kind = l->channel->kind;
 
     if (!l->told) c->n_listens[kind]++;
@@ -96,11 +96,12 @@ static bool is_for_sentinels(const struct bytes *args, uint32_t n_args)
     return false;
 }
 
-static void subscribe(struct server *s, struct asker *c, enum channel_kind kind,
+static void subscribe(struct server *s, struct client_ctx *c, enum channel_kind kind,
                       const struct bytes *args, uint32_t n_args)
 {
     if (is_for_sentinels(args, n_args)) {
-        asker_error(s, c, "ERR there are no events of Sentinels; ask who the master is");
+        client_ctx_error(s, c,
+                         "ERR there are no events of Sentinels; ask who the master is");
         return;
     }
     struct subscribe *t = task_new(s, c, &subscribe_kind);
@@ -120,7 +121,7 @@ static void subscribe(struct server *s, struct asker *c, enum channel_kind kind,
 
 static void confirm(struct server *s, struct task *t)
 {
-    const struct asker *c = t->answer->asker;
+    const struct client_ctx *c = t->answer->client_ctx;
 
     (void)channel_is_known(s, s->channel->wished, true);
     if (c != NULL && c->tracker != NULL) c->tracker->begun = true;
@@ -138,7 +139,7 @@ static bool confirm_step(struct server *s, struct task *t)
     return true;
 }
 
-void channel_confirm(struct server *s, struct asker *c)
+void channel_confirm(struct server *s, struct client_ctx *c)
 {
     static const struct task_kind kind = {
         .size = sizeof(struct task), .step = confirm_step, .too_late = confirm};
@@ -151,7 +152,7 @@ void channel_confirm(struct server *s, struct asker *c)
 
 /* ---- UNSUBSCRIBE ---- */
 
-static void unsubscribe_reply(struct reply *r, const struct asker *c,
+static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
                               enum channel_kind kind, struct bytes name)
 {
     reply_push(r, 3);
@@ -165,14 +166,14 @@ static void unsubscribe_reply(struct reply *r, const struct asker *c,
 
 static void leave(struct server *s, struct reply *r, struct listener *l)
 {
-    const struct asker *c = l->asker;
+    const struct client_ctx *c = l->client_ctx;
     const struct channel *channel = l->channel; /* stays until the others have heard */
 
     listener_free(s, l);
     unsubscribe_reply(r, c, channel->kind, channel_name(channel));
 }
 
-static void leave_all(struct server *s, struct reply *r, struct asker *c,
+static void leave_all(struct server *s, struct reply *r, struct client_ctx *c,
                       enum channel_kind kind)
 {
     bool any = false;
@@ -186,10 +187,10 @@ static void leave_all(struct server *s, struct reply *r, struct asker *c,
     if (!any) unsubscribe_reply(r, c, kind, (struct bytes){NULL, 0});
 }
 
-static void unsubscribe(struct server *s, struct asker *c, enum channel_kind kind,
+static void unsubscribe(struct server *s, struct client_ctx *c, enum channel_kind kind,
                         const struct bytes *args, uint32_t n_args)
 {
-    struct answer *a = answer_open(c);
+    struct pending_reply *a = pending_reply_open(c);
     struct reply r = {&a->bytes, c->resp};
 
     a->mute = false; /* CLIENT REPLY does not suppress push messages */
@@ -201,7 +202,7 @@ static void unsubscribe(struct server *s, struct asker *c, enum channel_kind kin
         else
             unsubscribe_reply(&r, c, kind, args[i]);
     }
-    answer_ready(s, a);
+    pending_reply_ready(s, a);
 }
 
 /* ---- PUBSUB ---- */
@@ -209,13 +210,13 @@ static void unsubscribe(struct server *s, struct asker *c, enum channel_kind kin
 static uint64_t count_everywhere(const struct server *s, enum channel_kind kind,
                                  struct bytes name)
 {
-    const struct channel *c = roster_find(&s->channel->own, kind, name);
+    const struct channel *c = subscriptions_find(&s->channel->own, kind, name);
     uint64_t at = 0, key, n = c != NULL ? c->n : 0;
     void *value;
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         const struct other *o = value;
-        c = roster_find(&o->roster, kind, name);
+        c = subscriptions_find(&o->subscriptions, kind, name);
         if (c != NULL && peer_way(s, o->id).v != 0) n += c->n;
     }
     return n;
@@ -239,17 +240,18 @@ struct listing {
     uint64_t n;
 };
 
-static void list(struct listing *l, const struct roster *r,
-                 const struct roster *const *before, uint32_t n_before)
+static void list(struct listing *l, const struct subscriptions *r,
+                 const struct subscriptions *const *before, uint32_t n_before)
 {
     struct channel *c = NULL;
     uint64_t at = 0;
 
-    while (roster_next(r, &at, &c)) {
+    while (subscriptions_next(r, &at, &c)) {
         bool seen = c->n == 0 || c->kind != l->kind ||
                     (l->pattern.at != NULL && !glob_match(l->pattern, channel_name(c)));
         for (uint32_t i = 0; !seen && i < n_before; i++) {
-            const struct channel *same = roster_find(before[i], c->kind, channel_name(c));
+            const struct channel *same = subscriptions_find(before[i], c->kind,
+                                                            channel_name(c));
             seen = same != NULL && same->n > 0;
         }
         if (seen) continue;
@@ -261,7 +263,7 @@ static void list(struct listing *l, const struct roster *r,
 static void list_all(const struct server *s, struct listing *l)
 {
     const uint64_t most = s->channel->others.count + 1;
-    const struct roster **rosters = mem_alloc(s->mem, most * sizeof *rosters);
+    const struct subscriptions **rosters = mem_alloc(s->mem, most * sizeof *rosters);
     uint64_t at = 0, key;
     uint32_t n = 0;
     void *value;
@@ -269,7 +271,7 @@ static void list_all(const struct server *s, struct listing *l)
     rosters[n++] = &s->channel->own;
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         const struct other *o = value;
-        if (peer_way(s, o->id).v != 0) rosters[n++] = &o->roster;
+        if (peer_way(s, o->id).v != 0) rosters[n++] = &o->subscriptions;
     }
     for (uint32_t i = 0; i < n; i++)
         list(l, rosters[i], rosters, i);
@@ -290,23 +292,23 @@ static void channels(struct reply *r, const struct server *s, enum channel_kind 
     buf_free(&names);
 }
 
-static void pubsub(struct server *s, struct asker *c, const struct command *command,
+static void pubsub(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
     struct listing patterns = {.kind = CHANNEL_PATTERN};
 
     if (n_args > 3 && (command->id == COMMAND_PUBSUB_CHANNELS ||
                        command->id == COMMAND_PUBSUB_SHARDCHANNELS)) {
-        struct reply error = answer_now(c);
+        struct reply error = pending_reply_now(c);
         reply_errorf(
             &error,
             "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
             "PUBSUB HELP.",
             (int)args[1].len, (const char *)args[1].at);
-        answer_now_done(s, c);
+        pending_reply_now_done(s, c);
         return;
     }
-    struct reply r = answer_now(c);
+    struct reply r = pending_reply_now(c);
     switch ((int)command->id) {
     case COMMAND_PUBSUB_CHANNELS: channels(&r, s, CHANNEL_NAME, args, n_args); break;
     case COMMAND_PUBSUB_SHARDCHANNELS:
@@ -319,7 +321,7 @@ static void pubsub(struct server *s, struct asker *c, const struct command *comm
         reply_int(&r, (int64_t)patterns.n);
         break;
     }
-    answer_now_done(s, c);
+    pending_reply_now_done(s, c);
 }
 
 /* ---- all of them ---- */
@@ -340,8 +342,9 @@ bool channel_allows(const struct command *command)
     return false;
 }
 
-void channel_command(struct server *s, struct asker *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+void channel_command(struct server *s, struct client_ctx *c,
+                     const struct command *command, const struct bytes *args,
+                     uint32_t n_args)
 {
     switch ((int)command->id) {
     case COMMAND_SUBSCRIBE: subscribe(s, c, CHANNEL_NAME, args, n_args); break;

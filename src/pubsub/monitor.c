@@ -63,24 +63,26 @@ static void put_args(struct buf *line, const struct command *command,
     buf_put(line, "\r\n", 2);
 }
 
-void monitor_deliver(struct server *s, struct bytes lines, const struct asker *except)
+void monitor_deliver(struct server *s, struct bytes lines,
+                     const struct client_ctx *except)
 {
     uint64_t at = 0, conn;
     void *monitor;
 
     while (hmap_next(&s->channel->monitors, &at, &conn, &monitor)) {
-        struct asker *c = monitor;
+        struct client_ctx *c = monitor;
         /* These lines are not push messages, so CLIENT REPLY OFF suppresses them. */
         if (c == except || c->reply_off) continue;
-        struct answer *a = channel_push(s, c, lines.len);
+        struct pending_reply *a = channel_push(s, c, lines.len);
         if (a == NULL) continue;
         buf_put(&a->bytes, lines.at, lines.len);
-        answer_pushed(s, a);
+        pending_reply_pushed(s, a);
     }
 }
 
-void monitor_show(struct server *s, const struct asker *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args)
+void monitor_show(struct server *s, const struct client_ctx *c,
+                  const struct command *command, const struct bytes *args,
+                  uint32_t n_args)
 {
     struct buf line = buf_new(s->mem);
 
@@ -127,7 +129,7 @@ void monitor_flush(struct server *s)
 }
 
 /* The OK waits until the other servers know of the monitor, so that it misses no later script. */
-void monitor_begin(struct server *s, struct asker *c)
+void monitor_begin(struct server *s, struct client_ctx *c)
 {
     hmap_put(&s->channel->new_monitors, c->conn.v, c);
     channel_confirm(s, c);
@@ -135,7 +137,7 @@ void monitor_begin(struct server *s, struct asker *c)
 
 void monitor_confirmed(struct server *s, struct conn_id conn)
 {
-    struct asker *c = hmap_remove(&s->channel->new_monitors, conn.v);
+    struct client_ctx *c = hmap_remove(&s->channel->new_monitors, conn.v);
 
     if (c != NULL) hmap_put(&s->channel->monitors, conn.v, c);
 }

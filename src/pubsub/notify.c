@@ -17,9 +17,10 @@ void notify_follow(struct server *s)
         all.tracks |= o->wishes.tracks;
         all.monitors |= o->wishes.monitors;
     }
-    s->news.events.flags = (all.events & (EVENT_BY_KEY | EVENT_BY_NAME)) != 0 ? all.events
-                                                                              : 0;
-    s->news.tracked = all.tracks;
+    s->notifications.events.flags = (all.events & (EVENT_BY_KEY | EVENT_BY_NAME)) != 0
+                                        ? all.events
+                                        : 0;
+    s->notifications.tracked = all.tracks;
     all.monitors |= monitor_exists(s); /* also below META_FEATURE_MONITOR */
     s->scripts->monitor = all.monitors ? monitor_script_command : NULL;
 }
@@ -39,7 +40,7 @@ void notify_shard(struct server *s, struct shard *shard)
     struct bytes events;
 
     if (LIKELY(!shard_events(shard, &events))) return;
-    const uint32_t flags = s->news.events.flags;
+    const uint32_t flags = s->notifications.events.flags;
     const unsigned database = meta_group_database(&s->meta, shard_group(shard));
     struct buf by_key = buf_new(s->mem), by_name = buf_new(s->mem);
 

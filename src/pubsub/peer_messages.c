@@ -19,7 +19,7 @@ enum { WANTS_KEYS = 1, WANTS_SCRIPT_LINES = 2 };
 enum {
     CHANNEL_FEATURE = 3, /* the level from which on there is such a message */
     LISTEN_BYTES = 64 << 10,
-    LISTENS_PER_TURN = 16,
+    LISTENS_PER_ITERATION = 16,
     PART_BYTES = 128 << 10, /* what is no longer keeps its place among others: peer.h */
     CLEARED_PER_SWEEP = 4096,
     HEARD_WITHIN_MS = 300,
@@ -33,8 +33,8 @@ struct other *channel_other(struct server *s, struct server_id id)
     if (o != NULL) return o;
     o = mem_zero(s->mem, sizeof *o);
     o->id = id;
-    if (p != NULL) o->life = p->incarnation;
-    o->roster = roster_new(s->mem);
+    if (p != NULL) o->incarnation = p->incarnation;
+    o->subscriptions = subscriptions_new(s->mem);
     o->part = buf_new(s->mem);
     hmap_put(&s->channel->others, id.v, o);
     return o;
@@ -108,7 +108,7 @@ static bool tell(struct server *s, struct other *o)
     const struct channel *c = unsaid(all, o);
 
     o->said_at = s->now;
-    for (uint32_t i = 0; i < LISTENS_PER_TURN; i++) {
+    for (uint32_t i = 0; i < LISTENS_PER_ITERATION; i++) {
         size_t start;
         struct buf *body = channel_say(s, o->id, CHANNEL_LISTEN, &start);
         if (body == NULL) return false;
@@ -140,12 +140,12 @@ static void forget(struct channels *all)
         older = c->older;
         if (c->n > 0) continue;
         changes_remove(all, c);
-        roster_remove(&all->own, c);
+        subscriptions_remove(&all->own, c);
     }
     all->cleaned = all->changes;
 }
 
-void channels_turn_end(struct server *s)
+void pubsub_end_iteration(struct server *s)
 {
     struct channels *all = s->channel;
     bool whole = true;
@@ -186,17 +186,17 @@ bool channel_is_known(struct server *s, uint64_t change, bool give_up)
 
 /* ---- who listens elsewhere ---- */
 
-static void forget_roster(struct server *s, struct other *o)
+static void forget_subscriptions(struct server *s, struct other *o)
 {
     struct channels *all = s->channel;
 
-    (void)roster_clear(&all->going, UINT32_MAX); /* mostly long done */
-    roster_move(&all->going, &o->roster);
+    (void)subscriptions_clear(&all->going, UINT32_MAX); /* mostly long done */
+    subscriptions_move(&all->going, &o->subscriptions);
     o->theirs = 0;
 }
 
 /* One that was started again has nobody yet who listens. */
-void channels_up(struct server *s)
+void pubsub_up(struct server *s)
 {
     struct channels *all = s->channel;
     uint64_t at = 0, key;
@@ -206,11 +206,11 @@ void channels_up(struct server *s)
     while (hmap_next(&all->others, &at, &key, &value)) {
         struct other *o = value;
         const struct peer *p = peer_find(s, o->id);
-        if (p == NULL || p->incarnation.v == o->life.v) continue;
-        o->life = p->incarnation;
+        if (p == NULL || p->incarnation.v == o->incarnation.v) continue;
+        o->incarnation = p->incarnation;
         o->got = 0;
         o->wishes = (struct wishes){0};
-        forget_roster(s, o);
+        forget_subscriptions(s, o);
     }
 }
 
@@ -221,13 +221,13 @@ static bool has_missed(const struct server *s, const struct other *o)
            peer_heard(s, o->id).ns > o->said_at.ns + HEARD_WITHIN_MS * MS_NS;
 }
 
-void channels_sweep(struct server *s)
+void pubsub_sweep(struct server *s)
 {
     struct channels *all = s->channel;
     uint64_t at = 0, key;
     void *value;
 
-    (void)roster_clear(&all->going, CLEARED_PER_SWEEP);
+    (void)subscriptions_clear(&all->going, CLEARED_PER_SWEEP);
     channels_wish(s);
     feeds_sweep(s);
     while (hmap_next(&all->others, &at, &key, &value)) {
@@ -248,7 +248,7 @@ static void answer_heard(struct server *s, const struct other *o)
     peer_said(s, o->id, start);
 }
 
-static bool take_count(struct roster *r, struct cursor *in)
+static bool take_count(struct subscriptions *r, struct cursor *in)
 {
     uint8_t kind;
     uint64_t n;
@@ -257,11 +257,11 @@ static bool take_count(struct roster *r, struct cursor *in)
     if (!get_u8(in, &kind) || kind >= CHANNEL_KINDS || !get_varint(in, &n) ||
         n > UINT32_MAX || !get_blob(in, &name))
         return false;
-    struct channel *c = roster_find(r, kind, name);
-    if (c == NULL && n > 0) c = roster_add(r, kind, name);
+    struct channel *c = subscriptions_find(r, kind, name);
+    if (c == NULL && n > 0) c = subscriptions_add(r, kind, name);
     if (c == NULL) return true;
     c->n = (uint32_t)n;
-    if (n == 0) roster_remove(r, c);
+    if (n == 0) subscriptions_remove(r, c);
     return true;
 }
 
@@ -273,10 +273,10 @@ static bool take_listen(struct server *s, struct other *o, struct cursor *in)
 
     if (!get_u64(in, &from) || !get_u64(in, &upto) || upto < from) return false;
     if (!get_u32(in, &events) || !get_u8(in, &tracks)) return false;
-    if (from == 0 && s->config.mutant != MUTANT_channel_again) forget_roster(s, o);
+    if (from == 0 && s->config.mutant != MUTANT_channel_again) forget_subscriptions(s, o);
     if (from == o->theirs) {
         while (cursor_left(in) > 0)
-            if (!take_count(&o->roster, in)) return false;
+            if (!take_count(&o->subscriptions, in)) return false;
         o->theirs = upto;
         if ((tracks & WANTS_KEYS) != 0 && !o->wishes.tracks) feed_begin(s, o);
         o->wishes = (struct wishes){events, (tracks & WANTS_KEYS) != 0,
@@ -335,7 +335,7 @@ void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         struct other *o = value;
-        if (roster_listeners(&o->roster, kind, name) > 0)
+        if (subscriptions_listeners(&o->subscriptions, kind, name) > 0)
             send_to(s, o, kind, name, message);
     }
 }
@@ -359,7 +359,7 @@ uint64_t channel_others(const struct server *s, enum channel_kind kind, struct b
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         const struct other *o = value;
         if (peer_way(s, o->id).v == 0) continue;
-        sum += roster_listeners(&o->roster, kind, name);
+        sum += subscriptions_listeners(&o->subscriptions, kind, name);
     }
     return sum;
 }

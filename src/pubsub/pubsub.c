@@ -5,23 +5,23 @@
 
 /* ---- listeners ---- */
 
-struct listener *listener_find(const struct server *s, const struct asker *c,
+struct listener *listener_find(const struct server *s, const struct client_ctx *c,
                                enum channel_kind kind, struct bytes name)
 {
-    const struct channel *channel = roster_find(&s->channel->own, kind, name);
+    const struct channel *channel = subscriptions_find(&s->channel->own, kind, name);
 
     return channel != NULL ? hmap_find(&channel->here, c->conn.v) : NULL;
 }
 
-struct listener *listener_new(struct server *s, struct asker *c, enum channel_kind kind,
-                              struct bytes name)
+struct listener *listener_new(struct server *s, struct client_ctx *c,
+                              enum channel_kind kind, struct bytes name)
 {
-    struct roster *own = &s->channel->own;
-    struct channel *channel = roster_find(own, kind, name);
+    struct subscriptions *own = &s->channel->own;
+    struct channel *channel = subscriptions_find(own, kind, name);
     struct listener *l = mem_zero(s->mem, sizeof *l);
 
-    if (channel == NULL) channel = roster_add(own, kind, name);
-    l->asker = c;
+    if (channel == NULL) channel = subscriptions_add(own, kind, name);
+    l->client_ctx = c;
     l->channel = channel;
     l->next = c->listeners;
     l->prev = &c->listeners;
@@ -40,14 +40,14 @@ void listener_free(struct server *s, struct listener *l)
 
     *l->prev = l->next;
     if (l->next != NULL) l->next->prev = l->prev;
-    if (l->told) l->asker->n_listens[channel->kind]--;
-    hmap_remove(&channel->here, l->asker->conn.v);
+    if (l->told) l->client_ctx->n_listens[channel->kind]--;
+    hmap_remove(&channel->here, l->client_ctx->conn.v);
     mem_free(s->mem, l, sizeof *l);
     channel->n--;
     channel_changed(s, channel);
 }
 
-void channels_leave(struct server *s, struct asker *c)
+void pubsub_leave(struct server *s, struct client_ctx *c)
 {
     while (c->listeners != NULL)
         listener_free(s, c->listeners);
@@ -58,20 +58,20 @@ void channels_leave(struct server *s, struct asker *c)
 
 /* ---- messages ---- */
 
-struct answer *channel_push(struct server *s, struct asker *c, size_t len)
+struct pending_reply *channel_push(struct server *s, struct client_ctx *c, size_t len)
 {
     if (c->owed_bytes <= LISTENER_OWED_MAX && (len == 0 || mem_room(s->mem, len)))
-        return c->held_pushes != NULL ? c->held_pushes : answer_push(c);
+        return c->held_pushes != NULL ? c->held_pushes : pending_reply_push(c);
     c->overrun = true;
-    asker_touch(s, c);
+    client_ctx_touch(s, c);
     return NULL;
 }
 
-static void push(struct server *s, struct asker *c, const struct channel *channel,
+static void push(struct server *s, struct client_ctx *c, const struct channel *channel,
                  struct bytes name, struct bytes message)
 {
     static const char *const kinds[] = {"message", "pmessage", "smessage"};
-    struct answer *a = channel_push(s, c, message.len);
+    struct pending_reply *a = channel_push(s, c, message.len);
 
     if (a == NULL) return;
     struct reply r = {&a->bytes, c->resp};
@@ -81,7 +81,7 @@ static void push(struct server *s, struct asker *c, const struct channel *channe
     if (channel->kind == CHANNEL_PATTERN) reply_bulk(&r, channel_name(channel));
     reply_bulk(&r, name);
     reply_bulk(&r, message);
-    answer_pushed(s, a);
+    pending_reply_pushed(s, a);
 }
 
 static void push_all(struct server *s, const struct channel *channel, struct bytes name,
@@ -92,15 +92,15 @@ static void push_all(struct server *s, const struct channel *channel, struct byt
 
     while (hmap_next(&channel->here, &at, &key, &value)) {
         const struct listener *l = value;
-        if (l->told) push(s, l->asker, channel, name, message);
+        if (l->told) push(s, l->client_ctx, channel, name, message);
     }
 }
 
 void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name,
                      struct bytes message)
 {
-    const struct roster *own = &s->channel->own;
-    const struct channel *c = roster_find(own, kind, name);
+    const struct subscriptions *own = &s->channel->own;
+    const struct channel *c = subscriptions_find(own, kind, name);
 
     if (c != NULL) push_all(s, c, name, message);
     if (kind != CHANNEL_NAME) return;
@@ -124,23 +124,24 @@ static uint64_t listeners(void *ctx, enum channel_kind kind, struct bytes name)
 {
     struct server *s = ctx;
 
-    return roster_listeners(&s->channel->own, kind, name) + channel_others(s, kind, name);
+    return subscriptions_listeners(&s->channel->own, kind, name) +
+           channel_others(s, kind, name);
 }
 
 /* ---- life ---- */
 
-void channels_begin(struct server *s)
+void pubsub_begin(struct server *s)
 {
     s->channel = mem_zero(s->mem, sizeof *s->channel);
-    s->channel->own = roster_new(s->mem);
-    s->channel->going = roster_new(s->mem);
+    s->channel->own = subscriptions_new(s->mem);
+    s->channel->going = subscriptions_new(s->mem);
     s->channel->others = hmap_new(s->mem);
     s->channel->monitors = hmap_new(s->mem);
     s->channel->new_monitors = hmap_new(s->mem);
     s->channel->script_lines = buf_new(s->mem);
     s->channel->tracking = tracking_new(s->mem);
-    s->news = news_new(s->mem);
-    s->news.bug_uncommitted = s->config.mutant == MUTANT_event_uncommitted;
+    s->notifications = notifications_new(s->mem);
+    s->notifications.bug_uncommitted = s->config.mutant == MUTANT_event_uncommitted;
     channels_wish(s);
     peers_listen(s, MESSAGE_CHANNEL, channel_message);
     s->route->publish = publish;
@@ -148,17 +149,17 @@ void channels_begin(struct server *s)
     s->route->outbox = (struct outbox){&s->route->said, listeners, s};
 }
 
-void channels_free(struct server *s)
+void pubsub_free(struct server *s)
 {
     struct channels *all = s->channel;
     uint64_t at = 0, key;
     void *value;
 
-    (void)roster_clear(&all->own, UINT32_MAX);
-    (void)roster_clear(&all->going, UINT32_MAX);
+    (void)subscriptions_clear(&all->own, UINT32_MAX);
+    (void)subscriptions_clear(&all->going, UINT32_MAX);
     while (hmap_next(&all->others, &at, &key, &value)) {
         struct other *o = value;
-        (void)roster_clear(&o->roster, UINT32_MAX);
+        (void)subscriptions_clear(&o->subscriptions, UINT32_MAX);
         buf_free(&o->part);
         mem_free(s->mem, o, sizeof *o);
     }
@@ -167,6 +168,6 @@ void channels_free(struct server *s)
     hmap_free(&all->new_monitors);
     buf_free(&all->script_lines);
     tracking_free(s);
-    news_free(&s->news);
+    notifications_free(&s->notifications);
     mem_free(s->mem, all, sizeof *all);
 }

@@ -4,9 +4,9 @@
 #include "base/hash.h"
 #include "base/text.h"
 
-struct roster roster_new(struct mem *mem)
+struct subscriptions subscriptions_new(struct mem *mem)
 {
-    return (struct roster){.mem = mem, .by_hash = hmap_new(mem)};
+    return (struct subscriptions){.mem = mem, .by_hash = hmap_new(mem)};
 }
 
 static uint64_t hash_of(enum channel_kind kind, struct bytes name)
@@ -14,8 +14,8 @@ static uint64_t hash_of(enum channel_kind kind, struct bytes name)
     return hash64_seed(name, kind);
 }
 
-struct channel *roster_find(const struct roster *r, enum channel_kind kind,
-                            struct bytes name)
+struct channel *subscriptions_find(const struct subscriptions *r, enum channel_kind kind,
+                                   struct bytes name)
 {
     struct channel *c = r->by_hash.count > 0 ? hmap_find(&r->by_hash, hash_of(kind, name))
                                              : NULL;
@@ -25,10 +25,10 @@ struct channel *roster_find(const struct roster *r, enum channel_kind kind,
     return c;
 }
 
-uint64_t roster_listeners(const struct roster *r, enum channel_kind kind,
-                          struct bytes name)
+uint64_t subscriptions_listeners(const struct subscriptions *r, enum channel_kind kind,
+                                 struct bytes name)
 {
-    const struct channel *c = roster_find(r, kind, name);
+    const struct channel *c = subscriptions_find(r, kind, name);
     uint64_t n = c != NULL ? c->n : 0;
 
     if (kind != CHANNEL_NAME) return n;
@@ -37,7 +37,8 @@ uint64_t roster_listeners(const struct roster *r, enum channel_kind kind,
     return n;
 }
 
-struct channel *roster_add(struct roster *r, enum channel_kind kind, struct bytes name)
+struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kind,
+                                  struct bytes name)
 {
     struct channel *c = mem_zero(r->mem, sizeof *c + name.len);
 
@@ -55,7 +56,7 @@ struct channel *roster_add(struct roster *r, enum channel_kind kind, struct byte
     return c;
 }
 
-void roster_remove(struct roster *r, struct channel *c)
+void subscriptions_remove(struct subscriptions *r, struct channel *c)
 {
     const uint64_t hash = hash_of(c->kind, channel_name(c));
     struct channel *first = hmap_remove(&r->by_hash, hash);
@@ -74,19 +75,19 @@ void roster_remove(struct roster *r, struct channel *c)
     mem_free(r->mem, c, sizeof *c + c->len);
 }
 
-void roster_move(struct roster *to, struct roster *from)
+void subscriptions_move(struct subscriptions *to, struct subscriptions *from)
 {
     *to = *from;
     if (to->patterns != NULL) to->patterns->prev_pattern = &to->patterns;
-    *from = roster_new(to->mem);
+    *from = subscriptions_new(to->mem);
 }
 
-bool roster_clear(struct roster *r, uint32_t most)
+bool subscriptions_clear(struct subscriptions *r, uint32_t most)
 {
     for (; r->by_hash.count > 0 && most > 0; most--) {
         struct channel *c = NULL;
-        if (roster_next(r, &r->cleared, &c))
-            roster_remove(r, c);
+        if (subscriptions_next(r, &r->cleared, &c))
+            subscriptions_remove(r, c);
         else
             r->cleared = 0; /* a removal may move others to where it was passed */
     }
@@ -95,7 +96,7 @@ bool roster_clear(struct roster *r, uint32_t most)
     return true;
 }
 
-bool roster_next(const struct roster *r, uint64_t *at, struct channel **c)
+bool subscriptions_next(const struct subscriptions *r, uint64_t *at, struct channel **c)
 {
     uint64_t key;
     void *value;

@@ -2,7 +2,7 @@
 /* roster - channels by name, with how many listen to each: at this server, or at another one.
  *
  *     roster_count(&other->roster, CHANNEL_NAME, name, 3);      0: it is forgotten
- *     const struct channel *c = roster_find(&other->roster, CHANNEL_NAME, name);
+ *     const struct channel *c = subscriptions_find(&other->roster, CHANNEL_NAME, name);
  *
  * Cost     finding one O(1); who publishes looks at each pattern
  * Owner    the roster owns its channels
@@ -25,12 +25,12 @@ struct channel {
     uint8_t name[];
 };
 
-struct roster {
+struct subscriptions {
     struct mem *mem;
     struct hmap by_hash;
     struct channel *patterns;
     uint64_t n[CHANNEL_KINDS]; /* channels */
-    uint64_t cleared;          /* roster_clear() has come so far */
+    uint64_t cleared;          /* subscriptions_clear() has come so far */
 };
 
 static inline struct bytes channel_name(const struct channel *c)
@@ -38,17 +38,18 @@ static inline struct bytes channel_name(const struct channel *c)
     return (struct bytes){c->name, c->len};
 }
 
-struct roster roster_new(struct mem *mem);
-struct channel *roster_find(const struct roster *r, enum channel_kind kind,
-                            struct bytes name); /* NULL: nobody has listened */
+struct subscriptions subscriptions_new(struct mem *mem);
+struct channel *subscriptions_find(const struct subscriptions *r, enum channel_kind kind,
+                                   struct bytes name); /* NULL: nobody has listened */
 /* Clients that would hear a message: by name and by pattern. */
-uint64_t roster_listeners(const struct roster *r, enum channel_kind kind,
-                          struct bytes name);
-struct channel *roster_add(struct roster *r, enum channel_kind kind,
-                           struct bytes name); /* it is not there yet */
-void roster_remove(struct roster *r, struct channel *c);
-void roster_move(struct roster *to, struct roster *from); /* `to` was empty; `from` is */
+uint64_t subscriptions_listeners(const struct subscriptions *r, enum channel_kind kind,
+                                 struct bytes name);
+struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kind,
+                                  struct bytes name); /* it is not there yet */
+void subscriptions_remove(struct subscriptions *r, struct channel *c);
+void subscriptions_move(struct subscriptions *to,
+                        struct subscriptions *from); /* `to` was empty; `from` is */
 /* Removes `most` channels; false: there are more. */
-bool roster_clear(struct roster *r, uint32_t most);
+bool subscriptions_clear(struct subscriptions *r, uint32_t most);
 /* Walk: begin with *at = 0 and *c = NULL; false at the end.  No change of the roster in between. */
-bool roster_next(const struct roster *r, uint64_t *at, struct channel **c);
+bool subscriptions_next(const struct subscriptions *r, uint64_t *at, struct channel **c);

@@ -5,8 +5,8 @@
 #include "pubsub/pubsub.h"
 
 enum {
-    AGAIN_BYTES_MAX = 256 << 10, /* then all keys are invalidated instead */
-    FORGOTTEN_PER_TURN = 1024,   /* keys, while nobody tracks or memory is short */
+    AGAIN_BYTES_MAX = 256 << 10,    /* then all keys are invalidated instead */
+    FORGOTTEN_PER_ITERATION = 1024, /* keys, while nobody tracks or memory is short */
 };
 
 struct reader {
@@ -25,27 +25,28 @@ struct tracked {
 
 static void push_broken(struct server *s, const struct tracker *t)
 {
-    struct answer *a = t->asker->resp == 3 ? channel_push(s, t->asker, 0) : NULL;
+    struct pending_reply *a = t->client_ctx->resp == 3 ? channel_push(s, t->client_ctx, 0)
+                                                       : NULL;
 
     if (a == NULL) return;
     struct reply r = {&a->bytes, 3};
     reply_push(&r, 2);
     reply_bulk_str(&r, "tracking-redir-broken");
     reply_int(&r, (int64_t)t->redirect);
-    answer_pushed(s, a);
+    pending_reply_pushed(s, a);
 }
 
 /* `key` NULL: all keys.  In RESP2 only a subscriber can be told anything. */
 static void push(struct server *s, const struct tracker *t, const struct bytes *key)
 {
-    struct asker *c = t->target;
+    struct client_ctx *c = t->target;
 
     if (c == NULL) {
         push_broken(s, t);
         return;
     }
     if (c->resp == 2 && (t->redirect == 0 || c->listeners == NULL)) return;
-    struct answer *a = channel_push(s, c, 0);
+    struct pending_reply *a = channel_push(s, c, 0);
     if (a == NULL) return;
     struct reply r = {&a->bytes, c->resp};
     reply_push(&r, c->resp == 2 ? 3 : 2);
@@ -57,7 +58,7 @@ static void push(struct server *s, const struct tracker *t, const struct bytes *
         reply_array(&r, 1);
         reply_bulk(&r, *key);
     }
-    answer_pushed(s, a);
+    pending_reply_pushed(s, a);
 }
 
 /* TR2.  It is not only put off: the read may stand behind a command that blocks for long. */
@@ -66,7 +67,8 @@ static void invalidate(struct server *s, struct tracker *t, const struct bytes *
 {
     if (!t->begun) return;
     push(s, t, key);
-    if (read < answers_first_open(t->asker) || s->config.mutant == MUTANT_tracking_passes)
+    if (read < pending_replies_first_open(t->client_ctx) ||
+        s->config.mutant == MUTANT_tracking_passes)
         return;
     hmap_put(&s->channel->tracking.repeating, t->id, t);
     if (key != NULL && t->again.len < AGAIN_BYTES_MAX) {
@@ -80,7 +82,7 @@ static void invalidate(struct server *s, struct tracker *t, const struct bytes *
 /* False: some reads are not answered yet. */
 static bool repeat(struct server *s, struct tracker *t)
 {
-    const uint64_t open = answers_first_open(t->asker);
+    const uint64_t open = pending_replies_first_open(t->client_ctx);
     struct cursor in = cursor_of(buf_bytes(&t->again));
     struct bytes key;
     uint64_t read;
@@ -177,7 +179,8 @@ void tracking_read(struct server *s, const struct tracker *t, struct bytes key)
 
     struct tracked *k = hmap_find(&s->channel->tracking.table, hash_of(s, key));
     if (k == NULL) k = tracked_new(s, key);
-    if (!bytes_equal(key_of(k), key)) s->news.all_changed = true; /* two keys, one hash */
+    if (!bytes_equal(key_of(k), key))
+        s->notifications.all_changed = true; /* two keys, one hash */
     for (uint32_t i = 0; i < k->n; i++) {
         if (k->readers[i].tracker != t->id) continue;
         k->readers[i].command = t->last_read;
@@ -189,7 +192,7 @@ void tracking_read(struct server *s, const struct tracker *t, struct bytes key)
 
 static bool is_own(const struct tracker *t, uint64_t writer)
 {
-    return (t->flags & TRACKING_NOLOOP) != 0 && t->asker->number == writer;
+    return (t->flags & TRACKING_NOLOOP) != 0 && t->client_ctx->number == writer;
 }
 
 /* TR4.  A writer with NOLOOP is not told, so it stays a reader. */
@@ -259,14 +262,14 @@ static bool is_too_large(const struct server *s)
            (keys_max != 0 && all->table.count > keys_max);
 }
 
-void tracking_turn_end(struct server *s)
+void tracking_end_iteration(struct server *s)
 {
     struct tracking *all = &s->channel->tracking;
 
     feeds_flush(s);
     for (uint32_t n = 0; all->oldest != NULL; n++) {
         const bool unwanted = all->trackers.count == 0 || !mem_room(s->mem, 0);
-        if (!is_too_large(s) && (!unwanted || n >= FORGOTTEN_PER_TURN)) break;
+        if (!is_too_large(s) && (!unwanted || n >= FORGOTTEN_PER_ITERATION)) break;
         tracked_end(s, all->oldest, 0);
     }
     if (all->repeating.count > 0) repeat_all(s);
@@ -274,7 +277,8 @@ void tracking_turn_end(struct server *s)
 
 /* ---- life ---- */
 
-void tracking_on(struct server *s, struct asker *c, uint32_t flags, struct asker *target)
+void tracking_on(struct server *s, struct client_ctx *c, uint32_t flags,
+                 struct client_ctx *target)
 {
     struct tracking *all = &s->channel->tracking;
     struct tracker *t = c->tracker;
@@ -283,7 +287,7 @@ void tracking_on(struct server *s, struct asker *c, uint32_t flags, struct asker
     if (all->trackers.count == 0) feeds_expect(s);
     if (t == NULL) {
         t = c->tracker = mem_alloc(s->mem, sizeof *t);
-        *t = (struct tracker){.asker = c,
+        *t = (struct tracker){.client_ctx = c,
                               .id = ++all->last_id,
                               .prefixes = buf_new(s->mem),
                               .again = buf_new(s->mem)};
@@ -296,7 +300,7 @@ void tracking_on(struct server *s, struct asker *c, uint32_t flags, struct asker
     if ((flags & TRACKING_BCAST) != 0) hmap_put(&all->broadcast, t->id, t);
 }
 
-void tracking_off(struct server *s, struct asker *c)
+void tracking_off(struct server *s, struct client_ctx *c)
 {
     struct tracking *all = &s->channel->tracking;
     struct tracker *t = c->tracker;
@@ -312,7 +316,7 @@ void tracking_off(struct server *s, struct asker *c)
     c->tracker = NULL;
 }
 
-void tracking_leave(struct server *s, struct asker *c)
+void tracking_leave(struct server *s, struct client_ctx *c)
 {
     uint64_t at = 0, id;
     void *value;

@@ -30,18 +30,18 @@ enum tracking_flag {
 
 struct
     tracker { /* a client that has tracking on; its commands are numbered by commands_total */
-    struct asker *asker;
+    struct client_ctx *client_ctx;
     uint64_t id; /* in the table, which may name it long after it has gone */
     uint32_t flags;
-    uint64_t redirect;    /* CLIENT ID of the target; 0: it is told itself */
-    struct asker *target; /* NULL: that has gone */
-    struct buf prefixes;  /* blobs */
-    bool caching;         /* CLIENT CACHING was said for the next command */
-    bool begun;           /* CLIENT TRACKING is answered */
-    uint64_t last_read;   /* a command */
-    struct buf again;     /* TR2: of each u64 the read, blob key */
-    uint64_t all_again;   /* the same for all keys; 0: no */
-    uint64_t repeated;    /* the first open answer when these were looked at last */
+    uint64_t redirect;         /* CLIENT ID of the target; 0: it is told itself */
+    struct client_ctx *target; /* NULL: that has gone */
+    struct buf prefixes;       /* blobs */
+    bool caching;              /* CLIENT CACHING was said for the next command */
+    bool begun;                /* CLIENT TRACKING is answered */
+    uint64_t last_read;        /* a command */
+    struct buf again;          /* TR2: of each u64 the read, blob key */
+    uint64_t all_again;        /* the same for all keys; 0: no */
+    uint64_t repeated;         /* the first open answer when these were looked at last */
 };
 
 struct tracking {
@@ -63,16 +63,17 @@ static inline int64_t tracking_redirect(const struct tracker *t) /* as CLIENT GE
 struct tracking tracking_new(struct mem *mem);
 void tracking_free(struct server *s);
 /* Switches it on, or changes its options; `target` is NULL without REDIRECT. */
-void tracking_on(struct server *s, struct asker *c, uint32_t flags, struct asker *target);
-void tracking_off(struct server *s, struct asker *c);
+void tracking_on(struct server *s, struct client_ctx *c, uint32_t flags,
+                 struct client_ctx *target);
+void tracking_off(struct server *s, struct client_ctx *c);
 void tracking_leave(struct server *s,
-                    struct asker *c); /* off, and no target once it has gone */
+                    struct client_ctx *c); /* off, and no target once it has gone */
 /* TR1: a key of the command `last_read`. */
 void tracking_read(struct server *s, const struct tracker *t, struct bytes key);
 /* `writer`: the CLIENT ID of a client of this server, or 0. */
 void tracking_changed(struct server *s, struct bytes key, uint64_t writer);
 void tracking_all_changed(struct server *s);
-void tracking_turn_end(struct server *s); /* before clients are sent anything */
+void tracking_end_iteration(struct server *s); /* before clients are sent anything */
 
 /* ---- changed_keys.c: changed keys, for the servers whose clients have caches ---- */
 struct other;

@@ -2,7 +2,7 @@
 /* asker - a client as the answers to it see it: whether it is flushed, goes on, or is held. */
 #include "route/route.h"
 
-void asker_touch(struct server *s, struct asker *c)
+void client_ctx_touch(struct server *s, struct client_ctx *c)
 {
     if (c->dirty || c->gone) return;
     c->dirty = true;
@@ -12,7 +12,7 @@ void asker_touch(struct server *s, struct asker *c)
     s->route->dirty_end = &c->dirty_next;
 }
 
-void asker_go_on(struct server *s, struct asker *c)
+void client_ctx_resume(struct server *s, struct client_ctx *c)
 {
     if (c->going_on || c->gone) return;
     c->going_on = true;
@@ -20,5 +20,5 @@ void asker_go_on(struct server *s, struct asker *c)
     if (s->route->going_on == NULL) s->route->going_on_end = &s->route->going_on;
     *s->route->going_on_end = c;
     s->route->going_on_end = &c->going_next;
-    asker_touch(s, c); /* its reading may have to go on, too */
+    client_ctx_touch(s, c); /* its reading may have to go on, too */
 }

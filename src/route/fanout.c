@@ -359,7 +359,7 @@ static bool keys_step(struct server *s, struct fanout *f, const struct walk_part
         return true;
     }
     if (f->keys.len > REPLY_BYTES_FREE && !mem_room(s->mem, f->keys.len))
-        return task_fail(&f->task, OUTCOME_REPLY_MEMORY); /* it is copied once more */
+        return task_fail(&f->task, ERROR_REPLY_MEMORY); /* it is copied once more */
     if (!part->end) {
         f->place = part->place;
         part_begin(s, f);
@@ -376,7 +376,7 @@ static bool walk_step(struct server *s, struct fanout *f)
     struct walk_part part;
 
     if (!walk_read(f->task.last.bytes, &part) || !walk_cut(f, &part))
-        return task_fail(&f->task, OUTCOME_NOLEADER); /* another version's words */
+        return task_fail(&f->task, ERROR_NOLEADER); /* another version's words */
     buf_put(&f->keys, part.keys.at, part.keys.len);
     f->n_keys += part.n_keys;
     return f->kind == FAN_SCAN ? scan_step(s, f, &part) : keys_step(s, f, &part);
@@ -428,7 +428,7 @@ static bool dbsize_step(struct server *s, struct fanout *f)
 {
     struct reply r = reply_of(f);
 
-    if (!dbsize_read(s, f)) return task_fail(&f->task, OUTCOME_NOLEADER);
+    if (!dbsize_read(s, f)) return task_fail(&f->task, ERROR_NOLEADER);
     if (f->walks) {
         part_begin(s, f);
         return false;
@@ -485,24 +485,24 @@ static void scan_skip(struct server *s, struct fanout *f, uint32_t ordinal,
 }
 
 /* Reads the COUNT and MATCH options of SCAN.  Returns the error if an option is invalid. */
-static enum outcome scan_options_parse(struct fanout *f, struct bytes *glob)
+static enum error_code scan_options_parse(struct fanout *f, struct bytes *glob)
 {
     int64_t count = 10;
 
     *glob = BYTES_OF("*");
     for (uint32_t i = 2; i < f->n_args; i += 2) {
-        if (i + 1 == f->n_args) return OUTCOME_SYNTAX;
+        if (i + 1 == f->n_args) return ERROR_SYNTAX;
         if (bytes_equal_nocase(f->args[i], "count")) {
-            if (!parse_i64(f->args[i + 1], &count)) return OUTCOME_NOT_INT;
-            if (count < 1) return OUTCOME_SYNTAX;
+            if (!parse_i64(f->args[i + 1], &count)) return ERROR_NOT_INT;
+            if (count < 1) return ERROR_SYNTAX;
         } else if (bytes_equal_nocase(f->args[i], "match")) {
             *glob = f->args[i + 1];
         } else if (!bytes_equal_nocase(f->args[i], "type")) {
-            return OUTCOME_SYNTAX;
+            return ERROR_SYNTAX;
         }
     }
     f->count = (uint64_t)count;
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* Of this and the next ones.  True: there is nothing to ask, and it is answered. */
@@ -511,14 +511,14 @@ static bool scan_begin(struct server *s, struct fanout *f)
     uint64_t cursor;
     struct bytes glob;
 
-    if (!cursor_parse(f->args[1], &cursor)) return task_fail(&f->task, OUTCOME_CURSOR);
+    if (!cursor_parse(f->args[1], &cursor)) return task_fail(&f->task, ERROR_CURSOR);
     const uint32_t ordinal = (uint32_t)(cursor >> CURSOR_PLACE_BITS);
     const uint64_t mask = (UINT64_C(1) << CURSOR_PLACE_BITS) - 1;
-    const enum outcome invalid = scan_options_parse(f, &glob);
-    if (invalid != OUTCOME_NONE) return task_fail(&f->task, invalid);
+    const enum error_code invalid = scan_options_parse(f, &glob);
+    if (invalid != ERROR_NONE) return task_fail(&f->task, invalid);
     shards_list(s, f, ordinal, NULL);
     if (f->n_shards == 0 && cursor == 0)
-        return task_fail(&f->task, OUTCOME_NOLEADER); /* the meta view is not here yet */
+        return task_fail(&f->task, ERROR_NOLEADER); /* the meta view is not here yet */
     shards_filter(s, f, glob);
     if (cursor != 0) scan_skip(s, f, ordinal, (cursor & mask) << KEY_PLACE_CURSOR_CUT);
     return f->at < f->n_shards ? false : scan_end(f, 0);
@@ -529,7 +529,7 @@ static bool keys_begin(struct server *s, struct fanout *f)
     struct reply r = reply_of(f);
 
     shards_list(s, f, 0, NULL);
-    if (f->n_shards == 0) return task_fail(&f->task, OUTCOME_NOLEADER);
+    if (f->n_shards == 0) return task_fail(&f->task, ERROR_NOLEADER);
     shards_filter(s, f, f->args[1]);
     if (f->n_shards > 0) return false;
     reply_array(&r, 0);
@@ -547,12 +547,12 @@ static bool flush_begin(struct server *s, struct fanout *f)
     if (f->n_args > n + 1 ||
         (f->n_args == n + 1 && !bytes_equal_nocase(f->args[n], "async") &&
          !bytes_equal_nocase(f->args[n], "sync")))
-        return task_fail(&f->task, OUTCOME_SYNTAX);
+        return task_fail(&f->task, ERROR_SYNTAX);
     if (f->command != COMMAND_FLUSHALL) {
         only = named ? meta_keyspace_named(&s->meta, f->args[2])
                      : s->meta.databases[f->database];
         if (only == NULL || only->state != KEYSPACE_ACTIVE)
-            return task_fail(&f->task, named ? OUTCOME_NOKEYSPACE : OUTCOME_NOLEADER);
+            return task_fail(&f->task, named ? ERROR_NOKEYSPACE : ERROR_NOLEADER);
     }
     shards_list(s, f, 0, only);
     return false;
@@ -563,12 +563,12 @@ static bool locks_begin(struct server *s, struct fanout *f)
 {
     const struct meta_keyspace *only = NULL;
 
-    if (f->n_args > 3) return task_fail(&f->task, OUTCOME_SYNTAX);
+    if (f->n_args > 3) return task_fail(&f->task, ERROR_SYNTAX);
     if (f->n_args == 3) {
         only = meta_keyspace_named(&s->meta, f->args[2]);
         if (only == NULL || only->state != KEYSPACE_ACTIVE)
-            return task_fail(&f->task, OUTCOME_NOKEYSPACE);
-        if (only->policy.mode != MODE_RAFT) return task_fail(&f->task, OUTCOME_MODE);
+            return task_fail(&f->task, ERROR_NOKEYSPACE);
+        if (only->policy.mode != MODE_RAFT) return task_fail(&f->task, ERROR_MODE);
     }
     shards_list(s, f, 0, only);
     if (f->n_shards > 0) return false;
@@ -592,7 +592,7 @@ static bool fanout_prepare(struct server *s, struct fanout *f)
     case FAN_DBSIZE:
     case FAN_RANDOMKEY: shards_list(s, f, 0, NULL); break;
     }
-    if (f->n_shards == 0) return task_fail(&f->task, OUTCOME_NOLEADER);
+    if (f->n_shards == 0) return task_fail(&f->task, ERROR_NOLEADER);
     if (f->kind == FAN_RANDOMKEY)
         f->at = f->first = (uint32_t)prng_below(&s->prng, f->n_shards);
     return false;
@@ -620,12 +620,12 @@ static bool failed(struct fanout *f)
     const struct task_result *last = &f->task.last;
     const bool error = last->bytes.len > 0 && last->bytes.at[0] == '-';
 
-    if (last->outcome == OUTCOME_NONE && !error && last->bytes.len > 0) return false;
+    if (last->outcome == ERROR_NONE && !error && last->bytes.len > 0) return false;
     if (f->kind == FAN_FLUSH && f->task.n_calls > 1)
-        return task_fail(&f->task, OUTCOME_UNCERTAIN);
+        return task_fail(&f->task, ERROR_UNCERTAIN);
     if (error) return task_pass(&f->task);
     return task_fail(&f->task,
-                     last->outcome == OUTCOME_NONE ? OUTCOME_NOLEADER : last->outcome);
+                     last->outcome == ERROR_NONE ? ERROR_NOLEADER : last->outcome);
 }
 
 /* A shard that many write to is emptied bit by bit. */
@@ -651,8 +651,9 @@ static bool fanout_step(struct server *s, struct task *t)
         part_begin(s, f);
         return false;
     }
-    if (t->answer->asker != NULL && t->last.outcome == OUTCOME_NONE)
-        asker_note(t->answer->asker, t->last.group, t->last.seen, f->kind == FAN_FLUSH);
+    if (t->answer->client_ctx != NULL && t->last.outcome == ERROR_NONE)
+        client_ctx_note(t->answer->client_ctx, t->last.group, t->last.seen,
+                        f->kind == FAN_FLUSH);
     if (failed(f)) return true;
     switch (f->kind) {
     case FAN_SCAN:
@@ -679,7 +680,7 @@ static const struct task_kind flush = {
     .end = fanout_end,
 };
 
-void fanout_begin(struct server *s, struct asker *c, const struct command *command,
+void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, struct slot_range slots)
 {
     if (command->id == COMMAND_CONFLICTS) {

@@ -14,17 +14,17 @@ bool lead_read(struct forward f, struct server_id *to)
     return true;
 }
 
-enum lead_state lead_look(struct server *s, const struct slot *slot, struct server_id to,
-                          struct term since, struct reply *reply)
+enum lead_state lead_look(struct server *s, const struct group_state *gs,
+                          struct server_id to, struct term since, struct reply *reply)
 {
-    const struct raft_info info = shard_status(slot->shard);
+    const struct raft_info info = shard_status(gs->shard);
     const struct server_id self = s->identity.server;
     if (info.leader.v == self.v && info.term.v == since.v && to.v != self.v) {
         if (info.transferring) return LEAD_WAITS;
         reply_errorf(reply,
                      "ERR shard %u was not handed over: the other server is not there, "
                      "or did not catch up in time; '%s' goes on to lead",
-                     slot->group.v, meta_server_name(&s->meta, self));
+                     gs->group.v, meta_server_name(&s->meta, self));
         return LEAD_ENDED;
     }
     if (info.leader.v == 0) return LEAD_WAITS;
@@ -32,6 +32,6 @@ enum lead_state lead_look(struct server *s, const struct slot *slot, struct serv
         reply_int(reply, info.leader.v);
     else
         reply_errorf(reply, "ERR shard %u is led by server '%s' now, whatever was asked",
-                     slot->group.v, meta_server_name(&s->meta, info.leader));
+                     gs->group.v, meta_server_name(&s->meta, info.leader));
     return LEAD_ENDED;
 }

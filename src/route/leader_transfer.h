@@ -11,5 +11,5 @@ bool lead_read(struct forward f, struct server_id *to);
 enum lead_state { LEAD_WAITS = 1, LEAD_ENDED };
 /* How the hand-over stands that began in term `since`, at the leader of that term; ENDED:
  * replied. */
-enum lead_state lead_look(struct server *s, const struct slot *slot, struct server_id to,
-                          struct term since, struct reply *reply);
+enum lead_state lead_look(struct server *s, const struct group_state *gs,
+                          struct server_id to, struct term since, struct reply *reply);

@@ -82,109 +82,108 @@ bool outage_has_majority(const struct server *s, const struct meta_shard *shard)
 
 /* A request that waits although there is a leader waits for something else: room, or a
  * hand-over.  Acceptors need none, but each other. */
-static bool is_led(const struct server *s, const struct slot *slot)
+static bool is_led(const struct server *s, const struct group_state *gs)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, slot->group);
+    const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
     if (shard != NULL && meta_has_acceptors(&s->meta, shard))
         return outage_has_majority(s, shard);
-    if (slot_replica(slot) != NULL) {
-        if (shard_leader(slot->shard).v != 0) return true;
-        if (shard_term(slot->shard).v >= slot->route->hint_term.v) return false;
+    if (group_state_replica(gs) != NULL) {
+        if (shard_leader(gs->shard).v != 0) return true;
+        if (shard_term(gs->shard).v >= gs->route->hint_term.v) return false;
     }
-    return slot->route->hint.v != 0 && outage_may_ask(s, slot->route->hint);
+    return gs->route->hint.v != 0 && outage_may_ask(s, gs->route->hint);
 }
 
 bool outage_is_cut_off(const struct server *s, struct group_id group)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
-    const struct slot *slot = server_slot_find(s, group);
+    const struct group_state *gs = server_group_state_find(s, group);
 
     if (shard == NULL || has_quorum(s, shard, outage_responds)) return false;
     if (s->config.mutant == MUTANT_cut_off_unnoticed) return false;
     /* A leader in MODE primary may need fewer replicas than a majority. */
-    return slot == NULL || meta_has_acceptors(&s->meta, shard) || !is_led(s, slot);
+    return gs == NULL || meta_has_acceptors(&s->meta, shard) || !is_led(s, gs);
 }
 
-static bool is_long(const struct server *s, const struct slot *slot)
+static bool is_long(const struct server *s, const struct group_state *gs)
 {
-    return slot->route->leaderless.ns != 0 &&
-           s->now.ns >= slot->route->leaderless.ns + s->config.limits.request_timeout_ns;
+    return gs->route->leaderless.ns != 0 &&
+           s->now.ns >= gs->route->leaderless.ns + s->config.limits.request_timeout_ns;
 }
 
 /* Time without a leader counts while there could be one.  A server without a replica learns of it
  * only by asking: its count begins anew while nobody has answered, and after a time of
  * which it knows nothing. */
-void outage_look(struct server *s, struct slot *slot)
+void outage_look(struct server *s, struct group_state *gs)
 {
     const uint64_t gap_ns = s->config.limits.request_timeout_ns;
-    const bool knows = s->now.ns < slot->route->looked_at.ns + gap_ns &&
-                       slot->route->leaderless.ns >= awake_since_ns(s);
+    const bool knows = s->now.ns < gs->route->looked_at.ns + gap_ns &&
+                       gs->route->leaderless.ns >= awake_since_ns(s);
 
-    slot->route->looked_at = s->now;
-    if (is_led(s, slot)) {
-        outage_ends(s, slot);
+    gs->route->looked_at = s->now;
+    if (is_led(s, gs)) {
+        outage_ends(s, gs);
         return;
     }
-    const struct meta_shard *shard = meta_shard(&s->meta, slot->group);
+    const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
     const bool could_be = shard == NULL || outage_has_majority(s, shard);
-    const bool was_told = slot->shard != NULL || slot->route->tries > 0;
-    if (slot->route->leaderless.ns == 0 || !knows || !was_told || !could_be)
-        slot->route->leaderless = s->now;
-    if (is_long(s, slot))
-        notice_state(s, NOTICE_LEADERLESS, slot->group.v, LOG_ERROR,
+    const bool was_told = gs->shard != NULL || gs->route->tries > 0;
+    if (gs->route->leaderless.ns == 0 || !knows || !was_told || !could_be)
+        gs->route->leaderless = s->now;
+    if (is_long(s, gs))
+        notice_state(s, NOTICE_LEADERLESS, gs->group.v, LOG_ERROR,
                      "shard %u has no leader, though a majority of its servers is here: "
                      "SHARD LIST tells what troubles its replicas",
-                     slot->group.v);
+                     gs->group.v);
 }
 
-void outage_ends(struct server *s, struct slot *slot)
+void outage_ends(struct server *s, struct group_state *gs)
 {
-    if (slot->route->leaderless.ns == 0) return;
-    slot->route->leaderless.ns = 0;
-    notice_end(s, NOTICE_LEADERLESS, slot->group.v, "shard %u has a leader again",
-               slot->group.v);
+    if (gs->route->leaderless.ns == 0) return;
+    gs->route->leaderless.ns = 0;
+    notice_end(s, NOTICE_LEADERLESS, gs->group.v, "shard %u has a leader again",
+               gs->group.v);
 }
 
 /* The count may have begun a moment later than this request, and the next one is not to wait for that. */
-void outage_waited(const struct server *s, struct slot *slot)
+void outage_waited(const struct server *s, struct group_state *gs)
 {
     const uint64_t timeout_ns = s->config.limits.request_timeout_ns;
     const uint64_t most_ns = timeout_ns - timeout_ns / 10;
 
-    if (slot->route->leaderless.ns != 0 &&
-        s->now.ns >= slot->route->leaderless.ns + most_ns)
-        slot->route->leaderless.ns = s->now.ns - timeout_ns;
+    if (gs->route->leaderless.ns != 0 && s->now.ns >= gs->route->leaderless.ns + most_ns)
+        gs->route->leaderless.ns = s->now.ns - timeout_ns;
 }
 
 /* The followers of a leader say something several times in a time-out. */
-void outage_deposed(struct server *s, struct slot *slot)
+void outage_deposed(struct server *s, struct group_state *gs)
 {
-    slot->route->alone.ns = s->now.ns - s->config.limits.election_ns / 2;
+    gs->route->alone.ns = s->now.ns - s->config.limits.election_ns / 2;
 }
 
-static bool is_alone(const struct server *s, const struct slot *slot,
+static bool is_alone(const struct server *s, const struct group_state *gs,
                      const struct meta_shard *shard)
 {
     uint32_t n = 0;
 
-    if (slot->route->alone.ns == 0) return false;
+    if (gs->route->alone.ns == 0) return false;
     for (uint32_t i = 0; i < shard->n_voters; i++)
         n += shard->voters[i].v == s->identity.server.v ||
-             peer_heard(s, shard->voters[i]).ns > slot->route->alone.ns;
+             peer_heard(s, shard->voters[i]).ns > gs->route->alone.ns;
     return n <= shard->n_voters / 2;
 }
 
-bool outage_lasts(const struct server *s, const struct slot *slot)
+bool outage_lasts(const struct server *s, const struct group_state *gs)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, slot->group);
+    const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    if (slot->route->leaderless.ns == 0) return false;
+    if (gs->route->leaderless.ns == 0) return false;
     if (s->config.mutant == MUTANT_outage_never)
         return false; /* the simulator's: never, */
     if (s->config.mutant == MUTANT_outage_at_once) return true; /* or at once */
-    return is_long(s, slot) || (shard != NULL && (is_alone(s, slot, shard) ||
-                                                  !outage_has_majority(s, shard)));
+    return is_long(s, gs) ||
+           (shard != NULL && (is_alone(s, gs, shard) || !outage_has_majority(s, shard)));
 }
 
 /* ---- in the log ---- */
@@ -264,7 +263,7 @@ static void note_majority(struct server *s, bool all)
     buf_free(&who);
 }
 
-void outage_turn(struct server *s)
+void outage_on_iteration(struct server *s)
 {
     if (s->now.ns < s->route->looked_at.ns + LOOK_MS * MS_NS) return;
     s->route->awake.ns = awake_since_ns(s);
@@ -272,5 +271,5 @@ void outage_turn(struct server *s)
     /* Before that it takes all for present. */
     const bool knows = s->now.ns >= s->route->awake.ns + silent_ns(s);
     if (s->meta.founded && knows) note_majority(s, note_servers(s));
-    notices_turn(s);
+    notices_on_iteration(s);
 }

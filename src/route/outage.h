@@ -36,14 +36,14 @@ bool outage_is_cut_off(const struct server *s, struct group_id group);
 
 /* Whether there is a leader of this group is looked at whenever a request waits for one, and now and
  * then while it does; the group has answered, or this server's replica of it knows a leader. */
-void outage_look(struct server *s, struct slot *slot);
-void outage_ends(struct server *s, struct slot *slot);
+void outage_look(struct server *s, struct group_state *gs);
+void outage_ends(struct server *s, struct group_state *gs);
 /* A request has waited for a leader in vain for all of its time. */
-void outage_waited(const struct server *s, struct slot *slot);
+void outage_waited(const struct server *s, struct group_state *gs);
 /* This server led it, and most voters have not answered for an election time-out. */
-void outage_deposed(struct server *s, struct slot *slot);
+void outage_deposed(struct server *s, struct group_state *gs);
 /* Whether requests for it wait in vain. */
-bool outage_lasts(const struct server *s, const struct slot *slot);
+bool outage_lasts(const struct server *s, const struct group_state *gs);
 
 /* Now and then: tells in the log which servers are not heard, and what that costs. */
-void outage_turn(struct server *s);
+void outage_on_iteration(struct server *s);

@@ -15,9 +15,9 @@ enum {
 
 /* ---- life ---- */
 
-static struct answer *answer_take(struct server *s)
+static struct pending_reply *answer_take(struct server *s)
 {
-    struct answer *a = s->route->free_answers;
+    struct pending_reply *a = s->route->free_answers;
 
     if (a == NULL) {
         a = mem_zero(s->mem, sizeof *a);
@@ -27,14 +27,14 @@ static struct answer *answer_take(struct server *s)
     s->route->free_answers = a->next;
     s->route->n_free_answers--;
     const struct buf bytes = a->bytes;
-    *a = (struct answer){.bytes = bytes};
+    *a = (struct pending_reply){.bytes = bytes};
     return a;
 }
 
-void answer_free(struct server *s, struct answer *a)
+void pending_reply_free(struct server *s, struct pending_reply *a)
 {
-    check(a->asker == NULL);
-    check(a->gate_next == NULL);
+    check(a->client_ctx == NULL);
+    check(a->condition_next == NULL);
 
     calls_forget(s, a);
     far_drop(&a->far);
@@ -51,10 +51,10 @@ void answer_free(struct server *s, struct answer *a)
     s->route->n_free_answers++;
 }
 
-void answers_free(struct server *s)
+void pending_replies_free(struct server *s)
 {
     while (s->route->free_answers != NULL) {
-        struct answer *a = s->route->free_answers;
+        struct pending_reply *a = s->route->free_answers;
         s->route->free_answers = a->next;
         buf_free(&a->bytes);
         mem_free(s->mem, a, sizeof *a);
@@ -62,17 +62,17 @@ void answers_free(struct server *s)
     s->route->n_free_answers = 0;
 }
 
-static bool mutes(const struct asker *c)
+static bool mutes(const struct client_ctx *c)
 {
     return c->reply_off || c->reply_skip;
 }
 
-static struct answer *append(struct asker *c, enum answer_state state)
+static struct pending_reply *append(struct client_ctx *c, enum pending_reply_state state)
 {
-    struct answer *a = answer_take(c->server);
+    struct pending_reply *a = answer_take(c->server);
 
     a->state = state;
-    a->asker = c;
+    a->client_ctx = c;
     a->mute = mutes(c);
     a->command = c->commands_total;
     if (c->last_answer == NULL)
@@ -80,19 +80,19 @@ static struct answer *append(struct asker *c, enum answer_state state)
     else
         c->last_answer->next = a;
     c->last_answer = a;
-    c->n_filling += state == ANSWER_FILLING;
-    c->n_open += state != ANSWER_READY;
+    c->n_filling += state == PENDING_REPLY_FILLING;
+    c->n_open += state != PENDING_REPLY_READY;
     return a;
 }
 
-struct answer *answer_open(struct asker *c)
+struct pending_reply *pending_reply_open(struct client_ctx *c)
 {
-    return append(c, ANSWER_FILLING);
+    return append(c, PENDING_REPLY_FILLING);
 }
 
-struct answer *answer_for_request(struct server *s, struct request *r)
+struct pending_reply *pending_reply_for_request(struct server *s, struct request *r)
 {
-    struct answer *a = answer_take(s);
+    struct pending_reply *a = answer_take(s);
 
     a->request = r;
     return a;
@@ -100,87 +100,86 @@ struct answer *answer_for_request(struct server *s, struct request *r)
 
 /* ---- filling ---- */
 
-static void count(struct answer *a)
+static void count(struct pending_reply *a)
 {
-    if (a->asker == NULL) return;
-    if (a->mute && a->state == ANSWER_READY) {
+    if (a->client_ctx == NULL) return;
+    if (a->mute && a->state == PENDING_REPLY_READY) {
         a->bytes.len = 0;
         far_drop(&a->far);
     }
-    a->asker->owed_bytes += answer_len(a);
-    a->asker->owed_bytes -= a->counted;
+    a->client_ctx->owed_bytes += answer_len(a);
+    a->client_ctx->owed_bytes -= a->counted;
     a->counted = answer_len(a);
 }
 
 /* The answer leaves the state FILLING. */
-static void filled(struct server *s, struct answer *a)
+static void filled(struct server *s, struct pending_reply *a)
 {
-    struct asker *c = a->asker;
+    struct client_ctx *c = a->client_ctx;
 
-    if (a->state != ANSWER_FILLING || c == NULL) return;
+    if (a->state != PENDING_REPLY_FILLING || c == NULL) return;
     check(c->n_filling > 0);
     c->n_filling--;
     c->asked_bytes -= a->asked;
     a->asked = 0;
-    if (c->choked) asker_touch(s, c);
+    if (c->choked) client_ctx_touch(s, c);
 }
 
-static void closed(struct server *s, struct asker *c)
+static void closed(struct server *s, struct client_ctx *c)
 {
     check(c->n_open > 0);
     c->n_open--;
     if (c->n_open > 0 || !c->draining) return;
     c->draining = false;
-    asker_go_on(s, c);
+    client_ctx_resume(s, c);
 }
 
-static void to_request(struct server *s, struct answer *a, enum outcome o)
+static void to_request(struct server *s, struct pending_reply *a, enum error_code o)
 {
     struct request *r = a->request;
 
     a->request = NULL;
-    request_gate_result(s, r, a, o);
-    answer_free(s, a);
+    request_condition_result(s, r, a, o);
+    pending_reply_free(s, a);
 }
 
-static bool tells_of_outage(const struct answer *a)
+static bool tells_of_outage(const struct pending_reply *a)
 {
     const struct bytes reply = buf_bytes(&a->bytes);
 
-    return outcome_is_reply(OUTCOME_UNCERTAIN, reply) ||
-           outcome_is_reply(OUTCOME_UNCERTAIN_LATE, reply) ||
-           outcome_is_reply(OUTCOME_NOLEADER, reply) ||
-           outcome_is_reply(OUTCOME_NOQUORUM, reply);
+    return error_is_reply(ERROR_UNCERTAIN, reply) ||
+           error_is_reply(ERROR_UNCERTAIN_LATE, reply) ||
+           error_is_reply(ERROR_NOLEADER, reply) || error_is_reply(ERROR_NOQUORUM, reply);
 }
 
-void answer_ready(struct server *s, struct answer *a)
+void pending_reply_ready(struct server *s, struct pending_reply *a)
 {
-    check(a->state != ANSWER_READY);
+    check(a->state != PENDING_REPLY_READY);
 
     if (a->replies == 0) a->replies = 1;
     if (a->request != NULL) {
-        to_request(s, a, OUTCOME_NONE);
+        to_request(s, a, ERROR_NONE);
         return;
     }
     if (a->waits != NULL) calls_ended(s, a);
     filled(s, a);
-    a->state = ANSWER_READY;
-    if (a->asker == NULL) {
+    a->state = PENDING_REPLY_READY;
+    if (a->client_ctx == NULL) {
         if (a->popped.type != ITEM_NONE) /* B3 */
-            pop_unheard(s, a->slot->group, a->popped, buf_bytes(&a->bytes));
-        answer_free(s, a);
+            undo_pop(s, a->gs->group, a->popped, buf_bytes(&a->bytes));
+        pending_reply_free(s, a);
         return;
     }
     a->popped.type = ITEM_NONE;
     a->hangs_up = s->config.limits.hang_up != 0 && tells_of_outage(a);
     count(a);
-    closed(s, a->asker);
-    asker_touch(s, a->asker);
+    closed(s, a->client_ctx);
+    client_ctx_touch(s, a->client_ctx);
 }
 
-void answer_error(struct server *s, struct answer *a, enum outcome o)
+void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
 {
-    check(a->state != ANSWER_READY);
+    check(a->state != PENDING_REPLY_READY);
     check(a->sent == 0);
 
     if (a->request != NULL) {
@@ -192,108 +191,111 @@ void answer_error(struct server *s, struct answer *a, enum outcome o)
     far_drop(&a->far);
     struct reply r = {&a->bytes, 2}; /* errors read the same in both versions */
     for (uint32_t i = 0; i < a->replies; i++)
-        reply_error(&r, outcome_row(o)->text);
-    if (a->state == ANSWER_GATED) calls_failed(s, outcome_row(o)->text, a->replies);
-    answer_ready(s, a);
+        reply_error(&r, error_row(o)->text);
+    if (a->state == PENDING_REPLY_AWAITING)
+        calls_failed(s, error_row(o)->text, a->replies);
+    pending_reply_ready(s, a);
 }
 
 /* ---- replies that need no gate ---- */
 
 /* Whether one more reply may be written behind those of the client's last answer. */
-static bool may_extend(const struct asker *c, const struct answer *a)
+static bool may_extend(const struct client_ctx *c, const struct pending_reply *a)
 {
     return !a->in_flight && a->mute == mutes(c) && a->popped.type == ITEM_NONE &&
            answer_len(a) < ANSWER_EXTEND_BYTES_MAX;
 }
 
-struct reply answer_now(struct asker *c)
+struct reply pending_reply_now(struct client_ctx *c)
 {
-    struct answer *a = c->last_answer;
+    struct pending_reply *a = c->last_answer;
 
-    if (a == NULL || a->state != ANSWER_READY || !may_extend(c, a))
-        a = append(c, ANSWER_READY);
+    if (a == NULL || a->state != PENDING_REPLY_READY || !may_extend(c, a))
+        a = append(c, PENDING_REPLY_READY);
     a->mark = a->bytes.len;
     return (struct reply){&a->bytes, c->resp};
 }
 
-void answer_now_done(struct server *s, struct asker *c)
+void pending_reply_now_done(struct server *s, struct client_ctx *c)
 {
-    struct answer *a = c->last_answer;
+    struct pending_reply *a = c->last_answer;
 
-    check(a != NULL && a->state == ANSWER_READY);
+    check(a != NULL && a->state == PENDING_REPLY_READY);
     a->replies++;
     count(a);
-    asker_touch(s, c);
+    client_ctx_touch(s, c);
 }
 
 /* ---- what no command asked for ---- */
 
-static struct answer *last_ready(const struct asker *c)
+static struct pending_reply *last_ready(const struct client_ctx *c)
 {
-    struct answer *last = NULL;
+    struct pending_reply *last = NULL;
 
     if (c->n_open == 0) return c->last_answer;
-    for (struct answer *a = c->answers; a->state == ANSWER_READY; a = a->next)
+    for (struct pending_reply *a = c->answers; a->state == PENDING_REPLY_READY;
+         a = a->next)
         last = a;
     return last;
 }
 
-uint64_t answers_first_open(const struct asker *c)
+uint64_t pending_replies_first_open(const struct client_ctx *c)
 {
     if (c->n_open == 0) return UINT64_MAX;
-    const struct answer *before = last_ready(c);
+    const struct pending_reply *before = last_ready(c);
     return (before != NULL ? before->next : c->answers)->command;
 }
 
-struct answer *answer_push(struct asker *c)
+struct pending_reply *pending_reply_push(struct client_ctx *c)
 {
-    struct answer *before = last_ready(c);
+    struct pending_reply *before = last_ready(c);
 
     if (before != NULL && !before->in_flight && !before->mute &&
         answer_len(before) < ANSWER_EXTEND_BYTES_MAX)
         return before;
-    struct answer *a = answer_take(c->server);
-    struct answer **at = before != NULL ? &before->next : &c->answers;
-    a->state = ANSWER_READY;
-    a->asker = c;
+    struct pending_reply *a = answer_take(c->server);
+    struct pending_reply **at = before != NULL ? &before->next : &c->answers;
+    a->state = PENDING_REPLY_READY;
+    a->client_ctx = c;
     a->next = *at;
     *at = a;
     if (a->next == NULL) c->last_answer = a;
     return a;
 }
 
-void answer_pushed(struct server *s, struct answer *a)
+void pending_reply_pushed(struct server *s, struct pending_reply *a)
 {
     a->replies++;
     count(a);
-    asker_touch(s, a->asker);
+    client_ctx_touch(s, a->client_ctx);
 }
 
 /* ---- gates ---- */
 
 /* Returns true if another reply for `slot` may share the gate of `a`, which is GATED. */
-static bool may_share_gate(const struct server *s, const struct answer *a,
-                           const struct slot *slot)
+static bool may_share_condition(const struct server *s, const struct pending_reply *a,
+                                const struct group_state *gs)
 {
-    return a->slot == slot &&
-           (a->gated_at.ns == s->now.ns || s->config.mutant == MUTANT_reply_joins_older);
+    return a->gs == gs && (a->awaiting_at.ns == s->now.ns ||
+                           s->config.mutant == MUTANT_reply_joins_older);
 }
 
-struct answer *answer_for_gate(struct asker *c, struct slot *slot)
+struct pending_reply *pending_reply_for_condition(struct client_ctx *c,
+                                                  struct group_state *gs)
 {
-    struct answer *a = c->last_answer;
+    struct pending_reply *a = c->last_answer;
 
-    if (a == NULL || a->state == ANSWER_FILLING || !may_extend(c, a) ||
-        (a->state == ANSWER_GATED && !may_share_gate(c->server, a, slot)))
-        a = append(c, ANSWER_FILLING);
+    if (a == NULL || a->state == PENDING_REPLY_FILLING || !may_extend(c, a) ||
+        (a->state == PENDING_REPLY_AWAITING && !may_share_condition(c->server, a, gs)))
+        a = append(c, PENDING_REPLY_FILLING);
     a->mark = a->bytes.len;
     return a;
 }
 
 /* The reply just written can't share the fate of those before it. */
-static struct answer *split(struct answer *a)
+static struct pending_reply *split(struct pending_reply *a)
 {
-    struct answer *next = append(a->asker, ANSWER_FILLING);
+    struct pending_reply *next = append(a->client_ctx, PENDING_REPLY_FILLING);
 
     check(a->mark <= a->bytes.len);
     buf_put(&next->bytes, a->bytes.at + a->mark, a->bytes.len - a->mark);
@@ -308,64 +310,69 @@ static struct answer *split(struct answer *a)
     return next;
 }
 
-static enum shard_gate_state gate_state(const struct slot *slot,
-                                        const struct shard_gate *gate)
+static enum shard_condition_state condition_state(
+    const struct group_state *gs, const struct shard_reply_condition *condition)
 {
-    if (gate->term.v == 0) return GATE_OPEN;
-    return slot->shard == NULL ? GATE_LOST : shard_gate(slot->shard, gate);
+    if (condition->term.v == 0) return CONDITION_MET;
+    return gs->shard == NULL ? CONDITION_LOST
+                             : shard_reply_condition(gs->shard, condition);
 }
 
 /* A gate that will not open: `unsure` is what a write is answered, `no` anything else. */
-static void refuse(struct server *s, struct answer *a, enum outcome unsure,
-                   enum outcome no)
+static void refuse(struct server *s, struct pending_reply *a, enum error_code unsure,
+                   enum error_code no)
 {
-    if (a->gate.wrote) s->stats.uncertain += a->replies;
-    if (a->gate.wrote && a->asker != NULL) asker_doubt(a->asker);
-    answer_error(s, a, a->gate.wrote ? unsure : no);
+    if (a->condition.wrote) s->stats.uncertain += a->replies;
+    if (a->condition.wrote && a->client_ctx != NULL)
+        client_ctx_note_uncertain(a->client_ctx);
+    pending_reply_error(s, a, a->condition.wrote ? unsure : no);
 }
 
-static void lost(struct server *s, struct answer *a)
+static void lost(struct server *s, struct pending_reply *a)
 {
-    refuse(s, a, OUTCOME_UNCERTAIN, OUTCOME_NOLEADER);
+    refuse(s, a, ERROR_UNCERTAIN, ERROR_NOLEADER);
 }
 
 /* The client has seen what this answer tells it. */
-static void note(struct answer *a, const struct slot *slot, const struct shard_gate *gate)
+static void note(struct pending_reply *a, const struct group_state *gs,
+                 const struct shard_reply_condition *condition)
 {
-    if (a->asker == NULL || gate->saw.v == 0 || slot->shard == NULL) return;
-    asker_note(a->asker, slot->group, shard_position_at(slot->shard, gate->saw),
-               gate->wrote);
+    if (a->client_ctx == NULL || condition->saw.v == 0 || gs->shard == NULL) return;
+    client_ctx_note(a->client_ctx, gs->group,
+                    shard_position_at(gs->shard, condition->saw), condition->wrote);
 }
 
-static void gate_begin(struct server *s, struct answer *a, struct slot *slot,
-                       const struct shard_gate *gate, enum shard_gate_state state)
+static void condition_begin(struct server *s, struct pending_reply *a,
+                            struct group_state *gs,
+                            const struct shard_reply_condition *condition,
+                            enum shard_condition_state state)
 {
-    a->gate = *gate;
+    a->condition = *condition;
     a->replies = 1;
-    if (state == GATE_OPEN) {
-        note(a, slot, gate);
-        answer_ready(s, a);
+    if (state == CONDITION_MET) {
+        note(a, gs, condition);
+        pending_reply_ready(s, a);
         return;
     }
-    if (state == GATE_LOST) {
+    if (state == CONDITION_LOST) {
         lost(s, a);
         return;
     }
     filled(s, a);
-    a->state = ANSWER_GATED;
-    a->slot = slot;
-    a->gated_at = s->now;
-    a->deadline = server_deadline(s, gate->ahead_bytes);
-    a->gate_next = NULL;
-    slot_watch(s, slot);
-    if (slot->route->gated == NULL) slot->route->gated_end = &slot->route->gated;
-    *slot->route->gated_end = a;
-    slot->route->gated_end = &a->gate_next;
+    a->state = PENDING_REPLY_AWAITING;
+    a->gs = gs;
+    a->awaiting_at = s->now;
+    a->deadline = server_deadline(s, condition->ahead_bytes);
+    a->condition_next = NULL;
+    group_state_watch(s, gs);
+    if (gs->route->awaiting == NULL) gs->route->awaiting_end = &gs->route->awaiting;
+    *gs->route->awaiting_end = a;
+    gs->route->awaiting_end = &a->condition_next;
     count(a);
 }
 
 /* Messages of the request just evaluated wait for what it wrote. */
-static void hold_said(struct server *s, struct answer *a)
+static void hold_said(struct server *s, struct pending_reply *a)
 {
     struct buf *said = &s->route->said;
 
@@ -377,103 +384,111 @@ static void hold_said(struct server *s, struct answer *a)
 
 /* Returns whether this MODE paxos read must wait for an earlier read of its connection.  That can be so
  * even if it is confirmed immediately, as it is in a shard with one replica. */
-static bool follows_open_read(const struct answer *a)
+static bool follows_open_read(const struct pending_reply *a)
 {
     const struct request *r = a->request;
 
-    return UNLIKELY(r != NULL) && r->state == REQUEST_ASKS && !lane_is_first(r);
+    return UNLIKELY(r != NULL) && r->state == REQUEST_ASKS && !request_queue_is_first(r);
 }
 
-void answer_gate(struct server *s, struct answer *a, struct slot *slot,
-                 const struct shard_gate *gate)
+void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_state *gs,
+                        const struct shard_reply_condition *condition)
 {
-    const enum shard_gate_state state = follows_open_read(a) ? GATE_WAITS
-                                                             : gate_state(slot, gate);
-    if (state == GATE_OPEN) route_publish(s);
-    if (state == GATE_LOST) s->route->said.len = 0;
+    const enum shard_condition_state state = follows_open_read(a)
+                                                 ? CONDITION_PENDING
+                                                 : condition_state(gs, condition);
+    if (state == CONDITION_MET) route_publish(s);
+    if (state == CONDITION_LOST) s->route->said.len = 0;
 
-    if (gate->agreed && state != GATE_WAITS) shard_gate_end(slot->shard, gate);
-    if (a->state == ANSWER_READY && state == GATE_OPEN) {
+    if (condition->agreed && state != CONDITION_PENDING)
+        shard_condition_end(gs->shard, condition);
+    if (a->state == PENDING_REPLY_READY && state == CONDITION_MET) {
         a->replies++;
         count(a);
-        asker_touch(s, a->asker);
-        note(a, slot, gate);
+        client_ctx_touch(s, a->client_ctx);
+        note(a, gs, condition);
         return;
     }
-    if (a->state == ANSWER_GATED && state != GATE_LOST && !gate->agreed &&
-        !a->gate.agreed && (gate->term.v == 0 || gate->term.v == a->gate.term.v)) {
-        if (gate->index.v > a->gate.index.v) a->gate.index = gate->index;
-        if (gate->round > a->gate.round) a->gate.round = gate->round;
-        if (gate->saw.v > a->gate.saw.v) a->gate.saw = gate->saw;
-        a->gate.wrote |= gate->wrote;
-        if (gate->ahead_bytes >= BLOCK_BYTES_MIN)
-            a->deadline = server_deadline(s, gate->ahead_bytes);
-        if (state == GATE_WAITS) hold_said(s, a);
+    if (a->state == PENDING_REPLY_AWAITING && state != CONDITION_LOST &&
+        !condition->agreed && !a->condition.agreed &&
+        (condition->term.v == 0 || condition->term.v == a->condition.term.v)) {
+        if (condition->index.v > a->condition.index.v)
+            a->condition.index = condition->index;
+        if (condition->round > a->condition.round) a->condition.round = condition->round;
+        if (condition->saw.v > a->condition.saw.v) a->condition.saw = condition->saw;
+        a->condition.wrote |= condition->wrote;
+        if (condition->ahead_bytes >= BLOCK_BYTES_MIN)
+            a->deadline = server_deadline(s, condition->ahead_bytes);
+        if (state == CONDITION_PENDING) hold_said(s, a);
         a->replies++;
         count(a);
         return;
     }
-    if (a->state != ANSWER_FILLING) a = split(a);
-    if (state == GATE_WAITS) hold_said(s, a);
-    gate_begin(s, a, slot, gate, state);
+    if (a->state != PENDING_REPLY_FILLING) a = split(a);
+    if (state == CONDITION_PENDING) hold_said(s, a);
+    condition_begin(s, a, gs, condition, state);
 }
 
 /* Out of the slot's list, in which `at` points to it. */
-static struct answer *gate_take(struct slot *slot, struct answer **at)
+static struct pending_reply *condition_take(struct group_state *gs,
+                                            struct pending_reply **at)
 {
-    struct answer *a = *at;
+    struct pending_reply *a = *at;
 
-    *at = a->gate_next;
-    if (*at == NULL) slot->route->gated_end = at;
-    a->gate_next = NULL;
-    if (a->gate.agreed && slot->shard != NULL) shard_gate_end(slot->shard, &a->gate);
+    *at = a->condition_next;
+    if (*at == NULL) gs->route->awaiting_end = at;
+    a->condition_next = NULL;
+    if (a->condition.agreed && gs->shard != NULL)
+        shard_condition_end(gs->shard, &a->condition);
     return a;
 }
 
 /* Returns the state of a GATED answer.  In MODE paxos, the reads of one connection may be confirmed in any
  * order, but they finish in order: if a read must be evaluated again, so must all later ones, or the client
  * would see a newer state before an older one. */
-static enum shard_gate_state gated_state(const struct answer *a, const struct slot *slot)
+static enum shard_condition_state awaiting_state(const struct pending_reply *a,
+                                                 const struct group_state *gs)
 {
     const struct request *r = a->request;
 
-    if (r != NULL && r->state == REQUEST_ASKS && slot->shard != NULL) {
-        if (r->early) return GATE_OPEN; /* request_gate_result() discards the reply. */
-        if (follows_open_read(a)) return GATE_WAITS;
+    if (r != NULL && r->state == REQUEST_ASKS && gs->shard != NULL) {
+        if (r->early)
+            return CONDITION_MET; /* request_condition_result() discards the reply. */
+        if (follows_open_read(a)) return CONDITION_PENDING;
     }
-    return gate_state(slot, &a->gate);
+    return condition_state(gs, &a->condition);
 }
 
-void answers_check(struct server *s, struct slot *slot)
+void pending_replies_check(struct server *s, struct group_state *gs)
 {
-    struct answer **at = &slot->route->gated;
+    struct pending_reply **at = &gs->route->awaiting;
 
     while (*at != NULL) {
-        const enum shard_gate_state state = gated_state(*at, slot);
-        if (state == GATE_WAITS) {
-            at = &(*at)->gate_next;
+        const enum shard_condition_state state = awaiting_state(*at, gs);
+        if (state == CONDITION_PENDING) {
+            at = &(*at)->condition_next;
             continue;
         }
-        struct answer *a = gate_take(slot, at);
-        if (state == GATE_LOST) {
+        struct pending_reply *a = condition_take(gs, at);
+        if (state == CONDITION_LOST) {
             lost(s, a);
             continue;
         }
-        note(a, slot, &a->gate);
+        note(a, gs, &a->condition);
         if (a->said.len > 0) s->route->publish(s, buf_bytes(&a->said));
-        answer_ready(s, a);
+        pending_reply_ready(s, a);
     }
 }
 
-void answers_expire(struct server *s, struct slot *slot)
+void pending_replies_expire(struct server *s, struct group_state *gs)
 {
-    struct answer **at = &slot->route->gated;
+    struct pending_reply **at = &gs->route->awaiting;
 
     while (*at != NULL) {
         if ((*at)->deadline.ns > s->now.ns) {
-            at = &(*at)->gate_next;
+            at = &(*at)->condition_next;
             continue;
         }
-        refuse(s, gate_take(slot, at), OUTCOME_UNCERTAIN_LATE, OUTCOME_NOQUORUM);
+        refuse(s, condition_take(gs, at), ERROR_UNCERTAIN_LATE, ERROR_NOQUORUM);
     }
 }

@@ -2,14 +2,14 @@
 /* answer - the answers owed to a client or another asker: their order, their gates, and
  * what it has seen.
  *
- *     struct reply r = answer_now(asker);            an answer that is known now
+ *     struct reply r = pending_reply_now(asker);            an answer that is known now
  *     reply_bulk(&r, value);
- *     answer_now_done(s, asker);
+ *     pending_reply_now_done(s, asker);
  *
- *     struct answer *a = answer_open(asker);         one that comes later: it keeps its place
+ *     struct pending_reply *a = pending_reply_open(asker);         one that comes later: it keeps its place
  *     ...
  *     reply_int(&(struct reply){&a->bytes, asker->resp}, n);
- *     answer_ready(s, a);
+ *     pending_reply_ready(s, a);
  *
  * A1  answers leave in the order of the requests
  * A2  an answer is filled once: by evaluation, by a reply from elsewhere, or by an error
@@ -24,18 +24,18 @@
 #include "resp/reply.h"
 #include "wire/frame.h"
 
-struct asker;
+struct client_ctx;
 struct request;
 
-enum answer_state {
-    ANSWER_FILLING = 0, /* no bytes yet: a request or fan-out will fill it */
-    ANSWER_GATED,       /* bytes are there, the gate is not open yet; replies of the same
+enum pending_reply_state {
+    PENDING_REPLY_FILLING = 0, /* no bytes yet: a request or fan-out will fill it */
+    PENDING_REPLY_AWAITING, /* bytes are there, the gate is not open yet; replies of the same
                          * event loop iteration may be appended to the client's last one */
-    ANSWER_READY,       /* may leave */
+    PENDING_REPLY_READY,    /* may leave */
 };
 
-struct answer {
-    enum answer_state state;
+struct pending_reply {
+    enum pending_reply_state state;
     uint32_t replies; /* how many replies the bytes are; an error replaces each */
     struct buf bytes;
     struct far far;   /* a large value that belongs into them */
@@ -43,33 +43,34 @@ struct answer {
     uint64_t given;   /* to the world, with the SEND that is under way */
     uint64_t counted; /* of bytes, in client->owed_bytes */
     uint64_t asked;   /* bytes of its request, in client->asked_bytes while FILLING */
-    uint64_t mark;    /* where the reply being written begins: answer_for_gate() */
+    uint64_t
+        mark; /* where the reply being written begins: pending_reply_for_condition() */
     uint64_t command; /* the first that it answers, by its client's commands_total */
     bool mute;        /* CLIENT REPLY: the client is not told */
     bool hangs_up;    /* READY, and never sent: the connection ends here */
     bool in_flight;   /* given to the world in a SEND: may not be grown or moved */
-    struct shard_gate gate;
-    struct slot *slot;        /* of the gate */
-    struct answer *gate_next; /* in slot->gated */
-    struct instant deadline;  /* of the gate */
-    struct instant gated_at;  /* when it became GATED */
+    struct shard_reply_condition condition;
+    struct group_state *gs;               /* of the gate */
+    struct pending_reply *condition_next; /* in slot->gated */
+    struct instant deadline;              /* of the gate */
+    struct instant awaiting_at;           /* when it became GATED */
     /* The one that is owed the answer; exactly one of these. */
-    struct asker *asker; /* in its answers list */
+    struct client_ctx *client_ctx; /* in its answers list */
     struct request
         *request; /* gives what it evaluated back to the request's own origin */
     struct call_wait *waits; /* the calls that it answers, until it is READY: calls.c */
     struct request *pending; /* of this client, which is to give it; NULL: none */
     struct buf said;         /* GATED: messages that leave when the gate opens */
     struct popped popped;    /* GATED: put back if the client goes meanwhile */
-    struct answer *next;     /* of the same client, in order */
-    bool orphan;             /* the client has gone: free it when nothing points to it */
+    struct pending_reply *next; /* of the same client, in order */
+    bool orphan; /* the client has gone: free it when nothing points to it */
 };
 
 /* ---- who asks ---- */
 
 enum { CLIENT_NAME_MAX = 64, CLIENTS_EXTRA_MAX = 16 };
 
-struct asker_seen { /* of this client in one group, by what it was told */
+struct client_ctx_seen { /* of this client in one group, by what it was told */
     struct group_id group;
     struct shard_position seen;  /* written or read: the newest; index 0: nothing */
     struct shard_position wrote; /* index 0: nothing */
@@ -86,7 +87,7 @@ enum client_shown {
 };
 
 /* A client as the answers to it see it.  Its room embeds one in struct client. */
-struct asker {
+struct client_ctx {
     struct server *server;
     struct conn_id conn;
     uint64_t number; /* CLIENT ID */
@@ -106,7 +107,7 @@ struct asker {
     uint64_t nodes_asked; /* commands_total at its last CLUSTER NODES */
     bool reads_names;     /* there: admin/cluster.c */
 
-    struct answer *answers, *last_answer;
+    struct pending_reply *answers, *last_answer;
     uint32_t n_filling;   /* answers that are FILLING */
     uint32_t n_open;      /* answers that are not READY: their content is not known yet */
     uint64_t asked_bytes; /* of their requests */
@@ -116,8 +117,9 @@ struct asker {
     uint64_t routed; /* version of the meta view by which its last one was routed */
     uint64_t
         none_older; /* no request of it is out that an older map of keyspaces routed */
-    struct lane *lanes; /* of groups of which something is not answered */
-    struct asker_seen *positions;
+    struct request_queue
+        *request_queues; /* of groups of which something is not answered */
+    struct client_ctx_seen *positions;
     uint32_t n_positions, positions_cap;
     /* If the last write may have ended UNCERTAIN: commands_total at that time.  Else 0. */
     uint64_t uncertain_at;
@@ -127,8 +129,8 @@ struct asker {
     bool watches_apart;          /* they lie in other groups, too */
 
     /* CLIENT REQUEST: the id of the next command, or of the EXEC of a MULTI. */
-    uint8_t once[FORWARD_ONCE_MAX];
-    uint8_t once_len;
+    uint8_t dedup[FORWARD_DEDUP_MAX];
+    uint8_t dedup_len;
 
     const struct command *last_command;
     struct instant told_began; /* calls.c: of the newest that waited and was told */
@@ -143,82 +145,93 @@ struct asker {
 
     struct listener *listeners; /* pubsub/pubsub.h */
     uint32_t n_listens[CHANNEL_KINDS];
-    struct tracker *tracker;    /* pubsub/tracking.h; NULL: it has no cache */
-    bool is_target;             /* of a tracker's REDIRECT, now or earlier */
-    struct answer *held_pushes; /* collects messages until EXEC has replied; or NULL */
-    bool overrun;               /* a message had no room: it is to be disconnected */
+    struct tracker *tracker; /* pubsub/tracking.h; NULL: it has no cache */
+    bool is_target;          /* of a tracker's REDIRECT, now or earlier */
+    struct pending_reply
+        *held_pushes; /* collects messages until EXEC has replied; or NULL */
+    bool overrun;     /* a message had no room: it is to be disconnected */
 
     bool dirty;    /* in server->route->dirty */
     bool going_on; /* in server->route->going_on: more to parse in the next turn */
-    struct asker *dirty_next, *going_next;
+    struct client_ctx *dirty_next, *going_next;
 };
 
 /* ---- answers ---- */
 
-struct answer *answer_open(struct asker *c); /* a new FILLING one, last in order */
+struct pending_reply *pending_reply_open(
+    struct client_ctx *c); /* a new FILLING one, last in order */
 /* A FILLING one whose owner is a request (FROM_PEER, FROM_TASK, FROM_SERVER); in no list.
- * When its gate ends request_gate_result() is called, and then it is freed by pending_reply.c. */
-struct answer *answer_for_request(struct server *s, struct request *r);
+ * When its gate ends request_condition_result() is called, and then it is freed by pending_reply.c. */
+struct pending_reply *pending_reply_for_request(struct server *s, struct request *r);
 /* These fill an answer.  A client's leaves in its turn, an orphan is freed; a request's goes
- * to request_gate_result() before they return. */
-void answer_error(struct server *s, struct answer *a, enum outcome o); /* fills it */
-void answer_ready(struct server *s, struct answer *a);
+ * to request_condition_result() before they return. */
+void pending_reply_error(struct server *s, struct pending_reply *a,
+                         enum error_code o); /* fills it */
+void pending_reply_ready(struct server *s, struct pending_reply *a);
 /* Where a reply that needs no gate is written now: a READY or fresh last answer. */
-struct reply answer_now(struct asker *c);
-void answer_now_done(struct server *s, struct asker *c); /* one reply was written */
+struct reply pending_reply_now(struct client_ctx *c);
+void pending_reply_now_done(struct server *s,
+                            struct client_ctx *c); /* one reply was written */
 /* Where something is written that answers no command: before the first answer that is not there yet. */
-struct answer *answer_push(struct asker *c);
-void answer_pushed(struct server *s, struct answer *a);
+struct pending_reply *pending_reply_push(struct client_ctx *c);
+void pending_reply_pushed(struct server *s, struct pending_reply *a);
 /* The first command whose answer a push would pass; UINT64_MAX: none. */
-uint64_t answers_first_open(const struct asker *c);
+uint64_t pending_replies_first_open(const struct client_ctx *c);
 /* Where shard_run() writes: the client's last answer when one more reply may be appended to
- * it (READY, or gated on the same slot in this iteration), else a new FILLING one.  Then answer_gate(), or,
+ * it (READY, or gated on the same slot in this iteration), else a new FILLING one.  Then pending_reply_hold(), or,
  * if nothing was written: a FILLING one is the caller's to fill later, of any other state
- * it is left as it is (take answer_open() for a request). */
-struct answer *answer_for_gate(struct asker *c, struct slot *slot);
+ * it is left as it is (take pending_reply_open() for a request). */
+struct pending_reply *pending_reply_for_condition(struct client_ctx *c,
+                                                  struct group_state *gs);
 /* One reply was written behind `gate`.  An open gate makes the answer READY at once (a
- * request's: request_gate_result() is called before this returns). */
-void answer_gate(struct server *s, struct answer *a, struct slot *slot,
-                 const struct shard_gate *gate);
-void answers_check(struct server *s,
-                   struct slot *slot); /* gates that opened or were lost */
-void answers_expire(struct server *s, struct slot *slot); /* gates past their deadline */
-void answer_free(struct server *s, struct answer *a);
-static inline uint64_t answer_len(const struct answer *a)
+ * request's: request_condition_result() is called before this returns). */
+void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_state *gs,
+                        const struct shard_reply_condition *condition);
+void pending_replies_check(struct server *s,
+                           struct group_state *gs); /* gates that opened or were lost */
+void pending_replies_expire(struct server *s,
+                            struct group_state *gs); /* gates past their deadline */
+void pending_reply_free(struct server *s, struct pending_reply *a);
+static inline uint64_t answer_len(const struct pending_reply *a)
 {
     return a->bytes.len + a->far.len;
 }
 
-void answers_free(struct server *s); /* those kept for use again */
+void pending_replies_free(struct server *s); /* those kept for use again */
 
 /* ---- client_ctx_reply.c: the whole answer to the command that was just sent ---- */
 /* An error also breaks a MULTI that is being queued. */
-void asker_error(struct server *s, struct asker *c, const char *text);
-void asker_plain_error(struct server *s, struct asker *c, const char *text);
-void asker_outcome(struct server *s, struct asker *c, enum outcome o);
-void asker_simple(struct server *s, struct asker *c, const char *text); /* "+OK" */
+void client_ctx_error(struct server *s, struct client_ctx *c, const char *text);
+void client_ctx_plain_error(struct server *s, struct client_ctx *c, const char *text);
+void client_ctx_error_code(struct server *s, struct client_ctx *c, enum error_code o);
+void client_ctx_simple(struct server *s, struct client_ctx *c,
+                       const char *text); /* "+OK" */
 
 /* ---- client_ctx.c ---- */
-void asker_touch(struct server *s, struct asker *c); /* flush at the end of this turn */
-void asker_go_on(struct server *s, struct asker *c); /* in the next turn, if it may */
+void client_ctx_touch(struct server *s,
+                      struct client_ctx *c); /* flush at the end of this turn */
+void client_ctx_resume(struct server *s,
+                       struct client_ctx *c); /* in the next turn, if it may */
 
 /* ---- seen.c ---- */
-void asker_note(struct asker *c, struct group_id group, struct shard_position seen,
-                bool wrote); /* perhaps */
+void client_ctx_note(struct client_ctx *c, struct group_id group,
+                     struct shard_position seen, bool wrote); /* perhaps */
 /* Records that a write ended UNCERTAIN.  WAIT replies 0 until a later write is acknowledged. */
-void asker_doubt(struct asker *c);
-void asker_forget_seen(struct asker *c); /* but not what it wrote: WAIT */
+void client_ctx_note_uncertain(struct client_ctx *c);
+void client_ctx_forget_seen(struct client_ctx *c); /* but not what it wrote: WAIT */
 /* Called after a LOST reply.  Outside a session, a MODE multi connection reports the loss once
  * and then continues with the data that exists. */
-void asker_forget_lost(struct asker *c, struct group_id group);
-struct shard_position asker_position(const struct asker *c, struct group_id group);
-bool asker_in_session(const struct asker *c, struct group_id group);
-struct shard_position asker_must_see(const struct asker *c, struct group_id group);
-static inline struct bytes asker_once(const struct asker *c)
+void client_ctx_forget_lost(struct client_ctx *c, struct group_id group);
+struct shard_position client_ctx_position(const struct client_ctx *c,
+                                          struct group_id group);
+bool client_ctx_in_session(const struct client_ctx *c, struct group_id group);
+struct shard_position client_ctx_must_see(const struct client_ctx *c,
+                                          struct group_id group);
+static inline struct bytes client_ctx_dedup(const struct client_ctx *c)
 {
-    return (struct bytes){c->once, c->once_len};
+    return (struct bytes){c->dedup, c->dedup_len};
 }
 
 /* The client has gone before it heard this reply: disconnect_undo.c. */
-void pop_unheard(struct server *s, struct group_id group, struct popped from,
-                 struct bytes reply);
+void undo_pop(struct server *s, struct group_id group, struct popped from,
+              struct bytes reply);

@@ -28,27 +28,28 @@ static struct access access_of(struct server *s, const struct request *r)
 }
 
 /* Starts to acquire the hash slot of a key.  Returns false if the slot is contended. */
-static bool acquire(struct server *s, struct slot *slot, struct bytes key)
+static bool acquire(struct server *s, struct group_state *gs, struct bytes key)
 {
     if (s->config.mutant == MUTANT_paxos_no_prefetch) return true;
-    slot_touch(s, slot);
-    return shard_prefetch(slot->shard, key, s->now);
+    group_state_touch(s, gs);
+    return shard_prefetch(gs->shard, key, s->now);
 }
 
 /* Marks the requests between the previous write and `write` as logged, including that previous write: it may
  * turn out to change nothing, and would then be confirmed like a read. */
-static void log_earlier(struct server *s, struct slot *slot, const struct request *write)
+static void log_earlier(struct server *s, struct group_state *gs,
+                        const struct request *write)
 {
     for (struct request *r = write->before;
          r != NULL && r->state == REQUEST_WAITING && !r->logged; r = r->before) {
         const struct access access = access_of(s, r);
         if (access.key.at == NULL) return;
-        r->logged = access.writes || acquire(s, slot, access.key);
+        r->logged = access.writes || acquire(s, gs, access.key);
         if (access.writes) return;
     }
 }
 
-void prefetch_queued(struct server *s, struct slot *slot, struct request *r)
+void prefetch_queued(struct server *s, struct group_state *gs, struct request *r)
 {
     const struct access access = access_of(s, r);
 
@@ -56,6 +57,6 @@ void prefetch_queued(struct server *s, struct slot *slot, struct request *r)
     /* A forwarded request counts as a write until it is decoded.  Reads may run concurrently. */
     if (r->origin == FROM_PEER) r->reads_only = !access.writes;
     if (!access.writes) return;
-    log_earlier(s, slot, r);
-    (void)acquire(s, slot, access.key);
+    log_earlier(s, gs, r);
+    (void)acquire(s, gs, access.key);
 }

@@ -16,4 +16,4 @@
 #include "route/request.h"
 
 /* Prepares the execution of `r`, which has just been queued for a MODE paxos replica on this server. */
-void prefetch_queued(struct server *s, struct slot *slot, struct request *r);
+void prefetch_queued(struct server *s, struct group_state *gs, struct request *r);

@@ -7,7 +7,7 @@
 
 enum { DEFERRED_BYTES_MAX = 1 << 20 };
 
-bool publish_blocks(struct server *s, struct asker *c, const struct command *command)
+bool publish_blocks(struct server *s, struct client_ctx *c, const struct command *command)
 {
     if (c->n_open == 0) {
         publish_deferred(s, c);
@@ -21,7 +21,7 @@ bool publish_blocks(struct server *s, struct asker *c, const struct command *com
            (!(command->flags & CF_SHARD) && command->id != COMMAND_PING);
 }
 
-void publish_in_order(struct server *s, struct asker *c)
+void publish_in_order(struct server *s, struct client_ctx *c)
 {
     struct buf *message = &s->route->said;
 
@@ -36,10 +36,10 @@ void publish_in_order(struct server *s, struct asker *c)
     message->len = 0;
 }
 
-void publish_deferred(struct server *s, struct asker *c)
+void publish_deferred(struct server *s, struct client_ctx *c)
 {
     if (c->deferred.len == 0) return;
-    const uint64_t first_open = answers_first_open(c);
+    const uint64_t first_open = pending_replies_first_open(c);
     struct cursor in = cursor_of(buf_bytes(&c->deferred));
     size_t sent = 0;
     uint64_t number;

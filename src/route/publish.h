@@ -12,8 +12,9 @@
 
 /* Returns true if the next command of a client with deferred messages must wait for the earlier commands:
  * either the command is a PUBLISH and the queue is full, or it could overtake a deferred message. */
-bool publish_blocks(struct server *s, struct asker *c, const struct command *command);
+bool publish_blocks(struct server *s, struct client_ctx *c,
+                    const struct command *command);
 /* Sends the message of the command just executed, if it has one, or defers it. */
-void publish_in_order(struct server *s, struct asker *c);
+void publish_in_order(struct server *s, struct client_ctx *c);
 /* Sends the deferred messages whose earlier commands have finished. */
-void publish_deferred(struct server *s, struct asker *c);
+void publish_deferred(struct server *s, struct client_ctx *c);

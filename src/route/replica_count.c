@@ -38,15 +38,15 @@ struct copies_poll {
 static struct replica_report own_report(const struct server *s, struct group_id group,
                                         const struct shard_position *position)
 {
-    const struct slot *slot = server_slot_find(s, group);
+    const struct group_state *gs = server_group_state_find(s, group);
     struct replica_report report = {.synced = wal_durable(s->wal)};
 
-    if (slot == NULL || slot->shard == NULL) return report;
-    const enum shard_position_state state = shard_logged(slot->shard, position,
+    if (gs == NULL || gs->shard == NULL) return report;
+    const enum shard_position_state state = shard_logged(gs->shard, position,
                                                          &report.end);
     if (state == POSITION_HERE) report.flags |= HAS_WRITE;
-    if (shard_leads(slot->shard)) report.flags |= LEADS;
-    if (shard_leads(slot->shard) && state == POSITION_LOST) report.flags |= LOST_WRITE;
+    if (shard_leads(gs->shard)) report.flags |= LEADS;
+    if (shard_leads(gs->shard) && state == POSITION_LOST) report.flags |= LOST_WRITE;
     return report;
 }
 

@@ -17,8 +17,8 @@
 static struct shard_position position_of(const struct request *r)
 {
     if (r->origin == FROM_PEER || r->position.index.v != 0) return r->position;
-    const struct asker *c = request_reader(r);
-    return c == NULL ? (struct shard_position){0} : asker_must_see(c, r->group);
+    const struct client_ctx *c = request_reader(r);
+    return c == NULL ? (struct shard_position){0} : client_ctx_must_see(c, r->group);
 }
 
 /* ---- evaluation of a prepared request at the leader ---- */
@@ -31,16 +31,17 @@ static bool may_come_back(const struct server *s, const struct request *r)
     return policy != NULL && policy->mode == MODE_PAXOS;
 }
 
-static struct answer *own_answer(struct server *s, struct request *r)
+static struct pending_reply *own_answer(struct server *s, struct request *r)
 {
-    return r->origin == FROM_CLIENT && !may_come_back(s, r) ? r->answer
-                                                            : answer_for_request(s, r);
+    return r->origin == FROM_CLIENT && !may_come_back(s, r)
+               ? r->answer
+               : pending_reply_for_request(s, r);
 }
 
-static enum shard_refusal run_wait(struct server *s, struct slot *slot, struct request *r,
-                                   struct forward f)
+static enum shard_refusal run_wait(struct server *s, struct group_state *gs,
+                                   struct request *r, struct forward f)
 {
-    if (!shard_leads(slot->shard)) return SHARD_NOT_LEADER;
+    if (!shard_leads(gs->shard)) return SHARD_NOT_LEADER;
     const struct shard_position wrote = position_of(r);
     struct forward_watch w;
     struct bytes args[3];
@@ -52,7 +53,7 @@ static enum shard_refusal run_wait(struct server *s, struct slot *slot, struct r
     if (!parse_i64(args[1], &copies) || !parse_i64(args[2], &ms)) return SHARD_NOT_LEADER;
 
     /* Where it was, another leader's log may have something else, and copies of that. */
-    switch (shard_position(slot->shard, &wrote)) {
+    switch (shard_position(gs->shard, &wrote)) {
     case POSITION_LOST: return SHARD_LOST;
     case POSITION_AHEAD: return SHARD_BEHIND;
     case POSITION_HERE: break;
@@ -67,53 +68,53 @@ static enum shard_refusal run_wait(struct server *s, struct slot *slot, struct r
     r->deadline.ns = s->now.ns + wait_ms * MS_NS;
     heap_remove(&s->route->timers, &r->timer);
     r->target = s->identity.server;
-    r->term = shard_term(slot->shard);
-    if (shard_copies(slot->shard, &wrote) < r->copies) shard_hurry(slot->shard);
+    r->term = shard_term(gs->shard);
+    if (shard_copies(gs->shard, &wrote) < r->copies) shard_hurry(gs->shard);
     request_enter(s, r, REQUEST_COPIES);
-    slot_touch(s, slot);
+    group_state_touch(s, gs);
     return SHARD_TAKEN;
 }
 
 /* True: it is done, and r is freed. */
-static bool lead_turn(struct server *s, const struct slot *slot, struct request *r)
+static bool lead_turn(struct server *s, const struct group_state *gs, struct request *r)
 {
     struct buf bytes = buf_new(s->mem);
     struct reply reply = {&bytes, 2};
-    const bool ended = lead_look(s, slot, r->target, r->term, &reply) == LEAD_ENDED;
+    const bool ended = lead_look(s, gs, r->target, r->term, &reply) == LEAD_ENDED;
     const struct forward_reply done = {.status = FORWARD_DONE,
                                        .bytes = buf_bytes(&bytes)};
 
-    if (ended) request_finish(s, r, &done, OUTCOME_NONE);
+    if (ended) request_finish(s, r, &done, ERROR_NONE);
     buf_free(&bytes);
     return ended;
 }
 
-static enum shard_refusal run_lead(struct server *s, struct slot *slot, struct request *r,
-                                   struct forward f)
+static enum shard_refusal run_lead(struct server *s, struct group_state *gs,
+                                   struct request *r, struct forward f)
 {
     struct server_id to;
 
-    if (!shard_leads(slot->shard) || !lead_read(f, &to)) return SHARD_NOT_LEADER;
-    if (to.v != s->identity.server.v) shard_transfer(slot->shard, to, s->now);
-    slot_touch(s, slot);
+    if (!shard_leads(gs->shard) || !lead_read(f, &to)) return SHARD_NOT_LEADER;
+    if (to.v != s->identity.server.v) shard_transfer(gs->shard, to, s->now);
+    group_state_touch(s, gs);
     r->target = to;
-    r->term = shard_term(slot->shard);
+    r->term = shard_term(gs->shard);
     request_enter(s, r, REQUEST_LEAD);
-    (void)lead_turn(s, slot, r);
+    (void)lead_turn(s, gs, r);
     return SHARD_TAKEN;
 }
 
-static enum outcome outcome_of(const struct server *s, enum shard_refusal refusal)
+static enum error_code outcome_of(const struct server *s, enum shard_refusal refusal)
 {
     switch (refusal) {
     case SHARD_FULL:
-    case SHARD_LONELY: return OUTCOME_NOQUORUM;
-    case SHARD_NO_ROOM: return room_outcome(s);
-    case SHARD_NO_MEMORY: return OUTCOME_FULL_MEMORY;
-    case SHARD_DAMAGED: return OUTCOME_READONLY;
-    case SHARD_ONCE_FULL: return OUTCOME_REQUEST_FULL;
-    case SHARD_LOST: return OUTCOME_LOST;
-    case SHARD_CLOCK_OFF: return OUTCOME_CLOCKSKEW;
+    case SHARD_LONELY: return ERROR_NOQUORUM;
+    case SHARD_NO_ROOM: return out_of_space_error(s);
+    case SHARD_NO_MEMORY: return ERROR_FULL_MEMORY;
+    case SHARD_DAMAGED: return ERROR_READONLY;
+    case SHARD_DEDUP_FULL: return ERROR_REQUEST_FULL;
+    case SHARD_LOST: return ERROR_LOST;
+    case SHARD_CLOCK_OFF: return ERROR_CLOCKSKEW;
     case SHARD_TAKEN:
     case SHARD_NOT_LEADER:
     case SHARD_NOT_READY:
@@ -123,7 +124,7 @@ static enum outcome outcome_of(const struct server *s, enum shard_refusal refusa
     case SHARD_PARKED:
     case SHARD_BUSY: break;
     }
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* Its sender hears why it was not carried out before its own time is over. */
@@ -152,20 +153,20 @@ static void limit_wait_at_site(struct server *s, struct request *r)
 /* True: it is answered, and freed; else it may yet be taken. */
 static bool is_refused(struct server *s, struct request *r, enum shard_refusal refusal)
 {
-    const enum outcome o = outcome_of(s, refusal);
+    const enum error_code o = outcome_of(s, refusal);
 
     r->stale = refusal == SHARD_BEHIND;
     limit_wait_at_site(s, r);
     if (refusal == SHARD_CLAIMED) wait_for_claims(s, r);
-    if (o == OUTCOME_NONE) return false;
+    if (o == ERROR_NONE) return false;
     request_finish(s, r, NULL, o);
     return true;
 }
 
 /* Others have what it wants: it is tried again once that is freed, or when its time is over. */
-static void park(struct server *s, const struct slot *slot, struct request *r)
+static void park(struct server *s, const struct group_state *gs, struct request *r)
 {
-    const struct shard_parking parking = shard_parking(slot->shard);
+    const struct shard_parking parking = shard_parking(gs->shard);
 
     r->parked = parking.what;
     r->deadline = parking.until;
@@ -181,38 +182,38 @@ static void keep_body(struct request *r, const struct forward *f)
 }
 
 /* At the shard that leads here.  True: the request is on its way or done (and freed). */
-static bool evaluate(struct server *s, struct slot *slot, struct request *r,
+static bool evaluate(struct server *s, struct group_state *gs, struct request *r,
                      struct forward f, enum shard_refusal *refusal)
 {
     *refusal = SHARD_CLOSED;
     if (request_is_swapped(s, r)) return false;
     if (r->kind == FORWARD_WAIT || r->kind == FORWARD_LEAD) {
-        *refusal = r->kind == FORWARD_WAIT ? run_wait(s, slot, r, f)
-                                           : run_lead(s, slot, r, f);
+        *refusal = r->kind == FORWARD_WAIT ? run_wait(s, gs, r, f)
+                                           : run_lead(s, gs, r, f);
         return *refusal == SHARD_TAKEN || is_refused(s, r, *refusal);
     }
-    struct answer *a = own_answer(s, r);
-    struct shard_gate gate = {0};
+    struct pending_reply *a = own_answer(s, r);
+    struct shard_reply_condition condition = {0};
     switch (r->kind) {
     case FORWARD_COMMANDS:
     case FORWARD_EXEC:
-        *refusal = run_commands(s, slot, r, f, position_of(r), a, &gate);
+        *refusal = run_commands(s, gs, r, f, position_of(r), a, &condition);
         break;
     case FORWARD_WATCH:
-        *refusal = run_watch(s, slot, r, f, position_of(r), a, &gate);
+        *refusal = run_watch(s, gs, r, f, position_of(r), a, &condition);
         break;
-    case FORWARD_META: *refusal = run_meta(s, slot, r, f, a, &gate); break;
+    case FORWARD_META: *refusal = run_meta(s, gs, r, f, a, &condition); break;
     case FORWARD_PREPARE:
-        *refusal = run_prepare(s, slot, r, f, position_of(r), a, &gate);
+        *refusal = run_prepare(s, gs, r, f, position_of(r), a, &condition);
         break;
     case FORWARD_LOOK:
-        *refusal = run_look(s, slot, r, f, position_of(r), a, &gate);
+        *refusal = run_look(s, gs, r, f, position_of(r), a, &condition);
         break;
     case FORWARD_BLOCK:
-        *refusal = run_block(s, slot, r, f, position_of(r), a, &gate);
+        *refusal = run_block(s, gs, r, f, position_of(r), a, &condition);
         break;
-    case FORWARD_SETTLE: *refusal = run_settle(slot, f, a, &gate); break;
-    case FORWARD_TELL: *refusal = run_tell(s, slot, f, a, &gate); break;
+    case FORWARD_SETTLE: *refusal = run_settle(gs, f, a, &condition); break;
+    case FORWARD_TELL: *refusal = run_tell(s, gs, f, a, &condition); break;
     case FORWARD_WAIT:
     case FORWARD_LEAD:
     case FORWARD_KIND_END: check(false);
@@ -220,35 +221,35 @@ static bool evaluate(struct server *s, struct slot *slot, struct request *r,
     if (*refusal != SHARD_TAKEN) {
         if (a->request == r) {
             a->request = NULL;
-            answer_free(s, a);
+            pending_reply_free(s, a);
         }
-        if (*refusal == SHARD_PARKED) park(s, slot, r);
-        if (r->logged && r->reads_only && outcome_of(s, *refusal) != OUTCOME_NONE) {
+        if (*refusal == SHARD_PARKED) park(s, gs, r);
+        if (r->logged && r->reads_only && outcome_of(s, *refusal) != ERROR_NONE) {
             r->logged = false; /* An ordinary read works even if the log is full. */
-            slot_retry(s, slot);
+            group_state_retry(s, gs);
             return false;
         }
         return is_refused(s, r, *refusal);
     }
     if (r->origin == FROM_PEER && s->config.mutant != MUTANT_site_reply_uncovered)
-        shard_cover_reply(slot->shard, &r->position, s->wal_full != 0, &gate);
-    slot_touch(s, slot);
+        shard_cover_reply(gs->shard, &r->position, s->wal_full != 0, &condition);
+    group_state_touch(s, gs);
     if (r->state != 0) request_leave(s, r);
     if (a->request == NULL) {
         a->pending = NULL;
         request_free(s, r);
-    } else if (gate.agreed && !r->logged &&
-               (!gate.wrote || s->config.mutant == MUTANT_paxos_again)) {
+    } else if (condition.agreed && !r->logged &&
+               (!condition.wrote || s->config.mutant == MUTANT_paxos_again)) {
         r->target = s->identity.server;
-        r->term = shard_term(slot->shard);
+        r->term = shard_term(gs->shard);
         r->way.v = WAY_ASKS;
         r->early = false;
         keep_body(r, &f);
         request_enter(s, r, REQUEST_ASKS);
     } else {
-        request_enter(s, r, REQUEST_GATED);
+        request_enter(s, r, REQUEST_AWAITING);
     }
-    answer_gate(s, a, slot, &gate);
+    pending_reply_hold(s, a, gs, &condition);
     return true;
 }
 
@@ -256,21 +257,21 @@ static bool evaluate(struct server *s, struct slot *slot, struct request *r,
 
 /* A replica that is to go hears nothing more of its shard: it knows no better than a server
  * without one. */
-static bool is_replica(const struct server *s, const struct slot *slot)
+static bool is_replica(const struct server *s, const struct group_state *gs)
 {
-    const struct meta_shard *target = meta_shard(&s->meta, slot->group);
-    return slot_replica(slot) != NULL &&
+    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
+    return group_state_replica(gs) != NULL &&
            (target == NULL || meta_server_has(target, s->identity.server));
 }
 
 /* Any replica that can be reached knows more than we do. */
-static struct server_id next_to_ask(const struct server *s, const struct slot *slot)
+static struct server_id next_to_ask(const struct server *s, const struct group_state *gs)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, slot->group);
+    const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
     for (uint32_t i = 0; shard != NULL && i < shard->n_voters; i++) {
         const struct server_id voter =
-            shard->voters[(slot->route->tries + i) % shard->n_voters];
+            shard->voters[(gs->route->tries + i) % shard->n_voters];
         if (outage_may_ask(s, voter)) return voter;
     }
     return (struct server_id){0};
@@ -278,51 +279,53 @@ static struct server_id next_to_ask(const struct server *s, const struct slot *s
 
 /* By its own replica, if that knows.  It may not have heard of a leader yet, or hear of the next
  * one no more: then what others answered is newer. */
-static struct server_id leader_of(struct server *s, struct slot *slot, struct term *term)
+static struct server_id leader_of(struct server *s, struct group_state *gs,
+                                  struct term *term)
 {
-    if (is_replica(s, slot)) {
-        const struct raft_info info = shard_status(slot->shard);
+    if (is_replica(s, gs)) {
+        const struct raft_info info = shard_status(gs->shard);
         *term = info.term;
-        if (info.term.v >= slot->route->hint_term.v &&
+        if (info.term.v >= gs->route->hint_term.v &&
             (info.leader.v != 0 || info.config.n_voters > 0))
             return info.leader;
     }
-    *term = slot->route->hint_term;
-    if (slot->route->hint.v != 0 && outage_may_ask(s, slot->route->hint))
-        return slot->route->hint;
+    *term = gs->route->hint_term;
+    if (gs->route->hint.v != 0 && outage_may_ask(s, gs->route->hint))
+        return gs->route->hint;
 
     *term = (struct term){0};
-    if (s->now.ns >= slot->route->ask_at.ns) return next_to_ask(s, slot);
-    if (s->route->ask_at.ns == 0 || slot->route->ask_at.ns < s->route->ask_at.ns)
-        s->route->ask_at = slot->route->ask_at;
+    if (s->now.ns >= gs->route->ask_at.ns) return next_to_ask(s, gs);
+    if (s->route->ask_at.ns == 0 || gs->route->ask_at.ns < s->route->ask_at.ns)
+        s->route->ask_at = gs->route->ask_at;
     return (struct server_id){0};
 }
 
 /* The one that was asked does not lead, and sent us nowhere.  Once all have said so, they are asked again
  * after a while that grows: there may be no leader for long, or none that we can reach. */
-static void ask_elsewhere(struct server *s, struct slot *slot, struct server_id asked)
+static void ask_elsewhere(struct server *s, struct group_state *gs,
+                          struct server_id asked)
 {
     enum { PAUSE_MS = 1, DOUBLED_MAX = 6 };
-    const struct meta_shard *shard = meta_shard(&s->meta, slot->group);
+    const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    if (next_to_ask(s, slot).v != asked.v) return; /* another one was told before */
-    slot->route->tries++;
-    if (shard == NULL || slot->route->tries % shard->n_voters != 0) return;
-    const uint32_t rounds = slot->route->tries / shard->n_voters;
+    if (next_to_ask(s, gs).v != asked.v) return; /* another one was told before */
+    gs->route->tries++;
+    if (shard == NULL || gs->route->tries % shard->n_voters != 0) return;
+    const uint32_t rounds = gs->route->tries / shard->n_voters;
     /* the simulator's: ever more seldom */
     const uint32_t most = s->config.mutant == MUTANT_asked_ever_less ? 14 : DOUBLED_MAX;
-    slot->route->ask_at.ns = s->now.ns +
-                             (PAUSE_MS * MS_NS << (rounds < most ? rounds : most));
+    gs->route->ask_at.ns = s->now.ns +
+                           (PAUSE_MS * MS_NS << (rounds < most ? rounds : most));
 }
 
 /* Our replica has not given up the one that just refused this: it hears of the next one, or of none,
  * before there is any use in asking again. */
-static bool is_still_taken_for_leader(struct server *s, struct slot *slot,
+static bool is_still_taken_for_leader(struct server *s, struct group_state *gs,
                                       const struct request *r)
 {
     struct term term;
 
-    return r->term.v != 0 && leader_of(s, slot, &term).v == r->target.v &&
+    return r->term.v != 0 && leader_of(s, gs, &term).v == r->target.v &&
            term.v == r->term.v;
 }
 
@@ -352,31 +355,30 @@ static void put_body(struct server *s, struct request *r, struct buf *out, size_
 }
 
 /* Its own, or the one that it comes into; NULL: its client has nothing else there. */
-static const struct lane *lane_of_request(const struct request *r)
+static const struct request_queue *request_queue_of_request(const struct request *r)
 {
-    const struct asker *c = request_asker(r);
+    const struct client_ctx *c = request_client_ctx(r);
 
-    return r->lane != NULL || c == NULL ? r->lane : lane_find(c, r->group);
+    return r->queue != NULL || c == NULL ? r->queue : request_queue_find(c, r->group);
 }
 
 /* A write does not go beside a read that may come back, and other reads do. */
-static struct way way_here(const struct server *s, const struct slot *slot,
+static struct way way_here(const struct server *s, const struct group_state *gs,
                            bool reads_only)
 {
     const bool asks = (reads_only ||
                        s->config.mutant == MUTANT_paxos_write_passes_read) &&
-                      shard_is_acceptor(slot->shard);
+                      shard_is_acceptor(gs->shard);
 
-    return (struct way){
-        s->identity.server, shard_term(slot->shard), {asks ? WAY_ASKS : 0}};
+    return (struct way){s->identity.server, shard_term(gs->shard), {asks ? WAY_ASKS : 0}};
 }
 
 /* Returns the server to forward to.  In MODE multi the first attempt goes to the site that served
  * the connection last, because no other site is sure to have what the connection has seen. */
-static struct server_id target_of(struct server *s, struct slot *slot,
+static struct server_id target_of(struct server *s, struct group_state *gs,
                                   const struct request *r, struct term *term)
 {
-    const struct server_id leader = leader_of(s, slot, term);
+    const struct server_id leader = leader_of(s, gs, term);
     const struct shard_position seen = position_of(r);
     const struct server_id site = position_site(&seen);
 
@@ -389,16 +391,16 @@ static struct server_id target_of(struct server *s, struct slot *slot,
     return site;
 }
 
-static bool forward(struct server *s, struct slot *slot, struct request *r)
+static bool forward(struct server *s, struct group_state *gs, struct request *r)
 {
     struct term term;
-    const struct server_id target = target_of(s, slot, r, &term);
+    const struct server_id target = target_of(s, gs, r, &term);
     if (target.v == 0 || target.v == s->identity.server.v) return false;
     if (!outage_may_ask(s, target)) return false;
     const struct way way = {target, term, peer_way(s, target)};
-    if (!lane_may_go(lane_of_request(r), r, way)) return false;
+    if (!request_queue_may_go(request_queue_of_request(r), r, way)) return false;
 
-    const struct asker *c = request_asker(r);
+    const struct client_ctx *c = request_client_ctx(r);
     const uint64_t count = ++s->route->next_request &
                            ((UINT64_C(1) << FORWARD_COUNT_BITS) - 1);
     r->id = (c != NULL ? c->number : r->serial) << FORWARD_COUNT_BITS | count;
@@ -406,7 +408,7 @@ static bool forward(struct server *s, struct slot *slot, struct request *r)
     r->target = target;
     r->term = term;
     r->way = way.conn;
-    if (r->by_sha) texts_tell(s, r);
+    if (r->by_sha) script_cache_tell(s, r);
     size_t start;
     struct buf *body = peer_say(s, target, r->group, MESSAGE_FORWARD, &start);
     if (body == NULL) return false;
@@ -416,52 +418,52 @@ static bool forward(struct server *s, struct slot *slot, struct request *r)
     return true;
 }
 
-static bool replica_can_read(const struct slot *slot)
+static bool replica_can_read(const struct group_state *gs)
 {
-    return slot->shard != NULL && shard_applied(slot->shard).v > 0 &&
-           shard_leader(slot->shard).v != 0;
+    return gs->shard != NULL && shard_applied(gs->shard).v > 0 &&
+           shard_leader(gs->shard).v != 0;
 }
 
 /* A follower's clock decides nothing: a key that only it finds past its deadline is the
  * leader's to expire. */
-static bool is_leaders_to_say(struct server *s, struct slot *slot,
+static bool is_leaders_to_say(struct server *s, struct group_state *gs,
                               const struct request *r)
 {
     struct forward f;
     struct decoded d;
     struct wall first;
     if (s->config.mutant == MUTANT_follower_expires) return false;
-    if (!store_next_deadline(shard_store(slot->shard), &first)) return false;
+    if (!store_next_deadline(shard_store(gs->shard), &first)) return false;
     if (first.ms >= s->wall.ms || !forward_decode(buf_bytes(&r->body), &f)) return false;
     bool yes = false;
     if (decode(s, f, &d)) {
         const struct shard_request q = shard_request_of(s, &d, r);
-        yes = shard_sees_deadline(slot->shard, &q);
+        yes = shard_sees_deadline(gs->shard, &q);
     }
     decoded_free(s, &d);
     return yes;
 }
 
 /* Whether this replica has what the request must see; if it never will, it is answered so. */
-static enum shard_position_state see_here(struct server *s, const struct slot *slot,
+static enum shard_position_state see_here(struct server *s, const struct group_state *gs,
                                           struct request *r)
 {
-    const struct asker *c = request_reader(r);
-    const struct shard_position p = c != NULL ? asker_position(c, r->group)
+    const struct client_ctx *c = request_reader(r);
+    const struct shard_position p = c != NULL ? client_ctx_position(c, r->group)
                                               : (struct shard_position){0};
-    shard_show(slot->shard, r->read);
-    const enum shard_position_state state = shard_position(slot->shard, &p);
+    shard_show(gs->shard, r->read);
+    const enum shard_position_state state = shard_position(gs->shard, &p);
 
     r->stale = state == POSITION_AHEAD;
     if (state != POSITION_LOST) return state;
-    if (c != NULL && !asker_in_session(c, r->group))
+    if (c != NULL && !client_ctx_in_session(c, r->group))
         return POSITION_HERE; /* then there is nothing to see */
-    request_finish(s, r, NULL, OUTCOME_LOST);
+    request_finish(s, r, NULL, ERROR_LOST);
     return state;
 }
 
 /* False: this replica is closed to it; the leader may know more. */
-static bool read_now(struct server *s, struct slot *slot, struct request *r)
+static bool read_now(struct server *s, struct group_state *gs, struct request *r)
 {
     struct forward f;
     const bool ok = forward_decode(buf_bytes(&r->body), &f);
@@ -474,20 +476,20 @@ static bool read_now(struct server *s, struct slot *slot, struct request *r)
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
         if (r->origin == FROM_CLIENT) q.far = &far;
-        open = shard_read_here(slot->shard, &q, &reply);
+        open = shard_read_here(gs->shard, &q, &reply);
         if (open) route_publish(s);
-        slot_touch(s, slot); /* which may have to read a large value */
+        group_state_touch(s, gs); /* which may have to read a large value */
     } else {
         reply_error(&reply, "ERR the command can't be evaluated");
     }
     decoded_free(s, &d);
-    const struct shard_position saw = shard_position_at(slot->shard,
-                                                        shard_shown(slot->shard));
+    const struct shard_position saw = shard_position_at(gs->shard,
+                                                        shard_shown(gs->shard));
     const struct forward_reply done = {.status = FORWARD_DONE,
                                        .bytes = buf_bytes(&bytes),
                                        .position = position_out(saw),
                                        .far = far};
-    if (open) request_finish(s, r, &done, OUTCOME_NONE);
+    if (open) request_finish(s, r, &done, ERROR_NONE);
     far_drop(&far);
     buf_free(&bytes);
     return open;
@@ -495,10 +497,10 @@ static bool read_now(struct server *s, struct slot *slot, struct request *r)
 
 /* Whether this client has asked for something here, when this server led, that is not decided:
  * what it applied may not hold it yet. */
-static bool is_owed(const struct asker *c, const struct slot *slot)
+static bool is_owed(const struct client_ctx *c, const struct group_state *gs)
 {
-    for (const struct answer *a = c->answers; a != NULL; a = a->next)
-        if (a->state == ANSWER_GATED && a->slot == slot) return true;
+    for (const struct pending_reply *a = c->answers; a != NULL; a = a->next)
+        if (a->state == PENDING_REPLY_AWAITING && a->gs == gs) return true;
     return false;
 }
 
@@ -514,59 +516,61 @@ static struct instant lag_now(const struct server *s)
 
 /* After a start the log may hold more that was committed, and shown, than is known to be: then a
  * leader is asked.  The same goes for the meta shard, by which a key finds its own. */
-static bool has_regained(const struct server *s, const struct slot *slot)
+static bool has_regained(const struct server *s, const struct group_state *gs)
 {
-    const struct slot *meta = server_slot_find(s, (struct group_id){META_GROUP});
+    const struct group_state *meta = server_group_state_find(
+        s, (struct group_id){META_GROUP});
 
-    return shard_regained(slot->shard) &&
+    return shard_regained(gs->shard) &&
            (meta == NULL || meta->shard == NULL || shard_regained(meta->shard));
 }
 
 /* Reads that this server's own replica may answer. */
-static bool read_at_replica(struct server *s, struct slot *slot, struct request *r)
+static bool read_at_replica(struct server *s, struct group_state *gs, struct request *r)
 {
     if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER)
         return false;
-    if (r->at_leader || !is_replica(s, slot)) return false;
-    if (shard_applied(slot->shard).v == 0) return false;
-    struct asker *c = request_asker(r);
+    if (r->at_leader || !is_replica(s, gs)) return false;
+    if (shard_applied(gs->shard).v == 0) return false;
+    struct client_ctx *c = request_client_ctx(r);
     if (c != NULL && c->tracker != NULL && s->config.mutant != MUTANT_tracking_follower)
         return false; /* TR1 in pubsub/tracking.h */
     if (r->read == READ_ANY) {
-        if (lane_has_earlier(lane_of_request(r), r)) return false;
-        if (c != NULL && is_owed(c, slot)) return false;
-        switch (see_here(s, slot, r)) {
+        if (request_queue_has_earlier(request_queue_of_request(r), r)) return false;
+        if (c != NULL && is_owed(c, gs)) return false;
+        switch (see_here(s, gs, r)) {
         case POSITION_HERE: break;
         case POSITION_AHEAD: return false; /* forwarded, or it waits here */
         case POSITION_LOST: return true;
         }
-        r->stale = !has_regained(s, slot) ||
+        r->stale = !has_regained(s, gs) ||
                    (r->maxlag_ms > 0 &&
-                    !shard_is_fresh(slot->shard, lag_now(s), r->maxlag_ms * MS_NS));
+                    !shard_is_fresh(gs->shard, lag_now(s), r->maxlag_ms * MS_NS));
         if (r->stale) return false;
-        if (read_now(s, slot, r)) return true;
+        if (read_now(s, gs, r)) return true;
         r->at_leader = true;
         return false;
     }
-    if (r->read != READ_LINEARIZABLE || !replica_can_read(slot)) return false;
+    if (r->read != READ_LINEARIZABLE || !replica_can_read(gs)) return false;
     /* A leader that is not ready yet numbers its rounds otherwise: wait until it is. */
-    if (shard_leader(slot->shard).v == s->identity.server.v) return false;
-    if (!lane_may_go(lane_of_request(r), r, way_here(s, slot, r->reads_only)))
+    if (shard_leader(gs->shard).v == s->identity.server.v) return false;
+    if (!request_queue_may_go(request_queue_of_request(r), r,
+                              way_here(s, gs, r->reads_only)))
         return false;
-    r->round = shard_read_round(slot->shard, s->now);
+    r->round = shard_read_round(gs->shard, s->now);
     r->target = s->identity.server;
-    r->term = shard_term(slot->shard);
+    r->term = shard_term(gs->shard);
     request_enter(s, r, REQUEST_ROUND);
-    slot_touch(s, slot);
+    group_state_touch(s, gs);
     return true;
 }
 
 /* In which term this server leads, or is about to be ready to: requests may wait here.
  * 0: in none. */
-static struct term leads_soon(const struct slot *slot)
+static struct term leads_soon(const struct group_state *gs)
 {
-    if (slot_replica(slot) == NULL) return (struct term){0};
-    const struct raft_info info = shard_status(slot->shard);
+    if (group_state_replica(gs) == NULL) return (struct term){0};
+    const struct raft_info info = shard_status(gs->shard);
     return info.role == RAFT_LEADER ? info.term : (struct term){0};
 }
 
@@ -585,7 +589,7 @@ static void null_reply(struct server *s, struct request *r)
     reply_null_array(&reply);
     const struct forward_reply done = {.status = FORWARD_DONE,
                                        .bytes = buf_bytes(&bytes)};
-    request_finish(s, r, &done, OUTCOME_NONE);
+    request_finish(s, r, &done, ERROR_NONE);
     buf_free(&bytes);
 }
 
@@ -606,7 +610,7 @@ static bool reroute(struct server *s, struct request *r)
     struct decoded d;
     struct group_id group = r->group;
     if (r->routed == s->meta.version || !is_routed_by_keys(r)) return false;
-    const struct asker *c = request_asker(r);
+    const struct client_ctx *c = request_client_ctx(r);
     const bool overtaken = c != NULL && c->routed > r->routed;
     r->routed = s->meta.version;
     const bool ok = forward_decode(buf_bytes(&r->body), &f);
@@ -623,14 +627,14 @@ static bool reroute(struct server *s, struct request *r)
         return true;
     }
     if (!together) {
-        request_finish(s, r, NULL, OUTCOME_CROSSSLOT);
+        request_finish(s, r, NULL, ERROR_CROSSSLOT);
         return true;
     }
     if (overtaken || is_pinned || stays) { /* stays: its database has no keyspace now */
-        request_finish(s, r, NULL, OUTCOME_CLOSED);
+        request_finish(s, r, NULL, ERROR_CLOSED);
         return true;
     }
-    lane_leave(s, r);
+    request_queue_leave(s, r);
     r->group = group;
     r->position = (struct shard_position){0}; /* of another shard's log */
     r->read = policy_of_group(s, group)->read;
@@ -644,29 +648,30 @@ static bool reroute(struct server *s, struct request *r)
  * and may have to as well. */
 static bool is_to_move_later(struct server *s, const struct request *r)
 {
-    struct asker *c = request_asker(r);
+    struct client_ctx *c = request_client_ctx(r);
     if (c == NULL || !is_routed_by_keys(r)) return false;
-    if (r->routed != s->meta.version && lane_has_earlier(lane_of_request(r), r))
+    if (r->routed != s->meta.version &&
+        request_queue_has_earlier(request_queue_of_request(r), r))
         return true;
     return request_is_too_soon(s, c, r->group, r->answer);
 }
 
 bool request_term(struct server *s, struct group_id group, struct term *term)
 {
-    struct slot *slot = server_slot(s, group);
+    struct group_state *gs = server_group_state(s, group);
 
-    *term = slot_leads(slot) ? shard_term(slot->shard) : (struct term){0};
-    return term->v != 0 || (leader_of(s, slot, term).v != 0 && term->v != 0);
+    *term = group_state_leads(gs) ? shard_term(gs->shard) : (struct term){0};
+    return term->v != 0 || (leader_of(s, gs, term).v != 0 && term->v != 0);
 }
 
 void request_ask_leader(struct server *s, struct group_id group)
 {
-    struct slot *slot = server_slot(s, group);
-    const bool lately = slot->route->leader_asked.ns != 0 &&
-                        s->now.ns < slot->route->leader_asked.ns + SEC_NS;
+    struct group_state *gs = server_group_state(s, group);
+    const bool lately = gs->route->leader_asked.ns != 0 &&
+                        s->now.ns < gs->route->leader_asked.ns + SEC_NS;
 
-    if (slot->shard != NULL || lately) return;
-    slot->route->leader_asked = s->now;
+    if (gs->shard != NULL || lately) return;
+    gs->route->leader_asked = s->now;
     struct request *r = request_new(s, FORWARD_WATCH, group, 2);
     const struct forward f = {.kind = FORWARD_WATCH, .resp = 2};
     forward_encode(&r->body, &f);
@@ -677,7 +682,7 @@ void request_ask_leader(struct server *s, struct group_id group)
 }
 
 /* True: it was not taken, and is not to be sent again: another leader may be asked about it by now. */
-static bool is_over(struct server *s, struct slot *slot, struct request *r,
+static bool is_over(struct server *s, struct group_state *gs, struct request *r,
                     enum shard_refusal refusal)
 {
     struct term term;
@@ -686,110 +691,107 @@ static bool is_over(struct server *s, struct slot *slot, struct request *r,
     if (refusal == SHARD_TAKEN && request_term(s, r->group, &term) && term.v == r->only.v)
         return false;
     if (r->origin == FROM_PEER)
-        request_refuse(s, slot, r, FORWARD_REFUSED);
+        request_refuse(s, gs, r, FORWARD_REFUSED);
     else
-        request_finish(s, r, NULL, OUTCOME_NOLEADER);
+        request_finish(s, r, NULL, ERROR_NOLEADER);
     return true;
 }
 
-bool request_go(struct server *s, struct slot *slot, struct request *r)
+bool request_go(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (is_over(s, slot, r, SHARD_TAKEN)) return true;
+    if (is_over(s, gs, r, SHARD_TAKEN)) return true;
     if (is_to_move_later(s, r)) return false;
     if (reroute(s, r)) return true;
     if (r->routed != s->meta.version && r->origin != FROM_PEER &&
         request_is_swapped(s, r)) {
-        request_finish(s, r, NULL, OUTCOME_CLOSED); /* it has no keys to follow */
+        request_finish(s, r, NULL, ERROR_CLOSED); /* it has no keys to follow */
         return true;
     }
-    if (slot_leads(slot)) {
-        const struct way way = way_here(s, slot, r->reads_only && !r->logged);
-        if (!lane_may_go(lane_of_request(r), r, way)) return false;
+    if (group_state_leads(gs)) {
+        const struct way way = way_here(s, gs, r->reads_only && !r->logged);
+        if (!request_queue_may_go(request_queue_of_request(r), r, way)) return false;
         struct forward f;
         const bool ok = forward_decode(buf_bytes(&r->body), &f);
         check(ok);
         enum shard_refusal refusal;
-        if (evaluate(s, slot, r, f, &refusal) || is_over(s, slot, r, refusal))
-            return true;
+        if (evaluate(s, gs, r, f, &refusal) || is_over(s, gs, r, refusal)) return true;
         r->closed = refusal == SHARD_CLOSED;
         if (!r->closed || r->origin != FROM_PEER) return false;
-        request_refuse(s, slot, r, FORWARD_CLOSED);
+        request_refuse(s, gs, r, FORWARD_CLOSED);
         return true;
     }
     if (r->origin == FROM_PEER) {
-        if (leads_soon(slot).v != 0) return false;
-        request_refuse(s, slot, r, FORWARD_REFUSED);
+        if (leads_soon(gs).v != 0) return false;
+        request_refuse(s, gs, r, FORWARD_REFUSED);
         return true;
     }
-    if (slot->shard != NULL) {
-        const struct raft_info info = shard_status(slot->shard);
+    if (gs->shard != NULL) {
+        const struct raft_info info = shard_status(gs->shard);
         /* Alone and damaged: reads go on.  Not so a copy that was placed here again, and whose
          * old membership may name one voter: others have gone on without it. */
-        if (info.doubtful && info.config.n_voters == 1 &&
+        if (info.needs_repair && info.config.n_voters == 1 &&
             info.config.voters[0].v == s->identity.server.v &&
-            !tombstone_find(s, slot->group, NULL) && seems_alone(s)) {
+            !tombstone_find(s, gs->group, NULL) && seems_alone(s)) {
             if (!r->reads_only || r->kind != FORWARD_COMMANDS) {
-                request_finish(s, r, NULL, OUTCOME_READONLY);
+                request_finish(s, r, NULL, ERROR_READONLY);
                 return true;
             }
-            switch (see_here(s, slot, r)) {
+            switch (see_here(s, gs, r)) {
             case POSITION_AHEAD: return false; /* the lost entries may yet be repaired */
             case POSITION_LOST: break;
             case POSITION_HERE:
-                if (!read_now(s, slot, r)) request_finish(s, r, NULL, OUTCOME_CLOSED);
+                if (!read_now(s, gs, r)) request_finish(s, r, NULL, ERROR_CLOSED);
                 break;
             }
             return true;
         }
     }
-    return read_at_replica(s, slot, r) || forward(s, slot, r);
+    return read_at_replica(s, gs, r) || forward(s, gs, r);
 }
 
 void request_submit(struct server *s, struct request *r)
 {
-    struct slot *slot = server_slot(s, r->group);
+    struct group_state *gs = server_group_state(s, r->group);
     if (r->body.len >= BLOCK_BYTES_MIN) r->deadline = server_deadline(s, r->body.len);
-    if (request_go(s, slot, r)) return;
+    if (request_go(s, gs, r)) return;
     request_enter(s, r, REQUEST_WAITING);
-    slot_touch(s, slot);
+    group_state_touch(s, gs);
 }
 
 /* ---- a client's command ---- */
 
 bool request_route(struct server *s, uint8_t database, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct slot **slot,
-                   const struct meta_keyspace **keyspace, enum outcome *o)
+                   const struct bytes *args, uint32_t n_args, struct group_state **gs,
+                   const struct meta_keyspace **keyspace, enum error_code *o)
 {
     const struct meta_shard *shard = NULL;
     uint32_t at = 0;
-    *slot = NULL;
-    *o = OUTCOME_NONE;
-    while (*o == OUTCOME_NONE &&
-           (at = command_next_key(command, at, args, n_args)) != 0) {
+    *gs = NULL;
+    *o = ERROR_NONE;
+    while (*o == ERROR_NONE && (at = command_next_key(command, at, args, n_args)) != 0) {
         const struct bytes key = args[at];
         const struct meta_shard *its = meta_route(&s->meta, database, key);
         if (key.len > KEY_MAX)
-            *o = OUTCOME_KEY_LONG;
+            *o = ERROR_KEY_LONG;
         else if (its == NULL)
-            *o = OUTCOME_NOLEADER; /* the meta view is not here yet */
+            *o = ERROR_NOLEADER; /* the meta view is not here yet */
         else if (shard != NULL && its != shard)
-            *o = OUTCOME_CROSSSLOT;
+            *o = ERROR_CROSSSLOT;
         shard = its;
     }
-    if (shard == NULL && *o == OUTCOME_NONE) { /* a script without keys */
+    if (shard == NULL && *o == ERROR_NONE) { /* a script without keys */
         shard = meta_route(&s->meta, database, BYTES_OF(""));
-        if (shard == NULL) *o = OUTCOME_NOLEADER;
+        if (shard == NULL) *o = ERROR_NOLEADER;
     }
-    if (*o == OUTCOME_NONE &&
-        database_written(command, args, n_args, database) != database)
-        *o = OUTCOME_CROSSSLOT;
-    if (*o != OUTCOME_NONE || shard == NULL) return false;
-    *slot = server_slot(s, shard->group);
+    if (*o == ERROR_NONE && database_written(command, args, n_args, database) != database)
+        *o = ERROR_CROSSSLOT;
+    if (*o != ERROR_NONE || shard == NULL) return false;
+    *gs = server_group_state(s, shard->group);
     *keyspace = meta_keyspace(&s->meta, shard->keyspace);
     return true;
 }
 
-static struct request *request_of_command(struct server *s, struct asker *c,
+static struct request *request_of_command(struct server *s, struct client_ctx *c,
                                           struct group_id group,
                                           const struct command *command,
                                           const struct bytes *args, uint32_t n_args)
@@ -797,7 +799,7 @@ static struct request *request_of_command(struct server *s, struct asker *c,
     struct request *r = request_new(s, FORWARD_COMMANDS, group, c->resp);
     const struct forward f = {.kind = FORWARD_COMMANDS,
                               .resp = c->resp,
-                              .once = asker_once(c),
+                              .dedup = client_ctx_dedup(c),
                               .n_commands = 1};
     forward_encode(&r->body, &f);
     forward_put_command(&r->body, args, n_args);
@@ -809,15 +811,16 @@ static struct request *request_of_command(struct server *s, struct asker *c,
     r->waits = patience_ms > 0;
     r->deadline.ns += patience_ms * MS_NS;
     r->by_sha = command_is_script(command);
-    if (command->id == COMMAND_FCALL_RO) r->at_leader = !texts_has_function(s, args[1]);
+    if (command->id == COMMAND_FCALL_RO)
+        r->at_leader = !script_cache_has_function(s, args[1]);
     return r;
 }
 
 /* As a request that is never carried out: when its client hears of it is request_finish()'s. */
-static void refuse_command(struct server *s, const struct slot *slot, struct answer *a,
-                           enum outcome o)
+static void refuse_command(struct server *s, const struct group_state *gs,
+                           struct pending_reply *a, enum error_code o)
 {
-    struct request *r = request_new(s, FORWARD_COMMANDS, slot->group, 2);
+    struct request *r = request_new(s, FORWARD_COMMANDS, gs->group, 2);
 
     r->origin = FROM_CLIENT;
     r->answer = a;
@@ -825,34 +828,36 @@ static void refuse_command(struct server *s, const struct slot *slot, struct ans
 }
 
 struct call_here { /* a client's command at the shard that leads here */
-    struct asker *asker;
-    struct slot *slot;
+    struct client_ctx *client_ctx;
+    struct group_state *gs;
     const struct policy *policy;
     const struct command *command;
     const struct bytes *args;
     uint32_t n_args;
 };
 
-static bool may_run_here(struct server *s, struct asker *c, const struct slot *slot)
+static bool may_run_here(struct server *s, struct client_ctx *c,
+                         const struct group_state *gs)
 {
-    return slot_leads(slot) && !request_is_too_soon(s, c, slot->group, NULL) &&
-           lane_may_go(lane_find(c, slot->group), NULL, way_here(s, slot, false));
+    return group_state_leads(gs) && !request_is_too_soon(s, c, gs->group, NULL) &&
+           request_queue_may_go(request_queue_find(c, gs->group), NULL,
+                                way_here(s, gs, false));
 }
 
 static inline enum shard_refusal run_here(struct server *s, const struct call_here *call,
-                                          struct answer *a)
+                                          struct pending_reply *a)
 {
-    struct asker *c = call->asker;
-    struct slot *slot = call->slot;
+    struct client_ctx *c = call->client_ctx;
+    struct group_state *gs = call->gs;
     struct reply reply = {&a->bytes, c->resp};
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
     const struct shard_request q = {
         .commands = &call->command,
         .args = &call->args,
         .n_args = &call->n_args,
         .n_commands = 1,
-        .once = asker_once(c),
-        .position = asker_must_see(c, slot->group),
+        .dedup = client_ctx_dedup(c),
+        .position = client_ctx_must_see(c, gs->group),
         .now = s->wall,
         .at = s->now,
         .outbox = command_is_script(call->command) ? route_outbox(s) : NULL,
@@ -867,62 +872,64 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .clock_off = request_clock_off(s, call->policy),
         .read = policy_read_at_leader(call->policy),
         .no_locks = request_no_locks(s, call->policy),
-        .lines = &slot->route->lines,
+        .lines = &gs->route->lines,
     };
-    const enum shard_refusal refusal = shard_run(slot->shard, &q, &reply, &gate);
+    const enum shard_refusal refusal = shard_run(gs->shard, &q, &reply, &condition);
 
     if (refusal != SHARD_TAKEN) return refusal;
-    s->route->served = slot->group;
-    slot_touch(s, slot);
-    answer_gate(s, a, slot, &gate);
+    s->route->served = gs->group;
+    group_state_touch(s, gs);
+    pending_reply_hold(s, a, gs, &condition);
     return SHARD_TAKEN;
 }
 
-bool request_pop(struct server *s, struct answer *a, struct slot *slot,
+bool request_pop(struct server *s, struct pending_reply *a, struct group_state *gs,
                  const struct blocking *pop)
 {
     const struct call_here call = {
-        a->asker,     slot,      policy_of_group(s, slot->group),
-        pop->command, pop->args, pop->n_args};
+        a->client_ctx, gs,        policy_of_group(s, gs->group),
+        pop->command,  pop->args, pop->n_args};
 
-    if (!may_run_here(s, a->asker, slot) || !waiters_may_pass(s, slot, pop)) return false;
-    a->asker->routed = s->meta.version;
+    if (!may_run_here(s, a->client_ctx, gs) || !waiters_may_pass(s, gs, pop))
+        return false;
+    a->client_ctx->routed = s->meta.version;
     a->popped = (struct popped){pop->pops ? pop->type : ITEM_NONE, pop->low};
     if (run_here(s, &call, a) == SHARD_TAKEN) return true;
     a->popped.type = ITEM_NONE;
     return false;
 }
 
-bool request_command(struct server *s, struct asker *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+bool request_command(struct server *s, struct client_ctx *c,
+                     const struct command *command, const struct bytes *args,
+                     uint32_t n_args)
 {
-    struct slot *slot;
+    struct group_state *gs;
     const struct meta_keyspace *keyspace;
-    enum outcome o;
-    if (!request_route(s, c->database, command, args, n_args, &slot, &keyspace, &o)) {
-        if (o == OUTCOME_CROSSSLOT) return false;
-        asker_outcome(s, c, o == OUTCOME_NONE ? OUTCOME_SYNTAX : o);
+    enum error_code o;
+    if (!request_route(s, c->database, command, args, n_args, &gs, &keyspace, &o)) {
+        if (o == ERROR_CROSSSLOT) return false;
+        client_ctx_error_code(s, c, o == ERROR_NONE ? ERROR_SYNTAX : o);
         return true;
     }
     c->routed = s->meta.version;
-    struct answer *a = NULL;
+    struct pending_reply *a = NULL;
     const bool asks = keyspace->policy.mode == MODE_PAXOS && !(command->flags & CF_WRITE);
-    if (!asks && may_run_here(s, c, slot)) {
-        const struct call_here call = {c, slot, &keyspace->policy, command, args, n_args};
-        a = answer_for_gate(c, slot);
+    if (!asks && may_run_here(s, c, gs)) {
+        const struct call_here call = {c, gs, &keyspace->policy, command, args, n_args};
+        a = pending_reply_for_condition(c, gs);
         const enum shard_refusal refusal = run_here(s, &call, a);
         if (refusal == SHARD_TAKEN) return true;
-        if (a->state != ANSWER_FILLING) a = NULL;
+        if (a->state != PENDING_REPLY_FILLING) a = NULL;
         o = outcome_of(s, refusal);
-        if (o != OUTCOME_NONE) {
-            refuse_command(s, slot, a == NULL ? answer_open(c) : a, o);
+        if (o != ERROR_NONE) {
+            refuse_command(s, gs, a == NULL ? pending_reply_open(c) : a, o);
             return true;
         }
     }
-    struct request *r = request_of_command(s, c, slot->group, command, args, n_args);
+    struct request *r = request_of_command(s, c, gs->group, command, args, n_args);
     r->read = keyspace->policy.read;
     r->maxlag_ms = keyspace->policy.maxlag_ms;
-    r->answer = a == NULL ? answer_open(c) : a;
+    r->answer = a == NULL ? pending_reply_open(c) : a;
     r->answer->pending = r;
     request_submit(s, r);
     return true;
@@ -930,13 +937,13 @@ bool request_command(struct server *s, struct asker *c, const struct command *co
 
 void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n)
 {
-    const struct slot *slot = server_slot_find(s, s->route->served);
+    const struct group_state *gs = server_group_state_find(s, s->route->served);
 
-    if (slot == NULL || slot->shard == NULL || s->route->served.v == 0) return;
+    if (gs == NULL || gs->shard == NULL || s->route->served.v == 0) return;
     for (uint32_t i = 0; i < n; i++)
-        store_expect_command(shard_store(slot->shard), keys[i].key, keys[i].next,
-                             keys[i].last);
-    store_expected(shard_store(slot->shard));
+        store_prefetch_command(shard_store(gs->shard), keys[i].key, keys[i].next,
+                               keys[i].last);
+    store_expected(shard_store(gs->shard));
 }
 
 /* ---- peers ---- */
@@ -944,7 +951,7 @@ void request_expect(const struct server *s, const struct resp_peeked *keys, uint
 static void take_forwarded(struct server *s, struct server_id from, struct group_id group,
                            struct forward *f, struct block *block)
 {
-    struct slot *slot = server_slot(s, group);
+    struct group_state *gs = server_group_state(s, group);
     struct request *r = request_new(s, f->kind, group, f->resp);
     s->route->forwarded_at = s->now;
     r->origin = FROM_PEER;
@@ -955,32 +962,32 @@ static void take_forwarded(struct server *s, struct server_id from, struct group
     if (f->kind == FORWARD_PREPARE) r->only = f->term;
     r->position = position_in(&f->position);
     r->writes = true;
-    if (!slot_leads(slot)) {
-        const struct term term = leads_soon(slot);
+    if (!group_state_leads(gs)) {
+        const struct term term = leads_soon(gs);
         if (term.v == 0 || (f->term.v != 0 && f->term.v != term.v)) {
-            request_refuse(s, slot, r, FORWARD_REFUSED);
+            request_refuse(s, gs, r, FORWARD_REFUSED);
             return;
         }
     } else {
-        if (f->term.v != 0 && f->term.v != shard_term(slot->shard).v) {
-            request_refuse(s, slot, r, FORWARD_REFUSED);
+        if (f->term.v != 0 && f->term.v != shard_term(gs->shard).v) {
+            request_refuse(s, gs, r, FORWARD_REFUSED);
             return;
         }
         enum shard_refusal refusal = SHARD_BUSY;
         s->route->lent = block;
         s->route->lent_at = 0;
-        const bool taken = !lane_waits(s, r) && evaluate(s, slot, r, *f, &refusal);
+        const bool taken = !request_queue_waits(s, r) && evaluate(s, gs, r, *f, &refusal);
         s->route->lent = NULL;
         if (taken) return;
         if (refusal == SHARD_NOT_LEADER || refusal == SHARD_CLOSED) {
-            request_refuse(s, slot, r,
+            request_refuse(s, gs, r,
                            refusal == SHARD_CLOSED ? FORWARD_CLOSED : FORWARD_REFUSED);
             return;
         }
     }
     keep_body(r, f);
     request_enter(s, r, REQUEST_WAITING);
-    slot_touch(s, slot);
+    group_state_touch(s, gs);
 }
 
 bool request_forwarded(struct server *s, const struct heard *heard)
@@ -995,18 +1002,18 @@ bool request_forwarded(struct server *s, const struct heard *heard)
 /* The leader that it was sent to is closed to a key of it.  It waits here, until the view
  * shows whose the key is now, unless its client has asked for more meanwhile: that may have
  * taken effect, there or where the key is now, and behind it this would be out of order. */
-static void on_closed(struct server *s, struct slot *slot, struct request *r)
+static void on_closed(struct server *s, struct group_state *gs, struct request *r)
 {
-    const struct asker *c = request_asker(r);
+    const struct client_ctx *c = request_client_ctx(r);
     request_leave(s, r);
     if (c != NULL && c->last_answer != r->answer) {
-        request_finish(s, r, NULL, OUTCOME_CLOSED);
+        request_finish(s, r, NULL, ERROR_CLOSED);
         return;
     }
     if (reroute(s, r)) return;
     r->closed = true;
     request_enter(s, r, REQUEST_WAITING);
-    slot_touch(s, slot);
+    group_state_touch(s, gs);
 }
 
 /* A large reply to a client is not copied out of the block that it came in.  Everybody else
@@ -1024,7 +1031,7 @@ static void finish_with(struct server *s, struct request *r,
         };
         out.bytes.len = 0;
     }
-    request_finish(s, r, &out, OUTCOME_NONE);
+    request_finish(s, r, &out, ERROR_NONE);
 }
 
 static void take_reply(struct server *s, struct server_id from,
@@ -1032,38 +1039,38 @@ static void take_reply(struct server *s, struct server_id from,
 {
     struct request *r = hmap_find(&s->route->sent, reply->id);
     if (r == NULL || r->target.v != from.v) return; /* timed out meanwhile */
-    struct slot *slot = server_slot(s, r->group);
+    struct group_state *gs = server_group_state(s, r->group);
     if (reply->status != FORWARD_DONE && r->only.v != 0) {
-        request_finish(s, r, NULL, OUTCOME_NOLEADER);
+        request_finish(s, r, NULL, ERROR_NOLEADER);
         return;
     }
     if (reply->status == FORWARD_CLOSED) {
-        on_closed(s, slot, r);
+        on_closed(s, gs, r);
         return;
     }
-    const bool hints = reply->leader.v != 0 && reply->term.v >= slot->route->hint_term.v;
-    if (hints || reply->term.v > slot->route->hint_term.v) {
-        slot->route->hint = reply->leader;
-        slot->route->hint_term = reply->term;
+    const bool hints = reply->leader.v != 0 && reply->term.v >= gs->route->hint_term.v;
+    if (hints || reply->term.v > gs->route->hint_term.v) {
+        gs->route->hint = reply->leader;
+        gs->route->hint_term = reply->term;
     }
     if (reply->status == FORWARD_REFUSED) {
-        if (lane_has_passed(r)) {
-            request_finish(s, r, NULL, OUTCOME_NOLEADER);
+        if (request_queue_has_passed(r)) {
+            request_finish(s, r, NULL, ERROR_NOLEADER);
             return;
         }
         request_leave(s, r);
         if (reroute(s, r)) return;
-        if (!hints && slot->route->hint.v == from.v) slot->route->hint.v = 0;
-        if (!hints || !peer_reachable(s, reply->leader)) ask_elsewhere(s, slot, from);
+        if (!hints && gs->route->hint.v == from.v) gs->route->hint.v = 0;
+        if (!hints || !peer_reachable(s, reply->leader)) ask_elsewhere(s, gs, from);
         request_enter(s, r, REQUEST_WAITING);
-        if (!is_still_taken_for_leader(s, slot, r)) slot_retry(s, slot);
+        if (!is_still_taken_for_leader(s, gs, r)) group_state_retry(s, gs);
         return;
     }
-    slot->route->tries = 0;
-    slot->route->ask_at.ns = 0;
-    outage_ends(s, slot);
-    if (r->kind == FORWARD_META && slot->shard != NULL &&
-        shard_applied(slot->shard).v < reply->position.index.v) {
+    gs->route->tries = 0;
+    gs->route->ask_at.ns = 0;
+    outage_ends(s, gs);
+    if (r->kind == FORWARD_META && gs->shard != NULL &&
+        shard_applied(gs->shard).v < reply->position.index.v) {
         /* Answered once this server, too, knows what was changed. */
         request_leave(s, r);
         r->body.len = 0;
@@ -1092,69 +1099,69 @@ static void go_back(struct server *s, struct request *r)
     request_enter(s, r, REQUEST_WAITING);
 }
 
-static void round_turn(struct server *s, struct slot *slot, struct request *r)
+static void round_turn(struct server *s, struct group_state *gs, struct request *r)
 {
-    const struct request *waits = r->lane->next;
+    const struct request *waits = r->queue->next;
 
     /* A server that is no replica any more gets no answer from the leader.  And an
      * earlier request may have gone back: then this one is not to be answered first. */
-    if (!is_replica(s, slot) || (waits != NULL && waits->serial < r->serial)) {
+    if (!is_replica(s, gs) || (waits != NULL && waits->serial < r->serial)) {
         go_back(s, r);
         return;
     }
-    switch (shard_round_done(slot->shard, r->round)) {
-    case GATE_WAITS: return;
-    case GATE_OPEN:
-        switch (see_here(s, slot, r)) {
+    switch (shard_round_done(gs->shard, r->round)) {
+    case CONDITION_PENDING: return;
+    case CONDITION_MET:
+        switch (see_here(s, gs, r)) {
         case POSITION_LOST: return;
         case POSITION_AHEAD: break; /* it was not committed yet: the leader has it */
         case POSITION_HERE:
-            if (!is_leaders_to_say(s, slot, r) && read_now(s, slot, r)) return;
+            if (!is_leaders_to_say(s, gs, r) && read_now(s, gs, r)) return;
             break;
         }
         r->at_leader = true;
         go_back(s, r);
         return;
-    case GATE_LOST: go_back(s, r); return;
+    case CONDITION_LOST: go_back(s, r); return;
     }
 }
 
-static void rounds_turn(struct server *s, struct slot *slot)
+static void rounds_turn(struct server *s, struct group_state *gs)
 {
     struct request *next;
-    for (struct request *r = slot->route->rounds; r != NULL; r = next) {
+    for (struct request *r = gs->route->rounds; r != NULL; r = next) {
         next = r->next;
         if (r->state == REQUEST_ROUND) {
-            round_turn(s, slot, r);
+            round_turn(s, gs, r);
         } else if (r->state == REQUEST_COPIES) {
-            const uint32_t n = shard_copies(slot->shard, &r->position);
-            if (!shard_leads(slot->shard))
-                request_finish(s, r, NULL, OUTCOME_UNCERTAIN);
+            const uint32_t n = shard_copies(gs->shard, &r->position);
+            if (!shard_leads(gs->shard))
+                request_finish(s, r, NULL, ERROR_UNCERTAIN);
             else if (n >= r->copies)
                 request_count_reply(s, r, n);
         } else if (r->state == REQUEST_LEAD) {
-            (void)lead_turn(s, slot, r);
-        } else if (shard_applied(slot->shard).v >= r->index.v) {
+            (void)lead_turn(s, gs, r);
+        } else if (shard_applied(gs->shard).v >= r->index.v) {
             struct forward_reply done = {.status = FORWARD_DONE,
                                          .bytes = buf_bytes(&r->body)};
-            request_finish(s, r, &done, OUTCOME_NONE);
+            request_finish(s, r, &done, ERROR_NONE);
         }
     }
 }
 
-void requests_freed(struct server *s, struct slot *slot)
+void requests_freed(struct server *s, struct group_state *gs)
 {
     uint64_t what;
 
-    while (shard_freed(slot->shard, &what))
-        lanes_freed(s, slot, what);
+    while (shard_freed(gs->shard, &what))
+        request_queues_freed(s, gs, what);
 }
 
-void requests_slot_turn(struct server *s, struct slot *slot)
+void requests_group_on_iteration(struct server *s, struct group_state *gs)
 {
-    if (!slot_leads(slot)) lines_end(s, slot);
-    if (slot->shard != NULL) rounds_turn(s, slot);
-    if (slot->shard != NULL && shard_leader(slot->shard).v != 0) outage_ends(s, slot);
-    lanes_try(s, slot);
-    requests_hurry(s, slot);
+    if (!group_state_leads(gs)) lines_end(s, gs);
+    if (gs->shard != NULL) rounds_turn(s, gs);
+    if (gs->shard != NULL && shard_leader(gs->shard).v != 0) outage_ends(s, gs);
+    request_queues_try(s, gs);
+    requests_hurry(s, gs);
 }

@@ -21,7 +21,7 @@
 #include "wire/meta_command.h"
 
 struct task;
-struct lane;
+struct request_queue;
 
 enum request_state {
     REQUEST_WAITING = 1, /* in its lane: for a leader, for readiness, for room */
@@ -29,7 +29,7 @@ enum request_state {
     REQUEST_ROUND,       /* in slot->rounds: a follower's read waits for its round */
     REQUEST_COPIES,      /* in slot->rounds: WAIT, for copies */
     REQUEST_LEAD,        /* in slot->rounds: a hand-over, to be done or given up */
-    REQUEST_GATED,       /* evaluated here; its answer waits for its gate */
+    REQUEST_AWAITING,    /* evaluated here; its answer waits for its gate */
     REQUEST_APPLY,   /* meta: done elsewhere; waits until this server has applied it */
     REQUEST_ASKS,    /* as GATED, but it may come back: others may have something else */
     REQUEST_REFUSED, /* nothing was applied; its client hears of it in a moment */
@@ -74,16 +74,16 @@ struct request {
     uint64_t maxlag_ms; /* READ any: how old the replica's state may be; 0: any age */
     bool stale;   /* it is older than that, or than what must be seen: leader, or wait */
     bool patient; /* its client has said how long it waits, whatever is known */
-    enum outcome refusal; /* REFUSED */
+    enum error_code refusal; /* REFUSED */
     struct instant born;
     struct instant hurried; /* waits for a leader no longer than until then; 0: does */
-    struct answer *answer;  /* FROM_CLIENT: to be filled */
-    struct task *task;      /* FROM_TASK */
-    struct server_id peer;  /* FROM_PEER, with peer_id */
+    struct pending_reply *answer; /* FROM_CLIENT: to be filled */
+    struct task *task;            /* FROM_TASK */
+    struct server_id peer;        /* FROM_PEER, with peer_id */
     uint64_t peer_id;
     /* FROM_SERVER: called with the result; NULL: nobody needs it. */
     void (*done)(struct server *s, struct request *r, const struct forward_reply *reply,
-                 enum outcome outcome);
+                 enum error_code outcome);
     void *ctx;               /* for it */
     struct conn_id client;   /* whose it is, for `done`; 0: none */
     struct server_id target; /* SENT; LEAD: the one that is to lead */
@@ -95,13 +95,13 @@ struct request {
     struct instant deadline;
     struct instant given_up; /* past its deadline, while much moves; 0: not yet past it */
     struct heap_node timer;
-    struct lane *lane;                 /* NULL: in none */
+    struct request_queue *queue;       /* NULL: in none */
     struct request *before, *after;    /* in it */
     struct request *next, **prev_next; /* in slot->rounds */
 };
 
 /* Its CLIENT ID, if there is a client and a forwarded request has room for that; else 0. */
-static inline uint32_t request_client_id(const struct asker *c)
+static inline uint32_t request_client_id(const struct client_ctx *c)
 {
     const uint64_t end = FORWARD_NO_CLIENT_ID >> FORWARD_COUNT_BITS;
 
@@ -111,16 +111,16 @@ static inline uint32_t request_client_id(const struct asker *c)
 /* The slot of a command's keys.  False: an error was given to `o` (CROSSSLOT, ...). */
 MUST_USE bool request_route(struct server *s, uint8_t database,
                             const struct command *command, const struct bytes *args,
-                            uint32_t n_args, struct slot **slot,
-                            const struct meta_keyspace **keyspace, enum outcome *o);
+                            uint32_t n_args, struct group_state **gs,
+                            const struct meta_keyspace **keyspace, enum error_code *o);
 /* One shard command of a client, outside MULTI: evaluated at once if it is led here.  False: its keys
  * lie in several shards, and nothing was done. */
-MUST_USE bool request_command(struct server *s, struct asker *c,
+MUST_USE bool request_command(struct server *s, struct client_ctx *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args);
 /* A command that may wait, if it need not: this server leads, and its keys have something that nobody waits for.  `a` is
  * open.  False: nothing was done. */
-bool request_pop(struct server *s, struct answer *a, struct slot *slot,
+bool request_pop(struct server *s, struct pending_reply *a, struct group_state *gs,
                  const struct blocking *pop);
 /* Commands with these keys come next.  Most lie in the shard of the last one; to look in vain costs little. */
 void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n);
@@ -134,10 +134,10 @@ MUST_USE bool request_term(struct server *s, struct group_id group, struct term 
 void request_ask_leader(struct server *s, struct group_id group);
 /* From a peer; with a block, in which the request lies. */
 heard_fn request_forwarded, request_reply;
-void requests_slot_turn(struct server *s,
-                        struct slot *slot); /* waiting, rounds: try again */
+void requests_group_on_iteration(struct server *s,
+                                 struct group_state *gs); /* waiting, rounds: try again */
 void requests_freed(struct server *s,
-                    struct slot *slot); /* who waits for what others had */
+                    struct group_state *gs); /* who waits for what others had */
 
 struct request *request_new(struct server *s, enum forward_kind kind,
                             struct group_id group, uint8_t resp);
@@ -145,12 +145,15 @@ struct request *request_new(struct server *s, enum forward_kind kind,
  * there is one, are to be set still. */
 struct request *request_to_meta(struct server *s, uint8_t resp, const struct bytes *args,
                                 uint32_t n_args);
-struct request *request_order(struct server *s, uint8_t resp, const struct order *order);
-void requests_replica_gone(struct server *s, struct slot *slot); /* retired: no rounds */
-void requests_term_changed(struct server *s, struct slot *slot);
+struct request *request_meta_command(struct server *s, uint8_t resp,
+                                     const struct meta_command *order);
+void requests_replica_gone(struct server *s,
+                           struct group_state *gs); /* retired: no rounds */
+void requests_term_changed(struct server *s, struct group_state *gs);
 void requests_conn_lost(struct server *s, struct conn_id way); /* sent on it */
-void requests_way(struct server *s, struct slot *slot);        /* there is one (again) */
+void requests_way(struct server *s, struct group_state *gs);   /* there is one (again) */
 void request_timeout(struct server *s, struct request *r);
-void request_gate_result(struct server *s, struct request *r, struct answer *a,
-                         enum outcome o); /* OUTCOME_NONE: a->bytes are the reply */
-void requests_free(struct server *s);     /* `done` of those with a `ctx` is called */
+void request_condition_result(struct server *s, struct request *r,
+                              struct pending_reply *a,
+                              enum error_code o); /* ERROR_NONE: a->bytes are the reply */
+void requests_free(struct server *s); /* `done` of those with a `ctx` is called */

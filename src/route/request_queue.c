@@ -7,13 +7,14 @@
 
 /* ---- which lane ---- */
 
-struct lane *lane_find(const struct asker *c, struct group_id group)
+struct request_queue *request_queue_find(const struct client_ctx *c,
+                                         struct group_id group)
 {
-    struct lane *lane = c->lanes;
+    struct request_queue *queue = c->request_queues;
 
-    while (lane != NULL && lane->group.v != group.v)
-        lane = lane->sibling;
-    return lane;
+    while (queue != NULL && queue->group.v != group.v)
+        queue = queue->sibling;
+    return queue;
 }
 
 /* That two clients share one now and then costs the second some patience. */
@@ -27,291 +28,299 @@ static uint64_t key_of(const struct request *r)
     return hash64((struct bytes){who, sizeof who}) | 1;
 }
 
-static struct lane *lane_new(struct server *s, struct request *r)
+static struct request_queue *request_queue_new(struct server *s, struct request *r)
 {
-    struct lane *lane = mem_zero(s->mem, sizeof *lane);
+    struct request_queue *queue = mem_zero(s->mem, sizeof *queue);
 
-    lane->group = r->group;
-    lane->asker = request_asker(r);
-    if (lane->asker != NULL) {
-        lane->sibling = lane->asker->lanes;
-        lane->asker->lanes = lane;
+    queue->group = r->group;
+    queue->client_ctx = request_client_ctx(r);
+    if (queue->client_ctx != NULL) {
+        queue->sibling = queue->client_ctx->request_queues;
+        queue->client_ctx->request_queues = queue;
     } else if (r->origin == FROM_PEER) {
-        lane->key = key_of(r);
-        hmap_put(&s->route->peer_lanes, lane->key, lane);
+        queue->key = key_of(r);
+        hmap_put(&s->route->peer_request_queues, queue->key, queue);
     }
-    return lane;
+    return queue;
 }
 
-static struct lane *lane_of(struct server *s, struct request *r)
+static struct request_queue *request_queue_of(struct server *s, struct request *r)
 {
-    const struct asker *c = request_asker(r);
-    struct lane *lane = c != NULL ? lane_find(c, r->group)
-                        : r->origin == FROM_PEER
-                            ? hmap_find(&s->route->peer_lanes, key_of(r))
-                            : NULL;
+    const struct client_ctx *c = request_client_ctx(r);
+    struct request_queue *queue = c != NULL ? request_queue_find(c, r->group)
+                                  : r->origin == FROM_PEER
+                                      ? hmap_find(&s->route->peer_request_queues,
+                                                  key_of(r))
+                                      : NULL;
 
-    return lane != NULL ? lane : lane_new(s, r);
+    return queue != NULL ? queue : request_queue_new(s, r);
 }
 
-static void lane_free(struct server *s, struct lane *lane)
+static void request_queue_free(struct server *s, struct request_queue *queue)
 {
-    if (lane->asker != NULL) {
-        struct lane **at = &lane->asker->lanes;
-        while (*at != lane)
+    if (queue->client_ctx != NULL) {
+        struct request_queue **at = &queue->client_ctx->request_queues;
+        while (*at != queue)
             at = &(*at)->sibling;
-        *at = lane->sibling;
+        *at = queue->sibling;
     }
-    if (lane->key != 0) hmap_remove(&s->route->peer_lanes, lane->key);
-    mem_free(s->mem, lane, sizeof *lane);
+    if (queue->key != 0) hmap_remove(&s->route->peer_request_queues, queue->key);
+    mem_free(s->mem, queue, sizeof *queue);
 }
 
 /* In a line to itself: the shard has the order of these. */
-static bool waits_for_keys(const struct lane *lane)
+static bool waits_for_keys(const struct request_queue *queue)
 {
-    return lane->line->what == lane->next->serial;
+    return queue->line->what == queue->next->serial;
 }
 
-void lanes_asker_gone(struct asker *c)
+void request_queues_client_gone(struct client_ctx *c)
 {
-    while (c->lanes != NULL) {
-        struct lane *lane = c->lanes;
-        c->lanes = lane->sibling;
-        lane->sibling = NULL;
-        lane->asker = NULL;
-        if (lane->line != NULL && !waits_for_keys(lane))
-            request_finish(c->server, lane->next, NULL, OUTCOME_NOLEADER);
+    while (c->request_queues != NULL) {
+        struct request_queue *queue = c->request_queues;
+        c->request_queues = queue->sibling;
+        queue->sibling = NULL;
+        queue->client_ctx = NULL;
+        if (queue->line != NULL && !waits_for_keys(queue))
+            request_finish(c->server, queue->next, NULL, ERROR_NOLEADER);
     }
 }
 
 /* ---- what waits ---- */
 
-static struct line *line_of(struct server *s, struct route_slot *slot, uint64_t what)
+static struct line *line_of(struct server *s, struct route_group *gs, uint64_t what)
 {
-    struct line *line = what == 0 ? NULL : hmap_find(&slot->lines, what);
+    struct line *line = what == 0 ? NULL : hmap_find(&gs->lines, what);
 
     if (line != NULL || what == 0) return line;
     line = mem_zero(s->mem, sizeof *line);
     line->what = what;
     line->end = &line->first;
-    hmap_put(&slot->lines, what, line);
+    hmap_put(&gs->lines, what, line);
     return line;
 }
 
-static void enlist(struct server *s, struct route_slot *slot, struct lane *lane)
+static void enlist(struct server *s, struct route_group *gs, struct request_queue *queue)
 {
-    struct line *line = lane->line = line_of(s, slot, lane->next->parked);
-    struct lane ***end = line != NULL ? &line->end : &slot->lanes_end;
+    struct line *line = queue->line = line_of(s, gs, queue->next->parked);
+    struct request_queue ***end = line != NULL ? &line->end : &gs->request_queues_end;
 
     if (line != NULL) {
         line->told.n++;
-        s->route->n_parked += !waits_for_keys(lane);
+        s->route->n_parked += !waits_for_keys(queue);
     }
-    lane->later = NULL;
-    lane->place = *end;
-    **end = lane;
-    *end = &lane->later;
+    queue->later = NULL;
+    queue->place = *end;
+    **end = queue;
+    *end = &queue->later;
 }
 
-static void delist(struct server *s, struct route_slot *slot, struct lane *lane)
+static void delist(struct server *s, struct route_group *gs, struct request_queue *queue)
 {
-    struct line *line = lane->line;
-    struct lane ***end = line != NULL ? &line->end : &slot->lanes_end;
+    struct line *line = queue->line;
+    struct request_queue ***end = line != NULL ? &line->end : &gs->request_queues_end;
 
-    if (slot->upcoming == lane) slot->upcoming = lane->later;
-    if (line != NULL) s->route->n_parked -= !waits_for_keys(lane);
-    *lane->place = lane->later;
-    if (lane->later != NULL)
-        lane->later->place = lane->place;
+    if (gs->upcoming == queue) gs->upcoming = queue->later;
+    if (line != NULL) s->route->n_parked -= !waits_for_keys(queue);
+    *queue->place = queue->later;
+    if (queue->later != NULL)
+        queue->later->place = queue->place;
     else
-        *end = lane->place;
-    lane->line = NULL;
+        *end = queue->place;
+    queue->line = NULL;
     if (line == NULL) return;
     if (--line->told.n > 0) return;
-    hmap_remove(&slot->lines, line->what);
+    hmap_remove(&gs->lines, line->what);
     mem_free(s->mem, line, sizeof *line);
 }
 
-static void set_next(struct server *s, struct lane *lane, struct request *r)
+static void set_next(struct server *s, struct request_queue *queue, struct request *r)
 {
-    struct slot *slot = server_slot(s, lane->group);
-    const bool was_in = lane->next != NULL, was_parked = lane->line != NULL;
-    const uint64_t what = was_parked ? lane->line->what : 0;
+    struct group_state *gs = server_group_state(s, queue->group);
+    const bool was_in = queue->next != NULL, was_parked = queue->line != NULL;
+    const uint64_t what = was_parked ? queue->line->what : 0;
 
     if (was_in && r != NULL && r->parked == what) {
-        lane->next = r;
+        queue->next = r;
         return;
     }
-    if (was_in) delist(s, slot->route, lane);
-    lane->next = r;
+    if (was_in) delist(s, gs->route, queue);
+    queue->next = r;
     if (r == NULL) return;
-    enlist(s, slot->route, lane);
-    if (was_parked && lane->line == NULL) slot_retry(s, slot);
+    enlist(s, gs->route, queue);
+    if (was_parked && queue->line == NULL) group_state_retry(s, gs);
 }
 
-static void pass_next(struct server *s, struct lane *lane)
+static void pass_next(struct server *s, struct request_queue *queue)
 {
-    struct request *r = lane->next->after;
+    struct request *r = queue->next->after;
 
     while (r != NULL && r->state != REQUEST_WAITING)
         r = r->after;
-    set_next(s, lane, r);
+    set_next(s, queue, r);
 }
 
 /* By serial, which is the order of asking: nearly always the last place. */
-static struct lane *join(struct server *s, struct request *r)
+static struct request_queue *join(struct server *s, struct request *r)
 {
-    if (r->lane != NULL) return r->lane;
+    if (r->queue != NULL) return r->queue;
 
-    struct lane *lane = r->lane = lane_of(s, r);
-    struct request *before = lane->last;
+    struct request_queue *queue = r->queue = request_queue_of(s, r);
+    struct request *before = queue->last;
     while (before != NULL && before->serial > r->serial)
         before = before->before;
     r->before = before;
-    r->after = before != NULL ? before->after : lane->first;
-    *(before != NULL ? &before->after : &lane->first) = r;
-    *(r->after != NULL ? &r->after->before : &lane->last) = r;
-    return lane;
+    r->after = before != NULL ? before->after : queue->first;
+    *(before != NULL ? &before->after : &queue->first) = r;
+    *(r->after != NULL ? &r->after->before : &queue->last) = r;
+    return queue;
 }
 
-void lane_put_waiting(struct server *s, struct request *r)
+void request_queue_put_waiting(struct server *s, struct request *r)
 {
-    if (s->config.mutant == MUTANT_returned_goes_last && r->lane != NULL) {
-        lane_leave(s, r);
+    if (s->config.mutant == MUTANT_returned_goes_last && r->queue != NULL) {
+        request_queue_leave(s, r);
         r->serial = ++s->route->next_serial;
     }
-    struct lane *lane = join(s, r);
+    struct request_queue *queue = join(s, r);
 
-    if (lane->next == NULL || r->serial < lane->next->serial) set_next(s, lane, r);
+    if (queue->next == NULL || r->serial < queue->next->serial) set_next(s, queue, r);
 }
 
-void lane_put_out(struct server *s, struct request *r, bool bulky)
+void request_queue_put_out(struct server *s, struct request *r, bool bulky)
 {
-    struct lane *lane = join(s, r);
+    struct request_queue *queue = join(s, r);
 
-    lane->n_out++;
-    lane->n_bulky += bulky;
-    lane->way = (struct way){r->target, r->term, r->way};
-    if (lane->next == r) pass_next(s, lane);
+    queue->n_out++;
+    queue->n_bulky += bulky;
+    queue->way = (struct way){r->target, r->term, r->way};
+    if (queue->next == r) pass_next(s, queue);
 }
 
-void lane_comes_back(struct server *s, struct request *r, bool bulky)
+void request_queue_comes_back(struct server *s, struct request *r, bool bulky)
 {
-    struct lane *lane = r->lane;
+    struct request_queue *queue = r->queue;
 
-    lane->n_out--;
-    lane->n_bulky -= bulky;
-    if (lane->n_out == 0 && lane->next != NULL)
-        slot_retry(s, server_slot(s, lane->group)); /* it may have waited for this one */
+    queue->n_out--;
+    queue->n_bulky -= bulky;
+    if (queue->n_out == 0 && queue->next != NULL)
+        group_state_retry(
+            s, server_group_state(s, queue->group)); /* it may have waited for this one */
 }
 
-void lane_leave(struct server *s, struct request *r)
+void request_queue_leave(struct server *s, struct request *r)
 {
-    struct slot *slot = r->claimed ? server_slot(s, r->group) : NULL;
-    struct lane *lane = r->lane;
+    struct group_state *gs = r->claimed ? server_group_state(s, r->group) : NULL;
+    struct request_queue *queue = r->queue;
 
-    if (slot != NULL && slot->shard != NULL) {
-        shard_wants_no_more(slot->shard, r->serial);
-        slot_touch(s, slot);
+    if (gs != NULL && gs->shard != NULL) {
+        shard_wants_no_more(gs->shard, r->serial);
+        group_state_touch(s, gs);
     }
-    if (lane == NULL) return;
+    if (queue == NULL) return;
 
-    if (lane->next == r) pass_next(s, lane);
-    *(r->before != NULL ? &r->before->after : &lane->first) = r->after;
-    *(r->after != NULL ? &r->after->before : &lane->last) = r->before;
-    r->lane = NULL;
+    if (queue->next == r) pass_next(s, queue);
+    *(r->before != NULL ? &r->before->after : &queue->first) = r->after;
+    *(r->after != NULL ? &r->after->before : &queue->last) = r->before;
+    r->queue = NULL;
     r->before = r->after = NULL;
-    if (lane->first == NULL && !lane->tried) lane_free(s, lane);
+    if (queue->first == NULL && !queue->tried) request_queue_free(s, queue);
 }
 
 /* ---- rules ---- */
 
 /* L1, L2 */
-bool lane_may_go(const struct lane *lane, const struct request *r, struct way way)
+bool request_queue_may_go(const struct request_queue *queue, const struct request *r,
+                          struct way way)
 {
-    if (lane == NULL) return true;
-    if (lane->next != NULL && lane->next != r) return false;
-    if (lane->n_bulky > 0) return false;
-    if (lane->n_out == 0) return true;
-    if (lane->asker != NULL &&
-        lane->asker->server->config.mutant == MUTANT_beside_any_way)
+    if (queue == NULL) return true;
+    if (queue->next != NULL && queue->next != r) return false;
+    if (queue->n_bulky > 0) return false;
+    if (queue->n_out == 0) return true;
+    if (queue->client_ctx != NULL &&
+        queue->client_ctx->server->config.mutant == MUTANT_beside_any_way)
         return true;
     /* Sent in no term, an earlier one may be refused, and this one taken by who leads just then. */
-    return way.term.v != 0 && lane->way.target.v == way.target.v &&
-           lane->way.term.v == way.term.v && lane->way.conn.v == way.conn.v;
+    return way.term.v != 0 && queue->way.target.v == way.target.v &&
+           queue->way.term.v == way.term.v && queue->way.conn.v == way.conn.v;
 }
 
-bool lane_has_earlier(const struct lane *lane, const struct request *r)
+bool request_queue_has_earlier(const struct request_queue *queue, const struct request *r)
 {
-    return lane != NULL && (lane->n_out > 0 || (lane->next != NULL && lane->next != r));
+    return queue != NULL &&
+           (queue->n_out > 0 || (queue->next != NULL && queue->next != r));
 }
 
-bool lane_is_first(const struct request *r)
+bool request_queue_is_first(const struct request *r)
 {
-    return r->lane == NULL || r->lane->first == r;
+    return r->queue == NULL || r->queue->first == r;
 }
 
-bool lane_waits(const struct server *s, const struct request *r)
+bool request_queue_waits(const struct server *s, const struct request *r)
 {
-    const struct lane *lane = hmap_find(&s->route->peer_lanes, key_of(r));
+    const struct request_queue *queue = hmap_find(&s->route->peer_request_queues,
+                                                  key_of(r));
 
-    if (lane == NULL || s->config.mutant == MUTANT_passes_at_leader) return false;
-    return lane->next != NULL || (lane->n_out > 0 && lane->way.conn.v == WAY_ASKS);
+    if (queue == NULL || s->config.mutant == MUTANT_passes_at_leader) return false;
+    return queue->next != NULL || (queue->n_out > 0 && queue->way.conn.v == WAY_ASKS);
 }
 
-void lane_answered(struct request *r)
+void request_queue_answered(struct request *r)
 {
-    if (r->serial > r->lane->answered) r->lane->answered = r->serial;
+    if (r->serial > r->queue->answered) r->queue->answered = r->serial;
 }
 
-bool lane_in_line(const struct request *r)
+bool request_queue_in_line(const struct request *r)
 {
-    const struct lane *lane = r->lane;
+    const struct request_queue *queue = r->queue;
 
-    return lane != NULL && lane->next == r && lane->line != NULL && !waits_for_keys(lane);
+    return queue != NULL && queue->next == r && queue->line != NULL &&
+           !waits_for_keys(queue);
 }
 
 /* L3 */
-bool lane_has_passed(const struct request *r)
+bool request_queue_has_passed(const struct request *r)
 {
-    return r->lane->answered > r->serial;
+    return r->queue->answered > r->serial;
 }
 
 /* The first that waits.  False: it waits on, perhaps for something else. */
-static bool try_next(struct server *s, struct slot *slot, struct lane *lane)
+static bool try_next(struct server *s, struct group_state *gs,
+                     struct request_queue *queue)
 {
-    struct request *r = lane->next;
+    struct request *r = queue->next;
 
     r->state = 0;
     r->parked = 0;
-    if (request_go(s, slot, r)) return true;
+    if (request_go(s, gs, r)) return true;
     r->state = REQUEST_WAITING;
-    set_next(s, lane, r);
+    set_next(s, queue, r);
     return false;
 }
 
-uint64_t lanes_waiting(const struct slot *slot)
+uint64_t request_queues_waiting(const struct group_state *gs)
 {
     uint64_t n = 0;
 
-    for (const struct lane *lane = slot->route->lanes; lane != NULL; lane = lane->later)
-        for (const struct request *r = lane->next; r != NULL; r = r->after)
+    for (const struct request_queue *queue = gs->route->request_queues; queue != NULL;
+         queue = queue->later)
+        for (const struct request *r = queue->next; r != NULL; r = r->after)
             n++;
     return n;
 }
 
-void lanes_try(struct server *s, struct slot *slot)
+void request_queues_try(struct server *s, struct group_state *gs)
 {
-    struct lane *lane = slot->route->lanes;
+    struct request_queue *queue = gs->route->request_queues;
 
-    while (lane != NULL) {
-        slot->route->upcoming = lane->later;
-        lane->tried = true;
-        while (lane->next != NULL && try_next(s, slot, lane))
+    while (queue != NULL) {
+        gs->route->upcoming = queue->later;
+        queue->tried = true;
+        while (queue->next != NULL && try_next(s, gs, queue))
             ;
-        lane->tried = false;
-        if (lane->first == NULL) lane_free(s, lane);
-        lane = slot->route->upcoming;
+        queue->tried = false;
+        if (queue->first == NULL) request_queue_free(s, queue);
+        queue = gs->route->upcoming;
     }
 }
 
@@ -323,60 +332,61 @@ static bool is_forlorn(struct server *s, const struct request *r)
     return r->origin == FROM_PEER && !peer_reachable(s, r->peer);
 }
 
-void lanes_freed(struct server *s, struct slot *slot, uint64_t what)
+void request_queues_freed(struct server *s, struct group_state *gs, uint64_t what)
 {
     const struct line *line;
     bool again = false;
 
-    while (!again && (line = hmap_find(&slot->route->lines, what)) != NULL) {
-        struct lane *lane = line->first;
-        if (is_forlorn(s, lane->next)) {
-            request_finish(s, lane->next, NULL, OUTCOME_NOLEADER);
+    while (!again && (line = hmap_find(&gs->route->lines, what)) != NULL) {
+        struct request_queue *queue = line->first;
+        if (is_forlorn(s, queue->next)) {
+            request_finish(s, queue->next, NULL, ERROR_NOLEADER);
             continue;
         }
-        lane->tried = true;
-        again = !try_next(s, slot, lane) && lane->next->parked == what;
-        lane->tried = false;
-        if (lane->first == NULL) lane_free(s, lane);
+        queue->tried = true;
+        again = !try_next(s, gs, queue) && queue->next->parked == what;
+        queue->tried = false;
+        if (queue->first == NULL) request_queue_free(s, queue);
     }
 }
 
-void lane_unpark(struct server *s, struct request *r)
+void request_queue_unpark(struct server *s, struct request *r)
 {
     r->parked = 0;
-    set_next(s, r->lane, r);
+    set_next(s, r->queue, r);
 }
 
 /* Nothing was given to them, and another leader may not know how long they have waited. */
-void lines_end(struct server *s, struct slot *slot)
+void lines_end(struct server *s, struct group_state *gs)
 {
-    struct hmap lines = slot->route->lines;
+    struct hmap lines = gs->route->lines;
     uint64_t at = 0, what;
     void *value;
 
     if (lines.count == 0) return;
-    slot->route->lines = hmap_new(s->mem);
+    gs->route->lines = hmap_new(s->mem);
     while (hmap_next(&lines, &at, &what, &value)) {
         const struct line *line = value;
         for (uint32_t n = line->told.n; n > 0; n--)
-            request_finish(s, line->first->next, NULL, OUTCOME_NOLEADER);
+            request_finish(s, line->first->next, NULL, ERROR_NOLEADER);
     }
     hmap_free(&lines);
 }
 
-void lanes_verify(const struct slot *slot)
+void request_queues_verify(const struct group_state *gs)
 {
-    for (const struct lane *lane = slot->route->lanes; lane != NULL; lane = lane->later) {
+    for (const struct request_queue *queue = gs->route->request_queues; queue != NULL;
+         queue = queue->later) {
         const struct request *waits = NULL;
         uint32_t n_out = 0;
-        for (const struct request *r = lane->first; r != NULL; r = r->after) {
-            check(r->lane == lane && r->group.v == lane->group.v);
+        for (const struct request *r = queue->first; r != NULL; r = r->after) {
+            check(r->queue == queue && r->group.v == queue->group.v);
             check(r->after == NULL || r->after->serial > r->serial);
             check(r->timer.place != 0); /* R1 */
             n_out += r->state != REQUEST_WAITING;
             if (waits == NULL && r->state == REQUEST_WAITING) waits = r;
         }
-        check(waits != NULL && lane->next == waits);
-        check(lane->n_out == n_out);
+        check(waits != NULL && queue->next == waits);
+        check(queue->n_out == n_out);
     }
 }

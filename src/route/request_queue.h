@@ -36,55 +36,58 @@ struct way {
 struct line {
     struct shard_line told; /* first: what the shard sees of it */
     uint64_t what;
-    struct lane *first, **end;
+    struct request_queue *first, **end;
 };
 
-struct lane {
+struct request_queue {
     struct group_id group;
-    uint64_t key;        /* of another server's client: in route->peer_lanes; else 0 */
-    struct asker *asker; /* of one of ours, until it has gone */
+    uint64_t key; /* of another server's client: in route->peer_request_queues; else 0 */
+    struct client_ctx *client_ctx; /* of one of ours, until it has gone */
     struct request *first, *last;
     struct request *next; /* the first that waits; NULL: none does */
     struct way way;       /* of what is out */
     uint32_t n_out, n_bulky;
-    bool tried;           /* lanes_try() is at it */
-    uint64_t answered;    /* the newest that was, while others are here: its serial */
-    struct lane *sibling; /* of the same asker */
-    struct lane *later, **place; /* in the slot's list, while one waits, */
-    struct line *line;           /* ... or, if this is not NULL, in this line */
+    bool tried;        /* request_queues_try() is at it */
+    uint64_t answered; /* the newest that was, while others are here: its serial */
+    struct request_queue *sibling;        /* of the same asker */
+    struct request_queue *later, **place; /* in the slot's list, while one waits, */
+    struct line *line;                    /* ... or, if this is not NULL, in this line */
 };
 
 /* NULL: this client has asked nothing of the group that is not answered. */
-struct lane *lane_find(const struct asker *c, struct group_id group);
+struct request_queue *request_queue_find(const struct client_ctx *c,
+                                         struct group_id group);
 /* Whether `r`, or a new one where that is NULL, may go this way now.  `lane` may be NULL. */
-bool lane_may_go(const struct lane *lane, const struct request *r, struct way way);
+bool request_queue_may_go(const struct request_queue *queue, const struct request *r,
+                          struct way way);
 /* Whether anything else of the lane is to be answered before `r`, or before a new one (NULL). */
-bool lane_has_earlier(const struct lane *lane, const struct request *r);
+bool request_queue_has_earlier(const struct request_queue *queue,
+                               const struct request *r);
 /* Nothing that its client asked of the group before `r` is unanswered. */
-bool lane_is_first(const struct request *r);
+bool request_queue_is_first(const struct request *r);
 /* For one that another server has sent: whether others of the same client wait here, or may come back. */
-bool lane_waits(const struct server *s, const struct request *r);
+bool request_queue_waits(const struct server *s, const struct request *r);
 
 /* A request is in its lane from its first wait, or its going out, to its end. */
-void lane_put_waiting(struct server *s, struct request *r);
-void lane_put_out(struct server *s, struct request *r, bool bulky);
+void request_queue_put_waiting(struct server *s, struct request *r);
+void request_queue_put_out(struct server *s, struct request *r, bool bulky);
 /* It is out no more, and at its place; then it waits, goes out anew, or leaves. */
-void lane_comes_back(struct server *s, struct request *r, bool bulky);
-void lane_leave(struct server *s, struct request *r);
-void lane_answered(struct request *r);
+void request_queue_comes_back(struct server *s, struct request *r, bool bulky);
+void request_queue_leave(struct server *s, struct request *r);
+void request_queue_answered(struct request *r);
 /* Whether it waits in a line by shard_parking(), or is tried as the first of it. */
-bool lane_in_line(const struct request *r);
+bool request_queue_in_line(const struct request *r);
 /* A request behind it was answered, by the state of that moment.  Asked again, this one
  * would show a later state, or what came after it. */
-bool lane_has_passed(const struct request *r);
+bool request_queue_has_passed(const struct request *r);
 
-void lanes_asker_gone(struct asker *c);
+void request_queues_client_gone(struct client_ctx *c);
 /* Tries what waits for this group; each is given to request_go(). */
-void lanes_try(struct server *s, struct slot *slot);
-void lanes_freed(struct server *s, struct slot *slot, uint64_t what);
-void lane_unpark(struct server *s,
-                 struct request *r); /* it is to be tried, whatever is freed */
-uint64_t lanes_waiting(const struct slot *slot); /* requests, in no line */
+void request_queues_try(struct server *s, struct group_state *gs);
+void request_queues_freed(struct server *s, struct group_state *gs, uint64_t what);
+void request_queue_unpark(struct server *s,
+                          struct request *r); /* it is to be tried, whatever is freed */
+uint64_t request_queues_waiting(const struct group_state *gs); /* requests, in no line */
 void lines_end(struct server *s,
-               struct slot *slot);          /* this server does not lead any more */
-void lanes_verify(const struct slot *slot); /* those in which one waits */
+               struct group_state *gs); /* this server does not lead any more */
+void request_queues_verify(const struct group_state *gs); /* those in which one waits */

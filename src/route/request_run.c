@@ -5,7 +5,7 @@
 
 enum { SETTLES_AFTER = 3 }; /* times that a read came back */
 
-static_assert((int)FORWARD_ONCE_MAX == (int)SHARD_ONCE_MAX, "an id travels whole");
+static_assert((int)FORWARD_DEDUP_MAX == (int)SHARD_DEDUP_MAX, "an id travels whole");
 
 void decoded_free(struct server *s, struct decoded *d)
 {
@@ -133,13 +133,15 @@ bool request_has_room(const struct server *s, const struct bytes *args, uint32_t
     return mem_room(s->mem, bytes);
 }
 
-static struct news_writer writer_of(const struct request *r)
+static struct notifications_writer writer_of(const struct request *r)
 {
     if (r->origin == FROM_CLIENT)
-        return (struct news_writer){.client = request_client_id(r->answer->asker)};
+        return (struct notifications_writer){
+            .client = request_client_id(r->answer->client_ctx)};
     if (r->origin != FROM_PEER || (r->peer_id & FORWARD_NO_CLIENT_ID) != 0)
-        return (struct news_writer){.client = 0};
-    return (struct news_writer){r->peer, (uint32_t)(r->peer_id >> FORWARD_COUNT_BITS)};
+        return (struct notifications_writer){.client = 0};
+    return (struct notifications_writer){r->peer,
+                                         (uint32_t)(r->peer_id >> FORWARD_COUNT_BITS)};
 }
 
 struct shard_request shard_request_of(struct server *s, const struct decoded *d,
@@ -171,13 +173,16 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .read = policy == NULL ? READ_LINEARIZABLE : policy_read_at_leader(policy),
         .no_locks = request_no_locks(s, policy),
         .since = r->born,
-        .lines = lane_in_line(r) ? NULL : &server_slot(s, r->group)->route->lines,
+        .lines = request_queue_in_line(r)
+                     ? NULL
+                     : &server_group_state(s, r->group)->route->lines,
     };
 }
 
-enum shard_refusal run_commands(struct server *s, struct slot *slot, struct request *r,
-                                struct forward f, struct shard_position position,
-                                struct answer *a, struct shard_gate *gate)
+enum shard_refusal run_commands(struct server *s, struct group_state *gs,
+                                struct request *r, struct forward f,
+                                struct shard_position position, struct pending_reply *a,
+                                struct shard_reply_condition *condition)
 {
     struct decoded d;
     enum shard_refusal refusal = SHARD_TAKEN;
@@ -185,13 +190,13 @@ enum shard_refusal run_commands(struct server *s, struct slot *slot, struct requ
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &a->far;
-        q.once = f.once;
+        q.dedup = f.dedup;
         q.position = position;
         refusal = request_belongs_here(s, r->group, &d)
-                      ? shard_run(slot->shard, &q, &reply, gate)
+                      ? shard_run(gs->shard, &q, &reply, condition)
                       : SHARD_CLOSED;
     } else {
-        *gate = (struct shard_gate){0};
+        *condition = (struct shard_reply_condition){0};
         reply_error(&reply,
                     "ERR this server does not know that command; the servers' versions "
                     "differ");
@@ -200,9 +205,10 @@ enum shard_refusal run_commands(struct server *s, struct slot *slot, struct requ
     return refusal;
 }
 
-enum shard_refusal run_watch(struct server *s, struct slot *slot, const struct request *r,
-                             struct forward f, struct shard_position position,
-                             struct answer *a, struct shard_gate *gate)
+enum shard_refusal run_watch(struct server *s, struct group_state *gs,
+                             const struct request *r, struct forward f,
+                             struct shard_position position, struct pending_reply *a,
+                             struct shard_reply_condition *condition)
 {
     const uint32_t n = f.n_watches;
     enum shard_refusal refusal = SHARD_TAKEN;
@@ -212,14 +218,14 @@ enum shard_refusal run_watch(struct server *s, struct slot *slot, const struct r
         struct forward_watch w;
         forward_next_watch(&f, &w);
         watches[i].key = w.key;
-        if (!meta_group_has(&s->meta, slot->group, w.key)) refusal = SHARD_CLOSED;
+        if (!meta_group_has(&s->meta, gs->group, w.key)) refusal = SHARD_CLOSED;
     }
     const struct shard_request q = {.watches = watches,
                                     .n_watches = n,
                                     .position = position,
                                     .now = s->wall,
                                     .ticket = r->serial};
-    if (refusal == SHARD_TAKEN) refusal = shard_watch(slot->shard, &q, changes, gate);
+    if (refusal == SHARD_TAKEN) refusal = shard_watch(gs->shard, &q, changes, condition);
     for (uint32_t i = 0; refusal == SHARD_TAKEN && i < n; i++)
         buf_put_u64(&a->bytes, changes[i].v);
     mem_free(s->mem, watches, n * sizeof *watches);
@@ -228,15 +234,16 @@ enum shard_refusal run_watch(struct server *s, struct slot *slot, const struct r
 }
 
 /* One change of the meta shard at a time: each is evaluated against what is committed. */
-enum shard_refusal run_meta(struct server *s, struct slot *slot, struct request *r,
-                            struct forward f, struct answer *a, struct shard_gate *gate)
+enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct request *r,
+                            struct forward f, struct pending_reply *a,
+                            struct shard_reply_condition *condition)
 {
-    if (!shard_leads(slot->shard)) {
+    if (!shard_leads(gs->shard)) {
         const struct shard_request none = {.n_commands = 0};
         struct reply unused = {&a->bytes, 2};
-        return shard_run(slot->shard, &none, &unused, gate);
+        return shard_run(gs->shard, &none, &unused, condition);
     }
-    if (store_has_staged(shard_store(slot->shard)) || !s->meta.founded) return SHARD_BUSY;
+    if (store_has_staged(shard_store(gs->shard)) || !s->meta.founded) return SHARD_BUSY;
     if (f.n_commands != 1) return SHARD_NOT_LEADER;
 
     const uint32_t n = forward_peek_args(&f);
@@ -246,11 +253,11 @@ enum shard_refusal run_meta(struct server *s, struct slot *slot, struct request 
     struct reply reply = {&a->bytes, r->resp};
     struct meta_change change = {&effects};
     const struct server_id from = r->origin == FROM_PEER ? r->peer : s->identity.server;
-    s->route->evaluate_order(s, from, args, n, &change, &reply);
+    s->route->evaluate_meta_command(s, from, args, n, &change, &reply);
     enum shard_refusal refusal = SHARD_TAKEN;
-    *gate = (struct shard_gate){0};
+    *condition = (struct shard_reply_condition){0};
     if (effects.len > 0)
-        refusal = shard_propose_effects(slot->shard, buf_bytes(&effects), gate);
+        refusal = shard_propose_effects(gs->shard, buf_bytes(&effects), condition);
     if (refusal != SHARD_TAKEN) a->bytes.len = 0;
     buf_free(&effects);
     mem_free(s->mem, args, n * sizeof *args);

@@ -36,13 +36,12 @@ static inline bool request_clock_off(const struct server *s, const struct policy
     return UNLIKELY(p != NULL && p->conflict == CONFLICT_LWW) &&
            clocks_off(s, s->identity.server);
 }
-/* The answer to LOCK and FENCE in a keyspace of this policy; OUTCOME_NONE: it has locks. */
-static inline enum outcome request_no_locks(const struct server *s,
-                                            const struct policy *p)
+/* The answer to LOCK and FENCE in a keyspace of this policy; ERROR_NONE: it has locks. */
+static inline enum error_code request_no_locks(const struct server *s,
+                                               const struct policy *p)
 {
-    if (p == NULL || p->mode != MODE_RAFT) return OUTCOME_MODE;
-    return s->meta.cluster.feature < META_FEATURE_LOCK ? OUTCOME_LOCK_VERSION
-                                                       : OUTCOME_NONE;
+    if (p == NULL || p->mode != MODE_RAFT) return ERROR_MODE;
+    return s->meta.cluster.feature < META_FEATURE_LOCK ? ERROR_LOCK_VERSION : ERROR_NONE;
 }
 /* Whether memory has room for the large ones among these. */
 bool request_has_room(const struct server *s, const struct bytes *args, uint32_t n_args);
@@ -50,11 +49,14 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
                                       const struct request *r);
 
 /* Each writes the reply into `a` and the gate, or refuses and leaves both alone. */
-enum shard_refusal run_commands(struct server *s, struct slot *slot, struct request *r,
-                                struct forward f, struct shard_position position,
-                                struct answer *a, struct shard_gate *gate);
-enum shard_refusal run_watch(struct server *s, struct slot *slot, const struct request *r,
-                             struct forward f, struct shard_position position,
-                             struct answer *a, struct shard_gate *gate);
-enum shard_refusal run_meta(struct server *s, struct slot *slot, struct request *r,
-                            struct forward f, struct answer *a, struct shard_gate *gate);
+enum shard_refusal run_commands(struct server *s, struct group_state *gs,
+                                struct request *r, struct forward f,
+                                struct shard_position position, struct pending_reply *a,
+                                struct shard_reply_condition *condition);
+enum shard_refusal run_watch(struct server *s, struct group_state *gs,
+                             const struct request *r, struct forward f,
+                             struct shard_position position, struct pending_reply *a,
+                             struct shard_reply_condition *condition);
+enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct request *r,
+                            struct forward f, struct pending_reply *a,
+                            struct shard_reply_condition *condition);

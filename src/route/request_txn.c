@@ -36,9 +36,10 @@ static bool take_head(struct forward *f, struct bytes *args, uint32_t n)
     return true;
 }
 
-enum shard_refusal run_prepare(struct server *s, struct slot *slot, struct request *r,
-                               struct forward f, struct shard_position position,
-                               struct answer *a, struct shard_gate *gate)
+enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
+                               struct request *r, struct forward f,
+                               struct shard_position position, struct pending_reply *a,
+                               struct shard_reply_condition *condition)
 {
     struct bytes head[TXN_HEAD_ARGS];
     struct txn txn;
@@ -57,7 +58,7 @@ enum shard_refusal run_prepare(struct server *s, struct slot *slot, struct reque
         struct shard_request q = shard_request_of(s, &d, r);
         struct reply reply = {&a->bytes, r->resp};
         q.position = position;
-        q.once = f.once;
+        q.dedup = f.dedup;
         q.asked = load_u64le(head[2].at);
         q.expects = head[3];
         q.origins = head[4];
@@ -69,7 +70,7 @@ enum shard_refusal run_prepare(struct server *s, struct slot *slot, struct reque
         if (wait_ms <= 0) q.ticket = 0;
         buf_put_u8(&a->bytes, TXN_YES);
         refusal = request_belongs_here(s, r->group, &d)
-                      ? shard_prepare(slot->shard, &q, &txn, &reply, gate, &vote)
+                      ? shard_prepare(gs->shard, &q, &txn, &reply, condition, &vote)
                       : SHARD_CLOSED;
         if (refusal == SHARD_TAKEN)
             a->bytes.at[0] = (uint8_t)vote;
@@ -78,22 +79,23 @@ enum shard_refusal run_prepare(struct server *s, struct slot *slot, struct reque
     }
     decoded_free(s, &d);
     if (refusal != SHARD_CLAIMED) return refusal;
-    if (wait_ms > 0 && !shard_holds(slot->shard)) return refusal;
+    if (wait_ms > 0 && !shard_holds(gs->shard)) return refusal;
     buf_put_u8(&a->bytes, TXN_CLAIMED);
     return SHARD_TAKEN;
 }
 
 /* The changes, and for how long there was none. */
-static enum shard_refusal look_at_keys(struct slot *slot, const struct shard_request *q,
-                                       struct buf *out, struct shard_gate *gate)
+static enum shard_refusal look_at_keys(struct group_state *gs,
+                                       const struct shard_request *q, struct buf *out,
+                                       struct shard_reply_condition *condition)
 {
     const size_t size = q->n_watches * sizeof(struct log_index);
     struct log_index *changes = mem_zero(out->mem, size);
     uint64_t unchanged_ns = UINT64_MAX;
-    const enum shard_refusal refusal = shard_watch(slot->shard, q, changes, gate);
+    const enum shard_refusal refusal = shard_watch(gs->shard, q, changes, condition);
 
     for (uint32_t i = 0; refusal == SHARD_TAKEN && i < q->n_watches; i++) {
-        const uint64_t ns = shard_unchanged(slot->shard, &changes[i]);
+        const uint64_t ns = shard_unchanged(gs->shard, &changes[i]);
         if (ns < unchanged_ns) unchanged_ns = ns;
     }
     buf_put_u8(out, TXN_YES);
@@ -104,9 +106,10 @@ static enum shard_refusal look_at_keys(struct slot *slot, const struct shard_req
     return refusal;
 }
 
-enum shard_refusal run_look(struct server *s, struct slot *slot, struct request *r,
+enum shard_refusal run_look(struct server *s, struct group_state *gs, struct request *r,
                             struct forward f, struct shard_position position,
-                            struct answer *a, struct shard_gate *gate)
+                            struct pending_reply *a,
+                            struct shard_reply_condition *condition)
 {
     enum shard_refusal refusal = SHARD_NOT_LEADER;
     struct decoded d;
@@ -117,19 +120,20 @@ enum shard_refusal run_look(struct server *s, struct slot *slot, struct request 
         q.position = position;
         q.exec = true;
         refusal = request_belongs_here(s, r->group, &d)
-                      ? look_at_keys(slot, &q, &a->bytes, gate)
+                      ? look_at_keys(gs, &q, &a->bytes, condition)
                       : SHARD_CLOSED;
         q.n_watches = 0;
         /* It sees the same state, and so its gate has what the other one has. */
-        if (refusal == SHARD_TAKEN) refusal = shard_run(slot->shard, &q, &reply, gate);
+        if (refusal == SHARD_TAKEN) refusal = shard_run(gs->shard, &q, &reply, condition);
         if (refusal != SHARD_TAKEN) a->bytes.len = 0;
     }
     decoded_free(s, &d);
     return refusal;
 }
 
-enum shard_refusal run_settle(struct slot *slot, struct forward f, struct answer *a,
-                              struct shard_gate *gate)
+enum shard_refusal run_settle(struct group_state *gs, struct forward f,
+                              struct pending_reply *a,
+                              struct shard_reply_condition *condition)
 {
     struct bytes args[2];
     struct txn txn;
@@ -138,15 +142,16 @@ enum shard_refusal run_settle(struct slot *slot, struct forward f, struct answer
     int64_t end;
     if (!parse_i64(args[1], &end) || end < TXN_ENDS || end > TXN_LEFT)
         return SHARD_NOT_LEADER;
-    const enum shard_refusal refusal = shard_settle(slot->shard, &txn.id,
-                                                    (enum txn_end)end, gate);
+    const enum shard_refusal refusal = shard_settle(gs->shard, &txn.id, (enum txn_end)end,
+                                                    condition);
     if (refusal == SHARD_TAKEN) buf_put_u8(&a->bytes, 1);
     return refusal;
 }
 
-static void gate_join(struct shard_gate *all, const struct shard_gate *one)
+static void condition_join(struct shard_reply_condition *all,
+                           const struct shard_reply_condition *one)
 {
-    const struct shard_gate before = *all;
+    const struct shard_reply_condition before = *all;
 
     *all = *one;
     if (all->index.v < before.index.v) all->index = before.index;
@@ -154,8 +159,9 @@ static void gate_join(struct shard_gate *all, const struct shard_gate *one)
     if (all->round < before.round) all->round = before.round;
 }
 
-enum shard_refusal run_tell(struct server *s, struct slot *slot, struct forward f,
-                            struct answer *a, struct shard_gate *gate)
+enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct forward f,
+                            struct pending_reply *a,
+                            struct shard_reply_condition *condition)
 {
     const uint32_t n = f.n_commands > 0 ? forward_peek_args(&f) : 0;
     struct bytes *asks = mem_zero(s->mem, n * sizeof *asks);
@@ -164,7 +170,7 @@ enum shard_refusal run_tell(struct server *s, struct slot *slot, struct forward 
 
     for (uint32_t i = 0; refusal == SHARD_TAKEN && i < n; i++) {
         struct txn txn;
-        struct shard_gate one;
+        struct shard_reply_condition one;
         enum txn_state state = TXN_NOTHING;
         const struct bytes id = {asks[i].at, TXN_ID_BYTES};
         if (asks[i].len != TXN_ASK_BYTES || !txn_decode(id, &txn)) {
@@ -172,9 +178,9 @@ enum shard_refusal run_tell(struct server *s, struct slot *slot, struct forward 
             break;
         }
         const bool prepared = asks[i].at[TXN_ID_BYTES] != 0;
-        refusal = shard_tell(slot->shard, &txn.id, prepared, &state, &one);
+        refusal = shard_tell(gs->shard, &txn.id, prepared, &state, &one);
         if (refusal != SHARD_TAKEN) break;
-        gate_join(gate, &one);
+        condition_join(condition, &one);
         buf_put_u8(&a->bytes, (uint8_t)state);
     }
     if (refusal != SHARD_TAKEN) a->bytes.len = 0;

@@ -24,13 +24,17 @@ void txn_encode(struct buf *out, const struct txn *txn);
 MUST_USE bool txn_decode(struct bytes in, struct txn *out);
 
 /* As run_commands() in request_run.h. */
-enum shard_refusal run_prepare(struct server *s, struct slot *slot, struct request *r,
-                               struct forward f, struct shard_position position,
-                               struct answer *a, struct shard_gate *gate);
-enum shard_refusal run_look(struct server *s, struct slot *slot, struct request *r,
+enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
+                               struct request *r, struct forward f,
+                               struct shard_position position, struct pending_reply *a,
+                               struct shard_reply_condition *condition);
+enum shard_refusal run_look(struct server *s, struct group_state *gs, struct request *r,
                             struct forward f, struct shard_position position,
-                            struct answer *a, struct shard_gate *gate);
-enum shard_refusal run_settle(struct slot *slot, struct forward f, struct answer *a,
-                              struct shard_gate *gate);
-enum shard_refusal run_tell(struct server *s, struct slot *slot, struct forward f,
-                            struct answer *a, struct shard_gate *gate);
+                            struct pending_reply *a,
+                            struct shard_reply_condition *condition);
+enum shard_refusal run_settle(struct group_state *gs, struct forward f,
+                              struct pending_reply *a,
+                              struct shard_reply_condition *condition);
+enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct forward f,
+                            struct pending_reply *a,
+                            struct shard_reply_condition *condition);

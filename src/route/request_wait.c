@@ -10,29 +10,31 @@ enum { SENT_LOOK_MS = 1000 };
 
 /* ---- whose it is ---- */
 
-struct asker *request_asker(const struct request *r)
+struct client_ctx *request_client_ctx(const struct request *r)
 {
-    return r->origin == FROM_CLIENT ? r->answer->asker : NULL;
+    return r->origin == FROM_CLIENT ? r->answer->client_ctx : NULL;
 }
 
-struct asker *request_reader(const struct request *r)
+struct client_ctx *request_reader(const struct request *r)
 {
     if (r->origin == FROM_TASK && r->kind == FORWARD_COMMANDS)
-        return r->task->answer->asker;
-    return request_asker(r);
+        return r->task->answer->client_ctx;
+    return request_client_ctx(r);
 }
 
-bool request_is_too_soon(struct server *s, struct asker *c, struct group_id group,
-                         const struct answer *answer)
+bool request_is_too_soon(struct server *s, struct client_ctx *c, struct group_id group,
+                         const struct pending_reply *answer)
 {
     const uint64_t since = s->meta.version_keyspaces;
     bool has_older = false;
 
-    if (c->none_older == since || c->lanes == NULL) return false;
-    if (c->lanes->sibling == NULL && c->lanes->group.v == group.v) return false;
-    for (const struct answer *a = c->answers; a != NULL && a != answer; a = a->next) {
+    if (c->none_older == since || c->request_queues == NULL) return false;
+    if (c->request_queues->sibling == NULL && c->request_queues->group.v == group.v)
+        return false;
+    for (const struct pending_reply *a = c->answers; a != NULL && a != answer;
+         a = a->next) {
         const struct request *r = a->pending;
-        if (r == NULL || r->state == REQUEST_GATED || r->routed >= since) continue;
+        if (r == NULL || r->state == REQUEST_AWAITING || r->routed >= since) continue;
         if (r->group.v != group.v) return true;
         has_older = true;
     }
@@ -55,21 +57,21 @@ static bool goes_alone(const struct request *r)
 
 /* ---- lists and life ---- */
 
-static void rounds_add(struct slot *slot, struct request *r)
+static void rounds_add(struct group_state *gs, struct request *r)
 {
     r->next = NULL;
-    r->prev_next = slot->route->rounds_end;
-    *slot->route->rounds_end = r;
-    slot->route->rounds_end = &r->next;
+    r->prev_next = gs->route->rounds_end;
+    *gs->route->rounds_end = r;
+    gs->route->rounds_end = &r->next;
 }
 
-static void rounds_take(struct slot *slot, struct request *r)
+static void rounds_take(struct group_state *gs, struct request *r)
 {
     *r->prev_next = r->next;
     if (r->next != NULL)
         r->next->prev_next = r->prev_next;
     else
-        slot->route->rounds_end = r->prev_next;
+        gs->route->rounds_end = r->prev_next;
 }
 
 struct request *request_new(struct server *s, enum forward_kind kind,
@@ -108,11 +110,12 @@ struct request *request_to_meta(struct server *s, uint8_t resp, const struct byt
     return r;
 }
 
-struct request *request_order(struct server *s, uint8_t resp, const struct order *order)
+struct request *request_meta_command(struct server *s, uint8_t resp,
+                                     const struct meta_command *order)
 {
     struct request *r = to_meta(s, resp);
 
-    order_encode(&r->body, order);
+    meta_command_encode(&r->body, order);
     return r;
 }
 
@@ -123,7 +126,7 @@ void request_leave(struct server *s, struct request *r)
     r->state = 0;
     switch (state) {
     case REQUEST_WAITING:
-    case REQUEST_GATED:
+    case REQUEST_AWAITING:
     case REQUEST_REFUSED: return;
     case REQUEST_SENT:
         hmap_remove(&s->route->sent, r->id);
@@ -132,15 +135,15 @@ void request_leave(struct server *s, struct request *r)
     case REQUEST_ROUND:
     case REQUEST_COPIES:
     case REQUEST_LEAD:
-    case REQUEST_APPLY: rounds_take(server_slot(s, r->group), r); break;
+    case REQUEST_APPLY: rounds_take(server_group_state(s, r->group), r); break;
     case REQUEST_ASKS: r->way.v = 0; break;
     }
-    lane_comes_back(s, r, state == REQUEST_SENT && goes_alone(r));
+    request_queue_comes_back(s, r, state == REQUEST_SENT && goes_alone(r));
 }
 
 void request_free(struct server *s, struct request *r)
 {
-    lane_leave(s, r);
+    request_queue_leave(s, r);
     heap_remove(&s->route->timers, &r->timer);
     if (r->shared != NULL)
         block_unref(r->shared);
@@ -185,29 +188,29 @@ static void set_timer(struct server *s, struct request *r)
 
 void request_enter(struct server *s, struct request *r, enum request_state state)
 {
-    struct slot *slot = server_slot(s, r->group);
+    struct group_state *gs = server_group_state(s, r->group);
 
     r->state = state;
-    slot_watch(s, slot);
+    group_state_watch(s, gs);
     set_timer(s, r);
     switch (state) {
     case REQUEST_WAITING:
-        outage_look(s, slot);
-        if (may_hurry(s, r) && outage_lasts(s, slot)) hurry(s, r);
-        lane_put_waiting(s, r);
-        if (slot_leads(slot) && shard_is_acceptor(slot->shard))
-            prefetch_queued(s, slot, r);
+        outage_look(s, gs);
+        if (may_hurry(s, r) && outage_lasts(s, gs)) hurry(s, r);
+        request_queue_put_waiting(s, r);
+        if (group_state_leads(gs) && shard_is_acceptor(gs->shard))
+            prefetch_queued(s, gs, r);
         return;
-    case REQUEST_GATED: heap_remove(&s->route->timers, &r->timer); /* fall through */
-    case REQUEST_REFUSED: lane_leave(s, r); return;
+    case REQUEST_AWAITING: heap_remove(&s->route->timers, &r->timer); /* fall through */
+    case REQUEST_REFUSED: request_queue_leave(s, r); return;
     case REQUEST_SENT: hmap_put(&s->route->sent, r->id, r); break;
     case REQUEST_ASKS: break;
     case REQUEST_ROUND:
     case REQUEST_COPIES:
     case REQUEST_LEAD:
-    case REQUEST_APPLY: rounds_add(slot, r); break;
+    case REQUEST_APPLY: rounds_add(gs, r); break;
     }
-    lane_put_out(s, r, state == REQUEST_SENT && goes_alone(r));
+    request_queue_put_out(s, r, state == REQUEST_SENT && goes_alone(r));
 }
 
 /* ---- ends ---- */
@@ -215,12 +218,12 @@ void request_enter(struct server *s, struct request *r, enum request_state state
 static void reply_to_peer(struct server *s, struct request *r,
                           const struct forward_reply *reply)
 {
-    const struct slot *slot = server_slot(s, r->group);
+    const struct group_state *gs = server_group_state(s, r->group);
     struct forward_reply out = *reply;
     out.id = r->peer_id;
-    if (out.status == FORWARD_DONE && slot->shard != NULL && shard_leads(slot->shard)) {
+    if (out.status == FORWARD_DONE && gs->shard != NULL && shard_leads(gs->shard)) {
         out.leader = s->identity.server;
-        out.term = shard_term(slot->shard);
+        out.term = shard_term(gs->shard);
     }
     size_t start;
     struct buf *body = peer_say(s, r->peer, r->group, MESSAGE_FORWARD_REPLY, &start);
@@ -234,10 +237,10 @@ static void reply_to_peer(struct server *s, struct request *r,
         peer_said_around(s, r->peer, start, &far);
 }
 
-static void error_bytes(struct buf *out, uint8_t resp, enum outcome o)
+static void error_bytes(struct buf *out, uint8_t resp, enum error_code o)
 {
     struct reply reply = {out, resp};
-    reply_error(&reply, outcome_row(o)->text);
+    reply_error(&reply, error_row(o)->text);
 }
 
 /* An answer from elsewhere does not say whether anything was written.  A position in the
@@ -250,43 +253,43 @@ static bool may_have_written(const struct server *s, const struct request *r,
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
 
     if (!r->writes) return false;
-    if (r->answer->asker->uncertain_at != 0)
+    if (r->answer->client_ctx->uncertain_at != 0)
         return reply->bytes.len == 0 || reply->bytes.at[0] != '-';
     return reply->term.v == 0 || reply->position.term.v == reply->term.v ||
            (shard != NULL && meta_has_sites(&s->meta, shard));
 }
 
 /* As this server says it, or the one that evaluated the request. */
-static bool is_outcome(const struct forward_reply *reply, enum outcome o,
-                       enum outcome wanted)
+static bool is_outcome(const struct forward_reply *reply, enum error_code o,
+                       enum error_code wanted)
 {
-    return o == OUTCOME_NONE ? outcome_is_reply(wanted, reply->bytes) : o == wanted;
+    return o == ERROR_NONE ? error_is_reply(wanted, reply->bytes) : o == wanted;
 }
 
-static bool is_uncertain(const struct forward_reply *reply, enum outcome o)
+static bool is_uncertain(const struct forward_reply *reply, enum error_code o)
 {
-    return is_outcome(reply, o, OUTCOME_UNCERTAIN) ||
-           is_outcome(reply, o, OUTCOME_UNCERTAIN_LATE);
+    return is_outcome(reply, o, ERROR_UNCERTAIN) ||
+           is_outcome(reply, o, ERROR_UNCERTAIN_LATE);
 }
 
 static void note_uncertain(const struct request *r)
 {
-    struct asker *c = request_reader(r);
+    struct client_ctx *c = request_reader(r);
 
-    if (c != NULL && r->writes) asker_doubt(c);
+    if (c != NULL && r->writes) client_ctx_note_uncertain(c);
 }
 
 /* Too few replicas answer, which is known at once.  A client that asks again at once is
  * to load nobody: each refusal takes as long as it would without a leader.  Nothing comes
  * of the request any more, and those behind it go on. */
 static bool is_put_off(struct server *s, struct request *r,
-                       const struct forward_reply *reply, enum outcome o)
+                       const struct forward_reply *reply, enum error_code o)
 {
     const uint64_t due_ns = r->born.ns + OUTAGE_WAIT_MS * MS_NS;
 
     if (r->origin != FROM_CLIENT || s->now.ns >= due_ns) return false;
-    if (!is_outcome(reply, o, OUTCOME_NOQUORUM)) return false;
-    r->refusal = OUTCOME_NOQUORUM;
+    if (!is_outcome(reply, o, ERROR_NOQUORUM)) return false;
+    r->refusal = ERROR_NOQUORUM;
     r->deadline.ns = due_ns;
     r->answer->pending = NULL;
     request_enter(s, r, REQUEST_REFUSED);
@@ -294,38 +297,38 @@ static bool is_put_off(struct server *s, struct request *r,
 }
 
 void request_finish(struct server *s, struct request *r,
-                    const struct forward_reply *reply, enum outcome o)
+                    const struct forward_reply *reply, enum error_code o)
 {
-    if (r->state == REQUEST_SENT && o == OUTCOME_NONE) lane_answered(r);
+    if (r->state == REQUEST_SENT && o == ERROR_NONE) request_queue_answered(r);
     if (r->state != 0) request_leave(s, r);
-    lane_leave(s, r);
+    request_queue_leave(s, r);
     if (is_put_off(s, r, reply, o)) return;
-    if (o == OUTCOME_UNCERTAIN || o == OUTCOME_UNCERTAIN_LATE) s->stats.uncertain++;
+    if (o == ERROR_UNCERTAIN || o == ERROR_UNCERTAIN_LATE) s->stats.uncertain++;
     if (is_uncertain(reply, o)) note_uncertain(r);
-    if (is_outcome(reply, o, OUTCOME_LOST) && request_reader(r) != NULL)
-        asker_forget_lost(request_reader(r), r->group);
+    if (is_outcome(reply, o, ERROR_LOST) && request_reader(r) != NULL)
+        client_ctx_forget_lost(request_reader(r), r->group);
     switch (r->origin) {
     case FROM_CLIENT:
         r->answer->pending = NULL;
-        if (o != OUTCOME_NONE) {
-            answer_error(s, r->answer, o);
+        if (o != ERROR_NONE) {
+            pending_reply_error(s, r->answer, o);
             break;
         }
-        if (r->answer->asker != NULL)
-            asker_note(r->answer->asker, r->group, position_in(&reply->position),
-                       may_have_written(s, r, reply));
+        if (r->answer->client_ctx != NULL)
+            client_ctx_note(r->answer->client_ctx, r->group,
+                            position_in(&reply->position), may_have_written(s, r, reply));
         else if (r->waits)
-            request_unheard(s, r, reply->bytes);
+            undo_request(s, r, reply->bytes);
         buf_put(&r->answer->bytes, reply->bytes.at, reply->bytes.len);
         r->answer->far = reply->far;
         block_ref(reply->far.block);
         r->answer->replies = 1;
-        answer_ready(s, r->answer);
+        pending_reply_ready(s, r->answer);
         break;
     case FROM_PEER: {
         struct forward_reply out = {.status = FORWARD_DONE};
         struct buf text = buf_new(s->mem);
-        if (o != OUTCOME_NONE) {
+        if (o != ERROR_NONE) {
             error_bytes(&text, r->resp, o);
             out.bytes = buf_bytes(&text);
         } else {
@@ -345,14 +348,14 @@ void request_finish(struct server *s, struct request *r,
     request_free(s, r);
 }
 
-void request_refuse(struct server *s, struct slot *slot, struct request *r,
+void request_refuse(struct server *s, struct group_state *gs, struct request *r,
                     enum forward_status status)
 {
     struct forward_reply out = {
-        .status = status, .term = slot->route->hint_term, .leader = slot->route->hint};
-    if (slot_replica(slot) != NULL) {
-        out.term = shard_term(slot->shard);
-        out.leader = shard_leader(slot->shard);
+        .status = status, .term = gs->route->hint_term, .leader = gs->route->hint};
+    if (group_state_replica(gs) != NULL) {
+        out.term = shard_term(gs->shard);
+        out.leader = shard_leader(gs->shard);
     }
     if (r->state != 0) request_leave(s, r);
     reply_to_peer(s, r, &out);
@@ -366,51 +369,52 @@ void request_count_reply(struct server *s, struct request *r, uint32_t n)
     reply_int(&reply, n);
     const struct forward_reply done = {.status = FORWARD_DONE,
                                        .bytes = buf_bytes(&bytes)};
-    request_finish(s, r, &done, OUTCOME_NONE);
+    request_finish(s, r, &done, ERROR_NONE);
     buf_free(&bytes);
 }
 
 /* A session that another server has with a site reads there what others wrote: that is told, too. */
 static struct shard_position position_here(struct server *s, const struct request *r,
-                                           struct slot *slot,
-                                           const struct shard_gate *gate)
+                                           struct group_state *gs,
+                                           const struct shard_reply_condition *condition)
 {
     const bool in_session = r->origin == FROM_PEER && r->position.settled;
 
-    if (!in_session || gate->wrote || !shard_is_site(slot->shard))
-        return shard_position_at(slot->shard, gate->saw);
-    slot_touch(s, slot);
-    return shard_session(slot->shard);
+    if (!in_session || condition->wrote || !shard_is_site(gs->shard))
+        return shard_position_at(gs->shard, condition->saw);
+    group_state_touch(s, gs);
+    return shard_session(gs->shard);
 }
 
-void request_gate_result(struct server *s, struct request *r, struct answer *a,
-                         enum outcome o)
+void request_condition_result(struct server *s, struct request *r,
+                              struct pending_reply *a, enum error_code o)
 {
-    struct slot *slot = server_slot(s, r->group);
+    struct group_state *gs = server_group_state(s, r->group);
     struct forward_reply reply = {
         .status = FORWARD_DONE, .bytes = buf_bytes(&a->bytes), .far = a->far};
 
     if (r->state == REQUEST_ASKS) {
-        if (o == OUTCOME_NOLEADER && s->now.ns >= r->deadline.ns) o = OUTCOME_NOQUORUM;
+        if (o == ERROR_NOLEADER && s->now.ns >= r->deadline.ns) o = ERROR_NOQUORUM;
         /* Its client would see the newer state first, if one before it came back after this. */
-        const bool too_early = o == OUTCOME_NONE && (r->early || !lane_is_first(r));
-        const bool again = o == OUTCOME_NOLEADER ||
-                           (o == OUTCOME_UNCERTAIN &&
+        const bool too_early = o == ERROR_NONE &&
+                               (r->early || !request_queue_is_first(r));
+        const bool again = o == ERROR_NOLEADER ||
+                           (o == ERROR_UNCERTAIN &&
                             s->config.mutant == MUTANT_paxos_again);
         request_leave(s, r);
-        if ((again || too_early) && slot->shard != NULL) {
+        if ((again || too_early) && gs->shard != NULL) {
             for (struct request *later = r->after; later != NULL; later = later->after)
                 later->early = later->early || later->state == REQUEST_ASKS;
             r->early = too_early;
             r->tries += !too_early;
             request_enter(s, r, REQUEST_WAITING);
-            slot_retry(s, slot);
+            group_state_retry(s, gs);
             return;
         }
     }
     r->state = 0;
-    if (a->gate.saw.v != 0 && slot->shard != NULL)
-        reply.position = position_out(position_here(s, r, slot, &a->gate));
+    if (a->condition.saw.v != 0 && gs->shard != NULL)
+        reply.position = position_out(position_here(s, r, gs, &a->condition));
     request_finish(s, r, &reply, o);
 }
 
@@ -422,16 +426,16 @@ static struct request *of_timer(struct heap_node *node)
 }
 
 /* A read whose leader, or the way to it, is lost. */
-static void ask_again(struct server *s, struct slot *slot, struct request *r)
+static void ask_again(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (slot->route->hint.v == r->target.v) slot->route->hint.v = 0;
-    if (lane_has_passed(r)) {
-        request_finish(s, r, NULL, OUTCOME_NOLEADER);
+    if (gs->route->hint.v == r->target.v) gs->route->hint.v = 0;
+    if (request_queue_has_passed(r)) {
+        request_finish(s, r, NULL, ERROR_NOLEADER);
         return;
     }
     request_leave(s, r);
     request_enter(s, r, REQUEST_WAITING);
-    slot_retry(s, slot);
+    group_state_retry(s, gs);
 }
 
 void requests_conn_lost(struct server *s, struct conn_id way)
@@ -445,53 +449,52 @@ void requests_conn_lost(struct server *s, struct conn_id way)
         if (r->way.v != way.v) continue;
         /* The write may have been applied, so an earlier read must not be sent again (L3). */
         if (!r->reads_only && s->config.mutant != MUTANT_read_after_lost_write)
-            lane_answered(r);
+            request_queue_answered(r);
         heap_remove(&s->route->timers, &r->timer);
         heap_set(&lost, &r->timer, r->serial);
     }
     for (struct heap_node *node; (node = heap_min(&lost)) != NULL;) {
         struct request *r = of_timer(node);
         heap_remove(&lost, node);
-        struct slot *slot = server_slot(s, r->group);
+        struct group_state *gs = server_group_state(s, r->group);
         if (r->reads_only) {
-            ask_again(s, slot, r);
+            ask_again(s, gs, r);
             continue;
         }
-        if (slot->route->hint.v == r->target.v) slot->route->hint.v = 0;
-        request_finish(s, r, NULL, OUTCOME_UNCERTAIN);
+        if (gs->route->hint.v == r->target.v) gs->route->hint.v = 0;
+        request_finish(s, r, NULL, ERROR_UNCERTAIN);
     }
     heap_free(&lost);
 }
 
-void requests_replica_gone(struct server *s, struct slot *slot)
+void requests_replica_gone(struct server *s, struct group_state *gs)
 {
     struct request *next;
-    for (struct request *r = slot->route->rounds; r != NULL; r = next) {
+    for (struct request *r = gs->route->rounds; r != NULL; r = next) {
         next = r->next;
         if (r->state == REQUEST_ROUND) {
             request_leave(s, r);
             request_enter(s, r, REQUEST_WAITING);
         } else if (r->state == REQUEST_COPIES) {
-            request_finish(s, r, NULL, OUTCOME_UNCERTAIN);
+            request_finish(s, r, NULL, ERROR_UNCERTAIN);
         } else if (r->state == REQUEST_LEAD) {
-            request_finish(s, r, NULL, OUTCOME_NOLEADER);
+            request_finish(s, r, NULL, ERROR_NOLEADER);
         }
     }
 }
 
 /* A newer term has begun here: what was sent to the leader of an older one is hardly answered
  * any more, though an answer may still be under way. */
-void requests_term_changed(struct server *s, struct slot *slot)
+void requests_term_changed(struct server *s, struct group_state *gs)
 {
     enum { GRACE_MS = 500 };
-    const struct term term = shard_term(slot->shard);
+    const struct term term = shard_term(gs->shard);
     const uint64_t soon = s->now.ns + GRACE_MS * MS_NS;
     uint64_t at = 0, id;
     void *value;
     while (hmap_next(&s->route->sent, &at, &id, &value)) {
         struct request *r = value;
-        if (r->group.v != slot->group.v || r->term.v >= term.v || r->term.v == 0)
-            continue;
+        if (r->group.v != gs->group.v || r->term.v >= term.v || r->term.v == 0) continue;
         if (r->timer.key > soon || r->reads_only)
             heap_set(&s->route->timers, &r->timer, soon);
     }
@@ -500,39 +503,40 @@ void requests_term_changed(struct server *s, struct slot *slot)
 /* ---- time ---- */
 
 /* While much moves between us and the leader, or in the log, an answer may be behind it. */
-static bool is_behind_much(const struct server *s, const struct slot *slot,
+static bool is_behind_much(const struct server *s, const struct group_state *gs,
                            const struct request *r)
 {
     if (r->state != REQUEST_SENT) return false;
-    if (slot->shard != NULL && r->term.v != 0 && r->term.v < shard_term(slot->shard).v)
+    if (gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v)
         return false;
     return peer_is_moving(s, r->target) || wal_backlog(s->wal) >= WAL_SYNC_BYTES;
 }
 
 /* A read may be asked of another server before its time is over: the one that has it stands still,
  * or leads no more. */
-static bool is_asked_again(struct server *s, struct slot *slot, struct request *r)
+static bool is_asked_again(struct server *s, struct group_state *gs, struct request *r)
 {
     if (r->state != REQUEST_SENT || !r->reads_only || s->now.ns >= r->deadline.ns)
         return false;
-    const bool deposed = slot->shard != NULL && r->term.v != 0 &&
-                         r->term.v < shard_term(slot->shard).v;
+    const bool deposed = gs->shard != NULL && r->term.v != 0 &&
+                         r->term.v < shard_term(gs->shard).v;
     /* Requests that its client has sent behind it may be carried out meanwhile, and their
      * effects are not to be seen. */
-    const bool alone = r->lane->n_out == 1;
+    const bool alone = r->queue->n_out == 1;
     if (deposed && !alone) return false;
     if (alone && (deposed || !outage_hears(s, r->target)))
-        ask_again(s, slot, r);
+        ask_again(s, gs, r);
     else
         set_timer(s, r);
     return true;
 }
 
 /* It was hurried, and a majority has come back meanwhile: a leader may come, too. */
-static bool has_time_again(struct server *s, const struct slot *slot, struct request *r)
+static bool has_time_again(struct server *s, const struct group_state *gs,
+                           struct request *r)
 {
     if (r->state != REQUEST_WAITING || s->now.ns >= r->deadline.ns) return false;
-    if (outage_lasts(s, slot)) return false;
+    if (outage_lasts(s, gs)) return false;
     r->hurried.ns = 0;
     set_timer(s, r);
     return true;
@@ -543,7 +547,7 @@ static void prepare_waited(struct server *s, struct request *r)
     static const uint8_t vote = TXN_CLAIMED;
     const struct forward_reply no = {.status = FORWARD_DONE, .bytes = {&vote, 1}};
 
-    request_finish(s, r, &no, OUTCOME_NONE);
+    request_finish(s, r, &no, ERROR_NONE);
 }
 
 /* One that has waited in a line for as long as it may: it is answered as things are.  And one that stands
@@ -551,85 +555,85 @@ static void prepare_waited(struct server *s, struct request *r)
 static bool has_its_turn(struct server *s, struct request *r)
 {
     const struct request *ahead = r->before;
-    const bool in_line = lane_in_line(r);
+    const bool in_line = request_queue_in_line(r);
 
     if (r->state != REQUEST_WAITING) return false;
-    while (ahead != NULL && !lane_in_line(ahead) && !ahead->waits)
+    while (ahead != NULL && !request_queue_in_line(ahead) && !ahead->waits)
         ahead = ahead->before;
     if (!in_line && ahead == NULL) return false;
     r->deadline.ns = (in_line ? s->now.ns : ahead->deadline.ns) +
                      s->config.limits.request_timeout_ns;
     set_timer(s, r);
-    if (in_line) lane_unpark(s, r);
+    if (in_line) request_queue_unpark(s, r);
     return true;
 }
 
 void request_timeout(struct server *s, struct request *r)
 {
-    struct slot *slot = server_slot(s, r->group);
+    struct group_state *gs = server_group_state(s, r->group);
     if (has_its_turn(s, r)) return;
-    if (is_asked_again(s, slot, r) || has_time_again(s, slot, r)) return;
+    if (is_asked_again(s, gs, r) || has_time_again(s, gs, r)) return;
 
     /* For as long as the largest value takes, since what moves may never end. */
     if (r->given_up.ns == 0) r->given_up = server_deadline(s, VALUE_MAX);
-    if (s->now.ns < r->given_up.ns && is_behind_much(s, slot, r)) {
+    if (s->now.ns < r->given_up.ns && is_behind_much(s, gs, r)) {
         heap_set(&s->route->timers, &r->timer, s->now.ns + SEC_NS);
         return;
     }
     switch (r->state) {
     case REQUEST_WAITING:
-        if (s->now.ns >= r->deadline.ns && !r->closed && !r->stale)
-            outage_waited(s, slot);
+        if (s->now.ns >= r->deadline.ns && !r->closed && !r->stale) outage_waited(s, gs);
         if (r->kind == FORWARD_PREPARE && r->claimed)
             prepare_waited(s, r);
         else if (r->origin == FROM_PEER && !r->claimed && !request_is_stale_at_site(s, r))
-            request_refuse(s, slot, r, FORWARD_REFUSED);
+            request_refuse(s, gs, r, FORWARD_REFUSED);
         else
             request_finish(s, r, NULL,
-                           r->closed            ? OUTCOME_CLOSED
-                           : r->claimed         ? OUTCOME_CLAIMED
-                           : r->stale           ? OUTCOME_STALE
-                           : is_agreed_on(s, r) ? OUTCOME_NOQUORUM
-                                                : OUTCOME_NOLEADER);
+                           r->closed            ? ERROR_CLOSED
+                           : r->claimed         ? ERROR_CLAIMED
+                           : r->stale           ? ERROR_STALE
+                           : is_agreed_on(s, r) ? ERROR_NOQUORUM
+                                                : ERROR_NOLEADER);
         return;
     case REQUEST_SENT:
         request_finish(s, r, NULL,
-                       !r->reads_only ? OUTCOME_UNCERTAIN_LATE
-                       : r->stale     ? OUTCOME_STALE
-                                      : OUTCOME_NOQUORUM);
+                       !r->reads_only ? ERROR_UNCERTAIN_LATE
+                       : r->stale     ? ERROR_STALE
+                                      : ERROR_NOQUORUM);
         return;
     case REQUEST_ASKS:
         heap_set(&s->route->timers, &r->timer, s->now.ns + SEC_NS);
         return; /* its answer has a time */
-    case REQUEST_ROUND: request_finish(s, r, NULL, OUTCOME_NOQUORUM); return;
+    case REQUEST_ROUND: request_finish(s, r, NULL, ERROR_NOQUORUM); return;
     case REQUEST_COPIES:
-        request_count_reply(s, r, shard_copies(slot->shard, &r->position));
+        request_count_reply(s, r, shard_copies(gs->shard, &r->position));
         return;
-    case REQUEST_LEAD: request_finish(s, r, NULL, OUTCOME_NOLEADER); return;
+    case REQUEST_LEAD: request_finish(s, r, NULL, ERROR_NOLEADER); return;
     case REQUEST_APPLY: {
         struct forward_reply done = {.status = FORWARD_DONE,
                                      .bytes = buf_bytes(&r->body)};
-        request_finish(s, r, &done, OUTCOME_NONE);
+        request_finish(s, r, &done, ERROR_NONE);
         return;
     }
-    case REQUEST_GATED: return; /* its answer has a deadline of its own */
+    case REQUEST_AWAITING: return; /* its answer has a deadline of its own */
     case REQUEST_REFUSED: request_finish(s, r, NULL, r->refusal); return;
     }
 }
 
-void requests_hurry(struct server *s, struct slot *slot)
+void requests_hurry(struct server *s, struct group_state *gs)
 {
-    if (slot->route->lanes == NULL) return;
-    outage_look(s, slot);
-    if (!outage_lasts(s, slot)) return;
-    for (const struct lane *lane = slot->route->lanes; lane != NULL; lane = lane->later)
-        for (struct request *r = lane->next; r != NULL; r = r->after)
+    if (gs->route->request_queues == NULL) return;
+    outage_look(s, gs);
+    if (!outage_lasts(s, gs)) return;
+    for (const struct request_queue *queue = gs->route->request_queues; queue != NULL;
+         queue = queue->later)
+        for (struct request *r = queue->next; r != NULL; r = r->after)
             if (r->state == REQUEST_WAITING && may_hurry(s, r)) hurry(s, r);
 }
 
-void requests_way(struct server *s, struct slot *slot)
+void requests_way(struct server *s, struct group_state *gs)
 {
-    if (slot->route->lanes != NULL) slot_retry(s, slot);
+    if (gs->route->request_queues != NULL) group_state_retry(s, gs);
 }
 
 void requests_free(struct server *s)
@@ -638,8 +642,7 @@ void requests_free(struct server *s)
 
     while ((node = heap_min(&s->route->timers)) != NULL) {
         struct request *r = of_timer(node);
-        if (r->ctx != NULL)
-            r->done(s, r, NULL, OUTCOME_NOLEADER); /* it gives that back */
+        if (r->ctx != NULL) r->done(s, r, NULL, ERROR_NOLEADER); /* it gives that back */
         request_free(s, r);
     }
 }

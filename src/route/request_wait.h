@@ -19,26 +19,26 @@ static inline struct forward_position position_out(struct shard_position p)
 }
 
 /* NULL: not of a client, or it has gone. */
-struct asker *request_asker(const struct request *r);
+struct client_ctx *request_client_ctx(const struct request *r);
 /* The same, or whose command it is a part of: of what it does to keys, that client sees the result. */
-struct asker *request_reader(const struct request *r);
+struct client_ctx *request_reader(const struct request *r);
 /* Whether what this client has asked before `answer` (NULL: at all) is under way to another
  * group by a map of keyspaces that has changed: it may yet come to the same key, and first. */
-bool request_is_too_soon(struct server *s, struct asker *c, struct group_id group,
-                         const struct answer *answer);
+bool request_is_too_soon(struct server *s, struct client_ctx *c, struct group_id group,
+                         const struct pending_reply *answer);
 
 /* Into a state, and out of wherever it is: its state is then for the caller to set. */
 void request_enter(struct server *s, struct request *r, enum request_state state);
 void request_leave(struct server *s, struct request *r);
 /* Those that wait here for a leader learn soon that there is none, if that is known (outage.h). */
-void requests_hurry(struct server *s, struct slot *slot);
+void requests_hurry(struct server *s, struct group_state *gs);
 
 /* The one end of every request that is not refused: a reply, or an outcome that says no. */
 void request_finish(struct server *s, struct request *r,
-                    const struct forward_reply *reply, enum outcome o);
+                    const struct forward_reply *reply, enum error_code o);
 void request_count_reply(struct server *s, struct request *r, uint32_t n);
 /* FROM_PEER: not done here; its sender may try elsewhere. */
-void request_refuse(struct server *s, struct slot *slot, struct request *r,
+void request_refuse(struct server *s, struct group_state *gs, struct request *r,
                     enum forward_status status);
 void request_free(struct server *s, struct request *r);
 /* Returns whether another server's request waits here because this MODE multi site lacks
@@ -47,8 +47,8 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r);
 
 /* ---- disconnect_undo.c ---- */
 /* It was carried out, and its client has gone. */
-void request_unheard(struct server *s, const struct request *r, struct bytes reply);
+void undo_request(struct server *s, const struct request *r, struct bytes reply);
 
 /* ---- request.c ---- */
 /* Not in any list when called.  True: it is on its way, done, or gone. */
-bool request_go(struct server *s, struct slot *slot, struct request *r);
+bool request_go(struct server *s, struct group_state *gs, struct request *r);

@@ -4,16 +4,16 @@
 #include "route/replica_count.h"
 #include "route/stats/report.h"
 
-void route_begin(struct server *s, evaluate_order_fn *evaluate_order)
+void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command)
 {
     struct route *r = s->route = mem_zero(s->mem, sizeof *r);
 
-    r->evaluate_order = evaluate_order;
+    r->evaluate_meta_command = evaluate_meta_command;
     /* An answer to a request of an earlier life must not pass for one to a request of this. */
     r->next_request = prng_next(&s->prng);
     r->sent = hmap_new(s->mem);
     r->polls = hmap_new(s->mem);
-    r->peer_lanes = hmap_new(s->mem);
+    r->peer_request_queues = hmap_new(s->mem);
     r->timers = heap_new(s->mem);
     r->dirty_end = &r->dirty;
     r->said = buf_new(s->mem);
@@ -23,7 +23,7 @@ void route_begin(struct server *s, evaluate_order_fn *evaluate_order)
     peers_listen(s, MESSAGE_FORWARD_REPLY, request_reply);
     peers_listen(s, MESSAGE_REPORT, report_message);
     peers_listen(s, MESSAGE_COPIES, copies_message);
-    texts_begin(s);
+    script_cache_begin(s);
 }
 
 const struct outbox *route_outbox(struct server *s)
@@ -43,11 +43,11 @@ void route_publish(struct server *s)
     if (said->cap > SAID_KEPT_BYTES) buf_free(said);
 }
 
-void route_slot_begin(struct route_slot *r, struct mem *mem)
+void route_group_begin(struct route_group *r, struct mem *mem)
 {
     r->lines = hmap_new(mem);
-    r->gated_end = &r->gated;
-    r->lanes_end = &r->lanes;
+    r->awaiting_end = &r->awaiting;
+    r->request_queues_end = &r->request_queues;
     r->rounds_end = &r->rounds;
 }
 
@@ -55,11 +55,11 @@ void route_free(struct server *s)
 {
     requests_free(s);
     for (uint32_t i = 0; i < s->n_slots; i++)
-        hmap_free(&s->all_slots[i]->route->lines);
+        hmap_free(&s->all_groups[i]->route->lines);
     heap_free(&s->route->timers);
     hmap_free(&s->route->sent);
     hmap_free(&s->route->polls);
-    hmap_free(&s->route->peer_lanes);
+    hmap_free(&s->route->peer_request_queues);
     hmap_free(&s->route->told);
     buf_free(&s->route->said);
     mem_free(s->mem, s->route, sizeof *s->route);

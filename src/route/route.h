@@ -20,7 +20,7 @@
 struct gather;
 struct digests;
 
-struct route_slot {        /* of a group */
+struct route_group {       /* of a group */
     struct server_id hint; /* the leader, when we have no replica or it does not know */
     struct term hint_term;
     struct instant leader_asked; /* by request_ask_leader(); 0: never */
@@ -32,10 +32,11 @@ struct route_slot {        /* of a group */
     struct instant alone; /* outage.c: most voters were silent since; 0: never */
     /* MODE multi: covers all that the local site had when it stopped serving.  Else index 0. */
     struct shard_position site_left;
-    struct answer *gated, **gated_end;
-    struct lane *lanes, **lanes_end; /* of which a request waits */
-    struct lane *upcoming;           /* lanes_try() */
-    struct hmap lines;               /* struct line by what is waited for */
+    struct pending_reply *awaiting, **awaiting_end;
+    struct request_queue *request_queues,
+        **request_queues_end;       /* of which a request waits */
+    struct request_queue *upcoming; /* request_queues_try() */
+    struct hmap lines;              /* struct line by what is waited for */
     struct request *rounds, **rounds_end;
     struct blocked_shard *blocked; /* blocked.c; NULL: no client of ours waits there */
     struct queues *queues;         /* waiters.c; NULL: nobody waits here */
@@ -44,24 +45,25 @@ struct route_slot {        /* of a group */
 };
 
 /* One order to the meta shard, evaluated at its leader: what it changes, and the reply. */
-typedef void evaluate_order_fn(struct server *s, struct server_id from,
-                               const struct bytes *args, uint32_t n_args,
-                               struct meta_change *change, struct reply *reply);
+typedef void evaluate_meta_command_fn(struct server *s, struct server_id from,
+                                      const struct bytes *args, uint32_t n_args,
+                                      struct meta_change *change, struct reply *reply);
 
 struct route {
-    evaluate_order_fn *evaluate_order;
-    struct asker *dirty, **dirty_end;
-    struct asker *going_on, **going_on_end; /* have more to be parsed */
-    struct heap timers;                     /* of requests */
-    struct hmap sent;                       /* request id -> struct request */
-    struct hmap polls;                      /* struct copies_poll by its id */
-    struct hmap peer_lanes;                 /* struct lane.key -> struct lane */
-    uint32_t n_parked;                      /* lanes that are in a line */
+    evaluate_meta_command_fn *evaluate_meta_command;
+    struct client_ctx *dirty, **dirty_end;
+    struct client_ctx *going_on, **going_on_end; /* have more to be parsed */
+    struct heap timers;                          /* of requests */
+    struct hmap sent;                            /* request id -> struct request */
+    struct hmap polls;                           /* struct copies_poll by its id */
+    struct hmap
+        peer_request_queues; /* struct request_queue.key -> struct request_queue */
+    uint32_t n_parked;       /* lanes that are in a line */
     uint64_t next_request, next_serial;
     struct block *lent; /* the block that the present command came in, if that is much */
     size_t lent_at;     /* where it begins there */
     struct group_id served; /* of the last command that was carried out here; 0: none */
-    struct answer *free_answers; /* kept for use again, with small buffers */
+    struct pending_reply *free_answers; /* kept for use again, with small buffers */
     uint32_t n_free_answers;
     struct tasks tasks;
     struct blocked_room blocked;
@@ -82,33 +84,33 @@ struct route {
     void (*publish)(struct server *s, struct bytes said);
 };
 
-void route_begin(struct server *s, evaluate_order_fn *evaluate_order);
-/* For one request; then route_publish(), or answer_gate() sends it in time. */
+void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command);
+/* For one request; then route_publish(), or pending_reply_hold() sends it in time. */
 const struct outbox *route_outbox(struct server *s);
 void route_publish(struct server *s);
-void route_slot_begin(struct route_slot *r, struct mem *mem);
+void route_group_begin(struct route_group *r, struct mem *mem);
 void route_free(struct server *s);
 
 /* ---- conflicts.c ---- */
-void conflicts_begin(struct server *s, struct asker *a, const struct bytes *args,
+void conflicts_begin(struct server *s, struct client_ctx *a, const struct bytes *args,
                      uint32_t n_args);
 
 /* ---- script_cache.c: scripts that clients name by their SHA1 ---- */
-void texts_begin(struct server *s);
+void script_cache_begin(struct server *s);
 /* False: this server may have missed its library, and leaves FCALL_RO to the leader. */
-bool texts_has_function(const struct server *s, struct bytes name);
+bool script_cache_has_function(const struct server *s, struct bytes name);
 /* Before `r` is sent to its target: that is told of the scripts it names. */
-void texts_tell(struct server *s, const struct request *r);
+void script_cache_tell(struct server *s, const struct request *r);
 /* SCRIPT LOAD or FLUSH was carried out here; so do the others. */
-void texts_command(struct server *s, const struct command *command,
-                   const struct bytes *args);
+void script_cache_command(struct server *s, const struct command *command,
+                          const struct bytes *args);
 
 /* ---- fanout.c ---- */
 struct slot_range { /* of the slots of keys, as Redis Cluster counts them */
     uint32_t first, end;
 };
 /* `slots`: of which keys are told; those commands that change keys take all. */
-void fanout_begin(struct server *s, struct asker *c, const struct command *command,
+void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, struct slot_range slots);
 /* Converts a client's SCAN cursor to a place in the keyspace of `group`. Returns false if the
  * cursor is invalid or belongs to another keyspace. */

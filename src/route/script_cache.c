@@ -59,7 +59,7 @@ static void prepare(struct server *s, struct server_id to, const struct command 
     if (known != NULL) tell(s, to, known);
 }
 
-void texts_tell(struct server *s, const struct request *r)
+void script_cache_tell(struct server *s, const struct request *r)
 {
     struct forward f;
     struct decoded d;
@@ -78,7 +78,7 @@ void texts_tell(struct server *s, const struct request *r)
     decoded_free(s, &d);
 }
 
-bool texts_has_function(const struct server *s, struct bytes name)
+bool script_cache_has_function(const struct server *s, struct bytes name)
 {
     struct function f;
 
@@ -92,8 +92,8 @@ static void forget(struct server *s)
     hmap_free(&s->route->told);
 }
 
-void texts_command(struct server *s, const struct command *command,
-                   const struct bytes *args)
+void script_cache_command(struct server *s, const struct command *command,
+                          const struct bytes *args)
 {
     const struct script *last = s->scripts->newest;
     const bool loaded = command->id == COMMAND_SCRIPT_LOAD && last != NULL &&
@@ -123,7 +123,7 @@ static bool script_message(struct server *s, const struct heard *heard)
     return true;
 }
 
-void texts_begin(struct server *s)
+void script_cache_begin(struct server *s)
 {
     s->route->told = hmap_new(s->mem);
     peers_listen(s, MESSAGE_SCRIPT, script_message);

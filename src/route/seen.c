@@ -3,7 +3,7 @@
 #include "route/route.h"
 #include "shard/position.h"
 
-static struct asker_seen *position_get(struct asker *c, struct group_id group)
+static struct client_ctx_seen *position_get(struct client_ctx *c, struct group_id group)
 {
     struct mem *mem = c->server->mem;
 
@@ -16,8 +16,8 @@ static struct asker_seen *position_get(struct asker *c, struct group_id group)
                                   cap * sizeof *c->positions);
         c->positions_cap = cap;
     }
-    struct asker_seen *p = &c->positions[c->n_positions++];
-    *p = (struct asker_seen){.group = group};
+    struct client_ctx_seen *p = &c->positions[c->n_positions++];
+    *p = (struct client_ctx_seen){.group = group};
     return p;
 }
 
@@ -37,7 +37,7 @@ static bool is_further(const struct shard_position *a, const struct shard_positi
 
 /* MODE multi: the terms are writers, which have no order.  A connection is served only by a site that
  * has all that the connection had seen, so the last reply is the latest. */
-static bool is_sites(const struct asker *c, struct group_id group)
+static bool is_sites(const struct client_ctx *c, struct group_id group)
 {
     const struct meta *m = &c->server->meta;
     const struct meta_shard *shard = meta_shard(m, group);
@@ -45,7 +45,7 @@ static bool is_sites(const struct asker *c, struct group_id group)
     return shard != NULL && meta_has_sites(m, shard);
 }
 
-static bool is_paxos(const struct asker *c, struct group_id group)
+static bool is_paxos(const struct client_ctx *c, struct group_id group)
 {
     const struct meta *m = &c->server->meta;
     const struct meta_shard *shard = meta_shard(m, group);
@@ -55,18 +55,18 @@ static bool is_paxos(const struct asker *c, struct group_id group)
 
 /* Pipelined writes finish in any order.  The write that is being acknowledged is known to follow
  * the UNCERTAIN one only if every unfinished command arrived after that reply. */
-static void note_write_acknowledged(struct asker *c)
+static void note_write_acknowledged(struct client_ctx *c)
 {
-    if (UNLIKELY(c->uncertain_at != 0) && answers_first_open(c) > c->uncertain_at)
+    if (UNLIKELY(c->uncertain_at != 0) && pending_replies_first_open(c) > c->uncertain_at)
         c->uncertain_at = 0;
 }
 
-void asker_note(struct asker *c, struct group_id group, struct shard_position seen,
-                bool wrote)
+void client_ctx_note(struct client_ctx *c, struct group_id group,
+                     struct shard_position seen, bool wrote)
 {
     if (seen.index.v == 0) return;
 
-    struct asker_seen *p = position_get(c, group);
+    struct client_ctx_seen *p = position_get(c, group);
     const bool other = seen.term.v != p->seen.term.v;
     if (UNLIKELY(other) && is_paxos(c, group)) {
         /* Only writes have a position, and positions of different hash slots have no order. */
@@ -79,25 +79,27 @@ void asker_note(struct asker *c, struct group_id group, struct shard_position se
     if (wrote) note_write_acknowledged(c);
 }
 
-void asker_doubt(struct asker *c)
+void client_ctx_note_uncertain(struct client_ctx *c)
 {
     if (c->server->config.mutant != MUTANT_doubt_forgotten)
         c->uncertain_at = c->commands_total;
 }
 
-void asker_forget_seen(struct asker *c)
+void client_ctx_forget_seen(struct client_ctx *c)
 {
     uint32_t kept = 0;
 
     for (uint32_t i = 0; i < c->n_positions; i++) {
-        const struct asker_seen p = c->positions[i];
+        const struct client_ctx_seen p = c->positions[i];
         if (p.wrote.index.v == 0) continue;
-        c->positions[kept++] = (struct asker_seen){.group = p.group, .wrote = p.wrote};
+        c->positions[kept++] = (struct client_ctx_seen){.group = p.group,
+                                                        .wrote = p.wrote};
     }
     c->n_positions = kept;
 }
 
-struct shard_position asker_position(const struct asker *c, struct group_id group)
+struct shard_position client_ctx_position(const struct client_ctx *c,
+                                          struct group_id group)
 {
     for (uint32_t i = 0; i < c->n_positions; i++)
         if (c->positions[i].group.v == group.v) return c->positions[i].seen;
@@ -108,7 +110,7 @@ struct shard_position asker_position(const struct asker *c, struct group_id grou
  * that has it.  From WATCH to EXEC it is in a session with the shard: what it reads in between
  * is of a log that goes on from where WATCH found it, and so are the changes that EXEC
  * compares.  WATCH asks a leader for all that it has, and so is later than anything before. */
-bool asker_in_session(const struct asker *c, struct group_id group)
+bool client_ctx_in_session(const struct client_ctx *c, struct group_id group)
 {
     const bool watches = c->n_watches > 0 &&
                          (c->queue_group.v == group.v || c->watches_apart) &&
@@ -117,37 +119,38 @@ bool asker_in_session(const struct asker *c, struct group_id group)
     return c->session || watches;
 }
 
-void asker_forget_lost(struct asker *c, struct group_id group)
+void client_ctx_forget_lost(struct client_ctx *c, struct group_id group)
 {
-    if (is_sites(c, group) && !asker_in_session(c, group))
+    if (is_sites(c, group) && !client_ctx_in_session(c, group))
         position_get(c, group)->seen = (struct shard_position){0};
 }
 
 /* Reads from the local site do not advance a connection's position.  So when that site stops
  * serving, its last position replaces that of each connection that may have read from it. */
-static struct shard_position after_local_site(const struct asker *c,
+static struct shard_position after_local_site(const struct client_ctx *c,
                                               struct group_id group,
                                               struct shard_position seen)
 {
-    const struct slot *slot = server_slot_find(c->server, group);
+    const struct group_state *gs = server_group_state_find(c->server, group);
 
-    if (slot == NULL || slot->route->site_left.index.v == 0) return seen;
+    if (gs == NULL || gs->route->site_left.index.v == 0) return seen;
     const bool read_here = seen.index.v == 0
-                               ? slot->shard != NULL
+                               ? gs->shard != NULL
                                : position_site(&seen).v == c->server->identity.server.v;
-    return read_here ? slot->route->site_left : seen;
+    return read_here ? gs->route->site_left : seen;
 }
 
 /* An answer has to show the log up to here at the least; else it is an error, or of EXEC
  * nil.  In MODE multi that applies to every connection, because the next site may lack what the
  * connection wrote or read at the previous one. */
-struct shard_position asker_must_see(const struct asker *c, struct group_id group)
+struct shard_position client_ctx_must_see(const struct client_ctx *c,
+                                          struct group_id group)
 {
-    struct shard_position seen = asker_position(c, group);
+    struct shard_position seen = client_ctx_position(c, group);
 
     if (UNLIKELY(c->server->route->any_site_left))
         seen = after_local_site(c, group, seen);
-    if (asker_in_session(c, group)) return seen;
+    if (client_ctx_in_session(c, group)) return seen;
     if (position_site(&seen).v == 0 || !is_sites(c, group) ||
         c->server->config.mutant == MUTANT_site_position_unsent)
         return (struct shard_position){0};

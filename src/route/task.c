@@ -3,7 +3,7 @@
 
 #include "route/route.h"
 
-enum { WALKS_PER_TURN = 16 };
+enum { WALKS_PER_ITERATION = 16 };
 
 /* ---- lists ---- */
 
@@ -43,12 +43,12 @@ static void move(struct server *s, struct task *t, enum task_state state)
 
 /* ---- life ---- */
 
-void *task_new(struct server *s, struct asker *c, const struct task_kind *kind)
+void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind)
 {
     struct task *t = mem_zero(s->mem, kind->size);
 
     t->kind = kind;
-    t->answer = answer_open(c);
+    t->answer = pending_reply_open(c);
     t->resp = c->resp;
     t->reply = buf_new(s->mem);
     c->held = true;
@@ -64,14 +64,14 @@ static void task_free(struct server *s, struct task *t)
 }
 
 /* A task holds its client, so the client's last command is the command of the task. */
-static bool is_uncertain_write(const struct answer *a, enum outcome failure)
+static bool is_uncertain_write(const struct pending_reply *a, enum error_code failure)
 {
-    const struct command *command = a->asker->last_command;
+    const struct command *command = a->client_ctx->last_command;
     const struct bytes reply = buf_bytes(&a->bytes);
-    const bool uncertain = failure == OUTCOME_UNCERTAIN ||
-                           failure == OUTCOME_UNCERTAIN_LATE ||
-                           outcome_is_reply(OUTCOME_UNCERTAIN, reply) ||
-                           outcome_is_reply(OUTCOME_UNCERTAIN_LATE, reply);
+    const bool uncertain = failure == ERROR_UNCERTAIN ||
+                           failure == ERROR_UNCERTAIN_LATE ||
+                           error_is_reply(ERROR_UNCERTAIN, reply) ||
+                           error_is_reply(ERROR_UNCERTAIN_LATE, reply);
 
     return uncertain && command != NULL &&
            ((command->flags & CF_WRITE) != 0 || command->id == COMMAND_EXEC);
@@ -79,19 +79,19 @@ static bool is_uncertain_write(const struct answer *a, enum outcome failure)
 
 static void task_end(struct server *s, struct task *t)
 {
-    struct answer *a = t->answer;
-    const enum outcome failure = t->failure;
+    struct pending_reply *a = t->answer;
+    const enum error_code failure = t->failure;
 
     task_free(s, t);
-    if (a->asker != NULL) {
-        if (is_uncertain_write(a, failure)) asker_doubt(a->asker);
-        a->asker->held = false;
-        asker_go_on(s, a->asker);
+    if (a->client_ctx != NULL) {
+        if (is_uncertain_write(a, failure)) client_ctx_note_uncertain(a->client_ctx);
+        a->client_ctx->held = false;
+        client_ctx_resume(s, a->client_ctx);
     }
-    if (failure != OUTCOME_NONE)
-        answer_error(s, a, failure);
+    if (failure != ERROR_NONE)
+        pending_reply_error(s, a, failure);
     else
-        answer_ready(s, a);
+        pending_reply_ready(s, a);
 }
 
 void tasks_begin(struct tasks *t)
@@ -109,7 +109,7 @@ void tasks_free(struct server *s)
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         while (all[i]->first != NULL) {
             struct task *t = all[i]->first;
-            if (t->answer->asker == NULL) answer_free(s, t->answer);
+            if (t->answer->client_ctx == NULL) pending_reply_free(s, t->answer);
             task_free(s, t);
         }
     }
@@ -121,8 +121,8 @@ void tasks_free(struct server *s)
 static bool step(struct server *s, struct task *t)
 {
     if (t->state == TASK_DUE) move(s, t, TASK_NEW);
-    if (t->answer->asker == NULL && !t->kind->outlives) {
-        (void)task_fail(t, OUTCOME_NOLEADER); /* nobody hears it */
+    if (t->answer->client_ctx == NULL && !t->kind->outlives) {
+        (void)task_fail(t, ERROR_NOLEADER); /* nobody hears it */
     } else if (!t->kind->step(s, t)) {
         if (t->state == TASK_CALLS || t->state == TASK_DUE) return true;
         if (t->state == TASK_NEW) move(s, t, TASK_WAITS);
@@ -137,7 +137,7 @@ void task_start(struct server *s, struct task *t)
 {
     /* Calls that this server answers by itself have their answer at once, and the task
      * goes on. */
-    for (uint32_t n = 0; n < WALKS_PER_TURN; n++)
+    for (uint32_t n = 0; n < WALKS_PER_ITERATION; n++)
         if ((t->state != TASK_NEW && t->state != TASK_DUE) || !step(s, t)) return;
 }
 
@@ -172,7 +172,7 @@ void task_wake(struct server *s, struct task *t)
     if (t->state == TASK_CALLS) move(s, t, TASK_DUE);
 }
 
-bool task_fail(struct task *t, enum outcome o)
+bool task_fail(struct task *t, enum error_code o)
 {
     t->failure = o;
     return true;
@@ -180,13 +180,13 @@ bool task_fail(struct task *t, enum outcome o)
 
 bool task_pass(struct task *t)
 {
-    if (t->last.outcome != OUTCOME_NONE) return task_fail(t, t->last.outcome);
+    if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
     buf_put(&t->answer->bytes, t->last.bytes.at, t->last.bytes.len);
     return true;
 }
 
 void task_result(struct server *s, const struct request *r,
-                 const struct forward_reply *reply, enum outcome o)
+                 const struct forward_reply *reply, enum error_code o)
 {
     struct task *t = r->task;
 
@@ -196,7 +196,7 @@ void task_result(struct server *s, const struct request *r,
                                    .index = r->index,
                                    .deadline = r->deadline};
     t->reply.len = 0;
-    if (o == OUTCOME_NONE) {
+    if (o == ERROR_NONE) {
         const struct forward_position *p = &reply->position;
         buf_put(&t->reply, reply->bytes.at, reply->bytes.len);
         t->last.bytes = buf_bytes(&t->reply);
@@ -207,7 +207,7 @@ void task_result(struct server *s, const struct request *r,
 
 /* Those that walk over keys take turns; tasks that they hold up are stepped all the
  * same. */
-bool tasks_turn(struct server *s)
+bool tasks_on_iteration(struct server *s)
 {
     struct tasks *tasks = &s->route->tasks;
     uint32_t walks = 0;
@@ -220,7 +220,7 @@ bool tasks_turn(struct server *s)
     }
     for (struct task *t = tasks->due.first; t != NULL; t = next) {
         next = t->next;
-        if (!t->kind->walks || walks++ < WALKS_PER_TURN) step(s, t);
+        if (!t->kind->walks || walks++ < WALKS_PER_ITERATION) step(s, t);
     }
     return tasks->due.first != NULL;
 }

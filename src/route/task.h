@@ -9,7 +9,7 @@
  *     static bool count_step(struct server *s, struct task *t)
  *     {
  *         struct count *c = (struct count *)(void *)t;
- *         if (t->last.outcome != OUTCOME_NONE) return task_fail(t, t->last.outcome);
+ *         if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
  *         ... t->last.bytes has the reply to the call before; none before the first
  *         if (c->at < many) {
  *             task_call(s, t, a request for part c->at++);
@@ -48,9 +48,9 @@ struct task_kind {
 };
 
 struct task_result { /* of the last call */
-    enum outcome outcome;
+    enum error_code outcome;
     struct bytes
-        bytes; /* the reply, where that is OUTCOME_NONE; good until the next call */
+        bytes; /* the reply, where that is ERROR_NONE; good until the next call */
     struct group_id group;
     uint64_t routed; /* version of the view that said so */
     struct shard_position seen;
@@ -60,10 +60,10 @@ struct task_result { /* of the last call */
 
 struct task {
     const struct task_kind *kind;
-    struct answer *answer; /* its asker is NULL once it has gone */
+    struct pending_reply *answer; /* its asker is NULL once it has gone */
     uint8_t resp;
     struct instant deadline; /* of what it waits for without a call; 0: none */
-    enum outcome failure;    /* task_fail() */
+    enum error_code failure; /* task_fail() */
     uint32_t n_calls;        /* made so far */
     struct task_result last;
     struct buf reply; /* last.bytes lie in it */
@@ -83,7 +83,7 @@ struct tasks {
 };
 
 /* The asker is held from here on, and owed the answer in its order. */
-void *task_new(struct server *s, struct asker *c, const struct task_kind *kind);
+void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind);
 /* Behind its first call, if there is one. */
 void task_start(struct server *s, struct task *t);
 /* At the end of this turn. */
@@ -99,12 +99,12 @@ void task_sleep(struct server *s, struct task *t);
 void task_wake(struct server *s, struct task *t);
 
 /* For a step to return: the task ends with an error, or with the reply to the last call as it is. */
-bool task_fail(struct task *t, enum outcome o);
+bool task_fail(struct task *t, enum error_code o);
 bool task_pass(struct task *t);
 
 void task_result(struct server *s, const struct request *r,
-                 const struct forward_reply *reply, enum outcome o);
+                 const struct forward_reply *reply, enum error_code o);
 /* True: more is to be done at once. */
-bool tasks_turn(struct server *s);
+bool tasks_on_iteration(struct server *s);
 void tasks_begin(struct tasks *t);
 void tasks_free(struct server *s);

@@ -48,47 +48,48 @@ static void drop(struct scripts *s, struct script *script)
 {
     unlink_it(s, script);
     hmap_remove(&s->by_sha, key_of(script->sha));
-    for (uint32_t i = 0; script->box != NULL && i < SCRIPT_BOXES_MAX; i++)
+    for (uint32_t i = 0; script->sandbox != NULL && i < SCRIPT_BOXES_MAX; i++)
         if (s->boxed[i] == script) s->boxed[i] = NULL;
-    box_free(script->box);
+    sandbox_free(script->sandbox);
     s->bytes -= bytes_of(script);
     mem_free(s->mem, (void *)(uintptr_t)script->text.at, script->text.len);
     mem_free(s->mem, script, sizeof *script);
 }
 
 /* The place of the box that was made first is its own. */
-static void take_box(struct scripts *s, struct script *script, struct box *box)
+static void take_sandbox(struct scripts *s, struct script *script,
+                         struct sandbox *sandbox)
 {
-    struct script **place = &s->boxed[s->next_box++ % SCRIPT_BOXES_MAX];
+    struct script **place = &s->boxed[s->next_sandbox++ % SCRIPT_BOXES_MAX];
 
     if (*place != NULL) {
-        box_free((*place)->box);
-        (*place)->box = NULL;
+        sandbox_free((*place)->sandbox);
+        (*place)->sandbox = NULL;
     }
     *place = script;
-    script->box = box;
+    script->sandbox = sandbox;
 }
 
-static struct box *box_of_text(const struct scripts *s, struct bytes text,
-                               struct buf *why)
+static struct sandbox *sandbox_of_text(const struct scripts *s, struct bytes text,
+                                       struct buf *why)
 {
-    struct box *box = box_new(s->mem);
+    struct sandbox *sandbox = sandbox_new(s->mem);
 
-    box_add(box, s->open);
-    if (box_load(box, SCRIPT_NAME, shebang_skip(text), why)) return box;
-    box_free(box);
+    sandbox_add(sandbox, s->open);
+    if (sandbox_load(sandbox, SCRIPT_NAME, shebang_skip(text), why)) return sandbox;
+    sandbox_free(sandbox);
     return NULL;
 }
 
-struct box *script_box(struct scripts *s, struct script *script)
+struct sandbox *script_sandbox(struct scripts *s, struct script *script)
 {
-    if (script->box != NULL) return script->box;
+    if (script->sandbox != NULL) return script->sandbox;
     struct buf why = buf_new(s->mem);
-    struct box *box = box_of_text(s, script->text, &why);
-    check(box != NULL); /* scripts_keep() has seen to it */
+    struct sandbox *sandbox = sandbox_of_text(s, script->text, &why);
+    check(sandbox != NULL); /* scripts_keep() has seen to it */
     buf_free(&why);
-    take_box(s, script, box);
-    return box;
+    take_sandbox(s, script, sandbox);
+    return sandbox;
 }
 
 struct script *scripts_find(struct scripts *s, struct bytes sha)
@@ -118,8 +119,8 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
     if (script != NULL) return script;
     uint8_t flags;
     if (!shebang_of_script(text, &flags, why)) return NULL;
-    struct box *box = box_of_text(s, text, why);
-    if (box == NULL) return NULL;
+    struct sandbox *sandbox = sandbox_of_text(s, text, why);
+    if (sandbox == NULL) return NULL;
     struct script *other = hmap_find(&s->by_sha, key_of(sha));
     if (other != NULL) drop(s, other); /* somebody has looked for two with one key */
 
@@ -129,7 +130,7 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
     script->text = (struct bytes){copy, text.len};
     script->flags = flags;
     memcpy(script->sha, sha, sizeof sha);
-    take_box(s, script, box);
+    take_sandbox(s, script, sandbox);
     link_newest(s, script);
     s->bytes += bytes_of(script);
     hmap_put(&s->by_sha, key_of(sha), script);

@@ -3,7 +3,7 @@
  *
  *     struct script *script = scripts_keep(scripts, text, &why);      it is Lua
  *     ... scripts_find(scripts, sha) ...                              later
- *     box_run(script_box(scripts, script), bound, f, &job, &why)      f() finds it as SCRIPT_NAME
+ *     sandbox_run(script_sandbox(scripts, script), bound, f, &job, &why)      f() finds it as SCRIPT_NAME
  *
  * Limits    SCRIPT_TEXT_MAX for one; SCRIPTS_BYTES_MAX for all, of which those go that were not used
  *           for longest; SCRIPT_BOXES_MAX boxes, of 0.2 MB mostly
@@ -32,7 +32,7 @@ struct script {
     struct bytes text;
     char sha[SCRIPT_SHA_LEN + 1];
     uint8_t flags;                /* enum script_flag */
-    struct box *box;              /* NULL until it is needed again */
+    struct sandbox *sandbox;      /* NULL until it is needed again */
     struct script *older, *newer; /* by their last use */
 };
 
@@ -53,7 +53,7 @@ struct scripts {
     struct script *oldest, *newest;
     size_t bytes;
     struct script *boxed[SCRIPT_BOXES_MAX]; /* a ring */
-    uint32_t next_box;
+    uint32_t next_sandbox;
     struct functions functions; /* the meta shard's: scripts_forget() leaves them */
     bool functions_stale; /* they may be older than before this server's last start */
 };
@@ -63,7 +63,7 @@ void scripts_free(struct scripts *s);
 /* NULL: it is too long, or no Lua; `why` says where. */
 struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *why);
 struct script *scripts_find(struct scripts *s, struct bytes sha); /* or NULL */
-struct box *script_box(struct scripts *s, struct script *script);
+struct sandbox *script_sandbox(struct scripts *s, struct script *script);
 void scripts_forget(struct scripts *s); /* all */
 
 /* Returns whether further scripts must wait for the next event loop iteration.  Otherwise many slow

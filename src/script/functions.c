@@ -81,7 +81,7 @@ static bool library_decode(struct library *l)
 
 static void library_free(struct mem *mem, struct library *l)
 {
-    box_free(l->box);
+    sandbox_free(l->sandbox);
     hmap_free(&l->by_name);
     buf_free(&l->record);
     mem_free(mem, l, sizeof *l);

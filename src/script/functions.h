@@ -30,7 +30,7 @@ struct library {
     struct bytes name, code;
     struct cursor functions; /* for function_next() */
     struct hmap by_name;     /* where each lies in the record */
-    struct box *box;         /* NULL until the first call */
+    struct sandbox *sandbox; /* NULL until the first call */
 };
 
 struct function {

@@ -6,7 +6,7 @@
  * n of them takes n * n comparisons.  Lua's API offers no way to change the hash function.
  *
  * The build therefore links Lua statically with `--wrap=luaS_newlstr`.  Lua then creates all strings
- * through box_create_string() in sandbox.c, which passes the long ones to internals_intern().
+ * through sandbox_create_string() in sandbox.c, which passes the long ones to internals_intern().
  *
  * The layouts are those of Lua 5.1.5, the final release of 5.1.  internals_verify() checks them. */
 #pragma once

@@ -117,7 +117,7 @@ static void put_string(struct output *t, int at)
     size_t len, done = 0;
     const char *s = lua_tolstring(t->L, at, &len);
 
-    box_count(t->L, len / BYTES_PER_STEP);
+    sandbox_count(t->L, len / BYTES_PER_STEP);
     output_put(t, "\"", 1);
     for (size_t i = 0; i < len; i++) {
         const uint8_t c = (uint8_t)s[i];
@@ -175,7 +175,7 @@ static uint32_t list_length(lua_State *L)
 {
     lua_Number most = 0, n = 0;
 
-    box_count_walk(L, -1);
+    sandbox_count_walk(L, -1);
     for (lua_pushnil(L); lua_next(L, -2) != 0; n++) {
         lua_pop(L, 1);
         const lua_Number key = lua_type(L, -1) == LUA_TNUMBER ? lua_tonumber(L, -1) : 0;
@@ -185,7 +185,7 @@ static uint32_t list_length(lua_State *L)
         }
         if (key > most) most = key;
     }
-    box_count(L, (size_t)n);
+    sandbox_count(L, (size_t)n);
     const int ratio = *setting(L, SPARSE_RATIO);
     if (ratio == 0 || most <= n * ratio || most <= *setting(L, SPARSE_SAFE))
         return (uint32_t)most;
@@ -259,7 +259,7 @@ static int encode(lua_State *L)
     struct output t = output_new(L);
     lua_pushvalue(L, 1);
     do {
-        box_count(L, STEPS_PER_VALUE);
+        sandbox_count(L, STEPS_PER_VALUE);
         if (lua_istable(L, -1)) {
             begin_table(&t, ++depth);
         } else {
@@ -512,9 +512,9 @@ static int decode(lua_State *L)
     luaL_argcheck(L, lua_gettop(L) == 1, 1, "expected 1 argument");
     const char *text = luaL_checklstring(L, 1, &len);
     struct source s = {.L = L, .text = text, .at = text, .end = text + len};
-    box_count(L, len / BYTES_PER_STEP);
+    sandbox_count(L, len / BYTES_PER_STEP);
     do {
-        box_count(L, 1);
+        sandbox_count(L, 1);
         const enum token t = take(&s);
         bool whole = t >= STRING && t <= NOTHING;
         if (t == OBJ_BEGIN || t == ARR_BEGIN)

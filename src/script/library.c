@@ -28,7 +28,7 @@ static int count_values(lua_State *L)
 {
     const int n_args = lua_gettop(L), n_results = of_lua(L);
 
-    box_count_unless_legacy(L, (size_t)(n_args + n_results) / VALUES_PER_STEP);
+    sandbox_count_unless_legacy(L, (size_t)(n_args + n_results) / VALUES_PER_STEP);
     return n_results;
 }
 
@@ -36,7 +36,7 @@ static int count_values(lua_State *L)
 static void count_parsing(lua_State *L, int first)
 {
     for (int i = lua_gettop(L); i >= first; i--)
-        box_count_unless_legacy(L, box_parse_steps(L, i));
+        sandbox_count_unless_legacy(L, sandbox_parse_steps(L, i));
 }
 
 /* Wraps a function whose arguments are all numbers. */
@@ -55,15 +55,15 @@ static int on_range(lua_State *L)
 
 static int select_values(lua_State *L)
 {
-    box_count_unless_legacy(L, box_parse_steps(L, 1));
+    sandbox_count_unless_legacy(L, sandbox_parse_steps(L, 1));
     return count_values(L);
 }
 
 static int less(lua_State *L)
 {
-    box_count(L, 1 + (lua_type(L, 1) == LUA_TSTRING
-                          ? lua_objlen(L, 1) / BOX_COMPARED_BYTES_PER_STEP
-                          : 0));
+    sandbox_count(L, 1 + (lua_type(L, 1) == LUA_TSTRING
+                              ? lua_objlen(L, 1) / SANDBOX_COMPARED_BYTES_PER_STEP
+                              : 0));
     lua_pushboolean(L, lua_lessthan(L, 1, 2));
     return 1;
 }
@@ -103,7 +103,7 @@ static int pairs(lua_State *L)
 
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_settop(L, 1);
-    box_count_walk(L, 1);
+    sandbox_count_walk(L, 1);
     lua_getfield(L, LUA_REGISTRYINDEX, SORT);
     lua_newtable(L);
     for (lua_pushnil(L); lua_next(L, 1) != 0;) {
@@ -114,7 +114,7 @@ static int pairs(lua_State *L)
         lua_rawseti(L, 3, ++n);
         lua_pop(L, 1);
     }
-    box_count(L, (size_t)n / MOVES_PER_STEP);
+    sandbox_count(L, (size_t)n / MOVES_PER_STEP);
     lua_pushvalue(L, 3);
     lua_insert(L, 2);
     lua_pushcfunction(L, less_as_key);
@@ -126,7 +126,7 @@ static int pairs(lua_State *L)
 
 static void count_moves(lua_State *L, lua_Number n)
 {
-    if (n > 0) box_count(L, (size_t)(n < INT32_MAX ? n : INT32_MAX) / MOVES_PER_STEP);
+    if (n > 0) sandbox_count(L, (size_t)(n < INT32_MAX ? n : INT32_MAX) / MOVES_PER_STEP);
 }
 
 /* Counts the elements that table.insert() or table.remove() will shift.  Lua's loop cannot be
@@ -136,8 +136,9 @@ static void count_shifts(lua_State *L)
     const lua_Number n = (lua_Number)lua_objlen(L, 1) - lua_tonumber(L, 2);
 
     count_moves(L, n);
-    box_count_unless_legacy(L, box_parse_steps(L, 2));
-    if (n > MOVES_MAX) box_stop(L, "the position is too far from the end of the list");
+    sandbox_count_unless_legacy(L, sandbox_parse_steps(L, 2));
+    if (n > MOVES_MAX)
+        sandbox_stop(L, "the position is too far from the end of the list");
 }
 
 static int insert(lua_State *L)
@@ -168,7 +169,7 @@ static int format(lua_State *L)
 {
     enum { STEPS_PER_ARGUMENT = 4 };
 
-    box_count_unless_legacy(L, (size_t)lua_gettop(L) * STEPS_PER_ARGUMENT);
+    sandbox_count_unless_legacy(L, (size_t)lua_gettop(L) * STEPS_PER_ARGUMENT);
     return on_range(L);
 }
 
@@ -184,14 +185,14 @@ static int concat(lua_State *L)
     const int n_results = of_lua(L);
 
     if (last > first && last - first < MOVES_MAX)
-        box_count_unless_legacy(L, (size_t)(last - first));
+        sandbox_count_unless_legacy(L, (size_t)(last - first));
     return n_results;
 }
 
 /* Wraps a comparison function that is written in C, and so executes no instructions. */
 static int compare_in_c(lua_State *L)
 {
-    box_count(L, 1);
+    sandbox_count(L, 1);
     lua_pushvalue(L, lua_upvalueindex(1));
     lua_insert(L, 1);
     lua_call(L, 2, 1);
@@ -204,7 +205,7 @@ static int sort(lua_State *L)
     if (lua_isnoneornil(L, 2)) {
         lua_settop(L, 1);
         lua_pushcfunction(L, less);
-    } else if (lua_iscfunction(L, 2) && !box_is_legacy(L)) {
+    } else if (lua_iscfunction(L, 2) && !sandbox_is_legacy(L)) {
         lua_settop(L, 2);
         lua_pushcclosure(L, compare_in_c, 1);
     }
@@ -239,7 +240,7 @@ static int unpack(lua_State *L)
 static const luaL_Reg base[] = {
     {"assert", count_values}, {"error", NULL},
     {"getmetatable", NULL},   {"ipairs", NULL},
-    {"pairs", pairs},         {"pcall", box_pcall},
+    {"pairs", pairs},         {"pcall", sandbox_pcall},
     {"rawequal", NULL},       {"rawget", NULL},
     {"rawset", NULL},         {"select", select_values},
     {"setmetatable", NULL},   {"tonumber", on_numbers},
@@ -353,7 +354,7 @@ static int next(lua_State *L)
     const struct place from = place_of(L, 2);
     const bool goes_on = from.table == last->table && from.text == last->text &&
                          !(from.number < last->number) && !(from.number > last->number);
-    if (!goes_on || lua_isnil(L, 2)) box_count_walk(L, 1);
+    if (!goes_on || lua_isnil(L, 2)) sandbox_count_walk(L, 1);
     if (lua_next(L, 1) == 0) {
         lua_pushnil(L);
         return 1;
@@ -377,9 +378,9 @@ static int largest_index(lua_State *L)
     lua_Number most = 0;
 
     luaL_checktype(L, 1, LUA_TTABLE);
-    box_count_walk(L, 1);
+    sandbox_count_walk(L, 1);
     for (lua_pushnil(L); lua_next(L, 1) != 0; lua_pop(L, 1)) {
-        box_count(L, 1);
+        sandbox_count(L, 1);
         if (lua_type(L, -2) == LUA_TNUMBER && lua_tonumber(L, -2) > most)
             most = lua_tonumber(L, -2);
     }
@@ -439,7 +440,7 @@ int library_open_rest(lua_State *L)
     lua_setglobal(L, "next");
     lua_pushcclosure(L, pairs_as_they_lie, 1);
     lua_setglobal(L, "pairs");
-    lua_register(L, "xpcall", box_xpcall);
+    lua_register(L, "xpcall", sandbox_xpcall);
     lua_register(L, "collectgarbage", collect);
     lua_register(L, "gcinfo", kilobytes_used);
     lua_pushvalue(L, LUA_GLOBALSINDEX);

@@ -9,7 +9,7 @@
 
 struct merge {
     struct mem *mem;
-    struct box *box;
+    struct sandbox *sandbox;
     bool legacy;
 };
 
@@ -28,8 +28,8 @@ static struct merge *create(struct mem *mem, struct bytes text, bool legacy,
         return NULL;
     }
     struct merge *m = mem_alloc(mem, sizeof *m);
-    *m = (struct merge){mem, legacy ? box_new_legacy(mem) : box_new(mem), legacy};
-    if (box_load(m->box, NAME, text, why)) return m;
+    *m = (struct merge){mem, legacy ? sandbox_new_legacy(mem) : sandbox_new(mem), legacy};
+    if (sandbox_load(m->sandbox, NAME, text, why)) return m;
     merge_free(m);
     return NULL;
 }
@@ -52,7 +52,7 @@ bool merge_is_legacy(const struct merge *m)
 void merge_free(struct merge *m)
 {
     if (m == NULL) return;
-    box_free(m->box);
+    sandbox_free(m->sandbox);
     mem_free(m->mem, m, sizeof *m);
 }
 
@@ -89,12 +89,13 @@ bool merge_run(struct merge *m, struct bytes key, const struct bytes *values, ui
                struct buf *out, struct buf *why)
 {
     struct run r = {key, values, n, out};
-    struct box_bound bound = {MERGE_STEPS_MAX, MERGE_BYTES_MAX + key.len};
+    struct sandbox_bound bound = {MERGE_STEPS_MAX, MERGE_BYTES_MAX + key.len};
 
     for (uint32_t i = 0; i < n; i++)
         bound.bytes += values[i].len;
     /* Each value may be copied and parsed, however long it is. */
     if (!m->legacy)
-        bound.steps += (bound.bytes - MERGE_BYTES_MAX) / BOX_PARSED_BYTES_PER_STEP * 2;
-    return box_run(m->box, bound, run, &r, why);
+        bound.steps += (bound.bytes - MERGE_BYTES_MAX) / SANDBOX_PARSED_BYTES_PER_STEP *
+                       2;
+    return sandbox_run(m->sandbox, bound, run, &r, why);
 }

@@ -86,7 +86,7 @@ bool meter_allocate(struct meter *m, size_t bytes)
  * memory, so the work of building it again counts here. */
 void meter_intern(struct meter *m, size_t len, size_t compared_bytes)
 {
-    const size_t steps = compared_bytes / BOX_COPIED_BYTES_PER_STEP;
+    const size_t steps = compared_bytes / SANDBOX_COPIED_BYTES_PER_STEP;
 
     if (m->steps_left > 0)
         m->steps_left -= steps < m->steps_left ? steps : m->steps_left - 1;
@@ -103,9 +103,9 @@ static size_t operand_steps(lua_State *L, const lua_Debug *frame, int reg, bool 
 
     if (reg == 0 || lua_getlocal(L, frame, reg) == NULL) return 0;
     if (!compared)
-        steps = box_parse_steps(L, -1);
+        steps = sandbox_parse_steps(L, -1);
     else if (lua_type(L, -1) == LUA_TSTRING)
-        steps = lua_objlen(L, -1) / BOX_COMPARED_BYTES_PER_STEP;
+        steps = lua_objlen(L, -1) / SANDBOX_COMPARED_BYTES_PER_STEP;
     lua_pop(L, 1);
     return steps;
 }

@@ -5,7 +5,7 @@
  * so they limit the programs that must behave identically on all servers.  Run time is exact, so it
  * limits the programs that only one server runs.
  *
- * The clock is read from Lua's instruction hook and from box_count().  One instruction or library call
+ * The clock is read from Lua's instruction hook and from sandbox_count().  One instruction or library call
  * takes time in proportion to the largest object of the run, so the hook runs more often as that object
  * grows.
  *
@@ -17,8 +17,8 @@
 struct meter {
     lua_State *lua;
     lua_Hook hook;
-    bool legacy; /* see box_new_legacy() */
-    struct box_timer timer;
+    bool legacy; /* see sandbox_new_legacy() */
+    struct sandbox_timer timer;
 
     size_t steps_left;    /* 0: the run is stopped */
     size_t steps_untimed; /* counted since the clock was last read */

@@ -81,7 +81,7 @@ static void put_string(struct output *out)
     size_t len;
     const char *text = lua_tolstring(out->L, -1, &len);
 
-    box_count(out->L, len / BYTES_PER_STEP);
+    sandbox_count(out->L, len / BYTES_PER_STEP);
     if (len < NIL - FIX_STRING)
         put(out, FIX_STRING + len, 0, 0);
     else
@@ -116,14 +116,14 @@ static struct walk begin_table(struct output *out)
     lua_Number most = 0;
     uint32_t n = 0;
 
-    box_count_walk(L, -1);
+    sandbox_count_walk(L, -1);
     for (lua_pushnil(L); lua_next(L, -2) != 0; n++) {
         lua_pop(L, 1);
         const lua_Number key = lua_type(L, -1) == LUA_TNUMBER ? lua_tonumber(L, -1) : 0;
         if (key < 1 || key != floor(key)) most = HUGE_VAL;
         if (key > most) most = key;
     }
-    box_count(L, n);
+    sandbox_count(L, n);
     const bool is_array = most == n;
     const uint32_t wide = n > UINT16_MAX;
     if (n < FIX_ARRAY - FIX_MAP)
@@ -163,7 +163,7 @@ static int pack(lua_State *L)
     for (int i = 1; i <= n; i++) {
         lua_pushvalue(L, i);
         do {
-            box_count(L, STEPS_PER_VALUE);
+            sandbox_count(L, STEPS_PER_VALUE);
             if (lua_istable(L, -1) && depth < NESTED_MAX)
                 walks[depth++] = begin_table(&out);
             else
@@ -213,7 +213,7 @@ static void take_string(lua_State *L, struct cursor *in, uint64_t len)
 {
     const struct bytes b = take_bytes(L, in, len);
 
-    box_count(L, b.len / BYTES_PER_STEP);
+    sandbox_count(L, b.len / BYTES_PER_STEP);
     lua_pushlstring(L, (const char *)b.at, b.len);
 }
 
@@ -286,7 +286,7 @@ static void take_value(lua_State *L, struct cursor *in)
     int depth = 0;
 
     do {
-        box_count(L, STEPS_PER_VALUE);
+        sandbox_count(L, STEPS_PER_VALUE);
         luaL_checkstack(L, 4,
                         "too many return values at once; use unpack_one or "
                         "unpack_limit instead.");

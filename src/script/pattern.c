@@ -47,7 +47,7 @@ static void count_looks(struct match *m, size_t looks)
 {
     m->looks += looks;
     if (m->looks < LOOKS_AT_ONCE) return;
-    box_count(m->L, m->looks / LOOKS_PER_STEP);
+    sandbox_count(m->L, m->looks / LOOKS_PER_STEP);
     m->looks = 0;
 }
 
@@ -288,7 +288,7 @@ static bool search(struct match *m, const char *s)
 
     while (!(found = match_at(m, s)) && s < m->text_end && !m->anchored)
         s++;
-    box_count(m->L, m->looks / LOOKS_PER_STEP);
+    sandbox_count(m->L, m->looks / LOOKS_PER_STEP);
     m->looks = 0;
     return found;
 }
@@ -303,7 +303,7 @@ static void begin(lua_State *L, struct match *m, int text, int pattern)
     m->text_end = m->text + len;
     m->pattern = luaL_checklstring(L, pattern, &len);
     m->pattern_end = m->pattern + len;
-    box_count_unless_legacy(L, len / BOX_COPIED_BYTES_PER_STEP);
+    sandbox_count_unless_legacy(L, len / SANDBOX_COPIED_BYTES_PER_STEP);
     m->plain = m->anchored = false;
     m->looks = 0;
 }
@@ -346,7 +346,7 @@ static int push_found(const struct match *m)
 /* The third argument: a place from 1 on, or from the end if it is negative. */
 static const char *first_place(const struct match *m)
 {
-    box_count_unless_legacy(m->L, box_parse_steps(m->L, 3));
+    sandbox_count_unless_legacy(m->L, sandbox_parse_steps(m->L, 3));
     const lua_Integer at = luaL_optinteger(m->L, 3, 1);
     const size_t len = (size_t)(m->text_end - m->text), back = 0 - (size_t)at;
 
@@ -405,7 +405,7 @@ static void add_text(const struct match *m, luaL_Buffer *b)
     size_t len;
     const char *text = lua_tolstring(m->L, 3, &len);
 
-    box_count_unless_legacy(m->L, len / BOX_PARSED_BYTES_PER_STEP);
+    sandbox_count_unless_legacy(m->L, len / SANDBOX_PARSED_BYTES_PER_STEP);
     for (size_t i = 0; i < len; i++) {
         if (text[i] != '%') {
             luaL_addchar(b, text[i]);
@@ -452,7 +452,7 @@ int pattern_gsub(lua_State *L)
 
     begin(L, &m, 1, 2);
     anchor(&m);
-    box_count_unless_legacy(L, box_parse_steps(L, 4));
+    sandbox_count_unless_legacy(L, sandbox_parse_steps(L, 4));
     const lua_Integer most = luaL_optinteger(L, 4, PTRDIFF_MAX);
     luaL_argcheck(L, lua_isstring(L, 3) || lua_istable(L, 3) || lua_isfunction(L, 3), 3,
                   "string/function/table expected");

@@ -31,7 +31,7 @@ struct piece {
     alignas(max_align_t) uint8_t at[];
 };
 
-struct box {
+struct sandbox {
     struct mem *mem;
     struct piece *top;
     struct meter meter;
@@ -40,7 +40,7 @@ struct box {
     lua_State *lua;
 };
 
-static void *take(struct box *b, size_t size)
+static void *take(struct sandbox *b, size_t size)
 {
     size = (size + alignof(max_align_t) - 1) & ~(alignof(max_align_t) - 1);
     if (b->top == NULL || b->top->size - b->top->used < size) {
@@ -55,7 +55,7 @@ static void *take(struct box *b, size_t size)
 /* Lua's allocator.  Lua relies on it that shrinking never fails. */
 static void *resize(void *ctx, void *old, size_t size_old, size_t size)
 {
-    struct box *b = ctx;
+    struct sandbox *b = ctx;
 
     if (size <= size_old) return size > 0 ? old : NULL;
     if (size > b->bytes_left || !meter_allocate(&b->meter, size)) {
@@ -69,7 +69,7 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size)
     return fresh;
 }
 
-static struct box *box_of(lua_State *L)
+static struct sandbox *sandbox_of(lua_State *L)
 {
     void *b;
 
@@ -78,32 +78,32 @@ static struct box *box_of(lua_State *L)
 }
 
 /* The linker makes Lua call this function instead of luaS_newlstr(); see internals.h. */
-__attribute__((used)) void *box_create_string(lua_State *L, const char *text,
-                                              size_t len) __asm__("__wrap_luaS_newlstr");
+__attribute__((used)) void *sandbox_create_string(
+    lua_State *L, const char *text, size_t len) __asm__("__wrap_luaS_newlstr");
 
-void *box_create_string(lua_State *L, const char *text, size_t len)
+void *sandbox_create_string(lua_State *L, const char *text, size_t len)
 {
     size_t compared_bytes = 0;
 
     if (len < INTERNALS_SAMPLED_LEN || lua_getallocf(L, NULL) != resize ||
-        box_is_legacy(L))
+        sandbox_is_legacy(L))
         return internals_intern_sampled(L, text, len);
     void *string = internals_intern(L, text, len, &compared_bytes);
-    meter_intern(&box_of(L)->meter, len, compared_bytes);
+    meter_intern(&sandbox_of(L)->meter, len, compared_bytes);
     return string;
 }
 
-bool box_is_legacy(lua_State *L)
+bool sandbox_is_legacy(lua_State *L)
 {
-    return box_of(L)->meter.legacy;
+    return sandbox_of(L)->meter.legacy;
 }
 
-int box_stop(lua_State *L, const char *why)
+int sandbox_stop(lua_State *L, const char *why)
 {
     lua_Debug at;
     int level = 0; /* of the innermost function that has lines */
 
-    box_of(L)->meter.steps_left = 0;
+    sandbox_of(L)->meter.steps_left = 0;
     while (lua_getstack(L, level, &at) && lua_getinfo(L, "l", &at) && at.currentline < 0)
         level++;
     luaL_where(L, level);
@@ -112,64 +112,64 @@ int box_stop(lua_State *L, const char *why)
     return lua_error(L);
 }
 
-bool box_was_stopped(const struct box *b)
+bool sandbox_was_stopped(const struct sandbox *b)
 {
     return b->meter.steps_left == 0;
 }
 
 static void stop_at_limit(lua_State *L)
 {
-    const struct meter *m = &box_of(L)->meter;
+    const struct meter *m = &sandbox_of(L)->meter;
     char why[WHY_MAX] = "too many steps";
 
     if (m->timed_out)
         snprintf(why, sizeof why, TIMED_OUT, (int)(m->timer.limit_ns / MS_NS));
-    box_stop(L, why);
+    sandbox_stop(L, why);
 }
 
-void box_count(lua_State *L, size_t steps)
+void sandbox_count(lua_State *L, size_t steps)
 {
-    if (!meter_count(&box_of(L)->meter, steps)) stop_at_limit(L);
+    if (!meter_count(&sandbox_of(L)->meter, steps)) stop_at_limit(L);
 }
 
-void box_count_unless_legacy(lua_State *L, size_t steps)
+void sandbox_count_unless_legacy(lua_State *L, size_t steps)
 {
-    if (steps > 0 && !box_is_legacy(L)) box_count(L, steps);
+    if (steps > 0 && !sandbox_is_legacy(L)) sandbox_count(L, steps);
 }
 
-void box_count_walk(lua_State *L, int at)
+void sandbox_count_walk(lua_State *L, int at)
 {
-    box_count(L, meter_walk_steps(&box_of(L)->meter, at));
+    sandbox_count(L, meter_walk_steps(&sandbox_of(L)->meter, at));
 }
 
-size_t box_parse_steps(lua_State *L, int at)
+size_t sandbox_parse_steps(lua_State *L, int at)
 {
     if (lua_type(L, at) != LUA_TSTRING) return 0;
     return strspn(lua_tostring(L, at), "0123456789abcdefABCDEFxX.+- \f\n\r\t\v") /
-           BOX_PARSED_BYTES_PER_STEP;
+           SANDBOX_PARSED_BYTES_PER_STEP;
 }
 
-void box_check_time(lua_State *L)
+void sandbox_check_time(lua_State *L)
 {
-    if (!meter_has_time(&box_of(L)->meter)) stop_at_limit(L);
+    if (!meter_has_time(&sandbox_of(L)->meter)) stop_at_limit(L);
 }
 
 static void on_steps(lua_State *L, lua_Debug *frame)
 {
-    box_count(L, meter_hook_steps(&box_of(L)->meter, frame));
-    box_check_time(L);
+    sandbox_count(L, meter_hook_steps(&sandbox_of(L)->meter, frame));
+    sandbox_check_time(L);
 }
 
 /* False: the error is on top.  The end of the run is raised again. */
 static bool attempt(lua_State *L, int n_args, int n_results)
 {
-    box_count(L, STEPS_PER_PCALL);
+    sandbox_count(L, STEPS_PER_PCALL);
     const bool done = lua_pcall(L, n_args, n_results, 0) == 0;
-    if (!done && box_was_stopped(box_of(L))) lua_error(L);
+    if (!done && sandbox_was_stopped(sandbox_of(L))) lua_error(L);
     return done;
 }
 
-int box_pcall(lua_State *L)
+int sandbox_pcall(lua_State *L)
 {
     luaL_checkany(L, 1);
     lua_pushboolean(L, attempt(L, lua_gettop(L) - 1, LUA_MULTRET));
@@ -192,7 +192,7 @@ static void handle(lua_State *L, int handler)
 /* The handler is called once the stack is unwound.  Lua would call it where the error is raised: for the
  * last step that is inside the hook, where no steps are counted.  Programs have no `debug` to look at
  * the stack with. */
-int box_xpcall(lua_State *L)
+int sandbox_xpcall(lua_State *L)
 {
     luaL_checkany(L, 2);
     lua_settop(L, 2);
@@ -204,7 +204,7 @@ int box_xpcall(lua_State *L)
     return lua_gettop(L);
 }
 
-static void keep(struct box *b)
+static void keep(struct sandbox *b)
 {
     meter_keep(&b->meter);
     for (struct piece *p = b->top; p != NULL; p = p->below) {
@@ -214,7 +214,7 @@ static void keep(struct box *b)
     }
 }
 
-static void drop_top(struct box *b)
+static void drop_top(struct sandbox *b)
 {
     struct piece *p = b->top;
 
@@ -223,7 +223,7 @@ static void drop_top(struct box *b)
     mem_free(b->mem, p, sizeof *p + p->size);
 }
 
-static void put_back(struct box *b)
+static void put_back(struct sandbox *b)
 {
     while (b->top->kept == 0)
         drop_top(b);
@@ -246,15 +246,15 @@ static void tell(lua_State *L, struct buf *why)
     buf_put(why, text, len < WHY_MAX ? len : WHY_MAX);
 }
 
-static void begin(struct box *b, struct box_bound bound)
+static void begin(struct sandbox *b, struct sandbox_bound bound)
 {
     b->bytes_left = bound.bytes;
     b->allocation_timed_out = false;
     meter_begin(&b->meter, bound.steps);
 }
 
-static bool call(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
-                 struct buf *why)
+static bool call(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
+                 void *arg, struct buf *why)
 {
     begin(b, bound);
     if (lua_cpcall(b->lua, f, arg) == 0) return true;
@@ -265,15 +265,15 @@ static bool call(struct box *b, struct box_bound bound, lua_CFunction f, void *a
     return false;
 }
 
-bool box_run(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
-             struct buf *why)
+bool sandbox_run(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
+                 void *arg, struct buf *why)
 {
     const bool done = call(b, bound, f, arg, why);
     put_back(b);
     return done;
 }
 
-static bool keep_if(struct box *b, bool done)
+static bool keep_if(struct sandbox *b, bool done)
 {
     if (done)
         keep(b);
@@ -282,8 +282,8 @@ static bool keep_if(struct box *b, bool done)
     return done;
 }
 
-bool box_prepare(struct box *b, struct box_bound bound, lua_CFunction f, void *arg,
-                 struct buf *why)
+bool sandbox_prepare(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
+                     void *arg, struct buf *why)
 {
     return keep_if(b, call(b, bound, f, arg, why));
 }
@@ -334,12 +334,12 @@ static int load(lua_State *L)
     return 0;
 }
 
-bool box_load(struct box *b, const char *name, struct bytes text, struct buf *why)
+bool sandbox_load(struct sandbox *b, const char *name, struct bytes text, struct buf *why)
 {
     struct load l = {name, text};
 
-    return keep_if(b,
-                   call(b, (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX}, load, &l, why));
+    return keep_if(
+        b, call(b, (struct sandbox_bound){SIZE_MAX, LOAD_BYTES_MAX}, load, &l, why));
 }
 
 static int on_panic(lua_State *L)
@@ -348,13 +348,13 @@ static int on_panic(lua_State *L)
     check_failed("an error of Lua is caught", __FILE__, __LINE__);
 }
 
-static struct box *create(struct mem *mem, bool legacy)
+static struct sandbox *create(struct mem *mem, bool legacy)
 {
-    struct box *b = mem_zero(mem, sizeof *b);
+    struct sandbox *b = mem_zero(mem, sizeof *b);
 
     b->mem = mem;
     b->meter = (struct meter){.hook = on_steps, .legacy = legacy};
-    begin(b, (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX});
+    begin(b, (struct sandbox_bound){SIZE_MAX, LOAD_BYTES_MAX});
     b->lua = lua_newstate(resize, b);
     check(b->lua != NULL);
     lua_atpanic(b->lua, on_panic);
@@ -366,29 +366,29 @@ static struct box *create(struct mem *mem, bool legacy)
     return b;
 }
 
-struct box *box_new(struct mem *mem)
+struct sandbox *sandbox_new(struct mem *mem)
 {
     return create(mem, false);
 }
 
-struct box *box_new_legacy(struct mem *mem)
+struct sandbox *sandbox_new_legacy(struct mem *mem)
 {
     return create(mem, true);
 }
 
-void box_set_timer(struct box *b, struct box_timer timer)
+void sandbox_set_timer(struct sandbox *b, struct sandbox_timer timer)
 {
     b->meter.timer = timer;
 }
 
-void box_add(struct box *b, lua_CFunction f)
+void sandbox_add(struct sandbox *b, lua_CFunction f)
 {
-    begin(b, (struct box_bound){SIZE_MAX, LOAD_BYTES_MAX});
+    begin(b, (struct sandbox_bound){SIZE_MAX, LOAD_BYTES_MAX});
     check(lua_cpcall(b->lua, f, NULL) == 0);
     keep(b);
 }
 
-void box_free(struct box *b)
+void sandbox_free(struct sandbox *b)
 {
     if (b == NULL) return;
     while (b->top != NULL)

@@ -25,7 +25,7 @@ static struct format format_of(lua_State *L)
     size_t len;
     const char *text = luaL_checklstring(L, 1, &len);
 
-    box_count(L, len * STEPS_PER_LETTER);
+    sandbox_count(L, len * STEPS_PER_LETTER);
     return (struct format){.L = L, .at = text, .align = 1};
 }
 
@@ -140,7 +140,7 @@ static void put_string(struct output *out, const struct format *f, int arg)
     luaL_argcheck(f->L, len >= f->size, arg + 1,
                   "string too short"); /* as Redis counts */
     if (f->size > 0) len = f->size;
-    box_count(f->L, len / BYTES_PER_STEP);
+    sandbox_count(f->L, len / BYTES_PER_STEP);
     output_put(out, text, len + (f->letter == 's'));
 }
 
@@ -199,7 +199,7 @@ static void push_string(struct format *f, const char *at, size_t left)
         f->size = (size_t)n;
         lua_pop(L, 1);
     }
-    box_count(L, f->size / BYTES_PER_STEP);
+    sandbox_count(L, f->size / BYTES_PER_STEP);
     if (f->size > left) luaL_error(L, "unfinished string in data");
     lua_pushlstring(L, at, f->size - (f->letter == 's'));
 }

@@ -10,7 +10,7 @@
 
 #include "client/client.h"
 
-struct life {
+struct lifecycle {
     bool wal_alive;        /* the disk has done something since the last turn */
     uint32_t renew_at;     /* the one whose reader is renewed next */
     uint32_t trim_at;      /* the one that lets go of what it keeps next */
@@ -33,7 +33,7 @@ void server_take_wal(struct server *s, const struct wal_out *out);
 /* ---- start.c ---- */
 void start_begin(struct server *s);
 void start_wal_out(struct server *s, const struct wal_out *out); /* while opening */
-void start_join_turn(struct server *s);
+void start_join_on_iteration(struct server *s);
 void start_joined(struct server *s, const struct joined *j);
 void start_free(struct server *s);
 void identity_save(struct server *s); /* a job; then start_job_done() */

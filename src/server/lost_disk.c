@@ -83,9 +83,9 @@ bool claimed_begin(struct server *s)
     for (uint32_t i = 0; i < s->config.n_wal_files; i++)
         server_act(s, SERVER_WAL)->wal_op = (struct wal_op){
             .kind = WAL_OP_REMOVE, .id = i + 1, .file = s->config.wal_files[i].file};
-    s->life->old_files = s->config.n_wal_files;
+    s->lifecycle->old_files = s->config.n_wal_files;
     s->config.n_wal_files = 0;
-    if (s->life->old_files == 0) forget(s);
+    if (s->lifecycle->old_files == 0) forget(s);
     return true;
 }
 
@@ -96,8 +96,8 @@ void claimed_file_gone(struct server *s, int error)
             s, 1,
             "a file of wal/ can't be removed: %s; %s, and start again, or remove the "
             "data directory",
-            trouble_text(error), trouble_remedy(error));
-    else if (--s->life->old_files == 0)
+            file_error_text(error), file_error_remedy(error));
+    else if (--s->lifecycle->old_files == 0)
         forget(s);
 }
 

@@ -25,10 +25,10 @@ struct recover {
     uint32_t n_jobs; /* checkpoints under way */
 };
 
-static bool has_replica(const struct slot *slot)
+static bool has_replica(const struct group_state *gs)
 {
-    if (slot == NULL || slot->shard == NULL) return false;
-    const struct raft_info info = shard_status(slot->shard);
+    if (gs == NULL || gs->shard == NULL) return false;
+    const struct raft_info info = shard_status(gs->shard);
     return info.last.v > 0;
 }
 
@@ -49,29 +49,29 @@ static void put_servers(struct server *s, const struct raft_members *c, struct b
 
 static void tell_shard(struct server *s, const struct meta_shard *shard)
 {
-    const struct slot *slot = server_slot_find(s, shard->group);
+    const struct group_state *gs = server_group_state_find(s, shard->group);
     const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
     const char *keyspace = k == NULL ? "(meta)" : k->name.at;
 
-    if (!has_replica(slot)) {
+    if (!has_replica(gs)) {
         server_log(s, LOG_WARNING,
                    "shard %u of %s: no replica here: ALL of it is lost; it begins anew, "
                    "empty",
                    shard->group.v, keyspace);
         return;
     }
-    const struct raft_info info = shard_status(slot->shard);
+    const struct raft_info info = shard_status(gs->shard);
     const bool voter = raft_members_has_voter(&info.config, s->identity.server);
     struct buf others = buf_new(s->mem);
     put_servers(s, &info.config, &others);
-    const uint64_t sure = store_base(shard_store(slot->shard)).index.v;
+    const uint64_t sure = store_base(shard_store(gs->shard)).index.v;
     server_log(s, LOG_INFO,
                "shard %u of %s: %s, up to position %llu in epoch %u, term %llu; up to "
                "%llu it is known to be committed, the rest is kept%s",
                shard->group.v, keyspace, voter ? "voter" : "learner",
                (unsigned long long)info.last.v, term_epoch(info.term),
                (unsigned long long)term_number(info.term), (unsigned long long)sure,
-               info.doubtful ? "; ITS LOG IS DAMAGED, what lay behind is lost" : "");
+               info.needs_repair ? "; ITS LOG IS DAMAGED, what lay behind is lost" : "");
     if (others.len > 1)
         server_log(s, LOG_WARNING,
                    "shard %u of %s: writes behind position %llu that a majority without "
@@ -92,32 +92,32 @@ static void tell(struct server *s)
 /* The epoch that a group's next term begins; 0: there is no replica here. */
 static uint32_t next_epoch(void *ctx, const struct meta_shard *shard)
 {
-    const struct slot *slot = server_slot_find(ctx, shard->group);
+    const struct group_state *gs = server_group_state_find(ctx, shard->group);
 
-    if (!has_replica(slot)) return 0;
-    const struct raft_info info = shard_status(slot->shard);
+    if (!has_replica(gs)) return 0;
+    const struct raft_info info = shard_status(gs->shard);
     const uint32_t known = term_epoch(info.term);
     return (known > shard->epoch ? known : shard->epoch) + 1;
 }
 
 /* ---- the stores ---- */
 
-static void checkpoint(struct server *s, struct slot *slot, struct log_index at,
+static void checkpoint(struct server *s, struct group_state *gs, struct log_index at,
                        uint32_t epoch, uint64_t version)
 {
     const struct raft_config alone = {
         .version = version, .n_voters = 1, .voters = {s->identity.server}};
     struct buf extra = buf_new(s->mem);
 
-    shard_save(slot->shard, &alone, &extra);
+    shard_save(gs->shard, &alone, &extra);
     const struct store_base base = {at, term_of_epoch(epoch), buf_bytes(&extra)};
-    struct kv_job *job = store_checkpoint(shard_store(slot->shard), &base);
+    struct kv_job *job = store_checkpoint(shard_store(gs->shard), &base);
     check(job != NULL); /* nothing else runs */
     job->id = ++s->next_job;
-    slot->steward->retire_job = job;
+    gs->controller->retire_job = job;
     server_act(s, SERVER_JOB)->job = job;
     s->n_jobs++;
-    s->life->recover->n_jobs++;
+    s->lifecycle->recover->n_jobs++;
     buf_free(&extra);
 }
 
@@ -134,7 +134,7 @@ static void apply_all(struct store *store, struct log_index at, struct bytes eff
 
 static void rewrite(struct server *s)
 {
-    struct slot *root = server_slot_find(s, (struct group_id){META_GROUP});
+    struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
     struct buf effects = buf_new(s->mem);
 
     /* A new id first: the cluster's record holds it. */
@@ -147,16 +147,16 @@ static void rewrite(struct server *s)
 
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
-        struct slot *slot = server_slot_find(s, shard->group);
-        if (!has_replica(slot)) continue;
+        struct group_state *gs = server_group_state_find(s, shard->group);
+        if (!has_replica(gs)) continue;
         const uint32_t epoch = next_epoch(s, shard);
-        const struct raft_info info = shard_status(slot->shard);
+        const struct raft_info info = shard_status(gs->shard);
         struct log_index at = info.last;
-        if (slot == root) {
+        if (gs == root) {
             at.v++;
             apply_all(shard_store(root->shard), at, buf_bytes(&effects));
         }
-        checkpoint(s, slot, at, epoch, shard->version + 1);
+        checkpoint(s, gs, at, epoch, shard->version + 1);
     }
     buf_free(&effects);
 }
@@ -165,11 +165,11 @@ static void rewrite(struct server *s)
 
 void recover_begin(struct server *s)
 {
-    struct slot *root = server_slot_find(s, (struct group_id){META_GROUP});
+    struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
 
-    s->life->recover = mem_zero(s->mem, sizeof *s->life->recover);
+    s->lifecycle->recover = mem_zero(s->mem, sizeof *s->lifecycle->recover);
     for (uint32_t i = 0; i < s->n_slots; i++)
-        if (s->all_slots[i]->shard != NULL) shard_replay(s->all_slots[i]->shard);
+        if (s->all_groups[i]->shard != NULL) shard_replay(s->all_groups[i]->shard);
     if (has_replica(root)) reconcile_rebuild(s);
     if (!s->meta.founded) {
         server_exit(s, 1,
@@ -196,21 +196,21 @@ void recover_saved(struct server *s)
 
 bool recover_job_done(struct server *s, struct kv_job *job, int error)
 {
-    if (s->life->recover == NULL || start_owns_job(s, job)) return false;
+    if (s->lifecycle->recover == NULL || start_owns_job(s, job)) return false;
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->steward->retire_job != job) continue;
-        slot->steward->retire_job = NULL;
-        store_job_done(shard_store(slot->shard), job, error);
+        struct group_state *gs = s->all_groups[i];
+        if (gs->controller->retire_job != job) continue;
+        gs->controller->retire_job = NULL;
+        store_job_done(shard_store(gs->shard), job, error);
     }
     if (error != 0) {
         server_exit(
             s, 1,
             "a shard could not be written to the store: %s; %s, then run this again",
-            trouble_text(error), trouble_remedy(error));
+            file_error_text(error), file_error_remedy(error));
         return true;
     }
-    if (--s->life->recover->n_jobs > 0) return true;
+    if (--s->lifecycle->recover->n_jobs > 0) return true;
     s->identity.state = IDENTITY_LOG_VOID;
     identity_save(s);
     return true;
@@ -218,6 +218,6 @@ bool recover_job_done(struct server *s, struct kv_job *job, int error)
 
 void recover_free(struct server *s)
 {
-    if (s->life->recover != NULL)
-        mem_free(s->mem, s->life->recover, sizeof *s->life->recover);
+    if (s->lifecycle->recover != NULL)
+        mem_free(s->mem, s->lifecycle->recover, sizeof *s->lifecycle->recover);
 }

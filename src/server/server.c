@@ -18,44 +18,46 @@ enum {
     STORE_ROOM_MS = 3000, /* three times what a shard waits before it tries a job again */
     TRIM_LOOKS = 64,      /* at shards, a turn, for one that keeps something */
     SWEEP_MS = 100,       /* gates past their deadline, waiting requests, dead clients */
-    PASSES_PER_TURN = 4,  /* steps of the shards until nothing more follows from a turn */
-    EXPIRE_ENTRY_MS = 1,  /* an entry's worth of keys is removed in so long */
-    EXPIRE_PER_TURN = 4,  /* entries, after a long turn */
-    STOP_MS = 3000,       /* to hand leadership over at the end */
-    STOP_QUIET_MS = 50,   /* ... and to tell those who have not heard of it */
-    TICKS_PER_TURN = 512, /* of shards: thousands of elections leave room for clients */
-    TABLES_PART = 4,      /* of free memory, that may be logged between checkpoints */
-    LOG_PART = 2,         /* of the data in memory */
-    RENEW_PER_JOB = 256,  /* readers of shards that have nothing to do with it */
-    LEADS_TOLD_MAX = 16,  /* shards whose leads are told of one by one */
+    PASSES_PER_ITERATION =
+        4,               /* steps of the shards until nothing more follows from a turn */
+    EXPIRE_ENTRY_MS = 1, /* an entry's worth of keys is removed in so long */
+    EXPIRE_PER_ITERATION = 4, /* entries, after a long turn */
+    STOP_MS = 3000,           /* to hand leadership over at the end */
+    STOP_QUIET_MS = 50,       /* ... and to tell those who have not heard of it */
+    TICKS_PER_ITERATION =
+        512,             /* of shards: thousands of elections leave room for clients */
+    TABLES_PART = 4,     /* of free memory, that may be logged between checkpoints */
+    LOG_PART = 2,        /* of the data in memory */
+    RENEW_PER_JOB = 256, /* readers of shards that have nothing to do with it */
+    LEADS_TOLD_MAX = 16, /* shards whose leads are told of one by one */
 };
 
 /* ---- life ---- */
 
 /* A slot, and beside it the parts of the rooms above the reactor. */
 struct whole_slot {
-    struct slot slot;
-    struct route_slot route;
-    struct steward_slot steward;
+    struct group_state gs;
+    struct route_group route;
+    struct controller_group controller;
 };
 
-static struct slot *slot_new(struct server *s)
+static struct group_state *group_state_new(struct server *s)
 {
     struct whole_slot *w = mem_zero(s->mem, sizeof *w);
 
-    w->slot.route = &w->route;
-    w->slot.steward = &w->steward;
-    route_slot_begin(&w->route, s->mem);
-    return &w->slot;
+    w->gs.route = &w->route;
+    w->gs.controller = &w->controller;
+    route_group_begin(&w->route, s->mem);
+    return &w->gs;
 }
 
 static void slots_free(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        steward_slot_free(s, slot);
-        if (slot->shard != NULL) shard_free(slot->shard);
-        mem_free(s->mem, slot, sizeof(struct whole_slot));
+        struct group_state *gs = s->all_groups[i];
+        controller_group_free(s, gs);
+        if (gs->shard != NULL) shard_free(gs->shard);
+        mem_free(s->mem, gs, sizeof(struct whole_slot));
     }
 }
 
@@ -63,7 +65,7 @@ static heard_fn on_letter;
 
 static const struct peers_events peers_events = {
     .lost = requests_conn_lost,
-    .up = channels_up,
+    .up = pubsub_up,
     .way = requests_way,
     .asks_to_join = admit_join,
     .joined = start_joined,
@@ -75,16 +77,16 @@ struct server *server_new(const struct server_config *config, struct instant now
                           struct wall wall)
 {
     struct server *s = mem_zero(config->mem, sizeof *s);
-    reactor_begin(s, config, now, wall);
-    s->slot_new = slot_new;
+    context_begin(s, config, now, wall);
+    s->group_state_new = group_state_new;
     peers_begin(s, &peers_events);
     peers_listen(s, MESSAGE_CAUSAL, on_letter);
     route_begin(s, reconcile_evaluate);
-    channels_begin(s);
-    steward_begin(s);
+    pubsub_begin(s);
+    controller_begin(s);
     admin_begin(s, clients_add_up);
     clients_prepare(s);
-    s->life = mem_zero(s->mem, sizeof *s->life);
+    s->lifecycle = mem_zero(s->mem, sizeof *s->lifecycle);
     s->kept.bytes_max = s->config.limits.kept_bytes_max;
     start_begin(s);
     clocks_load(s);
@@ -95,17 +97,17 @@ void server_free(struct server *s)
 {
     clients_free(s);
     admin_free(s);
-    steward_free(s);
-    channels_free(s);
+    controller_free(s);
+    pubsub_free(s);
     route_free(s);
     peers_free(s);
-    heap_free(&s->slot_timers); /* before the slots: their nodes lie in them */
+    heap_free(&s->group_state_timers); /* before the slots: their nodes lie in them */
     heap_free(&s->due);
     slots_free(s);
     start_free(s);
     recover_free(s);
-    mem_free(s->mem, s->life, sizeof *s->life);
-    reactor_free(s);
+    mem_free(s->mem, s->lifecycle, sizeof *s->lifecycle);
+    context_free(s);
     mem_free(s->mem, s, sizeof *s);
 }
 
@@ -120,11 +122,12 @@ void server_time(struct server *s, struct instant now, struct wall wall)
         s->wall = wall; /* the simulator's */
 }
 
-void server_turn_took(struct server *s, uint64_t ns)
+void server_iteration_took(struct server *s, uint64_t ns)
 {
     uint32_t span = 0;
 
-    for (uint64_t upto_ns = MS_NS / 10; ns > upto_ns && span + 1 < TURN_SPANS; span++)
+    for (uint64_t upto_ns = MS_NS / 10; ns > upto_ns && span + 1 < ITERATION_SPANS;
+         span++)
         upto_ns *= 10;
     s->stats.turns_took[span]++;
     latency_add(s, LATENCY_LOOP, ns);
@@ -156,23 +159,24 @@ void server_take_wal(struct server *s, const struct wal_out *out)
     if (out->written.v > s->written.v) s->written = out->written;
     for (uint32_t i = 0; i < out->n_reads; i++) {
         const struct wal_read_done *done = &out->reads[i];
-        struct slot *slot = server_slot_find(s, (struct group_id){(uint32_t)done->tag});
-        if (slot == NULL || slot->shard == NULL) continue;
-        slot->loading = false;
-        if (slot->steward->retiring == RETIRE_KEEP)
-            retire_loaded(s, slot, done);
+        struct group_state *gs = server_group_state_find(
+            s, (struct group_id){(uint32_t)done->tag});
+        if (gs == NULL || gs->shard == NULL) continue;
+        gs->loading = false;
+        if (gs->controller->retiring == RETIRE_KEEP)
+            retire_loaded(s, gs, done);
         else
-            shard_loaded(slot->shard, done, s->now);
-        slot_touch(s, slot);
+            shard_loaded(gs->shard, done, s->now);
+        group_state_touch(s, gs);
     }
     if (out->failed) {
-        char path[ROOM_PATH_MAX];
+        char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1, "the log in %s is given up, and what is durable stays: %s",
-                    room_path(s, "wal", path, sizeof path), out->failed_text);
+                    out_of_space_path(s, "wal", path, sizeof path), out->failed_text);
     }
-    room_of_log(s, out->full);
+    out_of_space_in_log(s, out->full);
     s->wal_low = out->low;
-    s->life->wal_wake = out->wake;
+    s->lifecycle->wal_wake = out->wake;
 }
 
 void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
@@ -185,7 +189,7 @@ void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
     struct wal_out out;
     latency_end(s, LATENCY_SYNC, op);
     wal_op_done(s->wal, op, error, got, s->now, &out);
-    s->life->wal_alive = true;
+    s->lifecycle->wal_alive = true;
     server_take_wal(s, &out);
 }
 
@@ -193,7 +197,7 @@ void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
  * the log be cut, and the log's own room can't help the store. */
 static void store_lacks_room(struct server *s, int error)
 {
-    room_of_store(s, error);
+    out_of_space_in_store(s, error);
     s->store_room_at.ns = s->now.ns + STORE_ROOM_MS * MS_NS;
     wal_make_way(s->wal, true);
 }
@@ -202,7 +206,7 @@ static void store_room_turn(struct server *s)
 {
     if (s->store_room_at.ns == 0 || s->now.ns < s->store_room_at.ns) return;
     s->store_room_at.ns = 0;
-    room_of_store(s, 0);
+    out_of_space_in_store(s, 0);
     wal_make_way(s->wal, false);
 }
 
@@ -211,8 +215,9 @@ static void store_room_turn(struct server *s)
 static void renew_some(struct server *s)
 {
     for (uint32_t i = 0; i < RENEW_PER_JOB && i < s->n_slots; i++) {
-        const struct slot *slot = s->all_slots[s->life->renew_at++ % s->n_slots];
-        if (slot->shard != NULL) store_renew(shard_store(slot->shard));
+        const struct group_state *gs =
+            s->all_groups[s->lifecycle->renew_at++ % s->n_slots];
+        if (gs->shard != NULL) store_renew(shard_store(gs->shard));
     }
 }
 
@@ -229,26 +234,26 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     /* Room, quota and their like are waited for.  Any other error may have been a sync's,
      * and a second sync that succeeds proves nothing: like the log, the engine is then
      * given up. */
-    if (error != 0 && !trouble_passes(error)) {
-        char path[ROOM_PATH_MAX];
+    if (error != 0 && !file_error_is_transient(error)) {
+        char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(
             s, 1,
             "the store in %s could not be written: %s; %s. Nothing is lost, for the "
             "log holds it",
-            room_path(s, "store", path, sizeof path), trouble_text(error),
-            trouble_remedy(error));
+            out_of_space_path(s, "store", path, sizeof path), file_error_text(error),
+            file_error_remedy(error));
         return;
     }
     if (error != 0) store_lacks_room(s, error);
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->kv_reader);
     renew_some(s);
     if (clocks_job_done(s, job)) return;
-    struct slot *slot = hmap_remove(&s->jobs, job->id);
-    check(slot != NULL); /* a job that nobody gave out */
-    if (retire_job_done(s, slot, job, error)) return;
-    check(slot->shard != NULL && shard_owns_job(slot->shard, job));
-    shard_job_done(slot->shard, job, error, s->now);
-    slot_retry(s, slot); /* writes may wait for the memory */
+    struct group_state *gs = hmap_remove(&s->jobs, job->id);
+    check(gs != NULL); /* a job that nobody gave out */
+    if (retire_job_done(s, gs, job, error)) return;
+    check(gs->shard != NULL && shard_owns_job(gs->shard, job));
+    shard_job_done(gs->shard, job, error, s->now);
+    group_state_retry(s, gs); /* writes may wait for the memory */
 }
 
 /* Leaders first hand over; a server alone just ends. */
@@ -260,8 +265,8 @@ static void stop_begin(struct server *s)
         return;
     }
     s->phase = PHASE_STOPPING;
-    s->life->stop_at.ns = s->now.ns + STOP_MS * MS_NS;
-    s->life->stop_noted = false; /* an earlier stop may have been aborted */
+    s->lifecycle->stop_at.ns = s->now.ns + STOP_MS * MS_NS;
+    s->lifecycle->stop_noted = false; /* an earlier stop may have been aborted */
     server_log(s, LOG_INFO, "stopping: handing leadership over");
 }
 
@@ -273,39 +278,39 @@ void server_stop(struct server *s)
 
 /* False: there is nothing to hand over.  Asked again until it is done: a hand-over is given up when the
  * other does not answer, and at first there may be nobody to take it. */
-static bool hand_over(struct server *s, struct slot *slot)
+static bool hand_over(struct server *s, struct group_state *gs)
 {
     struct raft_info before, after;
 
-    before = shard_status(slot->shard);
+    before = shard_status(gs->shard);
     if (before.role != RAFT_LEADER || before.config.n_voters == 1) return false;
     if (before.transferring) return true;
-    shard_transfer(slot->shard, (struct server_id){0}, s->now);
-    after = shard_status(slot->shard);
-    if (after.transferring || before.quiet) slot_touch(s, slot);
+    shard_transfer(gs->shard, (struct server_id){0}, s->now);
+    after = shard_status(gs->shard);
+    if (after.transferring || before.quiet) group_state_touch(s, gs);
     return true;
 }
 
 /* Else what only this site has would be nowhere until the next start.  Sites that can't be reached are not
  * waited for, nor what is written in the last moment. */
-static bool tell_sites(struct server *s, struct slot *slot)
+static bool tell_sites(struct server *s, struct group_state *gs)
 {
     struct causal_site other;
 
-    if (!shard_is_site(slot->shard)) return false;
-    for (uint32_t i = 0; shard_site(slot->shard, i, s->now, s->wall, &other); i++)
+    if (!shard_is_site(gs->shard)) return false;
+    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
         if (other.up && other.behind_ns > STOP_QUIET_MS * MS_NS) return true;
     return false;
 }
 
 static void note_commits(struct server *s)
 {
-    s->life->stop_noted = true;
+    s->lifecycle->stop_noted = true;
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->shard == NULL) continue;
-        shard_note_commit(slot->shard);
-        slot_touch(s, slot);
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard == NULL) continue;
+        shard_note_commit(gs->shard);
+        group_state_touch(s, gs);
     }
 }
 
@@ -313,21 +318,21 @@ static void stop_turn(struct server *s)
 {
     bool leads = false;
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->shard == NULL) continue;
-        if (hand_over(s, slot) || tell_sites(s, slot)) leads = true;
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard == NULL) continue;
+        if (hand_over(s, gs) || tell_sites(s, gs)) leads = true;
     }
     /* Requests that others have sent here meanwhile are to be refused, not lost: they
      * would have to call them uncertain. */
     const bool asked = s->route->forwarded_at.ns != 0 &&
                        s->now.ns < s->route->forwarded_at.ns + STOP_QUIET_MS * MS_NS;
-    if ((leads || asked) && s->now.ns < s->life->stop_at.ns) return;
-    if (!s->life
+    if ((leads || asked) && s->now.ns < s->lifecycle->stop_at.ns) return;
+    if (!s->lifecycle
              ->stop_noted) { /* so that the next start can read it without the others */
         note_commits(s);
         return;
     }
-    if (s->n_syncing > 0 && s->now.ns < s->life->stop_at.ns + SEC_NS) return;
+    if (s->n_syncing > 0 && s->now.ns < s->lifecycle->stop_at.ns + SEC_NS) return;
     server_exit(s, 0, "stopped");
 }
 
@@ -337,20 +342,20 @@ static void syncing_turn(struct server *s)
 {
     uint32_t kept = 0;
     for (uint32_t i = 0; i < s->n_syncing; i++) {
-        struct slot *slot = s->syncing[i];
-        if (slot->shard == NULL) {
-            slot->syncing = false;
+        struct group_state *gs = s->syncing[i];
+        if (gs->shard == NULL) {
+            gs->syncing = false;
             continue;
         }
-        shard_durable(slot->shard, s->durable, s->written, s->life->wal_alive, s->now);
-        slot_touch(s, slot);
-        if (shard_syncing(slot->shard))
-            s->syncing[kept++] = slot;
+        shard_durable(gs->shard, s->durable, s->written, s->lifecycle->wal_alive, s->now);
+        group_state_touch(s, gs);
+        if (shard_syncing(gs->shard))
+            s->syncing[kept++] = gs;
         else
-            slot->syncing = false;
+            gs->syncing = false;
     }
     s->n_syncing = kept;
-    s->life->wal_alive = false;
+    s->lifecycle->wal_alive = false;
 }
 
 /* Those who wait to ask again where their leader is. */
@@ -359,20 +364,22 @@ static void asks_turn(struct server *s)
     if (s->route->ask_at.ns == 0 || s->now.ns < s->route->ask_at.ns) return;
     s->route->ask_at.ns = 0;
     for (uint32_t i = 0; i < s->n_watched; i++)
-        if (s->watched[i]->route->lanes != NULL) slot_retry(s, s->watched[i]);
+        if (s->watched[i]->route->request_queues != NULL)
+            group_state_retry(s, s->watched[i]);
 }
 
 static void timers_turn(struct server *s)
 {
     struct heap_node *node;
-    for (uint32_t n = 0; n < TICKS_PER_TURN; n++) {
-        node = heap_min(&s->slot_timers);
+    for (uint32_t n = 0; n < TICKS_PER_ITERATION; n++) {
+        node = heap_min(&s->group_state_timers);
         if (node == NULL || node->key > s->now.ns) break;
-        heap_remove(&s->slot_timers, node);
-        struct slot *slot = (struct slot *)(void *)((char *)node -
-                                                    offsetof(struct slot, timer));
-        if (slot->shard != NULL) shard_tick(slot->shard, s->now, s->wall);
-        slot_touch(s, slot);
+        heap_remove(&s->group_state_timers, node);
+        struct group_state *gs =
+            (struct group_state *)(void *)((char *)node -
+                                           offsetof(struct group_state, timer));
+        if (gs->shard != NULL) shard_tick(gs->shard, s->now, s->wall);
+        group_state_touch(s, gs);
     }
     while ((node = heap_min(&s->route->timers)) != NULL && node->key <= s->now.ns) {
         heap_remove(&s->route->timers, node);
@@ -382,12 +389,11 @@ static void timers_turn(struct server *s)
 }
 
 static void send_messages(struct server *s, const struct shard_out *out,
-                          struct slot *slot)
+                          struct group_state *gs)
 {
     for (uint32_t i = 0; i < out->n_msgs; i++) {
         size_t start;
-        struct buf *body = peer_say(s, out->msgs[i].to, slot->group, MESSAGE_RAFT,
-                                    &start);
+        struct buf *body = peer_say(s, out->msgs[i].to, gs->group, MESSAGE_RAFT, &start);
         if (body == NULL) continue; /* lost, as any message may be */
         size_t at;
         const struct raft_entry *e = raft_msg_encode_around(body, &out->msgs[i], &at);
@@ -401,18 +407,18 @@ static void send_messages(struct server *s, const struct shard_out *out,
                                  .len = e->payload.len,
                                  .at = at,
                              });
-        if (out->msgs[i].flags & RAFT_QUIET) vouch_said(s, slot, &out->msgs[i]);
+        if (out->msgs[i].flags & RAFT_IDLE) vouch_said(s, gs, &out->msgs[i]);
     }
 }
 
 /* Likewise, between the sites of a multi-master shard. */
 static void send_letters(struct server *s, const struct shard_out *out,
-                         const struct slot *slot)
+                         const struct group_state *gs)
 {
     for (uint32_t i = 0; i < out->n_letters; i++) {
         const struct causal_msg *m = &out->letters[i];
         size_t start;
-        struct buf *body = peer_say(s, m->to, slot->group, MESSAGE_CAUSAL, &start);
+        struct buf *body = peer_say(s, m->to, gs->group, MESSAGE_CAUSAL, &start);
         if (body == NULL) continue;
         buf_put(body, m->body.at, m->body.len);
         if (m->far.block == NULL) {
@@ -427,198 +433,199 @@ static void send_letters(struct server *s, const struct shard_out *out,
 
 static bool on_letter(struct server *s, const struct heard *heard)
 {
-    struct slot *slot = server_slot_find(s, heard->group);
+    struct group_state *gs = server_group_state_find(s, heard->group);
     const bool has_room = s->wal_full == 0 && wal_room(s->wal) && mem_room(s->mem, 0);
 
-    if (slot == NULL || slot->shard == NULL) return true; /* not here yet, or no more */
-    slot_touch(s, slot);
-    return shard_hear(slot->shard, heard->from, heard->body, heard->block, has_room,
+    if (gs == NULL || gs->shard == NULL) return true; /* not here yet, or no more */
+    group_state_touch(s, gs);
+    return shard_hear(gs->shard, heard->from, heard->body, heard->block, has_room,
                       s->now);
 }
 
 /* Entries that another log took the place of stay in ours until they are kept
  * elsewhere. */
-static void release(struct server *s, struct slot *slot)
+static void release(struct server *s, struct group_state *gs)
 {
-    if (slot->steward->released.v == 0 || slot->steward->n_keeping > 0) return;
-    wal_release(s->wal, slot->group, slot->steward->released);
-    slot->steward->released.v = 0;
+    if (gs->controller->released.v == 0 || gs->controller->n_keeping > 0) return;
+    wal_release(s->wal, gs->group, gs->controller->released);
+    gs->controller->released.v = 0;
 }
 
 /* Likewise: a start finds only what lies behind the state that a job has written. */
-static void run_job(struct server *s, struct slot *slot)
+static void run_job(struct server *s, struct group_state *gs)
 {
-    if (slot->job == NULL || slot->steward->n_keeping > 0) return;
-    slot_job(s, slot, slot->job);
-    slot->job = NULL;
+    if (gs->job == NULL || gs->controller->n_keeping > 0) return;
+    group_state_job(s, gs, gs->job);
+    gs->job = NULL;
 }
 
 /* With many shards one line stands for all. */
-static void note_leads(struct server *s, const struct slot *slot)
+static void note_leads(struct server *s, const struct group_state *gs)
 {
     const bool few = s->n_slots <= LEADS_TOLD_MAX;
-    const struct term term = shard_term(slot->shard);
+    const struct term term = shard_term(gs->shard);
 
-    notice_event(s, NOTICE_LEADS, few ? slot->group.v : UINT64_MAX, LOG_INFO,
-                 "leads shard %u in epoch %u, term %llu", slot->group.v, term_epoch(term),
+    notice_event(s, NOTICE_LEADS, few ? gs->group.v : UINT64_MAX, LOG_INFO,
+                 "leads shard %u in epoch %u, term %llu", gs->group.v, term_epoch(term),
                  (unsigned long long)term_number(term));
 }
 
-static void role_changed(struct server *s, struct slot *slot)
+static void role_changed(struct server *s, struct group_state *gs)
 {
-    const struct server_id leader = shard_leader(slot->shard);
-    const struct term term = shard_term(slot->shard);
+    const struct server_id leader = shard_leader(gs->shard);
+    const struct term term = shard_term(gs->shard);
 
-    requests_term_changed(s, slot);
+    requests_term_changed(s, gs);
     if (leader.v == s->identity.server.v) {
-        slot->route->led = term;
-        if (!shard_is_site(slot->shard)) note_leads(s, slot);
-    } else if (leader.v == 0 && slot->route->led.v == term.v) {
-        outage_deposed(s, slot);
+        gs->route->led = term;
+        if (!shard_is_site(gs->shard)) note_leads(s, gs);
+    } else if (leader.v == 0 && gs->route->led.v == term.v) {
+        outage_deposed(s, gs);
     }
 }
 
-static void slot_step(struct server *s, struct slot *slot)
+static void group_state_step(struct server *s, struct group_state *gs)
 {
-    const bool retry = slot->retry;
-    slot->retry = false;
-    if (retry && slot_replica(slot) == NULL) requests_slot_turn(s, slot);
-    if (slot->shard == NULL) return;
-    run_job(s, slot);
-    if (slot->steward->retiring != RETIRE_NOT) {
-        retire_step(s, slot);
+    const bool retry = gs->retry;
+    gs->retry = false;
+    if (retry && group_state_replica(gs) == NULL) requests_group_on_iteration(s, gs);
+    if (gs->shard == NULL) return;
+    run_job(s, gs);
+    if (gs->controller->retiring != RETIRE_NOT) {
+        retire_step(s, gs);
         return;
     }
     struct shard_out out;
     const bool time_known = !clock_waits(clocks_own(s), s->now);
     const struct wall wall = time_known ? s->wall : (struct wall){0};
-    shard_turn_end(slot->shard, s->wal, s->now, wall, &out);
+    shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
     if (out.accused.v != 0)
         server_log(
             s, LOG_ERROR,
             "server %u lacks entries of group %u that it had acknowledged: has an old "
             "copy of its data come back?  It does not count until it is repaired",
-            (unsigned)out.accused.v, (unsigned)slot->group.v);
+            (unsigned)out.accused.v, (unsigned)gs->group.v);
     if (out.apart) {
         server_log(
             s, LOG_WARNING,
             "shard %u: what this copy had committed is not in the log that it has to go "
             "on with; it is made anew",
-            slot->group.v);
-        slot->steward->keep_from = out.apart_from;
-        slot->steward->keep_upto = out.apart_upto;
-        retire_begin(s, slot);
+            gs->group.v);
+        gs->controller->keep_from = out.apart_from;
+        gs->controller->keep_upto = out.apart_upto;
+        retire_begin(s, gs);
     }
-    if (out.n_discarded > 0) rollback_keep(s, slot, out.discarded, out.n_discarded);
-    sites_refused(s, slot, &out);
-    if (!slot->syncing && shard_syncing(slot->shard)) {
-        slot->syncing = true;
-        s->syncing[s->n_syncing++] = slot;
+    if (out.n_discarded > 0) rollback_keep(s, gs, out.discarded, out.n_discarded);
+    sites_refused(s, gs, &out);
+    if (!gs->syncing && shard_syncing(gs->shard)) {
+        gs->syncing = true;
+        s->syncing[s->n_syncing++] = gs;
     }
     if (!out.quiet) {
-        vouch_end(s, slot);
-        vouch_woken(s, slot);
+        vouch_end(s, gs);
+        vouch_woken(s, gs);
     }
-    send_messages(s, &out, slot);
-    send_letters(s, &out, slot);
+    send_messages(s, &out, gs);
+    send_letters(s, &out, gs);
     if (out.gives_way) {
-        const struct raft_info info = shard_status(slot->shard);
-        rollback_keep_behind(s, slot, info.commit);
+        const struct raft_info info = shard_status(gs->shard);
+        rollback_keep_behind(s, gs, info.commit);
     }
-    if (out.job != NULL) slot->job = out.job;
-    run_job(s, slot);
-    if (out.load_wanted && !slot->loading) {
-        slot->loading = true;
-        wal_read(s->wal, slot->group.v, slot->group, out.load.from, out.load.upto,
+    if (out.job != NULL) gs->job = out.job;
+    run_job(s, gs);
+    if (out.load_wanted && !gs->loading) {
+        gs->loading = true;
+        wal_read(s->wal, gs->group.v, gs->group, out.load.from, out.load.upto,
                  out.load.bytes_max);
     }
-    if (out.released.v != 0) slot->steward->released = out.released;
-    release(s, slot);
-    if (out.role_changed) role_changed(s, slot);
-    notify_shard(s, slot->shard);
-    requests_freed(s, slot);
-    if (out.progressed) answers_check(s, slot);
-    if (out.progressed || retry) requests_slot_turn(s, slot);
+    if (out.released.v != 0) gs->controller->released = out.released;
+    release(s, gs);
+    if (out.role_changed) role_changed(s, gs);
+    notify_shard(s, gs->shard);
+    requests_freed(s, gs);
+    if (out.progressed) pending_replies_check(s, gs);
+    if (out.progressed || retry) requests_group_on_iteration(s, gs);
     if (out.wake.ns != 0)
-        heap_set(&s->slot_timers, &slot->timer, out.wake.ns);
+        heap_set(&s->group_state_timers, &gs->timer, out.wake.ns);
     else
-        heap_remove(&s->slot_timers, &slot->timer);
+        heap_remove(&s->group_state_timers, &gs->timer);
 }
 
 /* Steps what this turn touched.  A step may touch others, or the same again (a commit lets
  * a waiting request in): a few passes, then the rest in the next turn, at once. */
 static bool slots_turn(struct server *s)
 {
-    for (uint32_t pass = 0; pass < PASSES_PER_TURN && s->n_dirty > 0; pass++) {
+    for (uint32_t pass = 0; pass < PASSES_PER_ITERATION && s->n_dirty > 0; pass++) {
         const uint32_t n = s->n_dirty;
         for (uint32_t i = 0; i < n; i++) {
-            struct slot *slot = s->dirty[i];
-            slot->dirty = false;
-            s->stepping[i] = slot;
+            struct group_state *gs = s->dirty[i];
+            gs->dirty = false;
+            s->stepping[i] = gs;
         }
         s->n_dirty = 0;
         for (uint32_t i = 0; i < n; i++)
-            slot_step(s, s->stepping[i]);
+            group_state_step(s, s->stepping[i]);
     }
     return s->n_dirty > 0;
 }
 
 /* Deadlines of keys are the leader's to act on. */
-static void expire(struct server *s, struct slot *slot)
+static void expire(struct server *s, struct group_state *gs)
 {
     struct wall first;
 
-    heap_remove(&s->due, &slot->due);
-    if (slot->shard == NULL || !shard_leads(slot->shard)) return;
+    heap_remove(&s->due, &gs->due);
+    if (gs->shard == NULL || !shard_leads(gs->shard)) return;
     if (clocks_wait(s)) {
-        slot_watch(s, slot);
+        group_state_watch(s, gs);
         return;
     }
-    const bool expired = shard_expire(slot->shard, s->wall, s->now);
+    const bool expired = shard_expire(gs->shard, s->wall, s->now);
     /* A site asks the others how far they are for as long as it has something to forget. */
-    if (expired || shard_is_site(slot->shard)) slot_touch(s, slot);
+    if (expired || shard_is_site(gs->shard)) group_state_touch(s, gs);
     /* Ids of requests grow old without a deadline: looked at again in the next sweep. */
-    if (shard_remembered(slot->shard) > 0) slot_watch(s, slot);
-    if (shard_is_tidying(slot->shard)) {
-        heap_set(&s->due, &slot->due, (uint64_t)s->life->swept_wall.ms - 1);
+    if (shard_remembered(gs->shard) > 0) group_state_watch(s, gs);
+    if (shard_is_tidying(gs->shard)) {
+        heap_set(&s->due, &gs->due, (uint64_t)s->lifecycle->swept_wall.ms - 1);
         return;
     }
-    if (!store_next_deadline(shard_store(slot->shard), &first)) return;
+    if (!store_next_deadline(shard_store(gs->shard), &first)) return;
     if (!expired && first.ms < s->wall.ms) first = s->wall; /* nor can more be done now */
-    heap_set(&s->due, &slot->due, first.ms > 0 ? (uint64_t)first.ms : 0);
+    heap_set(&s->due, &gs->due, first.ms > 0 ? (uint64_t)first.ms : 0);
 }
 
 static bool expiry_goes_on(const struct server *s)
 {
     const struct heap_node *node = heap_min(&s->due);
-    return node != NULL && (int64_t)node->key < s->life->swept_wall.ms;
+    return node != NULL && (int64_t)node->key < s->lifecycle->swept_wall.ms;
 }
 
 /* An entry of each shard is all that a sweep does.  The rest goes on from turn to turn,
  * the longest due first, with so much for each millisecond that clients hardly notice. */
 static void expiry_turn(struct server *s)
 {
-    uint64_t entries = (s->now.ns - s->life->expired_at.ns) / (EXPIRE_ENTRY_MS * MS_NS);
+    uint64_t entries = (s->now.ns - s->lifecycle->expired_at.ns) /
+                       (EXPIRE_ENTRY_MS * MS_NS);
 
     if (entries == 0) return;
-    s->life->expired_at = s->now;
-    if (entries > EXPIRE_PER_TURN) entries = EXPIRE_PER_TURN;
+    s->lifecycle->expired_at = s->now;
+    if (entries > EXPIRE_PER_ITERATION) entries = EXPIRE_PER_ITERATION;
     for (; entries > 0 && expiry_goes_on(s); entries--)
-        expire(s, (struct slot *)(void *)((char *)(uintptr_t)heap_min(&s->due) -
-                                          offsetof(struct slot, due)));
+        expire(s, (struct group_state *)(void *)((char *)(uintptr_t)heap_min(&s->due) -
+                                                 offsetof(struct group_state, due)));
 }
 
-static void sweep_slot(struct server *s, struct slot *slot)
+static void sweep_slot(struct server *s, struct group_state *gs)
 {
-    if (slot->route->gated != NULL) answers_expire(s, slot);
-    if (slot->route->lanes != NULL || slot->route->rounds != NULL) {
-        requests_slot_turn(s, slot);
-        slot_touch(s, slot);
+    if (gs->route->awaiting != NULL) pending_replies_expire(s, gs);
+    if (gs->route->request_queues != NULL || gs->route->rounds != NULL) {
+        requests_group_on_iteration(s, gs);
+        group_state_touch(s, gs);
     }
-    expire(s, slot);
-    doubt_sweep(s, slot);
-    reconcile_members(s, slot);
-    if (slot->route->gated != NULL) slot_watch(s, slot);
+    expire(s, gs);
+    doubt_sweep(s, gs);
+    reconcile_members(s, gs);
+    if (gs->route->awaiting != NULL) group_state_watch(s, gs);
 }
 
 /* Memory that stores keep gives way to all else that needs it: nobody is refused for it.  It gets
@@ -635,21 +642,21 @@ static void kept_bound(struct server *s)
 
 /* One shard a turn gives back some.  True: there is more.  If no shard has any, they are asked again after the
  * next sweep. */
-static bool kept_turn(struct server *s)
+static bool read_cache_on_iteration(struct server *s)
 {
-    const struct store_kept *k = &s->kept;
-    struct life *life = s->life;
+    const struct store_read_cache *k = &s->kept;
+    struct lifecycle *incarnation = s->lifecycle;
 
     for (uint32_t i = 0; i < TRIM_LOOKS; i++) {
         if (k->bytes <= k->bytes_max && k->unused == 0) return false;
-        if (life->trim_in_vain >= s->n_slots) return false;
-        const struct slot *slot = s->all_slots[life->trim_at % s->n_slots];
-        life->trim_in_vain++;
-        if (slot->shard != NULL && store_trim(shard_store(slot->shard))) {
-            life->trim_in_vain = 0;
+        if (incarnation->trim_in_vain >= s->n_slots) return false;
+        const struct group_state *gs = s->all_groups[incarnation->trim_at % s->n_slots];
+        incarnation->trim_in_vain++;
+        if (gs->shard != NULL && store_trim(shard_store(gs->shard))) {
+            incarnation->trim_in_vain = 0;
             return true;
         }
-        life->trim_at++;
+        incarnation->trim_at++;
     }
     return true;
 }
@@ -658,15 +665,16 @@ static void sweep_turn(struct server *s)
 {
     const struct heap_node *node;
 
-    if (s->now.ns < s->life->next_sweep.ns) return;
-    s->life->next_sweep.ns = s->now.ns + SWEEP_MS * MS_NS;
-    s->life->swept_wall = s->wall;
+    if (s->now.ns < s->lifecycle->next_sweep.ns) return;
+    s->lifecycle->next_sweep.ns = s->now.ns + SWEEP_MS * MS_NS;
+    s->lifecycle->swept_wall = s->wall;
     for (node = heap_min(&s->due); node != NULL && (int64_t)node->key < s->wall.ms;
          node = heap_min(&s->due)) {
-        struct slot *slot = (struct slot *)(void *)((char *)(uintptr_t)node -
-                                                    offsetof(struct slot, due));
-        heap_remove(&s->due, &slot->due);
-        slot_watch(s, slot);
+        struct group_state *gs =
+            (struct group_state *)(void *)((char *)(uintptr_t)node -
+                                           offsetof(struct group_state, due));
+        heap_remove(&s->due, &gs->due);
+        group_state_watch(s, gs);
     }
     /* Sweeping may ask for another look, which is for the next sweep. */
     const uint32_t n = s->n_watched;
@@ -676,14 +684,14 @@ static void sweep_turn(struct server *s)
     memcpy(s->stepping, s->watched, n * sizeof *s->watched);
     for (uint32_t i = 0; i < n; i++)
         sweep_slot(s, s->stepping[i]);
-    clocks_turn(s);
+    clocks_on_iteration(s);
     store_room_turn(s);
     kept_bound(s);
-    s->life->trim_in_vain = 0;
+    s->lifecycle->trim_in_vain = 0;
     clients_sweep(s);
     blocked_sweep(s);
-    channels_sweep(s);
-    outage_turn(s);
+    pubsub_sweep(s);
+    outage_on_iteration(s);
     if (s->wal_full) wal_retry(s->wal);
 }
 
@@ -708,12 +716,12 @@ static void checkpoints_turn(struct server *s)
     if (grown < log_growth_max(s)) return;
     s->checkpoint_lsn = s->durable;
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->shard == NULL) continue;
-        if (shard_applied(slot->shard).v == store_base(shard_store(slot->shard)).index.v)
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard == NULL) continue;
+        if (shard_applied(gs->shard).v == store_base(shard_store(gs->shard)).index.v)
             continue;
-        shard_want_checkpoint(slot->shard);
-        slot_touch(s, slot);
+        shard_want_checkpoint(gs->shard);
+        group_state_touch(s, gs);
     }
 }
 
@@ -728,17 +736,18 @@ static struct instant wake_of(struct server *s, bool more)
     struct instant wake = {s->now.ns + SWEEP_MS * MS_NS};
     const struct heap_node *node = heap_min(&s->route->timers);
     if (node != NULL) sooner(&wake, (struct instant){node->key});
-    sooner(&wake, s->life->next_sweep);
+    sooner(&wake, s->lifecycle->next_sweep);
     sooner(&wake, s->route->ask_at);
     sooner(&wake, s->route->tasks.wake);
     sooner(&wake, blocked_wake(s));
     if (s->phase == PHASE_STOPPING)
         sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * MS_NS / 4});
     if (expiry_goes_on(s))
-        sooner(&wake, (struct instant){s->life->expired_at.ns + EXPIRE_ENTRY_MS * MS_NS});
-    node = heap_min(&s->slot_timers);
+        sooner(&wake,
+               (struct instant){s->lifecycle->expired_at.ns + EXPIRE_ENTRY_MS * MS_NS});
+    node = heap_min(&s->group_state_timers);
     if (node != NULL) sooner(&wake, (struct instant){node->key});
-    sooner(&wake, s->life->wal_wake);
+    sooner(&wake, s->lifecycle->wal_wake);
     sooner(&wake, peers_wake(s));
     const bool asks = s->phase == PHASE_JOINING && s->identity.server.v == 0;
     if (asks) sooner(&wake, peers_join_wake(s));
@@ -752,22 +761,23 @@ static void scripts_resume(struct server *s)
 
     if (scripts_must_yield(scripts) && !scripts->has_yielded) return;
     for (uint32_t i = 0; scripts->has_yielded && i < s->n_slots; i++)
-        if (s->all_slots[i]->route->lanes != NULL) slot_retry(s, s->all_slots[i]);
+        if (s->all_groups[i]->route->request_queues != NULL)
+            group_state_retry(s, s->all_groups[i]);
     scripts->spent_ns = 0;
 }
 
-void server_turn_end(struct server *s, struct server_actions *out)
+void server_end_iteration(struct server *s, struct server_actions *out)
 {
     s->stats.turns++;
     scripts_resume(s);
     bool more = false;
-    if (s->phase != PHASE_ENDED && s->wal_open && s->life->recover == NULL) {
+    if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
         syncing_turn(s);
-        vouch_turn(s);
+        vouch_on_iteration(s);
         timers_turn(s);
         asks_turn(s);
         expiry_turn(s);
-        reconcile_turn(s);
+        reconcile_on_iteration(s);
         /* Pops go into the log with the pushes of this turn, and so does what follows them in a pipeline. */
         if (blocked_turn(s)) clients_go_on(s);
         more = slots_turn(s);
@@ -777,29 +787,29 @@ void server_turn_end(struct server *s, struct server_actions *out)
         reconcile_follow(s);
         start_follow_level(s);
         if (s->removed) retire_all(s);
-        more = closings_turn(s) || s->n_dirty > 0 || more;
+        more = closings_on_iteration(s) || s->n_dirty > 0 || more;
         checkpoints_turn(s);
         sweep_turn(s);
-        more = kept_turn(s) || more;
+        more = read_cache_on_iteration(s) || more;
         struct wal_out wal;
-        wal_turn_end(s->wal, s->now, &wal);
+        wal_end_iteration(s->wal, s->now, &wal);
         server_take_wal(s, &wal);
     }
-    if (s->phase == PHASE_JOINING) start_join_turn(s);
+    if (s->phase == PHASE_JOINING) start_join_on_iteration(s);
     if (s->client->stop == STOP_COMMAND) stop_begin(s);
     if (s->phase == PHASE_STOPPING) {
         stop_turn(s);
         more = more || s->n_dirty > 0;
     }
     if (s->phase != PHASE_ENDED) {
-        more = clients_turn_end(s) || more;
-        channels_turn_end(s);
+        more = clients_end_iteration(s) || more;
+        pubsub_end_iteration(s);
         more = s->route->dirty != NULL || more; /* monitors have received lines */
-        peers_turn_end(s);
+        peers_end_iteration(s);
     }
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
     const struct instant wake = wake_of(s, more || s->scripts->has_yielded);
-    reactor_hand_out(s, out);
+    context_hand_out(s, out);
     out->wake = wake;
 }
 
@@ -823,7 +833,7 @@ struct server_id server_self(const struct server *s)
 struct shard *server_shard(const struct server *s, uint32_t *at)
 {
     while (*at < s->n_slots) {
-        struct shard *shard = s->all_slots[(*at)++]->shard;
+        struct shard *shard = s->all_groups[(*at)++]->shard;
         if (shard != NULL) return shard;
     }
     return NULL;
@@ -839,11 +849,11 @@ bool server_unsettled(const struct server *s)
 void server_verify(const struct server *s)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        const struct slot *slot = s->all_slots[i];
-        if (slot->shard != NULL) shard_verify(slot->shard);
-        if (slot->shard != NULL) vouch_verify(s, slot);
-        lanes_verify(slot);
-        for (const struct request *r = slot->route->rounds; r != NULL; r = r->next)
+        const struct group_state *gs = s->all_groups[i];
+        if (gs->shard != NULL) shard_verify(gs->shard);
+        if (gs->shard != NULL) vouch_verify(s, gs);
+        request_queues_verify(gs);
+        for (const struct request *r = gs->route->rounds; r != NULL; r = r->next)
             check(r->timer.place != 0); /* R1 */
     }
     if (s->wal != NULL) wal_verify(s->wal);

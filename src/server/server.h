@@ -3,15 +3,15 @@
  * peers.  It performs nothing itself; a world (src/host, src/sim) drives it:
  *
  *     events in:   server_client_*()  server_peer_*()  server_wal_done()  server_job_done()
- *     once a turn: server_turn_end()  ──►  struct server_action list, performed by the world
+ *     once a turn: server_end_iteration()  ──►  struct server_action list, performed by the world
  *
- * A turn: the world hands in everything that has arrived, then calls server_turn_end() once
+ * A turn: the world hands in everything that has arrived, then calls server_end_iteration() once
  * and performs the actions in order.  Events only change state; nothing leaves but through
  * actions.  So one turn makes one log write, one frame per peer and one send per client.
  *
  *     server_time(s, now, wall);
  *     server_client_data(s, conn, len);            and all else that has arrived
- *     server_turn_end(s, &actions);
+ *     server_end_iteration(s, &actions);
  *     for (uint32_t i = 0; i < actions.n; i++) perform(&actions.at[i]);
  *
  * Units     now: ns since this server started (monotonic, never back); wall: Unix ms
@@ -38,7 +38,7 @@ struct server *server_new(const struct server_config *config, struct instant now
                           struct wall wall);
 void server_free(struct server *s); /* after EXIT or at the end of a simulated life */
 
-/* ---- events; each to be followed by server_turn_end() in the same turn ---- */
+/* ---- events; each to be followed by server_end_iteration() in the same turn ---- */
 
 /* Connection ids are drawn by the world for what it accepts (odd) and by the server for
  * what it dials (even); never reused in a life.
@@ -48,7 +48,7 @@ void server_free(struct server *s); /* after EXIT or at the end of a simulated l
 /* `taken` bytes of the last SEND of this connection are on their way; if fewer than given,
  * the world calls server_writable() once more can be taken. */
 /* How long a turn has taken, with its actions. */
-void server_turn_took(struct server *s, uint64_t ns);
+void server_iteration_took(struct server *s, uint64_t ns);
 /* True: the turn is to be ended soon; so it is if the SEND had `more`. */
 bool server_sent(struct server *s, struct conn_id conn, size_t taken);
 void server_writable(struct server *s, struct conn_id conn);
@@ -59,7 +59,7 @@ void server_stop(struct server *s); /* SIGTERM: hand leadership over, flush, EXI
 
 void server_time(struct server *s, struct instant now,
                  struct wall wall); /* first in a turn */
-void server_turn_end(struct server *s, struct server_actions *out);
+void server_end_iteration(struct server *s, struct server_actions *out);
 
 /* ---- looking in: checkers of the simulator, tests ---- */
 struct shard;

@@ -76,7 +76,7 @@ void identity_save(struct server *s)
                              .writes = true,
                              .ops = s->config.kv.ops,
                              .id = ++s->next_job};
-    s->life->identity_job = j;
+    s->lifecycle->identity_job = j;
     server_act(s, SERVER_JOB)->job = &j->job;
     s->n_jobs++;
 }
@@ -84,7 +84,7 @@ void identity_save(struct server *s)
 void start_follow_level(struct server *s)
 {
     if (s->meta.cluster.feature < META_FEATURE_MULTI || s->phase != PHASE_RUNNING) return;
-    if (s->identity.format == FORMAT_SITES || s->life->identity_job != NULL) return;
+    if (s->identity.format == FORMAT_SITES || s->lifecycle->identity_job != NULL) return;
     s->identity.format = FORMAT_SITES;
     identity_save(s);
 }
@@ -132,12 +132,13 @@ static void name_take(struct server *s)
  * looked at before the log is; the store has it since shortly after it rose. */
 static bool level_is_known(struct server *s)
 {
-    const struct slot *slot = server_slot_find(s, (struct group_id){META_GROUP});
+    const struct group_state *gs = server_group_state_find(s,
+                                                           (struct group_id){META_GROUP});
     struct meta_cluster cluster;
     struct item item;
 
-    if (slot == NULL || slot->shard == NULL) return true;
-    if (!store_find(shard_store(slot->shard), BYTES_OF("c"), &item)) return true;
+    if (gs == NULL || gs->shard == NULL) return true;
+    if (!store_find(shard_store(gs->shard), BYTES_OF("c"), &item)) return true;
     return record_cluster_decode(item.value, &cluster) &&
            cluster.feature <= s->config.feature;
 }
@@ -170,14 +171,14 @@ static void wal_start(struct server *s)
     server_take_wal(s, &out);
 }
 
-static struct slot *slot_with_shard(struct server *s, struct group_id group)
+static struct group_state *group_state_with_shard(struct server *s, struct group_id group)
 {
-    struct slot *slot = server_slot(s, group);
-    if (slot->shard != NULL) return slot;
+    struct group_state *gs = server_group_state(s, group);
+    if (gs->shard != NULL) return gs;
     const struct shard_config config = reconcile_shard_config(s, group);
-    slot->shard = shard_new(&config, s->now);
-    if (shard_applied(slot->shard).v == 0) (void)retire_return(s, slot);
-    return slot;
+    gs->shard = shard_new(&config, s->now);
+    if (shard_applied(gs->shard).v == 0) (void)retire_return(s, gs);
+    return gs;
 }
 
 /* The shards that the engine knows: roots are 'R', u32be group (store/store.h). */
@@ -194,7 +195,7 @@ static void load_shards(struct server *s)
         more = ops->next(s->kv_reader, &key, &value);
     }
     for (size_t i = 0; i < groups.len; i += 4)
-        slot_with_shard(s, (struct group_id){load_u32le(groups.at + i)});
+        group_state_with_shard(s, (struct group_id){load_u32le(groups.at + i)});
     buf_free(&groups);
 }
 
@@ -202,15 +203,15 @@ static void restore(struct server *s, const struct wal_record *r)
 {
     if (r->kind == WAL_MARK) return;
     if (r->kind == WAL_FORGET) { /* what came before belongs to a life that has ended */
-        struct slot *slot = server_slot_find(s, r->group);
-        if (slot == NULL || slot->shard == NULL) return;
-        const bool kept = shard_applied(slot->shard).v > 0; /* it was placed here again */
-        shard_free(slot->shard);
-        slot->shard = NULL;
-        if (kept) slot_with_shard(s, r->group);
+        struct group_state *gs = server_group_state_find(s, r->group);
+        if (gs == NULL || gs->shard == NULL) return;
+        const bool kept = shard_applied(gs->shard).v > 0; /* it was placed here again */
+        shard_free(gs->shard);
+        gs->shard = NULL;
+        if (kept) group_state_with_shard(s, r->group);
         return;
     }
-    shard_restore(slot_with_shard(s, r->group)->shard, r);
+    shard_restore(group_state_with_shard(s, r->group)->shard, r);
 }
 
 /* A shard that is past its founding shows that there was a log.  Without a file of it no shard
@@ -220,13 +221,13 @@ static bool log_is_gone(struct server *s)
     bool gone = false;
 
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        const struct slot *slot = s->all_slots[i];
-        if (slot->shard == NULL || !shard_lacks_log(slot->shard)) continue;
+        const struct group_state *gs = s->all_groups[i];
+        if (gs->shard == NULL || !shard_lacks_log(gs->shard)) continue;
         server_log(
             s, LOG_ERROR,
             "the log does not know shard %u, which the store holds: files of wal/ are "
             "missing; the shard does not vote until its peers have repaired it",
-            slot->group.v);
+            gs->group.v);
         gone = gone || s->config.n_wal_files == 0;
     }
     return gone;
@@ -249,12 +250,12 @@ static void opened(struct server *s, const struct wal_out *out)
             out->damage[i].file, (unsigned long long)out->damage[i].offset);
     const bool gone = log_is_gone(s);
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct slot *slot = s->all_slots[i];
-        if (slot->shard == NULL) continue;
-        if (out->n_damage > 0 || gone) shard_doubt(slot->shard);
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard == NULL) continue;
+        if (out->n_damage > 0 || gone) shard_doubt(gs->shard);
         if (s->config.recover != RECOVER_NOT) continue;
-        shard_begin(slot->shard, s->now);
-        slot_touch(s, slot);
+        shard_begin(gs->shard, s->now);
+        group_state_touch(s, gs);
     }
     if (s->config.recover != RECOVER_NOT)
         recover_begin(s);
@@ -371,9 +372,10 @@ void start_begin(struct server *s)
     begin_to_join(s);
 }
 
-void start_join_turn(struct server *s)
+void start_join_on_iteration(struct server *s)
 {
-    if (s->life->identity_job == NULL && s->identity.server.v == 0) peers_join_turn(s);
+    if (s->lifecycle->identity_job == NULL && s->identity.server.v == 0)
+        peers_join_on_iteration(s);
 }
 
 /* A refusal by rule is final.  That the leader is away is not, nor that an operator has to say
@@ -387,8 +389,8 @@ static void not_joined(struct server *s, struct bytes why)
                     (const char *)why.at + 4);
         return;
     }
-    if (hash == s->life->join_why) return;
-    s->life->join_why = hash;
+    if (hash == s->lifecycle->join_why) return;
+    s->lifecycle->join_why = hash;
     server_log(s, LOG_WARNING, "not joined yet, asking again each second: %.*s",
                (int)why.len, (const char *)why.at);
 }
@@ -409,23 +411,23 @@ void start_joined(struct server *s, const struct joined *j)
 
 bool start_owns_job(const struct server *s, const struct kv_job *job)
 {
-    return s->life->identity_job != NULL && &s->life->identity_job->job == job;
+    return s->lifecycle->identity_job != NULL && &s->lifecycle->identity_job->job == job;
 }
 
 void start_job_done(struct server *s, int error)
 {
-    mem_free(s->mem, s->life->identity_job, sizeof *s->life->identity_job);
-    s->life->identity_job = NULL;
+    mem_free(s->mem, s->lifecycle->identity_job, sizeof *s->lifecycle->identity_job);
+    s->lifecycle->identity_job = NULL;
     if (s->phase >= PHASE_RUNNING && s->identity.state == IDENTITY_SOUND &&
-        (error == 0 || trouble_passes(error))) { /* start_follow_level() */
+        (error == 0 || file_error_is_transient(error))) { /* start_follow_level() */
         if (error != 0) s->identity.format = FORMAT_FIRST;
         return;
     }
     if (error != 0) {
-        char path[ROOM_PATH_MAX];
+        char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1, "this server's identity can't be written to %s: %s; %s",
-                    room_path(s, "store", path, sizeof path), trouble_text(error),
-                    trouble_remedy(error));
+                    out_of_space_path(s, "store", path, sizeof path),
+                    file_error_text(error), file_error_remedy(error));
         return;
     }
     if (s->identity.state == IDENTITY_CLAIMED) {
@@ -438,7 +440,7 @@ void start_job_done(struct server *s, int error)
         begin_to_join(s);
         return;
     }
-    if (s->life->recover != NULL) {
+    if (s->lifecycle->recover != NULL) {
         recover_saved(s);
         return;
     }
@@ -449,8 +451,8 @@ void start_job_done(struct server *s, int error)
 void start_free(struct server *s)
 {
     if (s->wal != NULL) wal_free(s->wal);
-    if (s->life->identity_job != NULL)
-        mem_free(s->mem, s->life->identity_job, sizeof *s->life->identity_job);
+    if (s->lifecycle->identity_job != NULL)
+        mem_free(s->mem, s->lifecycle->identity_job, sizeof *s->lifecycle->identity_job);
     if (s->kv_reader != NULL)
         s->config.kv.ops->reader_close(s->config.kv.engine, s->kv_reader);
 }

@@ -74,10 +74,11 @@ static bool is_mixed(const struct shard *s)
  * share the price: a few bytes of log change a whole page of a collection, or of the engine. */
 static bool is_table_large(const struct shard *s)
 {
-    const struct store_kept *kept = s->config.kept;
-    const uint64_t bytes = store_table_bytes(s->store);
-    const uint64_t bound = checkpoint_bound(
-        s->config.table_bytes_max, (store_kept_bytes(s->store) + bytes) / TABLE_PART);
+    const struct store_read_cache *kept = s->config.kept;
+    const uint64_t bytes = store_memtable_bytes(s->store);
+    const uint64_t bound = checkpoint_bound(s->config.table_bytes_max,
+                                            (store_read_cache_bytes(s->store) + bytes) /
+                                                TABLE_PART);
 
     if (bytes < bound) return false;
     if (kept == NULL || kept->bytes + bytes >= kept->bytes_max) return true;
@@ -87,10 +88,10 @@ static bool is_table_large(const struct shard *s)
 /* A backlog need not wait in memory until the table is large; but not much else is written for its sake. */
 void checkpoint_rest(struct shard *s)
 {
-    const uint64_t bytes = store_fleeting_bytes(s->store);
+    const uint64_t bytes = store_evict_first_bytes(s->store);
 
     if (bytes >= s->config.table_bytes_max / FLEETING_LEAST_PART &&
-        bytes >= store_table_bytes(s->store) / FLEETING_PART)
+        bytes >= store_memtable_bytes(s->store) / FLEETING_PART)
         s->want_checkpoint = true;
 }
 
@@ -140,7 +141,8 @@ static void start_checkpoint(struct shard *s, const struct wal *wal,
     start(s, job, SHARD_JOB_CHECKPOINT, out);
 }
 
-void checkpoint_turn(struct shard *s, const struct wal *wal, struct shard_out *out)
+void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
+                             struct shard_out *out)
 {
     if (s->install.active || s->applied.v == 0) return;
     /* Others wait for that, and it needs no job. */

@@ -186,7 +186,7 @@ enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keys
     uint8_t room[1 + META_NAME_MAX];
     struct buf value = buf_new(s->config.mem), effects = buf_new(s->config.mem);
     struct shard_closed old;
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
     struct effect e = {
         .kind = level == CLOSING_NOT ? EFFECT_CLEAR : EFFECT_PUT,
         .flags = EFFECT_SYSTEM,
@@ -203,7 +203,7 @@ enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keys
     }
     effect_encode(&effects, &e);
     const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
-                                                             &gate);
+                                                             &condition);
     buf_free(&value);
     buf_free(&effects);
     return refusal;

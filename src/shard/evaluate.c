@@ -57,8 +57,8 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
     const bool found = find(s, key, out);
     evaluation_saw(s, found, out);
     count_read(s, found, out);
-    if (found && out->deadline_ms != 0 && news_is_tracked(s))
-        news_read(s, key, out->deadline_ms);
+    if (found && out->deadline_ms != 0 && notifications_is_tracked(s))
+        notifications_read(s, key, out->deadline_ms);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_saw(s, key, found, out);
     return found;
 }
@@ -148,7 +148,7 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
     if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) raft_hurry(s->raft);
     if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING)
         s->awaits(s->awaits_ctx, e);
-    if (news_is_tracked(s)) news_note(s, staged);
+    if (notifications_is_tracked(s)) notifications_note(s, staged);
     if ((e->flags & EFFECT_EXPIRED) != 0 && s->config.counts != NULL)
         s->config.counts->expired++;
     if (UNLIKELY(e->value.len >= BLOCK_BYTES_MIN)) {
@@ -274,16 +274,16 @@ static uint8_t view_database(void *ctx)
 
 /* All that is asked of the keys that a request names before it is evaluated.  A script waits for a claim.
  * It does not wait for a closed key: it would be run again and again until that is another's. */
-static enum outcome view_touch(void *ctx, struct bytes key, bool writes)
+static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
 {
     struct shard *s = ctx;
     const struct shard_request *q = s->request;
 
-    if (key.len > KEY_MAX) return OUTCOME_KEY_LONG;
+    if (key.len > KEY_MAX) return ERROR_KEY_LONG;
     if (!is_here(s, key) || (s->acceptor != NULL && !acceptor_has(s, key)))
-        return OUTCOME_LUA_KEY_APART;
-    if (q->claims) return OUTCOME_LUA_KEY_TXN; /* it has claimed what it names */
-    if (close_refuses_key(s, key, writes)) return OUTCOME_CLOSED;
+        return ERROR_LUA_KEY_APART;
+    if (q->claims) return ERROR_LUA_KEY_TXN; /* it has claimed what it names */
+    if (close_refuses_key(s, key, writes)) return ERROR_CLOSED;
     if (s->config.data_bugs.script_halves && s->entry.len > 0) {
         s->open = true;
         evaluation_begin(s, q->now);
@@ -292,7 +292,7 @@ static enum outcome view_touch(void *ctx, struct bytes key, bool writes)
         s->refused = SHARD_CLAIMED;
     else if (q->read != READ_ANY && s->site == NULL && evaluation_is_past(s, key, q->now))
         s->refused = shard_may_write(s, q); /* shard_sees_deadline() */
-    return s->refused == SHARD_TAKEN ? OUTCOME_NONE : OUTCOME_CLAIMED;
+    return s->refused == SHARD_TAKEN ? ERROR_NONE : ERROR_CLAIMED;
 }
 
 static uint64_t view_entry_bytes(void *ctx)
@@ -334,7 +334,7 @@ static enum shard_refusal may_serve(const struct shard *s)
     struct raft_info info;
     raft_info(s->raft, &info);
     if (info.role == RAFT_LEADER) return SHARD_NOT_READY;
-    if (info.doubtful && info.config.n_voters == 1) return SHARD_DAMAGED;
+    if (info.needs_repair && info.config.n_voters == 1) return SHARD_DAMAGED;
     return SHARD_NOT_LEADER;
 }
 
@@ -351,7 +351,7 @@ static bool stages_too_much(const struct shard *s)
 static bool frees_memory_soon(const struct shard *s, const struct shard_request *q)
 {
     if (q->since.ns != 0 && q->at.ns > q->since.ns + MEMORY_WAIT_MS * MS_NS) return false;
-    return store_table_bytes(s->store) > s->config.mem->limit / MEMORY_WORTH_PART;
+    return store_memtable_bytes(s->store) > s->config.mem->limit / MEMORY_WORTH_PART;
 }
 
 static enum shard_refusal may_write(const struct shard *s, const struct shard_request *q)
@@ -463,7 +463,7 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
     }
     if (s->site != NULL) site_begin(s, q->now);
     lock_undone(s, q);
-    news_begin(s);
+    notifications_begin(s);
     s->seen.v = s->saw.v = s->next_index.v - 1; /* it may have seen what is gone now */
     if (q->far != NULL) far_drop(q->far);
     if (q->outbox != NULL && q->outbox->said != NULL) q->outbox->said->len = 0;
@@ -511,7 +511,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
     }
     s->reads_at.ms = 0;
     s->request = NULL;
-    if (UNLIKELY(s->events != NULL) && !may_write_now) news_hold(s, false);
+    if (UNLIKELY(s->events != NULL) && !may_write_now) notifications_hold(s, false);
     return !stopped;
 }
 
@@ -520,10 +520,10 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
 bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply *reply,
                     bool may_write_now)
 {
-    const enum outcome fenced = lock_fences(s, q);
+    const enum error_code fenced = lock_fences(s, q);
 
-    if (fenced != OUTCOME_NONE)
-        reply_error(reply, outcome_row(fenced)->text);
+    if (fenced != ERROR_NONE)
+        reply_error(reply, error_row(fenced)->text);
     else if (watches_hold(s, q))
         return run_commands(s, q, reply, may_write_now);
     else
@@ -575,7 +575,7 @@ void evaluation_begin(struct shard *s, struct wall now)
     s->seen.v = s->saw.v = 0;
     s->proves = false;
     s->refused = SHARD_TAKEN;
-    news_begin(s);
+    notifications_begin(s);
     s->entry.len = 0;
     s->view.page = has_collections(s) ? view_page : NULL;
     s->view.orders_hashes = orders_hashes(s);
@@ -584,36 +584,40 @@ void evaluation_begin(struct shard *s, struct wall now)
 }
 
 /* Its own commit proves more than a read round would. */
-static void gate_write(const struct shard *s, struct shard_gate *gate)
+static void condition_write(const struct shard *s,
+                            struct shard_reply_condition *condition)
 {
-    gate->index = gate->saw = s->next_index;
-    gate->wrote = true;
-    gate->ahead_bytes = raft_uncommitted_bytes(s->raft);
+    condition->index = condition->saw = s->next_index;
+    condition->wrote = true;
+    condition->ahead_bytes = raft_uncommitted_bytes(s->raft);
 }
 
-static void gate_read(struct shard *s, enum policy_read read, struct shard_gate *gate)
+static void condition_read(struct shard *s, enum policy_read read,
+                           struct shard_reply_condition *condition)
 {
-    gate->ahead_bytes = raft_uncommitted_bytes(s->raft);
-    if (s->seen.v > s->acked.v) gate->index = s->seen;
-    gate->saw = s->saw.v > s->seen.v ? s->saw : s->seen;
+    condition->ahead_bytes = raft_uncommitted_bytes(s->raft);
+    if (s->seen.v > s->acked.v) condition->index = s->seen;
+    condition->saw = s->saw.v > s->seen.v ? s->saw : s->seen;
     if (s->proves) read = s->config.lock_bugs.unproved ? READ_ANY : READ_LINEARIZABLE;
     /* The lease is asked for after the evaluation: a pause in between can't make the
      * answer stale unseen. */
     if (read == READ_LINEARIZABLE)
-        gate->round = raft_read(s->raft, RAFT_READ_ROUND, s->now);
-    if (read == READ_LEASE) gate->round = raft_read(s->raft, RAFT_READ_LEASE, s->now);
+        condition->round = raft_read(s->raft, RAFT_READ_ROUND, s->now);
+    if (read == READ_LEASE)
+        condition->round = raft_read(s->raft, RAFT_READ_LEASE, s->now);
 }
 
-void evaluation_end(struct shard *s, enum policy_read read, struct shard_gate *gate)
+void evaluation_end(struct shard *s, enum policy_read read,
+                    struct shard_reply_condition *condition)
 {
-    *gate = (struct shard_gate){.term = s->lead_term};
+    *condition = (struct shard_reply_condition){.term = s->lead_term};
     if (has_effects(s)) {
         propose(s);
-        gate_write(s, gate);
+        condition_write(s, condition);
     } else {
-        gate_read(s, read, gate);
+        condition_read(s, read, condition);
     }
-    if (UNLIKELY(s->events != NULL)) news_hold(s, gate->wrote);
+    if (UNLIKELY(s->events != NULL)) notifications_hold(s, condition->wrote);
 }
 
 static enum shard_refusal may_see(const struct shard *s, const struct shard_request *q)
@@ -629,21 +633,21 @@ static enum shard_refusal may_see(const struct shard *s, const struct shard_requ
 /* An answer about watched keys is as of now, all that is staged included: a replica that
  * answers the client's reads afterwards (READ any) must have come as far.  Else it would
  * compute from an older value than the one that EXEC finds unchanged. */
-static void gate_all(const struct shard *s, struct shard_gate *gate)
+static void condition_all(const struct shard *s, struct shard_reply_condition *condition)
 {
     const uint64_t last = s->next_index.v - 1;
 
-    if (gate->index.v < last) gate->index.v = last;
-    gate->saw = gate->index;
+    if (condition->index.v < last) condition->index.v = last;
+    condition->saw = condition->index;
 }
 
 /* The end of an answer about watches.  To one whose position is lost nothing was shown: its
  * session is as far as it was, and learns of the loss by what it reads next. */
-static void gate_watches(const struct shard *s, const struct shard_request *q,
-                         struct shard_gate *gate)
+static void condition_watches(const struct shard *s, const struct shard_request *q,
+                              struct shard_reply_condition *condition)
 {
-    gate_all(s, gate);
-    if (watches_lost(s, q)) gate->saw.v = 0;
+    condition_all(s, condition);
+    if (watches_lost(s, q)) condition->saw.v = 0;
 }
 
 static bool reaches_keys(const struct shard_request *q)
@@ -681,12 +685,13 @@ static bool may_share(struct shard *s, const struct shard_request *q)
 {
     if (q->lent != NULL || q->n_watches > 0) return false;
     if (s->site == NULL) return is_plain(q);
-    return !reaches_keys(q) && lock_fences(s, q) == OUTCOME_NONE &&
+    return !reaches_keys(q) && lock_fences(s, q) == ERROR_NONE &&
            (!site_names_versions(q) || s->config.bugs.one_dot);
 }
 
 static void run_shared(struct shard *s, const struct shard_request *q,
-                       struct reply *reply, struct shard_gate *gate, bool may_write_now)
+                       struct reply *reply, struct shard_reply_condition *condition,
+                       bool may_write_now)
 {
     if (s->open && (s->site == NULL || s->site->now.ms == q->now.ms))
         s->seen.v = s->saw.v = 0;
@@ -694,23 +699,23 @@ static void run_shared(struct shard *s, const struct shard_request *q,
         evaluation_begin(s, q->now);
 
     const size_t before = s->entry.len;
-    news_begin(s);
+    notifications_begin(s);
     if (s->site != NULL) s->site->stands = true;
     (void)run_commands(s, q, reply, may_write_now);
     if (s->site != NULL) s->site->stands = false;
-    *gate = (struct shard_gate){.term = s->lead_term};
+    *condition = (struct shard_reply_condition){.term = s->lead_term};
     const bool wrote = s->entry.len != before || s->entry_block != NULL;
-    if (UNLIKELY(s->events != NULL)) news_hold(s, wrote);
+    if (UNLIKELY(s->events != NULL)) notifications_hold(s, wrote);
     if (!wrote) {
-        gate_read(s, q->read, gate);
+        condition_read(s, q->read, condition);
         return;
     }
-    gate_write(s, gate);
+    condition_write(s, condition);
     s->open = true;
     if (s->entry.len > SHARED_BYTES || s->entry_block != NULL) evaluation_close(s);
 }
 
-bool evaluation_once(struct shard *s, const struct shard_request *q, struct reply *reply)
+bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
     /* The answer whole, and the request as it came: both are looked at once more. */
     const size_t start = reply->out->len;
@@ -719,36 +724,37 @@ bool evaluation_once(struct shard *s, const struct shard_request *q, struct repl
     const bool hold = evaluation_run(s, &plain, reply, true);
     if (s->refused != SHARD_TAKEN || !hold) return hold;
     const struct bytes answer = {reply->out->at + start, reply->out->len - start};
-    once_record(s, q, reply->version, answer);
+    dedup_record(s, q, reply->version, answer);
     return true;
 }
 
 /* A request with an id that may write: carried out once. */
 static enum shard_refusal run_once(struct shard *s, const struct shard_request *q,
-                                   struct reply *reply, struct shard_gate *gate)
+                                   struct reply *reply,
+                                   struct shard_reply_condition *condition)
 {
     if (s->site != NULL && s->site->strict) {
-        *gate = (struct shard_gate){0};
-        reply_error(reply, outcome_row(OUTCOME_STRICT_REQUEST)->text);
+        *condition = (struct shard_reply_condition){0};
+        reply_error(reply, error_row(ERROR_STRICT_REQUEST)->text);
         return SHARD_TAKEN;
     }
     const size_t start = reply->out->len;
     evaluation_begin(s, q->now);
-    if (once_again(s, q, reply)) {
+    if (dedup_again(s, q, reply)) {
         /* The item that it saw is true for ever once it is committed, whoever leads by
          * then. */
-        evaluation_end(s, READ_ANY, gate);
+        evaluation_end(s, READ_ANY, condition);
         /* The first execution may still be uncommitted.  WAIT counts its copies. */
-        gate->wrote = gate->index.v != 0 || reply->out->at[start] != '-';
+        condition->wrote = condition->index.v != 0 || reply->out->at[start] != '-';
         return SHARD_TAKEN;
     }
-    if (!once_room(s)) return SHARD_ONCE_FULL;
+    if (!dedup_room(s)) return SHARD_DEDUP_FULL;
     if (lock_parks(s, q)) return SHARD_PARKED;
 
-    const bool hold = evaluation_once(s, q, reply);
+    const bool hold = evaluation_dedup(s, q, reply);
     if (s->refused != SHARD_TAKEN) return s->refused;
-    evaluation_end(s, q->read, gate);
-    if (!hold) gate_watches(s, q, gate);
+    evaluation_end(s, q->read, condition);
+    if (!hold) condition_watches(s, q, condition);
     return SHARD_TAKEN;
 }
 
@@ -758,10 +764,10 @@ static enum txn_vote try_once(struct shard *s, const struct shard_request *q,
 {
     const size_t start = reply->out->len;
 
-    if (once_again(s, q, reply))
+    if (dedup_again(s, q, reply))
         return reply->out->at[start] == '-' ? TXN_REFUSED : TXN_KNOWN;
-    if (once_room(s)) return TXN_YES;
-    reply_error(reply, outcome_row(OUTCOME_REQUEST_FULL)->text);
+    if (dedup_room(s)) return TXN_YES;
+    reply_error(reply, error_row(ERROR_REQUEST_FULL)->text);
     return TXN_REFUSED;
 }
 
@@ -782,11 +788,11 @@ static bool is_as_expected(struct bytes expects, struct bytes replies)
 static enum txn_vote try_run(struct shard *s, const struct shard_request *q,
                              struct reply *reply)
 {
-    const enum outcome fenced = lock_fences(s, q);
+    const enum error_code fenced = lock_fences(s, q);
     const size_t start = reply->out->len;
 
-    if (fenced != OUTCOME_NONE) {
-        reply_error(reply, outcome_row(fenced)->text);
+    if (fenced != ERROR_NONE) {
+        reply_error(reply, error_row(fenced)->text);
         return TXN_REFUSED;
     }
     if (!watches_hold(s, q)) return TXN_CHANGED;
@@ -796,7 +802,7 @@ static enum txn_vote try_run(struct shard *s, const struct shard_request *q,
         undo(s, q, reply->out, start, start);
         return TXN_OTHER;
     }
-    if (q->once.len > 0) once_record(s, q, reply->version, replies);
+    if (q->dedup.len > 0) dedup_record(s, q, reply->version, replies);
     return TXN_YES;
 }
 
@@ -804,7 +810,7 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
                              struct reply *reply, struct buf *effects)
 {
     evaluation_begin(s, q->now);
-    enum txn_vote vote = q->once.len > 0 ? try_once(s, q, reply) : TXN_YES;
+    enum txn_vote vote = q->dedup.len > 0 ? try_once(s, q, reply) : TXN_YES;
     if (vote == TXN_YES) vote = try_run(s, q, reply);
     if (vote != TXN_YES || !has_effects(s)) return vote;
     const struct bytes payload = entry_payload(s);
@@ -861,7 +867,7 @@ static enum shard_refusal may_run(struct shard *s, const struct shard_request *q
 }
 
 enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
-                             struct reply *reply, struct shard_gate *gate)
+                             struct reply *reply, struct shard_reply_condition *condition)
 {
     /* A process that stood still for a while gets its requests before the shard is stepped: by
      * the time of the last step a lease would seem to hold that ran out meanwhile. */
@@ -869,7 +875,7 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
     enum shard_refusal refusal = may_run(s, q);
     if (refusal != SHARD_TAKEN) return refusal;
     if (must_yield(s, q)) return SHARD_BUSY;
-    if (UNLIKELY(s->acceptor != NULL)) return acceptor_run(s, q, reply, gate);
+    if (UNLIKELY(s->acceptor != NULL)) return acceptor_run(s, q, reply, condition);
     if (s->site != NULL && site_lacks(s, q)) return SHARD_BEHIND;
     bool may_write_now = true;
     refusal = may_write(s, q);
@@ -878,10 +884,10 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
         if (reads_too_late(s, q->read)) return SHARD_BUSY;
         may_write_now = false; /* a read goes on */
     }
-    if (q->once.len > 0 && writes(q)) return run_once(s, q, reply, gate);
+    if (q->dedup.len > 0 && writes(q)) return run_once(s, q, reply, condition);
     if (lock_parks(s, q)) return SHARD_PARKED;
     if (may_share(s, q)) {
-        run_shared(s, q, reply, gate, may_write_now);
+        run_shared(s, q, reply, condition, may_write_now);
         return SHARD_TAKEN;
     }
     evaluation_begin(s, q->now);
@@ -891,8 +897,8 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
     const bool hold = evaluation_run(s, q, reply, may_write_now);
     s->lent = NULL;
     if (s->refused != SHARD_TAKEN) return s->refused;
-    evaluation_end(s, q->read, gate);
-    if (!hold) gate_watches(s, q, gate);
+    evaluation_end(s, q->read, condition);
+    if (!hold) condition_watches(s, q, condition);
     return SHARD_TAKEN;
 }
 
@@ -924,11 +930,12 @@ static enum shard_refusal watched_may_end(struct shard *s, const struct shard_re
 }
 
 enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
-                               struct log_index *changes, struct shard_gate *gate)
+                               struct log_index *changes,
+                               struct shard_reply_condition *condition)
 {
     const enum shard_refusal refusal = may_run(s, q);
     if (refusal != SHARD_TAKEN) return refusal;
-    if (s->acceptor != NULL) return acceptor_watch(s, q, changes, gate);
+    if (s->acceptor != NULL) return acceptor_watch(s, q, changes, condition);
     if (reads_too_late(s, READ_LINEARIZABLE)) return SHARD_BUSY;
     const enum shard_refusal ends = watched_may_end(s, q);
     if (ends != SHARD_TAKEN) return ends;
@@ -939,8 +946,8 @@ enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
     for (uint32_t i = 0; i < q->n_watches; i++)
         changes[i] = lost ? (struct log_index){SHARD_CHANGE_NEVER}
                           : evaluation_change(s, q->watches[i].key, q->now);
-    evaluation_end(s, READ_LINEARIZABLE, gate);
-    gate_watches(s, q, gate);
+    evaluation_end(s, READ_LINEARIZABLE, condition);
+    condition_watches(s, q, condition);
     return SHARD_TAKEN;
 }
 
@@ -964,7 +971,7 @@ void evaluation_mark(struct shard *s, struct log_index applied)
 }
 
 enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
-                                         struct shard_gate *gate)
+                                         struct shard_reply_condition *condition)
 {
     const enum shard_refusal refusal = may_serve(s);
     if (refusal != SHARD_TAKEN) return refusal;
@@ -980,7 +987,7 @@ enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
         view_emit(s, &e);
     check(got == EFFECT_END);
-    evaluation_end(s, READ_LINEARIZABLE, gate);
+    evaluation_end(s, READ_LINEARIZABLE, condition);
     return SHARD_TAKEN;
 }
 
@@ -1017,7 +1024,7 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     const uint64_t staged_max = store_count_staged(s->store) + STAGED;
     uint32_t steps = STEPS;
     struct bytes key;
-    once_age(s, at);
+    dedup_age(s, at);
     if (s->tidying.v <= s->applied.v) s->tidying.v = 0;
     if (!s->ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
     if (s->site != NULL) return site_expire(s, now);
@@ -1039,21 +1046,23 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
         if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
     }
     /* The further fields of that hash are not seen to be due before these are committed. */
-    if (gone == TIMED_CUT_MAX) s->tidying = s->next_index;
+    if (gone == FIELD_TTL_CUT_MAX) s->tidying = s->next_index;
     if (shard_is_tidying(s)) raft_hurry(s->raft);
-    once_sweep(s);
-    struct shard_gate gate;
-    evaluation_end(s, READ_ANY, &gate);
-    return gate.wrote || is_due(s, now);
+    dedup_sweep(s);
+    struct shard_reply_condition condition;
+    evaluation_end(s, READ_ANY, &condition);
+    return condition.wrote || is_due(s, now);
 }
 
-enum shard_gate_state shard_gate(const struct shard *s, const struct shard_gate *gate)
+enum shard_condition_state shard_reply_condition(
+    const struct shard *s, const struct shard_reply_condition *condition)
 {
-    if (gate->term.v == 0) return GATE_OPEN;
-    if (gate->agreed) return acceptor_gate(s, gate);
-    if (s->lead_term.v != gate->term.v) return GATE_LOST;
-    if (gate->index.v > s->acked.v || gate->round > s->confirmed_round) return GATE_WAITS;
-    return GATE_OPEN;
+    if (condition->term.v == 0) return CONDITION_MET;
+    if (condition->agreed) return acceptor_condition(s, condition);
+    if (s->lead_term.v != condition->term.v) return CONDITION_LOST;
+    if (condition->index.v > s->acked.v || condition->round > s->confirmed_round)
+        return CONDITION_PENDING;
+    return CONDITION_MET;
 }
 
 /* ---- positions of clients ---- */
@@ -1117,15 +1126,15 @@ uint64_t shard_read_round(struct shard *s, struct instant now)
     return raft_read(s->raft, RAFT_READ_ROUND, now);
 }
 
-enum shard_gate_state shard_round_done(const struct shard *s, uint64_t round)
+enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round)
 {
     /* The first answer that covers the round: later ones have larger indexes. */
     for (uint32_t i = 0; i < s->n_rounds; i++) {
         if (s->rounds[i].round < round) continue;
-        if (s->rounds[i].index.v == 0) return GATE_LOST;
-        return s->rounds[i].index.v <= s->applied.v ? GATE_OPEN : GATE_WAITS;
+        if (s->rounds[i].index.v == 0) return CONDITION_LOST;
+        return s->rounds[i].index.v <= s->applied.v ? CONDITION_MET : CONDITION_PENDING;
     }
-    return GATE_WAITS;
+    return CONDITION_PENDING;
 }
 
 struct log_index shard_applied(const struct shard *s)

@@ -43,8 +43,8 @@ static bool must_wait(struct shard *s)
     return s->refused != SHARD_TAKEN;
 }
 
-enum outcome listing_check(void *ctx, const struct bytes *glob, struct key_place *begin,
-                           struct key_place *end)
+enum error_code listing_check(void *ctx, const struct bytes *glob,
+                              struct key_place *begin, struct key_place *end)
 {
     struct shard *s = ctx;
     struct key_pattern pattern;
@@ -52,11 +52,11 @@ enum outcome listing_check(void *ctx, const struct bytes *glob, struct key_place
     key_pattern_parse(&pattern, glob != NULL ? *glob : BYTES_OF("*"));
     begin->v = pattern.has_slot ? (uint64_t)pattern.slot << SLOT_SHIFT : 0;
     end->v = (uint64_t)(pattern.has_slot ? pattern.slot + 1u : SLOTS) << SLOT_SHIFT;
-    if (glob == NULL && s->acceptor == NULL && s->request->claims) return OUTCOME_NONE;
+    if (glob == NULL && s->acceptor == NULL && s->request->claims) return ERROR_NONE;
     if ((glob != NULL || s->acceptor != NULL) && may_match_elsewhere(s, &pattern))
-        return s->acceptor != NULL ? OUTCOME_LUA_LIST_SLOT : OUTCOME_LUA_LIST_APART;
-    if (s->request->claims) return OUTCOME_LUA_KEY_TXN;
+        return s->acceptor != NULL ? ERROR_LUA_LIST_SLOT : ERROR_LUA_LIST_APART;
+    if (s->request->claims) return ERROR_LUA_KEY_TXN;
     if (close_refuses_key(s, (struct bytes){pattern.prefix, pattern.prefix_len}, false))
-        return OUTCOME_CLOSED;
-    return must_wait(s) ? OUTCOME_CLAIMED : OUTCOME_NONE;
+        return ERROR_CLOSED;
+    return must_wait(s) ? ERROR_CLAIMED : ERROR_NONE;
 }

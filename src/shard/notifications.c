@@ -14,14 +14,14 @@ enum {
 
 /* ---- changed keys ---- */
 
-bool news_next(struct cursor *in, struct news_change *out)
+bool notifications_next(struct cursor *in, struct notifications_change *out)
 {
     return get_u32(in, &out->site.v) && get_u32(in, &out->writer.server.v) &&
            get_u32(in, &out->writer.client) && get_blob(in, &out->key);
 }
 
 /* The effects on the elements of one key count once. */
-static void note(struct news *n, const struct news_change *c)
+static void note(struct notifications *n, const struct notifications_change *c)
 {
     struct buf *out = &n->changed;
     const size_t at = out->len;
@@ -46,10 +46,10 @@ static struct group_id site_group(const struct shard *s)
     return s->site != NULL ? s->config.group : (struct group_id){0};
 }
 
-void news_note(struct shard *s, const struct effect *e)
+void notifications_note(struct shard *s, const struct effect *e)
 {
-    struct news *n = s->config.news;
-    struct news_change c = {.key = e->key, .site = site_group(s)};
+    struct notifications *n = s->config.notifications;
+    struct notifications_change c = {.key = e->key, .site = site_group(s)};
 
     if ((e->flags & EFFECT_SYSTEM) != 0) return;
     if (e->kind == EFFECT_WIPE) {
@@ -72,21 +72,21 @@ struct lapse {
     uint8_t key[];
 };
 
-static void lapse_end(struct news *n, struct heap_node *due)
+static void lapse_end(struct notifications *n, struct heap_node *due)
 {
     struct lapse *l = (struct lapse *)(void *)due;
     const struct bytes key = {l->key, l->len};
 
-    if (n->tracked) note(n, &(struct news_change){.key = key, .site = l->site});
+    if (n->tracked) note(n, &(struct notifications_change){.key = key, .site = l->site});
     heap_remove(&n->lapses_due, due);
     hmap_remove(&n->lapses, hash64_seed(key, l->site.v));
     mem_free(n->lapses.mem, l, sizeof *l + l->len);
 }
 
 /* A site keeps an expired key until it has heard all others, and an acceptor leaves it to the bucket's owner. */
-void news_read(struct shard *s, struct bytes key, int64_t deadline_ms)
+void notifications_read(struct shard *s, struct bytes key, int64_t deadline_ms)
 {
-    struct news *n = s->config.news;
+    struct notifications *n = s->config.notifications;
 
     if (s->site == NULL && s->acceptor == NULL) return;
     if (s->request == NULL || deadline_ms < s->request->now.ms) return;
@@ -105,7 +105,7 @@ void news_read(struct shard *s, struct bytes key, int64_t deadline_ms)
         lapse_end(n, heap_min(&n->lapses_due));
 }
 
-void news_sweep(struct news *n, struct wall now)
+void notifications_sweep(struct notifications *n, struct wall now)
 {
     struct heap_node *due;
 
@@ -120,7 +120,7 @@ void news_sweep(struct news *n, struct wall now)
 /* ---- events ---- */
 
 /* Each site forgets the key, and the first of them announces it. */
-void news_site_expired(struct shard *s, struct bytes key)
+void notifications_site_expired(struct shard *s, struct bytes key)
 {
     const struct effect e = {.kind = EFFECT_CLEAR, .flags = EFFECT_EXPIRED, .key = key};
 
@@ -135,7 +135,7 @@ struct held {
     size_t len;
 };
 
-void news_hold(struct shard *s, bool wrote)
+void notifications_hold(struct shard *s, bool wrote)
 {
     struct buf *events = &s->events->out;
     struct held h = {.len = events->len};
@@ -151,15 +151,17 @@ void news_hold(struct shard *s, bool wrote)
 }
 
 /* N1.  A leader that was deposed learns as a follower what has become of its entries. */
-static enum shard_gate_state fate_of(const struct shard *s, const struct held *h)
+static enum shard_condition_state fate_of(const struct shard *s, const struct held *h)
 {
-    if (s->config.news->bug_uncommitted && h->entry.index.v <= s->acked.v)
-        return GATE_OPEN;
-    if (h->ticket != 0) return acceptor_gate(s, &(struct shard_gate){.round = h->ticket});
+    if (s->config.notifications->bug_uncommitted && h->entry.index.v <= s->acked.v)
+        return CONDITION_MET;
+    if (h->ticket != 0)
+        return acceptor_condition(s, &(struct shard_reply_condition){.round = h->ticket});
     if (h->entry.index.v > s->applied.v)
-        return s->applied_term.v > h->entry.term.v ? GATE_LOST : GATE_WAITS;
-    return s->site != NULL || shard_position(s, &h->entry) == POSITION_HERE ? GATE_OPEN
-                                                                            : GATE_LOST;
+        return s->applied_term.v > h->entry.term.v ? CONDITION_LOST : CONDITION_PENDING;
+    return s->site != NULL || shard_position(s, &h->entry) == POSITION_HERE
+               ? CONDITION_MET
+               : CONDITION_LOST;
 }
 
 bool shard_events(struct shard *s, struct bytes *events)
@@ -170,12 +172,12 @@ bool shard_events(struct shard *s, struct bytes *events)
     if (LIKELY(all->len == 0)) return false;
     while (s->held_at < all->len) {
         memcpy(&h, all->at + s->held_at, sizeof h);
-        const enum shard_gate_state fate = fate_of(s, &h);
-        if (fate == GATE_WAITS) break;
+        const enum shard_condition_state fate = fate_of(s, &h);
+        if (fate == CONDITION_PENDING) break;
         if (h.ticket != 0) paxos_drop(s->acceptor->core, h.ticket);
         *events = (struct bytes){all->at + s->held_at + sizeof h, h.len};
         s->held_at += sizeof h + h.len;
-        if (fate == GATE_OPEN) return true;
+        if (fate == CONDITION_MET) return true;
     }
     if (s->held_at < all->len / 2) return false; /* not worth the move yet */
     buf_cut_front(all, s->held_at);
@@ -186,18 +188,18 @@ bool shard_events(struct shard *s, struct bytes *events)
 
 /* ---- life ---- */
 
-struct news news_new(struct mem *mem)
+struct notifications notifications_new(struct mem *mem)
 {
-    return (struct news){.events = events_new(mem),
-                         .changed = buf_new(mem),
-                         .lapses = hmap_new(mem),
-                         .lapses_due = heap_new(mem)};
+    return (struct notifications){.events = events_new(mem),
+                                  .changed = buf_new(mem),
+                                  .lapses = hmap_new(mem),
+                                  .lapses_due = heap_new(mem)};
 }
 
-void news_free(struct news *n)
+void notifications_free(struct notifications *n)
 {
     n->tracked = false;
-    news_sweep(n, (struct wall){0});
+    notifications_sweep(n, (struct wall){0});
     events_free(&n->events);
     buf_free(&n->changed);
     hmap_free(&n->lapses);

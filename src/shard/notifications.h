@@ -20,24 +20,24 @@
 
 struct shard;
 
-struct news_writer {         /* the client whose request is evaluated */
-    struct server_id server; /* 0: this one */
-    uint32_t client;         /* its CLIENT ID there; 0: not known */
+struct notifications_writer { /* the client whose request is evaluated */
+    struct server_id server;  /* 0: this one */
+    uint32_t client;          /* its CLIENT ID there; 0: not known */
 };
 
-struct news_change {
+struct notifications_change {
     struct bytes key;
-    struct news_writer writer;
+    struct notifications_writer writer;
     struct group_id
         site; /* of a multi-master shard, whose other sites note it, too; else 0 */
 };
 
-struct news {
+struct notifications {
     struct events events; /* of the evaluation at hand; without flags none are made */
 
     bool tracked;       /* a client of some server has a cache */
     bool all_changed;   /* any key may have */
-    struct buf changed; /* news_next(); emptied by whoever reads it */
+    struct buf changed; /* notifications_next(); emptied by whoever reads it */
     size_t last_at;     /* where the last change begins there */
 
     /* Keys with a deadline that were read where no leader removes them in time: struct lapse. */
@@ -47,11 +47,12 @@ struct news {
     bool bug_uncommitted; /* a mutant of the simulator: events leave with the answer */
 };
 
-struct news news_new(struct mem *mem);
-void news_free(struct news *n);
-bool news_next(struct cursor *in, struct news_change *out);
-void news_sweep(struct news *n, struct wall now); /* notes the lapses that are due */
+struct notifications notifications_new(struct mem *mem);
+void notifications_free(struct notifications *n);
+bool notifications_next(struct cursor *in, struct notifications_change *out);
+void notifications_sweep(struct notifications *n,
+                         struct wall now); /* notes the lapses that are due */
 
-/* After shard_turn_end(): the events of the next request that may be announced, for event_next().  They
+/* After shard_end_iteration(): the events of the next request that may be announced, for event_next().  They
  * are good until the next call on the shard.  False: no more for now. */
 bool shard_events(struct shard *s, struct bytes *events);

@@ -32,19 +32,20 @@ enum shard_position_state site_position_state(const struct shard *s,
 }
 
 void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool log_full,
-                       struct shard_gate *gate)
+                       struct shard_reply_condition *condition)
 {
-    if (s->site == NULL || gate->saw.v == 0 || (gate->wrote && gate->index.v != 0))
+    if (s->site == NULL || condition->saw.v == 0 ||
+        (condition->wrote && condition->index.v != 0))
         return;
 
     /* The reply's position will be this site's last durable entry. */
     const struct causal *core = s->site->causal;
     const bool moved = seen->index.v != 0 && seen->term.v != causal_last(core).writer;
-    if (!moved && gate->saw.v <= causal_own_durable(core).v) return;
+    if (!moved && condition->saw.v <= causal_own_durable(core).v) return;
     if (log_full || shard_session(s).index.v == 0)
-        gate->saw.v = 0;
+        condition->saw.v = 0;
     else
-        gate->index = raft_last(s->raft);
+        condition->index = raft_last(s->raft);
 }
 
 struct shard_position acceptor_position(const struct shard *s, struct log_index saw)
@@ -82,5 +83,5 @@ enum shard_position_state shard_logged(const struct shard *s,
         if (state != POSITION_HERE) return state;
         logged = info.durable.v >= p->index.v;
     }
-    return logged && !info.doubtful ? POSITION_HERE : POSITION_AHEAD;
+    return logged && !info.needs_repair ? POSITION_HERE : POSITION_AHEAD;
 }

@@ -22,7 +22,7 @@ static inline struct server_id position_site(const struct shard_position *p)
  * entry, for which `gate` then waits.  If the site cannot log, the reply gets no position.
  * The function does nothing in other modes. */
 void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool log_full,
-                       struct shard_gate *gate);
+                       struct shard_reply_condition *condition);
 /* Returns POSITION_HERE if the write at `p` has been written to this replica's write-ahead log.
  * The write is then on disk as soon as that log is synced up to `*end`. */
 enum shard_position_state shard_logged(const struct shard *s,

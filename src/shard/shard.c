@@ -4,7 +4,7 @@
 
 /* Entries applied in one turn at most, so that a replica that catches up does not hold the
  * loop; the rest follows in the next turn at once. */
-enum { APPLY_PER_TURN = 2000 };
+enum { APPLY_PER_ITERATION = 2000 };
 enum { APPLIED_MS = 20 }; /* under load another turn comes sooner anyway */
 
 /* ---- life ---- */
@@ -387,7 +387,7 @@ static const uint8_t *expect_effects(struct shard *s, struct cursor in)
     struct effect e;
 
     for (uint32_t i = 0; i < STORE_EXPECTED && effect_decode(&in, &e) == EFFECT_OK; i++)
-        store_expect_effect(s->store, &e);
+        store_prefetch_effect(s->store, &e);
     store_expected(s->store);
     return in.at;
 }
@@ -437,7 +437,7 @@ static void expect_entries(struct shard *s, uint64_t from)
         if (!raft_entry_at(s->raft, (struct log_index){i}, &entry)) break;
         if (entry.kind != RAFT_COMMAND) continue;
         struct cursor in = entry_effects(entry.payload, NULL);
-        if (effect_decode(&in, &e) == EFFECT_OK) store_expect_effect(s->store, &e);
+        if (effect_decode(&in, &e) == EFFECT_OK) store_prefetch_effect(s->store, &e);
     }
     store_expected(s->store);
 }
@@ -447,7 +447,7 @@ static void apply_committed(struct shard *s, struct log_index commit)
     struct log_index staged_upto = {0}; /* committed together, which is cheaper */
     uint32_t n = 0;
 
-    for (uint64_t work = 0; s->applied.v < commit.v && work < APPLY_PER_TURN; n++) {
+    for (uint64_t work = 0; s->applied.v < commit.v && work < APPLY_PER_ITERATION; n++) {
         struct raft_entry e;
         const bool there = raft_entry_at(s->raft, (struct log_index){s->applied.v + 1},
                                          &e);
@@ -501,7 +501,7 @@ static void follow_role(struct shard *s)
     if (s->lead_term.v != 0 && (!leads || info.term.v != s->lead_term.v)) {
         const bool had_staged = store_has_staged(s->store);
         store_drop_staged(s->store);
-        if (news_is_tracked(s)) s->config.news->all_changed = true;
+        if (notifications_is_tracked(s)) s->config.notifications->all_changed = true;
         hold_end(s);
         lock_end(s);
         txn_term_ends(s);
@@ -700,25 +700,25 @@ static struct instant retry_wake(const struct shard *s)
     return s->job == NULL ? s->retry_at : (struct instant){0};
 }
 
-void shard_turn_end(struct shard *s, struct wal *wal, struct instant now,
-                    struct wall wall, struct shard_out *out)
+void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
+                         struct wall wall, struct shard_out *out)
 {
     s->now = now;
     s->wall = wall;
     *out = (struct shard_out){0};
     if (s->founding) {
-        checkpoint_turn(s, wal, out);
+        checkpoint_on_iteration(s, wal, out);
         out->wake = retry_wake(s);
         return;
     }
-    lock_turn(s);
-    lock_carry_turn(s);
+    lock_on_iteration(s);
+    lock_carry_on_iteration(s);
     evaluation_close(s);
     const struct log_index applied_before = s->applied, acked_before = s->acked;
     const bool ready_before = s->ready;
     struct raft_out r;
     evaluation_mark(s, s->applied);
-    raft_turn_end(s->raft, now, &r);
+    raft_end_iteration(s->raft, now, &r);
     follow_role(s);
     write_log(s, &r, wal);
     for (uint32_t i = 0; i < r.n_msgs; i++)
@@ -739,17 +739,17 @@ void shard_turn_end(struct shard *s, struct wal *wal, struct instant now,
 
     const bool confirmed = s->lead_term.v != 0 && r.confirmed_round > s->confirmed_round;
     if (confirmed) s->confirmed_round = r.confirmed_round;
-    once_age(s, now);
+    dedup_age(s, now);
     transfer_overtaken(s, r.commit);
     if (!s->install.active) apply_committed(s, r.commit);
     /* An answer that needs the commit waits until it is applied: others may look at it
      * then. */
     s->acked = r.acked.v <= r.commit.v && s->applied.v < r.acked.v ? s->applied : r.acked;
 
-    transfer_turn(s);
-    transfer_install_turn(s, out);
+    transfer_on_iteration(s);
+    transfer_install_on_iteration(s, out);
     if (r.quiet) checkpoint_rest(s);
-    checkpoint_turn(s, wal, out);
+    checkpoint_on_iteration(s, wal, out);
     release_messages(s, out);
     const bool rests = !r.quiet || rest(s);
 
@@ -777,8 +777,8 @@ void shard_turn_end(struct shard *s, struct wal *wal, struct instant now,
         out->wake = sooner(out->wake,
                            (struct instant){now.ns + (settled ? APPLIED_MS * MS_NS : 0)});
     out->wake = sooner(out->wake, sooner(lock_wake(s), lock_carry_wake(s)));
-    if (s->site != NULL) site_turn(s, out);
-    if (s->acceptor != NULL) acceptor_turn(s, out);
+    if (s->site != NULL) site_on_iteration(s, out);
+    if (s->acceptor != NULL) acceptor_on_iteration(s, out);
 }
 
 /* ---- looking in ---- */
@@ -827,13 +827,13 @@ bool shard_syncing(const struct shard *s)
     return s->n_pending > 0;
 }
 
-const char *shard_trouble(const struct shard *s)
+const char *shard_problem(const struct shard *s)
 {
     struct raft_info info;
     raft_info(s->raft, &info);
     if (info.rebooted)
         return "lost power; it does not count until it has caught up with a leader";
-    if (info.doubtful)
+    if (info.needs_repair)
         return "its log is damaged; it does not vote until its peers have repaired it";
     if (s->disk_full) return "has no room to write its store; only deletes are taken";
     if (s->install.active) return "receives a snapshot";

@@ -5,15 +5,15 @@
  *     messages ──► shard_receive()  ┐
  *     disk     ──► shard_durable()  ├─ change state only
  *     time     ──► shard_tick()     ┘
- *                  shard_turn_end() ──► log records, messages, jobs; what may be answered now
+ *                  shard_end_iteration() ──► log records, messages, jobs; what may be answered now
  *
  * A request's answer is written at once, but may leave only when what it saw meets the
- * policy: that condition is its gate.  shard_gate() tells whether it holds, and whether it
+ * policy: that condition is its gate.  shard_reply_condition() tells whether it holds, and whether it
  * can still come to hold.
  *
  *     if (shard_run(shard, &request, &reply, &gate) == SHARD_TAKEN) ...
- *     shard_turn_end(shard, wal, now, wall, &out);
- *     if (shard_gate(shard, &gate) == GATE_OPEN) ...      now the reply may leave
+ *     shard_end_iteration(shard, wal, now, wall, &out);
+ *     if (shard_reply_condition(shard, &gate) == CONDITION_MET) ...      now the reply may leave
  *
  * Its invariants, S1 to S5, are in shard_state.h.
  *
@@ -46,20 +46,20 @@ enum shard_position_state {
 };
 
 /* Everything in a gate must have come about, in the term it was made in. */
-struct shard_gate {
+struct shard_reply_condition {
     struct term term;       /* of the leadership that answered; 0: no gate at all */
     struct log_index index; /* committed up to here; 0: nothing */
     uint64_t round;         /* read round confirmed; 0: none */
     bool
         agreed; /* `round` is what other acceptors are asked; it opens by itself, and ends with
-                  * shard_gate_end() */
+                  * shard_condition_end() */
     struct log_index saw; /* newest entry that the answer shows something of */
     bool wrote;           /* effects were proposed: lost means UNCERTAIN, not NOLEADER */
     uint64_t
         ahead_bytes; /* of the log, its own included, that were to be committed then */
 };
 
-enum shard_gate_state { GATE_OPEN = 1, GATE_WAITS, GATE_LOST };
+enum shard_condition_state { CONDITION_MET = 1, CONDITION_PENDING, CONDITION_LOST };
 
 enum shard_refusal {
     SHARD_TAKEN = 0,
@@ -72,10 +72,10 @@ enum shard_refusal {
     SHARD_NO_MEMORY, /* likewise; only for CF_DENYOOM, as for a disk without room for data */
     SHARD_DAMAGED, /* alone and doubtful: READONLY */
     SHARD_CLOSED,  /* to a key of the request, for a keyspace that comes or goes: wait */
-    SHARD_ONCE_FULL, /* no room to remember one more request id */
-    SHARD_BEHIND,    /* of request->position: wait */
-    SHARD_CLOCK_OFF, /* time decides what is kept, and this server's is wrong */
-    SHARD_LOST,      /* what it names is not in this log, and never will be */
+    SHARD_DEDUP_FULL, /* no room to remember one more request id */
+    SHARD_BEHIND,     /* of request->position: wait */
+    SHARD_CLOCK_OFF,  /* time decides what is kept, and this server's is wrong */
+    SHARD_LOST,       /* what it names is not in this log, and never will be */
     SHARD_CLAIMED, /* a transaction over several shards has a key of it: shard_freed() */
     SHARD_PARKED,  /* others have what it wants, and it may wait: shard_parking() */
 };
@@ -154,24 +154,24 @@ static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_part)
 }
 
 struct shard_config {
-    struct shard_rate *rate;     /* NULL: no bound */
-    struct shard_counts *counts; /* added to; NULL: nobody asks */
-    struct news *news;           /* likewise */
-    struct scripts *scripts;     /* that the server knows */
-    const struct meta *meta;     /* whose a key is; NULL: this shard's */
+    struct shard_rate *rate;             /* NULL: no bound */
+    struct shard_counts *counts;         /* added to; NULL: nobody asks */
+    struct notifications *notifications; /* likewise */
+    struct scripts *scripts;             /* that the server knows */
+    const struct meta *meta;             /* whose a key is; NULL: this shard's */
     struct group_id group;
     struct server_id self;
     struct raft_settings raft;
     struct kv kv;
     struct mem *mem;
-    struct store_kept *kept;       /* of all shards; NULL: nothing */
+    struct store_read_cache *kept; /* of all shards; NULL: nothing */
     uint32_t checkpoint_part_keys; /* in one transaction; 0: all */
     uint64_t table_bytes_max;      /* before a checkpoint; checkpoint_bound() */
     uint64_t log_keep_bytes; /* of entries below a checkpoint, for followers behind */
     uint64_t snapshot_piece_bytes;
     uint32_t snapshot_pieces_max; /* on their way to one follower */
-    uint32_t once_max;            /* request ids remembered, */
-    uint64_t once_keep_ns;        /* and for how long at least */
+    uint32_t dedup_max;           /* request ids remembered, */
+    uint64_t dedup_keep_ns;       /* and for how long at least */
     struct causal_config causal;  /* of a multi-master shard: its times and bounds */
     struct paxos_config paxos;    /* of a Paxos shard: its times */
     int64_t clock_skew_ms;        /* likewise: no two servers' clocks differ by more */
@@ -229,7 +229,7 @@ void shard_save(struct shard *s, const struct raft_config *config, struct buf *o
 void shard_free(struct shard *s);
 
 /* ---- requests ---- */
-enum { SHARD_ONCE_MAX = 128 };
+enum { SHARD_DEDUP_MAX = 128 };
 
 struct shard_request {
     const struct command *const
@@ -239,7 +239,7 @@ struct shard_request {
     uint32_t n_commands;
     const struct shard_watch *watches; /* EXEC: changes that must still be the last */
     uint32_t n_watches;
-    struct bytes once; /* id of CLIENT REQUEST, to SHARD_ONCE_MAX bytes; empty: none */
+    struct bytes dedup; /* id of CLIENT REQUEST, to SHARD_DEDUP_MAX bytes; empty: none */
     /* The answer must show the log up to here; with watches, the log was here when they
      * were set: if that is lost, none of them holds. */
     struct shard_position position;
@@ -252,7 +252,7 @@ struct shard_request {
     size_t lent_at;
     struct far *far; /* where one large value of the reply may be put; or NULL */
     const struct outbox *outbox; /* for PUBLISH; `said` is empty */
-    struct news_writer writer;
+    struct notifications_writer writer;
     bool exec;        /* answer as EXEC: an array of replies, null when a watch broke */
     bool memory_full; /* refuse CF_DENYOOM */
     bool log_full;    /* refuse every write: it could not become durable */
@@ -270,7 +270,7 @@ struct shard_request {
     /* For events, a blob for each command: the name of the client's command that it is a part of, or empty. */
     struct bytes origins;
     uint64_t asked; /* with `once`: a hash of the whole that this is a part of */
-    enum outcome
+    enum error_code
         no_locks; /* what LOCK and FENCE are answered here; NONE: there are locks */
     struct instant since; /* when it came, if that was before `at` */
     /* Lines of those that came before this one: struct shard_line by what they wait for.  NULL: it is
@@ -287,7 +287,8 @@ struct shard_watch {
  * gate tells when they may leave.  Unless SHARD_TAKEN nothing was done and nothing written. */
 MUST_USE enum shard_refusal shard_run(struct shard *s,
                                       const struct shard_request *request,
-                                      struct reply *reply, struct shard_gate *gate);
+                                      struct reply *reply,
+                                      struct shard_reply_condition *condition);
 /* As shard_run() would answer a write like this one, whatever its keys. */
 MUST_USE enum shard_refusal shard_may_write(const struct shard *s,
                                             const struct shard_request *request);
@@ -327,7 +328,7 @@ const struct view *shard_view(struct shard *s, struct wall now);
 typedef void shard_staged_fn(void *ctx, const struct effect *e);
 void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx);
 /* Whether a request with this id is remembered; an empty one is not. */
-bool shard_has_done(const struct shard *s, struct bytes once);
+bool shard_has_done(const struct shard *s, struct bytes dedup);
 
 /* At a follower: what reads see from here on.  That is what it has applied, and with READ_ANY also what its
  * leader has sent, if that one's answers wait for no commit either. */
@@ -349,16 +350,17 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *request);
 MUST_USE enum shard_refusal shard_watch(struct shard *s,
                                         const struct shard_request *request,
                                         struct log_index *changes,
-                                        struct shard_gate *gate);
+                                        struct shard_reply_condition *condition);
 /* For how long at least a key has been as it is, and no transaction had it, by the index that shard_watch()
  * told, of which it makes SHARD_CHANGE_ABSENT where that is 0.  At the leader, in ns. */
 uint64_t shard_unchanged(const struct shard *s, struct log_index *change);
 /* One entry of ready-made effects (the meta shard's changes), at the leader. */
-MUST_USE enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
-                                                  struct shard_gate *gate);
-enum shard_gate_state shard_gate(const struct shard *s, const struct shard_gate *gate);
+MUST_USE enum shard_refusal shard_propose_effects(
+    struct shard *s, struct bytes effects, struct shard_reply_condition *condition);
+enum shard_condition_state shard_reply_condition(
+    const struct shard *s, const struct shard_reply_condition *condition);
 /* Nobody waits for it any more. */
-void shard_gate_end(struct shard *s, const struct shard_gate *gate);
+void shard_condition_end(struct shard *s, const struct shard_reply_condition *condition);
 
 /* Of an entry of this log; of one that is not in memory any more, a later one's. */
 struct shard_position shard_position_at(const struct shard *s, struct log_index index);
@@ -403,8 +405,8 @@ void shard_count_prefix(struct shard *s, struct bytes name, struct wall now,
 
 /* At a follower: the number of the read round to wait for; see shard_round_done(). */
 uint64_t shard_read_round(struct shard *s, struct instant now);
-/* Whether a follower's round is answered and applied: GATE_LOST when it was refused. */
-enum shard_gate_state shard_round_done(const struct shard *s, uint64_t round);
+/* Whether a follower's round is answered and applied: CONDITION_LOST when it was refused. */
+enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round);
 struct log_index shard_applied(const struct shard *s);
 /* Whether this replica holds all that was acknowledged `lag_max_ns` ago: see Lag in raft.h.
  * A leader always does. */
@@ -546,8 +548,8 @@ struct shard_out {
 };
 /* Appends what must be durable to `wal`, applies what is committed, and tells the rest.  `wall` 0: the
  * time is not known yet.  A site does not serve before that: it notes the time of each write. */
-void shard_turn_end(struct shard *s, struct wal *wal, struct instant now,
-                    struct wall wall, struct shard_out *out);
+void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
+                         struct wall wall, struct shard_out *out);
 
 /* ---- looking in ---- */
 struct group_id shard_group(const struct shard *s);
@@ -557,5 +559,5 @@ struct store *shard_store(struct shard *s);
 struct server_id shard_leader(const struct shard *s); /* 0: unknown */
 bool shard_leads(const struct shard *s);              /* leads and is ready */
 struct term shard_term(const struct shard *s);
-const char *shard_trouble(const struct shard *s); /* for status: NULL or one sentence */
+const char *shard_problem(const struct shard *s); /* for status: NULL or one sentence */
 void shard_verify(const struct shard *s);

@@ -37,23 +37,24 @@ bool txn_has_decided(const struct shard *s, struct log_index index);
 bool txn_has_claimed(const struct shard *s, struct bytes key);
 
 /* notifications.c */
-static inline void news_begin(struct shard *s) /* of an evaluation, or anew */
+static inline void notifications_begin(struct shard *s) /* of an evaluation, or anew */
 {
-    struct news *n = s->config.news;
+    struct notifications *n = s->config.notifications;
 
     s->events = n != NULL && n->events.flags != 0 ? &n->events : NULL;
     if (UNLIKELY(s->events != NULL)) s->events->out.len = 0;
 }
 /* The events so far wait: for the entry at hand, or only for those before them. */
-void news_hold(struct shard *s, bool wrote);
-void news_site_expired(struct shard *s, struct bytes key); /* and is forgotten now */
-static inline bool news_is_tracked(const struct shard *s)
+void notifications_hold(struct shard *s, bool wrote);
+void notifications_site_expired(struct shard *s,
+                                struct bytes key); /* and is forgotten now */
+static inline bool notifications_is_tracked(const struct shard *s)
 {
-    return UNLIKELY(s->config.news != NULL && s->config.news->tracked);
+    return UNLIKELY(s->config.notifications != NULL && s->config.notifications->tracked);
 }
 /* While it is: an effect goes to the store; a key with a deadline was found. */
-void news_note(struct shard *s, const struct effect *e);
-void news_read(struct shard *s, struct bytes key, int64_t deadline_ms);
+void notifications_note(struct shard *s, const struct effect *e);
+void notifications_read(struct shard *s, struct bytes key, int64_t deadline_ms);
 
 /* backup_hold.c */
 void hold_end(struct shard *s);
@@ -62,7 +63,8 @@ void hold_copy(struct shard *s);         /* a checkpoint has been made */
 
 /* checkpoint.c */
 void checkpoint_rest(struct shard *s); /* it is silent */
-void checkpoint_turn(struct shard *s, const struct wal *wal, struct shard_out *out);
+void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
+                             struct shard_out *out);
 void checkpoint_done(struct shard *s, int error);
 struct log_index log_floor(const struct shard *s); /* what lies before it may go */
 
@@ -71,9 +73,9 @@ void transfer_wanted(struct shard *s, struct server_id to);
 void transfer_ready(struct shard *s); /* a checkpoint has been made */
 void transfer_reply(struct shard *s, const struct raft_msg *m);
 void transfer_peer_lost(struct shard *s, struct server_id peer);
-void transfer_turn(struct shard *s); /* pieces that may leave, as messages */
+void transfer_on_iteration(struct shard *s); /* pieces that may leave, as messages */
 void transfer_receive(struct shard *s, const struct raft_msg *m);
-void transfer_install_turn(struct shard *s, struct shard_out *out);
+void transfer_install_on_iteration(struct shard *s, struct shard_out *out);
 void transfer_install_done(struct shard *s, int error);
 /* The log brought more than what applies before the snapshot that was arriving: without it. */
 void transfer_overtaken(struct shard *s, struct log_index commit);
@@ -81,8 +83,8 @@ void transfer_end_all(struct shard *s);
 struct instant transfer_wake(const struct shard *s);
 
 /* listing.c: may_list() of the shard's view. */
-enum outcome listing_check(void *ctx, const struct bytes *glob, struct key_place *begin,
-                           struct key_place *end);
+enum error_code listing_check(void *ctx, const struct bytes *glob,
+                              struct key_place *begin, struct key_place *end);
 
 /* evaluate.c */
 void evaluation_open(struct shard *s); /* as a part of a new replica */
@@ -90,7 +92,8 @@ void evaluation_open(struct shard *s); /* as a part of a new replica */
 void evaluation_begin(struct shard *s, struct wall now);
 void shard_emit(struct shard *s, const struct effect *e);
 /* Proposes what was emitted, and says what the answer must wait for. */
-void evaluation_end(struct shard *s, enum policy_read read, struct shard_gate *gate);
+void evaluation_end(struct shard *s, enum policy_read read,
+                    struct shard_reply_condition *condition);
 /* Refusals that are known before anything is done for the request. */
 MUST_USE enum shard_refusal evaluation_may_run(struct shard *s,
                                                const struct shard_request *q);
@@ -127,7 +130,8 @@ bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply
                     bool may_write_now);
 
 /* The same for a request with an id that is new: what it does is remembered. */
-bool evaluation_once(struct shard *s, const struct shard_request *q, struct reply *reply);
+bool evaluation_dedup(struct shard *s, const struct shard_request *q,
+                      struct reply *reply);
 
 /* acceptor.c, acceptor_log.c: only where s->acceptor is there */
 void acceptor_free(struct shard *s); /* or is not */
@@ -148,14 +152,17 @@ void acceptor_logged(struct shard *s, struct log_index at, struct bytes payload,
                      struct block *block);
 void acceptor_replay(struct shard *s, const struct raft_entry *entry);
 enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
-                                struct reply *reply, struct shard_gate *gate);
+                                struct reply *reply,
+                                struct shard_reply_condition *condition);
 enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q,
-                                  struct log_index *changes, struct shard_gate *gate);
-enum shard_gate_state acceptor_gate(const struct shard *s, const struct shard_gate *gate);
+                                  struct log_index *changes,
+                                  struct shard_reply_condition *condition);
+enum shard_condition_state acceptor_condition(
+    const struct shard *s, const struct shard_reply_condition *condition);
 bool acceptor_expire(struct shard *s, struct wall now);
 bool acceptor_hear(struct shard *s, struct server_id from, struct bytes body,
                    struct block *block, bool has_room);
-void acceptor_turn(struct shard *s, struct shard_out *out);
+void acceptor_on_iteration(struct shard *s, struct shard_out *out);
 
 /* site.c, site_write.c: only where s->site is there */
 MUST_USE bool site_open(struct shard *s, struct cursor saved, struct log_index base);
@@ -181,7 +188,7 @@ struct kv_job *site_digest(struct shard *s); /* NULL: not now */
 void site_digest_done(struct shard *s);
 uint32_t site_copies(const struct shard *s, const struct shard_position *p);
 void site_peer(struct shard *s, struct server_id peer, bool lost, bool up);
-void site_turn(struct shard *s, struct shard_out *out);
+void site_on_iteration(struct shard *s, struct shard_out *out);
 
 /* site_cell.c: a key as a command sees it */
 bool site_find(struct shard *s, struct bytes key, struct item *item);
@@ -189,19 +196,19 @@ void site_show(struct shard *s, struct bytes key, struct item *item);
 
 /* dedup.c: requests with an id */
 /* If it was carried out before, its answer is written again, or an error that says why not. */
-bool once_again(struct shard *s, const struct shard_request *q, struct reply *reply);
-bool once_room(const struct shard *s);
-void once_record(struct shard *s, const struct shard_request *q, uint8_t resp,
-                 struct bytes answer);
-void once_age(struct shard *s, struct instant now);
-void once_sweep(struct shard *s);
+bool dedup_again(struct shard *s, const struct shard_request *q, struct reply *reply);
+bool dedup_room(const struct shard *s);
+void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
+                  struct bytes answer);
+void dedup_age(struct shard *s, struct instant now);
+void dedup_sweep(struct shard *s);
 
 /* lock.c */
 void lock_begin(struct shard *s); /* as a part of a new replica */
 void lock_end(struct shard *s);   /* leadership is over */
 void lock_free(struct shard *s);
 /* At a leader, before the turn's entries leave: locks whose lease has ended are removed. */
-void lock_turn(struct shard *s);
+void lock_on_iteration(struct shard *s);
 struct instant lock_wake(struct shard *s);
 bool lock_is_sound(const struct shard *s);       /* S6 */
 void tell_freed(struct shard *s, uint64_t what); /* by shard_freed() */
@@ -209,8 +216,8 @@ void tell_freed(struct shard *s, uint64_t what); /* by shard_freed() */
 bool lock_parks(struct shard *s, const struct shard_request *q);
 /* The request was taken back: what it released is held again. */
 void lock_undone(struct shard *s, const struct shard_request *q);
-/* Why the request may not be carried out, by the FENCEs in it; OUTCOME_NONE: it may. */
-enum outcome lock_fences(struct shard *s, const struct shard_request *q);
+/* Why the request may not be carried out, by the FENCEs in it; ERROR_NONE: it may. */
+enum error_code lock_fences(struct shard *s, const struct shard_request *q);
 void lock_run(void *ctx,
               const struct command_call *call); /* view.lock, of a struct shard */
 /* Emits the remaining time of at most `most` locks from the position (`place`, `skip`) on, and advances
@@ -226,8 +233,8 @@ bool lock_carry_delays_transfer(struct shard *s, struct server_id to);
  * requests the change again later. */
 bool lock_carry_delays_change(struct shard *s, const struct raft_config *next);
 /* Logs the next batch of remaining times.  It is called before Raft's output is collected. */
-void lock_carry_turn(struct shard *s);
-/* Returns when lock_carry_turn() must run again; 0 if no pass is active. */
+void lock_carry_on_iteration(struct shard *s);
+/* Returns when lock_carry_on_iteration() must run again; 0 if no pass is active. */
 struct instant lock_carry_wake(const struct shard *s);
 
 /* received.c */

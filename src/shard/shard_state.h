@@ -76,7 +76,7 @@ struct shard_ages {
     uint32_t first, n;
     struct shard_age newest; /* when `applied` last changed; 0 once that is in the ring */
     struct instant next;     /* when the next is due */
-    struct log_index old;    /* entries up to here were applied `once_keep_ns` ago, */
+    struct log_index old;    /* entries up to here were applied `dedup_keep_ns` ago, */
     struct log_index older;  /* ... and these some time before */
 };
 
@@ -189,8 +189,8 @@ struct shard {
 
     /* Request ids that are remembered. */
     struct shard_ages ages;
-    struct log_index tidying; /* shard_is_tidying(): that entry; 0: none */
-    struct key_place once_at; /* of the walk over them; 0: at its beginning */
+    struct log_index tidying;  /* shard_is_tidying(): that entry; 0: none */
+    struct key_place dedup_at; /* of the walk over them; 0: at its beginning */
 
     struct shard_locks locks;
     bool

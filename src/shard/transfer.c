@@ -245,7 +245,7 @@ static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
     }
 }
 
-void transfer_turn(struct shard *s)
+void transfer_on_iteration(struct shard *s)
 {
     if (s->lead_term.v == 0) return;
     for (uint32_t i = 0; i < s->n_senders; i++) {
@@ -295,7 +295,7 @@ static void answer_with(struct shard *s, struct server_id to,
     raft_info(s->raft, &info);
     const struct raft_msg m = {
         .kind = RAFT_SNAPSHOT_REPLY,
-        .flags = (uint8_t)(flags | (info.doubtful ? RAFT_DOUBTFUL : 0)),
+        .flags = (uint8_t)(flags | (info.needs_repair ? RAFT_NEEDS_REPAIR : 0)),
         .from = s->config.self,
         .to = to,
         .term = info.term,
@@ -409,7 +409,7 @@ static void feed(struct shard *s)
     if (paced) answer(s, 0);
 }
 
-void transfer_install_turn(struct shard *s, struct shard_out *out)
+void transfer_install_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct shard_install *in = &s->install;
     if (!in->active || s->job != NULL) return;

@@ -121,7 +121,7 @@ static uint64_t hash_cell(struct look *l)
         return 0;
     cells_load(job->cells, job->kv.ops, job->reader, job->root.gen, &l->at, &l->r);
     uint64_t h = cell_digest(&job->cells->cell, &d);
-    if (meta_is_bundle(l->r.meta))
+    if (meta_is_crdt_collection(l->r.meta))
         h += cells_digest(job->cells, job->kv.ops, job->reader, job->root.gen, &l->r, &d);
     job->timed = d.timed;
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);

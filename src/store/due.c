@@ -45,7 +45,7 @@ void due_take_over(struct store *s)
     int64_t deadline_ms;
     struct ekey first, room;
 
-    if (table_first_due(s->frozen, &deadline_ms) == NULL) return;
+    if (memtable_first_due(s->frozen, &deadline_ms) == NULL) return;
     ekey_due(&first, s->root.gen, deadline_ms, 0, (struct bytes){0});
     if (bytes_compare(ekey_bytes(&first), due_from(s, &room)) < 0)
         look_from(s, ekey_bytes(&first));
@@ -53,8 +53,8 @@ void due_take_over(struct store *s)
 
 void due_unpark(struct store *s)
 {
-    table_unpark(s->table);
-    if (s->frozen != NULL) table_unpark(s->frozen);
+    memtable_unpark(s->memtable);
+    if (s->frozen != NULL) memtable_unpark(s->frozen);
     s->next_known = false;
 }
 
@@ -99,7 +99,7 @@ static void engine_pass(struct store *s)
 }
 
 struct candidate {
-    struct table *table; /* NULL: the engine's */
+    struct memtable *memtable; /* NULL: the engine's */
     struct hint *hint;
     struct data_key at;
     int64_t deadline_ms;
@@ -107,18 +107,19 @@ struct candidate {
 
 static bool first_due(struct store *s, struct candidate *out)
 {
-    struct table *tables[] = {s->table, s->table->wiped ? NULL : s->frozen};
+    struct memtable *tables[] = {s->memtable, s->memtable->wiped ? NULL : s->frozen};
     bool any = false;
 
     for (uint32_t i = 0; i < 2; i++) {
         int64_t deadline_ms;
-        struct hint *hint = tables[i] != NULL ? table_first_due(tables[i], &deadline_ms)
-                                              : NULL;
+        struct hint *hint = tables[i] != NULL
+                                ? memtable_first_due(tables[i], &deadline_ms)
+                                : NULL;
         if (hint == NULL || (any && out->deadline_ms <= deadline_ms)) continue;
         *out = (struct candidate){tables[i], hint, {0}, deadline_ms};
         any = true;
     }
-    if (s->table->wiped || (s->frozen != NULL && s->frozen->wiped)) return any;
+    if (s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped)) return any;
 
     int64_t deadline_ms;
     struct data_key at;
@@ -131,8 +132,8 @@ static bool first_due(struct store *s, struct candidate *out)
 static void set_aside(struct store *s, const struct candidate *c, bool park)
 {
     s->draft.aside |= park;
-    if (c->table != NULL)
-        table_drop_due(c->table, park);
+    if (c->memtable != NULL)
+        memtable_drop_due(c->memtable, park);
     else
         engine_pass(s);
     s->next_known = false;
@@ -141,8 +142,8 @@ static void set_aside(struct store *s, const struct candidate *c, bool park)
 /* The whole key of a candidate; false: the engine has no such record. */
 static void candidate_key(struct store *s, const struct candidate *c, struct bytes *key)
 {
-    if (c->table != NULL) {
-        *key = node_key(table_node(c->table, c->hint->number));
+    if (c->memtable != NULL) {
+        *key = node_key(memtable_node(c->memtable, c->hint->number));
         return;
     }
     if (c->at.suffix.len <= STORE_KEY_INLINE) {
@@ -164,8 +165,8 @@ bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *
     struct candidate c;
 
     for (; *steps > 0 && first_due(s, &c) && c.deadline_ms <= now.ms; --*steps) {
-        const uint64_t place = c.table != NULL
-                                   ? table_node(c.table, c.hint->number)->place
+        const uint64_t place = c.memtable != NULL
+                                   ? memtable_node(c.memtable, c.hint->number)->place
                                    : c.at.place;
         struct bytes at;
         bool hidden;
@@ -174,7 +175,7 @@ bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *
         const struct node *n = committed_find(s, place, at, &hidden);
         const bool current = hidden ? n != NULL && n->what == NODE_RECORD &&
                                           node_due_ms(n) == c.deadline_ms
-                                    : c.table == NULL;
+                                    : c.memtable == NULL;
         if (current) {
             staged_find(s, place, at, &hidden);
             if (!hidden) {
@@ -202,7 +203,7 @@ bool store_next_deadline(struct store *s, struct wall *at)
     return s->next_any;
 }
 
-static uint64_t count_hints(const struct table *t, struct wall now, uint64_t most)
+static uint64_t count_hints(const struct memtable *t, struct wall now, uint64_t most)
 {
     struct omap_walk walk = omap_walk_from(t->due, 0);
     uint64_t deadline_ms, n = 0;
@@ -219,12 +220,12 @@ static uint64_t count_hints(const struct table *t, struct wall now, uint64_t mos
 uint64_t store_count_due(struct store *s, struct wall now, uint64_t most)
 {
     const struct kv_ops *kv = s->config.kv.ops;
-    uint64_t n = count_hints(s->table, now, most);
+    uint64_t n = count_hints(s->memtable, now, most);
     struct bytes key, value;
     struct data_key at;
     int64_t deadline_ms;
 
-    if (s->table->wiped) return n;
+    if (s->memtable->wiped) return n;
     if (s->frozen != NULL) n += count_hints(s->frozen, now, most - n);
     if (s->root.gen == 0 || (s->frozen != NULL && s->frozen->wiped)) return n;
     struct ekey room;

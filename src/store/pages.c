@@ -147,8 +147,8 @@ static inline bool take_over(const struct shelf *shelf, struct node *n,
 
     if (!shelf->is_final || n == NULL || hand_is_staged(&s->at_hand, n->place))
         return false;
-    if (kept_is_being_written(s, n) || !node_page_fits(n, content)) return false;
-    if (!kept_is_changed(s, n)) table_put(s->table, n);
+    if (read_cache_is_being_written(s, n) || !node_page_fits(n, content)) return false;
+    if (!read_cache_is_changed(s, n)) memtable_put(s->memtable, n);
     node_set_change(n, shelf->index);
     return true;
 }

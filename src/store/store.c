@@ -43,7 +43,7 @@ struct store *store_open(const struct store_config *config, bool *found)
     s->kept.spares.mem = mem;
     s->index.mem = mem;
     s->overlay = overlay_new(mem);
-    s->table = table_new(mem, &s->grave_small);
+    s->memtable = memtable_new(mem, &s->grave_small);
     s->long_key = buf_new(mem);
     s->due_key = buf_new(mem);
     s->due_at = buf_new(mem);
@@ -111,9 +111,9 @@ void store_free(struct store *s)
     s->config.kv.ops->reader_close(s->config.kv.engine, s->reader);
     install_free(s);
     frozen_drop(s);
-    kept_forget(s);
-    kept_release(s);
-    table_free(s->table);
+    read_cache_forget(s);
+    read_cache_release(s);
+    memtable_free(s->memtable);
     overlay_clear(&s->overlay);
     arena_release_all(&s->staging);
     grave_empty(&s->grave, UINT32_MAX);
@@ -159,12 +159,13 @@ uint64_t store_staged_bytes(const struct store *s)
     return s->first_staged != NULL ? s->staging.bytes : 0;
 }
 
-uint64_t store_table_bytes(const struct store *s)
+uint64_t store_memtable_bytes(const struct store *s)
 {
-    return table_bytes(s->table) + (s->frozen != NULL ? table_bytes(s->frozen) : 0);
+    return memtable_bytes(s->memtable) +
+           (s->frozen != NULL ? memtable_bytes(s->frozen) : 0);
 }
 
-void grave_turn(struct store *s)
+void grave_on_iteration(struct store *s)
 {
     const uint64_t enough = s->kept.nodes.bytes / GRAVE_PART;
 
@@ -177,7 +178,7 @@ void grave_turn(struct store *s)
 
 void store_renew(struct store *s)
 {
-    grave_turn(s);
+    grave_on_iteration(s);
     if (s->first_staged == NULL) {
         arena_release_all(&s->staging);
         overlay_clear(&s->overlay);
@@ -207,7 +208,7 @@ struct node *committed_find(struct store *s, uint64_t place, struct bytes key,
                             bool *hidden)
 {
     const uint64_t *entry = index_find(&s->index, place, key);
-    const bool none = s->kept.whole || s->table->wiped ||
+    const bool none = s->kept.whole || s->memtable->wiped ||
                       (s->frozen != NULL && s->frozen->wiped);
 
     struct node *n = entry != NULL ? index_node(entry) : NULL;
@@ -293,7 +294,7 @@ bool engine_find_item(struct store *s, uint64_t place, struct bytes key, struct 
     struct record r;
 
     if (!engine_find(s, place, key, &r)) return false;
-    kept_remember(s, place, key, &r);
+    read_cache_remember(s, place, key, &r);
     engine_item(&r, out);
     return true;
 }
@@ -398,32 +399,32 @@ static struct node *make_node(struct store *s, struct log_index index,
 }
 
 /* System items stay: those that the engine has not got yet move on, out of memory that goes. */
-static void take_system(struct store *s, const struct table *from, bool changed)
+static void take_system(struct store *s, const struct memtable *from, bool changed)
 {
-    struct runs_walk walk = table_walk_from(from, system_kind_place(0).v, NULL);
+    struct runs_walk walk = memtable_walk_from(from, system_kind_place(0).v, NULL);
 
-    for (const struct node *n; (n = table_walk_next(from, &walk)) != NULL;) {
+    for (const struct node *n; (n = memtable_walk_next(from, &walk)) != NULL;) {
         if (!node_is_system(n)) break;
         if (index_find(&s->index, n->place, node_key(n)) != NULL) continue;
-        struct node *copy = kept_put(s, n);
+        struct node *copy = read_cache_put(s, n);
         index_add(&s->index, copy);
-        if (changed) table_put(s->table, copy);
+        if (changed) memtable_put(s->memtable, copy);
     }
 }
 
-static void table_wipe(struct store *s)
+static void memtable_wipe(struct store *s)
 {
-    struct table *old = s->table;
+    struct memtable *old = s->memtable;
 
-    table_order(old);
-    s->table = table_new(s->config.mem, &s->grave_small);
-    s->table->wiped = true;
-    kept_forget(s);
+    memtable_order(old);
+    s->memtable = memtable_new(s->config.mem, &s->grave_small);
+    s->memtable->wiped = true;
+    read_cache_forget(s);
     s->kept.whole = true;
     take_system(s, old, true); /* without deadlines, so no hints */
     if (s->frozen != NULL) take_system(s, s->frozen, false);
-    table_free(old);
-    kept_release(s);
+    memtable_free(old);
+    read_cache_release(s);
     s->next_known = false;
 }
 
@@ -435,27 +436,27 @@ static void take_down(struct store *s, const struct node *n)
     hand_forget(&s->at_hand);
     counts_add(&s->count, n);
     if (n->what == NODE_WIPE) {
-        table_wipe(s);
+        memtable_wipe(s);
         return;
     }
     uint64_t *entry = index_find(&s->index, n->place, node_key(n));
     struct node *old = entry != NULL ? index_node(entry) : NULL;
-    const bool changed = old != NULL && kept_is_changed(s, old);
+    const bool changed = old != NULL && read_cache_is_changed(s, old);
     struct node *now = old;
-    if (old == NULL || kept_is_being_written(s, old) || !node_renew(old, n)) {
-        now = kept_put(s, n);
+    if (old == NULL || read_cache_is_being_written(s, old) || !node_renew(old, n)) {
+        now = read_cache_put(s, n);
         if (old == NULL)
             index_add(&s->index, now);
         else
             index_replace(entry, now);
         if (changed) now->late |= old->late;
-        if (changed) table_replace(s->table, old, now);
-        if (old != NULL) kept_die(s, old);
+        if (changed) memtable_replace(s->memtable, old, now);
+        if (old != NULL) read_cache_die(s, old);
     }
-    if (!changed) table_put(s->table, now);
-    s->table->late |= now->late;
+    if (!changed) memtable_put(s->memtable, now);
+    s->memtable->late |= now->late;
     if (n->what != NODE_RECORD || node_due_ms(n) <= 0) return;
-    table_put_due(s->table, now);
+    memtable_put_due(s->memtable, now);
     due_add(s, node_due_ms(n));
 }
 
@@ -524,7 +525,8 @@ static struct node *own_version(const struct store *s, const struct node_content
 {
     bool hidden;
 
-    if (of->type != ITEM_PAGE && !item_has_fields(of->type) && !meta_is_bundle(of->meta))
+    if (of->type != ITEM_PAGE && !item_has_fields(of->type) &&
+        !meta_is_crdt_collection(of->meta))
         return NULL;
     if (of->more != 0 || of->block != NULL) return NULL;
     if (s->last_staged == NULL || node_change(s->last_staged).v != of->change.v)
@@ -573,7 +575,7 @@ static bool stage_elements(struct store *s, struct log_index index,
 static void stage_effect(struct store *s, struct log_index index, const struct effect *e,
                          bool is_final)
 {
-    grave_turn(s);
+    grave_on_iteration(s);
     if (is_of_elements(e) && stage_elements(s, index, e, is_final)) return;
     struct node *n = make_node(s, index, e, place_of(e));
     if (n != NULL) stage(s, index, n);
@@ -593,8 +595,8 @@ void store_stage_final(struct store *s, struct log_index index, const struct eff
 static const struct node *expect_commit(const struct node *n)
 {
     if (n == NULL) return NULL;
-    mem_expect(node_links(n)->entry);
-    node_expect(node_links(n)->before);
+    mem_prefetch(node_links(n)->entry);
+    node_prefetch(node_links(n)->before);
     return node_links(n)->later;
 }
 
@@ -625,7 +627,7 @@ void store_commit(struct store *s, struct log_index upto)
         take_down(s, n);
         taken++;
     }
-    kept_turn(s, taken);
+    read_cache_on_iteration(s, taken);
     if (s->first_staged == NULL) {
         arena_rewind(&s->staging);
         check(s->overlay.chains.count == 0);              /* S1 */
@@ -636,7 +638,7 @@ void store_commit(struct store *s, struct log_index upto)
     } else {
         arena_release(&s->staging, s->committed);
     }
-    grave_turn(s);
+    grave_on_iteration(s);
 }
 
 /* The queue up to `last`, which others follow. */
@@ -704,7 +706,7 @@ void store_unstage(struct store *s, struct log_index from)
         due_reset(s);
     }
     s->draft.whole = false;
-    grave_turn(s);
+    grave_on_iteration(s);
 }
 
 void store_drop_staged(struct store *s)
@@ -725,11 +727,11 @@ void store_apply(struct store *s, struct log_index index, const struct effect *e
     if (n != NULL) {
         s->staged++;
         take_down(s, n);
-        kept_turn(s, 1);
+        read_cache_on_iteration(s, 1);
         arena_rewind(&s->staging);
         s->count_newest = s->count;
     }
-    grave_turn(s);
+    grave_on_iteration(s);
 }
 
 /* ---- replaced as a whole ---- */
@@ -738,7 +740,7 @@ void frozen_drop(struct store *s)
 {
     if (s->frozen == NULL) return;
 
-    table_free(s->frozen);
+    memtable_free(s->frozen);
     s->frozen = NULL;
     s->frozen_next = 0;
 }
@@ -747,10 +749,10 @@ void state_replace(struct store *s, const struct root *root)
 {
     store_drop_staged(s);
     frozen_drop(s);
-    table_free(s->table);
-    s->table = table_new(s->config.mem, &s->grave_small);
-    kept_forget(s);
-    kept_release(s);
+    memtable_free(s->memtable);
+    s->memtable = memtable_new(s->config.mem, &s->grave_small);
+    read_cache_forget(s);
+    read_cache_release(s);
     s->kept.whole = root->gen == 0;
     s->may_be_dead = true;
     root_copy(&s->root, s->config.mem, root);

@@ -41,7 +41,7 @@
  *
  * Deadlines  nothing expires here; store_due() tells the leader what is due.
  * Memory     the overlay's bound is the core's (uncommitted bytes); the table's is the
- *            caller's: store_table_bytes() tells when a checkpoint is worth while.
+ *            caller's: store_memtable_bytes() tells when a checkpoint is worth while.
  * Owner    arguments are borrowed and copied, but for a value in a block, which is kept there;
  *            what find and walk give is good until the next call on the store that changes or
  *            renews it.  A value that lies in pieces in the engine is left out: store_read()
@@ -55,7 +55,7 @@ enum { STORE_EXPECTED = 16, STORE_KEY_INLINE = 400, STORE_PIECE_BYTES = 1 << 20 
 
 /* Memory that all stores of a server may use, and do, for data that are in the engine
  * already; and what they have no use for and did not give back yet. */
-struct store_kept {
+struct store_read_cache {
     uint64_t bytes_max, bytes, unused;
     uint64_t changed; /* what they hold beside that, and the engine has not got yet */
 };
@@ -69,9 +69,9 @@ struct store_config {
     struct group_id group;
     struct kv kv;
     struct mem *mem;
-    struct store_kept *kept; /* NULL: nothing is */
-    uint32_t part_keys;      /* of a checkpoint, written in one transaction; 0: all */
-    bool bug_part_is_whole;  /* a mutant of the simulator; false in the product */
+    struct store_read_cache *kept; /* NULL: nothing is */
+    uint32_t part_keys;     /* of a checkpoint, written in one transaction; 0: all */
+    bool bug_part_is_whole; /* a mutant of the simulator; false in the product */
     struct tree_bugs bugs;
 };
 
@@ -108,17 +108,17 @@ bool store_rest(struct store *s);
 /* Checks each numbered sentence of store_state.h that can be told from the state, and compares memory
  * with the engine; O(all). */
 void store_verify(const struct store *s);
-uint64_t store_kept_bytes(const struct store *s);
+uint64_t store_read_cache_bytes(const struct store *s);
 struct store_base store_base(const struct store *s);
 
 /* ---- state ---- */
 bool store_find(struct store *s, struct bytes key, struct item *out);
 /* These keys will be looked for soon: the processor fetches what memory has of all of them at once, in place of
  * waiting for one after the other.  store_expected() follows the last one; about STORE_EXPECTED are best. */
-void store_expect_effect(struct store *s, const struct effect *e);
+void store_prefetch_effect(struct store *s, const struct effect *e);
 /* With the argument behind the key and the last one, which may name an element. */
-void store_expect_command(struct store *s, struct bytes key, struct bytes next,
-                          struct bytes last);
+void store_prefetch_command(struct store *s, struct bytes key, struct bytes next,
+                            struct bytes last);
 void store_expected(struct store *s);
 /* Appends part of a value that find or walk left out, as those in pieces are. */
 void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
@@ -175,10 +175,10 @@ bool store_next_deadline(struct store *s, struct wall *at);
 uint64_t store_count_due(struct store *s, struct wall now, uint64_t most);
 
 /* ---- checkpoint ---- */
-uint64_t store_table_bytes(const struct store *s); /* without kept nodes */
+uint64_t store_memtable_bytes(const struct store *s); /* without kept nodes */
 /* Of these, what memory need not keep after a checkpoint: the elements of lists and streams, large ones of any
  * collection, and the marks of keys that are gone. */
-uint64_t store_fleeting_bytes(const struct store *s);
+uint64_t store_evict_first_bytes(const struct store *s);
 /* Freezes the table as of base (everything applied), unless one is frozen already. */
 void store_freeze(struct store *s, const struct store_base *base);
 bool store_is_frozen(const struct store *s);

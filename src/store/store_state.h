@@ -55,7 +55,7 @@ struct job {
     uint32_t gen;        /* the shard's when the job was made */
     uint32_t gen_spared; /* INSTALL: goes there, or 0; SWEEP: one is arriving there */
     uint32_t gen_new;    /* CHECKPOINT, INSTALL: where the data lie when it is done */
-    const struct table *frozen;
+    const struct memtable *frozen;
     uint64_t from, next; /* CHECKPOINT: places in it; next 0: the end was reached */
     uint32_t keys_max;   /* CHECKPOINT: 0: all */
     struct root before;  /* CHECKPOINT: while there is more to come */
@@ -140,8 +140,8 @@ struct store {
     struct key_place dead_at; /* of the last such one that was found; 0: none */
     enum { PAGES_UNKNOWN = 0, PAGES_NONE, PAGES_SOME } pages; /* of bundles */
 
-    struct table *table;
-    struct table *frozen;     /* NULL: none */
+    struct memtable *memtable;
+    struct memtable *frozen;  /* NULL: none */
     struct runs_walk near[2]; /* where the last walk over each of them began */
     struct root frozen_root;
     uint64_t frozen_next; /* keys in places before this one are written; 0: none */
@@ -165,7 +165,7 @@ struct store {
         struct spares spares; /* in `nodes`, behind what was passed */
         uint64_t used;        /* bytes of the nodes in it, with their large values; */
         uint64_t dead;        /* of those that were replaced */
-        uint64_t fleeting;    /* of such nodes, ... */
+        uint64_t evict_first; /* of such nodes, ... */
         uint64_t gone;        /* ... and of the marks among them */
         uint64_t displaced,
             displaced_last; /* of dead ones: while the frozen table had them; the one before */
@@ -264,25 +264,26 @@ struct node *committed_find(struct store *s, uint64_t place, struct bytes key,
 struct node *staged_find(const struct store *s, uint64_t place, struct bytes key,
                          bool *hidden);
 
-void grave_turn(struct store *s); /* gives back a little of what is not used */
+void grave_on_iteration(struct store *s); /* gives back a little of what is not used */
 
 /* ---- the memory of committed nodes: read_cache.c ---- */
-struct node *kept_put(struct store *s, const struct node *n); /* a copy that stays */
+struct node *read_cache_put(struct store *s,
+                            const struct node *n); /* a copy that stays */
 /* The engine's record of a key that was looked for, if there is room. */
-void kept_remember(struct store *s, uint64_t place, struct bytes key,
-                   const struct record *r);
-void kept_die(struct store *s, struct node *n); /* another has taken its place */
-void kept_turn(struct store *s,
-               uint32_t nodes);     /* so many have come: some others are tidied */
-void kept_written(struct store *s); /* the frozen table is gone */
-/* All of it, with the index.  The nodes are there until kept_release(). */
-void kept_forget(struct store *s);
-void kept_release(struct store *s);
+void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
+                         const struct record *r);
+void read_cache_die(struct store *s, struct node *n); /* another has taken its place */
+void read_cache_on_iteration(
+    struct store *s, uint32_t nodes);     /* so many have come: some others are tidied */
+void read_cache_written(struct store *s); /* the frozen table is gone */
+/* All of it, with the index.  The nodes are there until read_cache_release(). */
+void read_cache_forget(struct store *s);
+void read_cache_release(struct store *s);
 /* By what S9 says. */
-bool kept_is_changed(const struct store *s,
-                     const struct node *n); /* it is in the table */
-bool kept_is_being_written(const struct store *s,
-                           const struct node *n); /* in the frozen one */
+bool read_cache_is_changed(const struct store *s,
+                           const struct node *n); /* it is in the table */
+bool read_cache_is_being_written(const struct store *s,
+                                 const struct node *n); /* in the frozen one */
 
 void fills_free(struct store *s);    /* those that somebody waits for are filled */
 void due_reset(struct store *s);     /* begins anew: what is staged or all has changed */

@@ -52,11 +52,11 @@ static void verify_draft(const struct store *s)
 /* S7, S9 */
 static void verify_table(const struct store *s)
 {
-    for (uint32_t i = 0; i < s->table->n; i++) {
-        const struct node *n = table_node(s->table, i);
+    for (uint32_t i = 0; i < s->memtable->n; i++) {
+        const struct node *n = memtable_node(s->memtable, i);
         const uint64_t *entry = index_find(&s->index, n->place, node_key(n));
 
-        check(n->number == i && !n->dead && kept_is_changed(s, n));
+        check(n->number == i && !n->dead && read_cache_is_changed(s, n));
         check(entry != NULL && index_node(entry) == n);
     }
 }
@@ -64,13 +64,13 @@ static void verify_table(const struct store *s)
 static void verify_frozen(const struct store *s)
 {
     for (uint32_t i = 0; i < s->frozen->n; i++) {
-        const struct node *n = table_node(s->frozen, i);
+        const struct node *n = memtable_node(s->frozen, i);
         const uint64_t *entry = index_find(&s->index, n->place, node_key(n));
 
         check(node_change(n).v <= s->frozen_root.index.v);
         if (entry != NULL) check(node_change(index_node(entry)).v >= node_change(n).v);
         if (entry == NULL)
-            check(s->table->wiped); /* what is not written stays in memory */
+            check(s->memtable->wiped); /* what is not written stays in memory */
     }
 }
 
@@ -90,7 +90,7 @@ static void verify_spares(const struct store *s)
 static void verify_engine(const struct store *s)
 {
     const struct kv_ops *ops = s->config.kv.ops;
-    const bool wiped = s->table->wiped || (s->frozen != NULL && s->frozen->wiped);
+    const bool wiped = s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped);
     struct ekey from;
     struct bytes key, value;
     struct data_key at;

@@ -10,11 +10,11 @@ struct layer {
     bool live;
     uint64_t place;
     struct bytes suffix;
-    const struct node *node;   /* NULL in the engine's */
-    struct bytes record;       /* the engine's */
-    const struct table *table; /* NULL in the overlay's */
-    struct runs_walk order;    /* the table's */
-    struct omap_walk rest;     /* the overlay's */
+    const struct node *node;         /* NULL in the engine's */
+    struct bytes record;             /* the engine's */
+    const struct memtable *memtable; /* NULL in the overlay's */
+    struct runs_walk order;          /* the table's */
+    struct omap_walk rest;           /* the overlay's */
     uint8_t room[SUFFIX_MAX];
 };
 
@@ -54,8 +54,8 @@ static void advance(const struct merge *m, struct layer *l)
         show_record(m, l, any, key, record);
         return;
     }
-    if (l->table != NULL) {
-        show_node(l, table_walk_next(l->table, &l->order));
+    if (l->memtable != NULL) {
+        show_node(l, memtable_walk_next(l->memtable, &l->order));
         return;
     }
     uint64_t place;
@@ -71,22 +71,22 @@ static void add_overlay(struct merge *m, uint64_t from)
     void *chain;
 
     if (m->s->first_staged == NULL) return;
-    l->table = NULL;
+    l->memtable = NULL;
     l->rest = overlay_walk(&m->s->overlay, from);
     if (!omap_walk_next(&l->rest, &place, &chain)) return;
     show_node(l, chain);
     m->layers++;
 }
 
-static void add_table(struct merge *m, const struct table *table, uint64_t from,
+static void add_table(struct merge *m, const struct memtable *memtable, uint64_t from,
                       struct runs_walk *near)
 {
     struct layer *l = &m->layer[m->layers++];
 
-    l->table = table;
-    *near = table_walk_from(table, from, near);
+    l->memtable = memtable;
+    *near = memtable_walk_from(memtable, from, near);
     l->order = *near;
-    show_node(l, table_walk_next(table, &l->order));
+    show_node(l, memtable_walk_next(memtable, &l->order));
 }
 
 static void add_engine(struct merge *m, uint64_t from)
@@ -112,9 +112,9 @@ static void merge_from(struct merge *m, struct store *s, uint64_t from)
     m->layers = 0;
     add_overlay(m, from);
     if (s->wipes > 0 && !system) return;
-    table_order(s->table);
-    add_table(m, s->table, from, &s->near[0]);
-    if (s->table->wiped && !system) return;
+    memtable_order(s->memtable);
+    add_table(m, s->memtable, from, &s->near[0]);
+    if (s->memtable->wiped && !system) return;
     if (s->frozen != NULL) {
         add_table(m, s->frozen, from, &s->near[1]);
         if (s->frozen->wiped && !system) return;

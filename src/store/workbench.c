@@ -83,12 +83,12 @@ static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct
 }
 
 /* A key that the command does not name was not brought here. */
-static enum outcome view_touch(void *ctx, struct bytes key, bool writes)
+static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
 {
     (void)ctx;
     (void)key;
     (void)writes;
-    return OUTCOME_CROSSSLOT;
+    return ERROR_CROSSSLOT;
 }
 
 void workbench_run(struct workbench *w, const struct command *command,

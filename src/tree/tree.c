@@ -131,7 +131,7 @@ static inline struct tree_way *way_expected(struct tree_finger *f, uint64_t head
                         (sizeof f->expected / sizeof *f->expected)];
 }
 
-uint64_t tree_expect(const struct tree *t, struct bytes key)
+uint64_t tree_prefetch(const struct tree *t, struct bytes key)
 {
     struct tree_way *way = way_expected(t->pages->finger, head_of(key));
 

@@ -87,7 +87,7 @@ MUST_USE bool tree_is_sound(struct bytes stored);
 bool tree_find(const struct tree *t, struct bytes key, struct element *out);
 /* The key will be sought soon; its first eight bytes will do.  Returns the number of its page, which is not read;
  * 0: the root. */
-uint64_t tree_expect(const struct tree *t, struct bytes key);
+uint64_t tree_prefetch(const struct tree *t, struct bytes key);
 uint64_t tree_rank(const struct tree *t, struct bytes key); /* elements before it */
 
 /* False: there was no such element before. */

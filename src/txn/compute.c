@@ -53,7 +53,7 @@ static bool copy_in(struct workbench *w, struct bytes key, struct bytes dump,
         out->out->len = start;
         if (workbench_effects(w) <= ELEMENTS_MAX) return true;
     }
-    reply_error(out, outcome_row(OUTCOME_TXN_LARGE)->text);
+    reply_error(out, error_row(ERROR_TXN_LARGE)->text);
     return false;
 }
 
@@ -98,7 +98,7 @@ static void copy_out(struct plan *p, struct workbench *w, struct bytes key,
                   &(struct reply){&dump, 2});
     struct cursor in = cursor_of(buf_bytes(&dump));
     if (dump.at[0] == '-')
-        p->failure = OUTCOME_FULL_MEMORY;
+        p->failure = ERROR_FULL_MEMORY;
     else if (reply_read_bulk(&in, &value))
         move_put(p, key, value, until);
     else
@@ -122,8 +122,8 @@ void compute_plan_store(struct plan *p, const struct plan_call *call, struct rep
         struct workbench *w = run_on_copies(p, call, dumps, told);
         if (told->out->at[0] != '-') copy_out(p, w, call->args[to], until);
         /* Redis would have stored it, so the rest of an EXEC counts on that. */
-        if (outcome_is_reply(OUTCOME_TXN_LARGE, buf_bytes(told->out)))
-            p->failure = OUTCOME_TXN_LARGE;
+        if (error_is_reply(ERROR_TXN_LARGE, buf_bytes(told->out)))
+            p->failure = ERROR_TXN_LARGE;
         workbench_free(w);
     }
     mem_free(p->server->mem, dumps, call->n_args * sizeof *dumps);

@@ -64,23 +64,23 @@ static uint64_t all_bits(const struct txn *txn)
 
 /* ---- what was heard ---- */
 
-static void settle_here(struct server *s, struct slot *slot, const struct txn_id *id,
+static void settle_here(struct server *s, struct group_state *gs, const struct txn_id *id,
                         enum txn_end end)
 {
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
-    if (shard_settle(slot->shard, id, end, &gate) != SHARD_TAKEN) return;
-    slot_touch(s, slot);
+    if (shard_settle(gs->shard, id, end, &condition) != SHARD_TAKEN) return;
+    group_state_touch(s, gs);
 }
 
-static void heard(struct server *s, struct slot *slot, const struct txn_id *id,
+static void heard(struct server *s, struct group_state *gs, const struct txn_id *id,
                   struct group_id from, enum txn_state state)
 {
-    struct txn_open *o = shard_open(slot->shard, id);
+    struct txn_open *o = shard_open(gs->shard, id);
 
     if (o == NULL) return;
     if (o->state == TXN_PREPARED && state != TXN_PREPARED) {
-        settle_here(s, slot, id, state == TXN_DONE ? TXN_COMMITS : TXN_ENDS);
+        settle_here(s, gs, id, state == TXN_DONE ? TXN_COMMITS : TXN_ENDS);
         return;
     }
     if (o->state == TXN_DONE && state == TXN_PREPARED) {
@@ -89,19 +89,19 @@ static void heard(struct server *s, struct slot *slot, const struct txn_id *id,
     }
     o->heard |= bit_of(&o->txn, from);
     if (o->state == TXN_PREPARED && o->heard == all_bits(&o->txn))
-        settle_here(s, slot, id, TXN_COMMITS);
+        settle_here(s, gs, id, TXN_COMMITS);
 }
 
-static void forget(struct server *s, struct slot *slot)
+static void forget(struct server *s, struct group_state *gs)
 {
     struct txn_id *ids = mem_alloc(s->mem, ASKS_MAX * sizeof *ids);
     const struct txn_open *o;
     uint64_t at = 0;
     uint32_t n = 0;
 
-    while (n < ASKS_MAX && (o = shard_open_next(slot->shard, &at)) != NULL)
+    while (n < ASKS_MAX && (o = shard_open_next(gs->shard, &at)) != NULL)
         if (o->state == TXN_DONE && o->heard == all_bits(&o->txn)) ids[n++] = o->txn.id;
-    if (n > 0 && shard_forget(slot->shard, ids, n) == SHARD_TAKEN) slot_touch(s, slot);
+    if (n > 0 && shard_forget(gs->shard, ids, n) == SHARD_TAKEN) group_state_touch(s, gs);
     mem_free(s->mem, ids, ASKS_MAX * sizeof *ids);
 }
 
@@ -114,22 +114,22 @@ static bool are_states(struct bytes reply, uint32_t n)
 }
 
 static void asks_done(struct server *s, struct request *r,
-                      const struct forward_reply *reply, enum outcome o)
+                      const struct forward_reply *reply, enum error_code o)
 {
     struct asks *asks = r->ctx;
-    struct slot *slot = server_slot(s, asks->from);
+    struct group_state *gs = server_group_state(s, asks->from);
 
-    if (o == OUTCOME_NONE && slot_leads(slot) && are_states(reply->bytes, asks->n)) {
+    if (o == ERROR_NONE && group_state_leads(gs) && are_states(reply->bytes, asks->n)) {
         for (uint32_t i = 0; i < asks->n; i++)
-            heard(s, slot, &asks->ids[i], asks->to, (enum txn_state)reply->bytes.at[i]);
-        forget(s, slot);
+            heard(s, gs, &asks->ids[i], asks->to, (enum txn_state)reply->bytes.at[i]);
+        forget(s, gs);
     }
     mem_free(s->mem, asks, sizeof *asks + asks->n * sizeof *asks->ids);
 }
 
 /* ---- asking ---- */
 
-static void ask(struct server *s, struct slot *slot, struct group_id to,
+static void ask(struct server *s, struct group_state *gs, struct group_id to,
                 const struct txn_id *ids, uint32_t n)
 {
     struct asks *asks = mem_alloc(s->mem, sizeof *asks + n * sizeof *asks->ids);
@@ -138,10 +138,10 @@ static void ask(struct server *s, struct slot *slot, struct group_id to,
     struct request *r = request_new(s, FORWARD_TELL, to, 2);
     const struct forward f = {.kind = FORWARD_TELL, .resp = 2, .n_commands = 1};
 
-    *asks = (struct asks){.from = slot->group, .to = to, .n = n};
+    *asks = (struct asks){.from = gs->group, .to = to, .n = n};
     buf_reserve(&text, (size_t)n * TXN_ASK_BYTES);
     for (uint32_t i = 0; i < n; i++) {
-        struct txn_open *o = shard_open(slot->shard, &ids[i]);
+        struct txn_open *o = shard_open(gs->shard, &ids[i]);
         args[i] = (struct bytes){text.at + text.len, TXN_ASK_BYTES};
         txn_encode(&text, &(struct txn){.id = ids[i]});
         buf_put_u8(&text, o->state == TXN_PREPARED);
@@ -172,13 +172,13 @@ static bool is_missing(const struct txn_open *o, struct group_id group)
 }
 
 /* Those of them that lack an answer of this shard, first. */
-static uint32_t pick(const struct slot *slot, struct group_id group, struct txn_id *ids,
-                     uint32_t n)
+static uint32_t pick(const struct group_state *gs, struct group_id group,
+                     struct txn_id *ids, uint32_t n)
 {
     uint32_t picked = 0;
 
     for (uint32_t i = 0; i < n; i++) {
-        const struct txn_open *o = shard_open(slot->shard, &ids[i]);
+        const struct txn_open *o = shard_open(gs->shard, &ids[i]);
         if (o == NULL || !is_missing(o, group)) continue;
         const struct txn_id id = ids[i];
         ids[i] = ids[picked];
@@ -187,41 +187,42 @@ static uint32_t pick(const struct slot *slot, struct group_id group, struct txn_
     return picked;
 }
 
-static void ask_about(struct server *s, struct slot *slot, struct txn_id *ids, uint32_t n)
+static void ask_about(struct server *s, struct group_state *gs, struct txn_id *ids,
+                      uint32_t n)
 {
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct group_id group = s->meta.shards[i]->group;
-        const uint32_t picked = pick(slot, group, ids, n);
-        if (picked > 0) ask(s, slot, group, ids, picked);
+        const uint32_t picked = pick(gs, group, ids, n);
+        if (picked > 0) ask(s, gs, group, ids, picked);
     }
 }
 
 /* Our own word, and that of shards that are gone, need no question. */
-static void hear_known(struct server *s, struct slot *slot, const struct txn_id *id)
+static void hear_known(struct server *s, struct group_state *gs, const struct txn_id *id)
 {
-    const struct txn_open *o = shard_open(slot->shard, id);
+    const struct txn_open *o = shard_open(gs->shard, id);
     const struct txn txn = o->txn;
 
-    heard(s, slot, id, slot->group, o->state); /* it may be the only one */
+    heard(s, gs, id, gs->group, o->state); /* it may be the only one */
     for (uint32_t i = 0; i < txn.n_groups; i++)
-        if (is_gone(s, txn.groups[i])) heard(s, slot, id, txn.groups[i], TXN_NOTHING);
+        if (is_gone(s, txn.groups[i])) heard(s, gs, id, txn.groups[i], TXN_NOTHING);
 }
 
-void doubt_sweep(struct server *s, struct slot *slot)
+void doubt_sweep(struct server *s, struct group_state *gs)
 {
     uint32_t prepared, n = 0;
     uint64_t at = 0;
     const struct txn_open *o;
 
-    if (!slot_leads(slot) || shard_n_open(slot->shard, &prepared) == 0) return;
-    const struct log_index committed = shard_status(slot->shard).commit;
+    if (!group_state_leads(gs) || shard_n_open(gs->shard, &prepared) == 0) return;
+    const struct log_index committed = shard_status(gs->shard).commit;
     struct txn_id *ids = mem_alloc(s->mem, ASKS_MAX * sizeof *ids);
-    while (n < ASKS_MAX && (o = shard_open_next(slot->shard, &at)) != NULL)
+    while (n < ASKS_MAX && (o = shard_open_next(gs->shard, &at)) != NULL)
         if (o->change.v <= committed.v && is_due(s, o)) ids[n++] = o->txn.id;
     for (uint32_t i = 0; i < n; i++)
-        hear_known(s, slot, &ids[i]);
-    ask_about(s, slot, ids, n);
-    if (n > 0) forget(s, slot);
+        hear_known(s, gs, &ids[i]);
+    ask_about(s, gs, ids, n);
+    if (n > 0) forget(s, gs);
     mem_free(s->mem, ids, ASKS_MAX * sizeof *ids);
 }
 
@@ -250,15 +251,15 @@ struct doubts doubts_look(const struct server *s)
     struct doubts d = {0};
 
     for (uint32_t i = 0; i < s->n_slots; i++) {
-        const struct slot *slot = s->all_slots[i];
+        const struct group_state *gs = s->all_groups[i];
         const struct txn_open *o;
         uint32_t prepared = 0;
         uint64_t at = 0;
-        if (slot_leads(slot)) (void)shard_n_open(slot->shard, &prepared);
+        if (group_state_leads(gs)) (void)shard_n_open(gs->shard, &prepared);
         d.prepared += prepared;
-        while (prepared > 0 && (o = shard_open_next(slot->shard, &at)) != NULL)
+        while (prepared > 0 && (o = shard_open_next(gs->shard, &at)) != NULL)
             if (o->state == TXN_PREPARED && s->now.ns >= o->since.ns + LATE_MS * MS_NS)
-                note_late(&d, o, slot->group);
+                note_late(&d, o, gs->group);
     }
     return d;
 }

@@ -95,10 +95,10 @@ static void move(struct plan *p, enum command_id id, struct bytes key,
     if (moves && id != COMMAND_COPY) plan_put(p, PLAN_ARGS(BYTES_OF("DEL"), key));
 
     /* Redis would have moved it, so the rest of an EXEC counts on that. */
-    if (outcome_is_reply(OUTCOME_TXN_LARGE, dump)) p->failure = OUTCOME_TXN_LARGE;
+    if (error_is_reply(ERROR_TXN_LARGE, dump)) p->failure = ERROR_TXN_LARGE;
     if (plan_tells_error(told, dump)) return;
     if (!found && (id == COMMAND_RENAME || id == COMMAND_RENAMENX))
-        reply_error(told, outcome_row(OUTCOME_NO_SUCH_KEY)->text);
+        reply_error(told, error_row(ERROR_NO_SUCH_KEY)->text);
     else if (id == COMMAND_RENAME)
         reply_ok(told);
     else
@@ -109,13 +109,13 @@ void move_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     const enum command_id id = call->command->id;
     struct destination to = {p->database, call->args[2], id == COMMAND_RENAME};
-    enum outcome wrong = OUTCOME_NONE;
+    enum error_code wrong = ERROR_NONE;
 
     if (id == COMMAND_COPY || id == COMMAND_MOVE)
         wrong = destination_read(call->command, call->args, call->n_args, p->database,
                                  &to);
-    if (wrong != OUTCOME_NONE)
-        reply_error(told, outcome_row(wrong)->text);
+    if (wrong != ERROR_NONE)
+        reply_error(told, error_row(wrong)->text);
     else if (id == COMMAND_MSETNX)
         set_all_new(p, call->args, call->n_args, told);
     else

@@ -23,10 +23,10 @@ enum joining {
     JOIN_COMPUTED, /* they are the values to run it on */
 };
 
-struct plan *plan_new(struct server *s, const struct asker *c, bool exec)
+struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
 {
     struct plan *p = mem_zero(s->mem, sizeof *p);
-    const struct bytes once = asker_once(c);
+    const struct bytes dedup = client_ctx_dedup(c);
 
     p->server = s;
     p->resp = c->resp;
@@ -35,10 +35,10 @@ struct plan *plan_new(struct server *s, const struct asker *c, bool exec)
     p->watches = buf_new(s->mem);
     p->watched_in = buf_new(s->mem);
     p->commands = buf_new(s->mem);
-    p->once = buf_new(s->mem);
+    p->dedup = buf_new(s->mem);
     p->joins = buf_new(s->mem);
     p->rests = buf_new(s->mem);
-    buf_put(&p->once, once.at, once.len);
+    buf_put(&p->dedup, dedup.at, dedup.len);
     return p;
 }
 
@@ -62,7 +62,7 @@ void plan_free(struct plan *p)
     buf_free(&p->watches);
     buf_free(&p->watched_in);
     buf_free(&p->commands);
-    buf_free(&p->once);
+    buf_free(&p->dedup);
     mem_free(p->server->mem, p, sizeof *p);
 }
 
@@ -74,14 +74,14 @@ static struct plan_part *part_of(struct plan *p, struct bytes key)
     const struct meta_shard *shard = meta_route(&p->server->meta, p->database, key);
     uint32_t i = 0;
 
-    if (shard == NULL) p->failure = OUTCOME_NOLEADER; /* the meta view is not here yet */
-    if (key.len > KEY_MAX) p->failure = OUTCOME_KEY_LONG;
-    if (p->failure != OUTCOME_NONE) return NULL;
+    if (shard == NULL) p->failure = ERROR_NOLEADER; /* the meta view is not here yet */
+    if (key.len > KEY_MAX) p->failure = ERROR_KEY_LONG;
+    if (p->failure != ERROR_NONE) return NULL;
     while (i < p->n_parts && p->parts[i].group.v != shard->group.v)
         i++;
     if (i < p->n_parts) return &p->parts[i];
     if (i == TXN_GROUPS_MAX) {
-        p->failure = OUTCOME_TXN_SHARDS;
+        p->failure = ERROR_TXN_SHARDS;
         return NULL;
     }
     p->parts[p->n_parts++] = (struct plan_part){
@@ -210,18 +210,18 @@ static void put_planned(struct plan *p, enum joining how, plan_fn *planner,
 
 static void plan_select(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    const enum outcome o = database_read(call->args[1], &p->database);
+    const enum error_code o = database_read(call->args[1], &p->database);
 
-    if (o == OUTCOME_NONE)
+    if (o == ERROR_NONE)
         reply_ok(told);
     else
-        reply_error(told, outcome_row(o)->text);
+        reply_error(told, error_row(o)->text);
 }
 
 static void plan_odd(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     (void)p;
-    reply_errorf(told, outcome_row(OUTCOME_ARITY)->text, call->command->name);
+    reply_errorf(told, error_row(ERROR_ARITY)->text, call->command->name);
 }
 
 /* NOT: key by key it would not be the same. */
@@ -259,18 +259,18 @@ static void key_by_key(struct plan *p, const struct command *c, const struct byt
 static void plan_command(struct plan *p, const struct plan_call *call)
 {
     const struct command *c = call->command;
-    struct slot *slot;
+    struct group_state *gs;
     const struct meta_keyspace *keyspace;
-    enum outcome o;
+    enum error_code o;
 
     p->origin = c;
     if (c->id == COMMAND_SELECT) {
         put_planned(p, JOIN_TOLD, plan_select, call);
-    } else if (request_route(p->server, p->database, c, call->args, call->n_args, &slot,
+    } else if (request_route(p->server, p->database, c, call->args, call->n_args, &gs,
                              &keyspace, &o)) {
         put_join(p, JOIN_ONE, 1);
         plan_put(p, call->args, call->n_args);
-    } else if (o != OUTCOME_CROSSSLOT || !plan_splits(c)) {
+    } else if (o != ERROR_CROSSSLOT || !plan_splits(c)) {
         p->failure = o;
     } else if (c->step == 2 && call->n_args % 2 == 0) {
         put_planned(p, JOIN_TOLD, plan_odd, call);
@@ -301,35 +301,35 @@ static struct plan_call next_call(struct forward *f, struct buf *room)
     return (struct plan_call){command_find(args, n, &container), args, n};
 }
 
-enum outcome plan_watch(struct plan *p, const struct forward_watch *watch)
+enum error_code plan_watch(struct plan *p, const struct forward_watch *watch)
 {
     struct plan_part *part = part_of(p, watch->key);
 
     if (part == NULL) return p->failure;
     forward_put_watch(&part->watches, watch);
     part->n_watches++;
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* Tells what forbids it, and where its client has been.  EXEC has ended the client's watches, but in their
- * shards it is still in a session (asker_in_session()). */
-static enum outcome look_over(struct plan *p, const struct asker *c)
+ * shards it is still in a session (client_ctx_in_session()). */
+static enum error_code look_over(struct plan *p, const struct client_ctx *c)
 {
     const struct meta *m = &p->server->meta;
 
-    if (p->failure != OUTCOME_NONE) return p->failure;
-    if (p->locks) return OUTCOME_TXN_LOCK;
+    if (p->failure != ERROR_NONE) return p->failure;
+    if (p->locks) return ERROR_TXN_LOCK;
     for (uint32_t i = 0; i < p->n_parts; i++) {
         struct plan_part *part = &p->parts[i];
-        if (meta_has_sites(m, meta_shard(m, part->group))) return OUTCOME_TXN_MODE;
-        if (part->n_commands >= FORWARD_COMMANDS_MAX) return OUTCOME_TXN_LONG;
-        part->position = part->n_watches > 0 ? asker_position(c, part->group)
-                                             : asker_must_see(c, part->group);
+        if (meta_has_sites(m, meta_shard(m, part->group))) return ERROR_TXN_MODE;
+        if (part->n_commands >= FORWARD_COMMANDS_MAX) return ERROR_TXN_LONG;
+        part->position = part->n_watches > 0 ? client_ctx_position(c, part->group)
+                                             : client_ctx_must_see(c, part->group);
     }
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
-enum outcome plan_make(struct plan *p, const struct asker *c)
+enum error_code plan_make(struct plan *p, const struct client_ctx *c)
 {
     struct forward f = {.watches = cursor_of(buf_bytes(&p->watches)),
                         .commands = cursor_of(buf_bytes(&p->commands))};
@@ -338,14 +338,14 @@ enum outcome plan_make(struct plan *p, const struct asker *c)
     p->rests = buf_new(p->server->mem);
     p->learned = cursor_of(buf_bytes(&learned));
     unmake(p);
-    for (uint32_t i = 0; p->failure == OUTCOME_NONE && i < p->n_watches; i++) {
+    for (uint32_t i = 0; p->failure == ERROR_NONE && i < p->n_watches; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
         p->database = p->watched_in.at[i];
         p->failure = plan_watch(p, &w);
     }
     p->database = c->database;
-    for (uint32_t i = 0; p->failure == OUTCOME_NONE && i < p->n_commands; i++) {
+    for (uint32_t i = 0; p->failure == ERROR_NONE && i < p->n_commands; i++) {
         const struct plan_call call = next_call(&f, &room);
         plan_command(p, &call);
     }
@@ -359,7 +359,7 @@ uint64_t plan_hash(const struct plan *p)
 {
     const uint64_t how = (uint64_t)p->resp << 1 | p->exec;
 
-    return p->once.len == 0 ? 0 : hash64_seed(buf_bytes(&p->commands), how);
+    return p->dedup.len == 0 ? 0 : hash64_seed(buf_bytes(&p->commands), how);
 }
 
 /* ---- replies that it rests on ---- */
@@ -395,7 +395,7 @@ bool plan_learn(struct plan *p, uint32_t part, struct bytes replies)
             next++;
         if (own && next == number + 1) {
             if ((whose & REST_REQUIRED) != 0 && found.at[0] == '-')
-                p->failure = OUTCOME_TXN_TARGET;
+                p->failure = ERROR_TXN_TARGET;
             news |= !bytes_equal(found, reply);
             reply = found;
         }

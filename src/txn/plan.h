@@ -3,7 +3,7 @@
  *
  *     struct plan *p = plan_new(s, asker, exec);
  *     what the client asks for into p->commands and p->watches
- *     enum outcome o = plan_make(p, asker);
+ *     enum error_code o = plan_make(p, asker);
  *     transact(s, asker, p);                                         transact.h
  *
  * A command whose keys lie apart is done key by key where that is the same (MGET, MSET, DEL ...), and
@@ -42,13 +42,13 @@ struct plan {
     uint32_t n_watches, n_commands;
     struct buf watched_in; /* u8 database of each watch */
     uint64_t routed;       /* version of the meta view by which the watches were */
-    struct buf once;       /* id of CLIENT REQUEST; empty: none */
+    struct buf dedup;      /* id of CLIENT REQUEST; empty: none */
     /* The earliest expiry time of a key or hash field that any try has moved; 0: none. */
     struct wall first_expiry;
 
     /* ---- made of these ---- */
-    enum outcome failure; /* why there can be no such transaction */
-    uint64_t made;        /* by this version of the meta view */
+    enum error_code failure; /* why there can be no such transaction */
+    uint64_t made;           /* by this version of the meta view */
     uint8_t database; /* of the key that is put next; in the end, behind all SELECTs */
     bool writes;
     bool locks;   /* LOCK RENEW or RELEASE: their leases take no trial back */
@@ -63,12 +63,12 @@ struct plan {
     struct buf joins;
 };
 
-struct plan *plan_new(struct server *s, const struct asker *c, bool exec);
+struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec);
 void plan_free(struct plan *p);
 /* NONE, or why there can be no such transaction. */
-MUST_USE enum outcome plan_make(struct plan *p, const struct asker *c);
+MUST_USE enum error_code plan_make(struct plan *p, const struct client_ctx *c);
 /* One key more, without making the rest. */
-MUST_USE enum outcome plan_watch(struct plan *p, const struct forward_watch *watch);
+MUST_USE enum error_code plan_watch(struct plan *p, const struct forward_watch *watch);
 /* Whether a command can be planned whose keys lie apart. */
 bool plan_splits(const struct command *command);
 /* Of the client's own commands; 0: they have no id. */

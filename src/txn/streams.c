@@ -66,7 +66,7 @@ void streams_plan(struct plan *p, const struct plan_call *call, struct reply *to
 
     (void)told;
     if (!p->exec && value_of(call->args, keys, "block") != 0)
-        p->failure = OUTCOME_CROSSSLOT; /* a transaction never waits */
+        p->failure = ERROR_CROSSSLOT; /* a transaction never waits */
     memcpy(one, call->args, keys * sizeof *one);
     for (uint32_t i = 0; i < n; i++) {
         one[keys] = call->args[keys + i];

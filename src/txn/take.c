@@ -105,7 +105,7 @@ void take_plan(struct plan *p, const struct plan_call *call, struct reply *told)
     workbench_free(w);
     if (told->out->at[0] == '-') return;
     if ((call->command->flags & CF_BLOCKING) && !p->exec)
-        p->failure = OUTCOME_CROSSSLOT; /* a transaction never waits */
+        p->failure = ERROR_CROSSSLOT; /* a transaction never waits */
     else
         planner_of(call->command)(p, call, told);
 }

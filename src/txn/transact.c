@@ -18,7 +18,7 @@ struct call {
     bool sent;
     struct request *request; /* under way */
     struct term term;        /* PREPARE: the one that it names */
-    enum outcome outcome;
+    enum error_code outcome;
     struct buf reply;
     struct shard_position position;
 };
@@ -66,24 +66,24 @@ static void round_free(struct server *s, struct round *c)
 
 static bool said_yes(const struct call *c)
 {
-    return c->request == NULL && c->outcome == OUTCOME_NONE && c->reply.len > 0 &&
+    return c->request == NULL && c->outcome == ERROR_NONE && c->reply.len > 0 &&
            c->reply.at[0] == TXN_YES;
 }
 
 /* Its part of a request that was carried out before. */
 static bool said_known(const struct call *c)
 {
-    return c->outcome == OUTCOME_NONE && c->reply.len > 0 && c->reply.at[0] == TXN_KNOWN;
+    return c->outcome == ERROR_NONE && c->reply.len > 0 && c->reply.at[0] == TXN_KNOWN;
 }
 
 static bool is_silent(const struct call *c)
 {
     const struct bytes reply = buf_bytes(&c->reply);
 
-    if (c->outcome != OUTCOME_NONE)
-        return c->outcome == OUTCOME_UNCERTAIN || c->outcome == OUTCOME_UNCERTAIN_LATE;
-    return outcome_is_reply(OUTCOME_UNCERTAIN, reply) ||
-           outcome_is_reply(OUTCOME_UNCERTAIN_LATE, reply);
+    if (c->outcome != ERROR_NONE)
+        return c->outcome == ERROR_UNCERTAIN || c->outcome == ERROR_UNCERTAIN_LATE;
+    return error_is_reply(ERROR_UNCERTAIN, reply) ||
+           error_is_reply(ERROR_UNCERTAIN_LATE, reply);
 }
 
 /* X2.  One that was silent may have prepared it all the same. */
@@ -99,7 +99,7 @@ static void tell(struct server *s, const struct round *c, const struct call *cal
 }
 
 static void call_done(struct server *s, struct request *r,
-                      const struct forward_reply *reply, enum outcome o)
+                      const struct forward_reply *reply, enum error_code o)
 {
     struct round *c = r->ctx;
     uint32_t i = 0;
@@ -109,7 +109,7 @@ static void call_done(struct server *s, struct request *r,
     struct call *call = &c->of[i];
     call->request = NULL;
     call->outcome = o;
-    if (o == OUTCOME_NONE) {
+    if (o == ERROR_NONE) {
         buf_put(&call->reply, reply->bytes.at, reply->bytes.len);
         call->position = position_in(&reply->position);
     }
@@ -139,11 +139,11 @@ struct transaction {
     struct plan *plan;
     struct round *round;      /* of this try; NULL: it has not begun */
     bool in_turn;             /* it asks one after the other, and waits for claims */
-    struct slot *busy;        /* where it was refused for claims; or NULL */
+    struct group_state *busy; /* where it was refused for claims; or NULL */
     struct group_id restless; /* from which the plan has learned last; or 0 */
     uint32_t reads;           /* tries without claims */
     uint32_t doubled;         /* how often the pause before the next try was */
-    enum outcome last;        /* why the last try came to nothing */
+    enum error_code last;     /* why the last try came to nothing */
     struct instant begins, ends;
     struct wall wall; /* when it began: times to live are the same in each try */
     bool unstable; /* a reply that the plan rests on has differed from the expected one */
@@ -236,8 +236,8 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
         .resp = x->plan->resp,
         .n_watches = part->n_watches + (prepares ? 0 : part->n_keys),
         .n_commands = part->n_commands + prepares,
-        .once = x->plan->writes || x->plan->unknown ? buf_bytes(&x->plan->once)
-                                                    : (struct bytes){NULL, 0},
+        .dedup = x->plan->writes || x->plan->unknown ? buf_bytes(&x->plan->dedup)
+                                                     : (struct bytes){NULL, 0},
     };
 
     forward_encode(&r->body, &f);
@@ -269,7 +269,7 @@ static bool know_terms(struct server *s, struct transaction *x, struct round *c)
     for (uint32_t i = 0; i < c->txn.n_groups; i++) {
         if (request_term(s, c->txn.groups[i], &c->of[i].term)) continue;
         request_ask_leader(s, c->txn.groups[i]);
-        if (outage_lasts(s, server_slot(s, c->txn.groups[i]))) x->ends = s->now;
+        if (outage_lasts(s, server_group_state(s, c->txn.groups[i]))) x->ends = s->now;
         return false;
     }
     return true;
@@ -338,7 +338,7 @@ static bool is_good(const struct round *c, const struct call *call)
 {
     const struct buf *reply = &call->reply;
 
-    if (call->outcome != OUTCOME_NONE) return false;
+    if (call->outcome != ERROR_NONE) return false;
     if (c->kind == FORWARD_PREPARE) return said_yes(call) || said_known(call);
     if (c->kind == FORWARD_EXEC)
         return reply->len > 1 && reply->at[0] == '*' && reply->at[1] != '-';
@@ -362,11 +362,11 @@ static enum verdict look(const struct round *c, const struct call **no)
 
 static void note_positions(const struct transaction *x)
 {
-    struct asker *asker = x->task.answer->asker;
+    struct client_ctx *client_ctx = x->task.answer->client_ctx;
     const struct round *c = x->round;
 
-    for (uint32_t i = 0; asker != NULL && i < c->txn.n_groups; i++)
-        asker_note(asker, c->txn.groups[i], c->of[i].position, x->plan->writes);
+    for (uint32_t i = 0; client_ctx != NULL && i < c->txn.n_groups; i++)
+        client_ctx_note(client_ctx, c->txn.groups[i], c->of[i].position, x->plan->writes);
 }
 
 /* Bytes of the reply to LOOK before what an EXEC replies. */
@@ -392,14 +392,15 @@ static struct bytes replies_of(const struct transaction *x, uint32_t i)
 /* The plan has learned something. */
 static bool goes_on(struct server *s, struct transaction *x)
 {
-    const struct asker *asker = x->task.answer->asker;
+    const struct client_ctx *client_ctx = x->task.answer->client_ctx;
 
     round_leave(s, x->round, TXN_ENDS);
     x->round = NULL;
-    x->last = OUTCOME_TXNABORT;
+    x->last = ERROR_TXNABORT;
     task_pause(s, s->now);
-    const enum outcome o = asker == NULL ? OUTCOME_TXNABORT : plan_make(x->plan, asker);
-    return o != OUTCOME_NONE && task_fail(&x->task, o);
+    const enum error_code o = client_ctx == NULL ? ERROR_TXNABORT
+                                                 : plan_make(x->plan, client_ctx);
+    return o != ERROR_NONE && task_fail(&x->task, o);
 }
 
 /* Some shards have forgotten the request, which was carried out: there is no answer any more. */
@@ -444,7 +445,7 @@ static bool answer(struct server *s, struct transaction *x)
     if (is_known_in_part(c)) {
         x->round = NULL;
         round_leave(s, c, TXN_ENDS);
-        return task_fail(&x->task, OUTCOME_REQUEST_DONE);
+        return task_fail(&x->task, ERROR_REQUEST_DONE);
     }
 
     for (uint32_t i = 0; i < c->txn.n_groups; i++) {
@@ -455,8 +456,8 @@ static bool answer(struct server *s, struct transaction *x)
     const bool joined = plan_join(x->plan, replies, &x->task.answer->bytes);
     check(joined); /* our own reply, from a server that knows this kind of request */
     note_positions(x);
-    if (x->task.answer->asker != NULL)
-        x->task.answer->asker->database = x->plan->database;
+    if (x->task.answer->client_ctx != NULL)
+        x->task.answer->client_ctx->database = x->plan->database;
     publish(s, x);
     s->stats.transactions += c->kind == FORWARD_PREPARE;
     for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->txn.n_groups; i++)
@@ -468,19 +469,19 @@ static bool answer(struct server *s, struct transaction *x)
 
 /* ---- no ---- */
 
-static bool again(struct server *s, struct transaction *x, enum outcome why)
+static bool again(struct server *s, struct transaction *x, enum error_code why)
 {
     round_leave(s, x->round, TXN_ENDS);
     x->round = NULL;
     x->last = why;
-    s->stats.transaction_conflicts += why == OUTCOME_TXNABORT;
+    s->stats.transaction_conflicts += why == ERROR_TXNABORT;
     x->begins.ns = s->now.ns + (PAUSE_MS * MS_NS << x->doubled);
     if (x->doubled < DOUBLED_MAX) x->doubled++;
     task_pause(s, x->begins);
     return false;
 }
 
-static bool end(struct server *s, struct transaction *x, enum outcome o)
+static bool end(struct server *s, struct transaction *x, enum error_code o)
 {
     round_leave(s, x->round, TXN_ENDS);
     x->round = NULL;
@@ -497,13 +498,13 @@ static bool is_changed(struct server *s, struct transaction *x)
 
 static bool is_passing(const struct call *no)
 {
-    static const enum outcome passing[] = {OUTCOME_NOLEADER, OUTCOME_CLOSED,
-                                           OUTCOME_CLAIMED, OUTCOME_NOQUORUM};
+    static const enum error_code passing[] = {ERROR_NOLEADER, ERROR_CLOSED, ERROR_CLAIMED,
+                                              ERROR_NOQUORUM};
     const struct bytes reply = buf_bytes(&no->reply);
 
     for (size_t i = 0; i < sizeof passing / sizeof *passing; i++)
         if (no->outcome == passing[i] ||
-            (no->outcome == OUTCOME_NONE && outcome_is_reply(passing[i], reply)))
+            (no->outcome == ERROR_NONE && error_is_reply(passing[i], reply)))
             return true;
     return false;
 }
@@ -512,7 +513,7 @@ static bool is_passing(const struct call *no)
 static void note_busy(struct server *s, struct transaction *x, struct group_id group)
 {
     x->in_turn = true;
-    x->busy = server_slot(s, group);
+    x->busy = server_group_state(s, group);
     x->busy->route->n_refused++;
 }
 
@@ -528,12 +529,12 @@ static void learn_others(struct transaction *x)
 static bool refused(struct server *s, struct transaction *x, const struct call *no)
 {
     const struct bytes reply = buf_bytes(&no->reply);
-    const bool votes = x->round->kind == FORWARD_PREPARE && no->outcome == OUTCOME_NONE &&
+    const bool votes = x->round->kind == FORWARD_PREPARE && no->outcome == ERROR_NONE &&
                        reply.len > 0;
 
     if (x->round->kind == FORWARD_EXEC && reply.len > 0 && reply.at[0] != '-') {
         x->reads++; /* a key has changed since the look */
-        return again(s, x, OUTCOME_TXNABORT);
+        return again(s, x, ERROR_TXNABORT);
     }
     if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
     if (votes && reply.at[0] == TXN_OTHER) {
@@ -543,18 +544,18 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
         learn_others(x);
         return goes_on(s, x);
     }
-    if (votes && reply.at[0] == TXN_LONG) return end(s, x, OUTCOME_TXN_LONG);
+    if (votes && reply.at[0] == TXN_LONG) return end(s, x, ERROR_TXN_LONG);
     if (votes && reply.at[0] == TXN_CLAIMED) {
         const bool waited = x->in_turn;
         if (!waited) note_busy(s, x, x->round->txn.groups[no - x->round->of]);
-        (void)again(s, x, OUTCOME_TXNABORT);
+        (void)again(s, x, ERROR_TXNABORT);
         if (!waited) begin(s, x);
         return false;
     }
     const size_t from = votes && reply.at[0] == TXN_REFUSED ? 1 : 0; /* then the error */
     if (from == 0 && is_passing(no))
-        return again(s, x, no->outcome != OUTCOME_NONE ? no->outcome : OUTCOME_TXNABORT);
-    if (no->outcome != OUTCOME_NONE) return end(s, x, no->outcome);
+        return again(s, x, no->outcome != ERROR_NONE ? no->outcome : ERROR_TXNABORT);
+    if (no->outcome != ERROR_NONE) return end(s, x, no->outcome);
     buf_put(&x->task.answer->bytes, reply.at + from, reply.len - from);
     round_leave(s, x->round, TXN_ENDS);
     x->round = NULL;
@@ -589,7 +590,7 @@ static bool fit_to_first(struct transaction *x)
 {
     struct round *c = x->round;
     struct plan *p = x->plan;
-    const struct asker *asker = x->task.answer->asker;
+    const struct client_ctx *client_ctx = x->task.answer->client_ctx;
     uint32_t first = 0;
 
     while (!c->of[first].sent)
@@ -598,8 +599,8 @@ static bool fit_to_first(struct transaction *x)
     if (p->server->config.mutant == MUTANT_txn_unfitted) return true;
     const uint64_t prepared = hash64(buf_bytes(&p->parts[first].commands));
     if (!plan_learn(p, first, replies_of(x, first))) return true;
-    if (asker == NULL || p->made < p->server->meta.version_keyspaces) return false;
-    if (plan_make(p, asker) != OUTCOME_NONE || p->n_parts != c->txn.n_groups)
+    if (client_ctx == NULL || p->made < p->server->meta.version_keyspaces) return false;
+    if (plan_make(p, client_ctx) != ERROR_NONE || p->n_parts != c->txn.n_groups)
         return false;
     for (uint32_t i = 0; i < p->n_parts; i++)
         if (p->parts[i].group.v != c->txn.groups[i].v) return false;
@@ -607,12 +608,13 @@ static bool fit_to_first(struct transaction *x)
 }
 
 /* Requests that its client sent before go first: they may be about the same keys. */
-static bool has_earlier(const struct answer *own)
+static bool has_earlier(const struct pending_reply *own)
 {
-    const struct answer *a = own->asker != NULL ? own->asker->answers : own;
+    const struct pending_reply *a = own->client_ctx != NULL ? own->client_ctx->answers
+                                                            : own;
 
     /* An EXEC that runs in steps keeps its own answer open before that of each step. */
-    while (a != own && (a->state == ANSWER_READY || a->command == own->command))
+    while (a != own && (a->state == PENDING_REPLY_READY || a->command == own->command))
         a = a->next;
     return a != own;
 }
@@ -626,12 +628,13 @@ static bool step(struct server *s, struct task *t)
         /* The positions may be those of another shard's log. */
         if (x->plan->n_watches > 0 && x->plan->routed < s->meta.version_keyspaces)
             return is_changed(s, x);
-        const bool alone = t->answer->asker == NULL; /* nobody waits for another try */
+        const bool alone = t->answer->client_ctx ==
+                           NULL; /* nobody waits for another try */
         if (alone || s->now.ns >= x->ends.ns) return task_fail(t, x->last);
-        const enum outcome o = x->plan->made < s->meta.version_keyspaces
-                                   ? plan_make(x->plan, t->answer->asker)
-                                   : OUTCOME_NONE;
-        if (o != OUTCOME_NONE) return task_fail(t, o);
+        const enum error_code o = x->plan->made < s->meta.version_keyspaces
+                                      ? plan_make(x->plan, t->answer->client_ctx)
+                                      : ERROR_NONE;
+        if (o != ERROR_NONE) return task_fail(t, o);
         if (s->now.ns < x->begins.ns)
             task_pause(s, x->begins);
         else if (!has_earlier(t->answer))
@@ -647,8 +650,8 @@ static bool step(struct server *s, struct task *t)
     case VERDICT_SILENT:
         x->round = NULL;
         round_leave(s, c, bug ? TXN_ENDS : TXN_LEFT);
-        return task_fail(t, x->plan->writes && !x->plan->unknown ? OUTCOME_UNCERTAIN
-                                                                 : OUTCOME_NOQUORUM);
+        return task_fail(t, x->plan->writes && !x->plan->unknown ? ERROR_UNCERTAIN
+                                                                 : ERROR_NOQUORUM);
     case VERDICT_OPEN: break;
     }
     if (c->n_out == 0 && c->first.v != 0 && !c->fitted && !fit_to_first(x))
@@ -676,14 +679,14 @@ static const struct task_kind transaction_kind = {
     .end = transaction_end,
 };
 
-void transact(struct server *s, struct asker *c, struct plan *plan)
+void transact(struct server *s, struct client_ctx *c, struct plan *plan)
 {
     struct transaction *x = task_new(s, c, &transaction_kind);
 
     x->plan = plan;
     for (uint32_t i = 0; i < plan->n_parts && plan->writes && !plan->unknown; i++)
-        x->in_turn |= server_slot(s, plan->parts[i].group)->route->n_refused > 0;
-    x->last = OUTCOME_NOLEADER;
+        x->in_turn |= server_group_state(s, plan->parts[i].group)->route->n_refused > 0;
+    x->last = ERROR_NOLEADER;
     x->wall = s->wall;
     x->ends.ns = s->now.ns + s->config.limits.request_timeout_ns / 2;
     task_start(s, &x->task);

@@ -27,8 +27,9 @@
 
 #include "txn/plan.h"
 
-void transact(struct server *s, struct asker *c, struct plan *plan); /* takes the plan */
-void doubt_sweep(struct server *s, struct slot *slot);
+void transact(struct server *s, struct client_ctx *c,
+              struct plan *plan); /* takes the plan */
+void doubt_sweep(struct server *s, struct group_state *gs);
 
 /* Of the shards that this server leads. */
 struct doubts {

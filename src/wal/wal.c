@@ -107,8 +107,8 @@ void wal_fail(struct wal *wal, const struct wal_op *op, int error)
     if (wal->failed) return;
     wal->failed = true;
     snprintf(wal->text, sizeof wal->text, "wal-%08x could not be %s: %s; %s",
-             (unsigned)op->file, done[op->kind], trouble_text(error),
-             trouble_remedy(error));
+             (unsigned)op->file, done[op->kind], file_error_text(error),
+             file_error_remedy(error));
 }
 
 /* Something of the log that is not durable could not be written or synced. */
@@ -629,7 +629,7 @@ void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n,
     finish(wal, id_from, out);
 }
 
-void wal_turn_end(struct wal *wal, struct instant now, struct wal_out *out)
+void wal_end_iteration(struct wal *wal, struct instant now, struct wal_out *out)
 {
     const uint64_t id_from = wal->op_next;
 
@@ -643,7 +643,7 @@ static void on_done(struct wal *wal, const struct wal_flying *done, int error,
                     uint64_t got)
 {
     const bool is_write = done->op.kind == WAL_OP_WRITE || done->op.kind == WAL_OP_SYNC;
-    const bool waits = trouble_passes(error) && wal->phase == WAL_OPEN;
+    const bool waits = file_error_is_transient(error) && wal->phase == WAL_OPEN;
     if (is_write && error != 0 && !waits) {
         wal_fail(wal, &done->op, error);
         return;

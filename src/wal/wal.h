@@ -2,11 +2,11 @@
 /* wal - one log on disk for all groups of a reactor.  A core: it performs nothing itself.
  *
  *     wal_append() ─┐                    ┌─► struct wal_op: read, write, sync, create, remove
- *     wal_turn_end()├──► struct wal ─────┼─► `durable`: everything before it survives a crash
+ *     wal_end_iteration()├──► struct wal ─────┼─► `durable`: everything before it survives a crash
  *     wal_op_done() ┘                    └─► recovered records, while it opens
  *
  *     const struct lsn end = wal_append(wal, &record);
- *     wal_turn_end(wal, now, &out);                    the host performs out.ops
+ *     wal_end_iteration(wal, now, &out);                    the host performs out.ops
  *     wal_op_done(wal, op, error, got, now, &out);     durable: out.durable.v >= end.v
  *
  * The host performs the ops one after the other, in order, on a thread of its own (but see
@@ -63,7 +63,7 @@
  *           checks, and `damage` names the range.  Whether a group lost anything there is
  *           judged by the caller from its records' indexes: a group is whole when its
  *           records go on behind the damage without a gap.  To find damage in the last
- *           synced batch too, wal_turn_end() writes a MARK record when it has been idle,
+ *           synced batch too, wal_end_iteration() writes a MARK record when it has been idle,
  *           so that the watermark on disk does not stay behind.
  *           A torn segment is not written on: whole records may lie behind the cut and would
  *           check again once the space before them is filled.  The log goes on in a new one.
@@ -87,7 +87,7 @@
  *           segment goes when no group needs it.
  * Reading   wal_read() brings entries back that are no longer in memory: ops whose data come
  *           as `read` results.  It never blocks and holds at most `read_bytes_max`.
- * Errors    a lack of room, quota, descriptors or memory (trouble_passes()) is waited
+ * Errors    a lack of room, quota, descriptors or memory (file_error_is_transient()) is waited
  *           out: `full` says which, and appends go on piling up until wal_retry().  A
  *           sync that fails may have dropped whatever was written since the last one, and
  *           a second one proves nothing; so all that is not durable is kept in memory,
@@ -231,7 +231,7 @@ struct wal_out {
     const char *failed_text;
     int full; /* errno: what the log waits for; refuse what clients write.  0: nothing */
     bool low; /* while full: there is a little room yet, for deletes */
-    struct instant wake; /* call wal_turn_end() at this time; 0: no need */
+    struct instant wake; /* call wal_end_iteration() at this time; 0: no need */
 };
 
 struct wal; /* whole in wal_state.h */
@@ -239,7 +239,7 @@ struct wal; /* whole in wal_state.h */
 struct wal *wal_new(const struct wal_config *config);
 void wal_free(struct wal *wal);
 
-/* Records appended before the first wal_turn_end() behind `opened` are durable before
+/* Records appended before the first wal_end_iteration() behind `opened` are durable before
  * anything that was recovered goes: so a note that a group is doubtful can take the place
  * of the damage that showed it.
  *
@@ -271,7 +271,7 @@ void wal_retry(struct wal *wal);
 void wal_make_way(struct wal *wal, bool make_way);
 
 /* Derives what leaves: usually one write and one sync, segments to make or remove, reads. */
-void wal_turn_end(struct wal *wal, struct instant now, struct wal_out *out);
+void wal_end_iteration(struct wal *wal, struct instant now, struct wal_out *out);
 /* An op is done: error 0 or an errno; got: bytes read.  May open further ops at once. */
 void wal_op_done(struct wal *wal, uint64_t id, int error, uint64_t got,
                  struct instant now, struct wal_out *out);

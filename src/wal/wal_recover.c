@@ -252,7 +252,7 @@ static void refuse_read(struct wal *wal, const struct wal_op *op, int error)
 {
     shut(wal, WAL_OPEN_IO);
     snprintf(wal->text, sizeof wal->text, "wal-%08x cannot be read: %s; %s",
-             (unsigned)op->file, trouble_text(error), trouble_remedy(error));
+             (unsigned)op->file, file_error_text(error), file_error_remedy(error));
 }
 
 static void on_head_read(struct wal *wal, const struct wal_flying *done, int error)
@@ -385,10 +385,10 @@ static void idle_sort(struct wal *wal, uint64_t lowest)
 
     for (uint32_t i = 0; i < rec->n_found; i++) {
         const struct wal_found *found = &rec->found[i];
-        const bool has_life = found->verdict == WAL_HEAD_OK || found->adopted;
-        if (has_life && found->head.seq >= lowest) continue;
+        const bool has_incarnation = found->verdict == WAL_HEAD_OK || found->adopted;
+        if (has_incarnation && found->head.seq >= lowest) continue;
 
-        uint64_t seq = has_life ? found->head.seq : 0;
+        uint64_t seq = has_incarnation ? found->head.seq : 0;
         if (seq < found->over) seq = found->over;
         if (has_lost_all(found)) seq = seq_highest(rec) + 1;
         wal_idle_add(wal, (struct wal_idle_file){found->file, found->length, seq});
@@ -575,7 +575,7 @@ static void scan_segment(struct wal *wal)
     rec->chain_known = !segment->headless;
     rec->chain = segment->chain;
     rec->last_lsn = segment->base;
-    rec->in_trouble = false;
+    rec->in_problem = false;
     if (segment->headless && (scans_last(wal) || segment[1].base > segment->base))
         damage_add(wal, segment->base, segment->base, 0);
 }
@@ -716,7 +716,7 @@ static void record_emit(struct wal *wal, const struct wal_seen *seen)
     rec->chain_known = true;
     rec->chain = seen->chain_next;
     rec->last_lsn = lsn;
-    rec->in_trouble = false;
+    rec->in_problem = false;
 }
 
 /* One place in the last segment, once it is known to be torn or damaged from there on. */
@@ -738,7 +738,7 @@ static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdic
 {
     struct wal_recovery *rec = &wal->rec;
     const bool chained = verdict != WAL_RECORD_OK || !rec->chain_known ||
-                         rec->in_trouble || rec->chain == seen->chain;
+                         rec->in_problem || rec->chain == seen->chain;
 
     if (verdict == WAL_RECORD_OK && chained) {
         record_emit(wal, seen);
@@ -747,7 +747,7 @@ static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdic
     }
     /* Below the watermark that a survey has found it is damage; above, another
      * question. */
-    if (scans_last(wal) && !rec->in_trouble &&
+    if (scans_last(wal) && !rec->in_problem &&
         (!rec->surveyed || lsn_at(wal, rec->pos) >= rec->watermark)) {
         survey_begin(wal, in.at,
                      verdict == WAL_RECORD_BODY ? seen->size : WAL_RECORD_HEAD);
@@ -756,7 +756,7 @@ static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdic
     if (verdict == WAL_RECORD_OK)
         record_emit(wal, seen);
     else
-        rec->in_trouble = true;
+        rec->in_problem = true;
     rec->pos += verdict == WAL_RECORD_BROKEN ? 8 : seen->size;
 }
 
@@ -912,7 +912,8 @@ static void on_again(struct wal *wal, const struct wal_flying *done, int error,
  * nothing about the file, so the unread records must not be treated as corrupt. */
 static bool is_environment_error(int error)
 {
-    return trouble_passes(error) || error == EACCES || error == EPERM || error == EROFS;
+    return file_error_is_transient(error) || error == EACCES || error == EPERM ||
+           error == EROFS;
 }
 
 void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,

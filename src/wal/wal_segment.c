@@ -201,7 +201,7 @@ void wal_create_done(struct wal *wal, const struct wal_op *op, int error)
         wal->spare_refused = wal->tight = 0;
         *WAL_PUSH(wal, wal->spares, wal->n_spares,
                   wal->cap_spares) = (struct wal_idle_file){op->file, op->length, 0};
-    } else if (trouble_passes(error)) {
+    } else if (file_error_is_transient(error)) {
         refused(wal, error);
         *WAL_PUSH(wal, wal->trash, wal->n_trash,
                   wal->cap_trash) = (struct wal_idle_file){op->file, op->length, 0};
@@ -353,7 +353,7 @@ static void remove_trash(struct wal *wal)
 /* Any other file that stays is met again at the next start. */
 void wal_remove_done(struct wal *wal, const struct wal_op *op, int error)
 {
-    if (!trouble_passes(error)) return;
+    if (!file_error_is_transient(error)) return;
     *WAL_PUSH(wal, wal->trash, wal->n_trash,
               wal->cap_trash) = (struct wal_idle_file){.file = op->file};
     tend_later(wal);

@@ -150,8 +150,8 @@ struct wal_recovery {
     bool chain_known;
     uint32_t chain;
     uint64_t last_lsn; /* of the record before, if chain_known */
-    bool in_trouble;   /* looking for the next record that checks */
-    uint64_t trouble_lsn;
+    bool in_problem;   /* looking for the next record that checks */
+    uint64_t problem_lsn;
     bool surveying; /* in the last segment: looking for what lies behind a bad record */
     bool surveyed;
     bool seen_behind;

@@ -19,8 +19,8 @@ static bool is_sound(const struct forward *f)
     if (f->kind < FORWARD_COMMANDS || f->kind >= FORWARD_KIND_END) return false;
     if (f->n_watches > FORWARD_COMMANDS_MAX) return false;
     if (f->n_commands > FORWARD_COMMANDS_MAX) return false;
-    if (f->once.len > FORWARD_ONCE_MAX) return false;
-    if (f->once.len > 0 && f->kind != FORWARD_COMMANDS && f->kind != FORWARD_EXEC &&
+    if (f->dedup.len > FORWARD_DEDUP_MAX) return false;
+    if (f->dedup.len > 0 && f->kind != FORWARD_COMMANDS && f->kind != FORWARD_EXEC &&
         f->kind != FORWARD_PREPARE && f->kind != FORWARD_BLOCK)
         return false;
 
@@ -60,7 +60,7 @@ void forward_encode(struct buf *out, const struct forward *f)
     buf_put_u64(out, f->term.v);
     buf_put_u8(out, (uint8_t)(f->resp | f->database << RESP_BITS));
     put_position(out, &f->position);
-    buf_put_blob(out, f->once);
+    buf_put_blob(out, f->dedup);
     buf_put_varint(out, f->n_watches);
     buf_put_varint(out, f->n_commands);
 }
@@ -130,7 +130,7 @@ static bool get_head(struct cursor *in, struct forward *f)
     if (!get_u8(in, &kind)) return false;
     if (!get_u64(in, &f->term.v)) return false;
     if (!get_u8(in, &f->resp)) return false;
-    if (!get_position(in, &f->position) || !get_blob(in, &f->once)) return false;
+    if (!get_position(in, &f->position) || !get_blob(in, &f->dedup)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_watches)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_commands)) return false;
     f->database = f->resp >> RESP_BITS;

@@ -83,7 +83,7 @@ enum message_kind {
     MESSAGE_FORWARD_REPLY,
     MESSAGE_STATUS,  /* whether a replica is still a member (src/controller/retire.c) */
     MESSAGE_REPORT,  /* struct report: a server's word about its replicas */
-    MESSAGE_QUIET,   /* what it says of its silent groups (src/peer/idle_heartbeat.c) */
+    MESSAGE_IDLE,    /* what it says of its silent groups (src/peer/idle_heartbeat.c) */
     MESSAGE_MOVED,   /* where a server is (src/peer/moved.c) */
     MESSAGE_CLOCK,   /* its clocks' time (src/peer/clocks.c); from level 2 on */
     MESSAGE_CAUSAL,  /* between sites (src/replication/multi/causal.h); from level 3 on */
@@ -180,7 +180,7 @@ struct forward_watch {
 };
 
 enum { FORWARD_COMMANDS_MAX = 1 << 20, FORWARD_ARGS_MAX = 1 << 20 };
-enum { FORWARD_ONCE_MAX = 128, FORWARD_COUNT_BITS = 40 };
+enum { FORWARD_DEDUP_MAX = 128, FORWARD_COUNT_BITS = 40 };
 /* In an id: what names the client there is not its CLIENT ID. */
 #define FORWARD_NO_CLIENT_ID (UINT64_C(1) << 63)
 
@@ -201,7 +201,7 @@ struct forward {
     uint8_t database; /* that the sender takes the group for: 0 to 15 */
     struct forward_position position; /* the answer must show the log up to here */
     struct bytes
-        once; /* COMMANDS, EXEC, PREPARE, BLOCK: id of CLIENT REQUEST; empty: none */
+        dedup; /* COMMANDS, EXEC, PREPARE, BLOCK: id of CLIENT REQUEST; empty: none */
     uint32_t n_watches, n_commands;
     struct cursor watches;  /* forward_next_watch() */
     struct cursor commands; /* forward_next_command() */

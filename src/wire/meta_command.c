@@ -3,7 +3,7 @@
 
 enum { NUMBERS_MAX = 4, ARGUMENTS_MAX = 6 };
 
-struct number { /* in struct order, which holds it as it travels */
+struct number { /* in struct meta_command, which holds it as it travels */
     uint16_t at, bytes;
 };
 
@@ -15,18 +15,20 @@ struct argument { /* all 0: there are no more */
 
 /* The sizes must agree, else there is an array of -1. */
 #define NUMBER(field_, bytes_)                                                           \
-    {offsetof(struct order, field_),                                                     \
-     sizeof(char[sizeof(((struct order *)0)->field_) == (bytes_) ? (bytes_) : -1])},
+    {offsetof(struct meta_command, field_),                                              \
+     sizeof(                                                                             \
+         char[sizeof(((struct meta_command *)0)->field_) == (bytes_) ? (bytes_) : -1])},
 #define U32(field_) NUMBER(field_, 4)
 #define U64(field_) NUMBER(field_, 8)
-#define TEXT(field_) {.text = offsetof(struct order, field_)},
+#define TEXT(field_) {.text = offsetof(struct meta_command, field_)},
 #define NUMBERS(...) {.numbers = {__VA_ARGS__}},
 #define EACH(...) {.each = true, .numbers = {__VA_ARGS__}},
-#define ORDER(name_, from_, does_, ...) [ORDER_##name_] = {#name_, {__VA_ARGS__}},
+#define META_COMMAND(name_, from_, does_, ...)                                           \
+    [META_COMMAND_##name_] = {#name_, {__VA_ARGS__}},
 static const struct layout {
     const char *name;
     struct argument arguments[ARGUMENTS_MAX];
-} layouts[ORDER_KIND_END] = {
+} layouts[META_COMMAND_KIND_END] = {
 #include "wire/meta_command.def"
 };
 
@@ -58,10 +60,10 @@ static void put_argument(struct buf *out, const struct argument *a, const uint8_
         buf_put(out, from + a->numbers[i].at, a->numbers[i].bytes);
 }
 
-void order_encode(struct buf *out, const struct order *o)
+void meta_command_encode(struct buf *out, const struct meta_command *o)
 {
-    check(o->kind > ORDER_NONE && o->kind < ORDER_KIND_END);
-    check(o->n_rows <= ORDER_ROWS_MAX);
+    check(o->kind > META_COMMAND_NONE && o->kind < META_COMMAND_KIND_END);
+    check(o->n_rows <= META_COMMAND_ROWS_MAX);
 
     const struct layout *l = &layouts[o->kind];
     uint32_t n = 1;
@@ -74,11 +76,12 @@ void order_encode(struct buf *out, const struct order *o)
             put_argument(out, a, (const uint8_t *)o + i * sizeof o->rows[0]);
 }
 
-static bool get_argument(struct order *o, const struct argument *a, struct bytes in)
+static bool get_argument(struct meta_command *o, const struct argument *a,
+                         struct bytes in)
 {
     uint8_t *to = (uint8_t *)o;
 
-    if (is_end(a) || o->n_rows == ORDER_ROWS_MAX) return false;
+    if (is_end(a) || o->n_rows == META_COMMAND_ROWS_MAX) return false;
     if (a->text != 0) {
         memcpy(to + a->text, &in, sizeof in);
         return true;
@@ -92,15 +95,16 @@ static bool get_argument(struct order *o, const struct argument *a, struct bytes
     return true;
 }
 
-bool order_decode(const struct bytes *args, uint32_t n_args, struct order *out)
+bool meta_command_decode(const struct bytes *args, uint32_t n_args,
+                         struct meta_command *out)
 {
-    struct order o = {.kind = ORDER_KIND_END - 1};
+    struct meta_command o = {.kind = META_COMMAND_KIND_END - 1};
 
-    while (o.kind != ORDER_NONE &&
+    while (o.kind != META_COMMAND_NONE &&
            !bytes_equal(args[0], bytes_of_str(layouts[o.kind].name)))
         o.kind--;
     const struct argument *a = layouts[o.kind].arguments;
-    for (uint32_t i = 1; i < n_args && o.kind != ORDER_NONE; i++) {
+    for (uint32_t i = 1; i < n_args && o.kind != META_COMMAND_NONE; i++) {
         if (!get_argument(&o, a, args[i])) return false;
         a += !a->each;
     }

@@ -2,10 +2,10 @@
 /* order - orders of servers to the meta shard's leader.  meta_command.def has each order, its fields
  * and its bytes.
  *
- *     const struct order o = {.kind = ORDER_PREFER, .group = group, .server = lead};
- *     order_encode(&body, &o);                   ──►  order_decode(args, n_args, &o)
+ *     const struct meta_command o = {.kind = META_COMMAND_PREFER, .group = group, .server = lead};
+ *     meta_command_encode(&body, &o);                   ──►  meta_command_decode(args, n_args, &o)
  *
- * Errors    order_decode() says false to a known order with other arguments, and leaves `out` as
+ * Errors    meta_command_decode() says false to a known order with other arguments, and leaves `out` as
  *           it was
  * Owner     texts point into the input
  */
@@ -15,16 +15,16 @@
 #include "base/ids.h"
 
 enum order_kind {
-    ORDER_NONE = 0, /* a client's command: KEYSPACE, SERVER */
-#define ORDER(name_, ...) ORDER_##name_,
+    META_COMMAND_NONE = 0, /* a client's command: KEYSPACE, SERVER */
+#define META_COMMAND(name_, ...) META_COMMAND_##name_,
 #include "wire/meta_command.def"
-#undef ORDER
-    ORDER_KIND_END,
+#undef META_COMMAND
+    META_COMMAND_KIND_END,
 };
 
-enum { ORDER_ROWS_MAX = 64 };
+enum { META_COMMAND_ROWS_MAX = 64 };
 
-struct order_row {
+struct meta_command_row {
     struct group_id group;
     uint32_t epoch;
     uint64_t version;
@@ -32,19 +32,20 @@ struct order_row {
     struct log_index last;
 };
 
-struct order { /* of a kind with these fields; the others are 0 */
+struct meta_command { /* of a kind with these fields; the others are 0 */
     enum order_kind kind;
     struct bytes name, client, peer, zone;
-    struct incarnation life;
+    struct incarnation incarnation;
     struct server_id server;
     struct group_id group;
     uint32_t keyspace;
     uint32_t databases[2];
     uint64_t keys;
     uint32_t n_rows;
-    struct order_row rows[ORDER_ROWS_MAX];
+    struct meta_command_row rows[META_COMMAND_ROWS_MAX];
 };
 
 /* As forward_put_command() would. */
-void order_encode(struct buf *out, const struct order *o);
-MUST_USE bool order_decode(const struct bytes *args, uint32_t n_args, struct order *out);
+void meta_command_encode(struct buf *out, const struct meta_command *o);
+MUST_USE bool meta_command_decode(const struct bytes *args, uint32_t n_args,
+                                  struct meta_command *out);

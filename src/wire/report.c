@@ -41,14 +41,14 @@ void report_put_row(struct buf *out, enum report_kind kind, const struct report_
         return;
     }
     check(row->role >= REPORT_LEADER && row->role < REPORT_ROLE_END);
-    check(row->trouble.len <= REPORT_TROUBLE_MAX);
+    check(row->problem.len <= REPORT_PROBLEM_MAX);
     buf_put_u8(out, (uint8_t)row->role);
     buf_put_u32(out, row->leader.v);
     buf_put_u64(out, row->term.v);
     buf_put_u64(out, row->applied.v);
     buf_put_u64(out, row->commit.v);
     buf_put_u64(out, row->keys);
-    buf_put_blob(out, row->trouble);
+    buf_put_blob(out, row->problem);
     if (has_more(row->role)) buf_put_blob(out, row->more);
 }
 
@@ -101,8 +101,8 @@ void report_put_acceptor(struct buf *out, const struct report_acceptor *a)
 {
     buf_put_u64(out, a->owned);
     buf_put_u64(out, a->taken);
-    buf_put_u64(out, a->duels);
-    buf_put_u64(out, a->duels_lately);
+    buf_put_u64(out, a->ballot_conflicts);
+    buf_put_u64(out, a->ballot_conflicts_recent);
     buf_put_u64(out, a->writes);
     buf_put_u64(out, a->trips);
     buf_put_u64(out, a->reads);
@@ -115,10 +115,11 @@ bool report_acceptor(struct bytes in, struct report_acceptor *out)
     struct cursor c = cursor_of(in);
     struct report_acceptor a;
 
-    if (!get_u64(&c, &a.owned) || !get_u64(&c, &a.taken) || !get_u64(&c, &a.duels) ||
-        !get_u64(&c, &a.duels_lately) || !get_u64(&c, &a.writes) ||
-        !get_u64(&c, &a.trips) || !get_u64(&c, &a.reads) || !get_u64(&c, &a.again) ||
-        !get_u64(&c, &a.waits) || cursor_left(&c) % sizeof(uint32_t) != 0)
+    if (!get_u64(&c, &a.owned) || !get_u64(&c, &a.taken) ||
+        !get_u64(&c, &a.ballot_conflicts) || !get_u64(&c, &a.ballot_conflicts_recent) ||
+        !get_u64(&c, &a.writes) || !get_u64(&c, &a.trips) || !get_u64(&c, &a.reads) ||
+        !get_u64(&c, &a.again) || !get_u64(&c, &a.waits) ||
+        cursor_left(&c) % sizeof(uint32_t) != 0)
         return false;
     a.reaches = c;
     *out = a;
@@ -152,8 +153,8 @@ static bool get_replica(struct cursor *in, struct report_row *row)
     row->role = (enum report_role)role;
     return get_u32(in, &row->leader.v) && get_u64(in, &row->term.v) &&
            get_u64(in, &row->applied.v) && get_u64(in, &row->commit.v) &&
-           get_u64(in, &row->keys) && get_blob(in, &row->trouble) &&
-           row->trouble.len <= REPORT_TROUBLE_MAX && get_more(in, row);
+           get_u64(in, &row->keys) && get_blob(in, &row->problem) &&
+           row->problem.len <= REPORT_PROBLEM_MAX && get_more(in, row);
 }
 
 static bool get_row(struct cursor *in, enum report_kind kind, struct report_row *row)

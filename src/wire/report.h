@@ -11,13 +11,13 @@
  *   TAKEN      nothing more
  *   REPLICAS   varint n_rows, n_rows times:
  *              u32 group  u8 role (enum report_role)  u32 leader (0: none known)  u64 term
- *              u64 applied  u64 commit  u64 keys  blob trouble (to REPORT_TROUBLE_MAX):
+ *              u64 applied  u64 commit  u64 keys  blob trouble (to REPORT_PROBLEM_MAX):
  *              of a leader why it refuses writes, else why the replica can't take part;
  *              of a SITE then blob more:
  *                u64 to_forget  u64 to_forget_ms  u32 waits_for  u64 conflicts  u64 conflicts_lately,
  *                then for each other site: u32 to  u64 writes  u64 behind_ms  u64 sent_bytes
  *              of an ACCEPTOR then blob more:
- *                u64 owned  u64 taken  u64 duels  u64 duels_lately  u64 writes  u64 trips  u64 reads
+ *                u64 owned  u64 taken  u64 duels  u64 ballot_conflicts_recent  u64 writes  u64 trips  u64 reads
  *                u64 again  u64 waits, then for each other acceptor that it can reach: u32 server
  *   DIGESTS    varint n_rows, n_rows times:
  *              u32 group  u64 position  u64 digest  u64 keys
@@ -34,7 +34,7 @@
 #include "base/buf.h"
 #include "base/ids.h"
 
-enum { REPORT_VERSION = 1, REPORT_ROWS_MAX = 16384, REPORT_TROUBLE_MAX = 255 };
+enum { REPORT_VERSION = 1, REPORT_ROWS_MAX = 16384, REPORT_PROBLEM_MAX = 255 };
 #define REPORT_ALL UINT32_MAX
 
 enum report_kind {
@@ -73,7 +73,7 @@ struct report_row {
     struct server_id leader;
     struct term term;
     struct log_index commit;
-    struct bytes trouble;
+    struct bytes problem;
     struct bytes more; /* SITE: report_site(); ACCEPTOR: report_acceptor() */
 };
 
@@ -91,7 +91,8 @@ struct report_send {
 };
 
 struct report_acceptor { /* as in struct paxos_info; `waits`: of all requests here */
-    uint64_t owned, taken, duels, duels_lately, writes, trips, reads, again, waits;
+    uint64_t owned, taken, ballot_conflicts, ballot_conflicts_recent, writes, trips,
+        reads, again, waits;
     struct cursor reaches; /* report_next_reached() */
 };
 

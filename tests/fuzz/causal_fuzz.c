@@ -124,7 +124,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         const struct server_id peer = {from % 4u + 1};
         if (!causal_receive(s.core, peer, body, NULL, now, wall)) write_one(&s, wall);
         if (from & 4) causal_durable(s.core, (struct log_index){s.last});
-        causal_turn_end(s.core, now, wall, (from & 8) != 0, &out);
+        causal_end_iteration(s.core, now, wall, (from & 8) != 0, &out);
     }
     causal_durable(s.core, (struct log_index){s.last});
     check_saved(&s, &config);

@@ -10,34 +10,37 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void put_again(struct copy_writer *w, struct buf *out, const struct copy_record *r)
+static void put_again(struct backup_writer *w, struct buf *out,
+                      const struct backup_record *r)
 {
     switch (r->kind) {
-    case COPY_HEAD: copy_put_head(w, out, r->of.group, r->of.term, r->of.index); return;
-    case COPY_KEY:
-        copy_put_key(w, out, r->type, r->deadline_ms, r->key, r->length, r->value);
+    case BACKUP_HEAD:
+        backup_put_head(w, out, r->of.group, r->of.term, r->of.index);
         return;
-    case COPY_PIECE: copy_put_piece(w, out, r->value); return;
-    case COPY_END: copy_put_end(w, out); return;
-    case COPY_BESIDE: copy_put_beside(w, out, r->values); return;
-    case COPY_PART: copy_put_part(w, out, r->part); return;
+    case BACKUP_KEY:
+        backup_put_key(w, out, r->type, r->deadline_ms, r->key, r->length, r->value);
+        return;
+    case BACKUP_PIECE: backup_put_piece(w, out, r->value); return;
+    case BACKUP_TRAILER: backup_put_end(w, out); return;
+    case BACKUP_BESIDE: backup_put_beside(w, out, r->values); return;
+    case BACKUP_PART: backup_put_part(w, out, r->part); return;
     }
     check(false);
 }
 
 static void read_all(struct mem *mem, struct bytes in)
 {
-    struct copy_reader r = {0};
-    struct copy_writer w = {0};
+    struct backup_reader r = {0};
+    struct backup_writer w = {0};
     struct buf again = buf_new(mem);
 
     for (;;) {
-        const struct copy_reader before = r;
-        struct copy_record record;
+        const struct backup_reader before = r;
+        struct backup_record record;
         size_t used = 0;
-        const enum copy_result result = copy_read(&r, in, &record, &used);
+        const enum backup_result result = backup_read(&r, in, &record, &used);
 
-        if (result != COPY_READ) {
+        if (result != BACKUP_READ) {
             check(r.chain == before.chain && r.keys == before.keys &&
                   r.left == before.left && r.beside == before.beside);
             break;

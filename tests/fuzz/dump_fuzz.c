@@ -28,7 +28,7 @@ static void restore(struct mem *mem, struct bytes input)
     buf_put(&payload, input.at, input.len);
     dump_put_tail(&payload, KIND_STRING, crc64(0, input));
     check(undump_is_whole(buf_bytes(&payload)) == (input.len > 0));
-    if (input.len > 0 && undump(buf_bytes(&payload), &u) == OUTCOME_NONE)
+    if (input.len > 0 && undump(buf_bytes(&payload), &u) == ERROR_NONE)
         check_elements(u.type, buf_bytes(&u.value));
     buf_free(&payload);
     buf_free(&u.value);

@@ -26,11 +26,11 @@ static void *heap_resize(void *ctx, void *old, size_t size_old, size_t size_new)
 static void walk_order(const struct bytes *args, uint32_t n_args, struct mem *mem)
 {
     struct buf command = buf_new(mem), again = buf_new(mem);
-    struct order o;
+    struct meta_command o;
 
-    if (order_decode(args, n_args, &o) && o.kind != ORDER_NONE) {
+    if (meta_command_decode(args, n_args, &o) && o.kind != META_COMMAND_NONE) {
         forward_put_command(&command, args, n_args);
-        order_encode(&again, &o);
+        meta_command_encode(&again, &o);
         check(bytes_equal(buf_bytes(&again), buf_bytes(&command)));
     }
     buf_free(&command);
@@ -98,7 +98,7 @@ static void walk_messages(struct bytes in, struct mem *mem)
         case MESSAGE_FORWARD_REPLY: walk_forward_reply(m.body, &again); break;
         case MESSAGE_STATUS: break;
         case MESSAGE_REPORT: walk_report(m.body, &again); break;
-        case MESSAGE_QUIET: break;   /* one number */
+        case MESSAGE_IDLE: break;    /* one number */
         case MESSAGE_MOVED: break;   /* a number and a blob */
         case MESSAGE_CLOCK: break;   /* numbers */
         case MESSAGE_CAUSAL: break;  /* causal_receive() has a target of its own */

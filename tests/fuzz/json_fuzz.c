@@ -34,16 +34,16 @@ static int run(lua_State *L)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    const struct box_bound bound = {100 * 1000 * 1000, 1 << 30};
+    const struct sandbox_bound bound = {100 * 1000 * 1000, 1 << 30};
     struct mem mem = mem_for_test();
-    struct box *box = box_new(&mem);
+    struct sandbox *sandbox = sandbox_new(&mem);
     struct buf why = buf_new(&mem);
     struct bytes text = {data, size};
 
-    box_add(box, json_open);
-    const bool done = box_run(box, bound, run, &text, &why);
+    sandbox_add(sandbox, json_open);
+    const bool done = sandbox_run(sandbox, bound, run, &text, &why);
     check(done || why.len > 0);
-    box_free(box);
+    sandbox_free(sandbox);
     buf_free(&why);
     check(mem.used == 0);
     return 0;

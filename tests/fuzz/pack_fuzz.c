@@ -34,17 +34,17 @@ static int run(lua_State *L)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    const struct box_bound bound = {100 * 1000, 1 << 20}; /* long inputs reach both */
+    const struct sandbox_bound bound = {100 * 1000, 1 << 20}; /* long inputs reach both */
     struct mem mem = mem_for_test();
-    struct box *box = box_new(&mem);
+    struct sandbox *sandbox = sandbox_new(&mem);
     struct buf why = buf_new(&mem);
     struct bytes input = {data, size};
 
-    box_add(box, msgpack_open);
-    box_add(box, struct_open);
-    check(box_load(box, "program", bytes_of_str(program), &why));
-    check(box_run(box, bound, run, &input, &why) || why.len > 0);
-    box_free(box);
+    sandbox_add(sandbox, msgpack_open);
+    sandbox_add(sandbox, struct_open);
+    check(sandbox_load(sandbox, "program", bytes_of_str(program), &why));
+    check(sandbox_run(sandbox, bound, run, &input, &why) || why.len > 0);
+    sandbox_free(sandbox);
     buf_free(&why);
     check(mem.used == 0);
     return 0;

@@ -95,7 +95,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         (void)paxos_receive(m.core, ids[1 + from % 2], letter, NULL, now);
         ask(&m, from % 4, now);
         if (from % 8 != 0) paxos_durable(m.core, (struct log_index){m.last});
-        paxos_turn_end(m.core, now, &out);
+        paxos_end_iteration(m.core, now, &out);
         paxos_verify(m.core);
     }
     paxos_free(m.core);

@@ -16,11 +16,11 @@ static void turn(struct raft *raft, struct raft_event event)
     struct raft_out out;
 
     raft_step(raft, &event);
-    raft_turn_end(raft, event.now, &out);
+    raft_end_iteration(raft, event.now, &out);
     if (out.mark > 0) {
         raft_step(raft, &(struct raft_event){
                             .kind = RAFT_DURABLE, .now = event.now, .mark = out.mark});
-        raft_turn_end(raft, event.now, &out);
+        raft_end_iteration(raft, event.now, &out);
     }
 }
 

@@ -11,10 +11,10 @@
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 /* Commands on keys have tests of their own: here a key stops the script. */
-static enum outcome touch(void *ctx, struct bytes key, bool writes)
+static enum error_code touch(void *ctx, struct bytes key, bool writes)
 {
     (void)ctx, (void)key, (void)writes;
-    return OUTCOME_LUA_KEY_APART;
+    return ERROR_LUA_KEY_APART;
 }
 
 static bool walk(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,

@@ -104,7 +104,7 @@ static void use(struct run *run, struct wal *wal)
         wal_append(wal, &record);
         wal_read(wal, i, (struct group_id){(uint32_t)i % 3}, (struct log_index){i},
                  (struct log_index){i + 5}, 1000);
-        wal_turn_end(wal, (struct instant){i}, &out);
+        wal_end_iteration(wal, (struct instant){i}, &out);
         out_take(run, &out);
         work(run, wal);
     }

@@ -112,7 +112,7 @@ static int tell_end(struct run *r, const char *what)
 static bool verify_shard(struct run *r, const struct copy_shard *shard)
 {
     struct copy_source source;
-    struct copy_record record;
+    struct backup_record record;
     uint64_t told = 0;
     bool end = false;
     bool good = copy_source_open(&source, &r->dir, shard);
@@ -120,7 +120,7 @@ static bool verify_shard(struct run *r, const struct copy_shard *shard)
     while (good && !end) {
         good = copy_source_next(&source, &record, &end);
         if (!good || end) break;
-        progress_add(&r->progress, record.kind == COPY_KEY, source.at.offset - told);
+        progress_add(&r->progress, record.kind == BACKUP_KEY, source.at.offset - told);
         told = source.at.offset;
     }
     copy_source_close(&source);
@@ -141,16 +141,16 @@ static int verify(struct run *r)
     uint32_t bad = 0;
 
     if (!copy_dir_open(&r->dir, &r->mem, r->wish->dir, &r->copy))
-        return trouble("%s", r->dir.error);
+        return problem("%s", r->dir.error);
     r->progress = progress_begin("checked", 0, size_of(&r->copy));
     for (uint32_t i = 0; i < r->copy.n_shards; i++) {
         if (verify_shard(r, &r->copy.shards[i])) continue;
         progress_hide(&r->progress);
-        trouble("%s", r->dir.error);
+        problem("%s", r->dir.error);
         bad++;
     }
     if (bad == 0) return tell_end(r, "good");
-    return trouble("%u of %u files of %s are not what was written", bad, r->copy.n_shards,
+    return problem("%u of %u files of %s are not what was written", bad, r->copy.n_shards,
                    r->wish->dir);
 }
 
@@ -165,7 +165,7 @@ enum step {
 static enum step failed(struct run *r, const char *text)
 {
     progress_hide(&r->progress);
-    trouble("%s", text);
+    problem("%s", text);
     return STEP_FAILED;
 }
 
@@ -258,7 +258,7 @@ static enum step begin(struct run *r, struct copy_shard *s)
 struct taking { /* of one shard */
     struct copy_shard *shard;
     int fd;
-    struct copy_reader reader;
+    struct backup_reader reader;
     struct buf in; /* what is not a whole record yet */
 };
 
@@ -270,14 +270,14 @@ static bool check_piece(struct run *r, struct taking *t, struct bytes piece)
 
     buf_put(&t->in, piece.at, piece.len);
     for (;;) {
-        struct copy_record record;
+        struct backup_record record;
         const struct bytes rest = {t->in.at + at, t->in.len - at};
-        const enum copy_result result = copy_read(&t->reader, rest, &record, &used);
-        if (result == COPY_MORE || (result == COPY_DONE && rest.len == 0)) break;
-        if (result != COPY_READ) return false;
-        if (record.kind == COPY_HEAD && (record.of.group.v != t->shard->shard ||
-                                         record.of.term.v != t->shard->term.v ||
-                                         record.of.index.v != t->shard->index.v))
+        const enum backup_result result = backup_read(&t->reader, rest, &record, &used);
+        if (result == BACKUP_MORE || (result == BACKUP_DONE && rest.len == 0)) break;
+        if (result != BACKUP_READ) return false;
+        if (record.kind == BACKUP_HEAD && (record.of.group.v != t->shard->shard ||
+                                           record.of.term.v != t->shard->term.v ||
+                                           record.of.index.v != t->shard->index.v))
             return false;
         at += used;
     }
@@ -422,7 +422,7 @@ static bool take_in_the_end(struct run *r, const struct set *set)
         link_close(&r->link);
     }
     progress_hide(&r->progress);
-    trouble("shard %u of keyspace %s can't be copied: %s", first->shard,
+    problem("shard %u of keyspace %s can't be copied: %s", first->shard,
             r->copy.keyspaces[first->keyspace].name, r->link.error);
     return false;
 }
@@ -442,7 +442,7 @@ static bool choose(struct run *r)
     for (int i = 0; i < r->wish->keyspaces.n; i++)
         if (manifest_keyspace(now, bytes_of_str(r->wish->keyspaces.all[i])) ==
             now->n_keyspaces) {
-            trouble("there is no keyspace '%s'; `sennit keyspace list` shows those there "
+            problem("there is no keyspace '%s'; `sennit keyspace list` shows those there "
                     "are",
                     r->wish->keyspaces.all[i]);
             return false;
@@ -481,13 +481,13 @@ static bool still_the_same(struct run *r)
 
     if ((!r->link.open && !link_again(&r->link)) ||
         !link_layout(&r->link, &r->mem, &after)) {
-        trouble("%s", r->link.error);
+        problem("%s", r->link.error);
         return false;
     }
     const bool same = same_layout(&r->now, &after);
     manifest_free(&after);
     if (!same)
-        trouble("a keyspace was made or dropped while the copy was taken, so it may lack "
+        problem("a keyspace was made or dropped while the copy was taken, so it may lack "
                 "keys; take it again");
     return same;
 }
@@ -526,27 +526,27 @@ static bool take_all(struct run *r)
     progress_hide(&r->progress);
     if (!still_the_same(r)) return false;
     if (r->wish->keyspaces.n == 0 && !libraries_take(&r->link, &r->copy.functions)) {
-        trouble("the libraries of functions can't be copied: %s", r->link.error);
+        problem("the libraries of functions can't be copied: %s", r->link.error);
         return false;
     }
     if (copy_dir_finish(&r->dir, &r->copy)) return true;
-    trouble("%s", r->dir.error);
+    problem("%s", r->dir.error);
     return false;
 }
 
 static int take(struct run *r)
 {
     if (!link_open(&r->link, &r->wish->target, LINK_TIMEOUT_MS))
-        return trouble("%s", r->link.error);
-    if (!link_layout(&r->link, &r->mem, &r->now)) return trouble("%s", r->link.error);
+        return problem("%s", r->link.error);
+    if (!link_layout(&r->link, &r->mem, &r->now)) return problem("%s", r->link.error);
     if (!copy_dir_make(&r->dir, &r->mem, r->wish->dir))
-        return trouble("%s", r->dir.error);
+        return problem("%s", r->dir.error);
     r->copy = manifest_new(&r->mem);
     r->from = &r->link;
     r->progress = progress_begin("copied", 0, 0);
     if (take_all(r)) return tell_end(r, "copied");
     copy_dir_undo(&r->dir, &r->copy);
-    return trouble("no backup was made; what had been written of it was removed");
+    return problem("no backup was made; what had been written of it was removed");
 }
 
 /* ---- words ---- */

@@ -285,45 +285,46 @@ static bool fill(struct copy_source *s)
 }
 
 /* That the file is the one that the manifest tells of. */
-static bool is_as_told(struct copy_source *s, const struct copy_record *r)
+static bool is_as_told(struct copy_source *s, const struct backup_record *r)
 {
     const struct copy_shard *m = s->shard;
 
-    if (r->kind == COPY_HEAD && (r->of.group.v != m->shard || r->of.term.v != m->term.v ||
-                                 r->of.index.v != m->index.v))
+    if (r->kind == BACKUP_HEAD &&
+        (r->of.group.v != m->shard || r->of.term.v != m->term.v ||
+         r->of.index.v != m->index.v))
         return damaged(s, "it is of another shard or position than the manifest says");
-    if (r->kind == COPY_END &&
+    if (r->kind == BACKUP_TRAILER &&
         (r->keys != m->keys || r->bytes != m->bytes || s->at.reader.chain != m->checksum))
         return damaged(s, "its keys, bytes or checksum are not those of the manifest");
     return true;
 }
 
-bool copy_source_next(struct copy_source *s, struct copy_record *out, bool *end)
+bool copy_source_next(struct copy_source *s, struct backup_record *out, bool *end)
 {
     *end = false;
     for (;;) {
         const struct bytes in = {s->in_at > 0 ? s->in.at + s->in_at : s->in.at,
                                  s->in.len - s->in_at};
         size_t used;
-        switch (copy_read(&s->at.reader, in, out, &used)) {
-        case COPY_READ:
+        switch (backup_read(&s->at.reader, in, out, &used)) {
+        case BACKUP_READ:
             s->in_at += used;
             s->at.offset += used;
             return is_as_told(s, out);
-        case COPY_MORE:
+        case BACKUP_MORE:
             if (s->at_end) return damaged_at(s);
             if (!fill(s)) return false;
             break;
-        case COPY_DONE:
+        case BACKUP_DONE:
             *end = true;
             return s->at.offset == s->shard->size || damaged_at(s);
-        case COPY_NEWER:
+        case BACKUP_NEWER:
             snprintf(s->dir->error, sizeof s->dir->error,
                      "%s/shard-%u.copy is of a newer format than this version reads (%d)",
-                     s->dir->path, s->shard->shard, COPY_FORMAT);
+                     s->dir->path, s->shard->shard, BACKUP_FORMAT);
             return false;
-        case COPY_FOREIGN:
-        case COPY_BROKEN: return damaged_at(s);
+        case BACKUP_FOREIGN:
+        case BACKUP_BROKEN: return damaged_at(s);
         }
     }
 }

@@ -42,7 +42,7 @@ void copy_dir_undo(struct copy_dir *d, const struct manifest *m);
 
 struct copy_mark { /* a place between two records */
     uint64_t offset;
-    struct copy_reader reader;
+    struct backup_reader reader;
 };
 
 struct copy_source {
@@ -59,5 +59,6 @@ MUST_USE bool copy_source_open(struct copy_source *s, struct copy_dir *d,
                                const struct copy_shard *shard);
 void copy_source_close(struct copy_source *s);
 /* The next record, checked: HEAD and END against the manifest, too.  *end: there was none. */
-MUST_USE bool copy_source_next(struct copy_source *s, struct copy_record *out, bool *end);
+MUST_USE bool copy_source_next(struct copy_source *s, struct backup_record *out,
+                               bool *end);
 MUST_USE bool copy_source_seek(struct copy_source *s, const struct copy_mark *mark);

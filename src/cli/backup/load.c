@@ -17,7 +17,7 @@ enum {
 struct way {
     enum item_type type;
     int64_t deadline_ms;
-    struct copy_part part;
+    struct backup_key_part part;
 };
 
 struct item { /* a key of a batch; its parts lie in the batch's text */
@@ -54,7 +54,7 @@ const char *load_key_text(struct bytes key, char text[LOAD_KEY_TEXT])
 static bool fail(struct load *l, const char *text)
 {
     progress_hide(l->progress);
-    trouble("%s", text);
+    problem("%s", text);
     return false;
 }
 
@@ -88,7 +88,7 @@ static bool have_patience(struct load *l)
     do {
         if (clock_ms() - l->moved_ms >= LOAD_TRY_MS) {
             progress_hide(l->progress);
-            trouble("nothing went on for %d s: %s", LOAD_TRY_MS / 1000, l->link->error);
+            problem("nothing went on for %d s: %s", LOAD_TRY_MS / 1000, l->link->error);
             return false;
         }
         sleep_ms(PAUSE_MS);
@@ -112,7 +112,7 @@ static enum outcome_of_try refused(struct load *l, const struct value *reply,
              (const char *)reply->text.at);
     if (is_passing(reply)) return TRY_AGAIN;
     progress_hide(l->progress);
-    trouble("key '%s' could not be set: %s", load_key_text(key, text), l->link->error);
+    problem("key '%s' could not be set: %s", load_key_text(key, text), l->link->error);
     return TRY_FAILED;
 }
 
@@ -225,7 +225,7 @@ static struct bytes value_in(const struct load_batch *b, const struct item *item
     return (struct bytes){b->text.at + item->value_at, item->value_len};
 }
 
-static void batch_add(struct load *l, const struct copy_record *r)
+static void batch_add(struct load *l, const struct backup_record *r)
 {
     struct load_batch *b = l->batch;
     struct item *item = &b->items[b->n++];
@@ -314,7 +314,7 @@ static bool is_same_value(const struct load *l, const struct item *item,
 
     return bytes_equal(found, wanted) ||
            (item->way.type == ITEM_HASH &&
-            copy_is_same_hash(found, wanted, l->batch->text.mem));
+            backup_is_same_hash(found, wanted, l->batch->text.mem));
 }
 
 static enum outcome_of_try compare_value(struct load *l, struct item *item)
@@ -415,11 +415,11 @@ struct large {
 
 static bool next_piece(struct load *l, struct large *v, struct bytes *out)
 {
-    struct copy_record record;
+    struct backup_record record;
     bool end;
 
     if (!copy_source_next(v->source, &record, &end)) return fail(l, l->dir->error);
-    check(!end && record.kind == COPY_PIECE); /* it was checked before */
+    check(!end && record.kind == BACKUP_PIECE); /* it was checked before */
     *out = record.value;
     return true;
 }
@@ -488,7 +488,7 @@ static enum outcome_of_try compare_pieces(struct load *l, struct large *v, bool 
 static void count_part(struct load *l, const struct large *v, const struct value *reply)
 {
     const int64_t deadline_ms = v->way.deadline_ms;
-    const bool may_expire = deadline_ms != 0 || copy_is_timed(v->kind);
+    const bool may_expire = deadline_ms != 0 || backup_is_timed(v->kind);
     const bool was_there = reply->kind == VALUE_INTEGER;
     const bool is_other = says_there(reply) ||
                           (was_there && (uint64_t)reply->integer > v->way.part.all);
@@ -579,7 +579,7 @@ static enum outcome_of_try set_large(struct load *l, struct large *v)
 }
 
 static bool load_large(struct load *l, struct copy_source *source,
-                       const struct copy_record *r)
+                       const struct backup_record *r)
 {
     struct buf key = buf_new(l->mem), whole = buf_new(l->mem);
     struct large v = {.source = source,
@@ -633,13 +633,13 @@ static struct bytes beside_value(const struct beside *b, uint64_t i)
 static bool beside_read(struct load *l, struct copy_source *source, struct beside *b)
 {
     struct large pieces = {.source = source};
-    struct copy_record record;
+    struct backup_record record;
     struct bytes piece;
     bool end;
 
     for (uint64_t i = 0; i < b->n; i++) {
         if (!copy_source_next(source, &record, &end)) return fail(l, l->dir->error);
-        check(!end && record.kind == COPY_KEY); /* it was checked before */
+        check(!end && record.kind == BACKUP_KEY); /* it was checked before */
         if (i == 0) buf_put(&b->text, record.key.at, record.key.len);
         b->key.len = record.key.len;
         b->deadline_ms = record.deadline_ms;
@@ -726,10 +726,10 @@ static enum outcome_of_try beside_add(struct load *l, const struct beside *b,
 /* Into a keyspace of another mode. */
 static enum outcome_of_try beside_latest(struct load *l, const struct beside *b)
 {
-    const struct copy_record latest = {.type = ITEM_STRING,
-                                       .key = b->key,
-                                       .deadline_ms = b->deadline_ms,
-                                       .value = beside_value(b, b->n - 1)};
+    const struct backup_record latest = {.type = ITEM_STRING,
+                                         .key = b->key,
+                                         .deadline_ms = b->deadline_ms,
+                                         .value = beside_value(b, b->n - 1)};
     char text[LOAD_KEY_TEXT];
 
     if (!l->told_latest) {
@@ -794,10 +794,10 @@ static bool load_beside(struct load *l, struct copy_source *source, uint64_t n)
 /* ---- a shard ---- */
 
 static bool load_key(struct load *l, struct copy_source *source,
-                     const struct copy_record *r)
+                     const struct backup_record *r)
 {
     struct load_batch *b = l->batch;
-    const bool large = r->length > COPY_PIECE_BYTES, is_first = l->part.before == 0;
+    const bool large = r->length > BACKUP_PIECE_BYTES, is_first = l->part.before == 0;
 
     if (is_first) l->counted = NULL;
     if (is_first ? !still_lives(l, r->deadline_ms) : l->counted == NULL) {
@@ -812,7 +812,7 @@ static bool load_key(struct load *l, struct copy_source *source,
 bool load_shard(struct load *l, const struct copy_shard *shard)
 {
     struct copy_source source;
-    struct copy_record record;
+    struct backup_record record;
     uint64_t told = 0;
     bool end = false;
 
@@ -824,15 +824,15 @@ bool load_shard(struct load *l, const struct copy_shard *shard)
     while (good && !end) {
         good = copy_source_next(&source, &record, &end) || fail(l, l->dir->error);
         if (!good || end) break;
-        const bool beside = record.kind == COPY_BESIDE;
-        const bool is_key = record.kind == COPY_KEY || beside;
-        if (record.kind == COPY_PART) l->part = record.part;
+        const bool beside = record.kind == BACKUP_BESIDE;
+        const bool is_key = record.kind == BACKUP_KEY || beside;
+        if (record.kind == BACKUP_PART) l->part = record.part;
         if (beside)
             good = load_beside(l, &source, record.values);
         else if (is_key)
             good = load_key(l, &source, &record);
         progress_add(l->progress, is_key && l->part.before == 0, source.at.offset - told);
-        if (is_key) l->part = (struct copy_part){0};
+        if (is_key) l->part = (struct backup_key_part){0};
         told = source.at.offset;
     }
     copy_source_close(&source);

@@ -34,12 +34,12 @@ struct load {
     struct copy_dir *dir;
     struct progress *progress;
     bool overwrite;
-    struct load_tally *tally; /* of the keyspace that is loaded */
-    bool strict;              /* likewise */
-    int64_t clock_offset_ms;  /* the server's clock less our monotonic one */
-    uint64_t moved_ms;        /* when something was achieved last */
-    uint32_t named;           /* conflicts that were told one by one */
-    struct copy_part part;    /* that the next KEY is; zeros: it is whole */
+    struct load_tally *tally;    /* of the keyspace that is loaded */
+    bool strict;                 /* likewise */
+    int64_t clock_offset_ms;     /* the server's clock less our monotonic one */
+    uint64_t moved_ms;           /* when something was achieved last */
+    uint32_t named;              /* conflicts that were told one by one */
+    struct backup_key_part part; /* that the next KEY is; zeros: it is whole */
     uint64_t *
         counted; /* in `tally`, the collection whose parts come; NULL: they are left out */
     bool told_latest; /* a keyspace has room for one value of several */

@@ -66,7 +66,7 @@ struct run {
 static bool fail(struct run *r, const char *text)
 {
     progress_hide(&r->progress);
-    trouble("%s", text);
+    problem("%s", text);
     return false;
 }
 
@@ -101,7 +101,7 @@ static bool may_begin(struct run *r)
     for (int i = 0; i < r->wish->keyspaces.n; i++) {
         const struct bytes name = bytes_of_str(r->wish->keyspaces.all[i]);
         if (manifest_keyspace(&r->copy, name) < r->copy.n_keyspaces) continue;
-        trouble("%s holds no keyspace '%s'", r->wish->dir, r->wish->keyspaces.all[i]);
+        problem("%s holds no keyspace '%s'", r->wish->dir, r->wish->keyspaces.all[i]);
         return false;
     }
     for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
@@ -109,7 +109,7 @@ static bool may_begin(struct run *r)
         const uint64_t keys = keys_in(&r->before, k);
         if (!is_wanted(r, i) || keys == 0 || r->wish->resume || r->wish->overwrite)
             continue;
-        trouble("keyspace %s of this cluster holds %llu keys; give --continue to go on "
+        problem("keyspace %s of this cluster holds %llu keys; give --continue to go on "
                 "with a restore that was interrupted, or --overwrite to replace keys of "
                 "the same name",
                 k->name, (unsigned long long)keys);
@@ -157,7 +157,7 @@ static bool gets_its_database(const struct run *r, const struct copy_keyspace *k
         const bool same = database_of(r, k) == database_of(r, there) &&
                           has_prefix(k) == has_prefix(there);
         if (strcmp(k->name, there->name) == 0 ? same : !same || has_prefix(k)) continue;
-        trouble(
+        problem(
             "keyspace %s is %sdatabase %u in the copy, and %s is %sdatabase %u in this "
             "cluster; make them fit by SWAPDB or `sennit keyspace drop`",
             k->name, has_prefix(k) ? "a prefix in " : "", database_of(r, k), there->name,
@@ -194,7 +194,7 @@ static bool takes_writes(struct run *r, const struct copy_keyspace *k)
         if (clock_ms() - began_ms < SETTLE_MS) continue;
         const struct bytes why = value_text(value_of(health, "summary")),
                            todo = value_text(value_of(health, "help"));
-        trouble("%.*s; %.*s", (int)why.len, (const char *)why.at, (int)todo.len,
+        problem("%.*s; %.*s", (int)why.len, (const char *)why.at, (int)todo.len,
                 (const char *)todo.at);
         return false;
     }
@@ -212,7 +212,7 @@ static bool can_be_finished(struct run *r)
         const unsigned acks = number_of(policy_in_force(r, k), " ACK ");
         if (!is_wanted(r, i)) continue;
         if (acks >= n) {
-            trouble(
+            problem(
                 "keyspace %s wants each write on %u servers (ACK %u), and this cluster "
                 "has %u: start more first, or give it a smaller ACK (sennit keyspace "
                 "create or alter)",
@@ -252,7 +252,7 @@ static bool goes_home(struct run *r, const struct copy_keyspace *home, struct by
 
     if (bytes_equal(goes, bytes_of_str(home->name)) || is_numbered(home)) return true;
     progress_hide(&r->progress);
-    trouble("key '%s' of keyspace %s would become one of keyspace %.*s in this cluster; "
+    problem("key '%s' of keyspace %s would become one of keyspace %.*s in this cluster; "
             "restore into one that has the same keyspaces",
             load_key_text(key, text), home->name, (int)goes.len, (const char *)goes.at);
     return false;
@@ -261,7 +261,7 @@ static bool goes_home(struct run *r, const struct copy_keyspace *home, struct by
 static bool check_shard(struct run *r, const struct copy_shard *shard)
 {
     struct copy_source source;
-    struct copy_record record;
+    struct backup_record record;
     uint64_t told = 0;
     bool end = false;
     bool good = copy_source_open(&source, &r->dir, shard) || fail(r, r->dir.error);
@@ -269,7 +269,7 @@ static bool check_shard(struct run *r, const struct copy_shard *shard)
     while (good && !end) {
         good = copy_source_next(&source, &record, &end) || fail(r, r->dir.error);
         if (!good || end) break;
-        const bool is_key = record.kind == COPY_KEY;
+        const bool is_key = record.kind == BACKUP_KEY;
         if (is_key) good = goes_home(r, &r->copy.keyspaces[shard->keyspace], record.key);
         progress_add(&r->progress, is_key, source.at.offset - told);
         told = source.at.offset;
@@ -352,7 +352,7 @@ static bool keyspace_command(struct run *r, const char *verb,
         if (!passing || clock_ms() - began_ms > TRY_FOR_MS) break;
         sleep_ms(PAUSE_MS);
     }
-    trouble("keyspace %s: %s", k->name, r->link.error);
+    problem("keyspace %s: %s", k->name, r->link.error);
     return false;
 }
 
@@ -432,7 +432,7 @@ static bool count_all(struct run *r)
         const uint64_t keys = keys_in(&now, k);
         const uint64_t wanted = r->tallies[wrong].set + r->tallies[wrong].there;
         manifest_free(&now);
-        trouble(
+        problem(
             "keyspace %s holds %llu keys, and %llu were restored; somebody else writes "
             "to it, or keys were lost",
             k->name, (unsigned long long)keys, (unsigned long long)wanted);
@@ -491,7 +491,7 @@ static bool load_functions(struct run *r)
 {
     if (r->copy.functions.len == 0 || r->wish->keyspaces.n > 0) return true;
     if (libraries_give(&r->link, &r->copy.functions, r->wish->overwrite)) return true;
-    trouble("the libraries of functions: %s; --overwrite replaces those of the same "
+    problem("the libraries of functions: %s; --overwrite replaces those of the same "
             "name, --keyspace leaves them out",
             r->link.error);
     return false;
@@ -517,23 +517,23 @@ static int restore(struct run *r)
     const uint64_t began_ms = clock_ms();
 
     if (!copy_dir_open(&r->dir, &r->mem, r->wish->dir, &r->copy))
-        return trouble("%s", r->dir.error);
+        return problem("%s", r->dir.error);
     if (!link_open(&r->link, &r->wish->target, LINK_TIMEOUT_MS) ||
         !link_layout(&r->link, &r->mem, &r->before))
-        return trouble("%s", r->link.error);
+        return problem("%s", r->link.error);
     r->tallies = mem_zero(&r->mem, r->copy.n_keyspaces * sizeof *r->tallies);
     if (!may_begin(r)) return 1;
-    if (!can_be_finished(r)) return trouble("nothing was restored");
+    if (!can_be_finished(r)) return problem("nothing was restored");
     if (r->wish->overwrite &&
         !is_meant(r->wish->yes, "This replaces keys of the same name by those of %s.",
                   r->wish->dir))
         return 1;
-    if (!each_shard(r, "checked", check_shard)) return trouble("nothing was restored");
-    if (!load_functions(r)) return trouble("no key was restored");
+    if (!each_shard(r, "checked", check_shard)) return problem("nothing was restored");
+    if (!load_functions(r)) return problem("no key was restored");
     if (!load_all(r)) {
         const struct load_tally sum = sum_of(r);
         progress_hide(&r->progress);
-        return trouble(
+        return problem(
             "the restore is not complete: %llu keys were set; %s goes on with it",
             (unsigned long long)sum.set,
             r->wish->overwrite ? "--overwrite" : "--continue");
@@ -541,7 +541,7 @@ static int restore(struct run *r)
     tell_end(r, (double)(clock_ms() - began_ms) / 1000);
     const uint64_t conflicts = sum_of(r).conflicts;
     if (conflicts == 0) return 0;
-    return trouble(
+    return problem(
         "%llu keys were there with another value or deadline, and were left as they are, "
         "or have more values than they may here; --overwrite replaces them",
         (unsigned long long)conflicts);

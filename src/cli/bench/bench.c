@@ -47,7 +47,7 @@ static int raise_descriptors(const struct plan *p)
     limit.rlim_cur = needed;
     if (limit.rlim_max < needed) limit.rlim_max = needed; /* root may */
     if (setrlimit(RLIMIT_NOFILE, &limit) == 0) return 0;
-    return trouble(
+    return problem(
         "%u clients need %llu open files, and this process may have %llu: raise "
         "`ulimit -n`, or give fewer --clients",
         p->clients, (unsigned long long)needed, (unsigned long long)before);
@@ -80,7 +80,7 @@ static int find_place(const struct endpoint *server, const struct secret *passwo
     out->len = sizeof out->address;
     if (getpeername(client.fd, (struct sockaddr *)&out->address, &out->len) != 0 ||
         !client_call(&client, 1, ping, &reply))
-        code = trouble("%s: the connection broke at once", out->name);
+        code = problem("%s: the connection broke at once", out->name);
     else if (reply->kind == VALUE_ERROR)
         code = tell_error(reply);
     client_close(&client);
@@ -110,7 +110,7 @@ static int ask_policy(const struct plan *p, struct measurement *m)
 
     if (!target_open(&target, &client)) return 1;
     if (!client_call(&client, 3, args, &reply)) {
-        code = trouble("%s", client.error);
+        code = problem("%s", client.error);
     } else if (reply->kind == VALUE_ARRAY) {
         client_take(&client, &m->policy);
         m->keyspace = args[2];
@@ -258,7 +258,7 @@ static int open_all(struct bench *b)
 
     for (uint32_t i = 0; i < b->plan->threads; i++)
         if (!worker_open(b->workers[i], error))
-            return trouble("not all of %u connections could be opened: %s",
+            return problem("not all of %u connections could be opened: %s",
                            b->plan->clients, error);
     return 0;
 }
@@ -321,7 +321,7 @@ int command_bench(int n, const char *const *args)
     for (uint32_t i = 0; i < plan.threads; i++)
         worker_end(b.workers[i]);
     for (uint32_t i = 0; i < n_all; i++)
-        kept_free(&b.all[i].policy);
+        read_cache_free(&b.all[i].policy);
     free(b.workers);
     free(b.all);
     return code;

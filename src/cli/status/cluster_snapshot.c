@@ -182,11 +182,11 @@ static void see_shards(struct look *l)
 
     for (uint32_t i = 0; i < n; i++, row += row->span) {
         struct look_server *s = look_server_named(l, row_text(row, "name"));
-        const struct bytes trouble = row_text(row, "trouble");
+        const struct bytes problem = row_text(row, "trouble");
         const bool meta = bytes_equal(row_text(row, "keyspace"), BYTES_OF("(meta)"));
         if (s == NULL) continue;
-        if (meta && trouble.len >= silent.len &&
-            memcmp(trouble.at, silent.at, silent.len) == 0)
+        if (meta && problem.len >= silent.len &&
+            memcmp(problem.at, silent.at, silent.len) == 0)
             s->connected = false;
         s->leads += !meta && bytes_equal(row_text(row, "role"), BYTES_OF("leader"));
     }
@@ -233,7 +233,7 @@ static void note(struct look *l, enum grid_tone tone, const char *format, ...)
 static void note_server(struct look *l, const struct look_server *s)
 {
     const struct bytes state = row_text(s->row, "state"),
-                       trouble = row_text(s->row, "trouble");
+                       problem = row_text(s->row, "trouble");
     const unsigned long long discarded = look_number(s, "rollback_entries"),
                              files = look_number(s, "rollback_files");
 
@@ -250,9 +250,9 @@ static void note_server(struct look *l, const struct look_server *s)
         note(l, TONE_WARN, "%.*s is %.*s, %lld shards to go", (int)s->name.len,
              (const char *)s->name.at, (int)state.len, (const char *)state.at,
              (long long)row_number(s->row, "to-go"));
-    if (trouble.len > 0)
+    if (problem.len > 0)
         note(l, TONE_WARN, "%.*s: %.*s", (int)s->name.len, (const char *)s->name.at,
-             (int)trouble.len, (const char *)trouble.at);
+             (int)problem.len, (const char *)problem.at);
     if (files > 0)
         note(l, TONE_WARN,
              "%.*s holds discarded writes in %llu file%s of its rollback/ (%llu since it "
@@ -293,7 +293,7 @@ static const struct value *info_of(const struct look *l, struct bytes keyspace)
 /* A replica whose server is not reachable has been told with it. */
 static void note_replica(struct look *l, const struct value *row)
 {
-    const struct bytes name = row_text(row, "name"), trouble = row_text(row, "trouble");
+    const struct bytes name = row_text(row, "name"), problem = row_text(row, "trouble");
     const struct bytes keyspace = row_text(row, "keyspace");
     const int64_t lag = row_number(row, "lag"), shard = row_number(row, "shard");
     /* The word of a leader or a site is told with its keyspace. */
@@ -304,10 +304,10 @@ static void note_replica(struct look *l, const struct value *row)
 
     if (server == NULL || !server->connected) return;
     if (is_told && bytes_equal(row_text(row, "role"), BYTES_OF("leader"))) return;
-    if (trouble.len > 0 && !is_told)
+    if (problem.len > 0 && !is_told)
         note(l, TONE_WARN, "shard %lld of %.*s at %.*s: %.*s", (long long)shard,
              (int)keyspace.len, (const char *)keyspace.at, (int)name.len,
-             (const char *)name.at, (int)trouble.len, (const char *)trouble.at);
+             (const char *)name.at, (int)problem.len, (const char *)problem.at);
     else if (lag >= LAG_WARN)
         note(l, TONE_WARN, "shard %lld of %.*s at %.*s is behind by %s entries",
              (long long)shard, (int)keyspace.len, (const char *)keyspace.at,
@@ -408,7 +408,7 @@ static bool is_by_choice(const struct value *row)
     return row_number(row, "writable") == 1 && row_number(row, "failures_most") == 0;
 }
 
-static bool is_trouble(const struct value *row)
+static bool is_problem(const struct value *row)
 {
     return row_text(row, "why").len > 0 && !is_by_choice(row);
 }
@@ -481,7 +481,7 @@ static void judge(struct look *l)
     }
     for (const struct value *row = worst; row != health_end(l); row += row->span) {
         char text[NOTE_TEXT_MAX];
-        if (!is_trouble(row) || is_told(l, row)) continue;
+        if (!is_problem(row) || is_told(l, row)) continue;
         text_of(row, "summary", text);
         add_others(l, row, text);
         note(l, row_number(row, "level") == LOOK_REFUSES ? TONE_BAD : TONE_WARN, "%s",
@@ -565,18 +565,18 @@ bool look_take(struct look *l, struct link *link)
 void look_free(struct look *l)
 {
     for (uint32_t i = 0; i < l->n_servers; i++)
-        kept_free(&l->servers[i].info);
+        read_cache_free(&l->servers[i].info);
     for (uint32_t i = 0; i < l->n_servers; i++)
-        kept_free(&l->servers[i].own);
+        read_cache_free(&l->servers[i].own);
     sites_free(&l->sites);
     for (uint32_t i = 0; i < l->n_keyspaces; i++)
-        kept_free(&l->infos[i]);
-    kept_free(&l->nodes);
-    kept_free(&l->cluster);
-    kept_free(&l->members);
-    kept_free(&l->shards);
-    kept_free(&l->names);
-    kept_free(&l->health);
+        read_cache_free(&l->infos[i]);
+    read_cache_free(&l->nodes);
+    read_cache_free(&l->cluster);
+    read_cache_free(&l->members);
+    read_cache_free(&l->shards);
+    read_cache_free(&l->names);
+    read_cache_free(&l->health);
     free(l->servers);
     free(l->infos);
     free(l->notes);

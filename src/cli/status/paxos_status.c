@@ -6,9 +6,12 @@
 #include "cli/units.h"
 
 static const char *const fields[ACCEPTOR_FIGURES] = {
-    [ACCEPTOR_BUCKETS] = "buckets",    [ACCEPTOR_BALLOTS] = "ballots",
-    [ACCEPTOR_DUELS] = "duels-minute", [ACCEPTOR_WRITES] = "writes",
-    [ACCEPTOR_TRIPS] = "round-trips",  [ACCEPTOR_AGAIN] = "reads-again",
+    [ACCEPTOR_BUCKETS] = "buckets",
+    [ACCEPTOR_BALLOTS] = "ballots",
+    [ACCEPTOR_BALLOT_CONFLICTS] = "duels-minute",
+    [ACCEPTOR_WRITES] = "writes",
+    [ACCEPTOR_TRIPS] = "round-trips",
+    [ACCEPTOR_AGAIN] = "reads-again",
     [ACCEPTOR_WAITING] = "waiting",
 };
 
@@ -88,7 +91,7 @@ static void put_acceptor(struct grid *g, const struct acceptor *a)
     put_reaches(g, a->reaches);
     for (uint32_t i = ACCEPTOR_BUCKETS; i <= ACCEPTOR_BALLOTS; i++)
         grid_putf(g, TONE_PLAIN, "%s", count_text((uint64_t)a->sums[i], text));
-    grid_putf(g, TONE_PLAIN, "%lld/min", (long long)a->sums[ACCEPTOR_DUELS]);
+    grid_putf(g, TONE_PLAIN, "%lld/min", (long long)a->sums[ACCEPTOR_BALLOT_CONFLICTS]);
     if (writes > 0)
         grid_putf(g, TONE_PLAIN, "%.2f",
                   (double)a->sums[ACCEPTOR_TRIPS] / (double)writes);

@@ -12,7 +12,7 @@
 enum acceptor_figure {
     ACCEPTOR_BUCKETS,
     ACCEPTOR_BALLOTS,
-    ACCEPTOR_DUELS, /* in the last minute */
+    ACCEPTOR_BALLOT_CONFLICTS, /* in the last minute */
     ACCEPTOR_WRITES,
     ACCEPTOR_TRIPS,
     ACCEPTOR_AGAIN,

@@ -566,7 +566,7 @@ static int nobody_tells(const struct wish *w, const struct link *link)
         json_text(stdout, bytes_of_str(link->error));
         puts("}");
     }
-    trouble("%s", link->error);
+    problem("%s", link->error);
     return LOOK_REFUSES;
 }
 

@@ -14,21 +14,21 @@ static bool is_counted(const struct command *c)
 }
 
 /* Seconds, rounded up to whole ms: a very short time must not become 0, which is for ever. */
-static enum outcome timeout_read(struct bytes text, struct wall now, uint64_t *out)
+static enum error_code timeout_read(struct bytes text, struct wall now, uint64_t *out)
 {
     long double seconds;
 
-    if (!number_parse(text, &seconds)) return OUTCOME_SECONDS;
+    if (!number_parse(text, &seconds)) return ERROR_SECONDS;
     const long double ms = seconds * 1000;
-    if (ms <= -1) return OUTCOME_TIMEOUT_BELOW;
-    if (ms > (long double)INT64_MAX - (long double)now.ms) return OUTCOME_TIMEOUT_RANGE;
+    if (ms <= -1) return ERROR_TIMEOUT_BELOW;
+    if (ms > (long double)INT64_MAX - (long double)now.ms) return ERROR_TIMEOUT_RANGE;
     *out = ms > 0 ? (uint64_t)ms : 0;
     *out += (long double)*out < ms;
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* Of lists and sorted sets; `b` has the command and its arguments. */
-static enum outcome pop_read(struct blocking *b, struct wall now)
+static enum error_code pop_read(struct blocking *b, struct wall now)
 {
     const enum command_id id = b->command->id;
     const bool sorted = id == COMMAND_BZPOPMIN || id == COMMAND_BZPOPMAX ||
@@ -39,8 +39,8 @@ static enum outcome pop_read(struct blocking *b, struct wall now)
     b->pops = id != COMMAND_BLMOVE && id != COMMAND_BRPOPLPUSH;
     if (is_counted(b->command)) {
         struct mpop m;
-        const enum outcome o = eval_mpop_read(b->args + 1, b->n_args - 1, b->type, &m);
-        if (o != OUTCOME_NONE) return o;
+        const enum error_code o = eval_mpop_read(b->args + 1, b->n_args - 1, b->type, &m);
+        if (o != ERROR_NONE) return o;
         b->first = 3;
         b->n_keys = m.n_keys;
         b->low = m.low;
@@ -48,7 +48,7 @@ static enum outcome pop_read(struct blocking *b, struct wall now)
     }
     if (id == COMMAND_BLMOVE &&
         (!list_side(b->args[3], &left) || !list_side(b->args[4], &left)))
-        return OUTCOME_SYNTAX;
+        return ERROR_SYNTAX;
     b->first = 1;
     b->n_keys = b->pops ? b->n_args - 2 : 1;
     b->low = id == COMMAND_BLPOP || id == COMMAND_BZPOPMIN;
@@ -58,7 +58,7 @@ static enum outcome pop_read(struct blocking *b, struct wall now)
 bool blocking_read(struct blocking *b, struct wall now, struct mem *mem)
 {
     if (!(b->command->flags & CF_BLOCKING)) return false;
-    if (b->command->eval != eval_xread) return pop_read(b, now) == OUTCOME_NONE;
+    if (b->command->eval != eval_xread) return pop_read(b, now) == ERROR_NONE;
 
     struct buf error = buf_new(mem);
     const struct command_call call = {.command = b->command,
@@ -195,9 +195,9 @@ void eval_blocking(const struct command_call *call)
 {
     struct blocking b = {
         .command = call->command, .args = call->args, .n_args = call->n_args};
-    const enum outcome o = pop_read(&b, call->now);
+    const enum error_code o = pop_read(&b, call->now);
 
-    if (o != OUTCOME_NONE) {
+    if (o != ERROR_NONE) {
         eval_refuse(call, o);
         return;
     }

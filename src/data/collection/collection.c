@@ -56,7 +56,7 @@ static bool get_timed(struct cursor *in, struct timed *t)
     if (!get_varint(in, &count) || !get_varint(in, &first) || !get_varint(in, &end))
         return false;
     *t = (struct timed){count, (int64_t)first, (int64_t)end};
-    return count > 0 && first > 0 && first <= TIMED_MS_MAX && end <= TIMED_MS_MAX;
+    return count > 0 && first > 0 && first <= FIELD_TTL_MS_MAX && end <= FIELD_TTL_MS_MAX;
 }
 
 static bool head_decode(struct cursor *in, struct collection *c)
@@ -243,7 +243,7 @@ bool collection_takes(const struct effect *e)
     case PART_FIELDS: return (!is_typed || e->type != ITEM_LIST) && is_field(e->field);
     case PART_LIST: return !is_typed || e->type == ITEM_LIST;
     case PART_TIMES:
-    case PART_DUE: return timed_takes(e);
+    case PART_DUE: return field_ttl_takes(e);
     case PART_SCORES: return e->kind == EFFECT_CUT;
     default: return false;
     }
@@ -366,7 +366,7 @@ void collection_apply(struct collection *c, enum item_type type, const struct ef
         return;
     }
     if (UNLIKELY(c->timed.count > 0 || part_is_timed(e->field.at[0]))) {
-        timed_apply(c, e);
+        field_ttl_apply(c, e);
         return;
     }
     switch ((int)e->kind) {

@@ -36,7 +36,7 @@ static void open_now(struct elements *e)
 
     collection_open(&e->c, value, &e->pages, e->call->reply->out->mem);
     e->c.tree.work = e->call->written;
-    e->past = timed_count_past(&e->c, e->call->now);
+    e->past = field_ttl_count_past(&e->c, e->call->now);
 }
 
 static void open_again(struct elements *e)
@@ -51,32 +51,32 @@ static void open_again(struct elements *e)
 static void remove_expired(struct elements *e)
 {
     do {
-        timed_emit_cut(e->call->view, e->key, e->call->now);
+        field_ttl_emit_cut(e->call->view, e->key, e->call->now);
         open_again(e);
     } while (e->past > 0 && hash_is_ordered(&e->c));
 }
 
 /* Of what is written: names stand in the keys of elements, and each element has to fit into a DUMP. */
-static enum outcome too_long(const struct command_call *call, struct bytes key,
-                             enum item_type type)
+static enum error_code too_long(const struct command_call *call, struct bytes key,
+                                enum item_type type)
 {
     const uint32_t writes = CF_WRITE | CF_DENYOOM;
 
     if ((call->command->flags & CF_WRITE) && key.len * call->n_args > VALUE_MAX)
-        return OUTCOME_KEY_REPEATED;
+        return ERROR_KEY_REPEATED;
     if ((call->command->flags & CF_WRITE) && call->n_args > 2 + 2 * ELEMENTS_WRITE_MAX)
-        return OUTCOME_NAMES_MANY;
+        return ERROR_NAMES_MANY;
     if ((call->command->flags & writes) != writes || type == ITEM_STREAM)
-        return OUTCOME_NONE;
+        return ERROR_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || i % 2 == 0);
         /* HSETEX checks its names itself, because its options shift their positions. */
         if (is_name && call->args[i].len > NAME_MAX &&
             call->command->id != COMMAND_HSETEX)
-            return OUTCOME_NAME_LONG;
-        if (call->args[i].len > ELEMENT_MAX) return OUTCOME_STRING_LONG;
+            return ERROR_NAME_LONG;
+        if (call->args[i].len > ELEMENT_MAX) return ERROR_STRING_LONG;
     }
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 bool elements_open(struct elements *e, const struct command_call *call, struct bytes key,
@@ -86,14 +86,14 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
     e->key = key;
     e->type = type;
     e->is_last = false;
-    const enum outcome o = call->view->page == NULL ? OUTCOME_NO_TYPES
-                                                    : too_long(call, key, type);
-    if (UNLIKELY(o != OUTCOME_NONE)) {
+    const enum error_code o = call->view->page == NULL ? ERROR_NO_TYPES
+                                                       : too_long(call, key, type);
+    if (UNLIKELY(o != ERROR_NONE)) {
         eval_refuse(call, o);
         return false;
     }
     if (eval_key_find(call, key, &e->item) && e->item.type != type) {
-        eval_refuse(call, OUTCOME_WRONGTYPE);
+        eval_refuse(call, ERROR_WRONGTYPE);
         return false;
     }
     e->pages = (struct tree_pages){.find = find_page, .ctx = e};
@@ -119,7 +119,7 @@ uint64_t elements_count(const struct elements *e)
 bool elements_is_past(const struct elements *e, struct bytes key)
 {
     if (LIKELY(e->past == 0)) return false;
-    const int64_t ms = timed_deadline_ms(&e->c, key);
+    const int64_t ms = field_ttl_deadline_ms(&e->c, key);
     return ms != 0 && ms < e->call->now.ms;
 }
 
@@ -127,18 +127,18 @@ bool elements_is_past(const struct elements *e, struct bytes key)
 
 bool elements_may_write(const struct command_call *call, struct bytes key, uint64_t n)
 {
-    if (n > ELEMENTS_WRITE_MAX) return eval_refused(call, OUTCOME_WRITES_MANY);
-    return key.len * n <= VALUE_MAX || eval_refused(call, OUTCOME_KEY_REPEATED);
+    if (n > ELEMENTS_WRITE_MAX) return eval_refused(call, ERROR_WRITES_MANY);
+    return key.len * n <= VALUE_MAX || eval_refused(call, ERROR_KEY_REPEATED);
 }
 
 bool elements_may_read(const struct command_call *call, uint64_t n)
 {
-    return n <= ELEMENTS_READ_MAX || eval_refused(call, OUTCOME_READS_MANY);
+    return n <= ELEMENTS_READ_MAX || eval_refused(call, ERROR_READS_MANY);
 }
 
 bool elements_may_trim(const struct command_call *call, uint64_t n)
 {
-    return n <= ELEMENTS_READ_MAX || eval_refused(call, OUTCOME_TRIMS_MANY);
+    return n <= ELEMENTS_READ_MAX || eval_refused(call, ERROR_TRIMS_MANY);
 }
 
 static void emit_counted(const struct command_call *call, const struct effect *effect)
@@ -225,15 +225,15 @@ void elements_remove_key(struct elements *e, struct bytes key)
 
 int64_t elements_deadline_ms(struct elements *e, struct bytes name)
 {
-    return e->c.timed.count == 0 ? 0 : timed_deadline_ms(&e->c, field_of(e, name));
+    return e->c.timed.count == 0 ? 0 : field_ttl_deadline_ms(&e->c, field_of(e, name));
 }
 
 void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadline_ms)
 {
     struct buf key = scratch_new(e->call);
-    uint8_t value[TIMED_BYTES];
+    uint8_t value[FIELD_TTL_BYTES];
 
-    timed_put_key(&key, field_of(e, name));
+    field_ttl_put_key(&key, field_of(e, name));
     store_u64be(value, (uint64_t)deadline_ms);
     if (deadline_ms != 0)
         elements_put_key(e, buf_bytes(&key), (struct bytes){value, sizeof value});
@@ -243,14 +243,14 @@ void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadli
 }
 
 bool elements_check_fields(const struct command_call *call, uint32_t at,
-                           enum outcome too_few)
+                           enum error_code too_few)
 {
     int64_t n;
 
     if (!bytes_equal_nocase(call->args[at], "fields"))
-        return eval_refused(call, OUTCOME_FIELDS_WORD);
+        return eval_refused(call, ERROR_FIELDS_WORD);
     if (!parse_i64(call->args[at + 1], &n) || n < 1) return eval_refused(call, too_few);
-    return n == call->n_args - at - 2 || eval_refused(call, OUTCOME_FIELDS_COUNT);
+    return n == call->n_args - at - 2 || eval_refused(call, ERROR_FIELDS_COUNT);
 }
 
 static void clear(struct elements *e)
@@ -297,7 +297,7 @@ static void put_key_at(const struct elements *e, uint64_t rank, struct buf *out)
 bool elements_may_cut(struct elements *e, uint64_t n)
 {
     if (!e->call->many_write || n <= MANY_REMOVED_MAX) return true;
-    eval_refuse(e->call, OUTCOME_MANY_LARGE);
+    eval_refuse(e->call, ERROR_MANY_LARGE);
     elements_close(e);
     return false;
 }
@@ -422,9 +422,9 @@ void elements_reply(const struct elements *e, struct reply *reply,
 
 bool elements_room(const struct elements *e, size_t start, uint64_t bytes)
 {
-    const enum outcome o = eval_reply_room(e->call, bytes);
+    const enum error_code o = eval_reply_room(e->call, bytes);
 
-    if (LIKELY(o == OUTCOME_NONE)) return true;
+    if (LIKELY(o == ERROR_NONE)) return true;
     e->call->reply->out->len = start;
     eval_refuse(e->call, o);
     return false;
@@ -463,7 +463,7 @@ static bool options_read(const struct command_call *call, struct scan_options *o
 {
     for (uint32_t i = 3; i < call->n_args; i++) {
         const bool has_value = i + 1 < call->n_args;
-        enum outcome wrong = OUTCOME_NONE;
+        enum error_code wrong = ERROR_NONE;
         int64_t count;
 
         if (has_value && bytes_equal_nocase(call->args[i], "match")) {
@@ -471,18 +471,18 @@ static bool options_read(const struct command_call *call, struct scan_options *o
             o->matching = !bytes_equal(o->pattern, BYTES_OF("*"));
         } else if (has_value && bytes_equal_nocase(call->args[i], "count")) {
             if (!eval_arg_i64(call, ++i, &count)) return false;
-            if (count < 1) wrong = OUTCOME_SYNTAX;
+            if (count < 1) wrong = ERROR_SYNTAX;
             o->count = (uint64_t)count;
         } else if (bytes_equal_nocase(call->args[i], "novalues")) {
-            if (call->command->id != COMMAND_HSCAN) wrong = OUTCOME_NOVALUES;
+            if (call->command->id != COMMAND_HSCAN) wrong = ERROR_NOVALUES;
             o->names_only = true;
         } else if (bytes_equal_nocase(call->args[i], "noscores")) {
-            if (call->command->id != COMMAND_ZSCAN) wrong = OUTCOME_NOSCORES;
+            if (call->command->id != COMMAND_ZSCAN) wrong = ERROR_NOSCORES;
             o->names_only = true;
         } else {
-            wrong = OUTCOME_SYNTAX;
+            wrong = ERROR_SYNTAX;
         }
-        if (wrong != OUTCOME_NONE) {
+        if (wrong != ERROR_NONE) {
             eval_refuse(call, wrong);
             return false;
         }
@@ -549,7 +549,7 @@ void elements_scan(const struct command_call *call, enum item_type type,
     int64_t cursor;
 
     if (!parse_i64(call->args[2], &cursor) || cursor < 0) {
-        eval_refuse(call, OUTCOME_CURSOR);
+        eval_refuse(call, ERROR_CURSOR);
         return;
     }
     if (!elements_open(&e, call, call->args[1], type)) return;

@@ -68,7 +68,7 @@ void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadli
 /* Checks that the arguments from `at` on are "FIELDS numfields field [field ...]".  Returns false
  * after replying with an error, which is `too_few` if numfields is not a positive integer. */
 bool elements_check_fields(const struct command_call *call, uint32_t at,
-                           enum outcome too_few);
+                           enum error_code too_few);
 /* For a walk over a hash, by an element's key. */
 bool elements_is_past(const struct elements *e, struct bytes key);
 

@@ -8,58 +8,58 @@
 static const uint8_t due_part[] = {PART_DUE};
 #define DUE_BEGIN ((struct bytes){due_part, sizeof due_part})
 
-enum outcome timed_parse(struct bytes text, int64_t unit_ms, int64_t from_ms,
-                         int64_t *expiry_ms)
+enum error_code field_ttl_parse(struct bytes text, int64_t unit_ms, int64_t from_ms,
+                                int64_t *expiry_ms)
 {
     int64_t n;
 
-    if (!parse_i64(text, &n)) return OUTCOME_NOT_INT;
-    if (n < 0) return OUTCOME_EXPIRE_BELOW;
-    if (n > (TIMED_MS_MAX - from_ms) / unit_ms) return OUTCOME_EXPIRE_TIME;
+    if (!parse_i64(text, &n)) return ERROR_NOT_INT;
+    if (n < 0) return ERROR_EXPIRE_BELOW;
+    if (n > (FIELD_TTL_MS_MAX - from_ms) / unit_ms) return ERROR_EXPIRE_TIME;
     *expiry_ms = from_ms + n * unit_ms;
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* ---- keys ---- */
 
-void timed_put_key(struct buf *out, struct bytes field)
+void field_ttl_put_key(struct buf *out, struct bytes field)
 {
     buf_put_u8(out, PART_TIMES);
     buf_put(out, field.at + 1, field.len - 1);
 }
 
-static struct bytes due_bound(uint8_t room[1 + TIMED_BYTES], int64_t ms)
+static struct bytes due_bound(uint8_t room[1 + FIELD_TTL_BYTES], int64_t ms)
 {
     room[0] = PART_DUE;
     store_u64be(room + 1, (uint64_t)ms);
-    return (struct bytes){room, 1 + TIMED_BYTES};
+    return (struct bytes){room, 1 + FIELD_TTL_BYTES};
 }
 
 static struct bytes due_key(struct buf *room, struct bytes field, int64_t ms)
 {
     room->len = 0;
-    due_bound(buf_extend(room, 1 + TIMED_BYTES), ms);
+    due_bound(buf_extend(room, 1 + FIELD_TTL_BYTES), ms);
     buf_put(room, field.at + 1, field.len - 1);
     return buf_bytes(room);
 }
 
 /* ---- reading ---- */
 
-int64_t timed_deadline_ms(const struct collection *c, struct bytes field)
+int64_t field_ttl_deadline_ms(const struct collection *c, struct bytes field)
 {
     struct buf key = buf_new(c->tree.own.mem);
     struct element e;
 
     if (c->timed.count == 0) return 0;
-    timed_put_key(&key, field);
+    field_ttl_put_key(&key, field);
     const bool found = tree_find(&c->tree, buf_bytes(&key), &e);
     buf_free(&key);
     return found ? (int64_t)load_u64be(e.value.at) : 0;
 }
 
-uint64_t timed_count_past(const struct collection *c, struct wall now)
+uint64_t field_ttl_count_past(const struct collection *c, struct wall now)
 {
-    uint8_t room[1 + TIMED_BYTES];
+    uint8_t room[1 + FIELD_TTL_BYTES];
 
     if (c->timed.count == 0 || now.ms <= c->timed.first_ms) return 0;
     return tree_rank(&c->tree, due_bound(room, now.ms)) -
@@ -71,14 +71,14 @@ static int64_t earlier(int64_t ms, int64_t or_none_ms)
     return or_none_ms != 0 && or_none_ms < ms ? or_none_ms : ms;
 }
 
-int64_t timed_due_ms(struct bytes value, int64_t deadline_ms)
+int64_t field_ttl_due_ms(struct bytes value, int64_t deadline_ms)
 {
     struct timed t;
 
     return collection_timed(value, &t) ? earlier(t.first_ms, deadline_ms) : deadline_ms;
 }
 
-int64_t timed_end_ms(struct bytes value, int64_t deadline_ms)
+int64_t field_ttl_end_ms(struct bytes value, int64_t deadline_ms)
 {
     struct timed t;
 
@@ -88,9 +88,9 @@ int64_t timed_end_ms(struct bytes value, int64_t deadline_ms)
 
 /* ---- effects ---- */
 
-void timed_emit_cut(const struct view *view, struct bytes key, struct wall now)
+void field_ttl_emit_cut(const struct view *view, struct bytes key, struct wall now)
 {
-    uint8_t room[1 + TIMED_BYTES];
+    uint8_t room[1 + FIELD_TTL_BYTES];
 
     view->emit(view->ctx, &(struct effect){.kind = EFFECT_CUT,
                                            .key = key,
@@ -99,26 +99,26 @@ void timed_emit_cut(const struct view *view, struct bytes key, struct wall now)
                                            .value = due_bound(room, now.ms)});
 }
 
-bool timed_takes(const struct effect *e)
+bool field_ttl_takes(const struct effect *e)
 {
     if (e->kind == EFFECT_CUT)
-        return bytes_equal(e->field, DUE_BEGIN) && e->value.len == 1 + TIMED_BYTES;
+        return bytes_equal(e->field, DUE_BEGIN) && e->value.len == 1 + FIELD_TTL_BYTES;
     if (e->field.at[0] != PART_TIMES || e->field.len < PART_NAME_AT) return false;
     if (e->kind == EFFECT_REMOVE) return true;
     return e->kind == EFFECT_PUT && e->type == ITEM_HASH && e->flags == 0 &&
-           e->value.len == TIMED_BYTES && load_u64be(e->value.at) > 0 &&
-           load_u64be(e->value.at) <= TIMED_MS_MAX;
+           e->value.len == FIELD_TTL_BYTES && load_u64be(e->value.at) > 0 &&
+           load_u64be(e->value.at) <= FIELD_TTL_MS_MAX;
 }
 
 /* 0: none. */
 static void set_deadline(struct collection *c, struct bytes field, int64_t ms)
 {
-    const int64_t was_ms = timed_deadline_ms(c, field);
+    const int64_t was_ms = field_ttl_deadline_ms(c, field);
     struct buf key = buf_new(c->tree.own.mem);
-    uint8_t value[TIMED_BYTES];
+    uint8_t value[FIELD_TTL_BYTES];
 
     if (ms == was_ms) return;
-    timed_put_key(&key, field);
+    field_ttl_put_key(&key, field);
     if (ms != 0) {
         store_u64be(value, (uint64_t)ms);
         tree_put(&c->tree, buf_bytes(&key), (struct bytes){value, sizeof value});
@@ -143,13 +143,15 @@ static void cut_due(struct collection *c, struct bytes to)
     uint32_t n = 0;
 
     tree_seek(&w, &c->tree, DUE_BEGIN);
-    for (; n < TIMED_CUT_MAX && tree_next(&w, &e) && bytes_compare(e.key, to) < 0; n++)
+    for (; n < FIELD_TTL_CUT_MAX && tree_next(&w, &e) && bytes_compare(e.key, to) < 0;
+         n++)
         buf_put_blob(&all, e.key);
     tree_walk_end(&w);
     if (n > 0) c->timed.count -= tree_cut(&c->tree, DUE_BEGIN, to, n);
     for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &due);
          key.len = 0) {
-        timed_put_key(&key, (struct bytes){due.at + TIMED_BYTES, due.len - TIMED_BYTES});
+        field_ttl_put_key(
+            &key, (struct bytes){due.at + FIELD_TTL_BYTES, due.len - FIELD_TTL_BYTES});
         tree_remove(&c->tree, buf_bytes(&key));
         key.at[0] = PART_FIELDS;
         hash_order_remove(c, buf_bytes(&key));
@@ -171,7 +173,7 @@ static int64_t deadline_at(const struct collection *c, uint64_t rank)
     return ms;
 }
 
-void timed_apply(struct collection *c, const struct effect *e)
+void field_ttl_apply(struct collection *c, const struct effect *e)
 {
     const bool puts = e->kind == EFFECT_PUT;
     struct timed *t = &c->timed;

@@ -11,9 +11,9 @@ bool geo_point_read(const struct command_call *call, uint32_t at, struct point *
 {
     if (!zset_score_read(call->args[at], &out->longitude) ||
         !zset_score_read(call->args[at + 1], &out->latitude))
-        return eval_refused(call, OUTCOME_NOT_FLOAT);
+        return eval_refused(call, ERROR_NOT_FLOAT);
     if (geohash_takes(*out)) return true;
-    reply_errorf(call->reply, outcome_row(OUTCOME_GEO_POINT)->text, out->longitude,
+    reply_errorf(call->reply, error_row(ERROR_GEO_POINT)->text, out->longitude,
                  out->latitude);
     return false;
 }
@@ -25,7 +25,7 @@ bool geo_unit_read(const struct command_call *call, uint32_t at, double *metres)
     static const double lengths[UNITS] = {1, 1000, 0.3048, 1609.34};
     const uint32_t unit = eval_word(call->args[at], names, UNITS);
 
-    if (unit >= UNITS) return eval_refused(call, OUTCOME_GEO_UNIT);
+    if (unit >= UNITS) return eval_refused(call, ERROR_GEO_UNIT);
     *metres = lengths[unit];
     return true;
 }
@@ -90,7 +90,7 @@ void eval_geoadd(const struct command_call *call)
     struct point p;
 
     if (first == 0) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     struct buf scores = scratch_new(call);
@@ -143,7 +143,7 @@ void eval_geodist(const struct command_call *call)
     double unit = 1;
 
     if (call->n_args > 5) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     if (call->n_args == 5 && !geo_unit_read(call, 4, &unit)) return;

@@ -77,7 +77,7 @@ static bool member_read(struct search *s, uint32_t at)
 {
     return elements_count(&s->e) == 0 ||
            geo_find(&s->e, s->call->args[at], &s->area.centre) ||
-           eval_refused(s->call, OUTCOME_GEO_MEMBER);
+           eval_refused(s->call, ERROR_GEO_MEMBER);
 }
 
 static bool radius_read(struct search *s, uint32_t at)
@@ -85,8 +85,8 @@ static bool radius_read(struct search *s, uint32_t at)
     double radius;
 
     if (!zset_score_read(s->call->args[at], &radius))
-        return eval_refused(s->call, OUTCOME_GEO_RADIUS);
-    if (radius < 0) return eval_refused(s->call, OUTCOME_GEO_RADIUS_BELOW);
+        return eval_refused(s->call, ERROR_GEO_RADIUS);
+    if (radius < 0) return eval_refused(s->call, ERROR_GEO_RADIUS_BELOW);
     if (!geo_unit_read(s->call, at + 1, &s->unit)) return false;
     s->area.width = s->area.height = 2 * radius * s->unit;
     return true;
@@ -97,10 +97,10 @@ static bool box_read(struct search *s, uint32_t at)
     double width, height;
 
     if (!zset_score_read(s->call->args[at], &width))
-        return eval_refused(s->call, OUTCOME_GEO_WIDTH);
+        return eval_refused(s->call, ERROR_GEO_WIDTH);
     if (!zset_score_read(s->call->args[at + 1], &height))
-        return eval_refused(s->call, OUTCOME_GEO_HEIGHT);
-    if (width < 0 || height < 0) return eval_refused(s->call, OUTCOME_GEO_BOX_BELOW);
+        return eval_refused(s->call, ERROR_GEO_HEIGHT);
+    if (width < 0 || height < 0) return eval_refused(s->call, ERROR_GEO_BOX_BELOW);
     if (!geo_unit_read(s->call, at + 2, &s->unit)) return false;
     s->area = (struct area){s->area.centre, true, width * s->unit, height * s->unit};
     return true;
@@ -130,7 +130,7 @@ static bool option_read(struct search *s, uint32_t option, uint32_t at)
     case ASC: s->said[DESC] = false; return true;
     case COUNT:
         return eval_arg_i64(s->call, at, &s->count) &&
-               (s->count > 0 || eval_refused(s->call, OUTCOME_GEO_COUNT));
+               (s->count > 0 || eval_refused(s->call, ERROR_GEO_COUNT));
     case STORE:
     case STOREDIST:
         s->said[STOREDIST] = option == STOREDIST;
@@ -155,17 +155,16 @@ static bool options_agree(const struct search *s)
     const bool from = s->said[FROMMEMBER] || s->said[FROMLONLAT];
 
     if (s->target != 0 && details(s) > 0) {
-        reply_errorf(call->reply, outcome_row(OUTCOME_GEO_STORE_WITH)->text,
+        reply_errorf(call->reply, error_row(ERROR_GEO_STORE_WITH)->text,
                      s->is_radius ? "STORE option in GEORADIUS" : "GEOSEARCHSTORE");
         return false;
     }
     if (!s->is_radius && !(from && (s->said[BYRADIUS] || s->said[BYBOX]))) {
-        reply_errorf(call->reply,
-                     outcome_row(from ? OUTCOME_GEO_BY : OUTCOME_GEO_FROM)->text,
+        reply_errorf(call->reply, error_row(from ? ERROR_GEO_BY : ERROR_GEO_FROM)->text,
                      (int)call->args[0].len, (const char *)call->args[0].at);
         return false;
     }
-    return !s->said[ANY] || s->said[COUNT] || eval_refused(call, OUTCOME_GEO_ANY);
+    return !s->said[ANY] || s->said[COUNT] || eval_refused(call, ERROR_GEO_ANY);
 }
 
 static bool options_read(struct search *s, uint32_t at)
@@ -175,7 +174,7 @@ static bool options_read(struct search *s, uint32_t at)
         const int values = option_values(s, option);
 
         if (values < 0 || at + (uint32_t)values > s->call->n_args)
-            return eval_refused(s->call, OUTCOME_SYNTAX);
+            return eval_refused(s->call, ERROR_SYNTAX);
         if (!option_read(s, option, at)) return false;
         at += (uint32_t)values;
     }
@@ -197,14 +196,14 @@ static bool arguments_read(struct search *s)
 
 /* ---- finding ---- */
 
-static enum outcome look_at(struct search *s, struct bytes key)
+static enum error_code look_at(struct search *s, struct bytes key)
 {
     const struct bytes name = part_member(key);
     struct hit hit = {0, part_score(key), s->names.len, name.len};
 
-    if (++s->looked > EVAL_ELEMENTS_MAX) return OUTCOME_GEO_MANY;
+    if (++s->looked > EVAL_ELEMENTS_MAX) return ERROR_GEO_MANY;
     if (!geohash_is_within(&s->area, geohash_point(hit.score), &hit.distance))
-        return OUTCOME_NONE;
+        return ERROR_NONE;
     hit.distance /= s->unit;
     buf_put(&s->hits, &hit, sizeof hit);
     buf_put(&s->names, name.at, name.len);
@@ -213,17 +212,17 @@ static enum outcome look_at(struct search *s, struct bytes key)
     return eval_reply_room(s->call, s->names.len + s->hits.len * (1 + details(s)));
 }
 
-static enum outcome look_through(struct search *s, struct score_range range)
+static enum error_code look_through(struct search *s, struct score_range range)
 {
     const uint64_t enough = s->said[ANY] ? (uint64_t)s->count : UINT64_MAX;
     uint8_t from[1 + SCORE_BYTES] = {PART_SCORES};
-    enum outcome o = OUTCOME_NONE;
+    enum error_code o = ERROR_NONE;
     struct tree_walk w;
     struct element element;
 
     score_store(from + 1, range.from);
     tree_seek(&w, &s->e.c.tree, (struct bytes){from, sizeof from});
-    while (o == OUTCOME_NONE && s->n < enough && tree_next(&w, &element) &&
+    while (o == ERROR_NONE && s->n < enough && tree_next(&w, &element) &&
            element.key.at[0] == PART_SCORES && part_score(element.key) < range.to)
         o = look_at(s, element.key);
     tree_walk_end(&w);
@@ -249,12 +248,12 @@ static bool find(struct search *s)
 {
     struct score_range ranges[GEOHASH_RANGES_MAX];
     const uint32_t n = geohash_cover(&s->area, ranges);
-    enum outcome o = OUTCOME_NONE;
+    enum error_code o = ERROR_NONE;
 
-    for (uint32_t i = 0; i < n && o == OUTCOME_NONE; i++)
+    for (uint32_t i = 0; i < n && o == ERROR_NONE; i++)
         o = look_through(s, ranges[i]);
     eval_spend(s->call, s->looked * EVAL_ELEMENT_BYTES);
-    if (o != OUTCOME_NONE) return eval_refused(s->call, o);
+    if (o != ERROR_NONE) return eval_refused(s->call, o);
     if (s->n > 1 && (s->said[ASC] || s->said[DESC] || (s->said[COUNT] && !s->said[ANY])))
         qsort(s->hits.at, s->n, sizeof(struct hit),
               s->said[DESC] ? farthest_first : nearest_first);

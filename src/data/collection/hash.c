@@ -18,7 +18,7 @@ void eval_hset(const struct command_call *call)
     struct elements e;
 
     if (call->n_args % 2 != 0) {
-        eval_refuse_name(call, OUTCOME_ARITY);
+        eval_refuse_name(call, ERROR_ARITY);
         return;
     }
     if (!open_hash(&e, call)) return;
@@ -149,9 +149,9 @@ void eval_hincrby(const struct command_call *call)
 
     if (!eval_arg_i64(call, 3, &delta) || !open_hash(&e, call)) return;
     if (elements_find(&e, call->args[2], &old) && !parse_i64(number_text(&old), &v)) {
-        eval_refuse(call, OUTCOME_HASH_INT);
+        eval_refuse(call, ERROR_HASH_INT);
     } else if (__builtin_add_overflow(v, delta, &v)) {
-        eval_refuse(call, OUTCOME_OVERFLOW);
+        eval_refuse(call, ERROR_OVERFLOW);
     } else {
         elements_add(&e, call->args[2],
                      (struct bytes){(const uint8_t *)text, format_i64(text, v)}, delta,
@@ -169,18 +169,18 @@ void eval_hincrbyfloat(const struct command_call *call)
     long double delta, v = 0;
 
     if (!number_parse(call->args[3], &delta)) {
-        eval_refuse(call, OUTCOME_NOT_FLOAT);
+        eval_refuse(call, ERROR_NOT_FLOAT);
         return;
     }
     if (!isfinite(delta)) {
-        eval_refuse(call, OUTCOME_FLOAT_INFINITE);
+        eval_refuse(call, ERROR_FLOAT_INFINITE);
         return;
     }
     if (!open_hash(&e, call)) return;
     if (elements_find(&e, call->args[2], &old) && !number_parse(number_text(&old), &v)) {
-        eval_refuse(call, OUTCOME_HASH_FLOAT);
+        eval_refuse(call, ERROR_HASH_FLOAT);
     } else if (!isfinite(v + delta)) {
-        eval_refuse(call, OUTCOME_NOT_FINITE);
+        eval_refuse(call, ERROR_NOT_FINITE);
     } else {
         const struct bytes sum = {(const uint8_t *)text, number_format(text, v + delta)};
         elements_add(&e, call->args[2], sum, 0, (double)delta);

@@ -31,62 +31,61 @@ static enum word word_of(struct bytes text, bool sets)
     return (sets ? word == PERSIST : only_for_hsetex) ? UNKNOWN : word;
 }
 
-static enum outcome parse_fields(const struct command_call *call, struct options *o)
+static enum error_code parse_fields(const struct command_call *call, struct options *o)
 {
     int64_t n;
 
-    if (o->first != 0) return OUTCOME_FIELDS_TWICE;
-    if (call->n_args - o->at < 3) return OUTCOME_FIELDS_MISSING;
+    if (o->first != 0) return ERROR_FIELDS_TWICE;
+    if (call->n_args - o->at < 3) return ERROR_FIELDS_MISSING;
     if (!parse_i64(call->args[o->at + 1], &n) || n < 1 || n > INT32_MAX)
-        return OUTCOME_FIELDS_INVALID;
+        return ERROR_FIELDS_INVALID;
     o->first = o->at + 2;
     if (o->sets) n *= 2;
-    if (n > call->n_args - o->first) return OUTCOME_FIELDS_MISSING;
+    if (n > call->n_args - o->first) return ERROR_FIELDS_MISSING;
     o->end = o->first + (uint32_t)n;
     o->at = o->end - 1;
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
-static enum outcome parse_ttl(const struct command_call *call, enum word word,
-                              struct options *o)
+static enum error_code parse_ttl(const struct command_call *call, enum word word,
+                                 struct options *o)
 {
-    if (o->ttl != FIELD_TTL_DEFAULT)
-        return o->sets ? OUTCOME_HSETEX_TTL : OUTCOME_HGETEX_TTL;
+    if (o->ttl != FIELD_TTL_DEFAULT) return o->sets ? ERROR_HSETEX_TTL : ERROR_HGETEX_TTL;
     if (word == KEEPTTL || word == PERSIST) {
         o->ttl = word == KEEPTTL ? FIELD_TTL_KEEP : FIELD_TTL_PERSIST;
-        return OUTCOME_NONE;
+        return ERROR_NONE;
     }
     o->ttl = FIELD_TTL_SET;
-    if (++o->at == call->n_args) return OUTCOME_EXPIRE_MISSING;
-    return timed_parse(call->args[o->at], word == EX || word == EXAT ? 1000 : 1,
-                       word == EX || word == PX ? call->now.ms : 0, &o->expiry_ms);
+    if (++o->at == call->n_args) return ERROR_EXPIRE_MISSING;
+    return field_ttl_parse(call->args[o->at], word == EX || word == EXAT ? 1000 : 1,
+                           word == EX || word == PX ? call->now.ms : 0, &o->expiry_ms);
 }
 
-static enum outcome parse_options(const struct command_call *call, struct options *o)
+static enum error_code parse_options(const struct command_call *call, struct options *o)
 {
     *o = (struct options){.sets = call->command->id == COMMAND_HSETEX};
     for (o->at = 2; o->at < call->n_args; o->at++) {
         const enum word word = word_of(call->args[o->at], o->sets);
-        enum outcome error = OUTCOME_NONE;
+        enum error_code error = ERROR_NONE;
 
-        if (word == UNKNOWN) return OUTCOME_ARGUMENT;
+        if (word == UNKNOWN) return ERROR_ARGUMENT;
         if (word == FNX || word == FXX) {
-            if (o->only_new || o->only_existing) return OUTCOME_FNX_FXX;
+            if (o->only_new || o->only_existing) return ERROR_FNX_FXX;
             o->only_new = word == FNX;
             o->only_existing = word == FXX;
         } else {
             error = word == FIELDS ? parse_fields(call, o) : parse_ttl(call, word, o);
         }
-        if (error != OUTCOME_NONE) return error;
+        if (error != ERROR_NONE) return error;
     }
-    return OUTCOME_NONE; /* The arity leaves no valid call without FIELDS. */
+    return ERROR_NONE; /* The arity leaves no valid call without FIELDS. */
 }
 
 enum field_ttl hash_ex_ttl_option(const struct command_call *call)
 {
     struct options o;
 
-    check(parse_options(call, &o) == OUTCOME_NONE);
+    check(parse_options(call, &o) == ERROR_NONE);
     return o.ttl;
 }
 
@@ -95,20 +94,20 @@ enum field_ttl hash_ex_ttl_option(const struct command_call *call)
 static bool read_options(const struct command_call *call, struct options *o)
 {
     enum { SHOWN_MAX = 128 };
-    const enum outcome error = parse_options(call, o);
+    const enum error_code error = parse_options(call, o);
 
-    if (error == OUTCOME_ARGUMENT) {
+    if (error == ERROR_ARGUMENT) {
         const struct bytes word = call->args[o->at];
-        reply_errorf(call->reply, outcome_row(error)->text,
+        reply_errorf(call->reply, error_row(error)->text,
                      word.len < SHOWN_MAX ? (int)word.len : SHOWN_MAX, word.at);
         return false;
     }
-    if (error != OUTCOME_NONE) {
+    if (error != ERROR_NONE) {
         eval_refuse_name(call, error);
         return false;
     }
     if (call->many_write && (o->ttl == FIELD_TTL_SET || o->ttl == FIELD_TTL_PERSIST))
-        return eval_refused(call, OUTCOME_MANY_REFUSED);
+        return eval_refused(call, ERROR_MANY_REFUSED);
     return !o->only_new || eval_knows_absence(call);
 }
 
@@ -164,7 +163,7 @@ void eval_hgetdel(const struct command_call *call)
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    if (elements_check_fields(call, 2, OUTCOME_FIELDS_NONE)) get_fields(&e, &o);
+    if (elements_check_fields(call, 2, ERROR_FIELDS_NONE)) get_fields(&e, &o);
     elements_close(&e);
 }
 
@@ -199,7 +198,7 @@ void eval_hsetex(const struct command_call *call)
     if (!read_options(call, &o)) return;
     for (uint32_t i = o.first; i < o.end; i += 2) {
         if (call->args[i].len <= NAME_MAX) continue;
-        eval_refuse(call, OUTCOME_NAME_LONG);
+        eval_refuse(call, ERROR_NAME_LONG);
         return;
     }
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;

@@ -8,7 +8,7 @@ enum { NO_FIELD = -2, NO_DEADLINE = -1, NOT_MET = 0, CHANGED = 1, DELETED = 2 };
 
 /* "FIELDS numfields field [field ...]" from this argument on.  Begins the reply, or refuses. */
 static bool fields_read(const struct command_call *call, uint32_t at,
-                        enum outcome too_few)
+                        enum error_code too_few)
 {
     if (!elements_check_fields(call, at, too_few)) return false;
     reply_array(call->reply, call->n_args - at - 2);
@@ -21,10 +21,10 @@ static bool time_read(const struct command_call *call, int64_t *when_ms)
     const int64_t unit_ms = id == COMMAND_HEXPIRE || id == COMMAND_HEXPIREAT ? 1000 : 1;
     const int64_t from_ms = id == COMMAND_HEXPIRE || id == COMMAND_HPEXPIRE ? call->now.ms
                                                                             : 0;
-    const enum outcome o = timed_parse(call->args[2], unit_ms, from_ms, when_ms);
+    const enum error_code o = field_ttl_parse(call->args[2], unit_ms, from_ms, when_ms);
 
-    if (o != OUTCOME_NONE) eval_refuse_name(call, o);
-    return o == OUTCOME_NONE;
+    if (o != ERROR_NONE) eval_refuse_name(call, o);
+    return o == ERROR_NONE;
 }
 
 /* Or NO_FIELD, NO_DEADLINE. */
@@ -62,7 +62,7 @@ void eval_hexpire(const struct command_call *call)
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
     const bool good = time_read(call, &when_ms) &&
-                      fields_read(call, at, OUTCOME_FIELDS_ZERO);
+                      fields_read(call, at, ERROR_FIELDS_ZERO);
     for (uint32_t i = at + 2; good && i < call->n_args; i++)
         reply_int(call->reply, expire_field(&e, call->args[i], condition, when_ms));
     elements_close(&e);
@@ -77,7 +77,7 @@ void eval_httl(const struct command_call *call)
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    const bool good = fields_read(call, 2, OUTCOME_FIELDS_NONE);
+    const bool good = fields_read(call, 2, ERROR_FIELDS_NONE);
     for (uint32_t i = 4; good && i < call->n_args; i++) {
         const int64_t ms = deadline_of(&e, call->args[i]);
         reply_int(call->reply, ms < 0 ? ms : (ms - from_ms + unit_ms - 1) / unit_ms);
@@ -90,7 +90,7 @@ void eval_hpersist(const struct command_call *call)
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    const bool good = fields_read(call, 2, OUTCOME_FIELDS_NONE);
+    const bool good = fields_read(call, 2, ERROR_FIELDS_NONE);
     for (uint32_t i = 4; good && i < call->n_args; i++) {
         const int64_t ms = deadline_of(&e, call->args[i]);
         if (ms > 0) elements_put_deadline(&e, call->args[i], 0);

@@ -152,7 +152,7 @@ void eval_lset(const struct command_call *call)
 
     if (!list_open(&e, call, 1)) return;
     if (e.item.type == ITEM_NONE) {
-        eval_refuse(call, OUTCOME_NO_SUCH_KEY);
+        eval_refuse(call, ERROR_NO_SUCH_KEY);
     } else if (eval_arg_i64(call, 2, &index)) {
         if (rank_of(&e, index, &rank)) {
             element_at(&e, rank, &w, &element);
@@ -160,7 +160,7 @@ void eval_lset(const struct command_call *call)
             tree_walk_end(&w);
             reply_ok(call->reply);
         } else {
-            eval_refuse(call, OUTCOME_INDEX_RANGE);
+            eval_refuse(call, ERROR_INDEX_RANGE);
         }
     }
     elements_close(&e);
@@ -277,11 +277,11 @@ void eval_pop(const struct command_call *call)
     int64_t n = 1;
 
     if (call->n_args > 3) {
-        eval_refuse_name(call, OUTCOME_ARITY);
+        eval_refuse_name(call, ERROR_ARITY);
         return;
     }
     if (many && (!parse_i64(call->args[2], &n) || n < 0)) {
-        eval_refuse(call, OUTCOME_NOT_POSITIVE);
+        eval_refuse(call, ERROR_NOT_POSITIVE);
         return;
     }
     if (!list_open(&e, call, 1)) return;
@@ -311,7 +311,7 @@ void eval_lmove(const struct command_call *call)
 
     if (call->command->id == COMMAND_LMOVE &&
         (!list_side(call->args[3], &from_left) || !list_side(call->args[4], &to_left))) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     if (!list_open(&source, call, 1)) return;
@@ -493,7 +493,7 @@ void eval_linsert(const struct command_call *call)
     bool found = false;
 
     if (!behind && !bytes_equal_nocase(call->args[2], "before")) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     if (!list_open(&e, call, 1)) return;
@@ -516,29 +516,29 @@ struct search {
     bool many;
 };
 
-static enum outcome search_read(const struct command_call *call, struct search *s)
+static enum error_code search_read(const struct command_call *call, struct search *s)
 {
     *s = (struct search){.rank = 1, .count = 1};
     for (uint32_t i = 3; i < call->n_args; i += 2) {
         const struct bytes word = call->args[i];
 
-        if (i + 1 == call->n_args) return OUTCOME_SYNTAX;
+        if (i + 1 == call->n_args) return ERROR_SYNTAX;
         if (bytes_equal_nocase(word, "rank")) {
-            if (!parse_i64(call->args[i + 1], &s->rank)) return OUTCOME_NOT_INT;
-            if (s->rank == INT64_MIN) return OUTCOME_RANGE_SIGNED;
-            if (s->rank == 0) return OUTCOME_RANK_ZERO;
+            if (!parse_i64(call->args[i + 1], &s->rank)) return ERROR_NOT_INT;
+            if (s->rank == INT64_MIN) return ERROR_RANGE_SIGNED;
+            if (s->rank == 0) return ERROR_RANK_ZERO;
         } else if (bytes_equal_nocase(word, "count")) {
             s->many = true;
             if (!parse_i64(call->args[i + 1], &s->count) || s->count < 0)
-                return OUTCOME_COUNT_BELOW;
+                return ERROR_COUNT_BELOW;
         } else if (bytes_equal_nocase(word, "maxlen")) {
             if (!parse_i64(call->args[i + 1], &s->most) || s->most < 0)
-                return OUTCOME_MAXLEN_BELOW;
+                return ERROR_MAXLEN_BELOW;
         } else {
-            return OUTCOME_SYNTAX;
+            return ERROR_SYNTAX;
         }
     }
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 void eval_lpos(const struct command_call *call)
@@ -551,8 +551,8 @@ void eval_lpos(const struct command_call *call)
     struct search s;
     uint64_t n_found = 0, looked = 0;
 
-    const enum outcome o = search_read(call, &s);
-    if (o != OUTCOME_NONE) {
+    const enum error_code o = search_read(call, &s);
+    if (o != ERROR_NONE) {
         eval_refuse(call, o);
         return;
     }
@@ -590,9 +590,9 @@ void eval_lmpop(const struct command_call *call)
     const size_t start = call->reply->out->len;
     struct elements e;
     struct mpop m;
-    const enum outcome o = eval_mpop_read(call->args, call->n_args, ITEM_LIST, &m);
+    const enum error_code o = eval_mpop_read(call->args, call->n_args, ITEM_LIST, &m);
 
-    if (o != OUTCOME_NONE) {
+    if (o != ERROR_NONE) {
         eval_refuse(call, o);
         return;
     }

@@ -145,17 +145,16 @@ static void reply_one(struct elements *e)
     tree_walk_end(&w);
 }
 
-static enum outcome count_read(const struct command_call *call, const char *with,
-                               int64_t *n)
+static enum error_code count_read(const struct command_call *call, const char *with,
+                                  int64_t *n)
 {
-    if (call->n_args == 2) return OUTCOME_NONE;
-    if (call->n_args > 3 && with == NULL) return OUTCOME_SYNTAX;
-    if (!parse_i64(call->args[2], n)) return OUTCOME_NOT_INT;
-    if (*n == INT64_MIN) return OUTCOME_RANGE_SIGNED;
-    if (call->n_args == 3) return OUTCOME_NONE;
-    if (call->n_args > 4 || !bytes_equal_nocase(call->args[3], with))
-        return OUTCOME_SYNTAX;
-    return *n < -INT64_MAX / 2 || *n > INT64_MAX / 2 ? OUTCOME_RANGE : OUTCOME_NONE;
+    if (call->n_args == 2) return ERROR_NONE;
+    if (call->n_args > 3 && with == NULL) return ERROR_SYNTAX;
+    if (!parse_i64(call->args[2], n)) return ERROR_NOT_INT;
+    if (*n == INT64_MIN) return ERROR_RANGE_SIGNED;
+    if (call->n_args == 3) return ERROR_NONE;
+    if (call->n_args > 4 || !bytes_equal_nocase(call->args[3], with)) return ERROR_SYNTAX;
+    return *n < -INT64_MAX / 2 || *n > INT64_MAX / 2 ? ERROR_RANGE : ERROR_NONE;
 }
 
 void elements_random(const struct command_call *call, enum item_type type,
@@ -163,20 +162,20 @@ void elements_random(const struct command_call *call, enum item_type type,
 {
     struct elements e;
     int64_t n = 1;
-    const enum outcome o = count_read(call, with, &n);
+    const enum error_code o = count_read(call, with, &n);
 
-    if (o != OUTCOME_NONE) eval_refuse(call, o);
-    if (o != OUTCOME_NONE || !elements_open(&e, call, call->args[1], type)) return;
+    if (o != ERROR_NONE) eval_refuse(call, o);
+    if (o != ERROR_NONE || !elements_open(&e, call, call->args[1], type)) return;
     const uint64_t count = elements_count(&e);
     if (call->n_args < 4) give = reply_name;
     if (call->n_args == 2 && count == 0)
         reply_null(call->reply);
     else if (takes_too_long(&e, n))
-        eval_refuse(call, OUTCOME_FIELDS_PAST);
+        eval_refuse(call, ERROR_FIELDS_PAST);
     else if (call->n_args == 2)
         reply_one(&e);
     else if (draws_of(&e, n) > EVAL_ELEMENTS_MAX)
-        eval_refuse(call, OUTCOME_DRAWS_MANY);
+        eval_refuse(call, ERROR_DRAWS_MANY);
     else if (n > 0 && (uint64_t)n >= count)
         reply_all(&e, give);
     else

@@ -142,11 +142,11 @@ void eval_spop(const struct command_call *call)
     int64_t n = 1;
 
     if (call->n_args > 3) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     if (call->n_args == 3 && (!parse_i64(call->args[2], &n) || n < 0)) {
-        eval_refuse(call, OUTCOME_NOT_POSITIVE);
+        eval_refuse(call, ERROR_NOT_POSITIVE);
         return;
     }
     if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
@@ -260,8 +260,8 @@ static void reply_members(const struct command_call *call, uint64_t n, struct by
     int64_t sorted[INTSET_MEMBERS_MAX];
     struct bytes member;
 
-    const enum outcome o = eval_reply_room(call, all.len + n * I64_TEXT_MAX);
-    if (o != OUTCOME_NONE) {
+    const enum error_code o = eval_reply_room(call, all.len + n * I64_TEXT_MAX);
+    if (o != ERROR_NONE) {
         call->reply->out->len = start;
         eval_refuse(call, o);
         return;

@@ -84,10 +84,10 @@ static bool options_read(struct sort *s)
         case GET: buf_put_u32(&s->gets, at - 1); break;
         case STORE:
             if (call->command->id == COMMAND_SORT_RO)
-                return eval_refused(call, OUTCOME_SYNTAX);
+                return eval_refused(call, ERROR_SYNTAX);
             s->target = at - 1;
             break;
-        case OPTIONS: return eval_refused(call, OUTCOME_SYNTAX);
+        case OPTIONS: return eval_refused(call, ERROR_SYNTAX);
         }
     }
     return true;
@@ -102,9 +102,9 @@ static struct bytes text_bytes(const struct sort *s, struct text t)
 
 static bool has_room(const struct sort *s, uint64_t bytes)
 {
-    const enum outcome o = eval_reply_room(s->call, bytes);
+    const enum error_code o = eval_reply_room(s->call, bytes);
 
-    return o == OUTCOME_NONE || eval_refused(s->call, o);
+    return o == ERROR_NONE || eval_refused(s->call, o);
 }
 
 /* The caller appends the bytes. */
@@ -127,13 +127,12 @@ static bool text_of_element(struct sort *s, const struct elements *e,
 /* A claim of a transaction stops the whole request, which is evaluated again later. */
 static bool may_read(const struct command_call *call, struct bytes key)
 {
-    const enum outcome o = call->view->touch(call->view->ctx, key, false);
+    const enum error_code o = call->view->touch(call->view->ctx, key, false);
 
-    if (o == OUTCOME_NONE) return true;
-    if (o == OUTCOME_CLAIMED) *call->stopped = true;
-    return eval_refused(call, o == OUTCOME_LUA_KEY_APART || o == OUTCOME_LUA_KEY_TXN
-                                  ? OUTCOME_SORT_APART
-                                  : o);
+    if (o == ERROR_NONE) return true;
+    if (o == ERROR_CLAIMED) *call->stopped = true;
+    return eval_refused(
+        call, o == ERROR_LUA_KEY_APART || o == ERROR_LUA_KEY_TXN ? ERROR_SORT_APART : o);
 }
 
 static bool read_field(struct sort *s, struct bytes key, struct bytes field,
@@ -201,7 +200,7 @@ static bool is_affordable(const struct sort *s, uint64_t rows)
 
     for (struct cursor in = cursor_of(buf_bytes(&s->gets)); get_u32(&in, &at);)
         cost += (s->to - s->from) * pattern_cost(s, at);
-    if (cost > EVAL_ELEMENTS_MAX) return eval_refused(s->call, OUTCOME_SORT_MANY);
+    if (cost > EVAL_ELEMENTS_MAX) return eval_refused(s->call, ERROR_SORT_MANY);
     eval_spend(s->call, cost * EVAL_ELEMENT_BYTES);
     return has_room(s, cost * sizeof(struct row));
 }
@@ -245,7 +244,7 @@ static bool source_read(struct sort *s)
 
     if (!eval_key_find(call, call->args[1], &item)) return true;
     if (item.type != ITEM_LIST && item.type != ITEM_SET && item.type != ITEM_ZSET)
-        return eval_refused(call, OUTCOME_WRONGTYPE);
+        return eval_refused(call, ERROR_WRONGTYPE);
     /* As in Redis, neither a stored list nor a script gets a set's own order. */
     if (s->unsorted && item.type == ITEM_SET &&
         (s->target != 0 || call->written != NULL)) {
@@ -292,7 +291,7 @@ static bool rows_sort(struct sort *s)
             return false;
         if (!s->alpha &&
             !zset_score_read(number_loose(text_bytes(s, r->weight)), &r->score))
-            return eval_refused(s->call, OUTCOME_SORT_NUMBER);
+            return eval_refused(s->call, ERROR_SORT_NUMBER);
     }
     qsort(s->rows, s->n, sizeof *s->rows, s->alpha ? by_text : by_number);
     return true;
@@ -318,7 +317,7 @@ static bool results_read(struct sort *s)
         } while (cursor_left(&in) > 0);
     }
     if (s->target != 0 && bytes > ELEMENT_MAX)
-        return eval_refused(s->call, OUTCOME_STRING_LONG);
+        return eval_refused(s->call, ERROR_STRING_LONG);
     return has_room(s, bytes);
 }
 
@@ -337,10 +336,10 @@ static void answer(const struct sort *s, const struct text *results, size_t n)
 static bool suits_many(const struct command_call *call, const struct text *results,
                        size_t n)
 {
-    if (n > MANY_REMOVED_MAX) return eval_refused(call, OUTCOME_MANY_LARGE);
+    if (n > MANY_REMOVED_MAX) return eval_refused(call, ERROR_MANY_LARGE);
     for (size_t i = 0; i < n; i++)
-        if (results[i].len > BUNDLE_ELEMENT_MAX)
-            return eval_refused(call, OUTCOME_MANY_VALUE);
+        if (results[i].len > CRDT_COLLECTION_ELEMENT_MAX)
+            return eval_refused(call, ERROR_MANY_VALUE);
     return true;
 }
 

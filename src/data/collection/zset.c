@@ -55,22 +55,22 @@ static uint32_t add_options(const struct command_call *call, unsigned *flags)
     return at;
 }
 
-static enum outcome add_refused(const struct command_call *call, unsigned flags,
-                                uint32_t first)
+static enum error_code add_refused(const struct command_call *call, unsigned flags,
+                                   uint32_t first)
 {
     const uint32_t rest = call->n_args - first;
     const bool gt = (flags & ADD_GT) != 0, lt = (flags & ADD_LT) != 0,
                nx = (flags & ADD_NX) != 0;
 
-    if (rest == 0 || rest % 2 != 0) return OUTCOME_SYNTAX;
-    if (nx && (flags & ADD_XX) != 0) return OUTCOME_NX_XX;
-    if (gt + lt + nx > 1) return OUTCOME_GT_LT_NX;
-    if ((flags & ADD_INCR) != 0 && rest > 2) return OUTCOME_INCR_ONE;
+    if (rest == 0 || rest % 2 != 0) return ERROR_SYNTAX;
+    if (nx && (flags & ADD_XX) != 0) return ERROR_NX_XX;
+    if (gt + lt + nx > 1) return ERROR_GT_LT_NX;
+    if ((flags & ADD_INCR) != 0 && rest > 2) return ERROR_INCR_ONE;
     for (uint32_t i = first; i < call->n_args; i += 2) {
         double score;
-        if (!zset_score_read(call->args[i], &score)) return OUTCOME_NOT_FLOAT;
+        if (!zset_score_read(call->args[i], &score)) return ERROR_NOT_FLOAT;
     }
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* Whether the member may have this score now. */
@@ -117,7 +117,7 @@ static void add(const struct command_call *call, unsigned flags, uint32_t first)
         const double by = score;
         if ((flags & (ADD_INCR | ADD_NX)) == ADD_INCR && found) score += old;
         if (isnan(score)) {
-            eval_refuse(call, OUTCOME_SCORE_NAN);
+            eval_refuse(call, ERROR_SCORE_NAN);
             elements_close(&e);
             return;
         }
@@ -145,9 +145,9 @@ void eval_zadd(const struct command_call *call)
 {
     unsigned flags;
     const uint32_t first = add_options(call, &flags);
-    const enum outcome o = add_refused(call, flags, first);
+    const enum error_code o = add_refused(call, flags, first);
 
-    if (o != OUTCOME_NONE)
+    if (o != ERROR_NONE)
         eval_refuse(call, o);
     else
         add(call, flags, first);
@@ -155,9 +155,9 @@ void eval_zadd(const struct command_call *call)
 
 void eval_zincrby(const struct command_call *call)
 {
-    const enum outcome o = add_refused(call, ADD_INCR, 2);
+    const enum error_code o = add_refused(call, ADD_INCR, 2);
 
-    if (o != OUTCOME_NONE)
+    if (o != ERROR_NONE)
         eval_refuse(call, o);
     else
         add(call, ADD_INCR, 2);
@@ -191,7 +191,7 @@ void eval_zrank(const struct command_call *call)
 
     if (call->n_args > 4 ||
         (with_score && !bytes_equal_nocase(call->args[3], "withscore"))) {
-        eval_refuse_name(call, call->n_args > 4 ? OUTCOME_ARITY : OUTCOME_SYNTAX);
+        eval_refuse_name(call, call->n_args > 4 ? ERROR_ARITY : ERROR_SYNTAX);
         return;
     }
     if (!zset_open(&e, call)) return;
@@ -258,24 +258,23 @@ static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
     return true;
 }
 
-static enum outcome zset_ends(const struct command_call *call, enum zset_by by,
-                              struct bytes first, struct bytes last)
+static enum error_code zset_ends(const struct command_call *call, enum zset_by by,
+                                 struct bytes first, struct bytes last)
 {
     struct buf key = scratch_new(call);
     int64_t rank;
-    enum outcome o = OUTCOME_NONE;
+    enum error_code o = ERROR_NONE;
 
     switch (by) {
     case BY_RANK:
-        if (!parse_i64(first, &rank) || !parse_i64(last, &rank)) o = OUTCOME_NOT_INT;
+        if (!parse_i64(first, &rank) || !parse_i64(last, &rank)) o = ERROR_NOT_INT;
         break;
     case BY_SCORE:
         if (!score_end_read(first, false, &key) || !score_end_read(last, true, &key))
-            o = OUTCOME_RANGE_FLOAT;
+            o = ERROR_RANGE_FLOAT;
         break;
     case BY_MEMBER:
-        if (!zset_lex_is_bound(first) || !zset_lex_is_bound(last))
-            o = OUTCOME_RANGE_STRING;
+        if (!zset_lex_is_bound(first) || !zset_lex_is_bound(last)) o = ERROR_RANGE_STRING;
         break;
     }
     buf_free(&key);
@@ -373,9 +372,9 @@ static bool selection_open(struct selection *s, const struct command_call *call,
 {
     const struct bytes first = call->args[at + 1], last = call->args[at + 2];
     const struct bytes low = reverse ? last : first, high = reverse ? first : last;
-    const enum outcome o = zset_ends(call, by, first, last);
+    const enum error_code o = zset_ends(call, by, first, last);
 
-    if (o != OUTCOME_NONE) return eval_refused(call, o);
+    if (o != ERROR_NONE) return eval_refused(call, o);
     if (!elements_open(&s->set, call, call->args[at], ITEM_ZSET)) return false;
     s->spans = scratch_new(call);
     if (by == BY_RANK) {
@@ -439,8 +438,8 @@ struct range {
     int64_t offset, count;
 };
 
-static enum outcome range_options(const struct command_call *call, uint32_t at,
-                                  bool plain, struct range *r)
+static enum error_code range_options(const struct command_call *call, uint32_t at,
+                                     bool plain, struct range *r)
 {
     r->count = -1;
     for (; at < call->n_args; at++) {
@@ -451,7 +450,7 @@ static enum outcome range_options(const struct command_call *call, uint32_t at,
         } else if (bytes_equal_nocase(word, "limit") && at + 2 < call->n_args) {
             if (!parse_i64(call->args[at + 1], &r->offset) ||
                 !parse_i64(call->args[at + 2], &r->count))
-                return OUTCOME_NOT_INT;
+                return ERROR_NOT_INT;
             r->limited = true;
             at += 2;
         } else if (plain && !r->reverse && bytes_equal_nocase(word, "rev")) {
@@ -461,11 +460,11 @@ static enum outcome range_options(const struct command_call *call, uint32_t at,
         } else if (plain && r->by == BY_RANK && bytes_equal_nocase(word, "bylex")) {
             r->by = BY_MEMBER;
         } else {
-            return OUTCOME_SYNTAX;
+            return ERROR_SYNTAX;
         }
     }
-    if (r->count != -1 && r->by == BY_RANK) return OUTCOME_LIMIT_WITH;
-    return r->scores && r->by == BY_MEMBER ? OUTCOME_SCORES_WITH : OUTCOME_NONE;
+    if (r->count != -1 && r->by == BY_RANK) return ERROR_LIMIT_WITH;
+    return r->scores && r->by == BY_MEMBER ? ERROR_SCORES_WITH : ERROR_NONE;
 }
 
 /* Shrinks the spans to the members that LIMIT selects.  Spans may become empty. */
@@ -558,9 +557,9 @@ void eval_zrange(const struct command_call *call)
     };
     struct selection s;
 
-    enum outcome o = range_options(call, key + 3, stores || id == COMMAND_ZRANGE, &r);
-    if (o == OUTCOME_NONE && stores && r.scores) o = OUTCOME_SYNTAX;
-    if (o != OUTCOME_NONE) {
+    enum error_code o = range_options(call, key + 3, stores || id == COMMAND_ZRANGE, &r);
+    if (o == ERROR_NONE && stores && r.scores) o = ERROR_SYNTAX;
+    if (o != ERROR_NONE) {
         eval_refuse(call, o);
         return;
     }
@@ -585,11 +584,11 @@ void eval_zpop(const struct command_call *call)
     int64_t n = 1;
 
     if (call->n_args > 3) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     if (many && (!parse_i64(call->args[2], &n) || n < 0)) {
-        eval_refuse(call, OUTCOME_NOT_POSITIVE);
+        eval_refuse(call, ERROR_NOT_POSITIVE);
         return;
     }
     if (!zset_open(&e, call)) return;
@@ -618,9 +617,9 @@ void eval_zmpop(const struct command_call *call)
     const size_t start = call->reply->out->len;
     struct elements e;
     struct mpop m;
-    const enum outcome o = eval_mpop_read(call->args, call->n_args, ITEM_ZSET, &m);
+    const enum error_code o = eval_mpop_read(call->args, call->n_args, ITEM_ZSET, &m);
 
-    if (o != OUTCOME_NONE) {
+    if (o != ERROR_NONE) {
         eval_refuse(call, o);
         return;
     }
@@ -632,7 +631,7 @@ void eval_zmpop(const struct command_call *call)
             reply_bulk(call->reply, call->args[i]);
             if (!zset_pop(&e, !m.low, m.count, true)) {
                 call->reply->out->len = start;
-                eval_refuse(call, OUTCOME_REPLY_LONG);
+                eval_refuse(call, ERROR_REPLY_LONG);
             }
         }
         elements_close(&e);

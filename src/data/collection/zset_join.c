@@ -82,10 +82,10 @@ static void reply_gathered(const struct join *j, uint64_t n, struct bytes all)
 {
     const struct command_call *call = j->call;
     const bool pairs = j->scores && call->reply->version > 2;
-    const enum outcome o = eval_reply_room(call, all.len + n * 2 * I64_TEXT_MAX);
+    const enum error_code o = eval_reply_room(call, all.len + n * 2 * I64_TEXT_MAX);
     struct cursor in = cursor_of(all);
 
-    if (o != OUTCOME_NONE) {
+    if (o != ERROR_NONE) {
         eval_refuse(call, o);
         return;
     }
@@ -229,7 +229,7 @@ static uint64_t join_run(struct join *j, uint64_t most, struct buf *out)
 
 /* ---- the commands ---- */
 
-static enum outcome options_read(struct join *j, uint32_t at, bool stores)
+static enum error_code options_read(struct join *j, uint32_t at, bool stores)
 {
     const struct command_call *call = j->call;
     const bool weighs = j->how != JOIN_DIFF;
@@ -240,7 +240,7 @@ static enum outcome options_read(struct join *j, uint32_t at, bool stores)
         if (weighs && bytes_equal_nocase(word, "weights") && at + j->n < call->n_args) {
             for (uint32_t i = 0; i < j->n; i++)
                 if (!zset_score_read(call->args[++at], &j->at[i].weight))
-                    return OUTCOME_WEIGHT;
+                    return ERROR_WEIGHT;
         } else if (weighs && bytes_equal_nocase(word, "aggregate") &&
                    at + 1 < call->n_args) {
             const struct bytes how = call->args[++at];
@@ -251,14 +251,14 @@ static enum outcome options_read(struct join *j, uint32_t at, bool stores)
             else if (bytes_equal_nocase(how, "max"))
                 j->aggregate = TAKE_MAX;
             else
-                return OUTCOME_SYNTAX;
+                return ERROR_SYNTAX;
         } else if (!stores && bytes_equal_nocase(word, "withscores")) {
             j->scores = true;
         } else {
-            return OUTCOME_SYNTAX;
+            return ERROR_SYNTAX;
         }
     }
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* "numkeys key [key ...]" from this argument on.  False: it is answered. */
@@ -269,7 +269,7 @@ static bool keys_open(struct join *j, uint32_t at)
 
     if (!eval_arg_i64(call, at, &n)) return false;
     if (n >= 1 && n < call->n_args - at) return join_open(j, at + 1, (uint32_t)n);
-    eval_refuse_name(call, n < 1 ? OUTCOME_NO_INPUT : OUTCOME_SYNTAX);
+    eval_refuse_name(call, n < 1 ? ERROR_NO_INPUT : ERROR_SYNTAX);
     return false;
 }
 
@@ -280,12 +280,12 @@ static void run(const struct command_call *call, enum joining how, bool stores)
     struct buf all = scratch_new(call);
 
     if (!keys_open(&j, at)) return;
-    const enum outcome o = options_read(&j, at + 1 + j.n, stores);
+    const enum error_code o = options_read(&j, at + 1 + j.n, stores);
     const uint64_t most = stores ? ELEMENTS_WRITE_MAX + 1 : UINT64_MAX;
-    const uint64_t n = o == OUTCOME_NONE ? join_run(&j, most, &all) : 0;
+    const uint64_t n = o == ERROR_NONE ? join_run(&j, most, &all) : 0;
     join_close(&j);
-    if (o != OUTCOME_NONE || j.looks > LOOKS_MAX)
-        eval_refuse(call, o != OUTCOME_NONE ? o : OUTCOME_READS_MANY);
+    if (o != ERROR_NONE || j.looks > LOOKS_MAX)
+        eval_refuse(call, o != ERROR_NONE ? o : ERROR_READS_MANY);
     else if (stores)
         zset_store(call, buf_bytes(&all));
     else
@@ -317,7 +317,7 @@ void eval_zintercard(const struct command_call *call)
     if (eval_limit(call, 2 + j.n, &limit)) {
         const uint64_t n = join_run(&j, limit, NULL);
         if (j.looks > LOOKS_MAX)
-            eval_refuse(call, OUTCOME_READS_MANY);
+            eval_refuse(call, ERROR_READS_MANY);
         else
             reply_int(call->reply, (int64_t)n);
     }

@@ -5,34 +5,34 @@
 #include "base/text.h"
 #include "data/eval.h"
 
-enum outcome database_read(struct bytes text, uint8_t *database)
+enum error_code database_read(struct bytes text, uint8_t *database)
 {
     int64_t n;
 
-    if (!parse_i64(text, &n)) return OUTCOME_NOT_INT;
-    if (n < INT32_MIN || n > INT32_MAX) return OUTCOME_INT_RANGE;
-    if (n < 0 || n >= DATABASES) return OUTCOME_DB_INDEX;
+    if (!parse_i64(text, &n)) return ERROR_NOT_INT;
+    if (n < INT32_MIN || n > INT32_MAX) return ERROR_INT_RANGE;
+    if (n < 0 || n >= DATABASES) return ERROR_DB_INDEX;
     *database = (uint8_t)n;
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
-enum outcome destination_read(const struct command *c, const struct bytes *args,
-                              uint32_t n_args, uint8_t from, struct destination *out)
+enum error_code destination_read(const struct command *c, const struct bytes *args,
+                                 uint32_t n_args, uint8_t from, struct destination *out)
 {
     const bool moves = c->id == COMMAND_MOVE;
 
     *out = (struct destination){.database = from, .key = args[moves ? 1 : 2]};
-    enum outcome o = moves ? database_read(args[2], &out->database) : OUTCOME_NONE;
-    for (uint32_t i = 3; o == OUTCOME_NONE && i < n_args; i++) {
+    enum error_code o = moves ? database_read(args[2], &out->database) : ERROR_NONE;
+    for (uint32_t i = 3; o == ERROR_NONE && i < n_args; i++) {
         if (bytes_equal_nocase(args[i], "replace"))
             out->replace = true;
         else if (bytes_equal_nocase(args[i], "db") && i + 1 < n_args)
             o = database_read(args[++i], &out->database);
         else
-            o = OUTCOME_SYNTAX;
+            o = ERROR_SYNTAX;
     }
-    if (o == OUTCOME_NONE && out->database == from && bytes_equal(out->key, args[1]))
-        return OUTCOME_SAME_OBJECT;
+    if (o == ERROR_NONE && out->database == from && bytes_equal(out->key, args[1]))
+        return ERROR_SAME_OBJECT;
     return o;
 }
 
@@ -46,11 +46,12 @@ static uint8_t database_here(const struct view *view)
 bool destination_here(const struct command_call *call, struct destination *out)
 {
     const uint8_t here = database_here(call->view);
-    enum outcome o = destination_read(call->command, call->args, call->n_args, here, out);
+    enum error_code o = destination_read(call->command, call->args, call->n_args, here,
+                                         out);
 
-    if (o == OUTCOME_NONE && out->database != here) o = OUTCOME_DB_OTHER;
-    if (o != OUTCOME_NONE) eval_refuse(call, o);
-    return o == OUTCOME_NONE;
+    if (o == ERROR_NONE && out->database != here) o = ERROR_DB_OTHER;
+    if (o != ERROR_NONE) eval_refuse(call, o);
+    return o == ERROR_NONE;
 }
 
 /* One shard can only say what is wrong with it: the destination is the source, or elsewhere. */
@@ -65,10 +66,10 @@ void eval_move(const struct command_call *call)
 void eval_select(const struct command_call *call)
 {
     uint8_t database;
-    enum outcome o = database_read(call->args[1], &database);
+    enum error_code o = database_read(call->args[1], &database);
 
-    if (o == OUTCOME_NONE && database != database_here(call->view)) o = OUTCOME_DB_OTHER;
-    if (o == OUTCOME_NONE)
+    if (o == ERROR_NONE && database != database_here(call->view)) o = ERROR_DB_OTHER;
+    if (o == ERROR_NONE)
         reply_ok(call->reply);
     else
         eval_refuse(call, o);

@@ -8,7 +8,7 @@
 
 #include "data/command.h"
 
-MUST_USE enum outcome database_read(struct bytes text, uint8_t *database);
+MUST_USE enum error_code database_read(struct bytes text, uint8_t *database);
 
 struct destination { /* of MOVE or COPY */
     uint8_t database;
@@ -16,9 +16,9 @@ struct destination { /* of MOVE or COPY */
     bool replace;
 };
 /* `from`: the database of the source. */
-MUST_USE enum outcome destination_read(const struct command *c, const struct bytes *args,
-                                       uint32_t n_args, uint8_t from,
-                                       struct destination *out);
+MUST_USE enum error_code destination_read(const struct command *c,
+                                          const struct bytes *args, uint32_t n_args,
+                                          uint8_t from, struct destination *out);
 /* Likewise at a shard.  False: it is wrong or in another database, and that is answered. */
 bool destination_here(const struct command_call *call, struct destination *out);
 
@@ -29,6 +29,6 @@ static inline uint8_t database_written(const struct command *c, const struct byt
     struct destination to;
 
     if (LIKELY(c->id != COMMAND_COPY && c->id != COMMAND_MOVE)) return from;
-    return destination_read(c, args, n_args, from, &to) == OUTCOME_NONE ? to.database
-                                                                        : from;
+    return destination_read(c, args, n_args, from, &to) == ERROR_NONE ? to.database
+                                                                      : from;
 }

@@ -51,7 +51,7 @@ static void refuse_option(const struct command_call *call, struct bytes word)
 
     for (size_t i = 0; i < word.len && i < OPTION_TEXT_MAX; i++)
         text[i] = (char)word.at[i];
-    reply_errorf(call->reply, outcome_row(OUTCOME_OPTION)->text, text);
+    reply_errorf(call->reply, error_row(ERROR_OPTION)->text, text);
 }
 
 unsigned eval_expire_condition(struct bytes word)
@@ -75,11 +75,11 @@ static bool expire_flags_read(const struct command_call *call, unsigned *flags)
         *flags |= condition;
     }
     if ((*flags & IF_NONE) && *flags != IF_NONE) {
-        eval_refuse(call, OUTCOME_NX_WITH);
+        eval_refuse(call, ERROR_NX_WITH);
         return false;
     }
     if ((*flags & IF_LATER) && (*flags & IF_EARLIER)) {
-        eval_refuse(call, OUTCOME_GT_WITH_LT);
+        eval_refuse(call, ERROR_GT_WITH_LT);
         return false;
     }
     return true;
@@ -96,7 +96,7 @@ static bool expire_time_read(const struct command_call *call, int64_t *when_ms)
     if (!eval_arg_i64(call, 2, &when)) return false;
     if ((seconds && __builtin_mul_overflow(when, 1000, &when)) ||
         (from_now && __builtin_add_overflow(when, call->now.ms, &when))) {
-        eval_refuse_name(call, OUTCOME_EXPIRE_TIME);
+        eval_refuse_name(call, ERROR_EXPIRE_TIME);
         return false;
     }
     *when_ms = when;
@@ -231,7 +231,7 @@ void eval_rename(const struct command_call *call)
     /* The target first: the source, of which bytes are borrowed, must be found last. */
     const bool taken = only_new && eval_key_find(call, target, &old);
     if (!eval_key_find(call, source, &item)) {
-        eval_refuse(call, OUTCOME_NO_SUCH_KEY);
+        eval_refuse(call, ERROR_NO_SUCH_KEY);
         return;
     }
     if (taken) {
@@ -320,7 +320,7 @@ void eval_flush(const struct command_call *call)
     if (call->n_args > 2 ||
         (call->n_args == 2 && !bytes_equal_nocase(call->args[1], "async") &&
          !bytes_equal_nocase(call->args[1], "sync"))) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     if (call->view->count(call->view->ctx) > 0)

@@ -64,7 +64,7 @@ void eval_object(const struct command_call *call)
     if (id == COMMAND_OBJECT_REFCOUNT)
         reply_int(call->reply, 1);
     else
-        eval_refuse(call, id == COMMAND_OBJECT_FREQ ? OUTCOME_NO_FREQ : OUTCOME_NO_IDLE);
+        eval_refuse(call, id == COMMAND_OBJECT_FREQ ? ERROR_NO_FREQ : ERROR_NO_IDLE);
 }
 
 /* ---- MEMORY USAGE ---- */
@@ -76,9 +76,9 @@ static bool samples_read(const struct command_call *call, uint64_t *out)
 
     for (uint32_t i = 3; i < call->n_args; i += 2) {
         if (!bytes_equal_nocase(call->args[i], "samples") || i + 1 == call->n_args)
-            return eval_refused(call, OUTCOME_SYNTAX);
+            return eval_refused(call, ERROR_SYNTAX);
         if (!eval_arg_i64(call, i + 1, &n)) return false;
-        if (n < 0) return eval_refused(call, OUTCOME_SYNTAX);
+        if (n < 0) return eval_refused(call, ERROR_SYNTAX);
     }
     *out = n == 0 || n > SAMPLES_MAX ? SAMPLES_MAX : (uint64_t)n;
     return true;

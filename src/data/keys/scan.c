@@ -104,7 +104,7 @@ static bool place_read(const struct command_call *call, uint64_t *out)
     int64_t v;
 
     if (!parse_i64(call->args[1], &v) || v < 0) {
-        eval_refuse(call, OUTCOME_CURSOR);
+        eval_refuse(call, ERROR_CURSOR);
         return false;
     }
     *out = (uint64_t)v;
@@ -121,7 +121,7 @@ static bool scan_options_read(const struct command_call *call, struct scan *s)
             int64_t count;
             if (!eval_arg_i64(call, i + 1, &count)) return false;
             if (count < 1) {
-                eval_refuse(call, OUTCOME_SYNTAX);
+                eval_refuse(call, ERROR_SYNTAX);
                 return false;
             }
             s->count = (uint64_t)count;
@@ -132,7 +132,7 @@ static bool scan_options_read(const struct command_call *call, struct scan *s)
             s->type = call->args[i + 1];
             s->typed = true;
         } else {
-            eval_refuse(call, OUTCOME_SYNTAX);
+            eval_refuse(call, ERROR_SYNTAX);
             return false;
         }
     }
@@ -174,7 +174,7 @@ void eval_keys(const struct command_call *call)
         reply_array(call->reply, n_found);
         buf_put(call->reply->out, found.at, found.len);
     } else {
-        eval_refuse(call, OUTCOME_EXEC_KEYS);
+        eval_refuse(call, ERROR_EXEC_KEYS);
         *call->stopped = true;
     }
     buf_free(&found);

@@ -13,7 +13,7 @@ enum { DUE_PART = 255, DUE_NAME_AT = 1 + 8, FIELD_MAX = KEY_MAX - DUE_NAME_AT - 
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
-    const struct bundle_tree *t = ctx;
+    const struct crdt_collection_tree *t = ctx;
 
     return t->all->find(t->all->ctx, t->c.id, number);
 }
@@ -21,7 +21,7 @@ static struct bytes find_page(void *ctx, uint64_t number)
 /* A tree needs no id before its first page. */
 static void put_page(void *ctx, uint64_t number, struct bytes content, bool apart)
 {
-    struct bundle_tree *t = ctx;
+    struct crdt_collection_tree *t = ctx;
 
     if (t->c.id.entry == 0) t->c.id = t->all->new_id(t->all->ctx);
     t->all->put(t->all->ctx, t->c.id, number, apart ? ITEM_APART : ITEM_PAGE, content);
@@ -29,7 +29,7 @@ static void put_page(void *ctx, uint64_t number, struct bytes content, bool apar
 
 static void drop_page(void *ctx, uint64_t number)
 {
-    const struct bundle_tree *t = ctx;
+    const struct crdt_collection_tree *t = ctx;
 
     t->all->put(t->all->ctx, t->c.id, number, ITEM_NONE, (struct bytes){NULL, 0});
 }
@@ -41,7 +41,7 @@ struct stored_tree {
 
 struct stored {
     uint8_t string;
-    struct stored_tree cells, types[BUNDLE_TYPES];
+    struct stored_tree cells, types[CRDT_COLLECTION_TYPES];
 };
 
 static struct stored stored_of(struct bytes value)
@@ -51,13 +51,13 @@ static struct stored stored_of(struct bytes value)
     if (value.len == 0) return s;
     struct cursor in = cursor_of(value);
     check(get_u8(&in, &s.string) && get_blob(&in, &s.cells.value)); /* it never travels */
-    for (struct stored_tree *t = s.types; t < s.types + BUNDLE_TYPES; t++)
+    for (struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++)
         check(get_varint(&in, &t->begun) && get_varint(&in, &t->until_ms) &&
               get_blob(&in, &t->value));
     return s;
 }
 
-static void open_tree(struct bundle *b, struct bundle_tree *t,
+static void open_tree(struct crdt_collection *b, struct crdt_collection_tree *t,
                       const struct stored_tree *s)
 {
     t->all = &b->pages;
@@ -68,33 +68,34 @@ static void open_tree(struct bundle *b, struct bundle_tree *t,
     collection_open(&t->c, s->value, &t->pages, b->mem);
 }
 
-void bundle_open(struct bundle *b, struct bytes value, const struct bundle_pages *pages,
-                 struct mem *mem)
+void crdt_collection_open(struct crdt_collection *b, struct bytes value,
+                          const struct crdt_collection_pages *pages, struct mem *mem)
 {
     const struct stored s = stored_of(value);
 
-    *b = (struct bundle){
+    *b = (struct crdt_collection){
         .mem = mem, .pages = *pages, .string = s.string, .key = buf_new(mem)};
     open_tree(b, &b->cells, &s.cells);
-    for (uint32_t i = 0; i < BUNDLE_TYPES; i++)
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
         open_tree(b, &b->types[i], &s.types[i]);
 }
 
-static void put_tree(const struct bundle_tree *t, struct buf *room, struct buf *out)
+static void put_tree(const struct crdt_collection_tree *t, struct buf *room,
+                     struct buf *out)
 {
     room->len = 0;
     if (t->c.tree.count > 0) collection_encode(&t->c, room);
     buf_put_blob(out, buf_bytes(room));
 }
 
-void bundle_encode(const struct bundle *b, struct buf *out)
+void crdt_collection_encode(const struct crdt_collection *b, struct buf *out)
 {
     struct buf room = buf_new(b->mem);
 
     if (b->cells.c.tree.count == 0) return;
     buf_put_u8(out, (uint8_t)b->string);
     put_tree(&b->cells, &room, out);
-    for (uint32_t i = 0; i < BUNDLE_TYPES; i++) {
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++) {
         buf_put_varint(out, (uint64_t)b->types[i].begun);
         buf_put_varint(out, (uint64_t)b->types[i].until_ms);
         put_tree(&b->types[i], &room, out);
@@ -102,22 +103,23 @@ void bundle_encode(const struct bundle *b, struct buf *out)
     buf_free(&room);
 }
 
-void bundle_close(struct bundle *b)
+void crdt_collection_close(struct crdt_collection *b)
 {
     collection_close(&b->cells.c);
-    for (uint32_t i = 0; i < BUNDLE_TYPES; i++)
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
         collection_close(&b->types[i].c);
     buf_free(&b->key);
 }
 
 /* ---- reading ---- */
 
-bool bundle_show(struct item *item, int64_t now_ms)
+bool crdt_collection_show(struct item *item, int64_t now_ms)
 {
     const struct stored s = stored_of(item->value);
     const struct stored_tree *shown = NULL;
 
-    for (const struct stored_tree *t = s.types; t < s.types + BUNDLE_TYPES; t++) {
+    for (const struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES;
+         t++) {
         if (t->value.len == 0 || (t->until_ms != 0 && now_ms > (int64_t)t->until_ms))
             continue;
         if (shown == NULL || t->begun > shown->begun) shown = t;
@@ -129,20 +131,21 @@ bool bundle_show(struct item *item, int64_t now_ms)
     return true;
 }
 
-uint64_t bundle_count(const struct bundle *b, enum item_type type)
+uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type)
 {
-    return collection_count(&bundle_tree(b, type)->c, type);
+    return collection_count(&crdt_collection_tree(b, type)->c, type);
 }
 
-bool bundle_is_key(const struct bundle *b)
+bool crdt_collection_is_key(const struct crdt_collection *b)
 {
-    for (uint32_t i = 0; i < BUNDLE_TYPES; i++)
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
         if (b->types[i].c.tree.count > 0) return true;
     return b->string == STRING_VALUE;
 }
 
 /* In the tree of cells: of the cell itself, or with a time, of its listing. */
-static struct bytes key_of(struct bundle *b, struct cell_name name, int64_t due_ms)
+static struct bytes key_of(struct crdt_collection *b, struct cell_name name,
+                           int64_t due_ms)
 {
     b->key.len = 0;
     if (due_ms != 0) {
@@ -160,7 +163,7 @@ static struct cell_name name_of(const uint8_t *at, size_t len)
 }
 
 /* Copies the element's key and value into `room`, and returns when the cell is due. */
-static int64_t read_cell(const struct bundle *b, const struct element *e,
+static int64_t read_cell(const struct crdt_collection *b, const struct element *e,
                          struct buf *room, struct cell_bytes *out)
 {
     uint64_t due_ms;
@@ -177,8 +180,8 @@ static int64_t read_cell(const struct bundle *b, const struct element *e,
     return (int64_t)due_ms;
 }
 
-bool bundle_get(struct bundle *b, struct cell_name name, struct buf *room,
-                struct cell_bytes *out)
+bool crdt_collection_get(struct crdt_collection *b, struct cell_name name,
+                         struct buf *room, struct cell_bytes *out)
 {
     struct element e = {0};
 
@@ -189,8 +192,8 @@ bool bundle_get(struct bundle *b, struct cell_name name, struct buf *room,
     return true;
 }
 
-bool bundle_at(const struct bundle *b, uint64_t rank, struct buf *room,
-               struct cell_name *name, struct cell_bytes *out)
+bool crdt_collection_at(const struct crdt_collection *b, uint64_t rank, struct buf *room,
+                        struct cell_name *name, struct cell_bytes *out)
 {
     struct tree_walk w;
     struct element e;
@@ -206,18 +209,18 @@ bool bundle_at(const struct bundle *b, uint64_t rank, struct buf *room,
     return found;
 }
 
-uint64_t bundle_rank(struct bundle *b, struct cell_name name)
+uint64_t crdt_collection_rank(struct crdt_collection *b, struct cell_name name)
 {
     return tree_rank(&b->cells.c.tree, key_of(b, name, 0));
 }
 
-bool bundle_first(const struct bundle *b, enum item_type type, struct bytes from,
-                  struct bytes to, struct buf *field)
+bool crdt_collection_first(const struct crdt_collection *b, enum item_type type,
+                           struct bytes from, struct bytes to, struct buf *field)
 {
     struct tree_walk w;
     struct element e;
 
-    tree_seek(&w, &bundle_tree(b, type)->c.tree, from);
+    tree_seek(&w, &crdt_collection_tree(b, type)->c.tree, from);
     const bool found = tree_next(&w, &e) && (to.len == 0 || bytes_compare(e.key, to) < 0);
     field->len = 0;
     if (found && type == ITEM_ZSET)
@@ -228,7 +231,8 @@ bool bundle_first(const struct bundle *b, enum item_type type, struct bytes from
     return found;
 }
 
-bool bundle_due(const struct bundle *b, struct buf *room, struct bundle_due *first)
+bool crdt_collection_due(const struct crdt_collection *b, struct buf *room,
+                         struct crdt_collection_due *first)
 {
     const uint8_t part = DUE_PART;
     struct tree_walk w;
@@ -247,14 +251,14 @@ bool bundle_due(const struct bundle *b, struct buf *room, struct bundle_due *fir
     return found;
 }
 
-struct bundle_head bundle_head_of(const struct version *v)
+struct crdt_collection_head crdt_collection_head_of(const struct version *v)
 {
     const int64_t ms = (int64_t)load_u64le(v->value.at);
     const bool begins = v->value.len == sizeof ms;
 
-    return (struct bundle_head){begins ? v->time
-                                       : (int64_t)load_u64le(v->value.at + sizeof ms),
-                                ms == 0 ? INT64_MAX : ms};
+    return (struct crdt_collection_head){
+        begins ? v->time : (int64_t)load_u64le(v->value.at + sizeof ms),
+        ms == 0 ? INT64_MAX : ms};
 }
 
 /* ---- hidden elements ---- */
@@ -268,8 +272,9 @@ static void put_hidden_key(struct buf *out, struct cell_name name, int64_t until
     buf_put(out, name.field.at, name.field.len);
 }
 
-bool bundle_first_hidden(const struct bundle *b, enum item_type type, int64_t from_ms,
-                         struct buf *room, struct bundle_hidden *out)
+bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_type type,
+                                  int64_t from_ms, struct buf *room,
+                                  struct crdt_collection_hidden *out)
 {
     struct tree_walk w;
     struct element e;
@@ -281,15 +286,16 @@ bool bundle_first_hidden(const struct bundle *b, enum item_type type, int64_t fr
     if (found) {
         room->len = 0;
         buf_put(room, e.key.at + HIDDEN_FIELD_AT, e.key.len - HIDDEN_FIELD_AT);
-        *out = (struct bundle_hidden){{type, buf_bytes(room)},
-                                      (int64_t)load_u64be(e.key.at + 2),
-                                      (int64_t)load_u64le(e.value.at)};
+        *out = (struct crdt_collection_hidden){{type, buf_bytes(room)},
+                                               (int64_t)load_u64be(e.key.at + 2),
+                                               (int64_t)load_u64le(e.value.at)};
     }
     tree_walk_end(&w);
     return found;
 }
 
-bool bundle_hidden_part(const struct cell *c, int64_t from_ms, struct bundle_hidden *out)
+bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
+                                 struct crdt_collection_hidden *out)
 {
     const struct deadlines *of_versions = &c->reg.deadlines;
 
@@ -309,13 +315,13 @@ bool bundle_hidden_part(const struct cell *c, int64_t from_ms, struct bundle_hid
 }
 
 /* B4: adds the cell's listings, or removes them. */
-static void list_hidden(struct bundle *b, struct cell_name name, const struct cell *c,
-                        bool adds)
+static void list_hidden(struct crdt_collection *b, struct cell_name name,
+                        const struct cell *c, bool adds)
 {
-    struct bundle_hidden x;
+    struct crdt_collection_hidden x;
     uint8_t value[sizeof x.hidden_ms];
 
-    for (int64_t ms = 0; bundle_hidden_part(c, ms, &x); ms = x.until_ms + 1) {
+    for (int64_t ms = 0; crdt_collection_hidden_part(c, ms, &x); ms = x.until_ms + 1) {
         put_hidden_key(&b->key, name, x.until_ms);
         store_u64le(value, (uint64_t)x.hidden_ms);
         if (adds)
@@ -326,8 +332,8 @@ static void list_hidden(struct bundle *b, struct cell_name name, const struct ce
     }
 }
 
-static void unlist_hidden(struct bundle *b, struct cell_name name, struct cell_bytes old,
-                          bool lww, const struct writers *w)
+static void unlist_hidden(struct crdt_collection *b, struct cell_name name,
+                          struct cell_bytes old, bool lww, const struct writers *w)
 {
     struct cell c = cell_new(b->mem, lww);
 
@@ -339,7 +345,7 @@ static void unlist_hidden(struct bundle *b, struct cell_name name, struct cell_b
 /* ---- writing ---- */
 
 /* Removes the B3 listing of the stored cell and returns true, if it has one. */
-static bool unlist_due(struct bundle *b, struct cell_name name, struct buf *room,
+static bool unlist_due(struct crdt_collection *b, struct cell_name name, struct buf *room,
                        struct cell_bytes *old)
 {
     struct element e = {0};
@@ -352,8 +358,8 @@ static bool unlist_due(struct bundle *b, struct cell_name name, struct buf *room
 
 /* Stores a cell that is not listed, and lists it (B3).  Nothing is due before it came here: only
  * then can `settled` speak of it. */
-static void put_cell(struct bundle *b, struct cell_name name, struct cell_bytes cell,
-                     int64_t due_ms)
+static void put_cell(struct crdt_collection *b, struct cell_name name,
+                     struct cell_bytes cell, int64_t due_ms)
 {
     struct tree *cells = &b->cells.c.tree;
     struct buf room = buf_new(b->mem);
@@ -374,27 +380,28 @@ static void put_cell(struct bundle *b, struct cell_name name, struct cell_bytes 
     buf_free(&room);
 }
 
-static void note_head(struct bundle_tree *t, const struct reg *r)
+static void note_head(struct crdt_collection_tree *t, const struct reg *r)
 {
     t->begun = t->until_ms = 0;
     for (uint32_t i = 0; i < r->n; i++) {
-        const struct bundle_head h = bundle_head_of(&r->at[i]);
+        const struct crdt_collection_head h = crdt_collection_head_of(&r->at[i]);
 
         if (h.until_ms > t->until_ms) t->until_ms = h.until_ms;
         if (h.begun > t->begun) t->begun = h.begun;
     }
 }
 
-static int64_t head_due_ms(const struct bundle_tree *t)
+static int64_t head_due_ms(const struct crdt_collection_tree *t)
 {
     if (t->until_ms != 0 && t->c.tree.count == 0) return 1; /* at once */
     return t->until_ms == INT64_MAX ? 0 : t->until_ms;
 }
 
 /* B1; and B3 of the head, when the first element comes or the last one goes. */
-static void show_element(struct bundle *b, struct cell_name name, const struct cell *c)
+static void show_element(struct crdt_collection *b, struct cell_name name,
+                         const struct cell *c)
 {
-    struct bundle_tree *t = &b->types[name.type - ITEM_HASH];
+    struct crdt_collection_tree *t = &b->types[name.type - ITEM_HASH];
     struct effect e = {.kind = EFFECT_REMOVE, .type = name.type, .field = name.field};
     const struct cell_name head = {.type = name.type};
     const int64_t was_due_ms = head_due_ms(t);
@@ -402,20 +409,20 @@ static void show_element(struct bundle *b, struct cell_name name, const struct c
     struct cell_bytes bytes;
     struct shown shown;
 
-    if (cell_shown(c, BUNDLE_NOW_MS, &shown)) {
+    if (cell_shown(c, CRDT_COLLECTION_NOW_MS, &shown)) {
         e.kind = EFFECT_PUT;
-        e.value = merged_value(c, &shown, name.type, BUNDLE_NOW_MS, &room);
+        e.value = merged_value(c, &shown, name.type, CRDT_COLLECTION_NOW_MS, &room);
     }
     collection_apply(&t->c, name.type, &e);
-    if (head_due_ms(t) != was_due_ms && bundle_get(b, head, &room, &bytes)) {
+    if (head_due_ms(t) != was_due_ms && crdt_collection_get(b, head, &room, &bytes)) {
         (void)unlist_due(b, head, &room, &bytes);
         put_cell(b, head, bytes, head_due_ms(t));
     }
     buf_free(&room);
 }
 
-void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
-                struct writers *w)
+void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
+                         const struct cell *c, struct writers *w)
 {
     struct buf meta = buf_new(b->mem), room = buf_new(b->mem);
     struct cell_bytes old;
@@ -432,7 +439,7 @@ void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
                                        : STRING_MARK;
     } else if (cell_name_is_head(name)) {
         note_head(&b->types[name.type - ITEM_HASH], &c->reg);
-        due_ms = head_due_ms(bundle_tree(b, name.type));
+        due_ms = head_due_ms(crdt_collection_tree(b, name.type));
     } else if (name.type != ITEM_MARK) {
         show_element(b, name, c);
         list_hidden(b, name, c, true);
@@ -442,7 +449,7 @@ void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
     buf_free(&room);
 }
 
-void bundle_adopt(struct bundle *b, const struct item *item)
+void crdt_collection_adopt(struct crdt_collection *b, const struct item *item)
 {
     b->string = item->type == ITEM_MARK ? STRING_MARK : STRING_VALUE;
     put_cell(b, CELL_STRING, (struct cell_bytes){item->meta, item->value},
@@ -456,10 +463,11 @@ static bool takes_name(struct cell_name name)
     const struct effect e = {.kind = EFFECT_REMOVE, .field = name.field};
 
     if (name.type == ITEM_MARK) return name.field.len == 0;
-    if (!bundle_has_type(name.type) || name.field.len > FIELD_MAX) return false;
+    if (!crdt_collection_has_type(name.type) || name.field.len > FIELD_MAX) return false;
     if (cell_name_is_head(name)) return true;
     if (name.type == ITEM_LIST)
-        return name.field.at[0] == PART_LIST && name.field.len == BUNDLE_PLACE_BYTES;
+        return name.field.at[0] == PART_LIST &&
+               name.field.len == CRDT_COLLECTION_PLACE_BYTES;
     return name.field.at[0] == PART_FIELDS && collection_takes(&e);
 }
 
@@ -480,7 +488,7 @@ static bool takes_sums(struct cell_name name)
     return name.field.len > 0 && (name.type == ITEM_HASH || name.type == ITEM_ZSET);
 }
 
-bool bundle_takes_write(struct cell_name name, const struct write *w, bool lww)
+bool crdt_collection_takes_write(struct cell_name name, const struct write *w, bool lww)
 {
     if (!takes_name(name)) return false;
     if (w->kind == WRITE_DEADLINE ? name.field.len == 0 || w->deadline_ms < 0
@@ -491,7 +499,7 @@ bool bundle_takes_write(struct cell_name name, const struct write *w, bool lww)
     return write_is_sound(w, cell_name_is_lww(name, lww));
 }
 
-bool bundle_takes_cell(struct cell_name name, const struct cell *c)
+bool crdt_collection_takes_cell(struct cell_name name, const struct cell *c)
 {
     if (!takes_name(name)) return false;
     if (name.field.len == 0 && c->reg.deadlines.n + c->row_times.n > 0) return false;

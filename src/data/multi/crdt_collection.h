@@ -22,13 +22,13 @@
  *     once under the time at which it is due
  * B4  an element is listed under each expiry time of its hidden parts (level 4)
  *
- *   item      meta BUNDLE_META; value: u8 enum bundle_string, blob tree of cells, then for each type:
+ *   item      meta CRDT_COLLECTION_META; value: u8 enum crdt_collection_string, blob tree of cells, then for each type:
  *             varint when it was begun, varint its deadline, blob collection
  *   cells     u8 type, field                     ->  varint due, blob meta, value (cell_encode)
  *   B3        u8 255, u64be due, u8 type, field  ->  u64 index of the entry that listed it
  *   B4        u8 254, u8 type, u64be expiry time, field  ->  u64 when it was hidden, in ms
  *
- * Owner    the item's value is borrowed until bundle_close(); what is found lies in the caller's `room`
+ * Owner    the item's value is borrowed until crdt_collection_close(); what is found lies in the caller's `room`
  */
 #pragma once
 
@@ -36,20 +36,20 @@
 #include "data/collection/collection.h"
 
 /* Bytes: one version of each site has to fit into a cell. */
-enum { BUNDLE_ELEMENT_MAX = 8 << 20 };
+enum { CRDT_COLLECTION_ELEMENT_MAX = 8 << 20 };
 
-#define BUNDLE_META BYTES_OF("B") /* shorter than that of any version */
-static inline bool meta_is_bundle(struct bytes meta)
+#define CRDT_COLLECTION_META BYTES_OF("B") /* shorter than that of any version */
+static inline bool meta_is_crdt_collection(struct bytes meta)
 {
     return meta.len == 1;
 }
 
-#define BUNDLE_NOW_MS INT64_MAX /* B1: the time at which elements are read */
+#define CRDT_COLLECTION_NOW_MS INT64_MAX /* B1: the time at which elements are read */
 
-enum { BUNDLE_TYPES = ITEM_LIST - ITEM_HASH + 1 };
-enum { BUNDLE_PLACE_BYTES = 1 + 8 + 16 }; /* in a list: part, number, dot */
+enum { CRDT_COLLECTION_TYPES = ITEM_LIST - ITEM_HASH + 1 };
+enum { CRDT_COLLECTION_PLACE_BYTES = 1 + 8 + 16 }; /* in a list: part, number, dot */
 
-static inline bool bundle_has_type(enum item_type type)
+static inline bool crdt_collection_has_type(enum item_type type)
 {
     return type >= ITEM_HASH && type <= ITEM_LIST;
 }
@@ -63,7 +63,7 @@ struct cell_name {
 
 static inline bool cell_name_is_head(struct cell_name name)
 {
-    return bundle_has_type(name.type) && name.field.len == 0;
+    return crdt_collection_has_type(name.type) && name.field.len == 0;
 }
 
 /* In a keyspace of CONFLICT lww: of heads all versions stay even so, for the longest deadline holds. */
@@ -77,7 +77,7 @@ struct cell_bytes { /* for cell_decode() */
 };
 
 /* Where the pages lie: as struct tree_pages, for several trees.  A reader has `find` and `read` alone. */
-struct bundle_pages {
+struct crdt_collection_pages {
     struct bytes (*find)(void *ctx, struct tree_id id, uint64_t number);
     void (*read)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
     /* ITEM_NONE: the page goes. */
@@ -87,21 +87,21 @@ struct bundle_pages {
     void *ctx;
 };
 
-struct bundle_tree {
+struct crdt_collection_tree {
     struct collection c;
     struct tree_pages pages;
-    const struct bundle_pages *all;
+    const struct crdt_collection_pages *all;
     int64_t begun;    /* as the times of versions */
     int64_t until_ms; /* INT64_MAX: for ever; 0: likewise, and there is no head */
 };
 
-enum bundle_string { STRING_NONE = 0, STRING_MARK, STRING_VALUE };
+enum crdt_collection_string { STRING_NONE = 0, STRING_MARK, STRING_VALUE };
 
-struct bundle { /* it must not move while it is open */
+struct crdt_collection { /* it must not move while it is open */
     struct mem *mem;
-    struct bundle_pages pages;
-    enum bundle_string string;
-    struct bundle_tree cells, types[BUNDLE_TYPES];
+    struct crdt_collection_pages pages;
+    enum crdt_collection_string string;
+    struct crdt_collection_tree cells, types[CRDT_COLLECTION_TYPES];
     struct buf key;
     /* Of the changes, for B3; the writer sets them. */
     struct wall now;
@@ -109,70 +109,74 @@ struct bundle { /* it must not move while it is open */
 };
 
 /* An empty `value`: a new one. */
-void bundle_open(struct bundle *b, struct bytes value, const struct bundle_pages *pages,
-                 struct mem *mem);
-void bundle_encode(const struct bundle *b,
-                   struct buf *out); /* nothing, if it has no cell */
-void bundle_close(struct bundle *b);
+void crdt_collection_open(struct crdt_collection *b, struct bytes value,
+                          const struct crdt_collection_pages *pages, struct mem *mem);
+void crdt_collection_encode(const struct crdt_collection *b,
+                            struct buf *out); /* nothing, if it has no cell */
+void crdt_collection_close(struct crdt_collection *b);
 
 /* ---- reading ---- */
 
 /* B2: type, value and deadline of the bundle's item become the collection's.  False: none shows. */
-bool bundle_show(struct item *item, int64_t now_ms);
-bool bundle_is_key(const struct bundle *b); /* as cell_is_key() */
-uint64_t bundle_count(const struct bundle *b, enum item_type type);
-static inline const struct bundle_tree *bundle_tree(const struct bundle *b,
-                                                    enum item_type type)
+bool crdt_collection_show(struct item *item, int64_t now_ms);
+bool crdt_collection_is_key(const struct crdt_collection *b); /* as cell_is_key() */
+uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type);
+static inline const struct crdt_collection_tree *crdt_collection_tree(
+    const struct crdt_collection *b, enum item_type type)
 {
     return &b->types[type - ITEM_HASH];
 }
 
 /* False: there is no such cell, and `out` is an empty one. */
-bool bundle_get(struct bundle *b, struct cell_name name, struct buf *room,
-                struct cell_bytes *out);
+bool crdt_collection_get(struct crdt_collection *b, struct cell_name name,
+                         struct buf *room, struct cell_bytes *out);
 /* All cells, by ranks from 0; false behind the last. */
-bool bundle_at(const struct bundle *b, uint64_t rank, struct buf *room,
-               struct cell_name *name, struct cell_bytes *out);
+bool crdt_collection_at(const struct crdt_collection *b, uint64_t rank, struct buf *room,
+                        struct cell_name *name, struct cell_bytes *out);
 /* The rank of a cell, there or not. */
-uint64_t bundle_rank(struct bundle *b, struct cell_name name);
+uint64_t crdt_collection_rank(struct crdt_collection *b, struct cell_name name);
 /* The first element of a range as EFFECT_CUT has it; an empty `to` is the end.  False: there is none. */
-bool bundle_first(const struct bundle *b, enum item_type type, struct bytes from,
-                  struct bytes to, struct buf *field);
+bool crdt_collection_first(const struct crdt_collection *b, enum item_type type,
+                           struct bytes from, struct bytes to, struct buf *field);
 
-struct bundle_due {
+struct crdt_collection_due {
     struct cell_name name;
     int64_t ms;
     struct log_index index;
 };
-bool bundle_due(const struct bundle *b, struct buf *room, struct bundle_due *first);
+bool crdt_collection_due(const struct crdt_collection *b, struct buf *room,
+                         struct crdt_collection_due *first);
 
 /* One version of a head. */
-struct bundle_head {
+struct crdt_collection_head {
     int64_t begun;    /* when the collection was created, as the times of versions */
     int64_t until_ms; /* INT64_MAX: no TTL */
 };
-struct bundle_head bundle_head_of(const struct version *v);
+struct crdt_collection_head crdt_collection_head_of(const struct version *v);
 
 /* The hidden parts of one element that have the same expiry time. */
-struct bundle_hidden {
+struct crdt_collection_hidden {
     struct cell_name name;
     int64_t until_ms, hidden_ms;
 };
 /* Finds the element of this type with the earliest expiry time at or after `from_ms` (B4). */
-bool bundle_first_hidden(const struct bundle *b, enum item_type type, int64_t from_ms,
-                         struct buf *room, struct bundle_hidden *out);
+bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_type type,
+                                  int64_t from_ms, struct buf *room,
+                                  struct crdt_collection_hidden *out);
 /* Sets the times in `out` to the cell's earliest expiry time at or after `from_ms`.  Returns
  * false if the cell has none. */
-bool bundle_hidden_part(const struct cell *c, int64_t from_ms, struct bundle_hidden *out);
+bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
+                                 struct crdt_collection_hidden *out);
 
 /* ---- writing ---- */
 
 /* `c` has the bytes of all its values, and none of them lies in the bundle. */
-void bundle_put(struct bundle *b, struct cell_name name, const struct cell *c,
-                struct writers *w);
+void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
+                         const struct cell *c, struct writers *w);
 /* The item that the key had as a string, with all of its value. */
-void bundle_adopt(struct bundle *b, const struct item *item);
+void crdt_collection_adopt(struct crdt_collection *b, const struct item *item);
 
 /* Whether a write or a cell from another site is such as commands make them.  Not for the string. */
-MUST_USE bool bundle_takes_write(struct cell_name name, const struct write *w, bool lww);
-MUST_USE bool bundle_takes_cell(struct cell_name name, const struct cell *c);
+MUST_USE bool crdt_collection_takes_write(struct cell_name name, const struct write *w,
+                                          bool lww);
+MUST_USE bool crdt_collection_takes_cell(struct cell_name name, const struct cell *c);

@@ -4,7 +4,7 @@
 
 static const struct view_many *many_of(const struct command_call *call)
 {
-    if (call->view->many == NULL) eval_refuse(call, OUTCOME_MODE);
+    if (call->view->many == NULL) eval_refuse(call, ERROR_MODE);
     return call->view->many;
 }
 

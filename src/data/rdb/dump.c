@@ -122,7 +122,7 @@ void dump_walk_begin(struct ordered_walk *w, const struct collection *c,
 
 static uint64_t deadline_of(const struct collection *c, const struct element *element)
 {
-    const int64_t ms = timed_deadline_ms(c, element->key);
+    const int64_t ms = field_ttl_deadline_ms(c, element->key);
 
     return ms == 0 ? 0 : (uint64_t)(ms - c->timed.first_ms + 1);
 }

@@ -86,5 +86,5 @@ struct undumped {
 };
 
 /* Refuses what is damaged, of an unknown kind, too large, or has an element twice. */
-MUST_USE enum outcome undump(struct bytes payload, struct undumped *out);
+MUST_USE enum error_code undump(struct bytes payload, struct undumped *out);
 MUST_USE bool undump_is_whole(struct bytes payload); /* by its sum and version */

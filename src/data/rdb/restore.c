@@ -59,17 +59,16 @@ static bool put_collection(const struct command_call *call, enum item_type type,
     const bool whole = type == ITEM_STREAM ? put_stream(&e, most, out)
                                            : put_elements(&e, most, out);
     elements_close(&e);
-    if (!whole)
-        eval_refuse(call, most == room ? OUTCOME_REPLY_MEMORY : OUTCOME_REPLY_LONG);
+    if (!whole) eval_refuse(call, most == room ? ERROR_REPLY_MEMORY : ERROR_REPLY_LONG);
     return whole;
 }
 
 static bool reply_has_room(const struct command_call *call, uint64_t bytes)
 {
-    const enum outcome o = eval_reply_room(call, bytes);
+    const enum error_code o = eval_reply_room(call, bytes);
 
-    if (o != OUTCOME_NONE) eval_refuse(call, o);
-    return o == OUTCOME_NONE;
+    if (o != ERROR_NONE) eval_refuse(call, o);
+    return o == ERROR_NONE;
 }
 
 static bool put_value(const struct command_call *call, const struct item *item,
@@ -107,7 +106,7 @@ struct options {
     int64_t at;   /* ... behind so many elements */
 };
 
-static enum outcome options_read(const struct command_call *call, struct options *o)
+static enum error_code options_read(const struct command_call *call, struct options *o)
 {
     int64_t v;
 
@@ -121,32 +120,32 @@ static enum outcome options_read(const struct command_call *call, struct options
         } else if (bytes_equal_nocase(word, "absttl")) {
             o->absolute = true;
         } else if (has_value && bytes_equal_nocase(word, "at")) {
-            if (!parse_i64(call->args[++i], &o->at) || o->at < 0) return OUTCOME_NOT_INT;
+            if (!parse_i64(call->args[++i], &o->at) || o->at < 0) return ERROR_NOT_INT;
             o->is_part = true;
         } else if (has_value && !o->frequency && bytes_equal_nocase(word, "idletime")) {
             o->idle = true;
-            if (!parse_i64(call->args[++i], &v)) return OUTCOME_NOT_INT;
-            if (v < 0) return OUTCOME_IDLE_BELOW;
+            if (!parse_i64(call->args[++i], &v)) return ERROR_NOT_INT;
+            if (v < 0) return ERROR_IDLE_BELOW;
         } else if (has_value && !o->idle && bytes_equal_nocase(word, "freq")) {
             o->frequency = true;
-            if (!parse_i64(call->args[++i], &v)) return OUTCOME_NOT_INT;
-            if (v < 0 || v > 255) return OUTCOME_FREQ_RANGE;
+            if (!parse_i64(call->args[++i], &v)) return ERROR_NOT_INT;
+            if (v < 0 || v > 255) return ERROR_FREQ_RANGE;
         } else {
-            return OUTCOME_SYNTAX;
+            return ERROR_SYNTAX;
         }
     }
-    return o->replace && o->is_part ? OUTCOME_SYNTAX : OUTCOME_NONE;
+    return o->replace && o->is_part ? ERROR_SYNTAX : ERROR_NONE;
 }
 
-static enum outcome deadline_read(const struct command_call *call, bool absolute,
-                                  int64_t *deadline_ms)
+static enum error_code deadline_read(const struct command_call *call, bool absolute,
+                                     int64_t *deadline_ms)
 {
-    if (!parse_i64(call->args[2], deadline_ms)) return OUTCOME_NOT_INT;
-    if (*deadline_ms < 0) return OUTCOME_TTL_BELOW;
+    if (!parse_i64(call->args[2], deadline_ms)) return ERROR_NOT_INT;
+    if (*deadline_ms < 0) return ERROR_TTL_BELOW;
     if (*deadline_ms > 0 && !absolute &&
         __builtin_add_overflow(*deadline_ms, call->now.ms, deadline_ms))
-        return OUTCOME_TTL_BELOW;
-    return OUTCOME_NONE;
+        return ERROR_TTL_BELOW;
+    return ERROR_NONE;
 }
 
 static void put(const struct command_call *call, enum item_type type, struct bytes value,
@@ -227,65 +226,64 @@ static void put_part(const struct command_call *call, const struct undumped *par
     else if (same)
         reply_int(call->reply, (int64_t)elements_count(&e));
     else
-        eval_refuse(call, OUTCOME_BUSYKEY);
+        eval_refuse(call, ERROR_BUSYKEY);
     elements_close(&e);
 }
 
-static bool fits_bundle(const struct undumped *u)
+static bool fits_crdt_collection(const struct undumped *u)
 {
     struct bytes blob;
 
     for (struct cursor in = cursor_of(buf_bytes(&u->value)); get_blob(&in, &blob);)
-        if (blob.len > BUNDLE_ELEMENT_MAX) return false;
+        if (blob.len > CRDT_COLLECTION_ELEMENT_MAX) return false;
     return true;
 }
 
-static enum outcome payload_read(const struct command_call *call, struct undumped *u)
+static enum error_code payload_read(const struct command_call *call, struct undumped *u)
 {
-    if (!undump_is_whole(call->args[3])) return OUTCOME_DUMP_SUM;
-    const enum outcome o = undump(call->args[3], u);
-    if (o != OUTCOME_NONE || u->type == ITEM_STRING) return o;
-    if (call->view->page == NULL) return OUTCOME_NO_TYPES;
-    if ((u->type > ITEM_LIST || u->timed) && call->many_write)
-        return OUTCOME_MANY_REFUSED;
-    if (call->many_write && !fits_bundle(u)) return OUTCOME_MANY_VALUE;
+    if (!undump_is_whole(call->args[3])) return ERROR_DUMP_SUM;
+    const enum error_code o = undump(call->args[3], u);
+    if (o != ERROR_NONE || u->type == ITEM_STRING) return o;
+    if (call->view->page == NULL) return ERROR_NO_TYPES;
+    if ((u->type > ITEM_LIST || u->timed) && call->many_write) return ERROR_MANY_REFUSED;
+    if (call->many_write && !fits_crdt_collection(u)) return ERROR_MANY_VALUE;
 
     const uint64_t logged = u->value.len + u->elements * call->args[1].len;
-    if (logged > VALUE_MAX) return OUTCOME_DUMP_LARGE;
-    return mem_room(u->value.mem, logged) ? OUTCOME_NONE : OUTCOME_FULL_MEMORY;
+    if (logged > VALUE_MAX) return ERROR_DUMP_LARGE;
+    return mem_room(u->value.mem, logged) ? ERROR_NONE : ERROR_FULL_MEMORY;
 }
 
 /* NONE: it has answered. */
-static enum outcome restore(const struct command_call *call, struct undumped *u)
+static enum error_code restore(const struct command_call *call, struct undumped *u)
 {
     int64_t deadline_ms = 0;
     struct options options;
     struct item old;
 
-    enum outcome o = options_read(call, &options);
-    if (o != OUTCOME_NONE) return o;
+    enum error_code o = options_read(call, &options);
+    if (o != ERROR_NONE) return o;
     const bool found = eval_key_find(call, call->args[1], &old);
-    if (found && !options.replace && !options.is_part) return OUTCOME_BUSYKEY;
+    if (found && !options.replace && !options.is_part) return ERROR_BUSYKEY;
     o = deadline_read(call, options.absolute, &deadline_ms);
-    if (o == OUTCOME_NONE) o = payload_read(call, u);
-    if (o != OUTCOME_NONE) return o;
+    if (o == ERROR_NONE) o = payload_read(call, u);
+    if (o != ERROR_NONE) return o;
 
-    if (options.is_part && u->type == ITEM_STRING) return OUTCOME_DUMP_DATA;
+    if (options.is_part && u->type == ITEM_STRING) return ERROR_DUMP_DATA;
     if (options.is_part && (found || (options.at > 0 && !u->timed))) {
-        if (old.type != u->type || old.deadline_ms != deadline_ms) return OUTCOME_BUSYKEY;
+        if (old.type != u->type || old.deadline_ms != deadline_ms) return ERROR_BUSYKEY;
         put_part(call, u, (uint64_t)options.at);
-        return OUTCOME_NONE;
+        return ERROR_NONE;
     }
     put(call, u->type, buf_bytes(&u->value), deadline_ms);
     reply_ok(call->reply);
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 void eval_restore(const struct command_call *call)
 {
     struct undumped u = {.now = call->now, .value = scratch_new(call)};
-    const enum outcome o = restore(call, &u);
+    const enum error_code o = restore(call, &u);
 
-    if (o != OUTCOME_NONE) eval_refuse(call, o);
+    if (o != ERROR_NONE) eval_refuse(call, o);
     buf_free(&u.value);
 }

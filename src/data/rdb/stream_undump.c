@@ -143,7 +143,7 @@ static bool take_head(struct reader *s)
 static bool get_name(struct reader *s, struct buf *room, struct bytes *name)
 {
     return undump_next(s->r, room, name) &&
-           undump_fits(s->r, name->len, STREAM_NAME_MAX, OUTCOME_X_NAME_LONG);
+           undump_fits(s->r, name->len, STREAM_NAME_MAX, ERROR_X_NAME_LONG);
 }
 
 static bool get_time(struct cursor *in, int64_t *ms)
@@ -167,7 +167,7 @@ static bool note_pending(struct reader *s)
     if (*slot != NULL) return false;
     *slot = (void *)(uintptr_t)raw.at;
     return undump_fits(s->r, omap_count(s->unowned), UNDUMP_ELEMENTS_MAX,
-                       OUTCOME_DUMP_LARGE);
+                       ERROR_DUMP_LARGE);
 }
 
 static bool take_owned(struct reader *s, struct stream_key key)

@@ -29,7 +29,7 @@ void eval_txdump(const struct command_call *call)
     if (!eval_arg_i64(call, 2, &bytes_max) || !eval_arg_i64(call, 3, &elements_max))
         return;
     if (bytes_max < 0 || elements_max < 0) {
-        eval_refuse(call, OUTCOME_NOT_POSITIVE);
+        eval_refuse(call, ERROR_NOT_POSITIVE);
         return;
     }
     const bool found = eval_key_find(call, call->args[1], &item);
@@ -44,5 +44,5 @@ void eval_txdump(const struct command_call *call)
     if (fits)
         eval_dump(call);
     else
-        eval_refuse(call, OUTCOME_TXN_LARGE);
+        eval_refuse(call, ERROR_TXN_LARGE);
 }

@@ -9,7 +9,8 @@
 #include "data/number.h"
 #include "data/rdb/listpack.h"
 
-bool undump_fits(struct reading *r, uint64_t size, uint64_t most, enum outcome otherwise)
+bool undump_fits(struct reading *r, uint64_t size, uint64_t most,
+                 enum error_code otherwise)
 {
     if (size > most) r->refusal = otherwise;
     return size <= most;
@@ -18,8 +19,8 @@ bool undump_fits(struct reading *r, uint64_t size, uint64_t most, enum outcome o
 /* A little that is packed may be much. */
 static bool may_grow(struct reading *r, uint64_t so_far, uint64_t more)
 {
-    return undump_fits(r, so_far + more, VALUE_MAX, OUTCOME_DUMP_LARGE) &&
-           undump_fits(r, more, mem_left(r->mem), OUTCOME_FULL_MEMORY);
+    return undump_fits(r, so_far + more, VALUE_MAX, ERROR_DUMP_LARGE) &&
+           undump_fits(r, more, mem_left(r->mem), ERROR_FULL_MEMORY);
 }
 
 /* ---- elements ---- */
@@ -36,8 +37,8 @@ static bool is_new(struct reading *r)
 
 bool undump_put(struct reading *r, struct bytes value)
 {
-    if (!undump_fits(r, ++r->n, UNDUMP_ELEMENTS_MAX, OUTCOME_DUMP_LARGE) ||
-        !undump_fits(r, value.len, ELEMENT_MAX, OUTCOME_STRING_LONG) ||
+    if (!undump_fits(r, ++r->n, UNDUMP_ELEMENTS_MAX, ERROR_DUMP_LARGE) ||
+        !undump_fits(r, value.len, ELEMENT_MAX, ERROR_STRING_LONG) ||
         !may_grow(r, r->out->len, r->key.len + value.len) || !is_new(r))
         return false;
     buf_put_blob(r->out, buf_bytes(&r->key));
@@ -79,7 +80,7 @@ static bool take(struct reading *r, struct bytes s)
         return undump_put(r, s);
     }
     if (r->named) return r->type == ITEM_ZSET ? take_scored(r, s) : put_named(r, s);
-    if (!undump_fits(r, s.len, NAME_MAX, OUTCOME_NAME_LONG)) return false;
+    if (!undump_fits(r, s.len, NAME_MAX, ERROR_NAME_LONG)) return false;
     r->name.len = 0;
     buf_put(&r->name, s.at, s.len);
     r->named = true;
@@ -292,9 +293,9 @@ static bool take_plain(struct reading *r, enum dump_kind kind, struct buf *room)
 /* The value of the field that is named; `ms` 0: it has no deadline. */
 static bool put_timed(struct reading *r, struct bytes value, uint64_t ms)
 {
-    uint8_t deadline[TIMED_BYTES];
+    uint8_t deadline[FIELD_TTL_BYTES];
 
-    if (ms > TIMED_MS_MAX) return false;
+    if (ms > FIELD_TTL_MS_MAX) return false;
     if (ms != 0 && (int64_t)ms < r->now.ms) {
         r->named = false;
         r->any_expired = true;
@@ -436,7 +437,7 @@ bool undump_is_whole(struct bytes payload)
            load_u64le(before.at + before.len) == crc64(0, before);
 }
 
-enum outcome undump(struct bytes payload, struct undumped *out)
+enum error_code undump(struct bytes payload, struct undumped *out)
 {
     struct mem *mem = out->value.mem;
     struct buf room = buf_new(mem);
@@ -445,7 +446,7 @@ enum outcome undump(struct bytes payload, struct undumped *out)
                         .out = &out->value,
                         .now = out->now,
                         .seen = omap_new(mem),
-                        .refusal = OUTCOME_DUMP_DATA,
+                        .refusal = ERROR_DUMP_DATA,
                         .name = buf_new(mem),
                         .key = buf_new(mem)};
     uint8_t kind = 0;
@@ -463,5 +464,5 @@ enum outcome undump(struct bytes payload, struct undumped *out)
     omap_free(r.seen);
     out->elements = r.n;
     out->timed = kind == KIND_HASH_TIMED || kind == KIND_HASH_TIMED_PACK;
-    return good ? OUTCOME_NONE : r.refusal;
+    return good ? ERROR_NONE : r.refusal;
 }

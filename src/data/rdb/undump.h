@@ -20,7 +20,7 @@ struct reading {
     struct buf key;
     struct omap *seen;    /* hashes of the keys so far */
     uint64_t n, expanded; /* elements; bytes that LZF has made */
-    enum outcome refusal;
+    enum error_code refusal;
 };
 
 MUST_USE bool undump_count(struct cursor *in, uint64_t *n);
@@ -30,5 +30,5 @@ MUST_USE bool undump_next(struct reading *r, struct buf *room, struct bytes *out
 MUST_USE bool undump_put(struct reading *r, struct bytes value);
 /* Whether something has at most this size. */
 MUST_USE bool undump_fits(struct reading *r, uint64_t size, uint64_t most,
-                          enum outcome otherwise);
+                          enum error_code otherwise);
 MUST_USE bool undump_stream(struct reading *r, enum dump_kind kind);

@@ -83,10 +83,10 @@ static void reply_library(struct reply *r, const struct library *l, bool with_co
 /* A transaction may ask for all the code many times. */
 static bool has_room(const struct command_call *call)
 {
-    const enum outcome o = eval_reply_room(call, call->scripts->functions.bytes);
+    const enum error_code o = eval_reply_room(call, call->scripts->functions.bytes);
 
-    if (o != OUTCOME_NONE) eval_refuse(call, o);
-    return o == OUTCOME_NONE;
+    if (o != ERROR_NONE) eval_refuse(call, o);
+    return o == ERROR_NONE;
 }
 
 void eval_function_list(const struct command_call *call)

@@ -28,5 +28,6 @@ MUST_USE bool function_names_free(struct cursor functions, const struct function
 MUST_USE bool function_room(uint32_t libraries, size_t bytes, struct buf *why);
 
 /* The box in which the library's code has run; and in a run there, one of its functions. */
-struct box *function_box(struct scripts *s, struct library *library, struct buf *why);
+struct sandbox *function_sandbox(struct scripts *s, struct library *library,
+                                 struct buf *why);
 void function_push(lua_State *L, struct bytes name);

@@ -80,7 +80,7 @@ static uint8_t take_flags(lua_State *L)
             "flags argument to redis.register_function must be a table representing "
             "function flags");
     const size_t n = lua_objlen(L, -1);
-    box_count(L, n);
+    sandbox_count(L, n);
     for (size_t i = 1; i <= n; i++) {
         lua_rawgeti(L, -1, (int)i);
         const uint8_t flag = script_flag_named(string_at(L, -1, "unknown flag given"));
@@ -99,7 +99,7 @@ static void take_named(lua_State *L, struct function *f)
             "calling redis.register_function with a single argument is only applicable "
             "to Lua table (representing named arguments).");
     lua_settop(L, CALLBACK);
-    box_count_walk(L, 1);
+    sandbox_count_walk(L, 1);
     for (lua_pushnil(L); lua_next(L, 1) != 0; lua_settop(L, CALLBACK + 1)) {
         const struct bytes key = string_at(L, -2,
                                            "named argument key" GIVEN " is not a string");
@@ -214,40 +214,43 @@ static int run_code(lua_State *L)
     return 0;
 }
 
-static struct box *box_of_code(struct scripts *s, struct bytes code, size_t steps_max,
-                               struct buf *record, struct buf *why)
+static struct sandbox *sandbox_of_code(struct scripts *s, struct bytes code,
+                                       size_t steps_max, struct buf *record,
+                                       struct buf *why)
 {
-    const struct box_bound bound = {steps_max, LOAD_BYTES_MAX};
+    const struct sandbox_bound bound = {steps_max, LOAD_BYTES_MAX};
     const struct command_call call = {.scripts = s};
     struct loading l = {.run = {.call = &call}, .record = record};
-    struct box *box = box_new(s->mem);
+    struct sandbox *sandbox = sandbox_new(s->mem);
     struct buf error = buf_new(s->mem);
     const char *failure = NULL;
 
-    box_add(box, s->open);
-    if (!box_load(box, FUNCTION_SOURCE, shebang_skip(code), &error))
+    sandbox_add(sandbox, s->open);
+    if (!sandbox_load(sandbox, FUNCTION_SOURCE, shebang_skip(code), &error))
         failure = "Error compiling function: ";
-    else if (!box_prepare(box, bound, run_code, &l, &error))
+    else if (!sandbox_prepare(sandbox, bound, run_code, &l, &error))
         failure = "Error registering functions: ERR ";
     else if (l.n == 0)
         failure = "No functions registered";
     if (failure != NULL) {
         buf_putf(why, "%s", failure);
         buf_put(why, error.at, error.len);
-        box_free(box);
+        sandbox_free(sandbox);
     }
     buf_free(&error);
-    return failure == NULL ? box : NULL;
+    return failure == NULL ? sandbox : NULL;
 }
 
-struct box *function_box(struct scripts *s, struct library *library, struct buf *why)
+struct sandbox *function_sandbox(struct scripts *s, struct library *library,
+                                 struct buf *why)
 {
     struct buf unused = buf_new(s->mem);
 
-    if (library->box == NULL)
-        library->box = box_of_code(s, library->code, STORED_STEPS_MAX, &unused, why);
+    if (library->sandbox == NULL)
+        library->sandbox = sandbox_of_code(s, library->code, STORED_STEPS_MAX, &unused,
+                                           why);
     buf_free(&unused);
-    return library->box;
+    return library->sandbox;
 }
 
 /* ---- into a set ---- */
@@ -303,12 +306,12 @@ bool function_load(struct scripts *s, struct bytes code, struct functions *set,
     if (!take_name(code, set, &name, why)) return false;
     library_encode(&record, name, code);
     const size_t head = record.len;
-    struct box *box = box_of_code(s, code, LOAD_STEPS_MAX, &record, why);
+    struct sandbox *sandbox = sandbox_of_code(s, code, LOAD_STEPS_MAX, &record, why);
     const struct cursor functions = {record.at + head, record.at + record.len};
-    const bool good = box != NULL && function_names_free(functions, set, why) &&
+    const bool good = sandbox != NULL && function_names_free(functions, set, why) &&
                       function_room(set->n + 1, set->bytes + record.len, why);
     if (good) check(functions_put(set, buf_bytes(&record)));
-    box_free(box);
+    sandbox_free(sandbox);
     buf_free(&record);
     return good;
 }

@@ -71,23 +71,23 @@ static int run(lua_State *L)
 }
 
 /* Runs the script within the time limit, and adds its time to that of this event loop iteration. */
-static bool run_limited(struct script_run *r, struct box *box, struct buf *why)
+static bool run_limited(struct script_run *r, struct sandbox *sandbox, struct buf *why)
 {
     struct scripts *s = r->call->scripts;
-    struct box_bound bound = {SIZE_MAX, SCRIPT_BYTES_MAX};
+    struct sandbox_bound bound = {SIZE_MAX, SCRIPT_BYTES_MAX};
 
     if (s->run_time_ns == NULL) {
         bound.steps = *s->limit_ns / SCRIPT_NS_PER_STEP;
-        return box_run(box, bound, run, r, why);
+        return sandbox_run(sandbox, bound, run, r, why);
     }
     const uint64_t start_ns = s->run_time_ns();
-    box_set_timer(box, (struct box_timer){s->run_time_ns, *s->limit_ns});
-    const bool done = box_run(box, bound, run, r, why);
+    sandbox_set_timer(sandbox, (struct sandbox_timer){s->run_time_ns, *s->limit_ns});
+    const bool done = sandbox_run(sandbox, bound, run, r, why);
     s->spent_ns += s->run_time_ns() - start_ns;
     return done;
 }
 
-static void run_script(struct script_run *r, struct box *box)
+static void run_script(struct script_run *r, struct sandbox *sandbox)
 {
     const struct command_call *call = r->call;
     struct buf why = buf_new(call->reply->out->mem);
@@ -97,13 +97,13 @@ static void run_script(struct script_run *r, struct box *box)
     r->found = scratch_new(call);
     r->error = scratch_new(call);
     r->output_before = script_output_bytes(call);
-    const bool done = run_limited(r, box, &why);
+    const bool done = run_limited(r, sandbox, &why);
     if (!done) call->reply->out->len = before;
-    if (!done && box_was_stopped(box)) {
+    if (!done && sandbox_was_stopped(sandbox)) {
         *call->stopped = true;
         reply_errorf(call->reply, "%s: %.*s",
-                     r->refused != OUTCOME_NONE
-                         ? outcome_row(r->refused)->text
+                     r->refused != ERROR_NONE
+                         ? error_row(r->refused)->text
                          : "ERR the script was stopped, and nothing is applied",
                      (int)why.len, (const char *)why.at);
     } else if (!done) {
@@ -112,7 +112,7 @@ static void run_script(struct script_run *r, struct box *box)
             buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
         buf_put_u8(&r->error, 0);
         reply_error(call->reply, (const char *)r->error.at);
-    } else if (r->refused != OUTCOME_NONE) {
+    } else if (r->refused != ERROR_NONE) {
         eval_refuse(call, r->refused);
     }
     buf_free(&r->heard);
@@ -155,7 +155,7 @@ static bool take_keys(const struct command_call *call, struct script_run *r)
 
     if (!eval_arg_i64(call, 2, &n)) return false;
     if (n < 0 || n > (int64_t)call->n_args - FIRST_KEY) {
-        eval_refuse(call, n < 0 ? OUTCOME_NUMKEYS_BELOW : OUTCOME_NUMKEYS);
+        eval_refuse(call, n < 0 ? ERROR_NUMKEYS_BELOW : ERROR_NUMKEYS);
         return false;
     }
     *r = (struct script_run){
@@ -177,7 +177,7 @@ static bool take_flags(struct script_run *r, uint8_t flags)
     r->reads_only |= (flags & SCRIPT_NO_WRITES) != 0;
     if (flags & (SCRIPT_NO_WRITES | SCRIPT_UNDECLARED)) return true;
     if (!r->reads_only && (!r->call->full || (flags & SCRIPT_ALLOW_OOM))) return true;
-    eval_refuse(r->call, r->reads_only ? OUTCOME_LUA_MAY_WRITE : OUTCOME_FULL_MEMORY);
+    eval_refuse(r->call, r->reads_only ? ERROR_LUA_MAY_WRITE : ERROR_FULL_MEMORY);
     return false;
 }
 
@@ -191,11 +191,12 @@ void eval_script(const struct command_call *call)
     struct script *script = by_sha ? scripts_find(call->scripts, call->args[1])
                                    : keep(call, call->args[1]);
     if (script == NULL) {
-        if (by_sha) eval_refuse(call, OUTCOME_NOSCRIPT);
+        if (by_sha) eval_refuse(call, ERROR_NOSCRIPT);
         return;
     }
     r.name = (struct bytes){(const uint8_t *)script->sha, SCRIPT_SHA_LEN};
-    if (take_flags(&r, script->flags)) run_script(&r, script_box(call->scripts, script));
+    if (take_flags(&r, script->flags))
+        run_script(&r, script_sandbox(call->scripts, script));
 }
 
 void eval_fcall(const struct command_call *call)
@@ -206,15 +207,15 @@ void eval_fcall(const struct command_call *call)
 
     const bool found = functions_find(&call->scripts->functions, call->args[1], &f);
     if (!found || !parse_i64(call->args[2], &n)) {
-        eval_refuse(call, found ? OUTCOME_FCALL_NUMKEYS : OUTCOME_NO_FUNCTION);
+        eval_refuse(call, found ? ERROR_FCALL_NUMKEYS : ERROR_NO_FUNCTION);
         return;
     }
     if (!take_keys(call, &r) || !take_flags(&r, f.flags)) return;
     r.name = f.name;
     struct buf why = scratch_new(call);
-    struct box *box = function_box(call->scripts, f.library, &why);
-    if (box != NULL)
-        run_script(&r, box);
+    struct sandbox *sandbox = function_sandbox(call->scripts, f.library, &why);
+    if (sandbox != NULL)
+        run_script(&r, sandbox);
     else /* another version has accepted it */
         reply_errorf(call->reply, "ERR %.*s", (int)why.len, (const char *)why.at);
     buf_free(&why);
@@ -232,7 +233,7 @@ static void forget(const struct command_call *call)
     if (call->n_args > 3 ||
         (call->n_args == 3 && !bytes_equal_nocase(call->args[2], "sync") &&
          !bytes_equal_nocase(call->args[2], "async"))) {
-        eval_refuse(call, OUTCOME_SCRIPT_FLUSH);
+        eval_refuse(call, ERROR_SCRIPT_FLUSH);
         return;
     }
     scripts_forget(call->scripts);
@@ -251,8 +252,8 @@ void eval_script_texts(const struct command_call *call)
     case COMMAND_SCRIPT_EXISTS: exists(call); break;
     case COMMAND_SCRIPT_FLUSH: forget(call); break;
     case COMMAND_FUNCTION_KILL:
-    case COMMAND_SCRIPT_KILL: eval_refuse(call, OUTCOME_SCRIPT_IDLE); break;
-    case COMMAND_SCRIPT_DEBUG: eval_refuse(call, OUTCOME_SCRIPT_DEBUG); break;
+    case COMMAND_SCRIPT_KILL: eval_refuse(call, ERROR_SCRIPT_IDLE); break;
+    case COMMAND_SCRIPT_DEBUG: eval_refuse(call, ERROR_SCRIPT_DEBUG); break;
     }
 }
 

@@ -2,7 +2,7 @@
 /* script - EVAL, FCALL and their like: a program in Lua, for which redis.call() evaluates commands on the same
  * view.  So all of its effects are one entry, and the program itself is never logged.
  *
- *     eval_script()  ──► box_run() ──► the program ──► redis.call() ──► command_run()
+ *     eval_script()  ──► sandbox_run() ──► the program ──► redis.call() ──► command_run()
  *      script.c                                         script_call.c ◄──── RESP as values of Lua
  *                                                                            script_value.c
  *
@@ -29,11 +29,11 @@ struct script_run {
     bool reads_only;
     uint8_t resp; /* in which commands answer the program */
     uint64_t random;
-    uint64_t output_before; /* script_output_bytes() when it began */
-    struct buf heard;       /* the last answer */
-    struct buf found;       /* the matches of the running KEYS or SCAN */
-    struct buf error;       /* why it failed, as the reply says it */
-    enum outcome refused;   /* why its answer is none */
+    uint64_t output_before;  /* script_output_bytes() when it began */
+    struct buf heard;        /* the last answer */
+    struct buf found;        /* the matches of the running KEYS or SCAN */
+    struct buf error;        /* why it failed, as the reply says it */
+    enum error_code refused; /* why its answer is none */
 };
 
 int script_open(lua_State *L); /* for scripts_new() */
@@ -52,4 +52,4 @@ void script_list_keys(lua_State *L, struct script_run *r,
 /* Pushes what a command answered. */
 void script_push(lua_State *L, struct bytes reply);
 /* Replies with the value on top; or nothing, and the outcome says why not. */
-enum outcome script_reply(const struct command_call *call, lua_State *L);
+enum error_code script_reply(const struct command_call *call, lua_State *L);

@@ -55,7 +55,7 @@ static void push_number_text(lua_State *L, lua_Number n)
 {
     char text[DOUBLE_TEXT_MAX];
 
-    if (n != floor(n) || fabs(n) > 0x1p62) box_count(L, FRACTION_STEPS);
+    if (n != floor(n) || fabs(n) > 0x1p62) sandbox_count(L, FRACTION_STEPS);
     double_format(text, n == 0 ? 0 : n);
     lua_pushstring(L, text);
 }
@@ -73,11 +73,11 @@ static void take_args(lua_State *L, struct bytes *args, int n)
     }
 }
 
-static enum outcome args_refusal(lua_State *L, int n)
+static enum error_code args_refusal(lua_State *L, int n)
 {
     for (int i = 1; i <= n; i++)
-        if (!lua_isstring(L, i)) return OUTCOME_LUA_ARGS;
-    return n == 0 ? OUTCOME_LUA_NO_ARGS : OUTCOME_NONE;
+        if (!lua_isstring(L, i)) return ERROR_LUA_ARGS;
+    return n == 0 ? ERROR_LUA_NO_ARGS : ERROR_NONE;
 }
 
 /* Of XREAD and XREADGROUP.  A group, a consumer or a key may be called "block" too. */
@@ -90,23 +90,23 @@ static bool has_block_option(const struct bytes *args, uint32_t n_args)
     return false;
 }
 
-static enum outcome refusal(const struct script_run *r, const struct command *c,
-                            const struct bytes *args, uint32_t n_args)
+static enum error_code refusal(const struct script_run *r, const struct command *c,
+                               const struct bytes *args, uint32_t n_args)
 {
-    if (c == NULL) return OUTCOME_LUA_UNKNOWN;
-    if (!command_arity_ok(c, n_args)) return OUTCOME_LUA_ARITY;
+    if (c == NULL) return ERROR_LUA_UNKNOWN;
+    if (!command_arity_ok(c, n_args)) return ERROR_LUA_ARITY;
     if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && !script_lists_keys(c))
-        return OUTCOME_LUA_REFUSED;
+        return ERROR_LUA_REFUSED;
     if ((c->id >= COMMAND_EVAL && c->id <= COMMAND_FUNCTION_KILL) || (c->flags & CF_LOCK))
-        return OUTCOME_LUA_REFUSED;
+        return ERROR_LUA_REFUSED;
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
     if (r->reads_only && ((c->flags & CF_WRITE) || publishes))
-        return OUTCOME_LUA_READS_ONLY;
-    if (r->call->full && (c->flags & CF_DENYOOM)) return OUTCOME_FULL_MEMORY;
+        return ERROR_LUA_READS_ONLY;
+    if (r->call->full && (c->flags & CF_DENYOOM)) return ERROR_FULL_MEMORY;
     if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) &&
         has_block_option(args, n_args))
-        return OUTCOME_LUA_BLOCK;
-    return OUTCOME_NONE;
+        return ERROR_LUA_BLOCK;
+    return ERROR_NONE;
 }
 
 static bool is_named(lua_State *L, struct script_run *r, struct bytes key)
@@ -115,7 +115,7 @@ static bool is_named(lua_State *L, struct script_run *r, struct bytes key)
 
     while (i < r->n_keys && !bytes_equal(r->keys[at], key))
         at = (r->last_key + ++i) % r->n_keys;
-    box_count(L, i / KEYS_PER_STEP);
+    sandbox_count(L, i / KEYS_PER_STEP);
     r->last_key = at;
     return i < r->n_keys;
 }
@@ -130,8 +130,8 @@ static void check_keys(lua_State *L, struct script_run *r, const struct command 
     while ((at = command_next_key(c, at, args, n_args)) != 0) {
         if (is_named(L, r, args[at])) continue;
         r->refused = view->touch(view->ctx, args[at], (c->flags & CF_WRITE) != 0);
-        if (r->refused != OUTCOME_NONE)
-            box_stop(L, lua_pushfstring(L, "'%s'", (const char *)args[at].at));
+        if (r->refused != ERROR_NONE)
+            sandbox_stop(L, lua_pushfstring(L, "'%s'", (const char *)args[at].at));
     }
 }
 
@@ -182,9 +182,9 @@ static void show_to_monitors(const struct script_run *r, const struct bytes *arg
 
 static void check_limits(lua_State *L, const struct script_run *r)
 {
-    box_check_time(L);
+    sandbox_check_time(L);
     if (script_output_bytes(r->call) > r->output_before + SCRIPT_OUTPUT_MAX)
-        box_stop(L, "a script may write and publish at most 128 MB; split the work");
+        sandbox_stop(L, "a script may write and publish at most 128 MB; split the work");
 }
 
 /* Its answer is in `heard`. */
@@ -193,27 +193,27 @@ static void call_command(lua_State *L, struct script_run *r)
     const int n = lua_gettop(L);
     const struct command *container, *c = NULL;
     struct bytes *args = lua_newuserdata(L, (size_t)n * sizeof *args);
-    enum outcome o = args_refusal(L, n);
+    enum error_code o = args_refusal(L, n);
 
     r->heard.len = 0;
-    if (o == OUTCOME_NONE) {
+    if (o == ERROR_NONE) {
         take_args(L, args, n);
         c = command_find(args, (uint32_t)n, &container);
         o = refusal(r, c, args, (uint32_t)n);
     }
-    if (o != OUTCOME_NONE) {
+    if (o != ERROR_NONE) {
         struct reply reply = {&r->heard, 2};
-        if (o == OUTCOME_LUA_BLOCK)
-            reply_errorf(&reply, outcome_row(o)->text, (int)args[0].len,
+        if (o == ERROR_LUA_BLOCK)
+            reply_errorf(&reply, error_row(o)->text, (int)args[0].len,
                          (const char *)args[0].at);
         else
-            reply_error(&reply, outcome_row(o)->text);
+            reply_error(&reply, error_row(o)->text);
         return;
     }
     check_keys(L, r, c, args, (uint32_t)n);
     show_to_monitors(r, args, (uint32_t)n);
-    box_count(L, run(L, r, c, args, (uint32_t)n));
-    if (*r->call->stopped) box_stop(L, "a key of SORT is claimed");
+    sandbox_count(L, run(L, r, c, args, (uint32_t)n));
+    if (*r->call->stopped) sandbox_stop(L, "a key of SORT is claimed");
     check_limits(L, r);
 }
 
@@ -265,7 +265,7 @@ static int redis_sha1hex(lua_State *L)
 
     if (lua_gettop(L) != 1) return raise(L, "ERR wrong number of arguments");
     const char *text = lua_tolstring(L, 1, &len);
-    box_count(L, len / SCRIPT_BYTES_PER_STEP);
+    sandbox_count(L, len / SCRIPT_BYTES_PER_STEP);
     script_sha((struct bytes){(const uint8_t *)text, text != NULL ? len : 0}, sha);
     lua_pushstring(L, sha);
     return 1;
@@ -396,7 +396,7 @@ static int on_new(lua_State *L)
 /* Of an error with a code it gives the text alone, as that of Redis does. */
 static int base_pcall(lua_State *L)
 {
-    const int n = box_pcall(L);
+    const int n = sandbox_pcall(L);
 
     if (lua_toboolean(L, 1) || !lua_istable(L, 2)) return n;
     lua_getfield(L, 2, "err");

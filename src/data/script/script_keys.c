@@ -25,28 +25,28 @@ struct listing {
 };
 
 /* Reads the arguments of SCAN.  Returns the error if one is invalid. */
-static enum outcome parse_scan(const struct command_call *call, struct listing *l)
+static enum error_code parse_scan(const struct command_call *call, struct listing *l)
 {
     int64_t n;
 
-    if (!parse_i64(call->args[1], &n) || n < 0) return OUTCOME_CURSOR;
+    if (!parse_i64(call->args[1], &n) || n < 0) return ERROR_CURSOR;
     l->from = ((uint64_t)n & CURSOR_MASK) << KEY_PLACE_CURSOR_CUT;
     l->count = SCAN_DEFAULT_COUNT;
     for (uint32_t i = 2; i < call->n_args; i += 2) {
-        if (i + 1 == call->n_args) return OUTCOME_SYNTAX;
+        if (i + 1 == call->n_args) return ERROR_SYNTAX;
         if (bytes_equal_nocase(call->args[i], "count")) {
-            if (!parse_i64(call->args[i + 1], &n)) return OUTCOME_NOT_INT;
-            if (n < 1) return OUTCOME_SYNTAX;
+            if (!parse_i64(call->args[i + 1], &n)) return ERROR_NOT_INT;
+            if (n < 1) return ERROR_SYNTAX;
             l->count = (uint64_t)n;
         } else if (bytes_equal_nocase(call->args[i], "match")) {
             l->glob = call->args[i + 1];
         } else if (bytes_equal_nocase(call->args[i], "type")) {
             l->type = &call->args[i + 1];
         } else {
-            return OUTCOME_SYNTAX;
+            return ERROR_SYNTAX;
         }
     }
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* Examines the next `count` keys of the shard, and appends the matches to r->found. */
@@ -90,9 +90,9 @@ static void list_keys(lua_State *L, struct script_run *r, const struct command_c
         const uint64_t count = l->count < call->steps_max ? l->count : call->steps_max;
         scan_once(r, call, l, count);
         l->count -= count;
-        box_count(L, count * STEPS_PER_KEY);
+        sandbox_count(L, count * STEPS_PER_KEY);
         if (r->found.len > SCRIPT_BYTES_MAX)
-            box_stop(
+            sandbox_stop(
                 L,
                 "a script may list at most 64 MB of keys; use SCAN with a smaller COUNT");
     }
@@ -120,17 +120,17 @@ void script_list_keys(lua_State *L, struct script_run *r, const struct command_c
                         .count = UINT64_MAX,
                         .end = {UINT64_C(1) << KEY_PLACE_BITS}};
     struct key_place begin = {0};
-    enum outcome o = id == COMMAND_SCAN ? parse_scan(call, &l) : OUTCOME_NONE;
+    enum error_code o = id == COMMAND_SCAN ? parse_scan(call, &l) : ERROR_NONE;
 
-    if (o == OUTCOME_NONE && view->may_list != NULL)
+    if (o == ERROR_NONE && view->may_list != NULL)
         o = view->may_list(view->ctx, id == COMMAND_RANDOMKEY ? NULL : &l.glob, &begin,
                            &l.end);
-    if (o == OUTCOME_CLAIMED || o == OUTCOME_CLOSED || o == OUTCOME_LUA_KEY_TXN) {
+    if (o == ERROR_CLAIMED || o == ERROR_CLOSED || o == ERROR_LUA_KEY_TXN) {
         r->refused = o;
-        box_stop(L, call->command->name);
+        sandbox_stop(L, call->command->name);
     }
     if (l.from < begin.v) l.from = begin.v;
-    if (o != OUTCOME_NONE)
+    if (o != ERROR_NONE)
         eval_refuse(call, o);
     else if (id == COMMAND_KEYS || id == COMMAND_SCAN)
         list_keys(L, r, call, &l);

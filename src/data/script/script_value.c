@@ -106,7 +106,7 @@ void script_push(lua_State *L, struct bytes reply)
     int depth = 0;
 
     do {
-        box_count(L, 1);
+        sandbox_count(L, 1);
         const struct aggregate a = push_one(L, &in);
         if (a.n > 0) {
             check(depth < NESTED_MAX);
@@ -124,19 +124,19 @@ void script_push(lua_State *L, struct bytes reply)
 enum { MAP = -1, SET = -2 }; /* else a list, and how long it is */
 enum { STEPS_PER_VALUE = 8 };
 
-static enum outcome put_text(const struct command_call *call, lua_State *L, int at)
+static enum error_code put_text(const struct command_call *call, lua_State *L, int at)
 {
     size_t len;
     const char *text = lua_tolstring(L, at, &len);
-    const enum outcome o = eval_reply_room(call, len);
+    const enum error_code o = eval_reply_room(call, len);
 
-    box_count(L, len / SCRIPT_BYTES_PER_STEP);
-    if (o == OUTCOME_NONE)
+    sandbox_count(L, len / SCRIPT_BYTES_PER_STEP);
+    if (o == ERROR_NONE)
         reply_bulk(call->reply, (struct bytes){(const uint8_t *)text, len});
     return o;
 }
 
-static enum outcome put_plain(const struct command_call *call, lua_State *L, int at)
+static enum error_code put_plain(const struct command_call *call, lua_State *L, int at)
 {
     const int type = lua_type(L, at);
     const lua_Number n = lua_tonumber(L, at);
@@ -150,7 +150,7 @@ static enum outcome put_plain(const struct command_call *call, lua_State *L, int
         reply_int(call->reply, 1);
     else
         reply_null(call->reply);
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 static bool push_field(lua_State *L, const char *name, int type)
@@ -176,7 +176,7 @@ static bool put_marked(struct reply *reply, lua_State *L)
         return false;
     }
     if (lua_type(L, -1) == LUA_TSTRING)
-        box_count(L, lua_objlen(L, -1) / SCRIPT_BYTES_PER_STEP);
+        sandbox_count(L, lua_objlen(L, -1) / SCRIPT_BYTES_PER_STEP);
     lua_pop(L, 1);
     return true;
 }
@@ -185,7 +185,7 @@ static lua_Integer count(lua_State *L, bool pairs)
 {
     lua_Integer n = 0;
 
-    if (pairs) box_count_walk(L, -1);
+    if (pairs) sandbox_count_walk(L, -1);
     for (lua_pushnil(L); pairs && lua_next(L, -2) != 0; n++)
         lua_pop(L, 1);
     while (!pairs) {
@@ -195,7 +195,7 @@ static lua_Integer count(lua_State *L, bool pairs)
         n++;
     }
     if (!pairs) lua_pop(L, 1);
-    box_count(L, (size_t)n);
+    sandbox_count(L, (size_t)n);
     return n;
 }
 
@@ -221,7 +221,7 @@ static void begin_table(struct reply *reply, lua_State *L)
 }
 
 /* Pushes the next value of the innermost table, or takes that off, and gives false. */
-static bool next_value(const struct command_call *call, lua_State *L, enum outcome *o)
+static bool next_value(const struct command_call *call, lua_State *L, enum error_code *o)
 {
     const lua_Integer what = lua_tointeger(L, -2), i = lua_tointeger(L, -1) + 1;
 
@@ -246,18 +246,18 @@ static bool next_value(const struct command_call *call, lua_State *L, enum outco
     return false;
 }
 
-enum outcome script_reply(const struct command_call *call, lua_State *L)
+enum error_code script_reply(const struct command_call *call, lua_State *L)
 {
     const size_t before = call->reply->out->len;
-    enum outcome o;
+    enum error_code o;
     int depth = 0;
 
     do {
-        box_count(L, STEPS_PER_VALUE);
+        sandbox_count(L, STEPS_PER_VALUE);
         if (call->reply->out->len - before > SCRIPT_OUTPUT_MAX)
-            box_stop(L, "a script may return at most 128 MB; split the work");
-        o = lua_checkstack(L, 8) ? eval_reply_room(call, 0) : OUTCOME_LUA_STACK;
-        if (o != OUTCOME_NONE) break;
+            sandbox_stop(L, "a script may return at most 128 MB; split the work");
+        o = lua_checkstack(L, 8) ? eval_reply_room(call, 0) : ERROR_LUA_STACK;
+        if (o != ERROR_NONE) break;
         if (lua_istable(L, -1) && !put_marked(call->reply, L)) {
             begin_table(call->reply, L);
             depth++;
@@ -265,9 +265,9 @@ enum outcome script_reply(const struct command_call *call, lua_State *L)
             if (!lua_istable(L, -1)) o = put_plain(call, L, -1);
             lua_pop(L, 1);
         }
-        while (o == OUTCOME_NONE && depth > 0 && !next_value(call, L, &o))
+        while (o == ERROR_NONE && depth > 0 && !next_value(call, L, &o))
             depth--;
-    } while (o == OUTCOME_NONE && depth > 0);
-    if (o != OUTCOME_NONE) call->reply->out->len = before;
+    } while (o == ERROR_NONE && depth > 0);
+    if (o != ERROR_NONE) call->reply->out->len = before;
     return o;
 }

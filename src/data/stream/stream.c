@@ -9,7 +9,7 @@ bool stream_open(struct stream *s, const struct command_call *call, struct bytes
     s->tree = &s->e.c.tree;
     s->head = stream_head_decode(s->e.c.head);
     s->value = scratch_new(call);
-    s->refusal = OUTCOME_NONE;
+    s->refusal = ERROR_NONE;
     s->given = 0;
     return true;
 }
@@ -136,13 +136,13 @@ struct trim {
 /* *at goes from MAXLEN or MINID to its threshold. */
 static bool threshold_read(const struct command_call *call, uint32_t *at, struct trim *t)
 {
-    if (t->by != TRIM_NONE) return stream_refuse(call, OUTCOME_X_TRIM_BOTH);
+    if (t->by != TRIM_NONE) return stream_refuse(call, ERROR_X_TRIM_BOTH);
     t->by = bytes_equal_nocase(call->args[(*at)++], "maxlen") ? TRIM_MAXLEN : TRIM_MINID;
     t->approximate = stream_is_option(call, *at, "~");
     *at += t->approximate || stream_is_option(call, *at, "=");
     if (t->by == TRIM_MINID) return stream_arg_id(call, *at, &t->id);
     return eval_arg_i64(call, *at, &t->length) &&
-           (t->length >= 0 || stream_refuse(call, OUTCOME_X_MAXLEN));
+           (t->length >= 0 || stream_refuse(call, ERROR_X_MAXLEN));
 }
 
 /* *at goes on to the first argument that is not about trimming. */
@@ -154,7 +154,7 @@ static bool trim_read(const struct command_call *call, uint32_t *at, struct trim
             if (!threshold_read(call, at, t)) return false;
         } else if (stream_is_option(call, *at, "limit")) {
             if (!eval_arg_i64(call, ++*at, &t->limit)) return false;
-            if (t->limit < 0) return stream_refuse(call, OUTCOME_X_LIMIT);
+            if (t->limit < 0) return stream_refuse(call, ERROR_X_LIMIT);
             t->has_limit = true;
         } else {
             return true;
@@ -165,10 +165,10 @@ static bool trim_read(const struct command_call *call, uint32_t *at, struct trim
 static bool trim_is_sound(const struct command_call *call, const struct trim *t)
 {
     if (t->by == TRIM_NONE && t->limit > 0)
-        return stream_refuse(call, OUTCOME_X_LIMIT_ALONE);
+        return stream_refuse(call, ERROR_X_LIMIT_ALONE);
     if (t->by == TRIM_NONE && call->command->id == COMMAND_XTRIM)
-        return stream_refuse(call, OUTCOME_X_TRIM_NONE);
-    return !t->has_limit || t->approximate || stream_refuse(call, OUTCOME_X_LIMIT_EXACT);
+        return stream_refuse(call, ERROR_X_TRIM_NONE);
+    return !t->has_limit || t->approximate || stream_refuse(call, ERROR_X_LIMIT_EXACT);
 }
 
 static uint64_t excess(struct stream *s, const struct trim *t)
@@ -228,7 +228,7 @@ void eval_xtrim(const struct command_call *call)
 
     if (!trim_read(call, &at, &t)) return;
     if (at < call->n_args) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     if (!trim_is_sound(call, &t) || !stream_open(&s, call, call->args[1])) return;
@@ -271,18 +271,18 @@ static bool add_read(const struct command_call *call, struct add *a)
         a->must_exist = true;
     }
     if (at < call->n_args && !add_id_parse(call->args[at], a))
-        return stream_refuse(call, OUTCOME_X_ID);
+        return stream_refuse(call, ERROR_X_ID);
     if (!trim_is_sound(call, &a->trim)) return false;
     a->fields_at = ++at;
     if (at >= call->n_args || (call->n_args - at) % 2 != 0) {
-        eval_refuse_name(call, OUTCOME_ARITY);
+        eval_refuse_name(call, ERROR_ARITY);
         return false;
     }
     if (a->given == GIVEN_ALL && stream_id_equal(a->id, STREAM_ID_MIN))
-        return stream_refuse(call, OUTCOME_X_ID_ZERO);
+        return stream_refuse(call, ERROR_X_ID_ZERO);
     for (; at < call->n_args; at++)
         bytes += call->args[at].len + FRAME_BYTES;
-    return bytes <= ELEMENT_MAX || stream_refuse(call, OUTCOME_X_ENTRY_LONG);
+    return bytes <= ELEMENT_MAX || stream_refuse(call, ERROR_X_ENTRY_LONG);
 }
 
 /* The last id is replicated, so ids grow whatever this leader's clock says. */
@@ -290,12 +290,12 @@ static bool id_choose(const struct stream *s, struct add *a)
 {
     struct stream_id least = s->head.last;
 
-    if (!stream_id_next(&least)) return stream_refuse(s->call, OUTCOME_X_EXHAUSTED);
+    if (!stream_id_next(&least)) return stream_refuse(s->call, ERROR_X_EXHAUSTED);
     if (a->given == GIVEN_NONE && s->call->now.ms > 0)
         a->id.ms = (uint64_t)s->call->now.ms;
     if (!stream_id_less(a->id, least)) return true;
     if (a->given == GIVEN_ALL || (a->given == GIVEN_MS && a->id.ms != least.ms))
-        return stream_refuse(s->call, OUTCOME_X_ID_BACK);
+        return stream_refuse(s->call, ERROR_X_ID_BACK);
     a->id = least;
     return true;
 }
@@ -364,8 +364,7 @@ static bool range_read(const struct command_call *call, struct stream_range *ran
         !stream_arg_bound(call, range->backwards ? 2 : 3, true, &range->to))
         return false;
     for (uint32_t i = 4; i < call->n_args; i += 2) {
-        if (!stream_is_option(call, i, "count"))
-            return stream_refuse(call, OUTCOME_SYNTAX);
+        if (!stream_is_option(call, i, "count")) return stream_refuse(call, ERROR_SYNTAX);
         if (!eval_arg_i64(call, i + 1, &count)) return false;
     }
     range->most = count > 0 ? (uint64_t)count : 0;
@@ -400,13 +399,13 @@ static bool setid_read(const struct command_call *call, struct setid *o)
     for (uint32_t i = 3; i < call->n_args; i += 2) {
         if (stream_is_option(call, i, "entriesadded")) {
             if (!eval_arg_i64(call, i + 1, &o->added)) return false;
-            if (o->added < 0) return stream_refuse(call, OUTCOME_X_ADDED);
+            if (o->added < 0) return stream_refuse(call, ERROR_X_ADDED);
         } else if (stream_is_option(call, i, "maxdeletedid")) {
             if (!stream_arg_id(call, i + 1, &o->deleted)) return false;
             if (stream_id_less(o->last, o->deleted))
-                return stream_refuse(call, OUTCOME_X_SET_GIVEN);
+                return stream_refuse(call, ERROR_X_SET_GIVEN);
         } else {
-            return stream_refuse(call, OUTCOME_SYNTAX);
+            return stream_refuse(call, ERROR_SYNTAX);
         }
     }
     return true;
@@ -414,13 +413,13 @@ static bool setid_read(const struct command_call *call, struct setid *o)
 
 static bool setid_fits(const struct stream *s, const struct setid *o)
 {
-    if (!stream_exists(s)) return stream_refuse(s->call, OUTCOME_NO_SUCH_KEY);
+    if (!stream_exists(s)) return stream_refuse(s->call, ERROR_NO_SUCH_KEY);
     if (stream_id_less(o->last, s->head.deleted))
-        return stream_refuse(s->call, OUTCOME_X_SET_DELETED);
+        return stream_refuse(s->call, ERROR_X_SET_DELETED);
     if (stream_id_less(o->last, stream_last(s->tree, STREAM_ENTRIES)))
-        return stream_refuse(s->call, OUTCOME_X_SET_BACK);
+        return stream_refuse(s->call, ERROR_X_SET_BACK);
     return o->added == STREAM_UNKNOWN || (uint64_t)o->added >= s->head.length ||
-           stream_refuse(s->call, OUTCOME_X_SET_ADDED);
+           stream_refuse(s->call, ERROR_X_SET_ADDED);
 }
 
 void eval_xsetid(const struct command_call *call)

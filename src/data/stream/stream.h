@@ -30,9 +30,9 @@ struct stream {
     struct stream_head head;
     struct bytes group_name; /* of the last stream_group_find() */
     struct stream_group group;
-    struct buf value;     /* room to encode one */
-    uint64_t given;       /* parts of the reply */
-    enum outcome refusal; /* why the reply could not get longer */
+    struct buf value;        /* room to encode one */
+    uint64_t given;          /* parts of the reply */
+    enum error_code refusal; /* why the reply could not get longer */
 };
 
 /* A key that is not there reads as an empty stream. */
@@ -55,7 +55,7 @@ uint64_t stream_supply(const struct command_call *call, const struct demand *d,
                        bool waited);
 
 /* ---- arguments ---- */
-bool stream_refuse(const struct command_call *call, enum outcome o); /* always false */
+bool stream_refuse(const struct command_call *call, enum error_code o); /* always false */
 bool stream_refuse_subcommand(const struct command_call *call, const char *container);
 MUST_USE bool stream_id_parse(struct bytes text, struct stream_id *id);
 bool stream_arg_id(const struct command_call *call, uint32_t at, struct stream_id *id);
@@ -92,7 +92,7 @@ void stream_reply_end(const struct stream *s, size_t start);
 /* ---- of the group at hand ---- */
 bool stream_group_find(struct stream *s, struct bytes name);
 /* The same, or it answers with one of the errors NOGROUP. */
-bool stream_group_need(struct stream *s, struct bytes name, enum outcome o);
+bool stream_group_need(struct stream *s, struct bytes name, enum error_code o);
 void stream_group_put(struct stream *s);
 struct stream_key stream_pending_key(const struct stream *s, struct stream_id id);
 struct stream_key stream_owned_key(const struct stream *s, struct bytes consumer,

@@ -27,13 +27,13 @@ bool stream_group_find(struct stream *s, struct bytes name)
     return true;
 }
 
-bool stream_group_need(struct stream *s, struct bytes name, enum outcome o)
+bool stream_group_need(struct stream *s, struct bytes name, enum error_code o)
 {
-    const struct bytes first = o == OUTCOME_X_NO_GROUP ? name : s->e.key;
-    const struct bytes second = o == OUTCOME_X_NO_GROUP ? s->e.key : name;
+    const struct bytes first = o == ERROR_X_NO_GROUP ? name : s->e.key;
+    const struct bytes second = o == ERROR_X_NO_GROUP ? s->e.key : name;
 
     if (stream_group_find(s, name)) return true;
-    reply_errorf(s->call->reply, outcome_row(o)->text, (int)first.len,
+    reply_errorf(s->call->reply, error_row(o)->text, (int)first.len,
                  (const char *)first.at, (int)second.len, (const char *)second.at);
     return false;
 }
@@ -87,7 +87,7 @@ static bool options_read(const struct command_call *call, struct options *o)
             o->makes_stream = true;
         } else if (stream_is_option(call, i, "entriesread")) {
             if (!eval_arg_i64(call, ++i, &o->read)) return false;
-            if (o->read < STREAM_UNKNOWN) return stream_refuse(call, OUTCOME_X_READ);
+            if (o->read < STREAM_UNKNOWN) return stream_refuse(call, ERROR_X_READ);
         } else {
             return stream_refuse_subcommand(call, "XGROUP");
         }
@@ -114,7 +114,7 @@ static void create(struct stream *s, const struct options *o)
 
     if (!position_read(s, &group.last) || !stream_arg_name(s->call, 3)) return;
     if (stream_group_find(s, s->call->args[3])) {
-        eval_refuse(s->call, OUTCOME_BUSYGROUP);
+        eval_refuse(s->call, ERROR_BUSYGROUP);
         return;
     }
     s->group = group;
@@ -165,12 +165,12 @@ void eval_xgroup(const struct command_call *call)
 
     if (!options_read(call, &o) || !stream_open(&s, call, call->args[2])) return;
     if (!stream_exists(&s) && !o.makes_stream) {
-        eval_refuse(call, OUTCOME_X_NO_STREAM);
+        eval_refuse(call, ERROR_X_NO_STREAM);
     } else if (id == COMMAND_XGROUP_CREATE) {
         create(&s, &o);
     } else if (id == COMMAND_XGROUP_DESTROY) {
         destroy(&s);
-    } else if (stream_group_need(&s, call->args[3], OUTCOME_X_NO_GROUP)) {
+    } else if (stream_group_need(&s, call->args[3], ERROR_X_NO_GROUP)) {
         if (id == COMMAND_XGROUP_SETID)
             set_id(&s, &o);
         else if (id == COMMAND_XGROUP_CREATECONSUMER)

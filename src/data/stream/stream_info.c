@@ -183,12 +183,12 @@ void eval_xinfo(const struct command_call *call)
     if (!stream_open(&i.s, call, call->args[2])) return;
     i.first = stream_first(i.s.tree, STREAM_ENTRIES);
     if (!stream_exists(&i.s)) {
-        eval_refuse(call, OUTCOME_NO_SUCH_KEY);
+        eval_refuse(call, ERROR_NO_SUCH_KEY);
     } else if (call->command->id == COMMAND_XINFO_STREAM) {
         if (full_read(call, &i)) reply_stream(&i);
     } else if (call->command->id == COMMAND_XINFO_GROUPS) {
         reply_each(&i, &(struct stream_key){.part = PART_GROUPS}, UINT64_MAX, give_group);
-    } else if (stream_group_need(&i.s, call->args[3], OUTCOME_X_NO_GROUP)) {
+    } else if (stream_group_need(&i.s, call->args[3], ERROR_X_NO_GROUP)) {
         const struct stream_key all = {.part = PART_CONSUMERS, .group = call->args[3]};
         reply_each(&i, &all, UINT64_MAX, give_consumer);
     }

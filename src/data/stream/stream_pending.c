@@ -36,7 +36,7 @@ void stream_pending_put(struct stream *s, struct stream_id id,
 static bool open_group(struct stream *s, const struct command_call *call)
 {
     if (!stream_open(s, call, call->args[1])) return false;
-    if (stream_group_need(s, call->args[2], OUTCOME_X_NO_KEY_GROUP)) return true;
+    if (stream_group_need(s, call->args[2], ERROR_X_NO_KEY_GROUP)) return true;
     stream_close(s);
     return false;
 }
@@ -106,12 +106,12 @@ static bool filter_read(const struct command_call *call, struct filter *f)
 {
     uint32_t at = 3;
 
-    if (call->n_args < 6 || call->n_args > 9) return stream_refuse(call, OUTCOME_SYNTAX);
+    if (call->n_args < 6 || call->n_args > 9) return stream_refuse(call, ERROR_SYNTAX);
     if (stream_is_option(call, at, "idle")) {
         if (!eval_arg_i64(call, at + 1, &f->idle_ms)) return false;
         at += 2;
     }
-    if (at + 3 > call->n_args) return stream_refuse(call, OUTCOME_SYNTAX);
+    if (at + 3 > call->n_args) return stream_refuse(call, ERROR_SYNTAX);
     if (at + 3 < call->n_args) f->consumer = &call->args[at + 3];
     return eval_arg_i64(call, at + 2, &f->count) &&
            stream_arg_bound(call, at, false, &f->from) &&
@@ -176,7 +176,7 @@ static bool claim_number(const struct command_call *call, uint32_t at, const cha
                          int64_t *out)
 {
     if (parse_i64(call->args[at], out)) return true;
-    reply_errorf(call->reply, outcome_row(OUTCOME_X_CLAIM_NUMBER)->text, name,
+    reply_errorf(call->reply, error_row(ERROR_X_CLAIM_NUMBER)->text, name,
                  call->command->id == COMMAND_XCLAIM ? "XCLAIM" : "XAUTOCLAIM");
     return false;
 }
@@ -218,7 +218,7 @@ static bool claim_one(struct stream *s, struct claim *c, struct stream_id id)
 /* A reply without room for all is an error only if nothing has changed; else it tells what has. */
 static bool claim_end(struct stream *s, const struct claim *c, size_t start)
 {
-    if (s->refusal != OUTCOME_NONE && c->claimed + c->dropped == 0)
+    if (s->refusal != ERROR_NONE && c->claimed + c->dropped == 0)
         return stream_refuse(s->call, s->refusal);
     stream_consumer_seen(s, s->call->args[3], c->claimed > 0);
     stream_reply_array_at(s->call->reply, start, c->claimed);
@@ -251,7 +251,7 @@ static bool claim_options_read(const struct command_call *call, uint32_t at,
         } else if (stream_is_option(call, at, "lastid")) {
             good = stream_arg_id(call, ++at, &c->last);
         } else {
-            reply_errorf(call->reply, outcome_row(OUTCOME_X_CLAIM_OPTION)->text,
+            reply_errorf(call->reply, error_row(ERROR_X_CLAIM_OPTION)->text,
                          (int)word.len, (const char *)word.at);
             good = false;
         }
@@ -297,10 +297,10 @@ static bool autoclaim_options_read(const struct command_call *call, struct claim
         if (bytes_equal_nocase(call->args[i], "justid"))
             c->just_id = true;
         else if (!stream_is_option(call, i, "count"))
-            return stream_refuse(call, OUTCOME_SYNTAX);
+            return stream_refuse(call, ERROR_SYNTAX);
         else if (!parse_i64(call->args[++i], &count) || count < 1 ||
                  count > INT64_MAX / (int64_t)sizeof(struct stream_id))
-            return stream_refuse(call, OUTCOME_X_COUNT);
+            return stream_refuse(call, ERROR_X_COUNT);
     }
     *most = count < STREAM_DELIVERIES_MAX ? (uint64_t)count : STREAM_DELIVERIES_MAX;
     return true;
@@ -332,7 +332,7 @@ static void claim_from(struct stream *s, struct claim *c, struct stream_id id,
          more && looks > 0 && c->claimed + c->dropped < most; looks--) {
         if (!claim_one(s, c, id))
             stream_reply_id(&(struct reply){&dropped, r->version}, id);
-        if (s->refusal != OUTCOME_NONE) break;
+        if (s->refusal != ERROR_NONE) break;
         more = stream_id_next(&id) && pending_from(s, &id);
     }
     if (claim_end(s, c, start)) {

@@ -10,7 +10,7 @@ struct read {
     uint64_t most;            /* entries of each stream */
     uint32_t group_at;        /* the consumer follows */
     uint32_t keys_at, n_keys; /* their ids follow */
-    enum outcome refusal;
+    enum error_code refusal;
 };
 
 /* ---- arguments ---- */
@@ -38,10 +38,10 @@ static bool timeout_read(struct read *r, uint32_t at)
 
     r->blocks = true;
     if (!parse_i64(call->args[at], &r->timeout_ms))
-        return stream_refuse(call, OUTCOME_X_BLOCK);
-    if (r->timeout_ms < 0) return stream_refuse(call, OUTCOME_TIMEOUT_BELOW);
+        return stream_refuse(call, ERROR_X_BLOCK);
+    if (r->timeout_ms < 0) return stream_refuse(call, ERROR_TIMEOUT_BELOW);
     return !__builtin_add_overflow(r->timeout_ms, call->now.ms, &until_ms) ||
-           stream_refuse(call, OUTCOME_TIMEOUT_RANGE);
+           stream_refuse(call, ERROR_TIMEOUT_RANGE);
 }
 
 /* `at`: of STREAMS. */
@@ -52,14 +52,14 @@ static bool keys_read(struct read *r, uint32_t at)
     r->keys_at = at + 1;
     r->n_keys = (call->n_args - r->keys_at) / 2;
     if ((call->n_args - r->keys_at) % 2 != 0) {
-        reply_errorf(call->reply, outcome_row(OUTCOME_X_UNBALANCED)->text,
+        reply_errorf(call->reply, error_row(ERROR_X_UNBALANCED)->text,
                      call->command->name, r->of_group ? ">" : "$");
         return false;
     }
     if (eval_next_stream(0, call->args, call->n_args) != r->keys_at)
-        return stream_refuse(call, OUTCOME_SYNTAX);
+        return stream_refuse(call, ERROR_SYNTAX);
     if (!r->of_group) return true;
-    if (r->group_at == 0) return stream_refuse(call, OUTCOME_X_GROUP_MISSING);
+    if (r->group_at == 0) return stream_refuse(call, ERROR_X_GROUP_MISSING);
     return stream_arg_name(call, r->group_at + 1);
 }
 
@@ -75,14 +75,14 @@ static bool options_read(struct read *r)
         } else if (stream_is_option(call, i, "count")) {
             if (!eval_arg_i64(call, ++i, &count)) return false;
         } else if (i + 2 < call->n_args && stream_is_option(call, i, "group")) {
-            if (!r->of_group) return stream_refuse(call, OUTCOME_X_GROUP_OPTION);
+            if (!r->of_group) return stream_refuse(call, ERROR_X_GROUP_OPTION);
             r->group_at = i + 1;
             i += 2;
         } else if (i < call->n_args && bytes_equal_nocase(call->args[i], "noack")) {
-            if (!r->of_group) return stream_refuse(call, OUTCOME_X_NOACK_OPTION);
+            if (!r->of_group) return stream_refuse(call, ERROR_X_NOACK_OPTION);
             r->no_ack = true;
         } else {
-            return stream_refuse(call, OUTCOME_SYNTAX);
+            return stream_refuse(call, ERROR_SYNTAX);
         }
     }
     r->most = count > 0 ? (uint64_t)count : UINT64_MAX;
@@ -111,19 +111,19 @@ static bool position_read(const struct read *r, struct stream *s, uint32_t at,
     const struct command_call *call = r->call;
 
     if (r->of_group &&
-        !stream_group_need(s, call->args[r->group_at], OUTCOME_X_NO_GROUP_READ))
+        !stream_group_need(s, call->args[r->group_at], ERROR_X_NO_GROUP_READ))
         return false;
     if (bytes_equal(call->args[at], BYTES_OF("$"))) {
         *after = s->head.last;
-        return !r->of_group || stream_refuse(call, OUTCOME_X_ID_LAST);
+        return !r->of_group || stream_refuse(call, ERROR_X_ID_LAST);
     }
     if (is_last_entry(call->args[at])) {
         *after = before_last_entry(s);
-        return !r->of_group || stream_refuse(call, OUTCOME_X_ID_PLUS);
+        return !r->of_group || stream_refuse(call, ERROR_X_ID_PLUS);
     }
     if (bytes_equal(call->args[at], BYTES_OF(">"))) {
         *after = STREAM_ID_MAX;
-        return r->of_group || stream_refuse(call, OUTCOME_X_ID_NEW);
+        return r->of_group || stream_refuse(call, ERROR_X_ID_NEW);
     }
     return stream_arg_id(call, at, after);
 }
@@ -223,7 +223,7 @@ static bool reply_entries(const struct read *r, struct stream *s, struct stream_
     const bool history = !stream_id_equal(after, STREAM_ID_MAX);
     *n = history ? deliver_again(r, s, stream_owned_key(s, consumer, after))
                  : deliver_new(r, s, consumer);
-    if (*n == 0 && s->refusal != OUTCOME_NONE) return false;
+    if (*n == 0 && s->refusal != ERROR_NONE) return false;
     stream_consumer_seen(s, consumer, *n > 0 && !history && !r->no_ack);
     return *n > 0 || history;
 }
@@ -264,14 +264,14 @@ void eval_xread(const struct command_call *call)
         if (!open_nth(&r, i, &s, &after)) return;
         stream_close(&s);
     }
-    for (uint32_t i = 0; i < r.n_keys && r.refusal == OUTCOME_NONE; i++)
+    for (uint32_t i = 0; i < r.n_keys && r.refusal == ERROR_NONE; i++)
         found += reply_stream(&r, i);
 
     if (found > 0) {
         const size_t end = call->reply->out->len;
         (call->reply->version == 2 ? reply_array : reply_map)(call->reply, found);
         stream_reply_move(call->reply, end, start);
-    } else if (r.refusal != OUTCOME_NONE) {
+    } else if (r.refusal != ERROR_NONE) {
         eval_refuse(call, r.refusal);
     } else {
         reply_null_array(call->reply);

@@ -4,7 +4,7 @@
 
 enum { ID_TEXT_MAX = 127, U64_DIGITS = 20 };
 
-bool stream_refuse(const struct command_call *call, enum outcome o)
+bool stream_refuse(const struct command_call *call, enum error_code o)
 {
     eval_refuse(call, o);
     return false;
@@ -12,8 +12,8 @@ bool stream_refuse(const struct command_call *call, enum outcome o)
 
 bool stream_refuse_subcommand(const struct command_call *call, const char *container)
 {
-    reply_errorf(call->reply, outcome_row(OUTCOME_X_SUBCOMMAND)->text,
-                 (int)call->args[1].len, (const char *)call->args[1].at, container);
+    reply_errorf(call->reply, error_row(ERROR_X_SUBCOMMAND)->text, (int)call->args[1].len,
+                 (const char *)call->args[1].at, container);
     return false;
 }
 
@@ -66,7 +66,7 @@ bool stream_id_previous(struct stream_id *id)
 
 bool stream_arg_id(const struct command_call *call, uint32_t at, struct stream_id *id)
 {
-    return stream_id_parse(call->args[at], id) || stream_refuse(call, OUTCOME_X_ID);
+    return stream_id_parse(call->args[at], id) || stream_refuse(call, ERROR_X_ID);
 }
 
 bool stream_arg_bound(const struct command_call *call, uint32_t at, bool is_end,
@@ -81,15 +81,15 @@ bool stream_arg_bound(const struct command_call *call, uint32_t at, bool is_end,
     }
     if (excluded) text = (struct bytes){text.at + 1, text.len - 1};
     if (!id_parse(text, is_end ? UINT64_MAX : 0, id))
-        return stream_refuse(call, OUTCOME_X_ID);
+        return stream_refuse(call, ERROR_X_ID);
     if (!excluded || (is_end ? stream_id_previous(id) : stream_id_next(id))) return true;
-    return stream_refuse(call, is_end ? OUTCOME_X_END : OUTCOME_X_START);
+    return stream_refuse(call, is_end ? ERROR_X_END : ERROR_X_START);
 }
 
 bool stream_arg_name(const struct command_call *call, uint32_t at)
 {
     return call->args[at].len <= STREAM_NAME_MAX ||
-           stream_refuse(call, OUTCOME_X_NAME_LONG);
+           stream_refuse(call, ERROR_X_NAME_LONG);
 }
 
 bool stream_is_option(const struct command_call *call, uint32_t at, const char *word)
@@ -120,9 +120,9 @@ void stream_reply_id(struct reply *r, struct stream_id id)
 
 bool stream_reply_room(struct stream *s, uint64_t bytes)
 {
-    if (++s->given > ELEMENTS_READ_MAX) s->refusal = OUTCOME_READS_MANY;
-    if (s->refusal == OUTCOME_NONE) s->refusal = eval_reply_room(s->call, bytes);
-    return s->refusal == OUTCOME_NONE;
+    if (++s->given > ELEMENTS_READ_MAX) s->refusal = ERROR_READS_MANY;
+    if (s->refusal == ERROR_NONE) s->refusal = eval_reply_room(s->call, bytes);
+    return s->refusal == ERROR_NONE;
 }
 
 bool stream_reply_entry(struct stream *s, struct stream_id id,
@@ -193,7 +193,7 @@ void stream_reply_array_at(struct reply *r, size_t at, uint64_t n)
 
 void stream_reply_end(const struct stream *s, size_t start)
 {
-    if (s->refusal == OUTCOME_NONE) return;
+    if (s->refusal == ERROR_NONE) return;
     s->call->reply->out->len = start;
     eval_refuse(s->call, s->refusal);
 }

@@ -49,8 +49,8 @@ static bool offset_read(struct bytes text, bool counts, struct step *s)
 }
 
 /* Moves `at` behind the step.  The rule of overflow stays from one step to the next. */
-static enum outcome step_read(const struct command_call *call, uint32_t *at,
-                              struct step *s)
+static enum error_code step_read(const struct command_call *call, uint32_t *at,
+                                 struct step *s)
 {
     static const char *const verbs[VERB_END] = {"get", "set", "incrby", "overflow"};
     static const char *const rules[OVERFLOW_END] = {"wrap", "sat", "fail"};
@@ -58,16 +58,16 @@ static enum outcome step_read(const struct command_call *call, uint32_t *at,
     const struct bytes *args = call->args + *at;
 
     s->verb = (enum verb)eval_word(args[0], verbs, VERB_END);
-    if (s->verb >= VERB_END || words[s->verb] > call->n_args - *at) return OUTCOME_SYNTAX;
+    if (s->verb >= VERB_END || words[s->verb] > call->n_args - *at) return ERROR_SYNTAX;
     *at += words[s->verb];
     if (s->verb == VERB_OVERFLOW) {
         s->overflow = (enum overflow)eval_word(args[1], rules, OVERFLOW_END);
-        return s->overflow == OVERFLOW_END ? OUTCOME_BIT_OVERFLOW : OUTCOME_NONE;
+        return s->overflow == OVERFLOW_END ? ERROR_BIT_OVERFLOW : ERROR_NONE;
     }
-    if (!type_read(args[1], s)) return OUTCOME_BIT_TYPE;
-    if (!offset_read(args[2], true, s)) return OUTCOME_BIT_OFFSET;
-    return s->verb == VERB_GET || parse_i64(args[3], &s->operand) ? OUTCOME_NONE
-                                                                  : OUTCOME_NOT_INT;
+    if (!type_read(args[1], s)) return ERROR_BIT_TYPE;
+    if (!offset_read(args[2], true, s)) return ERROR_BIT_OFFSET;
+    return s->verb == VERB_GET || parse_i64(args[3], &s->operand) ? ERROR_NONE
+                                                                  : ERROR_NOT_INT;
 }
 
 /* ---- one field, in the bytes that it touches ---- */
@@ -190,25 +190,25 @@ void eval_bitfield(const struct command_call *call)
 {
     struct run r = {.call = call};
     struct step s = {0};
-    enum outcome o = OUTCOME_NONE;
+    enum error_code o = ERROR_NONE;
     uint64_t n = 0;
 
-    for (uint32_t at = 2; at < call->n_args && o == OUTCOME_NONE;) {
+    for (uint32_t at = 2; at < call->n_args && o == ERROR_NONE;) {
         o = step_read(call, &at, &s);
         if (s.verb == VERB_OVERFLOW) continue;
         run_plan(&r, &s);
         n++;
     }
-    if (o == OUTCOME_NONE && r.writes > 0 && call->command->id == COMMAND_BITFIELD_RO)
-        o = OUTCOME_BIT_READS_ONLY;
-    if (o == OUTCOME_NONE && r.writes > WRITES_MAX) o = OUTCOME_BIT_MANY;
-    if (o != OUTCOME_NONE) eval_refuse(call, o);
-    if (o != OUTCOME_NONE || !run_begin(&r)) return;
+    if (o == ERROR_NONE && r.writes > 0 && call->command->id == COMMAND_BITFIELD_RO)
+        o = ERROR_BIT_READS_ONLY;
+    if (o == ERROR_NONE && r.writes > WRITES_MAX) o = ERROR_BIT_MANY;
+    if (o != ERROR_NONE) eval_refuse(call, o);
+    if (o != ERROR_NONE || !run_begin(&r)) return;
 
     reply_array(call->reply, n);
     s.overflow = OVERFLOW_WRAP;
     for (uint32_t at = 2; at < call->n_args;) {
-        check(step_read(call, &at, &s) == OUTCOME_NONE);
+        check(step_read(call, &at, &s) == ERROR_NONE);
         if (s.verb != VERB_OVERFLOW && !run_step(&r, &s)) return;
     }
     if (r.edits) edit_end(&r.edit);
@@ -222,10 +222,10 @@ void eval_bit(const struct command_call *call)
     struct run r = {.call = call};
 
     if (!offset_read(call->args[2], false, &s)) {
-        eval_refuse(call, OUTCOME_BIT_OFFSET);
+        eval_refuse(call, ERROR_BIT_OFFSET);
     } else if (sets &&
                (!parse_i64(call->args[3], &s.operand) || (uint64_t)s.operand > 1)) {
-        eval_refuse(call, OUTCOME_BIT_VALUE);
+        eval_refuse(call, ERROR_BIT_VALUE);
     } else {
         run_plan(&r, &s);
         if (run_begin(&r) && run_step(&r, &s) && r.edits) edit_end(&r.edit);

@@ -22,7 +22,7 @@ static bool unit_read(const struct command_call *call, uint32_t at, int64_t *uni
     *unit = at < call->n_args && bytes_equal_nocase(call->args[at], "bit") ? 1 : 8;
     if (at >= call->n_args || *unit == 1 || bytes_equal_nocase(call->args[at], "byte"))
         return true;
-    return eval_refused(call, OUTCOME_SYNTAX);
+    return eval_refused(call, ERROR_SYNTAX);
 }
 
 /* A negative index counts from the end, and stops at the start. */
@@ -62,7 +62,7 @@ static bool count_range_read(struct bits *b)
     const struct command_call *call = b->call;
     int64_t first = 0, last = -1, unit;
 
-    if (call->n_args == 3 || call->n_args > 5) return eval_refused(call, OUTCOME_SYNTAX);
+    if (call->n_args == 3 || call->n_args > 5) return eval_refused(call, ERROR_SYNTAX);
     if (call->n_args > 2 &&
         (!eval_arg_i64(call, 2, &first) || !eval_arg_i64(call, 3, &last)))
         return false;
@@ -96,7 +96,7 @@ static bool find_range_read(struct bits *b)
     const struct command_call *call = b->call;
     int64_t first = 0, last = -1, unit;
 
-    if (call->n_args > 6) return eval_refused(call, OUTCOME_SYNTAX);
+    if (call->n_args > 6) return eval_refused(call, ERROR_SYNTAX);
     if (call->n_args > 3 && !eval_arg_i64(call, 3, &first)) return false;
     if (!unit_read(call, 5, &unit)) return false;
     if (call->n_args > 4 && !eval_arg_i64(call, 4, &last)) return false;
@@ -126,7 +126,7 @@ void eval_bitpos(const struct command_call *call)
 
     if (!eval_arg_i64(call, 2, &bit)) return;
     if (bit != 0 && bit != 1)
-        eval_refuse(call, OUTCOME_BIT_SOUGHT);
+        eval_refuse(call, ERROR_BIT_SOUGHT);
     else if (!eval_key_find(call, call->args[1], &b.item))
         reply_int(call->reply, bit == 1 ? -1 : 0);
     else if (eval_is_string(call, &b.item) && find_range_read(&b))
@@ -183,7 +183,7 @@ static bool sources_measure(const struct command_call *call, struct lengths *out
         if (len > out->max) out->max = len;
         out->sum += len;
     }
-    if (out->sum > VALUE_MAX) return eval_refused(call, OUTCOME_BITOP_LONG);
+    if (out->sum > VALUE_MAX) return eval_refused(call, ERROR_BITOP_LONG);
     return eval_room(call, out->max);
 }
 
@@ -197,7 +197,7 @@ void eval_bitop(const struct command_call *call)
     size_t begin;
 
     if (op == OP_END || (op == OP_NOT && call->n_args > FIRST_SOURCE + 1)) {
-        eval_refuse(call, op == OP_END ? OUTCOME_SYNTAX : OUTCOME_BITOP_NOT);
+        eval_refuse(call, op == OP_END ? ERROR_SYNTAX : ERROR_BITOP_NOT);
         return;
     }
     if (!sources_measure(call, &len)) return;

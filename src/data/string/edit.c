@@ -120,7 +120,7 @@ bool edit_begin(struct edit *e, const struct command_call *call, const struct it
     const uint64_t cut = written + (old->type == ITEM_STRING ? had : 0);
 
     if (end > VALUE_MAX) {
-        eval_refuse(call, OUTCOME_STRING_LONG);
+        eval_refuse(call, ERROR_STRING_LONG);
         return false;
     }
     *e = (struct edit){

@@ -18,14 +18,13 @@ static bool sketch_read(const struct command_call *call, struct bytes key,
     eval_value_put(call, key, item, 0, len <= HLL_BYTES_MAX ? len : HLL_BYTES_MAX + 1,
                    value);
     eval_spend(call, value->len);
-    return hll_is_sketch(buf_bytes(value)) || eval_refused(call, OUTCOME_HLL_TYPE);
+    return hll_is_sketch(buf_bytes(value)) || eval_refused(call, ERROR_HLL_TYPE);
 }
 
 static bool sketch_merge(const struct command_call *call, struct hll *h,
                          struct bytes value)
 {
-    return value.len == 0 || hll_merge(h, value) ||
-           eval_refused(call, OUTCOME_HLL_CORRUPT);
+    return value.len == 0 || hll_merge(h, value) || eval_refused(call, ERROR_HLL_CORRUPT);
 }
 
 static void sketch_put(const struct command_call *call, const struct hll *h)
@@ -102,7 +101,7 @@ static bool merge_keys(const struct command_call *call, struct hll *h)
 {
     struct buf value = scratch_new(call);
     struct item item;
-    bool good = call->n_args - 1 <= KEYS_MAX || eval_refused(call, OUTCOME_HLL_MANY);
+    bool good = call->n_args - 1 <= KEYS_MAX || eval_refused(call, ERROR_HLL_MANY);
 
     eval_spend(call, HLL_REGISTERS);
     for (uint32_t i = 1; good && i < call->n_args; i++)

@@ -34,11 +34,11 @@ static bool options_read(struct lcs *l)
         else if (bytes_equal_nocase(word, "withmatchlen"))
             l->with_len = true;
         else if (!bytes_equal_nocase(word, "minmatchlen") || i + 1 == call->n_args)
-            return eval_refused(call, OUTCOME_SYNTAX);
+            return eval_refused(call, ERROR_SYNTAX);
         else if (!eval_arg_i64(call, ++i, &l->match_min))
             return false;
     }
-    return !(l->only_len && l->indexes) || eval_refused(call, OUTCOME_LCS_BOTH);
+    return !(l->only_len && l->indexes) || eval_refused(call, ERROR_LCS_BOTH);
 }
 
 static bool string_read(const struct command_call *call, struct bytes key,
@@ -47,9 +47,9 @@ static bool string_read(const struct command_call *call, struct bytes key,
     struct item item;
 
     if (!eval_key_find(call, key, &item)) return true;
-    if (!item_is_string(item.type)) return eval_refused(call, OUTCOME_LCS_TYPE);
+    if (!item_is_string(item.type)) return eval_refused(call, ERROR_LCS_TYPE);
     const uint64_t len = eval_value_len(call, &item);
-    if (len > LENGTH_MAX) return eval_refused(call, OUTCOME_LCS_LONG);
+    if (len > LENGTH_MAX) return eval_refused(call, ERROR_LCS_LONG);
     eval_value_put(call, key, &item, 0, len, out);
     return true;
 }
@@ -134,7 +134,7 @@ static void compare(struct lcs *l)
     const size_t size = (l->a.len + 1 + 256) * l->words * sizeof *l->rows;
 
     if ((l->a.len + 1) * (l->b.len + 1) > CELLS_MAX) {
-        eval_refuse(l->call, OUTCOME_LCS_CELLS);
+        eval_refuse(l->call, ERROR_LCS_CELLS);
     } else if (size <= REPLY_BYTES_FREE || eval_room(l->call, size)) {
         eval_spend(l->call, size);
         l->rows = mem_zero(l->a.mem, size);

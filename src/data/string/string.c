@@ -98,14 +98,14 @@ static bool expiry_read(const struct command_call *call, const struct options *o
     int64_t v;
 
     if (!parse_i64(o->time, &v)) {
-        eval_refuse(call, OUTCOME_NOT_INT);
+        eval_refuse(call, ERROR_NOT_INT);
         return false;
     }
     bool fits = v > 0 && (!seconds || v <= INT64_MAX / 1000);
     if (fits && seconds) v *= 1000;
     if (fits && from_now) fits = !__builtin_add_overflow(v, call->now.ms, &v) && v > 0;
     if (!fits) {
-        eval_refuse_name(call, OUTCOME_EXPIRE_TIME);
+        eval_refuse_name(call, ERROR_EXPIRE_TIME);
         return false;
     }
     *deadline_ms = v;
@@ -182,7 +182,7 @@ void eval_set(const struct command_call *call)
     struct options o;
 
     if (!options_read(call, 3, OF_SET, &o)) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     set_with(call, &o, call->args[2]);
@@ -233,7 +233,7 @@ void eval_getex(const struct command_call *call)
     struct item old;
 
     if (!options_read(call, 2, OF_GETEX, &o)) {
-        eval_refuse(call, OUTCOME_SYNTAX);
+        eval_refuse(call, ERROR_SYNTAX);
         return;
     }
     if (!eval_key_find(call, key, &old)) {
@@ -268,13 +268,13 @@ void eval_mget(const struct command_call *call)
     reply_array(call->reply, call->n_args - 1);
     for (uint32_t i = 1; i < call->n_args; i++) {
         struct item item;
-        enum outcome o = OUTCOME_NONE;
+        enum error_code o = ERROR_NONE;
         eval_key_find(call, call->args[i], &item);
         if (item_is_string(item.type))
             o = eval_reply_put(call, call->args[i], &item);
         else
             reply_null(call->reply);
-        if (UNLIKELY(o != OUTCOME_NONE)) {
+        if (UNLIKELY(o != ERROR_NONE)) {
             reply_undo(call, from, may_far);
             eval_refuse(call, o);
             return;
@@ -285,7 +285,7 @@ void eval_mget(const struct command_call *call)
 static bool pairs_whole(const struct command_call *call)
 {
     if (call->n_args % 2 == 1) return true;
-    eval_refuse_name(call, OUTCOME_ARITY);
+    eval_refuse_name(call, ERROR_ARITY);
     return false;
 }
 
@@ -381,8 +381,8 @@ void eval_getrange(const struct command_call *call)
         if (end >= len) end = len - 1;
         if (start <= end) n = (uint64_t)(end - start + 1);
     }
-    const enum outcome o = eval_reply_room(call, n);
-    if (UNLIKELY(o != OUTCOME_NONE)) {
+    const enum error_code o = eval_reply_room(call, n);
+    if (UNLIKELY(o != ERROR_NONE)) {
         eval_refuse(call, o);
         return;
     }
@@ -400,7 +400,7 @@ void eval_setrange(const struct command_call *call)
 
     if (!eval_arg_i64(call, 2, &offset)) return;
     if (offset < 0) {
-        eval_refuse(call, OUTCOME_OFFSET);
+        eval_refuse(call, ERROR_OFFSET);
         return;
     }
     eval_key_find(call, key, &old);
@@ -424,7 +424,7 @@ static bool delta_read(const struct command_call *call, int64_t *delta)
     if (!eval_arg_i64(call, 2, delta)) return false;
     if (id == COMMAND_INCRBY) return true;
     if (*delta == INT64_MIN) {
-        eval_refuse(call, OUTCOME_DECR_OVERFLOW);
+        eval_refuse(call, ERROR_DECR_OVERFLOW);
         return false;
     }
     *delta = -*delta;
@@ -441,11 +441,11 @@ void eval_incr(const struct command_call *call)
     const bool found = eval_key_find(call, call->args[1], &old);
     if (!eval_is_string(call, &old)) return;
     if (found && !parse_i64(eval_text(&old), &v)) {
-        eval_refuse(call, OUTCOME_NOT_INT);
+        eval_refuse(call, ERROR_NOT_INT);
         return;
     }
     if (__builtin_add_overflow(v, delta, &v)) {
-        eval_refuse(call, OUTCOME_OVERFLOW);
+        eval_refuse(call, ERROR_OVERFLOW);
         return;
     }
 
@@ -473,12 +473,12 @@ void eval_incrbyfloat(const struct command_call *call)
     if (!eval_is_string(call, &old)) return;
     if ((found && !number_parse(eval_text(&old), &v)) ||
         !number_parse(call->args[2], &delta)) {
-        eval_refuse(call, OUTCOME_NOT_FLOAT);
+        eval_refuse(call, ERROR_NOT_FLOAT);
         return;
     }
     v += delta;
     if (!isfinite(v)) {
-        eval_refuse(call, OUTCOME_NOT_FINITE);
+        eval_refuse(call, ERROR_NOT_FINITE);
         return;
     }
 

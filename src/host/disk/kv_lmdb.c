@@ -96,7 +96,7 @@ static void on_bus_error(int number)
 static bool found(int rc)
 {
     if (rc == MDB_NOTFOUND) return false;
-    if (rc == ENOMEM) fatal(trouble_text(rc), trouble_remedy(rc));
+    if (rc == ENOMEM) fatal(file_error_text(rc), file_error_remedy(rc));
     if (rc != 0) unreadable(mdb_strerror(rc));
     return true;
 }
@@ -135,7 +135,7 @@ static void refresh(struct kv_reader *r)
 
     /* The job that it happened to has not been reported yet. */
     if (rc == MDB_PANIC)
-        fatal(trouble_text(ENOTRECOVERABLE), trouble_remedy(ENOTRECOVERABLE));
+        fatal(file_error_text(ENOTRECOVERABLE), file_error_remedy(ENOTRECOVERABLE));
     if (rc != 0) unreadable(mdb_strerror(rc));
     check(mdb_cursor_renew(r->txn, r->cursor) == 0);
 }
@@ -308,7 +308,7 @@ int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job)
     int rc = run(l, job);
     if (rc == 0) l->unexplained = 0;
     if (rc == EIO) rc = cause_of_eio(l);
-    return trouble_passes(rc) && has_given_up(l) ? ENOTRECOVERABLE : rc;
+    return file_error_is_transient(rc) && has_given_up(l) ? ENOTRECOVERABLE : rc;
 }
 
 /* ---- resting ----

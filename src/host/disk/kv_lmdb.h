@@ -4,7 +4,7 @@
  * Threads  readers belong to the loop (a digest's is lent to the job that uses it);
  *          kv_lmdb_run() is called by one checkpoint thread, which waits for the disk
  *          there
- * Errors   opening tells in words what to do.  A job whose error can pass (trouble_passes()) is to be
+ * Errors   opening tells in words what to do.  A job whose error can pass (file_error_is_transient()) is to be
  *          run again: EOVERFLOW is the end of the map, ENOSPC and EDQUOT what they say, whatever
  *          LMDB made of them.  Any other error means that the engine broke: the caller stops the
  *          process

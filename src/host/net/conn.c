@@ -225,7 +225,7 @@ static void expect_all(const struct loop *loop, const struct burst_part *parts,
     for (uint32_t i = 0; i < n; i++)
         runs[i] = (struct bytes){parts[i].at,
                                  parts[i].done > 0 ? (size_t)parts[i].done : 0};
-    server_clients_expect(loop->server, runs, n);
+    server_clients_prefetch(loop->server, runs, n);
 }
 
 void conns_receive(struct loop *loop, struct host_conn *const *ready, uint32_t n)

@@ -314,8 +314,8 @@ static void give(struct causal *c, struct causal_out *out)
     c->early.v = 0;
 }
 
-void causal_turn_end(struct causal *c, struct instant now, struct wall wall, bool forgets,
-                     struct causal_out *out)
+void causal_end_iteration(struct causal *c, struct instant now, struct wall wall,
+                          bool forgets, struct causal_out *out)
 {
     *out = (struct causal_out){0};
     c->now = now;

@@ -11,7 +11,7 @@
  *     causal_logged(c, index, &stamp, own)    │                    ┌─► messages to other sites
  *     causal_receive(c, from, body) ──take()─►├──► struct causal ──┼─► entries wanted from the disk
  *     causal_durable(c, index)                │                    ├─► settled: what may be forgotten
- *     causal_turn_end(c, now, wall, &out)    ─┘                    └─► a state is needed from another
+ *     causal_end_iteration(c, now, wall, &out)    ─┘                    └─► a state is needed from another
  *
  *   ENTRIES   new entries of the sender, and whoever's to one that has asked
  *   BEAT      the sender's start, member list, clock and vector
@@ -177,8 +177,8 @@ struct causal_out {
 };
 /* `forgets`: something waits to be forgotten, so beats go on though all is told.  Only then does
  * causal_settled() rise. */
-void causal_turn_end(struct causal *c, struct instant now, struct wall wall, bool forgets,
-                     struct causal_out *out);
+void causal_end_iteration(struct causal *c, struct instant now, struct wall wall,
+                          bool forgets, struct causal_out *out);
 
 /* ---- what it knows ---- */
 

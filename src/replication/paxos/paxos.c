@@ -336,12 +336,12 @@ void paxos_drop(struct paxos *p, uint64_t ticket)
 
 /* ---- the end of a turn ---- */
 
-void paxos_turn_end(struct paxos *p, struct instant now, struct paxos_out *out)
+void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *out)
 {
     *out = (struct paxos_out){0};
     p->now = now;
     paxos_due(p);
-    const struct instant survey_due = paxos_surveys_turn(p);
+    const struct instant survey_due = paxos_surveys_on_iteration(p);
     paxos_give(p, out);
     out->progressed = p->progressed;
     p->progressed = false;
@@ -414,7 +414,8 @@ struct paxos_info paxos_info(const struct paxos *p, struct instant now)
 {
     struct paxos_info info = p->info;
 
-    info.duels_lately = minute_lately(p->duels, (int64_t)(now.ns / MS_NS));
+    info.ballot_conflicts_recent = minute_lately(p->ballot_conflicts,
+                                                 (int64_t)(now.ns / MS_NS));
     return info;
 }
 

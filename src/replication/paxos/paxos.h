@@ -200,7 +200,7 @@ struct paxos_out {
     struct instant wake; /* then another turn's end is wanted; 0: never */
     bool progressed;     /* some outcome is known, or a bucket was taken */
 };
-void paxos_turn_end(struct paxos *p, struct instant now, struct paxos_out *out);
+void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *out);
 
 /* A bucket, as far as it is known. */
 bool paxos_knows(const struct paxos *p, uint32_t bucket); /* there was an entry of it */
@@ -220,16 +220,16 @@ struct ballot paxos_deleted(const struct paxos *p,
 struct paxos_counts { /* since the start */
     uint64_t taken;   /* buckets */
     uint64_t
-        duels; /* another server took one that was being taken here, or just had been */
+        ballot_conflicts; /* another server took one that was being taken here, or just had been */
     uint64_t writes, reads; /* that were agreed on */
     uint64_t trips; /* to the others and back, for those writes and to take buckets */
     uint64_t again; /* reads that were to be evaluated again */
 };
 struct paxos_info {
     struct paxos_counts counts;
-    uint64_t duels_lately; /* in the last minute */
-    uint64_t owned;        /* buckets */
-    uint64_t waits;        /* requests that others have not answered yet */
+    uint64_t ballot_conflicts_recent; /* in the last minute */
+    uint64_t owned;                   /* buckets */
+    uint64_t waits;                   /* requests that others have not answered yet */
 };
 struct paxos_info paxos_info(const struct paxos *p, struct instant now);
 void paxos_verify(const struct paxos *p);

@@ -182,8 +182,8 @@ struct paxos {
     struct buf scratch;
     bool gave; /* the messages are those of the last turn */
     bool progressed;
-    struct paxos_info info; /* duels_lately: 0 */
-    struct minute duels;
+    struct paxos_info info; /* ballot_conflicts_recent: 0 */
+    struct minute ballot_conflicts;
 };
 
 static inline bool paxos_keeps(const struct paxos *p, enum paxos_rule rule)
@@ -231,6 +231,6 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m);
 /* Sends a held BALLOTS reply with the ballots that are on disk now. */
 void paxos_say_ballots(struct paxos *p, uint32_t to, struct paxos_heard reply);
 /* Advances all surveys, and returns when the next one is due, or 0. */
-struct instant paxos_surveys_turn(struct paxos *p);
+struct instant paxos_surveys_on_iteration(struct paxos *p);
 /* Ends all surveys as PAXOS_LOST. */
 void paxos_surveys_free(struct paxos *p);

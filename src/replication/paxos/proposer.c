@@ -100,8 +100,8 @@ static void rest(struct paxos *p, struct paxos_bucket *b, struct server_id heir)
     if (owned && p->now.ns > o->since.ns + CALM * pause_ns) {
         b->losses = 0;
     } else {
-        p->info.counts.duels++;
-        minute_count(&p->duels, (int64_t)(p->now.ns / MS_NS));
+        p->info.counts.ballot_conflicts++;
+        minute_count(&p->ballot_conflicts, (int64_t)(p->now.ns / MS_NS));
     }
     if (b->losses < DOUBLED_MAX) b->losses++;
     b->contended_until.ns = p->now.ns + p->config.resend_ns;

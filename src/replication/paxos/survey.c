@@ -328,7 +328,7 @@ static void survey_end(struct paxos *p, struct paxos_survey **link,
     mem_free(p->mem, v, survey_size(length_of(v)));
 }
 
-struct instant paxos_surveys_turn(struct paxos *p)
+struct instant paxos_surveys_on_iteration(struct paxos *p)
 {
     struct instant wake = {0};
 

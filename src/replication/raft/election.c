@@ -46,7 +46,7 @@ static void enter_term(struct raft *raft, struct term term)
 {
     check(term.v > raft->state.term.v);
 
-    raft_quiet_wake(raft);
+    raft_idle_wake(raft);
     raft->state.term = term;
     raft->state.vote.v = 0;
     raft->state_dirty = true;
@@ -55,7 +55,7 @@ static void enter_term(struct raft *raft, struct term term)
 /* Ends all that belongs to the role. */
 static void leave_role(struct raft *raft)
 {
-    raft_quiet_wake(raft);
+    raft_idle_wake(raft);
     raft_replicate_transfer_end(raft);
     raft->role = RAFT_FOLLOWER;
     raft->transfer_vote = false;
@@ -106,11 +106,11 @@ void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg)
         raft->promised_until = raft->now.ns + raft->settings.election_ns;
 }
 
-static bool leader_is_heard(const struct raft *raft, struct server_id asker)
+static bool leader_is_heard(const struct raft *raft, struct server_id requester)
 {
     /* One that stood still is asked before it knows that it leads no more. */
     if (raft->role == RAFT_LEADER) return raft_is_answered(raft);
-    if (raft->leader.v != 0 && raft->leader.v == asker.v) return false;
+    if (raft->leader.v != 0 && raft->leader.v == requester.v) return false;
     if (raft->now.ns < raft->promised_until) return true;
     return raft->leader.v != 0 && !raft->leader_lost &&
            raft->now.ns < raft->leader_heard.ns + raft->settings.election_ns;
@@ -124,7 +124,7 @@ bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg)
 
 /* [RAFT 5.4.1] the log whose last term is higher is newer; with equal terms, the
  * longer. */
-static bool asker_is_up_to_date(const struct raft *raft, const struct raft_msg *msg)
+static bool client_ctx_is_up_to_date(const struct raft *raft, const struct raft_msg *msg)
 {
     const struct term ours = log_term_at(&raft->log, raft->log.last);
 
@@ -158,11 +158,12 @@ static bool can_vote(const struct raft *raft)
 void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg)
 {
     const bool granted = can_vote(raft) && msg->term.v > raft->state.term.v &&
-                         !raft_elect_refuses(raft, msg) && asker_is_up_to_date(raft, msg);
+                         !raft_elect_refuses(raft, msg) &&
+                         client_ctx_is_up_to_date(raft, msg);
 
     reply(raft, msg, RAFT_PREVOTE_REPLY, granted ? msg->term : raft->state.term, granted);
     /* It stands in vain behind one that has done so, too, and now has a vote more to win. */
-    if (raft->role == RAFT_PRECANDIDATE && !asker_is_up_to_date(raft, msg))
+    if (raft->role == RAFT_PRECANDIDATE && !client_ctx_is_up_to_date(raft, msg))
         raft_elect_on_leader_lost(raft);
 }
 
@@ -173,7 +174,7 @@ void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg)
                              ? raft->leader.v == 0 || raft->leader.v == msg->from.v
                              : raft->state.vote.v == msg->from.v;
     const bool granted = msg->term.v == raft->state.term.v && free_to && can_vote(raft) &&
-                         asker_is_up_to_date(raft, msg);
+                         client_ctx_is_up_to_date(raft, msg);
 
     if (granted) {
         if (raft->state.vote.v == 0) raft->state_dirty = true;
@@ -302,7 +303,7 @@ void raft_elect_on_reply(struct raft *raft, const struct raft_msg *msg)
     if (peer->answered) return;
     peer->answered = true;
     peer->granted = !reject;
-    peer->unsure = (msg->flags & RAFT_DOUBTFUL) != 0;
+    peer->unsure = (msg->flags & RAFT_NEEDS_REPAIR) != 0;
     count_votes(raft);
 }
 

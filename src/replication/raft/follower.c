@@ -202,7 +202,7 @@ void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
     if (raft->apart) return;
     note_round(raft, msg);
     note_stamp(raft, msg);
-    if (msg->flags & RAFT_DOUBTFUL) raft_trust_move(raft, RAFT_TRUST_ON_ACCUSED);
+    if (msg->flags & RAFT_NEEDS_REPAIR) raft_trust_move(raft, RAFT_TRUST_ON_ACCUSED);
 
     if (prev.v < raft->log.base.v &&
         term_epoch(msg->term) > term_epoch(raft->log.base_term)) {
@@ -234,7 +234,7 @@ void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
     }
     accepted(raft, msg, (struct log_index){prev.v + n});
     if (n == 0 && msg->n_entries > 0) refuse_for_now(raft, msg);
-    if (msg->flags & RAFT_QUIET) raft_quiet_follow(raft, msg);
+    if (msg->flags & RAFT_IDLE) raft_idle_follow(raft, msg);
 }
 
 /* --- snapshots --- */

@@ -2,7 +2,7 @@
 /* Falling silent: a group with nothing to do exchanges nothing.
  *
  * A leader whose group holds the same everywhere, with all of it committed and nothing asked
- * for a while, tells its followers so in a last append (RAFT_QUIET) and stops: no heartbeats,
+ * for a while, tells its followers so in a last append (RAFT_IDLE) and stops: no heartbeats,
  * no contact to be kept.  A follower that has just what the append says keeps still, without a
  * timer.  Both rest on the caller, which watches the servers instead of the groups: it vouches
  * for a leader in a term, and a connection or server that is lost, that is silent, or that no
@@ -10,7 +10,7 @@
  *
  * Waking is always safe and always allowed: a replica that is awake without need runs timers
  * and falls silent again.  An unexpected event wakes.  A leader that is woken tells its
- * followers first: its next append has no RAFT_QUIET.
+ * followers first: its next append has no RAFT_IDLE.
  *
  * A member whose server is known to be away (`gone`) and that has been silent for an election
  * timeout does not keep the others awake; its server's return wakes the leader.
@@ -20,7 +20,7 @@
  * that was deposed or began anew is not kept alive by its server's life. */
 #include "replication/raft/raft_state.h"
 
-void raft_quiet_busy(struct raft *raft)
+void raft_idle_busy(struct raft *raft)
 {
     raft->busy_at = raft->now;
 }
@@ -29,7 +29,7 @@ void raft_quiet_busy(struct raft *raft)
  * turn, since a proposal does not say when it is. */
 static void stamp(struct raft *raft)
 {
-    raft_quiet_busy(raft);
+    raft_idle_busy(raft);
     if (raft->role != RAFT_LEADER) {
         raft->leader_heard = raft->now; /* it was vouched for until now */
         raft_elect_reset_timer(raft);
@@ -42,7 +42,7 @@ static void stamp(struct raft *raft)
     }
 }
 
-void raft_quiet_wake(struct raft *raft)
+void raft_idle_wake(struct raft *raft)
 {
     if (!raft->quiet || raft->settings.bug_quiet_never_wakes) return;
 
@@ -51,7 +51,7 @@ void raft_quiet_wake(struct raft *raft)
     stamp(raft);
 }
 
-void raft_quiet_turn(struct raft *raft)
+void raft_idle_on_iteration(struct raft *raft)
 {
     if (raft->woken && raft->role == RAFT_LEADER) stamp(raft);
     raft->woken = false;
@@ -62,7 +62,7 @@ void raft_quiet_turn(struct raft *raft)
 static bool is_same_word(const struct raft *raft, const struct raft_msg *msg)
 {
     return msg->kind == RAFT_APPEND && msg->from.v == raft->leader.v &&
-           (msg->flags & (RAFT_QUIET | RAFT_DOUBTFUL)) == RAFT_QUIET &&
+           (msg->flags & (RAFT_IDLE | RAFT_NEEDS_REPAIR)) == RAFT_IDLE &&
            msg->n_entries == 0 && msg->index.v == raft->log.last.v &&
            msg->log_term.v == log_term_at(&raft->log, msg->index).v;
 }
@@ -73,18 +73,19 @@ static bool is_late_answer(struct raft *raft, const struct raft_msg *msg)
     const struct raft_progress *peer = raft_member_find(raft, msg->from);
 
     return raft->role == RAFT_LEADER && msg->kind == RAFT_APPEND_REPLY &&
-           !(msg->flags & (RAFT_REJECT | RAFT_DOUBTFUL)) && (peer == NULL || !peer->gone);
+           !(msg->flags & (RAFT_REJECT | RAFT_NEEDS_REPAIR)) &&
+           (peer == NULL || !peer->gone);
 }
 
 /* A late answer, and the same word again, need not wake. */
-void raft_quiet_on_message(struct raft *raft, const struct raft_msg *msg)
+void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg)
 {
     const bool current = msg->term.v == raft->state.term.v;
 
     if (!raft->quiet) return;
     if (current && is_late_answer(raft, msg)) return;
     if (current && raft->role == RAFT_FOLLOWER && is_same_word(raft, msg)) return;
-    raft_quiet_wake(raft);
+    raft_idle_wake(raft);
 }
 
 /* All of this replica's is written, committed and applied. */
@@ -103,19 +104,19 @@ static bool is_away(const struct raft *raft, const struct raft_progress *peer)
 static bool has_all(const struct raft *raft, const struct raft_progress *peer)
 {
     return peer->flow == RAFT_FLOW_PIPELINE && peer->match.v == raft->log.last.v &&
-           peer->read_number == 0 && peer->doubt == RAFT_DOUBT_NONE &&
+           peer->read_number == 0 && peer->doubt == RAFT_REPAIR_NONE &&
            raft->now.ns < peer->heard.ns + raft->settings.election_ns;
 }
 
 static uint64_t quiet_at(const struct raft *raft)
 {
-    return raft->busy_at.ns + raft->settings.quiet_after_ns;
+    return raft->busy_at.ns + raft->settings.idle_after_ns;
 }
 
 /* Called once a turn at a leader, when everything else that it does in it is decided. */
-bool raft_quiet_is_due(const struct raft *raft)
+bool raft_idle_is_due(const struct raft *raft)
 {
-    if (raft->quiet || raft->settings.quiet_after_ns == 0) return false;
+    if (raft->quiet || raft->settings.idle_after_ns == 0) return false;
     if (raft->now.ns < quiet_at(raft) || !raft_is_ready(raft) || !is_settled(raft))
         return false;
     if (raft->applied.v != raft->commit.v || raft_member_is_joint(raft)) return false;
@@ -128,13 +129,13 @@ bool raft_quiet_is_due(const struct raft *raft)
     return true;
 }
 
-bool raft_quiet_tells(const struct raft *raft, const struct raft_progress *peer)
+bool raft_idle_tells(const struct raft *raft, const struct raft_progress *peer)
 {
     return !is_away(raft, peer);
 }
 
 /* The leader's last append has been taken in as any other. */
-void raft_quiet_follow(struct raft *raft, const struct raft_msg *msg)
+void raft_idle_follow(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role != RAFT_FOLLOWER || raft->leader.v != msg->from.v) return;
     if (raft->apart) return;
@@ -145,21 +146,21 @@ void raft_quiet_follow(struct raft *raft, const struct raft_msg *msg)
 }
 
 /* Its server is up, as far as a connection can tell. */
-void raft_quiet_on_peer_up(struct raft *raft, struct server_id id)
+void raft_idle_on_peer_up(struct raft *raft, struct server_id id)
 {
     struct raft_progress *peer = raft_member_find(raft, id);
 
     if (peer == NULL || !peer->gone) return;
     peer->gone = false;
-    if (raft->role == RAFT_LEADER) raft_quiet_wake(raft);
+    if (raft->role == RAFT_LEADER) raft_idle_wake(raft);
 }
 
 /* Nothing is heard of a server that vouched for a leader, or that is led from here. */
-void raft_quiet_on_silent(struct raft *raft, struct server_id id)
+void raft_idle_on_silent(struct raft *raft, struct server_id id)
 {
     if (!raft->quiet || (raft->role == RAFT_FOLLOWER && raft->leader.v != id.v)) return;
 
-    raft_quiet_wake(raft);
+    raft_idle_wake(raft);
     if (raft->role == RAFT_FOLLOWER) raft_elect_on_leader_lost(raft);
 }
 
@@ -185,7 +186,7 @@ bool raft_rest(struct raft *raft)
     return rests;
 }
 
-void raft_quiet_verify(const struct raft *raft)
+void raft_idle_verify(const struct raft *raft)
 {
     if (!raft->quiet) return;
 

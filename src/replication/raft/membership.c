@@ -102,7 +102,7 @@ static uint64_t value_of(const struct raft *raft, enum raft_count what,
     }
     const struct raft_progress *peer = raft_member_find(raft, id);
     if (peer == NULL) return 0;
-    if (peer->doubt != RAFT_DOUBT_NONE && !raft->settings.bug_doubtful_counts) return 0;
+    if (peer->doubt != RAFT_REPAIR_NONE && !raft->settings.bug_doubtful_counts) return 0;
     switch (what) {
     case RAFT_COUNT_MATCH: return peer->match.v;
     case RAFT_COUNT_ROUND: return peer->round_heard;
@@ -249,7 +249,7 @@ bool raft_member_can_ack(const struct raft *raft)
         if (!peer->voter && (!alone || !is_waited_for(raft, &c->rules, peer->id)))
             continue;
         all++;
-        heard += peer->doubt == RAFT_DOUBT_NONE &&
+        heard += peer->doubt == RAFT_REPAIR_NONE &&
                  ((raft->quiet && !peer->gone) ||
                   raft->now.ns < peer->heard.ns + raft->settings.election_ns);
     }
@@ -564,7 +564,7 @@ void raft_member_on_change(struct raft *raft, const struct raft_config *config)
     const struct raft_members *current = raft_member_config(raft);
 
     if (raft->role != RAFT_LEADER || raft->transfer_to.v != 0) return;
-    raft_quiet_busy(raft);
+    raft_idle_busy(raft);
     if (!raft_is_ready(raft) || raft_member_is_joint(raft)) return;
     if (raft_member_config_index(raft).v > raft->commit.v) return;
     if (config == NULL || config->n_voters == 0 || config->n_old > 0) return;

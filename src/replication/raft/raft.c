@@ -81,10 +81,10 @@ struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind,
         raft->uncommitted_bytes += log_cost(payload);
         if (block != NULL) raft->uncommitted_blocks += payload.len;
     }
-    raft->turn_bytes += payload.len;
+    raft->iteration_bytes += payload.len;
     raft->appended_at = raft->now;
-    raft_quiet_wake(raft);
-    raft_quiet_busy(raft);
+    raft_idle_wake(raft);
+    raft_idle_busy(raft);
     if (kind == RAFT_CONFIG) raft_member_appended(raft, log_at(&raft->log, index));
     return index;
 }
@@ -300,7 +300,7 @@ static void on_message(struct raft *raft, const struct raft_msg *msg)
         raft->refused++;
         return;
     }
-    raft_quiet_on_message(raft, msg);
+    raft_idle_on_message(raft, msg);
     if (!settle_term(raft, msg)) return;
 
     switch (msg->kind) {
@@ -381,7 +381,7 @@ static void on_peer_lost(struct raft *raft, struct server_id peer)
     struct raft_progress *member = raft_member_find(raft, peer);
 
     if (led_from_there || (raft->role == RAFT_LEADER && member != NULL && !member->gone))
-        raft_quiet_wake(raft);
+        raft_idle_wake(raft);
     raft_replicate_on_peer_lost(raft, peer);
     if (member != NULL) member->gone = true;
     if (led_from_there) raft_elect_on_leader_lost(raft);
@@ -406,13 +406,13 @@ void raft_step(struct raft *raft, const struct raft_event *event)
     case RAFT_UNSENT: raft_replicate_on_peer_lost(raft, event->peer); break;
     case RAFT_PEER_LOST: on_peer_lost(raft, event->peer); break;
     case RAFT_PEER_UP:
-        raft_quiet_on_peer_up(raft, event->peer);
+        raft_idle_on_peer_up(raft, event->peer);
         raft_elect_on_peer_up(raft);
         break;
     case RAFT_WAKE:
-        if (raft->leader.v == event->peer.v) raft_quiet_wake(raft);
+        if (raft->leader.v == event->peer.v) raft_idle_wake(raft);
         break;
-    case RAFT_SILENT: raft_quiet_on_silent(raft, event->peer); break;
+    case RAFT_SILENT: raft_idle_on_silent(raft, event->peer); break;
     case RAFT_CHANGE: raft_member_on_change(raft, event->config); break;
     case RAFT_TRANSFER_TO: raft_replicate_transfer(raft, event->peer); break;
     case RAFT_COMPACT: on_compact(raft, event->index, event->keep); break;
@@ -483,7 +483,7 @@ static struct log_index noted_commit(const struct raft *raft)
 void raft_note_commit(struct raft *raft)
 {
     if (noted_commit(raft).v <= raft->state.commit.v) return;
-    raft_quiet_wake(raft);
+    raft_idle_wake(raft);
     raft->note_wanted = true;
 }
 
@@ -538,7 +538,7 @@ static void seal_messages(struct raft *raft)
                               msg->kind == RAFT_VOTE_REPLY ||
                               msg->kind == RAFT_PREVOTE_REPLY;
         msg->from = raft->settings.self;
-        if (is_reply && !raft_trust_counts(trust)) msg->flags |= RAFT_DOUBTFUL;
+        if (is_reply && !raft_trust_counts(trust)) msg->flags |= RAFT_NEEDS_REPAIR;
         if (msg->kind == RAFT_APPEND_REPLY && trust == RAFT_TRUST_RETURNED)
             msg->flags |= RAFT_REMEMBERS;
         if (msg->after < state_after && !(is_vote && hasty)) msg->after = state_after;
@@ -553,7 +553,7 @@ static void gather_messages(struct raft *raft, struct raft_out *out)
     raft_follow_send(raft);
     raft->held_back = false;
     if (raft->role == RAFT_LEADER) raft_replicate_send(raft, out);
-    raft->turn_bytes = 0;
+    raft->iteration_bytes = 0;
     seal_messages(raft);
     out->msgs = raft->msgs;
     out->n_msgs = raft->n_msgs;
@@ -599,13 +599,13 @@ static uint64_t log_bytes_max(const struct raft *raft)
     return share < most ? share : most;
 }
 
-void raft_turn_end(struct raft *raft, struct instant now, struct raft_out *out)
+void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *out)
 {
     if (now.ns > raft->now.ns) raft->now = now;
     *out = (struct raft_out){0};
     raft->n_msgs = 0;
 
-    raft_quiet_turn(raft);
+    raft_idle_on_iteration(raft);
     raft->answered = raft->acked; /* by the turn before */
     if (raft->role == RAFT_LEADER) lead(raft);
     log_evict(&raft->log,
@@ -698,7 +698,7 @@ void raft_info(const struct raft *raft, struct raft_info *out)
         .term = raft->state.term,
         .leader = raft->leader,
         .ready = raft_is_ready(raft) && raft->applied.v >= raft->noop_index.v,
-        .doubtful = !raft_trust_counts(raft->state.trust),
+        .needs_repair = !raft_trust_counts(raft->state.trust),
         .transferring = raft->transfer_to.v != 0,
         .joint = raft_member_is_joint(raft),
         .quiet = raft->quiet,
@@ -767,9 +767,9 @@ bool raft_peer(const struct raft *raft, uint32_t i, struct raft_peer *out)
         .active = is_active(raft, peer),
         .probing = peer->flow == RAFT_FLOW_PROBE,
         .snapshotting = peer->flow == RAFT_FLOW_SNAPSHOT || peer->snapshotting,
-        .doubtful = peer->doubt != RAFT_DOUBT_NONE,
+        .needs_repair = peer->doubt != RAFT_REPAIR_NONE,
         .filling = peer->filling || peer->match.v < peer->whole_at.v,
-        .accused = peer->doubt == RAFT_DOUBT_ACCUSED,
+        .accused = peer->doubt == RAFT_REPAIR_ACCUSED,
         .match = peer->match,
         .next = peer->next,
         .heard = peer->heard,
@@ -843,7 +843,7 @@ void raft_verify(const struct raft *raft)
               raft->noop_index.v < raft->log.base.v); /* I4 */
         verify_peers(raft);
     }
-    raft_quiet_verify(raft);
+    raft_idle_verify(raft);
 #ifdef SENNIT_CHECK_SLOW
     verify_lists(raft);
     log_verify(&raft->log);

@@ -7,13 +7,13 @@
  *
  *     raft_step(event)  ─┐                  ┌─► entries and state to make durable (one mark)
  *     raft_propose(...)  ├──► struct raft ──┼─► messages, each with the mark it must wait for
- *     raft_turn_end()   ─┘                  └─► commit, confirmed read rounds, role
+ *     raft_end_iteration()   ─┘                  └─► commit, confirmed read rounds, role
  *
- * Events only change state; raft_turn_end() derives what leaves: one append, one message
+ * Events only change state; raft_end_iteration() derives what leaves: one append, one message
  * per peer, one read round.  Its word lies in `out` until the next call.
  *
  *     raft_step(raft, &message);           of kind RAFT_RECV
- *     raft_turn_end(raft, now, &out);      then write, send and apply what `out` says
+ *     raft_end_iteration(raft, now, &out);      then write, send and apply what `out` says
  *     raft_step(raft, &durable);           of kind RAFT_DURABLE, once out.mark is
  *
  * Its invariants, I1 to I12, are in raft_state.h.
@@ -143,8 +143,9 @@ enum raft_msg_kind {
 };
 
 enum raft_msg_flag {
-    RAFT_REJECT = 1,   /* replies */
-    RAFT_DOUBTFUL = 2, /* replies: the sender's log is not to be relied on.  APPEND: the
+    RAFT_REJECT = 1, /* replies */
+    RAFT_NEEDS_REPAIR =
+        2,             /* replies: the sender's log is not to be relied on.  APPEND: the
                          * receiver's, which lacks what it acknowledged in this term */
     RAFT_CLEARED = 4,  /* APPEND: the receiver's log is whole again */
     RAFT_TRANSFER = 8, /* VOTE: the leader itself asked for it, ignore that it is heard */
@@ -152,7 +153,7 @@ enum raft_msg_flag {
     RAFT_DONE = 16,     /* SNAPSHOT: the last piece */
     RAFT_LEASE = 32, /* APPEND: the leader serves reads under its lease, and asks for the
                          * promise that goes with it; echoed by the reply */
-    RAFT_QUIET = 64, /* APPEND: the last one until something happens (idle.c).  The caller
+    RAFT_IDLE = 64,  /* APPEND: the last one until something happens (idle.c).  The caller
                          * vouches for the leader in this term from here on */
 };
 
@@ -214,7 +215,7 @@ struct raft_settings {
                               * [election_ns, 2 election_ns) each time */
     uint64_t heartbeat_ns;
     uint64_t
-        quiet_after_ns; /* a group with nothing to do for so long falls silent; 0: none */
+        idle_after_ns; /* a group with nothing to do for so long falls silent; 0: none */
     uint32_t
         spread; /* the same at all replicas of a group, another from group to group: it
                       * decides which stands first when a leader is lost */
@@ -330,7 +331,7 @@ struct raft_out {
     bool apart; /* this epoch's leader lacks entries committed here: see Epochs */
     struct log_index apart_from,
         apart_upto; /* with apart: of what is discarded, entries that are no longer in memory */
-    bool quiet; /* nothing to do until an event: see RAFT_QUIET */
+    bool quiet; /* nothing to do until an event: see RAFT_IDLE */
     struct server_id
         accused;         /* leader: found just now to lack what it acknowledged to us */
     struct instant wake; /* RAFT_TICK at this time; 0: not needed */
@@ -368,7 +369,7 @@ MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index,
 void raft_note_commit(struct raft *raft);
 
 void raft_step(struct raft *raft, const struct raft_event *event);
-void raft_turn_end(struct raft *raft, struct instant now, struct raft_out *out);
+void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *out);
 
 /* Gives back the room that only a group with something to say needs, when it has fallen
  * silent; the last turn's output is void then.  False: not all of it, to be called again soon. */
@@ -409,7 +410,7 @@ struct raft_info {
     struct term term;
     struct server_id leader; /* 0: none known */
     bool ready; /* leader: an entry of its own term is committed and applied */
-    bool doubtful, transferring, joint, quiet;
+    bool needs_repair, transferring, joint, quiet;
     struct log_index first, last, commit, applied, durable, base;
     struct raft_members
         config; /* the newest in the log, in force; good until the next call
@@ -446,7 +447,7 @@ MUST_USE bool raft_promises(const struct raft *raft, struct raft_state *out);
 
 struct raft_peer {
     struct server_id id;
-    bool voter, learner, active, probing, snapshotting, doubtful;
+    bool voter, learner, active, probing, snapshotting, needs_repair;
     bool filling; /* new, and without all that was acknowledged before it came */
     bool
         accused; /* doubtful because it lacks what it acknowledged, and not aware of it yet */

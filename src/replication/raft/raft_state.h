@@ -31,7 +31,7 @@ enum {
     RAFT_STAMPS_MAX = 4,
     RAFT_STUCK_TIMEOUTS = 4, /* a leader whose disk is silent for so long steps down */
     /* Copied in one turn before sending waits for the next. */
-    RAFT_TURN_BYTES = 4 << 20,
+    RAFT_ITERATION_BYTES = 4 << 20,
     /* A large entry whose follower says nothing of it is sent again after two election
      * timeouts and this for each of its bytes (1 MB/s): by then the slowest link has
      * brought it.  Losses that can be seen are mended long before. */
@@ -55,10 +55,10 @@ enum raft_flow {
 
 /* A leader's view of a peer's log; only trust.c moves it. */
 enum raft_doubt {
-    RAFT_DOUBT_NONE = 0, /* the peer counts */
-    RAFT_DOUBT_ACCUSED, /* it lacks what it acknowledged, and learns of it by our appends */
-    RAFT_DOUBT_TOLD,    /* it says so itself */
-    RAFT_DOUBT_CLEARING, /* it is whole again, and learns of it by our appends */
+    RAFT_REPAIR_NONE = 0, /* the peer counts */
+    RAFT_REPAIR_ACCUSED, /* it lacks what it acknowledged, and learns of it by our appends */
+    RAFT_REPAIR_TOLD,    /* it says so itself */
+    RAFT_REPAIR_CLEARING, /* it is whole again, and learns of it by our appends */
 };
 
 struct raft_inflight {
@@ -240,8 +240,8 @@ struct raft {
     uint64_t read_refused;
     struct raft_read_done reads_out[2];
 
-    uint64_t turn_bytes; /* appended and sent since the last turn ended */
-    bool held_back;      /* entries wait for the next turn because of it */
+    uint64_t iteration_bytes; /* appended and sent since the last turn ended */
+    bool held_back;           /* entries wait for the next turn because of it */
 
     struct raft_msg *queue, *msgs;
     uint32_t n_queue, queue_cap, n_msgs, msgs_cap;
@@ -361,16 +361,16 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out);
 struct instant raft_replicate_wake(const struct raft *raft);
 
 /* idle.c */
-void raft_quiet_busy(struct raft *raft);
-void raft_quiet_wake(struct raft *raft);
-void raft_quiet_turn(struct raft *raft);
-void raft_quiet_on_message(struct raft *raft, const struct raft_msg *msg);
-void raft_quiet_on_peer_up(struct raft *raft, struct server_id id);
-void raft_quiet_on_silent(struct raft *raft, struct server_id id);
-bool raft_quiet_is_due(const struct raft *raft);
-bool raft_quiet_tells(const struct raft *raft, const struct raft_progress *peer);
-void raft_quiet_follow(struct raft *raft, const struct raft_msg *msg);
-void raft_quiet_verify(const struct raft *raft);
+void raft_idle_busy(struct raft *raft);
+void raft_idle_wake(struct raft *raft);
+void raft_idle_on_iteration(struct raft *raft);
+void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg);
+void raft_idle_on_peer_up(struct raft *raft, struct server_id id);
+void raft_idle_on_silent(struct raft *raft, struct server_id id);
+bool raft_idle_is_due(const struct raft *raft);
+bool raft_idle_tells(const struct raft *raft, const struct raft_progress *peer);
+void raft_idle_follow(struct raft *raft, const struct raft_msg *msg);
+void raft_idle_verify(const struct raft *raft);
 
 /* follower.c: the follower's side */
 void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg);

@@ -46,13 +46,13 @@ bool raft_may_read(const struct raft *raft)
 static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
 {
     if (raft_is_ready(raft) && raft_member_reads_alone(raft)) return 0;
-    raft_quiet_busy(raft);
+    raft_idle_busy(raft);
     if (mode == RAFT_READ_LEASE) {
         if (raft_lease_valid(raft, raft->now)) return 0;
         raft->lease_used = true; /* the next appends ask for the promise */
     }
     if (raft->settings.bug_stale_read_round && raft->round > 0) return raft->round;
-    raft_quiet_wake(raft);
+    raft_idle_wake(raft);
     raft->round_wanted = true;
     if (raft_may_read(raft)) raft->read_round = raft->round + 1;
     return raft->round + 1;
@@ -60,7 +60,7 @@ static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
 
 static uint64_t read_at_follower(struct raft *raft)
 {
-    raft_quiet_wake(raft); /* the request for the round wakes the leader */
+    raft_idle_wake(raft); /* the request for the round wakes the leader */
     if (!raft->read_to_send) {
         if (raft->read_asked == raft->read_answered) raft->read_since = raft->now;
         raft->read_asked++;
@@ -93,7 +93,7 @@ void raft_read_on_request(struct raft *raft, const struct raft_msg *msg)
         return;
     }
     if (peer == NULL) return;
-    raft_quiet_busy(raft);
+    raft_idle_busy(raft);
     if (peer->read_number == 0 || peer->read_round == raft->round + 1) {
         if (msg->round > peer->read_number) peer->read_number = msg->round;
         peer->read_round = raft->round + 1;

@@ -129,7 +129,7 @@ void raft_replicate_lead(struct raft *raft, enum raft_trust_event by)
     raft->leader = raft->settings.self;
     raft->leader_lost = false;
     raft->led_since = raft->now;
-    raft_quiet_busy(raft);
+    raft_idle_busy(raft);
     raft->lease_void = raft->lease_used = false;
     raft->confirmed = raft->read_round = raft->round;
     raft->round_wanted = true;
@@ -178,7 +178,7 @@ static void on_accepted(struct raft *raft, struct raft_progress *peer,
         peer->match = msg->index;
         peer->matched = raft->now;
     }
-    if (peer->filling && peer->doubt == RAFT_DOUBT_NONE &&
+    if (peer->filling && peer->doubt == RAFT_REPAIR_NONE &&
         peer->match.v + NEARLY_WHOLE_ENTRIES >= raft->log.last.v) {
         peer->filling = false;
         peer->whole_at = raft->log.last;
@@ -359,9 +359,9 @@ static void emit_append(struct raft *raft, struct raft_progress *peer,
     uint8_t flags = 0;
 
     if (raft->lease_used) flags |= RAFT_LEASE;
-    if (peer->doubt == RAFT_DOUBT_CLEARING) flags |= RAFT_CLEARED;
-    if (peer->doubt == RAFT_DOUBT_ACCUSED) flags |= RAFT_DOUBTFUL;
-    if (raft->quiet) flags |= RAFT_QUIET;
+    if (peer->doubt == RAFT_REPAIR_CLEARING) flags |= RAFT_CLEARED;
+    if (peer->doubt == RAFT_REPAIR_ACCUSED) flags |= RAFT_NEEDS_REPAIR;
+    if (raft->quiet) flags |= RAFT_IDLE;
     *raft_emit(raft) = (struct raft_msg){
         .kind = RAFT_APPEND,
         .flags = flags,
@@ -429,14 +429,14 @@ static void send_pipelined(struct raft *raft, struct raft_progress *peer)
             ask_load(raft, peer);
             return;
         }
-        if (raft->turn_bytes > RAFT_TURN_BYTES) {
+        if (raft->iteration_bytes > RAFT_ITERATION_BYTES) {
             raft->held_back = true;
             return;
         }
         const struct log_index prev = {peer->next.v - 1};
         const uint32_t taken = take(raft, entries, n, &bytes);
         if (!may_follow(raft, peer, bytes)) return;
-        if (entries[0].block == NULL) raft->turn_bytes += bytes;
+        if (entries[0].block == NULL) raft->iteration_bytes += bytes;
         emit_append(raft, peer, prev, entries, taken);
         peer->next.v += taken;
         window_add(raft, peer, (struct log_index){peer->next.v - 1}, bytes);
@@ -529,13 +529,13 @@ static void fall_silent(struct raft *raft)
 {
     raft->quiet = true;
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        if (raft_quiet_tells(raft, &raft->peers[i])) send_empty(raft, &raft->peers[i]);
+        if (raft_idle_tells(raft, &raft->peers[i])) send_empty(raft, &raft->peers[i]);
 }
 
 void raft_replicate_send(struct raft *raft, struct raft_out *out)
 {
     if (raft->quiet) return;
-    if (raft_quiet_is_due(raft)) {
+    if (raft_idle_is_due(raft)) {
         fall_silent(raft);
         return;
     }
@@ -642,7 +642,7 @@ static struct server_id fullest_voter(const struct raft *raft)
         bool voter = false;
         for (uint16_t v = 0; v < c->n_voters; v++)
             voter = voter || c->voters[v].v == peer->id.v;
-        if (!voter || peer->doubt != RAFT_DOUBT_NONE || !is_active(raft, peer)) continue;
+        if (!voter || peer->doubt != RAFT_REPAIR_NONE || !is_active(raft, peer)) continue;
         if (best == NULL || peer->match.v > best->match.v) best = peer;
     }
     return best != NULL ? best->id : (struct server_id){0};
@@ -656,13 +656,13 @@ void raft_replicate_transfer(struct raft *raft, struct server_id id)
     bool voter = false;
 
     if (raft->role != RAFT_LEADER) return;
-    raft_quiet_wake(raft); /* in a silent group nobody has been heard of late */
+    raft_idle_wake(raft); /* in a silent group nobody has been heard of late */
     if (id.v == 0) id = fullest_voter(raft);
     for (uint16_t i = 0; i < c->n_voters; i++)
         voter = voter || c->voters[i].v == id.v;
     if (!voter || id.v == raft->settings.self.v || id.v == raft->transfer_to.v) return;
 
-    raft_quiet_busy(raft);
+    raft_idle_busy(raft);
     raft_replicate_transfer_end(raft);
     raft->transfer_to = id;
     raft->transfer_until.ns = raft->now.ns + raft->settings.election_ns;
@@ -728,7 +728,7 @@ void raft_replicate_hand_over(struct raft *raft)
         return;
     }
     raft->transfer_ready = peer->match.v == raft->log.last.v &&
-                           peer->doubt == RAFT_DOUBT_NONE &&
+                           peer->doubt == RAFT_REPAIR_NONE &&
                            raft->commit.v == raft->log.last.v;
     if (!raft->transfer_ready || !may_go(raft)) return;
     send_timeout_now(raft, peer->id);

@@ -90,7 +90,7 @@ static bool shows_loss(const struct raft_progress *peer, const struct raft_msg *
 /* It has to learn of it from us: it must not vote either, and the next leader must hear. */
 static void accuse(struct raft *raft, struct raft_progress *peer)
 {
-    begin(raft, peer, RAFT_DOUBT_ACCUSED);
+    begin(raft, peer, RAFT_REPAIR_ACCUSED);
     peer->send_now = true;
     raft->accused = peer->id;
     raft->accusations++;
@@ -103,16 +103,16 @@ void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
 {
     const bool loss = shows_loss(peer, msg);
 
-    if (msg->flags & RAFT_DOUBTFUL) {
+    if (msg->flags & RAFT_NEEDS_REPAIR) {
         /* With a loss it lacks once more what it had taken in since we heard of its doubt. */
-        if (peer->doubt == RAFT_DOUBT_NONE || loss) begin(raft, peer, RAFT_DOUBT_TOLD);
-        if (peer->doubt == RAFT_DOUBT_ACCUSED) peer->doubt = RAFT_DOUBT_TOLD;
+        if (peer->doubt == RAFT_REPAIR_NONE || loss) begin(raft, peer, RAFT_REPAIR_TOLD);
+        if (peer->doubt == RAFT_REPAIR_ACCUSED) peer->doubt = RAFT_REPAIR_TOLD;
         peer->remembers = msg->kind == RAFT_APPEND_REPLY && (msg->flags & RAFT_REMEMBERS);
-    } else if (loss && peer->doubt == RAFT_DOUBT_NONE) {
+    } else if (loss && peer->doubt == RAFT_REPAIR_NONE) {
         accuse(raft, peer);
-    } else if (peer->doubt == RAFT_DOUBT_CLEARING && msg->kind == RAFT_APPEND_REPLY &&
+    } else if (peer->doubt == RAFT_REPAIR_CLEARING && msg->kind == RAFT_APPEND_REPLY &&
                !(msg->flags & RAFT_REJECT) && msg->sent_ns >= peer->cleared.ns) {
-        peer->doubt = RAFT_DOUBT_NONE;
+        peer->doubt = RAFT_REPAIR_NONE;
     }
 }
 
@@ -120,10 +120,10 @@ void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
  * life would be cleared by what this one has answered. */
 void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
 {
-    const enum raft_doubt again = peer->doubt == RAFT_DOUBT_CLEARING ? RAFT_DOUBT_TOLD
-                                                                     : peer->doubt;
+    const enum raft_doubt again = peer->doubt == RAFT_REPAIR_CLEARING ? RAFT_REPAIR_TOLD
+                                                                      : peer->doubt;
 
-    if (again != RAFT_DOUBT_NONE) begin(raft, peer, again);
+    if (again != RAFT_REPAIR_NONE) begin(raft, peer, again);
 }
 
 /* Whole again: it holds all that could be committed when the doubt was heard of, and all
@@ -144,8 +144,8 @@ static bool doubt_is_over(const struct raft *raft, const struct raft_progress *p
 
 void raft_trust_clear(struct raft *raft, struct raft_progress *peer)
 {
-    if (peer->doubt != RAFT_DOUBT_TOLD || !doubt_is_over(raft, peer)) return;
-    peer->doubt = RAFT_DOUBT_CLEARING;
+    if (peer->doubt != RAFT_REPAIR_TOLD || !doubt_is_over(raft, peer)) return;
+    peer->doubt = RAFT_REPAIR_CLEARING;
     peer->send_now = true;
     peer->cleared = raft->now;
 }

@@ -7,13 +7,13 @@
 
 enum {
     LEGS_MAX = 64,
-    STEPS_PER_TURN = 1024,
+    STEPS_PER_ITERATION = 1024,
 };
 #define NEVER UINT64_MAX
 
 struct blocked_shard { /* at which clients of this server wait */
     struct chain_link link;
-    struct slot *slot;
+    struct group_state *gs;
     struct chain legs; /* the oldest first */
     uint64_t n_legs;
     uint64_t lease;
@@ -42,17 +42,17 @@ struct leg {
 struct blocked {
     struct chain_link due;
     struct heap_node end;
-    struct answer *answer;
+    struct pending_reply *answer;
     struct blocking call; /* without its arguments */
     uint8_t resp, database;
-    bool once;           /* CLIENT REQUEST */
+    bool dedup;          /* CLIENT REQUEST */
     struct request *out; /* B1; or NULL */
     struct leg *tried;   /* by it, or by the last one */
     bool slept, late;
     bool passed;   /* B2: its client has gone on */
     bool answered; /* the reply is in `answer` */
     enum unblock unblock;
-    enum outcome failure; /* why a leg has not had a place yet */
+    enum error_code failure; /* why a leg has not had a place yet */
     uint32_t n_legs;
     struct leg legs[];
 };
@@ -66,12 +66,12 @@ static void make_due(struct server *s, struct blocked *b)
 
 static void leg_join(struct server *s, struct leg *leg, struct group_id group)
 {
-    struct slot *slot = server_slot(s, group);
-    struct blocked_shard *shard = slot->route->blocked;
+    struct group_state *gs = server_group_state(s, group);
+    struct blocked_shard *shard = gs->route->blocked;
 
     if (shard == NULL) {
-        shard = slot->route->blocked = mem_alloc(s->mem, sizeof *shard);
-        *shard = (struct blocked_shard){.slot = slot, .renewed = s->now};
+        shard = gs->route->blocked = mem_alloc(s->mem, sizeof *shard);
+        *shard = (struct blocked_shard){.gs = gs, .renewed = s->now};
         chain_add(&s->route->blocked.shards, &shard->link);
     }
     leg->shard = shard;
@@ -83,7 +83,7 @@ static void leg_join(struct server *s, struct leg *leg, struct group_id group)
 static void leg_unqueue(struct server *s, struct leg *leg)
 {
     if (leg->leader.v != 0)
-        waiters_say(s, leg->leader, leg->shard->slot->group, WAITER_LEAVE, leg->ticket);
+        waiters_say(s, leg->leader, leg->shard->gs->group, WAITER_LEAVE, leg->ticket);
     leg->leader.v = 0;
 }
 
@@ -99,7 +99,7 @@ static bool leg_follow(struct server *s, struct leg *leg)
 {
     const struct forward f = {.n_commands = 1,
                               .commands = cursor_of(buf_bytes(&leg->command))};
-    struct group_id group = leg->shard->slot->group;
+    struct group_id group = leg->shard->gs->group;
     struct decoded d;
 
     if (leg->routed == s->meta.version) return true;
@@ -107,7 +107,7 @@ static bool leg_follow(struct server *s, struct leg *leg)
     const bool together = decode(s, f, &d) &&
                           keys_group(s, leg->of->database, &d, &group);
     decoded_free(s, &d);
-    if (together && group.v != leg->shard->slot->group.v) {
+    if (together && group.v != leg->shard->gs->group.v) {
         leg_leave(s, leg);
         leg_join(s, leg, group);
     }
@@ -136,10 +136,10 @@ struct placed {
     struct bytes rest;
 };
 
-static bool placed_read(const struct forward_reply *reply, enum outcome o,
+static bool placed_read(const struct forward_reply *reply, enum error_code o,
                         struct placed *p)
 {
-    if (o != OUTCOME_NONE) return false;
+    if (o != ERROR_NONE) return false;
 
     struct cursor in = cursor_of(reply->bytes);
     return get_u8(&in, &p->result) && (p->result == TRY_SLEEP || p->result == TRY_COME) &&
@@ -151,7 +151,7 @@ static void on_placed(struct leg *leg, const struct placed *p)
 {
     struct forward pinned;
 
-    leg->of->failure = OUTCOME_NONE;
+    leg->of->failure = ERROR_NONE;
     leg->placed = true;
     leg->leader = p->leader;
     leg->lease = p->lease;
@@ -163,49 +163,49 @@ static void on_placed(struct leg *leg, const struct placed *p)
 }
 
 /* An answer that is about the cluster and not about the command, from this server or from the leader. */
-static enum outcome trouble_of(const struct forward_reply *reply, enum outcome o)
+static enum error_code trouble_of(const struct forward_reply *reply, enum error_code o)
 {
-    static const enum outcome all[] = {
-        OUTCOME_NOLEADER, OUTCOME_NOQUORUM,  OUTCOME_CLOSED,        OUTCOME_CLAIMED,
-        OUTCOME_STALE,    OUTCOME_UNCERTAIN, OUTCOME_UNCERTAIN_LATE};
+    static const enum error_code all[] = {
+        ERROR_NOLEADER, ERROR_NOQUORUM,  ERROR_CLOSED,        ERROR_CLAIMED,
+        ERROR_STALE,    ERROR_UNCERTAIN, ERROR_UNCERTAIN_LATE};
 
-    if (o == OUTCOME_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-'))
-        return OUTCOME_NONE;
+    if (o == ERROR_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-'))
+        return ERROR_NONE;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
-        if (o == OUTCOME_NONE ? outcome_is_reply(all[i], reply->bytes) : o == all[i])
+        if (o == ERROR_NONE ? error_is_reply(all[i], reply->bytes) : o == all[i])
             return all[i];
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
-static bool is_uncertain(enum outcome o)
+static bool is_uncertain(enum error_code o)
 {
-    return o == OUTCOME_UNCERTAIN || o == OUTCOME_UNCERTAIN_LATE;
+    return o == ERROR_UNCERTAIN || o == ERROR_UNCERTAIN_LATE;
 }
 
 /* A newcomer hears of an outage, as any command does; a waiter sits it out, up to B4. */
 static bool may_wait_on(const struct server *s, const struct blocked *b,
-                        const struct request *r, enum outcome trouble)
+                        const struct request *r, enum error_code problem)
 {
-    if (trouble == OUTCOME_NONE || b->passed) return false;
-    if (is_uncertain(trouble))
+    if (problem == ERROR_NONE || b->passed) return false;
+    if (is_uncertain(problem))
         return r->reads_only || s->config.mutant == MUTANT_waiter_pops_again;
     return b->tried->placed || b->unblock != UNBLOCK_NOT ||
-           (trouble != OUTCOME_NOQUORUM && !outage_lasts(s, b->tried->shard->slot));
+           (problem != ERROR_NOQUORUM && !outage_lasts(s, b->tried->shard->gs));
 }
 
-static void refuse(struct blocked *b, enum outcome o)
+static void refuse(struct blocked *b, enum error_code o)
 {
-    reply_error(&(struct reply){&b->answer->bytes, b->resp}, outcome_row(o)->text);
+    reply_error(&(struct reply){&b->answer->bytes, b->resp}, error_row(o)->text);
     b->answered = true;
 }
 
 /* It only takes note: this is called from the midst of walks over requests and answers. */
 static void on_tried(struct server *s, struct request *r,
-                     const struct forward_reply *reply, enum outcome o)
+                     const struct forward_reply *reply, enum error_code o)
 {
     struct blocked *b = r->ctx;
     struct leg *leg = b->tried;
-    struct asker *c = b->answer->asker;
+    struct client_ctx *c = b->answer->client_ctx;
     struct placed placed;
 
     b->out = NULL;
@@ -214,21 +214,21 @@ static void on_tried(struct server *s, struct request *r,
         on_placed(leg, &placed);
         return;
     }
-    const enum outcome trouble = trouble_of(reply, o);
+    const enum error_code problem = trouble_of(reply, o);
     if (r->target.v != 0) leg->leader = r->target;
-    if (slot_leads(leg->shard->slot)) leg->leader = s->identity.server;
-    if (may_wait_on(s, b, r, trouble)) {
-        if (!leg->placed) b->failure = trouble;
+    if (group_state_leads(leg->shard->gs)) leg->leader = s->identity.server;
+    if (may_wait_on(s, b, r, problem)) {
+        if (!leg->placed) b->failure = problem;
         leg->lease = 0;
         leg->shard->unsure = true;
         return;
     }
-    if (c != NULL && is_uncertain(trouble)) asker_doubt(c);
-    if (o != OUTCOME_NONE) {
+    if (c != NULL && is_uncertain(problem)) client_ctx_note_uncertain(c);
+    if (o != ERROR_NONE) {
         refuse(b, o);
         return;
     }
-    if (c != NULL) asker_note(c, r->group, position_in(&reply->position), r->writes);
+    if (c != NULL) client_ctx_note(c, r->group, position_in(&reply->position), r->writes);
     if (reply->bytes.len > 0 && reply->bytes.at[0] != '-') leg->leader.v = 0; /* served */
     buf_put(&b->answer->bytes, reply->bytes.at, reply->bytes.len);
     b->answered = true;
@@ -237,7 +237,7 @@ static void on_tried(struct server *s, struct request *r,
 static struct request *request_of(struct server *s, const struct blocked_shard *shard,
                                   struct forward head, uint8_t flags, uint64_t number)
 {
-    struct request *r = request_new(s, FORWARD_BLOCK, shard->slot->group, head.resp);
+    struct request *r = request_new(s, FORWARD_BLOCK, shard->gs->group, head.resp);
 
     head.kind = FORWARD_BLOCK;
     head.n_watches = 1;
@@ -249,12 +249,13 @@ static struct request *request_of(struct server *s, const struct blocked_shard *
 
 static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
 {
-    const struct asker *c = b->answer->asker;
+    const struct client_ctx *c = b->answer->client_ctx;
     const bool writes = (b->call.command->flags & CF_WRITE) != 0;
     const bool looks = writes && leg->next == LEG_LOOKS;
     const uint8_t flags = (uint8_t)((looks ? TRY_LOOKS : 0) |
                                     (b->slept && leg->placed ? TRY_AGAIN : 0));
-    const struct forward head = {.resp = b->resp, .once = asker_once(c), .n_commands = 1};
+    const struct forward head = {
+        .resp = b->resp, .dedup = client_ctx_dedup(c), .n_commands = 1};
 
     leg->next = LEG_SLEEPS;
     if (s->meta.databases[b->database] == NULL) {
@@ -262,14 +263,14 @@ static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
         return;
     }
     if (!leg_follow(s, leg)) {
-        refuse(b, OUTCOME_CROSSSLOT);
+        refuse(b, ERROR_CROSSSLOT);
         return;
     }
     struct request *r = b->out = request_of(s, leg->shard, head, flags, leg->ticket);
     buf_put(&r->body, leg->command.at, leg->command.len);
     r->writes = writes && !looks;
     r->reads_only = !r->writes;
-    r->position = asker_must_see(c, r->group);
+    r->position = client_ctx_must_see(c, r->group);
     r->done = on_tried;
     r->ctx = b;
     b->tried = leg;
@@ -280,13 +281,13 @@ static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
 
 static void let_go(struct server *s, struct blocked *b)
 {
-    struct asker *c = b->answer->asker;
+    struct client_ctx *c = b->answer->client_ctx;
 
     b->passed = true;
     if (c == NULL || c->blocked != b) return;
     c->blocked = NULL;
     c->held = false;
-    asker_go_on(s, c);
+    client_ctx_resume(s, c);
 }
 
 static void command_free(struct server *s, struct blocked *b)
@@ -304,27 +305,27 @@ static void command_free(struct server *s, struct blocked *b)
 /* With a request id the client may come back for its element. */
 static void finish(struct server *s, struct blocked *b)
 {
-    struct answer *a = b->answer;
-    const bool gone = a->asker == NULL || b->unblock == UNBLOCK_GONE;
+    struct pending_reply *a = b->answer;
+    const bool gone = a->client_ctx == NULL || b->unblock == UNBLOCK_GONE;
 
-    if (!gone) a->asker->waited_in_vain = !b->answered;
+    if (!gone) a->client_ctx->waited_in_vain = !b->answered;
     if (!b->answered) {
         calls_restart(s, a);
         if (b->unblock == UNBLOCK_ERROR)
-            refuse(b, OUTCOME_UNBLOCKED);
+            refuse(b, ERROR_UNBLOCKED);
         else if (b->unblock == UNBLOCK_CUT_OFF)
-            refuse(b, OUTCOME_NOQUORUM);
-        else if (b->unblock == UNBLOCK_NOT && b->failure != OUTCOME_NONE)
+            refuse(b, ERROR_NOQUORUM);
+        else if (b->unblock == UNBLOCK_NOT && b->failure != ERROR_NONE)
             refuse(b, b->failure);
         else
             reply_null_array(&(struct reply){&a->bytes, b->resp});
-    } else if (gone && b->call.pops && !b->once) { /* B3 */
-        pop_unheard(s, b->tried->shard->slot->group,
-                    (struct popped){b->call.type, b->call.low}, buf_bytes(&a->bytes));
+    } else if (gone && b->call.pops && !b->dedup) { /* B3 */
+        undo_pop(s, b->tried->shard->gs->group,
+                 (struct popped){b->call.type, b->call.low}, buf_bytes(&a->bytes));
     }
     let_go(s, b);
     command_free(s, b);
-    answer_ready(s, a);
+    pending_reply_ready(s, a);
 }
 
 /* However short its time is, it gets what was there when it came. */
@@ -337,7 +338,7 @@ static bool is_over(const struct blocked *b)
 static void withdraw(struct server *s, struct request *r)
 {
     if (r->state == REQUEST_WAITING || (r->state == REQUEST_SENT && r->reads_only))
-        request_finish(s, r, NULL, OUTCOME_CLOSED);
+        request_finish(s, r, NULL, ERROR_CLOSED);
 }
 
 static struct leg *next_leg(struct blocked *b)
@@ -364,22 +365,22 @@ static bool step(struct server *s, struct blocked *b)
         return false;
     }
     /* So the pops of a pipeline share a write of the log. */
-    if (b->out != NULL && b->out->state == REQUEST_GATED && b->call.pops) let_go(s, b);
+    if (b->out != NULL && b->out->state == REQUEST_AWAITING && b->call.pops) let_go(s, b);
     return true;
 }
 
 /* 0: it can't wait, and the ordinary way of commands says why.  *slot is NULL if its keys lie apart. */
-static uint32_t count_legs(struct server *s, const struct asker *c,
-                           const struct blocking *call, struct slot **slot)
+static uint32_t count_legs(struct server *s, const struct client_ctx *c,
+                           const struct blocking *call, struct group_state **gs)
 {
     const struct meta_keyspace *keyspace;
-    enum outcome o;
+    enum error_code o;
 
-    if (request_route(s, c->database, call->command, call->args, call->n_args, slot,
+    if (request_route(s, c->database, call->command, call->args, call->n_args, gs,
                       &keyspace, &o))
         return 1;
-    if (o != OUTCOME_CROSSSLOT || !call->pops || call->n_keys > LEGS_MAX ||
-        c->once_len > 0 || s->config.limits.cross_shard == 0)
+    if (o != ERROR_CROSSSLOT || !call->pops || call->n_keys > LEGS_MAX ||
+        c->dedup_len > 0 || s->config.limits.cross_shard == 0)
         return 0;
     for (uint32_t i = call->first; i < call->first + call->n_keys; i++)
         if (call->args[i].len > KEY_MAX ||
@@ -392,7 +393,7 @@ static uint32_t count_legs(struct server *s, const struct asker *c,
  * UNCERTAIN if the leader is lost just then. */
 static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
 {
-    const struct asker *c = b->answer->asker;
+    const struct client_ctx *c = b->answer->client_ctx;
     const struct blocking *call = &b->call;
     struct bytes narrow[BLOCKING_NARROW_ARGS];
     struct leg *leg = &b->legs[nth];
@@ -410,22 +411,23 @@ static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
              meta_route(&s->meta, c->database, call->args[call->first + nth])->group);
 }
 
-bool blocked_command(struct server *s, struct asker *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+bool blocked_command(struct server *s, struct client_ctx *c,
+                     const struct command *command, const struct bytes *args,
+                     uint32_t n_args)
 {
     struct blocking call = {.command = command, .args = args, .n_args = n_args};
-    struct slot *slot;
+    struct group_state *gs;
 
     if (!blocking_read(&call, s->wall, s->mem)) return false;
-    const uint32_t n_legs = count_legs(s, c, &call, &slot);
+    const uint32_t n_legs = count_legs(s, c, &call, &gs);
     if (n_legs == 0) return false;
     if (s->meta.cluster.feature < META_FEATURE_TYPES) {
         /* The leader may know a newer level already, and would answer null at once. */
-        asker_outcome(s, c, OUTCOME_NO_TYPES);
+        client_ctx_error_code(s, c, ERROR_NO_TYPES);
         return true;
     }
-    struct answer *a = answer_open(c);
-    if (slot != NULL && c->once_len == 0 && request_pop(s, a, slot, &call)) {
+    struct pending_reply *a = pending_reply_open(c);
+    if (gs != NULL && c->dedup_len == 0 && request_pop(s, a, gs, &call)) {
         c->waited_in_vain = false;
         return true;
     }
@@ -436,7 +438,7 @@ bool blocked_command(struct server *s, struct asker *c, const struct command *co
     b->call = call;
     b->resp = c->resp;
     b->database = c->database;
-    b->once = c->once_len > 0;
+    b->dedup = c->dedup_len > 0;
     b->n_legs = n_legs;
     b->tried = b->legs;
     for (uint32_t i = 0; i < n_legs; i++)
@@ -451,7 +453,7 @@ bool blocked_command(struct server *s, struct asker *c, const struct command *co
     return true;
 }
 
-bool blocked_end(struct server *s, struct asker *c, enum unblock why)
+bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why)
 {
     struct blocked *b = c->blocked;
 
@@ -464,13 +466,13 @@ bool blocked_end(struct server *s, struct asker *c, enum unblock why)
 /* ---- leases ---- */
 
 static void on_renewed(struct server *s, struct request *r,
-                       const struct forward_reply *reply, enum outcome o)
+                       const struct forward_reply *reply, enum error_code o)
 {
     struct blocked_shard *shard = r->ctx;
     struct placed p = {.lease = NEVER}; /* if it is refused, each is to hear why */
 
     shard->renewal = NULL;
-    if (!placed_read(reply, o, &p) && trouble_of(reply, o) != OUTCOME_NONE) return;
+    if (!placed_read(reply, o, &p) && trouble_of(reply, o) != ERROR_NONE) return;
     if (p.lease == shard->lease && !shard->unsure) return;
     shard->lease = p.lease;
     shard->unsure = false;
@@ -485,7 +487,7 @@ static void on_renewed(struct server *s, struct request *r,
 static void renew(struct server *s, struct blocked_shard *shard)
 {
     struct term term;
-    const bool led_anew = request_term(s, shard->slot->group, &term) &&
+    const bool led_anew = request_term(s, shard->gs->group, &term) &&
                           term.v != shard->term.v;
 
     if (!led_anew && !shard->unsure &&
@@ -512,7 +514,7 @@ static void disown(struct request *r)
 static void shard_forget(struct server *s, struct blocked_shard *shard)
 {
     disown(shard->renewal);
-    shard->slot->route->blocked = NULL;
+    shard->gs->route->blocked = NULL;
     chain_remove(&s->route->blocked.shards, &shard->link);
     mem_free(s->mem, shard, sizeof *shard);
 }
@@ -548,7 +550,7 @@ void blocked_sweep(struct server *s)
         struct blocked_shard *shard = OWNER_OF(at, struct blocked_shard, link);
         next = at->next;
         if (room->keyspaces != s->meta.version_others) route_anew(s, shard);
-        if (outage_is_cut_off(s, shard->slot->group)) release_all(s, shard);
+        if (outage_is_cut_off(s, shard->gs->group)) release_all(s, shard);
         if (shard->renewal != NULL) continue;
         if (shard->n_legs == 0)
             shard_forget(s, shard);
@@ -563,9 +565,9 @@ void blocked_sweep(struct server *s)
 bool blocked_turn(struct server *s)
 {
     struct blocked_room *room = &s->route->blocked;
-    const struct asker *going_on = s->route->going_on;
+    const struct client_ctx *going_on = s->route->going_on;
 
-    for (uint32_t n = 0; n < STEPS_PER_TURN; n++) {
+    for (uint32_t n = 0; n < STEPS_PER_ITERATION; n++) {
         struct heap_node *end = heap_min(&room->ends);
         if (end != NULL && end->key <= s->now.ns) {
             struct blocked *b = OWNER_OF(end, struct blocked, end);
@@ -605,7 +607,7 @@ void blocked_free(struct server *s)
         struct blocked *b = OWNER_OF(end, struct blocked, end);
         disown(b->out);
         let_go(s, b);
-        if (b->answer->asker == NULL) answer_free(s, b->answer);
+        if (b->answer->client_ctx == NULL) pending_reply_free(s, b->answer);
         command_free(s, b);
     }
     while (room->shards.first != NULL)

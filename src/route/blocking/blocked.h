@@ -36,7 +36,7 @@ struct blocked_room {    /* of a server */
 };
 
 /* False: this call is not one that waits, and nothing was done.  The client must have no lanes. */
-MUST_USE bool blocked_command(struct server *s, struct asker *c,
+MUST_USE bool blocked_command(struct server *s, struct client_ctx *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args);
 
@@ -48,7 +48,7 @@ enum unblock {
     UNBLOCK_CUT_OFF, /* B4 */
 };
 /* False: the client does not wait.  A pop that is under way is still answered. */
-bool blocked_end(struct server *s, struct asker *c, enum unblock why);
+bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why);
 
 void blocked_call(struct server *s, uint64_t ticket); /* by the leader */
 

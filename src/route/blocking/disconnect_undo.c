@@ -28,7 +28,7 @@ static bool has_owner(const struct bytes *args, uint32_t n_args)
     return false;
 }
 
-void request_unheard(struct server *s, const struct request *r, struct bytes reply)
+void undo_request(struct server *s, const struct request *r, struct bytes reply)
 {
     struct bytes args[ARGS_MAX];
     const struct command *container;
@@ -56,14 +56,14 @@ struct way_back {
 };
 
 static void on_put_back(struct server *s, struct request *r,
-                        const struct forward_reply *reply, enum outcome o)
+                        const struct forward_reply *reply, enum error_code o)
 {
-    const struct bytes why = o == OUTCOME_NONE ? reply->bytes
-                                               : bytes_of_str(outcome_row(o)->text);
+    const struct bytes why = o == ERROR_NONE ? reply->bytes
+                                             : bytes_of_str(error_row(o)->text);
     int64_t n;
 
     if (reply_read_int(why, &n)) return;
-    const size_t end = o == OUTCOME_NONE && why.len >= 2 ? 2 : 0; /* of its line */
+    const size_t end = o == ERROR_NONE && why.len >= 2 ? 2 : 0; /* of its line */
     server_log(s, LOG_WARNING,
                "shard %u: elements that were popped for a client that has gone may be "
                "lost, since putting them back failed: %.*s",
@@ -79,8 +79,8 @@ static void put_back(void *ctx, const struct bytes *args, uint32_t n_args)
     request_submit(way->server, r);
 }
 
-void pop_unheard(struct server *s, struct group_id group, struct popped from,
-                 struct bytes reply)
+void undo_pop(struct server *s, struct group_id group, struct popped from,
+              struct bytes reply)
 {
     if (s->config.mutant == MUTANT_waiter_unheard) return;
     blocking_undo(from, reply, s->mem, put_back, &(struct way_back){s, group});

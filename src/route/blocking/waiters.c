@@ -15,7 +15,7 @@ enum {
 struct queues { /* of a shard, in one term */
     struct chain_link link;
     struct server *server;
-    struct slot *slot;
+    struct group_state *gs;
     struct term term;
     uint64_t seed;         /* of the hashes, which stand for what they are made of */
     struct hmap keys;      /* struct awaited */
@@ -226,8 +226,8 @@ static void queues_free(struct server *s, struct queues *all)
 {
     while (all->leases.first != NULL)
         lease_free(s, OWNER_OF(all->leases.first, struct server_lease, link));
-    if (all->slot->shard != NULL) shard_await(all->slot->shard, NULL, NULL);
-    all->slot->route->queues = NULL;
+    if (all->gs->shard != NULL) shard_await(all->gs->shard, NULL, NULL);
+    all->gs->route->queues = NULL;
     hmap_free(&all->keys);
     hmap_free(&all->by_demand);
     chain_remove(&s->route->waiters.shards, &all->link);
@@ -236,32 +236,32 @@ static void queues_free(struct server *s, struct queues *all)
 
 static bool is_led(const struct queues *all)
 {
-    return slot_leads(all->slot) && shard_term(all->slot->shard).v == all->term.v;
+    return group_state_leads(all->gs) && shard_term(all->gs->shard).v == all->term.v;
 }
 
-static struct queues *queues_of(struct server *s, struct slot *slot)
+static struct queues *queues_of(struct server *s, struct group_state *gs)
 {
-    struct queues *all = slot->route->queues;
+    struct queues *all = gs->route->queues;
 
     if (all != NULL && is_led(all)) return all;
     if (all != NULL) queues_free(s, all);
-    all = slot->route->queues = mem_alloc(s->mem, sizeof *all);
+    all = gs->route->queues = mem_alloc(s->mem, sizeof *all);
     *all = (struct queues){.server = s,
-                           .slot = slot,
-                           .term = shard_term(slot->shard),
+                           .gs = gs,
+                           .term = shard_term(gs->shard),
                            .seed = prng_next(&s->prng),
                            .keys = hmap_new(s->mem),
                            .by_demand = hmap_new(s->mem)};
     chain_add(&s->route->waiters.shards, &all->link);
-    shard_await(slot->shard, on_staged, all);
+    shard_await(gs->shard, on_staged, all);
     return all;
 }
 
-static struct server_lease *lease_renew(struct server *s, struct slot *slot,
+static struct server_lease *lease_renew(struct server *s, struct group_state *gs,
                                         const struct request *r)
 {
     const struct server_id from = r->origin == FROM_PEER ? r->peer : s->identity.server;
-    struct queues *all = queues_of(s, slot);
+    struct queues *all = queues_of(s, gs);
     struct server_lease *lease = lease_find(all, from);
 
     if (lease == NULL) {
@@ -281,8 +281,8 @@ static struct server_lease *lease_renew(struct server *s, struct slot *slot,
 static void hear(struct server *s, struct server_id from, struct group_id group,
                  enum waiter_word word, uint64_t ticket)
 {
-    const struct slot *slot = server_slot_find(s, group);
-    const struct queues *all = slot == NULL ? NULL : slot->route->queues;
+    const struct group_state *gs = server_group_state_find(s, group);
+    const struct queues *all = gs == NULL ? NULL : gs->route->queues;
     const struct server_lease *lease = all == NULL ? NULL : lease_find(all, from);
 
     if (word == WAITER_CALL)
@@ -330,27 +330,27 @@ static void expect_back(struct server *s, struct waiter *w)
 static void call_first(struct server *s, const struct queue *q, uint64_t supply,
                        struct buf *unparked)
 {
-    const struct slot *slot = q->key->all->slot;
+    const struct group_state *gs = q->key->all->gs;
     uint64_t rank = 0;
 
     for (struct chain_link *at = q->places.first;
          at != NULL && (rank < CALLED_MAX || !q->demand.takes); at = at->next, rank++) {
         struct waiter *w = waiter_at(at);
-        if (w->parked != 0 && hmap_find(&slot->route->lines, w->parked) != NULL) {
+        if (w->parked != 0 && hmap_find(&gs->route->lines, w->parked) != NULL) {
             if (rank > 0 && rank < supply) continue;
             expect_back(s, w);
             buf_put_u64(unparked, w->parked);
         } else if (rank < supply && !chain_has(&s->route->waiters.called, &w->called)) {
             expect_back(s, w);
-            waiters_say(s, w->lease->server, slot->group, WAITER_CALL, w->ticket);
+            waiters_say(s, w->lease->server, gs->group, WAITER_CALL, w->ticket);
         }
     }
 }
 
-static struct blocking_look look_at(const struct server *s, const struct slot *slot,
+static struct blocking_look look_at(const struct server *s, const struct group_state *gs,
                                     bool waited)
 {
-    return (struct blocking_look){shard_view(slot->shard, s->wall), s->mem, s->wall,
+    return (struct blocking_look){shard_view(gs->shard, s->wall), s->mem, s->wall,
                                   waited};
 }
 
@@ -360,12 +360,12 @@ bool waiters_serve(struct server *s)
 
     if (changed->first == NULL) return false;
     struct awaited *key = OWNER_OF(changed->first, struct awaited, changed);
-    struct slot *slot = key->all->slot;
+    struct group_state *gs = key->all->gs;
     if (!is_led(key->all)) {
         queues_free(s, key->all);
         return true;
     }
-    const struct blocking_look look = look_at(s, slot, true);
+    const struct blocking_look look = look_at(s, gs, true);
     struct buf unparked = buf_new(s->mem);
     chain_remove(changed, &key->changed);
     for (struct chain_link *at = key->queues.first; at != NULL; at = at->next) {
@@ -374,20 +374,20 @@ bool waiters_serve(struct server *s)
         if (supply > 0 || q->demand.takes) call_first(s, q, supply, &unparked);
     }
     for (size_t at = 0; at < unparked.len; at += sizeof(uint64_t))
-        lanes_freed(s, slot, load_u64le(unparked.at + at));
+        request_queues_freed(s, gs, load_u64le(unparked.at + at));
     buf_free(&unparked);
     return true;
 }
 
-bool waiters_may_pass(const struct server *s, const struct slot *slot,
+bool waiters_may_pass(const struct server *s, const struct group_state *gs,
                       const struct blocking *b)
 {
-    const struct queues *all = slot->route->queues;
+    const struct queues *all = gs->route->queues;
 
-    if (b->type == ITEM_STREAM || shard_is_site(slot->shard) ||
-        shard_is_acceptor(slot->shard))
+    if (b->type == ITEM_STREAM || shard_is_site(gs->shard) ||
+        shard_is_acceptor(gs->shard))
         return false;
-    const struct blocking_look look = look_at(s, slot, false);
+    const struct blocking_look look = look_at(s, gs, false);
     for (uint32_t i = 0; i < b->n_keys; i++) {
         const struct demand d = blocking_demand(b, i);
         if (all != NULL && all->keys.count > 0 && rank_of(all, &d, NULL) > 0)
@@ -400,7 +400,7 @@ bool waiters_may_pass(const struct server *s, const struct slot *slot,
 /* ---- a try ---- */
 
 struct attempt {
-    struct slot *slot;
+    struct group_state *gs;
     struct server_lease *lease;
     struct waiter *waiter; /* NULL: a newcomer */
     uint64_t ticket;
@@ -409,7 +409,7 @@ struct attempt {
     struct bytes *args; /* of the call */
     struct shard_request request;
     struct reply reply;
-    struct shard_gate *gate;
+    struct shard_reply_condition *condition;
 };
 
 enum turn {
@@ -421,12 +421,12 @@ enum turn {
 
 static enum turn turn_of(const struct server *s, const struct attempt *t, uint32_t *nth)
 {
-    const struct blocking_look look = look_at(s, t->slot, (t->flags & TRY_AGAIN) != 0);
+    const struct blocking_look look = look_at(s, t->gs, (t->flags & TRY_AGAIN) != 0);
     enum turn turn = TURN_EMPTY;
 
     *nth = 0;
     if ((t->call.command->flags & CF_WRITE) &&
-        shard_has_done(t->slot->shard, t->request.once))
+        shard_has_done(t->gs->shard, t->request.dedup))
         return TURN_NOW;
     for (; *nth < t->call.n_keys; ++*nth) {
         const struct demand d = blocking_demand(&t->call, *nth);
@@ -452,7 +452,8 @@ static enum shard_refusal take(struct server *s, struct attempt *t, uint32_t nth
 
     q.args = &args;
     q.n_args = &n_args;
-    const enum shard_refusal refusal = shard_run(t->slot->shard, &q, &t->reply, t->gate);
+    const enum shard_refusal refusal = shard_run(t->gs->shard, &q, &t->reply,
+                                                 t->condition);
     if (refusal == SHARD_TAKEN) waiter_free(s, t->waiter);
     return refusal;
 }
@@ -488,15 +489,15 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
 {
     struct buf *out = t->reply.out;
 
-    t->request.once.len = 0;
+    t->request.dedup.len = 0;
     enum shard_refusal refusal = take(s, t, 0);
     if (refusal != SHARD_TAKEN || out->at[0] == '-') return refusal;
     out->len = 0;
     t->waiter = NULL;
-    t->gate->wrote = false; /* nothing that could not be done twice */
+    t->condition->wrote = false; /* nothing that could not be done twice */
     if (t->call.command->flags & CF_WRITE) return stand(s, t, false);
 
-    const struct blocking_look look = look_at(s, t->slot, false);
+    const struct blocking_look look = look_at(s, t->gs, false);
     struct buf ids = buf_new(s->mem);
     if (s->config.mutant != MUTANT_waiter_unpinned)
         blocking_pin(&look, &t->call, t->args, &ids);
@@ -510,7 +511,7 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
 
 static enum shard_refusal try_command(struct server *s, struct attempt *t)
 {
-    const enum shard_refusal refusal = shard_may_run(t->slot->shard, &t->request);
+    const enum shard_refusal refusal = shard_may_run(t->gs->shard, &t->request);
     uint32_t nth;
 
     if (refusal != SHARD_TAKEN) return refusal;
@@ -529,7 +530,7 @@ static void compare_counts(struct server *s, struct attempt *t, const struct req
 {
     if (t->lease->by_ticket.count > n) {
         lease_free(s, t->lease);
-        t->lease = lease_renew(s, t->slot, r);
+        t->lease = lease_renew(s, t->gs, r);
     }
     put_result(s, t, TRY_SLEEP);
 }
@@ -547,31 +548,32 @@ static bool attempt_read(const struct server *s, const struct decoded *d,
     return blocking_read(&t->call, s->wall, s->mem);
 }
 
-enum shard_refusal run_block(struct server *s, struct slot *slot, struct request *r,
+enum shard_refusal run_block(struct server *s, struct group_state *gs, struct request *r,
                              struct forward f, struct shard_position position,
-                             struct answer *a, struct shard_gate *gate)
+                             struct pending_reply *a,
+                             struct shard_reply_condition *condition)
 {
-    struct attempt t = {.slot = slot, .reply = {&a->bytes, r->resp}, .gate = gate};
+    struct attempt t = {.gs = gs, .reply = {&a->bytes, r->resp}, .condition = condition};
     enum shard_refusal refusal = SHARD_TAKEN;
     struct decoded d;
 
     if (!decode(s, f, &d) || !attempt_read(s, &d, &t)) {
-        reply_error(&t.reply, outcome_row(OUTCOME_SYNTAX)->text);
-    } else if (shard_is_site(slot->shard) || shard_is_acceptor(slot->shard)) {
-        reply_error(&t.reply, outcome_row(OUTCOME_WAIT_MODE)->text);
+        reply_error(&t.reply, error_row(ERROR_SYNTAX)->text);
+    } else if (shard_is_site(gs->shard) || shard_is_acceptor(gs->shard)) {
+        reply_error(&t.reply, error_row(ERROR_WAIT_MODE)->text);
     } else if (d.n == 0) {
-        t.lease = lease_renew(s, slot, r);
+        t.lease = lease_renew(s, gs, r);
         compare_counts(s, &t, r, d.watches->change.v);
     } else {
         const struct bytes whole = {f.commands.at, cursor_left(&f.commands)};
         struct decoded command = d;
         command.n_watches = 0;
-        t.lease = lease_renew(s, slot, r);
+        t.lease = lease_renew(s, gs, r);
         t.request = shard_request_of(s, &command, r);
         t.request.position = position;
         t.request.lent = NULL;
-        t.request.once = f.once;
-        t.request.asked = f.once.len > 0 ? hash64_seed(whole, r->resp) : 0;
+        t.request.dedup = f.dedup;
+        t.request.asked = f.dedup.len > 0 ? hash64_seed(whole, r->resp) : 0;
         refusal = request_belongs_here(s, r->group, &command) ? try_command(s, &t)
                                                               : SHARD_CLOSED;
     }

@@ -40,11 +40,12 @@ struct waiters {          /* of a server */
 };
 
 /* A request of FORWARD_BLOCK, as those of request_run.h. */
-enum shard_refusal run_block(struct server *s, struct slot *slot, struct request *r,
+enum shard_refusal run_block(struct server *s, struct group_state *gs, struct request *r,
                              struct forward f, struct shard_position position,
-                             struct answer *a, struct shard_gate *gate);
+                             struct pending_reply *a,
+                             struct shard_reply_condition *condition);
 /* Whether a newcomer would take an element at once, without passing anybody (W1). */
-bool waiters_may_pass(const struct server *s, const struct slot *slot,
+bool waiters_may_pass(const struct server *s, const struct group_state *gs,
                       const struct blocking *b);
 /* To another server, or to this one. */
 void waiters_say(struct server *s, struct server_id to, struct group_id group,

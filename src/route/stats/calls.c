@@ -84,7 +84,7 @@ static void count_now(struct server *s, uint32_t command, uint32_t n)
     calls->now[command] += n;
 }
 
-void calls_turn_end(struct server *s)
+void calls_end_iteration(struct server *s)
 {
     struct calls *calls = &s->route->calls;
 
@@ -136,7 +136,7 @@ void calls_failed(struct server *s, const char *error, uint32_t n)
 }
 
 /* The reply written last, if it is an error; else nothing. */
-static struct bytes error_of(const struct answer *a)
+static struct bytes error_of(const struct pending_reply *a)
 {
     if (a->bytes.len <= a->mark || a->bytes.at[a->mark] != '-')
         return (struct bytes){NULL, 0};
@@ -144,7 +144,7 @@ static struct bytes error_of(const struct answer *a)
 }
 
 /* Refused before anything was done for it, as Redis counts that. */
-static bool is_rejected(const struct asker *c, const struct command *command,
+static bool is_rejected(const struct client_ctx *c, const struct command *command,
                         uint32_t n_args)
 {
     return !command_arity_ok(command, n_args) ||
@@ -175,7 +175,8 @@ static bool tells_slow(const struct server *s)
     return s->config.limits.slow_ns != UINT64_MAX && s->config.limits.slow_calls_max > 0;
 }
 
-static void tell(struct server *s, const struct asker *c, struct bytes words, uint64_t ns)
+static void tell(struct server *s, const struct client_ctx *c, struct bytes words,
+                 uint64_t ns)
 {
     latency_add(s, LATENCY_COMMAND, ns);
     if (tells_slow(s) && ns >= s->config.limits.slow_ns && words.len > 0)
@@ -183,8 +184,9 @@ static void tell(struct server *s, const struct asker *c, struct bytes words, ui
 }
 
 /* True: it was told. */
-static bool timed(struct server *s, const struct asker *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args, bool waits)
+static bool timed(struct server *s, const struct client_ctx *c,
+                  const struct command *command, const struct bytes *args,
+                  uint32_t n_args, bool waits)
 {
     if (LIKELY(!is_timed(s, command, n_args))) return false;
     const uint64_t ns = calls_clock(s).ns - s->route->calls.began.ns;
@@ -199,7 +201,7 @@ static bool timed(struct server *s, const struct asker *c, const struct command 
     return true;
 }
 
-static struct call_wait *wait_of(struct server *s, struct answer *a)
+static struct call_wait *wait_of(struct server *s, struct pending_reply *a)
 {
     struct calls *calls = &s->route->calls;
 
@@ -213,7 +215,7 @@ static struct call_wait *wait_of(struct server *s, struct answer *a)
         calls->free_waits = w->next;
         calls->n_free_waits--;
     }
-    w->filling = a->state == ANSWER_FILLING;
+    w->filling = a->state == PENDING_REPLY_FILLING;
     a->waits = w;
     return w;
 }
@@ -231,11 +233,11 @@ static void run_add(struct call_wait *w, struct instant began, uint32_t command)
     buf_put(&w->runs, &run, sizeof run);
 }
 
-void calls_note(struct server *s, struct asker *c, const struct bytes *args,
+void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args,
                 uint32_t n_args)
 {
     const struct command *command = c->last_command;
-    struct answer *a = c->last_answer;
+    struct pending_reply *a = c->last_answer;
 
     if (a != NULL) {
         const struct bytes error = error_of(a);
@@ -251,7 +253,7 @@ void calls_note(struct server *s, struct asker *c, const struct bytes *args,
         }
     }
     if (UNLIKELY(command == NULL)) return;
-    const bool waits = a != NULL && a->state != ANSWER_READY;
+    const bool waits = a != NULL && a->state != PENDING_REPLY_READY;
     const bool told = timed(s, c, command, args, n_args, waits);
     if (!waits) {
         count_now(s, command->id, 1);
@@ -265,12 +267,12 @@ void calls_note(struct server *s, struct asker *c, const struct bytes *args,
 
 /* ---- its answer ---- */
 
-void calls_restart(const struct server *s, struct answer *a)
+void calls_restart(const struct server *s, struct pending_reply *a)
 {
     if (a->waits != NULL) ((struct call_run *)(void *)a->waits->runs.at)->began = s->now;
 }
 
-void calls_forget(struct server *s, struct answer *a)
+void calls_forget(struct server *s, struct pending_reply *a)
 {
     struct calls *calls = &s->route->calls;
     struct call_wait *w = a->waits;
@@ -292,7 +294,7 @@ void calls_forget(struct server *s, struct answer *a)
 }
 
 /* Whether a call of this connection was told that came in the same turn and waited about as long. */
-static bool is_told(struct asker *c, struct instant began, uint64_t ns)
+static bool is_told(struct client_ctx *c, struct instant began, uint64_t ns)
 {
     if (c == NULL) return false;
     if (c->told_began.ns == began.ns && ns < 2 * c->told_ns) return true;
@@ -301,7 +303,7 @@ static bool is_told(struct asker *c, struct instant began, uint64_t ns)
     return false;
 }
 
-void calls_ended(struct server *s, struct answer *a)
+void calls_ended(struct server *s, struct pending_reply *a)
 {
     const struct call_wait *w = a->waits;
     const struct call_run *runs = (const struct call_run *)(const void *)w->runs.at;
@@ -324,8 +326,8 @@ void calls_ended(struct server *s, struct answer *a)
     }
     const uint64_t ns = s->now.ns - runs->began.ns;
     const bool told = ns >= s->config.limits.slow_ns &&
-                      is_told(a->asker, runs->began, ns);
-    tell(s, a->asker, told ? (struct bytes){NULL, 0} : buf_bytes(&w->words), ns);
+                      is_told(a->client_ctx, runs->began, ns);
+    tell(s, a->client_ctx, told ? (struct bytes){NULL, 0} : buf_bytes(&w->words), ns);
     calls_forget(s, a);
 }
 

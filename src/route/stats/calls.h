@@ -4,7 +4,7 @@
  *
  *     session_command() ──► calls_begin(): what may take long is timed by the clock
  *     it returned       ──► calls_note():  answered? then it lasts as long as this turn
- *     answer_ready()    ──► calls_ended(): what had to wait, for the log or another server
+ *     pending_reply_ready()    ──► calls_ended(): what had to wait, for the log or another server
  *
  * A call lasts from the turn in which it was read to its answer, so its time includes all
  * waiting, and is what the client waited for, too.  A call is counted by the server that the
@@ -27,8 +27,8 @@
 #include "data/command.h"
 
 struct server;
-struct asker;
-struct answer;
+struct client_ctx;
+struct pending_reply;
 
 enum {
     CALL_STEPS = 4,                 /* buckets from a power of two to the next */
@@ -81,16 +81,16 @@ struct instant calls_clock(const struct server *s); /* now, within the turn */
 
 /* Around the work of each command of a client. */
 void calls_begin(struct server *s, const struct command *command, uint32_t n_args);
-void calls_note(struct server *s, struct asker *c, const struct bytes *args,
+void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args,
                 uint32_t n_args);
 /* Its command has blocked until now, as its client asked: that time does not count. */
-void calls_restart(const struct server *s, struct answer *a);
+void calls_restart(const struct server *s, struct pending_reply *a);
 /* An answer with `waits` is ready, or never will be: who else frees it. */
-void calls_ended(struct server *s, struct answer *a);
-void calls_forget(struct server *s, struct answer *a);
+void calls_ended(struct server *s, struct pending_reply *a);
+void calls_forget(struct server *s, struct pending_reply *a);
 /* Replies that were written are errors instead; or one that no command asked for. */
 void calls_failed(struct server *s, const char *error, uint32_t n);
-void calls_turn_end(struct server *s);
+void calls_end_iteration(struct server *s);
 void calls_sweep(struct server *s);        /* now and then: rates, the most memory */
 void calls_reset(struct server *s);        /* CONFIG RESETSTAT */
 uint64_t calls_bucket_end_us(uint32_t at); /* the least time above a bucket */
@@ -112,7 +112,7 @@ bool calls_rates(const struct server *s,
 void slowlog_words(struct buf *out, const struct command *command,
                    const struct bytes *args, uint32_t n_args);
 /* `c` may be NULL: it has gone. */
-void slowlog_add(struct server *s, const struct asker *c, struct bytes words,
+void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words,
                  uint64_t ns);
 void slowlog_command(struct server *s, const struct command *command,
                      const struct bytes *args, uint32_t n_args, struct reply *r);

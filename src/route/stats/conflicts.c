@@ -155,7 +155,7 @@ static bool step(struct server *s, struct task *t)
     char text[I64_TEXT_MAX];
 
     if (t->n_calls > 0) {
-        if (t->last.outcome != OUTCOME_NONE) return task_fail(t, t->last.outcome);
+        if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
         if (!take(c, t->last.bytes)) return task_pass(t); /* an error */
         c->at++;
     }
@@ -178,7 +178,7 @@ static bool step(struct server *s, struct task *t)
 }
 
 /* False: it is answered with an error. */
-static bool read_args(struct server *s, struct asker *a, const struct bytes *args,
+static bool read_args(struct server *s, struct client_ctx *a, const struct bytes *args,
                       uint32_t n_args, const struct meta_keyspace **only, int64_t *count)
 {
     uint32_t i = 1;
@@ -188,25 +188,25 @@ static bool read_args(struct server *s, struct asker *a, const struct bytes *arg
     if (n_args % 2 == 0) {
         *only = meta_keyspace_named(&s->meta, args[i++]);
         if (*only == NULL) {
-            asker_outcome(s, a, OUTCOME_NOKEYSPACE);
+            client_ctx_error_code(s, a, ERROR_NOKEYSPACE);
             return false;
         }
         if ((*only)->policy.mode != MODE_MULTI) {
-            asker_outcome(s, a, OUTCOME_MODE);
+            client_ctx_error_code(s, a, ERROR_MODE);
             return false;
         }
     }
     if (i == n_args) return true;
     if (i + 2 != n_args || !bytes_equal_nocase(args[i], "count")) {
-        asker_outcome(s, a, OUTCOME_SYNTAX);
+        client_ctx_error_code(s, a, ERROR_SYNTAX);
         return false;
     }
     if (parse_i64(args[i + 1], count) && *count > 0 && *count <= COUNT_MAX) return true;
-    asker_error(s, a, "ERR COUNT is a number from 1 to 1000");
+    client_ctx_error(s, a, "ERR COUNT is a number from 1 to 1000");
     return false;
 }
 
-void conflicts_begin(struct server *s, struct asker *a, const struct bytes *args,
+void conflicts_begin(struct server *s, struct client_ctx *a, const struct bytes *args,
                      uint32_t n_args)
 {
     static const struct task_kind conflicts = {

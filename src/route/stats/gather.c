@@ -246,7 +246,7 @@ static void gather_end(struct server *s, struct task *t)
     gather_close(s, ((struct gather_task *)(void *)t)->gather);
 }
 
-void gather_ask(struct server *s, struct asker *c, enum report_kind ask,
+void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
                 uint32_t keyspace, gather_reply_fn *reply)
 {
     static const struct task_kind kind = {

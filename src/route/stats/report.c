@@ -37,11 +37,11 @@ static bool is_of(const struct meta_shard *shard, uint32_t keyspace)
 }
 
 /* With a replica here that is to stay. */
-static struct slot *slot_kept(const struct server *s, struct group_id group)
+static struct group_state *group_state_kept(const struct server *s, struct group_id group)
 {
-    struct slot *slot = server_slot_find(s, group);
+    struct group_state *gs = server_group_state_find(s, group);
 
-    return slot_replica(slot) == NULL ? NULL : slot;
+    return group_state_replica(gs) == NULL ? NULL : gs;
 }
 
 /* How many replicas of a keyspace are here. */
@@ -51,7 +51,7 @@ static uint32_t count_here(const struct server *s, uint32_t keyspace)
 
     for (uint32_t i = 0; i < s->meta.n_shards; i++)
         n += is_of(s->meta.shards[i], keyspace) &&
-             slot_kept(s, s->meta.shards[i]->group) != NULL;
+             group_state_kept(s, s->meta.shards[i]->group) != NULL;
     return n < REPORT_ROWS_MAX ? n : REPORT_ROWS_MAX;
 }
 
@@ -70,7 +70,7 @@ static enum report_role role_of(const struct raft_info *info, struct server_id s
 
 /* Why a write would be refused here: a leader's word on it is what others judge by.  Followers that
  * can't log what they are sent say so, too. */
-static const char *refusal_here(const struct server *s, const struct slot *slot)
+static const char *refusal_here(const struct server *s, const struct group_state *gs)
 {
     static const struct bytes set[] = {{(const uint8_t *)"SET", 3},
                                        {(const uint8_t *)"k", 1},
@@ -85,43 +85,44 @@ static const char *refusal_here(const struct server *s, const struct slot *slot)
         .log_behind = !wal_room(s->wal),
         .clock_off = clocks_off(s, s->identity.server),
     };
-    const enum shard_refusal refusal = shard_may_write(slot->shard, &write);
+    const enum shard_refusal refusal = shard_may_write(gs->shard, &write);
 
     if (refusal == SHARD_DAMAGED && s->meta.n_servers > 1) return NULL;
-    if (refusal == SHARD_NOT_READY && shard_is_site(slot->shard))
+    if (refusal == SHARD_NOT_READY && shard_is_site(gs->shard))
         return "it has begun just now, and is not ready yet";
     return refusal_text(refusal == SHARD_NOT_LEADER && s->wal_full ? SHARD_NO_ROOM
                                                                    : refusal);
 }
 
-static struct report_row replica_here(const struct server *s, const struct slot *slot)
+static struct report_row replica_here(const struct server *s,
+                                      const struct group_state *gs)
 {
-    const char *refusal = refusal_here(s, slot), *trouble = shard_trouble(slot->shard);
-    const struct raft_info info = shard_status(slot->shard);
-    const bool is_site = shard_is_site(slot->shard);
-    if (trouble == NULL && info.role == RAFT_LEADER && !is_site &&
+    const char *refusal = refusal_here(s, gs), *problem = shard_problem(gs->shard);
+    const struct raft_info info = shard_status(gs->shard);
+    const bool is_site = shard_is_site(gs->shard);
+    if (problem == NULL && info.role == RAFT_LEADER && !is_site &&
         clocks_off(s, s->identity.server))
-        trouble = "it leads with a clock that is off, for want of another";
+        problem = "it leads with a clock that is off, for want of another";
     return (struct report_row){
-        .group = slot->group,
-        .role = shard_is_acceptor(slot->shard) ? REPORT_ACCEPTOR
-                : is_site                      ? REPORT_SITE
-                                               : role_of(&info, s->identity.server),
+        .group = gs->group,
+        .role = shard_is_acceptor(gs->shard) ? REPORT_ACCEPTOR
+                : is_site                    ? REPORT_SITE
+                                             : role_of(&info, s->identity.server),
         .leader = info.leader,
         .term = info.term,
-        .applied = shard_applied(slot->shard),
+        .applied = shard_applied(gs->shard),
         .commit = info.commit,
-        .keys = store_count(shard_store(slot->shard)),
-        .trouble = bytes_of_str(refusal != NULL   ? refusal
-                                : trouble != NULL ? trouble
+        .keys = store_count(shard_store(gs->shard)),
+        .problem = bytes_of_str(refusal != NULL   ? refusal
+                                : problem != NULL ? problem
                                                   : ""),
     };
 }
 
-static void put_site(const struct server *s, const struct slot *slot, uint64_t count_most,
-                     struct buf *out)
+static void put_site(const struct server *s, const struct group_state *gs,
+                     uint64_t count_most, struct buf *out)
 {
-    const struct shard_site_info info = shard_site_info(slot->shard, s->wall, count_most);
+    const struct shard_site_info info = shard_site_info(gs->shard, s->wall, count_most);
     struct causal_site other;
 
     report_put_site(out, &(struct report_site){
@@ -131,7 +132,7 @@ static void put_site(const struct server *s, const struct slot *slot, uint64_t c
                              .conflicts = info.conflicts,
                              .conflicts_lately = info.conflicts_lately,
                          });
-    for (uint32_t i = 0; shard_site(slot->shard, i, s->now, s->wall, &other); i++)
+    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
         report_put_send(
             out, &(struct report_send){
                      .to = other.id,
@@ -141,27 +142,28 @@ static void put_site(const struct server *s, const struct slot *slot, uint64_t c
                  });
 }
 
-struct report_acceptor report_agreement(const struct server *s, const struct slot *slot)
+struct report_acceptor report_agreement(const struct server *s,
+                                        const struct group_state *gs)
 {
-    const struct paxos_info info = shard_agreement(slot->shard, s->now);
+    const struct paxos_info info = shard_agreement(gs->shard, s->now);
 
     return (struct report_acceptor){
         .owned = info.owned,
         .taken = info.counts.taken,
-        .duels = info.counts.duels,
-        .duels_lately = info.duels_lately,
+        .ballot_conflicts = info.counts.ballot_conflicts,
+        .ballot_conflicts_recent = info.ballot_conflicts_recent,
         .writes = info.counts.writes,
         .trips = info.counts.trips,
         .reads = info.counts.reads,
         .again = info.counts.again,
-        .waits = info.waits + lanes_waiting(slot),
+        .waits = info.waits + request_queues_waiting(gs),
     };
 }
 
 static void put_acceptor(const struct server *s, const struct meta_shard *shard,
-                         const struct slot *slot, struct buf *out)
+                         const struct group_state *gs, struct buf *out)
 {
-    const struct report_acceptor a = report_agreement(s, slot);
+    const struct report_acceptor a = report_agreement(s, gs);
 
     report_put_acceptor(out, &a);
     for (uint32_t i = 0; i < shard->n_voters; i++)
@@ -179,15 +181,15 @@ uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row 
     *rows = cap == 0 ? NULL : mem_alloc(s->mem, cap * sizeof **rows);
     for (uint32_t i = 0; i < s->meta.n_shards && n < cap; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
-        const struct slot *slot = slot_kept(s, shard->group);
-        if (slot == NULL || !is_of(shard, keyspace)) continue;
+        const struct group_state *gs = group_state_kept(s, shard->group);
+        if (gs == NULL || !is_of(shard, keyspace)) continue;
         struct report_row *row = &(*rows)[n++];
         const size_t at = more->len;
-        *row = replica_here(s, slot);
+        *row = replica_here(s, gs);
         if (row->role == REPORT_SITE)
-            put_site(s, slot, TO_FORGET_COUNTED / cap, more);
+            put_site(s, gs, TO_FORGET_COUNTED / cap, more);
         else if (row->role == REPORT_ACCEPTOR)
-            put_acceptor(s, shard, slot, more);
+            put_acceptor(s, shard, gs, more);
         row->more.len = more->len - at;
     }
     check(n == cap);
@@ -206,10 +208,10 @@ void report_rows_free(struct server *s, struct report_row *rows, uint32_t n)
 
 /* ---- digests ---- */
 
-static void digest_want(struct server *s, struct slot *slot)
+static void digest_want(struct server *s, struct group_state *gs)
 {
-    shard_want_digest(slot->shard);
-    slot_touch(s, slot);
+    shard_want_digest(gs->shard);
+    group_state_touch(s, gs);
 }
 
 struct digests *digests_begin(struct server *s, uint32_t keyspace)
@@ -222,11 +224,11 @@ struct digests *digests_begin(struct server *s, uint32_t keyspace)
     if (d->cap > 0) d->all = mem_zero(s->mem, d->cap * sizeof *d->all);
     for (uint32_t i = 0; i < s->meta.n_shards && d->n < d->cap; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
-        struct slot *slot = slot_kept(s, shard->group);
-        if (slot == NULL || !is_of(shard, keyspace)) continue;
+        struct group_state *gs = group_state_kept(s, shard->group);
+        if (gs == NULL || !is_of(shard, keyspace)) continue;
         d->all[d->n++] = (struct digest_one){.group = shard->group,
-                                             .wanted = shard_applied(slot->shard)};
-        digest_want(s, slot);
+                                             .wanted = shard_applied(gs->shard)};
+        digest_want(s, gs);
     }
     return d;
 }
@@ -234,15 +236,15 @@ struct digests *digests_begin(struct server *s, uint32_t keyspace)
 /* True: it is there, or will never be. */
 static bool digest_look(struct server *s, struct digest_one *one)
 {
-    struct slot *slot = slot_kept(s, one->group);
+    struct group_state *gs = group_state_kept(s, one->group);
     struct digest d;
 
-    if (one->known || slot == NULL) return true;
-    if (!shard_digest(slot->shard, &d)) return false;
+    if (one->known || gs == NULL) return true;
+    if (!shard_digest(gs->shard, &d)) return false;
     one->known = d.index.v >= one->wanted.v;
     one->row = (struct report_row){
         .group = one->group, .applied = {d.position}, .digest = d.hash, .keys = d.keys};
-    if (!one->known) digest_want(s, slot); /* an older one, asked for by another */
+    if (!one->known) digest_want(s, gs); /* an older one, asked for by another */
     return one->known;
 }
 
@@ -350,7 +352,7 @@ bool report_message(struct server *s, const struct heard *heard)
     return false;
 }
 
-void reports_turn(struct server *s)
+void reports_on_iteration(struct server *s)
 {
     struct digests **at = &s->route->digests;
 

@@ -39,9 +39,10 @@ void digests_free(struct server *s, struct digests *d);
 uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
                          struct buf *more);
 /* Of a slot with an acceptor; without those that it reaches. */
-struct report_acceptor report_agreement(const struct server *s, const struct slot *slot);
+struct report_acceptor report_agreement(const struct server *s,
+                                        const struct group_state *gs);
 void report_rows_free(struct server *s, struct report_row *rows, uint32_t n);
-void reports_turn(struct server *s); /* digests that other servers wait for */
+void reports_on_iteration(struct server *s); /* digests that other servers wait for */
 void reports_free(struct server *s);
 heard_fn report_message;
 
@@ -87,10 +88,10 @@ struct gather {
 };
 
 /* Answered, with the rows of one that begins no sooner than now. */
-void gather_ask(struct server *s, struct asker *c, enum report_kind ask,
+void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
                 uint32_t keyspace, gather_reply_fn *reply);
 /* "... [keyspace]": of the replicas of one keyspace, or of all. */
-void admin_ask_replicas(struct server *s, struct asker *c, const struct bytes *args,
+void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                         uint32_t n_args, gather_reply_fn *reply);
 /* For this server itself: begun at once, to be looked at when it has ended, and closed. */
 struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace);

@@ -65,7 +65,8 @@ static void drop_oldest(struct server *s)
     mem_free(s->mem, slow, sizeof *slow + slow->words_len);
 }
 
-void slowlog_add(struct server *s, const struct asker *c, struct bytes words, uint64_t ns)
+void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words,
+                 uint64_t ns)
 {
     struct calls *calls = &s->route->calls;
     struct slow_call *slow = mem_zero(s->mem, sizeof *slow + words.len);
@@ -134,7 +135,7 @@ static void get(struct server *s, const struct bytes *args, uint32_t n_args,
     int64_t most = TOLD_MAX;
 
     if (n_args > 3) {
-        reply_error(r, outcome_row(OUTCOME_SYNTAX)->text);
+        reply_error(r, error_row(ERROR_SYNTAX)->text);
         return;
     }
     if (n_args == 3 && (!parse_i64(args[2], &most) || most < -1)) {

@@ -313,12 +313,13 @@ static enum causal_at entry_at(void *ctx, struct log_index index,
 /* A change that WATCH found is known again only by the site that told it, in the same life. */
 struct log_index site_change(const struct shard *s, struct log_index change)
 {
-    enum { INDEX_BITS = 44, LIFE_BITS = 18 };
-    const uint64_t life = s->config.causal.start & ((UINT64_C(1) << LIFE_BITS) - 1);
+    enum { INDEX_BITS = 44, INCARNATION_BITS = 18 };
+    const uint64_t incarnation = s->config.causal.start &
+                                 ((UINT64_C(1) << INCARNATION_BITS) - 1);
 
     /* The bit above tells it from the end of an error, and from SHARD_CHANGE_ABSENT. */
-    return (struct log_index){UINT64_C(1) << (INDEX_BITS + LIFE_BITS) |
-                              life << INDEX_BITS | change.v};
+    return (struct log_index){UINT64_C(1) << (INDEX_BITS + INCARNATION_BITS) |
+                              incarnation << INDEX_BITS | change.v};
 }
 
 /* A log is of one site; what a client has been told others can tell by a dot.  Its writer stands for
@@ -335,7 +336,7 @@ struct shard_position site_position(const struct shard *s)
 /* An entry of nothing stands for all that was seen since the last one, which may not be durable yet. */
 struct shard_position shard_session(struct shard *s)
 {
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
     if (s->site == NULL || !site_may_log(s)) return (struct shard_position){0};
     evaluation_begin(s, s->wall);
@@ -344,7 +345,7 @@ struct shard_position shard_session(struct shard *s)
     if (s->site->stamp.n_grew > 0 || dot.n == 0) {
         site_put_stamp(s);
         dot = s->site->stamp.dot;
-        evaluation_end(s, READ_ANY, &gate);
+        evaluation_end(s, READ_ANY, &condition);
     }
     return (struct shard_position){{dot.n}, {dot.writer}, true};
 }
@@ -386,31 +387,32 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
 
     if (!store_due(s->store, (struct wall){before_ms}, steps, &key)) return false;
     const bool was_key = site_load(s, key, &item);
-    if (meta_is_bundle(item.meta)) return false;
+    if (meta_is_crdt_collection(item.meta)) return false;
     if (item.change.v > seen.v) return false; /* the next `settled` speaks of it */
     cell_forget(&s->site->cell, before_ms);
     site_store(s, key, was_key, &out);
     if (out.kind == EFFECT_PUT && out.deadline_ms == item.deadline_ms) return false;
     if (out.kind == EFFECT_CLEAR && was_key) out.flags |= EFFECT_EXPIRED;
-    if (out.kind == EFFECT_CLEAR && was_key) news_site_expired(s, out.key);
+    if (out.kind == EFFECT_CLEAR && was_key) notifications_site_expired(s, out.key);
     shard_emit(s, &out);
     return true;
 }
 
 /* The next key that is due, if it is a bundle.  That takes an entry of its own, which may travel. */
-static bool forget_bundle(struct shard *s, struct wall now, struct settled settled,
-                          uint32_t *steps)
+static bool forget_crdt_collection(struct shard *s, struct wall now,
+                                   struct settled settled, uint32_t *steps)
 {
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
     struct bytes key;
     struct item item;
 
     if (!site_may_log(s) || !s->site->ready) return false;
     if (!store_due(s->store, (struct wall){settled.time_ms}, steps, &key)) return false;
-    if (!store_find(s->store, key, &item) || !meta_is_bundle(item.meta)) return false;
+    if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta))
+        return false;
     evaluation_begin(s, now);
-    const bool any = site_bundle_forget(s, key, settled);
-    evaluation_end(s, READ_ANY, &gate);
+    const bool any = site_collection_forget(s, key, settled);
+    evaluation_end(s, READ_ANY, &condition);
     return any;
 }
 
@@ -418,7 +420,7 @@ bool site_expire(struct shard *s, struct wall now)
 {
     struct settled settled = causal_settled(s->site->causal);
     uint32_t steps = FORGET_STEPS, n = 0;
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
     site_extend_queued(s);
     if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s)))
@@ -432,9 +434,9 @@ bool site_expire(struct shard *s, struct wall now)
         while (n < FORGET_PER_ENTRY &&
                forget_next(s, settled.time_ms, settled.index, &steps))
             n++;
-        if (first) once_sweep(s);
-        evaluation_end(s, READ_ANY, &gate);
-        if (!forget_bundle(s, now, settled, &steps)) break;
+        if (first) dedup_sweep(s);
+        evaluation_end(s, READ_ANY, &condition);
+        if (!forget_crdt_collection(s, now, settled, &steps)) break;
     }
     return n >= FORGET_PER_ENTRY || steps == 0;
 }
@@ -506,7 +508,7 @@ static struct instant sooner(struct instant a, struct instant b)
     return b.ns != 0 && (a.ns == 0 || b.ns < a.ns) ? b : a;
 }
 
-void site_turn(struct shard *s, struct shard_out *out)
+void site_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct site *site = s->site;
     struct causal_out c;
@@ -522,9 +524,9 @@ void site_turn(struct shard *s, struct shard_out *out)
         if (s->wall.ms == 0) out->wake = sooner(out->wake, later);
         return;
     }
-    site_state_turn(s, out);
+    site_state_on_iteration(s, out);
     const bool forgets = store_next_deadline(s->store, &due) && due.ms <= s->wall.ms;
-    causal_turn_end(site->causal, s->now, s->wall, forgets, &c);
+    causal_end_iteration(site->causal, s->now, s->wall, forgets, &c);
     give_letters(s, &c, out);
     out->progressed = out->progressed || c.progressed;
     out->early = c.early;

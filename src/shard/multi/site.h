@@ -149,13 +149,13 @@ int64_t site_due_ms(const struct site *site, bool alone); /* of that item */
 
 /* ---- site_collection.c: the same for keys with elements ---- */
 
-bool site_is_of_bundle(const struct effect *e); /* whatever its key has */
+bool site_is_collection_key(const struct effect *e); /* whatever its key has */
 /* Of the collection that clients see of a stored item; else ITEM_STRING. */
 enum item_type site_shown_type(const struct shard *s, struct item item);
 /* An effect of a command, on the key whose stored item this is.  False: it is of the string, and the key is no bundle
  * any more: the effect is still to be carried out. */
-MUST_USE bool site_bundle_emit(struct shard *s, const struct effect *e,
-                               const struct item *item);
+MUST_USE bool site_collection_emit(struct shard *s, const struct effect *e,
+                                   const struct item *item);
 /* Beside the type in the meta of such an effect: struct write's `only_seen`. */
 enum { SITE_ONLY_SEEN = 0x80 };
 /* Likewise, from level 4: this REMOVE stands for a DEADLINE of the element, since that effect has
@@ -165,35 +165,40 @@ enum { SITE_EXPIRY = 0x40 };
 struct cell_name site_cell_name(const struct effect *e, struct write *w);
 /* An effect of an entry with a stamp, and its write.  The outcome is staged.  With `records`,
  * conflicts are recorded. */
-MUST_USE bool site_bundle_takes(const struct effect *e, struct write w, bool lww);
-void site_bundle_join(struct shard *s, struct log_index index, const struct effect *e,
-                      struct write w, bool records);
+MUST_USE bool site_collection_takes(const struct effect *e, struct write w, bool lww);
+void site_collection_join(struct shard *s, struct log_index index, const struct effect *e,
+                          struct write w, bool records);
 /* Records a conflict if the key has several types. */
-void site_check_types(struct shard *s, struct store_bundle *sb);
+void site_check_types(struct shard *s, struct store_crdt_collection *sb);
 /* Into site->cell or site->element. */
-struct cell *site_bundle_load(struct site *site, struct bundle *b, struct cell_name name);
+struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
+                                  struct cell_name name);
 /* Removals that no client has asked for: of an element, and of so many of a collection that is over. */
-void site_bundle_sweep(struct shard *s, struct store_bundle *sb, struct cell_name name);
-void site_bundle_sweep_type(struct shard *s, struct store_bundle *sb, enum item_type type,
-                            uint64_t most);
+void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb,
+                           struct cell_name name);
+void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *sb,
+                                enum item_type type, uint64_t most);
 
 /* Restores (EFFECT_DEADLINE) or removes (EFFECT_REMOVE) the hidden parts of an element. */
-void site_bundle_write_hidden(struct shard *s, struct store_bundle *sb,
-                              const struct bundle_hidden *x, enum effect_kind kind);
+void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
+                                  const struct crdt_collection_hidden *x,
+                                  enum effect_kind kind);
 
 /* ---- site_expiry.c: elements that are hidden because their collection expired ---- */
 
 /* Restores at most `most` elements that a concurrent TTL covers, and returns their number. */
-uint32_t site_restore(struct shard *s, struct store_bundle *sb, uint32_t most);
+uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_t most);
 /* Queues the key for site_restore_queued() if it has hidden elements of this type. */
-void site_restore_later(struct shard *s, struct store_bundle *sb, enum item_type type);
+void site_restore_later(struct shard *s, struct store_crdt_collection *sb,
+                        enum item_type type);
 /* Restores the elements of some queued keys, in entries of their own.  Returns true if more are
  * queued. */
 bool site_restore_queued(struct shard *s);
 /* Removes the hidden elements of a key that a client deletes or overwrites. */
-void site_discard_hidden(struct shard *s, struct store_bundle *sb);
+void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb);
 /* Restores or removes hidden parts of a settled cell.  Returns false if the cell has none. */
-bool site_resolve_hidden(struct shard *s, struct store_bundle *sb, struct cell_name name);
+bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
+                         struct cell_name name);
 
 /* ---- site_intent.c: the options of writes at feature level 4 ---- */
 
@@ -243,12 +248,12 @@ void site_extensions_free(struct shard *s);
 /* ---- site_tombstones.c: what is due in such keys ---- */
 
 /* Some of what is due in a bundle, into an entry that has nothing else.  False: nothing is. */
-bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settled);
-void site_bundle_forget_again(struct shard *s, struct log_index index,
-                              const struct effect *e); /* at a start */
+bool site_collection_forget(struct shard *s, struct bytes key, struct settled settled);
+void site_collection_forget_again(struct shard *s, struct log_index index,
+                                  const struct effect *e); /* at a start */
 
 /* ---- site_admit.c: of struct view_many ---- */
-enum outcome site_admit(void *ctx, const struct command_call *call);
+enum error_code site_admit(void *ctx, const struct command_call *call);
 
 /* ---- site_write.c ---- */
 /* Returns the write that an effect stands for.  In a bundle, site_cell_name() completes it. */
@@ -288,7 +293,7 @@ struct cells *site_cells(struct shard *s, const struct store_base *base);
 bool site_is_state(struct bytes body);
 bool site_state_hear(struct shard *s, struct server_id from, struct bytes body);
 void site_state_want(struct shard *s, struct server_id from);
-void site_state_turn(struct shard *s, struct shard_out *out);
+void site_state_on_iteration(struct shard *s, struct shard_out *out);
 void site_state_job_done(struct shard *s, int error);
 struct instant site_state_wake(const struct shard *s);
 void site_state_free(struct shard *s);

@@ -54,17 +54,18 @@ static enum use use_of(const struct command *c)
 /* A collection that another type hides does not count: no command could make it smaller. */
 static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
 {
-    struct store_bundle sb;
+    struct store_crdt_collection sb;
     struct item item;
     uint64_t n = 0;
 
-    if (!store_find(s->store, key, &item) || !meta_is_bundle(item.meta)) return false;
+    if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta))
+        return false;
     const enum item_type shown = site_shown_type(s, item);
-    store_bundle_read(&sb, s->store, &item);
-    for (enum item_type type = ITEM_HASH; bundle_has_type(type); type++)
+    store_crdt_collection_read(&sb, s->store, &item);
+    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
         if (shown == ITEM_STRING || (type == shown && use == USE_WHOLE))
-            n += bundle_count(&sb.bundle, type);
-    bundle_close(&sb.bundle);
+            n += crdt_collection_count(&sb.crdt, type);
+    crdt_collection_close(&sb.crdt);
     return n > MANY_REMOVED_MAX;
 }
 
@@ -93,19 +94,19 @@ static void begin_intent(struct site_intent *intent, enum command_id id, enum us
     intent->pushes_left = id == COMMAND_LPUSH;
 }
 
-enum outcome site_admit(void *ctx, const struct command_call *call)
+enum error_code site_admit(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
     enum use use = use_of(call->command);
     uint32_t at = 0;
 
-    if (use == USE_REFUSED) return OUTCOME_MANY_REFUSED;
+    if (use == USE_REFUSED) return ERROR_MANY_REFUSED;
     begin_intent(&s->site->intent, call->command->id, use);
     for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)
-        if (call->args[i].len > BUNDLE_ELEMENT_MAX) return OUTCOME_MANY_VALUE;
-    if (use == USE_NO_KEY || !store_may_have_pages(s->store)) return OUTCOME_NONE;
+        if (call->args[i].len > CRDT_COLLECTION_ELEMENT_MAX) return ERROR_MANY_VALUE;
+    if (use == USE_NO_KEY || !store_may_have_pages(s->store)) return ERROR_NONE;
     if (restores_more(call)) use = USE_ELEMENTS;
     while ((at = command_next_key(call->command, at, call->args, call->n_args)) != 0)
-        if (removes_too_much(s, call->args[at], use)) return OUTCOME_MANY_LARGE;
-    return OUTCOME_NONE;
+        if (removes_too_much(s, call->args[at], use)) return ERROR_MANY_LARGE;
+    return ERROR_NONE;
 }

@@ -24,7 +24,7 @@ static void decode(struct shard *s, struct bytes key, struct item *item)
     site->has_found = false;
     if (item->meta.len == 0) site_read(s, key, &item->value);
     struct cell_bytes bytes = {item->meta, item->value};
-    if (UNLIKELY(meta_is_bundle(item->meta)))
+    if (UNLIKELY(meta_is_crdt_collection(item->meta)))
         (void)store_cell(s->store, key, CELL_STRING, &site->whole, &bytes);
     check(
         cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), &site->cell));
@@ -95,7 +95,8 @@ static void show_packed(struct shard *s, struct bytes key, struct item *item)
     struct site *site = s->site;
     struct shown shown;
 
-    if (meta_is_bundle(item->meta) && bundle_show(item, site->now.ms)) return;
+    if (meta_is_crdt_collection(item->meta) && crdt_collection_show(item, site->now.ms))
+        return;
     decode(s, key, item);
     if (!cell_shown(&site->cell, site->now.ms, &shown)) {
         item->deadline_ms = 1; /* long ago */
@@ -113,7 +114,7 @@ static void show_packed(struct shard *s, struct bytes key, struct item *item)
 
 void site_show(struct shard *s, struct bytes key, struct item *item)
 {
-    if (UNLIKELY(item->meta.len == 0 || meta_is_bundle(item->meta)))
+    if (UNLIKELY(item->meta.len == 0 || meta_is_crdt_collection(item->meta)))
         show_packed(s, key, item);
     item->meta = (struct bytes){NULL, 0};
 }

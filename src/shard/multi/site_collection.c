@@ -16,7 +16,7 @@
 
 /* ---- one write ---- */
 
-bool site_is_of_bundle(const struct effect *e)
+bool site_is_collection_key(const struct effect *e)
 {
     return e->field.len > 0 || e->kind == EFFECT_REMOVE || e->type == ITEM_MARK;
 }
@@ -28,7 +28,7 @@ static size_t meta_head_bytes(uint8_t type)
 
 struct cell_name site_cell_name(const struct effect *e, struct write *w)
 {
-    if (!site_is_of_bundle(e)) return CELL_STRING;
+    if (!site_is_collection_key(e)) return CELL_STRING;
     const uint8_t type = e->meta.at[0];
     w->seen = (struct bytes){e->meta.at + meta_head_bytes(type),
                              e->meta.len - meta_head_bytes(type)};
@@ -40,39 +40,41 @@ struct cell_name site_cell_name(const struct effect *e, struct write *w)
     return (struct cell_name){type & ~(SITE_ONLY_SEEN | SITE_EXPIRY), e->field};
 }
 
-bool site_bundle_takes(const struct effect *e, struct write w, bool lww)
+bool site_collection_takes(const struct effect *e, struct write w, bool lww)
 {
     if (e->meta.len == 0 || e->meta.len < meta_head_bytes(e->meta.at[0])) return false;
     if ((e->meta.at[0] & SITE_EXPIRY) != 0 && e->kind != EFFECT_REMOVE) return false;
     const struct cell_name name = site_cell_name(e, &w);
-    return bundle_takes_write(name, &w, lww);
+    return crdt_collection_takes_write(name, &w, lww);
 }
 
-struct cell *site_bundle_load(struct site *site, struct bundle *b, struct cell_name name)
+struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
+                                  struct cell_name name)
 {
     struct cell *c = name.type == ITEM_STRING ? &site->cell : &site->element;
     struct cell_bytes bytes;
 
     site->has_found = false;
     c->reg.lww = cell_name_is_lww(name, site->lww);
-    (void)bundle_get(b, name, &site->packed, &bytes);
+    (void)crdt_collection_get(b, name, &site->packed, &bytes);
     check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), c));
     return c;
 }
 
 /* The names of the types stand for values. */
-void site_check_types(struct shard *s, struct store_bundle *sb)
+void site_check_types(struct shard *s, struct store_crdt_collection *sb)
 {
-    struct bundle *b = &sb->bundle;
+    struct crdt_collection *b = &sb->crdt;
     struct reg types = reg_new(s->config.mem, false);
 
     for (enum item_type type = ITEM_STRING; type <= ITEM_LIST; type++) {
-        const bool has = bundle_has_type(type) && bundle_count(b, type) > 0;
+        const bool has = crdt_collection_has_type(type) &&
+                         crdt_collection_count(b, type) > 0;
         if (!has && (type != ITEM_STRING || b->string != STRING_VALUE)) continue;
         const struct reg *r =
-            &site_bundle_load(s->site, b, (struct cell_name){.type = type})->reg;
+            &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
         const struct version v = {.dot = {r->n > 0 ? r->at[0].dot.writer : 0, type},
-                                  .time = has ? bundle_tree(b, type)->begun : -1,
+                                  .time = has ? crdt_collection_tree(b, type)->begun : -1,
                                   .value = bytes_of_str(eval_type_name(type))};
         reg_put(&types, &v, NULL, 0);
     }
@@ -80,34 +82,34 @@ void site_check_types(struct shard *s, struct store_bundle *sb)
     reg_free(&types);
 }
 
-void site_bundle_join(struct shard *s, struct log_index index, const struct effect *e,
-                      struct write w, bool records)
+void site_collection_join(struct shard *s, struct log_index index, const struct effect *e,
+                          struct write w, bool records)
 {
     const struct cell_name name = site_cell_name(e, &w);
-    struct store_bundle sb;
+    struct store_crdt_collection sb;
     struct clash clash;
 
-    store_bundle_open(&sb, s->store, e->key, index, s->site->now);
-    struct cell *c = site_bundle_load(s->site, &sb.bundle, name);
+    store_crdt_collection_open(&sb, s->store, e->key, index, s->site->now);
+    struct cell *c = site_collection_load(s->site, &sb.crdt, name);
     if (s->config.bugs.removes_all && e->kind == EFFECT_REMOVE) c->reg.n = 0;
     if (s->config.bugs.sweeps_by_time) w.only_seen = false;
-    check(cell_write(c, &w, &clash)); /* site_bundle_takes() */
+    check(cell_write(c, &w, &clash)); /* site_collection_takes() */
     const struct site_cell at = {e->key, name, c};
     if (records) site_check_write(s, &at, &w, &clash);
     site_note_delete(s, &at, &w, false);
-    bundle_put(&sb.bundle, name, c, causal_writers(s->site->causal));
+    crdt_collection_put(&sb.crdt, name, c, causal_writers(s->site->causal));
     if (records && w.kind == WRITE_PUT && name.field.len == 0) site_check_types(s, &sb);
     if (cell_name_is_head(name)) site_restore_later(s, &sb, name.type);
-    store_bundle_stage(&sb);
+    store_crdt_collection_stage(&sb);
 }
 
 /* An own write: `e` has all but key, field and meta.  A REMOVE that is EXPIRED was asked for by no client.
  * `only_ms` is that of struct write. */
-static void write_parts(struct shard *s, struct store_bundle *sb, struct cell_name name,
-                        struct effect e, int64_t only_ms)
+static void write_parts(struct shard *s, struct store_crdt_collection *sb,
+                        struct cell_name name, struct effect e, int64_t only_ms)
 {
     struct site *site = s->site;
-    struct cell *c = site_bundle_load(site, &sb->bundle, name);
+    struct cell *c = site_collection_load(site, &sb->crdt, name);
     const uint8_t only_seen = (e.flags & EFFECT_EXPIRED) != 0 ? SITE_ONLY_SEEN : 0;
 
     e.flags = 0;
@@ -124,18 +126,19 @@ static void write_parts(struct shard *s, struct store_bundle *sb, struct cell_na
     check(cell_write(c, &w, NULL));
     site_note_delete(s, &(struct site_cell){sb->key, name, c}, &w, site->intent.pops);
     if (s->config.bugs.forgets_early && name.field.len > 0) cell_forget(c, 0);
-    bundle_put(&sb->bundle, name, c, causal_writers(site->causal));
+    crdt_collection_put(&sb->crdt, name, c, causal_writers(site->causal));
     shard_log(s, &e);
 }
 
-static void write_cell(struct shard *s, struct store_bundle *sb, struct cell_name name,
-                       struct effect e)
+static void write_cell(struct shard *s, struct store_crdt_collection *sb,
+                       struct cell_name name, struct effect e)
 {
     write_parts(s, sb, name, e, 0);
 }
 
-void site_bundle_write_hidden(struct shard *s, struct store_bundle *sb,
-                              const struct bundle_hidden *x, enum effect_kind kind)
+void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
+                                  const struct crdt_collection_hidden *x,
+                                  enum effect_kind kind)
 {
     write_parts(s, sb, x->name, (struct effect){.kind = kind, .flags = EFFECT_EXPIRED},
                 x->until_ms);
@@ -144,8 +147,8 @@ void site_bundle_write_hidden(struct shard *s, struct store_bundle *sb,
 /* ---- what commands emit ---- */
 
 /* A deadline leaves the collection the time at which it was begun. */
-static void write_head(struct shard *s, struct store_bundle *sb, enum item_type type,
-                       int64_t deadline_ms, bool begins)
+static void write_head(struct shard *s, struct store_crdt_collection *sb,
+                       enum item_type type, int64_t deadline_ms, bool begins)
 {
     uint8_t value[2 * sizeof deadline_ms];
     const struct effect e = {
@@ -155,7 +158,7 @@ static void write_head(struct shard *s, struct store_bundle *sb, enum item_type 
 
     store_u64le(value, (uint64_t)deadline_ms);
     store_u64le(value + sizeof deadline_ms,
-                (uint64_t)bundle_tree(&sb->bundle, type)->begun);
+                (uint64_t)crdt_collection_tree(&sb->crdt, type)->begun);
     write_cell(s, sb, (struct cell_name){.type = type}, e);
 }
 
@@ -166,77 +169,81 @@ struct removal {
 };
 
 /* The elements of a range as EFFECT_CUT has it. */
-static void remove_range(struct shard *s, struct store_bundle *sb, enum item_type type,
-                         const struct effect *cut, struct removal how)
+static void remove_range(struct shard *s, struct store_crdt_collection *sb,
+                         enum item_type type, const struct effect *cut,
+                         struct removal how)
 {
-    const int64_t until_ms = bundle_tree(&sb->bundle, type)->until_ms;
+    const int64_t until_ms = crdt_collection_tree(&sb->crdt, type)->until_ms;
     struct buf field = buf_new(s->config.mem);
     struct effect e = {.kind = EFFECT_REMOVE, .flags = how.asked ? 0 : EFFECT_EXPIRED};
 
     if (how.hides && until_ms != 0 && until_ms < s->site->now.ms)
         e = (struct effect){.kind = EFFECT_DEADLINE, .deadline_ms = until_ms};
     while (how.most-- > 0 &&
-           bundle_first(&sb->bundle, type, cut->field, cut->value, &field))
+           crdt_collection_first(&sb->crdt, type, cut->field, cut->value, &field))
         write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)}, e);
     buf_free(&field);
 }
 
 /* The head goes last: until then its deadline hides what is left. */
-static void remove_type(struct shard *s, struct store_bundle *sb, enum item_type type,
-                        struct removal how)
+static void remove_type(struct shard *s, struct store_crdt_collection *sb,
+                        enum item_type type, struct removal how)
 {
-    const struct bundle *b = &sb->bundle;
+    const struct crdt_collection *b = &sb->crdt;
 
-    if (bundle_count(b, type) > 0) remove_range(s, sb, type, &(struct effect){0}, how);
-    if (bundle_count(b, type) == 0 && bundle_tree(b, type)->until_ms != 0)
+    if (crdt_collection_count(b, type) > 0)
+        remove_range(s, sb, type, &(struct effect){0}, how);
+    if (crdt_collection_count(b, type) == 0 &&
+        crdt_collection_tree(b, type)->until_ms != 0)
         write_cell(s, sb, (struct cell_name){.type = type},
                    (struct effect){.kind = EFFECT_REMOVE});
 }
 
 /* A write removes all that its client was not shown: other types, and what is over. */
-static void remove_but(struct shard *s, struct store_bundle *sb, enum item_type kept,
-                       struct removal how)
+static void remove_but(struct shard *s, struct store_crdt_collection *sb,
+                       enum item_type kept, struct removal how)
 {
-    if (kept != ITEM_STRING && sb->bundle.string == STRING_VALUE)
+    if (kept != ITEM_STRING && sb->crdt.string == STRING_VALUE)
         write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_CLEAR});
-    for (enum item_type type = ITEM_HASH; bundle_has_type(type); type++)
+    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
         if (type != kept) remove_type(s, sb, type, how);
 }
 
 /* Moves the first element of a new list to one end of the hidden elements, so that the list is in
  * order if they are restored. */
-static void pass_hidden(struct shard *s, struct bundle *b, uint8_t *number)
+static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *number)
 {
     const bool left = s->site->intent.pushes_left;
     struct buf room = buf_new(s->config.mem);
-    struct bundle_hidden hidden;
+    struct crdt_collection_hidden hidden;
     struct cell_name end;
     struct cell_bytes bytes;
 
     if (!s->site->intent.overwrites &&
-        bundle_first_hidden(b, ITEM_LIST, 0, &room, &hidden)) {
+        crdt_collection_first_hidden(b, ITEM_LIST, 0, &room, &hidden)) {
         const uint64_t rank =
-            left ? bundle_rank(b, (struct cell_name){ITEM_LIST, BYTES_OF("\0")})
-                 : bundle_rank(b, (struct cell_name){.type = ITEM_LIST + 1}) - 1;
-        check(bundle_at(b, rank, &room, &end, &bytes));
+            left ? crdt_collection_rank(b, (struct cell_name){ITEM_LIST, BYTES_OF("\0")})
+                 : crdt_collection_rank(b, (struct cell_name){.type = ITEM_LIST + 1}) - 1;
+        check(crdt_collection_at(b, rank, &room, &end, &bytes));
         store_u64be(number, load_u64be(end.field.at + 1) + (left ? UINT64_MAX : 1));
     }
     buf_free(&room);
 }
 
 /* Sites choose the same places in a list, so a new one ends in the dot of its entry. */
-static void write_element(struct shard *s, struct store_bundle *sb, enum item_type type,
-                          const struct effect *e)
+static void write_element(struct shard *s, struct store_crdt_collection *sb,
+                          enum item_type type, const struct effect *e)
 {
-    enum { DOT_AT = BUNDLE_PLACE_BYTES - sizeof(struct dot) };
+    enum { DOT_AT = CRDT_COLLECTION_PLACE_BYTES - sizeof(struct dot) };
     struct cell_name name = {type, e->field};
-    uint8_t place[BUNDLE_PLACE_BYTES];
+    uint8_t place[CRDT_COLLECTION_PLACE_BYTES];
 
     if (type == ITEM_LIST && e->field.len != sizeof place) {
         check(e->field.len == DOT_AT);
         site_put_stamp(s);
         memcpy(place, e->field.at, DOT_AT);
-        if (bundle_count(&sb->bundle, type) == 0) pass_hidden(s, &sb->bundle, place + 1);
+        if (crdt_collection_count(&sb->crdt, type) == 0)
+            pass_hidden(s, &sb->crdt, place + 1);
         store_u64be(place + DOT_AT, s->site->stamp.dot.writer);
         store_u64be(place + DOT_AT + sizeof(uint64_t), s->site->stamp.dot.n);
         name.field = (struct bytes){place, sizeof place};
@@ -246,13 +253,16 @@ static void write_element(struct shard *s, struct store_bundle *sb, enum item_ty
 
 enum item_type site_shown_type(const struct shard *s, struct item item)
 {
-    return meta_is_bundle(item.meta) && bundle_show(&item, s->site->now.ms) ? item.type
-                                                                            : ITEM_STRING;
+    return meta_is_crdt_collection(item.meta) &&
+                   crdt_collection_show(&item, s->site->now.ms)
+               ? item.type
+               : ITEM_STRING;
 }
 
 /* It is staged even where the request stands: a commit would move the pages of collections that the
  * command has open. */
-bool site_bundle_emit(struct shard *s, const struct effect *e, const struct item *item)
+bool site_collection_emit(struct shard *s, const struct effect *e,
+                          const struct item *item)
 {
     const enum item_type shown = site_shown_type(s, *item);
     const enum item_type type = e->type != ITEM_NONE ? e->type : shown;
@@ -260,9 +270,9 @@ bool site_bundle_emit(struct shard *s, const struct effect *e, const struct item
     const bool begins = type != shown && type != ITEM_STRING;
     const bool asked = shown != ITEM_STRING && (clears || type == ITEM_STRING);
     const bool overwrites = s->site->intent.overwrites;
-    struct store_bundle sb;
+    struct store_crdt_collection sb;
 
-    store_bundle_open(&sb, s->store, e->key, s->next_index, s->site->now);
+    store_crdt_collection_open(&sb, s->store, e->key, s->next_index, s->site->now);
     /* A new TTL replaces the head's versions, and with them the reason to restore elements. */
     if (e->kind == EFFECT_DEADLINE && shown != ITEM_STRING)
         (void)site_restore(s, &sb, MANY_REMOVED_MAX);
@@ -274,8 +284,8 @@ bool site_bundle_emit(struct shard *s, const struct effect *e, const struct item
     if (asked && s->site->lww && !e->emptied)
         write_cell(s, &sb, CELL_CLEARED, (struct effect){.kind = EFFECT_REMOVE});
     /* A start joins effect by effect, and finds no bundle then: it counts by what is noted of a plain string (W1). */
-    if (!clears && type == ITEM_STRING && sb.bundle.cells.c.tree.count == 0) {
-        store_bundle_stage(&sb);
+    if (!clears && type == ITEM_STRING && sb.crdt.cells.c.tree.count == 0) {
+        store_crdt_collection_stage(&sb);
         return false;
     }
     if (clears)
@@ -289,18 +299,19 @@ bool site_bundle_emit(struct shard *s, const struct effect *e, const struct item
     else
         write_element(s, &sb, type, e);
     if (begins) write_head(s, &sb, type, 0, true);
-    store_bundle_stage(&sb);
+    store_crdt_collection_stage(&sb);
     return true;
 }
 
-void site_bundle_sweep(struct shard *s, struct store_bundle *sb, struct cell_name name)
+void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb,
+                           struct cell_name name)
 {
     write_cell(s, sb, name,
                (struct effect){.kind = EFFECT_REMOVE, .flags = EFFECT_EXPIRED});
 }
 
-void site_bundle_sweep_type(struct shard *s, struct store_bundle *sb, enum item_type type,
-                            uint64_t most)
+void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *sb,
+                                enum item_type type, uint64_t most)
 {
     remove_type(s, sb, type, (struct removal){.most = most});
 }

@@ -25,83 +25,86 @@ enum {
 /* ---- one key ---- */
 
 static bool covers(const struct shard *s, const struct version *head,
-                   const struct bundle_hidden *x)
+                   const struct crdt_collection_hidden *x)
 {
-    const struct bundle_head h = bundle_head_of(head);
+    const struct crdt_collection_head h = crdt_collection_head_of(head);
 
     return h.begun / 1000 <= x->until_ms && h.until_ms >= x->hidden_ms &&
            !s->config.bugs.never_restores;
 }
 
-static const struct reg *load_head(struct shard *s, struct bundle *b, enum item_type type)
+static const struct reg *load_head(struct shard *s, struct crdt_collection *b,
+                                   enum item_type type)
 {
-    return &site_bundle_load(s->site, b, (struct cell_name){.type = type})->reg;
+    return &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
 }
 
 /* Looks only at the first candidate of each head version, so that it takes O(log n). */
-static bool find_covered(struct shard *s, struct bundle *b, enum item_type type,
-                         struct buf *room, struct bundle_hidden *x)
+static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_type type,
+                         struct buf *room, struct crdt_collection_hidden *x)
 {
-    if (!bundle_first_hidden(b, type, 0, room, x)) return false;
+    if (!crdt_collection_first_hidden(b, type, 0, room, x)) return false;
     const struct reg *head = load_head(s, b, type);
     for (uint32_t i = 0; i < head->n; i++) {
-        const int64_t begun_ms = bundle_head_of(&head->at[i]).begun / 1000;
+        const int64_t begun_ms = crdt_collection_head_of(&head->at[i]).begun / 1000;
 
-        if (bundle_first_hidden(b, type, begun_ms, room, x) && covers(s, &head->at[i], x))
+        if (crdt_collection_first_hidden(b, type, begun_ms, room, x) &&
+            covers(s, &head->at[i], x))
             return true;
     }
     return false;
 }
 
-static void restore(struct shard *s, struct store_bundle *sb,
-                    const struct bundle_hidden *x)
+static void restore(struct shard *s, struct store_crdt_collection *sb,
+                    const struct crdt_collection_hidden *x)
 {
-    site_bundle_write_hidden(s, sb, x, EFFECT_DEADLINE);
-    if (news_is_tracked(s))
-        news_note(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
+    site_collection_write_hidden(s, sb, x, EFFECT_DEADLINE);
+    if (notifications_is_tracked(s))
+        notifications_note(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
 }
 
-uint32_t site_restore(struct shard *s, struct store_bundle *sb, uint32_t most)
+uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_t most)
 {
     struct buf room = buf_new(s->config.mem);
-    struct bundle_hidden x;
+    struct crdt_collection_hidden x;
     uint32_t n = 0;
 
-    for (enum item_type type = ITEM_HASH; bundle_has_type(type); type++)
-        for (; n < most && find_covered(s, &sb->bundle, type, &room, &x); n++)
+    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+        for (; n < most && find_covered(s, &sb->crdt, type, &room, &x); n++)
             restore(s, sb, &x);
     buf_free(&room);
     return n;
 }
 
-void site_discard_hidden(struct shard *s, struct store_bundle *sb)
+void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb)
 {
     struct buf room = buf_new(s->config.mem);
-    struct bundle_hidden x;
+    struct crdt_collection_hidden x;
     uint32_t n = 0;
 
-    for (enum item_type type = ITEM_HASH; bundle_has_type(type); type++)
+    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
         while (n++ < MANY_REMOVED_MAX &&
-               bundle_first_hidden(&sb->bundle, type, 0, &room, &x))
-            site_bundle_write_hidden(s, sb, &x, EFFECT_REMOVE);
+               crdt_collection_first_hidden(&sb->crdt, type, 0, &room, &x))
+            site_collection_write_hidden(s, sb, &x, EFFECT_REMOVE);
     buf_free(&room);
 }
 
-bool site_resolve_hidden(struct shard *s, struct store_bundle *sb, struct cell_name name)
+bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
+                         struct cell_name name)
 {
-    struct bundle_hidden x = {.name = name};
+    struct crdt_collection_hidden x = {.name = name};
     bool covered = false;
 
-    if (name.field.len == 0 ||
-        !bundle_hidden_part(site_bundle_load(s->site, &sb->bundle, name), 0, &x))
+    if (name.field.len == 0 || !crdt_collection_hidden_part(
+                                   site_collection_load(s->site, &sb->crdt, name), 0, &x))
         return false;
-    const struct reg *head = load_head(s, &sb->bundle, name.type);
+    const struct reg *head = load_head(s, &sb->crdt, name.type);
     for (uint32_t i = 0; i < head->n; i++)
         covered = covered || covers(s, &head->at[i], &x);
     if (covered)
         restore(s, sb, &x);
     else
-        site_bundle_write_hidden(s, sb, &x, EFFECT_REMOVE);
+        site_collection_write_hidden(s, sb, &x, EFFECT_REMOVE);
     return true;
 }
 
@@ -132,12 +135,13 @@ static struct bytes pop_key(struct buf *queue)
     return (struct bytes){queue->at + queue->len, len};
 }
 
-void site_restore_later(struct shard *s, struct store_bundle *sb, enum item_type type)
+void site_restore_later(struct shard *s, struct store_crdt_collection *sb,
+                        enum item_type type)
 {
     struct buf room = buf_new(s->config.mem);
-    struct bundle_hidden x;
+    struct crdt_collection_hidden x;
 
-    if (bundle_first_hidden(&sb->bundle, type, 0, &room, &x)) {
+    if (crdt_collection_first_hidden(&sb->crdt, type, 0, &room, &x)) {
         push_key(&s->site->to_restore, sb->key);
         if (s->site->taker != NULL) push_key(&s->site->to_restore_joined, sb->key);
     }
@@ -146,20 +150,21 @@ void site_restore_later(struct shard *s, struct store_bundle *sb, enum item_type
 
 static uint32_t restore_key(struct shard *s, struct bytes key, uint32_t most)
 {
-    struct store_bundle sb;
-    struct shard_gate gate;
+    struct store_crdt_collection sb;
+    struct shard_reply_condition condition;
     struct item item;
 
     evaluation_close(s);
-    if (!store_find(s->store, key, &item) || !meta_is_bundle(item.meta)) return 0;
+    if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta))
+        return 0;
     evaluation_begin(s, s->wall);
-    store_bundle_open(&sb, s->store, key, s->next_index, s->site->now);
+    store_crdt_collection_open(&sb, s->store, key, s->next_index, s->site->now);
     const uint32_t n = site_restore(s, &sb, most);
     if (n > 0)
-        store_bundle_stage(&sb);
+        store_crdt_collection_stage(&sb);
     else
-        bundle_close(&sb.bundle);
-    evaluation_end(s, READ_ANY, &gate);
+        crdt_collection_close(&sb.crdt);
+    evaluation_end(s, READ_ANY, &condition);
     return n;
 }
 

@@ -91,7 +91,7 @@ static void rewrite(struct shard *s, const struct site_extension *x,
 
 static void extend(struct shard *s, const struct site_extension *x)
 {
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
     struct shown shown;
     struct item item;
 
@@ -101,7 +101,7 @@ static void extend(struct shard *s, const struct site_extension *x)
         is_missed(s, &s->site->cell, x, NULL) &&
         cell_shown(&s->site->cell, x->written_ms, &shown))
         rewrite(s, x, &shown);
-    evaluation_end(s, READ_ANY, &gate);
+    evaluation_end(s, READ_ANY, &condition);
 }
 
 void site_extend_queued(struct shard *s)

@@ -100,7 +100,7 @@ static void record_delete(struct shard *s, const struct site_cell *at,
 
 static int64_t time_of(const struct shard *s, const struct site_cell *at)
 {
-    return at->name.type == ITEM_STRING ? s->wall.ms : BUNDLE_NOW_MS;
+    return at->name.type == ITEM_STRING ? s->wall.ms : CRDT_COLLECTION_NOW_MS;
 }
 
 static bool all_equal(const struct reg *r, struct version lost)
@@ -195,7 +195,8 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
     check_increments(s, at);
     if (w->kind == WRITE_ADD) return;
     /* The versions may have expired while the write was on its way. */
-    const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000 : BUNDLE_NOW_MS;
+    const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000
+                                                       : CRDT_COLLECTION_NOW_MS;
     if (UNLIKELY(clash->any) && record_clash(s, at, clash->lost, at_ms)) return;
     if (LIKELY(w->dot.writer >> 32 == s->config.self.v)) return;
 

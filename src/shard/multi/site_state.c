@@ -27,8 +27,8 @@ enum {
         2000, /* a part is joined in one turn, and they cost more than strings */
     ASK_AGAIN_MS = 2000,
     GIVE_UP_MS = 20000,
-    JOIN_PER_TURN = 500,
-    REPLAY_PER_TURN = 2000,
+    JOIN_PER_ITERATION = 500,
+    REPLAY_PER_ITERATION = 2000,
 };
 
 bool site_is_state(struct bytes body)
@@ -256,17 +256,17 @@ static void put_string(struct shard *s, struct site_taker *t, struct bytes key)
 
 /* Stores a joined cell in its bundle.  Several types at a key are a new conflict only if one side
  * lacked a write of that key. */
-static void put_in_bundle(struct shard *s, struct site_taker *t,
-                          const struct site_cell *at)
+static void put_in_crdt_collection(struct shard *s, struct site_taker *t,
+                                   const struct site_cell *at)
 {
     const enum item_type type = at->name.type;
     const bool is_element = at->name.field.len > 0;
     struct causal *const causal = s->site->causal;
-    struct store_bundle sb;
+    struct store_crdt_collection sb;
 
-    store_bundle_open(&sb, t->next, at->key, t->applied, s->wall);
-    const bool is_first = !is_element || bundle_count(&sb.bundle, type) == 0;
-    bundle_put(&sb.bundle, at->name, at->cell, causal_writers(t->joined));
+    store_crdt_collection_open(&sb, t->next, at->key, t->applied, s->wall);
+    const bool is_first = !is_element || crdt_collection_count(&sb.crdt, type) == 0;
+    crdt_collection_put(&sb.crdt, at->name, at->cell, causal_writers(t->joined));
     if (is_element && at->cell->reg.deadlines.n + at->cell->row_times.n > 0)
         site_restore_later(s, &sb, type);
     if (is_first && cell_is_key(at->cell) && t->new_key == hash64(at->key)) {
@@ -274,7 +274,7 @@ static void put_in_bundle(struct shard *s, struct site_taker *t,
         site_check_types(s, &sb);
         s->site->causal = causal;
     }
-    store_bundle_stage(&sb);
+    store_crdt_collection_stage(&sb);
     store_commit(t->next, t->applied);
 }
 
@@ -290,7 +290,7 @@ static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_f
     t->mine.reg.lww = t->other.reg.lww = joined->reg.lww;
     if (!cell_decode(their.meta, their.value, causal_writers(t->theirs), &t->other))
         return false;
-    if (!is_string && !bundle_takes_cell(our->name, &t->other)) return false;
+    if (!is_string && !crdt_collection_takes_cell(our->name, &t->other)) return false;
     check(cell_decode(our->bytes.meta, our->bytes.value, causal_writers(t->ours),
                       &t->mine));
     cell_join(joined, &t->mine, causal_vector(t->ours), &t->other,
@@ -305,7 +305,7 @@ static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_f
         put_string(s, t, our->key);
         return true;
     }
-    put_in_bundle(s, t, &(struct site_cell){our->key, our->name, joined});
+    put_in_crdt_collection(s, t, &(struct site_cell){our->key, our->name, joined});
     return true;
 }
 
@@ -317,7 +317,8 @@ static bool take_item(struct shard *s, struct site_taker *t, struct cursor *in)
 
     if (!get_u8(in, &type) || !get_blob(in, &our.key)) return false;
     our.name.type = type;
-    if (type != ITEM_STRING && type != ITEM_MARK && !bundle_has_type(type)) return false;
+    if (type != ITEM_STRING && type != ITEM_MARK && !crdt_collection_has_type(type))
+        return false;
     if (type != ITEM_STRING && !get_blob(in, &our.name.field)) return false;
     if (!get_blob(in, &their.meta) || !get_blob(in, &their.value)) return false;
     if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
@@ -421,7 +422,7 @@ static void keep_some(struct shard *s, struct site_taker *t, bool all,
                       struct shard_out *out)
 {
     if (s->job != NULL || out->job != NULL) return;
-    if (!all && store_table_bytes(t->next) < s->config.table_bytes_max) return;
+    if (!all && store_memtable_bytes(t->next) < s->config.table_bytes_max) return;
     struct store_base base = base_of(s, t);
     if (t->step < STATE_KEEPS) base.index.v--;
     give_job(s, t, store_checkpoint(t->next, &base), out);
@@ -451,7 +452,7 @@ static void add_own(struct shard *s, struct site_taker *t)
     struct cell_found our;
     struct cell_bytes there;
 
-    for (uint32_t n = 0; n < JOIN_PER_TURN; n++) {
+    for (uint32_t n = 0; n < JOIN_PER_ITERATION; n++) {
         if (!store_next_cell(t->own, &t->at, &t->whole, &our)) {
             t->step = STATE_KEEPS;
             return;
@@ -494,7 +495,7 @@ static void replay(struct shard *s, struct site_taker *t)
     s->site->has_found = false; /* that was in the other store */
     s->store = t->next;
     s->site->causal = t->joined;
-    for (uint32_t n = 0; n < REPLAY_PER_TURN && t->applied.v < s->applied.v; n++) {
+    for (uint32_t n = 0; n < REPLAY_PER_ITERATION && t->applied.v < s->applied.v; n++) {
         struct raft_entry e;
         if (!site_entry(s, (struct log_index){t->applied.v + 1}, &e)) {
             t->loads = true;
@@ -514,7 +515,7 @@ static void replay(struct shard *s, struct site_taker *t)
  * seen more.  The most is kept while the shard goes on; then it stands still for the rest. */
 static void approach(struct shard *s, struct site_taker *t, struct shard_out *out)
 {
-    s->site->switches = t->near && t->applied.v + REPLAY_PER_TURN >= s->applied.v;
+    s->site->switches = t->near && t->applied.v + REPLAY_PER_ITERATION >= s->applied.v;
     /* Also an entry without an effect has a place in the vector. */
     if (t->applied.v < raft_last(s->raft).v) {
         keep_some(s, t, false, out);
@@ -567,7 +568,7 @@ static void take_over(struct shard *s, struct site_taker *t)
     t->joined = causal;
     s->site->switches = false;
     if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
-    if (news_is_tracked(s)) s->config.news->all_changed = true;
+    if (notifications_is_tracked(s)) s->config.notifications->all_changed = true;
     causal_begin(s->site->causal, s->now);
     shard_sites(s, s->site->list, s->site->ids, s->site->n_ids);
     for (uint32_t i = 0; causal_site(causal, i, s->now, &other); i++)
@@ -594,7 +595,7 @@ void site_state_job_done(struct shard *s, int error)
     if (at == STATE_SWITCHES) take_over(s, t);
 }
 
-void site_state_turn(struct shard *s, struct shard_out *out)
+void site_state_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct site_taker *t = s->site->taker;
     struct site_giver *g = s->site->giver;

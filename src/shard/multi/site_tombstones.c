@@ -15,72 +15,72 @@ enum { FORGET_CELLS = 16 }; /* in one entry */
 
 /* ---- marks ---- */
 
-static void forget(struct site *site, struct bundle *b, const struct effect *e)
+static void forget(struct site *site, struct crdt_collection *b, const struct effect *e)
 {
     const struct cell_name name = {e->meta.at[0], e->field};
-    struct cell *c = site_bundle_load(site, b, name);
+    struct cell *c = site_collection_load(site, b, name);
 
     cell_forget(c, (int64_t)load_u64le(e->meta.at + 1));
-    bundle_put(b, name, c, causal_writers(site->causal));
+    crdt_collection_put(b, name, c, causal_writers(site->causal));
 }
 
-void site_bundle_forget_again(struct shard *s, struct log_index index,
-                              const struct effect *e)
+void site_collection_forget_again(struct shard *s, struct log_index index,
+                                  const struct effect *e)
 {
-    struct store_bundle sb;
+    struct store_crdt_collection sb;
 
-    store_bundle_open(&sb, s->store, e->key, index, s->site->now);
-    forget(s->site, &sb.bundle, e);
-    store_bundle_stage(&sb);
+    store_crdt_collection_open(&sb, s->store, e->key, index, s->site->now);
+    forget(s->site, &sb.crdt, e);
+    store_crdt_collection_stage(&sb);
     store_commit(s->store, index);
 }
 
-static bool next_due(const struct bundle *b, struct settled settled, struct buf *room,
-                     struct bundle_due *due)
+static bool next_due(const struct crdt_collection *b, struct settled settled,
+                     struct buf *room, struct crdt_collection_due *due)
 {
-    return bundle_due(b, room, due) && due->ms < settled.time_ms &&
+    return crdt_collection_due(b, room, due) && due->ms < settled.time_ms &&
            due->index.v <= settled.index.v;
 }
 
-static bool is_hidden(struct shard *s, struct bundle *b, struct cell_name name)
+static bool is_hidden(struct shard *s, struct crdt_collection *b, struct cell_name name)
 {
-    struct bundle_hidden x;
+    struct crdt_collection_hidden x;
 
     return name.field.len > 0 &&
-           bundle_hidden_part(site_bundle_load(s->site, b, name), 0, &x);
+           crdt_collection_hidden_part(site_collection_load(s->site, b, name), 0, &x);
 }
 
 /* Returns false if the first cell that is due has no hidden parts. */
-static bool resolve_hidden(struct shard *s, struct store_bundle *sb,
+static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
                            struct settled settled, struct buf *room)
 {
-    struct bundle_due due;
+    struct crdt_collection_due due;
     uint32_t n = 0;
 
-    while (n < FORGET_CELLS && next_due(&sb->bundle, settled, room, &due) &&
+    while (n < FORGET_CELLS && next_due(&sb->crdt, settled, room, &due) &&
            site_resolve_hidden(s, sb, due.name))
         n++;
     return n > 0;
 }
 
 /* The mark of a DEL only if it is the first: then the search is done. */
-static void forget_cells(struct shard *s, struct store_bundle *sb, struct settled settled,
-                         struct buf *room)
+static void forget_cells(struct shard *s, struct store_crdt_collection *sb,
+                         struct settled settled, struct buf *room)
 {
     uint8_t meta[1 + sizeof(int64_t)];
     struct effect e = {
         .kind = EFFECT_REMOVE, .key = sb->key, .meta = {meta, sizeof meta}};
-    struct bundle_due due;
+    struct crdt_collection_due due;
 
     store_u64le(meta + 1, (uint64_t)settled.time_ms);
     for (uint32_t n = 0; n < FORGET_CELLS; n++) {
-        if (!next_due(&sb->bundle, settled, room, &due) || cell_name_is_head(due.name))
+        if (!next_due(&sb->crdt, settled, room, &due) || cell_name_is_head(due.name))
             return;
         if (due.name.type == ITEM_MARK && n > 0) return;
-        if (is_hidden(s, &sb->bundle, due.name)) return;
+        if (is_hidden(s, &sb->crdt, due.name)) return;
         meta[0] = (uint8_t)due.name.type;
         e.field = due.name.field;
-        forget(s->site, &sb->bundle, &e);
+        forget(s->site, &sb->crdt, &e);
         shard_log(s, &e);
     }
 }
@@ -101,24 +101,26 @@ static struct site_search *search_of(struct site *site, struct bytes key, struct
 }
 
 /* A removal leaves a mark, so ranks stay meanwhile.  False: no cell was left to look at. */
-static bool search(struct shard *s, struct store_bundle *sb, struct buf *room)
+static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf *room)
 {
-    struct bundle *b = &sb->bundle;
-    const struct version del = *site_bundle_load(s->site, b, CELL_CLEARED)->reg.at;
+    struct crdt_collection *b = &sb->crdt;
+    const struct version del = *site_collection_load(s->site, b, CELL_CLEARED)->reg.at;
     struct site_search *x = search_of(s->site, sb->key, del.dot);
-    const uint64_t from = bundle_rank(b,
-                                      (struct cell_name){x->type, buf_bytes(&x->field)});
+    const uint64_t from = crdt_collection_rank(
+        b, (struct cell_name){x->type, buf_bytes(&x->field)});
     struct cell_bytes bytes;
     struct cell_name name;
     uint32_t n = 0;
 
-    for (; n < FORGET_CELLS && bundle_at(b, from + n, room, &name, &bytes); n++) {
-        const struct version *v = reg_shown(&site_bundle_load(s->site, b, name)->reg, 0);
+    for (; n < FORGET_CELLS && crdt_collection_at(b, from + n, room, &name, &bytes);
+         n++) {
+        const struct version *v = reg_shown(&site_collection_load(s->site, b, name)->reg,
+                                            0);
 
         if (name.field.len > 0 && v != NULL && version_is_later(&del, v)) {
             struct version kept = del;
             site_clash(s, sb->key, name, &(struct reg){.n = 1, .at = &kept}, v);
-            site_bundle_sweep(s, sb, name);
+            site_collection_sweep(s, sb, name);
         }
         x->type = name.type;
         x->field.len = 0;
@@ -130,28 +132,29 @@ static bool search(struct shard *s, struct store_bundle *sb, struct buf *room)
 
 /* ---- whichever is first ---- */
 
-static void end_type(struct shard *s, struct store_bundle *sb, enum item_type type)
+static void end_type(struct shard *s, struct store_crdt_collection *sb,
+                     enum item_type type)
 {
-    site_bundle_sweep_type(s, sb, type, FORGET_CELLS);
-    if (!sb->was_key || bundle_is_key(&sb->bundle)) return;
-    news_site_expired(s, sb->key);
+    site_collection_sweep_type(s, sb, type, FORGET_CELLS);
+    if (!sb->was_key || crdt_collection_is_key(&sb->crdt)) return;
+    notifications_site_expired(s, sb->key);
     if (s->config.counts != NULL) s->config.counts->expired++;
 }
 
-bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settled)
+bool site_collection_forget(struct shard *s, struct bytes key, struct settled settled)
 {
     struct buf room = buf_new(s->config.mem);
-    struct store_bundle sb;
-    struct bundle_due due;
+    struct store_crdt_collection sb;
+    struct crdt_collection_due due;
 
-    store_bundle_open(&sb, s->store, key, s->next_index, s->site->now);
+    store_crdt_collection_open(&sb, s->store, key, s->next_index, s->site->now);
     if (site_restore(s, &sb, FORGET_CELLS) > 0 ||
         resolve_hidden(s, &sb, settled, &room)) {
-        store_bundle_stage(&sb);
+        store_crdt_collection_stage(&sb);
         buf_free(&room);
         return true;
     }
-    const bool any = next_due(&sb.bundle, settled, &room, &due);
+    const bool any = next_due(&sb.crdt, settled, &room, &due);
     const bool searched = any && due.name.type == ITEM_MARK &&
                           !s->config.bugs.leaves_behind && search(s, &sb, &room);
     if (any && cell_name_is_head(due.name))
@@ -159,12 +162,12 @@ bool site_bundle_forget(struct shard *s, struct bytes key, struct settled settle
     else if (any && !searched)
         forget_cells(s, &sb, settled, &room);
     const bool swept = searched && s->site->stamped;
-    if (swept && news_is_tracked(s))
-        news_note(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb.key});
+    if (swept && notifications_is_tracked(s))
+        notifications_note(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb.key});
     if (swept || (any && !searched))
-        store_bundle_stage(&sb);
+        store_crdt_collection_stage(&sb);
     else
-        bundle_close(&sb.bundle);
+        crdt_collection_close(&sb.crdt);
     buf_free(&room);
     return any;
 }

@@ -143,7 +143,7 @@ static bool load_string(struct shard *s, struct bytes key, struct reply *reply)
     site_load(s, key, &item);
     evaluation_saw(s, item.type != ITEM_NONE, &item);
     if (site_shown_type(s, item) == ITEM_STRING) return true;
-    reply_error(reply, outcome_row(OUTCOME_WRONGTYPE)->text);
+    reply_error(reply, error_row(ERROR_WRONGTYPE)->text);
     return false;
 }
 

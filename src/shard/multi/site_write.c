@@ -95,7 +95,7 @@ struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
 {
     struct site *site = s->site;
     const int64_t now_ms = only_ms != 0       ? only_ms
-                           : e->field.len > 0 ? BUNDLE_NOW_MS
+                           : e->field.len > 0 ? CRDT_COLLECTION_NOW_MS
                                               : site->now.ms;
     struct site_context named;
 
@@ -111,7 +111,7 @@ struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
     const struct context context = {named.dots, named.n};
     const size_t from = site->seen.len;
     cell_see(&site->seen, c, &w, more, e->by_context ? &context : NULL, now_ms);
-    if (s->config.bugs.unnamed && !site_is_of_bundle(e) &&
+    if (s->config.bugs.unnamed && !site_is_collection_key(e) &&
         (e->kind == EFFECT_PUT || e->kind == EFFECT_CLEAR))
         site->seen.len = 0;
     if (e->kind == EFFECT_ADD) { /* each site has its own sum */
@@ -131,9 +131,9 @@ static void emit(struct shard *s, struct effect *e)
     struct item item;
     bool was_key = site_load(s, e->key, &item);
 
-    if (UNLIKELY(e->field.len > 0 || meta_is_bundle(item.meta))) {
-        if (news_is_tracked(s)) news_note(s, e);
-        if (site_bundle_emit(s, e, &item)) return;
+    if (UNLIKELY(e->field.len > 0 || meta_is_crdt_collection(item.meta))) {
+        if (notifications_is_tracked(s)) notifications_note(s, e);
+        if (site_collection_emit(s, e, &item)) return;
         was_key = site_load(s, e->key, &item);
     }
     site->seen.len = 0;
@@ -196,7 +196,7 @@ static void to_store(const struct joined *j, struct log_index index,
     else
         store_stage(j->s->store, index, e);
     close_note(j->s, e);
-    if (news_is_tracked(j->s)) news_note(j->s, e);
+    if (notifications_is_tracked(j->s)) notifications_note(j->s, e);
 }
 
 /* An item of the shard itself is the last that came.  Another site may have had one where there is
@@ -247,17 +247,18 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
         .more = j->noted && !s->config.bugs.recounts ? &noted : NULL,
     };
     if (s->config.bugs.last_wins) w.write.time = INT64_MAX;
-    if (s->config.bugs.ignores_rules && !site_is_of_bundle(e)) drop_rule(&w.write);
+    if (s->config.bugs.ignores_rules && !site_is_collection_key(e)) drop_rule(&w.write);
     /* Another site may be the first to remove a collection that has expired. */
     const bool was_over = UNLIKELY(s->events != NULL) && !j->again &&
                           site_find(s, e->key, &item) && item.deadline_ms != 0 &&
                           item.deadline_ms < s->wall.ms;
     const bool was_key = site_load(s, e->key, &item);
-    if (UNLIKELY(site_is_of_bundle(e) || meta_is_bundle(item.meta))) {
-        site_bundle_join(s, index, e, w.write, !j->noted);
+    if (UNLIKELY(site_is_collection_key(e) || meta_is_crdt_collection(item.meta))) {
+        site_collection_join(s, index, e, w.write, !j->noted);
         if (j->direct) store_commit(s->store, index);
-        if (news_is_tracked(s)) news_note(s, e);
-        if (was_over && !site_find(s, e->key, &item)) news_site_expired(s, e->key);
+        if (notifications_is_tracked(s)) notifications_note(s, e);
+        if (was_over && !site_find(s, e->key, &item))
+            notifications_site_expired(s, e->key);
         return;
     }
     const bool ok = site_join(s, &w, was_key, &out, &more);
@@ -296,10 +297,10 @@ static bool is_sound(struct shard *s, const struct causal_entry *entry)
         if ((e.flags & EFFECT_SYSTEM) != 0) continue;
         const struct write w = site_write_of(&e, &entry->stamp);
         if (w.kind == 0) return false;
-        if (site_is_of_bundle(&e) ? !site_bundle_takes(&e, w, s->site->lww)
-                                  : !write_is_sound(&w, s->site->lww))
+        if (site_is_collection_key(&e) ? !site_collection_takes(&e, w, s->site->lww)
+                                       : !write_is_sound(&w, s->site->lww))
             return false;
-        store_expect_effect(s->store, &e);
+        store_prefetch_effect(s->store, &e);
     }
     store_expected(s->store);
     return got == EFFECT_END;
@@ -309,7 +310,7 @@ bool site_take(void *ctx, const struct causal_entry *e)
 {
     struct shard *s = ctx;
     struct bytes payload = e->payload;
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
     if (!site_may_log(s) || !s->site->has_room) return false;
     if (!is_sound(s, e)) {
@@ -333,7 +334,7 @@ bool site_take(void *ctx, const struct causal_entry *e)
         .direct = !s->site->store_waits && !store_has_staged(s->store),
     };
     join_all(&j, s->next_index, payload);
-    evaluation_end(s, READ_ANY, &gate);
+    evaluation_end(s, READ_ANY, &condition);
     return true;
 }
 
@@ -348,7 +349,7 @@ void site_replay(struct shard *s, const struct raft_entry *entry)
     if (meta.len == 0) {
         while (effect_decode(&in, &e) == EFFECT_OK) {
             if (e.kind == EFFECT_REMOVE)
-                site_bundle_forget_again(s, entry->index, &e);
+                site_collection_forget_again(s, entry->index, &e);
             else
                 to_store(&(struct joined){.s = s, .direct = true}, entry->index, &e);
         }

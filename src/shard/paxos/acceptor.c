@@ -7,7 +7,7 @@
 
 enum {
     SAVED_ACCEPTOR = 2, /* 1 is a site's */
-    EXPIRED_PER_TURN = 64,
+    EXPIRED_PER_ITERATION = 64,
     EXPIRED_STEPS = 512,
     STRAY_MS =
         10000, /* so long after its end any server deletes a key that has no owner */
@@ -145,9 +145,9 @@ bool shard_prefetch(struct shard *s, struct bytes key, struct instant now)
     return paxos_prefetch(s->acceptor->core, key_slot(key), s->now);
 }
 
-static enum shard_refusal answer_with(struct reply *reply, enum outcome o)
+static enum shard_refusal answer_with(struct reply *reply, enum error_code o)
 {
-    reply_error(reply, outcome_row(o)->text);
+    reply_error(reply, error_row(o)->text);
     return SHARD_TAKEN;
 }
 
@@ -159,8 +159,8 @@ static bool is_flush(const struct shard_request *q)
 /* False: the request was carried out before, or may not be remembered; the answer says so. */
 static bool is_new(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
-    if (once_again(s, q, reply)) return false;
-    if (!once_room(s)) s->refused = SHARD_ONCE_FULL;
+    if (dedup_again(s, q, reply)) return false;
+    if (!dedup_room(s)) s->refused = SHARD_DEDUP_FULL;
     return s->refused == SHARD_TAKEN;
 }
 
@@ -175,7 +175,8 @@ static bool gives_positions(const struct shard *s)
 /* The others are sent it, and it is answered when a majority has it on disk.  A command that changes nothing is
  * written, too: by then the bucket may be another server's. */
 static enum shard_refusal run_write(struct shard *s, const struct shard_request *q,
-                                    struct reply *reply, struct shard_gate *gate)
+                                    struct reply *reply,
+                                    struct shard_reply_condition *condition)
 {
     struct acceptor *a = s->acceptor;
     const enum shard_refusal refusal = shard_may_write(s, q);
@@ -187,25 +188,27 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     acceptor_stamp(s, &stamp, true);
     if (is_flush(q))
         acceptor_flush_bucket(s, reply);
-    else if (q->once.len == 0)
+    else if (q->dedup.len == 0)
         (void)evaluation_run(s, q, reply, true);
     else if (is_new(s, q, reply))
-        (void)evaluation_once(s, q, reply);
+        (void)evaluation_dedup(s, q, reply);
     if (s->refused != SHARD_TAKEN) return s->refused;
     const bool changes = a->changes;
-    evaluation_end(s, READ_ANY, gate);
-    *gate = (struct shard_gate){.term = s->lead_term,
-                                .round = a->ticket,
-                                .ahead_bytes = gate->ahead_bytes,
-                                .agreed = a->ticket != 0,
-                                .wrote = changes};
-    if ((changes || q->once.len > 0) && gives_positions(s)) gate->saw.v = a->bucket + 1;
+    evaluation_end(s, READ_ANY, condition);
+    *condition = (struct shard_reply_condition){.term = s->lead_term,
+                                                .round = a->ticket,
+                                                .ahead_bytes = condition->ahead_bytes,
+                                                .agreed = a->ticket != 0,
+                                                .wrote = changes};
+    if ((changes || q->dedup.len > 0) && gives_positions(s))
+        condition->saw.v = a->bucket + 1;
     return SHARD_TAKEN;
 }
 
 /* On what is here: a majority has to say that it has the same. */
 static enum shard_refusal run_read(struct shard *s, const struct shard_request *q,
-                                   struct reply *reply, struct shard_gate *gate)
+                                   struct reply *reply,
+                                   struct shard_reply_condition *condition)
 {
     struct acceptor *a = s->acceptor;
 
@@ -217,17 +220,17 @@ static enum shard_refusal run_read(struct shard *s, const struct shard_request *
     a->walked_last = 0;
     (void)evaluation_run(s, q, reply, false);
     a->looking = false;
-    if (a->needs_owner) return run_write(s, q, reply, gate);
+    if (a->needs_owner) return run_write(s, q, reply, condition);
     if (s->refused != SHARD_TAKEN) return s->refused;
     const bool has_keys = a->bucket != PAXOS_BUCKETS;
     if (a->walked_first <= a->walked_last) {
         const struct key_place own = acceptor_place(a->bucket);
         if (has_keys) acceptor_walked(s, own, &own);
-        acceptor_confirm_range(s, q, a->walked_first, a->walked_last, gate);
+        acceptor_confirm_range(s, q, a->walked_first, a->walked_last, condition);
     } else if (has_keys) {
         const uint64_t ticket = paxos_read(a->core, a->bucket, buf_bytes(&a->looks),
                                            s->now);
-        *gate = (struct shard_gate){
+        *condition = (struct shard_reply_condition){
             .term = s->lead_term, .round = ticket, .agreed = true};
     }
     return SHARD_TAKEN;
@@ -241,53 +244,57 @@ static bool has_flag(const struct shard_request *q, uint32_t flag)
 }
 
 enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
-                                struct reply *reply, struct shard_gate *gate)
+                                struct reply *reply,
+                                struct shard_reply_condition *condition)
 {
     const struct names names = names_of(q);
     const bool writes = has_flag(q, CF_WRITE);
 
-    *gate = (struct shard_gate){0};
-    if (names.apart) return answer_with(reply, OUTCOME_BUCKETS);
+    *condition = (struct shard_reply_condition){0};
+    if (names.apart) return answer_with(reply, ERROR_BUCKETS);
     if (has_flag(q, CF_FANOUT) && !paxos_may_survey(s->acceptor->core)) return SHARD_BUSY;
     if (!names.any && is_flush(q))
-        return acceptor_flush_skips(s, q, reply, gate) ? SHARD_TAKEN
-                                                       : run_write(s, q, reply, gate);
-    if (!names.any && writes) return answer_with(reply, OUTCOME_MODE);
+        return acceptor_flush_skips(s, q, reply, condition)
+                   ? SHARD_TAKEN
+                   : run_write(s, q, reply, condition);
+    if (!names.any && writes) return answer_with(reply, ERROR_MODE);
     if (!names.any) {
         s->acceptor->bucket = PAXOS_BUCKETS; /* a script may look at no key */
-        return run_read(s, q, reply, gate);
+        return run_read(s, q, reply, condition);
     }
     s->acceptor->bucket = names.bucket;
     const bool ends = shard_sees_deadline(s, q) &&
                       s->config.paxos.without != RULE_EXPIRY_AGREED;
-    return writes || q->settles || ends ? run_write(s, q, reply, gate)
-                                        : run_read(s, q, reply, gate);
+    return writes || q->settles || ends ? run_write(s, q, reply, condition)
+                                        : run_read(s, q, reply, condition);
 }
 
-enum shard_gate_state acceptor_gate(const struct shard *s, const struct shard_gate *gate)
+enum shard_condition_state acceptor_condition(
+    const struct shard *s, const struct shard_reply_condition *condition)
 {
-    switch (paxos_outcome(s->acceptor->core, gate->round)) {
-    case PAXOS_AGREED: return GATE_OPEN;
-    case PAXOS_WAITS: return GATE_WAITS;
+    switch (paxos_outcome(s->acceptor->core, condition->round)) {
+    case PAXOS_AGREED: return CONDITION_MET;
+    case PAXOS_WAITS: return CONDITION_PENDING;
     case PAXOS_LOST: break;
     }
-    return GATE_LOST;
+    return CONDITION_LOST;
 }
 
 /* A change is known again by the entry that brought it here, so nobody has to be asked. */
 enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q,
-                                  struct log_index *changes, struct shard_gate *gate)
+                                  struct log_index *changes,
+                                  struct shard_reply_condition *condition)
 {
-    *gate = (struct shard_gate){0};
+    *condition = (struct shard_reply_condition){0};
     evaluation_begin(s, q->now);
     for (uint32_t i = 0; i < q->n_watches; i++)
         changes[i] = evaluation_change(s, q->watches[i].key, q->now);
     return SHARD_TAKEN;
 }
 
-void shard_gate_end(struct shard *s, const struct shard_gate *gate)
+void shard_condition_end(struct shard *s, const struct shard_reply_condition *condition)
 {
-    if (gate->agreed) paxos_drop(s->acceptor->core, gate->round);
+    if (condition->agreed) paxos_drop(s->acceptor->core, condition->round);
 }
 
 /* ---- deadlines, and ids that are old ---- */
@@ -303,9 +310,9 @@ static void begin_own(struct shard *s, struct wall now, uint32_t bucket)
 /* Nobody waits for it. */
 static void end_own(struct shard *s)
 {
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
-    evaluation_end(s, READ_ANY, &gate);
+    evaluation_end(s, READ_ANY, &condition);
     paxos_drop(s->acceptor->core, s->acceptor->ticket);
 }
 
@@ -348,7 +355,7 @@ bool acceptor_expire(struct shard *s, struct wall now)
     struct bytes key;
     uint32_t n = 0;
 
-    while (n < EXPIRED_PER_TURN &&
+    while (n < EXPIRED_PER_ITERATION &&
            store_due(s->store, (struct wall){now.ms - 1}, &steps, &key) &&
            is_ours(s, key, now)) {
         begin_own(s, now, key_slot(key));
@@ -357,7 +364,7 @@ bool acceptor_expire(struct shard *s, struct wall now)
         n++;
     }
     a->forgets = PAXOS_BUCKETS;
-    once_sweep(s);
+    dedup_sweep(s);
     forget_end(s);
     return n > 0;
 }
@@ -388,7 +395,7 @@ static void count(struct shard *s)
     const struct paxos_counts now = shard_agreement(s, s->now).counts;
 
     all->taken += now.taken - old->taken;
-    all->duels += now.duels - old->duels;
+    all->ballot_conflicts += now.ballot_conflicts - old->ballot_conflicts;
     all->writes += now.writes - old->writes;
     all->reads += now.reads - old->reads;
     all->trips += now.trips - old->trips;
@@ -396,7 +403,7 @@ static void count(struct shard *s)
     *old = now;
 }
 
-void acceptor_turn(struct shard *s, struct shard_out *out)
+void acceptor_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct acceptor *a = s->acceptor;
     struct paxos_out p;
@@ -404,8 +411,8 @@ void acceptor_turn(struct shard *s, struct shard_out *out)
     if (!s->ready) return;
     const struct log_index logged = raft_last(s->raft);
     paxos_durable(a->core, s->applied);
-    acceptor_sweep_turn(s);
-    paxos_turn_end(a->core, s->now, &p);
+    acceptor_sweep_on_iteration(s);
+    paxos_end_iteration(a->core, s->now, &p);
     if (raft_last(s->raft).v > logged.v)
         out->wake = s->now; /* the log is given that by the next turn */
     if (s->config.counts != NULL) count(s);

@@ -62,23 +62,24 @@ struct acceptor {
     uint32_t letters_cap;
 };
 
-/* For once_sweep(): whether an old id may go.  The entry is one of its bucket then. */
+/* For dedup_sweep(): whether an old id may go.  The entry is one of its bucket then. */
 bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change);
 
 /* acceptor_range.c */
 /* Sets `gate` to a survey of these buckets.  It stays as it is if the shard has none of them. */
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
-                            uint32_t first, uint32_t last, struct shard_gate *gate);
+                            uint32_t first, uint32_t last,
+                            struct shard_reply_condition *condition);
 /* Handles `FLUSHALL [place]` if the bucket at `place` is empty here: it replies with the place of
  * the next key, or OK, and has the skipped buckets confirmed.  Otherwise it returns false, and
  * the caller takes that bucket and calls acceptor_flush_bucket(). */
 bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
-                          struct reply *reply, struct shard_gate *gate);
+                          struct reply *reply, struct shard_reply_condition *condition);
 /* Deletes some keys of the request's bucket, and replies with the place to continue from. */
 void acceptor_flush_bucket(struct shard *s, struct reply *reply);
 
 /* acceptor_sweep.c */
-void acceptor_sweep_turn(struct shard *s);
+void acceptor_sweep_on_iteration(struct shard *s);
 void acceptor_sweep_end(struct shard *s);
 
 /* acceptor_log.c */

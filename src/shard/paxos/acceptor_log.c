@@ -129,9 +129,9 @@ static bool may_log(const struct shard *s)
 
 static void end(struct shard *s)
 {
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
-    evaluation_end(s, READ_ANY, &gate);
+    evaluation_end(s, READ_ANY, &condition);
 }
 
 static enum paxos_took take_promise(void *ctx, const struct paxos_stamp *stamp)
@@ -191,7 +191,7 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp,
         const struct effect staged = marked(s->acceptor, &e);
         store_stage(s->store, s->next_index, &staged);
         close_note(s, &staged);
-        if (news_is_tracked(s)) news_note(s, &staged);
+        if (notifications_is_tracked(s)) notifications_note(s, &staged);
     }
     end(s);
     return PAXOS_TOOK;

@@ -31,7 +31,8 @@ static void clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *las
 }
 
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
-                            uint32_t first, uint32_t last, struct shard_gate *gate)
+                            uint32_t first, uint32_t last,
+                            struct shard_reply_condition *condition)
 {
     const struct meta *m = s->config.meta;
 
@@ -44,11 +45,12 @@ void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
         .without_messages = m != NULL && m->cluster.feature < META_FEATURE_SURVEY,
     };
     const uint64_t ticket = paxos_survey(s->acceptor->core, &read, s->now);
-    *gate = (struct shard_gate){.term = s->lead_term, .round = ticket, .agreed = true};
+    *condition = (struct shard_reply_condition){
+        .term = s->lead_term, .round = ticket, .agreed = true};
 }
 
 bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
-                          struct reply *reply, struct shard_gate *gate)
+                          struct reply *reply, struct shard_reply_condition *condition)
 {
     struct key_place at = {0};
     int64_t place;
@@ -68,7 +70,7 @@ bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
         s->acceptor->bucket = key_slot(key);
         return false;
     }
-    acceptor_confirm_range(s, q, first, last, gate);
+    acceptor_confirm_range(s, q, first, last, condition);
     return true;
 }
 

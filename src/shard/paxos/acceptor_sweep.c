@@ -6,11 +6,11 @@
 static uint64_t write_nothing(struct shard *s, uint32_t bucket)
 {
     const struct paxos_stamp stamp = paxos_next(s->acceptor->core, bucket);
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
     evaluation_begin(s, s->wall);
     acceptor_stamp(s, &stamp, true);
-    evaluation_end(s, READ_ANY, &gate);
+    evaluation_end(s, READ_ANY, &condition);
     return s->acceptor->ticket;
 }
 
@@ -53,7 +53,7 @@ static void stop(struct acceptor *a)
     w->active = false;
 }
 
-void acceptor_sweep_turn(struct shard *s)
+void acceptor_sweep_on_iteration(struct shard *s)
 {
     struct acceptor *a = s->acceptor;
     struct acceptor_sweep *w = &a->sweep;

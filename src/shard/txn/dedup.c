@@ -23,18 +23,18 @@
 #include "shard/paxos/acceptor.h"
 
 enum {
-    ONCE_FORMAT = 1,
-    ONCE_HEAD = 1 + 1 + 8,
-    ONCE_ANSWER_MAX = 4096,
+    DEDUP_FORMAT = 1,
+    DEDUP_HEAD = 1 + 1 + 8,
+    DEDUP_ANSWER_MAX = 4096,
     SWEEP_ENTRY_MAX = 256, /* forgotten in one entry */
     SWEEP_STEPS_MIN = 64,
     SWEEP_CALLS = 600, /* of shard_expire(), for one walk over all */
 };
-static_assert(ONCE_HEAD + ONCE_ANSWER_MAX <= SYSTEM_VALUE_MAX, "a record is an item");
-static_assert(1 + 2 + SHARD_ONCE_MAX <= SYSTEM_KEY_MAX, "an id is a key");
+static_assert(DEDUP_HEAD + DEDUP_ANSWER_MAX <= SYSTEM_VALUE_MAX, "a record is an item");
+static_assert(1 + 2 + SHARD_DEDUP_MAX <= SYSTEM_KEY_MAX, "an id is a key");
 
-struct once_key {
-    uint8_t at[1 + 2 + SHARD_ONCE_MAX];
+struct dedup_key {
+    uint8_t at[1 + 2 + SHARD_DEDUP_MAX];
     size_t len;
 };
 
@@ -43,11 +43,11 @@ static uint8_t kind_of(const struct shard *s)
     return s->acceptor == NULL ? SYSTEM_REQUEST : SYSTEM_AGREED;
 }
 
-static struct once_key key_of(const struct shard *s, struct bytes id)
+static struct dedup_key key_of(const struct shard *s, struct bytes id)
 {
-    struct once_key key = {.at = {kind_of(s)}, .len = 1};
+    struct dedup_key key = {.at = {kind_of(s)}, .len = 1};
 
-    check(id.len > 0 && id.len <= SHARD_ONCE_MAX);
+    check(id.len > 0 && id.len <= SHARD_DEDUP_MAX);
     if (s->acceptor != NULL) {
         key.at[key.len++] = (uint8_t)(s->acceptor->bucket >> 8);
         key.at[key.len++] = (uint8_t)s->acceptor->bucket;
@@ -78,10 +78,10 @@ static bool answer_again(struct bytes record, uint64_t asked, struct reply *repl
     uint8_t format, kept;
     uint64_t first;
 
-    if (!get_u8(&in, &format) || format != ONCE_FORMAT) return false;
+    if (!get_u8(&in, &format) || format != DEDUP_FORMAT) return false;
     if (!get_u8(&in, &kept) || !get_u64(&in, &first)) return false;
     if (first != asked)
-        reply_error(reply, outcome_row(OUTCOME_REQUEST_OTHER)->text);
+        reply_error(reply, error_row(ERROR_REQUEST_OTHER)->text);
     else if (!kept)
         return false;
     else
@@ -89,25 +89,25 @@ static bool answer_again(struct bytes record, uint64_t asked, struct reply *repl
     return true;
 }
 
-bool once_again(struct shard *s, const struct shard_request *q, struct reply *reply)
+bool dedup_again(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
-    const struct once_key key = key_of(s, q->once);
+    const struct dedup_key key = key_of(s, q->dedup);
     struct item item;
 
     if (!store_find_system(s->store, (struct bytes){key.at, key.len}, &item))
         return false;
     if (item.change.v > s->seen.v) s->seen = item.change;
     if (!answer_again(item.value, fingerprint(q, reply->version), reply))
-        reply_error(reply, outcome_row(OUTCOME_REQUEST_DONE)->text);
+        reply_error(reply, error_row(ERROR_REQUEST_DONE)->text);
     return true;
 }
 
-bool shard_has_done(const struct shard *s, struct bytes once)
+bool shard_has_done(const struct shard *s, struct bytes dedup)
 {
     struct item item;
 
-    if (once.len == 0) return false;
-    const struct once_key key = key_of(s, once);
+    if (dedup.len == 0) return false;
+    const struct dedup_key key = key_of(s, dedup);
     return store_find_system(s->store, (struct bytes){key.at, key.len}, &item);
 }
 
@@ -118,20 +118,20 @@ uint64_t shard_remembered(const struct shard *s)
     return store_count_system(s->store) - buckets - shard_locks(s) - s->locks.has_last;
 }
 
-bool once_room(const struct shard *s)
+bool dedup_room(const struct shard *s)
 {
-    return shard_remembered(s) < s->config.once_max;
+    return shard_remembered(s) < s->config.dedup_max;
 }
 
-void once_record(struct shard *s, const struct shard_request *q, uint8_t resp,
-                 struct bytes answer)
+void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
+                  struct bytes answer)
 {
     if (answer.len > 0 && answer.at[0] == '-') return;
 
-    const struct once_key key = key_of(s, q->once);
-    const bool kept = answer.len <= ONCE_ANSWER_MAX;
+    const struct dedup_key key = key_of(s, q->dedup);
+    const bool kept = answer.len <= DEDUP_ANSWER_MAX;
     struct buf value = buf_new(s->config.mem);
-    buf_put_u8(&value, ONCE_FORMAT);
+    buf_put_u8(&value, DEDUP_FORMAT);
     buf_put_u8(&value, kept);
     buf_put_u64(&value, fingerprint(q, resp));
     if (kept) buf_put(&value, answer.at, answer.len);
@@ -151,10 +151,10 @@ void once_record(struct shard *s, const struct shard_request *q, uint8_t resp,
 
 /* ---- age ---- */
 
-void once_age(struct shard *s, struct instant now)
+void dedup_age(struct shard *s, struct instant now)
 {
     struct shard_ages *a = &s->ages;
-    const uint64_t keep_ns = s->config.once_keep_ns;
+    const uint64_t keep_ns = s->config.dedup_keep_ns;
 
     /* An idle follower is not stepped, so its next sample may be taken minutes after the last entry. */
     if (a->newest.applied.v != s->applied.v)
@@ -174,7 +174,7 @@ void once_age(struct shard *s, struct instant now)
 }
 
 /* Goes on with the walk over all that is remembered; old ones are forgotten. */
-void once_sweep(struct shard *s)
+void dedup_sweep(struct shard *s)
 {
     const uint64_t end = system_kind_place(kind_of(s) + 1).v;
     uint64_t steps = SWEEP_STEPS_MIN + shard_remembered(s) / SWEEP_CALLS;
@@ -184,15 +184,15 @@ void once_sweep(struct shard *s)
     struct item item;
 
     if (s->ages.old.v == 0 || shard_remembered(s) == 0) return;
-    if (s->once_at.v == 0) s->once_at = system_kind_place(kind_of(s));
+    if (s->dedup_at.v == 0) s->dedup_at = system_kind_place(kind_of(s));
     while (steps-- > 0 && forgotten < SWEEP_ENTRY_MAX) {
-        if (!store_walk(s->store, s->once_at, skip, &place, &key, &item) ||
+        if (!store_walk(s->store, s->dedup_at, skip, &place, &key, &item) ||
             place.v >= end) {
-            s->once_at.v = 0;
+            s->dedup_at.v = 0;
             return;
         }
-        if (place.v != s->once_at.v) skip = 0;
-        s->once_at = place;
+        if (place.v != s->dedup_at.v) skip = 0;
+        s->dedup_at = place;
         skip++;
         if (item.change.v > s->ages.old.v) continue;
         uint8_t copy[SYSTEM_KEY_MAX];
@@ -205,5 +205,5 @@ void once_sweep(struct shard *s)
         forgotten++;
     }
     /* Items that share this place are left to the next walk. */
-    s->once_at.v++;
+    s->dedup_at.v++;
 }

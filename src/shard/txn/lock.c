@@ -309,7 +309,7 @@ static struct lease *due(const struct shard *s)
 static void expire(struct shard *s)
 {
     struct lease *lease;
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
     if (due(s) == NULL || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
     evaluation_begin(s, s->wall);
@@ -322,10 +322,10 @@ static void expire(struct shard *s)
         tell_freed(s, what_is(name_of(lease)));
         lease_free(s, lease);
     }
-    evaluation_end(s, READ_ANY, &gate);
+    evaluation_end(s, READ_ANY, &condition);
 }
 
-void lock_turn(struct shard *s)
+void lock_on_iteration(struct shard *s)
 {
     struct shard_locks *l = &s->locks;
 
@@ -370,39 +370,39 @@ static bool is_name(struct bytes b)
     return b.len > 0 && b.len <= NAME_MAX_BYTES;
 }
 
-static enum outcome read_ttl(struct bytes text, int64_t *ms)
+static enum error_code read_ttl(struct bytes text, int64_t *ms)
 {
-    return parse_i64(text, ms) && *ms > 0 && *ms <= DAY_MS ? OUTCOME_NONE
-                                                           : OUTCOME_LOCK_TTL;
+    return parse_i64(text, ms) && *ms > 0 && *ms <= DAY_MS ? ERROR_NONE : ERROR_LOCK_TTL;
 }
 
-static enum outcome read_token(struct bytes text, uint64_t *token)
+static enum error_code read_token(struct bytes text, uint64_t *token)
 {
     int64_t v;
 
-    if (!parse_i64(text, &v) || v <= 0 || v > TOKEN_MAX) return OUTCOME_LOCK_TOKEN;
+    if (!parse_i64(text, &v) || v <= 0 || v > TOKEN_MAX) return ERROR_LOCK_TOKEN;
     *token = (uint64_t)v;
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* LOCK ACQUIRE name ttl-ms [OWNER id] [WAIT ms] */
-static enum outcome read_ask(const struct bytes *args, uint32_t n_args, struct ask *ask)
+static enum error_code read_ask(const struct bytes *args, uint32_t n_args,
+                                struct ask *ask)
 {
     *ask = (struct ask){.name = args[2]};
-    enum outcome o = is_name(args[2]) ? read_ttl(args[3], &ask->ttl_ms)
-                                      : OUTCOME_LOCK_NAME;
+    enum error_code o = is_name(args[2]) ? read_ttl(args[3], &ask->ttl_ms)
+                                         : ERROR_LOCK_NAME;
 
-    for (uint32_t i = 4; o == OUTCOME_NONE && i < n_args; i += 2) {
+    for (uint32_t i = 4; o == ERROR_NONE && i < n_args; i += 2) {
         const struct bytes value = i + 1 < n_args ? args[i + 1] : (struct bytes){NULL, 0};
         if (i + 1 < n_args && bytes_equal_nocase(args[i], "owner")) {
             ask->owner = value;
-            if (!is_name(value)) o = OUTCOME_LOCK_NAME;
+            if (!is_name(value)) o = ERROR_LOCK_NAME;
         } else if (i + 1 < n_args && bytes_equal_nocase(args[i], "wait")) {
             if (!parse_i64(value, &ask->wait_ms) || ask->wait_ms < 0 ||
                 ask->wait_ms > DAY_MS)
-                o = OUTCOME_LOCK_WAIT;
+                o = ERROR_LOCK_WAIT;
         } else {
-            o = OUTCOME_SYNTAX;
+            o = ERROR_SYNTAX;
         }
     }
     return o;
@@ -414,7 +414,7 @@ uint64_t shard_patience(const struct command *command, const struct bytes *args,
     struct ask ask;
 
     if (command->id != COMMAND_LOCK_ACQUIRE) return 0;
-    return read_ask(args, n_args, &ask) == OUTCOME_NONE ? (uint64_t)ask.wait_ms : 0;
+    return read_ask(args, n_args, &ask) == ERROR_NONE ? (uint64_t)ask.wait_ms : 0;
 }
 
 /* ---- LOCK ACQUIRE ---- */
@@ -456,8 +456,8 @@ bool lock_parks(struct shard *s, const struct shard_request *q)
     struct ask ask;
 
     if (q->n_commands != 1 || q->commands[0]->id != COMMAND_LOCK_ACQUIRE) return false;
-    if (q->no_locks != OUTCOME_NONE) return false;
-    if (read_ask(q->args[0], q->n_args[0], &ask) != OUTCOME_NONE) return false;
+    if (q->no_locks != ERROR_NONE) return false;
+    if (read_ask(q->args[0], q->n_args[0], &ask) != ERROR_NONE) return false;
     switch (standing(s, q, &ask, &lock)) {
     case STANDING_FREE:
     case STANDING_OWN: return false;
@@ -503,7 +503,7 @@ static void grant(struct shard *s, const struct ask *ask, struct wall now,
     const bool is_new = lease == NULL;
 
     if (is_new ? shard_locks(s) >= LOCKS_MAX : !bytes_equal(name_of(lease), ask->name)) {
-        reply_error(reply, outcome_row(OUTCOME_LOCK_FULL)->text);
+        reply_error(reply, error_row(ERROR_LOCK_FULL)->text);
         return;
     }
     const struct lock lock = {next_token(s, now), (uint32_t)ask->ttl_ms, ask->owner, 0};
@@ -531,14 +531,14 @@ static void prolong(struct shard *s, struct bytes name, struct lock *lock,
         lease_set(s, lease, ttl_ms);
 }
 
-static enum outcome acquire(struct shard *s, const struct shard_request *q,
-                            const struct command_call *call)
+static enum error_code acquire(struct shard *s, const struct shard_request *q,
+                               const struct command_call *call)
 {
     struct lock lock;
     struct ask ask;
-    const enum outcome o = read_ask(call->args, call->n_args, &ask);
+    const enum error_code o = read_ask(call->args, call->n_args, &ask);
 
-    if (o != OUTCOME_NONE) return o;
+    if (o != ERROR_NONE) return o;
     switch (standing(s, q, &ask, &lock)) {
     case STANDING_FREE: grant(s, &ask, call->now, call->reply); break;
     case STANDING_OWN:
@@ -548,49 +548,49 @@ static enum outcome acquire(struct shard *s, const struct shard_request *q,
     case STANDING_HELD:
     case STANDING_EARLY: reply_null(call->reply); break;
     }
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* ---- with a token ---- */
 
 /* FENCED: the lock is not held under it. */
-static enum outcome held(struct shard *s, struct bytes name, struct bytes text,
-                         struct lock *lock)
+static enum error_code held(struct shard *s, struct bytes name, struct bytes text,
+                            struct lock *lock)
 {
     uint64_t token;
-    const enum outcome o = is_name(name) ? read_token(text, &token) : OUTCOME_LOCK_NAME;
+    const enum error_code o = is_name(name) ? read_token(text, &token) : ERROR_LOCK_NAME;
 
-    if (o != OUTCOME_NONE) return o;
-    return find(s, SYSTEM_LOCK, name, lock) && lock->token == token ? OUTCOME_NONE
-                                                                    : OUTCOME_FENCED;
+    if (o != ERROR_NONE) return o;
+    return find(s, SYSTEM_LOCK, name, lock) && lock->token == token ? ERROR_NONE
+                                                                    : ERROR_FENCED;
 }
 
-static enum outcome renew(struct shard *s, const struct command_call *call)
+static enum error_code renew(struct shard *s, const struct command_call *call)
 {
     struct lock lock;
     int64_t ttl_ms;
-    enum outcome o = read_ttl(call->args[4], &ttl_ms);
+    enum error_code o = read_ttl(call->args[4], &ttl_ms);
 
-    if (o == OUTCOME_NONE) o = held(s, call->args[2], call->args[3], &lock);
-    if (o != OUTCOME_NONE) return o;
+    if (o == ERROR_NONE) o = held(s, call->args[2], call->args[3], &lock);
+    if (o != ERROR_NONE) return o;
     prolong(s, call->args[2], &lock, (uint32_t)ttl_ms);
     reply_ok(call->reply);
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
-static enum outcome release(struct shard *s, const struct command_call *call)
+static enum error_code release(struct shard *s, const struct command_call *call)
 {
     const struct bytes name = call->args[2];
     struct lock lock;
-    const enum outcome o = held(s, name, call->args[3], &lock);
+    const enum error_code o = held(s, name, call->args[3], &lock);
 
-    if (o != OUTCOME_NONE && o != OUTCOME_FENCED) return o;
-    reply_int(call->reply, o == OUTCOME_NONE);
-    if (o == OUTCOME_FENCED) return OUTCOME_NONE;
+    if (o != ERROR_NONE && o != ERROR_FENCED) return o;
+    reply_int(call->reply, o == ERROR_NONE);
+    if (o == ERROR_FENCED) return ERROR_NONE;
     clear(s, name);
     lease_free(s, lease_find(s, name));
     tell_freed(s, what_is(name));
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* For as long as a new leader would give them: nobody knows any more how much was left. */
@@ -606,18 +606,18 @@ void lock_undone(struct shard *s, const struct shard_request *q)
     }
 }
 
-enum outcome lock_fences(struct shard *s, const struct shard_request *q)
+enum error_code lock_fences(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {
         struct lock lock;
         if (LIKELY(q->commands[i]->id != COMMAND_FENCE)) continue;
-        if (q->no_locks != OUTCOME_NONE) return q->no_locks;
-        if (!q->exec && !q->claims) return OUTCOME_FENCE_ALONE;
+        if (q->no_locks != ERROR_NONE) return q->no_locks;
+        if (!q->exec && !q->claims) return ERROR_FENCE_ALONE;
         s->proves = true;
-        const enum outcome o = held(s, q->args[i][1], q->args[i][2], &lock);
-        if (o != OUTCOME_NONE) return o;
+        const enum error_code o = held(s, q->args[i][1], q->args[i][2], &lock);
+        if (o != ERROR_NONE) return o;
     }
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* ---- LOCK INFO, LOCK LIST ---- */
@@ -642,22 +642,22 @@ static void tell(const struct shard *s, const struct shard_request *q, struct by
     reply_pair_uint(reply, "waiting", line == NULL ? 0 : line->n);
 }
 
-static enum outcome info(struct shard *s, const struct shard_request *q,
-                         const struct command_call *call)
+static enum error_code info(struct shard *s, const struct shard_request *q,
+                            const struct command_call *call)
 {
     struct lock lock;
 
-    if (!is_name(call->args[2])) return OUTCOME_LOCK_NAME;
+    if (!is_name(call->args[2])) return ERROR_LOCK_NAME;
     if (find(s, SYSTEM_LOCK, call->args[2], &lock))
         tell(s, q, call->args[2], &lock, call->reply);
     else
         reply_null(call->reply);
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 /* LOCK LIST place, of one shard: as SCAN's parts (data/command.h), [next place, [lock ...]]. */
-static enum outcome list(struct shard *s, const struct shard_request *q,
-                         const struct command_call *call)
+static enum error_code list(struct shard *s, const struct shard_request *q,
+                            const struct command_call *call)
 {
     struct buf rows = buf_new(s->config.mem);
     struct reply told = {&rows, call->reply->version};
@@ -669,7 +669,7 @@ static enum outcome list(struct shard *s, const struct shard_request *q,
     int64_t place;
     bool more;
 
-    if (call->n_args != 3 || !parse_i64(call->args[2], &place)) return OUTCOME_CURSOR;
+    if (call->n_args != 3 || !parse_i64(call->args[2], &place)) return ERROR_CURSOR;
     at.v = (uint64_t)place > first ? (uint64_t)place : first;
     for (before = at; (more = next_lock(s, &at, &skip, &name, &lock)); before = at) {
         if (n >= LISTED && at.v != before.v) break;
@@ -685,17 +685,17 @@ static enum outcome list(struct shard *s, const struct shard_request *q,
     reply_array(call->reply, n);
     buf_put(call->reply->out, rows.at, rows.len);
     buf_free(&rows);
-    return OUTCOME_NONE;
+    return ERROR_NONE;
 }
 
 void lock_run(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
     const struct shard_request *q = s->request;
-    enum outcome o = q->no_locks;
+    enum error_code o = q->no_locks;
 
     s->proves = true;
-    if (o == OUTCOME_NONE) {
+    if (o == ERROR_NONE) {
         switch (
             (int)call->command->id) { /* of all the commands, those that are CF_LOCK */
         case COMMAND_LOCK_ACQUIRE: o = acquire(s, q, call); break;
@@ -706,5 +706,5 @@ void lock_run(void *ctx, const struct command_call *call)
         case COMMAND_FENCE: reply_ok(call->reply); break; /* lock_fences() has asked */
         }
     }
-    if (o != OUTCOME_NONE) reply_error(call->reply, outcome_row(o)->text);
+    if (o != ERROR_NONE) reply_error(call->reply, error_row(o)->text);
 }

@@ -76,11 +76,11 @@ static void end_pass(struct shard *s)
 static bool log_batch(struct shard *s)
 {
     struct lock_carry *c = &s->locks.carry;
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
     evaluation_begin(s, s->wall);
     const bool more = lock_emit_remaining(s, &c->place, &c->skip, BATCH_LOCKS);
-    evaluation_end(s, READ_ANY, &gate);
+    evaluation_end(s, READ_ANY, &condition);
     if (++c->batches % WINDOW_BATCHES == 0) c->awaited = raft_last(s->raft);
     c->give_up = give_up_time(s);
     return more;
@@ -102,7 +102,7 @@ bool lock_carry_delays_change(struct shard *s, const struct raft_config *next)
            start_pass(s, CHANGE_REPEAT_MS);
 }
 
-void lock_carry_turn(struct shard *s)
+void lock_carry_on_iteration(struct shard *s)
 {
     const struct lock_carry *c = &s->locks.carry;
 

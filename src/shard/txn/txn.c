@@ -448,7 +448,7 @@ static bool command_waits(struct shard *s, const struct shard_request *q, uint32
 
 static bool is_claimed(struct shard *s, const struct shard_request *q)
 {
-    if (q->once.len > 0 && key_waits(s, q->once, true, q->now)) return true;
+    if (q->dedup.len > 0 && key_waits(s, q->dedup, true, q->now)) return true;
     for (uint32_t i = 0; i < q->n_watches; i++)
         if (key_waits(s, q->watches[i].key, false, q->now)) return true;
     for (uint32_t i = 0; i < q->n_commands; i++)
@@ -472,7 +472,7 @@ static int by_value(const void *a, const void *b)
 static void claims_of(const struct shard *s, const struct shard_request *q,
                       struct buf *out)
 {
-    if (q->once.len > 0) claims_put(out, q->once, true);
+    if (q->dedup.len > 0) claims_put(out, q->dedup, true);
     for (uint32_t i = 0; i < q->n_watches; i++)
         claims_put(out, q->watches[i].key, false);
     for (uint32_t i = 0; i < q->n_commands; i++) {
@@ -618,19 +618,20 @@ static bool is_marked(const struct shard *s, const struct txn_id *id)
 }
 
 static void prepare(struct shard *s, const struct shard_request *q, const struct txn *txn,
-                    struct reply *reply, struct shard_gate *gate, enum txn_vote *vote)
+                    struct reply *reply, struct shard_reply_condition *condition,
+                    enum txn_vote *vote)
 {
     const size_t before = reply->out->len;
     struct buf claims = buf_new(s->config.mem), effects = buf_new(s->config.mem);
 
     claims_of(s, q, &claims);
-    *gate = (struct shard_gate){0};
+    *condition = (struct shard_reply_condition){0};
     *vote = evaluation_try(s, q, reply, &effects);
-    if (*vote != TXN_YES) evaluation_end(s, READ_LINEARIZABLE, gate);
+    if (*vote != TXN_YES) evaluation_end(s, READ_LINEARIZABLE, condition);
     if (claims.len + effects.len > TXN_BYTES_MAX) *vote = TXN_LONG;
     if (*vote == TXN_YES) {
         emit_prepared(s, txn, buf_bytes(&claims), buf_bytes(&effects), q->now);
-        evaluation_end(s, READ_ANY, gate);
+        evaluation_end(s, READ_ANY, condition);
     } else if (*vote == TXN_CHANGED || *vote == TXN_LONG) {
         reply->out->len = before;
     }
@@ -640,14 +641,15 @@ static void prepare(struct shard *s, const struct shard_request *q, const struct
 
 enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
                                  const struct txn *txn, struct reply *reply,
-                                 struct shard_gate *gate, enum txn_vote *vote)
+                                 struct shard_reply_condition *condition,
+                                 enum txn_vote *vote)
 {
     enum shard_refusal refusal = evaluation_may_run(s, q);
     if (refusal == SHARD_TAKEN) refusal = shard_may_write(s, q);
     if (refusal != SHARD_TAKEN) return refusal;
     if (is_marked(s, &txn->id)) return SHARD_NOT_LEADER;
     if (!has_room(s, &txn->id)) return SHARD_FULL;
-    prepare(s, q, txn, reply, gate, vote);
+    prepare(s, q, txn, reply, condition, vote);
     return SHARD_TAKEN;
 }
 
@@ -678,11 +680,11 @@ static void emit_effects(struct shard *s, struct bytes whole)
 }
 
 enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
-                                enum txn_end end, struct shard_gate *gate)
+                                enum txn_end end, struct shard_reply_condition *condition)
 {
     const enum shard_refusal refusal = may_log(s);
     if (refusal != SHARD_TAKEN) return refusal;
-    *gate = (struct shard_gate){0};
+    *condition = (struct shard_reply_condition){0};
     struct txn_open *o = shard_open(s, id);
     if (o != NULL && end == TXN_LEFT) o->left = true;
     if (o == NULL || o->state != TXN_PREPARED || end == TXN_LEFT) return SHARD_TAKEN;
@@ -702,8 +704,9 @@ enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
         put_head(&whole, &txn, TXN_DONE, 1);
         emit_part(s, id, 0, buf_bytes(&whole), 0);
     }
-    evaluation_end(s, READ_ANY, gate);
-    if (commit) s->claims->committed[gate->index.v % COMMITTED_MAX] = gate->index.v;
+    evaluation_end(s, READ_ANY, condition);
+    if (commit)
+        s->claims->committed[condition->index.v % COMMITTED_MAX] = condition->index.v;
     buf_free(&whole);
     return SHARD_TAKEN;
 }
@@ -715,7 +718,8 @@ bool txn_has_decided(const struct shard *s, struct log_index index)
 
 /* T4, T5 of the rules: the mark first, then a proof that no other leader prepares it. */
 enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool prepared,
-                              enum txn_state *state, struct shard_gate *gate)
+                              enum txn_state *state,
+                              struct shard_reply_condition *condition)
 {
     const enum shard_refusal refusal = may_log(s);
     if (refusal != SHARD_TAKEN) return refusal;
@@ -733,7 +737,8 @@ enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool pre
     const bool found = store_find_system(s->store, item_key(room, id, 0), &item);
     check(found == (o != NULL));
     evaluation_saw(s, found, &item);
-    evaluation_end(s, s->config.txn_bugs.unproved ? READ_ANY : READ_LINEARIZABLE, gate);
+    evaluation_end(s, s->config.txn_bugs.unproved ? READ_ANY : READ_LINEARIZABLE,
+                   condition);
     return SHARD_TAKEN;
 }
 
@@ -742,13 +747,13 @@ enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids, uint3
     const enum shard_refusal refusal = may_log(s);
     if (refusal != SHARD_TAKEN) return refusal;
 
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
     evaluation_begin(s, s->wall);
     for (uint32_t i = 0; i < n; i++) {
         const struct txn_open *o = shard_open(s, &ids[i]);
         if (o != NULL && o->state == TXN_DONE) clear_parts(s, &ids[i], 0, 1);
     }
-    evaluation_end(s, READ_ANY, &gate);
+    evaluation_end(s, READ_ANY, &condition);
     return SHARD_TAKEN;
 }
 

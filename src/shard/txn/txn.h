@@ -71,15 +71,17 @@ enum txn_end {
  * other, and nobody sees the effects yet.  q->claims is true. */
 MUST_USE enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
                                           const struct txn *txn, struct reply *reply,
-                                          struct shard_gate *gate, enum txn_vote *vote);
+                                          struct shard_reply_condition *condition,
+                                          enum txn_vote *vote);
 /* Of what is not PREPARED here it does nothing. */
 MUST_USE enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
-                                         enum txn_end end, struct shard_gate *gate);
+                                         enum txn_end end,
+                                         struct shard_reply_condition *condition);
 /* Tells what is true of it here once the gate is open.  `prepared`: it is so where the question comes from,
  * where NOTHING ends it. */
 MUST_USE enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id,
                                        bool prepared, enum txn_state *state,
-                                       struct shard_gate *gate);
+                                       struct shard_reply_condition *condition);
 /* Those of them that are DONE here, as one entry. */
 MUST_USE enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids,
                                          uint32_t n);

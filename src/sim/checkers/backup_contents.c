@@ -16,17 +16,17 @@ void copied_begin(struct copied *c, const struct answer_read *head)
     for (uint32_t i = 0; i + 1 < head->n; i++)
         if (head->parts[i].type == '$' && bytes_equal(head->parts[i].b, BYTES_OF("keys")))
             c->told = head->parts[i + 1].n;
-    c->reader = (struct copy_reader){0};
+    c->reader = (struct backup_reader){0};
     c->before = c->n;
 }
 
-static void take_record(struct copied *c, const struct copy_record *r)
+static void take_record(struct copied *c, const struct backup_record *r)
 {
-    if (r->kind == COPY_PIECE) {
+    if (r->kind == BACKUP_PIECE) {
         buf_put(&c->bytes, r->value.at, r->value.len);
         c->keys[c->n - 1].value_len += r->value.len;
     }
-    if (r->kind != COPY_KEY) return;
+    if (r->kind != BACKUP_KEY) return;
     if (c->n == c->cap) {
         const uint32_t cap = c->cap > 0 ? 2 * c->cap : 64;
         c->keys = mem_resize(&c->world->mem, c->keys, c->cap * sizeof *c->keys,
@@ -41,15 +41,15 @@ static void take_record(struct copied *c, const struct copy_record *r)
 
 void copied_take(struct copied *c, struct bytes piece)
 {
-    struct copy_record record;
+    struct backup_record record;
     size_t at = 0, used;
 
     buf_put(&c->rest, piece.at, piece.len);
     for (;;) {
         const struct bytes rest = {c->rest.at + at, c->rest.len - at};
-        const enum copy_result r = copy_read(&c->reader, rest, &record, &used);
-        if (r == COPY_MORE || (r == COPY_DONE && rest.len == 0)) break;
-        if (r != COPY_READ) world_fail(c->world, "a backup does not check (B1)");
+        const enum backup_result r = backup_read(&c->reader, rest, &record, &used);
+        if (r == BACKUP_MORE || (r == BACKUP_DONE && rest.len == 0)) break;
+        if (r != BACKUP_READ) world_fail(c->world, "a backup does not check (B1)");
         take_record(c, &record);
         at += used;
     }

@@ -15,7 +15,7 @@ struct copied_key { /* both lie in `bytes` */
 
 struct copied {
     struct world *world;
-    struct copy_reader reader;
+    struct backup_reader reader;
     struct buf rest; /* what is not a whole record yet */
     struct buf bytes;
     struct copied_key *keys;

@@ -70,7 +70,7 @@ struct replica_check {
     bool joint;
     struct log_index config_index;
     struct log_index halved; /* a checkpoint that is half written is to be as of here */
-    bool doubtful;           /* outlives the life */
+    bool needs_repair;       /* outlives the life */
     struct log_index
         shown; /* likewise: the newest command that was applied and on disk */
     bool quiet;
@@ -104,12 +104,12 @@ static uint32_t group_of(struct world *w, struct group_id group)
     return c->n_groups++;
 }
 
-void checks_life_begins(struct world *w, uint32_t machine)
+void checks_incarnation_begins(struct world *w, uint32_t machine)
 {
     for (uint32_t i = 0; i < GROUPS_MAX; i++) {
         struct replica_check *r = &w->checks->replicas[machine][i];
         *r = (struct replica_check){
-            .doubtful = r->doubtful, .epoch = r->epoch, .shown = r->shown};
+            .needs_repair = r->needs_repair, .epoch = r->epoch, .shown = r->shown};
     }
 }
 
@@ -119,9 +119,9 @@ void checks_wiped(struct world *w, uint32_t machine)
     memset(w->checks->replicas[machine], 0, sizeof w->checks->replicas[machine]);
 }
 
-void checks_life_ends(struct world *w, uint32_t machine)
+void checks_incarnation_ends(struct world *w, uint32_t machine)
 {
-    checks_life_begins(w, machine);
+    checks_incarnation_begins(w, machine);
 }
 
 void checks_log_line(struct world *w, uint32_t machine, const char *text)
@@ -392,12 +392,12 @@ static void note(struct world *w, uint32_t machine, const struct group_check *g,
         marks[MARK_config_changes]++;
         tell_config(w, machine, g, info);
     }
-    if (info->doubtful != r->doubtful) {
-        marks[info->rebooted   ? MARK_rebooted
-              : info->doubtful ? MARK_doubtful
-                               : MARK_repaired]++;
+    if (info->needs_repair != r->needs_repair) {
+        marks[info->rebooted       ? MARK_rebooted
+              : info->needs_repair ? MARK_doubtful
+                                   : MARK_repaired]++;
         world_say(w, "     s%u: group %" PRIu32 " is %s", machine + 1, g->group.v,
-                  info->doubtful ? "doubtful" : "whole again");
+                  info->needs_repair ? "doubtful" : "whole again");
     }
     if (r->seen && info->quiet != r->quiet) {
         marks[info->quiet ? MARK_silences : MARK_wakes]++;
@@ -409,7 +409,7 @@ static void note(struct world *w, uint32_t machine, const struct group_check *g,
         r->woke_ns = 0;
     }
     r->quiet = info->quiet;
-    r->doubtful = info->doubtful;
+    r->needs_repair = info->needs_repair;
     r->config_index = info->config_index;
 }
 
@@ -491,7 +491,7 @@ static void check_silence(struct world *w, uint32_t machine, struct group_id gro
 static void check_level(struct world *w, uint32_t machine)
 {
     struct checks *c = w->checks;
-    const uint32_t level = server_feature(w->machines[machine].life->server);
+    const uint32_t level = server_feature(w->machines[machine].process->server);
 
     if (level <= c->level) return;
     w->report.marks[MARK_raised] += c->level != 0;
@@ -595,7 +595,7 @@ static void check_snapshots(struct world *w, uint32_t machine,
         const struct machine *to = machine_of(w, peer.id);
         if (to == NULL) continue;
         struct log_index *held = &r->held[to->index];
-        const bool sound = peer.active && !peer.doubtful;
+        const bool sound = peer.active && !peer.needs_repair;
         if (sound && peer.snapshotting) check_snapshot(w, machine, g, info, *held, to);
         *held = peer.match;
         if (!sound || peer.snapshotting || peer.match.v < info->base.v) held->v = 0;
@@ -778,12 +778,12 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
 
 static void check_identity(struct world *w, uint32_t machine)
 {
-    const struct server_id self = server_self(w->machines[machine].life->server);
+    const struct server_id self = server_self(w->machines[machine].process->server);
     struct server_id *ids = w->checks->ids;
 
     if (self.v == ids[machine].v) return;
     /* It has it once that is on disk, and is ready only then. */
-    if (ids[machine].v == 0 && !w->machines[machine].life->ready) return;
+    if (ids[machine].v == 0 && !w->machines[machine].process->ready) return;
     if (ids[machine].v != 0)
         world_fail(w, "s%u was server %" PRIu32 " and is server %" PRIu32 " (K11)",
                    machine + 1, ids[machine].v, self.v);
@@ -795,20 +795,20 @@ static void check_identity(struct world *w, uint32_t machine)
     if (machine > 0) w->report.marks[MARK_joins]++;
 }
 
-void checks_after_turn(struct world *w, uint32_t machine)
+void checks_after_iteration(struct world *w, uint32_t machine)
 {
     const struct machine *m = &w->machines[machine];
     struct checks *c = w->checks;
 
     recycled_check(w, machine);
     for (uint32_t i = 0;;) {
-        struct shard *s = server_shard(m->life->server, &i);
+        struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) break;
-        if (!sites_after_turn(w, machine, s)) check_replica(w, machine, s);
+        if (!sites_after_iteration(w, machine, s)) check_replica(w, machine, s);
     }
     check_level(w, machine);
-    if (c->turns[machine]++ % VERIFY_EVERY == 0 && m->life->ready)
-        server_verify(m->life->server);
+    if (c->turns[machine]++ % VERIFY_EVERY == 0 && m->process->ready)
+        server_verify(m->process->server);
     check_identity(w, machine);
 }
 
@@ -818,7 +818,7 @@ static const struct machine *machine_of(const struct world *w, struct server_id 
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        if (m->life != NULL && server_self(m->life->server).v == id.v) return m;
+        if (m->process != NULL && server_self(m->process->server).v == id.v) return m;
     }
     return NULL;
 }
@@ -847,7 +847,7 @@ static bool member_is_up(struct world *w, struct group_id group, struct server_i
     const struct shard *s = world_replica(m, group);
     if (s == NULL) return tell(why, "group %u: %s has no replica", group.v, m->name);
     const struct raft_info info = shard_status(s);
-    if (info.doubtful) return tell(why, "group %u: %s is doubtful", group.v, m->name);
+    if (info.needs_repair) return tell(why, "group %u: %s is doubtful", group.v, m->name);
     if (info.applied.v != leader->commit.v)
         return tell(why, "group %u: %s applied %" PRIu64 " of %" PRIu64, group.v, m->name,
                     info.applied.v, leader->commit.v);
@@ -864,7 +864,7 @@ static bool strangers_gone(struct world *w, struct group_id group,
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (world_replica(m, group) == NULL ||
-            raft_members_has(&leader->config, server_self(m->life->server)))
+            raft_members_has(&leader->config, server_self(m->process->server)))
             continue;
         return tell(why, "group %u: %s has a replica that is to go", group.v, m->name);
     }
@@ -935,9 +935,9 @@ static bool level_converged(const struct world *w, struct buf *why)
             spoken = w->machines[i].feature;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        if (!m->started || server_feature(m->life->server) == spoken) continue;
+        if (!m->started || server_feature(m->process->server) == spoken) continue;
         return tell(why, "all speak level %u, and %s knows of %u", spoken, m->name,
-                    server_feature(m->life->server));
+                    server_feature(m->process->server));
     }
     return true;
 }
@@ -949,11 +949,11 @@ bool checks_converged(struct world *w, struct buf *why)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (!m->started) continue;
-        if (m->life == NULL) return tell(why, "%s is down", m->name);
-        if (!m->life->ready) return tell(why, "%s is not ready", m->name);
-        if (server_self(m->life->server).v == 0)
+        if (m->process == NULL) return tell(why, "%s is down", m->name);
+        if (!m->process->ready) return tell(why, "%s is not ready", m->name);
+        if (server_self(m->process->server).v == 0)
             return tell(why, "%s has not joined", m->name);
-        if (server_unsettled(m->life->server))
+        if (server_unsettled(m->process->server))
             return tell(why, "%s sees a keyspace that is neither there nor gone",
                         m->name);
     }
@@ -1066,7 +1066,7 @@ static void tell_replica(struct buf *out, const struct machine *m, const struct 
              " commit %" PRIu64 " applied %" PRIu64 " durable %" PRIu64 "%s%s; voters",
              m->name, shard_group(s).v, roles[i.role], i.term.v, i.base.v, i.last.v,
              i.commit.v, i.applied.v, i.durable.v, i.ready ? " ready" : "",
-             i.doubtful ? " doubtful" : "");
+             i.needs_repair ? " doubtful" : "");
     for (uint32_t k = 0; k < i.config.n_voters; k++)
         buf_putf(out, " %" PRIu32, i.config.voters[k].v);
     if (i.config.n_old > 0) buf_putf(out, "; old");
@@ -1088,14 +1088,14 @@ void checks_tell(struct world *w, struct buf *out)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        if (m->life == NULL) {
+        if (m->process == NULL) {
             buf_putf(out, "  %s is down\n", m->name);
             continue;
         }
         buf_putf(out, "  %s is server %" PRIu32 "%s\n", m->name,
-                 server_self(m->life->server).v, m->life->ready ? ", ready" : "");
+                 server_self(m->process->server).v, m->process->ready ? ", ready" : "");
         for (uint32_t k = 0;;) {
-            const struct shard *s = server_shard(m->life->server, &k);
+            const struct shard *s = server_shard(m->process->server, &k);
             if (s == NULL) break;
             tell_replica(out, m, s);
         }

@@ -32,10 +32,10 @@
 #include "sim/world/world.h"
 
 struct checks *checks_new(struct world *w);
-void checks_after_turn(struct world *w, uint32_t machine); /* K1 to K4, K7 to K16 */
-void checks_wiped(struct world *w, uint32_t machine);      /* it is nobody any more */
-void checks_life_begins(struct world *w, uint32_t machine);
-void checks_life_ends(struct world *w, uint32_t machine);
+void checks_after_iteration(struct world *w, uint32_t machine); /* K1 to K4, K7 to K16 */
+void checks_wiped(struct world *w, uint32_t machine); /* it is nobody any more */
+void checks_incarnation_begins(struct world *w, uint32_t machine);
+void checks_incarnation_ends(struct world *w, uint32_t machine);
 void checks_log_line(struct world *w, uint32_t machine, const char *text);
 
 /* K6; if not, says in `why` (may be NULL) what is missing. */

@@ -82,9 +82,9 @@ struct run {
     struct reply *reply;
 };
 
-static void refuse(const struct run *r, enum outcome o)
+static void refuse(const struct run *r, enum error_code o)
 {
-    reply_error(r->reply, outcome_row(o)->text);
+    reply_error(r->reply, error_row(o)->text);
 }
 
 static void add_names(const struct run *r)
@@ -226,7 +226,7 @@ static void trim(const struct run *r)
 static void set_index(const struct run *r)
 {
     if (in_range(r) == 0) {
-        refuse(r, r->key->count == 0 ? OUTCOME_NO_SUCH_KEY : OUTCOME_INDEX_RANGE);
+        refuse(r, r->key->count == 0 ? ERROR_NO_SUCH_KEY : ERROR_INDEX_RANGE);
         return;
     }
     r->key->values[r->step->from] = r->step->value;
@@ -296,7 +296,7 @@ static void delete_key(const struct run *r)
 static void rename_key(const struct run *r)
 {
     if (r->key->count == 0) {
-        refuse(r, OUTCOME_NO_SUCH_KEY);
+        refuse(r, ERROR_NO_SUCH_KEY);
         return;
     }
     *r->other = *r->key;
@@ -487,7 +487,7 @@ void naive_run(struct naive *model, const struct naive_step *step, struct reply 
     if (verb->type == ITEM_NONE || verb->type == r.key->type)
         verb->run(&r);
     else
-        refuse(&r, OUTCOME_WRONGTYPE);
+        refuse(&r, ERROR_WRONGTYPE);
     if (r.key->count == 0) *r.key = (struct naive_key){0};
 }
 

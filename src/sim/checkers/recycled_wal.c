@@ -7,7 +7,7 @@
 #include "wal/wal_state.h"
 
 /* Of a record's head, as wal.h lays it out: behind the kind lie the low bits of the life's number. */
-enum { AT_LENGTH = 32, AT_KIND = 56, LIFE_MASK = 0xffffff };
+enum { AT_LENGTH = 32, AT_KIND = 56, INCARNATION_MASK = 0xffffff };
 
 static bool head_read(struct machine *m, const struct wal_segment *segment, uint64_t lsn,
                       uint8_t head[WAL_RECORD_HEAD])
@@ -27,13 +27,14 @@ static void check_segment(struct world *w, struct machine *m,
     uint64_t lsn = segment->base;
 
     while (lsn < upto && head_read(m, segment, lsn, head)) {
-        const uint32_t life = load_u32le(head + AT_KIND) >> 8;
-        if (life != (segment->seq & LIFE_MASK))
-            world_fail(
-                w,
-                "%s read a record from wal-%08" PRIx32 " at %" PRIu64
-                " that life %" PRIu32 " of the file has left, in life %" PRIu64 " (K16)",
-                m->name, segment->file, wal_offset_of(segment, lsn), life, segment->seq);
+        const uint32_t process = load_u32le(head + AT_KIND) >> 8;
+        if (process != (segment->seq & INCARNATION_MASK))
+            world_fail(w,
+                       "%s read a record from wal-%08" PRIx32 " at %" PRIu64
+                       " that life %" PRIu32 " of the file has left, in life %" PRIu64
+                       " (K16)",
+                       m->name, segment->file, wal_offset_of(segment, lsn), process,
+                       segment->seq);
         lsn += wal_record_size(load_u32le(head + AT_LENGTH));
     }
 }
@@ -55,7 +56,7 @@ static bool has_leftover(struct machine *m, const struct wal_segment *segment,
 void recycled_check(struct world *w, uint32_t machine)
 {
     struct machine *m = &w->machines[machine];
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     if (l->log_judged || !l->server->wal_open || m->damaged) return;
     l->log_judged = true;

@@ -295,7 +295,7 @@ static void touch_keys(struct sites *s, uint32_t machine, uint32_t entry,
 static void take(struct sites *s, uint32_t machine, const struct raft_entry *e,
                  int64_t now_ms)
 {
-    const struct server *server = s->world->machines[machine].life->server;
+    const struct server *server = s->world->machines[machine].process->server;
     struct site_log *log = &s->logs[machine];
     struct came c;
 
@@ -486,21 +486,21 @@ static void note_lately(struct sites *s, struct site_log *log)
     log->lately[0] = log->seen;
 }
 
-static void begin_life(struct sites *s, uint32_t machine, const struct shard *shard,
-                       const struct raft_info *info)
+static void begin_incarnation(struct sites *s, uint32_t machine,
+                              const struct shard *shard, const struct raft_info *info)
 {
     struct site_log *log = &s->logs[machine];
-    const uint64_t life = s->world->machines[machine].life->number;
+    const uint64_t process = s->world->machines[machine].process->number;
 
-    if (log->life == life && log->shard == shard) return;
-    if (log->life == life) { /* it was given up here, and is placed here again */
+    if (log->process == process && log->shard == shard) return;
+    if (log->process == process) { /* it was given up here, and is placed here again */
         log->taken = (struct sight){{0}};
         cut(s, machine, 0, false);
     }
     if (log->n == 0) log->birth = seen_by_all(s, machine);
     log->shard = shard;
     take_up(s, machine, shard_raft(shard), info);
-    log->life = life;
+    log->process = process;
     log->serves_ns = 0; /* an answer may be on its way since the last one */
     log->clashes = 0;
     log->core = NULL;
@@ -566,10 +566,10 @@ static void look_halved(struct sites *s, uint32_t machine, struct shard *shard)
 /* A server may have a replica, and send what it is asked to another all the same. */
 static void look_serving(struct sites *s, uint32_t machine)
 {
-    const struct server *server = s->world->machines[machine].life->server;
+    const struct server *server = s->world->machines[machine].process->server;
     struct site_log *log = &s->logs[machine];
 
-    if (slot_replica(server_slot_find(server, s->group)) == NULL) {
+    if (group_state_replica(server_group_state_find(server, s->group)) == NULL) {
         log->serves_ns = 0;
         return;
     }
@@ -591,7 +591,7 @@ void sites_after_job(struct world *w, uint32_t machine)
         check_vector(w->sites, machine, shard);
 }
 
-bool sites_after_turn(struct world *w, uint32_t machine, struct shard *shard)
+bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shard)
 {
     struct sites *s = w->sites;
     struct raft_info info;
@@ -604,8 +604,8 @@ bool sites_after_turn(struct world *w, uint32_t machine, struct shard *shard)
     if (!info.ready) return true; /* a start has not read its log yet */
     struct site_log *log = &s->logs[machine];
     s->group = shard_group(shard);
-    begin_life(s, machine, shard,
-               &info); /* before a checkpoint hides where the log was cut */
+    begin_incarnation(s, machine, shard,
+                      &info); /* before a checkpoint hides where the log was cut */
     if (!shard_leads(shard)) return true;
     look_halved(s, machine, shard);
     const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];

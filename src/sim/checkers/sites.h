@@ -73,7 +73,7 @@ enum { SITES_SCORE_STEP = 7 };
 
 struct sites *sites_new(struct world *w); /* NULL: the plan has none */
 /* False: it is no site.  Each site leads alone, so the checks of checks.h are not for them. */
-bool sites_after_turn(struct world *w, uint32_t machine, struct shard *s);
+bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *s);
 /* A site may have taken a state by that, and writes on it before the turn ends. */
 void sites_after_job(struct world *w, uint32_t machine);
 void sites_wiped(struct world *w, uint32_t machine);

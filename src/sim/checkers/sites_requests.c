@@ -258,9 +258,9 @@ void sites_check_session(struct world *w, const struct sight *session, uint32_t 
     const struct sites *s = w->sites;
     const struct sight *seen = &s->logs[machine].seen;
     const uint64_t since_ns = s->logs[machine].serves_ns;
-    const struct life *life = w->machines[machine].life;
+    const struct process *process = w->machines[machine].process;
 
-    if (life == NULL || life->number != s->logs[machine].life) return;
+    if (process == NULL || process->number != s->logs[machine].process) return;
     if (since_ns == 0 || asked_ns < since_ns) return; /* it has asked another */
     for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
         if (session->n[i] > seen->n[i])

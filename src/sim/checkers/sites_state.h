@@ -19,7 +19,7 @@ struct site_log {
     uint32_t
         *at; /* by index from 1: the oracle's entry + 1; 0: one that does not travel */
     uint32_t n, cap;
-    uint64_t life;    /* that it was looked at in */
+    uint64_t process; /* that it was looked at in */
     uint64_t durable; /* the highest index that ever was */
     const struct shard *shard;
     uint64_t serves_ns; /* since when; 0: it does not */

@@ -139,7 +139,7 @@ static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
     return tidy;
 }
 
-bool trees_audit(struct world *w, struct hmap *states, struct bytes fleeting)
+bool trees_audit(struct world *w, struct hmap *states, struct bytes evict_first)
 {
     bool tidy = true;
 
@@ -148,9 +148,10 @@ bool trees_audit(struct world *w, struct hmap *states, struct bytes fleeting)
         struct shard *s;
         struct item item;
 
-        if (m->life == NULL) continue;
-        for (uint32_t at = 0; (s = server_shard(m->life->server, &at)) != NULL;)
-            tidy &= audit(m, s, states) && !store_find(shard_store(s), fleeting, &item);
+        if (m->process == NULL) continue;
+        for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
+            tidy &= audit(m, s, states) &&
+                    !store_find(shard_store(s), evict_first, &item);
     }
     return tidy;
 }

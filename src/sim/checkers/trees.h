@@ -12,4 +12,4 @@
 
 /* `states` is the caller's, empty at first: what earlier calls have seen.  True: no replica has anything to
  * sweep, and none has the key `fleeting`. */
-bool trees_audit(struct world *w, struct hmap *states, struct bytes fleeting);
+bool trees_audit(struct world *w, struct hmap *states, struct bytes evict_first);

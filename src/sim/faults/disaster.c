@@ -11,7 +11,7 @@ static uint32_t some_survivor(struct world *w)
 
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         const uint32_t at = (from + i) % DISASTER_MEMBERS;
-        if (w->machines[at].life != NULL && w->machines[at].life->ready) return at;
+        if (w->machines[at].process != NULL && w->machines[at].process->ready) return at;
     }
     return from;
 }
@@ -82,7 +82,7 @@ static void note_shard(struct world *w, struct shard *s)
             buf_put(&w->survived, e.payload.at, e.payload.len);
 }
 
-static bool note_survived(struct world *w, const struct life *l)
+static bool note_survived(struct world *w, const struct process *l)
 {
     struct shard *s;
 
@@ -112,7 +112,7 @@ static void on_again(void *ctx, uint64_t machine, uint64_t unused)
     struct machine *m = &w->machines[machine];
 
     (void)unused;
-    if (m->life != NULL) return;
+    if (m->process != NULL) return;
     m->power = true;
     world_start(w, m->index);
 }
@@ -122,7 +122,7 @@ static void on_interrupted(void *ctx, uint64_t machine, uint64_t power)
     struct world *w = ctx;
     struct machine *m = &w->machines[machine];
 
-    if (!m->recovering || m->life == NULL) return;
+    if (!m->recovering || m->process == NULL) return;
     w->report.marks[MARK_interrupted]++;
     world_kill(w, m->index, power != 0);
     timeline_at(&w->time, w->time.now_ns + SEC_NS, on_again, w, machine, 0);
@@ -139,7 +139,7 @@ void disaster_recovers(struct world *w)
 {
     struct machine *m = &w->machines[w->survivor];
 
-    if (m->life == NULL || !m->life->ready || !note_survived(w, m->life)) {
+    if (m->process == NULL || !m->process->ready || !note_survived(w, m->process)) {
         timeline_at(&w->time, w->time.now_ns + 200 * MS_NS, on_recovery, w, 0, 0);
         return;
     }
@@ -173,7 +173,7 @@ static void on_old_machine(void *ctx, uint64_t machine, uint64_t unused)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[machine];
-    const struct life *there = w->machines[w->survivor].life;
+    const struct process *there = w->machines[w->survivor].process;
 
     (void)unused;
     if (there == NULL || !there->ready) {

@@ -37,7 +37,7 @@ void errnos_begin(struct machine *m, const struct fault *f)
     draw(m->world, f, &place, &error);
     m->errnos[place] = error;
     world_say(m->world, "     place %d of %s: %s", (int)place, m->name,
-              trouble_text(error));
+              file_error_text(error));
 }
 
 void errnos_end(struct machine *m, const struct fault *f)
@@ -59,19 +59,20 @@ enum errno_place errnos_place(const struct wal_op *op)
 static bool ends_server(const struct machine *m, enum errno_place place, int error)
 {
     if (place == PLACE_ROLLBACK || place / 2 == WAL_OP_REMOVE) return false;
-    return !trouble_passes(error) || !m->life->ready;
+    return !file_error_is_transient(error) || !m->process->ready;
 }
 
 int errnos_at(struct machine *m, enum errno_place place)
 {
     struct world *w = m->world;
-    struct life *l = m->life;
+    struct process *l = m->process;
     const int error = m->errnos[place];
 
     if (l->broken_ns != 0 && w->time.now_ns > l->broken_ns + GOES_ON_MS * MS_NS)
         world_fail(w, "%s goes on with a disk that is broken", m->name);
     if (error == 0 || place / 2 == WAL_OP_READ) return 0;
-    w->report.marks[trouble_passes(error) ? MARK_writes_lacked : MARK_writes_broken]++;
+    w->report.marks[file_error_is_transient(error) ? MARK_writes_lacked
+                                                   : MARK_writes_broken]++;
     if (!ends_server(m, place, error) || l->broken_ns != 0) return error;
     l->broken_ns = w->time.now_ns;
     m->may_exit++;

@@ -4,7 +4,7 @@
  * The table is places by errnos.  The runs of a plan go through all of it: the faults of a seed go on where
  * those of the seed before ended.  A new kind of the log's operations is a place by itself.
  *
- * Checks: an errno that can pass (trouble_passes()) ends no server that is ready, and
+ * Checks: an errno that can pass (file_error_is_transient()) ends no server that is ready, and
  * once it has passed writes go on; any other ends it, or concerns a file that nobody
  * needs.  Every plan checks that no answered write is lost, and that reads are answered.
  */

@@ -24,7 +24,7 @@ static void begin_again(struct world *w, uint32_t index)
 
     if (m->away > 0 || m->recovering) return;
     m->power = true;
-    if (m->life == NULL && m->started) world_start(w, index);
+    if (m->process == NULL && m->started) world_start(w, index);
 }
 
 /* ---- cuts ---- */
@@ -72,7 +72,7 @@ static void cast_out(struct world *w, struct machine *m, bool mend)
     cut(w, &f, true, mend);
     if (mend || m->removed) return;
     sites_give_up(w, m->index);
-    clients_server(w, ORDER_REMOVE, m->index, 0);
+    clients_server(w, META_COMMAND_REMOVE, m->index, 0);
 }
 
 /* ---- clocks ---- */
@@ -112,7 +112,7 @@ static void spoil(struct world *w, struct machine *m, const struct fault *f, boo
 {
     for (int64_t i = 0; i < f->n; i++)
         m->damaged = disk_spoil(&m->disk, &w->disks) || m->damaged;
-    if (!kill || m->life == NULL) return;
+    if (!kill || m->process == NULL) return;
     world_kill(w, m->index, false);
     world_start(w, m->index);
 }
@@ -130,7 +130,7 @@ static void change_secret(struct world *w, struct machine *m, bool wrong)
 {
     m->wrong_secret = wrong;
     w->report.marks[MARK_wrong_secrets] += wrong;
-    if (m->life == NULL) return;
+    if (m->process == NULL) return;
     world_kill(w, m->index, false);
     world_start(w, m->index);
 }
@@ -146,7 +146,7 @@ static void change_version(struct world *w, struct machine *m, uint32_t feature)
     w->report.marks[back ? MARK_put_back : MARK_upgrades]++;
     m->feature = feature;
     m->put_back_until_ns = back ? w->time.now_ns + KNOWN_MS * MS_NS : 0;
-    if (m->life == NULL) return;
+    if (m->process == NULL) return;
     world_kill(w, m->index, false);
     world_start(w, m->index);
 }
@@ -356,7 +356,7 @@ static void on_moment(void *ctx, uint64_t number, uint64_t machine)
     const struct fault *f = &w->story.faults[number];
     const bool power = f->kind == FAULT_KILL_HALVED && f->n == 1;
 
-    if (m->life == NULL || w->calm) return;
+    if (m->process == NULL || w->calm) return;
     if (f->kind != FAULT_PAUSE_ASKED) {
         kill_for_a_while(w, number, m, power);
         return;
@@ -428,7 +428,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_DISK_STALL: stall(w, m, f); return false;
     case FAULT_DISK_FULL: m->disk_full++; return true;
     case FAULT_ERRNO: errnos_begin(m, f); return true;
-    case FAULT_SYNC_ERROR: m->sync_error_next = m->life != NULL; return false;
+    case FAULT_SYNC_ERROR: m->sync_error_next = m->process != NULL; return false;
     case FAULT_FLIP: flip(w, m, f, true); return true;
     case FAULT_SHORTEN: shorten(w, m); return true;
     case FAULT_SPOIL: spoil(w, m, f, true); return true;
@@ -437,7 +437,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_UPGRADE:
         change_version(w, m, world_first_feature(w) + 1);
         return f->n == 1;
-    case FAULT_ENGINE_ERROR: m->engine_error_next = m->life != NULL; return false;
+    case FAULT_ENGINE_ERROR: m->engine_error_next = m->process != NULL; return false;
     case FAULT_FLIP_LIVE: flip(w, m, f, false); return false;
     case FAULT_CLOCK_RATE: change_clock(w, m, f); return true;
     case FAULT_WALL_JUMP: change_clock(w, m, f); return false;
@@ -455,7 +455,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_KILL_HALVED:
     case FAULT_CUT_AT_JOINT: w->waiting[moment_of(f)] = number + 1; return false;
     case FAULT_SERVER:
-        clients_server(w, (enum server_order)f->n, f->a, f->b);
+        clients_server(w, (enum server_meta_command)f->n, f->a, f->b);
         return false;
     case FAULT_REPLICAS: clients_replicas(w, (uint32_t)f->n); return false;
     case FAULT_ALTER: clients_alter(w, (uint32_t)f->n); return false;
@@ -566,7 +566,7 @@ static bool waits_for_its_moment(struct world *w, uint64_t number, uint64_t trie
     const struct machine *m =
         &w->machines[f->kind == FAULT_POWER_ALL ? number % w->plan->machines
                                                 : machine_of(w, f)];
-    if (m->life == NULL || m->disk.n_writes > 0) return false;
+    if (m->process == NULL || m->disk.n_writes > 0) return false;
     const uint64_t later = prng_range(&w->faults, 100000, 4 * MS_NS);
     timeline_at(&w->time, w->time.now_ns + later, on_fault, w, number, tries + 1);
     return true;
@@ -596,7 +596,7 @@ static void on_supervisor(void *ctx, uint64_t a, uint64_t b)
     (void)b;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         struct machine *m = &w->machines[i];
-        if (!m->wanted || m->life != NULL || !m->power || m->recovering) continue;
+        if (!m->wanted || m->process != NULL || !m->power || m->recovering) continue;
         world_start(w, i);
     }
     const uint64_t again = prng_range(&w->faults, 5 * SEC_NS, 8 * SEC_NS);
@@ -632,7 +632,7 @@ void world_heal(struct world *w)
         m->power = true;
         m->sync_error_next = m->engine_error_next = false;
         if ((w->plan->traits & PLAN_SITES) != 0) m->wall_offset_ms = 0; /* CLOCKSKEW */
-        if (m->life == NULL && !m->removed) world_start(w, i);
+        if (m->process == NULL && !m->removed) world_start(w, i);
     }
     world_say(w, "==== calm");
 }

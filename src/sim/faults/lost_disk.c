@@ -48,7 +48,7 @@ static bool is_agreed(const struct world *w, const struct shard *s)
 static bool one_may_go(struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct life *l = w->machines[i].life;
+        const struct process *l = w->machines[i].process;
         if (l == NULL || !l->ready) continue;
         const struct shard *s;
         for (uint32_t k = 0; (s = server_shard(l->server, &k)) != NULL;) {
@@ -69,7 +69,7 @@ static void on_again(void *ctx, uint64_t number, uint64_t machine)
 
     (void)number;
     m->power = true;
-    if (m->life == NULL) world_start(w, m->index);
+    if (m->process == NULL) world_start(w, m->index);
 }
 
 /* ---- what is found ---- */
@@ -121,7 +121,7 @@ static void lose(struct world *w, uint64_t number, struct machine *m)
 {
     const struct fault *f = &w->story.faults[number];
 
-    m->lost_id = server_self(m->life->server);
+    m->lost_id = server_self(m->process->server);
     w->disks_lost++;
     w->report.marks[MARK_power_cuts]++;
     world_kill(w, m->index, true);
@@ -137,7 +137,7 @@ static void on_look(void *ctx, uint64_t number, uint64_t unused)
     struct world *w = ctx;
     struct fault *f = &w->story.faults[number];
     struct machine *m = &w->machines[f->a];
-    const bool is_there = m->life != NULL && m->life->ready;
+    const bool is_there = m->process != NULL && m->process->ready;
 
     (void)unused;
     if (f->b == 0) {
@@ -152,7 +152,7 @@ static void on_look(void *ctx, uint64_t number, uint64_t unused)
                         on_found, w, finder(w)->index, number + 1);
         return;
     } else if (prng_chance(&w->faults, 150)) {
-        clients_server(w, ORDER_RENEW, f->a, 0);
+        clients_server(w, META_COMMAND_RENEW, f->a, 0);
     }
     look_later(w, number);
 }

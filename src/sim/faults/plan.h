@@ -61,7 +61,7 @@ enum fault_kind {
     FAULT_ENGINE_ERROR, /* the next commit of machine a's engine fails */
     FAULT_WRONG_SECRET, /* machine a is started with it, until it ends */
     FAULT_CUT_AT_JOINT, /* as FAULT_CUT_BOTH, when a joint membership begins */
-    FAULT_SERVER,       /* enum server_order n of machine a, by b */
+    FAULT_SERVER,       /* enum server_meta_command n of machine a, by b */
     FAULT_UPGRADE, /* machine a gets a newer version; n 1: and the old one again when it ends */
     FAULT_AWAY,     /* machine a, for so long that it may be replaced */
     FAULT_DISASTER, /* all but one machine are lost; n of them come back: disaster.h */
@@ -73,12 +73,12 @@ enum fault_kind {
 };
 
 /* The orders of an operator: SERVER DRAIN ... */
-enum server_order {
-    ORDER_DRAIN = 1,
-    ORDER_ACTIVATE,
-    ORDER_REMOVE,
-    ORDER_REPLACE,
-    ORDER_RENEW
+enum server_meta_command {
+    META_COMMAND_DRAIN = 1,
+    META_COMMAND_ACTIVATE,
+    META_COMMAND_REMOVE,
+    META_COMMAND_REPLACE,
+    META_COMMAND_RENEW
 };
 
 /* The trouble that makes an operator FORCE the plan's keyspace; it hits replicas of it,

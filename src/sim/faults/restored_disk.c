@@ -57,12 +57,12 @@ static int copy_keys(struct kv_job *job, struct kv_txn *txn)
 static bool votes(const struct machine *m)
 {
     for (uint32_t i = 0;;) {
-        const struct shard *s = server_shard(m->life->server, &i);
+        const struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) return false;
         if (shard_is_site(s)) continue;
         const struct raft_info info = shard_status(s);
         for (uint32_t k = 0; k < info.config.n_voters; k++)
-            if (info.config.voters[k].v == server_self(m->life->server).v) return true;
+            if (info.config.voters[k].v == server_self(m->process->server).v) return true;
     }
 }
 
@@ -70,7 +70,7 @@ void copies_take(struct machine *m)
 {
     struct world *w = m->world;
 
-    if (m->copy != NULL || m->life == NULL || !m->life->ready || votes(m)) return;
+    if (m->copy != NULL || m->process == NULL || !m->process->ready || votes(m)) return;
     world_kill(w, m->index, false);
     struct disk_copy *c = m->copy = mem_alloc(&w->mem, sizeof *c);
     copy_files(w, &m->disk, &c->disk);
@@ -98,7 +98,7 @@ void copies_return(struct machine *m)
     struct disk_copy *c = m->copy;
 
     if (c == NULL) return;
-    if (m->life == NULL || !m->life->ready || votes(m)) {
+    if (m->process == NULL || !m->process->ready || votes(m)) {
         copies_drop(m);
         return;
     }

@@ -92,7 +92,7 @@ static bool all_pairs(const struct world *w,
 static bool is_connected_since(const struct world *w, uint64_t since_ns)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].life == NULL || w->machines[i].paused > 0) return false;
+        if (w->machines[i].process == NULL || w->machines[i].paused > 0) return false;
     return was_stable_at(w, since_ns) && all_pairs(w, has_path);
 }
 
@@ -111,7 +111,8 @@ static void check_leaders(struct world *w, struct links_state *all)
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *shard;
-        for (uint32_t at = 0; (shard = server_shard(w->machines[i].life->server, &at));) {
+        for (uint32_t at = 0;
+             (shard = server_shard(w->machines[i].process->server, &at));) {
             if (shard_leader(shard).v == 0)
                 world_fail(w, "a replica on s%u knows no leader (B3)", i + 1);
             terms += shard_term(shard).v;

@@ -685,7 +685,7 @@ static void order_put(struct clients *cs, int target, bool once, const char *tex
 static void order_keyspace(struct client *c, struct object *o, bool drops)
 {
     struct clients *cs = c->all;
-    char text[ORDER_BYTES_MAX];
+    char text[META_COMMAND_BYTES_MAX];
 
     snprintf(text, sizeof text, "KEYSPACE %s %.*s%s", drops ? "DROP" : "CREATE",
              (int)o->n_space, o->key, drops ? "" : " MODE raft");
@@ -855,7 +855,7 @@ static void take_answer(struct client *c, const struct answer_read *a)
     if (--first->replies_left > 0) return;
 
     const struct pending p = *first;
-    if (cs->asking && p.kind != PENDING_ORDER) time_answer(c, &p);
+    if (cs->asking && p.kind != PENDING_META_COMMAND) time_answer(c, &p);
     c->n_pending--;
     memmove(c->pending, c->pending + 1, c->n_pending * sizeof *c->pending);
     switch (p.kind) {
@@ -865,7 +865,7 @@ static void take_answer(struct client *c, const struct answer_read *a)
     case PENDING_WATCHED:
     case PENDING_TRANSFER: end_exec(c, &p, a); break;
     case PENDING_UNWATCH: c->alone = false; break;
-    case PENDING_ORDER: end_order(c, &a->parts[0]); break;
+    case PENDING_META_COMMAND: end_order(c, &a->parts[0]); break;
     }
 }
 
@@ -898,7 +898,8 @@ static void give_up(struct client *c)
             const bool read = p->object->ops[p->op].kind == LINEAR_READ;
             op_end(cs, p->object, p->op, read ? OP_DROPPED : OP_UNKNOWN);
         }
-        if (p->kind != PENDING_ORDER || cs->orders == NULL || !cs->orders->once) continue;
+        if (p->kind != PENDING_META_COMMAND || cs->orders == NULL || !cs->orders->once)
+            continue;
         if (cs->orders->object != NULL)
             op_end(cs, cs->orders->object, cs->orders->op, OP_UNKNOWN);
         cs->may_lose = cs->may_lose || cs->orders->is_force;
@@ -1036,7 +1037,7 @@ static void tick_operator(struct client *c)
     if (!c->up) return;
     if (o->object != NULL) keyspace_asked(c, o);
     put_words(&c->out, o->text);
-    expect(c, PENDING_ORDER, NULL, 0, 1);
+    expect(c, PENDING_META_COMMAND, NULL, 0, 1);
     flush(c);
 }
 
@@ -1133,7 +1134,7 @@ bool clients_quiet(struct world *w)
 void clients_make_keyspaces(struct world *w)
 {
     struct clients *cs = w->clients;
-    char text[ORDER_BYTES_MAX];
+    char text[META_COMMAND_BYTES_MAX];
 
     if (cs->policy != NULL) {
         const int len = snprintf(text, sizeof text, "KEYSPACE CREATE own %s", cs->policy);
@@ -1163,7 +1164,7 @@ static void order_for_each_keyspace(struct world *w, const char *before,
                                     const char *after)
 {
     struct clients *cs = w->clients;
-    char text[ORDER_BYTES_MAX];
+    char text[META_COMMAND_BYTES_MAX];
 
     for (uint32_t i = 0; i < cs->n_keyspaces; i++) {
         const char *prefix = cs->keyspaces[i];
@@ -1195,18 +1196,18 @@ void clients_replicas(struct world *w, uint32_t replicas)
     order_for_each_keyspace(w, "KEYSPACE ALTER", after);
 }
 
-void clients_server(struct world *w, enum server_order order, uint32_t machine,
+void clients_server(struct world *w, enum server_meta_command order, uint32_t machine,
                     uint32_t other)
 {
     static const char *const words[] = {
-        [ORDER_DRAIN] = "DRAIN",   [ORDER_ACTIVATE] = "ACTIVATE",
-        [ORDER_REMOVE] = "REMOVE", [ORDER_REPLACE] = "REPLACE",
-        [ORDER_RENEW] = "REPLACE", /* its next life */
+        [META_COMMAND_DRAIN] = "DRAIN",   [META_COMMAND_ACTIVATE] = "ACTIVATE",
+        [META_COMMAND_REMOVE] = "REMOVE", [META_COMMAND_REPLACE] = "REPLACE",
+        [META_COMMAND_RENEW] = "REPLACE", /* its next life */
     };
-    char text[ORDER_BYTES_MAX];
-    const bool replaces = order == ORDER_REPLACE;
+    char text[META_COMMAND_BYTES_MAX];
+    const bool replaces = order == META_COMMAND_REPLACE;
 
-    w->machines[machine].removal_asked |= order == ORDER_REMOVE || replaces;
+    w->machines[machine].removal_asked |= order == META_COMMAND_REMOVE || replaces;
     snprintf(text, sizeof text, "SERVER %s %s%s%s", words[order],
              w->machines[machine].name, replaces ? " " : "",
              replaces ? w->machines[other].name : "");
@@ -1215,7 +1216,7 @@ void clients_server(struct world *w, enum server_order order, uint32_t machine,
 
 void clients_alter(struct world *w, uint32_t policy)
 {
-    char text[ORDER_BYTES_MAX];
+    char text[META_COMMAND_BYTES_MAX];
 
     snprintf(text, sizeof text, "KEYSPACE ALTER own %s", w->plan->policies[policy]);
     order_put(w->clients, -1, true, text);
@@ -1224,7 +1225,7 @@ void clients_alter(struct world *w, uint32_t policy)
 void clients_probe(struct world *w)
 {
     struct clients *cs = w->clients;
-    char text[ORDER_BYTES_MAX];
+    char text[META_COMMAND_BYTES_MAX];
 
     for (uint32_t m = 0; m < w->plan->machines; m++) {
         for (uint32_t k = 0; k < cs->n_keyspaces; k++) {

@@ -10,7 +10,7 @@ enum {
     OBJECTS_ACTIVE = 7,
     PENDING_MAX = 8,
     KEYSPACES_MAX = 3,
-    ORDER_BYTES_MAX = 160,
+    META_COMMAND_BYTES_MAX = 160,
     PROBES = 16,
     LARGE_BYTES = 200, /* values longer than this are told apart by a hash */
     BALANCE = 100,
@@ -44,7 +44,7 @@ enum pending_kind {
     PENDING_WATCHED,  /* MULTI, SET, SET, EXEC */
     PENDING_TRANSFER, /* MULTI, INCRBY, INCRBY, MGET, EXEC */
     PENDING_UNWATCH,
-    PENDING_ORDER,
+    PENDING_META_COMMAND,
 };
 
 struct pending {
@@ -76,10 +76,10 @@ struct client {
     uint32_t conns;
 };
 
-struct order {                  /* of the operator */
-    char text[ORDER_BYTES_MAX]; /* words parted by blanks */
-    int target;                 /* machine, or -1: any */
-    bool once;                  /* whatever the answer, and if there is none */
+struct order {                         /* of the operator */
+    char text[META_COMMAND_BYTES_MAX]; /* words parted by blanks */
+    int target;                        /* machine, or -1: any */
+    bool once;                         /* whatever the answer, and if there is none */
     bool is_failover, is_force;
     struct object *object; /* whose keyspace comes or goes; NULL: none */
     uint32_t op;

@@ -282,14 +282,14 @@ static enum deed_state state_of_error(const struct one *c, const struct deed *d,
 {
     if (d->form == FORM_KEYSPACE) return DEED_REFUSED;
     if (d->lacks && bytes_equal(text, BYTES_OF("ERR no such key"))) return DEED_REFUSED;
-    for (enum outcome o = OUTCOME_NONE + 1; o < OUTCOME_END; o++) {
-        const struct outcome_row *row = outcome_row(o);
+    for (enum error_code o = ERROR_NONE + 1; o < ERROR_END; o++) {
+        const struct error_row *row = error_row(o);
         const size_t len = strlen(row->code);
         if (text.len <= len || text.at[len] != ' ' ||
             memcmp(text.at, row->code, len) != 0)
             continue;
-        if (row->retry == OUTCOME_uncertain) return DEED_UNKNOWN;
-        if (row->retry == OUTCOME_safe || o == OUTCOME_EXECABORT) return DEED_REFUSED;
+        if (row->retry == ERROR_uncertain) return DEED_UNKNOWN;
+        if (row->retry == ERROR_safe || o == ERROR_EXECABORT) return DEED_REFUSED;
     }
     world_fail(c->all->world, "a client was answered: %.*s",
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
@@ -486,8 +486,8 @@ bool across_forgotten(struct world *w)
     for (uint32_t i = 0; w->across != NULL && i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         const struct shard *s;
-        for (uint32_t k = 0; m->life != NULL;) {
-            if ((s = server_shard(m->life->server, &k)) == NULL) break;
+        for (uint32_t k = 0; m->process != NULL;) {
+            if ((s = server_shard(m->process->server, &k)) == NULL) break;
             if (shard_n_open(s, &prepared) > 0) return false;
         }
     }
@@ -560,9 +560,9 @@ static void note_part(struct world *w, const struct effect *e)
     const uint64_t number = load_u64le(e->key.at + 13);
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct life *life = w->machines[i].life;
+        const struct process *process = w->machines[i].process;
         struct tries *t = &w->across->tries[i];
-        if (life == NULL || server_self(life->server).v != server) continue;
+        if (process == NULL || server_self(process->server).v != server) continue;
         if (e->kind == EFFECT_CLEAR) {
             t->again |= number == t->newest;
         } else if (e->value.at[1] == TXN_PREPARED && number > t->newest) {

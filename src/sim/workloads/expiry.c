@@ -65,8 +65,8 @@ void minder_judge(struct world *w)
 
     for (uint32_t i = 0; i < w->plan->machines && w->minder != NULL; i++) {
         const struct machine *m = &w->machines[i];
-        for (uint32_t k = 0; m->life != NULL;) {
-            struct shard *s = server_shard(m->life->server, &k);
+        for (uint32_t k = 0; m->process != NULL;) {
+            struct shard *s = server_shard(m->process->server, &k);
             struct wall first;
             if (s == NULL) break;
             if (world_leader(w, shard_group(s)) != (int)i) continue;

@@ -84,14 +84,14 @@ static uint32_t n_news(const struct workers *all)
     return (uint32_t)(all->news.len / sizeof(struct notice));
 }
 
-static struct notice *news_of(const struct workers *all, uint32_t id)
+static struct notice *notifications_of(const struct workers *all, uint32_t id)
 {
     return (struct notice *)(void *)all->news.at + id - 1;
 }
 
-static void news_is(struct workers *all, uint32_t id, enum job state)
+static void notifications_is(struct workers *all, uint32_t id, enum job state)
 {
-    struct notice *entry = news_of(all, id);
+    struct notice *entry = notifications_of(all, id);
 
     if (entry->state != JOB_SENT && entry->state != state)
         world_fail(all->world, "entry %u is there, and was skipped or refused (Q7)", id);
@@ -105,7 +105,7 @@ static void news_is(struct workers *all, uint32_t id, enum job state)
 }
 
 /* `from` is to hold $ or an id.  The moment at which $ is fixed has a bound only where nothing fails. */
-static void news_begin(struct worker *p, char *from, size_t size)
+static void notifications_begin(struct worker *p, char *from, size_t size)
 {
     const struct workers *all = p->all;
     const uint64_t now_ns = all->world->time.now_ns;
@@ -122,7 +122,7 @@ static void news_begin(struct worker *p, char *from, size_t size)
 }
 
 /* The field of an entry is its id.  An entry is five parts of the reply, behind four. */
-static void news_got(struct worker *p, const struct answer_read *a)
+static void notifications_got(struct worker *p, const struct answer_read *a)
 {
     struct workers *all = p->all;
     int64_t id;
@@ -132,15 +132,15 @@ static void news_got(struct worker *p, const struct answer_read *a)
             world_fail(all->world, "worker %u reads an entry that is not new (Q7)",
                        number_of(p));
         while (++p->read < id)
-            if (news_of(all, p->read)->sent_ns >= p->reads_from_ns)
-                news_is(all, p->read, JOB_REFUSED);
-        news_is(all, p->read, JOB_PUSHED);
+            if (notifications_of(all, p->read)->sent_ns >= p->reads_from_ns)
+                notifications_is(all, p->read, JOB_REFUSED);
+        notifications_is(all, p->read, JOB_PUSHED);
         p->reads_from_ns = 0;
         all->world->report.marks[MARK_news_read]++;
     }
 }
 
-static void news_add(struct worker *p)
+static void notifications_add(struct worker *p)
 {
     struct workers *all = p->all;
     const struct notice entry = {JOB_SENT, all->world->time.now_ns};
@@ -182,7 +182,7 @@ static void pop(struct worker *p)
     p->hangs_up_ns = hangs_up ? now_ns + prng_below(&p->prng, 200 * MS_NS) : 0;
     p->passed_ns = 0;
     if (p->task == TASK_NEWS) {
-        news_begin(p, from, sizeof from);
+        notifications_begin(p, from, sizeof from);
         snprintf(text, sizeof text, "XREAD COUNT 5 BLOCK %u STREAMS news %s\r\n", ms,
                  from);
     } else if (p->task == TASK_MOVE) {
@@ -235,7 +235,7 @@ static void popped(struct worker *p, const struct answer_read *a)
     all->n_unsure += is_uncertain(a) && p->task == TASK_POP;
     if (a->parts[0].type == '-') return;
     if (a->parts[0].type != '_') {
-        (p->task == TASK_NEWS ? news_got : got)(p, a);
+        (p->task == TASK_NEWS ? notifications_got : got)(p, a);
         return;
     }
     if (!all->drains && (p->timeout_ns == 0 || waited_ns < p->timeout_ns / 100 * 99))
@@ -322,7 +322,8 @@ static void answered(void *ctx, const struct answer_read *a)
     else if (p->task == TASK_POP)
         pushed(all, a);
     else if (!is_uncertain(a))
-        news_is(all, n_news(all), a->parts[0].type == '$' ? JOB_PUSHED : JOB_REFUSED);
+        notifications_is(all, n_news(all),
+                         a->parts[0].type == '$' ? JOB_PUSHED : JOB_REFUSED);
     p->waits = false;
     if (!all->drains)
         p->next_ns = all->world->time.now_ns +
@@ -362,7 +363,7 @@ static void ask(struct worker *p)
     else if (pops(p))
         pop(p);
     else
-        (p->task == TASK_NEWS ? news_add : push)(p);
+        (p->task == TASK_NEWS ? notifications_add : push)(p);
 }
 
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)

@@ -196,8 +196,8 @@ static void check_wait(struct member *m, uint32_t key, int64_t n)
 
     if (n == 0 || all->keys[key].may_be_deleted) return;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct life *life = w->machines[i].life;
-        const struct server *s = life == NULL ? NULL : life->server;
+        const struct process *process = w->machines[i].process;
+        const struct server *s = process == NULL ? NULL : process->server;
         if (s != NULL) shard = meta_route(&s->meta, 1, name);
         if (s == NULL || shard == NULL) {
             holders++;

@@ -32,7 +32,7 @@ struct prober {
     uint64_t value;      /* the last that was set */
     bool unsure;         /* ... was answered UNCERTAIN */
     uint64_t refused_ns; /* the first refusal of this outage; 0: none */
-    uint64_t life, life_ns, knows_ns;
+    uint64_t process, life_ns, knows_ns;
     uint64_t stood_ns; /* when it was last seen not to run */
 };
 
@@ -57,7 +57,7 @@ struct probers {
 
 static bool is_running(const struct machine *m)
 {
-    return m->life != NULL && m->life->ready && m->power && m->paused == 0;
+    return m->process != NULL && m->process->ready && m->power && m->paused == 0;
 }
 
 static uint32_t count_bits(uint32_t mask)
@@ -107,8 +107,8 @@ static void look(struct probers *p)
         else
             o->stood_ns = now_ns; /* what was asked before says nothing of now */
         if (o->stood_ns == now_ns) o->refused_ns = 0;
-        if (m->life != NULL && m->life->number != o->life) {
-            o->life = m->life->number;
+        if (m->process != NULL && m->process->number != o->process) {
+            o->process = m->process->number;
             o->life_ns = now_ns;
         }
         const bool knows = is_running(m) && p->leader >= 0 &&

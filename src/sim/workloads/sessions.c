@@ -607,7 +607,7 @@ struct roamers *roamers_new(struct world *w)
     struct roamers *rs = mem_zero(&w->mem, sizeof *rs);
     rs->world = w;
     /* A repeat may be under way for long: in a link that is cut, in a server that stands. */
-    rs->patience_ns = w->machines[0].limits.once_keep_ns / 5;
+    rs->patience_ns = w->machines[0].limits.dedup_keep_ns / 5;
     for (uint32_t i = 0; i < ROAMERS_MAX; i++) {
         struct roamer *r = &rs->list[i];
         r->all = rs;

@@ -226,9 +226,9 @@ static uint64_t take_id(struct cursor *in)
 static bool is_served(const struct member *m)
 {
     const struct net_end *end = &m->caller.stream->ends[1];
-    const struct life *life = m->crew->world->machines[end->node].life;
+    const struct process *process = m->crew->world->machines[end->node].process;
 
-    return life != NULL && life->number == end->life;
+    return process != NULL && process->number == end->process;
 }
 
 static void mind_sleepers(const struct crew *crew, uint32_t group, uint64_t id)

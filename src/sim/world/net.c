@@ -323,13 +323,13 @@ void net_break(struct net *n, struct net_stream *s)
     }
 }
 
-void net_life_ended(struct net *n, uint32_t node, uint64_t life, bool power)
+void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool power)
 {
     for (uint64_t i = 0; i < n->n_streams; i++) {
         struct net_stream *s = n->streams[i];
         for (int side = 0; side < 2; side++) {
             const struct net_end *e = &s->ends[side];
-            if (e->node != node || e->life != life) continue;
+            if (e->node != node || e->process != process) continue;
             if (s->pipes[side].ended && !e->open) continue;
             if (!power) {
                 /* Its system closes what it held: after the bytes, or at once. */
@@ -405,7 +405,7 @@ static void on_dial_arrives(void *ctx, uint64_t id, uint64_t unused)
     if (s->pipes[0].end_arrived) n->user.closed(n->user.ctx, s, 1);
 }
 
-struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t life,
+struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
                             struct conn_id conn, uint32_t target, bool peer)
 {
     if (n->n_streams == n->cap) {
@@ -418,7 +418,7 @@ struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t life,
     n->streams[n->n_streams++] = s;
     s->id = n->n_streams;
     s->peer = peer;
-    s->ends[0] = (struct net_end){.node = node, .life = life, .conn = conn};
+    s->ends[0] = (struct net_end){.node = node, .process = process, .conn = conn};
     s->ends[1] = (struct net_end){.node = target};
     for (int side = 0; side < 2; side++) {
         s->pipes[side].readable = buf_new(n->mem);

@@ -36,7 +36,7 @@ struct net_pipe {
 
 struct net_end {
     uint32_t node;
-    uint64_t life; /* of the process, or 0 for a client */
+    uint64_t process; /* of the process, or 0 for a client */
     struct conn_id conn;
     bool open; /* told of, and not closed since */
 };
@@ -81,7 +81,7 @@ struct net {
 void net_init(struct net *n, struct mem *mem, struct timeline *time, uint64_t seed);
 void net_free(struct net *n);
 
-struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t life,
+struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
                             struct conn_id conn, uint32_t target, bool peer);
 size_t net_send(struct net *n, struct net_stream *s, int side,
                 struct bytes bytes); /* taken */
@@ -92,7 +92,7 @@ void net_shut(struct net *n, struct net_stream *s, int side);  /* but it reads o
 /* Both ends hear of it soon; what is on its way may be lost. */
 void net_break(struct net *n, struct net_stream *s);
 /* A process is gone: killed (its system says so) or without power (nobody says anything). */
-void net_life_ended(struct net *n, uint32_t node, uint64_t life, bool power);
+void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool power);
 
 void net_cut(struct net *n, uint32_t from, uint32_t to);
 void net_mend(struct net *n, uint32_t from, uint32_t to);

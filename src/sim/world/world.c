@@ -124,7 +124,7 @@ struct instant world_instant(const struct machine *m)
 
 /* ---- inputs and turns ---- */
 
-static void on_turn(void *ctx, uint64_t index, uint64_t life);
+static void on_turn(void *ctx, uint64_t index, uint64_t process);
 
 static uint64_t key_of(const struct machine *m)
 {
@@ -133,10 +133,10 @@ static uint64_t key_of(const struct machine *m)
 
 static void plan_turn(struct machine *m, uint64_t at_ns)
 {
-    struct life *l = m->life;
+    struct process *l = m->process;
 
-    if (l->turn_planned) return;
-    l->turn_planned = true;
+    if (l->iteration_planned) return;
+    l->iteration_planned = true;
     timeline_at(&m->world->time, at_ns, on_turn, m->world, key_of(m), l->number);
 }
 
@@ -145,13 +145,13 @@ void world_wake(struct machine *m)
 {
     struct world *w = m->world;
 
-    if (m->life == NULL) return;
+    if (m->process == NULL) return;
     plan_turn(m, w->time.now_ns + prng_below(&w->servers, 60000));
 }
 
 static void give(struct machine *m, const struct input *input)
 {
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     if (l->n_inputs == l->inputs_cap) {
         const uint32_t cap = l->inputs_cap > 0 ? l->inputs_cap * 2 : 64;
@@ -169,18 +169,18 @@ static void on_wake(void *ctx, uint64_t index, uint64_t number)
     struct world *w = ctx;
     struct machine *m = &w->machines[index];
 
-    if (m->life == NULL || m->life->wake_number != number) return;
+    if (m->process == NULL || m->process->wake_number != number) return;
     plan_turn(m, w->time.now_ns);
 }
 
 /* The process of this end of the stream, if it still lives and knows the connection. */
-static struct life *life_of(struct world *w, const struct net_stream *s, int side)
+static struct process *process_of(struct world *w, const struct net_stream *s, int side)
 {
     const struct net_end *e = &s->ends[side];
 
     if (e->node >= CLIENT_NODE) return NULL;
-    struct life *l = w->machines[e->node].life;
-    if (l == NULL || l->number != e->life) return NULL;
+    struct process *l = w->machines[e->node].process;
+    if (l == NULL || l->number != e->process) return NULL;
     if (hmap_find(&l->streams, e->conn.v) != s) return NULL;
     return l;
 }
@@ -188,7 +188,7 @@ static struct life *life_of(struct world *w, const struct net_stream *s, int sid
 static void read_some(struct machine *m, struct net_stream *s, int side)
 {
     struct world *w = m->world;
-    struct life *l = m->life;
+    struct process *l = m->process;
     const struct conn_id conn = s->ends[side].conn;
     size_t budget = READ_BYTES_MAX;
 
@@ -215,7 +215,7 @@ static void read_some(struct machine *m, struct net_stream *s, int side)
 
 static void hand_in_opened(struct machine *m, const struct input *in)
 {
-    struct life *l = m->life;
+    struct process *l = m->process;
     const struct net_stream *s = in->stream;
     const uint32_t other = s->ends[1 - in->side].node;
     char address[32];
@@ -233,10 +233,10 @@ static void hand_in_opened(struct machine *m, const struct input *in)
 
 static void hand_in_stream(struct machine *m, const struct input *in)
 {
-    struct life *l = m->life;
+    struct process *l = m->process;
     struct net_stream *s = in->stream;
 
-    if (life_of(m->world, s, in->side) == NULL) return;
+    if (process_of(m->world, s, in->side) == NULL) return;
     const struct conn_id conn = s->ends[in->side].conn;
     switch (in->kind) {
     case INPUT_OPEN: hand_in_opened(m, in); break;
@@ -261,7 +261,7 @@ static void hand_in_stream(struct machine *m, const struct input *in)
 
 static void hand_in(struct machine *m, const struct input *in)
 {
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     switch (in->kind) {
     case INPUT_WAL_DONE: server_wal_done(l->server, in->a, in->error, in->b); break;
@@ -285,7 +285,7 @@ static void perform_all(struct machine *m, const struct server_actions *out);
 static void turn(struct machine *m)
 {
     struct world *w = m->world;
-    struct life *l = m->life;
+    struct process *l = m->process;
     const uint32_t n = l->n_inputs;
     uint32_t done = m->one_input_at_once && n > 1 ? 1 : n;
 
@@ -300,11 +300,11 @@ static void turn(struct machine *m)
     if (l->n_inputs > 0)
         memmove(l->inputs, l->inputs + done, l->n_inputs * sizeof *l->inputs);
     struct server_actions out = {0};
-    server_turn_end(l->server, &out);
+    server_end_iteration(l->server, &out);
     const struct instant wake = out.wake;
     const uint64_t number = l->number;
     perform_all(m, &out);
-    if (m->life == NULL || m->life->number != number) return;
+    if (m->process == NULL || m->process->number != number) return;
 
     if (l->n_inputs > 0) world_wake(m);
     if (m->recovering) return; /* it waits for its disk and nothing else */
@@ -312,7 +312,7 @@ static void turn(struct machine *m)
     if (wake.ns != 0)
         timeline_at(&w->time, world_ns(m, wake.ns), on_wake, w, key_of(m),
                     l->wake_number);
-    checks_after_turn(w, m->index);
+    checks_after_iteration(w, m->index);
 }
 
 static void on_turn(void *ctx, uint64_t index, uint64_t number)
@@ -320,8 +320,8 @@ static void on_turn(void *ctx, uint64_t index, uint64_t number)
     struct world *w = ctx;
     struct machine *m = &w->machines[index];
 
-    if (m->life == NULL || m->life->number != number) return;
-    m->life->turn_planned = false;
+    if (m->process == NULL || m->process->number != number) return;
+    m->process->iteration_planned = false;
     if (m->paused > 0) return; /* woken when that ends */
     turn(m);
 }
@@ -352,10 +352,10 @@ static uint64_t op_latency(struct machine *m, const struct wal_op *op)
 static void start_op(struct machine *m)
 {
     struct world *w = m->world;
-    const struct wal_op *op = &m->life->ops[0];
+    const struct wal_op *op = &m->process->ops[0];
 
     timeline_at(&w->time, w->time.now_ns + op_latency(m, op), on_op_done, w, key_of(m),
-                m->life->number);
+                m->process->number);
 }
 
 static int perform_sync(struct machine *m, const struct wal_op *op, uint64_t upto)
@@ -385,7 +385,7 @@ static int perform_op(struct machine *m, const struct wal_op *op, uint64_t *got)
         const int error = disk_read(&m->disk, op->file, op->offset, op->into, op->length,
                                     got);
         if (error == EIO) w->report.marks[MARK_read_errors]++;
-        if (error == EIO) m->life->saw_read_error = true;
+        if (error == EIO) m->process->saw_read_error = true;
         return error;
     }
     case WAL_OP_WRITE: return disk_write(&m->disk, op->file, op->offset, op->data);
@@ -418,7 +418,7 @@ static void on_op_done(void *ctx, uint64_t index, uint64_t number)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[index];
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     if (l == NULL || l->number != number) return;
     if (m->disk_stalled_until_ns > w->time.now_ns) { /* it began to stall meanwhile */
@@ -442,7 +442,7 @@ static void on_beside_done(void *ctx, uint64_t index, uint64_t number);
 static void start_beside(struct machine *m)
 {
     struct world *w = m->world;
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     l->beside_from = m->disk.written;
     timeline_at(&w->time, w->time.now_ns + op_latency(m, &l->besides[0]), on_beside_done,
@@ -454,7 +454,7 @@ static void on_beside_done(void *ctx, uint64_t index, uint64_t number)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[index];
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     if (l == NULL || l->number != number) return;
     const struct wal_op op = l->besides[0];
@@ -469,7 +469,7 @@ static void on_beside_done(void *ctx, uint64_t index, uint64_t number)
 
 static void queue_op(struct machine *m, const struct wal_op *op)
 {
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     if (op->beside) {
         check(l->n_besides < BESIDES_MAX);
@@ -491,7 +491,7 @@ static void queue_op(struct machine *m, const struct wal_op *op)
 static void leave_op_half_done(struct machine *m)
 {
     struct world *w = m->world;
-    const struct life *l = m->life;
+    const struct process *l = m->process;
 
     if (l->n_ops == 0) return;
     const struct wal_op *op = &l->ops[0];
@@ -543,12 +543,12 @@ static void start_job(struct machine *m)
     const uint64_t us = prng_range(&w->disks, 200, 20000) * m->disk_factor;
 
     timeline_at(&w->time, w->time.now_ns + us * 1000, on_job_done, w, key_of(m),
-                m->life->number);
+                m->process->number);
 }
 
 static int job_fails(struct machine *m, const struct kv_job *job)
 {
-    if (m->life->engine_failed)
+    if (m->process->engine_failed)
         world_fail(m->world, "%s goes on with an engine that failed", m->name);
     if (!job->writes) return 0;
     const int error = errnos_at(m, PLACE_ENGINE);
@@ -556,7 +556,7 @@ static int job_fails(struct machine *m, const struct kv_job *job)
     if (m->disk_full > 0) return ENOSPC;
     if (!m->engine_error_next) return 0;
     m->engine_error_next = false;
-    m->life->engine_failed = true;
+    m->process->engine_failed = true;
     m->may_exit++;
     m->world->report.marks[MARK_engine_errors]++;
     return EIO;
@@ -566,7 +566,7 @@ static void on_job_done(void *ctx, uint64_t index, uint64_t number)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[index];
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     if (l == NULL || l->number != number) return;
     if (m->disk_stalled_until_ns > w->time.now_ns) {
@@ -594,7 +594,7 @@ static void on_job_done(void *ctx, uint64_t index, uint64_t number)
 
 static void queue_job(struct machine *m, struct kv_job *job)
 {
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     if (l->n_jobs == l->jobs_cap) {
         const uint32_t cap = l->jobs_cap > 0 ? l->jobs_cap * 2 : 8;
@@ -609,7 +609,7 @@ static void queue_job(struct machine *m, struct kv_job *job)
 
 static void leave_asides(struct machine *m)
 {
-    const struct life *l = m->life;
+    const struct process *l = m->process;
 
     for (uint32_t i = 0; i < l->n_jobs; i++)
         if (l->jobs[i]->run == aside_run)
@@ -632,9 +632,9 @@ static void dial(struct machine *m, struct conn_id conn, const char *address)
 
     if (target == UINT32_MAX)
         world_fail(w, "%s dials \"%s\", which is nobody", m->name, address);
-    struct net_stream *s = net_dial(&w->net, m->index, m->life->number, conn, target,
+    struct net_stream *s = net_dial(&w->net, m->index, m->process->number, conn, target,
                                     true);
-    (void)hmap_put(&m->life->streams, conn.v, s);
+    (void)hmap_put(&m->process->streams, conn.v, s);
     world_say(w, "     %s dials %s, stream %" PRIu64, m->name, address, s->id);
 }
 
@@ -643,13 +643,14 @@ static int side_of(const struct machine *m, const struct net_stream *s,
 {
     const struct net_end *e = &s->ends[0];
 
-    return e->node == m->index && e->life == m->life->number && e->conn.v == conn.v ? 0
-                                                                                    : 1;
+    return e->node == m->index && e->process == m->process->number && e->conn.v == conn.v
+               ? 0
+               : 1;
 }
 
 static void perform_send(struct machine *m, const struct server_action *a)
 {
-    struct life *l = m->life;
+    struct process *l = m->process;
     struct net_stream *s = hmap_find(&l->streams, a->conn.v);
 
     /* Closed by the other side in this very turn: nobody takes the bytes, nobody waits. */
@@ -661,7 +662,7 @@ static void perform_send(struct machine *m, const struct server_action *a)
 
 static void perform_close(struct machine *m, struct conn_id conn)
 {
-    struct life *l = m->life;
+    struct process *l = m->process;
     struct net_stream *s = hmap_find(&l->streams, conn.v);
 
     if (s == NULL) return;
@@ -678,7 +679,7 @@ static void perform_exit(struct machine *m, int code, const char *why)
     w->report.marks[MARK_exits]++;
     world_say(w, "%s exits with %d: %s", m->name, code, why);
     if (disaster_exit(m, code, why)) return;
-    if (code == 0 && !m->life->stopping)
+    if (code == 0 && !m->process->stopping)
         world_fail(w, "%s ended without being asked", m->name);
     if (code != 0 && m->removal_asked && strstr(why, "was removed") != NULL) {
         w->report.marks[MARK_removed]++;
@@ -692,7 +693,7 @@ static void perform_exit(struct machine *m, int code, const char *why)
         m->feature = world_first_feature(m->world) + 1;
         m->may_exit++;
     }
-    const bool excused = m->may_exit > 0 || m->life->saw_read_error ||
+    const bool excused = m->may_exit > 0 || m->process->saw_read_error ||
                          (m->disk_full > 0 &&
                           strstr(why, "identity can't be written") != NULL);
     if (code != 0 && !excused)
@@ -725,7 +726,7 @@ static void perform_rollback(struct machine *m, const struct server_action *a,
 static void perform(struct machine *m, const struct server_action *a, const char *text)
 {
     struct world *w = m->world;
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     switch (a->kind) {
     case SERVER_SEND: perform_send(m, a); break;
@@ -765,7 +766,7 @@ static void perform_all(struct machine *m, const struct server_actions *out)
 {
     struct world *w = m->world;
     const uint32_t n = out->n;
-    const uint64_t number = m->life->number;
+    const uint64_t number = m->process->number;
     struct server_action *list = mem_alloc(&w->mem, (n + 1) * sizeof *list);
     struct buf texts = buf_new(&w->mem);
     size_t *at = mem_alloc(&w->mem, (n + 1) * sizeof *at);
@@ -777,7 +778,7 @@ static void perform_all(struct machine *m, const struct server_actions *out)
         buf_put_u8(&texts, 0);
     }
     for (uint32_t i = 0; i < n; i++) {
-        if (m->life == NULL || m->life->number != number) break;
+        if (m->process == NULL || m->process->number != number) break;
         world_trace(w, (uint64_t)list[i].kind, list[i].conn.v);
         perform(m, &list[i], (const char *)texts.at + at[i]);
     }
@@ -792,12 +793,12 @@ static enum net_answer on_accept(void *ctx, struct net_stream *s)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[s->ends[1].node];
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     if (!m->power) return NET_NOBODY;
     if (l == NULL || m->recovering) return NET_REFUSED;
     if (!s->peer && !l->ready) return NET_REFUSED;
-    s->ends[1].life = l->number;
+    s->ends[1].process = l->number;
     s->ends[1].conn = (struct conn_id){l->next_conn};
     l->next_conn += 2;
     (void)hmap_put(&l->streams, s->ends[1].conn.v, s);
@@ -840,7 +841,7 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
             clients_stream(w, s, kind);
         return;
     }
-    if (life_of(w, s, side) == NULL) {
+    if (process_of(w, s, side) == NULL) {
         /* Somebody who is gone was meant: its system refuses. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, side);
         return;
@@ -899,17 +900,17 @@ static struct bytes secret_of(const struct machine *m)
     return m->wrong_secret ? BYTES_OF("another") : BYTES_OF("the cluster's");
 }
 
-static struct life *life_new(struct machine *m)
+static struct process *process_new(struct machine *m)
 {
     struct world *w = m->world;
-    struct life *l = mem_zero(&w->mem, sizeof *l);
+    struct process *l = mem_zero(&w->mem, sizeof *l);
 
     l->number = ++w->lives;
     l->mem = w->server_mem;
     l->next_conn = 1;
     l->streams = hmap_new(&w->mem);
     l->paused = hmap_new(&w->mem);
-    m->life = l;
+    m->process = l;
     m->lives++;
     return l;
 }
@@ -937,10 +938,10 @@ void world_start(struct world *w, uint32_t index)
     static_assert(FILES_MAX < 100000, "the list is made anew at each start");
 
     const uint32_t founder = w->recovered_ns > 0 ? w->survivor : w->founder;
-    check(m->life == NULL && m->power);
+    check(m->process == NULL && m->power);
     struct wal_file *files = mem_alloc(&w->mem, FILES_MAX * sizeof *files);
     const uint32_t n_files = disk_list(&m->disk, files, FILES_MAX);
-    struct life *l = life_new(m);
+    struct process *l = process_new(m);
 
     if (m->started) w->report.marks[MARK_restarts]++;
     m->started = true;
@@ -973,13 +974,13 @@ void world_start(struct world *w, uint32_t index)
     };
     world_say(w, "%s starts, life %" PRIu64 ", %u log files", m->name, l->number,
               n_files);
-    checks_life_begins(w, index);
+    checks_incarnation_begins(w, index);
     l->server = server_new(&config, world_instant(m), world_wall(m));
     mem_free(&w->mem, files, FILES_MAX * sizeof *files);
     world_wake(m);
 }
 
-static void life_free(struct world *w, struct life *l)
+static void process_free(struct world *w, struct process *l)
 {
     mem_free(&w->mem, l->inputs, l->inputs_cap * sizeof *l->inputs);
     mem_free(&w->mem, l->ops, l->ops_cap * sizeof *l->ops);
@@ -992,19 +993,19 @@ static void life_free(struct world *w, struct life *l)
 void world_kill(struct world *w, uint32_t index, bool power)
 {
     struct machine *m = &w->machines[index];
-    struct life *l = m->life;
+    struct process *l = m->process;
 
     if (l != NULL) {
         leave_op_half_done(m);
         leave_asides(m);
-        net_life_ended(&w->net, index, l->number, power);
+        net_incarnation_ended(&w->net, index, l->number, power);
         server_free(l->server);
         if (l->mem.used != 0)
             world_fail(w, "%s: server_free() left %zu bytes behind", m->name,
                        l->mem.used);
-        checks_life_ends(w, index);
-        m->life = NULL;
-        life_free(w, l);
+        checks_incarnation_ends(w, index);
+        m->process = NULL;
+        process_free(w, l);
     }
     if (!power) return;
     m->power = false;
@@ -1019,7 +1020,7 @@ void world_wipe(struct world *w, uint32_t index)
 {
     struct machine *m = &w->machines[index];
 
-    check(m->life == NULL);
+    check(m->process == NULL);
     copies_drop(m);
     disk_free(&m->disk);
     disk_init(&m->disk, &w->mem);
@@ -1033,11 +1034,11 @@ void world_stop(struct world *w, uint32_t index)
 {
     struct machine *m = &w->machines[index];
 
-    if (m->life == NULL || m->life->stopping || m->paused > 0) return;
+    if (m->process == NULL || m->process->stopping || m->paused > 0) return;
     w->report.marks[MARK_stops]++;
-    m->life->stopping = true;
-    server_time(m->life->server, world_instant(m), world_wall(m));
-    server_stop(m->life->server);
+    m->process->stopping = true;
+    server_time(m->process->server, world_instant(m), world_wall(m));
+    server_stop(m->process->server);
     world_wake(m);
 }
 
@@ -1078,8 +1079,8 @@ static void draw_limits(struct world *w, struct machine *m)
     if ((w->plan->traits & PLAN_SINGLE_ENTRIES) != 0) l->append_entries_max = 1;
     if ((w->plan->traits & PLAN_ROAMERS) != 0) {
         struct prng once = prng_for(w->seed, PRNG_LIMITS + 50); /* the same for all */
-        if (prng_chance(&once, 600)) l->once_keep_ns = 30 * SEC_NS;
-        if (prng_chance(&once, 300)) l->once_max = 100;
+        if (prng_chance(&once, 600)) l->dedup_keep_ns = 30 * SEC_NS;
+        if (prng_chance(&once, 300)) l->dedup_max = 100;
     }
     m->one_input_at_once = (uint32_t)prng_chance(&p, 150);
     m->wall_offset_ms = (int64_t)prng_below(&p, 400) - 200;
@@ -1090,7 +1091,7 @@ static void draw_limits(struct world *w, struct machine *m)
                        m->index == plan_victim(w->plan, w->seed);
     if (wrong) m->wall_offset_ms = (int64_t)prng_below(&p, 36000000) - 18000000;
     m->rate_ppm = (int64_t)prng_below(&p, 400) - 200;
-    l->quiet_after_ns = (200 + prng_below(&p, 1800)) * MS_NS;
+    l->idle_after_ns = (200 + prng_below(&p, 1800)) * MS_NS;
     l->kept_bytes_max = prng_chance(&p, 500) ? pick(&p, small, 4) : 16 << 20;
     if (prng_chance(&p, 600)) l->checkpoint_part_keys = 1 + (uint32_t)prng_below(&p, 20);
     if ((w->plan->traits & PLAN_HALVES) != 0) {
@@ -1191,9 +1192,9 @@ bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w
 
 struct shard *world_replica(const struct machine *m, struct group_id group)
 {
-    if (m->life == NULL) return NULL;
+    if (m->process == NULL) return NULL;
     for (uint32_t i = 0;;) {
-        struct shard *s = server_shard(m->life->server, &i);
+        struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) return NULL;
         if (shard_group(s).v == group.v) return s;
     }
@@ -1221,9 +1222,9 @@ struct group_id world_first_group(struct world *w)
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        if (m->life == NULL) continue;
+        if (m->process == NULL) continue;
         for (uint32_t k = 0;;) {
-            const struct shard *s = server_shard(m->life->server, &k);
+            const struct shard *s = server_shard(m->process->server, &k);
             if (s == NULL) break;
             const struct group_id g = shard_group(s);
             const bool own = w->plan->policies[0] != NULL;

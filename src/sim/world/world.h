@@ -3,7 +3,7 @@
  * very code of the product (src/server), driven as src/host drives it.
  *
  *     timeline ──► arrivals, disk completions, wakes ──► inputs of a process
- *     a turn   ──► server_*() for every input, server_turn_end(), its actions performed
+ *     a turn   ──► server_*() for every input, server_end_iteration(), its actions performed
  *
  * A process may end between any two events: killed, without power, or by its own decision.
  * The machine's disk and engine stay; the next process starts from them.
@@ -93,7 +93,7 @@ struct input {
 };
 
 /* One process, from its start to its end. */
-struct life {
+struct process {
     uint64_t number; /* over all machines, never reused */
     struct server *server;
     struct mem mem;
@@ -104,7 +104,7 @@ struct life {
     bool log_judged;     /* recycled_wal.h */
     struct input *inputs;
     uint32_t n_inputs, inputs_cap;
-    bool turn_planned;
+    bool iteration_planned;
     uint64_t wake_number; /* the newest wake asked for; older ones are stale */
     uint64_t next_conn;   /* odd */
     struct hmap streams;  /* conn -> stream */
@@ -125,7 +125,7 @@ struct machine {
     struct disk disk;
     struct kv_memory *kv;
     struct disk_copy *copy;   /* an older one of both: restored_disk.h; NULL: none */
-    struct life *life;        /* NULL: no process */
+    struct process *process;  /* NULL: no process */
     bool removal_asked;       /* an operator wants it gone */
     bool removed;             /* it was told so, and stays away */
     uint32_t away;            /* gone: nothing starts it */

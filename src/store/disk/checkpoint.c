@@ -62,11 +62,11 @@ static bool is_enough(const struct job *job, uint32_t written, uint64_t place)
 /* The nodes that all parts have left for the last one. */
 static int write_late(const struct job *job, const struct batch *b)
 {
-    struct table_march march = table_march_from(job->frozen, 0);
+    struct memtable_march march = memtable_march_from(job->frozen, 0);
     const struct node *n;
     int rc = 0;
 
-    while (rc == 0 && (n = table_march_next(&march)) != NULL)
+    while (rc == 0 && (n = memtable_march_next(&march)) != NULL)
         if (n->late) rc = batch_write_node(b, n);
     return rc;
 }
@@ -75,7 +75,7 @@ static int checkpoint_run(struct kv_job *kv, struct kv_txn *txn)
 {
     struct job *job = (struct job *)kv;
     struct batch b = batch_of(job, txn);
-    struct table_march march = table_march_from(job->frozen, job->from);
+    struct memtable_march march = memtable_march_from(job->frozen, job->from);
     const struct node *n;
     uint32_t written = 0;
     uint64_t place = 0;
@@ -83,7 +83,7 @@ static int checkpoint_run(struct kv_job *kv, struct kv_txn *txn)
     const bool apart = job->keys_max > 0 && job->frozen->late;
     int rc = checkpoint_gen(job, &b);
     job->next = 0;
-    for (; rc == 0 && (n = table_march_next(&march)) != NULL; written++) {
+    for (; rc == 0 && (n = memtable_march_next(&march)) != NULL; written++) {
         if (n->place != place && is_enough(job, written, n->place)) {
             job->next = n->place;
             job->root.gen = job->gen_new;
@@ -103,10 +103,10 @@ void store_freeze(struct store *s, const struct store_base *base)
     if (s->frozen != NULL) return;
     check(base->index.v >= s->root.index.v);
 
-    table_order(s->table);
-    s->frozen = s->table;
+    memtable_order(s->memtable);
+    s->frozen = s->memtable;
     if (s->config.bugs.early) s->frozen->late = false;
-    s->table = table_new(s->config.mem, &s->grave_small);
+    s->memtable = memtable_new(s->config.mem, &s->grave_small);
     root_set_base(&s->frozen_root, s->config.mem, base);
     s->frozen_root.keys = s->count.keys;
     s->frozen_root.system = s->count.system;
@@ -317,7 +317,7 @@ static void checkpoint_done(struct store *s, int error)
     else
         due_reset(s);
     frozen_drop(s);
-    kept_written(s);
+    read_cache_written(s);
 }
 
 void store_job_done(struct store *s, struct kv_job *kv, int error)

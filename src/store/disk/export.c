@@ -14,7 +14,7 @@ struct store_export {
     struct mem *mem;
     struct kv_reader *reader;
     struct root root;
-    struct copy_writer writer;
+    struct backup_writer writer;
     struct group_id group;
     enum { AT_HEAD = 0, AT_KEY, AT_VALUE, AT_DONE } at;
     struct ekey key;        /* of the last one given; len 0: none yet */
@@ -107,10 +107,10 @@ static bool next_key(struct store_export *x, struct bytes *key, struct bytes *va
 static void decode(const struct store_export *x, struct bytes value, struct record *r)
 {
     check(record_decode(value, r));
-    if (x->cells == NULL || !meta_is_bundle(r->meta)) return;
+    if (x->cells == NULL || !meta_is_crdt_collection(r->meta)) return;
 
     struct item item = {.value = r->value};
-    if (!bundle_show(&item, x->cells->from_ms)) return;
+    if (!crdt_collection_show(&item, x->cells->from_ms)) return;
     r->type = item.type;
     r->deadline_ms = item.deadline_ms;
     r->value = item.value;
@@ -171,7 +171,7 @@ static bool find_next(struct store_export *x, struct record *r)
         x->n_values = x->next = 0;
         if (r->type == ITEM_MARK) continue;
         if (x->cells == NULL || item_has_fields(r->type)) return true;
-        if (r->meta.len > 0 && !meta_is_bundle(r->meta)) return true;
+        if (r->meta.len > 0 && !meta_is_crdt_collection(r->meta)) return true;
         unpack(x);
         if (x->n_values > 0) return true;
     }
@@ -199,7 +199,7 @@ static struct bytes value_run(const struct store_export *x, uint64_t from)
     return (struct bytes){run.at + at, run.len - at};
 }
 
-static_assert(STORE_PIECE_BYTES % COPY_PIECE_BYTES == 0, "a piece lies in one run");
+static_assert(STORE_PIECE_BYTES % BACKUP_PIECE_BYTES == 0, "a piece lies in one run");
 
 /* The key at x->key, with its next value. */
 static void put_key(struct store_export *x, struct buf *out, const struct record *r)
@@ -210,17 +210,17 @@ static void put_key(struct store_export *x, struct buf *out, const struct record
 
     x->length = packed ? value.len : r->length;
     x->given = 0;
-    x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    x->at = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
     check(data_key_decode(ekey_bytes(&x->key), &of));
-    copy_put_key(&x->writer, out, r->type, packed ? x->until_ms : r->deadline_ms,
-                 (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
-                 x->at == AT_VALUE ? (struct bytes){NULL, 0} : value);
+    backup_put_key(&x->writer, out, r->type, packed ? x->until_ms : r->deadline_ms,
+                   (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
+                   x->at == AT_VALUE ? (struct bytes){NULL, 0} : value);
 }
 
 /* The next part of the collection at x->key; false: that was all. */
 static bool put_dump(struct store_export *x, struct buf *out)
 {
-    const struct copy_part part = {x->dump.done, x->dump.all};
+    const struct backup_key_part part = {x->dump.done, x->dump.all};
     struct buf whole = buf_new(x->mem);
     struct data_key of;
     struct record r;
@@ -232,14 +232,14 @@ static bool put_dump(struct store_export *x, struct buf *out)
     }
     read_record(x, &of, &r);
     x->given = 0;
-    x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    x->at = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
     if (x->at == AT_KEY) dump_out_read(&x->dump, x->length, &whole);
     if (x->at == AT_VALUE || x->dump.done - part.before < part.all ||
         x->dump.c.timed.count > 0)
-        copy_put_part(&x->writer, out, part);
-    copy_put_key(&x->writer, out, r.type, r.deadline_ms,
-                 (r.flags & RECORD_LONG_KEY) != 0 ? r.key : of.suffix, x->length,
-                 buf_bytes(&whole));
+        backup_put_part(&x->writer, out, part);
+    backup_put_key(&x->writer, out, r.type, r.deadline_ms,
+                   (r.flags & RECORD_LONG_KEY) != 0 ? r.key : of.suffix, x->length,
+                   buf_bytes(&whole));
     buf_free(&whole);
     return true;
 }
@@ -261,12 +261,12 @@ static void put_chunks(struct store_export *x, struct buf *out, const struct rec
     x->chunks = true;
     x->length = chunks_len(&x->dump.c.tree);
     x->given = 0;
-    x->at = x->length > COPY_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    x->at = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
     if (x->at == AT_KEY) read_chunks(x, x->length, &whole);
     check(data_key_decode(ekey_bytes(&x->key), &of));
-    copy_put_key(&x->writer, out, ITEM_STRING, r->deadline_ms,
-                 (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
-                 buf_bytes(&whole));
+    backup_put_key(&x->writer, out, ITEM_STRING, r->deadline_ms,
+                   (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
+                   buf_bytes(&whole));
     buf_free(&whole);
 }
 
@@ -281,7 +281,7 @@ static void put_next(struct store_export *x, struct buf *out)
         put_key(x, out, &r);
     } else if (!find_next(x, &r)) {
         check(x->cells != NULL || x->writer.keys == x->root.keys);
-        copy_put_end(&x->writer, out);
+        backup_put_end(&x->writer, out);
         x->at = AT_DONE;
     } else if (r.type == ITEM_CHUNKS) {
         put_chunks(x, out, &r);
@@ -289,7 +289,7 @@ static void put_next(struct store_export *x, struct buf *out)
         dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, &r);
         check(put_dump(x, out)); /* each has a first part */
     } else if (x->n_values > 1) {
-        copy_put_beside(&x->writer, out, x->n_values);
+        backup_put_beside(&x->writer, out, x->n_values);
     } else {
         put_key(x, out, &r);
     }
@@ -298,14 +298,14 @@ static void put_next(struct store_export *x, struct buf *out)
 static void put_piece(struct store_export *x, struct buf *out)
 {
     const uint64_t left = x->length - x->given;
-    const uint64_t len = left < COPY_PIECE_BYTES ? left : COPY_PIECE_BYTES;
+    const uint64_t len = left < BACKUP_PIECE_BYTES ? left : BACKUP_PIECE_BYTES;
     struct buf made = buf_new(x->mem);
 
     if (x->dumps) dump_out_read(&x->dump, len, &made);
     if (x->chunks) read_chunks(x, len, &made);
     const struct bytes run = made.len > 0 ? buf_bytes(&made) : value_run(x, x->given);
     check(run.len >= len);
-    copy_put_piece(&x->writer, out, (struct bytes){run.at, len});
+    backup_put_piece(&x->writer, out, (struct bytes){run.at, len});
     buf_free(&made);
     x->given += len;
     if (x->given == x->length) x->at = AT_KEY;
@@ -313,13 +313,13 @@ static void put_piece(struct store_export *x, struct buf *out)
 
 bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out)
 {
-    check(bytes_max >= COPY_RECORD_MAX);
+    check(bytes_max >= BACKUP_RECORD_MAX);
     const size_t begin = out->len;
 
-    while (x->at != AT_DONE && out->len - begin + COPY_RECORD_MAX <= bytes_max) {
+    while (x->at != AT_DONE && out->len - begin + BACKUP_RECORD_MAX <= bytes_max) {
         switch (x->at) {
         case AT_HEAD:
-            copy_put_head(&x->writer, out, x->group, x->root.term, x->root.index);
+            backup_put_head(&x->writer, out, x->group, x->root.term, x->root.index);
             x->at = AT_KEY;
             break;
         case AT_KEY: put_next(x, out); break;

@@ -25,7 +25,7 @@ void store_export_take_cells(struct store_export *x, struct cells **cells);
 void store_export_close(struct store_export *x);
 struct store_base store_export_base(const struct store_export *x); /* what it is as of */
 uint64_t store_export_keys(const struct store_export *x);
-/* Appends the next whole records, bytes_max (>= COPY_RECORD_MAX) of them at most; false: there
+/* Appends the next whole records, bytes_max (>= BACKUP_RECORD_MAX) of them at most; false: there
  * are no more, and there was nothing to append. */
 MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max,
                                 struct buf *out);

@@ -7,8 +7,8 @@
 
 /* elements_part() measures a part in the order of the tree.  That is correct for an ordered hash
  * only because such a hash is always a single part. */
-static_assert((int)HASH_ORDER_FIELDS_MAX <= (int)COPY_PART_ELEMENTS &&
-                  HASH_ORDER_FIELDS_MAX * 3 * HASH_ORDER_BYTES_MAX < COPY_PIECE_BYTES,
+static_assert((int)HASH_ORDER_FIELDS_MAX <= (int)BACKUP_PART_ELEMENTS &&
+                  HASH_ORDER_FIELDS_MAX * 3 * HASH_ORDER_BYTES_MAX < BACKUP_PIECE_BYTES,
               "an ordered hash fits into one part");
 
 static struct bytes find_page(void *ctx, uint64_t number)
@@ -80,7 +80,8 @@ static uint64_t elements_part(struct dump_out *d)
     uint64_t length = 0;
 
     tree_seek_rank(&ahead, &d->c.tree, d->done);
-    for (; d->done < d->all && d->left < COPY_PART_ELEMENTS && length < COPY_PIECE_BYTES;
+    for (; d->done < d->all && d->left < BACKUP_PART_ELEMENTS &&
+           length < BACKUP_PIECE_BYTES;
          d->done++) {
         check(tree_next(&ahead, &element));
         length += dump_element_length(&d->c, d->type, &element);
@@ -97,7 +98,7 @@ bool dump_out_part(struct dump_out *d, uint64_t *length)
     d->made.len = 0;
     *length = DUMP_TAIL;
     if (d->type == ITEM_STREAM) {
-        stream_dump_part(&d->stream, COPY_PIECE_BYTES, COPY_PART_ELEMENTS, &d->made);
+        stream_dump_part(&d->stream, BACKUP_PIECE_BYTES, BACKUP_PART_ELEMENTS, &d->made);
         d->done = d->stream.done;
     } else {
         *length += elements_part(d);

@@ -17,7 +17,7 @@
  *           transaction; it allocates nothing but on an account of its own.
  * Errors    put and remove return 0 or an errno; a job whose run() returns an error is
  *           rolled back whole and reported with it.  An error that can pass
- *           (trouble_passes()) is tried again; any other means that the engine broke
+ *           (file_error_is_transient()) is tried again; any other means that the engine broke
  * Owner     keys and values given by a reader are borrowed until that reader is renewed or
  *           closed; those given by `next` until the next call on the same cursor
  */

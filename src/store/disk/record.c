@@ -157,7 +157,8 @@ bool record_decode(struct bytes in, struct record *out)
 
 int64_t record_due_ms(const struct record *r)
 {
-    return r->type == ITEM_HASH ? timed_due_ms(r->value, r->deadline_ms) : r->deadline_ms;
+    return r->type == ITEM_HASH ? field_ttl_due_ms(r->value, r->deadline_ms)
+                                : r->deadline_ms;
 }
 
 /* Never changed once it is made, so that a job may read it.  Counted by the loop alone. */

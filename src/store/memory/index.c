@@ -166,7 +166,7 @@ static void grow(struct index *x)
             if (entries[i] != 0 && (entries[i] & FURTHER) == 0)
                 set_put(x, goes(entries[i], bit) ? set : elder, entries[i]);
     }
-    mem_expect(elder + WAYS);
+    mem_prefetch(elder + WAYS);
 }
 
 /* ---- entries ---- */
@@ -192,7 +192,7 @@ uint64_t *index_find(const struct index *x, uint64_t place, struct bytes key)
             uint64_t *entry = &set[__builtin_ctz(ways)];
             if (*entry == 0 || (*entry & FURTHER) != 0) continue;
             const struct node *n = index_node(entry);
-            if (UNLIKELY(is_page)) node_expect_page(n);
+            if (UNLIKELY(is_page)) node_prefetch_page(n);
             if (n->place == place && bytes_equal(node_key(n), key)) return entry;
         }
     return NULL;
@@ -237,9 +237,9 @@ void index_remove(struct index *x, uint64_t *entry)
 
 /* ---- looking ahead ---- */
 
-void index_expect(const struct index *x, uint64_t place)
+void index_prefetch(const struct index *x, uint64_t place)
 {
-    if (x->sets > 0) mem_expect(set_of(x, mix(place)));
+    if (x->sets > 0) mem_prefetch(set_of(x, mix(place)));
 }
 
 /* The further set, if the node is not in this one; it is asked for, too. */
@@ -248,17 +248,17 @@ static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
     const uint32_t ways = ways_with(set, tag);
 
     if (ways != 0) {
-        node_expect(pointer_of(set[__builtin_ctz(ways)])); /* perhaps of another key */
+        node_prefetch(pointer_of(set[__builtin_ctz(ways)])); /* perhaps of another key */
         return NULL;
     }
     const uint64_t *further = further_of(set);
     if (further == NULL) return NULL;
-    mem_expect(further);
-    mem_expect(further + WAYS - 1); /* it may lie in two lines */
+    mem_prefetch(further);
+    mem_prefetch(further + WAYS - 1); /* it may lie in two lines */
     return further;
 }
 
-void index_expect_nodes(const struct index *x, const uint64_t *places, uint32_t n)
+void index_prefetch_nodes(const struct index *x, const uint64_t *places, uint32_t n)
 {
     const uint64_t *further[INDEX_EXPECTED];
 

@@ -32,6 +32,6 @@ uint64_t *index_entry(const struct index *x,
                       const struct node *n); /* that shows this one */
 void index_remove(struct index *x, uint64_t *entry);
 /* The two cache lines are asked for, first the one and, once that is there, the other. */
-void index_expect(const struct index *x, uint64_t place);
+void index_prefetch(const struct index *x, uint64_t place);
 enum { INDEX_EXPECTED = 16 }; /* places at most */
-void index_expect_nodes(const struct index *x, const uint64_t *places, uint32_t n);
+void index_prefetch_nodes(const struct index *x, const uint64_t *places, uint32_t n);

@@ -10,12 +10,12 @@ enum {
 
 static int order_of_tied(const void *ctx, uint32_t a, uint32_t b)
 {
-    return suffix_order(node_key(table_node(ctx, a)), node_key(table_node(ctx, b)));
+    return suffix_order(node_key(memtable_node(ctx, a)), node_key(memtable_node(ctx, b)));
 }
 
-struct table *table_new(struct mem *mem, struct grave *grave)
+struct memtable *memtable_new(struct mem *mem, struct grave *grave)
 {
-    struct table *t = mem_zero(mem, sizeof *t);
+    struct memtable *t = mem_zero(mem, sizeof *t);
 
     t->mem = mem;
     t->order = (struct runs){.mem = mem, .tie = order_of_tied, .ctx = t};
@@ -30,19 +30,20 @@ static size_t piece_size(uint32_t piece)
 }
 
 /* The map of hints goes with the arena that it lies in. */
-void table_free(struct table *t)
+void memtable_free(struct memtable *t)
 {
     runs_free(&t->order);
     mem_free(t->mem, t->tail, t->tail_cap * sizeof *t->tail);
-    for (uint32_t i = 0; t->piece != NULL && i < TABLE_PIECES && t->piece[i] != NULL; i++)
+    for (uint32_t i = 0; t->piece != NULL && i < MEMTABLE_PIECES && t->piece[i] != NULL;
+         i++)
         mem_free(t->mem, t->piece[i], piece_size(i));
-    if (t->piece != NULL) mem_free(t->mem, t->piece, TABLE_PIECES * sizeof *t->piece);
+    if (t->piece != NULL) mem_free(t->mem, t->piece, MEMTABLE_PIECES * sizeof *t->piece);
     arena_release_all(&t->hints.arena);
     mem_free(t->mem, t, sizeof *t);
 }
 
 /* Piece i has the numbers from FIRST * (2^i - 1) on. */
-static struct node **place_of(const struct table *t, uint32_t number)
+static struct node **place_of(const struct memtable *t, uint32_t number)
 {
     const uint32_t from = number / FIRST + 1;
     const uint32_t piece = 31 - (uint32_t)__builtin_clz(from);
@@ -50,43 +51,43 @@ static struct node **place_of(const struct table *t, uint32_t number)
     return t->piece[piece] + (number - FIRST * ((1U << piece) - 1));
 }
 
-struct node *table_node(const struct table *t, uint32_t number)
+struct node *memtable_node(const struct memtable *t, uint32_t number)
 {
     return *place_of(t, number);
 }
 
-uint64_t table_bytes(const struct table *t)
+uint64_t memtable_bytes(const struct memtable *t)
 {
     return t->bytes + t->n * sizeof(struct node *) + t->order.bytes +
            t->hints.arena.bytes;
 }
 
-static void count(struct table *t, const struct node *n)
+static void count(struct memtable *t, const struct node *n)
 {
     t->bytes += node_cost(n);
-    if (n->fleeting) t->fleeting += node_size(n);
+    if (n->evict_first) t->evict_first += node_size(n);
     if (n->what == NODE_GONE) t->gone += node_size(n);
 }
 
-void table_replace(struct table *t, const struct node *old, struct node *n)
+void memtable_replace(struct memtable *t, const struct node *old, struct node *n)
 {
     n->number = old->number;
     *place_of(t, n->number) = n;
     count(t, n);
     t->bytes -= node_cost(old);
-    if (old->fleeting) t->fleeting -= node_size(old);
+    if (old->evict_first) t->evict_first -= node_size(old);
     if (old->what == NODE_GONE) t->gone -= node_size(old);
 }
 
 /* ---- order ---- */
 
-void table_order(struct table *t)
+void memtable_order(struct memtable *t)
 {
     runs_add(&t->order, t->tail, t->n_tail);
     t->n_tail = 0;
 }
 
-static void tail_put(struct table *t, const struct node *n)
+static void tail_put(struct memtable *t, const struct node *n)
 {
     if (t->n_tail == t->tail_cap) {
         const uint32_t cap = t->tail_cap > 0 ? 2 * t->tail_cap : FIRST;
@@ -95,18 +96,18 @@ static void tail_put(struct table *t, const struct node *n)
         t->tail_cap = cap;
     }
     t->tail[t->n_tail++] = (struct runs_item){n->place, n->number};
-    if (t->n_tail == BATCH) table_order(t);
+    if (t->n_tail == BATCH) memtable_order(t);
 }
 
-void table_put(struct table *t, struct node *n)
+void memtable_put(struct memtable *t, struct node *n)
 {
     const uint32_t from = t->n / FIRST + 1;
 
     if (t->n % FIRST == 0 && (from & (from - 1)) == 0) {
         const uint32_t piece = 31 - (uint32_t)__builtin_clz(from);
-        check(piece < TABLE_PIECES);
+        check(piece < MEMTABLE_PIECES);
         if (t->piece == NULL)
-            t->piece = mem_zero(t->mem, TABLE_PIECES * sizeof *t->piece);
+            t->piece = mem_zero(t->mem, MEMTABLE_PIECES * sizeof *t->piece);
         t->piece[piece] = mem_alloc(t->mem, piece_size(piece));
     }
     n->number = t->n++;
@@ -115,49 +116,49 @@ void table_put(struct table *t, struct node *n)
     tail_put(t, n);
 }
 
-struct runs_walk table_walk_from(const struct table *t, uint64_t place,
-                                 const struct runs_walk *near)
+struct runs_walk memtable_walk_from(const struct memtable *t, uint64_t place,
+                                    const struct runs_walk *near)
 {
     check(t->n_tail == 0);
     return runs_from(&t->order, place, near);
 }
 
-struct node *table_walk_next(const struct table *t, struct runs_walk *walk)
+struct node *memtable_walk_next(const struct memtable *t, struct runs_walk *walk)
 {
     struct runs_item item;
 
-    return runs_next(&t->order, walk, &item) ? table_node(t, item.number) : NULL;
+    return runs_next(&t->order, walk, &item) ? memtable_node(t, item.number) : NULL;
 }
 
-struct table_march table_march_from(const struct table *t, uint64_t place)
+struct memtable_march memtable_march_from(const struct memtable *t, uint64_t place)
 {
-    struct table_march m = {.table = t, .walk = table_walk_from(t, place, NULL)};
+    struct memtable_march m = {.memtable = t, .walk = memtable_walk_from(t, place, NULL)};
 
-    for (uint32_t i = 0; i < TABLE_AHEAD; i++)
-        (void)table_march_next(&m);
+    for (uint32_t i = 0; i < MEMTABLE_AHEAD; i++)
+        (void)memtable_march_next(&m);
     return m;
 }
 
 /* First where the node's address lies is fetched, and half way to its turn the node. */
-const struct node *table_march_next(struct table_march *m)
+const struct node *memtable_march_next(struct memtable_march *m)
 {
     struct node *const *now = m->next[m->at];
-    struct node *const *soon = m->next[(m->at + TABLE_AHEAD / 2) % TABLE_AHEAD];
+    struct node *const *soon = m->next[(m->at + MEMTABLE_AHEAD / 2) % MEMTABLE_AHEAD];
     struct runs_item item;
 
-    if (soon != NULL) node_expect(*soon);
+    if (soon != NULL) node_prefetch(*soon);
     m->next[m->at] = NULL;
-    if (runs_next(&m->table->order, &m->walk, &item)) {
-        m->next[m->at] = place_of(m->table, item.number);
-        mem_expect(m->next[m->at]);
+    if (runs_next(&m->memtable->order, &m->walk, &item)) {
+        m->next[m->at] = place_of(m->memtable, item.number);
+        mem_prefetch(m->next[m->at]);
     }
-    m->at = (m->at + 1) % TABLE_AHEAD;
+    m->at = (m->at + 1) % MEMTABLE_AHEAD;
     return now != NULL ? *now : NULL;
 }
 
 /* ---- deadlines ---- */
 
-static void put_hint(struct table *t, struct hint *hint)
+static void put_hint(struct memtable *t, struct hint *hint)
 {
     void **slot = omap_slot(t->due, (uint64_t)hint->deadline_ms);
 
@@ -165,7 +166,7 @@ static void put_hint(struct table *t, struct hint *hint)
     *slot = hint;
 }
 
-void table_put_due(struct table *t, const struct node *n)
+void memtable_put_due(struct memtable *t, const struct node *n)
 {
     struct hint *hint = mem_alloc(&t->hints.mem, sizeof *hint);
 
@@ -174,7 +175,7 @@ void table_put_due(struct table *t, const struct node *n)
     put_hint(t, hint);
 }
 
-struct hint *table_first_due(const struct table *t, int64_t *deadline_ms)
+struct hint *memtable_first_due(const struct memtable *t, int64_t *deadline_ms)
 {
     uint64_t key;
     void *chain;
@@ -184,7 +185,7 @@ struct hint *table_first_due(const struct table *t, int64_t *deadline_ms)
     return chain;
 }
 
-void table_drop_due(struct table *t, bool park)
+void memtable_drop_due(struct memtable *t, bool park)
 {
     uint64_t key;
     void *chain;
@@ -201,7 +202,7 @@ void table_drop_due(struct table *t, bool park)
     }
 }
 
-void table_unpark(struct table *t)
+void memtable_unpark(struct memtable *t)
 {
     while (t->parked != NULL) {
         struct hint *hint = t->parked;

@@ -20,18 +20,18 @@ struct hint {
     uint32_t number; /* of a node that had it */
 };
 
-enum { TABLE_PIECES = 28 };
+enum { MEMTABLE_PIECES = 28 };
 
-struct table {
+struct memtable {
     struct mem *mem;
-    struct node ***piece; /* TABLE_PIECES, by number; each is twice the one before */
+    struct node ***piece; /* MEMTABLE_PIECES, by number; each is twice the one before */
     uint32_t n;
     struct runs order;      /* place -> number */
     struct runs_item *tail; /* those that it lacks: the last ones */
     uint32_t n_tail, tail_cap;
-    uint64_t bytes;    /* of nodes and large values */
-    uint64_t fleeting; /* of such nodes, ... */
-    uint64_t gone;     /* ... and of the marks among them */
+    uint64_t bytes;       /* of nodes and large values */
+    uint64_t evict_first; /* of such nodes, ... */
+    uint64_t gone;        /* ... and of the marks among them */
 
     struct arena_mem hints;
     struct omap *due;    /* deadline -> chain of hints */
@@ -40,33 +40,36 @@ struct table {
     bool late;           /* it has nodes that belong into the last part of a checkpoint */
 };
 
-struct table *table_new(struct mem *mem, struct grave *grave);
-void table_free(struct table *t);                /* not the nodes */
-void table_put(struct table *t, struct node *n); /* its key is not there yet */
-struct node *table_node(const struct table *t, uint32_t number);
+struct memtable *memtable_new(struct mem *mem, struct grave *grave);
+void memtable_free(struct memtable *t);                /* not the nodes */
+void memtable_put(struct memtable *t, struct node *n); /* its key is not there yet */
+struct node *memtable_node(const struct memtable *t, uint32_t number);
 /* Another version of the key, or a copy, in the place of one that is there. */
-void table_replace(struct table *t, const struct node *old, struct node *n);
-uint64_t table_bytes(const struct table *t); /* with what the table itself takes */
+void memtable_replace(struct memtable *t, const struct node *old, struct node *n);
+uint64_t memtable_bytes(const struct memtable *t); /* with what the table itself takes */
 
 /* ---- in the order of places, and of suffixes where they are equal ---- */
-void table_order(struct table *t); /* before a walk, if something was put since */
-struct runs_walk table_walk_from(const struct table *t, uint64_t place,
-                                 const struct runs_walk *near); /* as runs_from() */
-struct node *table_walk_next(const struct table *t, struct runs_walk *walk); /* or NULL */
+void memtable_order(struct memtable *t); /* before a walk, if something was put since */
+struct runs_walk memtable_walk_from(const struct memtable *t, uint64_t place,
+                                    const struct runs_walk *near); /* as runs_from() */
+struct node *memtable_walk_next(const struct memtable *t,
+                                struct runs_walk *walk); /* or NULL */
 
 /* The same for many of them.  They lie anywhere in memory, and are fetched ahead. */
-enum { TABLE_AHEAD = 32 };
-struct table_march {
-    const struct table *table;
+enum { MEMTABLE_AHEAD = 32 };
+struct memtable_march {
+    const struct memtable *memtable;
     struct runs_walk walk;
-    struct node *const *next[TABLE_AHEAD]; /* a ring; NULL: behind the end */
+    struct node *const *next[MEMTABLE_AHEAD]; /* a ring; NULL: behind the end */
     uint32_t at;
 };
-struct table_march table_march_from(const struct table *t, uint64_t place);
-const struct node *table_march_next(struct table_march *m); /* or NULL */
+struct memtable_march memtable_march_from(const struct memtable *t, uint64_t place);
+const struct node *memtable_march_next(struct memtable_march *m); /* or NULL */
 
 /* ---- deadlines ---- */
-void table_put_due(struct table *t, const struct node *n); /* it is there, and has one */
-struct hint *table_first_due(const struct table *t, int64_t *deadline_ms); /* or NULL */
-void table_drop_due(struct table *t, bool park); /* takes out the first hint */
-void table_unpark(struct table *t);
+void memtable_put_due(struct memtable *t,
+                      const struct node *n); /* it is there, and has one */
+struct hint *memtable_first_due(const struct memtable *t,
+                                int64_t *deadline_ms); /* or NULL */
+void memtable_drop_due(struct memtable *t, bool park); /* takes out the first hint */
+void memtable_unpark(struct memtable *t);

@@ -133,7 +133,7 @@ static struct node *fill(struct node *n, struct arena *arena, uint64_t number,
     n->what = (uint8_t)of->what;
     n->more = of->more;
     n->in_block = in_block;
-    n->fleeting = is_fleeting(of);
+    n->evict_first = is_fleeting(of);
     n->dead = false;
     n->found = false;
     n->late = of->late || (of->what == NODE_RECORD && item_has_fields(of->type));
@@ -222,7 +222,7 @@ bool node_page_fits(const struct node *n, struct bytes value)
 
     return size_class(head + value.len, ITEM_PAGE) ==
                size_class(head + n->value_len, ITEM_PAGE) &&
-           n->fleeting == collection_page_is_of_queue(value);
+           n->evict_first == collection_page_is_of_queue(value);
 }
 
 void node_set_page(struct node *n, struct bytes value)
@@ -274,7 +274,7 @@ bool node_renew(struct node *old, const struct node *n)
     const uint32_t number = old->number;
 
     if (old->what != n->what || old->in_block || n->in_block) return false;
-    if (old->fleeting != n->fleeting || node_size(old) != size) return false;
+    if (old->evict_first != n->evict_first || node_size(old) != size) return false;
     const uint8_t late = old->late | n->late;
     memcpy(old, n, size);
     old->number = number;
@@ -320,7 +320,7 @@ static int64_t node_deadline_ms(const struct node *n)
 int64_t node_due_ms(const struct node *n)
 {
     if (LIKELY(n->data[record_at(n)] != ITEM_HASH)) return node_deadline_ms(n);
-    return timed_due_ms(node_value(n), node_deadline_ms(n));
+    return field_ttl_due_ms(node_value(n), node_deadline_ms(n));
 }
 
 struct log_index node_change(const struct node *n)

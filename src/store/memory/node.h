@@ -29,13 +29,13 @@ struct node {
     uint32_t key_len : NODE_KEY_BITS;
     uint32_t meta_len : NODE_META_BITS;
     uint32_t value_len;
-    uint8_t what;         /* enum node_what */
-    int8_t more;          /* keys that there are by it: 1, 0 or -1 */
-    uint8_t in_block : 1; /* the value is not here: struct outside lies in its place */
-    uint8_t fleeting : 1; /* not worth its memory once the engine has heard of it */
-    uint8_t dead;         /* committed: another has taken its place */
-    uint8_t found;        /* committed: somebody has read it lately */
-    uint8_t late;         /* it belongs into the last part of a checkpoint */
+    uint8_t what;            /* enum node_what */
+    int8_t more;             /* keys that there are by it: 1, 0 or -1 */
+    uint8_t in_block    : 1; /* the value is not here: struct outside lies in its place */
+    uint8_t evict_first : 1; /* not worth its memory once the engine has heard of it */
+    uint8_t dead;            /* committed: another has taken its place */
+    uint8_t found;           /* committed: somebody has read it lately */
+    uint8_t late;            /* it belongs into the last part of a checkpoint */
     uint8_t data[]; /* a short key, then the record; the whole value follows even if the
                        * record is the head of one in pieces, but for one in a block */
 };
@@ -91,23 +91,23 @@ struct held *node_held(const struct node *n); /* of such a value's block; or NUL
  * one of them for its block. */
 bool node_renew(struct node *old, const struct node *n);
 /* Asks for the first lines of it, which are all of most, as they will be needed soon. */
-static inline void node_expect(const void *n)
+static inline void node_prefetch(const void *n)
 {
     enum { CACHE_LINE = 64 };
 
     if (n == NULL) return;
-    mem_expect(n);
-    mem_expect((const uint8_t *)n + CACHE_LINE);
-    mem_expect((const uint8_t *)n + 2 * CACHE_LINE);
-    mem_expect((const uint8_t *)n + 3 * CACHE_LINE);
+    mem_prefetch(n);
+    mem_prefetch((const uint8_t *)n + CACHE_LINE);
+    mem_prefetch((const uint8_t *)n + 2 * CACHE_LINE);
+    mem_prefetch((const uint8_t *)n + 3 * CACHE_LINE);
 }
 /* Likewise of a page, whose search would wait for one line after the other. */
-static inline void node_expect_page(const void *n)
+static inline void node_prefetch_page(const void *n)
 {
     enum { CACHE_LINE = 64, USUAL_BYTES = 1024 };
 
     for (size_t at = 0; at <= USUAL_BYTES; at += CACHE_LINE)
-        mem_expect((const uint8_t *)n + at);
+        mem_prefetch((const uint8_t *)n + at);
 }
 struct bytes node_key(const struct node *n);
 struct bytes node_record(const struct node *n); /* as the engine holds it */

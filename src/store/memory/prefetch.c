@@ -15,7 +15,7 @@ struct ahead {
 static void expect_place(struct store *s, uint64_t place)
 {
     if (s->n_expected == STORE_EXPECTED) store_expected(s);
-    index_expect(&s->index, place);
+    index_prefetch(&s->index, place);
     s->expected[s->n_expected++] = place;
 }
 
@@ -53,10 +53,10 @@ static void expect_element(struct store *s, const struct node *record, struct by
     collection_open(&a.c, node_value(record), &pages, s->config.mem);
     if (a.c.tree.count < LARGE) return;
     if (field.len == 0) field = part_field_begin(room, sizeof room, name);
-    expect_place(s, place_of_page(s, a.c.id, tree_expect(&a.c.tree, field)));
+    expect_place(s, place_of_page(s, a.c.id, tree_prefetch(&a.c.tree, field)));
 }
 
-void store_expect_effect(struct store *s, const struct effect *e)
+void store_prefetch_effect(struct store *s, const struct effect *e)
 {
     const struct node *n = expect_key(s, e->key);
 
@@ -65,8 +65,8 @@ void store_expect_effect(struct store *s, const struct effect *e)
 }
 
 /* Most commands on a hash or set name the element behind the key, and those on a sorted set last. */
-void store_expect_command(struct store *s, struct bytes key, struct bytes next,
-                          struct bytes last)
+void store_prefetch_command(struct store *s, struct bytes key, struct bytes next,
+                            struct bytes last)
 {
     const struct node *n = expect_key(s, key);
     const enum item_type type = n != NULL ? node_type(n) : ITEM_NONE;
@@ -77,6 +77,6 @@ void store_expect_command(struct store *s, struct bytes key, struct bytes next,
 
 void store_expected(struct store *s)
 {
-    index_expect_nodes(&s->index, s->expected, s->n_expected);
+    index_prefetch_nodes(&s->index, s->expected, s->n_expected);
     s->n_expected = 0;
 }

@@ -18,15 +18,15 @@ enum {
     SMALL_CHUNKS_PER_REST = 8,
 };
 
-bool kept_is_changed(const struct store *s, const struct node *n)
+bool read_cache_is_changed(const struct store *s, const struct node *n)
 {
     const struct root *last = s->frozen != NULL ? &s->frozen_root : &s->root;
     return node_change(n).v > last->index.v;
 }
 
-bool kept_is_being_written(const struct store *s, const struct node *n)
+bool read_cache_is_being_written(const struct store *s, const struct node *n)
 {
-    return s->frozen != NULL && !kept_is_changed(s, n) &&
+    return s->frozen != NULL && !read_cache_is_changed(s, n) &&
            node_change(n).v > s->root.index.v;
 }
 
@@ -40,15 +40,15 @@ static uint64_t all_bytes(const struct store *s)
     return s->config.kept != NULL ? s->config.kept->bytes : s->kept.bytes;
 }
 
-static uint64_t without(uint64_t bytes, uint64_t table, uint64_t frozen)
+static uint64_t without(uint64_t bytes, uint64_t memtable, uint64_t frozen)
 {
-    return bytes > table + frozen ? bytes - table - frozen : 0;
+    return bytes > memtable + frozen ? bytes - memtable - frozen : 0;
 }
 
 /* Of nodes in the frozen table some may be gone by now, so it may seem to be too little for a while. */
 static void count(struct store *s)
 {
-    const uint64_t bytes = without(s->kept.used, s->table->bytes,
+    const uint64_t bytes = without(s->kept.used, s->memtable->bytes,
                                    s->frozen != NULL ? s->frozen->bytes : 0);
 
     if (s->config.kept != NULL) {
@@ -62,7 +62,7 @@ static void count(struct store *s)
 
 /* ---- nodes that come and go ---- */
 
-struct node *kept_put(struct store *s, const struct node *n)
+struct node *read_cache_put(struct store *s, const struct node *n)
 {
     const size_t size = node_size(n);
     struct node *copy = n->in_block ? NULL : spares_take(&s->kept.spares, size);
@@ -74,16 +74,16 @@ struct node *kept_put(struct store *s, const struct node *n)
         copy = node_copy(&s->kept.nodes, n);
         s->kept.used += node_cost(copy);
     }
-    if (copy->fleeting) s->kept.fleeting += node_size(copy);
+    if (copy->evict_first) s->kept.evict_first += node_size(copy);
     if (copy->what == NODE_GONE) s->kept.gone += node_size(copy);
     return copy;
 }
 
 /* A mixed engine has some keys as of a later base: those are the frozen table's, or will be the log's. */
-void kept_remember(struct store *s, uint64_t place, struct bytes key,
-                   const struct record *r)
+void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
+                         const struct record *r)
 {
-    const struct store_kept *all = s->config.kept;
+    const struct store_read_cache *all = s->config.kept;
 
     if (all == NULL || all->bytes + r->length >= all->bytes_max) return;
     if ((r->flags & RECORD_PIECES) != 0 || r->change.v > s->root.index.v) return;
@@ -97,7 +97,7 @@ void kept_remember(struct store *s, uint64_t place, struct bytes key,
                                                      .deadline_ms = r->deadline_ms,
                                                      .change = r->change});
     s->kept.used += node_cost(n);
-    if (n->fleeting) s->kept.fleeting += node_size(n);
+    if (n->evict_first) s->kept.evict_first += node_size(n);
     index_add(&s->index, n);
     count(s);
 }
@@ -122,46 +122,46 @@ static void die(struct store *s, struct node *n)
 
     n->dead = true;
     s->kept.dead += size;
-    if (n->fleeting) s->kept.fleeting -= size;
+    if (n->evict_first) s->kept.evict_first -= size;
     if (n->what == NODE_GONE) s->kept.gone -= size;
     let_go_block(s, n);
 }
 
 /* The frozen table may refer to it. */
-void kept_die(struct store *s, struct node *n)
+void read_cache_die(struct store *s, struct node *n)
 {
     die(s, n);
     if (n->in_block) return;
-    if (kept_is_being_written(s, n)) s->kept.displaced += node_size(n);
+    if (read_cache_is_being_written(s, n)) s->kept.displaced += node_size(n);
     spares_put(&s->kept.spares, n);
     if (s->frozen == NULL) spares_release(&s->kept.spares);
 }
 
-void kept_forget(struct store *s)
+void read_cache_forget(struct store *s)
 {
     if (s->kept.used > 0) s->kept.whole = false;
     hand_forget(&s->at_hand);
     index_clear(&s->index);
     spares_forget(&s->kept.spares);
     arena_give_all(&s->kept.nodes, &s->kept.limbo);
-    s->kept.used = s->kept.dead = s->kept.fleeting = s->kept.gone = 0;
+    s->kept.used = s->kept.dead = s->kept.evict_first = s->kept.gone = 0;
     s->kept.passed = 0;
 }
 
-void kept_release(struct store *s)
+void read_cache_release(struct store *s)
 {
     limbo_turn(s);
     if (s->frozen == NULL) spares_release(&s->kept.spares);
     count(s);
 }
 
-void kept_written(struct store *s)
+void read_cache_written(struct store *s)
 {
     s->kept.displaced_last = s->kept.displaced;
     s->kept.displaced = 0;
-    if (s->table->n == 0 && (s->config.kept == NULL || s->kept.used < KEPT_MIN_BYTES))
-        kept_forget(s);
-    kept_release(s);
+    if (s->memtable->n == 0 && (s->config.kept == NULL || s->kept.used < KEPT_MIN_BYTES))
+        read_cache_forget(s);
+    read_cache_release(s);
 }
 
 /* ---- passing ---- */
@@ -177,9 +177,9 @@ static bool is_too_much(const struct store *s)
  * for the next one, which will need as many. */
 static bool is_untidy(const struct store *s)
 {
-    const uint64_t fleeting = without(s->kept.fleeting, s->table->fleeting,
-                                      s->frozen != NULL ? s->frozen->fleeting : 0);
-    const uint64_t gone = without(s->kept.gone, s->table->gone,
+    const uint64_t evict_first = without(s->kept.evict_first, s->memtable->evict_first,
+                                         s->frozen != NULL ? s->frozen->evict_first : 0);
+    const uint64_t gone = without(s->kept.gone, s->memtable->gone,
                                   s->frozen != NULL ? s->frozen->gone : 0);
     const struct kept *k = &s->kept;
     const uint64_t needed = k->displaced > k->displaced_last ? k->displaced
@@ -187,13 +187,13 @@ static bool is_untidy(const struct store *s)
     const uint64_t most = k->resting ? k->used / RESTING_PART
                                      : k->used / DEAD_PART + needed;
 
-    return k->dead + (k->resting ? fleeting : gone) > most + KEPT_MIN_BYTES;
+    return k->dead + (k->resting ? evict_first : gone) > most + KEPT_MIN_BYTES;
 }
 
 static bool may_go(const struct store *s, const struct node *n)
 {
     if (node_change(n).v > s->root.index.v) return false;
-    if (n->fleeting) return true;
+    if (n->evict_first) return true;
     if (!is_too_much(s)) return false;
     return !n->found || all_bytes(s) - bytes_max(s) > bytes_max(s) / PATIENCE_PART;
 }
@@ -208,13 +208,13 @@ static void pass(struct store *s, struct node *n)
 
         if (may_go(s, n)) {
             index_remove(&s->index, entry);
-            if (!n->fleeting) s->kept.whole = false;
+            if (!n->evict_first) s->kept.whole = false;
             count(s);
         } else {
-            struct node *copy = kept_put(s, n);
+            struct node *copy = read_cache_put(s, n);
             copy->found = false;
             index_replace(entry, copy);
-            if (kept_is_changed(s, n)) table_replace(s->table, n, copy);
+            if (read_cache_is_changed(s, n)) memtable_replace(s->memtable, n, copy);
         }
         die(s, n);
     }
@@ -230,7 +230,7 @@ static void expect_next(const struct store *s, struct bytes pieces)
 
     for (uint32_t i = 0; i < STEPS_PER_NODE && at < pieces.len; i++) {
         const struct node *n = (const void *)(pieces.at + at);
-        if (!n->dead) index_expect(&s->index, n->place);
+        if (!n->dead) index_prefetch(&s->index, n->place);
         at += node_size(n);
     }
 }
@@ -260,7 +260,7 @@ static void tidy(struct store *s, uint32_t steps)
     }
 }
 
-void kept_turn(struct store *s, uint32_t nodes)
+void read_cache_on_iteration(struct store *s, uint32_t nodes)
 {
     if (nodes == 0) return;
     s->kept.resting = false;
@@ -268,14 +268,14 @@ void kept_turn(struct store *s, uint32_t nodes)
     tidy(s, nodes * STEPS_PER_NODE);
 }
 
-uint64_t store_kept_bytes(const struct store *s)
+uint64_t store_read_cache_bytes(const struct store *s)
 {
     return s->kept.bytes;
 }
 
-uint64_t store_fleeting_bytes(const struct store *s)
+uint64_t store_evict_first_bytes(const struct store *s)
 {
-    return s->table->fleeting;
+    return s->memtable->evict_first;
 }
 
 bool store_rest(struct store *s)
@@ -286,7 +286,7 @@ bool store_rest(struct store *s)
     tidy(s, STEPS_PER_REST);
     grave_empty(&s->grave, 1);
     grave_empty(&s->grave_small, SMALL_CHUNKS_PER_REST);
-    grave_turn(s);
+    grave_on_iteration(s);
     return !is_untidy(s) && s->grave.bytes + s->grave_small.bytes == 0;
 }
 
@@ -294,6 +294,6 @@ bool store_trim(struct store *s)
 {
     count(s);
     tidy(s, STEPS_PER_CALL);
-    grave_turn(s);
+    grave_on_iteration(s);
     return is_too_much(s) || s->unused > 0;
 }

@@ -74,12 +74,13 @@ static void read_page(void *ctx, struct tree_id id, uint64_t number, struct buf 
                 find_page(ctx, id, number).len, out);
 }
 
-static void open_bundle(struct bundle *b, struct cells *c, struct source *from,
-                        const struct record *r)
+static void open_crdt_collection(struct crdt_collection *b, struct cells *c,
+                                 struct source *from, const struct record *r)
 {
-    const struct bundle_pages pages = {.find = find_page, .read = read_page, .ctx = from};
+    const struct crdt_collection_pages pages = {
+        .find = find_page, .read = read_page, .ctx = from};
 
-    bundle_open(b, r->value, &pages, &c->mem);
+    crdt_collection_open(b, r->value, &pages, &c->mem);
 }
 
 /* ---- cells ---- */
@@ -89,12 +90,12 @@ void cells_load(struct cells *c, const struct kv_ops *ops, struct kv_reader *rea
 {
     struct source from = {ops, reader, gen};
     struct cell_bytes bytes = {r->meta, {r->value.at, r->length}};
-    struct bundle b;
+    struct crdt_collection b;
 
-    if (meta_is_bundle(r->meta)) {
-        open_bundle(&b, c, &from, r);
-        (void)bundle_get(&b, CELL_STRING, &c->whole, &bytes);
-        bundle_close(&b);
+    if (meta_is_crdt_collection(r->meta)) {
+        open_crdt_collection(&b, c, &from, r);
+        (void)crdt_collection_get(&b, CELL_STRING, &c->whole, &bytes);
+        crdt_collection_close(&b);
     } else if ((r->flags & RECORD_PIECES) != 0 && r->meta.len == 0) {
         c->whole.len = 0;
         read_pieces(&from, at, r->length, &c->whole);
@@ -111,17 +112,20 @@ uint64_t cells_digest(struct cells *c, const struct kv_ops *ops, struct kv_reade
     struct source from = {ops, reader, gen};
     struct cell_name name;
     struct cell_bytes bytes;
-    struct bundle b;
+    struct crdt_collection b;
     uint64_t sum = 0;
 
-    open_bundle(&b, c, &from, r);
-    for (uint64_t rank = 0; bundle_at(&b, rank, &c->whole, &name, &bytes); rank++) {
-        if (!bundle_has_type(name.type) || bundle_count(&b, name.type) == 0) continue;
+    open_crdt_collection(&b, c, &from, r);
+    for (uint64_t rank = 0; crdt_collection_at(&b, rank, &c->whole, &name, &bytes);
+         rank++) {
+        if (!crdt_collection_has_type(name.type) ||
+            crdt_collection_count(&b, name.type) == 0)
+            continue;
         c->element.reg.lww = cell_name_is_lww(name, c->cell.reg.lww);
         check(cell_decode(bytes.meta, bytes.value, &c->writers, &c->element));
         const uint64_t h = cell_digest(&c->element, d);
         if (h != 0) sum += hash64_seed(name.field, h + name.type);
     }
-    bundle_close(&b);
+    crdt_collection_close(&b);
     return sum;
 }

@@ -7,14 +7,14 @@
 
 static struct bytes find_page(void *ctx, struct tree_id id, uint64_t number)
 {
-    const struct store_bundle *sb = ctx;
+    const struct store_crdt_collection *sb = ctx;
 
     return store_page(sb->store, id, number);
 }
 
 static void read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
-    const struct store_bundle *sb = ctx;
+    const struct store_crdt_collection *sb = ctx;
 
     store_read_page(sb->store, id, number, out);
 }
@@ -22,7 +22,7 @@ static void read_page(void *ctx, struct tree_id id, uint64_t number, struct buf 
 static void put_page(void *ctx, struct tree_id id, uint64_t number, enum item_type type,
                      struct bytes content)
 {
-    const struct store_bundle *sb = ctx;
+    const struct store_crdt_collection *sb = ctx;
     uint8_t name[PAGE_KEY_BYTES];
     const struct bytes key = {name, sizeof name};
 
@@ -34,15 +34,15 @@ static void put_page(void *ctx, struct tree_id id, uint64_t number, enum item_ty
                               .key = key,
                               .value = content,
                               .type = type,
-                              .change = sb->bundle.index,
+                              .change = sb->crdt.index,
                           });
 }
 
 static struct tree_id new_id(void *ctx)
 {
-    const struct store_bundle *sb = ctx;
+    const struct store_crdt_collection *sb = ctx;
 
-    return elements_new_id(sb->store, sb->bundle.index);
+    return elements_new_id(sb->store, sb->crdt.index);
 }
 
 bool store_may_have_pages(struct store *s)
@@ -58,12 +58,14 @@ bool store_may_have_pages(struct store *s)
 
 /* ---- one bundle ---- */
 
-void store_bundle_read(struct store_bundle *sb, struct store *s, const struct item *item)
+void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *s,
+                                const struct item *item)
 {
-    const struct bundle_pages pages = {find_page, read_page, put_page, new_id, sb};
+    const struct crdt_collection_pages pages = {find_page, read_page, put_page, new_id,
+                                                sb};
 
     sb->store = s;
-    bundle_open(&sb->bundle, item->value, &pages, s->config.mem);
+    crdt_collection_open(&sb->crdt, item->value, &pages, s->config.mem);
 }
 
 static struct bytes whole_value(struct store *s, struct bytes key,
@@ -75,31 +77,32 @@ static struct bytes whole_value(struct store *s, struct bytes key,
     return buf_bytes(room);
 }
 
-void store_bundle_open(struct store_bundle *sb, struct store *s, struct bytes key,
-                       struct log_index index, struct wall now)
+void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s,
+                                struct bytes key, struct log_index index, struct wall now)
 {
     struct item item = {0};
-    const bool is_string = store_find(s, key, &item) && !meta_is_bundle(item.meta);
+    const bool is_string = store_find(s, key, &item) &&
+                           !meta_is_crdt_collection(item.meta);
 
-    store_bundle_read(sb, s, is_string ? &(struct item){0} : &item);
+    store_crdt_collection_read(sb, s, is_string ? &(struct item){0} : &item);
     sb->key = key;
     sb->was_key = item.type == ITEM_STRING;
-    sb->bundle.index = index;
-    sb->bundle.now = now;
+    sb->crdt.index = index;
+    sb->crdt.now = now;
     if (!is_string) return;
 
     struct buf room = buf_new(s->config.mem);
     item.value = whole_value(s, key, &item, &room);
-    bundle_adopt(&sb->bundle, &item);
+    crdt_collection_adopt(&sb->crdt, &item);
     buf_free(&room);
 }
 
-void store_bundle_stage(struct store_bundle *sb)
+void store_crdt_collection_stage(struct store_crdt_collection *sb)
 {
-    struct bundle *b = &sb->bundle;
+    struct crdt_collection *b = &sb->crdt;
     struct buf value = buf_new(b->mem);
-    const bool is_key = bundle_is_key(b);
-    struct bundle_due first;
+    const bool is_key = crdt_collection_is_key(b);
+    struct crdt_collection_due first;
     struct node_content node = {
         .what = NODE_GONE,
         .more = (int8_t)(is_key - sb->was_key),
@@ -109,14 +112,14 @@ void store_bundle_stage(struct store_bundle *sb)
         .change = b->index,
     };
 
-    if (bundle_due(b, &value, &first)) node.deadline_ms = first.ms;
+    if (crdt_collection_due(b, &value, &first)) node.deadline_ms = first.ms;
     value.len = 0;
-    bundle_encode(b, &value);
-    bundle_close(b);
+    crdt_collection_encode(b, &value);
+    crdt_collection_close(b);
     if (value.len > 0) {
         node.what = NODE_RECORD;
         node.type = is_key ? ITEM_STRING : ITEM_MARK;
-        node.meta = BUNDLE_META;
+        node.meta = CRDT_COLLECTION_META;
         node.value = buf_bytes(&value);
     }
     stage_node(sb->store, &node);
@@ -128,42 +131,42 @@ void store_bundle_stage(struct store_bundle *sb)
 bool store_cell(struct store *s, struct bytes key, struct cell_name name,
                 struct buf *room, struct cell_bytes *out)
 {
-    struct store_bundle sb;
+    struct store_crdt_collection sb;
     struct item item;
 
     *out = (struct cell_bytes){0};
     if (!store_find(s, key, &item)) return false;
-    if (!meta_is_bundle(item.meta)) {
+    if (!meta_is_crdt_collection(item.meta)) {
         if (name.type != ITEM_STRING) return false;
         *out = (struct cell_bytes){item.meta, whole_value(s, key, &item, room)};
         return true;
     }
-    store_bundle_read(&sb, s, &item);
-    const bool found = bundle_get(&sb.bundle, name, room, out);
-    bundle_close(&sb.bundle);
+    store_crdt_collection_read(&sb, s, &item);
+    const bool found = crdt_collection_get(&sb.crdt, name, room, out);
+    crdt_collection_close(&sb.crdt);
     return found;
 }
 
 bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
                      struct cell_found *out)
 {
-    struct store_bundle sb;
+    struct store_crdt_collection sb;
     struct key_place place;
     struct item item;
 
     while (store_walk_all(s, w->place, w->skip, &place, &out->key, &item)) {
         if (place.v != w->place.v) *w = (struct cell_walk){.place = place};
-        if (!meta_is_bundle(item.meta)) {
+        if (!meta_is_crdt_collection(item.meta)) {
             out->name = CELL_STRING;
             out->bytes.meta = item.meta;
             out->bytes.value = whole_value(s, out->key, &item, room);
             w->skip++;
             return true;
         }
-        store_bundle_read(&sb, s, &item);
-        const bool found = bundle_at(&sb.bundle, w->rank++, room, &out->name,
-                                     &out->bytes);
-        bundle_close(&sb.bundle);
+        store_crdt_collection_read(&sb, s, &item);
+        const bool found = crdt_collection_at(&sb.crdt, w->rank++, room, &out->name,
+                                              &out->bytes);
+        crdt_collection_close(&sb.crdt);
         if (found) return true;
         w->skip++;
         w->rank = 0;

@@ -2,9 +2,9 @@
 /* bundles - the cells of a multi-master shard in its store, whether a key has one or is a bundle
  * (data/multi/crdt_collection.h).
  *
- *     store_bundle_open(&sb, store, key, index, now);       a string becomes a bundle, and stays one
- *     bundle_put(&sb.bundle, name, &cell, writers);
- *     store_bundle_stage(&sb);
+ *     store_crdt_collection_open(&sb, store, key, index, now);       a string becomes a bundle, and stays one
+ *     crdt_collection_put(&sb.bundle, name, &cell, writers);
+ *     store_crdt_collection_stage(&sb);
  *
  * A bundle's item is of type ITEM_STRING while it counts as a key, else ITEM_MARK; its deadline is when its
  * first cell is due.  A checkpoint in parts writes it last, as all collections.  So a start changes it
@@ -15,20 +15,22 @@
 #include "data/multi/crdt_collection.h"
 #include "store/store.h"
 
-struct store_bundle {
-    struct bundle bundle;
+struct store_crdt_collection {
+    struct crdt_collection crdt;
     struct store *store;
     struct bytes key;
     bool was_key;
 };
 
-void store_bundle_open(struct store_bundle *sb, struct store *s, struct bytes key,
-                       struct log_index index, struct wall now);
-void store_bundle_stage(struct store_bundle *sb); /* and closes it */
-/* Of an item that is one, to be read alone; bundle_close() ends that. */
-void store_bundle_read(struct store_bundle *sb, struct store *s, const struct item *item);
+void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s,
+                                struct bytes key, struct log_index index,
+                                struct wall now);
+void store_crdt_collection_stage(struct store_crdt_collection *sb); /* and closes it */
+/* Of an item that is one, to be read alone; crdt_collection_close() ends that. */
+void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *s,
+                                const struct item *item);
 
-/* As bundle_get(), of any key. */
+/* As crdt_collection_get(), of any key. */
 bool store_cell(struct store *s, struct bytes key, struct cell_name name,
                 struct buf *room, struct cell_bytes *out);
 

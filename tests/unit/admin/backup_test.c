@@ -19,12 +19,12 @@ struct rig {
     struct store *store;
     struct server s;
     struct rooms rooms;
-    struct slot slot;
+    struct group_state gs;
     struct meta_keyspace keyspace;
     struct meta_shard shard;
     struct meta_server other;
-    struct asker clients[CLIENTS];
-    struct answer answers[CLIENTS];
+    struct client_ctx clients[CLIENTS];
+    struct pending_reply answers[CLIENTS];
     uint32_t n_freed; /* orphans */
     bool leads;
     struct term term;
@@ -47,7 +47,7 @@ static struct rig *rig_new(void)
     r->mem = mem_for_test();
     r->engine = kv_memory_new(&r->mem);
     r->s.mem = &r->mem;
-    rooms_give(&r->rooms, &r->s, &r->slot);
+    rooms_give(&r->rooms, &r->s, &r->gs);
     r->s.config.kv = kv_memory_kv(r->engine);
     r->s.config.version = "1.2.3";
     r->s.identity.cluster.v = 0xabc;
@@ -62,7 +62,7 @@ static struct rig *rig_new(void)
     const struct store_config config = {{5}, r->s.config.kv, &r->mem, NULL,
                                         0,   false,          {0}};
     r->store = store_open(&config, &found);
-    r->slot.shard = (struct shard *)(void *)r; /* there is one; never looked into */
+    r->gs.shard = (struct shard *)(void *)r; /* there is one; never looked into */
     r->leads = true;
     r->term.v = 3;
     rig = r;
@@ -117,8 +117,8 @@ static void checkpoint(struct rig *r)
 static void pass(struct rig *r, uint64_t ms)
 {
     r->s.now.ns += ms * MS_NS;
-    tasks_turn(&r->s);
-    backups_turn(&r->s);
+    tasks_on_iteration(&r->s);
+    backups_on_iteration(&r->s);
 }
 
 static void command(struct rig *r, uint32_t i, enum command_id id, const char *arg)
@@ -136,20 +136,20 @@ static void begin(struct rig *r, uint32_t i)
 }
 
 /* The majority answers, or somebody says why not. */
-static void confirm(struct rig *r, enum outcome o)
+static void confirm(struct rig *r, enum error_code o)
 {
     struct request *q = r->asked;
 
     r->asked = NULL;
     task_result(&r->s, q, &(struct forward_reply){0}, o);
-    tasks_turn(&r->s);
+    tasks_on_iteration(&r->s);
     buf_free(&q->body);
     mem_free(&r->mem, q, sizeof *q);
 }
 
 static bool is_answered(const struct rig *r, uint32_t i)
 {
-    return r->answers[i].state == ANSWER_READY;
+    return r->answers[i].state == PENDING_REPLY_READY;
 }
 
 static bool answer_begins(const struct rig *r, uint32_t i, const char *text)
@@ -163,7 +163,7 @@ static bool answer_begins(const struct rig *r, uint32_t i, const char *text)
 static void open(struct rig *r, uint32_t i)
 {
     begin(r, i);
-    confirm(r, OUTCOME_NONE);
+    confirm(r, ERROR_NONE);
     pass(r, 0);
     assert_true(is_answered(r, i));
     assert_true(answer_begins(r, i, "*18\r\n"));
@@ -180,10 +180,10 @@ static size_t next(struct rig *r, uint32_t i)
 
 /* ---- what the other files would do ---- */
 
-struct slot *server_slot_find(const struct server *s, struct group_id group)
+struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
     (void)s;
-    return group.v == 5 ? &rig->slot : NULL;
+    return group.v == 5 ? &rig->gs : NULL;
 }
 
 bool shard_leads(const struct shard *s)
@@ -261,10 +261,10 @@ void shard_want_checkpoint(struct shard *s)
     rig->n_wanted++;
 }
 
-void slot_touch(struct server *s, struct slot *slot)
+void group_state_touch(struct server *s, struct group_state *gs)
 {
     (void)s;
-    assert_ptr_equal(slot, &rig->slot);
+    assert_ptr_equal(gs, &rig->gs);
 }
 
 const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
@@ -286,7 +286,7 @@ const struct meta_server *meta_server(const struct meta *m, struct server_id id)
 }
 
 /* Of hold.c: nothing is held here. */
-void backup_hold(struct server *s, struct asker *c, const struct bytes *args,
+void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args,
                  uint32_t n_args)
 {
     (void)s;
@@ -296,7 +296,7 @@ void backup_hold(struct server *s, struct asker *c, const struct bytes *args,
     fail();
 }
 
-void backup_fix(struct server *s, struct asker *c)
+void backup_fix(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
@@ -318,7 +318,7 @@ struct store_export *backup_fixed(struct backup *b, struct group_id group)
     return shard_export(NULL);
 }
 
-void backup_hold_turn(struct server *s, struct backup *b)
+void backup_hold_on_iteration(struct server *s, struct backup *b)
 {
     (void)s;
     (void)b;
@@ -331,73 +331,73 @@ struct server_id admin_leader(const struct server *s, struct group_id group)
     return rig->leader;
 }
 
-void asker_error(struct server *s, struct asker *c, const char *text)
+void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
 {
     (void)s;
     (void)c;
     snprintf(rig->error, sizeof rig->error, "%s", text);
 }
 
-void asker_outcome(struct server *s, struct asker *c, enum outcome o)
+void client_ctx_error_code(struct server *s, struct client_ctx *c, enum error_code o)
 {
-    asker_error(s, c, outcome_row(o)->text);
+    client_ctx_error(s, c, error_row(o)->text);
 }
 
-void asker_simple(struct server *s, struct asker *c, const char *text)
+void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text)
 {
     (void)s;
     (void)c;
     assert_string_equal(text, "OK");
 }
 
-static uint32_t number_of(const struct asker *c)
+static uint32_t number_of(const struct client_ctx *c)
 {
     return (uint32_t)(c - rig->clients);
 }
 
-struct answer *answer_open(struct asker *c)
+struct pending_reply *pending_reply_open(struct client_ctx *c)
 {
-    struct answer *a = &rig->answers[number_of(c)];
+    struct pending_reply *a = &rig->answers[number_of(c)];
 
-    a->state = ANSWER_FILLING;
-    a->asker = c;
+    a->state = PENDING_REPLY_FILLING;
+    a->client_ctx = c;
     a->bytes.len = 0;
     return a;
 }
 
-struct reply answer_now(struct asker *c)
+struct reply pending_reply_now(struct client_ctx *c)
 {
     return (struct reply){&rig->answers[number_of(c)].bytes, c->resp};
 }
 
-void answer_now_done(struct server *s, struct asker *c)
+void pending_reply_now_done(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
 }
 
-void answer_ready(struct server *s, struct answer *a)
+void pending_reply_ready(struct server *s, struct pending_reply *a)
 {
     (void)s;
-    assert_int_equal(a->state, ANSWER_FILLING);
-    a->state = ANSWER_READY;
+    assert_int_equal(a->state, PENDING_REPLY_FILLING);
+    a->state = PENDING_REPLY_READY;
 }
 
-void answer_error(struct server *s, struct answer *a, enum outcome o)
+void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
 {
     struct reply reply = {&a->bytes, 2};
 
-    reply_error(&reply, outcome_row(o)->text);
-    if (a->asker != NULL)
-        answer_ready(s, a);
+    reply_error(&reply, error_row(o)->text);
+    if (a->client_ctx != NULL)
+        pending_reply_ready(s, a);
     else
         rig->n_freed++;
 }
 
-void answer_free(struct server *s, struct answer *a)
+void pending_reply_free(struct server *s, struct pending_reply *a)
 {
     (void)s;
-    assert_null(a->asker);
+    assert_null(a->client_ctx);
     rig->n_freed++;
 }
 
@@ -421,12 +421,12 @@ void request_submit(struct server *s, struct request *q)
     rig->asked = q;
 }
 
-void asker_doubt(struct asker *c)
+void client_ctx_note_uncertain(struct client_ctx *c)
 {
     (void)c;
 }
 
-void asker_go_on(struct server *s, struct asker *c)
+void client_ctx_resume(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
@@ -455,7 +455,7 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     assert_true(r->clients[0].held);
     pass(r, 1000);
     assert_false(is_answered(r, 0));
-    confirm(r, OUTCOME_NONE);
+    confirm(r, ERROR_NONE);
     pass(r, 0);
     assert_int_equal(r->n_wanted, 0);
     checkpoint(r); /* of what is committed: too little */
@@ -476,12 +476,12 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     assert_true(next(r, 0) > 0);
     const struct bytes reply = buf_bytes(&r->answers[0].bytes);
     const uint8_t *start = (const uint8_t *)memchr(reply.at, '\n', reply.len) + 1;
-    struct copy_reader reader = {0};
-    struct copy_record record;
+    struct backup_reader reader = {0};
+    struct backup_record record;
     size_t used = 0;
     struct bytes in = {start, reply.len - (size_t)(start - reply.at) - 2};
     while (in.len > 0) {
-        assert_int_equal(copy_read(&reader, in, &record, &used), COPY_READ);
+        assert_int_equal(backup_read(&reader, in, &record, &used), BACKUP_READ);
         in = (struct bytes){in.at + used, in.len - used};
     }
     assert_true(reader.ended);
@@ -519,20 +519,20 @@ static void a_lead_that_is_lost_meanwhile_gives_no_copy(void **state)
 
     put(r, "a", 10);
     begin(r, 0); /* nobody confirms it */
-    confirm(r, OUTCOME_NOQUORUM);
+    confirm(r, ERROR_NOQUORUM);
     assert_true(answer_begins(r, 0, "-NOQUORUM"));
     begin(r, 0); /* led again, by election, and perhaps by another in between */
     r->term.v++;
-    confirm(r, OUTCOME_NONE);
+    confirm(r, ERROR_NONE);
     assert_true(answer_begins(r, 0, "-NOLEADER"));
     begin(r, 0);
-    confirm(r, OUTCOME_NONE);
-    r->slot.withheld = true;
+    confirm(r, ERROR_NONE);
+    r->gs.withheld = true;
     pass(r, 0);
     assert_true(answer_begins(r, 0, "-NOLEADER"));
-    r->slot.withheld = false;
+    r->gs.withheld = false;
     begin(r, 0); /* no checkpoint is made */
-    confirm(r, OUTCOME_NONE);
+    confirm(r, ERROR_NONE);
     for (int i = 0; i < 59; i++)
         pass(r, 1000);
     assert_false(is_answered(r, 0));
@@ -626,7 +626,7 @@ static void copies_at_a_time_are_bounded(void **state)
     open(r, 8);
     begin(r, 8); /* the old one of the same connection makes room */
     assert_string_equal(r->error, "");
-    confirm(r, OUTCOME_NONE);
+    confirm(r, ERROR_NONE);
     rig_free(r);
 }
 
@@ -638,15 +638,15 @@ static void a_client_that_leaves_takes_its_copy_with_it(void **state)
 
     put(r, "a", 10);
     begin(r, 0);
-    r->answers[0].asker = NULL;
+    r->answers[0].client_ctx = NULL;
     backup_end(&r->s, &r->clients[0]);
     assert_int_equal(r->n_freed, 0); /* the request has it */
-    confirm(r, OUTCOME_NONE);
+    confirm(r, ERROR_NONE);
     assert_int_equal(r->n_freed, 1);
 
     begin(r, 1);
-    confirm(r, OUTCOME_NONE);
-    r->answers[1].asker = NULL;
+    confirm(r, ERROR_NONE);
+    r->answers[1].client_ctx = NULL;
     backup_end(&r->s, &r->clients[1]);
     pass(r, 0);
     assert_int_equal(r->n_freed, 2);

@@ -23,7 +23,7 @@ struct rig {
 /* A letter for each server's replica of every shard, the first for the server asked: L
  * leader, F follower, C candidate, D damaged follower, S site, X site with trouble, A acceptor, Y one with
  * trouble, n no replica; . silent. */
-static void hear(struct rig *r, const char *letters, const char *trouble)
+static void hear(struct rig *r, const char *letters, const char *problem)
 {
     const uint32_t n = (uint32_t)strlen(letters);
     const char *leads = strchr(letters, 'L');
@@ -49,7 +49,7 @@ static void hear(struct rig *r, const char *letters, const char *trouble)
                                                : REPORT_FOLLOWER,
                 .leader = {leader},
                 .term = {7},
-                .trouble = c == 'L' || damaged ? bytes_of_str(trouble) : BYTES_OF("")};
+                .problem = c == 'L' || damaged ? bytes_of_str(problem) : BYTES_OF("")};
     }
 }
 
@@ -103,7 +103,7 @@ static void rig_free(struct rig *r)
 
 static const struct one {
     const char *create; /* of keyspace k; NULL: default */
-    const char *letters, *trouble;
+    const char *letters, *problem;
     enum health_level level;
     bool readable, writable;
     int32_t left, most;
@@ -203,7 +203,7 @@ static void a_keyspace_is_what_its_servers_say(void **state)
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
         const struct one *c = &all[i];
         struct rig *r = rig_new((uint32_t)strlen(c->letters), c->create);
-        hear(r, c->letters, c->trouble);
+        hear(r, c->letters, c->problem);
         const struct health h = health_of(r, c->create == NULL ? "default" : "k");
         print_message("%s %s: %d %d %d, %d of %d: %s; %s\n", c->letters,
                       c->create == NULL ? "" : c->create, h.level, h.readable, h.writable,

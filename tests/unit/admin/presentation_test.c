@@ -65,7 +65,7 @@ static void a_connection_is_answered_as_what_its_client_takes_us_for(void **stat
     (void)state;
     for (size_t i = 0; i < sizeof talks / sizeof talks[0]; i++) {
         const struct talk *t = &talks[i];
-        struct asker c = {0};
+        struct client_ctx c = {0};
         s.config.present = t->present;
         for (size_t j = 0; t->refused[j] != 0; j++) {
             const char *why = present_refusal(&s, &c, command_of(t->commands[j]));
@@ -81,7 +81,7 @@ static void a_connection_is_answered_as_what_its_client_takes_us_for(void **stat
 static void our_tools_are_answered_cluster_under_each_setting(void **state)
 {
     static struct server s;
-    struct asker c = {.lib_name = "sennit"};
+    struct client_ctx c = {.lib_name = "sennit"};
 
     (void)state;
     for (int p = PRESENT_AUTO; p <= PRESENT_SENTINEL; p++) {

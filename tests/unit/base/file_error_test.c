@@ -14,7 +14,7 @@ static void every_errno_is_words(void **state)
 {
     (void)state;
     for (int error = 0; error <= ERRNO_MAX; error++) {
-        const char *const texts[] = {trouble_text(error), trouble_remedy(error)};
+        const char *const texts[] = {file_error_text(error), file_error_remedy(error)};
         for (size_t i = 0; i < 2; i++) {
             assert_true(strlen(texts[i]) >= 4);
             assert_true(islower((unsigned char)texts[i][0]));
@@ -27,13 +27,13 @@ static void every_errno_is_words(void **state)
 static void what_lacks_is_told_from_what_is_broken(void **state)
 {
     (void)state;
-    assert_false(trouble_passes(0));
-    assert_true(trouble_passes(ENOSPC));
-    assert_true(trouble_passes(EDQUOT));
-    assert_true(trouble_passes(EFBIG));
-    assert_false(trouble_passes(EIO));
-    assert_false(trouble_passes(EROFS));
-    assert_string_equal(trouble_text(ENOSPC), "no space is left on the disk");
+    assert_false(file_error_is_transient(0));
+    assert_true(file_error_is_transient(ENOSPC));
+    assert_true(file_error_is_transient(EDQUOT));
+    assert_true(file_error_is_transient(EFBIG));
+    assert_false(file_error_is_transient(EIO));
+    assert_false(file_error_is_transient(EROFS));
+    assert_string_equal(file_error_text(ENOSPC), "no space is left on the disk");
 }
 
 int main(void)

@@ -91,7 +91,7 @@ static void a_client_that_does_not_read_is_not_served_further(void **state)
         half_turn(h, &out, 0);
     }
     assert_true(c->paused);
-    assert_true(c->asker.choked);
+    assert_true(c->client_ctx.choked);
     assert_true(h->n_commands < 1000);
     for (int i = 0; i < 2000 && (c->paused || c->in.len > c->in_at); i++)
         half_turn(h, &out, 1000);
@@ -116,7 +116,7 @@ static void what_a_client_sends_is_kept_while_there_is_memory(void **state)
         half_data(h, 1, (struct bytes){in.at, in.len});
         half_turn(h, &out, 0);
     }
-    assert_true(c->asker.choked);
+    assert_true(c->client_ctx.choked);
     assert_false(c->paused);
     h->mem.limit = h->mem.used + 1;
     half_data(h, 1, (struct bytes){in.at, in.len});
@@ -146,7 +146,7 @@ static void a_command_that_needs_all_before_it_waits_for_them(void **state)
     half_turn(h, &out, SIZE_MAX);
     assert_int_equal(h->n_commands, 1);
     buf_put(&h->held->bytes, "+done\r\n", 7);
-    answer_ready(&h->s, h->held);
+    pending_reply_ready(&h->s, h->held);
     half_turn(h, &out, SIZE_MAX);
     half_turn(h, &out, SIZE_MAX);
     expect_out(&out, "+done\r\n$4\r\nwait\r\n$5\r\nthree\r\n");
@@ -179,11 +179,11 @@ static void bytes_on_their_way_outlive_their_client(void **state)
     struct client *c = half_client(h, 1);
 
     half_data(h, 1, BYTES_OF("one\r\n"));
-    clients_turn_end(&h->s);
+    clients_end_iteration(&h->s);
     assert_int_equal(half_count(h, SERVER_SEND), 1);
     const struct bytes sent = h->actions[h->n_actions - 1].bytes;
     client_drop(&h->s, c, "for the test");
-    clients_turn_end(&h->s);
+    clients_end_iteration(&h->s);
     assert_int_equal(h->s.client->n, 0);
     assert_memory_equal(sent.at, "$3\r\none\r\n", sent.len);
     assert_true(client_sent(&h->s, (struct conn_id){1}, sent.len));
@@ -263,8 +263,8 @@ static void a_client_owed_too_much_is_dropped(void **state)
     half_data(h, 1, BYTES_OF("one\r\n"));
     buf_extend(&h->held->bytes, (2 << 20) + 1);
     memset(h->held->bytes.at, 'x', h->held->bytes.len);
-    answer_ready(&h->s, h->held);
-    assert_true(c->asker.owed_bytes > h->s.config.limits.client_output_bytes_max);
+    pending_reply_ready(&h->s, h->held);
+    assert_true(c->client_ctx.owed_bytes > h->s.config.limits.client_output_bytes_max);
     half_turn(h, &out, 0);
     assert_int_equal(half_count(h, SERVER_CLOSE), 1);
     buf_free(&out);

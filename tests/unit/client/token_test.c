@@ -10,28 +10,28 @@ enum { SHARDS_MAX = 256, TEXT_MAX = 20000 };
 
 /* ---- what the other files would do ---- */
 
-void asker_error(struct server *s, struct asker *c, const char *text)
+void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
 {
-    struct reply r = answer_now(c);
+    struct reply r = pending_reply_now(c);
 
     reply_error(&r, text);
-    answer_now_done(s, c);
+    pending_reply_now_done(s, c);
 }
 
-void asker_simple(struct server *s, struct asker *c, const char *text)
+void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text)
 {
-    struct reply r = answer_now(c);
+    struct reply r = pending_reply_now(c);
 
     reply_simple(&r, text);
-    answer_now_done(s, c);
+    pending_reply_now_done(s, c);
 }
 
 /* A site of shard 7, up to `site_has`; else there are no replicas. */
 static uint64_t site_has;
 
-struct slot *server_slot_find(const struct server *s, struct group_id group)
+struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
-    return site_has > 0 && group.v == 7 ? s->all_slots[0] : NULL;
+    return site_has > 0 && group.v == 7 ? s->all_groups[0] : NULL;
 }
 
 bool shard_leads(const struct shard *s)
@@ -59,10 +59,10 @@ struct shard_position shard_session(struct shard *s)
     return (struct shard_position){{site_has}, {1}, true};
 }
 
-void slot_touch(struct server *s, struct slot *slot)
+void group_state_touch(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
 /* ---- */
@@ -99,7 +99,7 @@ static void note(struct client *c, uint32_t group, uint64_t index, uint64_t term
 {
     const struct shard_position p = {{index}, {term}, settled};
 
-    asker_note(&c->asker, (struct group_id){group}, p, true);
+    client_ctx_note(&c->client_ctx, (struct group_id){group}, p, true);
 }
 
 static struct bytes digits_kept(struct bytes token, uint8_t room[TEXT_MAX])
@@ -120,25 +120,29 @@ static void a_token_brings_its_positions_and_no_others(void **state)
     note(a, 4, 1000000, 3, true);
     note(a, 1, UINT64_MAX, UINT64_MAX, false);
     token_give(&h->s, a);
-    assert_true(a->asker.session);
+    assert_true(a->client_ctx.session);
     const struct bytes token = digits_kept(told(h), room);
 
     note(b, 9, 5, 5, true);
     assert_true(resumes(h, b, token));
-    assert_true(b->asker.session);
-    assert_int_equal(b->asker.n_positions, 3);
-    assert_int_equal(asker_position(&b->asker, (struct group_id){9}).index.v, 0);
-    assert_int_equal(b->asker.positions[0].wrote.index.v, 5); /* but WAIT is about it */
-    const struct shard_position four = asker_position(&b->asker, (struct group_id){4});
+    assert_true(b->client_ctx.session);
+    assert_int_equal(b->client_ctx.n_positions, 3);
+    assert_int_equal(client_ctx_position(&b->client_ctx, (struct group_id){9}).index.v,
+                     0);
+    assert_int_equal(b->client_ctx.positions[0].wrote.index.v,
+                     5); /* but WAIT is about it */
+    const struct shard_position four = client_ctx_position(&b->client_ctx,
+                                                           (struct group_id){4});
     assert_int_equal(four.index.v, 1000000);
     assert_int_equal(four.term.v, 3);
     assert_true(four.settled);
-    assert_false(asker_position(&b->asker, (struct group_id){1}).settled);
-    assert_int_equal(b->asker.positions[1].wrote.index.v, 0); /* and not about these */
+    assert_false(client_ctx_position(&b->client_ctx, (struct group_id){1}).settled);
+    assert_int_equal(b->client_ctx.positions[1].wrote.index.v,
+                     0); /* and not about these */
 
     h->s.identity.cluster.v = 78;
     assert_false(resumes(h, b, token));
-    assert_int_equal(b->asker.n_positions, 3); /* as before */
+    assert_int_equal(b->client_ctx.n_positions, 3); /* as before */
 
     h->s.identity.cluster.v = 77;
     token_give(&h->s, b); /* of what was seen, not of what was only written */
@@ -157,11 +161,13 @@ static void a_sites_token_says_no_less_than_the_session_saw(void **state)
     site_has = 9;
     token_give(&h->s, a);
     (void)told(h);
-    assert_int_equal(asker_position(&a->asker, (struct group_id){7}).index.v, 10);
+    assert_int_equal(client_ctx_position(&a->client_ctx, (struct group_id){7}).index.v,
+                     10);
     site_has = 12;
     token_give(&h->s, a);
     (void)told(h);
-    assert_int_equal(asker_position(&a->asker, (struct group_id){7}).index.v, 12);
+    assert_int_equal(client_ctx_position(&a->client_ctx, (struct group_id){7}).index.v,
+                     12);
     site_has = 0;
     half_free(h);
 }
@@ -178,7 +184,7 @@ static void a_token_holds_256_shards_and_no_more(void **state)
     token_give(&h->s, a);
     const struct bytes token = digits_kept(told(h), room);
     assert_true(resumes(h, b, token));
-    assert_int_equal(b->asker.n_positions, SHARDS_MAX);
+    assert_int_equal(b->client_ctx.n_positions, SHARDS_MAX);
     note(a, 1, 1, 1, true);
     token_give(&h->s, a);
     assert_int_equal(told(h).at[0], '-');
@@ -224,9 +230,9 @@ static void a_body_that_lies_is_refused_or_believed(void **state)
             body[k] = k < sizeof good ? good[k] : (uint8_t)prng_next(&rng);
         body[prng_below(&rng, sizeof good)] = (uint8_t)prng_next(&rng);
         refused += !resumes(h, c, sealed(body, len, text));
-        assert_true(c->asker.n_positions <= 2);
-        for (uint32_t p = 0; p < c->asker.n_positions; p++)
-            assert_true(c->asker.positions[p].seen.index.v > 0);
+        assert_true(c->client_ctx.n_positions <= 2);
+        for (uint32_t p = 0; p < c->client_ctx.n_positions; p++)
+            assert_true(c->client_ctx.positions[p].seen.index.v > 0);
     }
     assert_true(refused > 10000 && refused < 20000);
     half_free(h);

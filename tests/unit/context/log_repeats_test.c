@@ -39,7 +39,7 @@ static struct server *server_at(uint64_t seconds)
     s.now.ns = (100 + seconds) * SEC_NS;
     said[0] = 0;
     n_said = 0;
-    notices_turn(&s);
+    notices_on_iteration(&s);
     return &s;
 }
 

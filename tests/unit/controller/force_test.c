@@ -7,7 +7,8 @@
 
 static struct request *submitted;
 
-struct request *request_order(struct server *s, uint8_t resp, const struct order *order)
+struct request *request_meta_command(struct server *s, uint8_t resp,
+                                     const struct meta_command *order)
 {
     (void)order;
     submitted = mem_zero(s->mem, sizeof *submitted);
@@ -21,14 +22,14 @@ void request_submit(struct server *s, struct request *r)
     assert_ptr_equal(r, submitted);
 }
 
-void asker_error(struct server *s, struct asker *c, const char *text)
+void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
 {
     (void)s;
     (void)c;
     (void)text;
 }
 
-bool reconcile_tell(struct server *s, const struct order *order)
+bool reconcile_tell(struct server *s, const struct meta_command *order)
 {
     (void)s;
     (void)order;
@@ -51,24 +52,24 @@ const struct policy *reconcile_policy(const struct server *s,
     return NULL;
 }
 
-struct slot *server_slot(struct server *s, struct group_id group)
+struct group_state *server_group_state(struct server *s, struct group_id group)
 {
     (void)s;
     (void)group;
     return NULL;
 }
 
-struct slot *server_slot_find(const struct server *s, struct group_id group)
+struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
     (void)s;
     (void)group;
     return NULL;
 }
 
-void slot_touch(struct server *s, struct slot *slot)
+void group_state_touch(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
 bool peer_reachable(const struct server *s, struct server_id id)
@@ -112,8 +113,8 @@ static void tell(struct half *h, struct bytes text)
 {
     const struct forward_reply reply = {.bytes = text};
 
-    task_result(&h->s, submitted, &reply, OUTCOME_NONE);
-    tasks_turn(&h->s);
+    task_result(&h->s, submitted, &reply, ERROR_NONE);
+    tasks_on_iteration(&h->s);
     mem_free(&h->mem, submitted, sizeof *submitted);
 }
 
@@ -125,7 +126,7 @@ static void the_end_of_a_server_frees_an_answer_once(void **state)
     (void)state;
     for (int gone = 0; gone < 2; gone++) {
         struct half *h = half_new();
-        struct asker *c = &half_client(h, 1)->asker;
+        struct client_ctx *c = &half_client(h, 1)->client_ctx;
         force_begin(&h->s, c, &keyspace, (struct server_id){0});
         submitted->index.v = known + 1;
         tell(h, BYTES_OF("+OK\r\n"));
@@ -144,10 +145,11 @@ static void the_end_of_a_server_frees_an_answer_once(void **state)
 static void what_the_meta_leader_refuses_is_told(void **state)
 {
     const struct meta_keyspace keyspace = {.id = 7};
-    const struct order order = {.kind = ORDER_MOVE, .keyspace = 7, .server = {2}};
+    const struct meta_command order = {
+        .kind = META_COMMAND_MOVE, .keyspace = 7, .server = {2}};
     (void)state;
     struct half *h = half_new();
-    struct asker *c = &half_client(h, 1)->asker;
+    struct client_ctx *c = &half_client(h, 1)->client_ctx;
     struct buf effects = buf_new(&h->mem), text = buf_new(&h->mem),
                out = buf_new(&h->mem);
     struct meta_change change = {&effects};
@@ -173,7 +175,7 @@ static void an_older_view_does_not_tell_the_end(void **state)
     const struct meta_keyspace keyspace = {.id = 7};
     (void)state;
     struct half *h = half_new();
-    struct asker *c = &half_client(h, 1)->asker;
+    struct client_ctx *c = &half_client(h, 1)->client_ctx;
     struct buf out = buf_new(&h->mem);
 
     force_begin(&h->s, c, &keyspace, (struct server_id){0});
@@ -181,11 +183,11 @@ static void an_older_view_does_not_tell_the_end(void **state)
     h->s.config.limits.request_timeout_ns = SEC_NS;
     known = 4;
     tell(h, BYTES_OF("+OK\r\n"));
-    tasks_turn(&h->s);
+    tasks_on_iteration(&h->s);
     half_turn(h, &out, SIZE_MAX);
     assert_int_equal(out.len, 0);
     known = 5;
-    tasks_turn(&h->s);
+    tasks_on_iteration(&h->s);
     half_turn(h, &out, SIZE_MAX);
     assert_int_equal(out.len, 5);
     assert_memory_equal(out.at, "+OK\r\n", 5);

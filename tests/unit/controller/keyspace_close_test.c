@@ -21,20 +21,21 @@ struct meta_judge reconcile_judge(struct server *s)
     return meta_world_judge(&world);
 }
 
-struct slot *server_slot_find(const struct server *s, struct group_id group)
+struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
     (void)s;
     (void)group;
     return NULL;
 }
 
-void slot_touch(struct server *s, struct slot *slot)
+void group_state_touch(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
-struct request *request_order(struct server *s, uint8_t resp, const struct order *order)
+struct request *request_meta_command(struct server *s, uint8_t resp,
+                                     const struct meta_command *order)
 {
     (void)s;
     (void)resp;
@@ -82,9 +83,9 @@ static void close_rig(struct rig *r)
 /* The server says that it has closed the shard.  True: with that the keyspace is gone. */
 static bool reports(struct rig *r, uint32_t server)
 {
-    const struct order o = {.kind = ORDER_CLOSED,
-                            .keyspace = 2,
-                            .group = meta_shard_of(&r->s.meta, 2, 0)->group};
+    const struct meta_command o = {.kind = META_COMMAND_CLOSED,
+                                   .keyspace = 2,
+                                   .group = meta_shard_of(&r->s.meta, 2, 0)->group};
     struct meta_change change = {&world.effects};
 
     if (server != 0) closings_report(&r->s, (struct server_id){server}, &o);

@@ -8,7 +8,7 @@
 /* ---- what the other files would do ---- */
 
 static struct mem mem;
-static struct answer answer;
+static struct pending_reply answer;
 static struct request *submitted;
 static uint64_t known; /* the newest entry of the meta shard */
 static bool answered;
@@ -23,7 +23,8 @@ struct request *request_to_meta(struct server *s, uint8_t resp, const struct byt
     return submitted;
 }
 
-struct request *request_order(struct server *s, uint8_t resp, const struct order *order)
+struct request *request_meta_command(struct server *s, uint8_t resp,
+                                     const struct meta_command *order)
 {
     (void)order;
     return request_to_meta(s, resp, NULL, 0);
@@ -41,27 +42,27 @@ struct log_index reconcile_known(const struct server *s)
     return (struct log_index){known};
 }
 
-struct answer *answer_open(struct asker *c)
+struct pending_reply *pending_reply_open(struct client_ctx *c)
 {
-    answer = (struct answer){.asker = c, .bytes = buf_new(&mem)};
+    answer = (struct pending_reply){.client_ctx = c, .bytes = buf_new(&mem)};
     answered = false;
     return &answer;
 }
 
-void answer_ready(struct server *s, struct answer *a)
+void pending_reply_ready(struct server *s, struct pending_reply *a)
 {
     (void)s;
     assert_ptr_equal(a, &answer);
     answered = true;
 }
 
-void answer_error(struct server *s, struct answer *a, enum outcome o)
+void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
 {
     (void)o;
-    answer_ready(s, a);
+    pending_reply_ready(s, a);
 }
 
-void answer_free(struct server *s, struct answer *a)
+void pending_reply_free(struct server *s, struct pending_reply *a)
 {
     (void)s;
     (void)a;
@@ -100,12 +101,12 @@ const struct report_row *gather_row(const struct gather_part *part, struct group
     return &other;
 }
 
-void asker_doubt(struct asker *c)
+void client_ctx_note_uncertain(struct client_ctx *c)
 {
     (void)c;
 }
 
-void asker_go_on(struct server *s, struct asker *c)
+void client_ctx_resume(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
@@ -156,13 +157,13 @@ static void rig_free(struct server *s)
 }
 
 /* A change that entry 5 of the meta shard has begun. */
-static void begin(struct server *s, struct asker *c)
+static void begin(struct server *s, struct client_ctx *c)
 {
     const struct forward_reply reply = {.bytes = BYTES_OF(":1\r\n")};
 
     keyspace_change(s, c, &alter, NULL, 0);
     submitted->index.v = 5;
-    task_result(s, submitted, &reply, OUTCOME_NONE);
+    task_result(s, submitted, &reply, ERROR_NONE);
     mem_free(s->mem, submitted, sizeof *submitted);
 }
 
@@ -173,17 +174,17 @@ static void an_older_view_does_not_tell_the_end(void **state)
     (void)state;
     for (int late = 0; late < 2; late++) {
         struct server *s = rig_new();
-        struct asker c = {.resp = 2};
+        struct client_ctx c = {.resp = 2};
         begin(s, &c);
         known = 4;
         other.applied.v = 5;
-        tasks_turn(s);
+        tasks_on_iteration(s);
         assert_false(answered);
         if (late)
             s->now.ns = 60 * SEC_NS;
         else
             known = 5;
-        tasks_turn(s);
+        tasks_on_iteration(s);
         assert_true(answered);
         assert_memory_equal(answer.bytes.at, late ? "-UNCERTAIN" : "+OK", late ? 10 : 3);
         rig_free(s);
@@ -196,12 +197,12 @@ static void the_others_are_given_time_to_hear_of_an_alter(void **state)
     (void)state;
     for (int late = 0; late < 2; late++) {
         struct server *s = rig_new();
-        struct asker c = {.resp = 2};
+        struct client_ctx c = {.resp = 2};
         begin(s, &c);
         known = 7;
         other.applied.v = 6;
         for (int i = 0; i < 9; i++) {
-            tasks_turn(s);
+            tasks_on_iteration(s);
             assert_false(answered);
             s->now.ns += 100 * MS_NS;
         }
@@ -209,7 +210,7 @@ static void the_others_are_given_time_to_hear_of_an_alter(void **state)
             s->now.ns += 100 * MS_NS;
         else
             other.applied.v = 7;
-        tasks_turn(s);
+        tasks_on_iteration(s);
         assert_true(answered);
         assert_memory_equal(answer.bytes.at, "+OK", 3);
         rig_free(s);

@@ -14,8 +14,8 @@ static struct {
     struct server s;
     struct rooms rooms;
     struct mem mem;
-    struct slot slot, *of_all[1];
-    struct slot *meta_slot;
+    struct group_state gs, *of_all[1];
+    struct group_state *meta_slot;
     struct meta_shard target;
     struct raft_info info;
     struct server_action action;
@@ -29,24 +29,23 @@ static struct {
     uint64_t told; /* another site has entries up to here; 0: nobody has any */
 } world;
 
-static struct slot *open_world(void)
+static struct group_state *open_world(void)
 {
     memset(&world, 0, sizeof world);
     world.mem = mem_for_test();
     world.s.mem = &world.mem;
-    rooms_give(&world.rooms, &world.s, &world.slot);
-    world.s.slot_timers = heap_new(&world.mem);
+    rooms_give(&world.rooms, &world.s, &world.gs);
+    world.s.group_state_timers = heap_new(&world.mem);
     world.s.due = heap_new(&world.mem);
-    world.slot.group.v = 7;
-    world.slot.shard =
-        (struct shard *)(void *)&world; /* there is one; never looked into */
+    world.gs.group.v = 7;
+    world.gs.shard = (struct shard *)(void *)&world; /* there is one; never looked into */
     world.info.config.rules.early = true;
-    return &world.slot;
+    return &world.gs;
 }
 
 static void close_world(void)
 {
-    heap_free(&world.s.slot_timers);
+    heap_free(&world.s.group_state_timers);
     heap_free(&world.s.due);
     assert_int_equal(world.mem.used, 0);
 }
@@ -67,7 +66,7 @@ struct bytes server_keep(struct server *s, struct bytes b)
     uint64_t term;
 
     (void)s;
-    if (get_u32(&in, &group) && group == world.slot.group.v && get_u64(&in, &term))
+    if (get_u32(&in, &group) && group == world.gs.group.v && get_u64(&in, &term))
         assert_true(get_u64(&in, &world.kept_from));
     return b;
 }
@@ -87,28 +86,28 @@ void server_exit(struct server *s, int code, const char *format, ...)
     world.n_exits++;
 }
 
-struct slot *server_slot_find(const struct server *s, struct group_id group)
+struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
     (void)s;
     if (group.v == META_GROUP) return world.meta_slot;
-    return group.v == world.slot.group.v ? &world.slot : NULL;
+    return group.v == world.gs.group.v ? &world.gs : NULL;
 }
 
-void slot_retry(struct server *s, struct slot *slot)
+void group_state_retry(struct server *s, struct group_state *gs)
 {
-    slot_touch(s, slot);
+    group_state_touch(s, gs);
 }
 
-void slot_touch(struct server *s, struct slot *slot)
-{
-    (void)s;
-    slot->dirty = true;
-}
-
-void slot_job(struct server *s, struct slot *slot, struct kv_job *job)
+void group_state_touch(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    gs->dirty = true;
+}
+
+void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job)
+{
+    (void)s;
+    (void)gs;
     assert_null(world.job);
     world.job = job;
 }
@@ -273,22 +272,22 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
     world.read_from = from.v;
 }
 
-void answers_check(struct server *s, struct slot *slot)
+void pending_replies_check(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
-void requests_replica_gone(struct server *s, struct slot *slot)
+void requests_replica_gone(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
-void vouch_end(struct server *s, struct slot *slot)
+void vouch_end(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
 struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
@@ -309,13 +308,13 @@ void peer_said(struct server *s, struct server_id to, size_t start)
     (void)start;
 }
 
-static void job_done(struct slot *slot, int error)
+static void job_done(struct group_state *gs, int error)
 {
     struct kv_job *job = world.job;
 
     world.job = NULL;
     assert_non_null(job);
-    assert_true(retire_job_done(&world.s, slot, job, error));
+    assert_true(retire_job_done(&world.s, gs, job, error));
 }
 
 /* ---- the tests ---- */
@@ -324,31 +323,31 @@ static void job_done(struct slot *slot, int error)
  * written, and all that time there is no tombstone, and nothing is forgotten. */
 static void a_tail_is_kept_before_its_log_goes(void **state)
 {
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
     (void)state;
     world.info.commit.v = 10;
     world.info.last.v = 12;
-    retire_begin(&world.s, slot);
+    retire_begin(&world.s, gs);
     assert_int_equal(world.n_rollbacks, 1);
-    assert_int_equal(world.action.group.v, slot->group.v);
+    assert_int_equal(world.action.group.v, gs->group.v);
     for (int turn = 0; turn < 3; turn++)
-        retire_step(&world.s, slot);
+        retire_step(&world.s, gs);
     assert_null(world.job);
 
-    server_rollback_done(&world.s, slot->group);
-    assert_true(slot->dirty);
-    retire_step(&world.s, slot);
-    job_done(slot, 0); /* the tombstone */
+    server_rollback_done(&world.s, gs->group);
+    assert_true(gs->dirty);
+    retire_step(&world.s, gs);
+    job_done(gs, 0); /* the tombstone */
     assert_int_equal(world.n_forgets, 0);
-    job_done(slot, 0); /* the store */
+    job_done(gs, 0); /* the store */
     assert_int_equal(world.n_forgets, 1);
-    assert_null(slot->shard);
+    assert_null(gs->shard);
     close_world();
 }
 
-static bool hears(const struct slot *slot, const struct buf *body)
+static bool hears(const struct group_state *gs, const struct buf *body)
 {
-    const struct heard heard = {{2}, slot->group, buf_bytes(body), NULL};
+    const struct heard heard = {{2}, gs->group, buf_bytes(body), NULL};
 
     return retire_message(&world.s, &heard);
 }
@@ -364,7 +363,7 @@ static void a_tail_that_is_committed_is_not_kept(void **state)
 
     (void)state;
     for (uint32_t i = 0; i < sizeof said / sizeof said[0]; i++) {
-        struct slot *slot = open_world();
+        struct group_state *gs = open_world();
         struct buf body = buf_new(&world.mem);
         world.info.commit.v = 10;
         world.info.last.v = 12;
@@ -373,11 +372,11 @@ static void a_tail_that_is_committed_is_not_kept(void **state)
         buf_put_u64(&body, 9);
         if (said[i].last > 0) buf_put_u64(&body, said[i].last);
         if (said[i].last > 0) buf_put_u64(&body, said[i].term);
-        assert_true(hears(slot, &body));
-        assert_int_equal(slot->steward->retiring, RETIRE_WAIT);
+        assert_true(hears(gs, &body));
+        assert_int_equal(gs->controller->retiring, RETIRE_WAIT);
         assert_int_equal(world.n_rollbacks, said[i].kept);
         buf_put_u8(&body, 0);
-        assert_false(hears(slot, &body));
+        assert_false(hears(gs, &body));
         buf_free(&body);
         close_world();
     }
@@ -400,13 +399,13 @@ static void what_nobody_can_compare_is_counted(void **state)
 
     (void)state;
     for (uint32_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
-        struct slot *slot = open_world();
+        struct group_state *gs = open_world();
         world.info.apart = cases[i].apart;
         world.info.apart_unknown.v = cases[i].unknown;
         world.info.base.v = cases[i].base;
         world.info.commit.v = world.info.last.v = 10;
         world.target.epoch = cases[i].epoch;
-        retire_begin(&world.s, slot);
+        retire_begin(&world.s, gs);
         assert_int_equal(world.s.stats.discarded_unknown, cases[i].counted);
         close_world();
     }
@@ -422,14 +421,14 @@ static void a_site_keeps_what_only_it_knows(void **state)
 
     (void)state;
     for (uint32_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
-        struct slot *slot = open_world();
+        struct group_state *gs = open_world();
         world.sites = true;
         world.info.config.rules.early = false;
         world.info.base.v = cases[i].base;
         world.info.commit.v = world.info.last.v = 12;
         world.told = cases[i].told;
-        retire_begin(&world.s, slot);
-        assert_true(slot->withheld);
+        retire_begin(&world.s, gs);
+        assert_true(gs->withheld);
         assert_int_equal(world.n_rollbacks, cases[i].kept_from != 0);
         assert_int_equal(world.kept_from, cases[i].kept_from);
         assert_int_equal(world.s.stats.discarded_unknown, cases[i].unknown);
@@ -440,12 +439,12 @@ static void a_site_keeps_what_only_it_knows(void **state)
 /* While it is to go it serves nobody, and stays: nobody is asked, for its record tells. */
 static void a_site_goes_once_its_record_has_it_nowhere(void **state)
 {
-    struct slot *slot = open_world();
-    struct slot meta = {.shard = slot->shard};
+    struct group_state *gs = open_world();
+    struct group_state meta = {.shard = gs->shard};
 
     (void)state;
-    world.of_all[0] = slot;
-    world.s.all_slots = world.of_all;
+    world.of_all[0] = gs;
+    world.s.all_groups = world.of_all;
     world.s.n_slots = 1;
     world.meta_slot = &meta;
     world.s.meta.founded = true;
@@ -453,7 +452,7 @@ static void a_site_goes_once_its_record_has_it_nowhere(void **state)
     world.sites = world.may_have = world.regained = true;
     world.info.base.v = 1;
     world.info.last.v = world.told = 12;
-    slot->withheld = true;
+    gs->withheld = true;
     const struct {
         bool may_have, regained, goes;
     } steps[] = {{true, true, false}, {false, false, false}, {false, true, true}};
@@ -461,27 +460,27 @@ static void a_site_goes_once_its_record_has_it_nowhere(void **state)
         world.may_have = steps[i].may_have;
         world.regained = steps[i].regained;
         world.s.now.ns += 2 * SEC_NS;
-        retire_turn(&world.s);
-        assert_int_equal(slot->steward->retiring != RETIRE_NOT, steps[i].goes);
+        retire_on_iteration(&world.s);
+        assert_int_equal(gs->controller->retiring != RETIRE_NOT, steps[i].goes);
     }
-    retire_step(&world.s, slot);
-    job_done(slot, 0);
-    job_done(slot, 0);
-    assert_null(slot->shard);
-    assert_false(slot->withheld);
+    retire_step(&world.s, gs);
+    job_done(gs, 0);
+    job_done(gs, 0);
+    assert_null(gs->shard);
+    assert_false(gs->withheld);
     close_world();
 }
 
 static void a_replica_without_a_tail_waits_for_nothing(void **state)
 {
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
     (void)state;
     world.info.commit.v = world.info.last.v = 10;
-    retire_begin(&world.s, slot);
-    retire_step(&world.s, slot);
-    job_done(slot, 0);
-    job_done(slot, 0);
-    assert_null(slot->shard);
+    retire_begin(&world.s, gs);
+    retire_step(&world.s, gs);
+    job_done(gs, 0);
+    job_done(gs, 0);
+    assert_null(gs->shard);
     close_world();
 }
 
@@ -489,59 +488,59 @@ static void a_replica_without_a_tail_waits_for_nothing(void **state)
  * is read. */
 static void what_is_read_back_is_kept_in_turn(void **state)
 {
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
     const struct wal_record records[] = {
         {.kind = WAL_ENTRY, .index = {5}, .term = {3}},
         {.kind = WAL_ENTRY, .index = {6}, .term = {3}},
     };
     (void)state;
     world.info.apart = true;
-    slot->steward->keep_from.v = 5;
-    slot->steward->keep_upto.v = 6;
-    retire_begin(&world.s, slot);
-    slot->loading = true; /* the shard's own, from before */
-    retire_step(&world.s, slot);
+    gs->controller->keep_from.v = 5;
+    gs->controller->keep_upto.v = 6;
+    retire_begin(&world.s, gs);
+    gs->loading = true; /* the shard's own, from before */
+    retire_step(&world.s, gs);
     assert_int_equal(world.n_reads, 0);
-    slot->loading = false;
+    gs->loading = false;
     for (uint32_t i = 0; i < 2; i++) {
-        retire_step(&world.s, slot);
+        retire_step(&world.s, gs);
         assert_int_equal(world.n_reads, i + 1);
         assert_int_equal(world.read_from, 5 + i);
-        slot->loading = false;
-        retire_loaded(&world.s, slot,
+        gs->loading = false;
+        retire_loaded(&world.s, gs,
                       &(struct wal_read_done){.records = &records[i], .n_records = 1});
         assert_int_equal(world.n_rollbacks, i + 1);
-        retire_step(&world.s, slot);
+        retire_step(&world.s, gs);
         assert_int_equal(world.n_reads, i + 1);
         assert_null(world.job);
-        server_rollback_done(&world.s, slot->group);
+        server_rollback_done(&world.s, gs->group);
     }
-    retire_step(&world.s, slot);
-    job_done(slot, 0);
-    job_done(slot, 0);
-    assert_null(slot->shard);
+    retire_step(&world.s, gs);
+    job_done(gs, 0);
+    job_done(gs, 0);
+    assert_null(gs->shard);
     close_world();
 }
 
 /* Its log and its store go with its data directory, which somebody removes then. */
 static void a_removed_server_ends_when_its_tails_are_kept(void **state)
 {
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
     (void)state;
-    world.of_all[0] = slot;
-    world.s.all_slots = world.of_all;
+    world.of_all[0] = gs;
+    world.s.all_groups = world.of_all;
     world.s.n_slots = 1;
     world.s.removed = true;
     world.info.commit.v = 10;
     world.info.last.v = 12;
     for (int turn = 0; turn < 3; turn++) {
         retire_all(&world.s);
-        retire_step(&world.s, slot);
+        retire_step(&world.s, gs);
     }
     assert_int_equal(world.n_rollbacks, 1);
     assert_int_equal(world.n_exits, 0);
-    server_rollback_done(&world.s, slot->group);
-    retire_step(&world.s, slot);
+    server_rollback_done(&world.s, gs->group);
+    retire_step(&world.s, gs);
     retire_all(&world.s);
     assert_int_equal(world.n_exits, 1);
     assert_null(world.job);

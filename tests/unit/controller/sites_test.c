@@ -10,7 +10,7 @@
 static struct {
     struct server s;
     struct rooms rooms;
-    struct slot slot;
+    struct group_state gs;
     struct meta_server leaving, *servers[1];
     uint32_t heard, ready, emptied;
     uint64_t version; /* of the list that was told last */
@@ -19,14 +19,14 @@ static struct {
     uint64_t noted_of;
 } world;
 
-static struct slot *open_world(void)
+static struct group_state *open_world(void)
 {
     memset(&world, 0, sizeof world);
-    rooms_give(&world.rooms, &world.s, &world.slot);
+    rooms_give(&world.rooms, &world.s, &world.gs);
     world.s.identity.server.v = 1;
-    world.slot.shard = (struct shard *)(void *)&world; /* never looked into */
+    world.gs.shard = (struct shard *)(void *)&world; /* never looked into */
     world.heard = world.ready = UINT32_MAX;
-    return &world.slot;
+    return &world.gs;
 }
 
 bool outage_hears(const struct server *s, struct server_id id)
@@ -35,16 +35,16 @@ bool outage_hears(const struct server *s, struct server_id id)
     return (world.heard & 1u << id.v) != 0;
 }
 
-void slot_touch(struct server *s, struct slot *slot)
+void group_state_touch(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
-void slot_retry(struct server *s, struct slot *slot)
+void group_state_retry(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
     world.retries++;
 }
 
@@ -156,16 +156,16 @@ static const struct meta_shard moving = {
 static void the_list_has_who_is_to_go_until_the_end(void **state)
 {
     (void)state;
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
     struct meta_shard done = moving;
 
-    sites_follow(&world.s, slot, &moving);
+    sites_follow(&world.s, gs, &moving);
     assert_int_equal(world.version, 10);
     assert_int_equal(world.n_listed, 3);
     assert_int_equal(world.listed, 1u << 1 | 1u << 2 | 1u << 3);
     done.settled = true;
     done.n_old = 0;
-    sites_follow(&world.s, slot, &done);
+    sites_follow(&world.s, gs, &done);
     assert_int_equal(world.version, 11);
     assert_int_equal(world.listed, 1u << 1 | 1u << 2);
     assert_int_equal(world.retries, 0);
@@ -174,81 +174,81 @@ static void the_list_has_who_is_to_go_until_the_end(void **state)
 static void a_site_serves_once_it_is_ready(void **state)
 {
     (void)state;
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
 
     world.ready = 0;
-    sites_follow(&world.s, slot, &moving);
-    assert_null(slot_replica(slot));
-    sites_look(&world.s, slot, &moving);
+    sites_follow(&world.s, gs, &moving);
+    assert_null(group_state_replica(gs));
+    sites_look(&world.s, gs, &moving);
     assert_int_equal(world.retries, 1);
     world.ready = 1u << 1; /* whatever the others lack */
-    sites_look(&world.s, slot, &moving);
-    assert_non_null(slot_replica(slot));
+    sites_look(&world.s, gs, &moving);
+    assert_non_null(group_state_replica(gs));
     assert_int_equal(world.retries, 2);
 }
 
 static void one_that_is_to_go_serves_nobody_and_is_told_the_list(void **state)
 {
     (void)state;
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
     struct meta_shard done = moving;
 
     world.s.identity.server.v = 3;
-    sites_follow(&world.s, slot, &moving);
-    assert_null(slot_replica(slot));
+    sites_follow(&world.s, gs, &moving);
+    assert_null(group_state_replica(gs));
     assert_int_equal(world.version, 10);
     done.settled = true;
     done.n_old = 0;
-    sites_follow(&world.s, slot, &done); /* it is not told that it is out */
+    sites_follow(&world.s, gs, &done); /* it is not told that it is out */
     assert_int_equal(world.version, 10);
-    slot->steward->retiring = RETIRE_WAIT;
-    sites_look(&world.s, slot, &(struct meta_shard){.n_voters = 1, .voters = {{3}}});
-    assert_null(slot_replica(slot)); /* placed here again: by a new replica */
+    gs->controller->retiring = RETIRE_WAIT;
+    sites_look(&world.s, gs, &(struct meta_shard){.n_voters = 1, .voters = {{3}}});
+    assert_null(group_state_replica(gs)); /* placed here again: by a new replica */
 }
 
 static void a_move_is_done_when_those_that_are_there_have_all(void **state)
 {
     (void)state;
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
 
-    assert_false(sites_have_settled(&world.s, slot, &moving));
+    assert_false(sites_have_settled(&world.s, gs, &moving));
     world.emptied = 1u << 3;
-    assert_true(sites_have_settled(&world.s, slot, &moving));
+    assert_true(sites_have_settled(&world.s, gs, &moving));
     world.ready = 1u << 1;
-    assert_false(sites_have_settled(&world.s, slot, &moving));
+    assert_false(sites_have_settled(&world.s, gs, &moving));
     world.heard = 1u << 1; /* the other one may take long to come */
-    assert_true(sites_have_settled(&world.s, slot, &moving));
+    assert_true(sites_have_settled(&world.s, gs, &moving));
 }
 
 /* Only an operator gives up the writes that a silent server has told nobody. */
 static void who_is_to_go_and_silent_is_waited_for_unless_removed(void **state)
 {
     (void)state;
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
 
     world.heard = ~(1u << 3);
     world.leaving = (struct meta_server){.id = {3}, .state = SERVER_DRAINING};
     world.servers[0] = &world.leaving;
     world.s.meta.servers = world.servers;
     world.s.meta.n_servers = 1;
-    assert_false(sites_have_settled(&world.s, slot, &moving));
+    assert_false(sites_have_settled(&world.s, gs, &moving));
     world.leaving.state = SERVER_LEAVING;
-    assert_true(sites_have_settled(&world.s, slot, &moving));
+    assert_true(sites_have_settled(&world.s, gs, &moving));
     world.heard = UINT32_MAX;
-    assert_false(sites_have_settled(&world.s, slot, &moving));
+    assert_false(sites_have_settled(&world.s, gs, &moving));
 }
 
 static void what_is_not_taken_of_a_server_is_told(void **state)
 {
     (void)state;
-    struct slot *slot = open_world();
+    struct group_state *gs = open_world();
 
-    sites_refused(&world.s, slot, &(struct shard_out){.n_letters = 1});
+    sites_refused(&world.s, gs, &(struct shard_out){.n_letters = 1});
     assert_int_equal(world.noted, 0);
-    sites_refused(&world.s, slot, &(struct shard_out){.early = {2}});
+    sites_refused(&world.s, gs, &(struct shard_out){.early = {2}});
     assert_int_equal(world.noted, NOTICE_EARLY);
     assert_int_equal(world.noted_of, 2);
-    sites_refused(&world.s, slot, &(struct shard_out){.malformed = {3}});
+    sites_refused(&world.s, gs, &(struct shard_out){.malformed = {3}});
     assert_int_equal(world.noted, NOTICE_SENSELESS);
     assert_int_equal(world.noted_of, 3);
 }

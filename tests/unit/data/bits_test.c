@@ -9,10 +9,10 @@
 #include "data/naive_view.h"
 #include "data/string/hll.h"
 
-static void expect_refusal(struct naive *n, const char *line, enum outcome o)
+static void expect_refusal(struct naive *n, const char *line, enum error_code o)
 {
     naive_run(n, line);
-    assert_string_equal(n->reply + 1, outcome_row(o)->text);
+    assert_string_equal(n->reply + 1, error_row(o)->text);
     assert_null(strstr(n->effects, "put"));
 }
 
@@ -37,7 +37,7 @@ static void a_short_string_is_logged_whole_and_once(void **state)
     expect(n, "SETBIT k 6 1", ":0", "put k cb");
     expect(n, "SETBIT k 6 1", ":1", "");
     expect(n, "BITFIELD k OVERFLOW FAIL INCRBY u8 0 200", "*1 $-1", "");
-    expect_refusal(n, "BITFIELD k SET u8 0 1 SET u8 4294967295 1", OUTCOME_STRING_LONG);
+    expect_refusal(n, "BITFIELD k SET u8 0 1 SET u8 4294967295 1", ERROR_STRING_LONG);
 }
 
 static void a_long_string_logs_what_changes(void **state)
@@ -54,7 +54,7 @@ static void a_long_string_logs_what_changes(void **state)
     expect(n, "GETRANGE k 919 920", "$2 ac", "");
     expect(n, "BITPOS k 1 921", ":799993", "");
     expect(n, "TYPE k", "+string", "");
-    expect_refusal(n, "INCR k", OUTCOME_NOT_INT);
+    expect_refusal(n, "INCR k", ERROR_NOT_INT);
     expect(n, "SET k v KEEPTTL", "+OK", "clear k; put k v until 2000000 new");
 }
 
@@ -120,14 +120,14 @@ static void work_is_bounded(void **state)
 
     naive_run(n, "SETBIT wide 4294967295 1");
     naive_run(n, "SETRANGE k 12000 x");
-    expect_refusal(n, "BITOP OR k k wide", OUTCOME_BITOP_LONG);
-    expect_refusal(n, "APPEND wide x", OUTCOME_STRING_LONG);
-    expect_refusal(n, "LCS wide none", OUTCOME_LCS_LONG);
-    expect_refusal(n, "LCS k k", OUTCOME_LCS_CELLS);
+    expect_refusal(n, "BITOP OR k k wide", ERROR_BITOP_LONG);
+    expect_refusal(n, "APPEND wide x", ERROR_STRING_LONG);
+    expect_refusal(n, "LCS wide none", ERROR_LCS_LONG);
+    expect_refusal(n, "LCS k k", ERROR_LCS_CELLS);
     run_repeated(n, "RPUSH l", " 1", 900);
     run_repeated(n, "RPUSH l", " 1", 900);
     run_repeated(n, "SORT l", " GET #", 300);
-    assert_string_equal(n->reply + 1, outcome_row(OUTCOME_SORT_MANY)->text);
+    assert_string_equal(n->reply + 1, error_row(ERROR_SORT_MANY)->text);
 }
 
 static void sort_asks_before_it_reads_another_key(void **state)
@@ -138,11 +138,11 @@ static void sort_asks_before_it_reads_another_key(void **state)
     naive_run(n, "HSET w1 f 5");
     expect(n, "SORT l BY w*->f STORE t", ":2",
            "touch w1; touch w2; put t = 2 new; put t = 1");
-    n->touched = OUTCOME_LUA_KEY_APART;
-    expect_refusal(n, "SORT l GET w* STORE t", OUTCOME_SORT_APART);
+    n->touched = ERROR_LUA_KEY_APART;
+    expect_refusal(n, "SORT l GET w* STORE t", ERROR_SORT_APART);
     assert_false(n->stopped);
-    n->touched = OUTCOME_CLAIMED;
-    expect_refusal(n, "SORT l BY w*", OUTCOME_CLAIMED);
+    n->touched = ERROR_CLAIMED;
+    expect_refusal(n, "SORT l BY w*", ERROR_CLAIMED);
     assert_true(n->stopped);
     naive_run(n,
               "EVAL \"redis.pcall('sort', 'l', 'by', 'w*') redis.call('del', 'l')\" 1 l");
@@ -161,7 +161,7 @@ static void objects_tell_their_size(void **state)
     expect(n, "OBJECT ENCODING l", "$8 listpack", "");
     expect(n, "OBJECT REFCOUNT l", ":1", "");
     expect(n, "OBJECT IDLETIME none", "$-1", "");
-    expect_refusal(n, "OBJECT IDLETIME l", OUTCOME_NO_IDLE);
+    expect_refusal(n, "OBJECT IDLETIME l", ERROR_NO_IDLE);
     run_repeated(n, "RPUSH l", " 0123456789012345678901234567890123456789", 500);
     expect(n, "OBJECT ENCODING l", "$9 quicklist", "");
     naive_run(n, "MEMORY USAGE l");

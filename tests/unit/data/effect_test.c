@@ -228,11 +228,11 @@ static void a_place_is_slot_then_hash(void **state)
 static void outcomes_bear_code_and_text(void **state)
 {
     (void)state;
-    assert_string_equal(outcome_row(OUTCOME_SYNTAX)->text, "ERR syntax error");
-    assert_string_equal(outcome_row(OUTCOME_WRONGTYPE)->code, "WRONGTYPE");
-    assert_int_equal(outcome_row(OUTCOME_UNCERTAIN)->retry, OUTCOME_uncertain);
-    for (int i = 1; i < OUTCOME_END; i++) {
-        const struct outcome_row *row = outcome_row((enum outcome)i);
+    assert_string_equal(error_row(ERROR_SYNTAX)->text, "ERR syntax error");
+    assert_string_equal(error_row(ERROR_WRONGTYPE)->code, "WRONGTYPE");
+    assert_int_equal(error_row(ERROR_UNCERTAIN)->retry, ERROR_uncertain);
+    for (int i = 1; i < ERROR_END; i++) {
+        const struct error_row *row = error_row((enum error_code)i);
         assert_memory_equal(row->text, row->code, strlen(row->code));
     }
 }

@@ -387,7 +387,7 @@ static void on_emit(void *ctx, const struct effect *effect)
     buf_free(&coded);
 }
 
-static enum outcome on_touch(void *ctx, struct bytes key, bool writes)
+static enum error_code on_touch(void *ctx, struct bytes key, bool writes)
 {
     struct naive *n = ctx;
 

@@ -52,8 +52,8 @@ struct naive {
     bool many_write;
     bool full;
     struct scripts *scripts;
-    bool stopped;         /* so was a script of the last call */
-    enum outcome touched; /* what it is told of keys that it does not name */
+    bool stopped;            /* so was a script of the last call */
+    enum error_code touched; /* what it is told of keys that it does not name */
     uint32_t steps_max;
     uint64_t reply_from; /* as if so much less, of 2^64, was written before */
 

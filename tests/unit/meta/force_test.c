@@ -173,13 +173,14 @@ static void who_is_to_go_may_have_the_longest_log(void **state)
 static void a_doubtful_log_may_lead_and_makes_nothing_sure(void **state)
 {
     (void)state;
-    for (uint32_t doubtful = 0; doubtful <= 1; doubtful++) {
+    for (uint32_t needs_repair = 0; needs_repair <= 1; needs_repair++) {
         struct scene s;
         scene_open(&s);
         const uint32_t keyspace = first_of(&s.w, "p")->keyspace;
         const struct group_id group = first_of(&s.w, "p")->group;
-        const struct meta_fenced reports[] = {
-            {{1}, {4}, {49}, false}, {{2}, {4}, {50}, doubtful}, {{3}, {4}, {48}, false}};
+        const struct meta_fenced reports[] = {{{1}, {4}, {49}, false},
+                                              {{2}, {4}, {50}, needs_repair},
+                                              {{3}, {4}, {48}, false}};
 
         meta_world_arrive(&s.w);
         assert_true(meta_force(&s.w.meta, keyspace, (struct server_id){0}, &s.change));
@@ -188,7 +189,7 @@ static void a_doubtful_log_may_lead_and_makes_nothing_sure(void **state)
         meta_world_commit(&s.w);
         assert_int_equal(first_of(&s.w, "p")->named.v, 2);
         assert_int_equal(first_of(&s.w, "p")->heard,
-                         doubtful ? 3 : 3 | META_HEARD_ENOUGH);
+                         needs_repair ? 3 : 3 | META_HEARD_ENOUGH);
         scene_close(&s);
     }
 }

@@ -9,7 +9,7 @@
 
 struct call {
     const char *name, *client, *peer, *zone;
-    uint64_t life;
+    uint64_t incarnation;
 };
 
 static char said[400]; /* why the last one may not join */
@@ -19,12 +19,9 @@ static bool join(struct meta_world *w, struct call c, uint32_t *id)
     struct server_id got = {0};
     struct buf why = buf_new(&w->mem);
     const struct meta_judge judge = meta_world_judge(w);
-    const struct meta_joiner joiner = {bytes_of_str(c.name),
-                                       bytes_of_str(c.client),
-                                       bytes_of_str(c.peer),
-                                       bytes_of_str(c.zone),
-                                       {c.life},
-                                       false};
+    const struct meta_joiner joiner = {bytes_of_str(c.name), bytes_of_str(c.client),
+                                       bytes_of_str(c.peer), bytes_of_str(c.zone),
+                                       {c.incarnation},      false};
     const bool ok = meta_join(&w->meta, &judge, &joiner,
                               &(struct meta_change){&w->effects}, &got, &why);
 
@@ -96,7 +93,7 @@ static void lose(struct meta_world *w)
     w->silent = 1u << 2;
 }
 
-static const struct call next_life = {"n2", "h2:6379", "h2:16379", "", 9};
+static const struct call next_incarnation = {"n2", "h2:6379", "h2:16379", "", 9};
 
 static void another_life_waits_for_an_operator_and_is_told_his_words(void **state)
 {
@@ -105,14 +102,14 @@ static void another_life_waits_for_an_operator_and_is_told_his_words(void **stat
     uint32_t id;
 
     lose(&w);
-    assert_false(join(&w, next_life, &id));
+    assert_false(join(&w, next_incarnation, &id));
     assert_non_null(strstr(said, "sennit cluster replace n2 --server h1:6379"));
     assert_true(strncmp(said, "ERR ", 4) != 0); /* it asks again */
     assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2"), "+OK\r\n");
     assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2"), "+OK\r\n");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3"); /* until it is there */
-    assert_true(join(&w, next_life, &id));
+    assert_true(join(&w, next_incarnation, &id));
     assert_int_equal(id, 4);
     assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2"), "+OK\r\n");
     assert_string_equal(meta_server(&w.meta, (struct server_id){2})->peer.at, "");
@@ -132,7 +129,7 @@ static void no_voter_is_given_up_for_a_life_that_ends_at_once(void **state)
 
     lose(&w);
     meta_world_command(&w, "SERVER REPLACE n2");
-    assert_true(join(&w, next_life, &id));
+    assert_true(join(&w, next_incarnation, &id));
     w.silent |= 1u << id;
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
@@ -157,7 +154,7 @@ static void who_is_there_is_not_replaced(void **state)
     w.silent = 0;
     assert_non_null(
         strstr(meta_world_command(&w, "SERVER REPLACE n2"), "can be reached"));
-    assert_false(join(&w, next_life, &id));
+    assert_false(join(&w, next_incarnation, &id));
     assert_non_null(strstr(said, "still heard"));
     assert_false(join(&w, (struct call){"n2", "h9:1", "h9:2", "", 9}, &id));
     assert_non_null(strstr(said, "ERR a member with another peer address"));
@@ -169,10 +166,10 @@ static void who_is_there_is_not_replaced(void **state)
     meta_world_commit(&w);
     assert_false(meta_returned(&w.meta, &judge, &(struct meta_change){&w.effects}));
     w.silent = 1u << 2;
-    assert_false(join(&w, next_life, &id));
+    assert_false(join(&w, next_incarnation, &id));
     meta_world_command(&w, "SERVER REPLACE n2");
     meta_world_command(&w, "SERVER ACTIVATE n2");
-    assert_false(join(&w, next_life, &id));
+    assert_false(join(&w, next_incarnation, &id));
     meta_world_free(&w);
 }
 
@@ -191,7 +188,7 @@ static void a_life_that_comes_and_one_that_goes_are_one_seat(void **state)
     assert_string_equal(meta_world_members(&w, 2), "2 3 4 | 1");
     w.silent = 1u << 2;
     meta_world_command(&w, "SERVER REPLACE n2");
-    assert_true(join(&w, next_life, &id));
+    assert_true(join(&w, next_incarnation, &id));
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 2), "1 3 4 | 5");
     assert_null(meta_server(&w.meta, (struct server_id){2}));

@@ -110,7 +110,7 @@ static void turn(struct lone *l)
     struct server_actions actions;
     struct server_action copies[256];
 
-    server_turn_end(l->server, &actions);
+    server_end_iteration(l->server, &actions);
     assert_in_range(actions.n, 0, 256);
     const uint32_t n = actions.n;
     if (n > 0) memcpy(copies, actions.at, n * sizeof copies[0]);

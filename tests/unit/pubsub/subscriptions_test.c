@@ -14,16 +14,16 @@ static struct bytes name_of(char text[16], uint32_t number)
                           (size_t)snprintf(text, 16, "channel-%u", number)};
 }
 
-static void fill(struct roster *r)
+static void fill(struct subscriptions *r)
 {
     char text[16];
 
     for (uint32_t i = 0; i < CHANNELS; i++)
         for (enum channel_kind kind = CHANNEL_NAME; kind < CHANNEL_KINDS; kind++)
-            roster_add(r, kind, name_of(text, i))->n = i + 1;
+            subscriptions_add(r, kind, name_of(text, i))->n = i + 1;
 }
 
-static uint32_t count_patterns(const struct roster *r)
+static uint32_t count_patterns(const struct subscriptions *r)
 {
     uint32_t n = 0;
 
@@ -36,26 +36,28 @@ static void channels_are_found_by_kind_and_name(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct roster r = roster_new(&mem);
+    struct subscriptions r = subscriptions_new(&mem);
     char text[16];
 
-    assert_null(roster_find(&r, CHANNEL_NAME, name_of(text, 0)));
+    assert_null(subscriptions_find(&r, CHANNEL_NAME, name_of(text, 0)));
     fill(&r);
     for (uint32_t i = 0; i < CHANNELS; i += 2)
-        roster_remove(&r, roster_find(&r, CHANNEL_PATTERN, name_of(text, i)));
+        subscriptions_remove(&r,
+                             subscriptions_find(&r, CHANNEL_PATTERN, name_of(text, i)));
     for (uint32_t i = 0; i < CHANNELS; i++) {
-        assert_int_equal(roster_find(&r, CHANNEL_NAME, name_of(text, i))->n, i + 1);
-        assert_int_equal(roster_find(&r, CHANNEL_PATTERN, name_of(text, i)) != NULL,
-                         i % 2);
+        assert_int_equal(subscriptions_find(&r, CHANNEL_NAME, name_of(text, i))->n,
+                         i + 1);
+        assert_int_equal(
+            subscriptions_find(&r, CHANNEL_PATTERN, name_of(text, i)) != NULL, i % 2);
     }
     assert_int_equal(r.n[CHANNEL_PATTERN], CHANNELS / 2);
     assert_int_equal(count_patterns(&r), CHANNELS / 2);
 
     uint64_t at = 0, seen = 0;
-    for (struct channel *c = NULL; roster_next(&r, &at, &c);)
+    for (struct channel *c = NULL; subscriptions_next(&r, &at, &c);)
         seen++;
     assert_int_equal(seen, 2 * CHANNELS + CHANNELS / 2);
-    assert_true(roster_clear(&r, UINT32_MAX));
+    assert_true(subscriptions_clear(&r, UINT32_MAX));
     assert_int_equal(mem.used, 0);
 }
 
@@ -63,17 +65,17 @@ static void one_that_has_moved_is_cleared_beside_the_next(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct roster r = roster_new(&mem), going;
+    struct subscriptions r = subscriptions_new(&mem), going;
     uint32_t calls = 1;
 
     fill(&r);
-    roster_move(&going, &r);
+    subscriptions_move(&going, &r);
     fill(&r);
-    while (!roster_clear(&going, 100))
+    while (!subscriptions_clear(&going, 100))
         calls++;
     assert_true(calls >= 3 * CHANNELS / 100);
     assert_int_equal(count_patterns(&r), CHANNELS);
-    assert_true(roster_clear(&r, UINT32_MAX));
+    assert_true(subscriptions_clear(&r, UINT32_MAX));
     assert_int_equal(mem.used, 0);
 }
 

@@ -13,9 +13,9 @@ static struct {
     struct mem mem;
     struct server s;
     struct rooms rooms;
-    struct slot slot;
-    struct asker asker;
-    struct answer answers[MANY];
+    struct group_state gs;
+    struct client_ctx client_ctx;
+    struct pending_reply answers[MANY];
     struct request requests[MANY];
     uint64_t next_serial;
     uint32_t tried[MANY], n_tried; /* by request_go(), as places in requests */
@@ -27,28 +27,28 @@ static struct {
 
 /* ---- what the other files would do ---- */
 
-struct slot *server_slot(struct server *s, struct group_id group)
+struct group_state *server_group_state(struct server *s, struct group_id group)
 {
     (void)s;
     (void)group;
-    return &w.slot;
+    return &w.gs;
 }
 
-void slot_retry(struct server *s, struct slot *slot)
+void group_state_retry(struct server *s, struct group_state *gs)
 {
     (void)s;
-    slot->retry = true;
+    gs->retry = true;
 }
 
-void slot_touch(struct server *s, struct slot *slot)
+void group_state_touch(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
-struct asker *request_asker(const struct request *r)
+struct client_ctx *request_client_ctx(const struct request *r)
 {
-    return r->origin == FROM_CLIENT ? r->answer->asker : NULL;
+    return r->origin == FROM_CLIENT ? r->answer->client_ctx : NULL;
 }
 
 static void send(uint32_t i, uint64_t term)
@@ -59,7 +59,7 @@ static void send(uint32_t i, uint64_t term)
     r->term.v = term;
     r->way.v = 9;
     r->state = REQUEST_SENT;
-    lane_put_out(&w.s, r, false);
+    request_queue_put_out(&w.s, r, false);
 }
 
 bool peer_reachable(const struct server *s, struct server_id id)
@@ -69,19 +69,19 @@ bool peer_reachable(const struct server *s, struct server_id id)
 }
 
 void request_finish(struct server *s, struct request *r,
-                    const struct forward_reply *reply, enum outcome o)
+                    const struct forward_reply *reply, enum error_code o)
 {
     assert_null(reply);
-    assert_int_equal(o, OUTCOME_NOLEADER);
-    lane_leave(s, r);
+    assert_int_equal(o, ERROR_NOLEADER);
+    request_queue_leave(s, r);
     w.finished++;
 }
 
-bool request_go(struct server *s, struct slot *slot, struct request *r)
+bool request_go(struct server *s, struct group_state *gs, struct request *r)
 {
     const uint32_t i = (uint32_t)(r - w.requests);
     (void)s;
-    (void)slot;
+    (void)gs;
     w.tried[w.n_tried++] = i;
     r->parked = 0;
     if (w.stuck[i]) return false;
@@ -101,32 +101,32 @@ static void begin(void)
     memset(&w, 0, sizeof w);
     w.mem = mem_for_test();
     w.s.mem = &w.mem;
-    rooms_give(&w.rooms, &w.s, &w.slot);
-    w.asker.server = &w.s;
-    w.rooms.route.peer_lanes = hmap_new(&w.mem);
+    rooms_give(&w.rooms, &w.s, &w.gs);
+    w.client_ctx.server = &w.s;
+    w.rooms.route.peer_request_queues = hmap_new(&w.mem);
 }
 
 static void end(void)
 {
     for (uint32_t i = 0; i < MANY; i++)
-        lane_leave(&w.s, &w.requests[i]);
-    assert_null(w.asker.lanes);
-    assert_null(w.slot.route->lanes);
-    assert_int_equal(w.slot.route->lines.count, 0);
-    hmap_free(&w.slot.route->lines);
-    hmap_free(&w.rooms.route.peer_lanes);
+        request_queue_leave(&w.s, &w.requests[i]);
+    assert_null(w.client_ctx.request_queues);
+    assert_null(w.gs.route->request_queues);
+    assert_int_equal(w.gs.route->lines.count, 0);
+    hmap_free(&w.gs.route->lines);
+    hmap_free(&w.rooms.route.peer_request_queues);
     assert_int_equal(w.mem.used, 0);
 }
 
 static void wait_here(uint32_t i)
 {
     w.requests[i].state = REQUEST_WAITING;
-    lane_put_waiting(&w.s, &w.requests[i]);
+    request_queue_put_waiting(&w.s, &w.requests[i]);
 }
 
 static void ask(uint32_t i)
 {
-    w.answers[i].asker = &w.asker;
+    w.answers[i].client_ctx = &w.client_ctx;
     w.requests[i] = (struct request){.origin = FROM_CLIENT,
                                      .serial = ++w.next_serial,
                                      .answer = &w.answers[i],
@@ -144,8 +144,8 @@ static void ask_as_peer(uint32_t i, uint32_t peer, uint64_t client)
 
 static bool may_go(uint32_t i, uint32_t target, uint64_t term, uint64_t conn)
 {
-    return lane_may_go(lane_find(&w.asker, (struct group_id){0}), &w.requests[i],
-                       (struct way){{target}, {term}, {conn}});
+    return request_queue_may_go(request_queue_find(&w.client_ctx, (struct group_id){0}),
+                                &w.requests[i], (struct way){{target}, {term}, {conn}});
 }
 
 /* ---- claims ---- */
@@ -163,7 +163,7 @@ static void beside_what_is_out_only_the_same_way_is_open(void **state)
     assert_false(may_go(1, 2, 2, 9)); /* another term */
     assert_false(may_go(1, 2, 1, 8)); /* another connection */
     assert_false(may_go(1, 2, 0, 9)); /* to whoever leads */
-    lane_comes_back(&w.s, &w.requests[0], false);
+    request_queue_comes_back(&w.s, &w.requests[0], false);
     assert_true(may_go(1, 3, 0, 8)); /* nothing is out any more */
     end();
 }
@@ -178,18 +178,18 @@ static void what_comes_back_waits_in_front_and_is_given_up_once_passed(void **st
     }
     ask(3);
     wait_here(3);
-    assert_false(lane_has_passed(&w.requests[0]));
-    lane_comes_back(&w.s, &w.requests[0], false);
+    assert_false(request_queue_has_passed(&w.requests[0]));
+    request_queue_comes_back(&w.s, &w.requests[0], false);
     wait_here(0);
-    assert_ptr_equal(w.requests[0].lane->next, &w.requests[0]);
+    assert_ptr_equal(w.requests[0].queue->next, &w.requests[0]);
     assert_false(may_go(3, 2, 1, 9));
-    lane_answered(&w.requests[1]);
-    assert_true(lane_has_passed(&w.requests[0]));
-    assert_false(lane_has_passed(&w.requests[2]));
-    lane_comes_back(&w.s, &w.requests[1], false);
-    assert_false(w.slot.retry);
-    lane_comes_back(&w.s, &w.requests[2], false); /* the last that was out */
-    assert_true(w.slot.retry);
+    request_queue_answered(&w.requests[1]);
+    assert_true(request_queue_has_passed(&w.requests[0]));
+    assert_false(request_queue_has_passed(&w.requests[2]));
+    request_queue_comes_back(&w.s, &w.requests[1], false);
+    assert_false(w.gs.retry);
+    request_queue_comes_back(&w.s, &w.requests[2], false); /* the last that was out */
+    assert_true(w.gs.retry);
     end();
 }
 
@@ -201,22 +201,22 @@ static void one_that_waits_holds_up_its_client_alone(void **state)
     ask_as_peer(1, 2, 8);
     ask_as_peer(2, 2, 7);
     ask_as_peer(3, 3, 7); /* another server's number 7 */
-    assert_false(lane_waits(&w.s, &w.requests[0]));
+    assert_false(request_queue_waits(&w.s, &w.requests[0]));
     wait_here(0);
-    assert_false(lane_waits(&w.s, &w.requests[1]));
-    assert_true(lane_waits(&w.s, &w.requests[2]));
-    assert_false(lane_waits(&w.s, &w.requests[3]));
+    assert_false(request_queue_waits(&w.s, &w.requests[1]));
+    assert_true(request_queue_waits(&w.s, &w.requests[2]));
+    assert_false(request_queue_waits(&w.s, &w.requests[3]));
     for (uint32_t i = 1; i < 4; i++)
         wait_here(i);
     w.stuck[0] = true;
-    lanes_try(&w.s, &w.slot);
+    request_queues_try(&w.s, &w.gs);
     assert_int_equal(w.n_tried, 3);
     assert_int_equal(w.tried[0], 0);
     assert_int_equal(w.tried[1], 1);
     assert_int_equal(w.tried[2], 3);
-    lanes_verify(&w.slot);
+    request_queues_verify(&w.gs);
     w.stuck[0] = false;
-    lanes_try(&w.s, &w.slot);
+    request_queues_try(&w.s, &w.gs);
     assert_int_equal(w.n_tried, 5);
     assert_int_equal(w.tried[4], 2);
     end();
@@ -231,17 +231,17 @@ static void line_up(uint32_t n)
         w.wants[i] = 5;
         wait_here(i);
     }
-    lanes_try(&w.s, &w.slot);
+    request_queues_try(&w.s, &w.gs);
     assert_int_equal(w.n_tried, n);
-    assert_null(w.slot.route->lanes);
-    lanes_try(&w.s, &w.slot); /* costs nothing */
+    assert_null(w.gs.route->request_queues);
+    request_queues_try(&w.s, &w.gs); /* costs nothing */
     assert_int_equal(w.n_tried, n);
     w.n_tried = 0;
 }
 
 static const struct shard_line *line(void)
 {
-    return hmap_find(&w.slot.route->lines, 5);
+    return hmap_find(&w.gs.route->lines, 5);
 }
 
 static void a_line_is_served_in_order_until_one_waits_again(void **state)
@@ -249,11 +249,11 @@ static void a_line_is_served_in_order_until_one_waits_again(void **state)
     (void)state;
     line_up(4);
     assert_int_equal(line()->n, 4);
-    lanes_freed(&w.s, &w.slot, 6);
+    request_queues_freed(&w.s, &w.gs, 6);
     assert_int_equal(w.n_tried, 0);
     for (uint32_t i = 0; i < 2; i++) {
         w.free = 5;
-        lanes_freed(&w.s, &w.slot, 5);
+        request_queues_freed(&w.s, &w.gs, 5);
         assert_int_equal(w.n_tried, 2 * i + 2);
         assert_int_equal(w.tried[2 * i], i);
         assert_int_equal(w.tried[2 * i + 1], i + 1);
@@ -269,13 +269,13 @@ static void one_that_is_refused_for_something_else_holds_up_nobody(void **state)
     w.stuck[0] = true; /* waits in the slot's list from here on */
     w.wants[1] = 6;
     w.free = 5;
-    lanes_freed(&w.s, &w.slot, 5);
+    request_queues_freed(&w.s, &w.gs, 5);
     assert_int_equal(w.n_tried, 3);
     assert_null(line());
-    assert_ptr_equal(w.slot.route->lanes, w.requests[0].lane);
-    assert_null(w.slot.route->lanes->later);
+    assert_ptr_equal(w.gs.route->request_queues, w.requests[0].queue);
+    assert_null(w.gs.route->request_queues->later);
     assert_int_equal(w.requests[2].state, REQUEST_SENT);
-    lane_comes_back(&w.s, &w.requests[2], false);
+    request_queue_comes_back(&w.s, &w.requests[2], false);
     end();
 }
 
@@ -283,14 +283,14 @@ static void a_line_lets_go_of_whose_time_is_over_and_whose_server_is_lost(void *
 {
     (void)state;
     line_up(5);
-    w.slot.retry = false;
-    lane_unpark(&w.s, &w.requests[1]);
-    assert_true(w.slot.retry);
-    assert_ptr_equal(w.slot.route->lanes, w.requests[1].lane);
+    w.gs.retry = false;
+    request_queue_unpark(&w.s, &w.requests[1]);
+    assert_true(w.gs.retry);
+    assert_ptr_equal(w.gs.route->request_queues, w.requests[1].queue);
     assert_int_equal(line()->n, 4);
     w.gone = 2; /* 0, 2 and 4 came from there */
     w.free = 5;
-    lanes_freed(&w.s, &w.slot, 5);
+    request_queues_freed(&w.s, &w.gs, 5);
     assert_int_equal(w.finished, 3);
     assert_int_equal(w.n_tried, 1);
     assert_int_equal(w.tried[0], 3);
@@ -301,15 +301,15 @@ static void a_line_ends_with_its_leader_and_its_client(void **state)
 {
     (void)state;
     line_up(3);
-    lines_end(&w.s, &w.slot);
+    lines_end(&w.s, &w.gs);
     assert_int_equal(w.finished, 3);
     assert_null(line());
     ask(3);
     w.wants[3] = 5;
     wait_here(3);
-    lanes_try(&w.s, &w.slot);
+    request_queues_try(&w.s, &w.gs);
     assert_int_equal(line()->n, 1);
-    lanes_asker_gone(&w.asker);
+    request_queues_client_gone(&w.client_ctx);
     assert_int_equal(w.finished, 4);
     end();
 }
@@ -321,15 +321,15 @@ static void one_that_waits_for_claimed_keys_outlives_its_client(void **state)
     ask(0);
     const uint64_t ticket = w.wants[0] = w.requests[0].serial;
     wait_here(0);
-    lanes_try(&w.s, &w.slot);
-    assert_null(w.slot.route->lanes);
+    request_queues_try(&w.s, &w.gs);
+    assert_null(w.gs.route->request_queues);
     assert_int_equal(w.rooms.route.n_parked, 0); /* these wait for locks */
-    lanes_asker_gone(&w.asker);
+    request_queues_client_gone(&w.client_ctx);
     assert_int_equal(w.finished, 0);
     w.free = ticket;
-    lanes_freed(&w.s, &w.slot, ticket);
+    request_queues_freed(&w.s, &w.gs, ticket);
     assert_int_equal(w.requests[0].state, REQUEST_SENT);
-    lane_comes_back(&w.s, &w.requests[0], false);
+    request_queue_comes_back(&w.s, &w.requests[0], false);
     end();
 }
 

@@ -12,8 +12,8 @@ static struct {
     struct mem mem;
     struct server s;
     struct rooms rooms;
-    struct asker askers[MANY];
-    struct answer answers[MANY];
+    struct client_ctx askers[MANY];
+    struct pending_reply answers[MANY];
     struct request requests[MANY];
     uint32_t n_requests, n_ready, n_failed, n_ended;
     bool at_once; /* a request is answered as it is submitted */
@@ -22,41 +22,41 @@ static struct {
 
 /* ---- what the other files would do ---- */
 
-struct answer *answer_open(struct asker *c)
+struct pending_reply *pending_reply_open(struct client_ctx *c)
 {
-    struct answer *a = &w.answers[c - w.askers];
+    struct pending_reply *a = &w.answers[c - w.askers];
 
-    a->asker = c;
+    a->client_ctx = c;
     a->bytes = buf_new(&w.mem);
     return a;
 }
 
-void answer_ready(struct server *s, struct answer *a)
+void pending_reply_ready(struct server *s, struct pending_reply *a)
 {
     (void)s;
     buf_free(&a->bytes);
     w.n_ready++;
 }
 
-void answer_error(struct server *s, struct answer *a, enum outcome o)
+void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
 {
     (void)o;
     w.n_failed++;
-    answer_ready(s, a);
+    pending_reply_ready(s, a);
 }
 
-void answer_free(struct server *s, struct answer *a)
+void pending_reply_free(struct server *s, struct pending_reply *a)
 {
     (void)s;
     buf_free(&a->bytes);
 }
 
-void asker_doubt(struct asker *c)
+void client_ctx_note_uncertain(struct client_ctx *c)
 {
     (void)c;
 }
 
-void asker_go_on(struct server *s, struct asker *c)
+void client_ctx_resume(struct server *s, struct client_ctx *c)
 {
     (void)s;
     assert_false(c->held);
@@ -66,7 +66,7 @@ static void tell(struct request *r)
 {
     const struct forward_reply reply = {.bytes = BYTES_OF(":1\r\n")};
 
-    task_result(&w.s, r, &reply, OUTCOME_NONE);
+    task_result(&w.s, r, &reply, ERROR_NONE);
 }
 
 void request_submit(struct server *s, struct request *r)
@@ -172,15 +172,15 @@ static void a_task_ends_once_at_its_deadline(void **state)
     c->task.deadline.ns = 2 * SEC_NS;
     task_start(&w.s, &c->task);
     w.s.now.ns = 3 * SEC_NS; /* while a call is out it has that call's time */
-    tasks_turn(&w.s);
+    tasks_on_iteration(&w.s);
     assert_int_equal(w.n_ended, 0);
     w.s.now.ns = SEC_NS;
     tell(&w.requests[0]);
-    tasks_turn(&w.s);
+    tasks_on_iteration(&w.s);
     assert_int_equal(w.n_ended, 0);
     w.s.now.ns = 2 * SEC_NS;
-    tasks_turn(&w.s);
-    tasks_turn(&w.s);
+    tasks_on_iteration(&w.s);
+    tasks_on_iteration(&w.s);
     assert_int_equal(w.n_ended, 1);
     assert_int_equal(w.n_ready, 1);
     assert_int_equal(w.n_failed, 0);
@@ -193,13 +193,13 @@ static void a_client_that_goes_ends_its_task_but_not_a_flush(void **state)
     begin();
     task_start(&w.s, &start(0, &plain, 3)->task);
     task_start(&w.s, &start(1, &stubborn, 3)->task);
-    w.answers[0].asker = w.answers[1].asker = NULL;
-    tasks_turn(&w.s);
+    w.answers[0].client_ctx = w.answers[1].client_ctx = NULL;
+    tasks_on_iteration(&w.s);
     assert_int_equal(w.n_ended, 0); /* their calls are out */
     for (uint32_t i = 0; i < 4; i++) {
         for (uint32_t k = i == 0 ? 0 : w.n_requests - 1; k < w.n_requests; k++)
             tell(&w.requests[k]);
-        tasks_turn(&w.s);
+        tasks_on_iteration(&w.s);
         if (i == 0) assert_int_equal(w.n_failed, 1);
         if (w.n_ended == 2) break;
     }
@@ -219,9 +219,9 @@ static void few_walks_go_on_in_a_turn_and_all_else_does(void **state)
         task_start(&w.s, &start(i, &plain, 1)->task);
     for (uint32_t i = 0; i < 30; i++)
         tell(&w.requests[i]);
-    assert_true(tasks_turn(&w.s));
+    assert_true(tasks_on_iteration(&w.s));
     assert_int_equal(w.n_ended, 16 + 10);
-    assert_false(tasks_turn(&w.s));
+    assert_false(tasks_on_iteration(&w.s));
     assert_int_equal(w.n_ended, 30);
     end();
 }

@@ -76,10 +76,10 @@ static void boxes_are_few_and_come_back(void **state)
     struct script *first = keep(&f, 0, 0);
     for (int i = 1; i <= SCRIPT_BOXES_MAX; i++)
         keep(&f, i, 0);
-    assert_null(first->box);
-    assert_non_null(script_box(f.scripts, first));
+    assert_null(first->sandbox);
+    assert_non_null(script_sandbox(f.scripts, first));
     for (const struct script *s = f.scripts->oldest; s != NULL; s = s->newer)
-        boxed += s->box != NULL;
+        boxed += s->sandbox != NULL;
     assert_int_equal(boxed, SCRIPT_BOXES_MAX);
     end(&f);
 }

@@ -7,11 +7,11 @@
 #include "script/library.h"
 #include "script/sandbox.h"
 
-static const struct box_bound bound = {1000 * 1000, 16 << 20};
+static const struct sandbox_bound bound = {1000 * 1000, 16 << 20};
 
 struct fixture {
     struct mem mem;
-    struct box *box;
+    struct sandbox *sandbox;
     struct buf said; /* the program's answer, or its error */
 };
 
@@ -21,9 +21,9 @@ static int begin(void **state)
 
     f->mem = mem_for_test();
     f->said = buf_new(&f->mem);
-    f->box = box_new(&f->mem);
-    box_add(f->box, library_open_rest);
-    box_add(f->box, json_open);
+    f->sandbox = sandbox_new(&f->mem);
+    sandbox_add(f->sandbox, library_open_rest);
+    sandbox_add(f->sandbox, json_open);
     *state = f;
     return 0;
 }
@@ -32,7 +32,7 @@ static int end(void **state)
 {
     struct fixture *f = *state;
 
-    box_free(f->box);
+    sandbox_free(f->sandbox);
     buf_free(&f->said);
     assert_int_equal(f->mem.used, 0);
     test_free(f);
@@ -59,8 +59,9 @@ static int call(lua_State *L)
 static const char *run(struct fixture *f, const char *text)
 {
     f->said.len = 0;
-    assert_true(box_load(f->box, "test", bytes_of_str(text), &f->said));
-    assert_true(box_run(f->box, bound, call, &f->said, &f->said) || f->said.len > 0);
+    assert_true(sandbox_load(f->sandbox, "test", bytes_of_str(text), &f->said));
+    assert_true(sandbox_run(f->sandbox, bound, call, &f->said, &f->said) ||
+                f->said.len > 0);
     buf_put_u8(&f->said, 0);
     return (const char *)f->said.at;
 }
@@ -70,7 +71,7 @@ static const char *run(struct fixture *f, const char *text)
 static void expect_stop(struct fixture *f, const char *text, const char *why)
 {
     if (strstr(run(f, text), why) == NULL) fail_msg("%s", (const char *)f->said.at);
-    assert_true(box_was_stopped(f->box));
+    assert_true(sandbox_was_stopped(f->sandbox));
 }
 
 static void settings_of_json_last_for_one_run(void **state)

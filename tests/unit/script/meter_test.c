@@ -142,16 +142,16 @@ static bool ends_in_time(const char *program)
 {
     struct mem mem = mem_for_test();
     struct buf why = buf_new(&mem);
-    struct box *box = box_new(&mem);
+    struct sandbox *sandbox = sandbox_new(&mem);
 
-    assert_true(box_load(box, "test", bytes_of_str(program), &why));
-    box_set_timer(box, (struct box_timer){counting_clock, 200 * 1000 * 1000});
-    const bool done = box_run(box, (struct box_bound){SIZE_MAX, 64 << 20}, call_program,
-                              NULL, &why);
+    assert_true(sandbox_load(sandbox, "test", bytes_of_str(program), &why));
+    sandbox_set_timer(sandbox, (struct sandbox_timer){counting_clock, 200 * 1000 * 1000});
+    const bool done = sandbox_run(sandbox, (struct sandbox_bound){SIZE_MAX, 64 << 20},
+                                  call_program, NULL, &why);
     buf_put_u8(&why, 0);
-    assert_int_equal(box_was_stopped(box), !done);
+    assert_int_equal(sandbox_was_stopped(sandbox), !done);
     if (!done) assert_non_null(strstr((const char *)why.at, "more than 200 ms;"));
-    box_free(box);
+    sandbox_free(sandbox);
     buf_free(&why);
     return done;
 }

@@ -4,11 +4,11 @@
 #include "mem_test_alloc.h"
 #include "script/sandbox.h"
 
-static const struct box_bound wide = {1000 * 1000, 16 << 20};
+static const struct sandbox_bound wide = {1000 * 1000, 16 << 20};
 
 struct fixture {
     struct mem mem;
-    struct box *box;
+    struct sandbox *sandbox;
     struct buf why;
 };
 
@@ -16,14 +16,14 @@ static void begin(struct fixture *f, const char *text)
 {
     f->mem = mem_for_test();
     f->why = buf_new(&f->mem);
-    f->box = box_new(&f->mem);
-    if (!box_load(f->box, "test", bytes_of_str(text), &f->why))
+    f->sandbox = sandbox_new(&f->mem);
+    if (!sandbox_load(f->sandbox, "test", bytes_of_str(text), &f->why))
         fail_msg("%.*s", (int)f->why.len, (const char *)f->why.at);
 }
 
 static void end(struct fixture *f)
 {
-    box_free(f->box);
+    sandbox_free(f->sandbox);
     buf_free(&f->why);
     assert_int_equal(f->mem.used, 0);
 }
@@ -38,10 +38,10 @@ static int call(lua_State *L)
     return 0;
 }
 
-static bool run(struct fixture *f, struct box_bound bound, lua_Number *answer)
+static bool run(struct fixture *f, struct sandbox_bound bound, lua_Number *answer)
 {
     f->why.len = 0;
-    return box_run(f->box, bound, call, answer, &f->why);
+    return sandbox_run(f->sandbox, bound, call, answer, &f->why);
 }
 
 static bool why_ends_with(const struct fixture *f, const char *text)
@@ -72,7 +72,7 @@ static void any_allocation_may_fail(void **state)
     size_t bytes = 0;
 
     begin(&f, all_kinds_of_things);
-    while (!run(&f, (struct box_bound){wide.steps, bytes}, &answer)) {
+    while (!run(&f, (struct sandbox_bound){wide.steps, bytes}, &answer)) {
         assert_true(why_ends_with(&f, "not enough memory"));
         bytes += 8;
     }
@@ -89,7 +89,7 @@ static void steps_are_counted(void **state)
     size_t steps = 0;
 
     begin(&f, "local n = 0 for i = 1, 20000 do n = n + i end return n");
-    while (!run(&f, (struct box_bound){steps, wide.bytes}, &answer)) {
+    while (!run(&f, (struct sandbox_bound){steps, wide.bytes}, &answer)) {
         assert_true(why_ends_with(&f, "too many steps"));
         steps += 1000;
     }
@@ -118,9 +118,9 @@ static void programs_are_added_to_those_there(void **state)
 
     begin(&f, "return 1");
     assert_true(run(&f, wide, &answer));
-    assert_false(box_load(f.box, "test", BYTES_OF("return return"), &f.why));
-    assert_true(box_load(f.box, "other", BYTES_OF("return 10"), &f.why));
-    assert_true(box_run(f.box, wide, call_both, &answer, &f.why));
+    assert_false(sandbox_load(f.sandbox, "test", BYTES_OF("return return"), &f.why));
+    assert_true(sandbox_load(f.sandbox, "other", BYTES_OF("return 10"), &f.why));
+    assert_true(sandbox_run(f.sandbox, wide, call_both, &answer, &f.why));
     assert_true(answer == 11);
     end(&f);
 }
@@ -135,9 +135,9 @@ static void a_text_that_takes_too_long_to_compile_is_refused(void **state)
     buf_putf(&text, "local floor return floor");
     for (int i = 0; i < 8192; i++)
         buf_putf(&text, " or floor");
-    assert_true(box_load(f.box, "most", buf_bytes(&text), &f.why));
+    assert_true(sandbox_load(f.sandbox, "most", buf_bytes(&text), &f.why));
     buf_putf(&text, " or(1)");
-    assert_false(box_load(f.box, "more", buf_bytes(&text), &f.why));
+    assert_false(sandbox_load(f.sandbox, "more", buf_bytes(&text), &f.why));
     buf_put_u8(&f.why, 0);
     assert_non_null(strstr((const char *)f.why.at, "more than 8192"));
     buf_free(&text);
@@ -163,13 +163,13 @@ static void an_overflow_within_an_overflow_is_an_error(void **state)
               "deep(19995)\n");
     while (most - least > 1) {
         const size_t bytes = (least + most) / 2;
-        assert_false(run(&f, (struct box_bound){wide.steps, bytes}, &answer));
+        assert_false(run(&f, (struct sandbox_bound){wide.steps, bytes}, &answer));
         if (why_ends_with(&f, "not enough memory"))
             least = bytes;
         else
             most = bytes;
     }
-    assert_false(run(&f, (struct box_bound){wide.steps, most}, &answer));
+    assert_false(run(&f, (struct sandbox_bound){wide.steps, most}, &answer));
     assert_true(why_ends_with(&f, "error in error handling"));
     end(&f);
 }

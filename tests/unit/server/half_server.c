@@ -26,12 +26,12 @@ struct half *half_new(void)
     };
     h->s.now.ns = SEC_NS;
     h->s.scripts = &h->scripts;
-    rooms_give(&h->rooms, &h->s, &h->slot);
+    rooms_give(&h->rooms, &h->s, &h->gs);
     clients_prepare(&h->s);
     h->s.route->timers = heap_new(&h->mem);
-    h->slot.shard = (struct shard *)(void *)h; /* there is one; never looked into */
-    h->s.all_slots = mem_alloc(&h->mem, sizeof *h->s.all_slots);
-    h->s.all_slots[0] = &h->slot;
+    h->gs.shard = (struct shard *)(void *)h; /* there is one; never looked into */
+    h->s.all_groups = mem_alloc(&h->mem, sizeof *h->s.all_groups);
+    h->s.all_groups[0] = &h->gs;
     h->s.n_slots = 1;
     h->term.v = 1;
     half = h;
@@ -42,7 +42,7 @@ void half_free(struct half *h)
 {
     clients_free(&h->s);
     heap_free(&h->s.route->timers);
-    mem_free(&h->mem, h->s.all_slots, sizeof *h->s.all_slots);
+    mem_free(&h->mem, h->s.all_groups, sizeof *h->s.all_groups);
     assert_int_equal(h->mem.used, 0);
     free(h);
     half = NULL;
@@ -71,7 +71,7 @@ void half_data(struct half *h, uint64_t conn, struct bytes data)
 bool half_turn(struct half *h, struct buf *out, size_t most)
 {
     h->n_actions = 0;
-    const bool more = clients_turn_end(&h->s);
+    const bool more = clients_end_iteration(&h->s);
     for (uint32_t i = 0; i < h->n_actions; i++) {
         const struct server_action *a = &h->actions[i];
         if (a->kind != SERVER_SEND) continue;
@@ -117,31 +117,32 @@ void server_log(struct server *s, enum server_log_level level, const char *forma
 }
 
 /* Finds no slot.  A test that has slots defines its own version. */
-__attribute__((weak)) struct slot *server_slot_find(const struct server *s,
-                                                    struct group_id group)
+__attribute__((weak)) struct group_state *server_group_state_find(const struct server *s,
+                                                                  struct group_id group)
 {
     (void)s;
     (void)group;
     return NULL;
 }
 
-void slot_watch(struct server *s, struct slot *slot)
+void group_state_watch(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
-enum shard_gate_state shard_gate(const struct shard *s, const struct shard_gate *gate)
+enum shard_condition_state shard_reply_condition(
+    const struct shard *s, const struct shard_reply_condition *condition)
 {
     (void)s;
-    if (gate->term.v != half->term.v) return GATE_LOST;
-    return gate->index.v <= half->applied.v ? GATE_OPEN : GATE_WAITS;
+    if (condition->term.v != half->term.v) return CONDITION_LOST;
+    return condition->index.v <= half->applied.v ? CONDITION_MET : CONDITION_PENDING;
 }
 
-void shard_gate_end(struct shard *s, const struct shard_gate *gate)
+void shard_condition_end(struct shard *s, const struct shard_reply_condition *condition)
 {
     (void)s;
-    (void)gate;
+    (void)condition;
 }
 
 struct shard_position shard_position_at(const struct shard *s, struct log_index index)
@@ -157,8 +158,8 @@ void request_expect(const struct server *s, const struct resp_peeked *keys, uint
     (void)n;
 }
 
-void request_gate_result(struct server *s, struct request *r, struct answer *a,
-                         enum outcome o)
+void request_condition_result(struct server *s, struct request *r,
+                              struct pending_reply *a, enum error_code o)
 {
     (void)s;
     (void)a;
@@ -167,19 +168,19 @@ void request_gate_result(struct server *s, struct request *r, struct answer *a,
     half->result = o;
 }
 
-void lines_end(struct server *s, struct slot *slot)
+void lines_end(struct server *s, struct group_state *gs)
 {
     (void)s;
-    (void)slot;
+    (void)gs;
 }
 
-bool lane_is_first(const struct request *r)
+bool request_queue_is_first(const struct request *r)
 {
     (void)r;
     return true;
 }
 
-void lanes_asker_gone(struct asker *c)
+void request_queues_client_gone(struct client_ctx *c)
 {
     (void)c;
 }
@@ -195,8 +196,8 @@ bool session_wants_keys(const struct command *command)
     return command != NULL && command->id == COMMAND_GET;
 }
 
-void pop_unheard(struct server *s, struct group_id group, struct popped from,
-                 struct bytes reply)
+void undo_pop(struct server *s, struct group_id group, struct popped from,
+              struct bytes reply)
 {
     (void)s;
     (void)group;
@@ -217,19 +218,19 @@ void session_command(struct server *s, struct client *c, const struct command *c
     (void)command;
     (void)n_args;
     half->n_commands++;
-    c->asker.commands_total++;
+    c->client_ctx.commands_total++;
     if (half->hold) {
         half->hold = false;
-        half->held = answer_open(&c->asker);
+        half->held = pending_reply_open(&c->client_ctx);
         return;
     }
-    struct reply r = answer_now(&c->asker);
+    struct reply r = pending_reply_now(&c->client_ctx);
     reply_bulk(&r, args[0]);
-    answer_now_done(s, &c->asker);
+    pending_reply_now_done(s, &c->client_ctx);
 }
 
 /* Weak: a test of what is a task has the real ones. */
-__attribute__((weak)) bool tasks_turn(struct server *s)
+__attribute__((weak)) bool tasks_on_iteration(struct server *s)
 {
     (void)s;
     return false;
@@ -240,7 +241,7 @@ __attribute__((weak)) void tasks_free(struct server *s)
     (void)s;
 }
 
-bool blocked_end(struct server *s, struct asker *c, enum unblock why)
+bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why)
 {
     (void)s;
     (void)c;
@@ -258,7 +259,7 @@ void cut_off_sweep(struct server *s)
     (void)s;
 }
 
-void reports_turn(struct server *s)
+void reports_on_iteration(struct server *s)
 {
     (void)s;
 }
@@ -268,7 +269,7 @@ void reports_free(struct server *s)
     (void)s;
 }
 
-void backups_turn(struct server *s)
+void backups_on_iteration(struct server *s)
 {
     (void)s;
 }
@@ -278,7 +279,7 @@ void backups_free(struct server *s)
     (void)s;
 }
 
-void backup_end(struct server *s, struct asker *c)
+void backup_end(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
@@ -295,7 +296,7 @@ bool pause_postpones(const struct server *s, const struct client *c,
     abort();
 }
 
-void pause_turn(struct server *s)
+void pause_on_iteration(struct server *s)
 {
     (void)s;
     abort();
@@ -322,13 +323,13 @@ void exec_steps_free(struct server *s, struct client *c)
 }
 
 /* Nobody listens to anything. */
-void channels_leave(struct server *s, struct asker *c)
+void pubsub_leave(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
 }
 
-void tracking_turn_end(struct server *s)
+void tracking_end_iteration(struct server *s)
 {
     (void)s;
 }

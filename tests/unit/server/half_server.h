@@ -17,7 +17,7 @@ struct half {
     struct server s;
     struct scripts scripts;
     struct rooms rooms;
-    struct slot slot;
+    struct group_state gs;
     struct server_action actions[HALF_ACTIONS_MAX];
     uint32_t n_actions;
     /* Gates: what is committed, in which term. */
@@ -26,11 +26,11 @@ struct half {
     /* The last result that a request was given. */
     uint32_t n_results;
     struct request *result_of;
-    enum outcome result;
+    enum error_code result;
     size_t put_back; /* bytes of replies whose elements were */
     uint32_t n_commands;
     bool hold; /* the next command holds its client, and is answered by nobody */
-    struct answer *held;
+    struct pending_reply *held;
 };
 
 extern struct half *half; /* of the test that runs */

@@ -9,30 +9,30 @@
 struct rooms {
     struct peers peer;
     struct route route;
-    struct steward steward;
+    struct controller controller;
     struct admin admin;
-    struct life life;
-    struct route_slot route_slot;
-    struct steward_slot steward_slot;
+    struct lifecycle incarnation;
+    struct route_group route_group;
+    struct controller_group controller_group;
 };
 
 /* `slot` may be NULL. */
-static inline void rooms_give(struct rooms *r, struct server *s, struct slot *slot)
+static inline void rooms_give(struct rooms *r, struct server *s, struct group_state *gs)
 {
     *r = (struct rooms){0};
     s->peer = &r->peer;
     s->route = &r->route;
-    s->steward = &r->steward;
+    s->controller = &r->controller;
     s->admin = &r->admin;
-    s->life = &r->life;
+    s->lifecycle = &r->incarnation;
     r->route.tasks.calling.end = &r->route.tasks.calling.first;
     r->route.tasks.due.end = &r->route.tasks.due.first;
     r->route.tasks.waiting.end = &r->route.tasks.waiting.first;
-    if (slot == NULL) return;
-    slot->route = &r->route_slot;
-    slot->steward = &r->steward_slot;
-    r->route_slot.gated_end = &r->route_slot.gated;
-    r->route_slot.lanes_end = &r->route_slot.lanes;
-    r->route_slot.rounds_end = &r->route_slot.rounds;
-    r->route_slot.lines = hmap_new(s->mem);
+    if (gs == NULL) return;
+    gs->route = &r->route_group;
+    gs->controller = &r->controller_group;
+    r->route_group.awaiting_end = &r->route_group.awaiting;
+    r->route_group.request_queues_end = &r->route_group.request_queues;
+    r->route_group.rounds_end = &r->route_group.rounds;
+    r->route_group.lines = hmap_new(s->mem);
 }

@@ -11,7 +11,7 @@ static enum shard_position_state at(const struct shards *w, uint32_t id,
 
 static struct shard_position noted(const struct shards *w, uint32_t id)
 {
-    return shard_position_at(w->at[id].shard, w->gate.saw);
+    return shard_position_at(w->at[id].shard, w->condition.saw);
 }
 
 static void a_replica_that_is_behind_says_so_until_it_has_it(void **state)
@@ -47,13 +47,13 @@ static void a_read_tells_what_it_saw(void **state)
     (void)state;
 
     shards_expect(w, id, "SET a 1", "+OK\r\n");
-    const uint64_t a = w->gate.saw.v;
+    const uint64_t a = w->condition.saw.v;
     shards_expect(w, id, "SET b 1", "+OK\r\n");
-    assert_int_equal(w->gate.saw.v, a + 1);
+    assert_int_equal(w->condition.saw.v, a + 1);
     shards_expect(w, id, "GET a", "$1\r\n1\r\n");
-    assert_int_equal(w->gate.saw.v, a);
+    assert_int_equal(w->condition.saw.v, a);
     shards_expect(w, id, "GET absent", "$-1\r\n");
-    assert_int_equal(w->gate.saw.v, a + 1);
+    assert_int_equal(w->condition.saw.v, a + 1);
     shards_free(w);
 }
 
@@ -127,14 +127,15 @@ static void watches_of_a_discarded_change_do_not_hold(void **state)
     w->position = p;
     assert_int_equal(shards_exec(w, next, lines, 1, &watch, 1), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
-    assert_false(w->gate.wrote);
-    assert_int_equal(w->gate.saw.v, 0); /* to a session this is no sight of newer data */
+    assert_false(w->condition.wrote);
+    assert_int_equal(w->condition.saw.v,
+                     0); /* to a session this is no sight of newer data */
     /* Without watches it is an error that says so. */
     assert_int_equal(shards_ask(w, next, "SET a 3"), SHARD_LOST);
     /* A later WATCH does not help the earlier one. */
     assert_int_equal(shards_watch(w, next, key, &other), SHARD_TAKEN);
     assert_true(other.v == SHARD_CHANGE_NEVER);
-    assert_int_equal(w->gate.saw.v, 0);
+    assert_int_equal(w->condition.saw.v, 0);
     w->position = (struct shard_position){0};
     const struct shard_watch never = {key, other};
     assert_int_equal(shards_exec(w, next, lines, 1, &never, 1), SHARD_TAKEN);
@@ -225,14 +226,14 @@ static void writes_of_a_turn_share_an_entry_up_to_a_watch(void **state)
 
     w->one_turn = true;
     assert_int_equal(shards_ask(w, id, "SET a 1"), SHARD_TAKEN);
-    const uint64_t first = w->gate.index.v;
+    const uint64_t first = w->condition.index.v;
     assert_int_equal(shards_ask(w, id, "HSET h f v"), SHARD_TAKEN);
-    assert_int_equal(w->gate.index.v, first);
+    assert_int_equal(w->condition.index.v, first);
     assert_int_equal(shards_ask(w, id, "GET a"), SHARD_TAKEN);
-    assert_int_equal(w->gate.index.v, first); /* it waits for what it saw */
+    assert_int_equal(w->condition.index.v, first); /* it waits for what it saw */
     assert_int_equal(shards_watch(w, id, watch.key, &watch.change), SHARD_TAKEN);
     assert_int_equal(shards_ask(w, id, "INCR a"), SHARD_TAKEN);
-    assert_int_equal(w->gate.index.v, first + 1);
+    assert_int_equal(w->condition.index.v, first + 1);
     assert_int_equal(shards_exec(w, id, lines, 1, &watch, 1), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     shards_run(w, 300);

@@ -60,9 +60,9 @@ static void what_has_arrived_is_shown_with_its_position(void **state)
     cut_off(w, leader, true);
     assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
     shards_run(w, 20);
-    assert_int_equal(shards_gate(w, leader), GATE_OPEN);
+    assert_int_equal(shards_condition(w, leader), CONDITION_MET);
     const struct shard_position wrote = shard_position_at(w->at[leader].shard,
-                                                          w->gate.saw);
+                                                          w->condition.saw);
     assert_int_equal(shard_position(s, &wrote), POSITION_AHEAD);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n2\r\n");
     assert_int_equal(shard_position(s, &wrote), POSITION_HERE);
@@ -142,7 +142,7 @@ static void an_answer_that_waits_for_followers_is_shown_when_committed(void **st
     cut_off(w, leader, true);
     assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
     shards_run(w, 20);
-    assert_int_equal(shards_gate(w, leader), GATE_WAITS);
+    assert_int_equal(shards_condition(w, leader), CONDITION_PENDING);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n1\r\n");
     shards_free(w);
 }

@@ -17,14 +17,14 @@ static void an_answer_waits_until_its_write_is_durable(void **state)
     w->at[id].disk_held = true;
     assert_int_equal(shards_ask(w, id, "SET a 1"), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "+OK\r\n");
-    assert_true(w->gate.wrote);
+    assert_true(w->condition.wrote);
     shards_run(w, 100);
-    assert_int_equal(shards_gate(w, id), GATE_WAITS);
+    assert_int_equal(shards_condition(w, id), CONDITION_PENDING);
     assert_string_equal(shards_committed(w, id, "b"), "$-1\r\n");
     assert_true(store_has_staged(shard_store(w->at[id].shard)));
     w->at[id].disk_held = false;
     shards_run(w, 5);
-    assert_int_equal(shards_gate(w, id), GATE_OPEN);
+    assert_int_equal(shards_condition(w, id), CONDITION_MET);
     assert_false(store_has_staged(shard_store(w->at[id].shard)));
     shards_free(w);
 }
@@ -47,7 +47,7 @@ static void a_disk_that_stands_still_holds_one_answer_for_all_rounds(void **stat
     for (uint32_t i = 0; i < 2000; i++) {
         assert_int_equal(shards_ask(w, leader, "GET a"), SHARD_TAKEN);
         shards_pump(w);
-        assert_int_equal(shards_gate(w, leader), GATE_OPEN);
+        assert_int_equal(shards_condition(w, leader), CONDITION_MET);
     }
     assert_in_range(s->n_held, 1, 3); /* one for each write on its way */
     shard_verify(s);
@@ -101,19 +101,19 @@ static void a_read_waits_for_the_write_that_it_saw(void **state)
     shards_expect(w, id, "SET a 1", "+OK\r\n");
     shards_isolate(w, id, true);
     assert_int_equal(shards_ask(w, id, "SET a 2"), SHARD_TAKEN);
-    const uint64_t index = w->gate.index.v;
+    const uint64_t index = w->condition.index.v;
     assert_int_equal(shards_ask(w, id, "GET a"), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "$1\r\n2\r\n");
-    assert_int_equal(w->gate.index.v, index);
-    assert_false(w->gate.wrote);
+    assert_int_equal(w->condition.index.v, index);
+    assert_false(w->condition.wrote);
     shards_run(w, 100);
-    assert_int_equal(shards_gate(w, id), GATE_WAITS);
+    assert_int_equal(shards_condition(w, id), CONDITION_PENDING);
     assert_int_equal(shards_ask(w, id, "GET other"),
                      SHARD_TAKEN); /* may be a staged delete */
-    assert_int_equal(w->gate.index.v, index);
+    assert_int_equal(w->condition.index.v, index);
     shards_isolate(w, id, false);
     shards_run(w, 300);
-    assert_int_equal(shards_gate(w, id), GATE_OPEN);
+    assert_int_equal(shards_condition(w, id), CONDITION_MET);
     shards_free(w);
 }
 
@@ -137,7 +137,7 @@ static void exec_is_one_entry_or_nothing(void **state)
     /* the same watch once more: a has changed since, if only on the newest state */
     assert_int_equal(shards_exec(w, id, lines, 3, &watch, 1), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
-    assert_false(w->gate.wrote);
+    assert_false(w->condition.wrote);
     assert_int_equal(shards_info(w, id).last.v, before + 1);
     shards_run(w, 300);
     for (uint32_t r = 1; r <= 3; r++)
@@ -161,11 +161,11 @@ static void what_watch_and_a_refused_exec_tell_is_as_of_the_last_entry(void **st
     const struct log_index last = shards_info(w, id).last;
     assert_int_equal(shards_watch(w, id, key, &change), SHARD_TAKEN);
     assert_int_equal(change.v, 0);
-    assert_int_equal(w->gate.index.v, last.v);
+    assert_int_equal(w->condition.index.v, last.v);
     const struct shard_watch watch = {key, {last.v - 1}};
     assert_int_equal(shards_exec(w, id, lines, 1, &watch, 1), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
-    assert_int_equal(w->gate.index.v, last.v);
+    assert_int_equal(w->condition.index.v, last.v);
     shards_free(w);
 }
 
@@ -180,18 +180,20 @@ static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
     shards_expect(w, old, "SET a 1", "+OK\r\n");
     shards_isolate(w, old, true);
     assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_TAKEN);
-    const struct shard_gate write = w->gate;
+    const struct shard_reply_condition write = w->condition;
     assert_int_equal(shards_ask(w, old, "GET a"), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at,
                         "$1\r\n2\r\n"); /* written, not to be sent */
-    const struct shard_gate read = w->gate;
+    const struct shard_reply_condition read = w->condition;
     for (uint32_t i = 0; i < 400 && shards_info(w, old).role == RAFT_LEADER; i++) {
-        assert_int_equal(shard_gate(w->at[old].shard, &write), GATE_WAITS);
-        assert_int_equal(shard_gate(w->at[old].shard, &read), GATE_WAITS);
+        assert_int_equal(shard_reply_condition(w->at[old].shard, &write),
+                         CONDITION_PENDING);
+        assert_int_equal(shard_reply_condition(w->at[old].shard, &read),
+                         CONDITION_PENDING);
         shards_run(w, 5);
     }
-    assert_int_equal(shard_gate(w->at[old].shard, &write), GATE_LOST);
-    assert_int_equal(shard_gate(w->at[old].shard, &read), GATE_LOST);
+    assert_int_equal(shard_reply_condition(w->at[old].shard, &write), CONDITION_LOST);
+    assert_int_equal(shard_reply_condition(w->at[old].shard, &read), CONDITION_LOST);
     assert_true(write.wrote); /* not known */
     assert_false(read.wrote); /* surely not done */
     assert_false(store_has_staged(shard_store(w->at[old].shard)));
@@ -213,7 +215,7 @@ static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
     shard_transfer(w->at[next].shard, (struct server_id){old}, w->now);
     shards_run(w, 500);
     assert_int_equal(shards_lead(w), old);
-    assert_int_equal(shard_gate(w->at[old].shard, &write), GATE_LOST);
+    assert_int_equal(shard_reply_condition(w->at[old].shard, &write), CONDITION_LOST);
     shards_assert_equal(w);
     shards_free(w);
 }
@@ -242,11 +244,11 @@ static void R113_an_expiry_is_an_entry_and_is_lost_with_its_term(void **state)
     assert_int_equal(shards_info(w, old).last.v, last + 1);
     assert_int_equal(shards_ask(w, old, "GET a"), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "$-1\r\n");
-    const struct shard_gate gate = w->gate;
-    assert_int_equal(shard_gate(stuck, &gate), GATE_WAITS);
+    const struct shard_reply_condition condition = w->condition;
+    assert_int_equal(shard_reply_condition(stuck, &condition), CONDITION_PENDING);
     shards_isolate(w, old, false);
     shards_run(w, 500);
-    assert_int_equal(shard_gate(stuck, &gate), GATE_LOST);
+    assert_int_equal(shard_reply_condition(stuck, &condition), CONDITION_LOST);
     for (uint32_t r = 1; r <= 3; r++)
         assert_string_equal(shards_committed(w, r, "a"), "$1\r\n1\r\n");
     /* who leads expires what is still due, for all */
@@ -392,14 +394,14 @@ static void a_checkpoint_that_fails_is_made_later(void **state)
     shard_want_checkpoint(s);
     shards_run(w, 50);
     assert_int_equal(store_base(shard_store(s)).index.v, base);
-    assert_non_null(shard_trouble(s));
+    assert_non_null(shard_problem(s));
     assert_int_equal(shards_ask(w, 1, "SET b 1"), SHARD_NO_ROOM);
     shards_expect(w, 1, "GET a", "$1\r\n1\r\n");
     shards_expect(w, 1, "DEL a", ":1\r\n");
     w->at[1].job_error = 0;
     shards_run(w, 1500);
     assert_true(store_base(shard_store(s)).index.v > base);
-    assert_null(shard_trouble(s));
+    assert_null(shard_problem(s));
     shards_expect(w, 1, "SET b 1", "+OK\r\n");
     shards_free(w);
 }
@@ -868,16 +870,16 @@ static void a_doubtful_replica_is_repaired_by_the_others(void **state)
     shards_isolate(w, shards_follower(w, leader, 1), true);
     shards_start(w, victim, true);
     shards_run(w, 200);
-    assert_true(shards_info(w, victim).doubtful);
-    assert_non_null(shard_trouble(w->at[victim].shard));
+    assert_true(shards_info(w, victim).needs_repair);
+    assert_non_null(shard_problem(w->at[victim].shard));
     /* with the third away it does not count: nothing is committed */
     assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
     shards_run(w, 300);
-    assert_int_equal(shards_gate(w, leader), GATE_WAITS);
+    assert_int_equal(shards_condition(w, leader), CONDITION_PENDING);
     shards_isolate(w, shards_follower(w, leader, 1), false);
     shards_run(w, 3000);
-    assert_false(shards_info(w, victim).doubtful);
-    assert_null(shard_trouble(w->at[victim].shard));
+    assert_false(shards_info(w, victim).needs_repair);
+    assert_null(shard_problem(w->at[victim].shard));
     shards_assert_equal(w);
     shards_free(w);
 }
@@ -921,21 +923,22 @@ static void R97_an_old_copy_of_a_disk_is_found_out_and_repaired(void **state)
     r->log->disk = copy;
     shards_isolate(w, third, true);
     shards_start(w, victim, false);
-    assert_false(shards_info(w, victim).doubtful); /* nothing in it is wrong */
+    assert_false(shards_info(w, victim).needs_repair); /* nothing in it is wrong */
     shards_run(w, 150);
     assert_int_equal(w->at[leader].accused.v, victim);
-    assert_true(shards_info(w, victim).doubtful);
+    assert_true(shards_info(w, victim).needs_repair);
     assert_int_equal(shards_ask(w, leader, "SET a 4"), SHARD_TAKEN);
-    const struct shard_gate gate = w->gate;
+    const struct shard_reply_condition condition = w->condition;
     shards_run(w, 300);
-    assert_int_equal(shard_gate(w->at[leader].shard, &gate), GATE_WAITS);
+    assert_int_equal(shard_reply_condition(w->at[leader].shard, &condition),
+                     CONDITION_PENDING);
     /* what it has been told survives a crash of its own */
     shards_crash(w, victim);
     shards_start(w, victim, false);
-    assert_true(shards_info(w, victim).doubtful);
+    assert_true(shards_info(w, victim).needs_repair);
     shards_isolate(w, third, false);
     shards_run(w, 3000);
-    assert_false(shards_info(w, victim).doubtful);
+    assert_false(shards_info(w, victim).needs_repair);
     shards_assert_equal(w);
     assert_string_equal(shards_committed(w, victim, "a"), "$1\r\n4\r\n");
     shards_free(w);

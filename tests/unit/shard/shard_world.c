@@ -76,8 +76,8 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
         .scripts = w->scripts,
         .snapshot_piece_bytes = 512,
         .snapshot_pieces_max = 4,
-        .once_max = w->once_max,
-        .once_keep_ns = w->once_keep_ns,
+        .dedup_max = w->dedup_max,
+        .dedup_keep_ns = w->dedup_keep_ns,
         .on_effect = on_effect,
         .on_reset = on_reset,
         .ctx = r,
@@ -197,7 +197,7 @@ static void turn(struct shards *w, struct replica *r)
     struct shard_out out;
 
     r->log->now = w->now;
-    shard_turn_end(r->shard, r->log->wal, w->now, wall_of(w, r), &out);
+    shard_end_iteration(r->shard, r->log->wal, w->now, wall_of(w, r), &out);
     for (uint32_t i = 0; i < out.n_msgs; i++)
         post(w, r->id, &out.msgs[i]);
     for (uint32_t i = 0; i < out.n_letters; i++)
@@ -347,8 +347,8 @@ static struct shards *world_of(uint32_t n, uint32_t founders,
     w->mem = mem_for_test();
     w->now.ns = SEC_NS;
     w->wall.ms = 1000000;
-    w->once_max = 1000;
-    w->once_keep_ns = 10 * SEC_NS;
+    w->dedup_max = 1000;
+    w->dedup_keep_ns = 10 * SEC_NS;
     w->reply = buf_new(&w->mem);
     w->scripts = command_scripts(&w->mem);
     for (uint32_t id = 1; id <= n; id++) {
@@ -440,7 +440,7 @@ enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const 
         .n_commands = n,
         .watches = watches,
         .n_watches = n_watches,
-        .once = w->once == NULL ? (struct bytes){NULL, 0} : bytes_of_str(w->once),
+        .dedup = w->dedup == NULL ? (struct bytes){NULL, 0} : bytes_of_str(w->dedup),
         .position = w->position,
         .now = wall_of(w, &w->at[id]),
         .exec = w->txn == NULL && (n > 1 || n_watches > 0),
@@ -454,11 +454,11 @@ enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const 
     };
     w->reply.len = 0;
     struct reply reply = {&w->reply, 2};
-    w->gate = (struct shard_gate){0};
+    w->condition = (struct shard_reply_condition){0};
     const enum shard_refusal refusal =
         w->txn == NULL
-            ? shard_run(w->at[id].shard, &q, &reply, &w->gate)
-            : shard_prepare(w->at[id].shard, &q, w->txn, &reply, &w->gate, &w->vote);
+            ? shard_run(w->at[id].shard, &q, &reply, &w->condition)
+            : shard_prepare(w->at[id].shard, &q, w->txn, &reply, &w->condition, &w->vote);
     if (!w->one_turn && w->of_many == NULL) evaluation_close(w->at[id].shard);
     buf_put_u8(&w->reply, 0);
     return refusal;
@@ -478,12 +478,12 @@ enum shard_refusal shards_watch(struct shards *w, uint32_t id, struct bytes key,
                                     .position = w->position,
                                     .now = wall_of(w, &w->at[id])};
 
-    return shard_watch(w->at[id].shard, &q, change, &w->gate);
+    return shard_watch(w->at[id].shard, &q, change, &w->condition);
 }
 
-enum shard_gate_state shards_gate(const struct shards *w, uint32_t id)
+enum shard_condition_state shards_condition(const struct shards *w, uint32_t id)
 {
-    return shard_gate(w->at[id].shard, &w->gate);
+    return shard_reply_condition(w->at[id].shard, &w->condition);
 }
 
 void shards_expect(struct shards *w, uint32_t id, const char *line, const char *reply)
@@ -491,7 +491,7 @@ void shards_expect(struct shards *w, uint32_t id, const char *line, const char *
     assert_int_equal(shards_ask(w, id, line), SHARD_TAKEN);
     if (reply != NULL) assert_string_equal((const char *)w->reply.at, reply);
     shards_run(w, 50);
-    assert_int_equal(shards_gate(w, id), GATE_OPEN);
+    assert_int_equal(shards_condition(w, id), CONDITION_MET);
 }
 
 const char *shards_committed(struct shards *w, uint32_t id, const char *key)

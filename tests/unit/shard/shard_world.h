@@ -58,9 +58,9 @@ struct shards {
     const struct policy *of_many; /* NULL: the replicas are one group */
     struct shard_rate rate;       /* of what each leader's snapshots may take */
     struct scripts *scripts;
-    uint32_t once_max;
-    uint64_t once_keep_ns;
-    const char *once;      /* the id of what is asked next, and until it is NULL again */
+    uint32_t dedup_max;
+    uint64_t dedup_keep_ns;
+    const char *dedup;     /* the id of what is asked next, and until it is NULL again */
     const struct txn *txn; /* likewise, what it is to be prepared for */
     struct bytes expects;  /* ... and the replies that must come of it */
     enum txn_vote vote;
@@ -72,7 +72,7 @@ struct shards {
         one_turn; /* asks are of one turn, and may share an entry; at sites they always are */
     /* Of the last ask. */
     struct buf reply;
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 };
 
 /* `n` replicas, the first `founders` of them founded as the voters; the others are empty. */
@@ -97,7 +97,7 @@ enum shard_refusal shards_watch(struct shards *w, uint32_t id, struct bytes key,
                                 struct log_index *change);
 /* The same as an ask, and it has to be taken and answered so (NULL: somehow). */
 void shards_expect(struct shards *w, uint32_t id, const char *line, const char *reply);
-enum shard_gate_state shards_gate(const struct shards *w, uint32_t id);
+enum shard_condition_state shards_condition(const struct shards *w, uint32_t id);
 /* The committed value at this replica, as GET answers it: "$1\r\nv\r\n", or "closed". */
 const char *shards_committed(struct shards *w, uint32_t id, const char *key);
 struct raft_info shards_info(const struct shards *w, uint32_t id);

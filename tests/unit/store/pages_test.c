@@ -23,7 +23,7 @@ struct entry {
 struct world {
     struct mem mem;
     struct kv_memory *engine;
-    struct store_kept kept;
+    struct store_read_cache kept;
     struct store *store;
     struct prng prng;
     uint64_t index;  /* of the entry that is made, or was last */
@@ -338,7 +338,7 @@ static void sweep(struct world *w)
     buf_put(&entries[w->index].effects, w->made.at, w->made.len);
 }
 
-static void trouble(struct world *w)
+static void problem(struct world *w)
 {
     const struct store_base base = base_at(w->index);
 
@@ -394,7 +394,7 @@ static uint64_t kept_at_rest(struct world *w)
     while (!store_rest(w->store))
         continue;
     store_verify(w->store);
-    return store_kept_bytes(w->store);
+    return store_read_cache_bytes(w->store);
 }
 
 static void memory_keeps_a_set_and_leaves_a_backlog_to_the_engine(void **state)
@@ -418,7 +418,7 @@ static void memory_keeps_a_set_and_leaves_a_backlog_to_the_engine(void **state)
                (struct bytes[]){BYTES_OF("XADD"), BYTES_OF("x"), BYTES_OF("*"),
                                 BYTES_OF("f"), value});
     }
-    assert_true(store_fleeting_bytes(w->store) > 2 * N * 16);
+    assert_true(store_evict_first_bytes(w->store) > 2 * N * 16);
     assert_in_range(kept_at_rest(w), N * 16, set + 2 * N * 4);
     for (uint32_t i = 0; i < N; i++) {
         snprintf(reply, sizeof reply, "$16\r\n%016d", (int)i);
@@ -445,7 +445,7 @@ static void play(uint64_t seed)
             store_commit(w->store, (struct log_index){w->index});
         if (!prng_chance(&w->prng, 20)) continue;
         store_commit(w->store, (struct log_index){w->index});
-        trouble(w);
+        problem(w);
         store_verify(w->store);
         follow(plain, w->index);
         assert_same(w, plain);

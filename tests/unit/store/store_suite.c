@@ -188,7 +188,7 @@ static void model_do(struct model *m, const struct staged *op)
 struct world {
     struct suite_engine engine;
     struct mem mem;
-    struct store_kept kept;
+    struct store_read_cache kept;
     uint32_t part_keys;
     struct store *store;
     struct group_id group;
@@ -773,7 +773,7 @@ static void a_trial_that_is_taken_back_costs_nothing(void **state)
     struct block *block = block_take(&large);
     for (uint32_t i = 0; i < 50; i++)
         stage(w, random_op(w, i / 5 + 1));
-    const uint64_t bytes = store_table_bytes(w->store);
+    const uint64_t bytes = store_memtable_bytes(w->store);
     for (int turn = 0; turn < 2000; turn++) {
         for (uint32_t k = 0; k < 20; k++)
             stage(w, (struct staged){.index = 11,
@@ -792,7 +792,7 @@ static void a_trial_that_is_taken_back_costs_nothing(void **state)
         assert_int_equal(block->refs, 2);
         unstage(w, 11);
         assert_int_equal(block->refs, 1);
-        assert_int_equal(store_table_bytes(w->store), bytes);
+        assert_int_equal(store_memtable_bytes(w->store), bytes);
     }
     compare(w);
     block_unref(block);
@@ -1038,16 +1038,16 @@ static void check_value(const struct cell *c, uint64_t at, struct bytes piece)
     assert_true(piece.len == 0 || memcmp(whole.at + at, piece.at, piece.len) == 0);
 }
 
-static void check_record(struct model *m, const struct copy_record *r, uint32_t *k,
+static void check_record(struct model *m, const struct backup_record *r, uint32_t *k,
                          uint64_t *at)
 {
     switch (r->kind) {
-    case COPY_HEAD:
+    case BACKUP_HEAD:
         assert_int_equal(r->of.group.v, 3);
         assert_int_equal(r->of.index.v, m->index);
         assert_int_equal(r->of.term.v, m->index / 100);
         return;
-    case COPY_KEY:
+    case BACKUP_KEY:
         *k = key_index(r->key);
         *at = 0;
         assert_false(is_system(*k));
@@ -1057,10 +1057,10 @@ static void check_record(struct model *m, const struct copy_record *r, uint32_t 
         assert_int_equal(r->deadline_ms, m->cells[*k].deadline_ms);
         assert_int_equal(r->length, m->cells[*k].len);
         break;
-    case COPY_PIECE: break;
-    case COPY_BESIDE: /* this shard has one writer, and strings alone */
-    case COPY_PART: fail(); return;
-    case COPY_END: assert_int_equal(r->keys, m->count); return;
+    case BACKUP_PIECE: break;
+    case BACKUP_BESIDE: /* this shard has one writer, and strings alone */
+    case BACKUP_PART: fail(); return;
+    case BACKUP_TRAILER: assert_int_equal(r->keys, m->count); return;
     }
     check_value(&m->cells[*k], *at, r->value);
     *at += r->value.len;
@@ -1082,7 +1082,7 @@ static void an_export_holds_each_key_once_and_no_more(void **state)
     checkpoint(w);
     sweep(w, w->store);
 
-    struct copy_reader reader = {0};
+    struct backup_reader reader = {0};
     struct buf piece = buf_new(&w->mem);
     uint32_t k = 0;
     uint64_t at = 0;
@@ -1090,9 +1090,9 @@ static void an_export_holds_each_key_once_and_no_more(void **state)
         assert_true(piece.len <= 1 << 20);
         struct bytes in = buf_bytes(&piece);
         while (in.len > 0) {
-            struct copy_record record;
+            struct backup_record record;
             size_t used = 0;
-            assert_int_equal(copy_read(&reader, in, &record, &used), COPY_READ);
+            assert_int_equal(backup_read(&reader, in, &record, &used), BACKUP_READ);
             check_record(&m, &record, &k, &at);
             in = (struct bytes){in.at + used, in.len - used};
         }
@@ -1507,24 +1507,24 @@ static void memory_is_given_back(void **state)
     (void)state;
     struct world *w = world_new(suite, 11);
 
-    const uint64_t empty = store_table_bytes(w->store);
+    const uint64_t empty = store_memtable_bytes(w->store);
     w->kept.bytes_max = 64 << 20;
     for (uint32_t i = 0, k = 0; i < 30000; k = (k + 1) % KEYS) {
         if (keys[k].len > 100) continue;
         put(w, k, 1000 + i / 100, 0); /* few are as large as the one before it */
         i++;
     }
-    const uint64_t full = store_table_bytes(w->store);
+    const uint64_t full = store_memtable_bytes(w->store);
     assert_true(full > KEYS / 2 * 1000);
     assert_true(full < KEYS * 1600);
     assert_true(w->mem.used < 2 * full); /* versions that were replaced have gone */
     checkpoint(w);
-    assert_true(store_table_bytes(w->store) <= empty);
+    assert_true(store_memtable_bytes(w->store) <= empty);
 
     /* Versions that were written stay, and go by parts when they have to. */
-    assert_true(store_kept_bytes(w->store) > KEYS / 2 * 1000);
+    assert_true(store_read_cache_bytes(w->store) > KEYS / 2 * 1000);
     w->kept.bytes_max = 0;
-    while (store_kept_bytes(w->store) > 0) {
+    while (store_read_cache_bytes(w->store) > 0) {
         store_trim(w->store);
         compare_finds(w->store, &w->committed);
     }
@@ -1562,10 +1562,10 @@ static void a_key_that_is_written_often_takes_no_more_room(void **state)
 
     for (uint32_t i = 0; i < 1000; i++)
         put(w, i % 20, 1000, 0);
-    const uint64_t full = store_table_bytes(w->store);
+    const uint64_t full = store_memtable_bytes(w->store);
     for (uint32_t i = 0; i < 1000; i++)
         put(w, i % 20, 1000, 0);
-    assert_int_equal(store_table_bytes(w->store), full);
+    assert_int_equal(store_memtable_bytes(w->store), full);
 
     struct kv_job *job = begin_checkpoint(w);
     for (uint32_t i = 0; i < 40; i++)

@@ -330,7 +330,7 @@ static void look_ahead(struct pack *p, struct pair *due, struct pair next)
 
     assert_finds(p, key_of(due));
     *due = next;
-    if (p->pages.finger != NULL) (void)tree_expect(&t, key_of(due));
+    if (p->pages.finger != NULL) (void)tree_prefetch(&t, key_of(due));
     tree_close(&t);
 }
 

@@ -38,31 +38,33 @@ bool meta_has_sites(const struct meta *m, const struct meta_shard *s)
 }
 
 bool request_route(struct server *s, uint8_t database, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct slot **slot,
-                   const struct meta_keyspace **keyspace, enum outcome *o)
+                   const struct bytes *args, uint32_t n_args, struct group_state **gs,
+                   const struct meta_keyspace **keyspace, enum error_code *o)
 {
     const uint32_t first = command_next_key(command, 0, args, n_args);
     uint32_t at = first;
 
-    (void)slot;
+    (void)gs;
     (void)keyspace;
-    *o = OUTCOME_NONE;
+    *o = ERROR_NONE;
     while (at != 0) {
         if (meta_route(&s->meta, database, args[at]) !=
             meta_route(&s->meta, database, args[first]))
-            *o = OUTCOME_CROSSSLOT;
+            *o = ERROR_CROSSSLOT;
         at = command_next_key(command, at, args, n_args);
     }
-    return *o == OUTCOME_NONE;
+    return *o == ERROR_NONE;
 }
 
-struct shard_position asker_position(const struct asker *c, struct group_id group)
+struct shard_position client_ctx_position(const struct client_ctx *c,
+                                          struct group_id group)
 {
     (void)c;
     return (struct shard_position){.index = {group.v}};
 }
 
-struct shard_position asker_must_see(const struct asker *c, struct group_id group)
+struct shard_position client_ctx_must_see(const struct client_ctx *c,
+                                          struct group_id group)
 {
     (void)c;
     (void)group;
@@ -74,7 +76,7 @@ struct shard_position asker_must_see(const struct asker *c, struct group_id grou
 struct rig {
     struct mem mem;
     struct server server;
-    struct asker asker;
+    struct client_ctx client_ctx;
     struct plan *plan;
     struct buf text;
 };
@@ -83,10 +85,10 @@ static struct rig *rig_new(void)
 {
     static struct rig r;
 
-    r = (struct rig){.mem = mem_for_test(), .asker = {.resp = 2}};
+    r = (struct rig){.mem = mem_for_test(), .client_ctx = {.resp = 2}};
     r.server.mem = &r.mem;
     r.text = buf_new(&r.mem);
-    r.plan = plan_new(&r.server, &r.asker, true);
+    r.plan = plan_new(&r.server, &r.client_ctx, true);
     return &r;
 }
 
@@ -134,7 +136,7 @@ static void expect_part(struct rig *r, uint32_t i, const char *commands)
 
 static void make(struct rig *r, uint32_t n_parts)
 {
-    assert_int_equal(plan_make(r->plan, &r->asker), OUTCOME_NONE);
+    assert_int_equal(plan_make(r->plan, &r->client_ctx), ERROR_NONE);
     assert_int_equal(r->plan->n_parts, n_parts);
 }
 
@@ -236,7 +238,7 @@ static void a_source_stays_if_its_destination_refuses_the_value(void **state)
     plan_expects(r->plan, 1, &expects);
     assert_true(bytes_equal(buf_bytes(&expects), BYTES_OF("\0\0\0\0\5+OK\r\n")));
     assert_true(plan_learn(r->plan, 1, BYTES_OF("-FULL\r\n")));
-    assert_int_equal(plan_make(r->plan, &r->asker), OUTCOME_TXN_TARGET);
+    assert_int_equal(plan_make(r->plan, &r->client_ctx), ERROR_TXN_TARGET);
     buf_free(&expects);
     rig_free(r);
 }

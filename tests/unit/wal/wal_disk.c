@@ -331,7 +331,7 @@ static void out_take(struct world *world)
 
 void world_turn(struct world *world)
 {
-    wal_turn_end(world->wal, world->now, &world->out);
+    wal_end_iteration(world->wal, world->now, &world->out);
     out_take(world);
 }
 

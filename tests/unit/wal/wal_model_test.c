@@ -186,7 +186,7 @@ static void lives(struct model *m, uint64_t seed)
     if (seed % 4 == 0) w->disk->bytes_max = 12000;
 
     world_start(w);
-    for (int life = 0; life < 12; life++) {
+    for (int incarnation = 0; incarnation < 12; incarnation++) {
         bool clean = false;
         work(m, 60 + (uint32_t)prng_below(&m->prng, 200));
         switch (prng_below(&m->prng, 4)) {
@@ -287,7 +287,7 @@ static void every_op_can_lack_something(void **state)
     for (; ended < 10; n++) {
         do
             lack = lack % 200 + 1;
-        while (!trouble_passes(lack));
+        while (!file_error_is_transient(lack));
         model_reset(m, 9 + n % 4, 2048);
         struct world *w = m->w;
         w->lazy = n % 2 == 0;

@@ -13,7 +13,7 @@ static void put_exec(struct buf *b)
                                  .term = {5},
                                  .resp = 3,
                                  .position = {{8}, {4}, true},
-                                 .once = BYTES_OF("an id"),
+                                 .dedup = BYTES_OF("an id"),
                                  .n_watches = 2,
                                  .n_commands = 2};
 
@@ -39,7 +39,7 @@ static void a_forward_comes_back_as_it_was_sent(void **state)
     assert_int_equal(f.kind, FORWARD_EXEC);
     assert_int_equal(f.term.v, 5);
     assert_int_equal(f.resp, 3);
-    assert_true(bytes_equal(f.once, BYTES_OF("an id")));
+    assert_true(bytes_equal(f.dedup, BYTES_OF("an id")));
     assert_int_equal(f.position.index.v, 8);
     assert_int_equal(f.position.term.v, 4);
     assert_true(f.position.settled);
@@ -56,7 +56,7 @@ static void a_forward_comes_back_as_it_was_sent(void **state)
     assert_int_equal(again.position.index.v, 9);
     assert_int_equal(again.position.term.v, 6);
     assert_false(again.position.settled);
-    assert_true(bytes_equal(again.once, f.once));
+    assert_true(bytes_equal(again.dedup, f.dedup));
 
     forward_next_watch(&f, &w);
     assert_true(bytes_equal(w.key, BYTES_OF("w1")));

@@ -14,41 +14,42 @@
     }
 
 static const struct travels {
-    struct order order;
+    struct meta_command order;
     struct bytes bytes;
 } orders[] = {
-    {{.kind = ORDER_JOIN,
+    {{.kind = META_COMMAND_JOIN,
       .name = TEXT("n"),
       .client = TEXT("c:1"),
       .peer = TEXT("p:2"),
-      .life = {0x0102030405060708}},
+      .incarnation = {0x0102030405060708}},
      TEXT("\6\4JOIN\1n\3c:1\3p:2\0\10\10\7\6\5\4\3\2\1")},
-    {{.kind = ORDER_MOVED,
+    {{.kind = META_COMMAND_MOVED,
       .server = {0x01020304},
       .client = TEXT("c:1"),
       .peer = TEXT("p:2"),
       .zone = TEXT("z")},
      TEXT("\5\5MOVED\4\4\3\2\1\3c:1\3p:2\1z")},
-    {{.kind = ORDER_SETTLED,
+    {{.kind = META_COMMAND_SETTLED,
       .n_rows = 2,
       .rows = {{{7}, .version = 8}, {{9}, .version = 1}}},
      TEXT("\3\7SETTLED\14\7\0\0\0\10\0\0\0\0\0\0\0\14\11\0\0\0\1\0\0\0\0\0\0\0")},
-    {{.kind = ORDER_PREFER, .group = {5}, .server = {6}},
+    {{.kind = META_COMMAND_PREFER, .group = {5}, .server = {6}},
      TEXT("\2\6PREFER\10\5\0\0\0\6\0\0\0")},
-    {{.kind = ORDER_CLOSED, .keyspace = 3, .group = {5}, .keys = 258},
+    {{.kind = META_COMMAND_CLOSED, .keyspace = 3, .group = {5}, .keys = 258},
      TEXT("\4\6CLOSED\4\3\0\0\0\4\5\0\0\0\10\2\1\0\0\0\0\0\0")},
-    {{.kind = ORDER_FORCE, .keyspace = 3}, TEXT("\2\5FORCE\10\3\0\0\0\0\0\0\0")},
-    {{.kind = ORDER_MOVE, .keyspace = 3, .server = {6}},
+    {{.kind = META_COMMAND_FORCE, .keyspace = 3}, TEXT("\2\5FORCE\10\3\0\0\0\0\0\0\0")},
+    {{.kind = META_COMMAND_MOVE, .keyspace = 3, .server = {6}},
      TEXT("\2\4MOVE\10\3\0\0\0\6\0\0\0")},
-    {{.kind = ORDER_FENCED,
+    {{.kind = META_COMMAND_FENCED,
       .server = {2},
       .n_rows = 1,
       .rows = {{{5}, 0x80000004, .last_term = {3}, .last = {258}}}},
      TEXT("\3\6FENCED\4\2\0\0\0\30\5\0\0\0\4\0\0\x80\3\0\0\0\0\0\0\0\2\1\0\0\0\0\0\0")},
-    {{.kind = ORDER_DATABASE, .databases = {3}}, TEXT("\2\10DATABASE\4\3\0\0\0")},
-    {{.kind = ORDER_SWAP, .databases = {3, 6}}, TEXT("\2\4SWAP\10\3\0\0\0\6\0\0\0")},
+    {{.kind = META_COMMAND_DATABASE, .databases = {3}}, TEXT("\2\10DATABASE\4\3\0\0\0")},
+    {{.kind = META_COMMAND_SWAP, .databases = {3, 6}},
+     TEXT("\2\4SWAP\10\3\0\0\0\6\0\0\0")},
 };
-enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + ORDER_ROWS_MAX + 1 };
+enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + META_COMMAND_ROWS_MAX + 1 };
 
 /* The arguments of an encoded command. */
 static uint32_t read_args(struct bytes in, struct bytes args[ARGS])
@@ -69,11 +70,11 @@ static void each_order_has_its_bytes(void **state)
     struct buf b = buf_new(&mem);
 
     (void)state;
-    assert_int_equal(ORDERS, ORDER_KIND_END - 1);
+    assert_int_equal(ORDERS, META_COMMAND_KIND_END - 1);
     for (size_t i = 0; i < ORDERS; i++) {
         assert_int_equal(orders[i].order.kind, i + 1);
         b.len = 0;
-        order_encode(&b, &orders[i].order);
+        meta_command_encode(&b, &orders[i].order);
         assert_int_equal(b.len, orders[i].bytes.len);
         assert_memory_equal(b.at, orders[i].bytes.at, b.len);
     }
@@ -85,14 +86,14 @@ static void an_order_comes_back_as_it_was_sent(void **state)
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
     struct bytes args[ARGS];
-    struct order o;
+    struct meta_command o;
 
     (void)state;
     for (size_t i = 0; i < ORDERS; i++) {
         const uint32_t n = read_args(orders[i].bytes, args);
-        assert_true(order_decode(args, n, &o));
+        assert_true(meta_command_decode(args, n, &o));
         b.len = 0;
-        order_encode(&b, &o);
+        meta_command_encode(&b, &o);
         assert_true(bytes_equal(buf_bytes(&b), orders[i].bytes));
     }
     buf_free(&b);
@@ -101,23 +102,23 @@ static void an_order_comes_back_as_it_was_sent(void **state)
 static void an_order_with_other_arguments_is_refused_whole(void **state)
 {
     struct bytes args[ARGS];
-    struct order o = {.keyspace = 1234};
+    struct meta_command o = {.keyspace = 1234};
 
     (void)state;
     for (size_t i = 0; i < ORDERS; i++) {
         const bool has_rows = orders[i].order.n_rows > 0;
         const uint32_t n = read_args(orders[i].bytes, args);
         for (uint32_t at = 1; at < n - (has_rows ? orders[i].order.n_rows - 1 : 0); at++)
-            assert_false(order_decode(args, at, &o)); /* too few */
+            assert_false(meta_command_decode(args, at, &o)); /* too few */
         args[n] = BYTES_OF("");
-        assert_false(order_decode(args, n + 1, &o));
+        assert_false(meta_command_decode(args, n + 1, &o));
         for (uint32_t at = 1; at < n; at++) {
             const struct bytes was = args[at];
             if (was.len < 4) continue; /* a text, which may be any */
             args[at].len--;
-            assert_false(order_decode(args, n, &o));
+            assert_false(meta_command_decode(args, n, &o));
             args[at].len = 0;
-            assert_false(order_decode(args, n, &o));
+            assert_false(meta_command_decode(args, n, &o));
             args[at] = was;
         }
     }
@@ -127,27 +128,27 @@ static void an_order_with_other_arguments_is_refused_whole(void **state)
 static void no_more_rows_are_taken_than_there_is_room_for(void **state)
 {
     struct bytes args[ARGS] = {BYTES_OF("SETTLED")};
-    struct order o;
+    struct meta_command o;
 
     (void)state;
     for (uint32_t i = 1; i < ARGS; i++)
         args[i] = BYTES_OF("123456789012");
-    assert_true(order_decode(args, 1 + ORDER_ROWS_MAX, &o));
-    assert_int_equal(o.n_rows, ORDER_ROWS_MAX);
-    assert_false(order_decode(args, 2 + ORDER_ROWS_MAX, &o));
+    assert_true(meta_command_decode(args, 1 + META_COMMAND_ROWS_MAX, &o));
+    assert_int_equal(o.n_rows, META_COMMAND_ROWS_MAX);
+    assert_false(meta_command_decode(args, 2 + META_COMMAND_ROWS_MAX, &o));
 }
 
 static void a_clients_command_is_no_order(void **state)
 {
     const struct bytes drop[] = {BYTES_OF("keyspace"), BYTES_OF("DROP"), BYTES_OF("x")};
     const struct bytes join[] = {BYTES_OF("join")};
-    struct order o;
+    struct meta_command o;
 
     (void)state;
-    assert_true(order_decode(drop, 3, &o));
-    assert_int_equal(o.kind, ORDER_NONE);
-    assert_true(order_decode(join, 1, &o));
-    assert_int_equal(o.kind, ORDER_NONE);
+    assert_true(meta_command_decode(drop, 3, &o));
+    assert_int_equal(o.kind, META_COMMAND_NONE);
+    assert_true(meta_command_decode(join, 1, &o));
+    assert_int_equal(o.kind, META_COMMAND_NONE);
 }
 
 int main(void)

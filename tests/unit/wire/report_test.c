@@ -15,7 +15,7 @@ static const struct report_row replicas[] = {
     {.group = {5},
      .role = REPORT_LEADER,
      .leader = {1},
-     .trouble = {(const uint8_t *)"is ill", 6}},
+     .problem = {(const uint8_t *)"is ill", 6}},
     {.group = {UINT32_MAX}, .role = REPORT_LEARNER, .keys = UINT64_MAX},
 };
 
@@ -92,7 +92,7 @@ static void replicas_come_back_or_are_refused_whole(void **state)
         assert_int_equal(row.applied.v, replicas[i].applied.v);
         assert_int_equal(row.commit.v, replicas[i].commit.v);
         assert_int_equal(row.keys, replicas[i].keys);
-        assert_true(bytes_equal(row.trouble, replicas[i].trouble));
+        assert_true(bytes_equal(row.problem, replicas[i].problem));
     }
     assert_only_whole(&b);
     buf_free(&b);
@@ -105,8 +105,8 @@ static void an_acceptor_comes_back_with_those_that_it_reaches(void **state)
     struct buf said = buf_new(&mem);
     const struct report_acceptor sent = {.owned = 1,
                                          .taken = 2,
-                                         .duels = 3,
-                                         .duels_lately = 4,
+                                         .ballot_conflicts = 3,
+                                         .ballot_conflicts_recent = 4,
                                          .writes = 5,
                                          .trips = 6,
                                          .reads = 7,
@@ -264,15 +264,15 @@ static void a_trouble_longer_than_255_bytes_is_refused(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    uint8_t text[REPORT_TROUBLE_MAX + 1] = {0};
+    uint8_t text[REPORT_PROBLEM_MAX + 1] = {0};
     const struct report_row row = {.role = REPORT_LEADER,
-                                   .trouble = {text, REPORT_TROUBLE_MAX}};
+                                   .problem = {text, REPORT_PROBLEM_MAX}};
     struct buf b = encoded(
         &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     struct report got;
 
     assert_true(report_decode(buf_bytes(&b), &got));
-    b.len -= 2 + REPORT_TROUBLE_MAX; /* the blob, whose length takes two bytes */
+    b.len -= 2 + REPORT_PROBLEM_MAX; /* the blob, whose length takes two bytes */
     buf_put_blob(&b, (struct bytes){text, sizeof text});
     assert_false(report_decode(buf_bytes(&b), &got));
     buf_free(&b);

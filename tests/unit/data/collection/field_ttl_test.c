@@ -65,10 +65,10 @@ static void an_entry_removes_a_bounded_number(void **state)
 {
     struct naive *n = *state;
 
-    put_timed(n, TIMED_CUT_MAX + 7);
+    put_timed(n, FIELD_TTL_CUT_MAX + 7);
     naive_run(n, "HSET h a 1");
     n->now.ms += 101;
-    assert_int_equal(command_expire(&n->view, BYTES_OF("h"), n->now), TIMED_CUT_MAX);
+    assert_int_equal(command_expire(&n->view, BYTES_OF("h"), n->now), FIELD_TTL_CUT_MAX);
     assert_int_equal(command_expire(&n->view, BYTES_OF("h"), n->now), 7);
     assert_int_equal(command_expire(&n->view, BYTES_OF("h"), n->now), 0);
     n->now.ms -= 101;
@@ -79,7 +79,7 @@ static void writes_meet_none_that_wait_for_their_removal(void **state)
 {
     struct naive *n = *state;
 
-    put_timed(n, 8 * TIMED_CUT_MAX);
+    put_timed(n, 8 * FIELD_TTL_CUT_MAX);
     naive_run(n, "HSET h stays 1 a 5 b 5 c 5");
     naive_run(n, "HPEXPIRE h 101 FIELDS 3 a b c");
     n->now.ms += 102;

@@ -98,7 +98,7 @@ static void it_is_asked_whether_other_keys_may_be_touched(void **state)
     expect_run(n, "redis.call('GET', KEYS[2]) return redis.call('MSET', 'a', 1, 'c', 2)",
                "+OK", "touch to write c; put a 1 new; put c 2 new");
     expect_run(n, "return redis.call('GET', 'c')", "$1 2", "touch c");
-    n->touched = OUTCOME_CLOSED;
+    n->touched = ERROR_CLOSED;
     expect_run(n, "return redis.call('GET', KEYS[1])", "$1 1", "");
     expect_error(n, "return redis.pcall('GET', 'c')",
                  "TRYAGAIN a keyspace with this key's name is being created or dropped, "

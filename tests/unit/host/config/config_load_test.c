@@ -345,7 +345,7 @@ static void a_secret_is_the_first_line_of_any_file(void **state)
         const char *file;
         size_t len;
         const char *secret;
-        bool doubtful;
+        bool needs_repair;
     } files[] = {
         {"hunter2", 7, "hunter2", false},
         {"hunter2\n", 8, "hunter2", false},
@@ -371,7 +371,7 @@ static void a_secret_is_the_first_line_of_any_file(void **state)
         assert_true(secret_load(path, &s, &why));
         assert_int_equal(s.len, strlen(files[i].secret));
         assert_memory_equal(s.at, files[i].secret, s.len);
-        assert_int_equal(secret_is_doubtful(&s), files[i].doubtful);
+        assert_int_equal(secret_is_doubtful(&s), files[i].needs_repair);
     }
     save("\nhunter2\n", 9);
     assert_false(secret_load(path, &s, &why));

@@ -281,7 +281,7 @@ static void end_turn(struct node *n)
     struct world *w = n->w;
     struct causal_out out;
 
-    causal_turn_end(n->core, now_of(w), wall_of(n), w->forgets, &out);
+    causal_end_iteration(n->core, now_of(w), wall_of(n), w->forgets, &out);
     for (uint32_t i = 0; i < out.n_msgs; i++)
         post(w, n->id, &out.msgs[i]);
     n->wake = out.wake.ns;

@@ -164,7 +164,7 @@ const struct causal_out *rig_turn(struct rig *r, uint32_t site)
     struct rig_site *s = &r->sites[site];
 
     causal_durable(s->core, (struct log_index){s->last});
-    causal_turn_end(s->core, r->now, r->wall, r->forgets, &s->out);
+    causal_end_iteration(s->core, r->now, r->wall, r->forgets, &s->out);
     for (uint32_t i = 0; i < s->out.n_msgs; i++)
         post(r, site, &s->out.msgs[i]);
     if (s->out.load_wanted) {

@@ -222,7 +222,7 @@ static void turn(struct rig *r, struct node *n)
 {
     struct paxos_out out;
 
-    paxos_turn_end(n->core, r->time, &out);
+    paxos_end_iteration(n->core, r->time, &out);
     for (uint32_t i = 0; i < out.n_msgs && r->n_wire < RIG_WIRE_MAX; i++) {
         const struct paxos_msg *m = &out.msgs[i];
         struct packet *p = &r->wire[r->n_wire++];
@@ -451,7 +451,7 @@ static void part(struct rig *r, uint32_t some)
             r->deaf[i][k] = ((some >> i ^ some >> k) & 1) != 0;
 }
 
-static void trouble(struct rig *r)
+static void problem(struct rig *r)
 {
     struct node *n = &r->nodes[below(r, RIG_MEMBERS)];
     const uint32_t what = below(r, 1000);
@@ -553,7 +553,7 @@ const char *rig_play(uint64_t seed, enum paxos_rule without)
     struct rig *r = rig_new(seed, without, false);
 
     for (; r->step < 1500; r->step++)
-        trouble(r);
+        problem(r);
     return rig_end(r);
 }
 

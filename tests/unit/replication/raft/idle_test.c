@@ -9,7 +9,7 @@ static struct raft_settings settings_of(uint32_t self)
     struct raft_settings s = rig_settings();
 
     s.self.v = self;
-    s.quiet_after_ns = QUIET_MS * MS_NS;
+    s.idle_after_ns = QUIET_MS * MS_NS;
     return s;
 }
 
@@ -56,7 +56,7 @@ static void R114_a_group_with_nothing_to_do_falls_silent(void **state)
     for (uint32_t id = 2; id <= 3; id++) {
         const struct raft_msg *last = rig_sent(&rig, RAFT_APPEND, id);
         assert_non_null(last);
-        assert_true(last->flags & RAFT_QUIET);
+        assert_true(last->flags & RAFT_IDLE);
         assert_int_equal(last->n_entries, 0);
         assert_int_equal(last->index.v, rig.raft->log.last.v);
         assert_int_equal(last->commit.v, rig.raft->log.last.v);
@@ -145,7 +145,7 @@ static void expect_awake(struct rig *rig)
     for (uint32_t id = 2; id <= 3; id++) {
         const struct raft_msg *msg = rig_sent(rig, RAFT_APPEND, id);
         assert_non_null(msg);
-        assert_false(msg->flags & RAFT_QUIET);
+        assert_false(msg->flags & RAFT_IDLE);
     }
 }
 
@@ -202,7 +202,7 @@ static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
 
     lead_silently(&rig);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY,
-                                     .flags = RAFT_DOUBTFUL,
+                                     .flags = RAFT_NEEDS_REPAIR,
                                      .from = {3},
                                      .term = rig.raft->state.term,
                                      .round = rig.raft->round});
@@ -224,7 +224,7 @@ static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
 static void tell_quiet(struct rig *rig, uint64_t index, uint64_t commit)
 {
     rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND,
-                                    .flags = RAFT_QUIET,
+                                    .flags = RAFT_IDLE,
                                     .from = {2},
                                     .term = {1},
                                     .index = {index},
@@ -275,7 +275,7 @@ static void a_follower_keeps_still_only_with_just_what_the_leader_has(void **sta
     tell_quiet(&rig, 1, 1); /* the same word again */
     assert_true(rig.out.quiet);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND, /* with an accusation */
-                                     .flags = RAFT_QUIET | RAFT_DOUBTFUL,
+                                     .flags = RAFT_IDLE | RAFT_NEEDS_REPAIR,
                                      .from = {2},
                                      .term = {1},
                                      .index = {1},

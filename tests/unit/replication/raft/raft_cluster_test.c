@@ -450,7 +450,7 @@ static void turn_end(struct world *w, uint32_t id)
     struct raft_out out;
 
     n->dirty = false;
-    raft_turn_end(n->raft, node_now(w, n), &out);
+    raft_end_iteration(n->raft, node_now(w, n), &out);
     check_commit(w, id, out.commit.v);
     if (out.role_changed) check_leader(w, id);
     write_take(w, n, &out);
@@ -938,7 +938,7 @@ static void calm_down(struct world *w)
         if (raft_members_has(&info.config, (struct server_id){i}) && of.commit.v < at.v)
             WRONG(w, "n%u is left behind at %lu of %lu", i, (unsigned long)of.commit.v,
                   (unsigned long)at.v);
-        if (raft_members_has(&info.config, (struct server_id){i}) && of.doubtful)
+        if (raft_members_has(&info.config, (struct server_id){i}) && of.needs_repair)
             WRONG(w, "n%u is doubtful for ever", i);
         check_logs(w, i, leader);
     }

@@ -55,7 +55,7 @@ static void R74_what_was_overwritten_does_not_come_back(void **state)
     assert_int_equal(rig_info(&rig).durable.v, 5);
     assert_int_equal(raft_term_at(rig.raft, (struct log_index){5}).v, 3);
     assert_int_equal(rig.out.mark, 0);
-    assert_false(rig_info(&rig).doubtful);
+    assert_false(rig_info(&rig).needs_repair);
     rig_close(&rig);
 }
 
@@ -168,7 +168,7 @@ static void what_does_not_lead_up_to_the_checkpoint_does_not_count(void **state)
         rig_turn(&rig);
         assert_int_equal(rig_info(&rig).base.v, way == 1 ? 5 : 6);
         assert_int_equal(rig_info(&rig).last.v, way == 2 ? 6 : 7);
-        assert_false(rig_info(&rig).doubtful);
+        assert_false(rig_info(&rig).needs_repair);
         rig_close(&rig);
     }
 }
@@ -182,7 +182,7 @@ static void a_log_with_a_hole_is_doubtful(void **state)
     raft_restore(rig.raft,
                  &(struct raft_entry){{5}, {1}, RAFT_COMMAND, BYTES_OF("x"), NULL});
     rig_turn(&rig);
-    assert_true(rig_info(&rig).doubtful);
+    assert_true(rig_info(&rig).needs_repair);
     assert_true(rig.out.write_state);
     assert_int_equal(rig.out.state.trust, RAFT_TRUST_DAMAGED);
     rig_close(&rig);
@@ -198,7 +198,7 @@ static void what_a_start_finds_later_counts_for_the_promise_too(void **state)
     assert_null(rig_sent(&rig, RAFT_VOTE_REPLY, 3));
     assert_int_equal(rig_info(&rig).term.v, 4);
     raft_restore_base(rig.raft, (struct log_index){7}, (struct term){4}, true);
-    assert_true(rig_info(&rig).doubtful); /* the store has less than the log says */
+    assert_true(rig_info(&rig).needs_repair); /* the store has less than the log says */
     rig_close(&rig);
 }
 
@@ -346,7 +346,7 @@ static void R102_R103_a_doubtful_replica_neither_votes_nor_stands(void **state)
                                          .index = {9},
                                          .log_term = {2}});
         const struct raft_msg *reply = rig_sent(&rig, RAFT_VOTE_REPLY, 2);
-        assert_int_equal(reply->flags, RAFT_REJECT | RAFT_DOUBTFUL);
+        assert_int_equal(reply->flags, RAFT_REJECT | RAFT_NEEDS_REPAIR);
         rig_close(&rig);
     }
 }
@@ -354,7 +354,7 @@ static void R102_R103_a_doubtful_replica_neither_votes_nor_stands(void **state)
 static void ack_doubtful(struct rig *rig, uint32_t from, uint64_t match, uint64_t round)
 {
     rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY,
-                                    .flags = RAFT_DOUBTFUL,
+                                    .flags = RAFT_NEEDS_REPAIR,
                                     .from = {from},
                                     .term = rig->raft->state.term,
                                     .index = {match},
@@ -374,7 +374,8 @@ static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void *
         ack_doubtful(&rig, 2, 0, rig.raft->round);
         rig_recv(&rig, (struct raft_msg){
                            .kind = RAFT_SNAPSHOT_REPLY, .from = {2}, .term = {1}});
-        assert_true(rig_peer(&rig, 2).doubtful); /* only an answer to an append ends it */
+        assert_true(
+            rig_peer(&rig, 2).needs_repair); /* only an answer to an append ends it */
         rig_propose(&rig, "a");
         rig_turn(&rig);
         rig_durable(&rig);
@@ -391,7 +392,7 @@ static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void *
         assert_true(m->flags & RAFT_CLEARED);
         assert_int_equal(rig.out.commit.v, mutant == 1 ? 2 : 1);
         rig_ack(&rig, 2, 2); /* it says so no longer */
-        assert_false(rig_peer(&rig, 2).doubtful);
+        assert_false(rig_peer(&rig, 2).needs_repair);
         assert_int_equal(rig.out.commit.v, 2);
         rig_close(&rig);
     }
@@ -414,7 +415,7 @@ static void who_comes_back_with_its_promises_waits_for_no_other(void **state)
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
     rig_lead(&rig);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY,
-                                     .flags = RAFT_DOUBTFUL | RAFT_REMEMBERS,
+                                     .flags = RAFT_NEEDS_REPAIR | RAFT_REMEMBERS,
                                      .from = {2},
                                      .term = rig.raft->state.term,
                                      .index = {1},
@@ -442,7 +443,7 @@ static void R102_a_doubt_begins_again_with_the_next_life(void **state)
 
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
     rig_turn(&rig);
-    assert_true(rig_peer(&rig, 2).doubtful);
+    assert_true(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig_peer(&rig, 2).match.v, 0); /* that was the life before */
     ack_doubtful(&rig, 2, 2, rig.raft->round);
     rig_turn(&rig);
@@ -468,15 +469,15 @@ static void R102_a_follower_is_cleared_by_an_append_that_matches(void **state)
                                  .config = rig_voters(3)});
     rig_restore(&rig, TERMS(1, 2));
     rig_recv(&rig, clear);
-    assert_true(rig_info(&rig).doubtful);
-    assert_true(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_DOUBTFUL);
+    assert_true(rig_info(&rig).needs_repair);
+    assert_true(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_NEEDS_REPAIR);
     clear.index.v = 2;
     rig_recv(&rig, clear);
-    assert_false(rig_info(&rig).doubtful);
+    assert_false(rig_info(&rig).needs_repair);
     assert_true(rig.out.write_state);
     assert_int_equal(rig.out.state.trust, RAFT_TRUST_WHOLE);
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
-    assert_false(reply->flags & RAFT_DOUBTFUL);
+    assert_false(reply->flags & RAFT_NEEDS_REPAIR);
     assert_int_equal(reply->after, rig.out.mark); /* not before that is durable */
     rig_close(&rig);
 }
@@ -503,24 +504,24 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
     rig_ack(&rig, 2, 3);
     struct raft_msg stale = later_refusal(&rig, 2, 3, 1); /* sent before the ack came */
     rig_recv(&rig, stale);
-    assert_false(rig_peer(&rig, 2).doubtful);
+    assert_false(rig_peer(&rig, 2).needs_repair);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
     rig_tick_after(&rig, 100 * MS_NS);
     rig_recv(&rig, stale);
-    assert_false(rig_peer(&rig, 2).doubtful);
+    assert_false(rig_peer(&rig, 2).needs_repair);
     rig_recv(&rig, later_refusal(&rig, 2, 5, 3)); /* it has all that it said it has */
-    assert_false(rig_peer(&rig, 2).doubtful);
+    assert_false(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig_info(&rig).accusations, 0);
 
     rig_recv(&rig, later_refusal(&rig, 2, 3, 1));
-    assert_true(rig_peer(&rig, 2).doubtful);
+    assert_true(rig_peer(&rig, 2).needs_repair);
     assert_true(rig_peer(&rig, 2).accused);
     assert_int_equal(rig_peer(&rig, 2).match.v, 0);
     assert_int_equal(rig_info(&rig).accusations, 1);
     assert_int_equal(rig.out.accused.v, 2);
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
-    assert_int_equal(m->flags & (RAFT_DOUBTFUL | RAFT_CLEARED), RAFT_DOUBTFUL);
+    assert_int_equal(m->flags & (RAFT_NEEDS_REPAIR | RAFT_CLEARED), RAFT_NEEDS_REPAIR);
     rig_turn(&rig);
     assert_int_equal(rig.out.accused.v, 0); /* told once */
 
@@ -528,20 +529,20 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
     rig.now.ns += MS_NS;
     rig_ack(&rig, 2, 3);
     rig_ack(&rig, 3, 1);
-    assert_true(rig_peer(&rig, 2).doubtful);
+    assert_true(rig_peer(&rig, 2).needs_repair);
     assert_null(rig_sent(&rig, RAFT_APPEND, 3)); /* nothing new to say */
     assert_int_equal(rig.out.commit.v, 1);
     rig_durable(&rig);
     assert_int_equal(rig.out.commit.v, 1); /* our own copy and a doubtful one */
     ack_doubtful(&rig, 2, 3, rig.raft->round);
-    assert_true(rig_peer(&rig, 2).doubtful);
+    assert_true(rig_peer(&rig, 2).needs_repair);
     assert_false(rig_peer(&rig, 2).accused);
     rig.now.ns += MS_NS;
     rig_ack(&rig, 3, 1); /* the others have answered since, and it has everything */
     rig_turn(&rig);
-    assert_int_equal(rig.raft->peers[0].doubt, RAFT_DOUBT_CLEARING);
+    assert_int_equal(rig.raft->peers[0].doubt, RAFT_REPAIR_CLEARING);
     rig_ack(&rig, 2, 3);
-    assert_false(rig_peer(&rig, 2).doubtful);
+    assert_false(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig.out.commit.v, 3);
     rig_close(&rig);
 }
@@ -554,18 +555,18 @@ static void R97_who_is_told_of_its_loss_believes_it(void **state)
     rig_append(&rig, 2, 1, 0, 0, TERMS(1), 0);
     rig_durable(&rig);
     const struct raft_msg told = {.kind = RAFT_APPEND,
-                                  .flags = RAFT_DOUBTFUL,
+                                  .flags = RAFT_NEEDS_REPAIR,
                                   .from = {2},
                                   .term = {1},
                                   .index = {9},
                                   .log_term = {1}};
     rig_recv(&rig, told);
-    assert_true(rig_info(&rig).doubtful);
+    assert_true(rig_info(&rig).needs_repair);
     assert_true(rig.out.write_state);
     assert_int_equal(rig.out.state.trust, RAFT_TRUST_DAMAGED);
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
-    assert_int_equal(reply->flags & (RAFT_REJECT | RAFT_DOUBTFUL),
-                     RAFT_REJECT | RAFT_DOUBTFUL);
+    assert_int_equal(reply->flags & (RAFT_REJECT | RAFT_NEEDS_REPAIR),
+                     RAFT_REJECT | RAFT_NEEDS_REPAIR);
     assert_int_equal(reply->after,
                      rig.out.mark); /* a crash must not make it forget that */
     rig_recv(&rig, told);
@@ -599,11 +600,11 @@ static void an_answer_from_before_the_doubt_does_not_end_it(void **state)
     rig.now.ns += MS_NS;
     ack_doubtful(&rig, 2, 0, rig.raft->round); /* it has restarted without entry 2 */
     rig_recv(&rig, old);
-    assert_true(rig_peer(&rig, 2).doubtful);
+    assert_true(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig.out.commit.v, 1);
     rig_ack(&rig, 3, 1);
     rig_recv(&rig, old); /* even while it is being cleared */
-    assert_true(rig_peer(&rig, 2).doubtful);
+    assert_true(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig.out.commit.v, 1);
     rig_close(&rig);
 }

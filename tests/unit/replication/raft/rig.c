@@ -53,7 +53,7 @@ void rig_close(struct rig *rig)
 
 void rig_turn(struct rig *rig)
 {
-    raft_turn_end(rig->raft, rig->now, &rig->out);
+    raft_end_iteration(rig->raft, rig->now, &rig->out);
     raft_verify(rig->raft);
 }
 

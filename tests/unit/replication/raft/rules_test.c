@@ -431,13 +431,13 @@ static void a_restart_of_the_machine_makes_a_replica_unsure(void **state)
     struct rig rig;
     (void)state;
     open_in_boot(&rig, in_memory, 7); /* only the process was ended */
-    assert_false(rig_info(&rig).doubtful);
+    assert_false(rig_info(&rig).needs_repair);
     rig_close(&rig);
     open_in_boot(&rig, async, 8); /* everything had been synced */
-    assert_false(rig_info(&rig).doubtful);
+    assert_false(rig_info(&rig).needs_repair);
     rig_close(&rig);
     open_in_boot(&rig, in_memory, 8);
-    assert_true(rig_info(&rig).doubtful);
+    assert_true(rig_info(&rig).needs_repair);
     assert_true(rig_info(&rig).rebooted);
     assert_true(rig.out.write_state); /* before anybody hears of it */
     assert_int_equal(rig.out.state.boot, 8);
@@ -455,7 +455,7 @@ static void a_boot_that_is_not_known_is_not_the_same(void **state)
         assert_true(rig_info(&rig).rebooted);
         rig_close(&rig);
         open_after(&rig, async, boots[i][0], boots[i][1]);
-        assert_false(rig_info(&rig).doubtful);
+        assert_false(rig_info(&rig).needs_repair);
         rig_close(&rig);
     }
 }
@@ -476,15 +476,15 @@ static void a_quorum_is_of_those_that_lost_nothing_or_of_all(void **state)
     rig_durable(&rig);
     rig_tick_after(&rig, 3 * SEC_NS);
     assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
-    vote_reply(&rig, RAFT_PREVOTE_REPLY, 2, 2, RAFT_DOUBTFUL);
+    vote_reply(&rig, RAFT_PREVOTE_REPLY, 2, 2, RAFT_NEEDS_REPAIR);
     assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
     vote_reply(&rig, RAFT_PREVOTE_REPLY, 3, 2, 0);
     assert_int_equal(rig_info(&rig).role, RAFT_CANDIDATE);
     vote_reply(&rig, RAFT_VOTE_REPLY, 3, 2, 0);
     assert_int_equal(rig_info(&rig).role, RAFT_CANDIDATE);
-    vote_reply(&rig, RAFT_VOTE_REPLY, 2, 2, RAFT_DOUBTFUL);
+    vote_reply(&rig, RAFT_VOTE_REPLY, 2, 2, RAFT_NEEDS_REPAIR);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
-    assert_false(rig_info(&rig).doubtful);
+    assert_false(rig_info(&rig).needs_repair);
     assert_int_equal(rig_info(&rig).power_losses, 1);
     rig_close(&rig);
 }
@@ -518,7 +518,7 @@ static void who_is_rebooted_votes_and_says_so(void **state)
             .kind = RAFT_VOTE, .from = {2}, .term = {4}, .index = {2}, .log_term = {1}});
     const struct raft_msg *m = rig_sent(&rig, RAFT_VOTE_REPLY, 2);
     assert_non_null(m);
-    assert_int_equal(m->flags, RAFT_DOUBTFUL);
+    assert_int_equal(m->flags, RAFT_NEEDS_REPAIR);
     rig_close(&rig);
 }
 
@@ -529,7 +529,7 @@ static void damage_weighs_more_than_a_power_cut(void **state)
     open_in_boot(&rig, in_memory, 8);
     raft_doubt(rig.raft);
     rig_turn(&rig);
-    assert_true(rig_info(&rig).doubtful);
+    assert_true(rig_info(&rig).needs_repair);
     assert_false(rig_info(&rig).rebooted);
     rig_tick_after(&rig, 3 * SEC_NS);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);

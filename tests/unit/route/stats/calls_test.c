@@ -26,27 +26,27 @@ static struct half *slow_new(void)
 
 /* A command that is answered at once, or with `answer` waits for what comes. */
 static void call(struct half *h, enum command_id id, struct bytes argument,
-                 struct answer **answer)
+                 struct pending_reply **answer)
 {
     struct client *c = hmap_find(&h->s.client->by_conn, 1);
     const struct bytes args[] = {bytes_of_str(command_row(id)->name), argument, argument};
 
     calls_begin(&h->s, command_row(id), 2);
     if (answer != NULL) {
-        *answer = answer_open(&c->asker);
+        *answer = pending_reply_open(&c->client_ctx);
     } else {
-        struct reply r = answer_now(&c->asker);
+        struct reply r = pending_reply_now(&c->client_ctx);
         reply_ok(&r);
-        answer_now_done(&h->s, &c->asker);
+        pending_reply_now_done(&h->s, &c->client_ctx);
     }
-    c->asker.last_command = command_row(id);
-    calls_note(&h->s, &c->asker, args, command_row(id)->arity == 2 ? 2 : 3);
+    c->client_ctx.last_command = command_row(id);
+    calls_note(&h->s, &c->client_ctx, args, command_row(id)->arity == 2 ? 2 : 3);
 }
 
-static void answered(struct half *h, struct answer *a, const char *reply)
+static void answered(struct half *h, struct pending_reply *a, const char *reply)
 {
     buf_put(&a->bytes, reply, strlen(reply));
-    answer_ready(&h->s, a);
+    pending_reply_ready(&h->s, a);
 }
 
 static const struct call_stats *of(const struct half *h, enum command_id id)
@@ -70,7 +70,7 @@ static void a_call_lasts_from_its_turn_to_its_answer(void **state)
 {
     (void)state;
     struct half *h = slow_new();
-    struct answer *a;
+    struct pending_reply *a;
 
     call(h, COMMAND_SET, BYTES_OF("k"), &a);
     h->s.now.ns += 25 * MS_NS;
@@ -106,7 +106,7 @@ static void a_pipeline_that_waits_together_is_told_once(void **state)
 {
     (void)state;
     struct half *h = slow_new();
-    struct answer *a[5];
+    struct pending_reply *a[5];
 
     for (int i = 0; i < 5; i++)
         call(h, COMMAND_SET, BYTES_OF("k"), &a[i]);
@@ -131,7 +131,7 @@ static void the_list_has_the_last_calls_and_no_passwords(void **state)
 {
     (void)state;
     struct half *h = slow_new();
-    struct answer *a;
+    struct pending_reply *a;
 
     for (uint32_t i = 0; i < 9; i++) {
         call(h, i % 2 == 0 ? COMMAND_SET : COMMAND_AUTH, BYTES_OF("secret"), &a);
@@ -150,7 +150,7 @@ static void who_goes_leaves_calls_that_are_counted(void **state)
 {
     (void)state;
     struct half *h = slow_new();
-    struct answer *a;
+    struct pending_reply *a;
 
     call(h, COMMAND_SET, BYTES_OF("k"), &a);
     server_client_closed(&h->s, (struct conn_id){1});
@@ -166,7 +166,7 @@ static void buckets_have_no_gaps(void **state)
 {
     (void)state;
     struct half *h = slow_new();
-    struct answer *a;
+    struct pending_reply *a;
     uint32_t last = 0;
 
     for (uint64_t us = 1; us < UINT64_C(3600000000); us += us / 7 + 1) {

@@ -15,7 +15,7 @@ struct rig {
     struct mem mem;
     struct server s;
     struct rooms rooms;
-    struct asker client;
+    struct client_ctx client;
     struct meta_server servers[1 + OTHERS];
     struct meta_server *places[1 + OTHERS];
     struct peer peers[1 + OTHERS]; /* by id - 1 */
@@ -25,7 +25,7 @@ struct rig {
     struct report asked; /* the last question */
     bool own_ready;
     uint32_t n_own; /* digests of ours that are there */
-    struct answer answers[ANSWERS_MAX];
+    struct pending_reply answers[ANSWERS_MAX];
     uint32_t n_answers, n_ready;
     enum part_state ended[1 + OTHERS]; /* of the last one that ended */
     uint64_t term_of_3;                /* what server 3 said of group 4 */
@@ -72,7 +72,7 @@ static void rig_free(struct rig *r)
 static void pass(struct rig *r, uint64_t ms)
 {
     r->s.now.ns += ms * MS_NS;
-    tasks_turn(&r->s);
+    tasks_on_iteration(&r->s);
 }
 
 static void reply(struct server *s, const struct gather *g, struct reply *r);
@@ -90,7 +90,7 @@ static void answer(struct rig *r, uint32_t from, enum report_kind kind, uint64_t
     const struct report_row row = {.group = {4},
                                    .role = REPORT_FOLLOWER,
                                    .term = {from * 10},
-                                   .trouble = BYTES_OF("none")};
+                                   .problem = BYTES_OF("none")};
     struct report got;
 
     report_encode(&b, &head);
@@ -98,7 +98,7 @@ static void answer(struct rig *r, uint32_t from, enum report_kind kind, uint64_t
     assert_true(report_decode(buf_bytes(&b), &got));
     gather_answer(&r->s, (struct server_id){from}, &got);
     buf_free(&b); /* what is kept must be a copy */
-    tasks_turn(&r->s);
+    tasks_on_iteration(&r->s);
 }
 
 /* ---- what the other files would do ---- */
@@ -147,7 +147,7 @@ void report_rows_free(struct server *s, struct report_row *rows, uint32_t n)
     mem_free(s->mem, rows, n * sizeof *rows);
 }
 
-void reports_turn(struct server *s)
+void reports_on_iteration(struct server *s)
 {
     (void)s;
 }
@@ -189,34 +189,34 @@ void peer_said(struct server *s, struct server_id to, size_t start)
     rig->n_asked++;
 }
 
-struct answer *answer_open(struct asker *c)
+struct pending_reply *pending_reply_open(struct client_ctx *c)
 {
     assert_true(rig->n_answers < ANSWERS_MAX);
-    struct answer *a = &rig->answers[rig->n_answers++];
-    a->asker = c;
+    struct pending_reply *a = &rig->answers[rig->n_answers++];
+    a->client_ctx = c;
     return a;
 }
 
-void answer_ready(struct server *s, struct answer *a)
+void pending_reply_ready(struct server *s, struct pending_reply *a)
 {
     (void)s;
-    assert_int_equal(a->state, ANSWER_FILLING);
-    a->state = ANSWER_READY;
+    assert_int_equal(a->state, PENDING_REPLY_FILLING);
+    a->state = PENDING_REPLY_READY;
     rig->n_ready++;
 }
 
-void answer_error(struct server *s, struct answer *a, enum outcome o)
+void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
 {
-    assert_int_equal(o, OUTCOME_NOLEADER); /* nobody hears it */
-    answer_ready(s, a);
+    assert_int_equal(o, ERROR_NOLEADER); /* nobody hears it */
+    pending_reply_ready(s, a);
 }
 
-void asker_doubt(struct asker *c)
+void client_ctx_note_uncertain(struct client_ctx *c)
 {
     (void)c;
 }
 
-void asker_go_on(struct server *s, struct asker *c)
+void client_ctx_resume(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
@@ -228,10 +228,10 @@ void request_submit(struct server *s, struct request *r)
     (void)r;
 }
 
-void answer_free(struct server *s, struct answer *a)
+void pending_reply_free(struct server *s, struct pending_reply *a)
 {
     (void)s;
-    assert_null(a->asker);
+    assert_null(a->client_ctx);
 }
 
 static void note_end(const struct gather *g)
@@ -242,8 +242,8 @@ static void note_end(const struct gather *g)
     for (uint32_t i = 0; i < g->n_parts; i++)
         rig->ended[i] = g->parts[i].state;
     rig->term_of_3 = row == NULL ? 0 : row->term.v;
-    assert_true(row == NULL || row->digest != 0 || row->trouble.len == 0 ||
-                bytes_equal(row->trouble, BYTES_OF("none")));
+    assert_true(row == NULL || row->digest != 0 || row->problem.len == 0 ||
+                bytes_equal(row->problem, BYTES_OF("none")));
     assert_null(gather_row(&g->parts[2], (struct group_id){3}));
     assert_null(gather_part(g, (struct server_id){9}));
 }
@@ -410,8 +410,8 @@ static void nothing_is_gathered_for_clients_that_have_gone(void **state)
     ask(r, REPORT_ASK_DIGESTS);
     pass(r, 0);
     ask(r, REPORT_ASK_DIGESTS);
-    r->answers[0].asker = NULL;
-    r->answers[1].asker = NULL;
+    r->answers[0].client_ctx = NULL;
+    r->answers[1].client_ctx = NULL;
     pass(r, 0);
     assert_null(r->s.route->gathers);
     assert_int_equal(r->n_ready, 2); /* that frees an orphan */
@@ -420,7 +420,7 @@ static void nothing_is_gathered_for_clients_that_have_gone(void **state)
 
     ask(r, REPORT_ASK_DIGESTS); /* one of two goes */
     ask(r, REPORT_ASK_DIGESTS);
-    r->answers[2].asker = NULL;
+    r->answers[2].client_ctx = NULL;
     pass(r, 0);
     assert_non_null(r->s.route->gathers);
     rig_free(r);

@@ -332,7 +332,7 @@ static bool takes(uint8_t type, struct bytes field, struct write w)
 {
     const struct effect e = {.kind = EFFECT_REMOVE, .field = field, .meta = {&type, 1}};
 
-    return site_bundle_takes(&e, w, false);
+    return site_collection_takes(&e, w, false);
 }
 
 static void writes_that_no_command_makes_are_refused(void **state)
@@ -362,7 +362,7 @@ static void writes_that_no_command_makes_are_refused(void **state)
     assert_false(
         takes(ITEM_HASH, field, (struct write){.kind = WRITE_PUT, .deadline_ms = 1}));
     assert_false(
-        site_bundle_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
+        site_collection_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
     score_store(score, NAN);
     assert_false(takes(ITEM_ZSET, field, put));
     buf_free(&name);

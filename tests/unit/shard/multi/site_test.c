@@ -344,18 +344,18 @@ static void put_copy(struct shard *s, struct buf *text)
 {
     struct store_export *x = shard_export(s);
     struct buf out = buf_new(text->mem);
-    struct copy_reader reader = {0};
-    struct copy_record r;
+    struct backup_reader reader = {0};
+    struct backup_record r;
     size_t at = 0, used;
 
     assert_non_null(x);
-    while (store_export_read(x, COPY_RECORD_MAX, &out))
+    while (store_export_read(x, BACKUP_RECORD_MAX, &out))
         continue;
-    while (copy_read(&reader, (struct bytes){out.at + at, out.len - at}, &r, &used) ==
-           COPY_READ) {
+    while (backup_read(&reader, (struct bytes){out.at + at, out.len - at}, &r, &used) ==
+           BACKUP_READ) {
         at += used;
-        if (r.kind == COPY_BESIDE) buf_putf(text, "%d:", (int)r.values);
-        if (r.kind == COPY_KEY)
+        if (r.kind == BACKUP_BESIDE) buf_putf(text, "%d:", (int)r.values);
+        if (r.kind == BACKUP_KEY)
             buf_putf(text, "%.*s=%.*s ", (int)r.key.len, (const char *)r.key.at,
                      (int)r.value.len, (const char *)r.value.at);
     }
@@ -416,11 +416,11 @@ static void what_a_turn_writes_is_one_entry(void **state)
     in_turn(w, 1, "INCR n", ":1\r\n");
     in_turn(w, 1, "INCR n", ":2\r\n");
     in_turn(w, 1, "GET a", "$1\r\n1\r\n");
-    assert_int_equal(w->gate.index.v, before + 1); /* as long as it is not durable */
+    assert_int_equal(w->condition.index.v, before + 1); /* as long as it is not durable */
     in_turn(w, 1, "GET b", "$-1\r\n");
-    assert_int_equal(w->gate.index.v, before + 1);
+    assert_int_equal(w->condition.index.v, before + 1);
     assert_int_equal(shards_ask(w, 1, "VGET a"), SHARD_TAKEN);
-    assert_int_equal(w->gate.index.v, before + 1);
+    assert_int_equal(w->condition.index.v, before + 1);
     in_turn(w, 1, "DEL a", ":1\r\n");
     shards_pump(w);
     assert_int_equal(log_end(w, 1), before + 1);

@@ -18,28 +18,28 @@ static struct shards *three(void)
 /* As a client: asked again while the keys are another's, or others have something newer. */
 static void expect(struct shards *w, uint32_t id, const char *line, const char *reply)
 {
-    enum shard_gate_state gate = GATE_LOST;
+    enum shard_condition_state condition = CONDITION_LOST;
 
-    for (int tries = 0; gate == GATE_LOST; tries++) {
+    for (int tries = 0; condition == CONDITION_LOST; tries++) {
         assert_true(tries < 100);
         if (shards_ask(w, id, line) == SHARD_TAKEN) {
-            const struct shard_gate ours = w->gate;
+            const struct shard_reply_condition ours = w->condition;
             shards_run(w, 20);
-            gate = shard_gate(w->at[id].shard, &ours);
-            shard_gate_end(w->at[id].shard, &ours);
+            condition = shard_reply_condition(w->at[id].shard, &ours);
+            shard_condition_end(w->at[id].shard, &ours);
         }
         shards_run(w, 20);
     }
-    assert_int_equal(gate, GATE_OPEN);
+    assert_int_equal(condition, CONDITION_MET);
     assert_string_equal((const char *)w->reply.at, reply);
 }
 
-static void expect_once(struct shards *w, uint32_t id, const char *once, const char *line,
-                        const char *reply)
+static void expect_once(struct shards *w, uint32_t id, const char *dedup,
+                        const char *line, const char *reply)
 {
-    w->once = once;
+    w->dedup = dedup;
     expect(w, id, line, reply);
-    w->once = NULL;
+    w->dedup = NULL;
 }
 
 static void each_writes_and_reads_what_others_wrote(void **state)
@@ -92,14 +92,14 @@ static void a_script_lists_a_key_that_its_replica_has_missed(void **state)
 static void ids_are_forgotten_when_they_are_old(void **state)
 {
     struct shards *w = three();
-    char once[16], incr[16], sum[16];
+    char dedup[16], incr[16], sum[16];
     (void)state;
 
     for (uint32_t i = 0; i < 40; i++) {
-        snprintf(once, sizeof once, "id%u", i);
+        snprintf(dedup, sizeof dedup, "id%u", i);
         snprintf(incr, sizeof incr, "INCR n%u", i % 7);
         snprintf(sum, sizeof sum, ":%u\r\n", i / 7 + 1);
-        expect_once(w, 1 + i % 3, once, incr, sum);
+        expect_once(w, 1 + i % 3, dedup, incr, sum);
     }
     assert_true(shard_remembered(w->at[2].shard) > 0);
     shards_crash(w, 1); /* its keys are nobody's */

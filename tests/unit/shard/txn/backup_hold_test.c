@@ -24,9 +24,9 @@ static enum shard_refusal prepare(struct shards *w, uint32_t id, const struct tx
 
 static void commit(struct shards *w, uint32_t id, const struct txn *txn)
 {
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
-    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, TXN_COMMITS, &gate),
+    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, TXN_COMMITS, &condition),
                      SHARD_TAKEN);
 }
 
@@ -34,8 +34,8 @@ static void expect_copy(struct store_export *copy, const char *key, const char *
 {
     struct mem mem = mem_for_test();
     struct buf bytes = buf_new(&mem);
-    struct copy_reader reader = {0};
-    struct copy_record record;
+    struct backup_reader reader = {0};
+    struct backup_record record;
     size_t at = 0, used;
     bool found = false;
 
@@ -43,11 +43,12 @@ static void expect_copy(struct store_export *copy, const char *key, const char *
     while (store_export_read(copy, 1 << 20, &bytes))
         continue;
     while (at < bytes.len) {
-        assert_int_equal(copy_read(&reader, (struct bytes){bytes.at + at, bytes.len - at},
-                                   &record, &used),
-                         COPY_READ);
+        assert_int_equal(backup_read(&reader,
+                                     (struct bytes){bytes.at + at, bytes.len - at},
+                                     &record, &used),
+                         BACKUP_READ);
         at += used;
-        if (record.kind != COPY_KEY || !bytes_equal(record.key, bytes_of_str(key)))
+        if (record.kind != BACKUP_KEY || !bytes_equal(record.key, bytes_of_str(key)))
             continue;
         assert_true(bytes_equal(record.value, bytes_of_str(value)));
         found = true;

@@ -8,12 +8,12 @@
 
 enum { ANSWER_LONG = 5000 };
 
-static void expect_once(struct shards *w, uint32_t id, const char *once, const char *line,
-                        const char *reply)
+static void expect_once(struct shards *w, uint32_t id, const char *dedup,
+                        const char *line, const char *reply)
 {
-    w->once = once;
+    w->dedup = dedup;
     shards_expect(w, id, line, reply);
-    w->once = NULL;
+    w->dedup = NULL;
 }
 
 static bool says(const struct shards *w, const char *text)
@@ -52,10 +52,10 @@ static void an_answer_that_says_no_is_not_remembered(void **state)
     (void)state;
 
     shards_expect(w, id, "SET n abc", "+OK\r\n");
-    w->once = "x";
+    w->dedup = "x";
     assert_int_equal(shards_ask(w, id, "INCR n"), SHARD_TAKEN);
     assert_true(says(w, "-ERR"));
-    w->once = NULL;
+    w->dedup = NULL;
     shards_expect(w, id, "SET n 1", "+OK\r\n");
     expect_once(w, id, "x", "INCR n", ":2\r\n");
     expect_once(w, id, "x", "INCR n", ":2\r\n");
@@ -69,12 +69,12 @@ static void an_id_is_good_for_one_command(void **state)
     (void)state;
 
     expect_once(w, id, "x", "SET a 1", "+OK\r\n");
-    w->once = "x";
+    w->dedup = "x";
     const char *const others[] = {"SET a 2", "SET b 1", "DEL a"};
     for (uint32_t i = 0; i < 3; i++) {
         assert_int_equal(shards_ask(w, id, others[i]), SHARD_TAKEN);
         assert_true(says(w, "-ERR the id of CLIENT REQUEST"));
-        assert_false(w->gate.wrote);
+        assert_false(w->condition.wrote);
     }
     assert_string_equal(shards_committed(w, id, "a"), "$1\r\n1\r\n");
     shards_free(w);
@@ -121,7 +121,7 @@ static void R63_a_repeat_at_the_next_leader_is_not_carried_out_again(void **stat
     const uint32_t old = shards_lead(w);
     (void)state;
 
-    w->once = "x";
+    w->dedup = "x";
     assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_TAKEN);
     shards_run(w, 300); /* committed; nobody was told */
     shards_crash(w, old);
@@ -140,16 +140,16 @@ static void what_a_deposed_leader_carried_out_is_carried_out_again(void **state)
     (void)state;
 
     shards_isolate(w, old, true);
-    w->once = "x";
+    w->dedup = "x";
     assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_TAKEN);
-    const struct shard_gate first = w->gate;
+    const struct shard_reply_condition first = w->condition;
     assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, ":1\r\n");
-    assert_int_equal(w->gate.index.v, first.index.v); /* behind the first */
-    assert_true(w->gate.wrote);                       /* its outcome is as unknown */
-    const struct shard_gate again = w->gate;
-    assert_int_equal(shards_gate(w, old), GATE_WAITS);
-    w->once = NULL;
+    assert_int_equal(w->condition.index.v, first.index.v); /* behind the first */
+    assert_true(w->condition.wrote);                       /* its outcome is as unknown */
+    const struct shard_reply_condition again = w->condition;
+    assert_int_equal(shards_condition(w, old), CONDITION_PENDING);
+    w->dedup = NULL;
     shards_run(w, 3000); /* it steps down, and another one leads */
     const uint32_t next = shards_lead(w);
     assert_int_not_equal(next, old);
@@ -157,7 +157,7 @@ static void what_a_deposed_leader_carried_out_is_carried_out_again(void **state)
     expect_once(w, next, "x", "INCR n", ":11\r\n");
     shards_isolate(w, old, false);
     shards_run(w, 3000);
-    assert_int_equal(shard_gate(w->at[old].shard, &again), GATE_LOST);
+    assert_int_equal(shard_reply_condition(w->at[old].shard, &again), CONDITION_LOST);
     shards_assert_equal(w);
     shards_free(w);
 }
@@ -170,7 +170,7 @@ static void exec_has_one_id(void **state)
     const struct shard_watch gone = {BYTES_OF("a"), {999}};
     (void)state;
 
-    w->once = "x";
+    w->dedup = "x";
     assert_int_equal(shards_exec(w, id, lines, 2, &gone, 1), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n"); /* did nothing */
     for (uint32_t i = 0; i < 2; i++) {
@@ -192,7 +192,7 @@ static void a_long_answer_is_remembered_as_done(void **state)
 
     memset(line + strlen(line), 'x', ANSWER_LONG);
     shards_expect(w, id, line, "+OK\r\n");
-    w->once = "x";
+    w->dedup = "x";
     assert_int_equal(shards_ask(w, id, "GETDEL a"), SHARD_TAKEN);
     assert_true(says(w, "$5000\r\nxx"));
     shards_run(w, 50);
@@ -206,10 +206,10 @@ static void no_room_is_an_error_and_age_makes_room(void **state)
 {
     struct shards *w = shards_new(3, 3);
     const uint32_t id = shards_lead(w);
-    char once[16];
+    char dedup[16];
     (void)state;
 
-    w->once_max = 20; /* of replicas that start from now on */
+    w->dedup_max = 20; /* of replicas that start from now on */
     shards_crash(w, id);
     shards_start(w, id, false);
     for (uint32_t i = 1; i <= 3; i++) {
@@ -219,12 +219,12 @@ static void no_room_is_an_error_and_age_makes_room(void **state)
     }
     const uint32_t leader = shards_lead(w);
     for (int i = 0; i < 20; i++) {
-        snprintf(once, sizeof once, "id-%d", i);
-        expect_once(w, leader, once, "INCR n", NULL);
+        snprintf(dedup, sizeof dedup, "id-%d", i);
+        expect_once(w, leader, dedup, "INCR n", NULL);
     }
-    w->once = "one more";
-    assert_int_equal(shards_ask(w, leader, "INCR n"), SHARD_ONCE_FULL);
-    w->once = NULL;
+    w->dedup = "one more";
+    assert_int_equal(shards_ask(w, leader, "INCR n"), SHARD_DEDUP_FULL);
+    w->dedup = NULL;
     expect_once(w, leader, "id-3", "INCR n", ":4\r\n"); /* known ones are answered */
     shards_expect(w, leader, "INCR n", ":21\r\n");      /* and others carried out */
 
@@ -276,9 +276,9 @@ static void a_transfer_to_an_idle_follower_does_not_restart_the_retention(void *
     (void)state;
 
     /* This world steps every replica, so the sample is postponed as if the follower were idle. */
-    follower->ages.next.ns = w->now.ns + w->once_keep_ns - 1100 * MS_NS;
+    follower->ages.next.ns = w->now.ns + w->dedup_keep_ns - 1100 * MS_NS;
     expect_once(w, old, "id", "INCR n", ":1\r\n");
-    shards_run(w, w->once_keep_ns / MS_NS - 1000);
+    shards_run(w, w->dedup_keep_ns / MS_NS - 1000);
     shard_transfer(w->at[old].shard, (struct server_id){next}, w->now);
     shards_run(w, 100);
     expect_once(w, next, "id", "INCR n", ":1\r\n");

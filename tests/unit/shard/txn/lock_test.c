@@ -97,7 +97,7 @@ static void a_lease_begins_no_sooner_than_its_entry_is_committed(void **state)
     shards_run(w, 300);
     shards_isolate(w, id, false);
     shards_run(w, 20);
-    assert_int_equal(shards_gate(w, id), GATE_OPEN);
+    assert_int_equal(shards_condition(w, id), CONDITION_MET);
     shards_expect(w, id, "LOCK ACQUIRE a 100", "$-1\r\n");
     shards_free(w);
 }
@@ -142,12 +142,12 @@ static void R113_a_deposed_leader_renews_and_expires_nothing(void **state)
     shards_isolate(w, old, true);
     assert_int_equal(shards_ask(w, old, with(line, "LOCK RENEW a %lld 5000", token)),
                      SHARD_TAKEN);
-    assert_int_equal(shards_gate(w, old), GATE_WAITS);
-    const struct shard_gate gate = w->gate;
+    assert_int_equal(shards_condition(w, old), CONDITION_PENDING);
+    const struct shard_reply_condition condition = w->condition;
     shards_run(w, 3000);
     const uint32_t next = shards_lead(w);
     assert_int_not_equal(next, old);
-    assert_int_equal(shard_gate(w->at[old].shard, &gate), GATE_LOST);
+    assert_int_equal(shard_reply_condition(w->at[old].shard, &condition), CONDITION_LOST);
     shards_isolate(w, old, false);
     shards_run(w, 1000);
     shards_expect(w, next, "LOCK ACQUIRE a 100", "$-1\r\n");
@@ -271,7 +271,7 @@ static void locks_take_no_room_from_request_ids(void **state)
     }
     assert_int_equal(shard_locks(w->at[id].shard), 50);
     assert_int_equal(shard_remembered(w->at[id].shard), 0);
-    w->once = "x";
+    w->dedup = "x";
     const long long token = number(w, id, "LOCK ACQUIRE a 60000 WAIT 500");
     assert_int_equal(number(w, id, "LOCK ACQUIRE a 60000 WAIT 500"), token);
     assert_int_equal(shard_remembered(w->at[id].shard), 1);

@@ -24,14 +24,15 @@ static void expect_prepared(struct shards *w, uint32_t id, const struct txn *txn
     assert_int_equal(w->vote, TXN_YES);
     assert_string_equal((const char *)w->reply.at, replies);
     shards_run(w, 100);
-    assert_int_equal(shards_gate(w, id), GATE_OPEN);
+    assert_int_equal(shards_condition(w, id), CONDITION_MET);
 }
 
 static void settle(struct shards *w, uint32_t id, const struct txn *txn, enum txn_end end)
 {
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
 
-    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, end, &gate), SHARD_TAKEN);
+    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, end, &condition),
+                     SHARD_TAKEN);
 }
 
 static void expect_waits(struct shards *w, uint32_t id, const char *line)
@@ -149,20 +150,20 @@ static void what_was_said_not_to_be_here_is_not_prepared_in_this_term(void **sta
     struct shards *w = shards_new(1, 1);
     const uint32_t id = shards_lead(w);
     const char *const lines[] = {"SET a 2"};
-    struct shard_gate gate;
+    struct shard_reply_condition condition;
     enum txn_state told;
     (void)state;
 
-    assert_int_equal(shard_tell(w->at[id].shard, &one.id, true, &told, &gate),
+    assert_int_equal(shard_tell(w->at[id].shard, &one.id, true, &told, &condition),
                      SHARD_TAKEN);
     assert_int_equal(told, TXN_NOTHING);
     assert_int_equal(prepare(w, id, &one, lines, 1), SHARD_NOT_LEADER);
     expect_prepared(w, id, &two, lines, 1, "+OK\r\n");
-    assert_int_equal(shard_tell(w->at[id].shard, &two.id, true, &told, &gate),
+    assert_int_equal(shard_tell(w->at[id].shard, &two.id, true, &told, &condition),
                      SHARD_TAKEN);
     assert_int_equal(told, TXN_PREPARED);
     settle(w, id, &two, TXN_COMMITS);
-    assert_int_equal(shard_tell(w->at[id].shard, &two.id, false, &told, &gate),
+    assert_int_equal(shard_tell(w->at[id].shard, &two.id, false, &told, &condition),
                      SHARD_TAKEN);
     assert_int_equal(told, TXN_DONE);
     shards_free(w);

@@ -52,8 +52,8 @@ static void each_key_is_found_while_it_grows_and_keys_come_and_go(void **state)
         const struct node *probe = version_new(&probes, key, i);
 
         assert_ptr_equal(find(&index, probe), newest[key]);
-        index_expect(&index, probe->place);
-        index_expect_nodes(&index, &probe->place, 1);
+        index_prefetch(&index, probe->place);
+        index_prefetch_nodes(&index, &probe->place, 1);
         if (newest[key] == NULL) {
             newest[key] = version_new(&arena, key, i);
             index_add(&index, newest[key]);

@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* client - connections of clients: bytes in, commands one after the other, answers out in
- * their order.
+/* This file reads commands from client connections and sends the replies in order.
  *
- * A client that is not served in full (too many commands for one turn, a command that
- * waits, too much owed to it) keeps what is not parsed in `in`; when that grows its
- * reading stops, and the other end's TCP does the rest.  It may grow much further while the
- * client has answers to read: many read none before they have sent all.
+ * Backpressure: parsing stops when a client has sent too many commands for one event loop
+ * iteration, when a command must wait, or when the client has too many unsent replies.
+ * The unparsed bytes stay in `in`. When `in` grows, the server stops reading from the
+ * socket, and TCP flow control slows the client down. `in` may grow much larger while the
+ * client has replies to read, because many clients send a whole pipeline before they read
+ * anything.
  *
- * Past --maxclients CLIENTS_EXTRA_MAX more are taken, so that an operator gets in: they are answered
- * all but commands on keys and their like (PING ...), and hear at the first of these that there are
- * too many clients, unless somebody has left meanwhile.  A client that says nothing hears
- * it, too, and the one silent for longest makes way for the next. */
+ * Extra connections: the server accepts CLIENTS_EXTRA_MAX connections beyond maxclients,
+ * so that an operator can still connect. An extra connection may run administrative
+ * commands. Its first data command (PING counts as one) gets the error "max number of
+ * clients reached", unless another client has left meanwhile. An extra connection that
+ * sends nothing gets the same error. When all extra places are taken, the connection that
+ * has been idle longest is closed. */
 #include "client/client.h"
 
 #include <stddef.h>
@@ -26,18 +29,21 @@
 enum {
     RECEIVE_BYTES = 64 * 1024,
     SPACE_MIN_BYTES = 16 * 1024,
-    SPACE_WHOLE_BYTES = 16 << 20, /* a value to this size is read into one reservation */
+    /* The buffer for a value up to this size is reserved in one step. */
+    SPACE_WHOLE_BYTES = 16 << 20,
     IN_KEPT_BYTES = 64 * 1024,
     TURN_COMMANDS_MAX = 2000,
     TURN_BYTES_MAX = 4 << 20,
-    SEND_JOIN_BYTES = 64 * 1024, /* answers are joined into one send up to this */
-    FILLING_MAX = 1024,          /* requests of one client that others are to answer */
-    ASKED_BYTES_MAX = 64 << 20,  /* and how long they may be, but for the last */
+    SEND_JOIN_BYTES = 64 * 1024, /* Replies are copied into one send up to this size. */
+    FILLING_MAX = 1024, /* The maximum number of unfinished requests of one client. */
+    /* The limit for the total size of those requests. The last request may exceed it. */
+    ASKED_BYTES_MAX = 64 << 20,
     TLS_HANDSHAKE = 0x16,
-    EXTRA_SILENT_MS = 500, /* from being taken to the first command */
+    /* An extra connection must send its first command within this time. */
+    EXTRA_SILENT_MS = 500,
 };
 
-/* ---- life ---- */
+/* ---- creating and removing clients ---- */
 
 static struct client *client_find(const struct server *s, struct conn_id conn)
 {
@@ -63,14 +69,16 @@ static void client_free(struct server *s, struct client *c)
     mem_free(s->mem, c, sizeof *c);
 }
 
-static void client_release(struct server *s, struct client *c) /* C2 */
+/* Frees a removed client if nothing refers to it any more (invariant C2). */
+static void client_release(struct server *s, struct client *c)
 {
     if (c->client_ctx.gone && !c->send_busy && !c->client_ctx.dirty &&
         !c->client_ctx.going_on)
         client_free(s, c);
 }
 
-/* Requests that are under way keep their answers, as orphans. */
+/* Detaches the pending replies from a client that is being removed. Running requests keep
+ * their pending replies, which are marked as orphans. */
 static void answers_leave(struct server *s, struct client *c)
 {
     struct pending_reply *a = c->client_ctx.answers;
@@ -138,7 +146,7 @@ static void client_remove(struct server *s, struct client *c)
     client_release(s, c);
 }
 
-/* Answers that requests were to fill, and whose clients have gone already. */
+/* Frees the pending replies of running requests whose clients are already removed. */
 static void orphans_free(struct server *s)
 {
     for (uint32_t i = 0; i < s->route->timers.count; i++) {
@@ -150,8 +158,9 @@ static void orphans_free(struct server *s)
     }
 }
 
-/* A request behind a gate has no timer: it gets one, by which requests_free() finds it.
- */
+/* Empties a group's list of replies that wait for a reply condition. Their requests have
+ * no timer at this point, so each gets one, because requests_free() finds requests by
+ * their timers. */
 static void awaiting_free(struct server *s, struct group_state *gs)
 {
     while (gs->route->awaiting != NULL) {
@@ -213,7 +222,7 @@ void clients_free(struct server *s)
             client_release(s, c);
         else
             client_remove(s, c);
-        at = 0; /* the table has changed */
+        at = 0; /* The map has changed, so restart the iteration. */
     }
     if (s->client->receive != NULL) mem_free(s->mem, s->client->receive, RECEIVE_BYTES);
     pending_replies_free(s);
@@ -240,7 +249,8 @@ void client_drop(struct server *s, struct client *c, const char *why)
     drop(s, c, LOG_WARNING, why);
 }
 
-/* The last thing that is said; earlier commands are answered first. */
+/* Queues a final error after the replies to earlier commands, and marks the connection
+ * for closing. */
 static void say_and_close(struct server *s, struct client *c, const char *error)
 {
     struct reply r = pending_reply_now(&c->client_ctx);
@@ -251,7 +261,7 @@ static void say_and_close(struct server *s, struct client *c, const char *error)
     c->closing = true;
 }
 
-/* ---- too many ---- */
+/* ---- connections beyond maxclients ---- */
 
 static void extra_refuse(struct server *s, struct client *c)
 {
@@ -274,7 +284,8 @@ static void extra_begin(struct server *s, struct client *c)
     s->client->extra[s->client->n_extra++] = c;
 }
 
-/* True: this was the last that was said to it. */
+/* Decides whether an extra connection may run a command. If not, this function queues the
+ * final error and returns true. */
 static bool extra_is_refused(struct server *s, struct client *c,
                              const struct command *command)
 {
@@ -371,7 +382,7 @@ void server_client_closed(struct server *s, struct conn_id conn)
         client_remove(s, c);
 }
 
-/* ---- bytes in ---- */
+/* ---- receiving ---- */
 
 static size_t unread(const struct client *c)
 {
@@ -385,8 +396,9 @@ static bool may_parse(const struct client *c)
              c->steps != NULL);
 }
 
-/* Room for what is missing of a large value, but no more at once than has come already:
- * an announced length is a promise of a stranger. */
+/* Returns how many bytes to reserve for the next read. For a large value, the reservation
+ * grows only as fast as data arrives, because a client can announce any length without
+ * sending the data. */
 static size_t space_wanted(const struct client *c)
 {
     const size_t have = unread(c);
@@ -413,7 +425,8 @@ uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room
         return s->client->receive;
     }
     s->client->receiving = NULL;
-    /* Much that waits is not moved each time that a little of it was used. */
+    /* Compact the buffer only when the copy is cheap compared with the bytes consumed or
+     * expected. Otherwise a long backlog would be moved again and again. */
     if (c->in_at >= unread(c) || more >= unread(c)) {
         buf_cut_front(&c->in, c->in_at);
         c->in_at = 0;
@@ -455,8 +468,9 @@ static bool is_owed_much(const struct server *s, const struct client *c, uint32_
            s->config.limits.client_output_pause_bytes / 2 * halves;
 }
 
-/* A client's commands under way, and the answers owed to it, are bounded: past two halves
- * of the bounds nothing more is begun for it, until it is under one. */
+/* Returns whether the client's running requests or unsent replies exceed `halves` / 2 of
+ * their limits. Parsing stops at the full limits (halves = 2) and resumes below half of
+ * the limits (halves = 1). */
 static bool is_past(const struct server *s, const struct client *c, uint32_t halves)
 {
     return is_owed_much(s, c, halves) ||
@@ -473,7 +487,8 @@ static void note_asked(struct client *c, size_t len)
     c->client_ctx.asked_bytes += len;
 }
 
-/* The keys of the next commands are fetched together.  Returns the bytes that were looked at. */
+/* Prefetches the keys of the next commands in `run`. Returns the number of bytes
+ * examined. */
 static size_t look_ahead(const struct server *s, struct bytes run)
 {
     struct resp_peeked keys[STORE_EXPECTED];
@@ -520,7 +535,8 @@ static inline bool must_wait(struct server *s, struct client *c,
     return true;
 }
 
-/* Carries out the commands of a run, within bounds; returns how many bytes were used. */
+/* Parses and starts the commands in `run`, up to the limits for one event loop iteration.
+ * Returns the number of bytes consumed. */
 static size_t commands_run(struct server *s, struct client *c, struct bytes run)
 {
     size_t at = 0, ahead = 0;
@@ -550,7 +566,8 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
         if (s->route->lent != NULL)
             s->route->lent_at = (size_t)(rest.at - s->route->lent->bytes.at);
-        c->client_ctx.last_command = NULL; /* until it is known to be one */
+        /* session_command() sets this for a known command. */
+        c->client_ctx.last_command = NULL;
         session_command(s, c, command, parsed.args, parsed.n_args);
         if (UNLIKELY(c->lookup == LOOKUP_RUNS)) return at - parsed.used;
         c->lookup = LOOKUP_NONE;
@@ -561,8 +578,10 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
     return at;
 }
 
-/* A large value that is kept keeps all that it came in, and the bytes behind it are
- * copied out.  So of a long pipeline that waits a value is copied. */
+/* Returns whether the input buffer should become a shared block, so that a large value
+ * can be stored without a copy. A stored value keeps the whole block alive, and the bytes
+ * after the value must be copied out. For a long pipeline that is too expensive, so its
+ * values are copied instead. */
 static bool may_lend(const struct client *c)
 {
     return unread(c) >= BLOCK_BYTES_MIN &&
@@ -630,7 +649,7 @@ void server_client_data(struct server *s, struct conn_id conn, size_t len)
     if (!may_parse(c)) client_ctx_touch(s, &c->client_ctx);
 }
 
-/* ---- bytes out ---- */
+/* ---- sending ---- */
 
 static struct pending_reply *first_take(struct client *c)
 {
@@ -649,13 +668,14 @@ static bool is_ready(const struct pending_reply *a)
     return a != NULL && a->state == PENDING_REPLY_READY && !a->hangs_up;
 }
 
-/* The answers before it have left, so that the client repeats no more than it must. */
+/* Returns whether the oldest reply demands that the connection be closed. All earlier
+ * replies have been sent by then, so the client retries as few commands as possible. */
 static bool is_to_hang_up(const struct client *c)
 {
     return c->client_ctx.answers != NULL && c->client_ctx.answers->hangs_up;
 }
 
-/* The READY answers behind the first, as far as they are worth the copy. */
+/* Appends the following ready replies to the first reply, up to SEND_JOIN_BYTES. */
 static void join(struct server *s, struct client *c)
 {
     struct pending_reply *first = c->client_ctx.answers;
@@ -673,7 +693,7 @@ static void join(struct server *s, struct client *c)
     }
 }
 
-/* The bytes that are to be sent next and are there. */
+/* Returns the next contiguous bytes of a reply that are available for sending. */
 static struct bytes answer_run(const struct pending_reply *a)
 {
     const struct far *far = &a->far;
@@ -694,13 +714,14 @@ void client_flush(struct server *s, struct client *c)
     if (c->send_busy) return;
     while (is_ready(c->client_ctx.answers) &&
            c->client_ctx.answers->sent == answer_len(c->client_ctx.answers))
-        pending_reply_free(s, first_take(c)); /* muted */
+        /* A reply suppressed by CLIENT REPLY is empty. */
+        pending_reply_free(s, first_take(c));
     struct pending_reply *a = c->client_ctx.answers;
     if (!is_ready(a)) return;
 
     if (!a->in_flight) join(s, c);
     const struct bytes run = answer_run(a);
-    if (run.len == 0) { /* it is still being read */
+    if (run.len == 0) { /* A large value is still being read from disk. */
         client_ctx_resume(s, &c->client_ctx);
         return;
     }
@@ -709,7 +730,7 @@ void client_flush(struct server *s, struct client *c)
     send->conn = c->client_ctx.conn;
     send->bytes = run;
     send->more = a->given < answer_len(a) || is_ready(a->next);
-    a->in_flight = true; /* C3 */
+    a->in_flight = true; /* See invariant C3. */
     c->send_busy = true;
 }
 
@@ -721,7 +742,8 @@ static void sent(struct server *s, struct client *c, size_t taken)
     check(taken <= a->given - a->sent);
     a->sent += taken;
     c->active = s->now;
-    if (a->sent < a->given) return; /* the rest once more can be taken */
+    /* The rest is sent when the socket is writable again. */
+    if (a->sent < a->given) return;
 
     c->send_busy = false;
     if (a->sent < answer_len(a)) {
@@ -761,7 +783,7 @@ bool client_writable(struct server *s, struct conn_id conn)
     return true;
 }
 
-/* ---- the turn ---- */
+/* ---- the end of an event loop iteration ---- */
 
 static void client_close(struct server *s, struct client *c, const char *why)
 {
@@ -772,8 +794,8 @@ static void client_close(struct server *s, struct client *c, const char *why)
     client_remove(s, c);
 }
 
-/* Whether more may be kept of what a client sends that has answers to read: a third at
- * most of the memory that all others leave. */
+/* Returns whether the server may buffer more input from a client that has unread replies.
+ * The input may use at most a third of the memory that is otherwise free. */
 static bool may_keep(struct server *s, const struct client *c)
 {
     if (unread(c) >= s->config.limits.client_input_bytes_max / 2) return false;
@@ -782,8 +804,9 @@ static bool may_keep(struct server *s, const struct client *c)
     return false;
 }
 
-/* Reading stops when what comes could only be kept, and goes on when it can be used.  But who
- * sends all of a pipeline before it reads would wait for us, and we for it. */
+/* Pauses reading when new input could only be buffered, and resumes reading when the
+ * input can be parsed. A client with many unread replies is an exception. Such a client
+ * may be sending a whole pipeline before it reads, so a pause would deadlock. */
 static void reading_adjust(struct server *s, struct client *c)
 {
     const bool waits = !may_parse(c) || c->client_ctx.going_on;
@@ -796,8 +819,8 @@ static void reading_adjust(struct server *s, struct client *c)
     server_act(s, pause ? SERVER_PAUSE : SERVER_RESUME)->conn = c->client_ctx.conn;
 }
 
-/* Those that were not read from for want of memory send nothing that would tell when there is
- * some again. */
+/* A client whose reading was paused for lack of memory causes no event when memory
+ * becomes free, so this periodic sweep checks such clients again. */
 void clients_sweep(struct server *s)
 {
     extra_sweep(s);
@@ -814,7 +837,9 @@ static void client_end_iteration(struct server *s, struct client *c)
     const struct server_limits *limits = &s->config.limits;
 
     if (UNLIKELY(c->client_ctx.deferred.len > 0)) publish_deferred(s, &c->client_ctx);
-    if (UNLIKELY(c->steps != NULL)) { /* the connection is not closed half way through */
+    /* A transaction in steps always runs to its end, so the connection is not closed
+     * here. */
+    if (UNLIKELY(c->steps != NULL)) {
         if (exec_steps_may_continue(c)) client_ctx_resume(s, &c->client_ctx);
         if (c->disconnected) return;
         client_flush(s, c);
@@ -846,7 +871,7 @@ static void client_end_iteration(struct server *s, struct client *c)
     reading_adjust(s, c);
 }
 
-/* Those that must go on again wait for the next call. */
+/* A client that is resumed during this call waits for the next call. */
 void clients_go_on(struct server *s)
 {
     struct client *c = client_of(s->route->going_on);
@@ -868,12 +893,15 @@ void clients_go_on(struct server *s)
     }
 }
 
-/* A server that has joined is a witness that this cluster is wanted. */
+/* Returns whether a newly started server may begin to serve keys. A server that has just
+ * founded a cluster waits until `keys_at`, in case it is really a member of another
+ * cluster that lost its disk. The wait ends early when a second server joins. */
 static bool serves_keys(struct server *s)
 {
     if (s->identity.state == IDENTITY_CLAIMED) return false;
     if (s->now.ns < s->keys_at.ns && s->meta.n_servers <= 1) return false;
-    if (clocks_wait(s)) return false; /* which keys have expired is not known yet */
+    /* Without the cluster's time, the server cannot tell which keys have expired. */
+    if (clocks_wait(s)) return false;
     s->keys_at.ns = 0;
     return true;
 }

@@ -1,15 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* client - connections of clients: commands are parsed, and the answers that are owed are
- * sent. README.md lists the files.
+/* This module manages client connections. It parses commands from the received bytes,
+ * passes each command to the module that executes it, and sends the replies in the order
+ * of the commands. README.md lists the files.
  *
- *     server_client_data(s, conn, len);      events.h: bytes have come, and are parsed
- *     clients_end_iteration(s);                   the turn's answers leave
+ *     server_client_data(s, conn, len);   parses and starts the received commands
+ *     clients_end_iteration(s);           sends the replies that are ready
  *
- * C1  while a client is held, or much is owed to it, nothing more of it is parsed, and then read
- * C2  a client that is `gone` is in no list of clients; it is freed once neither the world (bytes of a
- *     SEND) nor `dirty` nor `going_on` has it
- * C3  only a client's first answer is in flight
- */
+ * A client is "held" while a command runs that must finish before the next one is parsed.
+ *
+ * Invariants:
+ *  C1  No commands are parsed while a client is held or has too many unsent replies.
+ *      When the unparsed input grows, the server also stops reading from the socket.
+ *  C2  A client that is `gone` is in no list of clients. The struct is freed when the
+ *      host has finished the last send and the `dirty` and `going_on` lists have
+ *      released the client.
+ *  C3  At most one reply of a client, the oldest, is being sent at any time. */
 #pragma once
 
 #include "admin/admin.h"
@@ -19,58 +24,69 @@
 #include "txn/transact.h"
 
 struct client {
-    struct client_ctx client_ctx; /* first: client_of() */
+    /* This must be the first member, because client_of() casts a pointer to it. */
+    struct client_ctx client_ctx;
     struct resp_parser parser;
-    struct buf in; /* bytes that are not parsed yet */
-    size_t in_at;  /* bytes of `in` already consumed */
+    struct buf in; /* Received bytes that await parsing. */
+    size_t in_at;  /* Number of bytes of `in` that are already parsed. */
     bool local;
     char lib_ver[CLIENT_NAME_MAX + 1];
-    bool closing;    /* flush what is owed, then close; read nothing more */
-    bool paused;     /* reading is paused: backpressure */
-    bool early;      /* commands are not parsed until keys are served */
-    bool postponed;  /* its next command waits for the end of CLIENT PAUSE */
-    bool dropped;    /* to be removed at the end of the turn */
-    bool extra;      /* in server->client->extra */
-    const char *why; /* dropped: for the log */
-    size_t want;     /* the parser: how long what is in `in` must get at least */
+    /* The server sends the pending replies and then closes the connection. */
+    bool closing;
+    bool paused;    /* Reading from the socket is paused for backpressure. */
+    bool early;     /* The next command waits until this server starts to serve keys. */
+    bool postponed; /* The next command waits for the end of CLIENT PAUSE. */
+    bool dropped;   /* The connection closes at the end of this event loop iteration. */
+    bool extra; /* The connection exceeds maxclients and is listed in clients.extra. */
+    const char *why; /* The reason for `dropped`, for the log. */
+    size_t want;     /* The parser needs at least this many unparsed bytes to continue. */
     bool reply_skip_next;
     bool no_evict, no_touch;
     struct instant born, active;
-    uint64_t commands_before_pause; /* asker.commands_total at the last CLIENT PAUSE */
+    /* The value of client_ctx.commands_total at the last CLIENT PAUSE. */
+    uint64_t commands_before_pause;
 
-    /* Its next command needs a keyspace that the view lacks: database.c. */
+    /* The state of the metadata lookup that runs when the next command uses a database
+     * for which this server knows no keyspace. See database.c. */
     enum { LOOKUP_NONE = 0, LOOKUP_RUNS, LOOKUP_DONE } lookup;
-    enum error_code lookup_failure; /* DONE */
+    enum error_code lookup_failure; /* The result of the lookup, valid in LOOKUP_DONE. */
 
-    /* MULTI and WATCH */
+    /* The following fields hold the state of MULTI and WATCH. */
     bool multi;
-    struct buf queue;       /* forward_put_command() form */
-    uint8_t queue_database; /* behind the SELECTs that are queued */
+    struct buf queue;       /* The queued commands, encoded by forward_put_command(). */
+    uint8_t queue_database; /* The current database after all queued SELECT commands. */
     uint32_t n_queued;
-    uint32_t n_unrouted; /* of them need no shard, such as INFO */
+    uint32_t n_unrouted; /* Number of queued commands that need no shard, such as INFO. */
     bool queue_writes;
-    bool queue_has_effect;       /* it writes or publishes */
-    bool queue_has_steps;        /* EXEC has to use exec_steps.c */
-    bool queue_keys;             /* some of it is on keys: of asker.queue_group */
-    bool queue_apart;            /* ... or not of that group alone */
-    uint64_t queue_routed;       /* version of the meta view that this group comes from */
-    struct buf watches;          /* forward_put_watch() form */
-    struct buf watched_in;       /* u8 database of each */
-    struct group_id watch_group; /* asker.queue_group at MULTI */
-    struct exec_steps *steps;    /* the EXEC that is running in steps; NULL: none */
-    bool disconnected;           /* the client is removed when that EXEC has finished */
-    bool dedup_fresh;            /* no command has come after CLIENT REQUEST yet */
+    bool queue_has_effect; /* A queued command writes or publishes. */
+    /* The queue has commands that are not on keys, so EXEC uses exec_steps.c. */
+    bool queue_has_steps;
+    /* A queued command has keys. client_ctx.queue_group is their shard. */
+    bool queue_keys;
+    bool queue_apart; /* The queued commands use more than one shard. */
+    /* The version of the cluster metadata that was used to choose the shard. */
+    uint64_t queue_routed;
+    struct buf watches;    /* The watched keys, encoded by forward_put_watch(). */
+    struct buf watched_in; /* One byte for each watched key: its database number. */
+    /* The value of client_ctx.queue_group when MULTI was received. */
+    struct group_id watch_group;
+    struct exec_steps *steps; /* The EXEC that is running in steps, or NULL. */
+    /* The peer has closed the connection. The client is removed after `steps` ends. */
+    bool disconnected;
+    bool dedup_fresh; /* The last command was CLIENT REQUEST. */
 
-    bool send_busy;             /* bytes were given that the world has not taken yet */
-    struct client *next, *prev; /* all clients, oldest first */
+    bool send_busy; /* The host has not yet accepted all bytes of the last send. */
+    struct client *next, *prev; /* The list of all clients, oldest first. */
 };
 
-static inline struct client *client_of(struct client_ctx *a) /* NULL: NULL */
+/* Returns the client that contains a client context, or NULL for NULL. */
+static inline struct client *client_of(struct client_ctx *a)
 {
     return (struct client *)(void *)a;
 }
 
-enum pause_mode { PAUSE_NONE = 0, PAUSE_WRITE, PAUSE_ALL }; /* from lenient to strict */
+/* The modes are ordered from lenient to strict. */
+enum pause_mode { PAUSE_NONE = 0, PAUSE_WRITE, PAUSE_ALL };
 
 enum stop_cause { STOP_NONE = 0, STOP_COMMAND, STOP_SIGNAL };
 
@@ -87,50 +103,73 @@ static inline bool command_is_wait(const struct command *command)
     return command->id == COMMAND_WAIT || command->id == COMMAND_WAITAOF;
 }
 
+/* The state of all client connections of a server. */
 struct clients {
-    struct hmap by_conn; /* conn -> struct client */
+    struct hmap by_conn; /* Maps a connection id to its struct client. */
     struct client *first, *last;
     uint32_t n;
-    struct client *extra[CLIENTS_EXTRA_MAX]; /* past --maxclients: client.c */
+    /* The connections that exceed maxclients. See client.c. */
+    struct client *extra[CLIENTS_EXTRA_MAX];
     uint32_t n_extra;
     uint64_t next_number;
-    struct instant cut_off_at; /* the last check for subscribers; 0: there is a quorum */
-    bool want_memory;          /* the next sweep looks at those whose reading is paused */
-    uint8_t *receive;          /* shared by clients with nothing left over */
-    struct client *receiving;  /* whom it was given to; its data comes next */
+    /* When subscribers were last checked during a partition, or 0 if this server has a
+     * quorum. */
+    struct instant cut_off_at;
+    /* Reading from some client was paused for lack of memory. The next sweep checks
+     * again. */
+    bool want_memory;
+    /* The receive buffer that all clients without unparsed input share. */
+    uint8_t *receive;
+    struct client *receiving; /* The client that `receive` was last handed out for. */
     enum pause_mode pause;
     struct instant pause_until;
-    enum stop_cause stop; /* why the server is stopping: shutdown.c */
+    enum stop_cause stop; /* Why the server is stopping. See shutdown.c. */
 };
 
 /* ---- client.c ---- */
-/* At the end of this turn, without what is owed; logged.  `why` is a literal. */
+/* Logs the reason and closes the connection at the end of this event loop iteration,
+ * without sending the pending replies. `why` must be a string literal. */
 void client_drop(struct server *s, struct client *c, const char *why);
+/* Starts sending the client's replies that are ready, unless a send is in progress. */
 void client_flush(struct server *s, struct client *c);
-void clients_go_on(struct server *s); /* those that have more to be parsed */
-/* Goes on with those, with reports, tasks and backups, then flushes.  True: more is to be done at once. */
+/* Continues parsing for the clients that were resumed with client_ctx_resume(). */
+void clients_go_on(struct server *s);
+/* Continues the resumed clients, reports, tasks and backups, and then sends replies.
+ * Returns true if more work is ready, so that the event loop must not sleep. */
 bool clients_end_iteration(struct server *s);
+/* Runs the periodic checks of client connections. */
 void clients_sweep(struct server *s);
-void clients_free(struct server *s); /* all, with what they own */
-bool client_sent(struct server *s, struct conn_id conn,
-                 size_t taken); /* false: no client's */
+/* Frees all clients, together with their tasks and pending replies. */
+void clients_free(struct server *s);
+/* Records that the host has sent `taken` bytes. Returns false if `conn` is not a client
+ * connection. */
+bool client_sent(struct server *s, struct conn_id conn, size_t taken);
+/* Records that the socket can accept more bytes. Returns false if `conn` is not a client
+ * connection. */
 bool client_writable(struct server *s, struct conn_id conn);
 
-/* ---- session.c: one command of a client, answered or on its way when it returns ---- */
+/* ---- session.c ---- */
+/* Checks and starts one command. When this function returns, the command has a reply or a
+ * pending reply, unless the command waits for a database lookup. `command` is NULL for an
+ * unknown command. */
 void session_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
 /* Executes a command that is not on keys. The caller has checked that it is allowed. */
 void session_execute(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
+/* Restores the state of a new connection, as RESET does. */
 void session_reset(struct server *s, struct client *c);
-bool session_name_set(struct server *s, struct client *c,
-                      struct bytes name); /* or an error */
-/* Whether this command must wait until everything before it is answered. */
+/* Sets the client's name. Replies with an error and returns false if the name is
+ * invalid. */
+bool session_name_set(struct server *s, struct client *c, struct bytes name);
+/* Returns whether the command may start only after all earlier commands have replies. */
 bool session_waits_for_all(const struct client *c, const struct command *command);
+/* Returns whether the command reads or writes keys. */
 bool session_wants_keys(const struct command *command);
+/* Executes a subcommand of CLIENT (session_client.c). */
 void session_client_command(struct server *s, struct client *c,
                             const struct command *command, const struct bytes *args,
-                            uint32_t n_args); /* session_client.c */
+                            uint32_t n_args);
 
 /* ---- pause.c ---- */
 /* Executes CLIENT PAUSE. */
@@ -155,11 +194,14 @@ void unknown_reply(struct server *s, struct client *c, const struct bytes *args,
                    uint32_t n_args);
 
 /* ---- session_tracking.c ---- */
+/* Executes CLIENT TRACKING, CACHING, GETREDIR or TRACKINGINFO. */
 void session_tracking_command(struct server *s, struct client_ctx *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args);
 
-/* ---- observe.c: for monitors and trackers, before a command that is not queued ---- */
+/* ---- observe.c ---- */
+/* Shows a command to the monitors and tracks the keys that the command reads. Call this
+ * before executing a command. Commands queued by MULTI are observed at EXEC. */
 void observe_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
 /* Tracks the keys that a command is about to read, if the client has a cache. */
@@ -167,13 +209,16 @@ void observe_reads(struct server *s, struct client_ctx *c, const struct command 
                    const struct bytes *args, uint32_t n_args);
 
 /* ---- database.c ---- */
+/* These two functions execute SELECT and SWAPDB. */
 void database_select(struct server *s, struct client *c, struct bytes number);
 void database_swap(struct server *s, struct client *c, const struct bytes *args);
-static inline uint8_t client_database(const struct client *c) /* of its next command */
+/* Returns the database that the client's next command uses. */
+static inline uint8_t client_database(const struct client *c)
 {
     return c->multi ? c->queue_database : c->client_ctx.database;
 }
-/* False: the next two have nothing to do.  Hot path. */
+/* Returns whether the command might use a database that has no keyspace. This cheap test
+ * lets most commands skip database_waits() and database_answers(). */
 static inline bool database_may_lack(const struct server *s, const struct client *c,
                                      const struct command *command)
 {
@@ -181,10 +226,11 @@ static inline bool database_may_lack(const struct server *s, const struct client
            command->id == COMMAND_MOVE || command->id == COMMAND_COPY ||
            command->id == COMMAND_SWAPDB;
 }
-/* True: the client is held for a lookup, and the command is to be parsed again after it. */
+/* Starts a metadata lookup and returns true if the command uses a database for which this
+ * server knows no keyspace. The caller must parse the command again after the lookup. */
 bool database_waits(struct server *s, struct client *c, const struct command *command,
                     const struct bytes *args, uint32_t n_args);
-/* True: there is no keyspace for the command, and it is answered. */
+/* Replies to the command and returns true if the lookup failed or found no keyspace. */
 bool database_answers(struct server *s, struct client *c, const struct command *command,
                       const struct bytes *args, uint32_t n_args);
 
@@ -193,14 +239,18 @@ bool database_answers(struct server *s, struct client *c, const struct command *
 void cut_off_sweep(struct server *s);
 
 /* ---- wait.c ---- */
+/* Starts WAIT numreplicas timeout. */
 void wait_begin(struct server *s, struct client_ctx *c, const struct bytes *args);
 /* Starts WAITAOF numlocal numreplicas timeout. */
 void waitaof_begin(struct server *s, struct client_ctx *c, const struct bytes *args);
 
-/* ---- token.c: SESSION TOKEN, SESSION RESUME ---- */
+/* ---- token.c ---- */
+/* These two functions execute SESSION TOKEN and SESSION RESUME. */
 void token_give(struct server *s, struct client *c);
 void token_resume(struct server *s, struct client *c, struct bytes text);
 
-/* ---- life ---- */
+/* ---- startup and statistics ---- */
+/* Allocates the state of this module when the server starts. */
 void clients_prepare(struct server *s);
+/* Computes the client statistics for INFO. */
 clients_figures_fn clients_add_up;

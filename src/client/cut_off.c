@@ -1,20 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* cut_off - disconnects subscribers while this server cannot reach a majority of the cluster.
+/* This file disconnects subscribers while this server cannot reach a majority of the
+ * cluster.
  *
- * A subscriber sends nothing, so it would never notice that it misses the messages that are
- * published on the other servers.  An error would not help, because client libraries expect
- * none between messages.  They do reconnect and subscribe again when the connection closes.
+ * A subscriber sends nothing, so it would never notice that it misses the messages that
+ * are published on the other servers. An error would not help, because client libraries
+ * expect none between messages. The libraries do reconnect and subscribe again when the
+ * connection closes.
  *
- * A client that comes back to this server may subscribe again: it may know no other server,
- * and local messages are still delivered.  It is disconnected again every few seconds, so that
- * it eventually finds the majority.  That is not done if the server still serves a keyspace,
- * such as one in MODE multi, because then clients have a reason to stay. */
+ * A client that returns to this server may subscribe again, because the client may know
+ * no other server and local messages are still delivered. The server disconnects such a
+ * client again every few seconds, so that the client eventually finds the majority. The
+ * server does not repeat this if it still serves a keyspace, such as one in MODE multi,
+ * because then clients have a reason to stay. */
 #include "client/client.h"
 #include "route/outage.h"
 
 enum { REPEAT_MS = 5000 };
 
-/* A BCAST tracker is a subscriber to changed keys.  Other trackers need nothing: their caches
+/* Returns whether the client depends on messages. A client with CLIENT TRACKING BCAST
+ * counts as a subscriber. Other tracking clients need not be disconnected: their caches
  * are invalidated (TR3 in pubsub/tracking.h), and their next read fails. */
 static bool is_subscriber(const struct client_ctx *c)
 {

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* database - SELECT, SWAPDB, and commands in a database that has no keyspace.
+/* This file implements SELECT and SWAPDB, and handles commands in a numbered database
+ * that has no keyspace.
  *
- * Such a database reads as empty, so tools that look into all sixteen make nothing.  But another server
- * may have given it a keyspace just now, and acknowledged a write.  So the command is put back, and a lookup
- * brings the view up to what the meta leader has; it also has the keyspace made, if the command needs a
- * shard.  The client is held meanwhile, which keeps its pipeline in order. */
+ * Such a database reads as empty, so tools that inspect all sixteen databases create
+ * nothing. However, another server may just have created the keyspace and acknowledged a
+ * write. The command therefore waits for a lookup, which brings this server's cluster
+ * metadata up to date with the meta leader. The lookup also creates the keyspace if the
+ * command needs a shard. The client is held meanwhile, which keeps its pipeline in
+ * order. */
 #include "data/keys/database.h"
 
 #include "client/client.h"
@@ -53,11 +56,11 @@ void database_swap(struct server *s, struct client *c, const struct bytes *args)
         keyspace_swap(s, &c->client_ctx, databases);
 }
 
-/* ---- the lookup: a task whose answer is empty ---- */
+/* ---- the lookup, which is a task with an empty reply ---- */
 
 struct lookup {
     struct task task;
-    uint32_t wanted; /* a bit for each database that is still to be given a keyspace */
+    uint32_t wanted; /* One bit for each database that still needs a keyspace. */
 };
 
 static bool lookup_end(struct task *t, enum error_code failure)
@@ -69,7 +72,8 @@ static bool lookup_end(struct task *t, enum error_code failure)
     return true;
 }
 
-/* WATCH of no keys tells where a log ends, and proves that its leader is one. */
+/* Returns a request for the meta shard's current log position. A WATCH without keys
+ * replies with that position, after the leader has confirmed its leadership. */
 static struct request *ask_position(struct server *s)
 {
     struct request *r = request_new(s, FORWARD_WATCH, (struct group_id){META_GROUP}, 2);
@@ -86,7 +90,8 @@ static struct request *ask_keyspace(struct server *s, uint32_t database)
                                        .databases = {database}};
     struct request *r = request_meta_command(s, 2, &order);
 
-    r->writes = false; /* it may be said twice, and is if a leader is lost */
+    /* The command is idempotent, so it is retried like a read if the leader is lost. */
+    r->writes = false;
     r->reads_only = true;
     return r;
 }
@@ -102,7 +107,9 @@ static enum error_code failure_of(const struct task_result *last)
                : ERROR_NOLEADER;
 }
 
-/* The calls are: the position; then for each database the order, and the position again. */
+/* Runs the next step of a lookup. The lookup first requests the meta shard's log
+ * position. Then, for each missing database, the lookup sends the meta command that
+ * creates the keyspace and requests the position again. */
 static bool lookup_step(struct server *s, struct task *t)
 {
     struct lookup *l = (struct lookup *)(void *)t;
@@ -133,7 +140,8 @@ static void lookup_too_late(struct server *s, struct task *t)
 
 /* ---- commands ---- */
 
-/* It leaves something in a shard, or may: a write, a watch, a place in a line. */
+/* Returns whether the command may leave state in a shard, such as a write, a watch or a
+ * place in a wait queue. */
 static bool needs_shard(const struct client *c, const struct command *command,
                         const struct bytes *args, uint32_t n_args)
 {
@@ -195,7 +203,8 @@ static void answer_empty(struct server *s, struct client_ctx *c,
     struct reply r = pending_reply_now(c);
     const size_t start = r.out->len;
 
-    /* A shard's part of KEYS and SCAN is not what a client gets: command_run(). */
+    /* For KEYS and SCAN, command_run() produces a shard's partial result, which has
+     * another format than the reply to a client. */
     if (command->id == COMMAND_KEYS)
         reply_array(&r, 0);
     else
@@ -219,7 +228,7 @@ bool database_answers(struct server *s, struct client *c, const struct command *
     else if (c->multi || s->meta.databases[c->client_ctx.database] != NULL)
         return false;
     else if (needs_shard(c, command, args,
-                         n_args)) /* swapped away as soon as it was made */
+                         n_args)) /* A SWAPDB has moved the new keyspace away. */
         client_ctx_error_code(s, &c->client_ctx, ERROR_CLOSED);
     else
         answer_empty(s, &c->client_ctx, command, args, n_args);

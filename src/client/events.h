@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* events - what a world tells a server of connections with clients: server/server.h. */
+/* The host or the simulator calls these functions to report events on client connections.
+ * server/server.h includes this header. */
 #pragma once
 
 #include "base/bytes.h"
@@ -7,16 +8,20 @@
 
 struct server;
 
+/* Registers a new client connection. `address` is the remote address as text. */
 void server_client_open(struct server *s, struct conn_id conn, struct bytes address,
                         bool is_local_socket);
-/* There is room for no more, whatever the limits say; or one could not be taken on, and was closed. */
+/* Lowers maxclients to `most`, because the process cannot open more files. */
 void server_clients_most(struct server *s, uint32_t most);
+/* Counts a connection that the host had to close without registering it. */
 void server_client_refused(struct server *s);
-/* These bytes have come on some connections, and are given next: a hint that changes nothing. */
+/* Prefetches the keys of the commands in `runs`, which are the received bytes that the
+ * host will pass next. This is only a performance hint. */
 void server_clients_prefetch(const struct server *s, const struct bytes *runs,
                              uint32_t n);
-/* Room to receive into: at least 1 byte; then server_client_data() with what came. */
+/* Returns a buffer to receive into and stores its size, at least 1, in `room`. */
 uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room);
+/* Processes `len` bytes that were received into the buffer of server_client_space(). */
 void server_client_data(struct server *s, struct conn_id conn, size_t len);
-void server_client_closed(struct server *s,
-                          struct conn_id conn); /* by the other side or world */
+/* Reports that the client or the host has closed the connection. */
+void server_client_closed(struct server *s, struct conn_id conn);

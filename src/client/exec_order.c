@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* This file assigns a role and a step to each queued command. See exec_order.h. */
 #include "client/exec_order.h"
 
 #include <stdlib.h>
@@ -138,9 +139,10 @@ static void assign_roles(struct server *s, const struct client_ctx *c,
             tries_left--;
             if (may_inline(s, c, o, e)) e->role = EXEC_BATCH;
         } else if (e->command->id == COMMAND_SWAPDB) {
-            tries_left = 0; /* the later commands have another home */
+            tries_left = 0; /* Commands after this one may use another shard. */
         } else if (!(flags & CF_WRITE) || i >= last_function_use) {
-            e->role = EXEC_LOCAL; /* FUNCTION LOAD is a barrier only before a use */
+            /* FUNCTION LOAD is a barrier only if a later command may use the library. */
+            e->role = EXEC_LOCAL;
         }
     }
 }

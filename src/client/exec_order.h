@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* exec_order - divides a transaction into steps if it has commands that are not on keys.
+/* This module divides a transaction into steps if some commands are not on keys.
  *
  * Each queued command has one of three roles:
  *
@@ -17,7 +17,7 @@
  * writes, the last batch is guarded. With WATCH or FENCE, local commands wait for the guarded
  * batch, so that they do not run if a guard fails.
  *
- * docs/transactions.md describes the result for users. */
+ * docs/guides/transactions.md describes the result for users. */
 #pragma once
 
 #include "client/client.h"
@@ -26,23 +26,28 @@ enum exec_role { EXEC_BATCH = 0, EXEC_LOCAL, EXEC_BARRIER };
 
 struct exec_command {
     const struct command *command;
-    struct bytes encoded; /* in the form of forward_put_command() */
+    struct bytes encoded; /* The command, encoded by forward_put_command(). */
     enum exec_role role;
-    uint32_t step; /* the commands of a batch have the same step */
+    uint32_t step; /* The commands of one batch have the same step. */
     bool done;
-    size_t reply_at, reply_len; /* in the reply buffer of exec_steps.c */
+    /* The position of the reply in the reply buffer of exec_steps.c. */
+    size_t reply_at, reply_len;
 };
 
 struct exec_order {
     /* The input of exec_order_make(). */
-    struct exec_command *commands; /* in the order of the queue */
+    /* The commands, in the order in which they were queued. */
+    struct exec_command *commands;
     uint32_t n;
-    struct group_id home; /* the shard of all keys; 0: they are in several shards */
+    /* The shard that has all keys, or 0 if the keys are in several shards. */
+    struct group_id home;
     bool has_watches, has_request_id;
-    bool keys_too_many; /* the shard has refused to inline KEYS */
+    /* The shard has refused an inlined KEYS because it has too many keys. */
+    bool keys_too_many;
 
     /* The output. */
-    uint64_t *sorted; /* `n` values of step << 32 | index in `commands`, ascending */
+    /* `n` values of (step << 32 | index in `commands`), in ascending order. */
+    uint64_t *sorted;
     uint32_t guarded_step;
 };
 

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* exec_steps - executes the steps of exec_order.h one at a time, and builds the reply to EXEC.
+/* This file executes the steps of a transaction (exec_order.h) one at a time, and builds
+ * the reply to EXEC.
  *
- * A step runs as if the client had sent it. Its answer is queued after the open answer of EXEC,
- * so it cannot be sent. When the step's answer is ready, its replies are copied and the answer
- * is removed.
+ * A step runs as if the client had sent it. The step's pending reply is queued after the
+ * unfinished reply to EXEC, so it cannot be sent. When the step's reply is ready, its
+ * bytes are copied and the pending reply is removed.
  *
- * The client's further commands and its push messages wait until EXEC has replied. If the client
- * disconnects, the remaining steps still run. */
+ * The client's further commands and its push messages wait until EXEC has replied. If the
+ * client disconnects, the remaining steps still run. */
 #include "base/text.h"
 #include "client/exec_order.h"
 #include "client/multi.h"
@@ -14,25 +15,33 @@
 
 enum {
     STEPS_PER_ITERATION = 64,
-    SHORT_REPLY_BYTES = 256, /* replacing such a reply with an error would save nothing */
+    /* A reply up to this size is never replaced with an error, because that would save no
+     * memory. */
+    SHORT_REPLY_BYTES = 256,
 };
 
 struct exec_steps {
-    struct pending_reply *answer; /* of EXEC */
-    struct pending_reply pushes;  /* collects the push messages that wait for the reply */
-    struct buf queue;             /* the encoded commands point into it */
-    struct buf args;              /* of the command that was decoded last */
+    struct pending_reply *answer; /* The pending reply to EXEC. */
+    /* Collects the push messages that must wait for the reply to EXEC. */
+    struct pending_reply pushes;
+    /* The queued commands. Each exec_command.encoded points into this buffer. */
+    struct buf queue;
+    struct buf args; /* The arguments of the command that was decoded last. */
     struct buf replies;
     struct exec_order order;
-    uint32_t first, end;       /* positions of the commands of the current step */
-    bool running;              /* the replies of that step have not been collected */
-    bool is_batch, is_guarded; /* about that step */
+    /* The range of the current step's commands in the order of execution. */
+    uint32_t first, end;
+    bool running; /* The replies of the current step have not been collected yet. */
+    bool is_batch, is_guarded; /* Properties of the current step. */
     bool guards_passed;
-    bool wrote;         /* a step with an effect has succeeded */
-    bool sets_tracking; /* a step has changed the options of the client-side cache */
-    bool hangs_up;      /* --hang-up: a step has met an outage */
-    struct buf failure; /* the reply to EXEC if it has failed before any write */
-    bool stopped;       /* the remaining steps are skipped */
+    bool wrote;         /* A step that writes or publishes has succeeded. */
+    bool sets_tracking; /* A step has changed the options of client-side caching. */
+    /* A step failed in an outage, and the server is set to disconnect clients in that
+     * case. */
+    bool hangs_up;
+    /* The reply to EXEC if the transaction failed before any write. */
+    struct buf failure;
+    bool stopped; /* The remaining steps are skipped. */
 
     /* The state of the connection at EXEC. */
     uint8_t database, dedup_len;
@@ -65,7 +74,8 @@ static enum error_code batch_append(struct server *s, struct client *c,
     struct bytes *args = exec_command_args(e, &x->args, &n_args);
 
     if (e->command->id ==
-        COMMAND_SCAN) { /* a shard expects a place instead of a cursor */
+        /* A shard expects a position in its key order instead of a SCAN cursor. */
+        COMMAND_SCAN) {
         if (!fanout_cursor_read(&s->meta, x->order.home, args[1], &place))
             return ERROR_CLOSED;
         args[1] = (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)place)};
@@ -181,7 +191,8 @@ static void reply_keep(struct server *s, struct exec_steps *x, struct exec_comma
     if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_MAX)
         reply_error(&r, error_row(ERROR_REPLY_LONG)->text);
     else if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_FREE &&
-             !mem_room(s->mem, total + reply.len)) /* the replies are copied once more */
+             /* The replies will be copied once more. */
+             !mem_room(s->mem, total + reply.len))
         reply_error(&r, error_row(ERROR_REPLY_MEMORY)->text);
     else
         buf_put(&x->replies, reply.at, reply.len);
@@ -219,7 +230,7 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
     int64_t n;
 
     if (error_is_reply(ERROR_EXEC_KEYS, replies) && !x->order.keys_too_many) {
-        x->order.keys_too_many = true; /* the shard has undone the batch */
+        x->order.keys_too_many = true; /* The shard has rolled the batch back. */
         order_make(s, c);
         return;
     }
@@ -233,7 +244,8 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
         struct buf converted = buf_new(s->mem);
         struct bytes reply;
         const bool is_whole = reply_read_whole(&in, &reply);
-        check(is_whole); /* a server of this cluster has written it */
+        /* A server of this cluster wrote the reply, so the reply is well-formed. */
+        check(is_whole);
         if (e->command->id == COMMAND_SCAN &&
             fanout_scan_reply(&s->meta, x->order.home, reply, &converted))
             reply = buf_bytes(&converted);
@@ -250,7 +262,7 @@ static void command_collect(struct server *s, struct exec_steps *x, struct bytes
     struct exec_command *e = exec_order_at(&x->order, x->first);
     const bool writes = command_has_effect(e->command);
 
-    if (reply.len == 0) reply = BYTES_OF("+OK\r\n"); /* CLIENT REPLY OFF has no reply */
+    if (reply.len == 0) reply = BYTES_OF("+OK\r\n"); /* CLIENT REPLY OFF has no reply. */
     const bool is_error = reply.at[0] == '-';
     if (writes && is_error && (reply.len < 5 || memcmp(reply.at, "-ERR ", 5) != 0)) {
         step_fail(s, x, reply);
@@ -260,7 +272,7 @@ static void command_collect(struct server *s, struct exec_steps *x, struct bytes
     x->wrote |= writes && !is_error;
 }
 
-/* Removes the step's answer from the client's list and appends its bytes to `out`. */
+/* Removes the step's pending reply from the client's list and appends its bytes to `out`. */
 static void answer_extract(struct server *s, struct client *c, struct buf *out)
 {
     struct pending_reply *before = c->steps->answer, *a = before->next;
@@ -395,7 +407,8 @@ void exec_steps_begin(struct server *s, struct client *c)
     commands_index(s, x, c->n_queued);
     c->queue = c->watches = c->watched_in = buf_new(s->mem);
     multi_reset(c);
-    c->client_ctx.reply_skip = false; /* it has been applied to the answer of EXEC */
+    /* CLIENT REPLY SKIP has already been applied to the reply to EXEC. */
+    c->client_ctx.reply_skip = false;
     c->client_ctx.held_pushes = &x->pushes;
     order_make(s, c);
     client_ctx_resume(s, &c->client_ctx);
@@ -408,7 +421,7 @@ bool exec_steps_may_continue(const struct client *c)
     return true;
 }
 
-/* Returns whether a large value in the step's answer is still being read from disk. */
+/* Returns whether a large value in the step's pending reply is still being read from disk. */
 static bool is_loading(const struct exec_steps *x)
 {
     for (const struct pending_reply *a = x->answer->next; a != NULL; a = a->next)

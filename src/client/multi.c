@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "client/multi.h"
+/* This file queues the commands of MULTI and submits them at EXEC. See multi.h. */
 
 #include <stdio.h>
 
@@ -54,8 +55,9 @@ const char *multi_size_error(const struct server *s, const struct client *c,
     return NULL;
 }
 
-/* A command without keys goes where the others do; while it is alone, to any shard.  0: the
- * meta view is not here yet. */
+/* Returns the shard for a queued command that has no keys. That is the shard of the other
+ * commands or, if there are none yet, an arbitrary shard. Returns group 0 if this server
+ * has no cluster metadata yet. */
 static struct group_id keyless_group(const struct server *s, const struct client *c)
 {
     if (c->n_queued > c->n_unrouted || c->client_ctx.n_watches > 0)
@@ -89,12 +91,13 @@ static enum error_code queue_route(struct server *s, struct client *c,
     if (o != ERROR_CROSSSLOT || !multi_may_span_shards(s) ||
         (!together && !plan_splits(command)))
         return o == ERROR_NONE ? ERROR_SYNTAX : o;
-    c->queue_apart = true; /* EXEC makes a plan */
+    c->queue_apart = true; /* EXEC will divide the commands among the shards. */
     *group = meta_route(&s->meta, c->queue_database, args[1])->group;
     return ERROR_NONE;
 }
 
-/* A number that is wrong is refused by EXEC, as in Redis. */
+/* Tracks the database for a queued SELECT. As in Redis, an invalid number fails at
+ * EXEC. */
 static void queue_select(struct client *c, struct bytes number)
 {
     if (database_read(number, &c->queue_database) == ERROR_NONE)
@@ -135,7 +138,7 @@ static void refuse_in_multi(struct server *s, struct client *c,
         "ERR '%s' can't be part of a transaction; send it before MULTI or after EXEC",
         command->name);
     client_ctx_error(s, &c->client_ctx,
-                     command->id == COMMAND_SHUTDOWN /* Redis defines this text */
+                     command->id == COMMAND_SHUTDOWN /* Redis defines this text. */
                          ? "ERR Command not allowed inside a transaction"
                          : text);
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* multi - the queue of a transaction: MULTI, EXEC, DISCARD and WATCH.
+/* This module implements MULTI, EXEC, DISCARD and WATCH.
  *
  * A queued command is routed immediately, so that a wrong key fails before EXEC. If all keys
  * are in one shard, EXEC is one request to that shard and one entry in its log. Otherwise EXEC
@@ -45,7 +45,7 @@ const char *multi_size_error(const struct server *s, const struct client *c,
 
 /* ---- exec_steps.c ---- */
 
-/* Takes over the queue and sets c->steps. The first step runs when the client next goes on. */
+/* Takes over the queue and sets c->steps. The first step runs when the client is resumed. */
 void exec_steps_begin(struct server *s, struct client *c);
 /* Returns whether the current step has replied, so that exec_steps_continue() has work. */
 bool exec_steps_may_continue(const struct client *c);

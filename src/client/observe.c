@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* observe - a command that is about to be carried out is shown to monitors, and the keys that it reads are
- * tracked.  For the commands of a transaction that is at EXEC. */
+/* This file shows each command to MONITOR clients just before the command executes, and
+ * tracks the keys that the command reads for client-side caching. The commands of a
+ * transaction are observed at EXEC. */
 #include "client/client.h"
 
 static bool is_cached(const struct tracker *t, const struct command *command)
@@ -51,12 +52,13 @@ void observe_command(struct server *s, struct client *c, const struct command *c
 
     if (!command_arity_ok(command, n_args)) return;
     if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return;
-    if (t != NULL) feeds_flush(s); /* earlier writes need not invalidate this read */
+    if (t != NULL) feeds_flush(s); /* Earlier writes need not invalidate this read. */
     if (id == COMMAND_EXEC && c->n_queued > 0 && !c->client_ctx.failed)
         observe_queue(s, c);
     observe(s, &c->client_ctx, command, args, n_args);
 
-    /* CLIENT CACHING holds for the next command but CLIENT, or for a whole transaction. */
+    /* CLIENT CACHING applies to the next command other than CLIENT, or to a whole
+     * transaction. */
     const bool goes_on = c->multi ? id != COMMAND_EXEC && id != COMMAND_DISCARD
                                   : id == COMMAND_MULTI ||
                                         (id >= COMMAND_CLIENT && id < COMMAND_COMMAND);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* pause - CLIENT PAUSE and CLIENT UNPAUSE.
+/* This file implements CLIENT PAUSE and CLIENT UNPAUSE.
  *
  * A pause postpones commands from the clients of this server. A postponed command stays in the
  * input buffer and is parsed again when the pause ends. Nothing else stops: the server still
@@ -11,7 +11,8 @@
 #include "base/text.h"
 #include "client/client.h"
 
-#define PAUSE_MS_MAX (INT64_C(1) << 42) /* 139 years; keeps nanoseconds within 64 bits */
+/* 139 years. The limit keeps the time in nanoseconds within 64 bits. */
+#define PAUSE_MS_MAX (INT64_C(1) << 42)
 
 /* ---- which commands wait ---- */
 

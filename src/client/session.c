@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* session - what a command is, whether this connection may send it now, and the commands
- * about the connection: HELLO, AUTH, RESET ...
+/* This file checks whether a connection may run a command, and passes the command to the
+ * module that executes it. The file also implements the connection commands, such as
+ * HELLO, AUTH and RESET.
  *
- * A command whose result changes how later ones are understood (WATCH, WAIT, KEYSPACE
- * ...) holds the client: nothing more is parsed until it is done. */
+ * A command whose result affects later commands (WATCH, WAIT, KEYSPACE and others) holds
+ * the client: no further command is parsed until the command has finished. */
 #include <stdio.h>
 
 #include "base/text.h"
@@ -20,7 +21,8 @@ static void wrong_arity(struct server *s, struct client *c, const struct command
 
 /* ---- AUTH, HELLO ---- */
 
-/* Takes as long whatever the bytes are, so that its time tells nothing about them. */
+/* Compares a password with the secret in constant time, so that the duration reveals
+ * nothing about the secret. */
 static bool secrets_equal(struct bytes given, struct bytes secret)
 {
     uint32_t differ = given.len != secret.len;
@@ -73,7 +75,7 @@ struct hello_options {
     struct bytes user, password, name;
 };
 
-/* NULL, or what is wrong. */
+/* Parses the arguments of HELLO. Returns an error text, or NULL on success. */
 static const char *hello_read(const struct bytes *args, uint32_t n_args,
                               struct hello_options *o)
 {
@@ -170,9 +172,10 @@ static void keyspace_look(struct server *s, struct client *c, const struct bytes
     buf_free(&effects);
 }
 
-/* ---- the rest ---- */
+/* ---- dispatch ---- */
 
-/* A client that listens takes what it reads for a message, in RESP2. */
+/* Returns whether the client is a RESP2 subscriber. Such a client would mistake an
+ * ordinary reply for a message. */
 static bool reads_messages(const struct client *c)
 {
     return c->client_ctx.listeners != NULL && c->client_ctx.resp == 2;
@@ -237,14 +240,17 @@ static void admin(struct server *s, struct client *c, const struct command *comm
         pending_reply_now_done(s, &c->client_ctx);
         return;
     }
-    r.out->len = start; /* the OK of this CONFIG SET waits for the other servers */
+    /* CONFIG SET has changed notify-keyspace-events. The OK waits until the other servers
+     * know the new value. */
+    r.out->len = start;
     channel_confirm(s, &c->client_ctx);
 }
 
 static void other(struct server *s, struct client *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args)
 {
-    switch ((int)command->id) { /* of all the commands, those about the connection */
+    /* The cast avoids a warning about the commands that are not listed. */
+    switch ((int)command->id) {
     case COMMAND_AUTH: auth(s, c, args, n_args); return;
     case COMMAND_HELLO: hello(s, c, args, n_args); return;
     case COMMAND_MULTI: multi_begin(s, c); return;
@@ -318,7 +324,8 @@ void session_execute(struct server *s, struct client *c, const struct command *c
         other(s, c, command, args, n_args);
 }
 
-/* Inside MULTI these are carried out, all others queued. */
+/* Returns whether the command executes immediately inside MULTI instead of being
+ * queued. */
 static bool is_of_multi(const struct command *command)
 {
     switch ((int)command->id) {
@@ -338,10 +345,12 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     if (c->multi) return c->queue_has_steps && command->id == COMMAND_EXEC;
     if (command->flags & CF_FANOUT) return true;
     if (command->flags & CF_BLOCKING)
-        return c->client_ctx.request_queues != NULL; /* it joins none */
+        /* A blocking command cannot join a request queue, so it waits until the queues
+         * are empty. */
+        return c->client_ctx.request_queues != NULL;
     switch ((int)command->id) {
     case COMMAND_WATCH:
-    case COMMAND_MONITOR: /* no line passes its OK */
+    case COMMAND_MONITOR: /* No monitor line may be sent before the OK. */
     case COMMAND_WAIT:
     case COMMAND_CLIENT_PAUSE:
     case COMMAND_SHUTDOWN:
@@ -376,14 +385,16 @@ bool session_wants_keys(const struct command *command)
     return command != NULL && (command->flags & (CF_SHARD | CF_FANOUT)) != 0;
 }
 
-/* The id of CLIENT REQUEST is for the next command; if that is MULTI, for its EXEC. */
+/* Discards a request id that has been used. The id of CLIENT REQUEST applies to the next
+ * command or, if that command is MULTI, to its EXEC. */
 static void dedup_step(struct client *c)
 {
     if (!c->dedup_fresh && !c->multi) c->client_ctx.dedup_len = 0;
     c->dedup_fresh = false;
 }
 
-/* True: it would be carried out twice although an id was given. */
+/* Returns whether the command changes state but cannot be deduplicated by a request
+ * id. */
 static bool is_never_once(const struct command *command)
 {
     return (command->flags & (CF_WRITE | CF_ADMIN)) != 0 &&

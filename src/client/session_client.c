@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* CLIENT and its subcommands: what Redis tells about connections, told of ours. */
+/* This file implements the subcommands of CLIENT, with the reply formats of Redis. */
 #include "base/text.h"
 #include "client/client.h"
 
@@ -137,8 +137,8 @@ static void reply_lines(struct server *s, struct client *c, const struct bytes *
     buf_free(&text);
 }
 
-/* Whether TYPE means our clients, which are all normal; false with *known false: no type.
- */
+/* Returns whether a TYPE argument is "normal", which is the only type of client here.
+ * Sets `known` to whether Redis accepts the type. */
 static bool type_is_normal(struct bytes type, bool *known)
 {
     const bool normal = bytes_equal_nocase(type, "normal");
@@ -204,7 +204,8 @@ struct kill {
     struct bytes address, local;
 };
 
-/* NULL, or what is wrong; an unknown TYPE is left in *type. */
+/* Parses one option of CLIENT KILL. Returns an error text, or NULL on success. An unknown
+ * TYPE is stored in `type`. */
 static const char *kill_option(struct kill *k, struct bytes name, struct bytes value,
                                struct bytes *type)
 {
@@ -252,7 +253,8 @@ static bool is_meant(const struct server *s, const struct kill *k, const struct 
     return true;
 }
 
-/* The one that asks hears the answer first. */
+/* Disconnects the matching clients and returns their number. If the calling client
+ * matches, it receives the reply before its connection closes. */
 static uint32_t kill_all(struct server *s, struct client *me, const struct kill *k)
 {
     uint32_t n = 0;
@@ -305,7 +307,7 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
     pending_reply_now_done(s, &c->client_ctx);
 }
 
-/* ---- the rest ---- */
+/* ---- other subcommands ---- */
 
 static void unblock(struct server *s, struct client *c, const struct bytes *args,
                     uint32_t n_args)

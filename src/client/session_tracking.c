@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO; pubsub/tracking.h does the work. */
+/* This file parses CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO. The tracking
+ * itself is in pubsub/tracking.h. */
 #include "base/text.h"
 #include "client/client.h"
 
 enum { OPTS = TRACKING_OPTIN | TRACKING_OPTOUT, PREFIX_TOLD_MAX = 128 };
 
-/* By the bits of enum tracking_flag. */
+/* The names are in the order of the bits of enum tracking_flag. */
 static const char *const flag_names[] = {"bcast", "optin", "optout", "noloop"};
 enum { FLAGS = sizeof flag_names / sizeof *flag_names };
 
@@ -14,11 +15,12 @@ enum { FLAGS = sizeof flag_names / sizeof *flag_names };
 struct options {
     uint32_t flags;
     struct client_ctx *target;
-    struct buf prefixes; /* those that the client has, then the new ones */
+    /* The client's existing prefixes, followed from `new_at` by the new ones. */
+    struct buf prefixes;
     size_t new_at;
 };
 
-/* These answer NULL, or what is wrong. */
+/* The next three functions return an error text, or NULL on success. */
 static const char *redirect_read(const struct server *s, struct bytes text,
                                  struct options *o)
 {
@@ -83,7 +85,7 @@ static int told_len(struct bytes prefix)
     return (int)(prefix.len < PREFIX_TOLD_MAX ? prefix.len : PREFIX_TOLD_MAX);
 }
 
-/* True: it overlaps one of `others`, and that is answered. */
+/* Replies with an error and returns true if `prefix` overlaps one of `others`. */
 static bool overlaps(struct client_ctx *c, struct bytes prefix, struct cursor others,
                      const char *which)
 {
@@ -117,7 +119,8 @@ static void switch_on(struct server *s, struct client_ctx *c, const struct optio
             overlaps(c, prefix, in, "another provided"))
             return;
     tracking_on(s, c, o->flags, o->target);
-    if ((o->flags & TRACKING_BCAST) != 0 && added.len == 0) { /* all keys */
+    /* The empty prefix matches all keys. */
+    if ((o->flags & TRACKING_BCAST) != 0 && added.len == 0) {
         c->tracker->prefixes.len = 0;
         buf_put_blob(&c->tracker->prefixes, BYTES_OF(""));
     }
@@ -149,7 +152,7 @@ static void tracking(struct server *s, struct client_ctx *c, const struct bytes 
     buf_free(&o.prefixes);
 }
 
-/* ---- the others ---- */
+/* ---- CACHING, GETREDIR, TRACKINGINFO ---- */
 
 static void caching(struct reply *r, struct tracker *t, struct bytes word)
 {

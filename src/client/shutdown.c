@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* shutdown - the SHUTDOWN command.
+/* This file implements the SHUTDOWN command.
  *
  * The command only records the request. server_end_iteration() then begins the same stop as for
  * SIGTERM. As in Redis, a successful SHUTDOWN has no reply: the connection closes when the

@@ -1,22 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* token - SESSION TOKEN and SESSION RESUME: where a connection has been in each shard's log,
- * as a text that another connection, to whichever server, goes on from.
+/* This file implements SESSION TOKEN and SESSION RESUME. A token contains the last log
+ * position that a connection has seen in each shard. Another connection, to any server,
+ * can resume from the token and then never sees older data.
  *
- *   u8 format 1, u64 cluster, varint n, n times position, u64 XXH3-64 of all before it
+ * A token is the following bytes in hexadecimal. Integers are little-endian.
+ *
+ *   u8 format (1), u64 cluster id, varint n, n positions, u64 XXH3-64 of all earlier bytes
  *   position: varint group, varint index, varint term, u8 settled
- *   in hexadecimal digits; integers little-endian
  *
- * The checksum keeps a mangled token out, and the cluster's id a foreign one.  It is no
- * proof of origin: a client that makes up a token can make nobody but itself wait.
+ * The checksum rejects a corrupt token, and the cluster id rejects a token from another
+ * cluster. A token is not authenticated, because a client that forges a token can only
+ * make itself wait.
  *
- * RESUME takes the token's positions instead of the connection's own.  Of two positions whose
- * logs may have parted, neither could stand for both; from then on each answer is checked
- * against the one there is before it becomes the next one.  The connection's own writes
- * stay, for WAIT.
+ * RESUME replaces the connection's positions instead of merging them. Two positions may
+ * belong to logs that have diverged, and then neither position implies the other. The
+ * record of the connection's own writes stays, because WAIT needs it.
  *
- * A later answer, from whichever replica, is checked against the connection's positions
- * where it is evaluated: shard_position().
- */
+ * The replica that evaluates a later command checks its state against the connection's
+ * position with shard_position(). The position of the reply then replaces the old one. */
 #include "base/hash.h"
 #include "base/hex.h"
 #include "client/client.h"
@@ -28,19 +29,21 @@ enum {
     TOKEN_BYTES_MAX = 1 + 8 + 2 + TOKEN_SHARDS_MAX * POSITION_BYTES_MAX + 8,
 };
 
-/* ---- giving one ---- */
+/* ---- SESSION TOKEN ---- */
 
-/* A position that was not committed when it was noted may be by now, for all this server
- * knows. */
+/* Updates a position from this server's replica before the position goes into a token. A
+ * position that was uncommitted when it was recorded may be committed by now. */
 static void settle(struct server *s, struct client_ctx_seen *p)
 {
     struct group_state *gs = server_group_state_find(s, p->group);
 
     if (group_state_leads(gs) && shard_is_site(gs->shard)) {
-        /* The session has come from another site, and this one still lacks what it had seen there. */
+        /* In MODE multi, keep the position if the session comes from another site and
+         * this site still lacks writes that the session saw there. */
         if (shard_position(gs->shard, &p->seen) != POSITION_HERE) return;
         const struct shard_position here = shard_session(gs->shard);
-        if (here.index.v > 0) p->seen = here; /* 0: it can't log now */
+        /* Index 0 means that the site cannot log now. */
+        if (here.index.v > 0) p->seen = here;
         group_state_touch(s, gs);
         return;
     }
@@ -93,7 +96,7 @@ void token_give(struct server *s, struct client *c)
     buf_free(&text);
 }
 
-/* ---- taking one ---- */
+/* ---- SESSION RESUME ---- */
 
 enum token_result { TOKEN_GOOD = 1, TOKEN_MALFORMED, TOKEN_FOREIGN };
 
@@ -112,7 +115,8 @@ static bool position_get(struct cursor *in, struct client_ctx_seen *out)
     return true;
 }
 
-/* All of it is read before any of it counts: twice, the second time with `c`. */
+/* Decodes a token. With `c` NULL, the function only validates. The caller validates first
+ * and then decodes again with `c`, so that an invalid token changes nothing. */
 static enum token_result token_read(struct bytes token, struct cluster_id cluster,
                                     struct client *c)
 {
@@ -151,7 +155,7 @@ void token_resume(struct server *s, struct client *c, struct bytes text)
     switch (result) {
     case TOKEN_GOOD:
         if (s->config.mutant ==
-            MUTANT_token_ignored) { /* the simulator's: it means nothing */
+            MUTANT_token_ignored) { /* This simulator mutant ignores the token. */
             client_ctx_simple(s, &c->client_ctx, "OK");
             break;
         }

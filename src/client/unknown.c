@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* unknown - the error replies to commands that are not in the command table. */
+/* This file writes the error replies for commands that are not in the command table. */
 #include <stdio.h>
 
 #include "client/client.h"
@@ -71,8 +71,8 @@ static void unknown_subcommand(struct server *s, struct client *c,
     client_ctx_error(s, &c->client_ctx, text);
 }
 
-/* A browser was made to send an HTTP request here: its body must not be taken for
- * commands. */
+/* Returns whether the input is an HTTP request. A web page can make a browser send such a
+ * request to this port, and the request body must not be executed as commands. */
 static bool is_http(const struct bytes *args)
 {
     return bytes_equal_nocase(args[0], "post") || bytes_equal_nocase(args[0], "host:");

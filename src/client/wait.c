@@ -1,28 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* wait - WAIT and WAITAOF, which count the replicas that have this connection's last write.
+/* This file implements WAIT and WAITAOF, which count the replicas that have this
+ * connection's last write.
  *
- * The task handles one shard after another, and replies with the lowest count.  WAIT asks the
- * shard's leader, in pieces of time so that nothing waits long for a client that has gone.
- * WAITAOF, and WAIT in MODE paxos, poll the replicas instead (route/replica_count.h). */
+ * The task handles one shard after another, and replies with the lowest count. WAIT asks
+ * the shard's leader with a series of short timeouts, so that the leader does not wait
+ * long for a client that has disconnected. WAITAOF, and WAIT in MODE paxos, poll the
+ * replicas instead (route/replica_count.h). */
 #include "base/text.h"
 #include "client/client.h"
 #include "route/replica_count.h"
 
 enum {
     PIECE_MS = 2000,
-    GRACE_MS = 250, /* for the replies of other servers, past the client's timeout */
+    /* Extra time for the replies of other servers after the client's timeout. */
+    GRACE_MS = 250,
 };
 
 struct wait {
     struct task task;
-    bool synced; /* WAITAOF */
-    uint32_t at; /* in the asker's positions */
+    bool synced; /* The command is WAITAOF. */
+    uint32_t at; /* The index of the current shard in client_ctx.positions. */
     int64_t wanted, copies;
-    bool wants_local, local; /* of WAITAOF: the leader's own copy */
-    struct instant until;    /* 0: for ever */
-    bool called;             /* the task's last result has not been read yet */
+    /* For WAITAOF: whether the leader's own copy is required, and whether it exists. */
+    bool wants_local, local;
+    struct instant until; /* When the command times out, or 0 for never. */
+    bool called; /* The result of the task's last request has not been read yet. */
     struct copies_poll *poll;
-    struct instant grace_end; /* of the poll */
+    struct instant grace_end; /* When the poll stops waiting for missing replies. */
 };
 
 static struct wait *wait_of(struct task *t)
@@ -80,7 +84,7 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
     task_call(s, &w->task, r);
 }
 
-/* True: it is answered. */
+/* Processes the leader's reply. Returns true if the task has ended with an error. */
 static bool counted(struct server *s, struct wait *w)
 {
     const struct task_result *last = &w->task.last;
@@ -173,14 +177,15 @@ static void wait_end(struct server *s, struct task *t)
 
 /* ---- the commands ---- */
 
-/* With nothing written every copy that can be reached holds all of it. */
+/* Returns the number of reachable followers of the default keyspace. This is the result
+ * of WAIT for a connection that has written nothing. */
 static int64_t copies_there_are(const struct server *s)
 {
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, BYTES_OF("default"));
     const struct meta_shard *shard = k == NULL ? NULL : meta_shard_of(&s->meta, k->id, 0);
     struct server_id up[2 * META_REPLICAS_MAX];
     const uint32_t n = shard == NULL ? 0 : admin_members_up(s, shard, up);
-    return n == 0 ? 0 : n - 1; /* one of them leads */
+    return n == 0 ? 0 : n - 1; /* Do not count the leader. */
 }
 
 static bool has_written(const struct client_ctx *c)

@@ -1,21 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* watch - WATCH asks the shard of each key for the position of the key's last change. The
- * connection keeps these positions for the next EXEC. */
+/* This file implements WATCH. WATCH asks the shard of each key for the log position of
+ * the key's last change. The connection keeps these positions for the next EXEC. */
 #include "client/multi.h"
 
 static bool is_error(struct bytes reply)
 {
-    /* A position that ends in this byte would be the 2^59th entry. */
+    /* A successful reply ends with the top byte of a log index. That byte cannot be a
+     * newline before entry 2^59. */
     return reply.len > 0 && reply.at[reply.len - 1] == '\n';
 }
 
 struct watch {
     struct task task;
-    struct plan *plan; /* a call for each of its shards */
+    /* The watched keys by shard. The task sends one request to each shard. */
+    struct plan *plan;
 };
 
-/* If the keys have meanwhile become another shard's than those watched before, EXEC is answered that
- * they have changed. */
+/* Stores the positions that one shard has returned. If the keys have moved to another
+ * shard since an earlier WATCH, EXEC will report that the watched keys have changed. */
 static void watches_keep(struct client *c, const struct task_result *last,
                          const struct plan_part *part)
 {

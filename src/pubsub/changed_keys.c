@@ -1,15 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* feed - the keys that change at this server, for each server whose clients have caches.
+/* This file sends the keys that change on this server to each server that has clients
+ * with CLIENT TRACKING, and receives such feeds from the other servers.
  *
- *   CHANGED  u64 number, counted also for a message that can't be sent; u8 1: any key may have changed; then
- *            for each key: varint CLIENT ID of its writer at the receiver or 0, blob key.  Each sweep sends
- *            one, so that silence means loss
- */
+ *   CHANGED  u64 sequence number; u8 flag, 1 if any key may have changed; and for each
+ *            key, varint CLIENT ID of the writer on the receiving server (or 0), blob key.
+ *
+ * A message that cannot be sent still uses a sequence number, so the receiver sees the
+ * gap. Every periodic sweep sends a message, so the receiver also notices when a feed
+ * stops. */
 #include "pubsub/pubsub.h"
 
 enum { MESSAGE_BYTES = 64 << 10, SILENT_MS = 1000 };
 
-/* A site answers its clients by itself, and notes a write when that arrives. */
+/* Returns whether the server `o` learns of this change without the feed. In MODE multi, a
+ * server with its own replica serves its clients from that replica, and invalidates a key
+ * when the write arrives there. */
 static bool notes_itself(const struct server *s, const struct other *o,
                          const struct notifications_change *c)
 {
@@ -84,8 +89,9 @@ void feeds_expect(struct server *s)
             channel_other(s, s->meta.servers[i]->id)->fed = s->now;
 }
 
-/* A server that is not heard at all answers no reads either, so its silence counts once.  One that speaks
- * and sends no feed, as release 0.1.0 does, empties the caches each second. */
+/* An unreachable server invalidates the caches only once, because that server cannot
+ * serve new reads either. A reachable server that sends no feed, such as release 0.1.0,
+ * invalidates the caches every second. */
 void feeds_sweep(struct server *s)
 {
     notifications_sweep(&s->notifications, s->wall);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* This file implements the subscribe and unsubscribe commands and PUBSUB. */
 #include <stdio.h>
 
 #include "base/text.h"
@@ -11,7 +12,8 @@ static const char *const unsubscribed[] = {"unsubscribe", "punsubscribe", "sunsu
 
 /* ---- SUBSCRIBE ---- */
 
-/* Redis counts channels and patterns together, and shard channels apart. */
+/* Returns the client's number of subscriptions. As in Redis, channels and patterns are
+ * counted together, and shard channels separately. */
 static uint32_t listens(const struct client_ctx *c, enum channel_kind kind)
 {
     return kind == CHANNEL_SHARD
@@ -19,7 +21,8 @@ static uint32_t listens(const struct client_ctx *c, enum channel_kind kind)
                : c->n_listens[CHANNEL_NAME] + c->n_listens[CHANNEL_PATTERN];
 }
 
-/* Messages until then came before it listened. */
+/* Confirms a subscription. The client receives only messages that arrive after this
+ * point. */
 static void tell(struct reply *r, struct listener *l)
 {
     struct client_ctx *c = l->client_ctx;
@@ -67,7 +70,7 @@ static bool subscribe_step(struct server *s, struct task *task)
     return true;
 }
 
-/* A server that is connected and says nothing. */
+/* Confirms the subscriptions although some server has not acknowledged them in time. */
 static void subscribe_late(struct server *s, struct task *task)
 {
     struct subscribe *t = (struct subscribe *)(void *)task;
@@ -88,7 +91,9 @@ static const struct task_kind subscribe_kind = {.size = sizeof(struct subscribe)
                                                 .too_late = subscribe_late,
                                                 .end = subscribe_end};
 
-/* Clients of Sentinels would wait for events that nobody sends.  Refused, they ask who the master is instead. */
+/* Returns whether the client subscribes to Sentinel's failover channel. sennit publishes
+ * nothing there, so the client would wait forever. After an error, such clients poll for
+ * the master instead. */
 static bool is_for_sentinels(const struct bytes *args, uint32_t n_args)
 {
     for (uint32_t i = 1; i < n_args; i++)
@@ -106,7 +111,7 @@ static void subscribe(struct server *s, struct client_ctx *c, enum channel_kind 
     }
     struct subscribe *t = task_new(s, c, &subscribe_kind);
 
-    t->task.answer->mute = false; /* CLIENT REPLY does not suppress push messages */
+    t->task.answer->mute = false; /* CLIENT REPLY does not suppress push messages. */
     t->n = n_args - 1;
     t->at = mem_alloc(s->mem, t->n * sizeof(struct listener *));
     for (uint32_t i = 0; i < t->n; i++) {
@@ -117,7 +122,7 @@ static void subscribe(struct server *s, struct client_ctx *c, enum channel_kind 
     task_start(s, &t->task);
 }
 
-/* ---- wishes ---- */
+/* ---- confirming a change of the requested notifications ---- */
 
 static void confirm(struct server *s, struct task *t)
 {
@@ -167,7 +172,8 @@ static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
 static void leave(struct server *s, struct reply *r, struct listener *l)
 {
     const struct client_ctx *c = l->client_ctx;
-    const struct channel *channel = l->channel; /* stays until the others have heard */
+    /* The channel outlives the listener (CH3). */
+    const struct channel *channel = l->channel;
 
     listener_free(s, l);
     unsubscribe_reply(r, c, channel->kind, channel_name(channel));
@@ -193,7 +199,7 @@ static void unsubscribe(struct server *s, struct client_ctx *c, enum channel_kin
     struct pending_reply *a = pending_reply_open(c);
     struct reply r = {&a->bytes, c->resp};
 
-    a->mute = false; /* CLIENT REPLY does not suppress push messages */
+    a->mute = false; /* CLIENT REPLY does not suppress push messages. */
     if (n_args == 1) leave_all(s, &r, c, kind);
     for (uint32_t i = 1; i < n_args; i++) {
         struct listener *l = listener_find(s, c, kind, args[i]);
@@ -232,9 +238,10 @@ static void numsub(struct reply *r, const struct server *s, enum channel_kind ki
     }
 }
 
-/* The names of one kind that somebody listens to, each once; how many. */
+/* The state for listing or counting the distinct channels of one kind that have
+ * subscribers. */
 struct listing {
-    struct reply *out; /* NULL: they are only counted */
+    struct reply *out; /* NULL if the channels are only counted. */
     enum channel_kind kind;
     struct bytes pattern;
     uint64_t n;
@@ -324,7 +331,7 @@ static void pubsub(struct server *s, struct client_ctx *c, const struct command 
     pending_reply_now_done(s, c);
 }
 
-/* ---- all of them ---- */
+/* ---- dispatch ---- */
 
 bool channel_allows(const struct command *command)
 {

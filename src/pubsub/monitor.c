@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* monitor - MONITOR: the commands of this server's other clients, a line each as Redis writes it.
+/* This file implements MONITOR. A monitor receives one line, in the format of Redis, for
+ * each command of this server's other clients.
  *
- * A script runs on the server that has its shard, which may be neither the client's server nor the
- * monitor's.  The commands of scripts are therefore sent to every server that has a monitor. */
+ * A script runs on the server that has its shard, which may be neither the client's
+ * server nor the monitor's. The commands of scripts are therefore sent to every server
+ * that has a monitor. */
 #include "pubsub/pubsub.h"
 
 enum {
-    LINE_BYTES = 256 << 10, /* the rest of a command is counted, not shown */
+    /* A longer command is truncated, and the line reports how much is missing. */
+    LINE_BYTES = 256 << 10,
     SCRIPT_LINES_BYTES =
-        8 << 20, /* in one event loop iteration; further commands are counted */
+        /* The limit per event loop iteration. Further commands are only counted. */
+    8 << 20,
 };
 
 static void put_escaped(struct buf *line, uint8_t byte)
@@ -35,7 +39,8 @@ static void put_word(struct buf *line, struct bytes word)
     buf_put_u8(line, '"');
 }
 
-/* Of HELLO only the version is shown: a password may stand anywhere in one that is mistyped. */
+/* Returns whether argument `i` must be redacted. For HELLO only the protocol version is
+ * shown, because a mistyped HELLO may have the password at any position. */
 static bool is_secret(const struct command *command, const struct bytes *args, uint32_t i)
 {
     if (command->id == COMMAND_HELLO) return i > 1 || (i == 1 && args[1].len > 1);

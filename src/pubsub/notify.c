@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* notify - keyspace events, published as messages.  The setting in force is the union of all servers'. */
+/* This file publishes keyspace events as pub/sub messages. A shard produces an event if
+ * notify-keyspace-events enables that event on any server. */
 #include "pubsub/pubsub.h"
 
 #include "script/cache.h"
@@ -12,7 +13,7 @@ void notify_follow(struct server *s)
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         const struct other *o = value;
-        if (peer_find(s, o->id) == NULL) continue; /* it was removed */
+        if (peer_find(s, o->id) == NULL) continue; /* The server has left the cluster. */
         all.events |= o->wishes.events;
         all.tracks |= o->wishes.tracks;
         all.monitors |= o->wishes.monitors;
@@ -21,11 +22,13 @@ void notify_follow(struct server *s)
                                         ? all.events
                                         : 0;
     s->notifications.tracked = all.tracks;
-    all.monitors |= monitor_exists(s); /* also below META_FEATURE_MONITOR */
+    /* Local monitors also work below META_FEATURE_MONITOR. */
+    all.monitors |= monitor_exists(s);
     s->scripts->monitor = all.monitors ? monitor_script_command : NULL;
 }
 
-/* `name` holds the channel's prefix, before and after. */
+/* Publishes `message` on the channel `name` followed by `rest`. `name` is unchanged
+ * afterwards. */
 static void publish(struct server *s, struct buf *name, struct bytes rest,
                     struct bytes message)
 {

@@ -1,26 +1,33 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The messages between servers about channels; integers little-endian, u8 first:
+/* This file exchanges subscriptions and published messages with the other servers. Each
+ * message starts with a u8 type. Integers are little-endian.
  *
- *   LISTEN  u64 from, u64 upto, u32 events and u8 tracks of struct wishes, then for each channel that changed in
- *           between: u8 kind, varint listeners, blob name.  from 0: there are no others
- *   HEARD   u64 upto; 0: something is missing, begin anew
- *   SAY     u64 number, from 1 in each life of the sender; u8 kind with SAY_FIRST and SAY_LAST; in the first part the
- *           name as a blob; bytes of the message.  One that another connection has overtaken is dropped
- *   CHANGED changed_keys.c
+ *   LISTEN   Reports the sender's changes after number `from`, up to number `upto`:
+ *            u64 from, u64 upto, u32 events, u8 tracks, and for each changed channel
+ *            u8 kind, varint subscribers, blob name. If `from` is 0, the receiver first
+ *            discards all earlier subscriptions of the sender.
+ *   HEARD    Acknowledges LISTEN: u64 upto. The value 0 requests all subscriptions
+ *            again, because a message was lost.
+ *   SAY      Carries a published message or a part of one: u64 number, which starts at
+ *            1 in each incarnation of the sender; u8 kind with SAY_FIRST and SAY_LAST;
+ *            the channel name as a blob in the first part; the message bytes. The
+ *            receiver drops a part that was overtaken on another connection.
+ *   CHANGED  See changed_keys.c.
  *
- * From level 4 on, `tracks` has the bit WANTS_SCRIPT_LINES if the sender has a monitor.  Such a server
- * receives SAY messages of kind SAY_MONITOR, with an empty name and complete lines of MONITOR.
- */
+ * From feature level 4 on, `tracks` has the bit WANTS_SCRIPT_LINES if the sender has a
+ * monitor. Such a server receives SAY messages of kind SAY_MONITOR, with an empty name
+ * and complete MONITOR lines. */
 #include "pubsub/pubsub.h"
 
 enum { SAY_FIRST = 1 << 6, SAY_LAST = 1 << 7, SAY_KIND = SAY_FIRST - 1 };
 enum { SAY_MONITOR = CHANNEL_KINDS };
 enum { WANTS_KEYS = 1, WANTS_SCRIPT_LINES = 2 };
 enum {
-    CHANNEL_FEATURE = 3, /* the level from which on there is such a message */
+    CHANNEL_FEATURE = 3, /* The first feature level that has pub/sub messages. */
     LISTEN_BYTES = 64 << 10,
     LISTENS_PER_ITERATION = 16,
-    PART_BYTES = 128 << 10, /* what is no longer keeps its place among others: peer.h */
+    /* Parts up to this size keep their order among other peer messages (see peer.h). */
+    PART_BYTES = 128 << 10,
     CLEARED_PER_SWEEP = 4096,
     HEARD_WITHIN_MS = 300,
 };
@@ -52,7 +59,7 @@ struct buf *channel_say(struct server *s, struct server_id to, enum channel_what
     return body;
 }
 
-/* ---- who listens here ---- */
+/* ---- sending this server's subscriptions ---- */
 
 static void changes_remove(struct channels *all, struct channel *c)
 {
@@ -90,7 +97,7 @@ void channels_wish(struct server *s)
     notify_follow(s);
 }
 
-/* The first change that it has not been told of. */
+/* Returns the channel with the oldest change that has not been sent to the server `o`. */
 static const struct channel *unsaid(const struct channels *all, const struct other *o)
 {
     const struct channel *c = all->newest;
@@ -101,7 +108,8 @@ static const struct channel *unsaid(const struct channels *all, const struct oth
     return c != NULL ? c->newer : all->oldest;
 }
 
-/* False: there is more, for which this turn has no room. */
+/* Sends the unsent changes to one server. Returns false if some changes must wait for a
+ * later event loop iteration. */
 static bool tell(struct server *s, struct other *o)
 {
     const struct channels *all = s->channel;
@@ -132,7 +140,8 @@ static bool tell(struct server *s, struct other *o)
     return false;
 }
 
-/* Channels that nobody listens to any more, of which all have been told. */
+/* Frees the channels that have no subscribers. The caller has sent all changes to all
+ * connected servers. */
 static void forget(struct channels *all)
 {
     for (struct channel *older, *c = all->newest; c != NULL && c->change > all->cleaned;
@@ -167,7 +176,8 @@ void pubsub_end_iteration(struct server *s)
     all->to_say = !whole;
 }
 
-/* One without a connection may have it back in a moment. */
+/* Disconnected servers are awaited too, because their connection may return in a
+ * moment. */
 bool channel_is_known(struct server *s, uint64_t change, bool give_up)
 {
     if (s->meta.cluster.feature < CHANNEL_FEATURE ||
@@ -184,18 +194,19 @@ bool channel_is_known(struct server *s, uint64_t change, bool give_up)
     return true;
 }
 
-/* ---- who listens elsewhere ---- */
+/* ---- receiving the subscriptions of other servers ---- */
 
 static void forget_subscriptions(struct server *s, struct other *o)
 {
     struct channels *all = s->channel;
 
-    (void)subscriptions_clear(&all->going, UINT32_MAX); /* mostly long done */
+    /* The sweep has usually emptied this set already. */
+    (void)subscriptions_clear(&all->going, UINT32_MAX);
     subscriptions_move(&all->going, &o->subscriptions);
     o->theirs = 0;
 }
 
-/* One that was started again has nobody yet who listens. */
+/* A restarted server has no subscribers, so its old subscriptions are discarded. */
 void pubsub_up(struct server *s)
 {
     struct channels *all = s->channel;
@@ -214,7 +225,8 @@ void pubsub_up(struct server *s)
     }
 }
 
-/* One that speaks and has not heard what it was told drops all while it starts. */
+/* Returns whether a server is reachable but has not acknowledged our changes in time.
+ * That happens because a server drops pub/sub messages while it starts. */
 static bool has_missed(const struct server *s, const struct other *o)
 {
     return o->heard < o->said &&
@@ -283,7 +295,7 @@ static bool take_listen(struct server *s, struct other *o, struct cursor *in)
                                     (tracks & WANTS_SCRIPT_LINES) != 0};
         notify_follow(s);
     } else if (upto > o->theirs) {
-        o->theirs = 0; /* something was lost between two connections */
+        o->theirs = 0; /* A LISTEN message was lost during a reconnection. */
     }
     answer_heard(s, o);
     return true;
@@ -317,7 +329,7 @@ static void send_to(struct server *s, struct other *o, unsigned kind, struct byt
         const uint8_t last = len == left ? SAY_LAST : 0;
         size_t start;
         struct buf *body = channel_say(s, o->id, CHANNEL_SAY, &start);
-        if (body == NULL) return; /* the parts before this one are dropped there */
+        if (body == NULL) return; /* The receiver will discard the earlier parts. */
         buf_put_u64(body, ++o->sent);
         buf_put_u8(body, (uint8_t)(kind | first | last));
         if (first != 0) buf_put_blob(body, name);
@@ -399,7 +411,7 @@ static bool take_say(struct server *s, struct other *o, struct cursor *in)
         buf_put(&o->part, body.at, body.len);
         return true;
     }
-    if (o->part.len == 0) return true; /* its first part is lost */
+    if (o->part.len == 0) return true; /* The first part of this message was lost. */
     if (o->part.len + body.len > 2 * CHANNEL_MESSAGE_MAX) return false;
     buf_put(&o->part, body.at + 1, body.len - 1);
     if ((flags & SAY_LAST) == 0) return true;

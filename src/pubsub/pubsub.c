@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* This file manages the subscribers on this server and delivers messages to them. */
 #include "pubsub/pubsub.h"
 
 #include "base/text.h"
@@ -128,7 +129,7 @@ static uint64_t listeners(void *ctx, enum channel_kind kind, struct bytes name)
            channel_others(s, kind, name);
 }
 
-/* ---- life ---- */
+/* ---- startup and shutdown ---- */
 
 void pubsub_begin(struct server *s)
 {

@@ -1,88 +1,127 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* channel - SUBSCRIBE and PUBLISH: messages for clients of all servers, that nothing keeps.
+/* This module implements pub/sub across the cluster. A message reaches the subscribers on
+ * all servers and is never stored.
  *
- *     SUBSCRIBE at A ──► A's roster ──► LISTEN ──► what B, C ... know of A ──► HEARD ──► answered
- *     PUBLISH at B   ──► listeners at B, and SAY to each server that has some ──► listeners there
+ * A listener is one subscription of one client. Each server keeps its own subscriptions,
+ * and a copy of the subscriber counts of every other server. A server numbers the changes
+ * of its subscriptions and sends them to the other servers.
  *
- * CH1  once a subscription is answered, each message that a server takes goes to its client, unless a connection
- *      on the way breaks or has too much to carry; each message does so once at most
- * CH2  messages of one connection arrive on another in its order
- * CH3  every server is told each change of a roster in its order: `changes` counts them.  A channel without
- *      listeners stays until all have heard
- * CH4  a listener that is not `told` yet gets nothing, and counts for its client from then on
- */
+ *   SUBSCRIBE at A   A sends LISTEN to the other servers, and confirms the
+ *                    subscription when all of them have replied HEARD.
+ *   PUBLISH at B     B delivers to its own subscribers, and sends SAY to each
+ *                    server that has subscribers.
+ *
+ * Invariants:
+ *  CH1  After a subscription is confirmed, the client receives each message that any
+ *       server accepts, unless a connection between servers breaks or is overloaded.
+ *       The client receives each message at most once.
+ *  CH2  The messages published on one connection arrive in the order of publication.
+ *  CH3  Every server receives the changes of a server's subscriptions in order. A channel
+ *       without subscribers is kept until that change has been sent to all servers.
+ *  CH4  A listener receives messages, and counts in its client's number of
+ *       subscriptions, only after the confirmation. */
 #pragma once
 
 #include "pubsub/subscriptions.h"
 #include "pubsub/tracking.h"
 
-enum { LISTENER_OWED_MAX = 32 << 20 }; /* by a client that does not read; as in Redis */
+/* A subscriber with more unsent bytes than this is disconnected, as in Redis. */
+enum { LISTENER_OWED_MAX = 32 << 20 };
 
-struct listener { /* a client at a channel */
+/* One subscription of one client. */
+struct listener {
     struct client_ctx *client_ctx;
     struct channel *channel;
+    /* The subscription has been confirmed to the client. */
     bool told;
-    struct listener *next, **prev; /* of its client */
+    struct listener *next, **prev; /* The list of the client's subscriptions. */
 };
 
-struct
-    wishes { /* of a server, to all that lead; a new one counts as a change of its roster */
-    uint32_t events; /* its notify-keyspace-events */
-    bool tracks;     /* it wants the keys that change */
-    bool monitors;   /* it wants the commands of scripts */
+/* The notifications that a server requests from all shard leaders. A change of this
+ * struct is numbered and sent like a change of the server's subscriptions. */
+struct wishes {
+    uint32_t events; /* The server's notify-keyspace-events setting. */
+    /* The server has clients with CLIENT TRACKING and needs the changed keys. */
+    bool tracks;
+    bool monitors; /* The server has MONITOR clients and needs the commands of scripts. */
 };
 
-struct other { /* another server, as this room knows it */
+/* The pub/sub state that this server keeps for one other server. */
+struct other {
     struct server_id id;
-    struct conn_id way;             /* on which it was told: */
-    uint64_t said, heard;           /* of our changes */
-    struct instant said_at;         /* the last */
-    struct incarnation incarnation; /* of which roster is */
-    uint64_t theirs;                /* of its changes: known here */
+    struct conn_id way; /* The connection on which our changes were sent. */
+    /* The last of our changes that was sent, and the last that was acknowledged. */
+    uint64_t said, heard;
+    struct instant said_at; /* When a change was last sent. */
+    /* The incarnation of the other server that `subscriptions` describes. */
+    struct incarnation incarnation;
+    uint64_t theirs; /* The last change of the other server that was received. */
     struct subscriptions subscriptions;
-    uint64_t sent, got; /* numbers of messages to it, and from it */
-    struct buf part;    /* of one that comes in several: its head, then bytes */
-    bool late;          /* it was waited for in vain: not again before it is heard */
+    uint64_t sent, got; /* The numbers of the last SAY message sent and received. */
+    struct buf part;    /* The parts received so far of a message that was split. */
+    /* An acknowledgement timed out. SUBSCRIBE does not wait for this server again until
+     * the next acknowledgement arrives. */
+    bool late;
     struct wishes wishes;
-    uint64_t feed_sent, feed_got; /* changed_keys.c: numbers of messages */
-    struct instant fed;           /* the last came, or its absence was acted on */
+    /* The numbers of the last CHANGED message sent and received. */
+    uint64_t feed_sent, feed_got;
+    /* When the last CHANGED message arrived, or when its absence last invalidated the
+     * caches. */
+    struct instant fed;
 };
 
+/* The pub/sub state of this server. */
 struct channels {
     struct subscriptions own;
     uint64_t changes;
-    uint64_t cleaned; /* channels without listeners are gone up to this change */
-    struct channel *oldest, *newest; /* of own, by change */
-    struct hmap others;              /* server -> struct other */
-    struct subscriptions going;      /* of a server that has begun anew */
+    /* Channels without subscribers have been removed up to this change number. */
+    uint64_t cleaned;
+    /* The channels of `own`, ordered by their last change. */
+    struct channel *oldest, *newest;
+    struct hmap others; /* Maps a server id to its state. */
+    /* Outdated subscriptions of a restarted server, which are freed gradually. */
+    struct subscriptions going;
     bool to_say;
     struct wishes wishes;
-    uint64_t wished; /* the change that they are of */
+    /* The change number at which the requested notifications last changed. */
+    uint64_t wished;
     struct tracking tracking;
-    struct hmap monitors;     /* connection -> struct asker */
-    struct hmap new_monitors; /* likewise; their MONITOR awaits its reply */
-    struct buf script_lines;  /* the commands of scripts, until monitor_flush() */
+    /* Maps a connection id to the client_ctx of a MONITOR client. */
+    struct hmap monitors;
+    /* The same map for clients whose MONITOR command has not replied yet. */
+    struct hmap new_monitors;
+    /* The commands of scripts, buffered until monitor_flush(). */
+    struct buf script_lines;
     uint64_t n_script_lines_omitted;
 };
 
 /* ---- commands.c ---- */
+/* Executes a subscribe command, an unsubscribe command or PUBSUB. */
 void channel_command(struct server *s, struct client_ctx *c,
                      const struct command *command, const struct bytes *args,
                      uint32_t n_args);
-/* Of a client that listens, in RESP2: false for what its library would take for a message. */
+/* Returns whether a RESP2 client may run the command while subscribed. A client library
+ * would mistake the reply to any other command for a message. */
 bool channel_allows(const struct command *command);
-/* Answers OK, once the other servers know what this one wishes now. */
+/* Replies OK after the other servers know which notifications this server now
+ * requests. */
 void channel_confirm(struct server *s, struct client_ctx *c);
 
 /* ---- notify.c ---- */
-void notify_follow(struct server *s); /* the shards are to do what the servers wish */
-void notify_shard(struct server *s, struct shard *shard); /* it was stepped */
+/* Configures this server's shards to produce every notification that any server
+ * requests. */
+void notify_follow(struct server *s);
+/* Publishes the keyspace events that a shard has released since the last call. */
+void notify_shard(struct server *s, struct shard *shard);
 
 /* ---- monitor.c ---- */
+/* Executes MONITOR. */
 void monitor_begin(struct server *s, struct client_ctx *c);
 /* Starts sending lines to this connection, if it has sent MONITOR. */
 void monitor_confirmed(struct server *s, struct conn_id conn);
-bool monitor_exists(const struct server *s); /* on this server */
+/* Returns whether this server has a MONITOR client. */
+bool monitor_exists(const struct server *s);
+/* Sends a command of the client `c` to this server's other monitors. */
 void monitor_show(struct server *s, const struct client_ctx *c,
                   const struct command *command, const struct bytes *args,
                   uint32_t n_args);
@@ -96,40 +135,56 @@ void monitor_deliver(struct server *s, struct bytes lines,
                      const struct client_ctx *except);
 
 /* ---- pubsub.c ---- */
+/* These two functions allocate and free the pub/sub state of a server. */
 void pubsub_begin(struct server *s);
 void pubsub_free(struct server *s);
-void pubsub_leave(struct server *s,
-                  struct client_ctx *c); /* it listens to nothing more */
-/* It does not listen there yet. */
+/* Ends all subscriptions, key tracking and monitoring of a client. */
+void pubsub_leave(struct server *s, struct client_ctx *c);
+/* Creates an unconfirmed subscription. The client must not be subscribed to `name`
+ * yet. */
 struct listener *listener_new(struct server *s, struct client_ctx *c,
                               enum channel_kind kind, struct bytes name);
+/* Returns the client's subscription to `name`, or NULL. */
 struct listener *listener_find(const struct server *s, const struct client_ctx *c,
                                enum channel_kind kind, struct bytes name);
+/* Ends a subscription. */
 void listener_free(struct server *s, struct listener *l);
-/* pending_reply_push() for a message of so many bytes.  NULL: there is no room, and the client is disconnected. */
+/* Returns a pending reply for a push message of `len` bytes. Returns NULL and marks the
+ * client for disconnection if the client has too many unsent bytes or memory is full. */
 struct pending_reply *channel_push(struct server *s, struct client_ctx *c, size_t len);
-/* To those who listen here. */
+/* Delivers a message to the subscribers on this server. */
 void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name,
                      struct bytes message);
 
 /* ---- peer_messages.c ---- */
 enum channel_what { CHANNEL_LISTEN = 1, CHANNEL_HEARD, CHANNEL_SAY, CHANNEL_CHANGED };
-struct other *channel_other(struct server *s, struct server_id id); /* made if need be */
-/* As peer_say(). */
+/* Returns the state for another server, and creates the state if necessary. */
+struct other *channel_other(struct server *s, struct server_id id);
+/* Starts a pub/sub message to another server. The result is that of peer_say(). */
 struct buf *channel_say(struct server *s, struct server_id to, enum channel_what what,
                         size_t *start);
-void channels_wish(struct server *s); /* by the setting and the trackers as they are */
-/* To those at other servers. */
+/* Recomputes which notifications this server requests, from the settings and the
+ * clients. */
+void channels_wish(struct server *s);
+/* Sends a message to each other server that has subscribers for it. */
 void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
                   struct bytes message);
 /* Sends lines of MONITOR to the other servers that have a monitor. */
 void channel_send_to_monitors(struct server *s, struct bytes lines);
+/* Returns the number of subscribers on connected other servers that would get a
+ * message. */
 uint64_t channel_others(const struct server *s, enum channel_kind kind,
-                        struct bytes name);                /* how many they are */
-void channel_changed(struct server *s, struct channel *c); /* how many listen here */
-/* Whether all others know of this change; `give_up`: they are waited for no longer. */
+                        struct bytes name);
+/* Records that the number of local subscribers of a channel has changed. */
+void channel_changed(struct server *s, struct channel *c);
+/* Returns whether all other servers have acknowledged a change. With `give_up`, the
+ * servers that have not are marked as late, and the result is true. */
 bool channel_is_known(struct server *s, uint64_t change, bool give_up);
-void pubsub_up(struct server *s); /* there is a connection, perhaps with another life */
+/* Handles a new connection to another server, which may have restarted. */
+void pubsub_up(struct server *s);
+/* Sends the changes of the subscriptions to the other servers. */
 void pubsub_end_iteration(struct server *s);
+/* Does periodic work: resends unacknowledged changes and frees outdated subscriptions. */
 void pubsub_sweep(struct server *s);
+/* Handles a pub/sub message from another server. */
 heard_fn channel_message;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* This file implements the table of channels and patterns. See subscriptions.h. */
 #include "pubsub/subscriptions.h"
 
 #include "base/hash.h"
@@ -89,7 +90,8 @@ bool subscriptions_clear(struct subscriptions *r, uint32_t most)
         if (subscriptions_next(r, &r->cleared, &c))
             subscriptions_remove(r, c);
         else
-            r->cleared = 0; /* a removal may move others to where it was passed */
+            /* A removal can move entries before the current position, so scan again. */
+            r->cleared = 0;
     }
     if (r->by_hash.count > 0) return false;
     hmap_free(&r->by_hash);

@@ -1,26 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* roster - channels by name, with how many listen to each: at this server, or at another one.
+/* A struct subscriptions holds the channels and patterns that the clients of one server
+ * subscribe to, with the number of subscribers of each. The struct owns its channels.
  *
- *     roster_count(&other->roster, CHANNEL_NAME, name, 3);      0: it is forgotten
- *     const struct channel *c = subscriptions_find(&other->roster, CHANNEL_NAME, name);
- *
- * Cost     finding one O(1); who publishes looks at each pattern
- * Owner    the roster owns its channels
- */
+ * Finding a channel by name takes constant time. Counting the receivers of a message
+ * tests every pattern. */
 #pragma once
 
 #include "base/hmap.h"
 #include "data/command.h"
 
+/* A channel or a pattern. */
 struct channel {
-    struct channel *next; /* with the same hash */
+    struct channel *next; /* The next channel with the same hash. */
     struct channel *next_pattern, **prev_pattern;
     enum channel_kind kind;
-    uint32_t n;       /* listeners */
-    struct hmap here; /* connection -> struct listener; of a roster of others empty */
-    uint64_t since;   /* listeners.h: the change by which it got its first one */
-    uint64_t change;  /* ... and the last */
-    struct channel *older, *newer; /* by that */
+    uint32_t n; /* The number of subscribers. */
+    /* Maps a connection id to its struct listener. Empty for the channels of other
+     * servers. */
+    struct hmap here;
+    uint64_t since; /* The change number at which the channel got its first subscriber. */
+    uint64_t change;               /* The number of the last change of `n`. */
+    struct channel *older, *newer; /* The list of channels, ordered by `change`. */
     uint32_t len;
     uint8_t name[];
 };
@@ -29,8 +29,9 @@ struct subscriptions {
     struct mem *mem;
     struct hmap by_hash;
     struct channel *patterns;
-    uint64_t n[CHANNEL_KINDS]; /* channels */
-    uint64_t cleared;          /* subscriptions_clear() has come so far */
+    uint64_t n[CHANNEL_KINDS]; /* The number of channels of each kind. */
+    /* The position in `by_hash` that subscriptions_clear() has reached. */
+    uint64_t cleared;
 };
 
 static inline struct bytes channel_name(const struct channel *c)
@@ -38,18 +39,24 @@ static inline struct bytes channel_name(const struct channel *c)
     return (struct bytes){c->name, c->len};
 }
 
+/* Returns an empty set of subscriptions. */
 struct subscriptions subscriptions_new(struct mem *mem);
+/* Returns the channel or pattern with this name, or NULL. */
 struct channel *subscriptions_find(const struct subscriptions *r, enum channel_kind kind,
-                                   struct bytes name); /* NULL: nobody has listened */
-/* Clients that would hear a message: by name and by pattern. */
+                                   struct bytes name);
+/* Returns the number of subscribers that would receive a message, by name or by
+ * pattern. */
 uint64_t subscriptions_listeners(const struct subscriptions *r, enum channel_kind kind,
                                  struct bytes name);
+/* Adds a channel, which must not exist yet. */
 struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kind,
-                                  struct bytes name); /* it is not there yet */
+                                  struct bytes name);
+/* Removes and frees a channel. */
 void subscriptions_remove(struct subscriptions *r, struct channel *c);
-void subscriptions_move(struct subscriptions *to,
-                        struct subscriptions *from); /* `to` was empty; `from` is */
-/* Removes `most` channels; false: there are more. */
+/* Moves all channels from `from` to `to`, which must be empty. */
+void subscriptions_move(struct subscriptions *to, struct subscriptions *from);
+/* Removes at most `most` channels. Returns true if no channel is left. */
 bool subscriptions_clear(struct subscriptions *r, uint32_t most);
-/* Walk: begin with *at = 0 and *c = NULL; false at the end.  No change of the roster in between. */
+/* Iterates over the channels. Start with *at = 0 and *c = NULL. Returns false at the end.
+ * The set must not change during the iteration. */
 bool subscriptions_next(const struct subscriptions *r, uint64_t *at, struct channel **c);

@@ -1,12 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* This file implements the tracking table and sends invalidations. See tracking.h. */
 #include "pubsub/tracking.h"
 
 #include "base/hash.h"
 #include "pubsub/pubsub.h"
 
 enum {
-    AGAIN_BYTES_MAX = 256 << 10,    /* then all keys are invalidated instead */
-    FORGOTTEN_PER_ITERATION = 1024, /* keys, while nobody tracks or memory is short */
+    /* Beyond this many bytes of invalidations to repeat, all keys are invalidated
+     * instead. */
+    AGAIN_BYTES_MAX = 256 << 10,
+    /* Keys removed per event loop iteration when no client tracks or memory is short. */
+    FORGOTTEN_PER_ITERATION = 1024,
 };
 
 struct reader {
@@ -36,7 +40,8 @@ static void push_broken(struct server *s, const struct tracker *t)
     pending_reply_pushed(s, a);
 }
 
-/* `key` NULL: all keys.  In RESP2 only a subscriber can be told anything. */
+/* Sends an invalidation for `key`, or for all keys if `key` is NULL. In RESP2, only a
+ * subscribed redirection target can receive invalidations. */
 static void push(struct server *s, const struct tracker *t, const struct bytes *key)
 {
     struct client_ctx *c = t->target;
@@ -61,7 +66,9 @@ static void push(struct server *s, const struct tracker *t, const struct bytes *
     pending_reply_pushed(s, a);
 }
 
-/* TR2.  It is not only put off: the read may stand behind a command that blocks for long. */
+/* Sends an invalidation now and, if the command `read` has not replied yet, again after
+ * that reply (TR2). Delaying the invalidation would not do, because the read may be
+ * queued after a command that blocks for a long time. */
 static void invalidate(struct server *s, struct tracker *t, const struct bytes *key,
                        uint64_t read)
 {
@@ -79,7 +86,7 @@ static void invalidate(struct server *s, struct tracker *t, const struct bytes *
     }
 }
 
-/* False: some reads are not answered yet. */
+/* Repeats the invalidations whose reads have replied. Returns true if none is left. */
 static bool repeat(struct server *s, struct tracker *t)
 {
     const uint64_t open = pending_replies_first_open(t->client_ctx);
@@ -158,7 +165,7 @@ static void tracked_free(struct server *s, struct tracked *k)
     mem_free(s->mem, k, sizeof *k + k->len);
 }
 
-/* Readers that have gone make room first. */
+/* Makes space for another reader, first by removing trackers that no longer exist. */
 static void readers_grow(struct server *s, struct tracked *k)
 {
     struct tracking *all = &s->channel->tracking;
@@ -180,7 +187,7 @@ void tracking_read(struct server *s, const struct tracker *t, struct bytes key)
     struct tracked *k = hmap_find(&s->channel->tracking.table, hash_of(s, key));
     if (k == NULL) k = tracked_new(s, key);
     if (!bytes_equal(key_of(k), key))
-        s->notifications.all_changed = true; /* two keys, one hash */
+        s->notifications.all_changed = true; /* Two keys have the same hash. */
     for (uint32_t i = 0; i < k->n; i++) {
         if (k->readers[i].tracker != t->id) continue;
         k->readers[i].command = t->last_read;
@@ -195,7 +202,8 @@ static bool is_own(const struct tracker *t, uint64_t writer)
     return (t->flags & TRACKING_NOLOOP) != 0 && t->client_ctx->number == writer;
 }
 
-/* TR4.  A writer with NOLOOP is not told, so it stays a reader. */
+/* Invalidates a key for its readers and removes the key (TR4). A writer with NOLOOP gets
+ * no invalidation, so that client remains a reader. */
 static void tracked_end(struct server *s, struct tracked *k, uint64_t writer)
 {
     const struct bytes key = key_of(k);
@@ -241,7 +249,8 @@ void tracking_changed(struct server *s, struct bytes key, uint64_t writer)
     }
 }
 
-/* The table stays: to free a million keys would hold up the loop, and each costs one message too many at most. */
+/* The table is not cleared, because freeing a million keys would block the event loop.
+ * Each stale key costs at most one unnecessary invalidation. */
 void tracking_all_changed(struct server *s)
 {
     uint64_t at = 0, id;
@@ -275,7 +284,7 @@ void tracking_end_iteration(struct server *s)
     if (all->repeating.count > 0) repeat_all(s);
 }
 
-/* ---- life ---- */
+/* ---- enabling and disabling tracking ---- */
 
 void tracking_on(struct server *s, struct client_ctx *c, uint32_t flags,
                  struct client_ctx *target)
@@ -309,7 +318,8 @@ void tracking_off(struct server *s, struct client_ctx *c)
     hmap_remove(&all->trackers, t->id);
     hmap_remove(&all->broadcast, t->id);
     hmap_remove(&all->repeating, t->id);
-    if (all->broadcast.count == 0) hmap_free(&all->broadcast); /* each change walks it */
+    /* Every changed key scans this map, so release its capacity. */
+    if (all->broadcast.count == 0) hmap_free(&all->broadcast);
     buf_free(&t->prefixes);
     buf_free(&t->again);
     mem_free(s->mem, t, sizeof *t);

@@ -32,8 +32,8 @@ enum {
     /* The buffer for a value up to this size is reserved in one step. */
     SPACE_WHOLE_BYTES = 16 << 20,
     IN_KEPT_BYTES = 64 * 1024,
-    TURN_COMMANDS_MAX = 2000,
-    TURN_BYTES_MAX = 4 << 20,
+    ITERATION_COMMANDS_MAX = 2000,
+    ITERATION_BYTES_MAX = 4 << 20,
     SEND_JOIN_BYTES = 64 * 1024, /* Replies are copied into one send up to this size. */
     FILLING_MAX = 1024, /* The maximum number of unfinished requests of one client. */
     /* The limit for the total size of those requests. The last request may exceed it. */
@@ -251,7 +251,7 @@ void client_drop(struct server *s, struct client *c, const char *why)
 
 /* Queues a final error after the replies to earlier commands, and marks the connection
  * for closing. */
-static void say_and_close(struct server *s, struct client *c, const char *error)
+static void fail_and_close(struct server *s, struct client *c, const char *error)
 {
     struct reply r = pending_reply_now(&c->client_ctx);
 
@@ -268,7 +268,7 @@ static void extra_refuse(struct server *s, struct client *c)
     extra_end(s, c);
     if (c->closing || c->dropped) return;
     s->stats.rejected++;
-    say_and_close(s, c, "ERR max number of clients reached");
+    fail_and_close(s, c, "ERR max number of clients reached");
 }
 
 static void extra_begin(struct server *s, struct client *c)
@@ -421,7 +421,7 @@ uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room
 
     const size_t more = space_wanted(c);
     if (more > RECEIVE_BYTES && !mem_room(s->mem, more)) {
-        say_and_close(s, c, error_row(ERROR_FULL_MEMORY)->text);
+        fail_and_close(s, c, error_row(ERROR_FULL_MEMORY)->text);
         return s->client->receive;
     }
     s->client->receiving = NULL;
@@ -443,7 +443,7 @@ static void protocol_error(struct server *s, struct client *c, const char *error
     server_log(s, LOG_DEBUG, "client %llu at %s: %s",
                (unsigned long long)c->client_ctx.number, c->client_ctx.address, error);
     snprintf(text, sizeof text, "ERR %s", error);
-    say_and_close(s, c, text);
+    fail_and_close(s, c, text);
 }
 
 static bool is_tls_hello(const struct client *c, struct bytes run)
@@ -462,7 +462,8 @@ static struct resp_limits limits_of(const struct server *s, const struct client 
     return (struct resp_limits){most, FORWARD_ARGS_MAX, 64 * 1024};
 }
 
-static bool is_owed_much(const struct server *s, const struct client *c, uint32_t halves)
+static bool has_many_unsent(const struct server *s, const struct client *c,
+                            uint32_t halves)
 {
     return c->client_ctx.owed_bytes >
            s->config.limits.client_output_pause_bytes / 2 * halves;
@@ -471,9 +472,10 @@ static bool is_owed_much(const struct server *s, const struct client *c, uint32_
 /* Returns whether the client's running requests or unsent replies exceed `halves` / 2 of
  * their limits. Parsing stops at the full limits (halves = 2) and resumes below half of
  * the limits (halves = 1). */
-static bool is_past(const struct server *s, const struct client *c, uint32_t halves)
+static bool exceeds_limits(const struct server *s, const struct client *c,
+                           uint32_t halves)
 {
-    return is_owed_much(s, c, halves) ||
+    return has_many_unsent(s, c, halves) ||
            c->client_ctx.n_filling >= FILLING_MAX / 2 * halves ||
            c->client_ctx.asked_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves;
 }
@@ -543,7 +545,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
 
     c->want = 0;
     for (uint32_t n = 0; at < run.len && may_parse(c); n++) {
-        if (n == TURN_COMMANDS_MAX || at >= TURN_BYTES_MAX ||
+        if (n == ITERATION_COMMANDS_MAX || at >= ITERATION_BYTES_MAX ||
             (n > 0 && scripts_must_yield(s->scripts))) {
             client_ctx_resume(s, &c->client_ctx);
             break;
@@ -573,7 +575,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         c->lookup = LOOKUP_NONE;
         calls_note(s, &c->client_ctx, parsed.args, parsed.n_args);
         note_asked(c, parsed.used);
-        if (UNLIKELY(is_past(s, c, 2))) c->client_ctx.choked = true;
+        if (UNLIKELY(exceeds_limits(s, c, 2))) c->client_ctx.choked = true;
     }
     return at;
 }
@@ -585,7 +587,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
 static bool may_lend(const struct client *c)
 {
     return unread(c) >= BLOCK_BYTES_MIN &&
-           (c->want >= BLOCK_BYTES_MIN || unread(c) <= TURN_BYTES_MAX);
+           (c->want >= BLOCK_BYTES_MIN || unread(c) <= ITERATION_BYTES_MAX);
 }
 
 static void in_run_lent(struct server *s, struct client *c)
@@ -810,7 +812,7 @@ static bool may_keep(struct server *s, const struct client *c)
 static void reading_adjust(struct server *s, struct client *c)
 {
     const bool waits = !may_parse(c) || c->client_ctx.going_on;
-    const bool reads = c->client_ctx.choked && is_owed_much(s, c, 1);
+    const bool reads = c->client_ctx.choked && has_many_unsent(s, c, 1);
     const bool full = reads ? !may_keep(s, c) : waits && unread(c) >= RECEIVE_BYTES;
     const bool pause = c->closing || full;
 
@@ -864,7 +866,7 @@ static void client_end_iteration(struct server *s, struct client *c)
         client_close(s, c, "closed as asked or after an error");
         return;
     }
-    if (c->client_ctx.choked && !is_past(s, c, 1)) {
+    if (c->client_ctx.choked && !exceeds_limits(s, c, 1)) {
         c->client_ctx.choked = false;
         client_ctx_resume(s, &c->client_ctx);
     }

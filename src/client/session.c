@@ -159,7 +159,7 @@ void session_reset(struct server *s, struct client *c)
 
 /* ---- KEYSPACE, SERVER ---- */
 
-static void keyspace_look(struct server *s, struct client *c, const struct bytes *args,
+static void keyspace_read(struct server *s, struct client *c, const struct bytes *args,
                           uint32_t n_args)
 {
     struct buf effects = buf_new(s->mem);
@@ -236,7 +236,7 @@ static void admin(struct server *s, struct client *c, const struct command *comm
     const size_t start = r.out->len;
 
     admin_command(s, &c->client_ctx, command, args, n_args, &r);
-    if (s->config.limits.events == s->channel->wishes.events) {
+    if (s->config.limits.events == s->channel->interests.events) {
         pending_reply_now_done(s, &c->client_ctx);
         return;
     }
@@ -284,7 +284,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
         keyspace_change(s, &c->client_ctx, command, args, n_args);
         return;
     case COMMAND_KEYSPACE_LIST:
-    case COMMAND_KEYSPACE_INFO: keyspace_look(s, c, args, n_args); return;
+    case COMMAND_KEYSPACE_INFO: keyspace_read(s, c, args, n_args); return;
     case COMMAND_KEYSPACE_DIGEST: admin_digest(s, &c->client_ctx, args[2]); return;
     case COMMAND_KEYSPACE_HEALTH: admin_health(s, &c->client_ctx, args, n_args); return;
     case COMMAND_SHARD_LIST: admin_shard_list(s, &c->client_ctx, args, n_args); return;
@@ -326,7 +326,7 @@ void session_execute(struct server *s, struct client *c, const struct command *c
 
 /* Returns whether the command executes immediately inside MULTI instead of being
  * queued. */
-static bool is_of_multi(const struct command *command)
+static bool runs_inside_multi(const struct command *command)
 {
     switch ((int)command->id) {
     case COMMAND_EXEC:
@@ -395,13 +395,14 @@ static void dedup_step(struct client *c)
 
 /* Returns whether the command changes state but cannot be deduplicated by a request
  * id. */
-static bool is_never_once(const struct command *command)
+static bool cannot_dedup(const struct command *command)
 {
     return (command->flags & (CF_WRITE | CF_ADMIN)) != 0 &&
            (command->flags & CF_SHARD) == 0;
 }
 
-static void refuse_once(struct server *s, struct client *c, const struct command *command)
+static void refuse_dedup(struct server *s, struct client *c,
+                         const struct command *command)
 {
     char text[192];
 
@@ -429,7 +430,7 @@ void session_command(struct server *s, struct client *c, const struct command *c
     }
     c->client_ctx.last_command = command;
     if (UNLIKELY(c->client_ctx.tracker != NULL || s->channel->monitors.count > 0) &&
-        (!c->multi || is_of_multi(command)))
+        (!c->multi || runs_inside_multi(command)))
         observe_command(s, c, command, args, n_args);
     calls_begin(s, command, n_args);
     if (UNLIKELY(!command_arity_ok(command, n_args)))
@@ -438,11 +439,11 @@ void session_command(struct server *s, struct client *c, const struct command *c
         client_ctx_error_code(s, &c->client_ctx, ERROR_NOAUTH);
     else if (UNLIKELY(reads_messages(c)) && !channel_allows(command))
         refuse_listener(s, c, command);
-    else if (UNLIKELY(c->client_ctx.dedup_len > 0) && !c->multi && is_never_once(command))
-        refuse_once(s, c, command);
+    else if (UNLIKELY(c->client_ctx.dedup_len > 0) && !c->multi && cannot_dedup(command))
+        refuse_dedup(s, c, command);
     else if (UNLIKELY(may_lack) && database_answers(s, c, command, args, n_args))
         return;
-    else if (UNLIKELY(c->multi) && !is_of_multi(command))
+    else if (UNLIKELY(c->multi) && !runs_inside_multi(command))
         multi_queue(s, c, command, args, n_args);
     else if (LIKELY(command->flags & CF_SHARD)) {
         if (UNLIKELY(command->flags & CF_BLOCKING) &&

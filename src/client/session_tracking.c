@@ -4,7 +4,7 @@
 #include "base/text.h"
 #include "client/client.h"
 
-enum { OPTS = TRACKING_OPTIN | TRACKING_OPTOUT, PREFIX_TOLD_MAX = 128 };
+enum { OPTS = TRACKING_OPTIN | TRACKING_OPTOUT, PREFIX_SHOWN_MAX = 128 };
 
 /* The names are in the order of the bits of enum tracking_flag. */
 static const char *const flag_names[] = {"bcast", "optin", "optout", "noloop"};
@@ -80,9 +80,9 @@ static const char *mode_refusal(const struct tracker *t, const struct options *o
     return NULL;
 }
 
-static int told_len(struct bytes prefix)
+static int shown_len(struct bytes prefix)
 {
-    return (int)(prefix.len < PREFIX_TOLD_MAX ? prefix.len : PREFIX_TOLD_MAX);
+    return (int)(prefix.len < PREFIX_SHOWN_MAX ? prefix.len : PREFIX_SHOWN_MAX);
 }
 
 /* Replies with an error and returns true if `prefix` overlaps one of `others`. */
@@ -99,7 +99,7 @@ static bool overlaps(struct client_ctx *c, struct bytes prefix, struct cursor ot
         reply_errorf(&r,
                      "ERR Prefix '%.*s' overlaps with %s prefix '%.*s'. Prefixes for a "
                      "single client must not overlap.",
-                     told_len(prefix), (const char *)prefix.at, which, told_len(other),
+                     shown_len(prefix), (const char *)prefix.at, which, shown_len(other),
                      (const char *)other.at);
         pending_reply_now_done(c->server, c);
         return true;

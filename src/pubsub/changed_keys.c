@@ -53,7 +53,7 @@ static void feed_others(struct server *s, bool all, struct bytes changed)
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         struct other *o = value;
-        if (o->wishes.tracks) feed(s, o, all, changed);
+        if (o->interests.tracks) feed(s, o, all, changed);
     }
 }
 
@@ -97,7 +97,7 @@ void feeds_sweep(struct server *s)
     notifications_sweep(&s->notifications, s->wall);
     if (!s->notifications.tracked) return;
     feed_others(s, false, BYTES_OF(""));
-    for (uint32_t i = 0; s->channel->wishes.tracks && i < s->meta.n_servers; i++) {
+    for (uint32_t i = 0; s->channel->interests.tracks && i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         if (id.v == s->identity.server.v) continue;
         struct other *o = channel_other(s, id);

@@ -23,13 +23,13 @@ static uint32_t listens(const struct client_ctx *c, enum channel_kind kind)
 
 /* Confirms a subscription. The client receives only messages that arrive after this
  * point. */
-static void tell(struct reply *r, struct listener *l)
+static void confirm_listener(struct reply *r, struct listener *l)
 {
     struct client_ctx *c = l->client_ctx;
     const enum channel_kind kind = l->channel->kind;
 
-    if (!l->told) c->n_listens[kind]++;
-    l->told = true;
+    if (!l->confirmed) c->n_listens[kind]++;
+    l->confirmed = true;
     reply_push(r, 3);
     reply_bulk_str(r, subscribed[kind]);
     reply_bulk(r, channel_name(l->channel));
@@ -45,17 +45,18 @@ struct subscribe {
 static bool all_known(struct server *s, const struct subscribe *t, bool give_up)
 {
     for (uint32_t i = 0; i < t->n; i++)
-        if (!t->at[i]->told && !channel_is_known(s, t->at[i]->channel->since, give_up))
+        if (!t->at[i]->confirmed &&
+            !channel_is_known(s, t->at[i]->channel->since, give_up))
             return false;
     return true;
 }
 
-static void subscribe_tell(struct subscribe *t)
+static void subscribe_confirm(struct subscribe *t)
 {
     struct reply r = {&t->task.answer->bytes, t->task.resp};
 
     for (uint32_t i = 0; i < t->n; i++)
-        tell(&r, t->at[i]);
+        confirm_listener(&r, t->at[i]);
 }
 
 static bool subscribe_step(struct server *s, struct task *task)
@@ -66,7 +67,7 @@ static bool subscribe_step(struct server *s, struct task *task)
         task_pause(s, task->deadline);
         return false;
     }
-    subscribe_tell(t);
+    subscribe_confirm(t);
     return true;
 }
 
@@ -76,7 +77,7 @@ static void subscribe_late(struct server *s, struct task *task)
     struct subscribe *t = (struct subscribe *)(void *)task;
 
     (void)all_known(s, t, true);
-    subscribe_tell(t);
+    subscribe_confirm(t);
 }
 
 static void subscribe_end(struct server *s, struct task *task)
@@ -128,7 +129,7 @@ static void confirm(struct server *s, struct task *t)
 {
     const struct client_ctx *c = t->answer->client_ctx;
 
-    (void)channel_is_known(s, s->channel->wished, true);
+    (void)channel_is_known(s, s->channel->interests_change, true);
     if (c != NULL && c->tracker != NULL) c->tracker->begun = true;
     if (c != NULL) monitor_confirmed(s, c->conn);
     reply_ok(&(struct reply){&t->answer->bytes, t->resp});
@@ -136,7 +137,7 @@ static void confirm(struct server *s, struct task *t)
 
 static bool confirm_step(struct server *s, struct task *t)
 {
-    if (!channel_is_known(s, s->channel->wished, false)) {
+    if (!channel_is_known(s, s->channel->interests_change, false)) {
         task_pause(s, t->deadline);
         return false;
     }
@@ -150,7 +151,7 @@ void channel_confirm(struct server *s, struct client_ctx *c)
         .size = sizeof(struct task), .step = confirm_step, .too_late = confirm};
     struct task *t = task_new(s, c, &kind);
 
-    channels_wish(s);
+    pubsub_update_interests(s);
     t->deadline.ns = s->now.ns + KNOWN_WITHIN_MS * MS_NS;
     task_start(s, t);
 }
@@ -270,19 +271,19 @@ static void list(struct listing *l, const struct subscriptions *r,
 static void list_all(const struct server *s, struct listing *l)
 {
     const uint64_t most = s->channel->others.count + 1;
-    const struct subscriptions **rosters = mem_alloc(s->mem, most * sizeof *rosters);
+    const struct subscriptions **sets = mem_alloc(s->mem, most * sizeof *sets);
     uint64_t at = 0, key;
     uint32_t n = 0;
     void *value;
 
-    rosters[n++] = &s->channel->own;
+    sets[n++] = &s->channel->own;
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         const struct other *o = value;
-        if (peer_way(s, o->id).v != 0) rosters[n++] = &o->subscriptions;
+        if (peer_way(s, o->id).v != 0) sets[n++] = &o->subscriptions;
     }
     for (uint32_t i = 0; i < n; i++)
-        list(l, rosters[i], rosters, i);
-    mem_free(s->mem, rosters, most * sizeof *rosters);
+        list(l, sets[i], sets, i);
+    mem_free(s->mem, sets, most * sizeof *sets);
 }
 
 static void channels(struct reply *r, const struct server *s, enum channel_kind kind,

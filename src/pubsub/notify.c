@@ -7,16 +7,16 @@
 
 void notify_follow(struct server *s)
 {
-    struct wishes all = s->channel->wishes;
+    struct interests all = s->channel->interests;
     uint64_t at = 0, key;
     void *value;
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         const struct other *o = value;
         if (peer_find(s, o->id) == NULL) continue; /* The server has left the cluster. */
-        all.events |= o->wishes.events;
-        all.tracks |= o->wishes.tracks;
-        all.monitors |= o->wishes.monitors;
+        all.events |= o->interests.events;
+        all.tracks |= o->interests.tracks;
+        all.monitors |= o->interests.monitors;
     }
     s->notifications.events.flags = (all.events & (EVENT_BY_KEY | EVENT_BY_NAME)) != 0
                                         ? all.events

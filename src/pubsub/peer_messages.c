@@ -78,27 +78,28 @@ void channel_changed(struct server *s, struct channel *c)
     c->newer = NULL;
     *(all->newest != NULL ? &all->newest->newer : &all->oldest) = c;
     all->newest = c;
-    all->to_say = true;
+    all->has_unsent = true;
 }
 
-void channels_wish(struct server *s)
+void pubsub_update_interests(struct server *s)
 {
     struct channels *all = s->channel;
-    const struct wishes now = {s->config.limits.events, all->tracking.trackers.count > 0,
-                               monitor_exists(s) &&
-                                   s->meta.cluster.feature >= META_FEATURE_MONITOR};
+    const struct interests now = {
+        s->config.limits.events, all->tracking.trackers.count > 0,
+        monitor_exists(s) && s->meta.cluster.feature >= META_FEATURE_MONITOR};
 
-    if (now.events != all->wishes.events || now.tracks != all->wishes.tracks ||
-        now.monitors != all->wishes.monitors) {
-        all->wishes = now;
-        all->wished = ++all->changes;
-        all->to_say = true;
+    if (now.events != all->interests.events || now.tracks != all->interests.tracks ||
+        now.monitors != all->interests.monitors) {
+        all->interests = now;
+        all->interests_change = ++all->changes;
+        all->has_unsent = true;
     }
     notify_follow(s);
 }
 
 /* Returns the channel with the oldest change that has not been sent to the server `o`. */
-static const struct channel *unsaid(const struct channels *all, const struct other *o)
+static const struct channel *first_unsent(const struct channels *all,
+                                          const struct other *o)
 {
     const struct channel *c = all->newest;
 
@@ -110,10 +111,10 @@ static const struct channel *unsaid(const struct channels *all, const struct oth
 
 /* Sends the unsent changes to one server. Returns false if some changes must wait for a
  * later event loop iteration. */
-static bool tell(struct server *s, struct other *o)
+static bool send_changes(struct server *s, struct other *o)
 {
     const struct channels *all = s->channel;
-    const struct channel *c = unsaid(all, o);
+    const struct channel *c = first_unsent(all, o);
 
     o->said_at = s->now;
     for (uint32_t i = 0; i < LISTENS_PER_ITERATION; i++) {
@@ -123,9 +124,9 @@ static bool tell(struct server *s, struct other *o)
         const size_t upto_at = body->len + sizeof(uint64_t);
         buf_put_u64(body, o->said);
         buf_put_u64(body, all->changes);
-        buf_put_u32(body, all->wishes.events);
-        buf_put_u8(body, (uint8_t)((all->wishes.tracks ? WANTS_KEYS : 0) |
-                                   (all->wishes.monitors ? WANTS_SCRIPT_LINES : 0)));
+        buf_put_u32(body, all->interests.events);
+        buf_put_u8(body, (uint8_t)((all->interests.tracks ? WANTS_KEYS : 0) |
+                                   (all->interests.monitors ? WANTS_SCRIPT_LINES : 0)));
         for (; c != NULL && body->len - start < LISTEN_BYTES; c = c->newer) {
             buf_put_u8(body, (uint8_t)c->kind);
             buf_put_varint(body, c->n);
@@ -142,7 +143,7 @@ static bool tell(struct server *s, struct other *o)
 
 /* Frees the channels that have no subscribers. The caller has sent all changes to all
  * connected servers. */
-static void forget(struct channels *all)
+static void free_empty_channels(struct channels *all)
 {
     for (struct channel *older, *c = all->newest; c != NULL && c->change > all->cleaned;
          c = older) {
@@ -160,7 +161,7 @@ void pubsub_end_iteration(struct server *s)
     bool whole = true;
 
     monitor_flush(s);
-    if (!all->to_say) return;
+    if (!all->has_unsent) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         const struct conn_id way = peer_way(s, id);
@@ -170,10 +171,10 @@ void pubsub_end_iteration(struct server *s)
             o->way = way;
             o->said = o->heard = 0;
         }
-        if (o->said < all->changes) whole = tell(s, o) && whole;
+        if (o->said < all->changes) whole = send_changes(s, o) && whole;
     }
-    if (whole) forget(all);
-    all->to_say = !whole;
+    if (whole) free_empty_channels(all);
+    all->has_unsent = !whole;
 }
 
 /* Disconnected servers are awaited too, because their connection may return in a
@@ -213,14 +214,14 @@ void pubsub_up(struct server *s)
     uint64_t at = 0, key;
     void *value;
 
-    if (all->changes > 0) all->to_say = true;
+    if (all->changes > 0) all->has_unsent = true;
     while (hmap_next(&all->others, &at, &key, &value)) {
         struct other *o = value;
         const struct peer *p = peer_find(s, o->id);
         if (p == NULL || p->incarnation.v == o->incarnation.v) continue;
         o->incarnation = p->incarnation;
         o->got = 0;
-        o->wishes = (struct wishes){0};
+        o->interests = (struct interests){0};
         forget_subscriptions(s, o);
     }
 }
@@ -240,13 +241,13 @@ void pubsub_sweep(struct server *s)
     void *value;
 
     (void)subscriptions_clear(&all->going, CLEARED_PER_SWEEP);
-    channels_wish(s);
+    pubsub_update_interests(s);
     feeds_sweep(s);
     while (hmap_next(&all->others, &at, &key, &value)) {
         struct other *o = value;
         if (!has_missed(s, o)) continue;
         o->said = o->heard;
-        all->to_say = true;
+        all->has_unsent = true;
     }
 }
 
@@ -290,9 +291,9 @@ static bool take_listen(struct server *s, struct other *o, struct cursor *in)
         while (cursor_left(in) > 0)
             if (!take_count(&o->subscriptions, in)) return false;
         o->theirs = upto;
-        if ((tracks & WANTS_KEYS) != 0 && !o->wishes.tracks) feed_begin(s, o);
-        o->wishes = (struct wishes){events, (tracks & WANTS_KEYS) != 0,
-                                    (tracks & WANTS_SCRIPT_LINES) != 0};
+        if ((tracks & WANTS_KEYS) != 0 && !o->interests.tracks) feed_begin(s, o);
+        o->interests = (struct interests){events, (tracks & WANTS_KEYS) != 0,
+                                          (tracks & WANTS_SCRIPT_LINES) != 0};
         notify_follow(s);
     } else if (upto > o->theirs) {
         o->theirs = 0; /* A LISTEN message was lost during a reconnection. */
@@ -310,7 +311,7 @@ static bool take_heard(struct server *s, struct other *o, struct cursor *in)
     if (upto > o->heard) o->heard = upto;
     if (upto == 0) {
         o->said = o->heard = 0;
-        s->channel->to_say = true;
+        s->channel->has_unsent = true;
     }
     return true;
 }
@@ -359,7 +360,7 @@ void channel_send_to_monitors(struct server *s, struct bytes lines)
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         struct other *o = value;
-        if (o->wishes.monitors) send_to(s, o, SAY_MONITOR, BYTES_OF(""), lines);
+        if (o->interests.monitors) send_to(s, o, SAY_MONITOR, BYTES_OF(""), lines);
     }
 }
 

@@ -41,7 +41,7 @@ void listener_free(struct server *s, struct listener *l)
 
     *l->prev = l->next;
     if (l->next != NULL) l->next->prev = l->prev;
-    if (l->told) l->client_ctx->n_listens[channel->kind]--;
+    if (l->confirmed) l->client_ctx->n_listens[channel->kind]--;
     hmap_remove(&channel->here, l->client_ctx->conn.v);
     mem_free(s->mem, l, sizeof *l);
     channel->n--;
@@ -93,7 +93,7 @@ static void push_all(struct server *s, const struct channel *channel, struct byt
 
     while (hmap_next(&channel->here, &at, &key, &value)) {
         const struct listener *l = value;
-        if (l->told) push(s, l->client_ctx, channel, name, message);
+        if (l->confirmed) push(s, l->client_ctx, channel, name, message);
     }
 }
 
@@ -143,7 +143,7 @@ void pubsub_begin(struct server *s)
     s->channel->tracking = tracking_new(s->mem);
     s->notifications = notifications_new(s->mem);
     s->notifications.bug_uncommitted = s->config.mutant == MUTANT_event_uncommitted;
-    channels_wish(s);
+    pubsub_update_interests(s);
     peers_listen(s, MESSAGE_CHANNEL, channel_message);
     s->route->publish = publish;
     s->route->counts = (struct outbox){NULL, listeners, s};

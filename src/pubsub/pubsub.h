@@ -33,13 +33,13 @@ struct listener {
     struct client_ctx *client_ctx;
     struct channel *channel;
     /* The subscription has been confirmed to the client. */
-    bool told;
+    bool confirmed;
     struct listener *next, **prev; /* The list of the client's subscriptions. */
 };
 
 /* The notifications that a server requests from all shard leaders. A change of this
  * struct is numbered and sent like a change of the server's subscriptions. */
-struct wishes {
+struct interests {
     uint32_t events; /* The server's notify-keyspace-events setting. */
     /* The server has clients with CLIENT TRACKING and needs the changed keys. */
     bool tracks;
@@ -62,7 +62,7 @@ struct other {
     /* An acknowledgement timed out. SUBSCRIBE does not wait for this server again until
      * the next acknowledgement arrives. */
     bool late;
-    struct wishes wishes;
+    struct interests interests;
     /* The numbers of the last CHANGED message sent and received. */
     uint64_t feed_sent, feed_got;
     /* When the last CHANGED message arrived, or when its absence last invalidated the
@@ -81,10 +81,10 @@ struct channels {
     struct hmap others; /* Maps a server id to its state. */
     /* Outdated subscriptions of a restarted server, which are freed gradually. */
     struct subscriptions going;
-    bool to_say;
-    struct wishes wishes;
+    bool has_unsent;
+    struct interests interests;
     /* The change number at which the requested notifications last changed. */
-    uint64_t wished;
+    uint64_t interests_change;
     struct tracking tracking;
     /* Maps a connection id to the client_ctx of a MONITOR client. */
     struct hmap monitors;
@@ -165,7 +165,7 @@ struct buf *channel_say(struct server *s, struct server_id to, enum channel_what
                         size_t *start);
 /* Recomputes which notifications this server requests, from the settings and the
  * clients. */
-void channels_wish(struct server *s);
+void pubsub_update_interests(struct server *s);
 /* Sends a message to each other server that has subscribers for it. */
 void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
                   struct bytes message);

@@ -239,7 +239,7 @@ static void drop(struct server *s, struct client *c, enum server_log_level level
     c->why = why;
     blocked_end(s, &c->client_ctx, UNBLOCK_GONE);
     notice_event(s, NOTICE_CLIENT, notice_of(c->client_ctx.address, why), level,
-                 "client %llu at %s is disconnected: %s",
+                 "disconnected client %llu at %s: %s",
                  (unsigned long long)c->client_ctx.number, c->client_ctx.address, why);
     client_ctx_touch(s, &c->client_ctx);
 }
@@ -317,7 +317,7 @@ void server_clients_most(struct server *s, uint32_t most)
     s->config.limits.clients_max = most;
     server_log(
         s, LOG_WARNING,
-        "maxclients is %u now: this process may not open more files (raise `ulimit "
+        "lowered maxclients to %u: this process cannot open more files (raise `ulimit "
         "-n`, or LimitNOFILE of the systemd unit)",
         most);
 }
@@ -440,7 +440,7 @@ static void protocol_error(struct server *s, struct client *c, const char *error
 {
     char text[128];
 
-    server_log(s, LOG_DEBUG, "client %llu at %s: %s",
+    server_log(s, LOG_DEBUG, "protocol error from client %llu at %s: %s",
                (unsigned long long)c->client_ctx.number, c->client_ctx.address, error);
     snprintf(text, sizeof text, "ERR %s", error);
     fail_and_close(s, c, text);
@@ -621,7 +621,7 @@ static void received(struct server *s, struct client *c, struct bytes run)
 {
     if (UNLIKELY(is_tls_hello(c, run))) {
         drop(s, c, LOG_WARNING,
-             "it speaks TLS, which this port does not; connect to it in plain text");
+             "the client sent a TLS handshake; this port accepts only plain text");
         return;
     }
     const size_t used = may_parse(c) ? commands_run(s, c, run) : 0;
@@ -850,12 +850,12 @@ static void client_end_iteration(struct server *s, struct client *c)
     }
     if (c->client_ctx.overrun)
         client_drop(s, c,
-                    "32 MB of messages are owed to it, or memory has no room for more; "
-                    "it must read them faster");
+                    "its unsent messages exceed 32 MB or the free memory; "
+                    "the client must read them faster");
     if (c->client_ctx.owed_bytes > limits->client_output_bytes_max)
         client_drop(s, c,
-                    "more is owed to it than client-output-bytes-max; it must read "
-                    "its answers faster");
+                    "its unsent replies exceed client-output-bytes-max; "
+                    "the client must read them faster");
     if (c->dropped) {
         client_close(s, c, c->why);
         return;
@@ -863,7 +863,7 @@ static void client_end_iteration(struct server *s, struct client *c)
     client_flush(s, c);
     if (is_to_hang_up(c) ||
         (c->closing && c->client_ctx.answers == NULL && !c->send_busy)) {
-        client_close(s, c, "closed as asked or after an error");
+        client_close(s, c, "closed on request or after an error");
         return;
     }
     if (c->client_ctx.choked && !exceeds_limits(s, c, 1)) {

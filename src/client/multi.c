@@ -49,7 +49,7 @@ const char *multi_size_error(const struct server *s, const struct client *c,
     for (uint32_t i = 0; i < n_args; i++)
         bytes += args[i].len + BEFORE_ARG;
     if (before + bytes > s->config.limits.client_input_bytes_max)
-        return "ERR what is watched and queued is longer than client-query-buffer-limit";
+        return "ERR watched keys and queued commands exceed client-query-buffer-limit";
     const bool needs_room = (flags & CF_DENYOOM) != 0 || before + bytes > FREE_BYTES;
     if (needs_room && !mem_room(s->mem, bytes)) return error_row(ERROR_FULL_MEMORY)->text;
     return NULL;
@@ -151,7 +151,8 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
         return;
     }
     const char *why = multi_size_error(s, c, args, n_args, command->flags);
-    if (c->n_queued == FORWARD_COMMANDS_MAX) why = "ERR too many commands are queued";
+    if (c->n_queued == FORWARD_COMMANDS_MAX)
+        why = "ERR too many commands are queued: at most 1048576; split the transaction";
     if (why != NULL) {
         client_ctx_error(s, &c->client_ctx, why);
         return;

@@ -40,9 +40,10 @@ static bool authenticate(struct server *s, struct client *c, struct bytes user,
     const bool right = secret.len == 0 || secrets_equal(password, secret);
 
     if (!right || !bytes_equal(user, BYTES_OF("default"))) {
-        notice_event(s, NOTICE_PASSWORD, notice_of(c->client_ctx.address, ""),
-                     LOG_WARNING, "client %llu at %s gave a wrong user or password",
-                     (unsigned long long)c->client_ctx.number, c->client_ctx.address);
+        notice_event(
+            s, NOTICE_PASSWORD, notice_of(c->client_ctx.address, ""), LOG_WARNING,
+            "authentication failed for client %llu at %s: wrong user or password",
+            (unsigned long long)c->client_ctx.number, c->client_ctx.address);
         client_ctx_error(s, &c->client_ctx,
                          "WRONGPASS invalid username-password pair or user is disabled.");
         return false;
@@ -406,11 +407,10 @@ static void refuse_dedup(struct server *s, struct client *c,
 {
     char text[192];
 
-    snprintf(
-        text, sizeof text,
-        "ERR CLIENT REQUEST is for commands on keys and for MULTI and EXEC; '%s' was "
-        "not carried out",
-        command->name);
+    snprintf(text, sizeof text,
+             "ERR CLIENT REQUEST applies only to commands on keys and to transactions; "
+             "'%s' was not executed",
+             command->name);
     client_ctx_error(s, &c->client_ctx, text);
 }
 

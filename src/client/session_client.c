@@ -385,7 +385,8 @@ static void reply_name(struct server *s, struct client *c)
 static void request_id(struct server *s, struct client *c, struct bytes id)
 {
     if (id.len == 0 || id.len > FORWARD_DEDUP_MAX) {
-        client_ctx_error(s, &c->client_ctx, "ERR a request id is 1 to 128 bytes");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR a request id must have at least 1 and at most 128 bytes");
         return;
     }
     memcpy(c->client_ctx.dedup, id.at, id.len);

@@ -51,7 +51,7 @@ static const char *options_read(const struct server *s, const struct bytes *args
         else if (i + 1 == n_args || !bytes_equal_nocase(args[i], "prefix"))
             wrong = error_row(ERROR_SYNTAX)->text;
         else if (o->prefixes.len + args[++i].len >= TRACKING_PREFIX_BYTES_MAX)
-            wrong = "ERR the prefixes of one client may take 8 KB in all";
+            wrong = "ERR too many prefixes: at most 8 KB in total for one client";
         else
             buf_put_blob(&o->prefixes, args[i]);
     }

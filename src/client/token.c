@@ -69,8 +69,7 @@ void token_give(struct server *s, struct client *c)
     if (n_seen > TOKEN_SHARDS_MAX) {
         client_ctx_error(
             s, &c->client_ctx,
-            "ERR this connection has touched more than 256 shards, the most that a "
-            "token holds");
+            "ERR this connection has used too many shards: a token holds at most 256");
         return;
     }
     c->client_ctx.session = true;
@@ -142,9 +141,9 @@ static enum token_result token_read(struct bytes token, struct cluster_id cluste
 void token_resume(struct server *s, struct client *c, struct bytes text)
 {
     if (c->client_ctx.n_watches > 0) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR a session is resumed before WATCH, not between WATCH and "
-                         "EXEC");
+        client_ctx_error(
+            s, &c->client_ctx,
+            "ERR SESSION RESUME is not allowed after WATCH; send it before WATCH");
         return;
     }
     struct buf token = buf_new(s->mem);
@@ -166,11 +165,11 @@ void token_resume(struct server *s, struct client *c, struct bytes text)
         client_ctx_simple(s, &c->client_ctx, "OK");
         break;
     case TOKEN_MALFORMED:
-        client_ctx_error(s, &c->client_ctx, "ERR this is no session token");
+        client_ctx_error(s, &c->client_ctx, "ERR invalid session token");
         break;
     case TOKEN_FOREIGN:
         client_ctx_error(s, &c->client_ctx,
-                         "ERR this session token is of another cluster");
+                         "ERR this session token belongs to another cluster");
         break;
     }
     buf_free(&token);

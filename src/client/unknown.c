@@ -83,8 +83,8 @@ static void unknown_command(struct server *s, struct client *c, const struct byt
 {
     if (is_http(args)) {
         client_drop(s, c,
-                    "it speaks HTTP; somebody may be using a browser of yours to send "
-                    "commands here (cross-protocol scripting)");
+                    "the client sent an HTTP request; a web page may be using a browser "
+                    "to send commands to this port (cross-protocol scripting)");
         return;
     }
     struct buf text = buf_new(s->mem);

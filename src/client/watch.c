@@ -112,7 +112,8 @@ void watch_command(struct server *s, struct client *c, const struct command *com
         return;
     }
     if (n_args - 1 > FORWARD_COMMANDS_MAX - c->client_ctx.n_watches) {
-        client_ctx_error(s, &c->client_ctx, "ERR too many keys are watched");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR too many keys are watched: at most 1048576");
         return;
     }
     const char *why = multi_size_error(s, c, args + 1, n_args - 1, command->flags);

@@ -107,7 +107,8 @@ static void subscribe(struct server *s, struct client_ctx *c, enum channel_kind 
 {
     if (is_for_sentinels(args, n_args)) {
         client_ctx_error(s, c,
-                         "ERR there are no events of Sentinels; ask who the master is");
+                         "ERR Sentinel events are not published; use SENTINEL "
+                         "GET-MASTER-ADDR-BY-NAME");
         return;
     }
     struct subscribe *t = task_new(s, c, &subscribe_kind);

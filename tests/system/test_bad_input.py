@@ -152,7 +152,7 @@ def test_a_tls_hello_is_closed_with_the_reason_in_the_log(one):
     with one[0].conn() as c:
         c.send_raw(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + os.urandom(500))
         assert c.is_closed()
-    wait_until(lambda: "speaks TLS" in one[0].log_text(), 5)
+    wait_until(lambda: "sent a TLS handshake" in one[0].log_text(), 5)
 
 
 @pytest.mark.parametrize("request_text", [

@@ -108,7 +108,7 @@ def test_a_reader_that_is_owed_too_much_is_disconnected_with_the_reason_in_the_l
         s.ask("SET", "big", b"x" * (30 * MB))
         with Conn(s.port, receive_bytes=4096, timeout=10) as c:
             c.send_raw(encode("GET", "big") * 3)
-            wait_until(lambda: "is disconnected: more is owed to it" in s.log_text(), 10)
+            wait_until(lambda: "its unsent replies exceed" in s.log_text(), 10)
     finally:
         s.ask("CONFIG", "SET", "client-output-bytes-max", str(1024 * MB))
         s.ask("DEL", "big")
@@ -316,7 +316,7 @@ def test_an_operator_gets_in_when_descriptors_are_few(make_cluster, tmp_path):
     assert s.ask("CONFIG", "SET", "maxclients", "1000") == "OK"
     conns += [s.conn() for _ in range(150)]
     wait_until(lambda: s.info()["maxclients"] == "40", 5, "it says what it takes")
-    assert "maxclients is 40 now: this process may not open more files" in s.log_text()
+    assert "lowered maxclients to 40: this process cannot open more files" in s.log_text()
     for c in conns:
         c.close()
     wait_until(lambda: s.ask("SET", "a", "1") == "OK", 5)

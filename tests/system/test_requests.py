@@ -85,7 +85,7 @@ def test_redis_py_repeats_with_an_id(three):
                 assert p.execute() == ["OK", 1]
     with three[0].redis(single_connection_client=True) as py:
         py.execute_command("CLIENT", "REQUEST", "py-2")
-        with pytest.raises(redis.ResponseError, match="not carried out"):
+        with pytest.raises(redis.ResponseError, match="was not executed"):
             py.execute_command("FLUSHALL")
         assert py.get("py") == b"1"
 
@@ -286,11 +286,11 @@ def test_tokens_that_are_none(make_cluster, one):
         assert "another cluster" in stranger("SESSION", "RESUME", token)
         for wrong in (b"", b"0", token[:-2], token + b"00", token.upper() + b"G", b"00" * 40,
                       b"0" * 100000):
-            assert "no session token" in c("SESSION", "RESUME", wrong)
+            assert "invalid session token" in c("SESSION", "RESUME", wrong)
         for at in range(len(token)):
             mangled = bytearray(token)
             mangled[at] = ord("0") if mangled[at] != ord("0") else ord("1")
-            assert "no session token" in c("SESSION", "RESUME", bytes(mangled))
+            assert "invalid session token" in c("SESSION", "RESUME", bytes(mangled))
         assert c("SESSION", "RESUME", token) == "OK"
         assert c("GET", "a") == b"1"
         assert c("MULTI") == "OK"

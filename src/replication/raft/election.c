@@ -1,17 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Elections: timers, PreVote, votes, stepping down [RAFT 5.2, THESIS 9.6].
+/* Leader election: timers, PreVote, voting and stepping down [RAFT 5.2, THESIS 9.6].
  *
- *     FOLLOWER ──timeout──► PRECANDIDATE ──quorum──► CANDIDATE ──quorum──► LEADER
- *        ▲  ▲                    │                       │                   │
- *        │  └──TIMEOUT_NOW skips PRECANDIDATE            │                   │
- *        └───────────────────────┴──higher term, leader──┴──no quorum heard──┘
+ *      FOLLOWER ──timeout──► PRECANDIDATE ──quorum──► CANDIDATE ──quorum──► LEADER
  *
- * Two reasons to refuse a vote although the log would do, and neither adopts the term:
- *  - the leader is heard: a server that lost touch, or was removed, must not depose it;
- *  - a promise: the leader serves reads under a lease that rests on our keeping still.
- * The first ends when the leader's connection breaks, so that a crashed leader is
- * replaced at once; the second never ends early, since a connection may break while the
- * leader lives. */
+ * A follower that receives TimeoutNow skips the PreVote phase. Every role returns to
+ * FOLLOWER on seeing a higher term. A candidate or pre-candidate also does so when it
+ * loses or finds a leader, and a leader does so when it cannot reach a quorum.
+ *
+ * A replica denies its vote to an up-to-date candidate, and does not adopt the
+ * candidate's term, in two cases:
+ *
+ *   1. The replica has received a message from the leader within the election timeout.
+ *      This keeps a partitioned or removed server from disrupting a working leader
+ *      [THESIS 4.2.3].
+ *   2. The leader serves lease reads, and the replica has promised not to vote until
+ *      that lease has expired [THESIS 6.4.1].
+ *
+ * The first rule ends as soon as the connection to the leader breaks, so that a crashed
+ * leader is replaced quickly. The second rule does not, because a connection can break
+ * while the leader is still alive and serving reads. */
 #include "replication/raft/raft_state.h"
 
 void raft_elect_reset_timer(struct raft *raft)
@@ -21,8 +28,6 @@ void raft_elect_reset_timer(struct raft *raft)
     raft->deadline.ns = raft->now.ns + election_ns + prng_below(&raft->prng, election_ns);
 }
 
-/* Whether this replica may stand.  In the config in force, or in the one before while its
- * removal is not committed: the others may lack a log that is new enough to win. */
 bool raft_elect_begun(const struct raft *raft)
 {
     return term_epoch(log_term_at(&raft->log, raft->log.last)) ==
@@ -37,6 +42,8 @@ bool raft_elect_may_campaign(const struct raft *raft)
     if (!raft_trust_elects(raft->state.trust)) return false;
     if (raft->apart) return false;
     if (!raft_elect_begun(raft) && !raft->settings.bug_epoch_elects) return false;
+    /* A voter may campaign. So may a replica whose removal is not yet committed, because
+     * it may be the only one whose log is recent enough to win [THESIS 4.2.2]. */
     if (raft_members_has_voter(raft_member_config(raft), self)) return true;
     return at.v > raft->commit.v && raft->n_configs > 1 &&
            raft_members_has_voter(&raft->configs[raft->n_configs - 2].config, self);
@@ -52,7 +59,7 @@ static void enter_term(struct raft *raft, struct term term)
     raft->state_dirty = true;
 }
 
-/* Ends all that belongs to the role. */
+/* Returns to the follower role and clears the state of the previous role. */
 static void leave_role(struct raft *raft)
 {
     raft_idle_wake(raft);
@@ -73,8 +80,10 @@ void raft_elect_follow(struct raft *raft, struct term term, struct server_id lea
     if (term.v > raft->state.term.v) {
         enter_term(raft, term);
         raft->leader.v = 0;
-        raft->ack = (struct raft_ack){0}; /* it speaks to the leader of the old term */
-        /* Committed entries are in every leader's log; not so where an epoch began. */
+        /* The pending reply was meant for the old term's leader. */
+        raft->ack = (struct raft_ack){0};
+        /* Committed entries match the log of every later leader [RAFT 5.4], except after
+         * a forced failover. In a new epoch, nothing is known to match yet. */
         raft->verified = raft_elect_begun(raft) ? raft->commit : (struct log_index){0};
         raft->round_seen = 0;
     }
@@ -95,7 +104,6 @@ void raft_elect_step_down(struct raft *raft)
     raft_elect_follow(raft, raft->state.term, (struct server_id){0});
 }
 
-/* A message that only the leader of this term sends. */
 void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg)
 {
     raft_elect_follow(raft, raft->state.term, msg->from);
@@ -106,9 +114,11 @@ void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg)
         raft->promised_until = raft->now.ns + raft->settings.election_ns;
 }
 
+/* Returns true if a leader other than `requester` is active or may hold a lease. */
 static bool leader_is_heard(const struct raft *raft, struct server_id requester)
 {
-    /* One that stood still is asked before it knows that it leads no more. */
+    /* A leader whose process was paused may receive a vote request before its CheckQuorum
+     * timer makes it step down. So check for contact with a quorum here. */
     if (raft->role == RAFT_LEADER) return raft_is_answered(raft);
     if (raft->leader.v != 0 && raft->leader.v == requester.v) return false;
     if (raft->now.ns < raft->promised_until) return true;
@@ -122,8 +132,10 @@ bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg)
     return leader_is_heard(raft, msg->from);
 }
 
-/* [RAFT 5.4.1] the log whose last term is higher is newer; with equal terms, the
- * longer. */
+/* Returns true if the candidate's log is at least as up-to-date as this replica's log
+ * [RAFT 5.4.1]: its last term is higher, or the last terms are equal and its log is at
+ * least as long. The candidate's last entry must also be from the epoch in which it
+ * campaigns, so that no election can compete with a forced failover. */
 static bool client_ctx_is_up_to_date(const struct raft *raft, const struct raft_msg *msg)
 {
     const struct term ours = log_term_at(&raft->log, raft->log.last);
@@ -153,8 +165,9 @@ static bool can_vote(const struct raft *raft)
     return raft_trust_elects(raft->state.trust) || raft->settings.bug_doubtful_counts;
 }
 
-/* Nothing changes here: a pre-vote says what a vote would be.  A grant names the term
- * that it is for, a refusal ours, from which an asker that is behind learns. */
+/* A PreVote only reports whether a real vote would be granted; it changes neither the
+ * term nor the vote. A grant carries the proposed term. A rejection carries this
+ * replica's term, so that a requester with an older term catches up. */
 void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg)
 {
     const bool granted = can_vote(raft) && msg->term.v > raft->state.term.v &&
@@ -162,12 +175,14 @@ void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg)
                          client_ctx_is_up_to_date(raft, msg);
 
     reply(raft, msg, RAFT_PREVOTE_REPLY, granted ? msg->term : raft->state.term, granted);
-    /* It stands in vain behind one that has done so, too, and now has a vote more to win. */
+    /* We are a pre-candidate and the sender's log is behind ours. The sender cannot get
+     * our vote, but it has lost the leader too and may now grant us its vote. Retry
+     * soon. */
     if (raft->role == RAFT_PRECANDIDATE && !client_ctx_is_up_to_date(raft, msg))
         raft_elect_on_leader_lost(raft);
 }
 
-/* The term has been adopted by now, or the request was refused. */
+/* settle_term() has already adopted the request's term, or has dropped the request. */
 void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg)
 {
     const bool free_to = raft->state.vote.v == 0
@@ -184,7 +199,7 @@ void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg)
     reply(raft, msg, RAFT_VOTE_REPLY, raft->state.term, granted);
 }
 
-/* --- standing --- */
+/* --- campaigning --- */
 
 static void ask(struct raft *raft, enum raft_msg_kind kind, struct term term)
 {
@@ -211,9 +226,15 @@ static void become(struct raft *raft, enum raft_role role)
     raft_elect_reset_timer(raft);
 }
 
-/* The decree stands in the meta shard for as long as the epoch does, and is for the copy that was
- * asked how far its log goes.  One that was placed on that server since has nothing, and doubts
- * itself; or it follows who was elected in the epoch, whose term it did not stand for. */
+/* The cluster metadata names the appointed server for as long as the epoch lasts, so
+ * RAFT_DECREE can arrive again much later. The appointment is valid only for the replica
+ * whose log the forced failover examined, and only until the epoch has begun. This
+ * function therefore rejects three cases:
+ *
+ *   - The log already has an entry of the epoch.
+ *   - The replica is empty and needs repair, so it was created on this server later.
+ *   - The replica is in a later term in which it did not vote for itself, so another
+ *     server has campaigned in the epoch. */
 bool raft_may_begin(const struct raft *raft, uint32_t epoch)
 {
     const struct raft_state *state = &raft->state;
@@ -224,8 +245,9 @@ bool raft_may_begin(const struct raft *raft, uint32_t epoch)
            (term_epoch(state->term) == epoch && state->vote.v == raft->settings.self.v);
 }
 
-/* No vote is asked for: nobody else can be elected in this epoch before it has an entry, and the
- * meta shard names one replica only. */
+/* The appointed replica becomes leader without requesting votes. The epoch still has only
+ * one first leader: no other replica can be elected without an entry of the epoch, and
+ * the meta shard appoints only one replica. */
 void raft_elect_on_decree(struct raft *raft, const struct raft_event *event)
 {
     const uint32_t epoch = term_epoch(event->term);
@@ -273,8 +295,9 @@ static void stand_for_prevote(struct raft *raft)
     ask(raft, RAFT_PREVOTE, term_next(raft->state.term));
 }
 
-/* Each round of counting moves one role up, so a replica alone in its config goes all the
- * way at once. */
+/* Acts on the votes received so far. Winning the PreVote starts the election, and winning
+ * the election makes this replica leader. The loop lets a single voter pass both steps in
+ * one call. */
 static void count_votes(struct raft *raft)
 {
     while (raft->role == RAFT_PRECANDIDATE || raft->role == RAFT_CANDIDATE) {
@@ -316,9 +339,10 @@ void raft_elect_on_timeout_now(struct raft *raft, const struct raft_msg *msg)
     count_votes(raft);
 }
 
-/* In which place this replica stands for a leader that is lost.  All replicas come to the
- * same order without a word, another from group to group: so the groups that one server led
- * spread over the others, and seldom do two stand at once. */
+/* Returns this replica's position, from 0, in the order in which the followers campaign
+ * after losing the leader. All replicas compute the same order without communicating,
+ * which makes split votes rare. The order differs between groups, so the groups of a
+ * failed server get their new leaders on different servers. */
 static uint32_t turn_to_stand(const struct raft *raft)
 {
     const struct raft_members *c = raft_member_config(raft);
@@ -332,7 +356,9 @@ static uint32_t turn_to_stand(const struct raft *raft)
     return n == 0 ? 0 : (self + n - raft->settings.spread % n) % n;
 }
 
-/* A short wait, lest all followers of a dead leader stand at once. */
+/* The election starts once any lease promise has expired, plus one heartbeat interval per
+ * position in the campaign order, plus random jitter. The delay keeps the followers of a
+ * dead leader from all campaigning at once. */
 void raft_elect_on_leader_lost(struct raft *raft)
 {
     const uint64_t beat_ns = raft->settings.heartbeat_ns;
@@ -346,7 +372,8 @@ void raft_elect_on_leader_lost(struct raft *raft)
     if (at_ns < raft->deadline.ns) raft->deadline.ns = at_ns;
 }
 
-/* It has stood in vain, and there is one more to ask: a majority may be back. */
+/* A pre-candidate has not reached a quorum so far. With the reconnected peer, a quorum
+ * may be available again. */
 void raft_elect_on_peer_up(struct raft *raft)
 {
     if (raft->role == RAFT_PRECANDIDATE) raft_elect_on_leader_lost(raft);
@@ -354,7 +381,9 @@ void raft_elect_on_peer_up(struct raft *raft)
 
 static void on_timeout(struct raft *raft)
 {
-    if (!raft_elect_may_campaign(raft)) { /* a learner: only nobody leads it any more */
+    /* This replica cannot campaign (it is a learner, for example), so it only forgets the
+     * leader. */
+    if (!raft_elect_may_campaign(raft)) {
         raft_elect_step_down(raft);
         raft_elect_reset_timer(raft);
         return;
@@ -363,8 +392,9 @@ static void on_timeout(struct raft *raft)
     count_votes(raft);
 }
 
-/* Nobody to wait for.  While its being alone is not committed, another leader may be at
- * work on that very change, perhaps with reads under a lease: then as any other. */
+/* The configuration with this replica as the only voter must be committed. Until then,
+ * the previous leader may still be carrying out that membership change and serving lease
+ * reads, so this replica waits for the normal election timeout. */
 bool raft_elect_leads_at_once(const struct raft *raft)
 {
     return raft_member_is_alone(raft) && raft_elect_may_campaign(raft) &&

@@ -1,20 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The follower's side: taking entries in, acknowledging them, and switching to a snapshot
- * [RAFT 5.3, 7].
+/* The follower's side of Raft: appending the leader's entries, acknowledging them, and
+ * installing snapshots [RAFT 5.3, 7].
  *
- * A follower acknowledges `verified`: the part of its log that the leader of this term
- * has shown to be its own by matching, never the whole tail, which may be another
- * leader's.  The acknowledgement carries the mark of the write that holds the last of it.
- * A heartbeat or a new read round is also answered at once, with what is durable already:
- * neither contact nor reads need to wait for our disk.
+ * A follower acknowledges the index `verified`, up to which its log is known to match the
+ * current leader's log. Entries after that index may come from another leader and are
+ * never acknowledged. The acknowledgement is held until the disk write that contains
+ * those entries is durable. A heartbeat or a new read round additionally gets an
+ * immediate reply with the index that is already durable, so that neither CheckQuorum nor
+ * reads wait for the follower's disk.
  *
- * Where no answer waits for followers (ACK async), the entries of some milliseconds share an acknowledgement: one for each
- * would double the messages.  A leader that is in a hurry begins a round: raft_hurry(). */
+ * Under ACK async no client waits for followers, so a follower acknowledges the entries
+ * of a few milliseconds together. Acknowledging each append would double the number of
+ * messages. A leader that needs a prompt reply starts a read round; see raft_hurry(). */
 #include "replication/raft/raft_state.h"
 
 #include <string.h>
 
-/* True: a sane leader of the message's term could have sent this. */
+/* Returns true if the append is well formed: its indexes are consecutive, its terms do
+ * not decrease or exceed the message's term, and its entries are valid. */
 static bool is_sound(const struct raft_msg *msg)
 {
     struct term before = msg->log_term;
@@ -33,8 +36,10 @@ static bool is_sound(const struct raft_msg *msg)
     return true;
 }
 
-/* The entry that the leader should try next: our last one whose term is not above that of
- * the entry it named, but nothing below commit, which is in every leader's log. */
+/* Rejects an append that failed the consistency check. The reply includes a hint for the
+ * leader's next attempt: this replica's last entry, at or before prevLogIndex, whose term
+ * is at most prevLogTerm. The hint is never below the commit index, because every leader
+ * has the committed entries. */
 static void refuse(struct raft *raft, const struct raft_msg *msg)
 {
     struct log_index hint = log_find_term(&raft->log, msg->index, msg->log_term);
@@ -46,9 +51,13 @@ static void refuse(struct raft *raft, const struct raft_msg *msg)
     raft->ack.hint_term = log_term_at(&raft->log, hint);
 }
 
-/* Two logs that differ at or below commit.  Within an epoch one of them is broken, and cutting
- * ours could only make it worse: counted, and left alone.  Where an epoch began without the consent
- * of those who had committed this, it is what was agreed to lose. */
+/* Handles a conflict with the leader's log at or below the commit index. The logs agree
+ * up to index `same`.
+ *
+ * Within one epoch, Raft rules out such a conflict, so one of the logs is corrupt.
+ * Truncating could destroy committed data, so the append is only counted and ignored. If
+ * the leader is from a newer epoch, a forced failover has deliberately given up these
+ * entries. This replica then reports them as discarded and marks itself as diverged. */
 static void differs_below_commit(struct raft *raft, const struct raft_msg *msg,
                                  struct log_index same)
 {
@@ -65,15 +74,19 @@ static void differs_below_commit(struct raft *raft, const struct raft_msg *msg,
     raft->apart_upto.v = raft->log.mem_first.v - 1;
 }
 
-/* The logs part where ours does not reach any more.  All replicas of a group begin with index 1. */
+/* Handles a conflict whose starting point cannot be found, because that part of the log
+ * has been compacted. The whole remaining log counts as conflicting. A base of at most 1
+ * hides nothing, because all replicas of a group start with the same index 1. */
 static void cant_compare(struct raft *raft, const struct raft_msg *msg)
 {
     differs_below_commit(raft, msg, raft->log.base);
     if (raft->apart && raft->log.base.v > 1) raft->apart_unknown = raft->log.base;
 }
 
-/* Below commit, where a new epoch's leader tried an entry that is not ours: lower, until the place
- * is found up to which the logs are one.  All behind it is given up, no less. */
+/* Rejects an append from a new epoch's leader whose prevLogIndex conflicts with a
+ * committed entry. Unlike refuse(), this lets the hint go below the commit index. The
+ * leader then probes backward to the last matching entry, which shows exactly which
+ * entries are lost. */
 static void refuse_below_commit(struct raft *raft, const struct raft_msg *msg)
 {
     const struct log_index below = {msg->index.v - 1};
@@ -84,7 +97,8 @@ static void refuse_below_commit(struct raft *raft, const struct raft_msg *msg)
     raft->ack.hint_term = log_term_at(&raft->log, raft->ack.hint);
 }
 
-/* Up to where our log holds these entries. */
+/* Returns the index of the last of the leading `entries` that the log already contains,
+ * or `prev` if the first entry differs. */
 static struct log_index common(const struct raft *raft, struct log_index prev,
                                const struct raft_entry *entries, uint32_t n)
 {
@@ -95,8 +109,9 @@ static struct log_index common(const struct raft *raft, struct log_index prev,
     return (struct log_index){prev.v + i};
 }
 
-/* They match, and there is no room for them: as if what comes behind them had been refused,
- * so that they are sent again. */
+/* Rejects an append that passed the consistency check but whose entries do not fit in
+ * memory. The rejection names the append's last entry, as if the following append had
+ * been rejected, which makes the leader send the entries again. */
 static void refuse_for_now(struct raft *raft, const struct raft_msg *msg)
 {
     refuse(raft, &(struct raft_msg){
@@ -105,8 +120,9 @@ static void refuse_for_now(struct raft *raft, const struct raft_msg *msg)
                  });
 }
 
-/* Entries that are here already stay; the first that differs ends ours.  False: it lies at or below
- * commit. */
+/* Adds the leader's entries to the log [RAFT 5.3]. Entries that are already present are
+ * skipped, and the first conflicting entry truncates the log. Returns false, without
+ * truncating, if the conflict is at or below the commit index. */
 static bool merge(struct raft *raft, struct log_index prev,
                   const struct raft_entry *entries, uint32_t n)
 {
@@ -124,14 +140,18 @@ static bool merge(struct raft *raft, struct log_index prev,
     return true;
 }
 
+/* Records that the log matches the leader's up to `upto`, advances the commit index, and
+ * schedules an acknowledgement. */
 static void accepted(struct raft *raft, const struct raft_msg *msg, struct log_index upto)
 {
     if (upto.v > raft->verified.v) raft->verified = upto;
-    /* Verified can lie below our commit: where an epoch began nothing is, until it is compared. */
+    /* Commit only entries that are known to match the leader's log. After a forced
+     * failover, `verified` restarts at 0 and can be below our commit index. */
     const uint64_t known = msg->commit.v < raft->verified.v ? msg->commit.v
                                                             : raft->verified.v;
     if (known > raft->commit.v) raft->commit.v = known;
-    /* A leader that has committed in its own term knows of all that ever was. */
+    /* A leader that has committed an entry of its own term knows the true commit index.
+     * This replica cannot have applied more than that before its restart. */
     if (msg->commit.v < raft->once.v &&
         log_term_at(&raft->log, msg->commit).v == msg->term.v)
         raft->once = msg->commit;
@@ -154,7 +174,7 @@ static void note_round(struct raft *raft, const struct raft_msg *msg)
     ack->flags |= msg->flags & RAFT_LEASE;
 }
 
-/* ---- how old our state can be ---- */
+/* ---- staleness of the follower's state (see raft.h) ---- */
 
 static void note_stamp(struct raft *raft, const struct raft_msg *msg)
 {
@@ -163,7 +183,8 @@ static void note_stamp(struct raft *raft, const struct raft_msg *msg)
 
     if (msg->last.v > raft->leader_last.v) raft->leader_last = msg->last;
     if (msg->stamp_ns <= newest || msg->stamp_ns > raft->now.ns) return;
-    /* When all places wait the newest gives way, so that the oldest gets its turn. */
+    /* If the array is full, replace the newest timestamp. Dropping the oldest instead
+     * could keep a slow follower from ever reaching the index of any stored timestamp. */
     if (raft->n_stamps == RAFT_STAMPS_MAX) raft->n_stamps--;
     raft->stamps[raft->n_stamps++] = (struct raft_stamp){msg->stamp_ns, msg->last};
     raft_follow_applied(raft);
@@ -180,8 +201,8 @@ void raft_follow_applied(struct raft *raft)
     memmove(raft->stamps, raft->stamps + n, raft->n_stamps * sizeof *raft->stamps);
 }
 
-/* Whether entries can be taken now: when memory is full of what has yet to be applied,
- * they are dropped, and the leader is told. */
+/* Returns false if the in-memory log is over its limit and committed entries are still
+ * waiting to be applied. New entries are then rejected, and the leader resends them. */
 static bool has_room(const struct raft *raft)
 {
     return raft->log.bytes <= raft->settings.log_bytes_max ||
@@ -209,7 +230,8 @@ void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
         cant_compare(raft, msg);
         return;
     }
-    if (prev.v < raft->log.base.v) { /* the base is committed: it matches */
+    /* Entries up to the base are committed and therefore match; skip them. */
+    if (prev.v < raft->log.base.v) {
         const uint64_t skip = raft->log.base.v - prev.v;
         if (n <= skip) {
             accepted(raft, msg, raft->log.base);
@@ -245,14 +267,16 @@ void raft_follow_on_snapshot(struct raft *raft, const struct raft_msg *msg)
 
     raft_elect_leader_heard(raft, msg);
     if (raft->apart) return;
-    /* It may take the place of what was committed, and nobody can tell any more. */
+    /* After a forced failover, a snapshot that does not match our log may replace
+     * committed entries, and it gives no way to find out which ones. */
     if (!raft_elect_begun(raft) && raft->commit.v > 0 && !fits) {
         cant_compare(raft, msg);
         return;
     }
     if (msg->index.v > raft->commit.v) return;
 
-    /* Of no use: tell where we are, so that the leader goes on from there. */
+    /* This replica has already committed everything in the snapshot. Acknowledge our
+     * position, so that the leader continues from there. */
     note_round(raft, &(struct raft_msg){.n_entries = 1});
     raft->ack.due = true;
 }
@@ -264,8 +288,9 @@ bool raft_snapshot_welcome(const struct raft *raft, const struct raft_msg *msg)
            msg->index.v > raft->commit.v && !raft->apart;
 }
 
-/* The suffix is kept only if it follows from the snapshot; a log that differs at its last
- * entry is another history, and keeping it would refuse every append from here on. */
+/* The entries after the snapshot are kept only if the log contains the snapshot's last
+ * entry, with the same index and term [RAFT 7]. Otherwise they come from a conflicting
+ * history, and keeping them would make this replica reject every later append. */
 void raft_follow_on_installed(struct raft *raft, const struct raft_event *event)
 {
     const bool fits = event->index.v <= raft->log.last.v &&
@@ -294,7 +319,7 @@ void raft_follow_on_installed(struct raft *raft, const struct raft_event *event)
     }
 }
 
-/* --- answers --- */
+/* --- replies to the leader --- */
 
 static void emit_ack(struct raft *raft, struct log_index match, uint64_t after)
 {
@@ -332,6 +357,7 @@ static void emit_refusal(struct raft *raft)
     };
 }
 
+/* Returns true if the acknowledgement may be delayed and batched (ACK async only). */
 static bool may_wait(const struct raft *raft)
 {
     if (raft->ack.at_once || raft->ack.reject || raft->ack.large) return false;
@@ -340,16 +366,17 @@ static bool may_wait(const struct raft *raft)
            raft_answers_at_once(raft);
 }
 
-/* Much later than it may leave, so that mostly another append comes first.  A sleep that is to end before the
- * machine's next tick costs as much as the message. */
+/* The timer is set well after the time at which the acknowledgement becomes due, so that
+ * usually the next append triggers the acknowledgement first. A timer that expires before
+ * the kernel's next tick would cost as much as the message that batching saves. */
 struct instant raft_follow_wake(const struct raft *raft)
 {
     return (struct instant){raft->ack.due ? raft->ack_sent.ns + 3 * RAFT_UNHURRIED_NS
                                           : UINT64_MAX};
 }
 
-/* One answer for all the appends of this turn; called when the turn's write has its
- * mark. */
+/* This function must run after give_writes(), because the acknowledgement needs the mark
+ * of this iteration's disk write. */
 void raft_follow_send(struct raft *raft)
 {
     const struct raft_ack *ack = &raft->ack;

@@ -1,23 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Falling silent: a group with nothing to do exchanges nothing.
+/* Idle groups: a Raft group without work exchanges no messages and runs no timers. This
+ * lets a server host many groups cheaply.
  *
- * A leader whose group holds the same everywhere, with all of it committed and nothing asked
- * for a while, tells its followers so in a last append (RAFT_IDLE) and stops: no heartbeats,
- * no contact to be kept.  A follower that has just what the append says keeps still, without a
- * timer.  Both rest on the caller, which watches the servers instead of the groups: it vouches
- * for a leader in a term, and a connection or server that is lost, that is silent, or that no
- * longer vouches is an event here (RAFT_PEER_LOST, RAFT_SILENT, RAFT_WAKE).
+ * When every member has the whole log, all entries are committed, and no request has
+ * arrived for idle_after_ns, the leader sends a final append with RAFT_IDLE. The leader
+ * then stops its heartbeats and CheckQuorum. A follower whose log matches that append
+ * stops its election timer.
  *
- * Waking is always safe and always allowed: a replica that is awake without need runs timers
- * and falls silent again.  An unexpected event wakes.  A leader that is woken tells its
- * followers first: its next append has no RAFT_IDLE.
+ * Failure detection then moves to the caller, which monitors servers instead of groups.
+ * Each server sends "idle heartbeats" that confirm, for all its idle groups at once, that
+ * it still leads them in the same terms. The caller reports a broken connection with
+ * RAFT_PEER_LOST, an unreachable server with RAFT_SILENT, and a leader that is no longer
+ * confirmed with RAFT_WAKE.
  *
- * A member whose server is known to be away (`gone`) and that has been silent for an election
- * timeout does not keep the others awake; its server's return wakes the leader.
+ * Waking is always safe: a replica that wakes needlessly only runs its timers until the
+ * group is idle again. Any unexpected event therefore wakes the replica. A leader that
+ * wakes immediately sends an append without RAFT_IDLE, which wakes the followers.
  *
- * Source: CockroachDB's quiescence and TiKV's hibernating regions.  Ours differs: what a
- * server vouches for is a set of (group, term) that both sides count alike, so that a leader
- * that was deposed or began anew is not kept alive by its server's life. */
+ * A disconnected member (`gone`) that has not replied for an election timeout does not
+ * keep the group awake. The leader wakes when that member reconnects.
+ *
+ * The idea comes from quiescence in CockroachDB and hibernating regions in TiKV. The
+ * difference is that an idle heartbeat confirms a set of (group, term) pairs, which
+ * sender and receiver track independently. A leader that was deposed or restarted is
+ * therefore not considered active merely because its server is up. */
 #include "replication/raft/raft_state.h"
 
 void raft_idle_busy(struct raft *raft)
@@ -25,13 +31,15 @@ void raft_idle_busy(struct raft *raft)
     raft->busy_at = raft->now;
 }
 
-/* The time out of contact does not count.  A leader's is stamped once more at the end of the
- * turn, since a proposal does not say when it is. */
+/* Restarts the timers after an idle period, which must not count as time without contact.
+ * For a leader, this runs again at the end of the iteration, because raft_propose() can
+ * wake the group without updating the clock. */
 static void stamp(struct raft *raft)
 {
     raft_idle_busy(raft);
     if (raft->role != RAFT_LEADER) {
-        raft->leader_heard = raft->now; /* it was vouched for until now */
+        /* Idle heartbeats have confirmed the leader until now. */
+        raft->leader_heard = raft->now;
         raft_elect_reset_timer(raft);
         return;
     }
@@ -57,8 +65,8 @@ void raft_idle_on_iteration(struct raft *raft)
     raft->woken = false;
 }
 
-/* True: the message repeats the word by which this follower fell silent, and adds
- * nothing. */
+/* Returns true if `msg` is a duplicate of the append with RAFT_IDLE that made this
+ * follower idle. */
 static bool is_same_word(const struct raft *raft, const struct raft_msg *msg)
 {
     return msg->kind == RAFT_APPEND && msg->from.v == raft->leader.v &&
@@ -67,7 +75,9 @@ static bool is_same_word(const struct raft *raft, const struct raft_msg *msg)
            msg->log_term.v == log_term_at(&raft->log, msg->index).v;
 }
 
-/* A late answer to what was sent before; not of one that was taken to be away. */
+/* Returns true if `msg` is an ordinary acknowledgement of an append sent before the group
+ * became idle. A reply from a peer that was considered disconnected does not qualify,
+ * because that peer may need to catch up. */
 static bool is_late_answer(struct raft *raft, const struct raft_msg *msg)
 {
     const struct raft_progress *peer = raft_member_find(raft, msg->from);
@@ -77,7 +87,6 @@ static bool is_late_answer(struct raft *raft, const struct raft_msg *msg)
            (peer == NULL || !peer->gone);
 }
 
-/* A late answer, and the same word again, need not wake. */
 void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg)
 {
     const bool current = msg->term.v == raft->state.term.v;
@@ -88,7 +97,8 @@ void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg)
     raft_idle_wake(raft);
 }
 
-/* All of this replica's is written, committed and applied. */
+/* Returns true if this replica's whole log is committed and durable, no disk write is
+ * pending, and the replica needs no repair. */
 static bool is_settled(const struct raft *raft)
 {
     return raft->commit.v == raft->log.last.v && raft->durable.v == raft->log.last.v &&
@@ -113,7 +123,8 @@ static uint64_t quiet_at(const struct raft *raft)
     return raft->busy_at.ns + raft->settings.idle_after_ns;
 }
 
-/* Called once a turn at a leader, when everything else that it does in it is decided. */
+/* This function is called once per event loop iteration, after the leader has updated its
+ * commit index and read rounds. */
 bool raft_idle_is_due(const struct raft *raft)
 {
     if (raft->quiet || raft->settings.idle_after_ns == 0) return false;
@@ -134,7 +145,7 @@ bool raft_idle_tells(const struct raft *raft, const struct raft_progress *peer)
     return !is_away(raft, peer);
 }
 
-/* The leader's last append has been taken in as any other. */
+/* raft_follow_on_append() has already processed `msg` as a normal append. */
 void raft_idle_follow(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role != RAFT_FOLLOWER || raft->leader.v != msg->from.v) return;
@@ -142,10 +153,9 @@ void raft_idle_follow(struct raft *raft, const struct raft_msg *msg)
     if (msg->index.v != raft->log.last.v || !is_settled(raft)) return;
     if (raft->read_asked != raft->read_answered || raft->ack.reject) return;
     raft->quiet = true;
-    raft->ack = (struct raft_ack){0}; /* it is not waited for */
+    raft->ack = (struct raft_ack){0}; /* The idle leader expects no reply. */
 }
 
-/* Its server is up, as far as a connection can tell. */
 void raft_idle_on_peer_up(struct raft *raft, struct server_id id)
 {
     struct raft_progress *peer = raft_member_find(raft, id);
@@ -155,7 +165,8 @@ void raft_idle_on_peer_up(struct raft *raft, struct server_id id)
     if (raft->role == RAFT_LEADER) raft_idle_wake(raft);
 }
 
-/* Nothing is heard of a server that vouched for a leader, or that is led from here. */
+/* An idle follower reacts only if the unreachable server is its leader. An idle leader
+ * always wakes, so that CheckQuorum can run. */
 void raft_idle_on_silent(struct raft *raft, struct server_id id)
 {
     if (!raft->quiet || (raft->role == RAFT_FOLLOWER && raft->leader.v != id.v)) return;

@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the in-memory Raft log: payload chunks, descriptor pieces and runs of terms.
+ * log.h explains the layout. */
 #include "replication/raft/log.h"
 
 #include <string.h>
 
-/* Small at first: most groups of a server with many have a handful of entries. */
+/* The initial capacities are small, because on a server with many groups most logs have
+ * only a few entries. */
 enum { ENTRIES_CAP_MIN = 4, PIECES_CAP_MIN = 4, RUNS_CAP_MIN = 2, CHUNK_BYTES_MIN = 512 };
 
 uint64_t log_cost(struct bytes payload)
@@ -36,8 +39,8 @@ static void chunk_free(struct log *log, struct log_chunk *chunk)
     mem_free(log->mem, chunk, sizeof *chunk + chunk->cap);
 }
 
-/* A few chunks are kept aside, so that a log that moves along at a steady size allocates
- * nothing although it takes in and lets go in bursts. */
+/* Frees a chunk, or keeps it as a spare. Entries are appended and removed in bursts, and
+ * the spares let a log of steady size avoid allocation. */
 static void chunk_release(struct log *log, struct log_chunk *chunk)
 {
     if (log->n_spare == LOG_SPARE_MAX || chunk->cap != LOG_CHUNK_BYTES) {
@@ -107,7 +110,8 @@ static struct log_chunk *chunk_add(struct log *log, struct log_index index, size
     return chunk;
 }
 
-/* Twice the one before, up to the usual size: a group with little to log holds little. */
+/* Returns the capacity for the next chunk. Capacities double up to LOG_CHUNK_BYTES, so
+ * that a group with few writes uses little memory. */
 static size_t chunk_bytes_next(const struct log *log)
 {
     if (log->spare != NULL) return LOG_CHUNK_BYTES;
@@ -116,8 +120,9 @@ static size_t chunk_bytes_next(const struct log *log)
                                                   : LOG_CHUNK_BYTES;
 }
 
-/* A payload that does not fit the rest of the newest chunk begins a new one; a large one
- * gets a chunk of exactly its own size, which goes with it. */
+/* Reserves `len` bytes for the payload of entry `index` and returns their address. Starts
+ * a new chunk if the newest chunk lacks space. An oversized payload gets a chunk of
+ * exactly its size, which is freed when the entry is removed. */
 static uint8_t *payload_place(struct log *log, struct log_index index, size_t len)
 {
     struct log_chunk *chunk = log->newest;
@@ -155,8 +160,9 @@ static void pieces_free(struct log *log)
     mem_free(log->mem, log->pieces, log->pieces_cap * sizeof *log->pieces);
 }
 
-/* A short log has one piece, no larger than it needs: its entries slide down when half of it is
- * behind them, else it doubles. */
+/* Makes space in a short log that has a single piece. If at least half of the piece lies
+ * unused before `head`, moves the descriptors to the front; otherwise doubles the
+ * piece. */
 static void piece_grow(struct log *log)
 {
     if (log->head > 0 && log->head >= log->entries_cap / 2) {
@@ -172,7 +178,8 @@ static void piece_grow(struct log *log)
     log->entries_cap = cap;
 }
 
-/* The list of pieces does move, but it is some thousand times smaller than what it lists. */
+/* Adds a full-size piece. This may reallocate the array of piece pointers, but that array
+ * is thousands of times smaller than the pieces. */
 static void piece_add(struct log *log)
 {
     const uint32_t n = log->entries_cap / LOG_PIECE;
@@ -204,8 +211,8 @@ static struct raft_entry *entry_place(struct log *log)
     return entry_in(log, log->head + count);
 }
 
-/* Pieces that the log has left go, but for one, which its end will need: a log that moves along
- * allocates nothing. */
+/* Frees the pieces that no longer hold entries, except for one spare at the end. The
+ * spare lets a log of steady size advance without allocation. */
 static void pieces_fit(struct log *log)
 {
     const uint32_t behind = log->head / LOG_PIECE;
@@ -307,8 +314,9 @@ void log_reach_back(struct log *log, struct log *before)
     log_free(before);
 }
 
-/* With nothing in memory, one chunk at most is kept, and begun again; none with a block, which
- * nothing of the log counts any more. */
+/* Resets the storage after the last entry has left memory. Keeps at most one chunk for
+ * reuse. An oversized chunk or one that references a block is freed, because `log->bytes`
+ * no longer accounts for that memory. */
 static void memory_restart(struct log *log)
 {
     log->head = 0;
@@ -379,7 +387,8 @@ void log_evict(struct log *log, struct log_index upto, uint64_t bytes_max)
     drop_behind(log);
 }
 
-/* Copies what is in memory, LOG_REST_BYTES at most, into room of just its size. */
+/* Copies the remaining entries, at most LOG_REST_BYTES, into allocations of exactly the
+ * required size and frees the old ones. */
 static void repack(struct log *log)
 {
     const uint64_t n = count_in_memory(log);
@@ -451,13 +460,14 @@ void log_reset(struct log *log, struct log_index base, struct term base_term)
     memory_restart(log);
 }
 
-/* The run that holds index, which lies in base+1 .. last. */
+/* Returns the position of the run that contains `index`, which must be in base + 1 ..
+ * last. */
 static uint32_t run_of(const struct log *log, struct log_index index)
 {
     const struct log_run *runs = log->runs + log->runs_head;
     uint32_t lo = 0, hi = log->n_runs - 1;
 
-    if (runs[hi].from.v <= index.v) return hi; /* nearly always */
+    if (runs[hi].from.v <= index.v) return hi; /* The common case. */
     while (lo < hi) {
         const uint32_t mid = lo + (hi - lo + 1) / 2;
         if (runs[mid].from.v <= index.v)

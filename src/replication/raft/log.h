@@ -1,32 +1,41 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* log - the entries of one group's log that lie in memory, and the terms of all of it.
+/* The in-memory part of a Raft log. This file is internal to src/replication/raft.
  *
- *      base        mem_first                    last
- *        │  evicted  │        in memory          │
- *        ├───────────┼───────────────────────────┤
- *        └─ terms are known from here to last ───┘
+ *       base        mem_first                    last
+ *         │  evicted  │        in memory          │
+ *         ├───────────┼───────────────────────────┤
+ *         └─ terms are known from base to last ───┘
  *
- * Entries come in at the end and go from either end: truncated by a new leader, evicted
- * or compacted at the front.  So payloads lie in a queue of chunks, and the descriptors in
- * a queue of pieces, a slice of which can be a message as it stands.  None of them ever moves,
- * so an append costs the same in a log of any length.  A payload in a block is not copied:
- * its chunk is empty and refers to the block.
+ * Entries up to `base` have been compacted. Evicted entries are still on disk, but only
+ * their terms are in memory. Terms are run-length encoded, so the log needs one run per
+ * leader, regardless of the number of entries.
  *
- * Terms    are kept as runs: a log of a million entries has as many runs as it had leaders.
- * Owner    the log owns payloads and descriptors; what it gives out is good until it changes.
- * Internal to src/replication/raft.
- */
+ * Entries are appended at the end and removed at either end: by truncation at the back,
+ * and by eviction or compaction at the front. The log therefore uses two queues. Payloads
+ * are stored in a queue of "chunks". Descriptors (struct raft_entry) are stored in a
+ * queue of arrays called "pieces", so that a message can point directly at a slice of a
+ * piece. Chunks and full-size pieces never move, so an append costs the same in a log of
+ * any length. A payload that is in a reference-counted block (base/block.h) is not
+ * copied; its chunk is empty and holds a reference to the block.
+ *
+ * The log owns the payloads and descriptors. Returned pointers are valid until the log
+ * next changes. */
 #pragma once
 
 #include "replication/raft/raft.h"
 
-/* REST: a log keeps so much in memory in any case, if it is applied.  The files are cut
- * by the bytes that all groups write: without the rest, a follower that missed one entry
- * of an idle group beside a busy one would need a snapshot. */
+/* LOG_SPARE_MAX is the number of empty chunks kept for reuse. LOG_REST_STEP is the number
+ * of bytes that one call to log_rest() evicts.
+ *
+ * LOG_REST_BYTES is the amount of recent entries that stays in memory even in an idle
+ * group. All groups share the write-ahead log, so a busy group can cause an idle group's
+ * entries to be deleted from disk. Without this reserve, a follower that missed a single
+ * entry of the idle group would need a snapshot. */
 enum { LOG_SPARE_MAX = 4, LOG_REST_BYTES = 2048, LOG_REST_STEP = 4 << 20 };
-enum { LOG_PIECE = MEM_PART / sizeof(struct raft_entry) }; /* descriptors in a piece */
+enum { LOG_PIECE = MEM_PART / sizeof(struct raft_entry) }; /* Descriptors per piece. */
 static_assert(LOG_PIECE * sizeof(struct raft_entry) == MEM_PART, "a piece is a part");
 
+/* Consecutive entries with the same term, from index `from` up to the next run. */
 struct log_run {
     struct log_index from;
     struct term term;
@@ -34,12 +43,15 @@ struct log_run {
 
 struct log_chunk {
     struct log_chunk *next, *prev;
-    struct log_index first; /* the first entry whose payload lies here */
-    struct block *block;    /* the whole payload of `first`; NULL: it lies in data */
+    struct log_index first; /* The first entry whose payload is in this chunk. */
+    /* The block that holds the payload of entry `first`, or NULL if the payloads are in
+     * `data`. */
+    struct block *block;
     size_t cap, used;
     uint8_t data[];
 };
-enum { LOG_CHUNK_BYTES = MEM_PART - sizeof(struct log_chunk) }; /* the usual cap */
+/* The capacity of a standard chunk. */
+enum { LOG_CHUNK_BYTES = MEM_PART - sizeof(struct log_chunk) };
 
 struct log {
     struct mem *mem;
@@ -49,49 +61,67 @@ struct log {
     struct log_run *runs;
     uint32_t runs_head, n_runs, runs_cap;
 
-    /* Descriptors; mem_first is the one at `head`, counted from the front of the first piece. */
+    /* The descriptors. Entry mem_first is at position `head`, counted from the start of
+     * the first piece. */
     union {
-        struct raft_entry *piece;   /* the only one, of entries_cap up to LOG_PIECE */
-        struct raft_entry **pieces; /* with pieces_cap > 0 */
+        /* If pieces_cap is 0: the only piece, with entries_cap descriptors (at most
+         * LOG_PIECE). */
+        struct raft_entry *piece;
+        struct raft_entry **pieces; /* If pieces_cap > 0: the array of pieces. */
     };
     uint32_t head, entries_cap, pieces_cap;
 
     struct log_chunk *oldest, *newest, *spare;
     uint32_t n_spare;
-    uint64_t bytes; /* payloads and descriptors in memory */
+    uint64_t bytes; /* The sum of log_cost() over the entries in memory. */
 };
 
+/* Initializes an empty log whose first entry will be base + 1. */
 void log_init(struct log *log, struct mem *mem, struct log_index base,
               struct term base_term);
+/* Frees the log's memory and leaves the log empty. */
 void log_free(struct log *log);
 
-/* With a block, the payload lies in it and is not copied. */
+/* Appends an entry and returns its index. If `block` is not NULL, the payload must be in
+ * that block and is referenced instead of copied. */
 struct log_index log_append(struct log *log, struct term term, enum raft_entry_kind kind,
                             struct bytes payload, struct block *block);
-/* One that is only known by its term.  Nothing of the log may lie in memory. */
+/* Appends an entry of which only the term is recorded, as if the entry had already been
+ * evicted. The log must have no entries in memory. */
 void log_pass(struct log *log, struct term term);
-/* `before`, which is freed, ends where `log` begins: from now on it is a part of it. */
+/* Extends `log` backward with the terms of `before`, whose last index must be the base of
+ * `log`. Frees the contents of `before`. */
 void log_reach_back(struct log *log, struct log *before);
-void log_truncate(struct log *log, struct log_index last); /* entries above `last` go */
+/* Removes all entries after index `last`. */
+void log_truncate(struct log *log, struct log_index last);
+/* Evicts the oldest entries from memory until at most `bytes_max` bytes remain, but
+ * evicts no entry after index `upto`. */
 void log_evict(struct log *log, struct log_index upto, uint64_t bytes_max);
-/* Nothing but LOG_REST_BYTES stays in memory, nor room for what comes.  False: there is more than
- * a turn may take the time for, and the next one has to go on. */
+/* Shrinks the log of an idle group to at most LOG_REST_BYTES in memory and frees all
+ * spare capacity. To limit its running time, one call evicts about LOG_REST_STEP bytes.
+ * Returns false if another call is needed. */
 MUST_USE bool log_rest(struct log *log);
-void log_compact(struct log *log, struct log_index base); /* within base .. last */
+/* Removes all entries up to `base`, which must be between the current base and the last
+ * index. */
+void log_compact(struct log *log, struct log_index base);
+/* Removes all entries, so that the next entry will be base + 1. */
 void log_reset(struct log *log, struct log_index base, struct term base_term);
 
-/* 0 outside base .. last. */
+/* Returns the term of the entry at `index`, or 0 if `index` is outside base .. last. */
 struct term log_term_at(const struct log *log, struct log_index index);
-/* The largest index up to `index` whose term is at most `term`; the base if there is
- * none. */
+/* Returns the highest index, at most `index`, whose entry has a term of at most `term`.
+ * Returns the base if there is no such entry. */
 struct log_index log_find_term(const struct log *log, struct log_index index,
                                struct term term);
-/* The entry in memory, or NULL. */
+/* Returns the entry at `index`, or NULL if the entry is not in memory. */
 const struct raft_entry *log_at(const struct log *log, struct log_index index);
-/* The same, with the ones after it that lie behind it: *n in all.  The rest is another slice. */
+/* Returns the entry at `index` like log_at(), and sets *n to the number of entries that
+ * are contiguous in memory from there. More entries may follow in the next piece. */
 const struct raft_entry *log_slice(const struct log *log, struct log_index index,
                                    uint64_t *n);
-/* An entry of this payload counts for so much in every bound that is in bytes. */
+/* Returns the size with which an entry counts towards byte limits: its payload plus its
+ * descriptor. */
 uint64_t log_cost(struct bytes payload);
 
+/* Checks the consistency of the data structure and aborts on failure. */
 void log_verify(const struct log *log);

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Membership: which config is in force, who counts, and how a change goes through its
- * joint phase [RAFT 6, THESIS 4.3].
+/* Cluster membership: the configuration in effect, quorum calculations, and membership
+ * changes by joint consensus [RAFT 6, THESIS 4.3].
  *
- * A config is in force from the moment it is appended, and is given up when its entry is
- * truncated.  So the configs of the log are kept as a list beside it, the base's first.
+ * A configuration takes effect as soon as its entry is appended, and the previous one
+ * takes effect again if that entry is truncated. The replica therefore keeps a list of
+ * all configurations in its log, starting with the one in effect at the log's base.
  *
- *     {V}  --RAFT_CHANGE-->  {V', old V}  --committed by both-->  {V'}
- */
+ *      C_old ──RAFT_CHANGE──► C_old,new ──committed by both voter sets──► C_new */
 #include "replication/raft/raft_state.h"
 
 #include <string.h>
@@ -33,9 +33,11 @@ bool raft_member_is_alone(const struct raft *raft)
     return c->n_old == 0 && c->n_voters == 1 && c->voters[0].v == raft->settings.self.v;
 }
 
-/* Whether a read can be proved without anybody's word.  Nobody is elected beside a single voter, but
- * FORCE may name another: it is sure of itself where it has heard one of those whose copies an
- * answered write needs, so these are asked for reads, too. */
+/* A single voter cannot be replaced by an election, so it normally needs no confirmation
+ * for a read. A forced failover can still appoint another leader. The failover is
+ * considered safe if it has reached one of the followers that every acknowledged write
+ * must reach. So if the ACK rule waits for followers, reads must be confirmed by as many
+ * followers. Otherwise a deposed leader could serve stale reads. */
 bool raft_member_reads_alone(const struct raft *raft)
 {
     const struct raft_rules *rules = raft_member_rules(raft);
@@ -51,9 +53,9 @@ struct raft_progress *raft_member_find(const struct raft *raft, struct server_id
     return NULL;
 }
 
-/* --- counting --- */
+/* --- quorums --- */
 
-/* A voting set with its rules. */
+/* One voter set of a configuration, with its quorum rules. */
 struct set {
     const struct server_id *ids;
     uint32_t n;
@@ -70,7 +72,8 @@ static struct set old_of(const struct raft_members *c)
     return (struct set){c->old, c->n_old, &c->old_rules};
 }
 
-/* How many of a set must agree; contact, too, must meet every set that could elect. */
+/* Returns the size of the commit quorum of `set`. The same size applies to read rounds,
+ * leases and CheckQuorum, because they too must intersect every election quorum. */
 static uint32_t needed(const struct raft *raft, enum raft_count what,
                        const struct set *set)
 {
@@ -82,6 +85,8 @@ static uint32_t needed(const struct raft *raft, enum raft_count what,
     return copies;
 }
 
+/* Returns the size of the election quorum of `set`, which intersects every commit
+ * quorum. */
 static uint32_t needed_votes(const struct raft *raft, const struct set *set)
 {
     if (set->rules->copies == 0 || raft->settings.bug_elect_majority)
@@ -89,6 +94,7 @@ static uint32_t needed_votes(const struct raft *raft, const struct set *set)
     return set->n - set->rules->copies + 1;
 }
 
+/* Returns the value of `what` for member `id`. A peer that needs repair counts as 0. */
 static uint64_t value_of(const struct raft *raft, enum raft_count what,
                          struct server_id id)
 {
@@ -119,7 +125,7 @@ static void sort_in(uint64_t *sorted, uint32_t n, uint64_t v)
     sorted[n] = v;
 }
 
-/* The highest value that as many of the set as are needed have reached. */
+/* Returns the highest value of `what` that a quorum of `set` has reached. */
 static uint64_t reached(const struct raft *raft, enum raft_count what,
                         const struct set *set)
 {
@@ -148,10 +154,12 @@ uint64_t raft_member_quorum(const struct raft *raft, enum raft_count what)
     return v < v_old ? v : v_old;
 }
 
-/* --- answering early --- */
+/* --- replies before commit (MODE primary) --- */
 
-/* With one voter all learners are followers that ACK all waits for; but not for one that has yet
- * to be given its data, which may take long: those whom it relieves stay until then. */
+/* Returns true if `learner` counts as a follower for the ACK rule in a group with a
+ * single voter. ACK all does not wait for a new learner that is still receiving its
+ * initial data, which can take long. The member that the new learner replaces stays in
+ * the group until then. */
 static bool is_waited_for(const struct raft *raft, const struct raft_rules *rules,
                           struct server_id learner)
 {
@@ -161,9 +169,10 @@ static bool is_waited_for(const struct raft *raft, const struct raft_rules *rule
     return peer == NULL || rules->ack != RAFT_ACK_ALL || !peer->filling;
 }
 
-/* The entries that `ack` followers of the set hold, and this leader too.  A leader that
- * is not of the set leads only until the change that leaves it out is committed: its own
- * copy counts for nothing. */
+/* Returns the highest value of `what` that both the leader and `ack` followers of `set`
+ * have reached. Returns the commit index if the rules allow no early replies. A leader
+ * that is not in `set` is being removed from the group, so its own log does not count and
+ * the commit index is used in its place. */
 static uint64_t acked_by(const struct raft *raft, enum raft_count what,
                          const struct raft_members *c, const struct set *set)
 {
@@ -194,8 +203,9 @@ static uint64_t acked_by(const struct raft *raft, enum raft_count what,
     return sorted[k - 1];
 }
 
-/* While a change of the rules is not committed the stricter ones hold: no answer is weaker
- * than what was in force when it was asked for. */
+/* While a configuration change is uncommitted, an entry must meet the ACK rules of the
+ * latest committed configuration and of all later ones. A reply therefore never has a
+ * weaker guarantee than the rule in effect when the client sent its request. */
 uint64_t raft_member_acked(const struct raft *raft)
 {
     uint64_t acked = UINT64_MAX;
@@ -234,9 +244,9 @@ const struct raft_rules *raft_member_rules(const struct raft *raft)
     return &raft_member_config(raft)->rules;
 }
 
-/* A promise that nobody could keep is not made: the followers that have gone are missed before
- * the write, not after it.  A follower that is not heard may still come back in time, and one
- * that is heard may go: so this spares the client an UNCERTAIN, and decides nothing. */
+/* This check lets the leader reject a write before appending it, instead of failing it
+ * later with UNCERTAIN. Safety does not depend on the result: an unreachable follower may
+ * return in time, and a reachable one may fail. */
 bool raft_member_can_ack(const struct raft *raft)
 {
     const struct raft_members *c = raft_member_config(raft);
@@ -258,7 +268,9 @@ bool raft_member_can_ack(const struct raft *raft)
 
 /* --- votes --- */
 
-/* Votes of those that lost nothing, or every single vote: see Power in trust.h. */
+/* Counts the votes of one voter set. The candidate wins with a quorum of voters that have
+ * lost no data, or with the votes of all voters; see "Power loss" in trust.h. Sets
+ * *unsure if the former kind of quorum has not been reached. */
 static enum raft_tally tally(const struct raft *raft, const struct set *set, bool *unsure)
 {
     const uint32_t need = needed_votes(raft, set);
@@ -310,7 +322,7 @@ bool raft_member_is_unsure(const struct raft *raft)
     return tally_all(raft, &unsure) == RAFT_TALLY_WON && unsure;
 }
 
-/* --- the table of peers --- */
+/* --- the array of peers --- */
 
 static void add_peer(struct raft *raft, struct raft_progress *fresh, uint32_t *n,
                      struct server_id id)
@@ -332,8 +344,9 @@ static void window_free(struct raft *raft, struct raft_progress *peer)
     peer->inflight_cap = peer->inflight_head = peer->inflight_count = 0;
 }
 
-/* Ends all that was under way with one that is no member any more.  It may still hold a
- * TIMEOUT_NOW, and nobody will hear of it. */
+/* Releases the state of a peer that is no longer a member. If the peer may still act on a
+ * TimeoutNow, leases are disabled for the rest of the term, because the reply that would
+ * rule this out will never arrive. */
 static void peer_leaves(struct raft *raft, struct raft_progress *peer)
 {
     if (peer->lease_barrier > peer->round_heard) raft->lease_void = true;
@@ -372,7 +385,7 @@ static void rebuild_peers(struct raft *raft)
     raft->n_peers = n;
 }
 
-/* --- the list of configs --- */
+/* --- the list of configurations --- */
 
 static struct server_id *put_ids(struct server_id *at, const struct server_id *ids,
                                  uint16_t n)
@@ -414,7 +427,8 @@ static void push(struct raft *raft, struct log_index index,
                  const struct raft_config *config)
 {
     if (raft->n_configs == raft->configs_cap) {
-        const uint32_t cap = raft->configs_cap + 1; /* seldom more than one or two */
+        /* Grow by one, since there are rarely more than two configurations. */
+        const uint32_t cap = raft->configs_cap + 1;
         raft->configs = mem_resize(raft->mem, raft->configs,
                                    raft->configs_cap * sizeof *raft->configs,
                                    cap * sizeof *raft->configs);
@@ -444,7 +458,8 @@ void raft_member_appended(struct raft *raft, const struct raft_entry *entry)
     struct raft_config config;
     const bool sound = raft_config_decode(entry->payload, &config);
 
-    check(sound); /* what comes from outside was looked at before it was appended */
+    /* Entries from peers and from disk were validated before they were appended. */
+    check(sound);
     push(raft, entry->index, &config);
     rebuild_peers(raft);
 }
@@ -461,7 +476,8 @@ void raft_member_truncated(struct raft *raft)
 
 void raft_member_compacted(struct raft *raft)
 {
-    uint32_t keep = 0; /* the one in force at the base becomes the base's */
+    /* The configuration in effect at the new base becomes the first in the list. */
+    uint32_t keep = 0;
 
     while (keep + 1 < raft->n_configs &&
            raft->configs[keep + 1].index.v <= raft->log.base.v)
@@ -470,8 +486,8 @@ void raft_member_compacted(struct raft *raft)
     memmove(raft->configs, raft->configs + keep, raft->n_configs * sizeof *raft->configs);
 }
 
-/* The log begins behind a snapshot now, and what it kept above it has its newer
- * configs. */
+/* Configurations in entries that remain in the log after the snapshot are newer than the
+ * snapshot's configuration, so they are kept. */
 void raft_member_installed(struct raft *raft, const struct raft_config *config)
 {
     uint32_t kept = 0;
@@ -517,7 +533,7 @@ struct log_index raft_placed_at(const struct raft *raft)
                                                               : (struct log_index){0};
 }
 
-/* --- changes --- */
+/* --- membership changes --- */
 
 static void propose(struct raft *raft, const struct raft_config *config)
 {
@@ -541,7 +557,8 @@ static bool same_ids(const struct server_id *a, uint16_t n_a, const struct serve
     return true;
 }
 
-/* As if it came from outside: the caller's wish is put through the decoder's checks. */
+/* Returns true if a proposed configuration is valid. The check encodes and decodes the
+ * configuration, so the leader never appends one that its followers would reject. */
 static bool wish_is_sound(const struct raft *raft, const struct raft_config *config)
 {
     struct buf encoded = buf_new(raft->mem);
@@ -556,9 +573,10 @@ static bool wish_is_sound(const struct raft *raft, const struct raft_config *con
     return sound;
 }
 
-/* Refused while another change is under way, and until the leader has committed in its
- * own term: without that, two changes of two leaders can have majorities that do not meet
- * (the erratum of 2015 to [THESIS 4.1]). */
+/* The request is ignored while another change is in progress, and until the leader has
+ * committed an entry of its own term. Without the second condition, changes by two
+ * successive leaders could have quorums that do not intersect (the 2015 erratum to
+ * [THESIS 4.1]). */
 void raft_member_on_change(struct raft *raft, const struct raft_config *config)
 {
     const struct raft_members *current = raft_member_config(raft);
@@ -570,7 +588,8 @@ void raft_member_on_change(struct raft *raft, const struct raft_config *config)
     if (config == NULL || config->n_voters == 0 || config->n_old > 0) return;
     if (config->version < current->version) return;
 
-    /* Voters and copies change only through a joint phase; the other rules, at once. */
+    /* A change of the voters or of the commit quorum size needs joint consensus. Learners
+     * and the other rules change in a single step. */
     const bool same_quorums = same_ids(config->voters, config->n_voters, current->voters,
                                        current->n_voters) &&
                               config->rules.copies == current->rules.copies;
@@ -588,7 +607,8 @@ void raft_member_on_change(struct raft *raft, const struct raft_config *config)
     if (wish_is_sound(raft, &next)) propose(raft, &next);
 }
 
-/* By decree, so not through a joint phase: those it leaves out are not asked. */
+/* A forced failover skips joint consensus, because a quorum of the old configuration may
+ * be unreachable. */
 void raft_member_on_decree(struct raft *raft, const struct raft_config *config)
 {
     if (wish_is_sound(raft, config)) propose(raft, config);

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The bytes of messages, configs and states.  Numbers are varints in their shortest form,
- * so that what decodes has one encoding only.  An entry's term is written as its distance
- * below the message's: nearly always one byte. */
+/* Encodes and decodes Raft messages, configurations and the persistent state, and
+ * provides helpers for configurations. Numbers are varints in their shortest form, so
+ * each value has exactly one valid encoding. An entry's term is stored as its difference
+ * from the message's term, which nearly always fits in one byte. */
 #include "replication/raft/raft.h"
 
 #include <string.h>
@@ -182,8 +183,9 @@ bool raft_members_has(const struct raft_members *m, struct server_id id)
     return raft_members_has_voter(m, id) || has_id(m->learners, m->n_learners, id);
 }
 
-/* A voter of the target set is no learner; one of the old set may become one.  All
- * members together must fit the table of peers. */
+/* Returns true if the member lists are consistent. A voter of the new set cannot also be
+ * a learner, but a voter of the old set can, since it may be being demoted. There must be
+ * at most RAFT_PEERS_MAX distinct members. */
 static bool config_is_sound(const struct raft_config *c)
 {
     unsigned members = c->n_voters;
@@ -198,8 +200,8 @@ static bool config_is_sound(const struct raft_config *c)
     return members <= RAFT_PEERS_MAX;
 }
 
-/* A minority of copies makes sense only as one: with a majority or more an election would
- * need no more votes than usual. */
+/* Returns true if the commit quorum size is valid for `n` voters. `copies` must be 0,
+ * meaning a majority, or else at least 2 and less than a majority. */
 static bool rules_are_sound(const struct raft_rules *r, uint32_t n)
 {
     return r->copies == 0 || (r->copies > 1 && r->copies < n / 2 + 1);

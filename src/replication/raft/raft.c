@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The step, the end of the turn, and what both rest on: the log and its outstanding
- * writes. */
+/* The entry points of the Raft core: raft_step() dispatches events, and
+ * raft_end_iteration() collects the output. This file also tracks the pending disk writes
+ * and keeps them consistent with changes to the log. */
 #include "replication/raft/raft_state.h"
 
 #include <string.h>
 
-enum { LOG_ROOM_PART = 32 }; /* of what memory is free a group's log keeps one at most */
+/* A group keeps applied entries in at most 1 / LOG_ROOM_PART of the free memory. */
+enum { LOG_ROOM_PART = 32 };
 
-/* --- writes on their way to the disk --- */
+/* --- pending disk writes --- */
 
 static struct raft_write *write_at(const struct raft *raft, uint32_t nth)
 {
@@ -30,8 +32,8 @@ static void write_push(struct raft *raft, struct raft_write write)
     *write_at(raft, raft->n_writes - 1) = write;
 }
 
-/* The write after which the log is durable up to index; 0: it is.  A write that was
- * overtaken by a truncation counts only for what is left of it. */
+/* If the log was truncated after a write was issued, the write covers only the entries
+ * that remain; clamp() has lowered its `upto`. */
 uint64_t raft_mark_of(const struct raft *raft, struct log_index index)
 {
     if (index.v <= raft->durable.v) return 0;
@@ -39,7 +41,8 @@ uint64_t raft_mark_of(const struct raft *raft, struct log_index index)
         const struct raft_write *write = write_at(raft, i);
         if (write->upto.v >= index.v) return write->mark;
     }
-    check(false); /* asked before the turn's write was given out */
+    /* The caller asked before give_writes() issued this iteration's write. */
+    check(false);
     return raft->mark;
 }
 
@@ -49,7 +52,8 @@ static void on_durable(struct raft *raft, uint64_t mark)
         raft->refused++;
         return;
     }
-    if (raft->n_writes > 0) write_at(raft, 0)->at = raft->now; /* the disk is alive */
+    /* The disk is making progress, so restart the stuck-disk timer. */
+    if (raft->n_writes > 0) write_at(raft, 0)->at = raft->now;
     if (mark > raft->mark_durable) raft->mark_durable = mark;
     while (raft->n_writes > 0 && write_at(raft, 0)->mark <= mark) {
         const struct raft_write *write = write_at(raft, 0);
@@ -60,7 +64,7 @@ static void on_durable(struct raft *raft, uint64_t mark)
     }
 }
 
-/* --- the log, with all that hangs on it --- */
+/* --- appending to the log --- */
 
 struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind,
                              struct term term, struct bytes payload, struct block *block)
@@ -89,6 +93,7 @@ struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind,
     return index;
 }
 
+/* Lowers every index that refers to entries after `last`, which are being removed. */
 static void clamp(struct raft *raft, struct log_index last)
 {
     if (raft->durable.v > last.v) raft->durable = last;
@@ -98,7 +103,7 @@ static void clamp(struct raft *raft, struct log_index last)
         if (write_at(raft, i)->upto.v > last.v) write_at(raft, i)->upto = last;
 }
 
-/* --- what gives way to another leader's entries --- */
+/* --- entries that a new leader overwrites --- */
 
 bool raft_answers_early(const struct raft *raft)
 {
@@ -131,7 +136,8 @@ void raft_note_discarded(struct raft *raft, struct log_index kept)
             raft->discarded_cap = cap;
         }
         raft->discarded[raft->n_discarded] = *e;
-        raft->discarded[raft->n_discarded++].block = NULL; /* it is copied */
+        /* The payload is copied below. */
+        raft->discarded[raft->n_discarded++].block = NULL;
         buf_put(&raft->discarded_bytes, e->payload.at, e->payload.len);
     }
 }
@@ -147,7 +153,8 @@ static void give_discarded(struct raft *raft, struct raft_out *out)
         struct raft_entry e = raft->discarded[i];
         e.payload.at = at;
         at += e.payload.len;
-        /* One that came back, as a leader that was cut off may send it again, is not gone. */
+        /* Skip an entry that is back in the log. Another leader may have sent the entry
+         * again after it was truncated. */
         if (raft->apart || log_term_at(&raft->log, e.index).v != e.term.v)
             raft->discarded[n++] = e;
     }
@@ -161,7 +168,9 @@ void raft_truncate(struct raft *raft, struct log_index last)
 {
     check(last.v >= raft->commit.v);
 
-    /* A new epoch gives up also what had been committed. */
+    /* Report the removed entries if a client may have seen them acknowledged: with early
+     * replies (MODE primary), or after a forced failover, which can drop entries that the
+     * old epoch had committed. */
     if (raft_answers_early(raft) || !raft_elect_begun(raft))
         raft_note_discarded(raft, last);
     log_truncate(&raft->log, last);
@@ -202,7 +211,8 @@ struct raft_msg *raft_emit(struct raft *raft)
     return &raft->msgs[raft->n_msgs++];
 }
 
-/* For the end of the turn.  A peer that floods us is not answered without bound. */
+/* The queue is limited, so that a flood of requests from a peer cannot exhaust memory.
+ * Excess messages are dropped. */
 void raft_enqueue(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->n_queue == RAFT_QUEUE_MAX) {
@@ -219,6 +229,7 @@ void raft_enqueue(struct raft *raft, const struct raft_msg *msg)
     raft->queue[raft->n_queue++] = *msg;
 }
 
+/* Returns false for a message that no correct peer could have sent to this replica. */
 static bool is_plausible(const struct raft *raft, const struct raft_msg *msg)
 {
     const uint64_t low = msg->term.v & ((UINT64_C(1) << TERM_EPOCH_SHIFT) - 1);
@@ -227,12 +238,14 @@ static bool is_plausible(const struct raft *raft, const struct raft_msg *msg)
     if (msg->to.v != raft->settings.self.v || msg->from.v == raft->settings.self.v)
         return false;
     if (msg->from.v == 0 || msg->index.v > UINT64_MAX / 2) return false;
-    /* So near to the end of its epoch that elections would run out of terms: no group
-     * gets there by itself. */
+    /* Reject a term in the upper half of its epoch's range. No group gets that far
+     * through real elections, and adopting such a term could make later elections
+     * overflow into the epoch bits. */
     return low < UINT64_C(1) << (TERM_EPOCH_SHIFT - 1);
 }
 
-/* Only a request is answered: its sender learns the newer term and steps down. */
+/* Handles a message from an older term. A request is rejected with the current term, so
+ * that its sender steps down [RAFT 5.1]. Replies and TimeoutNow are ignored. */
 static void on_old_term(struct raft *raft, const struct raft_msg *msg)
 {
     struct raft_msg reply = {
@@ -262,7 +275,12 @@ static void on_old_term(struct raft *raft, const struct raft_msg *msg)
     raft_enqueue(raft, &reply);
 }
 
-/* False: nothing more is to be done about this message. */
+/* Applies the term rules of [RAFT 5.1]: rejects a message from an older term and adopts a
+ * newer term. Returns true if the message should be processed further.
+ *
+ * A PreVote request and a granted PreVote carry a term that has not begun, so they are
+ * exempt. A vote request is ignored, without adopting its term, while a leader is
+ * active. */
 static bool settle_term(struct raft *raft, const struct raft_msg *msg)
 {
     const bool hypothetical = msg->kind == RAFT_PREVOTE ||
@@ -284,7 +302,8 @@ static bool settle_term(struct raft *raft, const struct raft_msg *msg)
     return true;
 }
 
-/* One leader per term: a second one is not to be believed, whoever is wrong. */
+/* Returns true if the sender can be the leader of the current term. A term has at most
+ * one leader, so a message from a second one indicates a bug and is ignored. */
 static bool from_our_leader(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role != RAFT_LEADER &&
@@ -331,10 +350,13 @@ static bool is_active(const struct raft *raft, const struct raft_progress *peer)
            raft->now.ns < peer->heard.ns + raft->settings.election_ns;
 }
 
-/* The log behind this is kept for `peer`: behind a snapshot that is under way, so that
- * its receiver connects; else, if it answers, behind all that it has.  That costs
- * nothing: entries in memory have their own bound, and files on disk are cut by their
- * bytes, whatever we keep (wal.h). */
+/* Returns the highest index up to which the leader may compact its log without forcing
+ * `peer` to take another snapshot. That is the index of the snapshot being sent to the
+ * peer, or else the match index of an active peer. Returns UINT64_MAX if the peer imposes
+ * no limit.
+ *
+ * Holding back compaction costs nothing. Entries in memory have a separate limit, and the
+ * write-ahead log deletes old files by size regardless of this index (wal.h). */
 static uint64_t needed_from(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->snapshot_ready) return peer->snapshot_index.v;
@@ -359,7 +381,8 @@ static void on_compact(struct raft *raft, struct log_index index, struct log_ind
     if (upto <= raft->log.base.v) return;
     log_compact(&raft->log, (struct log_index){upto});
     raft_member_compacted(raft);
-    if (raft->durable.v < upto) raft->durable.v = upto; /* the checkpoint is */
+    /* The checkpoint has made these entries durable. */
+    if (raft->durable.v < upto) raft->durable.v = upto;
     if (raft->unwritten.v > 0 && raft->unwritten.v <= upto)
         raft->unwritten.v = upto < raft->log.last.v ? upto + 1 : 0;
     if (raft->verified.v < upto) raft->verified.v = upto;
@@ -446,8 +469,9 @@ uint64_t raft_uncommitted_bytes(const struct raft *raft)
     return raft->uncommitted_bytes;
 }
 
-/* 0 while nothing is taken.  The bound in bytes is the caller's to ask for: a batch that
- * was begun under it is carried through. */
+/* This function does not enforce uncommitted_bytes_max. The caller checks that limit
+ * beforehand with raft_may_propose(), so that a batch which started below the limit can
+ * always be completed. */
 struct log_index raft_propose(struct raft *raft, struct bytes payload,
                               struct block *block)
 {
@@ -457,13 +481,15 @@ struct log_index raft_propose(struct raft *raft, struct bytes payload,
     return raft_append(raft, RAFT_COMMAND, raft->state.term, payload, block);
 }
 
-/* --- the end of the turn --- */
+/* --- the end of an event loop iteration --- */
 
 static void lead(struct raft *raft)
 {
     raft_replicate_commit(raft);
     raft_member_leave_joint(raft);
-    raft_replicate_commit(raft); /* a smaller quorum may do for what waits */
+    /* Leaving the joint configuration may have reduced the quorum, so try to commit
+     * again. */
+    raft_replicate_commit(raft);
     const uint64_t acked = raft_member_acked(raft);
     if (acked > raft->acked.v) raft->acked.v = acked;
     if (raft->round_wanted) {
@@ -474,7 +500,8 @@ static void lead(struct raft *raft)
     raft_replicate_hand_over(raft);
 }
 
-/* Committed, and on disk before whatever is written now. */
+/* Returns the commit index to persist. The index is limited to the durable part of the
+ * log, so that recovery always finds the entries that it refers to. */
 static struct log_index noted_commit(const struct raft *raft)
 {
     return raft->commit.v < raft->durable.v ? raft->commit : raft->durable;
@@ -487,8 +514,10 @@ void raft_note_commit(struct raft *raft)
     raft->note_wanted = true;
 }
 
-/* Once per pause, not per write: behind a commit that is noted while more is written, a start finds
- * entries of which it can't tell anyway. */
+/* Returns true if the commit index should be persisted now. Raft does not require this,
+ * but it lets a restarted replica serve its data before it finds a leader. The index is
+ * written when writes pause, not with every write: under continuous writes, recovery
+ * would find later entries of unknown status anyway. */
 static bool note_is_due(const struct raft *raft)
 {
     if (raft->quiet || noted_commit(raft).v <= raft->state.commit.v) return false;
@@ -497,6 +526,7 @@ static bool note_is_due(const struct raft *raft)
             raft->now.ns >= raft->appended_at.ns + raft->settings.heartbeat_ns);
 }
 
+/* Adds this iteration's disk write to `out`, if the state or the log has changed. */
 static void give_writes(struct raft *raft, struct raft_out *out)
 {
     const bool notes = note_is_due(raft);
@@ -505,7 +535,9 @@ static void give_writes(struct raft *raft, struct raft_out *out)
 
     out->mark = ++raft->mark;
     if (raft->state_dirty || notes) {
-        if (raft->state_dirty) raft->state_mark = out->mark; /* for a note nobody waits */
+        /* Messages wait for a changed term, vote or trust state, but not for a write that
+         * only updates the commit index. */
+        if (raft->state_dirty) raft->state_mark = out->mark;
         raft->state_dirty = raft->note_wanted = false;
         raft->state.commit = noted_commit(raft);
         out->write_state = true;
@@ -516,14 +548,17 @@ static void give_writes(struct raft *raft, struct raft_out *out)
         out->append_upto = raft->log.last;
         raft->unwritten.v = 0;
     }
-    /* A change of the rules is synced whatever they say: see note_boot(). */
+    /* A configuration entry is always synced, even with DURABILITY memory. After a power
+     * loss, note_boot() relies on the log to show whether writes were unsynced. */
     out->lazy = raft_member_rules(raft)->memory && !out->write_state &&
                 raft_member_config_index(raft).v < out->append_from.v;
     write_push(raft, (struct raft_write){out->mark, out->append_upto, raft->now});
 }
 
-/* Nothing that names a term leaves before that term, and the vote in it, is durable.  (What the
- * caller sends of snapshots may: see README.md.) */
+/* Completes the outgoing messages with the sender and the repair flags, and makes each
+ * message wait until the current term and vote are durable. Otherwise a replica could
+ * crash, forget a vote that it had sent, and vote again in the same term. Snapshot
+ * chunks, which the caller sends itself, need not wait; README.md explains why. */
 static void seal_messages(struct raft *raft)
 {
     const uint64_t state_after = raft->state_mark > raft->mark_durable ? raft->state_mark
@@ -587,9 +622,10 @@ static void tell_role(struct raft *raft, struct raft_out *out)
     raft->told_term = raft->state.term;
 }
 
-/* Applied entries stay in memory only to spare followers that need them a look at the
- * disk, so they give way to all else.  As each group has a part of what is free at the
- * time, many of them leave some free, however many there are. */
+/* Returns the number of bytes of log entries that this group may keep in memory. Applied
+ * entries are only a cache that saves disk reads for lagging followers, so they have the
+ * lowest priority. Each group gets a fraction of the memory that is currently free, which
+ * leaves some memory free for any number of groups. */
 static uint64_t log_bytes_max(const struct raft *raft)
 {
     const uint64_t share = mem_left(raft->mem) / LOG_ROOM_PART;
@@ -606,7 +642,8 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
     raft->n_msgs = 0;
 
     raft_idle_on_iteration(raft);
-    raft->answered = raft->acked; /* by the turn before */
+    /* The caller has released the replies up to the previous iteration's `acked`. */
+    raft->answered = raft->acked;
     if (raft->role == RAFT_LEADER) lead(raft);
     log_evict(&raft->log,
               raft->applied.v < raft->durable.v ? raft->applied : raft->durable,
@@ -614,8 +651,9 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
     raft_read_send(raft);
     give_writes(raft, out);
     gather_messages(raft, out);
-    /* Having told the others that our removal is committed, we have nothing left to
-     * lead. */
+    /* A leader that was removed from the voters steps down only here, after this
+     * iteration's messages have announced that the removal is committed [THESIS
+     * 4.2.2]. */
     if (raft->is_out) raft_elect_step_down(raft);
 
     raft_read_give(raft, out);
@@ -634,7 +672,7 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
     raft_verify(raft);
 }
 
-/* --- beginning and end --- */
+/* --- creation and destruction --- */
 
 struct raft *raft_new(const struct raft_settings *settings,
                       const struct raft_start *start)
@@ -653,18 +691,21 @@ struct raft *raft_new(const struct raft_settings *settings,
     raft->prng = prng_seed(settings->seed);
     raft->now = start->now;
     raft->state = start->state;
-    raft->state_dirty = !raft_trust_counts(start->state.trust); /* before we say so */
+    /* Persist the need for repair before any message reports it. */
+    raft->state_dirty = !raft_trust_counts(start->state.trust);
     raft->told_term = start->state.term;
     raft->loaded_bytes = buf_new(raft->mem);
     raft->discarded_bytes = buf_new(raft->mem);
     log_init(&raft->log, raft->mem, start->base, start->base_term);
     raft->commit = raft->applied = raft->durable = raft->verified = start->base;
-    raft->once.v = UINT64_MAX; /* until all is restored */
+    raft->once.v = UINT64_MAX; /* Unknown until raft_restored(). */
     raft_member_init(raft, &start->config);
     raft_own_up_to_term(raft, start->base_term);
     raft_keep_still(raft);
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        raft->peers[i].gone = true; /* no connection stands until we are told of it */
+        raft->peers[i].gone = true; /* Peers count as disconnected until RAFT_PEER_UP. */
+    /* Start ReadIndex request numbers at a random value, so that a late reply to a
+     * previous incarnation of this server matches no request. */
     raft->read_asked = raft->read_answered = prng_next(&raft->prng) >> 24 << 20;
     raft_elect_reset_timer(raft);
     if (start->founder) raft->deadline.ns = start->now.ns + settings->heartbeat_ns;
@@ -689,7 +730,7 @@ void raft_free(struct raft *raft)
     mem_free(mem, raft, sizeof *raft);
 }
 
-/* --- looking in --- */
+/* --- status and invariant checks --- */
 
 void raft_info(const struct raft *raft, struct raft_info *out)
 {

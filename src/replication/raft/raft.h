@@ -1,107 +1,136 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* raft - the ordered core: one replica of one group's log.  A core: no I/O.
+/* The Raft core: one replica of one Raft group, as a state machine without I/O.
  *
- * It decides what the log is and what of it is committed.  Entries are opaque; applying them
- * is the caller's.  Leader-follower keyspaces are this core with other settings (`ack`,
- * `elect`), so there is no second protocol.
+ * The core decides what the log contains and which entries are committed. Entries are
+ * opaque to the core. The caller (src/shard) writes them to disk, sends messages and
+ * applies committed entries. MODE primary (leader-follower) keyspaces use this same core
+ * with different quorum rules; see struct raft_rules.
  *
- *     raft_step(event)  ─┐                  ┌─► entries and state to make durable (one mark)
- *     raft_propose(...)  ├──► struct raft ──┼─► messages, each with the mark it must wait for
- *     raft_end_iteration()   ─┘                  └─► commit, confirmed read rounds, role
+ *      raft_step(event)     ─┐                 ┌─► entries and state to persist
+ *      raft_propose()        ├─► struct raft ──┼─► messages to send
+ *      raft_end_iteration() ─┘                 └─► commit index, confirmed reads, role
  *
- * Events only change state; raft_end_iteration() derives what leaves: one append, one message
- * per peer, one read round.  Its word lies in `out` until the next call.
+ * Events and proposals only change the state. Once per event loop iteration,
+ * raft_end_iteration() turns the accumulated changes into batched output: one disk write,
+ * the messages for each peer, and at most one new read round.
  *
- *     raft_step(raft, &message);           of kind RAFT_RECV
- *     raft_end_iteration(raft, now, &out);      then write, send and apply what `out` says
- *     raft_step(raft, &durable);           of kind RAFT_DURABLE, once out.mark is
+ *      raft_step(raft, &message);            an event of kind RAFT_RECV
+ *      raft_end_iteration(raft, now, &out);  then write, send and apply as `out` says
+ *      raft_step(raft, &durable);            RAFT_DURABLE, once write out.mark is on disk
  *
- * Its invariants, I1 to I12, are in raft_state.h.
+ * Marks. Each disk write has a sequence number, called its mark. A message that may be
+ * sent only after a write, such as a vote or an acknowledgement, carries that mark in
+ * `after`. The caller holds such messages, in order, until the write is durable. Marks
+ * are never reused. If completions were reported by log index instead, the late
+ * completion of an overwritten entry could be mistaken for that of its replacement (the
+ * ABA problem).
  *
- * Units    instants in ns since this server started; indexes from 1
- * Order    whatever must be durable first is data: a message with after.v > the newest
- *          durable mark is held by the caller, in order, until RAFT_DURABLE reports it.
- *          Marks are never used twice, so a late completion of an overwritten append can't
- *          be taken for that of the entry that stands there now (A-B-A).
- * Errors   none: trouble arrives as an event, or does not arrive.  Messages of peers are
- *          outside data: an impossible one is ignored and counted in raft_info.refused.
- * Owner    event and payloads are borrowed for the call; entries are copied into the log
- * Limits   RAFT_PEERS_MAX members; log_bytes_max of entries in memory, inflight windows by
- *          count and bytes per follower; uncommitted_bytes_max at the leader
- * Source   [RAFT] Ongaro, Ousterhout 2014; [THESIS] Ongaro 2014 (PreVote 9.6, ReadIndex
- *          6.4, leases 6.4.1, transfer 3.10, joint consensus 4.3); CheckQuorum after etcd.
- *          Ours differs: the term carries an epoch above it (base/ids.h), read rounds are
- *          numbered and ride on every append, and a replica whose log is doubtful counts
- *          for nothing until the leader has proved it whole (trust.h).
+ * Read rounds. The leader numbers the heartbeat rounds of the ReadIndex protocol. Every
+ * AppendEntries request ("append") carries the current round number, and the reply echoes
+ * it. See read.c.
  *
- * Snapshots the core decides when and to whom; the caller moves the bytes.  A leader whose log
- *           no longer reaches back to a follower's next entry names it in snapshots_wanted
- *           (once, until RAFT_SNAPSHOT_SENT).  The caller answers RAFT_SNAPSHOT_READY with the
- *           snapshot's (index, term), sends RAFT_SNAPSHOT messages itself, paced by the
- *           replies, and tells how it ended with RAFT_SNAPSHOT_SENT.  While it runs the log
- *           from the snapshot's index on is kept (up to log bounds), so that the follower
- *           connects.  Every RAFT_SNAPSHOT and its reply is stepped through RAFT_RECV first,
- *           which judges term and leader; the receiver takes the bytes in only if then
- *           raft_snapshot_welcome(), and reports RAFT_INSTALLED when its store has switched.
- *           Before that it keeps aside what raft_gives_way(): no start finds it any more.
+ * Snapshots. The core decides who needs a snapshot and when; the caller transfers the
+ * bytes.
  *
- * Trust     a replica that may lack what it acknowledged is doubtful, and may do less: trust.h.
- * Epochs    only the meta shard raises a group's epoch, when it has to be led without the consent
- *           of a majority (FORCE).  RAFT_EPOCH fences: older terms are refused, and nobody is
- *           elected whose log has no entry of the new epoch, so nobody at all, until RAFT_DECREE
- *           names who leads it first, and with whom.  A replica that had committed
- *           entries which that one did not have can't follow it: it is `apart`, and must
- *           be made anew.  Its entries beyond the place up to which the logs are one are
- *           discarded; where that can't be found any more, all that its log still holds.
- * Lag       a follower's state is no older than the sending of its own newest message that the
- *           leader has echoed, once what the leader held by then is applied here.  It is a
- *           difference of two readings of one clock.  A leader that is cut off echoes for an
- *           election timeout at most.
- */
+ *   1. If the leader's log no longer contains a follower's next entry, the leader lists
+ *      the follower in raft_out.snapshots_wanted, once per transfer.
+ *   2. The caller reports RAFT_SNAPSHOT_READY with the snapshot's index and term. The
+ *      leader then keeps the entries after that index, within the limits of the log, so
+ *      that the follower can continue from the snapshot.
+ *   3. The caller sends RAFT_SNAPSHOT messages, paced by the replies. Each message and
+ *      each reply must first go through RAFT_RECV, which checks the term and the leader.
+ *      The receiver accepts the bytes only if raft_snapshot_welcome() then returns true.
+ *   4. If raft_gives_way() returns true, the receiver saves its uncommitted entries,
+ *      because they cannot be recovered after the switch. The receiver then switches its
+ *      store to the snapshot and reports RAFT_INSTALLED.
+ *   5. The sender reports success or failure with RAFT_SNAPSHOT_SENT.
+ *
+ * Repair. Raft assumes that a server never loses what it has acknowledged. Here, a
+ * replica that may have lost such data "needs repair" and is left out of quorums until
+ * the leader has restored its log. See trust.h.
+ *
+ * Epochs. The high bits of a term are its epoch (base/ids.h). An epoch begins only with a
+ * forced failover (FORCE), in which the meta shard, the Raft group that stores cluster
+ * metadata, appoints a leader without the consent of a majority. RAFT_EPOCH fences the
+ * old epoch: its terms are rejected, and only a replica with an entry of the new epoch
+ * can be elected. The group therefore has no leader until RAFT_DECREE appoints the first
+ * leader and its configuration. That leader may lack committed entries. A replica that
+ * had committed such entries has diverged (`apart`) and must be rebuilt. The diverged
+ * replica discards the entries after the point where the two logs last agree, or all
+ * entries still in its log if that point has been compacted away.
+ *
+ * Staleness. A follower measures how stale its state can be without synchronized clocks.
+ * Each of its replies carries a timestamp. The leader echoes that timestamp together with
+ * the leader's last log index. Once the follower has applied that index, its state is at
+ * least as recent as the timestamp. A partitioned leader keeps echoing for at most an
+ * election timeout.
+ *
+ * The core returns no errors; failures arrive as events or show up as timeouts. Messages
+ * from peers are untrusted: an invalid message is ignored and counted in
+ * raft_info.refused. Events and payloads are borrowed for the duration of the call. Times
+ * are nanoseconds since this server started, and log indexes start at 1. struct
+ * raft_settings holds the limits, and raft_state.h lists the invariants I1 to I12.
+ *
+ * References: [RAFT] Ongaro and Ousterhout 2014; [THESIS] Ongaro 2014 (PreVote 9.6,
+ * ReadIndex 6.4, leases 6.4.1, leadership transfer 3.10, joint consensus 4.3).
+ * CheckQuorum follows etcd. */
 #pragma once
 
 #include "base/block.h"
 #include "base/ids.h"
 #include "replication/raft/trust.h"
 
-/* Members of a group in all, learners included; voters of one set; and followers that are
- * sent a snapshot at the same time. */
+/* Upper limits on the members of a group (learners included), the voters in one voter
+ * set, and the followers that receive a snapshot concurrently. */
 enum { RAFT_PEERS_MAX = 512, RAFT_VOTERS_MAX = 16, RAFT_SNAPSHOTS_MAX = 8 };
 
 enum raft_entry_kind {
-    RAFT_NOOP = 1, /* the leader's first entry of its term */
-    RAFT_COMMAND,  /* opaque */
-    RAFT_CONFIG,   /* membership, raft_config_encode() */
+    RAFT_NOOP = 1, /* The empty entry with which a leader starts its term. */
+    RAFT_COMMAND,  /* A state machine command, opaque to the core. */
+    RAFT_CONFIG,   /* A cluster configuration; see raft_config_encode(). */
 };
 
 struct raft_entry {
     struct log_index index;
     struct term term;
     enum raft_entry_kind kind;
-    struct bytes payload; /* given out: good until the next call that changes the log */
-    struct block
-        *block; /* that a large payload lies in, and may be kept by; NULL: none */
+    /* In an entry returned by the core, the payload is valid until the log next
+     * changes. */
+    struct bytes payload;
+    /* The reference-counted block that holds a large payload, or NULL. Take a reference
+     * to keep the payload without copying it. */
+    struct block *block;
 };
 
-/* The needs of a commit, an election and an answer.  Leader-follower keyspaces differ
- * from consensus in nothing but these. */
+/* The quorum rules for committing an entry, winning an election and replying to a client.
+ * MODE primary differs from MODE raft only in these rules. */
 struct raft_rules {
-    /* Answers may leave before the commit, once `ack` followers hold the entry (ACK): learners
-     * count only beside a single voter, which nobody can be elected instead of. */
+    /* If true (MODE primary), a client may get its reply before the entry is committed,
+     * as soon as the leader and `ack` followers have the entry. Learners count towards
+     * `ack` only in a group with a single voter, where no election can choose another
+     * leader. */
     bool early;
-    uint8_t ack; /* RAFT_ACK_ALL: all of them */
-    /* An entry counts as held once it is written, before it is synced (DURABILITY memory). */
+    uint8_t ack; /* Number of followers to wait for, or RAFT_ACK_ALL. */
+    /* If true (DURABILITY memory), an entry counts as durable as soon as it is written,
+     * without waiting for fsync. */
     bool memory;
-    /* Copies that a commit needs, the leader's own among them, when a minority is to do; then
-     * an election needs n - copies + 1 votes, so that it meets one of them.  0: a majority. */
+    /* The size of the commit quorum, leader included, if it is less than a majority; 0
+     * means a majority. An election among n voters then needs n - copies + 1 votes, so
+     * that every election quorum intersects every commit quorum, as in Flexible Paxos. */
     uint8_t copies;
 };
 enum { RAFT_ACK_ALL = 255 };
 
-/* Membership.  Joint while n_old > 0: decisions need both sets, each by its own rules.  `version`
- * says which plan of the caller's it follows: a change to an older one is refused, so a
- * leader with an old plan can't undo an earlier leader's change.  With room for the most
- * there can be: what a config is made in, and decoded to. */
+/* A cluster configuration: the voters and learners of a group, and its quorum rules. If
+ * n_old > 0, the configuration is joint [RAFT 6]: every decision needs a quorum of
+ * `voters` under `rules` and a quorum of `old` under `old_rules`.
+ *
+ * `version` identifies the caller's placement plan that this configuration follows. A
+ * change to a lower version is rejected, so a leader with an outdated plan cannot undo a
+ * change made by an earlier leader.
+ *
+ * This struct has space for the largest configuration and is used for building and
+ * decoding. struct raft_members is the compact form. */
 struct raft_config {
     uint64_t version;
     uint16_t n_voters, n_old, n_learners;
@@ -109,24 +138,35 @@ struct raft_config {
         learners[RAFT_PEERS_MAX];
     struct raft_rules rules, old_rules;
 };
+/* Returns true if the two sets of quorum rules are identical. */
 bool raft_rules_equal(const struct raft_rules *a, const struct raft_rules *b);
+/* Appends the encoding of a configuration to `out`. */
 void raft_config_encode(struct buf *out, const struct raft_config *c);
+/* Decodes a configuration that fills all of `in`. Returns false if it is invalid. */
 MUST_USE bool raft_config_decode(struct bytes in, struct raft_config *out);
-/* At the front of something longer. */
+/* Decodes a configuration at the cursor and advances past it. Returns false if the
+ * configuration is invalid. */
 MUST_USE bool raft_config_get(struct cursor *in, struct raft_config *out);
 
-/* The same as a group keeps it, no larger than it is: a view of what its owner holds. */
+/* A read-only view of a configuration. The fields are those of struct raft_config, but
+ * the arrays belong to whoever provided the view. */
 struct raft_members {
     uint64_t version;
     uint16_t n_voters, n_old, n_learners;
     const struct server_id *voters, *old, *learners;
     struct raft_rules rules, old_rules;
 };
+/* Returns a view of `c`, which is valid as long as `c` is. */
 struct raft_members raft_config_members(const struct raft_config *c);
+/* Copies the configuration that `m` refers to into `out`. */
 void raft_members_config(const struct raft_members *m, struct raft_config *out);
+/* Returns true if `id` is a voter, in either the new or the old voter set. */
 bool raft_members_has_voter(const struct raft_members *m, struct server_id id);
+/* Returns true if `id` is a voter or a learner. */
 bool raft_members_has(const struct raft_members *m, struct server_id id);
 
+/* The message types. RAFT_APPEND, RAFT_VOTE and RAFT_SNAPSHOT are the AppendEntries,
+ * RequestVote and InstallSnapshot RPCs of the paper. */
 enum raft_msg_kind {
     RAFT_APPEND = 1,
     RAFT_APPEND_REPLY,
@@ -135,26 +175,34 @@ enum raft_msg_kind {
     RAFT_VOTE,
     RAFT_VOTE_REPLY,
     RAFT_TIMEOUT_NOW,
-    RAFT_SNAPSHOT, /* a piece of a snapshot */
+    RAFT_SNAPSHOT, /* One chunk of a snapshot. */
     RAFT_SNAPSHOT_REPLY,
-    RAFT_READ_INDEX, /* from a follower: the reads that wait there, as one round */
+    RAFT_READ_INDEX, /* A follower asks for a read index for its pending reads. */
     RAFT_READ_INDEX_REPLY,
     RAFT_MSG_KIND_END,
 };
 
 enum raft_msg_flag {
-    RAFT_REJECT = 1, /* replies */
-    RAFT_NEEDS_REPAIR =
-        2,             /* replies: the sender's log is not to be relied on.  APPEND: the
-                         * receiver's, which lacks what it acknowledged in this term */
-    RAFT_CLEARED = 4,  /* APPEND: the receiver's log is whole again */
-    RAFT_TRANSFER = 8, /* VOTE: the leader itself asked for it, ignore that it is heard */
-    RAFT_REMEMBERS = 8, /* APPEND_REPLY with DOUBTFUL: but its term and vote are known */
-    RAFT_DONE = 16,     /* SNAPSHOT: the last piece */
-    RAFT_LEASE = 32, /* APPEND: the leader serves reads under its lease, and asks for the
-                         * promise that goes with it; echoed by the reply */
-    RAFT_IDLE = 64,  /* APPEND: the last one until something happens (idle.c).  The caller
-                         * vouches for the leader in this term from here on */
+    RAFT_REJECT = 1, /* In a reply: the request was rejected. */
+    /* In a reply: the sender may have lost entries and needs repair (trust.h). In an
+     * append: the leader found that the receiver lacks entries which the receiver
+     * acknowledged in this term. */
+    RAFT_NEEDS_REPAIR = 2,
+    /* In an append: the receiver's repair is complete, and it counts in quorums again. */
+    RAFT_CLEARED = 4,
+    /* In a vote request: the leader asked for this election (leadership transfer), so
+     * vote even if that leader is still active. */
+    RAFT_TRANSFER = 8,
+    /* In an append reply with RAFT_NEEDS_REPAIR: the sender lost entries, but not its
+     * term and vote. */
+    RAFT_REMEMBERS = 8,
+    RAFT_DONE = 16, /* In RAFT_SNAPSHOT: this is the last chunk. */
+    /* In an append: the leader serves lease reads, so the receiver must not vote for
+     * another server for an election timeout. The reply echoes the flag. */
+    RAFT_LEASE = 32,
+    /* In an append: the group becomes idle, and no more heartbeats follow. The caller's
+     * server-level idle heartbeats take their place; see idle.c. */
+    RAFT_IDLE = 64,
 };
 
 struct raft_msg {
@@ -162,74 +210,103 @@ struct raft_msg {
     uint8_t flags;
     struct server_id from, to;
     struct term term;
-    struct log_index
-        index;            /* APPEND: prev.  REPLY: match, or with REJECT the refused prev.
-                              * VOTE: last.  SNAPSHOT: its index.  READ_INDEX_REPLY: index */
-    struct term log_term; /* of `index`; with REJECT: term of hint */
-    struct log_index commit; /* APPEND; REPLY REJECT: hint, the index to try next */
-    uint64_t round;          /* APPEND: read round, echoed by its reply.  READ_INDEX: the
-                              * follower's own number, echoed */
-    uint64_t offset;   /* SNAPSHOT and its reply: position in the snapshot's stream */
-    uint64_t sent_ns;  /* APPEND: the leader's clock, echoed: leases count from it */
-    uint64_t stamp_ns; /* APPEND_REPLY: the follower's clock, echoed by later appends */
-    /* APPEND with stamp_ns: the leader's last entry by then.  A replica that has applied it
-     * lags behind by the time since the stamp. */
+    /* A log index whose meaning depends on the message kind:
+     *    APPEND            prevLogIndex
+     *    APPEND_REPLY      the match index; with RAFT_REJECT, the rejected prevLogIndex
+     *    PREVOTE, VOTE     lastLogIndex
+     *    SNAPSHOT          lastIncludedIndex
+     *    READ_INDEX_REPLY  the read index */
+    struct log_index index;
+    /* The term of the entry at `index`. In a rejected append reply, the term of the entry
+     * at `commit`. */
+    struct term log_term;
+    /* In an append, the leader's commit index. In a rejected append reply, a hint: the
+     * prevLogIndex that the leader should try next. */
+    struct log_index commit;
+    /* In an append, the leader's read round. In RAFT_READ_INDEX, the follower's request
+     * number. The reply echoes the value. */
+    uint64_t round;
+    /* In RAFT_SNAPSHOT and its reply, the byte offset in the snapshot. */
+    uint64_t offset;
+    /* In an append, the send time on the leader's clock. The reply echoes the value, and
+     * leases are measured from it. */
+    uint64_t sent_ns;
+    /* In an append reply, the send time on the follower's clock. Later appends echo the
+     * value, which lets the follower measure its staleness. */
+    uint64_t stamp_ns;
+    /* In an append with stamp_ns, the leader's last log index. A follower that has
+     * applied this index is stale by at most the time since stamp_ns. */
     struct log_index last;
-    uint32_t n_entries; /* APPEND: entries index+1 .. index+n_entries */
+    uint32_t n_entries; /* Number of entries in an append, starting at index + 1. */
     const struct raft_entry *entries;
-    struct bytes data; /* SNAPSHOT: config (first piece) and bytes of the state */
-    uint64_t after;    /* hold until this mark is durable; 0: send at once */
+    /* In RAFT_SNAPSHOT, the chunk's bytes. The first chunk includes the configuration. */
+    struct bytes data;
+    /* The caller must hold the message until the disk write with this mark is durable. 0
+     * means send immediately. */
+    uint64_t after;
 };
 
-/* The body of messages between servers; see docs/wire.md.  Decoding puts entries into
- * `entries`, at most `max`; runs are borrowed from the input. */
+/* Appends the wire encoding of a message to `out`. See docs/internals/wire-format.md. */
 void raft_msg_encode(struct buf *out, const struct raft_msg *m);
-/* The same without the payload of an entry in a block, if that is all the message brings:
- * returns the entry, and *at is where in `out` its payload belongs.  NULL: it is whole. */
+/* Encodes a message like raft_msg_encode(), but avoids copying a large payload. If the
+ * message has exactly one entry and its payload is in a block, omits the payload, sets
+ * *at to the offset in `out` where the payload belongs, and returns the entry. Otherwise
+ * encodes the whole message and returns NULL. */
 const struct raft_entry *raft_msg_encode_around(struct buf *out, const struct raft_msg *m,
                                                 size_t *at);
+/* Decodes a message and stores its entries in `entries`. Payloads and `data` point into
+ * `in`. Returns false if the message is malformed or has more than `max` entries. */
 MUST_USE bool raft_msg_decode(struct bytes in, struct raft_msg *out,
                               struct raft_entry *entries, uint32_t max);
 
 enum raft_role { RAFT_FOLLOWER = 0, RAFT_PRECANDIDATE, RAFT_CANDIDATE, RAFT_LEADER };
 
-/* Made durable as one record: a vote is never without its term. */
+/* The persistent state of a replica, apart from its log. The state is written as one
+ * record, so a crash cannot separate a vote from its term. */
 struct raft_state {
     struct term term;
-    struct server_id vote; /* 0: none */
+    struct server_id vote; /* The server voted for in `term`, or 0. */
     enum raft_trust trust;
-    uint64_t boot; /* the machine's, in which this was written */
-    /* Known to be committed, and in the log before this record; the record's index, not a part of
-     * its body. */
+    uint64_t boot; /* The machine's boot id when this record was written. */
+    /* An index that is known to be committed and that was durable before this record was
+     * written. The value is stored as the WAL record's index; raft_state_encode() omits
+     * it. */
     struct log_index commit;
 };
+/* Appends the encoding of the persistent state to `out`. */
 void raft_state_encode(struct buf *out, const struct raft_state *s);
+/* Decodes the persistent state. Returns false if the input is malformed. */
 MUST_USE bool raft_state_decode(struct bytes in, struct raft_state *out);
 
+/* How a leader confirms that it is still the leader before a read: by a round of
+ * heartbeats (ReadIndex), or by its lease. */
 enum raft_read_mode { RAFT_READ_ROUND = 1, RAFT_READ_LEASE };
 
 struct raft_settings {
     struct server_id self;
-    uint64_t
-        election_ns; /* base election timeout, at least 1 s in the product; drawn from
-                              * [election_ns, 2 election_ns) each time */
+    /* The base election timeout, at least 1 s in production. Each actual timeout is drawn
+     * at random from [election_ns, 2 * election_ns). */
+    uint64_t election_ns;
     uint64_t heartbeat_ns;
-    uint64_t
-        idle_after_ns; /* a group with nothing to do for so long falls silent; 0: none */
-    uint32_t
-        spread; /* the same at all replicas of a group, another from group to group: it
-                      * decides which stands first when a leader is lost */
-    uint64_t drift_ns; /* taken off a lease: the most that clocks may drift within it */
-    uint32_t append_entries_max; /* of one message */
+    /* The group becomes idle and stops sending heartbeats after this long without work. 0
+     * means never. */
+    uint64_t idle_after_ns;
+    /* Decides which follower campaigns first when the leader is lost. The value must be
+     * equal on all replicas of a group and should differ between groups. */
+    uint32_t spread;
+    /* The maximum clock drift during one lease. Leases are shortened by this amount. */
+    uint64_t drift_ns;
+    uint32_t append_entries_max; /* Maximum number of entries in one append. */
     uint64_t append_bytes_max;
-    uint32_t inflight_max; /* messages on their way to one follower */
+    uint32_t inflight_max; /* Maximum unacknowledged appends per follower. */
     uint64_t inflight_bytes_max;
     uint64_t uncommitted_bytes_max;
-    uint64_t log_bytes_max; /* entries kept in memory */
+    uint64_t log_bytes_max; /* Limit on the bytes of log entries kept in memory. */
     uint64_t seed;
     struct mem *mem;
-    uint64_t boot; /* another number after each start of the machine; 0: not known */
-    /* mutants: each is one safety rule broken, all false in the product */
+    uint64_t boot; /* The machine's boot id, which changes on reboot; 0 if unknown. */
+    /* Mutants: each flag deliberately breaks one rule, so that tests can prove that they
+     * detect the bug. All are false in production. */
     bool bug_commit_quorum_one_short, bug_vote_before_durable, bug_commit_old_term,
         bug_stale_read_round, bug_lease_through_transfer, bug_snapshot_drops_config,
         bug_vote_shorter_log, bug_doubtful_counts, bug_ack_before_durable,
@@ -238,40 +315,64 @@ struct raft_settings {
         bug_cut_past_followers, bug_old_epoch_accepted, bug_shown_forgotten;
 };
 
-/* A start finds the durable state, the snapshot below the log, and the log. */
+/* The initial state for raft_new(). Entries after `base` are added with
+ * raft_restore(). */
 struct raft_start {
     struct raft_state state;
-    struct log_index base; /* the store holds everything up to here, committed */
+    /* The last index that the store's checkpoint or snapshot includes. All entries up to
+     * this index are committed. */
+    struct log_index base;
     struct term base_term;
-    struct raft_config config; /* as of base */
-    bool founder;              /* of a new group: stands soon, for nobody else will */
+    struct raft_config config; /* The configuration in effect at `base`. */
+    /* True if this replica creates a new group. The replica then starts an election after
+     * one heartbeat interval, because no other replica will. */
+    bool founder;
     struct instant now;
 };
 
 enum raft_event_kind {
-    RAFT_TICK = 1,    /* time has passed */
-    RAFT_RECV,        /* msg */
-    RAFT_DURABLE,     /* everything up to `mark` is on disk; with the same mark once more:
-                          * the disk is at work */
-    RAFT_UNSENT,      /* messages to `peer` were dropped on our side: back to probing */
-    RAFT_PEER_LOST,   /* the connection to `peer` broke: back to probing; from the leader:
-                          * PreVote at once */
-    RAFT_PEER_UP,     /* there is a connection to `peer` again */
-    RAFT_WAKE,        /* `peer` no longer vouches for its leading, silent, this group */
-    RAFT_SILENT,      /* nothing is heard of `peer`, which leads this silent group, or for
-                          * whose silent group this server vouches */
-    RAFT_CHANGE,      /* propose `config` as the new membership; learners first is the
-                          * caller's care, the joint phase is ours */
-    RAFT_TRANSFER_TO, /* hand leadership to `peer`; 0: to the fullest voter */
-    RAFT_COMPACT,     /* the store's checkpoint holds everything up to `index`: entries up
-                          * to index - keep may go from the log */
-    RAFT_SNAPSHOT_READY, /* the snapshot asked for by want_snapshot[peer] exists at (index, term) */
-    RAFT_SNAPSHOT_SENT, /* how it ended for `peer`: ok or not */
-    RAFT_INSTALLED,     /* our store now is the snapshot (index, term, config) */
-    RAFT_LOADED,        /* entries asked for by out->load, or that they are gone (n 0) */
-    RAFT_APPLIED,       /* the caller has applied up to `index` */
-    RAFT_EPOCH,         /* the meta shard raised the group's epoch to that of `term` */
-    RAFT_DECREE, /* it named this replica to lead that epoch first, with `config` as membership */
+    RAFT_TICK = 1, /* Time has advanced to `now`; check the timers. */
+    RAFT_RECV,     /* The message `msg` was received. */
+    /* All writes up to `mark` are durable. Repeating the previous mark reports that the
+     * disk is still making progress. */
+    RAFT_DURABLE,
+    /* This server dropped outgoing messages to `peer`. A leader goes back to probing that
+     * peer. */
+    RAFT_UNSENT,
+    /* The connection to `peer` broke. A leader goes back to probing that peer. If the
+     * peer was the leader, a follower starts a PreVote without waiting for the election
+     * timeout. */
+    RAFT_PEER_LOST,
+    RAFT_PEER_UP, /* The connection to `peer` is established. */
+    /* The idle heartbeats of `peer` no longer confirm that it leads this idle group. */
+    RAFT_WAKE,
+    /* `peer` is unreachable, and is either the leader of this idle group or a follower of
+     * this idle leader. */
+    RAFT_SILENT,
+    /* Proposes `config` as the new configuration. The core handles joint consensus. The
+     * caller must add a new server as a learner before making it a voter. */
+    RAFT_CHANGE,
+    /* Transfers leadership to `peer`, or to the most up-to-date voter if `peer` is 0. */
+    RAFT_TRANSFER_TO,
+    /* The store's checkpoint includes all entries up to `index`, so the log may drop the
+     * entries up to index - keep. */
+    RAFT_COMPACT,
+    /* The snapshot requested for `peer` in raft_out.snapshots_wanted is ready. Its last
+     * entry is (index, term). */
+    RAFT_SNAPSHOT_READY,
+    /* The snapshot transfer to `peer` has ended; `ok` is true on success. */
+    RAFT_SNAPSHOT_SENT,
+    /* The local store has switched to the received snapshot (index, term, config). */
+    RAFT_INSTALLED,
+    /* Delivers the entries requested by raft_out.load. n_entries is 0 if they are no
+     * longer on disk. */
+    RAFT_LOADED,
+    RAFT_APPLIED, /* The caller has applied all entries up to `index`. */
+    /* A forced failover has raised the group's epoch to the epoch of `term`. */
+    RAFT_EPOCH,
+    /* A forced failover appoints this replica as the first leader of the epoch of `term`,
+     * with the configuration `config`. */
+    RAFT_DECREE,
 };
 
 struct raft_event {
@@ -288,198 +389,274 @@ struct raft_event {
     bool ok;
 };
 
-struct raft_load { /* entries to bring back from disk for a follower that is behind */
+/* A request to read entries from disk, for a follower that needs entries that the leader
+ * no longer has in memory. */
+struct raft_load {
     struct log_index from, upto;
     uint64_t bytes_max;
 };
 
-struct
-    raft_read_done { /* a follower's round: reads numbered up to `round` may be answered */
+/* The result of a follower's ReadIndex request. The result applies to all pending reads
+ * whose number from raft_read() is at most `round`. */
+struct raft_read_done {
     uint64_t round;
-    struct log_index index; /* once this is applied; 0: refused, no leader */
+    /* The reads may execute once this index is applied. 0 means that they failed because
+     * no leader confirmed them. */
+    struct log_index index;
 };
 
+/* The output of raft_end_iteration(). Pointers are valid until the next call to the
+ * core. */
 struct raft_out {
-    /* To the log, in this order, then report RAFT_DURABLE with `mark`. */
-    bool write_state; /* state, as one record */
+    /* The disk write. The caller writes the state, then the entries, and reports
+     * RAFT_DURABLE with `mark`. */
+    bool write_state; /* True if `state` must be written, as one record. */
     struct raft_state state;
-    struct log_index append_from,
-        append_upto; /* raft_entry_at(); 0, 0: none.  Ends what was
-                                                * there from append_from on */
-    uint64_t mark;   /* 0: nothing to write */
-    bool lazy;       /* the mark counts as durable once written, before it is synced */
+    /* The range of entries to write, or 0 and 0 for none. Fetch them with
+     * raft_entry_at(). They replace all entries on disk from append_from onward. */
+    struct log_index append_from, append_upto;
+    /* The sequence number of this write; 0 if there is nothing to write. */
+    uint64_t mark;
+    bool lazy; /* True if the caller may report RAFT_DURABLE without an fsync. */
 
     const struct raft_msg *msgs;
     uint32_t n_msgs;
-    struct log_index commit; /* entries up to here may be applied */
-    struct log_index acked;  /* leader: answers that saw no more than this may leave */
-    /* Entries that were here, are not known to be committed, and have gone: another leader's
-     * took their place.  Only of groups whose answers leave early, for a client may have been
-     * told of them.  To be kept aside before RAFT_DURABLE of this turn's mark. */
+    struct log_index commit; /* The commit index: entries up to here may be applied. */
+    /* On a leader, entries up to this index meet the keyspace's ACK rule, so client
+     * replies that depend only on them may be sent. Otherwise equal to `commit`. */
+    struct log_index acked;
+    /* Entries that were removed from the log because they conflict with a new leader's
+     * log, and that a client may have seen acknowledged. This happens only with early
+     * replies (MODE primary) or after a forced failover. The caller must save these
+     * entries before reporting RAFT_DURABLE for this iteration's mark. */
     const struct raft_entry *discarded;
     uint32_t n_discarded;
-    uint64_t
-        confirmed_round; /* leader: reads of rounds up to here may be answered, in the
-                                 * term that they were taken in */
-    const struct raft_read_done *reads; /* follower */
+    /* On a leader, the latest read round that a quorum has confirmed. A read that waits
+     * for this round or an earlier one may be answered if the term has not changed since
+     * raft_read(). */
+    uint64_t confirmed_round;
+    /* On a follower, the results of ReadIndex requests. */
+    const struct raft_read_done *reads;
     uint32_t n_reads;
     bool load_wanted;
     struct raft_load load;
-    uint32_t n_snapshots_wanted; /* peers that need a snapshot begun */
+    /* Number of peers for which the caller must start a snapshot transfer. */
+    uint32_t n_snapshots_wanted;
     struct server_id snapshots_wanted[RAFT_SNAPSHOTS_MAX];
     bool role_changed;
-    bool apart; /* this epoch's leader lacks entries committed here: see Epochs */
-    struct log_index apart_from,
-        apart_upto; /* with apart: of what is discarded, entries that are no longer in memory */
-    bool quiet; /* nothing to do until an event: see RAFT_IDLE */
-    struct server_id
-        accused;         /* leader: found just now to lack what it acknowledged to us */
-    struct instant wake; /* RAFT_TICK at this time; 0: not needed */
+    /* True if this replica has diverged: it committed entries that the leader of a newer
+     * epoch lacks. See "Epochs" at the top of this file. */
+    bool apart;
+    /* If `apart` is set, the range of discarded entries that are only on disk and are
+     * therefore missing from `discarded`. */
+    struct log_index apart_from, apart_upto;
+    bool quiet; /* True if the group is idle and needs no timer; see idle.c. */
+    /* On a leader, a peer that was found in this iteration to have lost entries that it
+     * had acknowledged, or 0. */
+    struct server_id accused;
+    struct instant wake; /* When to send the next RAFT_TICK; 0 if none is needed. */
 };
 
-struct raft; /* whole in raft_state.h */
+struct raft; /* Defined in raft_state.h. */
 
+/* Creates a replica in the follower role. To recover from disk, pass the log records to
+ * the raft_restore*() functions in the order in which they were written, and then call
+ * raft_restored(). */
 struct raft *raft_new(const struct raft_settings *settings,
                       const struct raft_start *start);
+/* Frees the replica and its in-memory log. */
 void raft_free(struct raft *raft);
-/* At start only, in order: an entry found on disk above the base (later ones win). */
+/* Restores a log entry found on disk at startup. The entry replaces any restored entries
+ * with the same or a higher index. */
 void raft_restore(struct raft *raft, const struct raft_entry *entry);
 
-/* First of all: it has been a member before, and left with these. */
+/* Restores the term and vote that this server saved with raft_promises() when it last
+ * left the group. Call this before the other restore functions. The replica needs repair
+ * until a leader has refilled its log. */
 void raft_return(struct raft *raft, const struct raft_state *state);
-/* The durable term and vote found on disk; the newest wins. */
+/* Restores a state record found on disk. A record with an older term is ignored. */
 void raft_restore_state(struct raft *raft, const struct raft_state *state);
-/* The log was cut to begin behind (index, term) by a snapshot, and with `clears` ended there
- * too; with a base below it the store is older than the log says: then doubtful. */
+/* Restores a record which says that a snapshot ending at (index, term) was installed. If
+ * `clears` is true, that snapshot also discarded all later entries. If the store is older
+ * than the snapshot, data was lost and the replica needs repair. */
 void raft_restore_base(struct raft *raft, struct log_index index, struct term term,
                        bool clears);
-/* The log on disk may lack entries. */
+/* Marks the replica as needing repair, because its log on disk may have lost entries. */
 void raft_doubt(struct raft *raft);
-/* All has been restored.  Entries that the log says are committed, are.  In a group of
- * which this is the only voter all entries that were found are, also when more were
+/* Finishes recovery and sets the commit index from the restored state. If this replica is
+ * the group's only voter, all restored entries are committed, even if later entries were
  * lost. */
 void raft_restored(struct raft *raft);
-/* After that: the store holds something of what was committed up to (index, term), so all of it
- * is.  False: the log lacks it; then this copy is `apart`, unless it is the only one. */
+/* Raises the commit index to `index` because the store already contains data from the
+ * committed entry (index, term). Call this after raft_restored(). Returns false if the
+ * log lacks that entry; the replica is then marked as diverged (`apart`) unless it is the
+ * only voter. */
 MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index,
                                   struct term term);
 
-/* The server is about to end: the next turn writes what is committed, as it does by itself when the
- * log has stood still for a heartbeat. */
+/* Makes the next raft_end_iteration() persist the commit index. Call this before
+ * shutdown. Otherwise the commit index is persisted when the log has not grown for a
+ * heartbeat interval. */
 void raft_note_commit(struct raft *raft);
 
+/* Processes one event. Any resulting output comes from the next raft_end_iteration(). */
 void raft_step(struct raft *raft, const struct raft_event *event);
+/* Fills `out` with the disk write, messages and other results of all events and proposals
+ * since the previous call. */
 void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *out);
 
-/* Gives back the room that only a group with something to say needs, when it has fallen
- * silent; the last turn's output is void then.  False: not all of it, to be called again soon. */
+/* Frees the buffers that an idle group does not need, which invalidates the last
+ * raft_out. The group must be idle. Returns false if more remains to be freed; call again
+ * soon in that case. */
 MUST_USE bool raft_rest(struct raft *raft);
 
 enum raft_propose_result {
     RAFT_PROPOSED = 0,
     RAFT_NOT_LEADER,
-    RAFT_TRANSFERRING, /* leadership is being handed over: nothing was taken */
-    RAFT_FULL,         /* uncommitted_bytes_max reached */
-    RAFT_LONELY, /* fewer followers are heard than must hold an entry before it is answered */
+    RAFT_TRANSFERRING, /* The leader is transferring leadership or leaving the group. */
+    RAFT_FULL,         /* The uncommitted entries have reached uncommitted_bytes_max. */
+    RAFT_LONELY,       /* Fewer followers are reachable than the ACK rule requires. */
 };
-/* Whether a proposal would be taken now; asked before a command is evaluated. */
+/* Returns RAFT_PROPOSED if a proposal would be accepted now, or else the reason why not.
+ * The caller checks this before it evaluates a command. */
 enum raft_propose_result raft_may_propose(const struct raft *raft);
-/* Of a leader: a majority has answered within an election timeout.  RAFT_FULL will soon
- * pass then. */
+/* Returns true if this leader has had replies from a quorum within the last election
+ * timeout. In that case RAFT_FULL is likely to be temporary. */
 bool raft_is_answered(const struct raft *raft);
-uint64_t raft_uncommitted_bytes(const struct raft *raft); /* at the leader */
-/* Appends at the leader; returns its index, or 0 when it does not lead or hands over.  Copies
- * the payload, unless it lies in `block`. */
+/* Returns the size of the leader's uncommitted entries, in bytes. */
+uint64_t raft_uncommitted_bytes(const struct raft *raft);
+/* Appends a command to the leader's log and returns its index. Returns 0 if this replica
+ * is not the leader or is giving up leadership. The payload is copied unless it is in
+ * `block`. */
 struct log_index raft_propose(struct raft *raft, struct bytes payload,
                               struct block *block);
 
-/* Whether this replica may be asked how far its log goes, and named to lead the epoch first. */
+/* Returns true if a forced failover may consider this replica's log and appoint the
+ * replica as the first leader of `epoch`. */
 bool raft_may_begin(const struct raft *raft, uint32_t epoch);
 
-/* Leader: the round that a read taken now must wait for (raft_out.confirmed_round); 0 when
- * no round is needed: a valid lease in RAFT_READ_LEASE, or a group of one voter.  Follower:
- * the number that raft_out.reads will give, asked of the leader in one message per turn. */
+/* Registers a linearizable read and returns the number that the read must wait for.
+ *
+ * On a leader, the number is a read round, to be compared with raft_out.confirmed_round.
+ * The result is 0 if the read need not wait, because the mode is RAFT_READ_LEASE and the
+ * lease is valid, or because the group has a single voter that needs no confirmation.
+ *
+ * On a follower, the number identifies a ReadIndex request whose result will appear in
+ * raft_out.reads. All reads of one event loop iteration share a request. */
 uint64_t raft_read(struct raft *raft, enum raft_read_mode mode, struct instant now);
-/* Whether it leads, and is not about to be replaced before that round is confirmed. */
+/* Returns true if this replica is the leader and is not about to give up leadership, so
+ * that a read round started now can be expected to complete. */
 bool raft_may_read(const struct raft *raft);
-bool raft_lease_valid(const struct raft *raft,
-                      struct instant now); /* check after reading too */
+/* Returns true if this replica holds a valid leader lease at `now`. Check again after
+ * reading the data, because the lease may expire during the read. */
+bool raft_lease_valid(const struct raft *raft, struct instant now);
 
 struct raft_info {
     enum raft_role role;
     struct term term;
-    struct server_id leader; /* 0: none known */
-    bool ready; /* leader: an entry of its own term is committed and applied */
+    struct server_id leader; /* The current leader, or 0 if unknown. */
+    /* True on a leader that has committed and applied an entry of its own term. */
+    bool ready;
     bool needs_repair, transferring, joint, quiet;
     struct log_index first, last, commit, applied, durable, base;
-    struct raft_members
-        config; /* the newest in the log, in force; good until the next call
-                                 * that changes the log */
+    /* The configuration in effect, which is the latest one in the log. The view is valid
+     * until the log next changes. */
+    struct raft_members config;
     struct log_index config_index;
     bool config_committed;
     uint64_t uncommitted_bytes, log_bytes, elections, refused;
-    uint64_t accusations;        /* of peers that lost what they had acknowledged to us */
-    struct instant leader_heard; /* follower: last message of the leader */
+    /* Number of times that this leader found a peer to have lost acknowledged entries. */
+    uint64_t accusations;
+    struct instant leader_heard; /* When the last message from the leader arrived. */
     struct log_index acked;
-    struct term last_term; /* of the entry at `last` */
+    struct term last_term; /* The term of the entry at `last`. */
     bool rebooted, apart;
-    /* With apart: entries up to here are not in the log any more, so that nobody can tell which of
-     * them the new epoch lacks; 0: all that it lacks is known. */
+    /* If `apart` is set, entries up to this index were compacted before they could be
+     * compared with the new leader's log, so some of them may be lost too. 0 means that
+     * all lost entries are known. */
     struct log_index apart_unknown;
-    bool state_durable;    /* the term in force is on disk */
-    uint64_t power_losses; /* elections won by all, after a power cut of too many */
-    uint64_t fresh_ns; /* this state held all that was acknowledged then; 0: not known */
-    struct log_index leader_last; /* the highest that the leader was heard to have */
-    bool
-        regained; /* all that can have been applied here before the last start is again */
+    bool state_durable; /* True if the current term and vote are on disk. */
+    /* Number of elections that this replica won only by unanimous vote, because too many
+     * voters had lost power. Each may have lost acknowledged writes; see trust.h. */
+    uint64_t power_losses;
+    /* On a follower, the applied state includes every write that was acknowledged before
+     * this time. 0 means unknown. */
+    uint64_t fresh_ns;
+    /* The highest log index that the leader has reported. */
+    struct log_index leader_last;
+    /* True once this replica has reapplied every entry that it may have applied before
+     * its last restart, so that local reads do not go back in time. */
+    bool regained;
 };
+/* Fills `out` with the replica's current status. */
 void raft_info(const struct raft *raft, struct raft_info *out);
-/* Of these alone, for what is asked with every request. */
+/* Returns the current term. This and the following getters are cheaper than raft_info(),
+ * for use on every request. */
 struct term raft_term(const struct raft *raft);
-struct server_id raft_leader(const struct raft *raft); /* 0: none known */
-struct log_index raft_last(const struct raft *raft);   /* of the log */
+/* Returns the current leader, or 0 if the leader is unknown. */
+struct server_id raft_leader(const struct raft *raft);
+/* Returns the index of the last log entry. */
+struct log_index raft_last(const struct raft *raft);
+/* Returns the log's base: the index just before its first entry. */
 struct log_index raft_base(const struct raft *raft);
-/* Follower: up to here its log is the one of the leader that it follows. */
+/* Returns the index up to which this follower's log is known to match the current
+ * leader's log. */
 struct log_index raft_verified(const struct raft *raft);
-/* The promises that a replica that goes has to keep for raft_return().  False: it doesn't
- * know them itself. */
+/* Copies the term and vote to `out`, so that a replica that leaves the group can pass
+ * them to raft_return() if it rejoins. Returns false if they cannot be relied on, because
+ * the replica has diverged or may have lost state. */
 MUST_USE bool raft_promises(const struct raft *raft, struct raft_state *out);
 
+/* A leader's view of one other member of the group. */
 struct raft_peer {
     struct server_id id;
     bool voter, learner, active, probing, snapshotting, needs_repair;
-    bool filling; /* new, and without all that was acknowledged before it came */
-    bool
-        accused; /* doubtful because it lacks what it acknowledged, and not aware of it yet */
+    /* True for a new member that does not yet have all entries that were acknowledged
+     * before it joined. */
+    bool filling;
+    /* True if the leader found that the peer lost acknowledged entries, and the peer has
+     * not yet confirmed that it needs repair. */
+    bool accused;
     struct log_index match, next;
     struct instant heard;
 };
-/* Leader: what it knows of its i-th peer; false past the last, and at who does not lead. */
+/* Fills `out` with the leader's view of peer number `i`. Returns false if `i` is past the
+ * last peer or this replica is not the leader. */
 bool raft_peer(const struct raft *raft, uint32_t i, struct raft_peer *out);
+/* Looks up a peer like raft_peer(), but by server id. */
 bool raft_peer_of(const struct raft *raft, struct server_id id, struct raft_peer *out);
 
-/* An entry in memory, or false.  Every index > applied and <= commit is in memory. */
+/* Fills `out` with the entry at `index`. Returns false if the entry is not in memory.
+ * Entries that are committed but not yet applied are always in memory. */
 bool raft_entry_at(const struct raft *raft, struct log_index index,
                    struct raft_entry *out);
-/* Whether the bytes of this RAFT_SNAPSHOT message, just stepped, are to be taken in. */
+/* Returns true if the caller should accept the data of this RAFT_SNAPSHOT message. The
+ * message must just have been passed to raft_step(). */
 bool raft_snapshot_welcome(const struct raft *raft, const struct raft_msg *msg);
-/* Whether a snapshot takes the place of entries that were not known to be committed, and that a
- * client may have been told of: those behind commit. */
+/* Returns true if installing the snapshot (index, term) would discard entries after the
+ * commit index that a client may have seen acknowledged. The caller must save those
+ * entries first. */
 bool raft_gives_way(const struct raft *raft, struct log_index index, struct term term);
-/* By any membership that the log still has: entries behind the commit may have been
- * answered. */
+/* Returns true if any configuration still in the log allows replies before commit (MODE
+ * primary). Uncommitted entries may then have been acknowledged to clients. */
 bool raft_answers_early(const struct raft *raft);
-/* By each membership that may be in force: answers wait for nobody. */
+/* Returns true if client replies wait for no follower (ACK async), under the latest
+ * committed configuration and all later ones. */
 bool raft_answers_at_once(const struct raft *raft);
-/* Then acknowledgements and commits take their time.  Not so up to the leader's next entry: something else waits for
- * them. */
+/* Asks a leader to commit without delay, up to and including its next entry. Under ACK
+ * async, acknowledgements and commit notifications are normally delayed and batched,
+ * because no client waits for them. Call this when something does wait for the commit.
+ * Has no effect under other ACK rules. */
 void raft_hurry(struct raft *raft);
-/* Index of the newest committed membership, if it names this replica; else 0. */
+/* Returns the log index of the latest committed configuration if that configuration
+ * includes this replica, or else 0. */
 struct log_index raft_placed_at(const struct raft *raft);
-/* Term of an index between base and last; 0 elsewhere. */
+/* Returns the term of the entry at `index`, or 0 if `index` is outside base .. last. */
 struct term raft_term_at(const struct raft *raft, struct log_index index);
-/* The membership in force at an applied index, to be kept with a checkpoint. */
+/* Copies the configuration in effect at `index` to `out`, for storing with a checkpoint.
+ * Returns false if `index` is outside the log. */
 bool raft_config_at(const struct raft *raft, struct log_index index,
                     struct raft_config *out);
 
+/* Checks the invariants listed in raft_state.h and aborts if one is violated. */
 void raft_verify(const struct raft *raft);

@@ -1,25 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state of the ordered core, and what is always true of it between calls.
+/* The internal state of the Raft core, and the functions that its files share. Only
+ * src/replication/raft, its tests and the simulator's checkers may include this file.
+ * raft.h defines the terms mark, read round and epoch.
  *
- * I1   base <= applied <= commit <= last         nothing is applied that is not committed
- * I2   base <= durable <= last                   durable speaks of the entries that stand now
- * I3   outstanding marks rise, and no entry that one of them covers lies above last
- * I4   a leader's log ends in its own term's entries from noop_index on
- * I5   term of the last entry <= term            nobody writes in a term that is not its own
- * I6   a follower has acknowledged nothing above `verified`, and verified <= last
- * I7   match < next <= last + 1 for every peer of a leader
- * I8   a candidate or leader voted for itself; a candidate's log is one that elects, a leader's
- *      is whole (trust.h)
- * I9   the configs lie in the order of their indexes, the first at or below base (after a start:
- *      at what the store held), the others above it, none above last
- * I10  a peer's windows hold what was sent and not answered: no more than inflight_max
- * I11  a quiet replica leads or follows a known leader, and all that it holds is durable and
- *      committed; nothing of it is on its way to disk
- * I12  a quiet leader has committed in its term, no read waits for a round, and every member
- *      whose server is not away holds all of its log
+ * These invariants hold between calls:
  *
- * For src/replication/raft, its tests and the simulator's checkers only.
- */
+ *  I1   base <= applied <= commit <= last. Only committed entries are applied.
+ *  I2   base <= durable <= last. `durable` refers to the entries now in the log, never
+ *       to entries that were truncated.
+ *  I3   The marks of pending disk writes increase, and no pending write covers an index
+ *       above `last`.
+ *  I4   All entries of a leader's log from noop_index onward have the leader's term.
+ *  I5   The term of the last entry is at most the current term.
+ *  I6   A follower has acknowledged no entry above `verified`, and verified <= last.
+ *  I7   For every peer of a leader, match < next <= last + 1.
+ *  I8   A candidate or leader has voted for itself. A candidate's trust state allows
+ *       elections, and a leader's trust state is WHOLE (trust.h).
+ *  I9   `configs` is ordered by index. The first is at or below `base` (after a restart,
+ *       at the store's index), the others are above `base`, and none is above `last`.
+ *  I10  A peer's inflight window holds the appends that were sent but not acknowledged,
+ *       at most inflight_max of them.
+ *  I11  An idle replica is the leader or knows the leader. Its whole log is durable and
+ *       committed, and no disk write is pending.
+ *  I12  An idle leader has committed an entry of its term and has no read waiting for a
+ *       round. Every member whose server is reachable has the leader's whole log. */
 #pragma once
 
 #include "base/prng.h"
@@ -27,121 +31,164 @@
 #include "replication/raft/raft.h"
 
 enum {
-    RAFT_QUEUE_MAX = 256, /* answers of one turn */
+    RAFT_QUEUE_MAX = 256, /* Maximum messages queued in one event loop iteration. */
     RAFT_STAMPS_MAX = 4,
-    RAFT_STUCK_TIMEOUTS = 4, /* a leader whose disk is silent for so long steps down */
-    /* Copied in one turn before sending waits for the next. */
+    /* A leader steps down if its disk makes no progress for this many election
+     * timeouts. */
+    RAFT_STUCK_TIMEOUTS = 4,
+    /* After copying this many bytes in one event loop iteration, the leader postpones
+     * further entries to the next iteration. */
     RAFT_ITERATION_BYTES = 4 << 20,
-    /* A large entry whose follower says nothing of it is sent again after two election
-     * timeouts and this for each of its bytes (1 MB/s): by then the slowest link has
-     * brought it.  Losses that can be seen are mended long before. */
+    /* An unacknowledged large entry is resent after RAFT_LOST_TIMEOUTS election timeouts
+     * plus RAFT_LOST_NS_PER_BYTE for each byte. That allows for a link as slow as 1 MB/s.
+     * Detectable losses, such as a broken connection, cause a resend much earlier. */
     RAFT_LOST_TIMEOUTS = 2,
     RAFT_LOST_NS_PER_BYTE = 1000,
-    RAFT_NOTIFY_PARTS =
-        10, /* a commit is told after this part of a heartbeat at latest */
-    RAFT_NOTICES_NS =
-        300000, /* where it is told at once, the next such message waits so long */
-    /* Where no answer waits for followers, they acknowledge after this time or so many entries. */
+    /* The leader sends a new commit index after at most 1 / RAFT_NOTIFY_PARTS of a
+     * heartbeat interval. */
+    RAFT_NOTIFY_PARTS = 10,
+    /* The minimum interval between empty appends to one follower in groups that send each
+     * new commit index immediately. */
+    RAFT_NOTICES_NS = 300000,
+    /* Under ACK async no client waits for followers, so a follower delays its
+     * acknowledgement until this much time has passed or this many entries have
+     * arrived. */
     RAFT_UNHURRIED_NS = 4000000,
     RAFT_UNHURRIED_ENTRIES = 16,
 };
 
-/* Every `next` is a promise of what to send; only `match` is a fact. */
+/* How the leader sends entries to one follower. replicate.c shows the transitions. */
 enum raft_flow {
-    RAFT_FLOW_PROBE = 0, /* one message at a time, until the logs are known to meet */
-    RAFT_FLOW_PIPELINE,  /* optimistic: next moves when sent */
-    RAFT_FLOW_SNAPSHOT,  /* the log does not reach back: heartbeats only */
+    RAFT_FLOW_PROBE = 0, /* Send one append at a time until the follower accepts one. */
+    /* Send appends without waiting for replies, advancing `next` optimistically. */
+    RAFT_FLOW_PIPELINE,
+    /* The follower needs a snapshot; the core sends only heartbeats. */
+    RAFT_FLOW_SNAPSHOT,
 };
 
-/* A leader's view of a peer's log; only trust.c moves it. */
+/* The repair state of a peer, as the leader sees it. Only trust.c changes this state. */
 enum raft_doubt {
-    RAFT_REPAIR_NONE = 0, /* the peer counts */
-    RAFT_REPAIR_ACCUSED, /* it lacks what it acknowledged, and learns of it by our appends */
-    RAFT_REPAIR_TOLD,    /* it says so itself */
-    RAFT_REPAIR_CLEARING, /* it is whole again, and learns of it by our appends */
+    RAFT_REPAIR_NONE = 0, /* The peer is healthy and counts in quorums. */
+    /* The leader found that the peer lost acknowledged entries. Appends carry
+     * RAFT_NEEDS_REPAIR to inform the peer. */
+    RAFT_REPAIR_ACCUSED,
+    RAFT_REPAIR_TOLD, /* The peer itself reports that it needs repair. */
+    /* The repair is complete. Appends carry RAFT_CLEARED to inform the peer. */
+    RAFT_REPAIR_CLEARING,
 };
 
+/* An append that was sent but not yet acknowledged: its last index and its size. */
 struct raft_inflight {
     struct log_index last;
     uint64_t bytes;
 };
 
-/* Another member, as far as it is known; rebuilt with each config, kept for those that
- * stay. */
+/* What this replica knows about another member. The array of these is rebuilt on each
+ * configuration change; members that remain keep their state. */
 struct raft_progress {
     struct server_id id;
-    bool voter, learner; /* voter: of either set */
+    bool voter, learner; /* A voter may be in the new or the old voter set. */
 
-    /* as candidate */
-    bool answered, granted, unsure; /* unsure: granted by one that is rebooted */
+    /* Used while this replica is a candidate or pre-candidate. */
+    /* `unsure` means that the peer needs repair, so its vote counts only in a unanimous
+     * election (trust.h). */
+    bool answered, granted, unsure;
 
-    /* as leader */
+    /* Used while this replica is the leader. */
     enum raft_flow flow;
     struct log_index match, next;
-    struct log_index told;  /* the highest commit sent */
-    struct instant noticed; /* when an empty message was sent */
+    struct log_index told;  /* The highest commit index sent to the peer. */
+    struct instant noticed; /* When the last append without entries was sent. */
     bool probe_sent;
-    bool send_now; /* something has to be said although there are no entries */
-    struct raft_inflight *inflight; /* a ring, grown as it fills up to inflight_max */
+    bool send_now; /* Send an append in this iteration even if there are no entries. */
+    /* A ring buffer of unacknowledged appends, which grows on demand up to
+     * inflight_max. */
+    struct raft_inflight *inflight;
     uint32_t inflight_head, inflight_count, inflight_cap;
     uint64_t inflight_bytes;
-    struct log_index large;    /* the newest large entry sent: on its way while > match */
-    struct instant large_lost; /* it counts as lost from here on */
-    struct instant heard;      /* its last answer in this term */
-    uint64_t stamp_ns;         /* of its newest answer, by its own clock; 0: none */
-    struct instant sent;       /* our last append */
+    /* The index of the last large entry sent, which is in flight while large > match. */
+    struct log_index large;
+    struct instant large_lost; /* When to assume that the large entry was lost. */
+    struct instant heard;      /* When the peer's last reply in this term arrived. */
+    /* The timestamp in the peer's latest reply, on the peer's clock, or 0. Appends echo
+     * this value. */
+    uint64_t stamp_ns;
+    struct instant sent; /* When the last append was sent to the peer. */
     uint64_t round_sent, round_heard;
-    uint64_t lease_ns;      /* latest sending time of an append under lease it answered */
-    uint64_t lease_barrier; /* no lease before it has answered this round: until then it
-                                * may hold a TIMEOUT_NOW of an abandoned transfer */
+    /* The send time of the latest append with RAFT_LEASE that the peer has replied to. */
+    uint64_t lease_ns;
+    /* The lease is invalid until the peer has replied to this read round. Until then, the
+     * peer may still act on the TimeoutNow of an abandoned leadership transfer. */
+    uint64_t lease_barrier;
 
-    /* A new member lacks what was acknowledged before it came; from `whole_at` on it has all. */
+    /* `filling` is true while a new member is far behind; ACK all does not wait for such
+     * a member. When `filling` ends, `whole_at` records the leader's last index. Once the
+     * member has that entry, it has every entry that was acknowledged without it. */
     bool filling;
     struct log_index whole_at;
 
     enum raft_doubt doubt;
-    struct instant matched;      /* when `match` was last raised */
-    struct instant cleared;      /* while CLEARING: since when our appends say so */
-    struct log_index doubt_last; /* our last when we heard of the doubt ... */
-    uint64_t doubt_round;        /* ... and the first round sent since */
-    bool remembers;              /* TOLD: it has forgotten no promise, only entries */
+    struct instant matched; /* When `match` last increased. */
+    struct instant cleared; /* When the state changed to RAFT_REPAIR_CLEARING. */
+    /* The leader's last index when the repair began. The peer must catch up to this
+     * index. */
+    struct log_index doubt_last;
+    uint64_t doubt_round; /* The first read round sent after the repair began. */
+    /* True if the peer reports that it lost entries but not its term and vote. */
+    bool remembers;
 
-    bool snapshotting;    /* the caller is at it, or has been asked */
-    bool snapshot_wanted; /* to be asked at the end of this turn */
+    /* True if the caller was asked to send a snapshot and has not finished. */
+    bool snapshotting;
+    /* True if a snapshot is needed but not yet requested from the caller. */
+    bool snapshot_wanted;
     bool snapshot_ready;
-    struct instant snapshot_after; /* not before this, after one that failed */
+    /* After a failed transfer, the earliest time for the next attempt. */
+    struct instant snapshot_after;
     struct log_index snapshot_index;
 
-    /* its reads: the one that waits for a round, and the ones that came since */
+    /* The peer's pending ReadIndex requests, as pairs of request number and the read
+     * round that confirms it. The second pair covers all requests that arrived after the
+     * first pair's round began. */
     uint64_t read_number, read_round;
     uint64_t read_number_next, read_round_next;
 
-    bool gone; /* no connection to its server, as far as we were told; in every role */
+    bool gone; /* True if there is no connection to the peer. Maintained in every role. */
 };
 
+/* A disk write that was handed to the caller and is not yet durable. */
 struct raft_write {
     uint64_t mark;
-    struct log_index upto; /* entries this write completes; lowered by truncation */
-    struct instant at;     /* since when the disk is silent about it */
+    /* The log is durable up to this index once the write completes. Truncation lowers the
+     * index. */
+    struct log_index upto;
+    struct instant at; /* When the write was issued or the disk last made progress. */
 };
 
+/* A follower's timestamp that the leader echoed, with the leader's last index at the time
+ * of the echo. See "Staleness" in raft.h. */
 struct raft_stamp {
     uint64_t at_ns;
     struct log_index last;
 };
 
+/* A configuration and the index of its log entry. */
 struct raft_config_at {
     struct log_index index;
-    struct server_id *ids; /* that `config` shows, in one run */
+    struct server_id *ids; /* One allocation for the three arrays of `config`. */
     struct raft_members config;
 };
 
-/* The answer to the appends of this turn: one for all of them. */
+/* A follower's pending reply, which covers all appends of an event loop iteration. */
 struct raft_ack {
-    bool due, reject;            /* what was matched; what was refused */
-    bool at_once;                /* a heartbeat or a new round: no waiting for the disk */
-    bool large;                  /* an entry that the leader sends nothing behind */
-    struct log_index prev, hint; /* reject */
+    bool due, reject; /* Whether to send an acknowledgement, and a rejection. */
+    /* A heartbeat or a new read round arrived, so reply without waiting for the disk. */
+    bool at_once;
+    /* A large entry arrived. The leader sends no small entries until it is acknowledged,
+     * so do not delay the reply. */
+    bool large;
+    /* For a rejection: the rejected prevLogIndex, and the index that the leader should
+     * try next. */
+    struct log_index prev, hint;
     struct term hint_term;
     uint64_t round, sent_ns;
     uint8_t flags;
@@ -155,162 +202,235 @@ struct raft {
 
     struct raft_state state;
     bool state_dirty;
-    uint64_t state_mark; /* the write that makes `state` durable */
-    bool note_wanted;    /* `state` is to be written for its commit */
+    uint64_t state_mark; /* The mark of the disk write that persists `state`. */
+    bool note_wanted; /* True if `state` should be written to persist the commit index. */
 
     enum raft_role role;
     struct server_id leader;
     struct log log;
     struct log_index commit, applied, durable;
-    struct log_index unwritten; /* first entry not yet given out to be written; 0: none */
-    struct log_index verified;  /* matches the log of the leader of this term */
-    struct log_index once;      /* before the start no more than this was applied */
+    /* The first entry not yet handed to the caller for writing, or 0. */
+    struct log_index unwritten;
+    /* The log is known to match the current leader's log up to this index. */
+    struct log_index verified;
+    /* An upper bound on the index that was applied before the last restart. */
+    struct log_index once;
     struct instant appended_at;
 
-    struct raft_write *writes; /* outstanding, a ring */
+    struct raft_write *writes; /* A ring buffer of pending disk writes. */
     uint32_t writes_head, n_writes, writes_cap;
     uint64_t mark, mark_durable;
 
     struct raft_config_at *configs;
     uint32_t n_configs, configs_cap;
 
-    struct raft_progress *peers; /* as many as there are */
+    struct raft_progress *peers; /* All members of the group except this replica. */
     uint32_t n_peers;
-    uint32_t n_snapshotting; /* of them */
+    uint32_t n_snapshotting; /* Number of peers with `snapshotting` set. */
 
-    /* elections */
-    struct instant deadline; /* of the election timer */
+    /* Election state. */
+    struct instant deadline; /* When the election timer expires. */
     struct instant leader_heard;
-    bool leader_lost;        /* its connection broke */
-    uint64_t promised_until; /* no vote before this: a lease may rest on it */
-    bool transfer_vote;      /* this candidacy was asked for by the leader */
-    uint64_t round_seen;     /* the highest of this leader, in this term */
+    /* True if the leader is presumed dead, for example because its connection broke. */
+    bool leader_lost;
+    /* Grant no vote before this time, because the leader's lease may depend on that. */
+    uint64_t promised_until;
+    bool transfer_vote; /* True if this election was started by TimeoutNow. */
+    /* The highest read round received from the leader in this term. */
+    uint64_t round_seen;
 
-    /* as leader */
-    struct log_index acked;    /* of this leadership */
-    struct log_index answered; /* ... as the caller was told by the turn before */
+    /* Used while this replica is the leader. */
+    /* Entries up to this index meet the ACK rule; see raft_out.acked. */
+    struct log_index acked;
+    /* The value of `acked` in the previous iteration, for which the caller has already
+     * released the replies. */
+    struct log_index answered;
     struct log_index noop_index;
     struct instant led_since;
-    uint64_t uncommitted_bytes;  /* of these ... */
-    uint64_t uncommitted_blocks; /* ... in blocks: bounded by memory, not by count */
-    struct log_index counted;    /* entries up to here are out of uncommitted_bytes */
+    uint64_t uncommitted_bytes; /* Total size of the uncommitted entries. */
+    /* The part of uncommitted_bytes that is in blocks (large payloads). This part is
+     * limited by available memory, not by uncommitted_bytes_max. */
+    uint64_t uncommitted_blocks;
+    /* Entries up to this index have been subtracted from uncommitted_bytes. */
+    struct log_index counted;
     struct server_id transfer_to;
-    bool transfer_ready; /* the target has everything */
+    /* True if the transfer target has the whole log and the whole log is committed. */
+    bool transfer_ready;
     bool transfer_sent;
-    struct instant go_by; /* until then it answers what it owes, and goes; 0: it stays */
-    bool is_out;          /* it goes at the end of this turn */
+    /* A leader that is giving up leadership finishes pending requests until this time at
+     * the latest. 0 if the leader is not waiting to do so. */
+    struct instant go_by;
+    /* True if the leader was removed from the voters and steps down at the end of this
+     * iteration. */
+    bool is_out;
     struct instant transfer_until;
-    bool lease_void; /* for the rest of this term */
+    bool lease_void; /* True if leases are disabled for the rest of this term. */
     bool lease_used;
     uint64_t round, confirmed;
-    uint64_t read_round; /* leader: the newest that a read of its own waits for */
+    uint64_t read_round; /* The latest read round that a local read waits for. */
     bool round_wanted;
 
-    /* loaded entries: lent to messages, never part of the log in memory */
+    /* Entries read back from disk for a lagging follower. Messages point to these
+     * entries, but they never become part of the in-memory log. */
     bool load_asked, load_out;
     struct raft_load load;
     struct server_id load_peer;
     struct raft_entry *loaded;
     uint32_t n_loaded, loaded_cap;
     struct buf loaded_bytes;
-    struct block *loaded_block; /* instead of loaded_bytes, when it is much */
+    struct block *loaded_block; /* Replaces loaded_bytes if the payloads are large. */
 
-    /* How old our state can be: stamps of ours that the leader echoed, oldest first, with what
-     * must be applied until they count. */
+    /* Timestamps of this follower that the leader has echoed, oldest first. A timestamp
+     * becomes `fresh_ns` once its index is applied. See "Staleness" in raft.h. */
     struct raft_stamp stamps[RAFT_STAMPS_MAX];
     uint32_t n_stamps;
     uint64_t fresh_ns;
     struct log_index leader_last;
 
-    struct raft_entry
-        *discarded; /* payloads as offsets into discarded_bytes until given */
+    /* Entries for raft_out.discarded. Their payloads are concatenated in discarded_bytes,
+     * and the payload pointers are set only when the entries are output. */
+    struct raft_entry *discarded;
     uint32_t n_discarded, discarded_cap;
     struct buf discarded_bytes;
     bool discarded_given;
-    struct log_index hurried; /* commits up to here are told at once */
+    /* Commits up to this index are sent to followers without delay; see raft_hurry(). */
+    struct log_index hurried;
 
-    /* as follower */
-    struct instant ack_sent; /* when it acknowledged last, ... */
-    struct log_index ack_of; /* ... and what */
+    /* Used while this replica is a follower. */
+    struct instant ack_sent; /* When the last acknowledgement was sent. */
+    struct log_index ack_of; /* The index in the last acknowledgement. */
     struct raft_ack ack;
-    uint64_t read_asked, read_answered; /* numbers: those in between wait */
+    /* The numbers of the latest ReadIndex request and of the latest request that has a
+     * result. The requests in between are pending. */
+    uint64_t read_asked, read_answered;
     bool read_to_send;
     struct instant read_since, read_sent;
-    struct raft_read_done read_done; /* of this turn; round 0: none */
+    /* The ReadIndex result received in this iteration; `round` is 0 if there is none. */
+    struct raft_read_done read_done;
     uint64_t read_refused;
     struct raft_read_done reads_out[2];
 
-    uint64_t iteration_bytes; /* appended and sent since the last turn ended */
-    bool held_back;           /* entries wait for the next turn because of it */
+    uint64_t iteration_bytes; /* Bytes appended or sent in this iteration. */
+    /* True if sending stopped at RAFT_ITERATION_BYTES and continues in the next
+     * iteration. */
+    bool held_back;
 
     struct raft_msg *queue, *msgs;
     uint32_t n_queue, queue_cap, n_msgs, msgs_cap;
 
-    /* while a start finds out what there is: restore.c */
+    /* Used only during recovery at startup (restore.c). */
     bool other_history;
-    enum raft_trust_event found; /* about its log, so far; 0: nothing */
-    struct log
-        *before; /* then: what leads up to the log's base; NULL: nothing is known */
+    /* The kind of data loss that recovery has detected, or 0. */
+    enum raft_trust_event found;
+    /* The terms of the entries found at or below the log's base, or NULL if none were
+     * found. */
+    struct log *before;
 
     enum raft_role told_role;
     struct server_id told_leader;
     struct term told_term;
-    /* idle.c */
+    /* Idle state (idle.c). */
     bool quiet;
-    bool woken;             /* in this turn */
-    struct instant busy_at; /* leader: when something was last asked of the group */
+    bool woken;             /* True if the group stopped being idle in this iteration. */
+    struct instant busy_at; /* When the leader last had work to do. */
 
-    struct server_id accused; /* of this turn; 0: nobody */
-    bool apart;               /* see Epochs in raft.h; no append is taken in any more */
-    struct log_index apart_from, apart_upto; /* see raft_out */
-    struct log_index apart_unknown;          /* see raft_info */
+    /* The value for raft_out.accused in this iteration, or 0. */
+    struct server_id accused;
+    /* True if this replica has diverged after a forced failover and ignores all appends.
+     * See "Epochs" in raft.h. */
+    bool apart;
+    struct log_index apart_from, apart_upto; /* See struct raft_out. */
+    struct log_index apart_unknown;          /* See struct raft_info. */
     uint64_t elections, refused, accusations, power_losses;
 };
 
-/* raft.c */
+/* --- raft.c --- */
+/* Queues a copy of `msg` to be sent at the end of the event loop iteration. */
 void raft_enqueue(struct raft *raft, const struct raft_msg *msg);
+/* Adds a message to the current output and returns it for the caller to fill in. Use this
+ * only during raft_end_iteration(). */
 struct raft_msg *raft_emit(struct raft *raft);
+/* Appends an entry to the log and returns its index. A configuration entry takes effect
+ * immediately. */
 struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind,
                              struct term term, struct bytes payload, struct block *block);
+/* Removes all entries after `last`, which must not be below the commit index. */
 void raft_truncate(struct raft *raft, struct log_index last);
-/* Entries in memory above `kept` are to be kept aside by the caller: see
+/* Copies the in-memory command entries after index `kept`, to be reported in
  * raft_out.discarded. */
 void raft_note_discarded(struct raft *raft, struct log_index kept);
+/* Discards the whole log and restarts it after a snapshot that ends at `base`. */
 void raft_reset_log(struct raft *raft, struct log_index base, struct term base_term);
+/* Returns the mark of the disk write that makes the log durable up to `index`, or 0 if
+ * the log is already durable that far. */
 uint64_t raft_mark_of(const struct raft *raft, struct log_index index);
-bool raft_is_ready(const struct raft *raft); /* an entry of its own term is committed */
+/* Returns true if this replica is the leader and has committed an entry of its term. */
+bool raft_is_ready(const struct raft *raft);
 
-/* trust.c: of our own log, and of a leader's peers' */
+/* --- trust.c --- */
+/* Applies `event` to this replica's trust state, and schedules a write if the state
+ * changes. */
 void raft_trust_move(struct raft *raft, enum raft_trust_event event);
+/* Updates the repair state of `peer` from one of its replies. */
 void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
                       const struct raft_msg *msg);
+/* Restarts an unfinished repair of `peer` after messages or the connection were lost. */
 void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer);
-void raft_trust_clear(struct raft *raft, struct raft_progress *peer); /* if it is time */
+/* Moves `peer` to RAFT_REPAIR_CLEARING if its repair is complete. */
+void raft_trust_clear(struct raft *raft, struct raft_progress *peer);
 
-/* restore.c: what a start finds */
+/* --- restore.c --- */
+/* Withholds this replica's vote for one election timeout after a restart. */
 void raft_keep_still(struct raft *raft);
+/* Raises the current term to `term`, if that is higher, and treats the vote in that term
+ * as already cast. */
 void raft_own_up_to_term(struct raft *raft, struct term term);
+/* Frees the memory that is used only during recovery. */
 void raft_restore_free(struct raft *raft);
 
-/* election.c */
+/* --- election.c --- */
+/* Becomes a follower of `leader` (0 if unknown), and adopts `term` if that is higher than
+ * the current term. */
 void raft_elect_follow(struct raft *raft, struct term term, struct server_id leader);
+/* Follows the sender of an append or snapshot of the current term, and restarts the
+ * election timer. */
 void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg);
+/* Restarts the election timer with a new random timeout. */
 void raft_elect_reset_timer(struct raft *raft);
+/* Becomes a follower without a known leader, in the same term. */
 void raft_elect_step_down(struct raft *raft);
+/* Starts an election if the election timer has expired or this is the only voter. */
 void raft_elect_on_tick(struct raft *raft);
+/* Shortens the election timer, because the leader is presumed dead. */
 void raft_elect_on_leader_lost(struct raft *raft);
+/* Makes a pre-candidate retry soon, because a peer has reconnected. */
 void raft_elect_on_peer_up(struct raft *raft);
+/* Returns true if the vote or PreVote request must be denied regardless of the
+ * candidate's log, because a leader is active or may hold a lease. */
 bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg);
+/* Replies to a PreVote request. */
 void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg);
+/* Replies to a vote request and records the vote if it is granted. */
 void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg);
+/* Counts a reply to a vote or PreVote request. */
 void raft_elect_on_reply(struct raft *raft, const struct raft_msg *msg);
+/* Handles RAFT_DECREE: becomes the first leader of a new epoch without an election. */
 void raft_elect_on_decree(struct raft *raft, const struct raft_event *event);
-bool raft_elect_begun(const struct raft *raft); /* our log has an entry of this epoch */
+/* Returns true if the log has an entry from the epoch of the current term. The result is
+ * false after a forced failover, until the new leader's first entry arrives. */
+bool raft_elect_begun(const struct raft *raft);
+/* Starts an election immediately at the leader's request (leadership transfer). */
 void raft_elect_on_timeout_now(struct raft *raft, const struct raft_msg *msg);
+/* Returns true if this replica is allowed to become a candidate. */
 bool raft_elect_may_campaign(const struct raft *raft);
+/* Returns true if this replica is the only voter of a committed configuration and can
+ * become leader without waiting for the election timeout. */
 bool raft_elect_leads_at_once(const struct raft *raft);
 
-/* membership.c */
+/* --- membership.c --- */
+/* The per-member value for which raft_member_quorum() computes a quorum: the match index,
+ * the latest read round replied to, the start of the lease, or the time of the last
+ * reply. */
 enum raft_count {
     RAFT_COUNT_MATCH = 1,
     RAFT_COUNT_ROUND,
@@ -318,72 +438,139 @@ enum raft_count {
     RAFT_COUNT_HEARD
 };
 enum raft_tally { RAFT_TALLY_OPEN = 0, RAFT_TALLY_WON, RAFT_TALLY_LOST };
+/* Returns the configuration in effect, which is the latest one in the log. */
 const struct raft_members *raft_member_config(const struct raft *raft);
+/* Returns the log index of the configuration in effect. */
 struct log_index raft_member_config_index(const struct raft *raft);
+/* Returns true if the configuration in effect is a joint configuration. */
 bool raft_member_is_joint(const struct raft *raft);
+/* Returns true if this replica is the only voter. There may be learners. */
 bool raft_member_is_alone(const struct raft *raft);
+/* Returns true if this replica may serve linearizable reads without contacting a peer. */
 bool raft_member_reads_alone(const struct raft *raft);
+/* Returns the highest value of `what` that a quorum has reached. In a joint
+ * configuration, both voter sets must have reached the value. */
 uint64_t raft_member_quorum(const struct raft *raft, enum raft_count what);
+/* Returns whether the current election or PreVote is won, lost or still open. */
 enum raft_tally raft_member_tally(const struct raft *raft);
-/* The election just won was won by every vote, for want of enough that are sure. */
+/* Returns true if the election was won only by unanimous vote, because too few voters
+ * have intact logs to form a quorum. See "Power loss" in trust.h. */
 bool raft_member_is_unsure(const struct raft *raft);
+/* Returns the quorum rules of the configuration in effect. */
 const struct raft_rules *raft_member_rules(const struct raft *raft);
-uint64_t raft_member_acked(const struct raft *raft); /* leader */
-bool raft_member_can_ack(
-    const struct raft *raft); /* enough of those asked for are heard */
+/* Returns the highest index that meets the ACK rule. Call this only on a leader. */
+uint64_t raft_member_acked(const struct raft *raft);
+/* Returns true if enough followers are reachable to meet the ACK rule. */
+bool raft_member_can_ack(const struct raft *raft);
+/* Returns the peer with this id, or NULL if `id` is this replica or not a member. */
 struct raft_progress *raft_member_find(const struct raft *raft, struct server_id id);
+/* Sets `config` as the configuration at the log's base and creates the peers. */
 void raft_member_init(struct raft *raft, const struct raft_config *config);
+/* Frees the configurations and the peers. */
 void raft_member_free(struct raft *raft);
+/* Puts the configuration in the newly appended `entry` into effect. */
 void raft_member_appended(struct raft *raft, const struct raft_entry *entry);
+/* Drops the configurations whose entries were truncated from the log. */
 void raft_member_truncated(struct raft *raft);
+/* Drops the configurations that are older than the one in effect at the log's base. */
 void raft_member_compacted(struct raft *raft);
+/* Sets `config`, from an installed snapshot, as the configuration at the log's base. */
 void raft_member_installed(struct raft *raft, const struct raft_config *config);
+/* Handles RAFT_CHANGE: starts a membership change if one is allowed now. */
 void raft_member_on_change(struct raft *raft, const struct raft_config *config);
+/* Appends the final configuration once the joint configuration is committed. */
 void raft_member_leave_joint(struct raft *raft);
+/* Appends the configuration chosen by a forced failover. */
 void raft_member_on_decree(struct raft *raft, const struct raft_config *config);
-bool raft_member_is_leaving(const struct raft *raft); /* the newest one is without it */
+/* Returns true if the latest configuration is not joint and does not have this replica as
+ * a voter. */
+bool raft_member_is_leaving(const struct raft *raft);
 
-/* replicate.c: the leader's side */
+/* --- replicate.c: the leader --- */
+/* Becomes leader and appends the no-op entry of the new term. `by` says whether the
+ * replica was elected or appointed by a forced failover. */
 void raft_replicate_lead(struct raft *raft, enum raft_trust_event by);
+/* Resets the leader's state for `peer`, to start probing at the end of the log. */
 void raft_replicate_reset_peer(struct raft *raft, struct raft_progress *peer);
+/* Switches `peer` to probing at index `next`, or at match + 1 if that is higher. */
 void raft_replicate_probe(struct raft_progress *peer, uint64_t next);
+/* Handles a reply to an append or to a snapshot chunk. */
 void raft_replicate_on_reply(struct raft *raft, const struct raft_msg *msg);
+/* Goes back to probing a peer after messages to that peer may have been lost. */
 void raft_replicate_on_peer_lost(struct raft *raft, struct server_id id);
+/* Handles RAFT_SNAPSHOT_READY by recording the snapshot's index. */
 void raft_replicate_on_snapshot_ready(struct raft *raft, const struct raft_event *event);
+/* Handles RAFT_SNAPSHOT_SENT by ending the transfer and probing the peer. */
 void raft_replicate_on_snapshot_sent(struct raft *raft, const struct raft_event *event);
+/* Handles RAFT_LOADED by checking the entries and copying them for sending. */
 void raft_replicate_on_loaded(struct raft *raft, const struct raft_event *event);
+/* Steps down if the quorum is unreachable (CheckQuorum) or the disk is stuck, and
+ * abandons a leadership transfer that has timed out. */
 void raft_replicate_on_tick(struct raft *raft);
+/* Starts a leadership transfer to `id`, or to the most up-to-date voter if `id` is 0. */
 void raft_replicate_transfer(struct raft *raft, struct server_id id);
+/* Ends or abandons the leadership transfer, if there is one. */
 void raft_replicate_transfer_end(struct raft *raft);
+/* Sends TimeoutNow when a leadership transfer, or the leader's removal from the group, is
+ * ready to complete. Called once per iteration, before messages are collected. */
 void raft_replicate_hand_over(struct raft *raft);
+/* Advances the commit index to the highest entry of this term that a quorum has. */
 void raft_replicate_commit(struct raft *raft);
+/* Emits the appends of this iteration, and adds requests for snapshots and for entries on
+ * disk to `out`. */
 void raft_replicate_send(struct raft *raft, struct raft_out *out);
+/* Returns the time at which the leader's next timer expires. */
 struct instant raft_replicate_wake(const struct raft *raft);
 
-/* idle.c */
+/* --- idle.c --- */
+/* Records that the group has work now, which postpones becoming idle. */
 void raft_idle_busy(struct raft *raft);
+/* Wakes the group if it is idle, and restarts its timers. */
 void raft_idle_wake(struct raft *raft);
+/* Restarts the timers of a just-woken leader again, with the iteration's current time. */
 void raft_idle_on_iteration(struct raft *raft);
+/* Wakes an idle group for a message, unless the message contains nothing new. */
 void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg);
+/* Records that a peer has connected, and wakes an idle leader. */
 void raft_idle_on_peer_up(struct raft *raft, struct server_id id);
+/* Handles RAFT_SILENT: wakes an idle group because server `id` is unreachable. */
 void raft_idle_on_silent(struct raft *raft, struct server_id id);
+/* Returns true if this leader should make the group idle now. */
 bool raft_idle_is_due(const struct raft *raft);
+/* Returns true if `peer` should receive the final append with RAFT_IDLE, which is the
+ * case unless the peer is unreachable. */
 bool raft_idle_tells(const struct raft *raft, const struct raft_progress *peer);
+/* Makes this follower idle after an append with RAFT_IDLE, if it is fully caught up. */
 void raft_idle_follow(struct raft *raft, const struct raft_msg *msg);
+/* Checks the invariants I11 and I12. */
 void raft_idle_verify(const struct raft *raft);
 
-/* follower.c: the follower's side */
+/* --- follower.c: the follower --- */
+/* Handles an AppendEntries request from the current leader. */
 void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg);
+/* Handles the Raft part of a snapshot chunk. The caller processes the chunk's data. */
 void raft_follow_on_snapshot(struct raft *raft, const struct raft_msg *msg);
+/* Handles RAFT_INSTALLED by restarting the log at the snapshot's last entry. */
 void raft_follow_on_installed(struct raft *raft, const struct raft_event *event);
+/* Emits the reply to this iteration's appends, unless the reply may be delayed. */
 void raft_follow_send(struct raft *raft);
-struct instant raft_follow_wake(const struct raft *raft); /* UINT64_MAX: not for that */
-void raft_follow_applied(struct raft *raft);              /* a stamp may count now */
+/* Returns when a delayed acknowledgement must be sent, or UINT64_MAX if there is none. */
+struct instant raft_follow_wake(const struct raft *raft);
+/* Advances `fresh_ns` to the latest echoed timestamp whose index has been applied. */
+void raft_follow_applied(struct raft *raft);
 
-/* read.c */
+/* --- read.c --- */
+/* Handles a follower's ReadIndex request. The reply follows after the next read round. */
 void raft_read_on_request(struct raft *raft, const struct raft_msg *msg);
+/* Handles the leader's reply to this follower's ReadIndex request. */
 void raft_read_on_answer(struct raft *raft, const struct raft_msg *msg);
+/* Fails all of this follower's pending ReadIndex requests. */
 void raft_read_refuse(struct raft *raft);
+/* Advances the leader's confirmed read round and replies to the ReadIndex requests that
+ * the round confirms. */
 void raft_read_confirm(struct raft *raft);
+/* Sends or resends this follower's ReadIndex request, or fails it if there is no leader
+ * or the request has timed out. */
 void raft_read_send(struct raft *raft);
+/* Moves this iteration's ReadIndex results to `out`. */
 void raft_read_give(struct raft *raft, struct raft_out *out);

@@ -1,21 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Linearizable reads without a log entry [THESIS 6.4].
+/* Linearizable reads that need no log entry [THESIS 6.4].
  *
- * Rounds   a read waits until a quorum has answered an append that was sent after the read
- *          came: then nobody else had been elected when it came.  Rounds are numbered by the
- *          turn and never reused, so an answer to an older one can't confirm a newer.  Nor
- *          does one count before the leader's own no-op is committed: until then it does not
- *          know what is.
- * Leases   the same answers, kept for a while: a follower that answered an append sent at
- *          s under lease elects nobody before s + election timeout.
- * Followers ask the leader for a round, all reads of a turn as one, and learn the commit
- * that
- *          they have to wait for.  Their numbers start at random, so that an answer meant for
- *          an earlier life of this server falls outside of what is asked for. */
+ * ReadIndex. A read waits until a quorum has replied to an append that was sent after the
+ * read arrived. The replies prove that no other leader had been elected when the read
+ * arrived. All reads of one event loop iteration share a "read round". Appends carry the
+ * round number, and replies echo it. Numbers are never reused, so a late reply cannot
+ * confirm a newer read. No round is confirmed before the leader's no-op entry is
+ * committed, because until then the leader does not know the true commit index.
+ *
+ * Leases. A follower that replies to an append with RAFT_LEASE, sent at time s, promises
+ * not to vote for another server before s plus the election timeout. With that promise
+ * from a quorum, the leader can serve reads without a round until then, less an allowance
+ * for clock drift [THESIS 6.4.1].
+ *
+ * Follower reads. A follower sends one ReadIndex request for all reads of an iteration.
+ * After the next round, the leader replies with its commit index, which the follower must
+ * apply before it reads. Request numbers start at a random value, so that a reply to an
+ * earlier incarnation of the server matches no pending request. */
 #include "replication/raft/raft_state.h"
 
-/* --- at the leader --- */
+/* --- on the leader --- */
 
+/* Returns true if no peer can still act on a TimeoutNow from this leader. An election
+ * started by TimeoutNow overrides lease promises, so the lease is unsafe until then. */
 static bool transfer_is_over(const struct raft *raft)
 {
     if (raft->transfer_to.v != 0 || raft->lease_void) return false;
@@ -49,7 +56,7 @@ static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
     raft_idle_busy(raft);
     if (mode == RAFT_READ_LEASE) {
         if (raft_lease_valid(raft, raft->now)) return 0;
-        raft->lease_used = true; /* the next appends ask for the promise */
+        raft->lease_used = true; /* From now on, appends carry RAFT_LEASE. */
     }
     if (raft->settings.bug_stale_read_round && raft->round > 0) return raft->round;
     raft_idle_wake(raft);
@@ -60,7 +67,7 @@ static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
 
 static uint64_t read_at_follower(struct raft *raft)
 {
-    raft_idle_wake(raft); /* the request for the round wakes the leader */
+    raft_idle_wake(raft); /* The ReadIndex request will wake the leader too. */
     if (!raft->read_to_send) {
         if (raft->read_asked == raft->read_answered) raft->read_since = raft->now;
         raft->read_asked++;
@@ -76,8 +83,9 @@ uint64_t raft_read(struct raft *raft, enum raft_read_mode mode, struct instant n
                                      : read_at_follower(raft);
 }
 
-/* Two places per follower are enough: the one that waits for a round under way, and one
- * for all that came since, for they wait for the next. */
+/* The leader keeps at most two requests per follower. The first waits for a round that
+ * has already started. The second stands for all requests that arrived since, because a
+ * reply to the highest request number also answers the lower ones. */
 void raft_read_on_request(struct raft *raft, const struct raft_msg *msg)
 {
     struct raft_progress *peer = raft_member_find(raft, msg->from);
@@ -132,7 +140,7 @@ void raft_read_confirm(struct raft *raft)
     }
 }
 
-/* --- at a follower --- */
+/* --- on a follower --- */
 
 void raft_read_refuse(struct raft *raft)
 {
@@ -154,14 +162,16 @@ void raft_read_on_answer(struct raft *raft, const struct raft_msg *msg)
     raft->read_done = (struct raft_read_done){msg->round, msg->index};
     raft->read_answered = msg->round;
     raft->read_since = raft->now;
-    /* The leader of this term has committed so far, and we hold what is verified. */
+    /* The read index is the leader's commit index, so advance ours, but only over entries
+     * that are known to match the leader's log. */
     const struct log_index known = msg->index.v < raft->verified.v ? msg->index
                                                                    : raft->verified;
     if (known.v > raft->commit.v) raft->commit = known;
 }
 
-/* The newest number stands for all before it, so a lost request is repeated by the next,
- * and at a heartbeat's distance if none comes. */
+/* A request also covers all lower request numbers, so the next request makes up for a
+ * lost one. If no new read arrives, the latest request is resent every heartbeat
+ * interval. */
 void raft_read_send(struct raft *raft)
 {
     if (raft->read_asked == raft->read_answered) return;
@@ -189,7 +199,8 @@ static void give(struct raft *raft, struct raft_out *out, struct raft_read_done 
     out->reads = raft->reads_out;
 }
 
-/* In the order of their numbers: each speaks for all numbers up to it. */
+/* The results must be in ascending order, because each result applies to all pending
+ * reads up to its number. */
 void raft_read_give(struct raft *raft, struct raft_out *out)
 {
     const struct raft_read_done done = raft->read_done;

@@ -1,21 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The leader's side: what each follower is sent, what its answers mean, what is committed
- * [RAFT 5.3, 5.4.2], and handing leadership over [THESIS 3.10].
+/* The leader's side of Raft: log replication, commitment [RAFT 5.3, 5.4.2] and leadership
+ * transfer [THESIS 3.10].
  *
- *                 logs meet                    log does not reach back
- *      PROBE ───────────────────► PIPELINE ───────────────────────────► SNAPSHOT
- *        ▲ ▲       refused, lost      │                                    │
- *        │ └──────────────────────────┘         sent, or it connects       │
- *        └─────────────────────────────────────────────────────────────────┘
+ * For each follower, the leader is in one of three states (enum raft_flow):
  *
- * A heartbeat to a follower in PIPELINE is an empty append behind the last one sent, so
- * it is refused when anything before it was lost; that is how losses are found without
- * timers per message.  In PROBE the heartbeat is the probe once more. */
+ *                append accepted               next entry was compacted
+ *       PROBE ───────────────────► PIPELINE ───────────────────────────► SNAPSHOT
+ *         ▲ ▲   rejected or lost       │                                    │
+ *         │ └──────────────────────────┘      snapshot transfer ended       │
+ *         └─────────────────────────────────────────────────────────────────┘
+ *
+ * In PIPELINE, a heartbeat is an empty append whose prevLogIndex is the last entry sent.
+ * The follower rejects that heartbeat if any earlier append was lost, so the leader
+ * detects losses without a timer per message. In PROBE, the heartbeat repeats the
+ * probe. */
 #include "replication/raft/raft_state.h"
 
 #include <string.h>
 
-/* ACK all waits for a new member once it lacks no more than this: a moment. */
+/* ACK all starts to wait for a new member once the member is at most this many entries
+ * behind. The remaining entries then delay replies only briefly. */
 enum { NEARLY_WHOLE_ENTRIES = 1000 };
 
 static uint64_t min_u64(uint64_t a, uint64_t b)
@@ -35,8 +39,9 @@ static void window_clear(struct raft_progress *peer)
     peer->large.v = 0;
 }
 
-/* An entry that is larger than one message travels in pieces, and smaller messages pass
- * it by. */
+/* Returns true if an append of this size is "large", meaning a single entry above
+ * append_bytes_max. The transport sends a large append in fragments, and smaller messages
+ * can overtake it. */
 static bool is_large(const struct raft *raft, uint64_t bytes)
 {
     return bytes > raft->settings.append_bytes_max;
@@ -54,7 +59,8 @@ static bool window_has_room(const struct raft *raft, const struct raft_progress 
             peer->inflight_bytes < raft->settings.inflight_bytes_max);
 }
 
-/* Doubled while it fills: most groups have little to send most of the time. */
+/* Doubles the capacity of the inflight window, up to inflight_max. Windows start small
+ * because most groups rarely have much to send. */
 static void window_grow(struct raft *raft, struct raft_progress *peer)
 {
     const uint32_t before = peer->inflight_cap;
@@ -82,7 +88,8 @@ static void window_add(struct raft *raft, struct raft_progress *peer,
     peer->inflight_bytes += bytes;
 }
 
-/* Freed by index: an answer to a later message answers for the earlier ones. */
+/* Removes the appends up to the match index from the inflight window. An acknowledgement
+ * covers all earlier appends too. */
 static void window_free(struct raft_progress *peer)
 {
     while (peer->inflight_count > 0 &&
@@ -119,7 +126,7 @@ void raft_replicate_reset_peer(struct raft *raft, struct raft_progress *peer)
         .inflight = old.inflight,
         .inflight_cap = old.inflight_cap,
         .next = {raft->log.last.v + 1},
-        .heard = raft->now, /* a new member has an election timeout to answer */
+        .heard = raft->now, /* Give the peer a full election timeout to reply. */
     };
 }
 
@@ -150,7 +157,7 @@ void raft_replicate_lead(struct raft *raft, enum raft_trust_event by)
                                    (struct bytes){NULL, 0}, NULL);
 }
 
-/* --- answers --- */
+/* --- replies from followers --- */
 
 static void on_refused(struct raft *raft, struct raft_progress *peer,
                        const struct raft_msg *msg)
@@ -159,8 +166,10 @@ static void on_refused(struct raft *raft, struct raft_progress *peer,
     if (peer->flow == RAFT_FLOW_PROBE && msg->index.v + 1 != peer->next.v) return;
     if (peer->flow == RAFT_FLOW_PIPELINE && msg->index.v <= peer->match.v) return;
 
-    /* The follower's last entry of the hinted term or before: entries between that and
-     * ours of that term or before can't match, so whole terms are skipped [RAFT 5.3]. */
+    /* The hint is the follower's last entry that could match, with its term. Our entries
+     * with a higher term cannot match at or below the hint, so continue from our last
+     * entry with at most that term. This skips whole terms instead of one entry per round
+     * trip [RAFT 5.3]. */
     const uint64_t refused = msg->index.v > 0 ? msg->index.v - 1 : 0;
     const struct log_index hint = {min_u64(msg->commit.v, refused)};
     const struct log_index meet = log_find_term(&raft->log, hint, msg->log_term);
@@ -230,10 +239,11 @@ void raft_replicate_on_peer_lost(struct raft *raft, struct server_id id)
     raft_trust_on_peer_lost(raft, peer);
     if (peer->flow == RAFT_FLOW_PIPELINE) raft_replicate_probe(peer, peer->match.v + 1);
     peer->read_number = peer->read_number_next = 0;
-    peer->stamp_ns = 0; /* its next life has another clock */
+    /* If the peer restarts, its clock restarts too, so do not echo the old timestamp. */
+    peer->stamp_ns = 0;
 }
 
-/* --- snapshots and loaded entries --- */
+/* --- snapshots, and entries loaded from disk --- */
 
 static void want_snapshot(struct raft_progress *peer)
 {
@@ -251,7 +261,8 @@ void raft_replicate_on_snapshot_ready(struct raft *raft, const struct raft_event
     peer->snapshot_index = event->index;
 }
 
-/* After a failure the next one waits for a heartbeat, as any other probe does. */
+/* After a successful transfer, probing continues at the snapshot's index. After a failed
+ * transfer, the next attempt waits for one heartbeat interval. */
 void raft_replicate_on_snapshot_sent(struct raft *raft, const struct raft_event *event)
 {
     struct raft_progress *peer = raft_member_find(raft, event->peer);
@@ -274,7 +285,8 @@ static void keep_loaded(struct raft *raft, const struct raft_entry *entries, uin
     block_unref(raft->loaded_block);
     raft->loaded_block = NULL;
     raft->loaded_bytes.len = 0;
-    buf_reserve(&raft->loaded_bytes, 1); /* an empty payload, too, lies somewhere */
+    /* Ensure a non-NULL pointer even if all payloads are empty. */
+    buf_reserve(&raft->loaded_bytes, 1);
     for (uint32_t i = 0; i < n; i++)
         buf_put(&raft->loaded_bytes, entries[i].payload.at, entries[i].payload.len);
 
@@ -308,7 +320,9 @@ void raft_replicate_on_loaded(struct raft *raft, const struct raft_event *event)
         n++;
     }
     raft->n_loaded = 0;
-    if (n == 0) { /* gone, or not what the log says: only a snapshot can help */
+    /* The entries are no longer on disk or have the wrong terms, so the peer needs a
+     * snapshot. */
+    if (n == 0) {
         struct raft_progress *peer = raft_member_find(raft, raft->load_peer);
         if (peer != NULL && peer->next.v < raft->log.mem_first.v) want_snapshot(peer);
         return;
@@ -335,7 +349,8 @@ static void ask_load(struct raft *raft, const struct raft_progress *peer)
     raft->load_asked = true;
 }
 
-/* Entries from `from` on that can be sent now, in memory or loaded; NULL: none. */
+/* Returns the consecutive entries starting at `from` that are in memory or were loaded
+ * from disk, and sets *n to their number. Returns NULL if there are none. */
 static const struct raft_entry *sendable(const struct raft *raft, struct log_index from,
                                          uint64_t *n)
 {
@@ -383,7 +398,8 @@ static void emit_append(struct raft *raft, struct raft_progress *peer,
     peer->send_now = false;
 }
 
-/* As many as one message may hold, at least one. */
+/* Returns how many of the `n` entries fit in one append, and sets *bytes to their size.
+ * The first entry is always taken, whatever its size. */
 static uint32_t take(const struct raft *raft, const struct raft_entry *entries,
                      uint64_t n, uint64_t *bytes)
 {
@@ -399,8 +415,9 @@ static uint32_t take(const struct raft *raft, const struct raft_entry *entries,
     return taken;
 }
 
-/* With the entries at hand, else empty: that the logs meet is found out either way.  A
- * large one would be sent for each guess, so it waits until the place is known. */
+/* Sends an append that tests whether the logs match at next - 1. The probe includes
+ * entries if they are in memory; an empty probe works equally well. A large entry is left
+ * out, because it would be sent again with every rejected probe. */
 static void send_probe(struct raft *raft, struct raft_progress *peer)
 {
     const struct log_index prev = {peer->next.v - 1};
@@ -413,7 +430,8 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
     peer->probe_sent = true;
 }
 
-/* Small ones would arrive before a large one that is under way, and be refused. */
+/* Returns true if an append of this size may be sent now. A small append must wait while
+ * a large one is in flight, because it would arrive first and be rejected. */
 static bool may_follow(const struct raft *raft, const struct raft_progress *peer,
                        uint64_t bytes)
 {
@@ -458,9 +476,15 @@ static uint64_t heartbeat_due(const struct raft *raft, const struct raft_progres
     return peer->sent.ns + raft->settings.heartbeat_ns;
 }
 
-/* A commit rides on the next entries; when none come it is told after part of a
- * heartbeat; where followers answer reads by themselves, at once, but for the next ones of a
- * millisecond: under load there are entries to ride on.  Under ACK async they show entries before their commit. */
+/* Returns when the leader must send `peer` an empty append to announce a new commit
+ * index, or UINT64_MAX if the peer already knows the index.
+ *
+ * The commit index normally travels with the next entries, so the leader waits a fraction
+ * of a heartbeat interval for those. In MODE primary, followers serve reads locally and a
+ * delay would make those reads staler. There the leader announces the index immediately,
+ * but at most once per RAFT_NOTICES_NS, since under load the next entries carry it
+ * anyway. ACK async keeps the normal delay unless raft_hurry() was called, because its
+ * followers show entries before they are committed. */
 static uint64_t notify_due(const struct raft *raft, const struct raft_progress *peer)
 {
     const uint64_t known = min_u64(raft->commit.v, peer->match.v);
@@ -480,9 +504,10 @@ void raft_hurry(struct raft *raft)
     if (!raft->quiet) raft->round_wanted = true;
 }
 
-/* An append without entries: prev is where the follower stands as far as we know, so that
- * a loss shows as a refusal.  But this passes by a large entry that is under way, which
- * must not look like a loss. */
+/* Sends an append without entries (a heartbeat). Its prevLogIndex is normally the last
+ * entry sent, so the follower rejects it if an append was lost. While a large entry or a
+ * snapshot is in flight, the heartbeat would overtake it and be rejected although nothing
+ * was lost, so the match index is used instead. */
 static void send_empty(struct raft *raft, struct raft_progress *peer)
 {
     struct log_index prev = {peer->next.v - 1};
@@ -524,7 +549,8 @@ static void send_to(struct raft *raft, struct raft_progress *peer)
         send_empty(raft, peer);
 }
 
-/* The last word for now.  From here on the server speaks for the group. */
+/* Makes the group idle and sends the final append, with RAFT_IDLE, to each reachable
+ * peer. From now on the server's idle heartbeats replace this group's heartbeats. */
 static void fall_silent(struct raft *raft)
 {
     raft->quiet = true;
@@ -543,7 +569,8 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out)
         struct raft_progress *peer = &raft->peers[i];
         send_to(raft, peer);
         if (!peer->snapshot_wanted || raft->n_snapshotting == RAFT_SNAPSHOTS_MAX)
-            continue; /* the others wait until one has ended */
+            /* At the limit, a peer waits until another snapshot transfer has ended. */
+            continue;
         peer->snapshot_wanted = false;
         peer->snapshotting = true;
         raft->n_snapshotting++;
@@ -560,8 +587,9 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out)
 
 /* --- committing --- */
 
-/* [RAFT 5.4.2] only an entry of the own term is committed by counting; those before it go
- * with it.  Figure 8 of the paper shows what counting older ones loses. */
+/* Only an entry of the leader's current term is committed by counting replicas; earlier
+ * entries are committed along with it [RAFT 5.4.2]. An entry of an older term can still
+ * be overwritten even if a majority has it, as Figure 8 of the paper shows. */
 void raft_replicate_commit(struct raft *raft)
 {
     struct log_index upto = {raft_member_quorum(raft, RAFT_COUNT_MATCH)};
@@ -583,8 +611,9 @@ void raft_replicate_commit(struct raft *raft)
     }
 }
 
-/* --- time --- */
+/* --- timers --- */
 
+/* Returns when the leader must step down unless a quorum replies again (CheckQuorum). */
 static uint64_t contact_until(const struct raft *raft)
 {
     const uint64_t heard = raft_member_quorum(raft, RAFT_COUNT_HEARD);
@@ -597,7 +626,10 @@ bool raft_is_answered(const struct raft *raft)
     return raft->now.ns < contact_until(raft);
 }
 
-/* A disk that does not answer is no better than a network that does not. */
+/* Returns when the leader must step down unless its disk makes progress. A leader with a
+ * stuck disk cannot persist entries, but its heartbeats would prevent the election of
+ * another leader. A sole voter never steps down, since no other replica could take
+ * over. */
 static uint64_t disk_until(const struct raft *raft)
 {
     if (raft->n_writes == 0 || raft_member_is_alone(raft)) return UINT64_MAX;
@@ -630,8 +662,9 @@ struct instant raft_replicate_wake(const struct raft *raft)
     return (struct instant){at};
 }
 
-/* --- transfer --- */
+/* --- leadership transfer --- */
 
+/* Returns the active, healthy voter with the highest match index, or 0 if none exists. */
 static struct server_id fullest_voter(const struct raft *raft)
 {
     const struct raft_members *c = raft_member_config(raft);
@@ -648,15 +681,17 @@ static struct server_id fullest_voter(const struct raft *raft)
     return best != NULL ? best->id : (struct server_id){0};
 }
 
-/* To one that stays a voter.  A second wish for the same target changes nothing, one for
- * another replaces the first. */
+/* The target must be a voter in the new configuration. A repeated request for the same
+ * target has no effect, and a request for another target replaces the current
+ * transfer. */
 void raft_replicate_transfer(struct raft *raft, struct server_id id)
 {
     const struct raft_members *c = raft_member_config(raft);
     bool voter = false;
 
     if (raft->role != RAFT_LEADER) return;
-    raft_idle_wake(raft); /* in a silent group nobody has been heard of late */
+    /* Wake first: in an idle group, all peers would look inactive to fullest_voter(). */
+    raft_idle_wake(raft);
     if (id.v == 0) id = fullest_voter(raft);
     for (uint16_t i = 0; i < c->n_voters; i++)
         voter = voter || c->voters[i].v == id.v;
@@ -668,9 +703,11 @@ void raft_replicate_transfer(struct raft *raft, struct server_id id)
     raft->transfer_until.ns = raft->now.ns + raft->settings.election_ns;
 }
 
-/* The target may hold our TIMEOUT_NOW and stand at any time.  So a lease begins again
- * only when it has answered a round that began after this: it refuses a TIMEOUT_NOW that
- * is older than a round it has seen. */
+/* If TimeoutNow was already sent, the target may start an election at any time, and that
+ * election overrides lease promises. The lease therefore stays invalid until the target
+ * has replied to a later read round. After that reply the TimeoutNow is harmless, because
+ * a follower ignores a TimeoutNow older than a round that it has seen. If the target has
+ * left the group, no reply will come, so leases are disabled for the rest of the term. */
 void raft_replicate_transfer_end(struct raft *raft)
 {
     struct raft_progress *peer = raft_member_find(raft, raft->transfer_to);
@@ -697,10 +734,13 @@ static void send_timeout_now(struct raft *raft, struct server_id id)
                        });
 }
 
-/* A leader that is to go takes in nothing more, and answers what it took in: else a
- * client that waits for an entry would hear that its outcome is not known, and one that
- * reads that there is no leader.  But it may be going because its disk, or a follower
- * whose copy is asked for, stands still. */
+/* Returns true if a departing leader may give up leadership now.
+ *
+ * The leader accepts no new requests and first finishes the pending ones. Otherwise a
+ * writing client would get an error with an unknown outcome, and a reading client would
+ * get a no-leader error. The wait is limited to half an election timeout, because the
+ * leader may be departing precisely because its disk, or a follower that the ACK rule
+ * requires, is stuck. */
 static bool may_go(struct raft *raft)
 {
     if (raft->go_by.ns == 0)
@@ -710,13 +750,13 @@ static bool may_go(struct raft *raft)
             raft->confirmed >= raft->read_round);
 }
 
-/* Called once a turn, before the messages are gathered. */
 void raft_replicate_hand_over(struct raft *raft)
 {
     if (raft_member_is_leaving(raft) && raft->commit.v == raft->log.last.v) {
         raft->is_out = may_go(raft);
         const struct server_id best = fullest_voter(raft);
-        /* It need not wait for its timer. */
+        /* Let the best remaining voter campaign without waiting for its election
+         * timeout. */
         if (raft->is_out && best.v != 0) send_timeout_now(raft, best);
         return;
     }

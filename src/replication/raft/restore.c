@@ -1,19 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A start takes in what is on disk, in the order in which it was written. */
+/* Recovery at startup. The caller replays the records of the write-ahead log in the order
+ * in which they were written. This file rebuilds the Raft log and state from them and
+ * detects data loss. */
 #include "replication/raft/raft_state.h"
 
-/* A restart forgets when it last heard a leader, and what it promised it: so it keeps
- * still for as long as it could have promised. */
+/* A restarted replica does not remember whether it promised a leader not to vote during
+ * that leader's lease. The replica therefore assumes the longest possible promise. */
 void raft_keep_still(struct raft *raft)
 {
-    if (raft->state.term.v == 0) return; /* it never heard anyone */
+    /* In term 0 there has been no leader, so there is no promise. */
+    if (raft->state.term.v == 0) return;
     raft->promised_until = raft->now.ns + raft->settings.election_ns;
-    /* And no longer: it may be the one that a majority lacks. */
+    /* Campaign soon after the promise expires instead of waiting for a full election
+     * timeout. The group may have had no quorum without this replica. */
     raft_elect_on_leader_lost(raft);
 }
 
-/* A term whose vote we may have forgotten, since the log knows it and the state does not:
- * no other server gets our vote in it. */
+/* If the log contains a higher term than the state record, the record with that term's
+ * vote may have been lost. Recording a vote for this replica itself ensures that it
+ * cannot vote twice in that term. */
 void raft_own_up_to_term(struct raft *raft, struct term term)
 {
     if (term.v <= raft->state.term.v) return;
@@ -23,15 +28,16 @@ void raft_own_up_to_term(struct raft *raft, struct term term)
     raft_keep_still(raft);
 }
 
-/* Sticks: a state record found later says what was known when it was written. */
+/* The loss is remembered in `found`, because a state record that is replayed later was
+ * written before the loss and must not reset the trust state. */
 void raft_doubt(struct raft *raft)
 {
     raft->found = RAFT_TRUST_ON_DAMAGE;
     raft_trust_move(raft, raft->found);
 }
 
-/* Doubtful until a leader has proved its log whole: a snapshot from long ago may name it the
- * only voter. */
+/* A rejoining replica needs repair until a leader has refilled its log. Otherwise it
+ * could install an old snapshot that lists it as the only voter, and elect itself. */
 void raft_return(struct raft *raft, const struct raft_state *state)
 {
     raft->found = RAFT_TRUST_ON_RETURN;
@@ -55,8 +61,9 @@ void raft_restore_state(struct raft *raft, const struct raft_state *state)
     if (raft->found != 0) raft_trust_move(raft, raft->found);
 }
 
-/* Of entries that the store holds only the terms come back.  By them a follower that is behind is
- * served from the log, and the place is found where a new epoch's log parts from ours. */
+/* Records the term of an entry at or below the base, whose effects are already in the
+ * store. With these terms, a leader can serve a lagging follower from the log on disk,
+ * and a follower can find where its log diverges after a forced failover. */
 static void restore_below(struct raft *raft, struct log_index index, struct term term)
 {
     struct log *before = raft->before;
@@ -80,7 +87,8 @@ void raft_restore_free(struct raft *raft)
     raft->before = NULL;
 }
 
-/* They count if they lead up to what the store holds. */
+/* Extends the log backward with the terms from restore_below(), provided that they end
+ * exactly at the log's base index and term. */
 static void reach_back(struct raft *raft)
 {
     struct log *before = raft->before, *log = &raft->log;
@@ -91,12 +99,12 @@ static void reach_back(struct raft *raft)
     raft_restore_free(raft);
 }
 
-/* A snapshot had come, and the log behind it was void unless it followed from it. */
 void raft_restore_base(struct raft *raft, struct log_index index, struct term term,
                        bool clears)
 {
     raft_own_up_to_term(raft, term);
-    if (index.v > raft->log.base.v) { /* the store should have been switched before */
+    /* The store is older than the installed snapshot, so data was lost. */
+    if (index.v > raft->log.base.v) {
         raft_doubt(raft);
         return;
     }
@@ -106,11 +114,16 @@ void raft_restore_base(struct raft *raft, struct log_index index, struct term te
     raft_truncate(raft, raft->log.base);
 }
 
-/* An entry ends what was found from its index on, also when that lies at or below the
- * base, for then all of the old suffix had been overwritten.  The log from before a
- * snapshot whose arrival it did not live to see is known by its entry at the base, or by
- * terms that are older than the base's: it is another history.  An entry that can't
- * follow on shows a log that lost something. */
+/* The write-ahead log is append-only, so it can contain entries that were later
+ * overwritten. Replay handles them as follows:
+ *
+ *   - An entry replaces all restored entries from its index onward. This also applies to
+ *     an entry at or below the base, which replaces everything after the base.
+ *   - The server may have crashed after installing a snapshot but before recording that
+ *     in the log. The log may then hold a conflicting history, recognizable by a
+ *     different term at the base or by terms older than the base's. Such entries are
+ *     skipped.
+ *   - A gap in the indexes or an invalid configuration means that data was lost. */
 void raft_restore(struct raft *raft, const struct raft_entry *entry)
 {
     struct raft_config config;
@@ -145,9 +158,10 @@ static bool was_held_in_memory(const struct raft *raft)
     return false;
 }
 
-/* The machine was started anew: writes without a sync have gone.  A change of the rules
- * is synced whatever they say, so the log tells whether this concerns us.  Where the
- * machine does not tell its boots apart, it may have been. */
+/* Detects a reboot of the machine, which may have lost unsynced writes, and sets the
+ * trust state to REBOOTED if the group uses DURABILITY memory. Configuration entries are
+ * always synced, so the log reliably shows whether it does. An unknown boot id is treated
+ * as a reboot. */
 static void note_boot(struct raft *raft)
 {
     struct raft_state *state = &raft->state;
@@ -172,9 +186,11 @@ bool raft_restore_commit(struct raft *raft, struct log_index index, struct term 
     return false;
 }
 
-/* Entries noted as committed can be read again at once, whoever else is there.  Commands
- * behind them may have been committed, too, and read: so may entries that a damaged log
- * lost. */
+/* Restores the persisted commit index, so that those entries can be applied and read
+ * without contacting a leader. Also sets `once`, the upper bound on what was applied
+ * before the restart. Any later command in the log may have been committed and read, so
+ * the bound is the last such command. If the log has lost entries, the bound is
+ * unknown. */
 static void restore_noted(struct raft *raft)
 {
     struct log_index at = raft->log.last;
@@ -190,9 +206,9 @@ static void restore_noted(struct raft *raft)
     raft->once = raft->settings.bug_shown_forgotten ? raft->applied : at;
 }
 
-/* Entries that are durable on the only voter of a committed membership are committed.
- * Not so while its being alone may still be another leader's work: then as any other
- * (raft_elect_leads_at_once). */
+/* If this replica is the only voter, every durable entry is committed. This holds only
+ * once that configuration is itself committed. Until then another leader may still be
+ * carrying out the change; see raft_elect_leads_at_once(). */
 void raft_restored(struct raft *raft)
 {
     note_boot(raft);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replica's trust in its own log, and a leader's in those of its peers.  Nothing else moves
- * either. */
+/* Implements the repair protocol of trust.h. All transitions of a replica's own trust
+ * state, and of the leader's repair state for each peer, are in this file. */
 #include "replication/raft/trust.h"
 
 #include "replication/raft/raft_state.h"
@@ -13,11 +13,12 @@ enum {
     NEVER = RAFT_TRUST_END,
 };
 
-/* An accusation tells a doubtful replica nothing new: its answers say so already.  A replica that
- * may not stand is never elected. */
+/* The next trust state, by event and current state. RAFT_TRUST_ON_ACCUSED does not change
+ * a replica that already reports that it needs repair. NEVER marks impossible
+ * transitions: a replica that may not become a candidate cannot be elected. */
 /* clang-format off */
 static const uint8_t next[RAFT_TRUST_EVENT_END][RAFT_TRUST_END] = {
-    /* from                      WHOLE     REBOOTED  RETURNED  DAMAGED */
+    /* current state:            WHOLE     REBOOTED  RETURNED  DAMAGED */
     [RAFT_TRUST_ON_DAMAGE]    = {DAMAGED,  DAMAGED,  DAMAGED,  DAMAGED},
     [RAFT_TRUST_ON_POWER_CUT] = {REBOOTED, REBOOTED, RETURNED, DAMAGED},
     [RAFT_TRUST_ON_RETURN]    = {RETURNED, RETURNED, RETURNED, DAMAGED},
@@ -58,12 +59,14 @@ void raft_trust_move(struct raft *raft, enum raft_trust_event event)
 
     if (trust == raft->state.trust) return;
     raft->state.trust = trust;
-    raft->state_dirty = true; /* it must be on disk before we say so */
+    raft->state_dirty = true; /* Messages wait until the new state is durable. */
 }
 
-/* --- a leader's peers --- */
+/* --- the leader's repair state for each peer --- */
 
-/* Nothing that it said before can be relied on. */
+/* Starts or restarts the repair of `peer`. Resets the match index, because the peer's
+ * earlier acknowledgements are no longer reliable, and records the log index and read
+ * round that the repair must reach. */
 static void begin(struct raft *raft, struct raft_progress *peer, enum raft_doubt doubt)
 {
     peer->doubt = doubt;
@@ -75,11 +78,13 @@ static void begin(struct raft *raft, struct raft_progress *peer, enum raft_doubt
         raft_replicate_probe(peer, raft->log.last.v + 1);
 }
 
-/* Whether a refusal shows that entries are gone which this replica had acknowledged.  In a
- * term a log only grows at its leader, so a peer that has acknowledged up to match
- * refuses nothing at or below it, and hints at nothing below it.  Only an answer to what
- * left after that acknowledgement had come is a proof: an older one may just have been
- * overtaken. */
+/* Returns true if `msg` proves that the peer has lost entries that it acknowledged.
+ *
+ * A leader never removes entries from its own log. A peer that has acknowledged up to
+ * `match` therefore has no reason to reject a prevLogIndex at or below `match`, or to
+ * send a hint below `match`. Such a rejection is proof only if the append was sent after
+ * the acknowledgement arrived. The rejection of an earlier append may simply have been
+ * delayed. */
 static bool shows_loss(const struct raft_progress *peer, const struct raft_msg *msg)
 {
     if (msg->kind != RAFT_APPEND_REPLY || !(msg->flags & RAFT_REJECT)) return false;
@@ -87,7 +92,9 @@ static bool shows_loss(const struct raft_progress *peer, const struct raft_msg *
     return msg->index.v <= peer->match.v || msg->commit.v < peer->match.v;
 }
 
-/* It has to learn of it from us: it must not vote either, and the next leader must hear. */
+/* Starts the repair of a peer that has not noticed its own data loss, and informs the
+ * peer immediately. The peer must persist the fact, so that it stops voting and reports
+ * its state to later leaders. */
 static void accuse(struct raft *raft, struct raft_progress *peer)
 {
     begin(raft, peer, RAFT_REPAIR_ACCUSED);
@@ -96,15 +103,17 @@ static void accuse(struct raft *raft, struct raft_progress *peer)
     raft->accusations++;
 }
 
-/* An answer without the flag ends the doubt only when it is to an append that cleared it: any
- * other may be older than the doubt, or come from one that does not know of it yet. */
+/* A reply without RAFT_NEEDS_REPAIR ends the repair only if it accepts an append that
+ * carried RAFT_CLEARED. Any other reply may predate the data loss, or come from a peer
+ * that has not yet learned of the loss. */
 void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
                       const struct raft_msg *msg)
 {
     const bool loss = shows_loss(peer, msg);
 
     if (msg->flags & RAFT_NEEDS_REPAIR) {
-        /* With a loss it lacks once more what it had taken in since we heard of its doubt. */
+        /* If the peer has lost entries again during its repair, the repair starts
+         * over. */
         if (peer->doubt == RAFT_REPAIR_NONE || loss) begin(raft, peer, RAFT_REPAIR_TOLD);
         if (peer->doubt == RAFT_REPAIR_ACCUSED) peer->doubt = RAFT_REPAIR_TOLD;
         peer->remembers = msg->kind == RAFT_APPEND_REPLY && (msg->flags & RAFT_REMEMBERS);
@@ -116,8 +125,9 @@ void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
     }
 }
 
-/* Its next life may have lost more: a doubt that is still open begins again with it, or that
- * life would be cleared by what this one has answered. */
+/* The peer may have restarted and lost more data. An unfinished repair therefore starts
+ * over; otherwise the new process could be cleared on the basis of replies from the old
+ * process. */
 void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
 {
     const enum raft_doubt again = peer->doubt == RAFT_REPAIR_CLEARING ? RAFT_REPAIR_TOLD
@@ -126,10 +136,14 @@ void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
     if (again != RAFT_REPAIR_NONE) begin(raft, peer, again);
 }
 
-/* Whole again: it holds all that could be committed when the doubt was heard of, and all
- * other voters have since answered in this term.  The rounds matter: an answer that was
- * under way before could come from a voter that stands in a higher term by now, with a
- * vote that the doubtful one gave it and forgot. */
+/* Returns true if the repair of `peer` is complete: the peer has every entry that could
+ * have been committed when the repair began, and every other voter has replied to a read
+ * round that started after that.
+ *
+ * The read round guards against a forgotten vote. The peer may have voted for another
+ * server in a higher term before losing its state. A reply from that server which was
+ * already in flight would not reveal the higher term, but a reply to a new round does.
+ * The check is unnecessary if the peer still has its term and vote. */
 static bool doubt_is_over(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->match.v < peer->doubt_last.v) return false;

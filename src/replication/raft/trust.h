@@ -1,39 +1,50 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* trust - how far a replica relies on its own log, and what it may do in its group by that.
+/* Handling of Raft replicas that may have lost persistent state.
  *
- *              its log                                            elects  counts  recalls
- *   WHOLE      holds all that it acknowledged                      yes     yes     yes
- *   REBOOTED   was in memory, and lost its end with the power      yes      -       -
- *   RETURNED   is empty: it had left the group, and came back       -       -      yes
- *   DAMAGED    lacks entries, and perhaps what was promised         -       -       -
+ * Raft is safe only if a server never forgets an entry that it acknowledged or a vote
+ * that it cast. Disk corruption, a restored disk image or a power loss without fsync
+ * breaks that assumption. Each replica therefore has a persistent trust state, which
+ * limits what the replica may do:
  *
- *   elects   it votes, and stands for leader
- *   counts   for commits, read rounds, leases and its leader's quorum of contacts
- *   recalls  its term and vote go with it when it leaves, for the day on which it comes back
- *            (a REBOOTED one has them too, but nobody relies on that)
+ *    state     the replica's log                               elects  counts  recalls
+ *    WHOLE     has every entry that the replica acknowledged    yes     yes     yes
+ *    REBOOTED  may have lost its unsynced end in a power loss   yes     no      no
+ *    RETURNED  was deleted: the replica left and rejoined       no      no      yes
+ *    DAMAGED   lost entries, and perhaps the term and vote      no      no      no
  *
- * A replica that is not WHOLE is doubtful, and says so in every answer.  It becomes so by what
- * a start finds on disk, or by a leader that misses what it had acknowledged.  A leader clears
- * it; and one that begins to lead is whole by definition.  The moves are a table in trust.c.
+ *    elects   The replica may vote and become a candidate.
+ *    counts   The replica counts in quorums for commits, reads, leases and CheckQuorum.
+ *    recalls  The replica's term and vote are saved when it leaves the group, in case it
+ *             rejoins. (A REBOOTED replica also has them, but nothing relies on that.)
  *
- * Repair    a doubtful replica is cleared by the leader, in an append, when it holds
- *           everything that was committed when the leader heard of the doubt, and every other
- *           voter has answered in the leader's term since: then no vote or acknowledgement that
- *           it may have forgotten can matter any more.  A RETURNED one waits for no other voter,
- *           which may be the dead one that it is to take the place of.
- *           One may have lost entries and not know it (an old copy of its disk came
- *           back).  A leader to which it had acknowledged them finds it out, when the
- *           replica refuses an append that left after the acknowledgement had come.  From
- *           then on it is doubtful: the leader's appends tell it, and it starts to say so
- *           itself.  Lost promises to leaders that lead no more can't be found this way.
- * Power     under rules.memory a power cut takes the log's tail, never term or vote, which are
- *           always synced.  A replica whose boot is another than that of its state, or not
- *           known, starts REBOOTED.  Its vote is good for one thing: a candidate that every
- *           single voter grants wins, for then the longest log there is wins.  Fewer than all is
- *           a quorum only of voters that lost nothing.  The log that such an election
- *           finds is the truth from then on; that something may be missing is counted
- *           (power_losses).
- */
+ * A replica that is not WHOLE "needs repair" and sets RAFT_NEEDS_REPAIR in its replies to
+ * appends and vote requests. Either recovery at startup or the leader detects the loss.
+ * The replica becomes WHOLE again when the leader clears it, or when the replica itself
+ * becomes leader. trust.c has the transition table.
+ *
+ * Repair. The leader clears a replica, with RAFT_CLEARED in an append, when two
+ * conditions hold. First, the replica has the leader's log up to the index that was last
+ * when the leader learned of the loss. Second, every other voter has replied in the
+ * leader's term since then. After that, no forgotten acknowledgement or vote can affect
+ * the outcome of a commit or an election. A RETURNED replica has not forgotten its vote
+ * and needs only the first condition. That matters because another voter may be the dead
+ * server that the replica is replacing.
+ *
+ * Undetected loss. A replica can lose entries without noticing, for example when an old
+ * image of its disk is restored. The leader detects this if the replica rejects an append
+ * in a way that contradicts its earlier acknowledgement, and the append was sent after
+ * that acknowledgement arrived. The leader then "accuses" the replica by setting
+ * RAFT_NEEDS_REPAIR in its appends, and the replica becomes DAMAGED. This method cannot
+ * detect the loss of entries that were acknowledged only to earlier leaders.
+ *
+ * Power loss. With DURABILITY memory, a power loss can remove the end of the log, but
+ * never the term or the vote, which are always synced. Such a replica starts as REBOOTED
+ * if the machine's boot id is unknown or differs from the one in its saved state. An
+ * ordinary election quorum must consist of voters that lost nothing. So that the group
+ * can recover after too many voters lost power, a candidate also wins if every voter
+ * grants its vote, REBOOTED or not. Such a winner has the most up-to-date surviving log,
+ * which becomes authoritative. Acknowledged writes may still be missing, so
+ * raft_info.power_losses counts these elections. */
 #pragma once
 
 #include <stdbool.h>
@@ -47,20 +58,26 @@ enum raft_trust {
 };
 
 enum raft_trust_event {
-    /* found by a start */
-    RAFT_TRUST_ON_DAMAGE = 1, /* entries are missing, or the state is */
-    RAFT_TRUST_ON_POWER_CUT,  /* what was written and not synced has gone */
-    RAFT_TRUST_ON_RETURN,     /* it was a member before, and left */
-    /* told by the leader */
-    RAFT_TRUST_ON_ACCUSED, /* it lacks what it acknowledged */
+    /* Events detected during recovery at startup. */
+    RAFT_TRUST_ON_DAMAGE = 1, /* Log entries or the state record are missing. */
+    RAFT_TRUST_ON_POWER_CUT,  /* Writes that were not synced may have been lost. */
+    RAFT_TRUST_ON_RETURN,     /* The server rejoins a group that it had left. */
+    /* Events that the leader reports in an append. */
+    RAFT_TRUST_ON_ACCUSED, /* The replica lacks entries that it acknowledged. */
     RAFT_TRUST_ON_CLEARED,
-    /* it begins to lead */
+    /* Events with which the replica becomes leader. */
     RAFT_TRUST_ON_ELECTED,
-    RAFT_TRUST_ON_DECREED, /* named by the meta shard, whatever it lost */
+    /* A forced failover appointed the replica, regardless of any data that it lost. */
+    RAFT_TRUST_ON_DECREED,
     RAFT_TRUST_EVENT_END,
 };
 
+/* Returns the trust state that follows `trust` after `event`. */
 enum raft_trust raft_trust_after(enum raft_trust trust, enum raft_trust_event event);
+/* Returns true if a replica in this state may vote and become a candidate. */
 bool raft_trust_elects(enum raft_trust trust);
+/* Returns true if a replica in this state counts in quorums. */
 bool raft_trust_counts(enum raft_trust trust);
+/* Returns true if the term and vote of a replica in this state are saved when the replica
+ * leaves the group. */
 bool raft_trust_recalls(enum raft_trust trust);

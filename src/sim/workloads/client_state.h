@@ -4,6 +4,7 @@
 
 #include "sim/checkers/linear.h"
 #include "sim/workloads/client.h"
+#include "sim/workloads/reply.h"
 
 enum {
     OPS_PER_OBJECT = 48,
@@ -109,3 +110,53 @@ static inline bool clients_are_lossy(const struct clients *cs)
 {
     return (cs->world->plan->traits & PLAN_LOSSY) != 0;
 }
+
+/* ---- client.c ---- */
+
+void client_put_argc(struct buf *out, uint32_t n);
+void client_put_arg(struct buf *out, struct bytes b);
+void client_put_str(struct buf *out, const char *text);
+void client_put_words(struct buf *out, const char *text);
+void client_send_output(struct client *c);
+void client_expect(struct client *c, enum pending_kind kind, struct object *o,
+                   uint32_t op, uint32_t replies);
+void client_give_up(struct client *c);
+void client_dial(struct client *c, uint32_t target);
+
+/* ---- client_keys.c ---- */
+
+uint32_t client_op_add(struct clients *cs, struct object *o, const struct linear_op *op);
+struct linear_op client_op_of(const struct client *c, enum linear_kind kind);
+void client_ask_read(struct client *c, struct object *o);
+void client_ask(struct client *c);
+void client_ask_pipeline(struct client *c);
+bool client_text_begins(struct bytes b, const char *word);
+enum op_state client_state_of_error(struct clients *cs, struct bytes text);
+void client_op_end(struct clients *cs, struct object *o, uint32_t op,
+                   enum op_state state);
+_Noreturn void client_fail_on_reply(struct clients *cs, const struct object *o,
+                                    const struct answer_part *p);
+uint32_t client_value_of_part(struct clients *cs, const struct object *o,
+                              const struct answer_part *p);
+void client_log_reply(const struct client *c, const struct pending *p,
+                      const struct answer_read *a);
+void client_end_single(struct client *c, const struct pending *p,
+                       const struct answer_read *a);
+void client_end_wait(struct client *c, const struct answer_part *answer);
+
+/* ---- client_bank.c ---- */
+
+void client_put_account(struct buf *out, const struct object *o, uint32_t account);
+void client_ask_bank(struct client *c, struct object *o);
+uint32_t client_bank_from_reply(struct clients *cs, const struct object *o,
+                                const struct answer_part *parts);
+void client_end_exec(struct client *c, const struct pending *p,
+                     const struct answer_read *a);
+void client_end_watch(struct client *c, const struct pending *p,
+                      const struct answer_read *a);
+
+/* ---- operator.c ---- */
+
+void operator_pop_command(struct clients *cs);
+void operator_take_reply(struct client *c, const struct answer_part *p);
+void operator_tick(struct client *c);

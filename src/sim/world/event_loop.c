@@ -1,0 +1,449 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/world/machine.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "sim/checkers/checks.h"
+#include "sim/workloads/client.h"
+#include "sim/workloads/client_caching.h"
+#include "sim/workloads/cluster_backup.h"
+#include "sim/workloads/collections.h"
+#include "sim/workloads/cross_shard.h"
+#include "sim/workloads/expiry.h"
+#include "sim/workloads/job_queues.h"
+#include "sim/workloads/locks.h"
+#include "sim/workloads/multi_collections.h"
+#include "sim/workloads/multi_master.h"
+#include "sim/workloads/outage_probe.h"
+#include "sim/workloads/pubsub.h"
+#include "sim/workloads/sessions.h"
+#include "sim/workloads/shard_backup.h"
+#include "sim/workloads/workload.h"
+
+enum { READ_BYTES_MAX = 64 * 1024 };
+
+/* ---- inputs and turns ---- */
+
+static void on_turn(void *ctx, uint64_t index, uint64_t process);
+
+static void plan_turn(struct machine *m, uint64_t at_ns)
+{
+    struct process *l = m->process;
+
+    if (l->iteration_planned) return;
+    l->iteration_planned = true;
+    timeline_at(&m->world->time, at_ns, on_turn, m->world, machine_event_key(m),
+                l->number);
+}
+
+/* Soon, not at once: so inputs gather, as they do while a loop is busy. */
+void world_wake(struct machine *m)
+{
+    struct world *w = m->world;
+
+    if (m->process == NULL) return;
+    plan_turn(m, w->time.now_ns + prng_below(&w->servers, 60000));
+}
+
+void machine_add_input(struct machine *m, const struct input *input)
+{
+    struct process *l = m->process;
+
+    if (l->n_inputs == l->inputs_cap) {
+        const uint32_t cap = l->inputs_cap > 0 ? l->inputs_cap * 2 : 64;
+        l->inputs = mem_resize(&m->world->mem, l->inputs,
+                               l->inputs_cap * sizeof *l->inputs,
+                               cap * sizeof *l->inputs);
+        l->inputs_cap = cap;
+    }
+    l->inputs[l->n_inputs++] = *input;
+    world_wake(m);
+}
+
+static void on_wake(void *ctx, uint64_t index, uint64_t number)
+{
+    struct world *w = ctx;
+    struct machine *m = &w->machines[index];
+
+    if (m->process == NULL || m->process->wake_number != number) return;
+    plan_turn(m, w->time.now_ns);
+}
+
+/* The process of this end of the stream, if it still lives and knows the connection. */
+static struct process *process_of(struct world *w, const struct net_stream *s, int side)
+{
+    const struct net_end *e = &s->ends[side];
+
+    if (e->node >= CLIENT_NODE) return NULL;
+    struct process *l = w->machines[e->node].process;
+    if (l == NULL || l->number != e->process) return NULL;
+    if (hmap_find(&l->streams, e->conn.v) != s) return NULL;
+    return l;
+}
+
+static void read_some(struct machine *m, struct net_stream *s, int side)
+{
+    struct world *w = m->world;
+    struct process *l = m->process;
+    const struct conn_id conn = s->ends[side].conn;
+    size_t budget = READ_BYTES_MAX;
+
+    if (hmap_find(&l->paused, conn.v) != NULL) return;
+    for (struct buf *in = net_readable(s, side); in->len > 0 && budget > 0;) {
+        size_t room = 0;
+        uint8_t *to = s->peer ? server_peer_space(l->server, conn, &room)
+                              : server_client_space(l->server, conn, &room);
+        size_t len = in->len < room ? in->len : room;
+        if (len > budget) len = budget;
+        if (room == 0 || to == NULL) return; /* closing: it wants nothing more */
+        memcpy(to, in->at, len);
+        world_trace(w, s->id * 2 + (uint64_t)side, hash64((struct bytes){in->at, len}));
+        if (s->peer)
+            server_peer_data(l->server, conn, len);
+        else
+            server_client_data(l->server, conn, len);
+        net_took(&w->net, s, side, len);
+        budget -= len;
+    }
+    if (net_readable(s, side)->len > 0)
+        machine_add_input(m,
+                          &(struct input){.kind = INPUT_READ, .stream = s, .side = side});
+}
+
+static void hand_in_opened(struct machine *m, const struct input *in)
+{
+    struct process *l = m->process;
+    const struct net_stream *s = in->stream;
+    const uint32_t other = s->ends[1 - in->side].node;
+    char address[32];
+
+    if (other >= CLIENT_NODE)
+        snprintf(address, sizeof address, "10.0.1.%u:40000", other);
+    else
+        snprintf(address, sizeof address, "10.0.0.%u:40000", other + 1);
+    const struct conn_id conn = s->ends[in->side].conn;
+    if (s->peer)
+        server_peer_open(l->server, conn, bytes_of_str(address), in->side == 0);
+    else
+        server_client_open(l->server, conn, bytes_of_str(address), false);
+}
+
+static void hand_in_stream(struct machine *m, const struct input *in)
+{
+    struct process *l = m->process;
+    struct net_stream *s = in->stream;
+
+    if (process_of(m->world, s, in->side) == NULL) return;
+    const struct conn_id conn = s->ends[in->side].conn;
+    switch (in->kind) {
+    case INPUT_OPEN: hand_in_opened(m, in); break;
+    case INPUT_READ: read_some(m, s, in->side); break;
+    case INPUT_WRITABLE: server_writable(l->server, conn); break;
+    case INPUT_CLOSED:
+    case INPUT_DIAL_FAILED:
+        read_some(m, s, in->side);
+        (void)hmap_remove(&l->streams, conn.v);
+        (void)hmap_remove(&l->paused, conn.v);
+        net_close(&m->world->net, s, in->side);
+        if (s->peer)
+            server_peer_closed(l->server, conn, in->why);
+        else
+            server_client_closed(l->server, conn);
+        break;
+    case INPUT_WAL_DONE:
+    case INPUT_JOB_DONE:
+    case INPUT_ROLLBACK_DONE: break;
+    }
+}
+
+static void hand_in(struct machine *m, const struct input *in)
+{
+    struct process *l = m->process;
+
+    switch (in->kind) {
+    case INPUT_WAL_DONE: server_wal_done(l->server, in->a, in->error, in->b); break;
+    case INPUT_JOB_DONE:
+        server_job_done(l->server, in->job, in->error);
+        sites_after_job(m->world, m->index);
+        break;
+    case INPUT_ROLLBACK_DONE:
+        server_rollback_done(l->server, (struct group_id){(uint32_t)in->a});
+        break;
+    case INPUT_OPEN:
+    case INPUT_READ:
+    case INPUT_WRITABLE:
+    case INPUT_CLOSED:
+    case INPUT_DIAL_FAILED: hand_in_stream(m, in); break;
+    }
+}
+
+static void perform_all(struct machine *m, const struct server_actions *out);
+
+static void turn(struct machine *m)
+{
+    struct world *w = m->world;
+    struct process *l = m->process;
+    const uint32_t n = l->n_inputs;
+    uint32_t done = m->one_input_at_once && n > 1 ? 1 : n;
+
+    server_time(l->server, world_instant(m), world_wall(m));
+    /* Inputs given while these are handed in are for the next turn. */
+    for (uint32_t i = 0; i < done; i++) {
+        const struct input in = l->inputs[i];
+        world_trace(w, l->number, (uint64_t)in.kind + in.a * 8);
+        hand_in(m, &in);
+    }
+    l->n_inputs -= done;
+    if (l->n_inputs > 0)
+        memmove(l->inputs, l->inputs + done, l->n_inputs * sizeof *l->inputs);
+    struct server_actions out = {0};
+    server_end_iteration(l->server, &out);
+    const struct instant wake = out.wake;
+    const uint64_t number = l->number;
+    perform_all(m, &out);
+    if (m->process == NULL || m->process->number != number) return;
+
+    if (l->n_inputs > 0) world_wake(m);
+    if (m->recovering) return; /* it waits for its disk and nothing else */
+    l->wake_number++;
+    if (wake.ns != 0)
+        timeline_at(&w->time, machine_to_world_ns(m, wake.ns), on_wake, w,
+                    machine_event_key(m), l->wake_number);
+    checks_after_iteration(w, m->index);
+}
+
+static void on_turn(void *ctx, uint64_t index, uint64_t number)
+{
+    struct world *w = ctx;
+    struct machine *m = &w->machines[index];
+
+    if (m->process == NULL || m->process->number != number) return;
+    m->process->iteration_planned = false;
+    if (m->paused > 0) return; /* woken when that ends */
+    turn(m);
+}
+
+/* ---- actions ---- */
+
+static uint32_t machine_at(const struct world *w, const char *address)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (strcmp(w->machines[i].peer_address, address) == 0) return i;
+    return UINT32_MAX;
+}
+
+static void dial(struct machine *m, struct conn_id conn, const char *address)
+{
+    struct world *w = m->world;
+    const uint32_t target = machine_at(w, address);
+
+    if (target == UINT32_MAX)
+        world_fail(w, "%s dials \"%s\", which is nobody", m->name, address);
+    struct net_stream *s = net_dial(&w->net, m->index, m->process->number, conn, target,
+                                    true);
+    (void)hmap_put(&m->process->streams, conn.v, s);
+    world_say(w, "     %s dials %s, stream %" PRIu64, m->name, address, s->id);
+}
+
+static int side_of(const struct machine *m, const struct net_stream *s,
+                   struct conn_id conn)
+{
+    const struct net_end *e = &s->ends[0];
+
+    return e->node == m->index && e->process == m->process->number && e->conn.v == conn.v
+               ? 0
+               : 1;
+}
+
+static void perform_send(struct machine *m, const struct server_action *a)
+{
+    struct process *l = m->process;
+    struct net_stream *s = hmap_find(&l->streams, a->conn.v);
+
+    /* Closed by the other side in this very turn: nobody takes the bytes, nobody waits. */
+    if (s == NULL) return;
+    const size_t taken = net_send(&m->world->net, s, side_of(m, s, a->conn), a->bytes);
+    const bool soon = server_sent(l->server, a->conn, taken);
+    if (soon || (taken > 0 && a->more)) world_wake(m);
+}
+
+static void perform_close(struct machine *m, struct conn_id conn)
+{
+    struct process *l = m->process;
+    struct net_stream *s = hmap_find(&l->streams, conn.v);
+
+    if (s == NULL) return;
+    const int side = side_of(m, s, conn);
+    (void)hmap_remove(&l->streams, conn.v);
+    (void)hmap_remove(&l->paused, conn.v);
+    net_close(&m->world->net, s, side);
+}
+
+static void perform(struct machine *m, const struct server_action *a, const char *text)
+{
+    struct world *w = m->world;
+    struct process *l = m->process;
+
+    switch (a->kind) {
+    case SERVER_SEND: perform_send(m, a); break;
+    case SERVER_CLOSE: perform_close(m, a->conn); break;
+    case SERVER_PAUSE: {
+        struct net_stream *s = hmap_find(&l->streams, a->conn.v);
+        if (s != NULL) (void)hmap_put(&l->paused, a->conn.v, s);
+        break;
+    }
+    case SERVER_RESUME: {
+        struct net_stream *s = hmap_remove(&l->paused, a->conn.v);
+        if (s != NULL)
+            machine_add_input(m, &(struct input){.kind = INPUT_READ,
+                                                 .stream = s,
+                                                 .side = side_of(m, s, a->conn)});
+        break;
+    }
+    case SERVER_DIAL:
+        if (!m->recovering) dial(m, a->conn, text);
+        break;
+    case SERVER_WAL: machine_queue_wal_op(m, &a->wal_op); break;
+    case SERVER_JOB: machine_queue_job(m, a->job); break;
+    case SERVER_ROLLBACK: machine_queue_rollback(m, a, text); break;
+    case SERVER_LOG:
+        world_say(w, "%s: %s", m->name, text);
+        checks_log_line(w, m->index, text);
+        break;
+    case SERVER_EXIT: machine_handle_exit(m, a->code, text); break;
+    case SERVER_READY:
+        l->ready = true;
+        world_say(w, "%s is ready", m->name);
+        break;
+    }
+}
+
+/* The list and its texts are the server's until it is called again, and a SEND calls it. */
+static void perform_all(struct machine *m, const struct server_actions *out)
+{
+    struct world *w = m->world;
+    const uint32_t n = out->n;
+    const uint64_t number = m->process->number;
+    struct server_action *list = mem_alloc(&w->mem, (n + 1) * sizeof *list);
+    struct buf texts = buf_new(&w->mem);
+    size_t *at = mem_alloc(&w->mem, (n + 1) * sizeof *at);
+
+    for (uint32_t i = 0; i < n; i++) {
+        list[i] = out->at[i];
+        at[i] = texts.len;
+        if (list[i].text != NULL) buf_put(&texts, list[i].text, strlen(list[i].text));
+        buf_put_u8(&texts, 0);
+    }
+    for (uint32_t i = 0; i < n; i++) {
+        if (m->process == NULL || m->process->number != number) break;
+        world_trace(w, (uint64_t)list[i].kind, list[i].conn.v);
+        perform(m, &list[i], (const char *)texts.at + at[i]);
+    }
+    mem_free(&w->mem, at, (n + 1) * sizeof *at);
+    mem_free(&w->mem, list, (n + 1) * sizeof *list);
+    buf_free(&texts);
+}
+
+/* ---- what the net tells ---- */
+
+static enum net_answer on_accept(void *ctx, struct net_stream *s)
+{
+    struct world *w = ctx;
+    struct machine *m = &w->machines[s->ends[1].node];
+    struct process *l = m->process;
+
+    if (!m->power) return NET_NOBODY;
+    if (l == NULL || m->recovering) return NET_REFUSED;
+    if (!s->peer && !l->ready) return NET_REFUSED;
+    s->ends[1].process = l->number;
+    s->ends[1].conn = (struct conn_id){l->next_conn};
+    l->next_conn += 2;
+    (void)hmap_put(&l->streams, s->ends[1].conn.v, s);
+    return NET_ACCEPTED;
+}
+
+static void stream_input(struct world *w, struct net_stream *s, int side,
+                         enum input_kind kind, const char *why)
+{
+    if (s->ends[side].node >= CLIENT_NODE) {
+        if (s->ends[side].node == MINDER_NODE && w->scorers != NULL)
+            scorers_stream(w, s, kind);
+        else if (s->ends[side].node == MINDER_NODE)
+            minder_stream(w, s, kind);
+        else if (s->ends[side].node == PROBER_NODE)
+            probers_stream(w, s, kind);
+        else if (s->ends[side].node == TAKER_NODE && w->holder != NULL)
+            holder_stream(w, s, kind);
+        else if (s->ends[side].node == TAKER_NODE)
+            taker_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->many != NULL)
+            many_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->workers != NULL)
+            workers_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->lockers != NULL)
+            lockers_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->cachers != NULL)
+            cachers_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->hearers != NULL)
+            hearers_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->across != NULL)
+            across_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->collectors != NULL)
+            collectors_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE && w->crew != NULL)
+            crew_stream(w, s, kind);
+        else if (s->ends[side].node >= ROAM_NODE)
+            roamers_stream(w, s, kind);
+        else
+            clients_stream(w, s, kind);
+        return;
+    }
+    if (process_of(w, s, side) == NULL) {
+        /* Somebody who is gone was meant: its system refuses. */
+        if (kind == INPUT_OPEN) net_close(&w->net, s, side);
+        return;
+    }
+    machine_add_input(
+        &w->machines[s->ends[side].node],
+        &(struct input){.kind = kind, .stream = s, .side = side, .why = why});
+}
+
+static void on_opened(void *ctx, struct net_stream *s, int side)
+{
+    stream_input(ctx, s, side, INPUT_OPEN, NULL);
+}
+
+static void on_failed(void *ctx, struct net_stream *s, const char *why)
+{
+    stream_input(ctx, s, 0, INPUT_DIAL_FAILED, why);
+}
+
+static void on_readable(void *ctx, struct net_stream *s, int side)
+{
+    stream_input(ctx, s, side, INPUT_READ, NULL);
+}
+
+static void on_writable(void *ctx, struct net_stream *s, int side)
+{
+    stream_input(ctx, s, side, INPUT_WRITABLE, NULL);
+}
+
+static void on_closed(void *ctx, struct net_stream *s, int side)
+{
+    stream_input(ctx, s, side, INPUT_CLOSED, "connection closed");
+}
+
+static bool on_has_power(void *ctx, uint32_t node)
+{
+    const struct world *w = ctx;
+
+    return node >= CLIENT_NODE || w->machines[node].power;
+}
+
+struct net_user world_net_user(struct world *w)
+{
+    return (struct net_user){w,           on_accept,   on_opened, on_failed,
+                             on_readable, on_writable, on_closed, on_has_power};
+}

@@ -1,0 +1,134 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/world/machine.h"
+
+#include <errno.h>
+
+/* Lines for rollback/: written as in the product, by the thread that has the engine's
+ * jobs. */
+struct aside {
+    struct kv_job job;
+    struct group_id group;
+    struct buf lines;
+};
+
+static int aside_run(struct kv_job *job, struct kv_txn *txn)
+{
+    (void)job;
+    (void)txn;
+    return 0;
+}
+
+static void aside_done(struct machine *m, struct aside *a, bool written)
+{
+    struct world *w = m->world;
+
+    if (written) {
+        buf_put(&w->rolled_back, a->lines.at, a->lines.len);
+        machine_add_input(m,
+                          &(struct input){.kind = INPUT_ROLLBACK_DONE, .a = a->group.v});
+    }
+    buf_free(&a->lines);
+    mem_free(&w->mem, a, sizeof *a);
+}
+
+static void on_job_done(void *ctx, uint64_t index, uint64_t number);
+
+static void start_job(struct machine *m)
+{
+    struct world *w = m->world;
+    const uint64_t us = prng_range(&w->disks, 200, 20000) * m->disk_factor;
+
+    timeline_at(&w->time, w->time.now_ns + us * 1000, on_job_done, w,
+                machine_event_key(m), m->process->number);
+}
+
+static int job_fails(struct machine *m, const struct kv_job *job)
+{
+    if (m->process->engine_failed)
+        world_fail(m->world, "%s goes on with an engine that failed", m->name);
+    if (!job->writes) return 0;
+    const int error = errnos_at(m, PLACE_ENGINE);
+    if (error != 0) return error;
+    if (m->disk_full > 0) return ENOSPC;
+    if (!m->engine_error_next) return 0;
+    m->engine_error_next = false;
+    m->process->engine_failed = true;
+    m->may_exit++;
+    m->world->report.marks[MARK_engine_errors]++;
+    return EIO;
+}
+
+static void on_job_done(void *ctx, uint64_t index, uint64_t number)
+{
+    struct world *w = ctx;
+    struct machine *m = &w->machines[index];
+    struct process *l = m->process;
+
+    if (l == NULL || l->number != number) return;
+    if (m->disk_stalled_until_ns > w->time.now_ns) {
+        timeline_at(&w->time, m->disk_stalled_until_ns, on_job_done, w, index, number);
+        return;
+    }
+    struct kv_job *job = l->jobs[0];
+    world_trace(w, number * 16 + 9, job->id);
+    if (job->run == aside_run && errnos_at(m, PLACE_ROLLBACK) != 0) {
+        start_job(m); /* it is tried again until it is there */
+        return;
+    }
+    memmove(l->jobs, l->jobs + 1, (l->n_jobs - 1) * sizeof *l->jobs);
+    l->n_jobs--;
+    if (job->run == aside_run) {
+        aside_done(m, (struct aside *)(void *)job, true);
+    } else {
+        const int fail = job_fails(m, job);
+        const int error = kv_memory_run(m->kv, job, fail);
+        if (error == 0 && job->writes) w->report.marks[MARK_checkpoints]++;
+        machine_add_input(
+            m, &(struct input){.kind = INPUT_JOB_DONE, .job = job, .error = error});
+    }
+    if (l->n_jobs > 0) start_job(m);
+}
+
+void machine_queue_job(struct machine *m, struct kv_job *job)
+{
+    struct process *l = m->process;
+
+    if (l->n_jobs == l->jobs_cap) {
+        const uint32_t cap = l->jobs_cap > 0 ? l->jobs_cap * 2 : 8;
+        l->jobs = mem_resize(&m->world->mem, l->jobs,
+                             l->jobs_cap * sizeof(struct kv_job *),
+                             cap * sizeof(struct kv_job *));
+        l->jobs_cap = cap;
+    }
+    l->jobs[l->n_jobs++] = job;
+    if (l->n_jobs == 1) start_job(m);
+}
+
+void machine_drop_rollback_jobs(struct machine *m)
+{
+    const struct process *l = m->process;
+
+    for (uint32_t i = 0; i < l->n_jobs; i++)
+        if (l->jobs[i]->run == aside_run)
+            aside_done(m, (struct aside *)(void *)l->jobs[i], false);
+}
+
+void machine_queue_rollback(struct machine *m, const struct server_action *a,
+                            const char *name)
+{
+    struct world *w = m->world;
+    struct cursor in = cursor_of(a->bytes);
+    struct aside *aside = mem_zero(&w->mem, sizeof *aside);
+    uint32_t shard;
+
+    w->report.marks[MARK_discarded]++;
+    aside->job.run = aside_run;
+    aside->group = a->group;
+    aside->lines = buf_new(&w->mem);
+    const bool named = server_rollback_shard(&in, &shard);
+    check(named && shard == a->group.v);
+    while (server_rollback_lines(&in, shard, &aside->lines))
+        continue;
+    world_say(w, "%s: rollback/%s", m->name, name);
+    machine_queue_job(m, &aside->job);
+}

@@ -1,0 +1,202 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/world/machine.h"
+
+#include <inttypes.h>
+
+#include "base/hash.h"
+#include "sim/checkers/checks.h"
+#include "sim/checkers/sites.h"
+#include "sim/faults/disaster.h"
+#include "sim/faults/restored_disk.h"
+#include "sim/workloads/workload.h"
+
+enum { FILES_MAX = DISK_FILES_MAX };
+
+/* Stands in for the product's HMAC: keyed, and that is all that is asked of it here. */
+static void mac(struct bytes secret, struct bytes message, uint8_t out[32])
+{
+    for (uint64_t i = 0; i < 4; i++)
+        store_u64le(out + i * 8, hash64_pair(secret, message, i + 1));
+}
+
+static struct bytes secret_of(const struct machine *m)
+{
+    const struct world *w = m->world;
+    const bool sometimes = (w->plan->traits & PLAN_RECOVERS) != 0 && w->seed % 2 == 0;
+
+    if ((w->plan->traits & PLAN_SECRET) == 0 && !sometimes) return (struct bytes){0};
+    return m->wrong_secret ? BYTES_OF("another") : BYTES_OF("the cluster's");
+}
+
+static struct process *process_new(struct machine *m)
+{
+    struct world *w = m->world;
+    struct process *l = mem_zero(&w->mem, sizeof *l);
+
+    l->number = ++w->lives;
+    l->mem = w->server_mem;
+    l->next_conn = 1;
+    l->streams = hmap_new(&w->mem);
+    l->paused = hmap_new(&w->mem);
+    m->process = l;
+    m->lives++;
+    return l;
+}
+
+/* Another number after each start of the machine.  In some runs one of them does not tell, and
+ * may have lost power whenever its server starts. */
+static uint64_t boot_of(const struct world *w, const struct machine *m)
+{
+    const bool is_shy = (w->plan->traits & PLAN_POWER_VICTIM) != 0 && w->seed % 5 == 2 &&
+                        m->index == w->seed / 5 % w->plan->machines;
+
+    return is_shy ? 0 : (m->boots + 1) * 1000 + m->index;
+}
+
+/* Returns whether servers relay around broken links in this run.  A relay ends most partial partitions within
+ * two seconds, so half of the seeds run without it to test the other protocols under longer ones. */
+static bool relays(const struct world *w)
+{
+    return w->plan->trade == &trade_links || w->seed % 2 == 0;
+}
+
+void world_start(struct world *w, uint32_t index)
+{
+    struct machine *m = &w->machines[index];
+    static_assert(FILES_MAX < 100000, "the list is made anew at each start");
+
+    const uint32_t founder = w->recovered_ns > 0 ? w->survivor : w->founder;
+    check(m->process == NULL && m->power);
+    struct wal_file *files = mem_alloc(&w->mem, FILES_MAX * sizeof *files);
+    const uint32_t n_files = disk_list(&m->disk, files, FILES_MAX);
+    struct process *l = process_new(m);
+
+    if (m->started) w->report.marks[MARK_restarts]++;
+    m->started = true;
+    m->wanted = true;
+    m->anchor_ns = w->time.now_ns;
+    m->anchor_local_ns = prng_range(&w->servers, 1, 100 * SEC_NS);
+    const struct server_config config = {
+        .recover = m->recovering ? RECOVER_DO : RECOVER_NOT,
+        .name = bytes_of_str(m->name),
+        .advertise_client = bytes_of_str(m->client_address),
+        .advertise_peer = bytes_of_str(m->peer_address),
+        .join = index == founder ? (struct bytes){0}
+                                 : bytes_of_str(w->machines[founder].peer_address),
+        .secret = secret_of(m),
+        .version = "0.1.0",
+        .feature = m->feature,
+        .without_relay = !relays(w),
+        .process_id = (uint32_t)(1000 + l->number),
+        .client_port = 6379,
+        .seed = prng_next(&w->servers),
+        .boot = boot_of(w, m),
+        .limits = m->limits,
+        .mutant = w->mutant,
+        .kv = kv_memory_kv(m->kv),
+        .wal_files = files,
+        .n_wal_files = n_files,
+        .mem = &l->mem,
+        .mac = mac,
+        .world = w,
+    };
+    world_say(w, "%s starts, life %" PRIu64 ", %u log files", m->name, l->number,
+              n_files);
+    checks_incarnation_begins(w, index);
+    l->server = server_new(&config, world_instant(m), world_wall(m));
+    mem_free(&w->mem, files, FILES_MAX * sizeof *files);
+    world_wake(m);
+}
+
+static void process_free(struct world *w, struct process *l)
+{
+    mem_free(&w->mem, l->inputs, l->inputs_cap * sizeof *l->inputs);
+    mem_free(&w->mem, l->ops, l->ops_cap * sizeof *l->ops);
+    mem_free(&w->mem, l->jobs, l->jobs_cap * sizeof(struct kv_job *));
+    hmap_free(&l->streams);
+    hmap_free(&l->paused);
+    mem_free(&w->mem, l, sizeof *l);
+}
+
+void world_kill(struct world *w, uint32_t index, bool power)
+{
+    struct machine *m = &w->machines[index];
+    struct process *l = m->process;
+
+    if (l != NULL) {
+        machine_interrupt_wal_op(m);
+        machine_drop_rollback_jobs(m);
+        net_incarnation_ended(&w->net, index, l->number, power);
+        server_free(l->server);
+        if (l->mem.used != 0)
+            world_fail(w, "%s: server_free() left %zu bytes behind", m->name,
+                       l->mem.used);
+        checks_incarnation_ends(w, index);
+        m->process = NULL;
+        process_free(w, l);
+    }
+    if (!power) return;
+    m->power = false;
+    m->boots++;
+    m->sync_error_next = false;
+    const struct disk_loss loss = disk_power_cut(&m->disk, &w->disks);
+    w->report.marks[MARK_writes_lost] += loss.dropped;
+    w->report.marks[MARK_writes_torn] += loss.torn;
+}
+
+void world_wipe(struct world *w, uint32_t index)
+{
+    struct machine *m = &w->machines[index];
+
+    check(m->process == NULL);
+    copies_drop(m);
+    disk_free(&m->disk);
+    disk_init(&m->disk, &w->mem);
+    kv_memory_free(m->kv);
+    m->kv = kv_memory_new(&w->mem);
+    checks_wiped(w, index);
+    sites_wiped(w, index);
+}
+
+void world_stop(struct world *w, uint32_t index)
+{
+    struct machine *m = &w->machines[index];
+
+    if (m->process == NULL || m->process->stopping || m->paused > 0) return;
+    w->report.marks[MARK_stops]++;
+    m->process->stopping = true;
+    server_time(m->process->server, world_instant(m), world_wall(m));
+    server_stop(m->process->server);
+    world_wake(m);
+}
+
+void machine_handle_exit(struct machine *m, int code, const char *why)
+{
+    struct world *w = m->world;
+
+    w->report.marks[MARK_exits]++;
+    world_say(w, "%s exits with %d: %s", m->name, code, why);
+    if (disaster_exit(m, code, why)) return;
+    if (code == 0 && !m->process->stopping)
+        world_fail(w, "%s ended without being asked", m->name);
+    if (code != 0 && m->removal_asked && strstr(why, "was removed") != NULL) {
+        w->report.marks[MARK_removed]++;
+        m->removed = true;
+        m->started = m->wanted = false;
+        m->may_exit++;
+    }
+    if (code != 0 && strstr(why, "start the newer version") != NULL &&
+        w->time.now_ns < m->put_back_until_ns) {
+        w->report.marks[MARK_too_old]++;
+        m->feature = world_first_feature(m->world) + 1;
+        m->may_exit++;
+    }
+    const bool excused = m->may_exit > 0 || m->process->saw_read_error ||
+                         (m->disk_full > 0 &&
+                          strstr(why, "identity can't be written") != NULL);
+    if (code != 0 && !excused)
+        world_fail(w, "%s gave up with %d, for no reason that was given it: %s", m->name,
+                   code, why);
+    if (code != 0 && m->may_exit > 0) m->may_exit--;
+    world_kill(w, m->index, false);
+}

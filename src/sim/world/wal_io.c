@@ -1,0 +1,185 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "sim/world/machine.h"
+
+#include <errno.h>
+
+#define DISK_SLOWEST_NS (10 * SEC_NS)
+
+static void on_op_done(void *ctx, uint64_t index, uint64_t number);
+
+static uint64_t op_latency(struct machine *m, const struct wal_op *op)
+{
+    struct world *w = m->world;
+    const struct plan *plan = w->plan;
+    uint64_t ns = prng_range(&w->disks, 5, 60) * 1000;
+
+    if (op->kind == WAL_OP_SYNC || op->kind == WAL_OP_CREATE ||
+        op->kind == WAL_OP_REMOVE) {
+        const uint64_t a = prng_range(&w->disks, plan->sync_us_low, plan->sync_us_high);
+        const uint64_t b = prng_range(&w->disks, plan->sync_us_low, plan->sync_us_high);
+        ns = (a < b ? a : b) * 1000;
+    }
+    ns *= m->disk_factor;
+    if (ns > DISK_SLOWEST_NS) ns = DISK_SLOWEST_NS; /* several faults at once multiply */
+    if (m->disk_stalled_until_ns > w->time.now_ns)
+        ns += m->disk_stalled_until_ns - w->time.now_ns;
+    return ns;
+}
+
+static void start_op(struct machine *m)
+{
+    struct world *w = m->world;
+    const struct wal_op *op = &m->process->ops[0];
+
+    timeline_at(&w->time, w->time.now_ns + op_latency(m, op), on_op_done, w,
+                machine_event_key(m), m->process->number);
+}
+
+static int perform_sync(struct machine *m, const struct wal_op *op, uint64_t upto)
+{
+    struct world *w = m->world;
+
+    if (!m->sync_error_next) return disk_sync(&m->disk, op->file, upto);
+    m->sync_error_next = false;
+    m->may_exit++;
+    w->report.marks[MARK_sync_errors]++;
+    disk_sync_failed(&m->disk, op->file, &w->disks);
+    return EIO;
+}
+
+static int perform_op(struct machine *m, const struct wal_op *op, uint64_t *got)
+{
+    struct world *w = m->world;
+
+    switch (op->kind) {
+    case WAL_OP_CREATE:
+        if (m->disk_full > 0) {
+            w->report.marks[MARK_creates_refused]++;
+            return ENOSPC;
+        }
+        return disk_create(&m->disk, op->file, op->length);
+    case WAL_OP_READ: {
+        const int error = disk_read(&m->disk, op->file, op->offset, op->into, op->length,
+                                    got);
+        if (error == EIO) w->report.marks[MARK_read_errors]++;
+        if (error == EIO) m->process->saw_read_error = true;
+        return error;
+    }
+    case WAL_OP_WRITE: return disk_write(&m->disk, op->file, op->offset, op->data);
+    case WAL_OP_SYNC: return perform_sync(m, op, UINT64_MAX);
+    case WAL_OP_REMOVE: return disk_remove(&m->disk, op->file);
+    }
+    check(false);
+    return EINVAL;
+}
+
+/* A write may be short; a sync may have written some, and what it has not counts as clean. */
+static int perform_any(struct machine *m, const struct wal_op *op, uint64_t upto,
+                       uint64_t *got)
+{
+    struct world *w = m->world;
+    const int error = errnos_at(m, errnos_place(op));
+
+    if (error == 0)
+        return op->kind == WAL_OP_SYNC ? perform_sync(m, op, upto)
+                                       : perform_op(m, op, got);
+    if (op->kind == WAL_OP_WRITE)
+        (void)disk_write(
+            &m->disk, op->file, op->offset,
+            (struct bytes){op->data.at, prng_below(&w->disks, op->data.len)});
+    if (op->kind == WAL_OP_SYNC) disk_sync_failed(&m->disk, op->file, &w->disks);
+    return error;
+}
+
+static void on_op_done(void *ctx, uint64_t index, uint64_t number)
+{
+    struct world *w = ctx;
+    struct machine *m = &w->machines[index];
+    struct process *l = m->process;
+
+    if (l == NULL || l->number != number) return;
+    if (m->disk_stalled_until_ns > w->time.now_ns) { /* it began to stall meanwhile */
+        timeline_at(&w->time, m->disk_stalled_until_ns, on_op_done, w, index, number);
+        return;
+    }
+    const struct wal_op op = l->ops[0];
+    uint64_t got = 0;
+    const int error = perform_any(m, &op, UINT64_MAX, &got);
+    world_trace(w, number * 16 + (uint64_t)op.kind,
+                op.offset + ((uint64_t)op.file << 40));
+    memmove(l->ops, l->ops + 1, (l->n_ops - 1) * sizeof *l->ops);
+    l->n_ops--;
+    machine_add_input(
+        m, &(struct input){.kind = INPUT_WAL_DONE, .a = op.id, .b = got, .error = error});
+    if (l->n_ops > 0) start_op(m);
+}
+
+static void on_beside_done(void *ctx, uint64_t index, uint64_t number);
+
+static void start_beside(struct machine *m)
+{
+    struct world *w = m->world;
+    struct process *l = m->process;
+
+    l->beside_from = m->disk.written;
+    timeline_at(&w->time, w->time.now_ns + op_latency(m, &l->besides[0]), on_beside_done,
+                w, machine_event_key(m), l->number);
+}
+
+/* A sync need not take along what was written since it began. */
+static void on_beside_done(void *ctx, uint64_t index, uint64_t number)
+{
+    struct world *w = ctx;
+    struct machine *m = &w->machines[index];
+    struct process *l = m->process;
+
+    if (l == NULL || l->number != number) return;
+    const struct wal_op op = l->besides[0];
+    uint64_t got = 0;
+    const int error = perform_any(m, &op, l->beside_from, &got);
+    world_trace(w, number * 16 + (uint64_t)op.kind, op.file);
+    l->n_besides--;
+    memmove(l->besides, l->besides + 1, l->n_besides * sizeof op);
+    machine_add_input(
+        m, &(struct input){.kind = INPUT_WAL_DONE, .a = op.id, .error = error});
+    if (l->n_besides > 0) start_beside(m);
+}
+
+void machine_queue_wal_op(struct machine *m, const struct wal_op *op)
+{
+    struct process *l = m->process;
+
+    if (op->beside) {
+        check(l->n_besides < BESIDES_MAX);
+        l->besides[l->n_besides++] = *op;
+        if (l->n_besides == 1) start_beside(m);
+        return;
+    }
+    if (l->n_ops == l->ops_cap) {
+        const uint32_t cap = l->ops_cap > 0 ? l->ops_cap * 2 : 16;
+        l->ops = mem_resize(&m->world->mem, l->ops, l->ops_cap * sizeof *l->ops,
+                            cap * sizeof *l->ops);
+        l->ops_cap = cap;
+    }
+    l->ops[l->n_ops++] = *op;
+    if (l->n_ops == 1) start_op(m);
+}
+
+/* The operation of the log's thread is done in part when the process is killed. */
+void machine_interrupt_wal_op(struct machine *m)
+{
+    struct world *w = m->world;
+    const struct process *l = m->process;
+
+    if (l->n_ops == 0) return;
+    const struct wal_op *op = &l->ops[0];
+    if (op->kind == WAL_OP_WRITE && op->data.len > 0) {
+        const size_t len = (size_t)prng_below(&w->disks, op->data.len + 1);
+        (void)disk_write(&m->disk, op->file, op->offset,
+                         (struct bytes){op->data.at, len});
+    }
+    if (op->kind == WAL_OP_CREATE && m->disk_full == 0 && prng_chance(&w->disks, 500))
+        (void)disk_create(&m->disk, op->file, prng_below(&w->disks, op->length + 1));
+    if (op->kind == WAL_OP_REMOVE && prng_chance(&w->disks, 500))
+        (void)disk_remove(&m->disk, op->file);
+}

@@ -11,7 +11,7 @@
 enum { PLANS_MAX = 128, SHRINK_TRIES = 60, FAILURES_SHOWN = 3, SEED_LINES_MAX = 4096 };
 
 struct tally {
-    const struct ci_order *order;
+    const struct ci_options *order;
     uint32_t passed, failed;
     uint64_t marks[PLANS_MAX][MARK_END];
     uint64_t longest_ns[PLANS_MAX];
@@ -39,29 +39,29 @@ static void *resize_by_libc(void *ctx, void *old, size_t size_old, size_t size_n
     return fresh;
 }
 
-static void tell_story(const struct run_order *order)
+static void print_schedule(const struct run_options *order)
 {
     struct mem mem = {.resize = resize_by_libc};
     struct buf text = buf_new(&mem);
-    struct story story;
+    struct schedule schedule;
     uint32_t told = 0;
 
-    story_draw(&story, order->plan, order->seed);
-    for (uint32_t i = 0; i < story.n; i++) {
+    schedule_draw(&schedule, order->plan, order->seed);
+    for (uint32_t i = 0; i < schedule.n; i++) {
         if (order->left_out[i]) continue;
-        fault_tell(&text, i, &story.faults[i]);
+        fault_tell(&text, i, &schedule.faults[i]);
         told++;
     }
     if (told == 0) buf_putf(&text, "  (no fault is needed)\n");
-    printf("story, %u faults of %u:\n%.*s", told, story.n, (int)text.len,
+    printf("story, %u faults of %u:\n%.*s", told, schedule.n, (int)text.len,
            (const char *)text.at);
     printf("replay: sennit-sim --plan %s --seed %" PRIu64 " --verbose", order->plan->name,
            order->seed);
-    if (told < story.n) {
+    if (told < schedule.n) {
         const char *comma = "";
         printf(" --keep ");
         if (told == 0) printf("none");
-        for (uint32_t i = 0; i < story.n; i++) {
+        for (uint32_t i = 0; i < schedule.n; i++) {
             if (order->left_out[i]) continue;
             printf("%s%u", comma, i);
             comma = ",";
@@ -71,27 +71,27 @@ static void tell_story(const struct run_order *order)
     buf_free(&text);
 }
 
-static void tell_failure(const struct run_order *order, const struct report *report)
+static void tell_failure(const struct run_options *order, const struct report *report)
 {
-    struct run_order smallest = *order;
+    struct run_options smallest = *order;
     struct report r = *report;
 
     printf("FAILED plan %s, seed %" PRIu64 "\n%s\n", order->plan->name, order->seed,
            report->text);
     run_shrink(&smallest, &r, SHRINK_TRIES);
     printf("shrunk: %s\n", r.text);
-    tell_story(&smallest);
+    print_schedule(&smallest);
     fflush(stdout);
 }
 
 /* ---- seeds of plans ---- */
 
-static bool wants(const struct ci_order *order, uint32_t plan)
+static bool wants(const struct ci_options *order, uint32_t plan)
 {
     return order->plan == NULL || strcmp(order->plan, plans[plan].name) == 0;
 }
 
-static bool plan_next(void *ctx, uint32_t i, struct run_order *out)
+static bool plan_next(void *ctx, uint32_t i, struct run_options *out)
 {
     const struct tally *t = ctx;
     const uint32_t plan = i % n_plans;
@@ -103,7 +103,7 @@ static bool plan_next(void *ctx, uint32_t i, struct run_order *out)
     return true;
 }
 
-static bool plan_done(void *ctx, uint32_t i, const struct run_order *order,
+static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
                       const struct report *report)
 {
     struct tally *t = ctx;
@@ -160,7 +160,7 @@ static void run_plans(struct tally *t)
 
 static void run_seed_line(struct tally *t, char *line)
 {
-    struct run_order order = {.seconds_max = t->order->run_seconds_max};
+    struct run_options order = {.seconds_max = t->order->run_seconds_max};
     struct report report;
     char name[32];
     uint64_t seed;
@@ -201,9 +201,9 @@ static void run_replays(struct tally *t)
     uint32_t same = 0, n = 0;
 
     for (uint32_t i = 0; i < n_plans; i += 3, n++) {
-        struct run_order order = {.plan = &plans[i],
-                                  .seed = t->order->first_seed,
-                                  .seconds_max = t->order->run_seconds_max};
+        struct run_options order = {.plan = &plans[i],
+                                    .seed = t->order->first_seed,
+                                    .seconds_max = t->order->run_seconds_max};
         struct report first, second;
         run_in_child(&order, &first);
         order.salt = 0xb9;
@@ -261,7 +261,7 @@ struct hunt {
 };
 
 /* A hint saves time while the code keeps its course.  One that is out of date changes only the order of runs. */
-static uint64_t seeds_before_hint(const struct ci_order *order, const char *mutant)
+static uint64_t seeds_before_hint(const struct ci_options *order, const char *mutant)
 {
     FILE *file = fopen("tests/seeds/caught.txt", "r");
     char name[64];
@@ -275,7 +275,7 @@ static uint64_t seeds_before_hint(const struct ci_order *order, const char *muta
     return before;
 }
 
-static bool hunt_next(void *ctx, uint32_t i, struct run_order *out)
+static bool hunt_next(void *ctx, uint32_t i, struct run_options *out)
 {
     const struct hunt *h = ctx;
 
@@ -288,7 +288,7 @@ static bool hunt_next(void *ctx, uint32_t i, struct run_order *out)
     return true;
 }
 
-static bool hunt_done(void *ctx, uint32_t i, const struct run_order *order,
+static bool hunt_done(void *ctx, uint32_t i, const struct run_options *order,
                       const struct report *report)
 {
     struct hunt *h = ctx;
@@ -296,7 +296,7 @@ static bool hunt_done(void *ctx, uint32_t i, const struct run_order *order,
     (void)i;
     if (report->verdict != REPORT_FAILED || h->caught) return !h->caught;
     /* It is the mutant that must have been caught: without it the same run passes. */
-    struct run_order sound = *order;
+    struct run_options sound = *order;
     struct report r;
     sound.mutant = MUTANT_NONE;
     run_in_child(&sound, &r);
@@ -339,7 +339,7 @@ static void run_mutants(struct tally *t)
     }
 }
 
-int ci_run(const struct ci_order *order)
+int ci_run(const struct ci_options *order)
 {
     struct tally t = {.order = order};
 

@@ -9,7 +9,7 @@
 
 enum { CI_SEEDS = 8 }; /* of each plan; fewer need not reach all that it names */
 
-struct ci_order {
+struct ci_options {
     const char *plan; /* NULL: all */
     uint64_t first_seed;
     uint32_t seeds; /* of each plan */
@@ -20,7 +20,7 @@ struct ci_order {
 };
 
 /* Prints what it finds, and last "N passed, N failed"; 0 if nothing failed. */
-int ci_run(const struct ci_order *order);
+int ci_run(const struct ci_options *order);
 
 enum mutant mutant_named(const char *name); /* MUTANT_NONE: there is none */
 void mutants_list(void);                    /* prints their names, and what is broken */

@@ -34,8 +34,8 @@ enum mode { MODE_NONE, MODE_SEED, MODE_CI, MODE_LONG, MODE_MUTANTS, MODE_LIST };
 
 struct arguments {
     enum mode mode;
-    struct run_order run;
-    struct ci_order ci;
+    struct run_options run;
+    struct ci_options ci;
     const char *keep;
     bool here;
 };
@@ -96,16 +96,16 @@ static int read_option(struct arguments *a, const char *option, const char *valu
     return 2;
 }
 
-static void read_keep(struct run_order *run, const char *keep)
+static void read_keep(struct run_options *run, const char *keep)
 {
     if (keep == NULL) return;
-    for (uint32_t i = 0; i < STORY_MAX; i++)
+    for (uint32_t i = 0; i < SCHEDULE_MAX; i++)
         run->left_out[i] = true;
     if (strcmp(keep, "none") == 0) return;
     for (const char *at = keep; *at != 0;) {
         char *end;
         const unsigned long i = strtoul(at, &end, 10);
-        if (end == at || i >= STORY_MAX)
+        if (end == at || i >= SCHEDULE_MAX)
             wrong("--keep wants numbers parted by commas", keep);
         run->left_out[i] = false;
         at = *end == ',' ? end + 1 : end;
@@ -128,7 +128,7 @@ static int run_seed(const struct arguments *a)
     int failed = 0;
 
     for (uint32_t i = 0; i < n_plans; i++) {
-        struct run_order order = a->run;
+        struct run_options order = a->run;
         struct report r;
         if (order.plan != NULL && order.plan != &plans[i]) continue;
         order.plan = &plans[i];

@@ -60,7 +60,7 @@ static void wait_clients(struct world *w, bool (*until)(struct world *w),
     struct buf why = buf_new(&w->mem);
 
     if (world_run(w, w->time.now_ns + limit_ns, until)) return;
-    clients_tell(w, &why);
+    clients_describe(w, &why);
     buf_putf(&why, "\n");
     checks_tell(w, &why);
     world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / SEC_NS, (int)why.len,
@@ -88,7 +88,7 @@ static void make_keyspaces(struct world *w)
         (void)world_run(w, w->time.now_ns + prng_below(&w->faults, 500 * MS_NS), NULL);
         world_kill(w, machine, false);
     }
-    wait_clients(w, clients_orders_done, setup_ns, "making keyspaces");
+    wait_clients(w, clients_operator_done, setup_ns, "making keyspaces");
     if (!goes) return;
     wait_clients(w, is_led, setup_ns, "a shard has no leader while one server is away");
     world_start(w, machine);
@@ -98,7 +98,7 @@ static void set_up(struct world *w)
 {
     const bool alone = (w->plan->traits & PLAN_START_ALONE) != 0;
     const bool recovers = (w->plan->traits & PLAN_RECOVERS) != 0;
-    const uint32_t n = alone ? 1 : recovers ? DISASTER_MEMBERS : lost_members(w);
+    const uint32_t n = alone ? 1 : recovers ? DISASTER_MEMBERS : lost_disk_members(w);
 
     for (uint32_t i = 0; i < n; i++) {
         (void)world_run(w, w->time.now_ns + prng_below(&w->faults, SEC_NS), NULL);
@@ -112,63 +112,70 @@ static void set_up(struct world *w)
 static void storm(struct world *w)
 {
     clients_begin(w);
-    roamers_begin(w);
-    taker_begin(w);
-    scorers_begin(w);
-    collectors_begin(w);
-    holder_begin(w);
-    probers_begin(w);
-    minder_begin(w);
-    workers_begin(w);
-    lockers_begin(w);
-    cachers_begin(w);
-    hearers_begin(w);
-    many_begin(w);
-    across_begin(w);
-    crew_begin(w);
+    session_clients_begin(w);
+    shard_backup_client_begin(w);
+    crdt_clients_begin(w);
+    collection_clients_begin(w);
+    cluster_backup_client_begin(w);
+    outage_probes_begin(w);
+    expiry_client_begin(w);
+    queue_clients_begin(w);
+    lock_clients_begin(w);
+    caching_clients_begin(w);
+    pubsub_clients_begin(w);
+    multi_clients_begin(w);
+    cross_shard_begin(w);
+    workload_begin(w);
     (void)world_run(w, w->time.now_ns + SEC_NS, NULL);
-    world_say(w, "==== storm");
+    world_log(w, "==== storm");
     faults_plan(w);
-    (void)world_run(w, w->storm_ns + w->plan->storm_ms * MS_NS, NULL);
-    probers_finish(w);
+    (void)world_run(w, w->faults_began_ns + w->plan->faults_ms * MS_NS, NULL);
+    outage_probes_finish(w);
     world_heal(w);
 }
 
 static void calm(struct world *w)
 {
-    wait_clients(w, lost_are_back, calm_ns, "a server has not its place again");
+    wait_clients(w, lost_disk_all_back, calm_ns, "a server has not its place again");
     clients_probe(w);
-    wait_clients(w, clients_orders_done, calm_ns, "in the calm, a write is not taken");
+    wait_clients(w, clients_operator_done, calm_ns, "in the calm, a write is not taken");
     clients_stop(w);
-    many_finish(w);
+    multi_clients_finish(w);
     wait_clients(w, clients_quiet, calm_ns, "in the calm, a client has no answer");
-    wait_clients(w, many_finished, calm_ns, "in the calm, a client has no answer");
-    workers_finish(w);
-    wait_clients(w, workers_finished, calm_ns, "in the calm, a worker gets no job (Q4)");
-    if (w->crew != NULL) {
-        w->crew->ends = true;
-        wait_clients(w, crew_finished, calm_ns, w->plan->trade->stuck);
+    wait_clients(w, multi_clients_finished, calm_ns,
+                 "in the calm, a client has no answer");
+    queue_clients_finish(w);
+    wait_clients(w, queue_clients_finished, calm_ns,
+                 "in the calm, a worker gets no job (Q4)");
+    if (w->workload_run != NULL) {
+        w->workload_run->ends = true;
+        wait_clients(w, workload_finished, calm_ns, w->plan->workload->stuck);
     }
-    lockers_finish(w);
-    wait_clients(w, lockers_finished, calm_ns, "in the calm, a lock is not to be had");
-    cachers_finish(w);
-    wait_clients(w, cachers_finished, calm_ns, "a write that was announced is lost (E2)");
-    hearers_finish(w);
-    wait_clients(w, hearers_finished, calm_ns,
+    lock_clients_finish(w);
+    wait_clients(w, lock_clients_finished, calm_ns,
+                 "in the calm, a lock is not to be had");
+    caching_clients_finish(w);
+    wait_clients(w, caching_clients_finished, calm_ns,
+                 "a write that was announced is lost (E2)");
+    pubsub_clients_finish(w);
+    wait_clients(w, pubsub_clients_finished, calm_ns,
                  "in the calm, a message does not reach all (H3)");
-    across_finish(w);
-    wait_clients(w, across_finished, calm_ns, "in the calm, a client has no answer");
-    wait_clients(w, across_forgotten, settle_ns,
+    cross_shard_finish(w);
+    wait_clients(w, cross_shard_finished, calm_ns, "in the calm, a client has no answer");
+    wait_clients(w, cross_shard_forgotten, settle_ns,
                  "in the calm, a transaction is not forgotten (A4)");
-    collectors_finish(w);
-    wait_clients(w, collectors_finished, calm_ns,
+    collection_clients_finish(w);
+    wait_clients(w, collection_clients_finished, calm_ns,
                  "in the calm, a collection is not read, expired or swept (E3)");
-    taker_finish(w);
-    holder_finish(w);
-    wait_clients(w, taker_finished, calm_ns, "in the calm, no backup is to be had");
-    wait_clients(w, holder_finished, calm_ns, "in the calm, no backup is to be had");
-    roamers_finish(w);
-    wait_clients(w, roamers_finished, calm_ns, "in the calm, a repeat has no answer");
+    shard_backup_client_finish(w);
+    cluster_backup_client_finish(w);
+    wait_clients(w, shard_backup_client_finished, calm_ns,
+                 "in the calm, no backup is to be had");
+    wait_clients(w, cluster_backup_client_finished, calm_ns,
+                 "in the calm, no backup is to be had");
+    session_clients_finish(w);
+    wait_clients(w, session_clients_finished, calm_ns,
+                 "in the calm, a repeat has no answer");
     wait_converged(w, calm_ns,
                    "in the calm"); /* what is read under READ any is the last then */
     clients_finish(w);
@@ -182,22 +189,22 @@ static void end_all(struct world *w)
         world_kill(w, i, false);
 }
 
-_Noreturn void run_here(const struct run_order *order)
+_Noreturn void run_here(const struct run_options *order)
 {
     struct world *w = world_new(order->plan, order->seed, order->salt, order->verbose);
 
     w->mutant = order->mutant;
-    memcpy(w->story.left_out, order->left_out, sizeof order->left_out);
+    memcpy(w->schedule.left_out, order->left_out, sizeof order->left_out);
     if (order->seconds_max > 0) (void)alarm(order->seconds_max);
     set_up(w);
     storm(w);
     calm(w);
     checks_digests(w);
-    minder_judge(w);
-    clients_judge(w);
-    roamers_judge(w);
-    sites_judge(w);
-    across_judge(w);
+    expiry_client_check(w);
+    clients_check(w);
+    session_clients_check(w);
+    sites_check(w);
+    cross_shard_check(w);
     end_all(w);
 
     w->report.verdict = REPORT_PASSED;
@@ -212,7 +219,7 @@ struct child {
     pid_t pid; /* 0: none */
     int from;
     uint32_t number;
-    struct run_order order;
+    struct run_options order;
 };
 
 static void child_start(struct child *c)
@@ -273,7 +280,7 @@ static pid_t wait_for(pid_t pid, int *status)
     }
 }
 
-void run_in_child(const struct run_order *order, struct report *out)
+void run_in_child(const struct run_options *order, struct report *out)
 {
     struct child c = {.order = *order};
     int status = 0;
@@ -295,7 +302,7 @@ void run_batch(const struct run_batch *batch)
         for (uint32_t i = 0; i < jobs && on && next < batch->n; i++) {
             struct child *c = &children[i];
             if (c->pid != 0) continue;
-            c->order = (struct run_order){0};
+            c->order = (struct run_options){0};
             c->number = next++;
             if (!batch->next(batch->ctx, c->number, &c->order)) continue;
             child_start(c);
@@ -319,18 +326,18 @@ void run_batch(const struct run_batch *batch)
 
 /* First halves of what is left, then smaller runs of it, then one by one, as long as the
  * run goes on failing. */
-void run_shrink(struct run_order *order, struct report *report, uint32_t tries)
+void run_shrink(struct run_options *order, struct report *report, uint32_t tries)
 {
-    struct story story;
+    struct schedule schedule;
 
-    story_draw(&story, order->plan, order->seed);
-    for (uint32_t width = story.n; width > 0 && tries > 0;) {
+    schedule_draw(&schedule, order->plan, order->seed);
+    for (uint32_t width = schedule.n; width > 0 && tries > 0;) {
         bool shrunk = false;
-        for (uint32_t from = 0; from < story.n && tries > 0; from += width) {
-            struct run_order smaller = *order;
+        for (uint32_t from = 0; from < schedule.n && tries > 0; from += width) {
+            struct run_options smaller = *order;
             struct report r;
             bool changed = false;
-            for (uint32_t i = from; i < from + width && i < story.n; i++) {
+            for (uint32_t i = from; i < from + width && i < schedule.n; i++) {
                 changed = changed || !smaller.left_out[i];
                 smaller.left_out[i] = true;
             }

@@ -12,31 +12,31 @@
 #include "sim/faults/plan.h"
 #include "sim/world/world.h"
 
-struct run_order {
+struct run_options {
     const struct plan *plan;
     uint64_t seed;
     uint8_t salt;
     bool verbose;
     enum mutant mutant;
-    bool left_out[STORY_MAX];
+    bool left_out[SCHEDULE_MAX];
     uint32_t seconds_max; /* of real time; the run fails past them */
 };
 
 /* In this process; never returns. */
-_Noreturn void run_here(const struct run_order *order);
-void run_in_child(const struct run_order *order, struct report *out);
+_Noreturn void run_here(const struct run_options *order);
+void run_in_child(const struct run_options *order, struct report *out);
 
 /* Runs `n` orders, `jobs` at a time; next() fills in order i (false: skip it), done() is
  * called as each ends and says whether to go on. */
 struct run_batch {
     uint32_t n, jobs;
     void *ctx;
-    bool (*next)(void *ctx, uint32_t i, struct run_order *order);
-    bool (*done)(void *ctx, uint32_t i, const struct run_order *order,
+    bool (*next)(void *ctx, uint32_t i, struct run_options *order);
+    bool (*done)(void *ctx, uint32_t i, const struct run_options *order,
                  const struct report *report);
 };
 void run_batch(const struct run_batch *batch);
 
 /* Leaves out what faults it can while the run still fails; at most `tries` runs.  *order is
  * the smallest found, *report its report. */
-void run_shrink(struct run_order *order, struct report *report, uint32_t tries);
+void run_shrink(struct run_options *order, struct report *report, uint32_t tries);

@@ -3,14 +3,14 @@
 
 #include <inttypes.h>
 
-void copied_clear(struct copied *c)
+void backup_contents_clear(struct backup_contents *c)
 {
     if (c->rest.mem == NULL) c->rest = c->bytes = buf_new(&c->world->mem);
     c->rest.len = c->bytes.len = 0;
     c->n = c->before = 0;
 }
 
-void copied_begin(struct copied *c, const struct answer_read *head)
+void backup_contents_begin(struct backup_contents *c, const struct parsed_reply *head)
 {
     c->told = -1;
     for (uint32_t i = 0; i + 1 < head->n; i++)
@@ -20,7 +20,7 @@ void copied_begin(struct copied *c, const struct answer_read *head)
     c->before = c->n;
 }
 
-static void take_record(struct copied *c, const struct backup_record *r)
+static void take_record(struct backup_contents *c, const struct backup_record *r)
 {
     if (r->kind == BACKUP_PIECE) {
         buf_put(&c->bytes, r->value.at, r->value.len);
@@ -36,10 +36,11 @@ static void take_record(struct copied *c, const struct backup_record *r)
     const size_t at = c->bytes.len;
     buf_put(&c->bytes, r->key.at, r->key.len);
     buf_put(&c->bytes, r->value.at, r->value.len);
-    c->keys[c->n++] = (struct copied_key){at, r->key.len, at + r->key.len, r->value.len};
+    c->keys[c->n++] = (struct backup_contents_key){at, r->key.len, at + r->key.len,
+                                                   r->value.len};
 }
 
-void copied_take(struct copied *c, struct bytes piece)
+void backup_contents_take(struct backup_contents *c, struct bytes piece)
 {
     struct backup_record record;
     size_t at = 0, used;
@@ -56,7 +57,7 @@ void copied_take(struct copied *c, struct bytes piece)
     buf_cut_front(&c->rest, at);
 }
 
-void copied_end(struct copied *c)
+void backup_contents_end(struct backup_contents *c)
 {
     if (!c->reader.ended || c->told != c->n - c->before)
         world_fail(c->world,
@@ -65,10 +66,11 @@ void copied_end(struct copied *c)
                    c->told, c->n - c->before);
 }
 
-bool copied_value(const struct copied *c, struct bytes key, struct bytes *value)
+bool backup_contents_value(const struct backup_contents *c, struct bytes key,
+                           struct bytes *value)
 {
     for (uint32_t i = 0; i < c->n; i++) {
-        const struct copied_key *k = &c->keys[i];
+        const struct backup_contents_key *k = &c->keys[i];
         if (!bytes_equal(key, (struct bytes){c->bytes.at + k->key_at, k->key_len}))
             continue;
         *value = (struct bytes){c->bytes.at + k->value_at, k->value_len};

@@ -9,24 +9,25 @@
 #include "sim/workloads/reply.h"
 #include "sim/world/world.h"
 
-struct copied_key { /* both lie in `bytes` */
+struct backup_contents_key { /* both lie in `bytes` */
     size_t key_at, key_len, value_at, value_len;
 };
 
-struct copied {
+struct backup_contents {
     struct world *world;
     struct backup_reader reader;
     struct buf rest; /* what is not a whole record yet */
     struct buf bytes;
-    struct copied_key *keys;
+    struct backup_contents_key *keys;
     uint32_t n, cap;
     int64_t told;    /* keys of the shard at hand, by the answer to BEGIN */
     uint32_t before; /* keys of others */
 };
 
-void copied_clear(struct copied *c);
+void backup_contents_clear(struct backup_contents *c);
 /* The answer to BEGIN: the next shard's pieces follow. */
-void copied_begin(struct copied *c, const struct answer_read *head);
-void copied_take(struct copied *c, struct bytes piece);
-void copied_end(struct copied *c); /* of a shard */
-bool copied_value(const struct copied *c, struct bytes key, struct bytes *value);
+void backup_contents_begin(struct backup_contents *c, const struct parsed_reply *head);
+void backup_contents_take(struct backup_contents *c, struct bytes piece);
+void backup_contents_end(struct backup_contents *c); /* of a shard */
+bool backup_contents_value(const struct backup_contents *c, struct bytes key,
+                           struct bytes *value);

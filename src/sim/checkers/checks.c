@@ -287,8 +287,8 @@ static void check_committed(struct world *w, uint32_t machine,
         c->bytes = e.payload.len + ENTRY_BYTES;
     }
     if (c->term.v == 0) {
-        roamers_committed(w, hash == 0 ? NULL : &e);
-        across_committed(w, g->group, index, hash == 0 ? NULL : &e);
+        session_clients_committed(w, hash == 0 ? NULL : &e);
+        cross_shard_committed(w, g->group, index, hash == 0 ? NULL : &e);
         *c = (struct committed){term, in, hash, c->bytes, machine};
         return;
     }
@@ -345,7 +345,7 @@ static void check_leader(struct world *w, uint32_t machine, struct group_check *
     epoch_begins(w, machine, g, raft, info);
     if (g->group.v != 0) faults_moment(w, MOMENT_LEADS, machine);
     w->report.marks[MARK_elections]++;
-    world_say(w, "     s%u leads group %" PRIu32 " in term %" PRIu64 ", last %" PRIu64,
+    world_log(w, "     s%u leads group %" PRIu32 " in term %" PRIu64 ", last %" PRIu64,
               machine + 1, g->group.v, info->term.v, info->last.v);
     check_complete(w, machine, g, raft, info);
 }
@@ -371,7 +371,7 @@ static void tell_config(struct world *w, uint32_t machine, const struct group_ch
     buf_putf(&text, "; learners");
     put_ids(&text, c->learners, c->n_learners);
     buf_putf(&text, "; early %d ack %u", c->rules.early, c->rules.ack);
-    world_say(w, "     s%u: group %" PRIu32 " membership at %" PRIu64 ":%.*s",
+    world_log(w, "     s%u: group %" PRIu32 " membership at %" PRIu64 ":%.*s",
               machine + 1, g->group.v, info->config_index.v, (int)text.len,
               (const char *)text.at);
     buf_free(&text);
@@ -385,7 +385,7 @@ static void note(struct world *w, uint32_t machine, const struct group_check *g,
     if (r->seen && info->base.v > 1 && info->base.v > r->commit.v) {
         marks[MARK_snapshots]++;
         if (g->group.v != 0) faults_moment(w, MOMENT_INSTALLED, machine);
-        world_say(w, "     s%u took a snapshot of group %" PRIu32 " at %" PRIu64,
+        world_log(w, "     s%u took a snapshot of group %" PRIu32 " at %" PRIu64,
                   machine + 1, g->group.v, info->base.v);
     }
     if (r->seen && info->config_index.v > r->config_index.v) {
@@ -396,7 +396,7 @@ static void note(struct world *w, uint32_t machine, const struct group_check *g,
         marks[info->rebooted       ? MARK_rebooted
               : info->needs_repair ? MARK_doubtful
                                    : MARK_repaired]++;
-        world_say(w, "     s%u: group %" PRIu32 " is %s", machine + 1, g->group.v,
+        world_log(w, "     s%u: group %" PRIu32 " is %s", machine + 1, g->group.v,
                   info->needs_repair ? "doubtful" : "whole again");
     }
     if (r->seen && info->quiet != r->quiet) {
@@ -800,7 +800,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
     const struct machine *m = &w->machines[machine];
     struct checks *c = w->checks;
 
-    recycled_check(w, machine);
+    recycled_wal_check(w, machine);
     for (uint32_t i = 0;;) {
         struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) break;
@@ -914,7 +914,7 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
     const uint32_t servers = machines_started(w);
     const bool one = group.v == world_first_group(w).v && clients_one_voter(w);
     const uint32_t wanted = servers < 3 || one ? 1 : 3;
-    const bool varies = replicas_vary(w->plan) && group.v != 0 && w->storm_ns > 0;
+    const bool varies = replicas_vary(w->plan) && group.v != 0 && w->faults_began_ns > 0;
     if (!varies && info.config.n_voters < wanted)
         return tell(why, "group %u has %u voters", group.v, info.config.n_voters);
     if (group.v == 0 && info.config.n_voters + info.config.n_learners < servers)

@@ -7,7 +7,7 @@
 #include "sim/faults/disaster.h"
 #include "sim/workloads/client_state.h"
 
-enum { JUDGE_BUDGET = 400000 };
+enum { CHECK_BUDGET = 400000 };
 
 /* ---- one order for all that was answered ---- */
 
@@ -33,7 +33,7 @@ static void let_reads_lag(struct linear_op *ops, uint32_t n, uint64_t lag_ns)
 
 /* The history up to a copy, which is its end: what was answered before the copy began is there, and the rest may
  * be. */
-static void judge_copy(struct world *w, struct object *o, const struct linear_op *copy)
+static void check_copy(struct world *w, struct object *o, const struct linear_op *copy)
 {
     struct linear_op *ops = mem_alloc(&w->mem, o->n_ops * sizeof *ops);
     uint32_t n = 0, placed = 0;
@@ -49,12 +49,12 @@ static void judge_copy(struct world *w, struct object *o, const struct linear_op
     }
     ops[n++] = *copy;
     const enum linear_result r = linear_check(&w->clients->values, ops, n, 0,
-                                              JUDGE_BUDGET, &placed);
+                                              CHECK_BUDGET, &placed);
     if (r == LINEAR_NO) tell_history(w, o, ops, n, placed);
     mem_free(&w->mem, ops, o->n_ops * sizeof *ops);
 }
 
-static void judge(struct world *w, struct object *o)
+static void check_results(struct world *w, struct object *o)
 {
     struct clients *cs = w->clients;
     struct linear_op *ops = mem_alloc(&w->mem, (o->n_ops + 1) * sizeof *ops);
@@ -65,11 +65,11 @@ static void judge(struct world *w, struct object *o)
         if (o->states[i] == OP_TOLD || (o->states[i] == OP_UNKNOWN && !read))
             ops[n++] = o->ops[i];
     }
-    enum linear_result r = linear_check(&cs->values, ops, n, 0, JUDGE_BUDGET, &placed);
+    enum linear_result r = linear_check(&cs->values, ops, n, 0, CHECK_BUDGET, &placed);
     if (r == LINEAR_NO && w->plan->maxlag_ms > 0) {
         w->report.marks[MARK_lagged]++;
         let_reads_lag(ops, n, w->plan->maxlag_ms * MS_NS);
-        r = linear_check(&cs->values, ops, n, 0, JUDGE_BUDGET, &placed);
+        r = linear_check(&cs->values, ops, n, 0, CHECK_BUDGET, &placed);
     }
     switch (r) {
     case LINEAR_YES: w->report.marks[MARK_histories]++; break;
@@ -78,7 +78,7 @@ static void judge(struct world *w, struct object *o)
     }
     mem_free(&w->mem, ops, (o->n_ops + 1) * sizeof *ops);
     for (uint32_t i = 0; i < o->n_ops; i++)
-        if (o->states[i] == OP_COPIED) judge_copy(w, o, &o->ops[i]);
+        if (o->states[i] == OP_COPIED) check_copy(w, o, &o->ops[i]);
 }
 
 /* ---- where answers may be lost: never without a trace ---- */
@@ -134,7 +134,7 @@ static bool was_given_up(struct world *w, struct bytes value)
 }
 
 /* Behind a snapshot nobody can tell what it contains, and so it is kept aside. */
-static void judge_wait(struct world *w, const struct object *o,
+static void check_wait(struct world *w, const struct object *o,
                        const struct linear_op *op)
 {
     const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
@@ -148,7 +148,7 @@ static void judge_wait(struct world *w, const struct object *o,
 }
 
 /* A read may show what is lost later, but nothing that was not written, or was refused. */
-static void judge_sight(struct world *w, const struct object *o,
+static void check_sight(struct world *w, const struct object *o,
                         const struct linear_op *read)
 {
     for (uint32_t i = 0; i < o->n_ops; i++) {
@@ -164,16 +164,16 @@ static void judge_sight(struct world *w, const struct object *o,
 
 /* An answered write that is not kept aside has taken effect, and so the last value is its own, or
  * that of a write which it did not come after. */
-static void judge_lossy(struct world *w, const struct object *o)
+static void check_lossy(struct world *w, const struct object *o)
 {
     const struct linear_op *last = last_write(o);
 
     for (uint32_t i = 0; i < o->n_ops; i++) {
         const struct linear_op *op = &o->ops[i];
         if (o->states[i] != OP_TOLD) continue;
-        if (op->kind == LINEAR_READ && op->out != 0) judge_sight(w, o, op);
+        if (op->kind == LINEAR_READ && op->out != 0) check_sight(w, o, op);
         if (op->kind != LINEAR_WRITE) continue;
-        judge_wait(w, o, op);
+        check_wait(w, o, op);
         const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
         const bool told = w->report.marks[MARK_untold] > 0; /* of what nobody can name */
         const bool given_up = told || was_given_up(w, value) ||
@@ -193,13 +193,14 @@ static bool spans_disaster(const struct world *w, const struct object *o)
     return w->recovered_ns > 0 && o->n_ops > 0 && o->ops[0].call < w->recovered_ns;
 }
 
-void clients_judge(struct world *w)
+void clients_check(struct world *w)
 {
     const struct clients *cs = w->clients;
     const bool may_lose = cs->may_lose || answers_async(cs);
 
     for (uint32_t i = 0; i < cs->n_objects; i++) {
-        if (clients_are_lossy(cs)) judge_lossy(w, cs->objects[i]);
-        if (!may_lose && !spans_disaster(w, cs->objects[i])) judge(w, cs->objects[i]);
+        if (clients_are_lossy(cs)) check_lossy(w, cs->objects[i]);
+        if (!may_lose && !spans_disaster(w, cs->objects[i]))
+            check_results(w, cs->objects[i]);
     }
 }

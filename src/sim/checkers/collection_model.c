@@ -9,16 +9,16 @@
 #include "data/string/edit.h"
 #include "tree/tree.h"
 
-enum { AT_ONCE = 30, LIST_KEPT = NAIVE_NAMES - AT_ONCE, SCORES = 50, SOON_MS = 700 };
+enum { AT_ONCE = 30, LIST_KEPT = MODEL_NAMES - AT_ONCE, SCORES = 50, SOON_MS = 700 };
 enum { ENTRIES_KEPT = 20 };
 enum { PERIOD = 89 }; /* of the bytes of a piece: a prime, so no two chunks look alike */
 #define FAR_MS INT64_C(4000000000000) /* no run lasts until then */
 
 /* ---- texts ---- */
 
-const char *naive_key_name(uint32_t key)
+const char *model_key_name(uint32_t key)
 {
-    static const char *const names[NAIVE_KEYS + 1] = {
+    static const char *const names[MODEL_KEYS + 1] = {
         "own:{a}0", "own:{a}1", "own:{b}2", "own:{b}3",
         "own:{c}4", "own:{c}5", "own:{a}6", "own:{b}fleeting"};
     return names[key];
@@ -50,23 +50,23 @@ static void put_value(struct reply *r, uint32_t value)
 }
 
 /* No byte is zero, as those of a gap are. */
-static struct naive_piece piece_of(const struct naive_step *step, uint32_t from)
+static struct model_piece piece_of(const struct model_step *step, uint32_t from)
 {
-    return (struct naive_piece){from, step->n, (uint8_t)('!' + step->value % 100)};
+    return (struct model_piece){from, step->n, (uint8_t)('!' + step->value % 100)};
 }
 
 /* `n` bytes from `from` on, of a string that these pieces were written to. */
-static void paint(const struct naive_piece *pieces, uint32_t n_pieces, uint32_t from,
+static void paint(const struct model_piece *pieces, uint32_t n_pieces, uint32_t from,
                   uint32_t n, uint8_t *out)
 {
     memset(out, 0, n);
-    for (const struct naive_piece *p = pieces; p < pieces + n_pieces; p++)
+    for (const struct model_piece *p = pieces; p < pieces + n_pieces; p++)
         for (uint32_t at = p->from > from ? p->from : from;
              at < p->from + p->n && at < from + n; at++)
             out[at - from] = (uint8_t)(p->first + (at - p->from) % PERIOD);
 }
 
-static void put_pieces(struct reply *r, const struct naive_piece *pieces,
+static void put_pieces(struct reply *r, const struct model_piece *pieces,
                        uint32_t n_pieces, uint32_t from, uint32_t n)
 {
     reply_bulk_begin(r, n);
@@ -77,8 +77,8 @@ static void put_pieces(struct reply *r, const struct naive_piece *pieces,
 /* ---- what commands do ---- */
 
 struct run {
-    struct naive_key *key, *other;
-    const struct naive_step *step;
+    struct model_key *key, *other;
+    const struct model_step *step;
     struct reply *reply;
 };
 
@@ -99,7 +99,7 @@ static void add_names(const struct run *r)
     reply_int(r->reply, r->key->count - before);
 }
 
-static void remove_name(struct naive_key *key, uint32_t name)
+static void remove_name(struct model_key *key, uint32_t name)
 {
     if (key->values[name] == 0) return;
     uint8_t *at = memchr(key->order, (int)name, key->count);
@@ -155,17 +155,17 @@ static uint32_t in_range(const struct run *r)
     return behind < r->step->n ? behind : r->step->n;
 }
 
-static void rank(const struct naive_key *key, uint32_t names[NAIVE_NAMES])
+static void rank(const struct model_key *key, uint32_t names[MODEL_NAMES])
 {
     for (uint32_t score = 0, n = 0; n < key->count; score++)
-        for (uint32_t name = 0; name < NAIVE_NAMES; name++)
+        for (uint32_t name = 0; name < MODEL_NAMES; name++)
             if (key->values[name] != 0 && key->values[name] % SCORES == score)
                 names[n++] = name;
 }
 
 static void read_ranks(const struct run *r)
 {
-    uint32_t names[NAIVE_NAMES] = {0};
+    uint32_t names[MODEL_NAMES] = {0};
 
     rank(r->key, names);
     reply_array(r->reply, in_range(r));
@@ -176,7 +176,7 @@ static void read_ranks(const struct run *r)
 static void remove_ranks(const struct run *r)
 {
     const uint32_t n = in_range(r);
-    uint32_t names[NAIVE_NAMES] = {0};
+    uint32_t names[MODEL_NAMES] = {0};
 
     rank(r->key, names);
     for (uint32_t i = 0; i < n; i++)
@@ -184,14 +184,14 @@ static void remove_ranks(const struct run *r)
     reply_int(r->reply, n);
 }
 
-static void insert(struct naive_key *key, uint32_t at, uint32_t value)
+static void insert(struct model_key *key, uint32_t at, uint32_t value)
 {
-    check(key->count < NAIVE_NAMES);
+    check(key->count < MODEL_NAMES);
     memmove(key->values + at + 1, key->values + at, (key->count++ - at) * sizeof value);
     key->values[at] = value;
 }
 
-static void keep(struct naive_key *key, uint32_t from, uint32_t n)
+static void keep(struct model_key *key, uint32_t from, uint32_t n)
 {
     memmove(key->values, key->values + from, n * sizeof *key->values);
     key->count = n;
@@ -277,7 +277,7 @@ static void read_entries(const struct run *r)
 
 static void set_string(const struct run *r)
 {
-    *r->key = (struct naive_key){
+    *r->key = (struct model_key){
         .type = ITEM_STRING, .count = 1, .values = {r->step->value}};
     reply_ok(r->reply);
 }
@@ -345,19 +345,19 @@ static void read_field_deadlines(const struct run *r)
 
 /* ---- what commands do to long strings ---- */
 
-static uint32_t length_of(const struct naive_key *key)
+static uint32_t length_of(const struct model_key *key)
 {
     uint32_t len = 0;
 
-    for (const struct naive_piece *p = key->pieces; p < key->pieces + key->count; p++)
+    for (const struct model_piece *p = key->pieces; p < key->pieces + key->count; p++)
         if (len < p->from + p->n) len = p->from + p->n;
     return len;
 }
 
 /* DEL and SET come so often that no string lives to get so many. */
-static void add_piece(struct naive_key *key, struct naive_piece piece)
+static void add_piece(struct model_key *key, struct model_piece piece)
 {
-    check(key->count < NAIVE_NAMES);
+    check(key->count < MODEL_NAMES);
     key->pieces[key->count++] = piece;
 }
 
@@ -385,13 +385,13 @@ static void set_bit(const struct run *r)
 
     paint(r->key->pieces, r->key->count, r->step->from, 1, &old);
     const uint8_t byte = (uint8_t)(r->step->value % 2 != 0 ? old | bit : old & ~bit);
-    add_piece(r->key, (struct naive_piece){r->step->from, 1, byte});
+    add_piece(r->key, (struct model_piece){r->step->from, 1, byte});
     reply_int(r->reply, (old & bit) != 0);
 }
 
 static void set_long(const struct run *r)
 {
-    *r->key = (struct naive_key){.type = ITEM_STRING};
+    *r->key = (struct model_key){.type = ITEM_STRING};
     add_piece(r->key, piece_of(r->step, 0));
     reply_ok(r->reply);
 }
@@ -476,27 +476,28 @@ static const struct verb {
 };
 enum { VERBS = sizeof verbs / sizeof verbs[0], OFTEN_MAX = 16 };
 
-void naive_run(struct naive *model, const struct naive_step *step, struct reply *reply)
+void model_run(struct collection_model *model, const struct model_step *step,
+               struct reply *reply)
 {
     const struct verb *verb = &verbs[step->verb];
     const struct run r = {&model->keys[step->key], &model->keys[step->other], step,
                           reply};
 
-    if (step->key == NAIVE_FLEETING) return;
+    if (step->key == MODEL_FLEETING) return;
     if (r.key->type == ITEM_NONE) r.key->type = verb->type;
     if (verb->type == ITEM_NONE || verb->type == r.key->type)
         verb->run(&r);
     else
         refuse(&r, ERROR_WRONGTYPE);
-    if (r.key->count == 0) *r.key = (struct naive_key){0};
+    if (r.key->count == 0) *r.key = (struct model_key){0};
 }
 
 /* How many words it makes. */
-static uint32_t put_argument(struct reply *r, char letter, const struct naive_step *step)
+static uint32_t put_argument(struct reply *r, char letter, const struct model_step *step)
 {
     switch (letter) {
-    case 'k': reply_bulk_str(r, naive_key_name(step->key)); return 1;
-    case 'o': reply_bulk_str(r, naive_key_name(step->other)); return 1;
+    case 'k': reply_bulk_str(r, model_key_name(step->key)); return 1;
+    case 'o': reply_bulk_str(r, model_key_name(step->other)); return 1;
     case 'i': reply_bulk_int(r, step->from); return 1;
     case 'j': reply_bulk_int(r, step->from + step->n - 1); return 1;
     case 'n': reply_bulk_int(r, step->n); return 1;
@@ -508,7 +509,7 @@ static uint32_t put_argument(struct reply *r, char letter, const struct naive_st
     case 'b': reply_bulk_int(r, 8 * (int64_t)step->from + step->n % 8); return 1;
     case 'y': reply_bulk_int(r, step->value % 2); return 1;
     case 'x':
-        put_pieces(r, (struct naive_piece[]){piece_of(step, 0)}, 1, 0, step->n);
+        put_pieces(r, (struct model_piece[]){piece_of(step, 0)}, 1, 0, step->n);
         return 1;
     default: break; /* several: m names, w values, p both, z scores and names */
     }
@@ -520,7 +521,7 @@ static uint32_t put_argument(struct reply *r, char letter, const struct naive_st
     return letter == 'p' || letter == 'z' ? 2 * step->n : step->n;
 }
 
-uint32_t naive_words(const struct naive_step *step, struct buf *out)
+uint32_t model_words(const struct model_step *step, struct buf *out)
 {
     struct reply r = {out, 2};
     uint32_t n = 0;
@@ -549,10 +550,10 @@ struct span { /* of verbs */
     uint32_t first, end;
 };
 
-static struct span span_of(enum naive_kind kind)
+static struct span span_of(enum model_kind kind)
 {
-    if (kind == NAIVE_SMALL_HASHES) return (struct span){verb_named("HGETALL "), VERBS};
-    return kind == NAIVE_STRINGS
+    if (kind == MODEL_SMALL_HASHES) return (struct span){verb_named("HGETALL "), VERBS};
+    return kind == MODEL_STRINGS
                ? (struct span){verb_named("DEL "), verb_named("HGETALL ")}
                : (struct span){0, verb_named("SETRANGE ")};
 }
@@ -569,10 +570,10 @@ static uint32_t draw_verb(struct prng *p, struct span span, bool writes)
 /* Each type has a key where it is at home, or most commands would be refused. */
 static uint32_t draw_key(struct prng *p, const struct verb *verb)
 {
-    if (verb->run == NULL) return NAIVE_FLEETING;
-    if (!item_has_fields(verb->type)) return (uint32_t)prng_below(p, NAIVE_KEYS);
+    if (verb->run == NULL) return MODEL_FLEETING;
+    if (!item_has_fields(verb->type)) return (uint32_t)prng_below(p, MODEL_KEYS);
     return prng_chance(p, 700) ? verb->type - ITEM_HASH
-                               : (uint32_t)prng_below(p, NAIVE_KEYS + 1);
+                               : (uint32_t)prng_below(p, MODEL_KEYS + 1);
 }
 
 /* Often a byte more or less than whole chunks. */
@@ -584,7 +585,7 @@ static uint32_t draw_bytes(struct prng *p, uint32_t most)
     return n - n % CHUNK_BYTES + (uint32_t)prng_below(p, 3) - 1;
 }
 
-static void draw_range(struct prng *p, struct naive_step *step)
+static void draw_range(struct prng *p, struct model_step *step)
 {
     const bool is_long = verbs[step->verb].run == set_long || prng_chance(p, 50);
 
@@ -595,30 +596,30 @@ static void draw_range(struct prng *p, struct naive_step *step)
 }
 
 /* Picks names and values whose texts are short, so that the hash stays ordered. */
-static void draw_short_fields(struct prng *p, struct naive_step *step)
+static void draw_short_fields(struct prng *p, struct model_step *step)
 {
-    step->from = 5 * (uint32_t)prng_below(p, NAIVE_NAMES / 5) + 1;
+    step->from = 5 * (uint32_t)prng_below(p, MODEL_NAMES / 5) + 1;
     step->n = (uint32_t)prng_range(p, 1, 4);
     step->value = 23 * 90 * (uint32_t)prng_below(p, 400) + (uint32_t)prng_range(p, 1, 19);
 }
 
-uint32_t naive_draw(struct prng *p, enum naive_kind kind, bool may_write,
-                    struct naive_step out[NAIVE_DRAWN_MAX])
+uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
+                    struct model_step out[MODEL_DRAWN_MAX])
 {
     const bool writes = may_write && prng_chance(p, 750);
-    struct naive_step step = {.verb = draw_verb(p, span_of(kind), writes)};
+    struct model_step step = {.verb = draw_verb(p, span_of(kind), writes)};
     const struct verb *verb = &verbs[step.verb];
     uint32_t n = 0;
 
     step.key = step.other = draw_key(p, verb);
     while (strchr(verb->words, 'o') != NULL && step.other == step.key)
-        step.other = (uint32_t)prng_below(p, NAIVE_KEYS + 1);
+        step.other = (uint32_t)prng_below(p, MODEL_KEYS + 1);
     step.n = (uint32_t)prng_range(p, 1, prng_chance(p, 400) ? 2 : AT_ONCE);
     step.from = (uint32_t)prng_below(p, prng_chance(p, 300) ? AT_ONCE
-                                                            : NAIVE_NAMES - step.n + 1);
+                                                            : MODEL_NAMES - step.n + 1);
     step.value = (uint32_t)prng_range(p, 1, 1000000);
-    if (kind == NAIVE_STRINGS && verb->type == ITEM_STRING) draw_range(p, &step);
-    if (kind == NAIVE_SMALL_HASHES && verb->run == add_names) draw_short_fields(p, &step);
+    if (kind == MODEL_STRINGS && verb->type == ITEM_STRING) draw_range(p, &step);
+    if (kind == MODEL_SMALL_HASHES && verb->run == add_names) draw_short_fields(p, &step);
     if (verb->run == NULL &&
         verb->type == ITEM_HASH) { /* the fields that are to expire */
         out[n] = step;
@@ -628,22 +629,22 @@ uint32_t naive_draw(struct prng *p, enum naive_kind kind, bool may_write,
 
     step.key = step.other;
     if (verb->run == push_left || verb->run == push_right)
-        out[n++] = (struct naive_step){.verb = verb_named("LTRIM "),
+        out[n++] = (struct model_step){.verb = verb_named("LTRIM "),
                                        .key = step.key,
                                        .other = step.key,
                                        .n = LIST_KEPT};
     step.verb = verb_named("PEXPIRE ");
-    if (writes && verb->run != NULL && step.key == NAIVE_FLEETING) out[n++] = step;
+    if (writes && verb->run != NULL && step.key == MODEL_FLEETING) out[n++] = step;
     return n;
 }
 
-bool naive_survey(enum naive_kind kind, uint32_t key, uint32_t nth,
-                  struct naive_step *out)
+bool model_survey(enum model_kind kind, uint32_t key, uint32_t nth,
+                  struct model_step *out)
 {
     const struct span span = span_of(kind);
 
-    *out = (struct naive_step){
-        .verb = span.first, .key = key, .other = key, .n = NAIVE_NAMES};
+    *out = (struct model_step){
+        .verb = span.first, .key = key, .other = key, .n = MODEL_NAMES};
     for (; out->verb < span.end; out->verb++)
         if (verbs[out->verb].often == 0 && nth-- == 0) return true;
     return false;

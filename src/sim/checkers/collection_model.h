@@ -16,49 +16,50 @@
 #include "resp/reply.h"
 
 enum {
-    NAIVE_KEYS = 7,
-    NAIVE_FLEETING = NAIVE_KEYS,
-    NAIVE_NAMES = 160,
-    NAIVE_DRAWN_MAX = 3
+    MODEL_KEYS = 7,
+    MODEL_FLEETING = MODEL_KEYS,
+    MODEL_NAMES = 160,
+    MODEL_DRAWN_MAX = 3
 };
 
 /* The kind selects which commands are drawn. */
-enum naive_kind { NAIVE_COLLECTIONS = 0, NAIVE_STRINGS, NAIVE_SMALL_HASHES };
+enum model_kind { MODEL_COLLECTIONS = 0, MODEL_STRINGS, MODEL_SMALL_HASHES };
 
-struct naive_piece { /* bytes that were written to a long string */
+struct model_piece { /* bytes that were written to a long string */
     uint32_t from, n;
     uint8_t first; /* the others follow from it */
 };
 
-struct naive_key {
+struct model_key {
     enum item_type type;
     uint32_t count;
     uint32_t deadline;
-    uint32_t values[NAIVE_NAMES]; /* by name, 0: absent; of a list or stream by index */
-    uint32_t deadlines[NAIVE_NAMES]; /* of fields */
-    uint8_t order[NAIVE_NAMES];      /* the names of a hash or set, in insertion order */
+    uint32_t values[MODEL_NAMES]; /* by name, 0: absent; of a list or stream by index */
+    uint32_t deadlines[MODEL_NAMES]; /* of fields */
+    uint8_t order[MODEL_NAMES];      /* the names of a hash or set, in insertion order */
     uint32_t added;                  /* to a stream: the number of its next entry */
-    struct naive_piece pieces[NAIVE_NAMES]; /* of a long string, the oldest first */
+    struct model_piece pieces[MODEL_NAMES]; /* of a long string, the oldest first */
 };
 
-struct naive {
-    struct naive_key keys[NAIVE_KEYS + 1];
+struct collection_model {
+    struct model_key keys[MODEL_KEYS + 1];
 };
 
-struct naive_step {
+struct model_step {
     uint32_t verb, key, other;
     uint32_t from, n; /* names, ranks or bytes */
     uint32_t value;
 };
 
 /* Commands that belong together; how many. */
-uint32_t naive_draw(struct prng *p, enum naive_kind kind, bool may_write,
-                    struct naive_step out[NAIVE_DRAWN_MAX]);
+uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
+                    struct model_step out[MODEL_DRAWN_MAX]);
 /* The steps that read all that a key may hold, from 0 on; false: there is no further one. */
-bool naive_survey(enum naive_kind kind, uint32_t key, uint32_t nth,
-                  struct naive_step *out);
-const char *naive_key_name(uint32_t key);
+bool model_survey(enum model_kind kind, uint32_t key, uint32_t nth,
+                  struct model_step *out);
+const char *model_key_name(uint32_t key);
 /* As bulk strings; how many. */
-uint32_t naive_words(const struct naive_step *step, struct buf *out);
+uint32_t model_words(const struct model_step *step, struct buf *out);
 /* Without a reply where that depends on the time. */
-void naive_run(struct naive *model, const struct naive_step *step, struct reply *reply);
+void model_run(struct collection_model *model, const struct model_step *step,
+               struct reply *reply);

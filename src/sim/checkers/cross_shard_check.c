@@ -13,7 +13,7 @@ enum { CIRCLE_TOLD = 6 };
 
 /* ---- verdict ---- */
 
-static const char *tell(const struct across *x, uint32_t number, char out[400])
+static const char *tell(const struct cross_shard *x, uint32_t number, char out[400])
 {
     static const char *const forms[FORMS] = {
         [FORM_EXEC] = "EXEC",     [FORM_MGET] = "MGET",
@@ -53,13 +53,13 @@ static struct touch *touch_of(struct deed *d, uint32_t key)
     return NULL;
 }
 
-static bool is_end(const struct across *x, const struct key *k, uint32_t version)
+static bool is_end(const struct cross_shard *x, const struct key *k, uint32_t version)
 {
     return version > 0 && x->deeds[k->versions[version - 1].deed].form == FORM_END;
 }
 
 /* A1: each version is one that somebody asked for, as it was asked and told. */
-static void judge_key(struct across *x, uint32_t number)
+static void check_key(struct cross_shard *x, uint32_t number)
 {
     struct key *k = &x->keys[number];
     char text[400];
@@ -82,7 +82,7 @@ static void judge_key(struct across *x, uint32_t number)
     }
 }
 
-static void judge_deed(struct across *x, uint32_t number)
+static void check_deed(struct cross_shard *x, uint32_t number)
 {
     const struct deed *d = &x->deeds[number];
     const bool empties = d->form == FORM_RENAME || d->form == FORM_RENAMENX;
@@ -115,7 +115,7 @@ static uint32_t version_of(const struct key *k, uint64_t hash)
 
 /* Where a key has ended there was nothing more than once.  A write behind it tells when; a mere read does
  * not: false. */
-static bool put_read(struct across *x, uint32_t deed, uint32_t key, uint64_t hash,
+static bool put_read(struct cross_shard *x, uint32_t deed, uint32_t key, uint64_t hash,
                      struct serial_access *out)
 {
     const struct key *k = &x->keys[key];
@@ -133,7 +133,8 @@ static bool put_read(struct across *x, uint32_t deed, uint32_t key, uint64_t has
 }
 
 /* Text that was appended to was read, also if nobody was told. */
-static uint32_t put_accesses(struct across *x, uint32_t number, struct serial_access *out)
+static uint32_t put_accesses(struct cross_shard *x, uint32_t number,
+                             struct serial_access *out)
 {
     const struct deed *d = &x->deeds[number];
     uint32_t n = 0;
@@ -151,7 +152,7 @@ static uint32_t put_accesses(struct across *x, uint32_t number, struct serial_ac
     return n;
 }
 
-static void judge_order(struct across *x)
+static void check_order(struct cross_shard *x)
 {
     struct mem *mem = &x->world->mem;
     struct serial_txn *txns = mem_alloc(mem, (x->n_deeds + 1) * sizeof *txns);
@@ -176,25 +177,27 @@ static void judge_order(struct across *x)
 
 /* ---- backups ---- */
 
-void across_copied(struct world *w, const struct copied *copy, uint64_t begun_ns)
+void cross_shard_record_backup(struct world *w, const struct backup_contents *copy,
+                               uint64_t begun_ns)
 {
-    struct across *x = w->across;
+    struct cross_shard *x = w->cross_shard;
     struct bytes value;
     char name[24];
 
-    x->backups = across_more(&w->mem, x->backups, x->n_backups, &x->backups_cap,
-                             sizeof *x->backups);
+    x->backups = cross_shard_more(&w->mem, x->backups, x->n_backups, &x->backups_cap,
+                                  sizeof *x->backups);
     struct backup *b = &x->backups[x->n_backups++];
     *b = (struct backup){.begun = begun_ns, .n = x->n_keys};
     b->hashes = mem_zero(&w->mem, (b->n + 1) * sizeof *b->hashes);
     for (uint32_t i = 0; i < b->n; i++) {
         snprintf(name, sizeof name, "own:k%" PRIu32, i);
-        if (copied_value(copy, bytes_of_str(name), &value)) b->hashes[i] = hash64(value);
+        if (backup_contents_value(copy, bytes_of_str(name), &value))
+            b->hashes[i] = hash64(value);
     }
 }
 
 /* B4 */
-static void judge_copied(struct across *x, const struct backup *b, uint32_t number)
+static void check_copied(struct cross_shard *x, const struct backup *b, uint32_t number)
 {
     const struct deed *d = &x->deeds[number];
     uint32_t there = 0, missing = 0;
@@ -216,9 +219,9 @@ static void judge_copied(struct across *x, const struct backup *b, uint32_t numb
                tell(x, number, text), there, missing);
 }
 
-void across_judge(struct world *w)
+void cross_shard_check(struct world *w)
 {
-    struct across *x = w->across;
+    struct cross_shard *x = w->cross_shard;
 
     if (x == NULL) return;
     if (x->gaps) {
@@ -226,12 +229,12 @@ void across_judge(struct world *w)
         return;
     }
     for (uint32_t i = 0; i < x->n_keys; i++)
-        judge_key(x, i);
+        check_key(x, i);
     for (uint32_t i = 0; i < x->n_deeds; i++)
-        judge_deed(x, i);
-    judge_order(x);
+        check_deed(x, i);
+    check_order(x);
     for (uint32_t i = 0; i < x->n_backups; i++)
         for (uint32_t k = 0; k < x->n_deeds; k++)
-            judge_copied(x, &x->backups[i], k);
+            check_copied(x, &x->backups[i], k);
     w->report.marks[MARK_serial]++;
 }

@@ -457,7 +457,7 @@ static bool advance(const struct search *s, struct candidate *c)
 
 /* Moves on to something that can be tried: a call before the first answer, or then one of
  * the unknown ones called before it. */
-static bool settle(const struct search *s, struct candidate *c, uint64_t first_answer)
+static bool settle(const struct search *s, struct candidate *c, uint64_t first_reply)
 {
     if (c->known) {
         if (c->at != s->n_moments && !s->moments[c->at].is_done) return true;
@@ -467,10 +467,10 @@ static bool settle(const struct search *s, struct candidate *c, uint64_t first_a
         c->at++;
         c->variant = 0;
     }
-    return c->at < s->n_unknown && s->ops[s->unknown[c->at]].call <= first_answer;
+    return c->at < s->n_unknown && s->ops[s->unknown[c->at]].call <= first_reply;
 }
 
-static uint64_t first_answer(const struct search *s)
+static uint64_t first_reply(const struct search *s)
 {
     uint32_t m = s->next[s->n_moments];
 
@@ -483,13 +483,13 @@ static enum linear_result search_run(struct search *s, uint64_t budget)
 {
     const uint32_t head = s->n_moments;
     struct candidate c = {true, s->next[head], 0};
-    uint64_t limit = first_answer(s);
+    uint64_t limit = first_reply(s);
 
     while (s->next[head] != head) {
         if (s->seen.count >= budget) return LINEAR_UNDECIDED;
         if (!settle(s, &c, limit)) {
             if (!take_back(s, &c)) return LINEAR_NO;
-            limit = first_answer(s);
+            limit = first_reply(s);
             (void)advance(s, &c);
             continue;
         }
@@ -498,7 +498,7 @@ static enum linear_result search_run(struct search *s, uint64_t budget)
             continue;
         }
         c = (struct candidate){true, s->next[head], 0};
-        limit = first_answer(s);
+        limit = first_reply(s);
     }
     return LINEAR_YES;
 }
@@ -564,8 +564,8 @@ static const char *kind_name(enum linear_kind kind)
     return "";
 }
 
-static void tell_answer(struct buf *out, const struct linear_values *v,
-                        const struct linear_op *op)
+static void log_reply(struct buf *out, const struct linear_values *v,
+                      const struct linear_op *op)
 {
     switch (op->kind) {
     case LINEAR_READ:
@@ -601,6 +601,6 @@ void linear_tell(struct buf *out, const struct linear_values *values,
     if (op->unknown)
         buf_putf(out, "unknown");
     else
-        tell_answer(out, values, op);
+        log_reply(out, values, op);
     buf_putf(out, "\n");
 }

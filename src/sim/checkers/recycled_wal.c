@@ -53,13 +53,13 @@ static bool has_leftover(struct machine *m, const struct wal_segment *segment,
            stand.seq < segment->seq;
 }
 
-void recycled_check(struct world *w, uint32_t machine)
+void recycled_wal_check(struct world *w, uint32_t machine)
 {
     struct machine *m = &w->machines[machine];
     struct process *l = m->process;
 
-    if (l->log_judged || !l->server->wal_open || m->damaged) return;
-    l->log_judged = true;
+    if (l->wal_checked || !l->server->wal_open || m->damaged) return;
+    l->wal_checked = true;
     const struct wal *wal = l->server->wal;
     for (size_t i = 0; i < wal->n_segments; i++) {
         const struct wal_segment *segment = &wal->segments[i];

@@ -10,4 +10,4 @@
 
 #include "sim/world/world.h"
 
-void recycled_check(struct world *w, uint32_t machine);
+void recycled_wal_check(struct world *w, uint32_t machine);

@@ -452,7 +452,7 @@ static void check_vector(struct sites *s, uint32_t machine, const struct shard *
                    (int)text.len, (const char *)text.at);
     }
     s->world->report.marks[MARK_states]++;
-    world_say(s->world, "     s%" PRIu32 " has taken a state, its log ends at %" PRIu32,
+    world_log(s->world, "     s%" PRIu32 " has taken a state, its log ends at %" PRIu32,
               machine + 1, log->n);
     log->taken = log->seen = says;
     find_again(s, &says);

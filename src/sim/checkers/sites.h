@@ -96,5 +96,5 @@ void sites_check_wait(struct world *w, uint32_t number, uint32_t machine,
                       int64_t n); /* Y8 */
 
 bool sites_converged(struct world *w, struct buf *why); /* Y10 */
-void sites_judge(struct world *w);
+void sites_check(struct world *w);
 void sites_tell(struct world *w, struct buf *out);

@@ -311,7 +311,7 @@ static struct typed shown_of(const struct look *l)
 }
 
 /* In the end, when all is settled. */
-void sites_judge_cleared(struct sites *s, uint32_t machine, uint32_t key)
+void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key)
 {
     const struct look l = {s, &s->keys[key], machine, NULL};
     const struct site_element *marks = NULL, *end = l.key->elements + l.key->n_elements;
@@ -336,7 +336,7 @@ void sites_judge_cleared(struct sites *s, uint32_t machine, uint32_t key)
 
 static void expect_text(const struct look *l, enum command_id id, struct bytes arg)
 {
-    struct answer_read got;
+    struct parsed_reply got;
 
     if (sites_ask_site(l->s, l->shard, id, l->key->name, arg, &got) &&
         !bytes_equal(got.parts[0].b, buf_bytes(&l->s->text)))

@@ -108,7 +108,7 @@ void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
 }
 
 static bool read_key(struct sites *s, struct shard *shard, const struct site_key *k,
-                     struct answer_read *got)
+                     struct parsed_reply *got)
 {
     const char letter = letter_of(k);
     const enum command_id id = letter == 's'   ? COMMAND_PFCOUNT
@@ -123,7 +123,7 @@ bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard
                           uint32_t key)
 {
     const struct site_key *k = &s->keys[key];
-    struct answer_read got;
+    struct parsed_reply got;
 
     if (!expect(s, k, &s->logs[machine].seen)) return false;
     if (!k->may_lose && read_key(s, shard, k, &got) &&
@@ -132,10 +132,10 @@ bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard
     return true;
 }
 
-void sites_judge_merges(struct sites *s, uint32_t machine, uint32_t key)
+void sites_check_merges(struct sites *s, uint32_t machine, uint32_t key)
 {
     const struct site_key *k = &s->keys[key];
-    struct answer_read got;
+    struct parsed_reply got;
 
     if (!read_key(s, sites_replica(s->world, machine), k, &got)) return;
     s->text.len = 0;

@@ -23,7 +23,7 @@ bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
 /* ---- Y3 ---- */
 
 bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
-                    const char *key, struct bytes arg, struct answer_read *out)
+                    const char *key, struct bytes arg, struct parsed_reply *out)
 {
     const struct command *command = command_row(id);
     const struct bytes args[] = {bytes_of_str(command->name), bytes_of_str(key), arg};
@@ -41,10 +41,10 @@ bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
 
     s->reply.len = 0;
     return shard_read_here(shard, &request, &reply) &&
-           answer_take(buf_bytes(&s->reply), out) == ANSWER_WHOLE;
+           parse_reply(buf_bytes(&s->reply), out) == PARSED_WHOLE;
 }
 
-static bool is_among(struct bytes v, const struct answer_part *at, uint32_t n)
+static bool is_among(struct bytes v, const struct parsed_part *at, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
         if (bytes_equal(v, at[i].b)) return true;
@@ -52,9 +52,9 @@ static bool is_among(struct bytes v, const struct answer_part *at, uint32_t n)
 }
 
 /* All values side by side, each once. */
-static bool same_values(const struct oracle_item *item, const struct answer_read *got)
+static bool same_values(const struct oracle_item *item, const struct parsed_reply *got)
 {
-    const struct answer_part *at = got->parts + 3;
+    const struct parsed_part *at = got->parts + 3;
     const uint32_t n = got->n - 3;
     uint32_t different = 0;
 
@@ -69,9 +69,9 @@ static bool same_values(const struct oracle_item *item, const struct answer_read
 }
 
 void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
-                     const char *command, const struct answer_read *got)
+                     const char *command, const struct parsed_reply *got)
 {
-    const struct answer_part *p = &got->parts[got->n - 1];
+    const struct parsed_part *p = &got->parts[got->n - 1];
 
     world_fail(s->world,
                "s%" PRIu32
@@ -95,13 +95,13 @@ void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint3
     const struct bytes none = {NULL, 0};
     const char *const name = s->keys[key].name;
     struct oracle_item item;
-    struct answer_read got;
+    struct parsed_reply got;
     const bool there = sites_shown(s, key, &s->logs[machine].seen, shard->wall.ms, &item,
                                    &s->text);
     const int64_t until_ms = !there ? -2 : item.deadline_ms == 0 ? -1 : item.deadline_ms;
 
     if (!sites_ask_site(s, shard, COMMAND_GET, name, none, &got)) return;
-    const struct answer_part *value = &got.parts[0];
+    const struct parsed_part *value = &got.parts[0];
     if (there ? value->type != '$' || !bytes_equal(value->b, buf_bytes(&s->text))
               : value->type != '_')
         sites_fail_look(s, machine, name, "GET", &got);
@@ -164,7 +164,7 @@ static bool may_be_lost(const struct world *w, uint32_t entry)
     return e->gone || s->logs[e->machine].given_up;
 }
 
-static void judge_answers(struct world *w, uint32_t machine)
+static void check_answers(struct world *w, uint32_t machine)
 {
     const struct sites *s = w->sites;
 
@@ -179,7 +179,7 @@ static void judge_answers(struct world *w, uint32_t machine)
     }
 }
 
-void sites_judge(struct world *w)
+void sites_check(struct world *w)
 {
     struct sites *s = w->sites;
 
@@ -190,8 +190,8 @@ void sites_judge(struct world *w)
         for (uint32_t k = 0; k < s->n_keys; k++) {
             struct oracle_item item;
             sites_look_at(s, i, shard, k);
-            if (s->keys[k].has_elements) sites_judge_cleared(s, i, k);
-            if (s->keys[k].has_rules) sites_judge_merges(s, i, k);
+            if (s->keys[k].has_elements) sites_check_cleared(s, i, k);
+            if (s->keys[k].has_rules) sites_check_merges(s, i, k);
             there += s->keys[k].has_rules ? sites_look_at_merges(s, i, shard, k)
                      : s->keys[k].has_elements
                          ? sites_look_at_elements(s, i, shard, k)
@@ -202,6 +202,6 @@ void sites_judge(struct world *w)
             world_fail(w,
                        "s%" PRIu32 " counts %" PRIu64 " keys and has %" PRIu64 " (Y10)",
                        i + 1, store_count(shard_store(shard)), there);
-        judge_answers(w, i);
+        check_answers(w, i);
     }
 }

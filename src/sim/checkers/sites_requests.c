@@ -109,7 +109,7 @@ void sites_say(struct sites *s, uint32_t machine, const struct effect *e)
     if (!s->world->verbose) return;
     struct buf text = buf_new(&s->world->mem);
     put_effect(&text, e);
-    world_say(s->world, "     s%" PRIu32 " writes %.*s", machine + 1, (int)text.len,
+    world_log(s->world, "     s%" PRIu32 " writes %.*s", machine + 1, (int)text.len,
               (const char *)text.at);
     buf_free(&text);
 }

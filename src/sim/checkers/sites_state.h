@@ -119,10 +119,10 @@ bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
 void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key);
 /* `arg` follows the key, unless it is empty.  False: the site can't answer now. */
 bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
-                    const char *key, struct bytes arg, struct answer_read *out);
+                    const char *key, struct bytes arg, struct parsed_reply *out);
 /* s->text is what it should have answered. */
 void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
-                     const char *command, const struct answer_read *got);
+                     const char *command, const struct parsed_reply *got);
 
 /* ---- sites_elements.c ---- */
 void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e);
@@ -132,7 +132,7 @@ void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
 /* Returns whether the effect removes an element that this site still shows after it. */
 bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry,
                         const struct effect *e);
-void sites_judge_cleared(struct sites *s, uint32_t machine, uint32_t key); /* Y12 */
+void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key); /* Y12 */
 /* False: there is no key. */
 bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,
                             uint32_t key);
@@ -145,4 +145,4 @@ void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
 bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard,
                           uint32_t key);
 /* Checks that the site finally agrees with the sites before it. */
-void sites_judge_merges(struct sites *s, uint32_t machine, uint32_t key);
+void sites_check_merges(struct sites *s, uint32_t machine, uint32_t key);

@@ -3,7 +3,7 @@
  * Answers set bounds on the two moments, and each reply must fit those bounds. */
 #include "sim/workloads/streams.h"
 
-struct judge {
+struct checker {
     struct world *world;
     const struct errand *errands, *end;
     const struct mention *mentions;
@@ -23,7 +23,7 @@ struct course {
     bool noack;                          /* such a read has delivered it */
 };
 
-static _Noreturn void fail(const struct judge *j, uint64_t id, const struct errand *e,
+static _Noreturn void fail(const struct checker *j, uint64_t id, const struct errand *e,
                            const char *what)
 {
     world_fail(j->world,
@@ -37,7 +37,7 @@ static void lower(uint64_t *bound_ns, uint64_t ns)
     if (ns < *bound_ns) *bound_ns = ns;
 }
 
-static bool is_of_group(const struct judge *j, const struct errand *e)
+static bool is_of_group(const struct checker *j, const struct errand *e)
 {
     return e->group == j->group && e->fate != FATE_REFUSED && e->kind != ERRAND_ADD &&
            e->kind != ERRAND_DELETE && e->kind != ERRAND_RANGE;
@@ -58,14 +58,14 @@ static uint32_t place_of(const struct mention *all, uint32_t n, uint64_t id)
     return low;
 }
 
-static bool names(const struct judge *j, const struct errand *e, uint64_t id)
+static bool names(const struct checker *j, const struct errand *e, uint64_t id)
 {
     const uint32_t at = place_of(j->mentions + e->first, e->n, id);
 
     return at < e->n && j->mentions[e->first + at].id == id;
 }
 
-static struct course *course_of(const struct judge *j, const struct errand *e,
+static struct course *course_of(const struct checker *j, const struct errand *e,
                                 uint32_t nth)
 {
     const struct mention *m = &j->mentions[e->first + nth];
@@ -82,7 +82,7 @@ static struct course *course_of(const struct judge *j, const struct errand *e,
 /* ---- the stream ---- */
 
 /* The XRANGE has the entries that are left.  One that XDEL names has been in an earlier reply. */
-static void find_entries(struct judge *j)
+static void find_entries(struct checker *j)
 {
     const struct errand *range = j->end - 1;
     struct mention *all = mem_zero(
@@ -105,7 +105,7 @@ static void find_entries(struct judge *j)
     j->n_entries = n;
 }
 
-static void judge_deleted(const struct judge *j)
+static void check_deleted(const struct checker *j)
 {
     for (struct course *c = j->courses; c < j->courses + j->n_entries; c++)
         c->deleted_from_ns = c->deleted_by_ns = NEVER_NS;
@@ -121,7 +121,7 @@ static void judge_deleted(const struct judge *j)
         }
 }
 
-static void judge_stream(const struct judge *j)
+static void check_stream(const struct checker *j)
 {
     struct hmap seen = hmap_new(&j->world->mem);
     uint64_t by_ns = NEVER_NS;
@@ -153,7 +153,7 @@ static void note_ack(struct course *c, const struct errand *e)
 }
 
 /* A read that is not filled has left nothing of what was there when it was asked. */
-static void note_dry(const struct judge *j, const struct errand *e)
+static void note_dry(const struct checker *j, const struct errand *e)
 {
     for (uint32_t i = 0; i < j->n_entries && j->courses[i].added_by_ns < e->asked_ns; i++)
         lower(&j->courses[i].delivered_by_ns, e->told_ns);
@@ -173,7 +173,7 @@ static void note_unacked(struct course *c, bool open_noack)
         c->acked_from_ns = 0;
 }
 
-static void find_bounds(const struct judge *j)
+static void find_bounds(const struct checker *j)
 {
     bool open_noack = false;
 
@@ -204,7 +204,7 @@ static void find_bounds(const struct judge *j)
 
 /* ---- replies against the bounds ---- */
 
-static void judge_owner(const struct judge *j, const struct errand *pending,
+static void check_owner(const struct checker *j, const struct errand *pending,
                         const struct mention *m)
 {
     int64_t least = 1, most = 1;
@@ -223,7 +223,7 @@ static void judge_owner(const struct judge *j, const struct errand *pending,
         fail(j, m->id, pending, "has a wrong count of deliveries (G5)");
 }
 
-static void judge_mention(const struct judge *j, const struct errand *e, uint32_t nth)
+static void check_mention(const struct checker *j, const struct errand *e, uint32_t nth)
 {
     const struct mention *m = &j->mentions[e->first + nth];
     const struct course *c = course_of(j, e, nth);
@@ -242,10 +242,10 @@ static void judge_mention(const struct judge *j, const struct errand *e, uint32_
     if (e->removed && c->n_removals > 1) fail(j, m->id, e, "is removed twice (G4)");
     if (e->kind == ERRAND_ACK && e->told_ns < c->acked_from_ns)
         fail(j, m->id, e, "is not pending, and no XACK has removed it (G3)");
-    if (e->kind == ERRAND_PENDING) judge_owner(j, e, m);
+    if (e->kind == ERRAND_PENDING) check_owner(j, e, m);
 }
 
-static void judge_absent(const struct judge *j, const struct errand *pending)
+static void check_absent(const struct checker *j, const struct errand *pending)
 {
     for (uint32_t i = 0; i < j->n_entries; i++) {
         const struct course *c = &j->courses[i];
@@ -258,7 +258,7 @@ static void judge_absent(const struct judge *j, const struct errand *pending)
 
 /* Each open read explains one run of entries.  The oldest is spent first, on as long a run as can be: no other
  * choice explains more. */
-static void judge_unheard(const struct judge *j)
+static void check_unheard(const struct checker *j)
 {
     const struct errand *e = j->errands;
     uint32_t left = 0; /* of its COUNT */
@@ -283,25 +283,25 @@ static void judge_unheard(const struct judge *j)
     }
 }
 
-void consumers_judge(struct world *w, const struct history *h)
+void streams_check(struct world *w, const struct history *h)
 {
-    struct judge j = {.world = w,
-                      .errands = (const void *)h->errands.at,
-                      .end = (const void *)(h->errands.at + h->errands.len),
-                      .mentions = (const void *)h->mentions.at};
+    struct checker j = {.world = w,
+                        .errands = (const void *)h->errands.at,
+                        .end = (const void *)(h->errands.at + h->errands.len),
+                        .mentions = (const void *)h->mentions.at};
 
     find_entries(&j);
     j.courses = mem_zero(&w->mem, (j.n_entries + 1) * sizeof *j.courses);
-    judge_deleted(&j);
-    judge_stream(&j);
+    check_deleted(&j);
+    check_stream(&j);
     for (; j.group < GROUPS; j.group++) {
         find_bounds(&j);
         for (const struct errand *e = j.errands; e < j.end; e++) {
             if (!is_of_group(&j, e) || e->fate != FATE_DONE) continue;
             for (uint32_t i = 0; i < e->n; i++)
-                judge_mention(&j, e, i);
-            if (e->kind == ERRAND_PENDING) judge_absent(&j, e);
+                check_mention(&j, e, i);
+            if (e->kind == ERRAND_PENDING) check_absent(&j, e);
         }
-        judge_unheard(&j);
+        check_unheard(&j);
     }
 }

@@ -42,7 +42,7 @@ void disaster_begins(struct world *w, uint64_t number)
 
     w->cut_ns = w->time.now_ns - 6 * SEC_NS; /* it may have been cut off before */
     w->survivor = some_survivor(w);
-    w->old_returning = (uint32_t)w->story.faults[number].n;
+    w->old_returning = (uint32_t)w->schedule.faults[number].n;
     for (uint32_t i = 0; i < DISASTER_MEMBERS && cuts != 0; i++) {
         if (i == w->survivor) continue;
         net_cut(&w->net, i, w->survivor);

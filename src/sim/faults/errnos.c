@@ -36,7 +36,7 @@ void errnos_begin(struct machine *m, const struct fault *f)
 
     draw(m->world, f, &place, &error);
     m->errnos[place] = error;
-    world_say(m->world, "     place %d of %s: %s", (int)place, m->name,
+    world_log(m->world, "     place %d of %s: %s", (int)place, m->name,
               file_error_text(error));
 }
 

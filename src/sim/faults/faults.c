@@ -12,7 +12,7 @@ static void on_fault_ends(void *ctx, uint64_t number, uint64_t machine);
 
 static void ends_later(struct world *w, uint64_t number, uint32_t machine)
 {
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
 
     timeline_at(&w->time, w->time.now_ns + f->lasts_ns, on_fault_ends, w, number,
                 machine);
@@ -168,7 +168,7 @@ static void stall(struct world *w, struct machine *m, const struct fault *f)
 
 static void power_all(struct world *w, uint64_t number)
 {
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (!w->machines[i].power) continue;
@@ -183,7 +183,7 @@ static void kill_for_a_while(struct world *w, uint64_t number, struct machine *m
                              bool power)
 {
     enum { WELL_MS = 500 }; /* after its start all have found each other */
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
 
     if (f->kind == FAULT_KILL && f->n == 1) {
         if (w->time.now_ns < w->well_ns) return;
@@ -247,7 +247,7 @@ static bool is_cut_off(const struct fault *f)
 static void on_force(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
     const uint32_t n = w->plan->machines;
     uint32_t asked = (uint32_t)prng_below(&w->faults, n);
 
@@ -270,7 +270,7 @@ static void depose(struct world *w, struct fault *f, struct machine *m, bool men
  * hear.  The operator has to notice it first. */
 static void begin_trouble(struct world *w, uint64_t number, uint32_t leader)
 {
-    struct fault *f = &w->story.faults[number];
+    struct fault *f = &w->schedule.faults[number];
     const bool two = f->n == TROUBLE_KILLED_TWO || f->n == TROUBLE_CUT_TWO;
 
     f->a = f->n == TROUBLE_NONE || f->n == TROUBLE_LATE ? 0 : 1u << leader;
@@ -307,7 +307,7 @@ static void cut_off(struct world *w, struct fault *f, uint32_t leader)
 
 static void end_trouble(struct world *w, uint64_t number)
 {
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
 
     if (w->waiting[MOMENT_EPOCH] == number + 1) w->waiting[MOMENT_EPOCH] = 0;
     if (w->waiting[MOMENT_FENCE] == number + 1) w->waiting[MOMENT_FENCE] = 0;
@@ -353,7 +353,7 @@ static void on_moment(void *ctx, uint64_t number, uint64_t machine)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[machine];
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
     const bool power = f->kind == FAULT_KILL_HALVED && f->n == 1;
 
     if (m->process == NULL || w->calm) return;
@@ -372,11 +372,11 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
 {
     if (w->waiting[moment] == 0 || w->calm) return;
     const uint64_t number = w->waiting[moment] - 1;
-    struct fault *f = &w->story.faults[number];
+    struct fault *f = &w->schedule.faults[number];
 
     w->waiting[moment] = 0;
     w->report.marks[MARK_moments]++;
-    world_say(w, "---- the moment for s%u", leader + 1);
+    world_log(w, "---- the moment for s%u", leader + 1);
     switch (moment) {
     case MOMENT_TRANSFER: deafen(w, leader, false); break;
     case MOMENT_JOINT: cut(w, f, true, false); break;
@@ -407,7 +407,7 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
 /* True: the fault's end is to be planned. */
 static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
 {
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
 
     switch (f->kind) {
     case FAULT_KILL: kill_for_a_while(w, number, m, false); return false;
@@ -420,7 +420,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_CUT: cut(w, f, false, false); return true;
     case FAULT_CUT_BOTH: cut(w, f, true, false); return true;
     case FAULT_CUT_CLIENTS: cut_clients(w, m->index, false); return true;
-    case FAULT_DEPOSE: depose(w, &w->story.faults[number], m, false); return true;
+    case FAULT_DEPOSE: depose(w, &w->schedule.faults[number], m, false); return true;
     case FAULT_BREAK: net_break_all_of(&w->net, m->index); return false;
     case FAULT_SLOW_LINKS: w->net.slow[m->index] *= (uint32_t)f->n; return true;
     case FAULT_FRAMES: w->net.frames_per_thousand += 120; return true;
@@ -461,8 +461,8 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_ALTER: clients_alter(w, (uint32_t)f->n); return false;
     case FAULT_DISASTER: disaster_begins(w, number); return true;
     case FAULT_FORCE: begin_trouble(w, number, m->index); return true;
-    case FAULT_LOST: lost_begins(w, number); return false;
-    case FAULT_COPY: copies_take(m); return true;
+    case FAULT_LOST: lost_disk_begin(w, number); return false;
+    case FAULT_COPY: restored_disk_save(m); return true;
     case FAULT_OUTCAST: cast_out(w, m, false); return true;
     case FAULT_START:
         if (!m->started && !m->removed && m->power) world_start(w, m->index);
@@ -475,7 +475,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
 
 static void end_fault(struct world *w, uint64_t number, struct machine *m)
 {
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
 
     switch (f->kind) {
     case FAULT_AWAY:
@@ -502,7 +502,7 @@ static void end_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_DISK_FULL: m->disk_full--; break;
     case FAULT_ERRNO: errnos_end(m, f); break;
     case FAULT_CLOCK_RATE: change_rate(m, 0); break;
-    case FAULT_DEPOSE: depose(w, &w->story.faults[number], m, true); break;
+    case FAULT_DEPOSE: depose(w, &w->schedule.faults[number], m, true); break;
     case FAULT_PAUSE:
     case FAULT_PAUSE_ASKED:
         if (--m->paused == 0) world_wake(m);
@@ -524,7 +524,7 @@ static void end_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_ALTER:
     case FAULT_LOST:
     case FAULT_START: break;
-    case FAULT_COPY: copies_return(m); break;
+    case FAULT_COPY: restored_disk_restore(m); break;
     case FAULT_OUTCAST: cast_out(w, m, true); break;
     case FAULT_DEAF_AT_FAILOVER: deafen(w, m->index, true); break;
     case FAULT_DISASTER: disaster_recovers(w); break;
@@ -537,8 +537,8 @@ static void say_fault(struct world *w, uint64_t number, const char *what)
 {
     if (!w->verbose) return;
     struct buf text = buf_new(&w->mem);
-    fault_tell(&text, (uint32_t)number, &w->story.faults[number]);
-    world_say(w, "---- %s%.*s", what, (int)text.len - 1, (const char *)text.at);
+    fault_tell(&text, (uint32_t)number, &w->schedule.faults[number]);
+    world_log(w, "---- %s%.*s", what, (int)text.len - 1, (const char *)text.at);
     buf_free(&text);
 }
 
@@ -558,7 +558,7 @@ static void on_fault(void *ctx, uint64_t number, uint64_t tries);
 static bool waits_for_its_moment(struct world *w, uint64_t number, uint64_t tries)
 {
     enum { TRIES_MAX = 60 };
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
 
     if (f->kind != FAULT_KILL && f->kind != FAULT_POWER && f->kind != FAULT_POWER_ALL)
         return false;
@@ -575,7 +575,7 @@ static bool waits_for_its_moment(struct world *w, uint64_t number, uint64_t trie
 static void on_fault(void *ctx, uint64_t number, uint64_t tries)
 {
     struct world *w = ctx;
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
 
     if (waits_for_its_moment(w, number, tries)) return;
     const bool one = f->kind != FAULT_CUT && f->kind != FAULT_CUT_BOTH &&
@@ -605,12 +605,12 @@ static void on_supervisor(void *ctx, uint64_t a, uint64_t b)
 
 void faults_plan(struct world *w)
 {
-    w->storm_ns = w->time.now_ns;
-    for (uint32_t i = 0; i < w->story.n; i++)
-        if (!w->story.left_out[i])
-            timeline_at(&w->time, w->storm_ns + w->story.faults[i].at_ns, on_fault, w, i,
-                        0);
-    timeline_at(&w->time, w->storm_ns + 5 * SEC_NS, on_supervisor, w, 0, 0);
+    w->faults_began_ns = w->time.now_ns;
+    for (uint32_t i = 0; i < w->schedule.n; i++)
+        if (!w->schedule.left_out[i])
+            timeline_at(&w->time, w->faults_began_ns + w->schedule.faults[i].at_ns,
+                        on_fault, w, i, 0);
+    timeline_at(&w->time, w->faults_began_ns + 5 * SEC_NS, on_supervisor, w, 0, 0);
 }
 
 /* Faults still in force end by themselves: none lasts longer than the longest of its plan.
@@ -619,10 +619,10 @@ void world_heal(struct world *w)
 {
     uint64_t last = w->time.now_ns;
 
-    for (uint32_t i = 0; i < w->story.n; i++) {
-        const struct fault *f = &w->story.faults[i];
-        const uint64_t end = w->storm_ns + f->at_ns + f->lasts_ns + SEC_NS;
-        if (!w->story.left_out[i] && end > last) last = end;
+    for (uint32_t i = 0; i < w->schedule.n; i++) {
+        const struct fault *f = &w->schedule.faults[i];
+        const uint64_t end = w->faults_began_ns + f->at_ns + f->lasts_ns + SEC_NS;
+        if (!w->schedule.left_out[i] && end > last) last = end;
     }
     (void)world_run(w, last, NULL);
     w->calm = true;
@@ -634,5 +634,5 @@ void world_heal(struct world *w)
         if ((w->plan->traits & PLAN_SITES) != 0) m->wall_offset_ms = 0; /* CLOCKSKEW */
         if (m->process == NULL && !m->removed) world_start(w, i);
     }
-    world_say(w, "==== calm");
+    world_log(w, "==== calm");
 }

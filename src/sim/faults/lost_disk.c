@@ -74,7 +74,7 @@ static void on_again(void *ctx, uint64_t number, uint64_t machine)
 
 /* ---- what is found ---- */
 
-uint32_t lost_members(struct world *w)
+uint32_t lost_disk_members(struct world *w)
 {
     const uint32_t n = w->plan->machines;
 
@@ -119,7 +119,7 @@ static void on_found(void *ctx, uint64_t machine, uint64_t lost_number)
 
 static void lose(struct world *w, uint64_t number, struct machine *m)
 {
-    const struct fault *f = &w->story.faults[number];
+    const struct fault *f = &w->schedule.faults[number];
 
     m->lost_id = server_self(m->process->server);
     w->disks_lost++;
@@ -135,7 +135,7 @@ static void lose(struct world *w, uint64_t number, struct machine *m)
 static void on_look(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;
-    struct fault *f = &w->story.faults[number];
+    struct fault *f = &w->schedule.faults[number];
     struct machine *m = &w->machines[f->a];
     const bool is_there = m->process != NULL && m->process->ready;
 
@@ -157,9 +157,9 @@ static void on_look(void *ctx, uint64_t number, uint64_t unused)
     look_later(w, number);
 }
 
-void lost_begins(struct world *w, uint64_t number)
+void lost_disk_begin(struct world *w, uint64_t number)
 {
-    struct fault *f = &w->story.faults[number];
+    struct fault *f = &w->schedule.faults[number];
 
     if (f->a == MACHINE_LEADER) {
         const int leader = world_leader(w, world_first_group(w));
@@ -170,7 +170,7 @@ void lost_begins(struct world *w, uint64_t number)
     on_look(w, number, 0);
 }
 
-bool lost_are_back(struct world *w)
+bool lost_disk_all_back(struct world *w)
 {
     return w->disks_lost == 0;
 }

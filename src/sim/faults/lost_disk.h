@@ -13,7 +13,7 @@
 
 #include "sim/world/world.h"
 
-void lost_begins(struct world *w, uint64_t number);
-bool lost_are_back(struct world *w); /* all of them */
+void lost_disk_begin(struct world *w, uint64_t number);
+bool lost_disk_all_back(struct world *w); /* all of them */
 /* The machines that have a server from the beginning; with PLAN_FOUND there is one more. */
-uint32_t lost_members(struct world *w);
+uint32_t lost_disk_members(struct world *w);

@@ -7,7 +7,7 @@
 const struct plan plans[] = {
     {
         .name = "alone", .about = "one server: killed, power cut, slow disk",
-        .machines = 1, .shards = 1, .storm_ms = 20000, .traits = PLAN_TRANSACTIONS,
+        .machines = 1, .shards = 1, .faults_ms = 20000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_KILL, 1, 5, 50, 2000, 0, 0}, {FAULT_POWER, 2, 8, 100, 3000, 0, 0},
@@ -21,7 +21,7 @@ const struct plan plans[] = {
     {
         .name = "recycled", .about = "one server whose log files are small and used again at once: "
                                      "killed, and without power, again and again",
-        .machines = 1, .shards = 1, .storm_ms = 30000,
+        .machines = 1, .shards = 1, .faults_ms = 30000,
         .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {{FAULT_KILL, 10, 30, 20, 300, 0, 0}, {FAULT_POWER, 20, 50, 20, 300, 0, 0}},
         .marks = {MARK_answered, MARK_power_cuts, MARK_kills, MARK_leftovers, MARK_torn_tails},
@@ -31,7 +31,7 @@ const struct plan plans[] = {
     {
         .name = "network", .about = "three servers: links cut one way and both, slow, broken; "
                                     "frames lost, doubled, overtaken",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_CUT, 2, 8, 200, 5000, 0, 0}, {FAULT_CUT_BOTH, 2, 8, 200, 5000, 0, 0},
@@ -45,7 +45,7 @@ const struct plan plans[] = {
     },
     {
         .name = "crashes", .about = "three servers killed, paused, stopped, with links cut",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_TRANSACTIONS,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 4, 14, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 4, 200, 6000, 0, 0},
@@ -58,7 +58,7 @@ const struct plan plans[] = {
     },
     {
         .name = "halves", .about = "killed, or without power, as a checkpoint is half written",
-        .machines = 3, .shards = 1, .storm_ms = 30000,
+        .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_HALVES | PLAN_TRANSACTIONS | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -71,7 +71,7 @@ const struct plan plans[] = {
     {
         .name = "trees", .about = "collections, and scripts on them: kills, power cuts, links cut, "
                                   "and logs so short that snapshots are needed",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
         .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -87,7 +87,7 @@ const struct plan plans[] = {
     {
         .name = "trees-halves", .about = "the same, killed or without power as a checkpoint is half "
                                          "written",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
         .traits = PLAN_HALVES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {{FAULT_KILL_HALVED, 8, 16, 20, 500, 0, 1}, {FAULT_POWER_ALL, 0, 1, 0, 0, 0, 0}},
@@ -98,7 +98,7 @@ const struct plan plans[] = {
     {
         .name = "trees-async", .about = "the same where leaders that are cut off go on, and followers "
                                         "show what is taken back later",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true, .traits = PLAN_LOSSY,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true, .traits = PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {{FAULT_CUT_BOTH, 3, 8, 1500, 4000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0}},
         .marks = {MARK_collected, MARK_discarded, MARK_ahead},
@@ -108,7 +108,7 @@ const struct plan plans[] = {
     {
         .name = "scripts", .about = "the same where each entry travels alone and frames are lost, so that "
                                     "followers and new leaders have one entry without the next",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
         .traits = PLAN_SINGLE_ENTRIES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {{FAULT_FRAMES, 3, 5, 3000, 8000, 0, 0}, {FAULT_KILL, 1, 4, 50, 1000, 0, 0}},
@@ -119,7 +119,7 @@ const struct plan plans[] = {
     {
         .name = "chunks", .about = "long strings that change in parts: kills, also as a checkpoint is "
                                    "half written, power cuts, links cut, snapshots",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .collectors = true, .long_strings = true,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true, .long_strings = true,
         .traits = PLAN_SNAPSHOTS | PLAN_HALVES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -135,7 +135,7 @@ const struct plan plans[] = {
     {
         .name = "hash-order", .about = "small hashes keep their insertion order through kills, power cuts, "
                                        "partitions and snapshots",
-        .machines = 3, .shards = 1, .storm_ms = 10000, .collectors = true, .small_hashes = true,
+        .machines = 3, .shards = 1, .faults_ms = 10000, .collection_clients = true, .small_hashes = true,
         .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -148,7 +148,7 @@ const struct plan plans[] = {
     },
     {
         .name = "pauses", .about = "leaders that stand still and wake with requests waiting",
-        .machines = 3, .shards = 1, .storm_ms = 30000,
+        .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_PAUSE, 3, 7, 3000, 7500, 1, 1}, {FAULT_CUT_BOTH, 0, 2, 1000, 4000, 0, 0},
@@ -160,7 +160,7 @@ const struct plan plans[] = {
     {
         .name = "paxos", .about = "keys that three servers agree on without a leader: killed, without "
                                   "power, standing still, cut off",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_TRANSACTIONS | PLAN_BACKUPS,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS | PLAN_BACKUPS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 2, 10, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 4, 200, 6000, 0, 0},
@@ -174,8 +174,8 @@ const struct plan plans[] = {
     {
         .name = "paxos-retries", .about = "requests for them that are repeated with their id; deadlines, "
                                           "and clocks that run as they like",
-        .machines = 3, .shards = 1, .storm_ms = 35000,
-        .traits = PLAN_ROAMERS | PLAN_DEADLINES | PLAN_WILD_CLOCKS,
+        .machines = 3, .shards = 1, .faults_ms = 35000,
+        .traits = PLAN_SESSIONS | PLAN_DEADLINES | PLAN_WILD_CLOCKS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 3, 9, 50, 3000, 0, 0}, {FAULT_CUT_BOTH, 2, 6, 300, 4000, 0, 0},
@@ -191,7 +191,7 @@ const struct plan plans[] = {
     {
         .name = "paxos-keyless", .about = "keys are listed, counted and flushed at servers that have "
                                           "missed writes or are partitioned",
-        .machines = 4, .shards = 1, .storm_ms = 15000, .trade = &trade_key_lists,
+        .machines = 4, .shards = 1, .faults_ms = 15000, .workload = &workload_key_lists,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 15, 30, 20, 300, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
@@ -203,18 +203,18 @@ const struct plan plans[] = {
     },
     {
         .name = "paxos-kills", .about = "one server of three is killed again and again: nobody else waits",
-        .machines = 3, .shards = 1, .storm_ms = 30000,
+        .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {{FAULT_KILL, 15, 40, 50, 1000, 1, 1}},
         .marks = {MARK_answered, MARK_kills},
         .n_marks = 2,
         .policies = {"MODE paxos"},
-        .answer_ms = 250,
+        .reply_ms = 250,
     },
     {
         .name = "paxos-joins", .about = "keys that are agreed on by one server, and then by three of five",
-        .machines = 5, .shards = 1, .storm_ms = 25000,
+        .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_START_ALONE | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -228,7 +228,7 @@ const struct plan plans[] = {
     {
         .name = "paxos-members", .about = "they are agreed on while members are drained, removed, "
                                           "replaced and killed",
-        .machines = 5, .shards = 1, .storm_ms = 30000, .traits = PLAN_TRANSACTIONS,
+        .machines = 5, .shards = 1, .faults_ms = 30000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_SERVER, 2, 7, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
@@ -241,7 +241,7 @@ const struct plan plans[] = {
     },
     {
         .name = "paxos-lost", .about = "they are agreed on while one disk after the other is lost",
-        .machines = 4, .shards = 1, .storm_ms = 30000, .traits = PLAN_TRANSACTIONS,
+        .machines = 4, .shards = 1, .faults_ms = 30000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_LOST, 1, 4, 50, 4000, 0, 0}, {FAULT_KILL, 0, 4, 50, 2000, 0, 0},
@@ -253,7 +253,7 @@ const struct plan plans[] = {
     },
     {
         .name = "queues", .about = "workers wait for jobs, give up and hang up, and nothing fails",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .workers = true,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .queue_clients = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_jobs_got, MARK_jobs_moved, MARK_news_read},
         .n_marks = 3,
@@ -261,7 +261,7 @@ const struct plan plans[] = {
     {
         .name = "queues-lost", .about = "they wait, one at a server without a replica, while servers "
                                         "are killed, stand still and are cut off",
-        .machines = 4, .shards = 1, .storm_ms = 25000, .workers = true,
+        .machines = 4, .shards = 1, .faults_ms = 25000, .queue_clients = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_KILL, 0, 3, 50, 3000, 0, 0}, {FAULT_PAUSE, 0, 3, 500, 6000, 1, 1},
@@ -274,7 +274,7 @@ const struct plan plans[] = {
     {
         .name = "queues-cut", .about = "they keep their connections, so that only UNCERTAIN can "
                                        "explain a lost job, while replies between servers are held up",
-        .machines = 3, .shards = 1, .storm_ms = 30000, .workers = true,
+        .machines = 3, .shards = 1, .faults_ms = 30000, .queue_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
         .faults = {{FAULT_CUT, 2, 5, 1500, 4000, 0, 0}, {FAULT_PAUSE, 3, 5, 2500, 4000, 1, 1}},
         .marks = {MARK_jobs_got, MARK_elections},
@@ -283,7 +283,7 @@ const struct plan plans[] = {
     {
         .name = "streams", .about = "groups share the entries of a stream: kills, power cuts, links cut, "
                                     "and logs so short that snapshots are needed",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .trade = &trade_streams,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .workload = &workload_streams,
         .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -298,7 +298,7 @@ const struct plan plans[] = {
     {
         .name = "streams-cut", .about = "readers keep their connections, one at a server without a "
                                         "replica, while leaders stand still, are cut off and hand over",
-        .machines = 4, .shards = 1, .storm_ms = 20000, .trade = &trade_streams,
+        .machines = 4, .shards = 1, .faults_ms = 20000, .workload = &workload_streams,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
         .faults = {
@@ -312,7 +312,7 @@ const struct plan plans[] = {
     {
         .name = "functions", .about = "a library is replaced and called, with few faults, so that all "
                                       "servers can often be reached",
-        .machines = 3, .shards = 1, .storm_ms = 20000, .trade = &trade_functions,
+        .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_functions,
         .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -325,7 +325,7 @@ const struct plan plans[] = {
     {
         .name = "databases", .about = "ten numbered databases are created, flushed, and keys moved "
                                       "between them: kills, power cuts, links cut, snapshots",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .trade = &trade_databases,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .workload = &workload_databases,
         .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -337,7 +337,7 @@ const struct plan plans[] = {
     },
     {
         .name = "open-raft", .about = "open-loop clients of a healthy MODE raft keyspace",
-        .machines = 4, .shards = 1, .storm_ms = 2000, .trade = &trade_open_loop,
+        .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_overlapped},
@@ -346,7 +346,7 @@ const struct plan plans[] = {
     },
     {
         .name = "open-primary", .about = "open-loop clients of a healthy MODE primary keyspace",
-        .machines = 4, .shards = 1, .storm_ms = 2000, .trade = &trade_open_loop,
+        .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_overlapped},
@@ -356,7 +356,7 @@ const struct plan plans[] = {
     },
     {
         .name = "open-multi", .about = "open-loop clients of a healthy MODE multi keyspace",
-        .machines = 4, .shards = 1, .storm_ms = 2000, .trade = &trade_open_loop,
+        .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_overlapped},
@@ -365,7 +365,7 @@ const struct plan plans[] = {
     },
     {
         .name = "open-paxos", .about = "open-loop clients of a healthy MODE paxos keyspace",
-        .machines = 4, .shards = 1, .storm_ms = 2000, .trade = &trade_open_loop,
+        .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
         .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_overlapped},
         .n_marks = 1,
@@ -373,7 +373,7 @@ const struct plan plans[] = {
     },
     {
         .name = "open-faults", .about = "open-loop clients while servers are killed, paused and partitioned",
-        .machines = 4, .shards = 1, .storm_ms = 6000, .trade = &trade_open_loop,
+        .machines = 4, .shards = 1, .faults_ms = 6000, .workload = &workload_open_loop,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 500, .net_us_high = 10000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -387,7 +387,7 @@ const struct plan plans[] = {
     {
         .name = "locks", .about = "one lock that four clients want, while its leader is killed, stands "
                                   "still, is cut off, and wall clocks jump",
-        .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,
+        .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_LOCKS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_KILL, 0, 5, 50, 3000, 0, 0}, {FAULT_PAUSE, 2, 6, 2000, 7500, 1, 1},
@@ -400,7 +400,7 @@ const struct plan plans[] = {
     },
     {
         .name = "lock-transfers", .about = "locks, one of them abandoned, during planned leader transfers",
-        .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,
+        .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_LOCKS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_FAILOVER, 12, 24, 0, 0, 0, 0}, {FAULT_STOP, 0, 1, 50, 2000, 0, 0},
@@ -411,7 +411,7 @@ const struct plan plans[] = {
     {
         .name = "lock-transfer-faults", .about = "locks during leader transfers that fail, are delayed or "
                                                  "meet a crash, with drifting clocks",
-        .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_LOCKERS,
+        .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_LOCKS,
         .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 10000,
         .faults = {
             {FAULT_FAILOVER, 8, 16, 0, 0, 0, 0}, {FAULT_DEAF_AT_FAILOVER, 2, 6, 300, 1500, 0, 0},
@@ -425,14 +425,14 @@ const struct plan plans[] = {
     {
         .name = "channels", .about = "clients that listen to a channel, and that leave it, while others "
                                      "send messages there, and nothing fails",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .hearers = true,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .pubsub_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_heard},
         .n_marks = 1,
     },
     {
         .name = "caches", .about = "clients with caches hear keyspace events, where answers may be lost",
-        .machines = 3, .shards = 1, .storm_ms = 20000, .traits = PLAN_LOSSY, .cachers = true,
+        .machines = 3, .shards = 1, .faults_ms = 20000, .traits = PLAN_LOSSY, .caching_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 0, 2, 50, 9000, 0, 0}, {FAULT_CUT_BOTH, 1, 3, 3000, 12000, 0, 0},
@@ -444,7 +444,7 @@ const struct plan plans[] = {
     },
     {
         .name = "caches-strict", .about = "the same where none is lost, and replies wait for a majority",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .traits = PLAN_ANY_POLICY, .cachers = true,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .traits = PLAN_ANY_POLICY, .caching_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 0, 1, 50, 9000, 0, 0}, {FAULT_CUT, 0, 2, 200, 9000, 0, 0},
@@ -457,7 +457,7 @@ const struct plan plans[] = {
     {
         .name = "channels-lost", .about = "the same while servers are killed and stand still, and "
                                           "connections break",
-        .machines = 3, .shards = 1, .storm_ms = 30000, .hearers = true,
+        .machines = 3, .shards = 1, .faults_ms = 30000, .pubsub_clients = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_KILL, 1, 5, 50, 3000, 0, 0}, {FAULT_PAUSE, 0, 4, 500, 7500, 1, 1},
@@ -470,7 +470,7 @@ const struct plan plans[] = {
     {
         .name = "waitaof", .about = "writes under DURABILITY memory are followed by WAITAOF, and all "
                                     "machines lose power",
-        .machines = 3, .shards = 1, .storm_ms = 20000, .trade = &trade_synced_writes,
+        .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_synced_writes,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_POWER_ALL, 2, 4, 50, 1000, 0, 0}, {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
@@ -482,7 +482,7 @@ const struct plan plans[] = {
     {
         .name = "outages", .about = "four servers, so many killed and paused for long that a "
                                     "majority is often away",
-        .machines = 4, .shards = 1, .storm_ms = 60000, .traits = PLAN_PROBERS,
+        .machines = 4, .shards = 1, .faults_ms = 60000, .traits = PLAN_OUTAGE_PROBES,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_KILL, 3, 7, 3000, 15000, 0, 0}, {FAULT_PAUSE, 2, 5, 3000, 15000, 0, 0},
@@ -495,7 +495,7 @@ const struct plan plans[] = {
     {
         .name = "links", .about = "three servers: single links break for a long time, in one direction "
                                   "or both, and servers are isolated",
-        .machines = 3, .shards = 8, .storm_ms = 45000, .trade = &trade_links,
+        .machines = 3, .shards = 8, .faults_ms = 45000, .workload = &workload_links,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_CUT, 0, 1, 18000, 30000, 0, 0}, {FAULT_CUT_BOTH, 1, 1, 18000, 30000, 0, 0},
@@ -507,7 +507,7 @@ const struct plan plans[] = {
     {
         .name = "relays", .about = "five servers: many links break and heal under pipelines, while "
                                    "the servers that relay are paused and killed",
-        .machines = 5, .shards = 2, .storm_ms = 30000, .trade = &trade_links,
+        .machines = 5, .shards = 2, .faults_ms = 30000, .workload = &workload_links,
         .traits = PLAN_PIPELINES | PLAN_SECRET,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -521,7 +521,7 @@ const struct plan plans[] = {
     {
         .name = "pipelines", .about = "much of one key asked at once on each connection, while "
                                       "leaders hand over, stand still, are cut off and killed",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_PIPELINES | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 30000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -536,7 +536,7 @@ const struct plan plans[] = {
     {
         .name = "elections", .about = "slow disks, links cut for long, power cuts of an instant: "
                                       "votes half written and asked for again",
-        .machines = 3, .shards = 1, .storm_ms = 40000,
+        .machines = 3, .shards = 1, .faults_ms = 40000,
         .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 5000, .sync_us_high = 500000,
         .faults = {
             {FAULT_POWER, 20, 50, 1, 40, 0, 0}, {FAULT_KILL, 2, 8, 10, 400, 0, 0},
@@ -547,7 +547,7 @@ const struct plan plans[] = {
     },
     {
         .name = "power", .about = "power cuts of one and of all, unsynced writes lost or torn",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 500, .sync_us_high = 20000,
         .faults = {
             {FAULT_POWER, 3, 12, 50, 4000, 0, 0}, {FAULT_POWER_ALL, 1, 4, 100, 2000, 0, 0},
@@ -558,7 +558,7 @@ const struct plan plans[] = {
     },
     {
         .name = "damage", .about = "bits flipped in one log of three, and that one repaired",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_ONE_VICTIM,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_ONE_VICTIM,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_FLIP, 1, 4, 100, 3000, 1, 5}, {FAULT_FLIP_LIVE, 0, 2, 0, 0, 1, 3},
@@ -570,7 +570,7 @@ const struct plan plans[] = {
     {
         .name = "lost-parts", .about = "sectors that cannot be read, log files that lost their end, "
                                        "commits of the engine that fail, on one of three",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_ONE_VICTIM | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -585,7 +585,7 @@ const struct plan plans[] = {
     {
         .name = "worn", .about = "the log of one of three hit again and again, also while a "
                                  "checkpoint is half written",
-        .machines = 3, .shards = 1, .storm_ms = 30000,
+        .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_ONE_VICTIM | PLAN_HALVES | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -597,7 +597,7 @@ const struct plan plans[] = {
     },
     {
         .name = "slow-disks", .about = "disks that are slow, stand still, or fail a sync",
-        .machines = 3, .shards = 1, .storm_ms = 30000,
+        .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 30000,
         .faults = {
             {FAULT_DISK_STALL, 1, 4, 2000, 12000, 0, 0},
@@ -609,7 +609,7 @@ const struct plan plans[] = {
     },
     {
         .name = "full-disks", .about = "disks that fill up and are freed again",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_SNAPSHOTS,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_DISK_FULL, 2, 8, 1000, 8000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0},
@@ -620,7 +620,7 @@ const struct plan plans[] = {
     {
         .name = "errnos", .about = "one server whose writes are told every errno there is, at every "
                                    "place, and that loses its power",
-        .machines = 1, .shards = 1, .storm_ms = 25000, .traits = PLAN_TRANSACTIONS,
+        .machines = 1, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_ERRNO, 6, 6, 200, 4000, 0, 0}, {FAULT_POWER, 4, 12, 50, 1000, 0, 0},
@@ -631,7 +631,7 @@ const struct plan plans[] = {
     },
     {
         .name = "three-errnos", .about = "the same of three servers, with snapshots",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_SNAPSHOTS,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_ERRNO, 6, 6, 500, 4000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0},
@@ -642,7 +642,7 @@ const struct plan plans[] = {
     },
     {
         .name = "clocks", .about = "clocks that run at half or twice the rate, walls that jump",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_WILD_CLOCKS | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -657,7 +657,7 @@ const struct plan plans[] = {
     {
         .name = "hours", .about = "one wall clock of three that is hours off, or jumps by hours, "
                                   "under crashes and cuts: deadlines are minded",
-        .machines = 3, .shards = 1, .storm_ms = 40000,
+        .machines = 3, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_WRONG_CLOCK | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -671,7 +671,7 @@ const struct plan plans[] = {
     },
     {
         .name = "leases", .about = "reads by lease, clocks within the bound, hand-overs",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_LEASE,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_LEASE,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_CUT_BOTH, 1, 5, 500, 6000, 0, 0}, {FAULT_PAUSE, 1, 5, 500, 6000, 0, 0},
@@ -684,7 +684,7 @@ const struct plan plans[] = {
     },
     {
         .name = "joins", .about = "one server with data grows to five under load",
-        .machines = 5, .shards = 2, .storm_ms = 30000, .traits = PLAN_START_ALONE,
+        .machines = 5, .shards = 2, .faults_ms = 30000, .traits = PLAN_START_ALONE,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_START, 4, 4, 0, 0, 0, 0}, {FAULT_KILL, 0, 4, 50, 2000, 0, 0},
@@ -695,7 +695,7 @@ const struct plan plans[] = {
     },
     {
         .name = "snapshots", .about = "logs so short that followers who were away need snapshots",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_SNAPSHOTS,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_KILL, 1, 6, 500, 6000, 0, 0}, {FAULT_CUT_BOTH, 1, 4, 500, 6000, 0, 0},
@@ -707,8 +707,8 @@ const struct plan plans[] = {
     {
         .name = "retries", .about = "requests repeated with their id, sessions that move on, "
                                     "under crashes and cuts",
-        .machines = 3, .shards = 1, .storm_ms = 35000,
-        .traits = PLAN_ROAMERS | PLAN_SNAPSHOTS,
+        .machines = 3, .shards = 1, .faults_ms = 35000,
+        .traits = PLAN_SESSIONS | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 3, 9, 50, 3000, 0, 0}, {FAULT_CUT_BOTH, 2, 6, 300, 4000, 0, 0},
@@ -723,7 +723,7 @@ const struct plan plans[] = {
     },
     {
         .name = "large", .about = "values of up to a few MB, in pieces",
-        .machines = 3, .shards = 1, .storm_ms = 15000, .traits = PLAN_LARGE,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .traits = PLAN_LARGE,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 0, 4, 100, 3000, 0, 0}, {FAULT_CUT, 0, 3, 200, 3000, 0, 0},
@@ -735,7 +735,7 @@ const struct plan plans[] = {
     {
         .name = "overwrites", .about = "five servers, large entries over slow links, leaders cut "
                                        "off and killed: tails of old terms",
-        .machines = 5, .shards = 1, .storm_ms = 25000, .traits = PLAN_MIDDLING,
+        .machines = 5, .shards = 1, .faults_ms = 25000, .traits = PLAN_MIDDLING,
         .net_us_low = 1000, .net_us_high = 40000, .sync_us_low = 200, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 4, 12, 50, 3000, 0, 0}, {FAULT_CUT_BOTH, 4, 12, 300, 4000, 0, 0},
@@ -746,7 +746,7 @@ const struct plan plans[] = {
     },
     {
         .name = "backups", .about = "backups taken while clients write, under crashes, cuts, pauses",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_BACKUPS | PLAN_TRANSACTIONS | PLAN_MIDDLING,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -760,7 +760,7 @@ const struct plan plans[] = {
     },
     {
         .name = "shards", .about = "eight shards on three servers, crashes and cuts",
-        .machines = 3, .shards = 8, .storm_ms = 20000, .traits = PLAN_TRANSACTIONS,
+        .machines = 3, .shards = 8, .faults_ms = 20000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 1, 5, 50, 3000, 0, 0}, {FAULT_POWER, 0, 4, 50, 3000, 0, 0},
@@ -773,7 +773,7 @@ const struct plan plans[] = {
     {
         .name = "idle", .about = "56 shards that few ask for, so that most are silent: kills, cuts, "
                                  "pauses, lost frames",
-        .machines = 3, .shards = 56, .storm_ms = 25000,
+        .machines = 3, .shards = 56, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 1, 5, 50, 6000, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 500, 6000, 0, 0},
@@ -787,7 +787,7 @@ const struct plan plans[] = {
     },
     {
         .name = "membership", .about = "five servers, the number of replicas going up and down",
-        .machines = 5, .shards = 1, .storm_ms = 30000,
+        .machines = 5, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
             {FAULT_REPLICAS, 2, 8, 0, 0, 1, 5}, {FAULT_KILL, 0, 6, 50, 3000, 0, 0},
@@ -799,7 +799,7 @@ const struct plan plans[] = {
     },
     {
         .name = "primary", .about = "leader-follower, answered by one follower of two: kills, cuts",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 2, 8, 50, 4000, 0, 0}, {FAULT_CUT, 1, 5, 200, 5000, 0, 0},
@@ -813,7 +813,7 @@ const struct plan plans[] = {
     },
     {
         .name = "minority", .about = "five servers, two copies are enough: elections need four votes",
-        .machines = 5, .shards = 1, .storm_ms = 25000,
+        .machines = 5, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 3, 9, 50, 4000, 0, 0}, {FAULT_CUT_BOTH, 3, 9, 200, 5000, 0, 0},
@@ -825,7 +825,7 @@ const struct plan plans[] = {
     },
     {
         .name = "memory", .about = "written and not synced: one machine of three loses its power",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_POWER_VICTIM,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_POWER_VICTIM,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 500, .sync_us_high = 20000,
         .faults = {
             {FAULT_POWER, 4, 16, 1, 500, 0, 0}, {FAULT_KILL, 1, 6, 50, 3000, 0, 0},
@@ -837,7 +837,7 @@ const struct plan plans[] = {
     },
     {
         .name = "async", .about = "answered before anybody else has it: what is lost is kept aside",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_LOSSY,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 2, 6, 50, 3000, 0, 0}, {FAULT_CUT, 0, 3, 200, 3000, 0, 0},
@@ -851,7 +851,7 @@ const struct plan plans[] = {
     {
         .name = "overtaken", .about = "the same with logs so short that a snapshot takes the place of "
                                       "what was answered; killed as it has",
-        .machines = 3, .shards = 1, .storm_ms = 30000, .traits = PLAN_LOSSY | PLAN_SNAPSHOTS,
+        .machines = 3, .shards = 1, .faults_ms = 30000, .traits = PLAN_LOSSY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_CUT_BOTH, 10, 20, 1500, 5000, 0, 0}, {FAULT_KILL_INSTALLED, 4, 12, 50, 2000, 0, 0},
@@ -865,7 +865,7 @@ const struct plan plans[] = {
     {
         .name = "ahead", .about = "the same of five servers, read where it has arrived: leaders are "
                                   "cut off with some of them",
-        .machines = 5, .shards = 1, .storm_ms = 25000, .traits = PLAN_LOSSY,
+        .machines = 5, .shards = 1, .faults_ms = 25000, .traits = PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_CUT_BOTH, 12, 24, 1500, 5000, 0, 0}, {FAULT_KILL, 1, 5, 50, 3000, 0, 0},
@@ -877,7 +877,7 @@ const struct plan plans[] = {
     },
     {
         .name = "watches", .about = "WATCH and EXEC with time between, where answers may be lost",
-        .machines = 3, .shards = 1, .storm_ms = 60000, .traits = PLAN_WATCHERS | PLAN_LOSSY,
+        .machines = 3, .shards = 1, .faults_ms = 60000, .traits = PLAN_WATCHERS | PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_CUT_BOTH, 12, 20, 1200, 2200, 0, 0}, {FAULT_FRAMES, 0, 3, 1000, 4000, 0, 0},
@@ -891,7 +891,7 @@ const struct plan plans[] = {
     {
         .name = "lags", .about = "reads at followers within MAXLAG: clocks off by a tenth, walls "
                                  "that jump, links cut and slow, pauses, frames lost and late",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_CUT, 1, 5, 500, 5000, 0, 0}, {FAULT_CUT_BOTH, 1, 5, 500, 5000, 0, 0},
@@ -909,7 +909,7 @@ const struct plan plans[] = {
     },
     {
         .name = "alters", .about = "a keyspace that moves between strategies under load",
-        .machines = 3, .shards = 1, .storm_ms = 30000,
+        .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_ALTER, 4, 14, 0, 0, 0, 4}, {FAULT_KILL, 0, 6, 50, 3000, 0, 0},
@@ -926,7 +926,7 @@ const struct plan plans[] = {
     {
         .name = "old-terms", .about = "leaders cut off with long tails, new ones killed with their "
                                       "first entry or at their first commit: figure 8",
-        .machines = 3, .shards = 1, .storm_ms = 40000, .traits = PLAN_SINGLE_ENTRIES,
+        .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_SINGLE_ENTRIES,
         .net_us_low = 5000, .net_us_high = 60000, .sync_us_low = 100, .sync_us_high = 2000,
         .faults = {
             {FAULT_KILL_NEW_LEADER, 16, 32, 1000, 5000, 0, 1},
@@ -938,7 +938,7 @@ const struct plan plans[] = {
     {
         .name = "joints", .about = "three members become one and five and three again, cut in two "
                                    "as each joint membership begins",
-        .machines = 5, .shards = 1, .storm_ms = 30000,
+        .machines = 5, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
             {FAULT_REPLICAS, 3, 8, 0, 0, 1, 5}, {FAULT_CUT_AT_JOINT, 4, 10, 2000, 6000, 0, 0},
@@ -949,7 +949,7 @@ const struct plan plans[] = {
     },
     {
         .name = "secrets", .about = "servers that know a secret, and are started with a wrong one",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_SECRET,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SECRET,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_WRONG_SECRET, 1, 4, 500, 6000, 0, 0}, {FAULT_KILL, 0, 4, 50, 2000, 0, 0},
@@ -961,7 +961,7 @@ const struct plan plans[] = {
     {
         .name = "keyspaces", .about = "keyspaces that come and go with their key in use, "
                                       "crashes and cuts",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_KEYSPACES | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -976,7 +976,7 @@ const struct plan plans[] = {
     },
     {
         .name = "moving", .about = "the same with much of the key asked at once on each connection",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_KEYSPACES | PLAN_PIPELINES,
         .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -992,7 +992,7 @@ const struct plan plans[] = {
     {
         .name = "leaving", .about = "five servers that are drained, removed, replaced, under "
                                     "load and faults",
-        .machines = 5, .shards = 4, .storm_ms = 40000,
+        .machines = 5, .shards = 4, .faults_ms = 40000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
             {FAULT_SERVER, 1, 4, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
@@ -1007,7 +1007,7 @@ const struct plan plans[] = {
     {
         .name = "upgrades", .about = "servers get a newer version one by one, some the old one again, "
                                      "under crashes and cuts",
-        .machines = 3, .shards = 1, .storm_ms = 30000,
+        .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_UPGRADE, 3, 7, 200, 6000, 0, 1}, {FAULT_KILL, 1, 6, 50, 5000, 0, 0},
@@ -1021,7 +1021,7 @@ const struct plan plans[] = {
     {
         .name = "force", .about = "leaders and majorities that die or are cut off, and an operator "
                                   "who does without their consent",
-        .machines = 5, .shards = 1, .storm_ms = 40000,
+        .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1039,7 +1039,7 @@ const struct plan plans[] = {
     {
         .name = "short-logs", .about = "the same where logs reach back for a moment only: what can't be "
                                        "kept aside is told",
-        .machines = 5, .shards = 1, .storm_ms = 40000,
+        .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1053,7 +1053,7 @@ const struct plan plans[] = {
     {
         .name = "reliefs", .about = "replicas that take the places of others, and an operator who "
                                     "names a leader meanwhile",
-        .machines = 5, .shards = 1, .storm_ms = 40000,
+        .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1072,7 +1072,7 @@ const struct plan plans[] = {
     {
         .name = "fences", .about = "leaders that an operator does without, and that are back with a "
                                    "follower which was asked, before it hears the new one",
-        .machines = 5, .shards = 1, .storm_ms = 40000,
+        .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1089,7 +1089,7 @@ const struct plan plans[] = {
     {
         .name = "replace", .about = "five servers, and one that is gone for so long that another "
                                     "takes its place, under load and faults",
-        .machines = 5, .shards = 4, .storm_ms = 40000, .traits = PLAN_REPLACES,
+        .machines = 5, .shards = 4, .faults_ms = 40000, .traits = PLAN_REPLACES,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
             {FAULT_AWAY, 1, 3, 7000, 25000, 0, 0},
@@ -1103,7 +1103,7 @@ const struct plan plans[] = {
     {
         .name = "lost-disks", .about = "one machine of three loses its disk, and comes again under its "
                                        "name; then another; some disks are found later",
-        .machines = 4, .shards = 2, .storm_ms = 45000, .traits = PLAN_ANY_POLICY | PLAN_FOUND,
+        .machines = 4, .shards = 2, .faults_ms = 45000, .traits = PLAN_ANY_POLICY | PLAN_FOUND,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_LOST, 2, 6, 50, 5000, 0, 0}, {FAULT_KILL, 0, 6, 50, 4000, 0, 0},
@@ -1119,7 +1119,7 @@ const struct plan plans[] = {
     {
         .name = "recover", .about = "two of three machines are lost, the third is recovered; new ones "
                                     "join it, and old ones come back",
-        .machines = 5, .shards = 2, .storm_ms = 40000, .traits = PLAN_LOSSY | PLAN_RECOVERS,
+        .machines = 5, .shards = 2, .faults_ms = 40000, .traits = PLAN_LOSSY | PLAN_RECOVERS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_DISASTER, 1, 1, 5000, 8000, 0, 2}, {FAULT_KILL, 0, 3, 50, 800, 0, 0},
@@ -1133,7 +1133,7 @@ const struct plan plans[] = {
     {
         .name = "multi", .about = "three sites that write one keyspace: links cut, slow, broken, "
                                   "servers killed, without power, paused",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_CUT, 1, 6, 200, 9000, 0, 0}, {FAULT_CUT_BOTH, 1, 6, 200, 9000, 0, 0},
@@ -1152,7 +1152,7 @@ const struct plan plans[] = {
     {
         .name = "multi-away", .about = "the same, where one is away for longer than the others' logs "
                                        "reach back, or loses its disk",
-        .machines = 3, .shards = 1, .storm_ms = 40000,
+        .machines = 3, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -1168,7 +1168,7 @@ const struct plan plans[] = {
     },
     {
         .name = "multi-clocks", .about = "the same, where clocks run at other rates and jump by hours",
-        .machines = 3, .shards = 1, .storm_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
+        .machines = 3, .shards = 1, .faults_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_WALL_JUMP, 2, 8, 0, 0, -18000000, 18000000},
@@ -1183,7 +1183,7 @@ const struct plan plans[] = {
     {
         .name = "multi-copies", .about = "four sites, of which one is put back to older copies of its "
                                          "disk; or all lose what was not synced",
-        .machines = 4, .shards = 1, .storm_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
+        .machines = 4, .shards = 1, .faults_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 20000,
         .faults = {
             {FAULT_COPY, 1, 3, 500, 8000, 0, 0}, {FAULT_CUT, 0, 4, 200, 6000, 0, 0},
@@ -1198,7 +1198,7 @@ const struct plan plans[] = {
     },
     {
         .name = "multi-large", .about = "three sites with values of a MB, in pieces",
-        .machines = 3, .shards = 1, .storm_ms = 15000,
+        .machines = 3, .shards = 1, .faults_ms = 15000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_LARGE | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 5000,
         .faults = {
@@ -1213,7 +1213,7 @@ const struct plan plans[] = {
     {
         .name = "multi-types", .about = "three sites that write the same collections, are away for long, "
                                         "and are killed within checkpoints",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .scorers = true,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -1229,7 +1229,7 @@ const struct plan plans[] = {
     {
         .name = "multi-merges", .about = "three sites with sketches, bitmaps, high scores and collections "
                                          "that expire while the sites are partitioned",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .scorers = true, .merges = true,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true, .merges = true,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -1244,7 +1244,7 @@ const struct plan plans[] = {
     {
         .name = "multi-upgrade", .about = "the same while the feature level rises from 3 to 4, and "
                                           "partitioned sites learn of it late",
-        .machines = 3, .shards = 1, .storm_ms = 25000, .scorers = true, .merges = true,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true, .merges = true,
         .first_feature = META_FEATURE_MULTI,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -1259,7 +1259,7 @@ const struct plan plans[] = {
     },
     {
         .name = "multi-joins", .about = "one site under load grows to three, of five servers",
-        .machines = 5, .shards = 1, .storm_ms = 25000,
+        .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_START_ALONE | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -1273,7 +1273,7 @@ const struct plan plans[] = {
     {
         .name = "multi-forwarded", .about = "connections through servers without a site, while sites "
                                             "are partitioned, killed and drained",
-        .machines = 5, .shards = 1, .storm_ms = 25000, .trade = &trade_counters,
+        .machines = 5, .shards = 1, .faults_ms = 25000, .workload = &workload_counters,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
             {FAULT_CUT, 10, 20, 500, 4000, 0, 0}, {FAULT_CUT_BOTH, 2, 5, 1000, 6000, 0, 0},
@@ -1287,7 +1287,7 @@ const struct plan plans[] = {
     {
         .name = "multi-members", .about = "sites of five servers that are drained, removed, replaced, "
                                           "under load and faults",
-        .machines = 5, .shards = 1, .storm_ms = 40000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
+        .machines = 5, .shards = 1, .faults_ms = 40000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
             {FAULT_SERVER, 1, 4, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
@@ -1303,8 +1303,8 @@ const struct plan plans[] = {
     {
         .name = "apart", .about = "transactions over several shards, whose leaders are killed, stand "
                                   "still, are cut off, and hand over",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
-        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 1, 6, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 4, 200, 5000, 0, 0},
@@ -1320,8 +1320,8 @@ const struct plan plans[] = {
     {
         .name = "apart-steps", .about = "the same, whose coordinators are killed at any step, and "
                                         "leaders as they begin",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
-        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL_ASKED, 6, 16, 50, 3000, 0, 1}, {FAULT_KILL_NEW_LEADER, 0, 6, 50, 3000, 0, 1},
@@ -1335,8 +1335,8 @@ const struct plan plans[] = {
     {
         .name = "apart-wakes", .about = "the same, whose coordinators stand still at any step, while "
                                         "leaders hand over, and wake",
-        .machines = 3, .shards = 1, .storm_ms = 30000,
-        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .machines = 3, .shards = 1, .faults_ms = 30000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_PAUSE_ASKED, 4, 10, 1000, 4500, 0, 3}, {FAULT_FAILOVER, 0, 8, 0, 0, 0, 0},
@@ -1350,8 +1350,8 @@ const struct plan plans[] = {
     {
         .name = "apart-slow", .about = "the same of five servers, with slow links, disks that stand "
                                        "still, power cuts of one and of all",
-        .machines = 5, .shards = 1, .storm_ms = 25000,
-        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .machines = 5, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 200, .sync_us_high = 20000,
         .faults = {
             {FAULT_SLOW_LINKS, 1, 5, 500, 6000, 3, 60}, {FAULT_DISK_STALL, 0, 4, 500, 6000, 0, 0},
@@ -1365,8 +1365,8 @@ const struct plan plans[] = {
     },
     {
         .name = "apart-copied", .about = "the same, while all shards are copied together, again and again",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
-        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_BACKUPS,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_BACKUPS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 0, 4, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 4, 200, 7000, 0, 0},
@@ -1380,8 +1380,8 @@ const struct plan plans[] = {
     {
         .name = "apart-deposed", .about = "the same of five servers, whose leaders are deposed and do "
                                           "not hear of it",
-        .machines = 5, .shards = 1, .storm_ms = 25000,
-        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .machines = 5, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_DEPOSE, 6, 10, 1500, 2500, 0, 0}, {FAULT_KILL_ASKED, 16, 30, 50, 400, 1, 1},
@@ -1393,8 +1393,8 @@ const struct plan plans[] = {
     {
         .name = "apart-clocks", .about = "transactions that move keys with a TTL between shards whose "
                                          "leaders' clocks differ",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
-        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_DEADLINES,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_CLOCK_RATE, 6, 12, 1000, 4000, -300000, 300000}, {FAULT_FAILOVER, 0, 1, 0, 0, 0, 0},
@@ -1406,8 +1406,8 @@ const struct plan plans[] = {
     },
     {
         .name = "apart-strays", .about = "the same, with keys in a keyspace that comes and goes",
-        .machines = 3, .shards = 1, .storm_ms = 25000,
-        .traits = PLAN_APART | PLAN_STRAYS | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_STRAYS | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 0, 4, 50, 3000, 0, 0}, {FAULT_PAUSE, 0, 3, 200, 4000, 0, 0},
@@ -1422,8 +1422,8 @@ const struct plan plans[] = {
     {
         .name = "apart-moves", .about = "the same of five servers, whose shards move as servers are drained, "
                                         "removed, replaced",
-        .machines = 5, .shards = 1, .storm_ms = 30000,
-        .traits = PLAN_APART | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .machines = 5, .shards = 1, .faults_ms = 30000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_SERVER, 3, 8, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
@@ -1436,7 +1436,7 @@ const struct plan plans[] = {
     },
     {
         .name = "begin", .about = "shards that begin while a server goes that should lead them",
-        .machines = 3, .shards = 6, .storm_ms = 8000, .traits = PLAN_BEGIN_SHORT,
+        .machines = 3, .shards = 6, .faults_ms = 8000, .traits = PLAN_BEGIN_SHORT,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL, 0, 3, 50, 3000, 0, 0}, {FAULT_CUT, 0, 3, 200, 3000, 0, 0},
@@ -1446,7 +1446,7 @@ const struct plan plans[] = {
     },
     {
         .name = "everything", .about = "three or five servers, a little of all at once",
-        .machines = 3, .shards = 2, .storm_ms = 30000,
+        .machines = 3, .shards = 2, .faults_ms = 30000,
         .traits = PLAN_TRANSACTIONS | PLAN_SNAPSHOTS | PLAN_DEADLINES | PLAN_ONE_VICTIM,
         .net_us_low = 100, .net_us_high = 10000, .sync_us_low = 100, .sync_us_high = 10000,
         .faults = {
@@ -1467,7 +1467,8 @@ const uint32_t n_plans = sizeof plans / sizeof plans[0];
 
 bool plan_reserves_keyspace(const struct plan *plan)
 {
-    return plan->collectors || (plan->trade != NULL && plan->trade->open_loop);
+    return plan->collection_clients ||
+           (plan->workload != NULL && plan->workload->open_loop);
 }
 
 const struct plan *plan_named(const char *name)

@@ -12,7 +12,7 @@
 enum {
     PLAN_MACHINES_MAX = 5,
     PLAN_FAULTS_MAX = 16,
-    STORY_MAX = 160,
+    SCHEDULE_MAX = 160,
     PLAN_MARKS_MAX = 10,
     PLAN_POLICIES_MAX = 6
 };
@@ -128,7 +128,7 @@ enum plan_trait {
     PLAN_SINGLE_ENTRIES = 1 << 11, /* each entry in a message of its own */
     PLAN_SECRET = 1 << 12,         /* servers prove to each other that they know one */
     PLAN_KEYSPACES = 1 << 13,      /* keyspaces of one key each come and go */
-    PLAN_ROAMERS = 1 << 14,  /* clients that ask again, and that move on: sessions.h */
+    PLAN_SESSIONS = 1 << 14, /* clients that ask again, and that move on: sessions.h */
     PLAN_WATCHERS = 1 << 15, /* clients that WATCH a key for long: sessions.h */
     PLAN_ANY_POLICY =
         1 << 16,              /* the keyspace is made with one of its policies, by seed */
@@ -139,32 +139,35 @@ enum plan_trait {
     PLAN_BEGIN_SHORT = 1 << 21, /* a server goes as keyspaces are made, and stays away */
     PLAN_BACKUPS = 1 << 22,     /* a client takes backups: shard_backup.h */
     PLAN_HALVES = 1 << 23,      /* checkpoints are many, and each has several parts */
-    PLAN_PROBERS = 1 << 28,     /* a client at each server: outage_probe.h */
+    PLAN_OUTAGE_PROBES = 1 << 28, /* a client at each server: outage_probe.h */
     PLAN_FOUND =
         1 << 24, /* the last machine is for lost disks that are found: lost_disk.h */
     PLAN_WRONG_CLOCK = 1 << 25, /* one wall clock is off by hours: expiry.h */
     PLAN_SITES =
         1 << 26, /* the plan's keyspace has many masters: multi_master.h, sites.h */
-    PLAN_LOCKERS = 1 << 27, /* clients that want one lock: locks.h */
-    PLAN_APART = 1 << 29,   /* transactions reach over several shards: cross_shard.h */
-    PLAN_STRAYS = 1 << 30,  /* ... and into a keyspace that comes and goes */
+    PLAN_LOCKS = 1 << 27, /* clients that want one lock: locks.h */
+    PLAN_CROSS_SHARD =
+        1 << 29,           /* transactions reach over several shards: cross_shard.h */
+    PLAN_STRAYS = 1 << 30, /* ... and into a keyspace that comes and goes */
 };
 
-struct trade;
+struct workload;
 
 struct plan {
     const char *name, *about;
     uint32_t machines;
     uint32_t shards;
-    uint32_t storm_ms;
+    uint32_t faults_ms;
     uint32_t traits;
-    bool workers; /* clients that wait for jobs: job_queues.h */
-    bool cachers; /* clients with a cache, that hear keyspace events: client_caching.h */
-    bool hearers; /* clients that listen to a channel: pubsub.h */
+    bool queue_clients; /* clients that wait for jobs: job_queues.h */
+    bool
+        caching_clients; /* clients with a cache, that hear keyspace events: client_caching.h */
+    bool pubsub_clients;              /* clients that listen to a channel: pubsub.h */
     uint32_t net_us_low, net_us_high; /* If both are equal, the delay never varies. */
     uint32_t sync_us_low, sync_us_high;
-    bool scorers; /* clients that write collections at all sites: multi_collections.h */
-    bool merges;  /* the scorers also send PFADD, SETBIT and ZADD GT, and set more TTLs */
+    bool
+        crdt_clients; /* clients that write collections at all sites: multi_collections.h */
+    bool merges; /* the scorers also send PFADD, SETBIT and ZADD GT, and set more TTLs */
     uint32_t first_feature; /* the level before FAULT_UPGRADE; 0: META_FEATURE */
     struct plan_fault faults[PLAN_FAULTS_MAX];
     enum mark marks[PLAN_MARKS_MAX]; /* to be reached over the plan's seeds */
@@ -174,13 +177,14 @@ struct plan {
     const char *policies[PLAN_POLICIES_MAX];
     uint32_t
         maxlag_ms; /* its MAXLAG: how old a state reads of it may see; 0: the newest */
-    uint32_t answer_ms; /* clients wait no longer than that; 0: they may */
+    uint32_t reply_ms; /* clients wait no longer than that; 0: they may */
     /* Of the log's files, which are then used again as soon as can be; 0: by seed. */
     uint32_t segment_bytes;
-    bool collectors; /* clients of collections have "own" to themselves: collections.h */
+    bool
+        collection_clients; /* clients of collections have "own" to themselves: collections.h */
     bool long_strings; /* they change parts of long strings instead */
     bool small_hashes; /* The collectors check the field order of small hashes instead. */
-    const struct trade *trade; /* of further clients: workload.h; NULL: none */
+    const struct workload *workload; /* of further clients: workload.h; NULL: none */
 };
 
 extern const struct plan plans[];
@@ -189,15 +193,15 @@ const struct plan *plan_named(const char *name); /* NULL */
 /* Returns true if a special workload has the keyspace "own" to itself. */
 bool plan_reserves_keyspace(const struct plan *plan);
 
-struct story {
-    struct fault faults[STORY_MAX]; /* by time */
-    bool left_out[STORY_MAX];
+struct schedule {
+    struct fault faults[SCHEDULE_MAX]; /* by time */
+    bool left_out[SCHEDULE_MAX];
     uint32_t n;
 };
 
 /* Streams of randomness: one per concern, so that leaving a fault out moves nothing else. */
 enum prng_concern {
-    PRNG_STORY = 1,
+    PRNG_SCHEDULE = 1,
     PRNG_LIMITS,
     PRNG_NET,
     PRNG_DISK,
@@ -209,5 +213,5 @@ struct prng prng_for(uint64_t seed, uint64_t concern);
 
 /* The machine that faults of some traits hit, and no other. */
 uint32_t plan_victim(const struct plan *plan, uint64_t seed);
-void story_draw(struct story *story, const struct plan *plan, uint64_t seed);
+void schedule_draw(struct schedule *schedule, const struct plan *plan, uint64_t seed);
 void fault_tell(struct buf *out, uint32_t number, const struct fault *f);

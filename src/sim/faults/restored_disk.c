@@ -66,7 +66,7 @@ static bool votes(const struct machine *m)
     }
 }
 
-void copies_take(struct machine *m)
+void restored_disk_save(struct machine *m)
 {
     struct world *w = m->world;
 
@@ -83,7 +83,7 @@ void copies_take(struct machine *m)
     world_start(w, m->index);
 }
 
-void copies_drop(struct machine *m)
+void restored_disk_drop(struct machine *m)
 {
     if (m->copy == NULL) return;
     disk_free(&m->copy->disk);
@@ -92,14 +92,14 @@ void copies_drop(struct machine *m)
     m->copy = NULL;
 }
 
-void copies_return(struct machine *m)
+void restored_disk_restore(struct machine *m)
 {
     struct world *w = m->world;
     struct disk_copy *c = m->copy;
 
     if (c == NULL) return;
     if (m->process == NULL || !m->process->ready || votes(m)) {
-        copies_drop(m);
+        restored_disk_drop(m);
         return;
     }
     world_kill(w, m->index, false);

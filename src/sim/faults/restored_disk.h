@@ -10,6 +10,6 @@
 
 #include "sim/world/world.h"
 
-void copies_take(struct machine *m);
-void copies_return(struct machine *m);
-void copies_drop(struct machine *m); /* the disk is lost, and the copy with it */
+void restored_disk_save(struct machine *m);
+void restored_disk_restore(struct machine *m);
+void restored_disk_drop(struct machine *m); /* the disk is lost, and the copy with it */

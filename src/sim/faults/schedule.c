@@ -40,7 +40,7 @@ static struct fault draw_fault(const struct plan *plan, const struct plan_fault 
 {
     struct fault f = {.kind = row->kind};
 
-    f.at_ns = prng_below(p, plan->storm_ms) * MS_NS + prng_below(p, MS_NS);
+    f.at_ns = prng_below(p, plan->faults_ms) * MS_NS + prng_below(p, MS_NS);
     f.lasts_ns = prng_range(p, row->short_ms, row->long_ms) * MS_NS;
     f.n = row->low + (int64_t)prng_below(p, (uint64_t)(row->high - row->low) + 1);
     f.a = some_machine(plan, p);
@@ -107,43 +107,43 @@ static struct fault draw_fault(const struct plan *plan, const struct plan_fault 
     return f;
 }
 
-static void story_put(struct story *story, const struct fault *f)
+static void schedule_put(struct schedule *schedule, const struct fault *f)
 {
-    uint32_t at = story->n;
+    uint32_t at = schedule->n;
 
-    if (story->n == STORY_MAX) return;
-    for (; at > 0 && story->faults[at - 1].at_ns > f->at_ns; at--)
-        story->faults[at] = story->faults[at - 1];
-    story->faults[at] = *f;
-    story->n++;
+    if (schedule->n == SCHEDULE_MAX) return;
+    for (; at > 0 && schedule->faults[at - 1].at_ns > f->at_ns; at--)
+        schedule->faults[at] = schedule->faults[at - 1];
+    schedule->faults[at] = *f;
+    schedule->n++;
 }
 
 /* It comes in the middle.  Links are cut and machines stand still before it only: behind it the old
  * ones are to hear of it, and the others to be as busy as can be. */
 static void place_around_disaster(const struct plan *plan, struct fault *f)
 {
-    const uint64_t storm_ns = plan->storm_ms * MS_NS;
+    const uint64_t faults_began_ns = plan->faults_ms * MS_NS;
 
-    if (f->kind == FAULT_DISASTER) f->at_ns = storm_ns / 4 + f->at_ns / 8;
+    if (f->kind == FAULT_DISASTER) f->at_ns = faults_began_ns / 4 + f->at_ns / 8;
     if (f->kind == FAULT_CUT_BOTH || f->kind == FAULT_PAUSE) f->at_ns = f->at_ns * 3 / 8;
-    if (f->kind == FAULT_CUT_BOTH && f->at_ns + f->lasts_ns > storm_ns * 3 / 8)
-        f->lasts_ns = storm_ns * 3 / 8 - f->at_ns;
+    if (f->kind == FAULT_CUT_BOTH && f->at_ns + f->lasts_ns > faults_began_ns * 3 / 8)
+        f->lasts_ns = faults_began_ns * 3 / 8 - f->at_ns;
 }
 
 uint32_t plan_victim(const struct plan *plan, uint64_t seed)
 {
-    struct prng p = prng_for(seed, PRNG_STORY);
+    struct prng p = prng_for(seed, PRNG_SCHEDULE);
 
     return (uint32_t)prng_below(&p, plan->machines);
 }
 
-void story_draw(struct story *story, const struct plan *plan, uint64_t seed)
+void schedule_draw(struct schedule *schedule, const struct plan *plan, uint64_t seed)
 {
-    struct prng p = prng_for(seed, PRNG_STORY);
+    struct prng p = prng_for(seed, PRNG_SCHEDULE);
     const uint32_t victim = (uint32_t)prng_below(&p, plan->machines);
     uint32_t started = 1, upgraded = 0, errnos = 0;
 
-    memset(story, 0, sizeof *story);
+    memset(schedule, 0, sizeof *schedule);
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX && plan->faults[i].kind != 0; i++) {
         const struct plan_fault *row = &plan->faults[i];
         const uint64_t times = prng_range(&p, row->few, row->many);
@@ -154,7 +154,7 @@ void story_draw(struct story *story, const struct plan *plan, uint64_t seed)
             if (f.kind == FAULT_ERRNO) f.n = errnos++;
             if (f.kind == FAULT_UPGRADE) f.a = upgraded++ % plan->machines;
             if ((plan->traits & PLAN_RECOVERS) != 0) place_around_disaster(plan, &f);
-            story_put(story, &f);
+            schedule_put(schedule, &f);
         }
     }
 }

@@ -39,7 +39,7 @@ enum request {
 };
 
 struct links_state {
-    enum request last[CREW_MEMBERS];
+    enum request last[WORKLOAD_CLIENTS];
     uint64_t subscribed_ns; /* 0: the subscriber is not subscribed */
     uint64_t received_ns;   /* when the subscriber last received anything */
     uint64_t owed_ns;       /* when an undelivered message was published; 0: none */
@@ -51,13 +51,13 @@ struct links_state {
 /* Returns when a fault last began or ended. */
 static uint64_t last_change_ns(const struct world *w)
 {
-    uint64_t last_ns = w->storm_ns == 0 ? w->time.now_ns : w->storm_ns;
+    uint64_t last_ns = w->faults_began_ns == 0 ? w->time.now_ns : w->faults_began_ns;
 
-    for (uint32_t i = 0; w->storm_ns != 0 && i < w->story.n; i++) {
-        const uint64_t begin_ns = w->storm_ns + w->story.faults[i].at_ns;
-        const uint64_t end_ns = begin_ns + w->story.faults[i].lasts_ns;
+    for (uint32_t i = 0; w->faults_began_ns != 0 && i < w->schedule.n; i++) {
+        const uint64_t begin_ns = w->faults_began_ns + w->schedule.faults[i].at_ns;
+        const uint64_t end_ns = begin_ns + w->schedule.faults[i].lasts_ns;
         const uint64_t at_ns = end_ns <= w->time.now_ns ? end_ns : begin_ns;
-        if (!w->story.left_out[i] && at_ns <= w->time.now_ns && at_ns > last_ns)
+        if (!w->schedule.left_out[i] && at_ns <= w->time.now_ns && at_ns > last_ns)
             last_ns = at_ns;
     }
     return last_ns;
@@ -123,9 +123,9 @@ static void check_leaders(struct world *w, struct links_state *all)
     all->terms = terms;
 }
 
-static void check_waiting(const struct member *m)
+static void check_waiting(const struct workload_client *m)
 {
-    struct world *w = m->crew->world;
+    struct world *w = m->run->world;
     const uint64_t limit_ns = (m->sleeps ? RELEASED_MS : PROMPT_MS) * MS_NS;
     const uint64_t since_ns = w->time.now_ns - limit_ns;
 
@@ -140,17 +140,17 @@ static void check_waiting(const struct member *m)
 
 static void on_check(void *ctx, uint64_t unused, uint64_t unused_too)
 {
-    struct crew *crew = ctx;
-    struct world *w = crew->world;
-    struct links_state *all = crew->state;
+    struct workload_run *run = ctx;
+    struct world *w = run->world;
+    struct links_state *all = run->state;
     const uint64_t now_ns = w->time.now_ns;
 
     (void)unused;
     (void)unused_too;
-    crew->done = crew->ends;
-    if (crew->done) return;
-    for (uint32_t i = 0; i < CREW_MEMBERS; i++)
-        check_waiting(&crew->members[i]);
+    run->done = run->ends;
+    if (run->done) return;
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
+        check_waiting(&run->clients[i]);
     if (all->owed_ns != 0 && now_ns > all->owed_ns + PROMPT_MS * MS_NS) {
         if (is_connected_since(w, all->owed_ns))
             world_fail(w, "the subscriber misses a published message (B2)");
@@ -161,45 +161,45 @@ static void on_check(void *ctx, uint64_t unused, uint64_t unused_too)
         check_leaders(w, all);
     else
         all->terms = 0;
-    timeline_at(&w->time, now_ns + CHECK_MS * MS_NS, on_check, crew, 0, 0);
+    timeline_at(&w->time, now_ns + CHECK_MS * MS_NS, on_check, run, 0, 0);
 }
 
 /* ---- clients ---- */
 
-static void ask(struct member *m)
+static void ask(struct workload_client *m)
 {
-    struct links_state *all = m->crew->state;
+    struct links_state *all = m->run->state;
     const uint32_t key = (uint32_t)prng_below(&m->prng, KEYS);
 
     if (m->number == SUBSCRIBER || m->number == BLOCKER) {
-        member_ask(m, m->number == BLOCKER ? "BLPOP empty 0" : "SUBSCRIBE links");
+        workload_send(m, m->number == BLOCKER ? "BLPOP empty 0" : "SUBSCRIBE links");
         m->sleeps = true;
         return;
     }
     all->last[m->number] = (enum request)prng_below(&m->prng, REQUESTS);
     switch (all->last[m->number]) {
-    case REQUEST_SET: member_ask(m, "SET link%u 1", key); break;
-    case REQUEST_GET: member_ask(m, "GET link%u", key); break;
-    case REQUEST_PUBLISH: member_ask(m, "PUBLISH links 1"); break;
+    case REQUEST_SET: workload_send(m, "SET link%u 1", key); break;
+    case REQUEST_GET: workload_send(m, "GET link%u", key); break;
+    case REQUEST_PUBLISH: workload_send(m, "PUBLISH links 1"); break;
     case REQUEST_SENTINEL:
-    case REQUESTS: member_ask(m, "SENTINEL GET-MASTER-ADDR-BY-NAME default"); break;
+    case REQUESTS: workload_send(m, "SENTINEL GET-MASTER-ADDR-BY-NAME default"); break;
     }
 }
 
-static void subscriber_received(struct member *m)
+static void subscriber_received(struct workload_client *m)
 {
-    struct links_state *all = m->crew->state;
+    struct links_state *all = m->run->state;
 
-    all->received_ns = m->crew->world->time.now_ns;
+    all->received_ns = m->run->world->time.now_ns;
     all->owed_ns = 0;
     if (all->subscribed_ns == 0) all->subscribed_ns = all->received_ns;
     m->waits = m->sleeps = true; /* for the next message */
 }
 
-static void check_reply(struct member *m, struct bytes reply)
+static void check_reply(struct workload_client *m, struct bytes reply)
 {
-    struct world *w = m->crew->world;
-    struct links_state *all = m->crew->state;
+    struct world *w = m->run->world;
+    struct links_state *all = m->run->state;
     const uint64_t asked_ns = m->caller.asked_ns;
     const bool no_master = reply_begins(reply, "*-1");
 
@@ -221,10 +221,10 @@ static void check_reply(struct member *m, struct bytes reply)
     }
 }
 
-static void told(struct member *m, enum fate fate, struct bytes reply)
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 {
-    struct world *w = m->crew->world;
-    struct links_state *all = m->crew->state;
+    struct world *w = m->run->world;
+    struct links_state *all = m->run->state;
     const bool sleeps = m->number == SUBSCRIBER || m->number == BLOCKER;
 
     if (fate == FATE_DONE && m->number == SUBSCRIBER) {
@@ -240,12 +240,12 @@ static void told(struct member *m, enum fate fate, struct bytes reply)
     }
 }
 
-static void begin(struct crew *crew)
+static void begin(struct workload_run *run)
 {
-    timeline_at(&crew->world->time, crew->world->time.now_ns, on_check, crew, 0, 0);
+    timeline_at(&run->world->time, run->world->time.now_ns, on_check, run, 0, 0);
 }
 
-const struct trade trade_links = {
+const struct workload workload_links = {
     .state_bytes = sizeof(struct links_state),
     .begin = begin,
     .ask = ask,

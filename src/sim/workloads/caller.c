@@ -39,7 +39,7 @@ static void take_replies(struct caller *c)
 
 static void take_bytes(struct caller *c)
 {
-    struct answer_read a;
+    struct parsed_reply a;
     struct buf *arrived = net_readable(c->stream, 0);
 
     buf_put(&c->in, arrived->at, arrived->len);
@@ -48,7 +48,7 @@ static void take_bytes(struct caller *c)
         take_replies(c);
         return;
     }
-    while (c->stream != NULL && answer_take(buf_bytes(&c->in), &a) == ANSWER_WHOLE) {
+    while (c->stream != NULL && parse_reply(buf_bytes(&c->in), &a) == PARSED_WHOLE) {
         c->answered(c->ctx, &a);
         if (c->stream != NULL) buf_cut_front(&c->in, a.used);
     }

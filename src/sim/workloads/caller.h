@@ -16,7 +16,7 @@ struct caller {
     struct buf in;
     uint64_t asked_ns;
     /* Given to the one who asks; `gone` when the connection is, whatever was awaited. */
-    void (*answered)(void *ctx, const struct answer_read *a);
+    void (*answered)(void *ctx, const struct parsed_reply *a);
     void (*gone)(void *ctx);
     /* In place of `answered`, for replies of any length; or NULL. */
     void (*replied)(void *ctx, struct bytes reply);

@@ -60,11 +60,11 @@ void client_expect(struct client *c, enum pending_kind kind, struct object *o,
 
 /* ---- connections ---- */
 
-static void time_answer(const struct client *c, const struct pending *p)
+static void check_latency(const struct client *c, const struct pending *p)
 {
     struct world *w = c->all->world;
     const uint64_t ns = w->time.now_ns - p->asked_ns;
-    const uint64_t ms = w->plan->answer_ms;
+    const uint64_t ms = w->plan->reply_ms;
 
     if (ns > w->report.longest_ns) w->report.longest_ns = ns;
     if (ms != 0 && ns > ms * MS_NS)
@@ -73,7 +73,7 @@ static void time_answer(const struct client *c, const struct pending *p)
                    p->object == NULL ? "" : p->object->key);
 }
 
-static void take_answer(struct client *c, const struct answer_read *a)
+static void handle_reply(struct client *c, const struct parsed_reply *a)
 {
     struct clients *cs = c->all;
 
@@ -83,7 +83,7 @@ static void take_answer(struct client *c, const struct answer_read *a)
     if (--first->replies_left > 0) return;
 
     const struct pending p = *first;
-    if (cs->asking && p.kind != PENDING_META_COMMAND) time_answer(c, &p);
+    if (cs->asking && p.kind != PENDING_META_COMMAND) check_latency(c, &p);
     c->n_pending--;
     memmove(c->pending, c->pending + 1, c->n_pending * sizeof *c->pending);
     switch (p.kind) {
@@ -99,17 +99,17 @@ static void take_answer(struct client *c, const struct answer_read *a)
 
 static void take_bytes(struct client *c)
 {
-    struct answer_read a;
+    struct parsed_reply a;
     struct buf *arrived = net_readable(c->stream, 0);
 
     buf_put(&c->in, arrived->at, arrived->len);
     net_took(&c->all->world->net, c->stream, 0, arrived->len);
     for (;;) {
-        const enum answer_result r = answer_take(buf_bytes(&c->in), &a);
-        if (r == ANSWER_MORE) break;
-        if (r == ANSWER_BROKEN)
+        const enum parse_reply_result r = parse_reply(buf_bytes(&c->in), &a);
+        if (r == PARSED_MORE) break;
+        if (r == PARSED_BROKEN)
             world_fail(c->all->world, "a client cannot read its answer");
-        take_answer(c, &a);
+        handle_reply(c, &a);
         buf_cut_front(&c->in, a.used);
     }
     client_send_output(c);
@@ -301,7 +301,7 @@ void clients_begin(struct world *w)
 {
     struct clients *cs = w->clients;
 
-    cs->asking = w->many == NULL; /* what they know holds where one leads */
+    cs->asking = w->multi_clients == NULL; /* what they know holds where one leads */
     cs->snapshots_before = w->report.marks[MARK_snapshots];
     for (uint32_t i = 0; i < cs->n; i++)
         tick_later(&cs->list[i]);
@@ -345,7 +345,7 @@ bool clients_one_voter(const struct world *w)
     return policy != NULL && strstr(policy, "FAILOVER manual") != NULL;
 }
 
-void clients_tell(struct world *w, struct buf *out)
+void clients_describe(struct world *w, struct buf *out)
 {
     const struct clients *cs = w->clients;
     uint32_t unread = 0;

@@ -23,10 +23,10 @@ void clients_finish(
 bool clients_finished(struct world *w); /* every object has been read */
 bool clients_quiet(struct world *w);    /* nothing is outstanding */
 /* A backup was taken whole: a read of every object, at one moment between these two. */
-void clients_copied(struct world *w, const struct copied *copy, uint64_t from_ns,
-                    uint64_t until_ns);
+void clients_record_backup(struct world *w, const struct backup_contents *copy,
+                           uint64_t from_ns, uint64_t until_ns);
 /* Every history is checked; the world fails on one that is not linearizable. */
-void clients_judge(struct world *w);
+void clients_check(struct world *w);
 
 void clients_make_keyspaces(struct world *w);
 void clients_failover(struct world *w, uint32_t machine);
@@ -40,5 +40,5 @@ void clients_probe(
 const char *clients_policy(const struct world *w); /* of the plan's keyspace; or NULL */
 bool clients_one_voter(
     const struct world *w); /* the plan's keyspace has FAILOVER manual */
-bool clients_orders_done(struct world *w);
-void clients_tell(struct world *w, struct buf *out); /* what is waited for */
+bool clients_operator_done(struct world *w);
+void clients_describe(struct world *w, struct buf *out); /* what is waited for */

@@ -4,18 +4,19 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-static struct answer_part part_of_copy(const struct copied *copy, const char *key)
+static struct parsed_part part_of_copy(const struct backup_contents *copy,
+                                       const char *key)
 {
-    struct answer_part p = {.type = '$'};
+    struct parsed_part p = {.type = '$'};
 
-    if (!copied_value(copy, bytes_of_str(key), &p.b)) p.type = '_';
+    if (!backup_contents_value(copy, bytes_of_str(key), &p.b)) p.type = '_';
     return p;
 }
 
 static uint32_t value_in_copy(struct clients *cs, const struct object *o,
-                              const struct copied *copy)
+                              const struct backup_contents *copy)
 {
-    struct answer_part parts[LINEAR_ACCOUNTS];
+    struct parsed_part parts[LINEAR_ACCOUNTS];
     char key[48];
 
     if (o->kind != OBJECT_BANK) {
@@ -34,8 +35,8 @@ static bool has_no_leader(const struct clients *cs)
     return cs->policy != NULL && strcmp(cs->policy, "MODE paxos") == 0;
 }
 
-void clients_copied(struct world *w, const struct copied *copy, uint64_t from_ns,
-                    uint64_t until_ns)
+void clients_record_backup(struct world *w, const struct backup_contents *copy,
+                           uint64_t from_ns, uint64_t until_ns)
 {
     struct clients *cs = w->clients;
 

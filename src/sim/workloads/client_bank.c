@@ -127,7 +127,7 @@ void client_ask_bank(struct client *c, struct object *o)
 
 /* Four balances in a row; all null: the bank is not there. */
 uint32_t client_bank_from_reply(struct clients *cs, const struct object *o,
-                                const struct answer_part *parts)
+                                const struct parsed_part *parts)
 {
     int64_t balances[LINEAR_ACCOUNTS];
     uint32_t nulls = 0;
@@ -144,12 +144,12 @@ uint32_t client_bank_from_reply(struct clients *cs, const struct object *o,
 
 /* The answer of EXEC ends a transaction; those before it only matter if they refuse. */
 void client_end_exec(struct client *c, const struct pending *p,
-                     const struct answer_read *a)
+                     const struct parsed_reply *a)
 {
     struct clients *cs = c->all;
     struct object *o = p->object;
     struct linear_op *op = &o->ops[p->op];
-    const struct answer_part *first = &a->parts[0];
+    const struct parsed_part *first = &a->parts[0];
 
     c->alone = false;
     client_log_reply(c, p, a);
@@ -175,7 +175,7 @@ void client_end_exec(struct client *c, const struct pending *p,
 }
 
 void client_end_watch(struct client *c, const struct pending *p,
-                      const struct answer_read *a)
+                      const struct parsed_reply *a)
 {
     const bool ok = a->parts[0].type != '-' && !p->refused;
 

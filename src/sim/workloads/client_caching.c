@@ -7,7 +7,7 @@
 #include "sim/workloads/caller.h"
 
 enum {
-    CACHERS = 3,
+    CLIENTS = 3,
     WRITERS = 2,
     KEYS = 1024, /* own:C0 ...: each is written for KEY_MS */
     KEY_MS = 100,
@@ -24,8 +24,8 @@ struct cached {
     uint64_t stale_ns; /* since when another is known; 0: none is */
 };
 
-struct cacher { /* or a writer */
-    struct cachers *all;
+struct caching_client { /* or a writer */
+    struct caching_clients *all;
     struct prng prng;
     struct caller caller;
     uint32_t waits; /* for so many answers */
@@ -35,9 +35,9 @@ struct cacher { /* or a writer */
     bool heard[WRITES];
 };
 
-struct cachers {
+struct caching_clients {
     struct world *world;
-    struct cacher list[CACHERS + WRITERS];
+    struct caching_client list[CLIENTS + WRITERS];
     uint64_t begun_ns;
     uint32_t writes,
         found; /* found: in the end, all that were announced before this one */
@@ -45,7 +45,7 @@ struct cachers {
     bool ends;
 };
 
-static uint32_t key_now(const struct cachers *all)
+static uint32_t key_now(const struct caching_clients *all)
 {
     return (uint32_t)((all->world->time.now_ns - all->begun_ns) / (KEY_MS * MS_NS) %
                       KEYS);
@@ -61,9 +61,9 @@ static bool number_of(struct bytes key, const char *prefix, int64_t *n)
 
 /* ---- what comes ---- */
 
-static void pushed(struct cacher *c, const struct answer_read *a)
+static void pushed(struct caching_client *c, const struct parsed_reply *a)
 {
-    const struct answer_part *last = &a->parts[a->n - 1];
+    const struct parsed_part *last = &a->parts[a->n - 1];
     struct world *w = c->all->world;
     int64_t n;
 
@@ -80,7 +80,7 @@ static void pushed(struct cacher *c, const struct answer_read *a)
     }
 }
 
-static void keep(struct cacher *c, const struct answer_part *reply)
+static void keep(struct caching_client *c, const struct parsed_part *reply)
 {
     struct world *w = c->all->world;
     struct cached *at = &c->cache[c->key];
@@ -92,11 +92,11 @@ static void keep(struct cacher *c, const struct answer_part *reply)
 }
 
 /* All that was read before this write was sent is stale, unless the write may be lost. */
-static void written(const struct cacher *writer)
+static void written(const struct caching_client *writer)
 {
     const struct world *w = writer->all->world;
 
-    for (uint32_t i = 0; i < CACHERS && (w->plan->traits & PLAN_LOSSY) == 0; i++) {
+    for (uint32_t i = 0; i < CLIENTS && (w->plan->traits & PLAN_LOSSY) == 0; i++) {
         struct cached *at = &writer->all->list[i].cache[writer->key];
         if (at->read_ns != 0 && at->read_ns < writer->caller.asked_ns &&
             at->stale_ns == 0)
@@ -105,7 +105,7 @@ static void written(const struct cacher *writer)
 }
 
 /* With each answer: only then is the server known to run. */
-static void judge(const struct cacher *c)
+static void check_results(const struct caching_client *c)
 {
     struct world *w = c->all->world;
 
@@ -117,9 +117,9 @@ static void judge(const struct cacher *c)
     }
 }
 
-static void answered(void *ctx, const struct answer_read *a)
+static void answered(void *ctx, const struct parsed_reply *a)
 {
-    struct cacher *c = ctx;
+    struct caching_client *c = ctx;
     const char type = a->parts[0].type;
 
     if (type == '>') {
@@ -128,14 +128,14 @@ static void answered(void *ctx, const struct answer_read *a)
     }
     c->waits--;
     if (c->asked == ASKED_KEY && type != '-') keep(c, &a->parts[0]);
-    if (c->asked == ASKED_KEY) judge(c);
-    if (c >= c->all->list + CACHERS && c->waits == 1 && type == '+') written(c);
+    if (c->asked == ASKED_KEY) check_results(c);
+    if (c >= c->all->list + CLIENTS && c->waits == 1 && type == '+') written(c);
     if (c->asked == ASKED_WRITE && type == '$') c->all->found = c->key + 1;
 }
 
 static void gone(void *ctx)
 {
-    struct cacher *c = ctx;
+    struct caching_client *c = ctx;
 
     c->waits = 0;
     c->asked = ASKED_NOTHING;
@@ -145,9 +145,9 @@ static void gone(void *ctx)
 
 /* ---- what is asked ---- */
 
-static void write_next(struct cacher *c)
+static void write_next(struct caching_client *c)
 {
-    struct cachers *all = c->all;
+    struct caching_clients *all = c->all;
     char text[80];
 
     if (all->ends || all->writes == WRITES || prng_chance(&c->prng, 700)) return;
@@ -159,7 +159,7 @@ static void write_next(struct cacher *c)
     caller_ask(&c->caller, text);
 }
 
-static void greet(struct cacher *c)
+static void greet(struct caching_client *c)
 {
     char text[160];
 
@@ -172,12 +172,12 @@ static void greet(struct cacher *c)
     caller_ask(&c->caller, text);
 }
 
-static void read_next(struct cacher *c)
+static void read_next(struct caching_client *c)
 {
-    struct cachers *all = c->all;
+    struct caching_clients *all = c->all;
     char text[40];
 
-    if (all->ends && (c != all->list || cachers_finished(all->world))) return;
+    if (all->ends && (c != all->list || caching_clients_finished(all->world))) return;
     c->asked = all->ends ? ASKED_WRITE : ASKED_KEY;
     c->key = all->ends ? all->found : key_now(all);
     if (!all->ends && c->cache[c->key].read_ns != 0 && c->key >= AUDITED)
@@ -190,12 +190,12 @@ static void read_next(struct cacher *c)
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;
-    struct cacher *c = &w->cachers->list[number];
-    const uint64_t most_ms = w->cachers->ends && number == 0 ? 2 : TICK_MS;
+    struct caching_client *c = &w->caching_clients->list[number];
+    const uint64_t most_ms = w->caching_clients->ends && number == 0 ? 2 : TICK_MS;
 
     (void)unused;
     if (caller_tick(&c->caller, c->waits > 0) && c->waits == 0) {
-        if (number >= CACHERS)
+        if (number >= CLIENTS)
             write_next(c);
         else if (c->asked == ASKED_NOTHING)
             greet(c);
@@ -208,18 +208,18 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 
 /* ---- the whole ---- */
 
-struct cachers *cachers_new(struct world *w)
+struct caching_clients *caching_clients_new(struct world *w)
 {
-    if (!w->plan->cachers) return NULL;
+    if (!w->plan->caching_clients) return NULL;
 
-    struct cachers *all = mem_zero(&w->mem, sizeof *all);
+    struct caching_clients *all = mem_zero(&w->mem, sizeof *all);
     all->world = w;
-    for (uint32_t i = 0; i < CACHERS + WRITERS; i++) {
-        struct cacher *c = &all->list[i];
+    for (uint32_t i = 0; i < CLIENTS + WRITERS; i++) {
+        struct caching_client *c = &all->list[i];
         c->all = all;
         c->prng = prng_for(w->seed, PRNG_CLIENTS + 520 + i);
         c->caller = (struct caller){.world = w,
-                                    .node = ROAM_NODE + i,
+                                    .node = WORKLOAD_NODE + i,
                                     .target = i % w->plan->machines,
                                     .in = buf_new(&w->mem),
                                     .answered = answered,
@@ -229,27 +229,28 @@ struct cachers *cachers_new(struct world *w)
     return all;
 }
 
-void cachers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void caching_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    caller_stream(&w->cachers->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+    caller_stream(&w->caching_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
+                  kind);
 }
 
-void cachers_begin(struct world *w)
+void caching_clients_begin(struct world *w)
 {
-    if (w->cachers == NULL) return;
-    w->cachers->begun_ns = w->time.now_ns;
-    for (uint32_t i = 0; i < CACHERS + WRITERS; i++)
+    if (w->caching_clients == NULL) return;
+    w->caching_clients->begun_ns = w->time.now_ns;
+    for (uint32_t i = 0; i < CLIENTS + WRITERS; i++)
         on_tick(w, i, 0);
 }
 
-void cachers_finish(struct world *w)
+void caching_clients_finish(struct world *w)
 {
-    if (w->cachers != NULL) w->cachers->ends = true;
+    if (w->caching_clients != NULL) w->caching_clients->ends = true;
 }
 
-bool cachers_finished(struct world *w)
+bool caching_clients_finished(struct world *w)
 {
-    struct cachers *all = w->cachers;
+    struct caching_clients *all = w->caching_clients;
 
     while (all != NULL && all->found < all->writes && !all->announced[all->found])
         all->found++;

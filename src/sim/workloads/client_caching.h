@@ -9,8 +9,9 @@
 
 #include "sim/world/world.h"
 
-struct cachers *cachers_new(struct world *w); /* NULL: the plan has none */
-void cachers_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void cachers_begin(struct world *w);
-void cachers_finish(struct world *w); /* all that was announced is read */
-bool cachers_finished(struct world *w);
+struct caching_clients *caching_clients_new(
+    struct world *w); /* NULL: the plan has none */
+void caching_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void caching_clients_begin(struct world *w);
+void caching_clients_finish(struct world *w); /* all that was announced is read */
+bool caching_clients_finished(struct world *w);

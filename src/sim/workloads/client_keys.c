@@ -27,7 +27,7 @@ static struct object *object_new(struct clients *cs, struct prng *p,
 
     o->kind = kind;
     o->usable = kind != OBJECT_BANK;
-    const bool apart = (w->plan->traits & PLAN_APART) != 0;
+    const bool apart = (w->plan->traits & PLAN_CROSS_SHARD) != 0;
     const int len = snprintf(o->key, sizeof o->key,
                              kind == OBJECT_BANK && !apart ? "%s{%c%u}" : "%s%c%u", space,
                              letters[kind], cs->n_objects);
@@ -324,14 +324,14 @@ void client_op_end(struct clients *cs, struct object *o, uint32_t op, enum op_st
 }
 
 _Noreturn void client_fail_on_reply(struct clients *cs, const struct object *o,
-                                    const struct answer_part *p)
+                                    const struct parsed_part *p)
 {
     world_fail(cs->world, "%s: an answer of type %c that does not fit: %.*s", o->key,
                p->type, (int)(p->b.len < 100 ? p->b.len : 100), (const char *)p->b.at);
 }
 
 uint32_t client_value_of_part(struct clients *cs, const struct object *o,
-                              const struct answer_part *p)
+                              const struct parsed_part *p)
 {
     if (p->type == '_') return 0;
     if (p->type != '$') client_fail_on_reply(cs, o, p);
@@ -339,9 +339,9 @@ uint32_t client_value_of_part(struct clients *cs, const struct object *o,
 }
 
 static void take_told(struct clients *cs, struct object *o, struct linear_op *op,
-                      const struct answer_read *a)
+                      const struct parsed_reply *a)
 {
-    const struct answer_part *p = &a->parts[0];
+    const struct parsed_part *p = &a->parts[0];
     const bool number = p->type == ':';
 
     switch (op->kind) {
@@ -381,18 +381,18 @@ static void take_told(struct clients *cs, struct object *o, struct linear_op *op
 }
 
 void client_log_reply(const struct client *c, const struct pending *p,
-                      const struct answer_read *a)
+                      const struct parsed_reply *a)
 {
     struct world *w = c->all->world;
     const struct bytes b = a->parts[0].b;
 
-    world_say(w, "     client %u, %s of op %u at %.3f ms: s%u says %c%.*s", c->index,
+    world_log(w, "     client %u, %s of op %u at %.3f ms: s%u says %c%.*s", c->index,
               p->object->key, p->op, (double)p->asked_ns / 1e6, c->target + 1,
               a->parts[0].type, (int)(b.len < 60 ? b.len : 60), (const char *)b.at);
 }
 
 void client_end_single(struct client *c, const struct pending *p,
-                       const struct answer_read *a)
+                       const struct parsed_reply *a)
 {
     struct clients *cs = c->all;
 
@@ -410,7 +410,7 @@ void client_end_single(struct client *c, const struct pending *p,
 }
 
 /* The write that it was about is there then, or the answer says that it is not. */
-void client_end_wait(struct client *c, const struct answer_part *answer)
+void client_end_wait(struct client *c, const struct parsed_part *answer)
 {
     struct clients *cs = c->all;
 

@@ -77,14 +77,14 @@ struct client {
     uint32_t conns;
 };
 
-struct order {                         /* of the operator */
+struct operator_command {              /* of the operator */
     char text[META_COMMAND_BYTES_MAX]; /* words parted by blanks */
     int target;                        /* machine, or -1: any */
     bool once;                         /* whatever the answer, and if there is none */
     bool is_failover, is_force;
     struct object *object; /* whose keyspace comes or goes; NULL: none */
     uint32_t op;
-    struct order *next;
+    struct operator_command *next;
 };
 
 struct clients {
@@ -101,7 +101,7 @@ struct clients {
     bool may_lose;      /* an answer was lost with somebody's consent */
     bool asking, finishing;
     uint64_t snapshots_before; /* the first question */
-    struct order *orders, **orders_end;
+    struct operator_command *orders, **orders_end;
     char last_refusal[120];
 };
 
@@ -135,28 +135,28 @@ enum op_state client_state_of_error(struct clients *cs, struct bytes text);
 void client_op_end(struct clients *cs, struct object *o, uint32_t op,
                    enum op_state state);
 _Noreturn void client_fail_on_reply(struct clients *cs, const struct object *o,
-                                    const struct answer_part *p);
+                                    const struct parsed_part *p);
 uint32_t client_value_of_part(struct clients *cs, const struct object *o,
-                              const struct answer_part *p);
+                              const struct parsed_part *p);
 void client_log_reply(const struct client *c, const struct pending *p,
-                      const struct answer_read *a);
+                      const struct parsed_reply *a);
 void client_end_single(struct client *c, const struct pending *p,
-                       const struct answer_read *a);
-void client_end_wait(struct client *c, const struct answer_part *answer);
+                       const struct parsed_reply *a);
+void client_end_wait(struct client *c, const struct parsed_part *answer);
 
 /* ---- client_bank.c ---- */
 
 void client_put_account(struct buf *out, const struct object *o, uint32_t account);
 void client_ask_bank(struct client *c, struct object *o);
 uint32_t client_bank_from_reply(struct clients *cs, const struct object *o,
-                                const struct answer_part *parts);
+                                const struct parsed_part *parts);
 void client_end_exec(struct client *c, const struct pending *p,
-                     const struct answer_read *a);
+                     const struct parsed_reply *a);
 void client_end_watch(struct client *c, const struct pending *p,
-                      const struct answer_read *a);
+                      const struct parsed_reply *a);
 
 /* ---- operator.c ---- */
 
 void operator_pop_command(struct clients *cs);
-void operator_take_reply(struct client *c, const struct answer_part *p);
+void operator_take_reply(struct client *c, const struct parsed_part *p);
 void operator_tick(struct client *c);

@@ -11,14 +11,14 @@
 enum { GROUPS_MAX = 16 };
 
 struct one { /* at one server */
-    struct holder *all;
+    struct cluster_backup_client *all;
     struct caller caller;
     bool waits;
     uint32_t groups[GROUPS_MAX]; /* that it leads */
     uint32_t n;
 };
 
-struct holder {
+struct cluster_backup_client {
     struct world *world;
     struct prng prng;
     struct one list[PLAN_MACHINES_MAX];
@@ -28,7 +28,7 @@ struct holder {
     bool failed;            /* this time */
     bool finishing, finished;
     uint64_t begun_ns;
-    struct copied copy;
+    struct backup_contents copy;
 };
 
 /* ---- asking ---- */
@@ -40,7 +40,7 @@ static void ask(struct one *c, const char *text)
     caller_ask(&c->caller, text);
 }
 
-static void hold(struct holder *h)
+static void hold(struct cluster_backup_client *h)
 {
     struct buf text = buf_new(&h->world->mem);
 
@@ -58,7 +58,7 @@ static void hold(struct holder *h)
     buf_free(&text);
 }
 
-static void fix(struct holder *h)
+static void fix(struct cluster_backup_client *h)
 {
     uint32_t n = 0;
 
@@ -72,7 +72,7 @@ static void fix(struct holder *h)
 }
 
 /* The next shard's copy, of this server or the one after it. */
-static void take(struct holder *h)
+static void take(struct cluster_backup_client *h)
 {
     char text[40];
 
@@ -88,7 +88,7 @@ static void take(struct holder *h)
         ask(c, text);
         return;
     }
-    across_copied(h->world, &h->copy, h->begun_ns);
+    cross_shard_record_backup(h->world, &h->copy, h->begun_ns);
     h->world->report.marks[MARK_copies]++;
     h->finished = h->finishing;
     h->phase = RESTS;
@@ -106,7 +106,7 @@ static void refused(struct one *c, struct bytes text)
     for (uint32_t i = 0; i < sizeof may_be / sizeof *may_be; i++)
         known = known || (text.len > strlen(may_be[i]) &&
                           memcmp(text.at, may_be[i], strlen(may_be[i])) == 0);
-    world_say(w, "     holder at s%u: %.*s", c->caller.target + 1, (int)text.len,
+    world_log(w, "     holder at s%u: %.*s", c->caller.target + 1, (int)text.len,
               (const char *)text.at);
     if (!known)
         world_fail(w, "who holds all shards was answered: %.*s",
@@ -114,26 +114,27 @@ static void refused(struct one *c, struct bytes text)
     c->all->failed = true;
 }
 
-static void take_piece(struct holder *h, struct one *c, const struct answer_read *a)
+static void take_piece(struct cluster_backup_client *h, struct one *c,
+                       const struct parsed_reply *a)
 {
-    const struct answer_part *p = &a->parts[0];
+    const struct parsed_part *p = &a->parts[0];
 
     if (p->type == '*') {
-        copied_begin(&h->copy, a);
+        backup_contents_begin(&h->copy, a);
     } else if (p->type == '$') {
-        copied_take(&h->copy, p->b);
+        backup_contents_take(&h->copy, p->b);
     } else {
-        copied_end(&h->copy);
+        backup_contents_end(&h->copy);
         take(h);
         return;
     }
     ask(c, "BACKUP NEXT\r\n");
 }
 
-static void take_answer(void *ctx, const struct answer_read *a)
+static void handle_reply(void *ctx, const struct parsed_reply *a)
 {
     struct one *c = ctx;
-    struct holder *h = c->all;
+    struct cluster_backup_client *h = c->all;
 
     if (!c->waits) world_fail(h->world, "an answer to nothing");
     c->waits = false;
@@ -153,14 +154,14 @@ static void take_answer(void *ctx, const struct answer_read *a)
     }
     h->phase = TAKES;
     h->server = h->group = 0;
-    copied_clear(&h->copy);
+    backup_contents_clear(&h->copy);
     take(h);
 }
 
-static void lose_answer(void *ctx)
+static void lose_reply(void *ctx)
 {
     struct one *c = ctx;
-    struct holder *h = c->all;
+    struct cluster_backup_client *h = c->all;
 
     h->n_waiting -= c->waits;
     c->waits = false;
@@ -169,16 +170,18 @@ static void lose_answer(void *ctx)
 
 /* ---- connections and time ---- */
 
-void holder_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void cluster_backup_client_stream(struct world *w, struct net_stream *s,
+                                  enum input_kind kind)
 {
     uint32_t i = 0;
 
-    while (i + 1 < w->plan->machines && w->holder->list[i].caller.stream != s)
+    while (i + 1 < w->plan->machines &&
+           w->cluster_backup_client->list[i].caller.stream != s)
         i++;
-    caller_stream(&w->holder->list[i].caller, s, kind);
+    caller_stream(&w->cluster_backup_client->list[i].caller, s, kind);
 }
 
-static void begin_anew(struct holder *h)
+static void begin_anew(struct cluster_backup_client *h)
 {
     for (uint32_t i = 0; i < h->world->plan->machines; i++)
         caller_give_up(&h->list[i].caller);
@@ -189,7 +192,7 @@ static void begin_anew(struct holder *h)
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;
-    struct holder *h = w->holder;
+    struct cluster_backup_client *h = w->cluster_backup_client;
     bool any = false;
 
     (void)unused;
@@ -204,38 +207,39 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
                 on_tick, w, 0, 0);
 }
 
-struct holder *holder_new(struct world *w)
+struct cluster_backup_client *cluster_backup_client_new(struct world *w)
 {
-    if ((w->plan->traits & PLAN_BACKUPS) == 0 || (w->plan->traits & PLAN_APART) == 0)
+    if ((w->plan->traits & PLAN_BACKUPS) == 0 ||
+        (w->plan->traits & PLAN_CROSS_SHARD) == 0)
         return NULL;
 
-    struct holder *h = mem_zero(&w->mem, sizeof *h);
+    struct cluster_backup_client *h = mem_zero(&w->mem, sizeof *h);
     h->world = h->copy.world = w;
     h->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
     for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
         h->list[i] = (struct one){.all = h,
                                   .caller = {.world = w,
-                                             .node = TAKER_NODE,
+                                             .node = BACKUP_NODE,
                                              .in = buf_new(&w->mem),
-                                             .answered = take_answer,
-                                             .gone = lose_answer,
+                                             .answered = handle_reply,
+                                             .gone = lose_reply,
                                              .ctx = &h->list[i]}};
     return h;
 }
 
-void holder_begin(struct world *w)
+void cluster_backup_client_begin(struct world *w)
 {
-    if (w->holder != NULL) on_tick(w, 0, 0);
+    if (w->cluster_backup_client != NULL) on_tick(w, 0, 0);
 }
 
 /* A copy that was begun in the storm does not count. */
-void holder_finish(struct world *w)
+void cluster_backup_client_finish(struct world *w)
 {
-    if (w->holder == NULL) return;
-    w->holder->failed = w->holder->finishing = true;
+    if (w->cluster_backup_client == NULL) return;
+    w->cluster_backup_client->failed = w->cluster_backup_client->finishing = true;
 }
 
-bool holder_finished(struct world *w)
+bool cluster_backup_client_finished(struct world *w)
 {
-    return w->holder == NULL || w->holder->finished;
+    return w->cluster_backup_client == NULL || w->cluster_backup_client->finished;
 }

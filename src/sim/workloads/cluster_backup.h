@@ -10,8 +10,10 @@
 
 #include "sim/world/world.h"
 
-struct holder *holder_new(struct world *w); /* NULL: the plan has none */
-void holder_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void holder_begin(struct world *w);
-void holder_finish(struct world *w); /* once more, and then no more */
-bool holder_finished(struct world *w);
+struct cluster_backup_client *cluster_backup_client_new(
+    struct world *w); /* NULL: the plan has none */
+void cluster_backup_client_stream(struct world *w, struct net_stream *s,
+                                  enum input_kind kind);
+void cluster_backup_client_begin(struct world *w);
+void cluster_backup_client_finish(struct world *w); /* once more, and then no more */
+bool cluster_backup_client_finished(struct world *w);

@@ -11,7 +11,7 @@
 #include "sim/workloads/workload.h"
 
 enum {
-    COLLECTORS = 3,
+    CLIENTS = 3,
     STEPS_MAX = 16,
     NUMBER_FIRST = 10000, /* so that all in a trail have five digits */
     NUMBER_BYTES = 5,
@@ -48,30 +48,30 @@ static const struct {
     "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(2)) end"
 
 struct deed { /* a transaction */
-    struct naive_step steps[STEPS_MAX];
+    struct model_step steps[STEPS_MAX];
     uint32_t n;
     uint32_t number;    /* in the trail; 0: it only reads */
     bool scripted;      /* all of it is one script, and no EXEC */
     enum ending ending; /* of that script, or of one around the last step */
 };
 
-struct collector {
-    struct collectors *all;
+struct collection_client {
+    struct collection_clients *all;
     struct prng prng;
     struct caller caller;
     uint32_t waits;   /* for so many answers; the last one is judged */
     struct deed deed; /* no steps: it has asked something else */
-    struct naive model;
+    struct collection_model model;
     struct buf trail; /* that the model has gone through */
     uint32_t owed;    /* the number that its connection's next trail must have; 0: none */
     bool surveys;     /* with what it waits for */
     uint32_t surveyed; /* keys, in the calm */
 };
 
-struct collectors {
+struct collection_clients {
     struct world *world;
-    enum naive_kind kind;
-    struct collector list[COLLECTORS];
+    enum model_kind kind;
+    struct collection_client list[CLIENTS];
     struct buf deeds; /* those that write, by their numbers */
     struct buf text, words;
     struct hmap states; /* trees.h */
@@ -96,7 +96,7 @@ static void put_eval(struct reply *r, const struct deed *d, const char *script,
     reply_bulk_str(r, text);
 }
 
-static void put_step(struct collector *c, const struct naive_step *step,
+static void put_step(struct collection_client *c, const struct model_step *step,
                      enum ending ending)
 {
     const bool scripted = ending != ENDS_WELL ||
@@ -105,16 +105,16 @@ static void put_step(struct collector *c, const struct naive_step *step,
     struct reply r = {&c->all->text, 2};
 
     words->len = 0;
-    reply_array(&r, naive_words(step, words) + (scripted ? 4 : 0));
+    reply_array(&r, model_words(step, words) + (scripted ? 4 : 0));
     if (scripted) {
         put_eval(&r, &c->deed, SCRIPT_OF_ONE, ending);
         reply_bulk_int(&r, 1);
-        reply_bulk_str(&r, naive_key_name(step->key));
+        reply_bulk_str(&r, model_key_name(step->key));
     }
     buf_put(r.out, words->at, words->len);
 }
 
-static void put_exec(struct collector *c)
+static void put_exec(struct collection_client *c)
 {
     const struct deed *d = &c->deed;
     struct buf *text = &c->all->text;
@@ -129,7 +129,7 @@ static void put_exec(struct collector *c)
 
 /* Its reply begins as that of the EXEC.  Keys beside the trail are named or not.  A script that is
  * to be stopped names all, so that script_halves is caught only where a whole script is seen in part. */
-static void put_script(struct collector *c)
+static void put_script(struct collection_client *c)
 {
     const struct deed *d = &c->deed;
     const uint32_t n_keys = is_stopped(d) || prng_chance(&c->prng, 500) ? 2 * d->n : 0;
@@ -139,7 +139,7 @@ static void put_script(struct collector *c)
     args.out->len = 0;
     reply_bulk_int(&args, d->number);
     for (uint32_t i = 0; i < d->n; i++) {
-        const uint32_t n = naive_words(&d->steps[i], r.out);
+        const uint32_t n = model_words(&d->steps[i], r.out);
         reply_bulk_int(&args, n);
         buf_put(args.out, r.out->at, r.out->len);
         r.out->len = 0;
@@ -150,16 +150,16 @@ static void put_script(struct collector *c)
     reply_bulk_int(&r, 1 + n_keys);
     reply_bulk_str(&r, TRAIL);
     for (uint32_t i = 0; i < n_keys / 2; i++) {
-        reply_bulk_str(&r, naive_key_name(d->steps[i].key));
-        reply_bulk_str(&r, naive_key_name(d->steps[i].other));
+        reply_bulk_str(&r, model_key_name(d->steps[i].key));
+        reply_bulk_str(&r, model_key_name(d->steps[i].other));
     }
     buf_put(r.out, args.out->at, args.out->len);
     c->waits = 1;
 }
 
-static void ask(struct collector *c)
+static void ask(struct collection_client *c)
 {
-    struct collectors *all = c->all;
+    struct collection_clients *all = c->all;
 
     all->text.len = 0;
     (c->deed.scripted ? put_script : put_exec)(c);
@@ -168,13 +168,13 @@ static void ask(struct collector *c)
     caller_ask(&c->caller, (const char *)all->text.at);
 }
 
-static bool has_tag_of_trail(const struct naive_step *step)
+static bool has_tag_of_trail(const struct model_step *step)
 {
-    return strstr(naive_key_name(step->key), "{a}") != NULL &&
-           strstr(naive_key_name(step->other), "{a}") != NULL;
+    return strstr(model_key_name(step->key), "{a}") != NULL &&
+           strstr(model_key_name(step->other), "{a}") != NULL;
 }
 
-static void act(struct collector *c)
+static void act(struct collection_client *c)
 {
     /* Several shards are not flushed at one moment, nor reached by one script. */
     const bool one_shard = strstr(clients_policy(c->all->world), "SHARDS") == NULL;
@@ -198,23 +198,23 @@ static void act(struct collector *c)
         d->ending = (enum ending)prng_range(&c->prng, ENDS_FAILING, ENDS_SPENT);
     d->scripted = prng_chance(&c->prng, 350);
     for (uint64_t left = prng_range(&c->prng, 1, 4); left > 0;) {
-        const uint32_t n = naive_draw(&c->prng, c->all->kind, writes, d->steps + d->n);
+        const uint32_t n = model_draw(&c->prng, c->all->kind, writes, d->steps + d->n);
         if (d->scripted && !one_shard && !has_tag_of_trail(d->steps + d->n)) continue;
         d->n += n;
         left--;
     }
     /* A script around a step names one key, and would go astray at a second. */
-    const struct naive_step *last = &d->steps[d->n - 1];
+    const struct model_step *last = &d->steps[d->n - 1];
     if (!d->scripted && last->key != last->other) d->ending = ENDS_WELL;
     ask(c);
 }
 
-static void survey(struct collector *c)
+static void survey(struct collection_client *c)
 {
     struct deed *d = &c->deed;
 
     *d = (struct deed){0};
-    while (naive_survey(c->all->kind, c->surveyed, d->n, &d->steps[d->n]))
+    while (model_survey(c->all->kind, c->surveyed, d->n, &d->steps[d->n]))
         check(++d->n < STEPS_MAX);
     c->surveys = true;
     ask(c);
@@ -222,30 +222,30 @@ static void survey(struct collector *c)
 
 /* ---- judging ---- */
 
-static struct bytes run(struct collector *c, const struct naive_step *step)
+static struct bytes run(struct collection_client *c, const struct model_step *step)
 {
     struct reply r = {&c->all->text, 2};
 
     r.out->len = 0;
-    naive_run(&c->model, step, &r);
+    model_run(&c->model, step, &r);
     return buf_bytes(r.out);
 }
 
-static void judge_length(const struct collector *c, size_t len)
+static void check_length(const struct collection_client *c, size_t len)
 {
     if (len % NUMBER_BYTES != 0)
         world_fail(c->all->world, "s%u shows a part of a script (E2)",
                    c->caller.target + 1);
 }
 
-static void follow(struct collector *c, struct bytes trail)
+static void follow(struct collection_client *c, struct bytes trail)
 {
     const struct deed *deeds = (const void *)c->all->deeds.at;
 
-    judge_length(c, trail.len);
+    check_length(c, trail.len);
     if (trail.len < c->trail.len ||
         !bytes_equal(buf_bytes(&c->trail), (struct bytes){trail.at, c->trail.len})) {
-        c->model = (struct naive){0};
+        c->model = (struct collection_model){0};
         c->trail.len = 0;
         c->owed = 0; /* flushed */
     }
@@ -275,7 +275,7 @@ static void put_line(struct buf *out, const char *before, struct bytes resp, siz
         if (resp.at[i] != '\r') buf_put_u8(out, resp.at[i] == '\n' ? ' ' : resp.at[i]);
 }
 
-static _Noreturn void differs(struct collector *c, const struct naive_step *step,
+static _Noreturn void differs(struct collection_client *c, const struct model_step *step,
                               struct bytes told, struct bytes expected)
 {
     struct world *w = c->all->world;
@@ -285,7 +285,7 @@ static _Noreturn void differs(struct collector *c, const struct naive_step *step
     while (same < told.len && same < expected.len && told.at[same] == expected.at[same])
         same++;
     same -= same % (TOLD_MAX / 2);
-    (void)naive_words(step, &words);
+    (void)model_words(step, &words);
     put_line(&why, "\n  asked: ", buf_bytes(&words), 0);
     put_line(&why, "\n  told:  ", told, same);
     put_line(&why, "\n  model: ", expected, same);
@@ -293,7 +293,7 @@ static _Noreturn void differs(struct collector *c, const struct naive_step *step
                c->caller.target + 1, same, (int)why.len, (const char *)why.at);
 }
 
-static void judge(struct collector *c, struct cursor in)
+static void check_results(struct collection_client *c, struct cursor in)
 {
     struct bytes told, trail = {NULL, 0};
 
@@ -302,7 +302,8 @@ static void judge(struct collector *c, struct cursor in)
     check(bytes_equal(told, BYTES_OF("$-1\r\n")) || reply_read_bulk(&first, &trail));
     follow(c, trail);
 
-    const struct naive before = c->model; /* the next trail may lack this one */
+    const struct collection_model before =
+        c->model; /* the next trail may lack this one */
     for (uint32_t i = 0; i < c->deed.n; i++) {
         struct bytes expected = run(c, &c->deed.steps[i]);
         check(reply_read_whole(&in, &told));
@@ -319,7 +320,7 @@ static void judge(struct collector *c, struct cursor in)
 }
 
 /* An empty trail could be flushed unseen. */
-static void owe(struct collector *c)
+static void owe(struct collection_client *c)
 {
     if (c->trail.len > 0 && !(c->all->world->plan->traits & PLAN_LOSSY))
         c->owed = c->deed.number;
@@ -327,7 +328,7 @@ static void owe(struct collector *c)
 
 static void answered(void *ctx, struct bytes reply)
 {
-    struct collector *c = ctx;
+    struct collection_client *c = ctx;
     const struct deed *d = &c->deed;
     struct world *w = c->all->world;
     struct cursor in = cursor_of(reply);
@@ -335,12 +336,12 @@ static void answered(void *ctx, struct bytes reply)
 
     if (--c->waits > 0) return;
     if (d->n == 0) {
-        if (reply_read_int(reply, &n)) judge_length(c, (size_t)n); /* STRLEN */
+        if (reply_read_int(reply, &n)) check_length(c, (size_t)n); /* STRLEN */
         return;
     }
     const bool is_error = is_stopped(d) || (d->scripted && d->ending == ENDS_FAILING);
     if (!is_error && reply_read_head(&in, '*', &n)) {
-        judge(c, in);
+        check_results(c, in);
         owe(c);
         return;
     }
@@ -353,7 +354,7 @@ static void answered(void *ctx, struct bytes reply)
     if (reply.at[0] != '-' || reply_begins(reply, "-ERR "))
         world_fail(w, "a transaction is answered %.*s", (int)reply.len,
                    (const char *)reply.at);
-    world_say(w, "     collector at s%u: %.*s", c->caller.target + 1, (int)reply.len - 2,
+    world_log(w, "     collector at s%u: %.*s", c->caller.target + 1, (int)reply.len - 2,
               (const char *)reply.at);
     caller_next(&c->caller);
     caller_give_up(&c->caller);
@@ -363,23 +364,25 @@ static void answered(void *ctx, struct bytes reply)
 
 static void gone(void *ctx)
 {
-    struct collector *c = ctx;
+    struct collection_client *c = ctx;
 
     c->waits = c->owed = 0;
 }
 
-void collectors_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void collection_clients_stream(struct world *w, struct net_stream *s,
+                               enum input_kind kind)
 {
-    caller_stream(&w->collectors->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+    caller_stream(&w->collection_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
+                  kind);
 }
 
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;
-    struct collector *c = &w->collectors->list[number];
+    struct collection_client *c = &w->collection_clients->list[number];
 
     (void)unused;
-    if (c->surveyed == NAIVE_KEYS) return;
+    if (c->surveyed == MODEL_KEYS) return;
     if (caller_tick(&c->caller, c->waits > 0) && c->waits == 0)
         (c->all->ends ? survey : act)(c);
     /* In bursts, so that several entries are staged at once. */
@@ -391,36 +394,36 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 static void on_audit(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;
-    struct collectors *all = w->collectors;
+    struct collection_clients *all = w->collection_clients;
 
     (void)unused;
     (void)unused_too;
     all->tidy = trees_audit(w, &all->states,
-                            bytes_of_str(naive_key_name(NAIVE_FLEETING)));
-    for (uint32_t i = 0; i < COLLECTORS; i++)
-        all->tidy &= all->list[i].surveyed == NAIVE_KEYS;
+                            bytes_of_str(model_key_name(MODEL_FLEETING)));
+    for (uint32_t i = 0; i < CLIENTS; i++)
+        all->tidy &= all->list[i].surveyed == MODEL_KEYS;
     if (!all->tidy)
         timeline_at(&w->time, w->time.now_ns + AUDIT_MS * MS_NS, on_audit, w, 0, 0);
 }
 
-struct collectors *collectors_new(struct world *w)
+struct collection_clients *collection_clients_new(struct world *w)
 {
-    if (!w->plan->collectors) return NULL;
+    if (!w->plan->collection_clients) return NULL;
 
-    struct collectors *all = mem_zero(&w->mem, sizeof *all);
+    struct collection_clients *all = mem_zero(&w->mem, sizeof *all);
     all->world = w;
-    all->kind = w->plan->long_strings   ? NAIVE_STRINGS
-                : w->plan->small_hashes ? NAIVE_SMALL_HASHES
-                                        : NAIVE_COLLECTIONS;
+    all->kind = w->plan->long_strings   ? MODEL_STRINGS
+                : w->plan->small_hashes ? MODEL_SMALL_HASHES
+                                        : MODEL_COLLECTIONS;
     all->deeds = all->text = all->words = buf_new(&w->mem);
     all->states = hmap_new(&w->mem);
-    for (uint32_t i = 0; i < COLLECTORS; i++) {
-        struct collector *c = &all->list[i];
+    for (uint32_t i = 0; i < CLIENTS; i++) {
+        struct collection_client *c = &all->list[i];
         c->all = all;
         c->prng = prng_for(w->seed, PRNG_CLIENTS + 900 + i);
         c->trail = buf_new(&w->mem);
         c->caller = (struct caller){.world = w,
-                                    .node = ROAM_NODE + i,
+                                    .node = WORKLOAD_NODE + i,
                                     .target = i % w->plan->machines,
                                     .in = buf_new(&w->mem),
                                     .replied = answered,
@@ -430,20 +433,20 @@ struct collectors *collectors_new(struct world *w)
     return all;
 }
 
-void collectors_begin(struct world *w)
+void collection_clients_begin(struct world *w)
 {
-    if (w->collectors == NULL) return;
-    for (uint32_t i = 0; i < COLLECTORS; i++)
+    if (w->collection_clients == NULL) return;
+    for (uint32_t i = 0; i < CLIENTS; i++)
         on_tick(w, i, 0);
     on_audit(w, 0, 0);
 }
 
-void collectors_finish(struct world *w)
+void collection_clients_finish(struct world *w)
 {
-    if (w->collectors != NULL) w->collectors->ends = true;
+    if (w->collection_clients != NULL) w->collection_clients->ends = true;
 }
 
-bool collectors_finished(struct world *w)
+bool collection_clients_finished(struct world *w)
 {
-    return w->collectors == NULL || w->collectors->tidy;
+    return w->collection_clients == NULL || w->collection_clients->tidy;
 }

@@ -19,8 +19,10 @@
 
 #include "sim/world/world.h"
 
-struct collectors *collectors_new(struct world *w); /* NULL: the plan has none */
-void collectors_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void collectors_begin(struct world *w);
-void collectors_finish(struct world *w);
-bool collectors_finished(struct world *w);
+struct collection_clients *collection_clients_new(
+    struct world *w); /* NULL: the plan has none */
+void collection_clients_stream(struct world *w, struct net_stream *s,
+                               enum input_kind kind);
+void collection_clients_begin(struct world *w);
+void collection_clients_finish(struct world *w);
+bool collection_clients_finished(struct world *w);

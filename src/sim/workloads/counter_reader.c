@@ -20,34 +20,34 @@ struct reader {
 };
 
 struct readers {
-    struct reader list[CREW_MEMBERS];
+    struct reader list[WORKLOAD_CLIENTS];
     bool created;
     uint32_t n_finished;
 };
 
-static void ask(struct member *m)
+static void ask(struct workload_client *m)
 {
-    struct readers *all = m->crew->state;
+    struct readers *all = m->run->state;
     struct reader *r = &all->list[m->number];
     const uint64_t dice = prng_below(&m->prng, 10);
 
     if (!all->created) {
         if (m->number == 0)
-            member_ask(m, "KEYSPACE CREATE m MODE multi CONFLICT crdt REPLICAS 3");
+            workload_send(m, "KEYSPACE CREATE m MODE multi CONFLICT crdt REPLICAS 3");
         return;
     }
     if (r->finished) return;
     if (r->connection != m->caller.conns)
         *r = (struct reader){.connection = m->caller.conns};
-    r->finishing = m->crew->ends;
+    r->finishing = m->run->ends;
     r->increments = dice < 2 && m->number < WRITERS;
     r->counter = r->increments ? m->number : (uint32_t)prng_below(&m->prng, WRITERS);
     if (r->increments)
-        member_ask(m, "INCR m:%u", r->counter);
+        workload_send(m, "INCR m:%u", r->counter);
     else if (dice == 2)
-        member_ask(m, "EVAL \"return redis.call('GET', KEYS[1])\" 1 m:%u", r->counter);
+        workload_send(m, "EVAL \"return redis.call('GET', KEYS[1])\" 1 m:%u", r->counter);
     else
-        member_ask(m, "GET m:%u", r->counter);
+        workload_send(m, "GET m:%u", r->counter);
 }
 
 static int64_t value_of(struct bytes reply)
@@ -62,11 +62,11 @@ static int64_t value_of(struct bytes reply)
     return n;
 }
 
-static void told(struct member *m, enum fate fate, struct bytes reply)
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 {
-    struct readers *all = m->crew->state;
+    struct readers *all = m->run->state;
     struct reader *r = &all->list[m->number];
-    struct world *w = m->crew->world;
+    struct world *w = m->run->world;
 
     if (!all->created) {
         all->created = fate == FATE_DONE;
@@ -83,10 +83,10 @@ static void told(struct member *m, enum fate fate, struct bytes reply)
     r->seen[r->counter] = value;
     r->finished = r->finishing;
     all->n_finished += r->finished;
-    m->crew->done = all->n_finished == CREW_MEMBERS;
+    m->run->done = all->n_finished == WORKLOAD_CLIENTS;
 }
 
-const struct trade trade_counters = {
+const struct workload workload_counters = {
     .state_bytes = sizeof(struct readers),
     .ask = ask,
     .told = told,

@@ -9,7 +9,7 @@
 #include "data/error_code.h"
 #include "shard/txn/txn.h"
 
-void *across_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap, size_t size)
+void *cross_shard_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap, size_t size)
 {
     const uint32_t had = *cap;
 
@@ -20,21 +20,21 @@ void *across_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap, size_t 
 
 /* ---- what is asked ---- */
 
-static uint32_t key_at(struct across *x, uint32_t place)
+static uint32_t key_at(struct cross_shard *x, uint32_t place)
 {
     const uint32_t key = x->places[place];
 
     if (key < x->n_keys && x->keys[key].asked < WRITES_PER_KEY) return key;
-    x->keys = across_more(&x->world->mem, x->keys, x->n_keys, &x->keys_cap,
-                          sizeof *x->keys);
+    x->keys = cross_shard_more(&x->world->mem, x->keys, x->n_keys, &x->keys_cap,
+                               sizeof *x->keys);
     x->keys[x->n_keys] = (struct key){0};
     return x->places[place] = x->n_keys++;
 }
 
-static uint32_t deed_new(struct across *x, struct deed d)
+static uint32_t deed_new(struct cross_shard *x, struct deed d)
 {
-    x->deeds = across_more(&x->world->mem, x->deeds, x->n_deeds, &x->deeds_cap,
-                           sizeof *x->deeds);
+    x->deeds = cross_shard_more(&x->world->mem, x->deeds, x->n_deeds, &x->deeds_cap,
+                                sizeof *x->deeds);
     x->deeds[x->n_deeds] = d;
     return x->n_deeds++;
 }
@@ -247,7 +247,7 @@ static enum form draw_form(struct one *c)
 
 static void ask(struct one *c)
 {
-    struct across *x = c->all;
+    struct cross_shard *x = c->all;
     struct buf out = buf_new(&x->world->mem);
     const uint32_t before = c->deed;
     c->deed = deed_new(x, (struct deed){.form = c->watches ? FORM_EXEC : draw_form(c),
@@ -267,7 +267,7 @@ static void ask(struct one *c)
     for (size_t i = 0; i < out.len; i++)
         c->answers_left += out.at[i] == '\n';
     buf_put_u8(&out, 0);
-    world_say(x->world, "     client %" PRIu32 " asks s%" PRIu32 ": %.*s", c->index,
+    world_log(x->world, "     client %" PRIu32 " asks s%" PRIu32 ": %.*s", c->index,
               c->caller.target + 1, (int)out.len - 3, (const char *)out.at);
     caller_ask(&c->caller, (const char *)out.at);
     buf_free(&out);
@@ -295,22 +295,22 @@ static enum deed_state state_of_error(const struct one *c, const struct deed *d,
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
 }
 
-static void take_read(struct touch *t, const struct answer_part *p)
+static void take_read(struct touch *t, const struct parsed_part *p)
 {
     t->read = p->type == '_' ? 0 : hash64(p->b);
 }
 
-static uint64_t take_length(struct one *c, const struct answer_part *p)
+static uint64_t take_length(struct one *c, const struct parsed_part *p)
 {
     if (p->type != ':') world_fail(c->all->world, "APPEND was answered by %c", p->type);
     return (uint64_t)p->n;
 }
 
 /* The second key has what the first one had when it was moved. */
-static void take_moved(struct one *c, struct deed *d, const struct answer_part **p)
+static void take_moved(struct one *c, struct deed *d, const struct parsed_part **p)
 {
     const bool copies = d->moves == FORM_COPY;
-    const struct answer_part *told = (*p)++;
+    const struct parsed_part *told = (*p)++;
 
     if (told->type != (copies ? ':' : '+') || (copies && told->n != 1))
         world_fail(c->all->world, "a key that is there was not moved");
@@ -318,7 +318,7 @@ static void take_moved(struct one *c, struct deed *d, const struct answer_part *
     if (!copies) d->of[0].length = take_length(c, (*p)++);
 }
 
-static void take_exec(struct one *c, struct deed *d, const struct answer_part *p)
+static void take_exec(struct one *c, struct deed *d, const struct parsed_part *p)
 {
     for (uint32_t i = 0; i < d->n; i++) {
         struct touch *t = &d->of[i];
@@ -332,7 +332,7 @@ static void take_exec(struct one *c, struct deed *d, const struct answer_part *p
     }
 }
 
-static void take_replies(struct one *c, struct deed *d, const struct answer_part *p)
+static void take_replies(struct one *c, struct deed *d, const struct parsed_part *p)
 {
     const bool array = d->form == FORM_EXEC || d->form == FORM_MGET ||
                        d->form == FORM_WATCH || d->in_multi;
@@ -374,12 +374,12 @@ static void note_done(struct world *w, const struct deed *d, uint32_t word)
         w->report.marks[word % 2 == 0 ? MARK_keyspaces_dropped : MARK_keyspaces_made]++;
 }
 
-static void take_answer(void *ctx, const struct answer_read *a)
+static void handle_reply(void *ctx, const struct parsed_reply *a)
 {
     struct one *c = ctx;
     struct world *w = c->all->world;
     struct deed *d = &c->all->deeds[c->deed];
-    const struct answer_part *p = &a->parts[0];
+    const struct parsed_part *p = &a->parts[0];
 
     if (c->answers_left == 0) world_fail(w, "an answer to nothing");
     if (d->form == FORM_WATCH && c->answers_left == 2 && p->type == '-')
@@ -388,7 +388,7 @@ static void take_answer(void *ctx, const struct answer_read *a)
         d->lacks |= p->type == '-'; /* what it was to move */
         return;
     }
-    world_say(w, "     client %" PRIu32 ", %" PRIu32 ": s%" PRIu32 " says %c%.*s",
+    world_log(w, "     client %" PRIu32 ", %" PRIu32 ": s%" PRIu32 " says %c%.*s",
               c->index, c->deed, c->caller.target + 1, p->type,
               (int)(p->b.len < 60 ? p->b.len : 60), (const char *)p->b.at);
     if (p->type == '-') {
@@ -405,7 +405,7 @@ static void take_answer(void *ctx, const struct answer_read *a)
     if (d->form == FORM_WATCH && !c->watches) caller_give_up(&c->caller);
 }
 
-static void lose_answer(void *ctx)
+static void lose_reply(void *ctx)
 {
     struct one *c = ctx;
 
@@ -416,30 +416,30 @@ static void lose_answer(void *ctx)
 
 /* ---- connections and time ---- */
 
-void across_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void cross_shard_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    caller_stream(&w->across->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+    caller_stream(&w->cross_shard->list[s->ends[0].node - WORKLOAD_NODE].caller, s, kind);
 }
 
 static void on_tick(void *ctx, uint64_t index, uint64_t unused)
 {
     struct world *w = ctx;
-    struct one *c = &w->across->list[index];
+    struct one *c = &w->cross_shard->list[index];
 
     (void)unused;
     if (caller_tick(&c->caller, c->answers_left > 0) && c->answers_left == 0 &&
-        w->across->asking)
+        w->cross_shard->asking)
         ask(c);
     const uint64_t most_ms = prng_chance(&c->prng, 700) ? 60 : 400;
     timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * MS_NS,
                 on_tick, w, index, 0);
 }
 
-struct across *across_new(struct world *w)
+struct cross_shard *cross_shard_new(struct world *w)
 {
-    if ((w->plan->traits & PLAN_APART) == 0) return NULL;
+    if ((w->plan->traits & PLAN_CROSS_SHARD) == 0) return NULL;
 
-    struct across *x = mem_zero(&w->mem, sizeof *x);
+    struct cross_shard *x = mem_zero(&w->mem, sizeof *x);
     x->world = w;
     for (uint32_t i = 0; i < PLACES; i++)
         x->places[i] = UINT32_MAX;
@@ -449,41 +449,41 @@ struct across *across_new(struct world *w)
         c->index = i;
         c->prng = prng_for(w->seed, PRNG_CLIENTS + 500 + i);
         c->caller = (struct caller){.world = w,
-                                    .node = ROAM_NODE + i,
+                                    .node = WORKLOAD_NODE + i,
                                     .target = i % w->plan->machines,
                                     .in = buf_new(&w->mem),
-                                    .answered = take_answer,
-                                    .gone = lose_answer,
+                                    .answered = handle_reply,
+                                    .gone = lose_reply,
                                     .ctx = c};
     }
     return x;
 }
 
-void across_begin(struct world *w)
+void cross_shard_begin(struct world *w)
 {
-    if (w->across == NULL) return;
-    w->across->asking = true;
+    if (w->cross_shard == NULL) return;
+    w->cross_shard->asking = true;
     for (uint32_t i = 0; i < CALLERS; i++)
         on_tick(w, i, 0);
 }
 
-void across_finish(struct world *w)
+void cross_shard_finish(struct world *w)
 {
-    if (w->across != NULL) w->across->asking = false;
+    if (w->cross_shard != NULL) w->cross_shard->asking = false;
 }
 
-bool across_finished(struct world *w)
+bool cross_shard_finished(struct world *w)
 {
-    for (uint32_t i = 0; w->across != NULL && i < CALLERS; i++)
-        if (w->across->list[i].answers_left > 0) return false;
+    for (uint32_t i = 0; w->cross_shard != NULL && i < CALLERS; i++)
+        if (w->cross_shard->list[i].answers_left > 0) return false;
     return true;
 }
 
-bool across_forgotten(struct world *w)
+bool cross_shard_forgotten(struct world *w)
 {
     uint32_t prepared;
 
-    for (uint32_t i = 0; w->across != NULL && i < w->plan->machines; i++) {
+    for (uint32_t i = 0; w->cross_shard != NULL && i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         const struct shard *s;
         for (uint32_t k = 0; m->process != NULL;) {
@@ -510,7 +510,7 @@ static uint32_t last_word(struct bytes value, size_t *before)
     return (uint32_t)word;
 }
 
-static void add_version(struct across *x, uint32_t number, struct version v)
+static void add_version(struct cross_shard *x, uint32_t number, struct version v)
 {
     struct key *k = &x->keys[number];
 
@@ -520,12 +520,12 @@ static void add_version(struct across *x, uint32_t number, struct version v)
         k->versions[k->n - 1].hash != 0 && x->deeds[v.deed].form != FORM_APPEND)
         k->n--;
     v.nth = k->n;
-    k->versions = across_more(&x->world->mem, k->versions, k->n, &k->cap,
-                              sizeof *k->versions);
+    k->versions = cross_shard_more(&x->world->mem, k->versions, k->n, &k->cap,
+                                   sizeof *k->versions);
     k->versions[k->n++] = v;
 }
 
-static void note_version(struct across *x, uint32_t number, uint64_t index,
+static void note_version(struct cross_shard *x, uint32_t number, uint64_t index,
                          struct bytes value)
 {
     size_t before;
@@ -541,7 +541,7 @@ static void note_version(struct across *x, uint32_t number, uint64_t index,
                 });
 }
 
-static void note_end(struct across *x, uint32_t number, uint64_t index)
+static void note_end(struct cross_shard *x, uint32_t number, uint64_t index)
 {
     const struct touch t = {.key = number, .writes = true, .under = NO_KEY};
     const struct deed d = {
@@ -561,7 +561,7 @@ static void note_part(struct world *w, const struct effect *e)
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *process = w->machines[i].process;
-        struct tries *t = &w->across->tries[i];
+        struct tries *t = &w->cross_shard->tries[i];
         if (process == NULL || server_self(process->server).v != server) continue;
         if (e->kind == EFFECT_CLEAR) {
             t->again |= number == t->newest;
@@ -586,7 +586,7 @@ static bool is_numbered(struct bytes key, const char *prefix, uint32_t *number)
 }
 
 /* Only expiry ends a key: every workload that deletes a key writes it again in the same entry. */
-static void note_effect(struct across *x, uint64_t index, const struct effect *e)
+static void note_effect(struct cross_shard *x, uint64_t index, const struct effect *e)
 {
     const bool ends = (e->flags & EFFECT_EXPIRED) != 0;
     uint32_t number;
@@ -602,18 +602,18 @@ static void note_effect(struct across *x, uint64_t index, const struct effect *e
     }
 }
 
-void across_committed(struct world *w, struct group_id group, uint64_t index,
-                      const struct raft_entry *e)
+void cross_shard_committed(struct world *w, struct group_id group, uint64_t index,
+                           const struct raft_entry *e)
 {
     struct effect effect;
 
-    if (w->across == NULL || group.v == 0) return;
-    w->across->gaps |= e == NULL;
+    if (w->cross_shard == NULL || group.v == 0) return;
+    w->cross_shard->gaps |= e == NULL;
     if (e == NULL || e->kind != RAFT_COMMAND) return;
     struct cursor in = entry_effects(e->payload, NULL);
     while (effect_decode(&in, &effect) == EFFECT_OK)
         if ((effect.flags & EFFECT_SYSTEM) == 0)
-            note_effect(w->across, index, &effect);
+            note_effect(w->cross_shard, index, &effect);
         else if (effect.key.at[0] == SYSTEM_TXN)
             note_part(w, &effect);
 }

@@ -19,16 +19,17 @@
 
 #include "sim/world/world.h"
 
-struct across *across_new(struct world *w); /* NULL: the plan has none */
-void across_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void across_begin(struct world *w);
-void across_finish(struct world *w);
-bool across_finished(struct world *w);
-bool across_forgotten(struct world *w); /* A4 */
+struct cross_shard *cross_shard_new(struct world *w); /* NULL: the plan has none */
+void cross_shard_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void cross_shard_begin(struct world *w);
+void cross_shard_finish(struct world *w);
+bool cross_shard_finished(struct world *w);
+bool cross_shard_forgotten(struct world *w); /* A4 */
 /* The next entry of a group that is committed; NULL: one that nobody has in memory any more. */
-void across_committed(struct world *w, struct group_id group, uint64_t index,
-                      const struct raft_entry *e);
+void cross_shard_committed(struct world *w, struct group_id group, uint64_t index,
+                           const struct raft_entry *e);
 /* All shards were copied together, which began then: B4 of cluster_backup.h is judged with the rest. */
-struct copied;
-void across_copied(struct world *w, const struct copied *copy, uint64_t begun_ns);
-void across_judge(struct world *w); /* A1 to A3 */
+struct backup_contents;
+void cross_shard_record_backup(struct world *w, const struct backup_contents *copy,
+                               uint64_t begun_ns);
+void cross_shard_check(struct world *w); /* A1 to A3 */

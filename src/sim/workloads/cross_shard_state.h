@@ -6,9 +6,9 @@
 #include "sim/workloads/cross_shard.h"
 
 enum {
-    CALLERS = ROAMERS_MAX, /* no plan has both */
-    PLACES = 6,            /* of keys in use */
-    WRITES_PER_KEY = 40,   /* then its place has another key */
+    CALLERS = WORKLOAD_CLIENTS_MAX, /* no plan has both */
+    PLACES = 6,                     /* of keys in use */
+    WRITES_PER_KEY = 40,            /* then its place has another key */
     TOUCHED_MAX = 4,
     NO_KEY = INT32_MAX,
 };
@@ -80,7 +80,7 @@ struct backup { /* of all shards */
 };
 
 struct one {
-    struct across *all;
+    struct cross_shard *all;
     uint32_t index;
     struct prng prng;
     struct caller caller;
@@ -94,7 +94,7 @@ struct tries {       /* that a machine coordinates */
     bool again;      /* it was taken back */
 };
 
-struct across {
+struct cross_shard {
     struct world *world;
     struct one list[CALLERS];
     struct deed *deeds;
@@ -110,7 +110,8 @@ struct across {
 };
 
 /* Room for one more behind `n`. */
-void *across_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap, size_t size);
+void *cross_shard_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap,
+                       size_t size);
 
 /* It writes to no key that there is. */
 static inline bool form_is_new(enum form f)

@@ -29,7 +29,7 @@ struct possible {          /* a state of its databases */
     uint32_t spent;        /* a bit for each open write that has happened */
 };
 
-struct tenant {
+struct database_client {
     struct chore chore, open[OPEN_MAX];
     uint32_t n_open;
     struct buf cases; /* struct possible */
@@ -39,8 +39,8 @@ struct tenant {
     bool is_last;         /* the chore is such a read */
 };
 
-struct tenants {
-    struct tenant list[CREW_MEMBERS];
+struct database_clients {
+    struct database_client list[WORKLOAD_CLIENTS];
     int64_t n_values;
     uint32_t n_finished;
 };
@@ -89,7 +89,7 @@ static void add_case(struct buf *cases, struct possible p)
 }
 
 /* Only the cases that give this reply are kept.  False: none does. */
-static bool explain(struct tenant *t, int64_t reply)
+static bool explain(struct database_client *t, int64_t reply)
 {
     struct buf kept = buf_new(t->cases.mem);
 
@@ -110,40 +110,40 @@ static bool explain(struct tenant *t, int64_t reply)
 
 /* ---- the client ---- */
 
-static uint32_t database_of(const struct member *m, uint32_t side)
+static uint32_t database_of(const struct workload_client *m, uint32_t side)
 {
     return 1 + SIDES * m->number + side;
 }
 
-static struct chore draw(struct member *m, struct tenant *t)
+static struct chore draw(struct workload_client *m, struct database_client *t)
 {
     static const enum chore_kind kinds[] = {CHORE_SELECT, CHORE_SELECT, CHORE_GET,
                                             CHORE_GET,    CHORE_SET,    CHORE_MOVE,
                                             CHORE_MOVE,   CHORE_FLUSH};
-    struct tenants *all = m->crew->state;
+    struct database_clients *all = m->run->state;
     enum chore_kind kind = kinds[prng_below(&m->prng, sizeof kinds / sizeof *kinds)];
     uint32_t side = kind == CHORE_SELECT ? 1 - t->side : t->side;
 
-    t->is_last = m->crew->ends;
+    t->is_last = m->run->ends;
     if (t->is_last) side = t->last_reads;
     if (t->is_last || t->n_open == OPEN_MAX) kind = CHORE_GET;
     if (side != t->side || t->selected_on != m->caller.conns) kind = CHORE_SELECT;
     return (struct chore){kind, side, ++all->n_values};
 }
 
-static void ask(struct member *m)
+static void ask(struct workload_client *m)
 {
-    struct tenants *all = m->crew->state;
-    struct tenant *t = &all->list[m->number];
+    struct database_clients *all = m->run->state;
+    struct database_client *t = &all->list[m->number];
 
     if (t->last_reads == SIDES) return;
     const struct chore c = t->chore = draw(m, t);
     switch (c.kind) {
-    case CHORE_SELECT: member_ask(m, "SELECT %u", database_of(m, c.side)); break;
-    case CHORE_GET: member_ask(m, "GET door"); break;
-    case CHORE_SET: member_ask(m, "SET door %d", (int)c.value); break;
-    case CHORE_MOVE: member_ask(m, "MOVE door %u", database_of(m, 1 - c.side)); break;
-    case CHORE_FLUSH: member_ask(m, "FLUSHDB"); break;
+    case CHORE_SELECT: workload_send(m, "SELECT %u", database_of(m, c.side)); break;
+    case CHORE_GET: workload_send(m, "GET door"); break;
+    case CHORE_SET: workload_send(m, "SET door %d", (int)c.value); break;
+    case CHORE_MOVE: workload_send(m, "MOVE door %u", database_of(m, 1 - c.side)); break;
+    case CHORE_FLUSH: workload_send(m, "FLUSHDB"); break;
     }
 }
 
@@ -159,11 +159,11 @@ static int64_t number_of(struct bytes reply)
     return n;
 }
 
-static void told(struct member *m, enum fate fate, struct bytes reply)
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 {
-    struct tenants *all = m->crew->state;
-    struct tenant *t = &all->list[m->number];
-    struct world *w = m->crew->world;
+    struct database_clients *all = m->run->state;
+    struct database_client *t = &all->list[m->number];
+    struct world *w = m->run->world;
     const struct chore *c = &t->chore;
 
     if (fate == FATE_OPEN && c->kind >= CHORE_SET) t->open[t->n_open++] = *c;
@@ -177,21 +177,21 @@ static void told(struct member *m, enum fate fate, struct bytes reply)
     t->side = c->side;
     t->selected_on = m->caller.conns;
     if (t->is_last && c->kind == CHORE_GET && ++t->last_reads == SIDES)
-        m->crew->done = ++all->n_finished == CREW_MEMBERS;
+        m->run->done = ++all->n_finished == WORKLOAD_CLIENTS;
 }
 
-static void begin(struct crew *crew)
+static void begin(struct workload_run *run)
 {
-    struct tenants *all = crew->state;
+    struct database_clients *all = run->state;
 
-    for (struct tenant *t = all->list; t < all->list + CREW_MEMBERS; t++) {
-        t->cases = buf_new(&crew->world->mem);
+    for (struct database_client *t = all->list; t < all->list + WORKLOAD_CLIENTS; t++) {
+        t->cases = buf_new(&run->world->mem);
         add_case(&t->cases, (struct possible){0});
     }
 }
 
-const struct trade trade_databases = {
-    .state_bytes = sizeof(struct tenants),
+const struct workload workload_databases = {
+    .state_bytes = sizeof(struct database_clients),
     .begin = begin,
     .ask = ask,
     .told = told,

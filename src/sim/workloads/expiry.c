@@ -20,7 +20,7 @@ struct minded {
     bool until;                /* a time of day: both are the same */
 };
 
-struct minder {
+struct expiry_client {
     struct world *world;
     struct prng prng;
     struct caller caller;
@@ -37,7 +37,7 @@ static uint64_t tolerance_ns(const struct minded *k)
     return (uint64_t)(SKEW_MS + k->lives_ms / SLEW) * MS_NS;
 }
 
-static void judge_read(struct minder *m, bool there)
+static void check_read(struct expiry_client *m, bool there)
 {
     struct world *w = m->world;
     struct minded *k = m->at;
@@ -59,11 +59,11 @@ static void judge_read(struct minder *m, bool there)
     if (!there) k->number = 0;
 }
 
-void minder_judge(struct world *w)
+void expiry_client_check(struct world *w)
 {
     const int64_t now_ms = world_unix(w).ms;
 
-    for (uint32_t i = 0; i < w->plan->machines && w->minder != NULL; i++) {
+    for (uint32_t i = 0; i < w->plan->machines && w->expiry_client != NULL; i++) {
         const struct machine *m = &w->machines[i];
         for (uint32_t k = 0; m->process != NULL;) {
             struct shard *s = server_shard(m->process->server, &k);
@@ -82,7 +82,7 @@ void minder_judge(struct world *w)
 
 /* ---- asking ---- */
 
-static void ask_of(struct minder *m, struct minded *k)
+static void ask_of(struct expiry_client *m, struct minded *k)
 {
     const bool fresh = k->number == 0;
     char text[100];
@@ -104,22 +104,22 @@ static void ask_of(struct minder *m, struct minded *k)
     caller_ask(&m->caller, text);
 }
 
-static void take_answer(void *ctx, const struct answer_read *a)
+static void handle_reply(void *ctx, const struct parsed_reply *a)
 {
-    struct minder *m = ctx;
+    struct expiry_client *m = ctx;
     const char type = a->parts[0].type;
 
     if (m->state == RESTS) world_fail(m->world, "an answer to nothing");
     if (m->state == WRITES && type != '+') m->at->number = 0;
     if (m->state == WRITES)
         m->at->upto_ns = m->at->until ? m->at->from_ns : m->world->time.now_ns;
-    if (m->state == READS && type != '-') judge_read(m, type != '_');
+    if (m->state == READS && type != '-') check_read(m, type != '_');
     m->state = RESTS;
 }
 
-static void lose_answer(void *ctx)
+static void lose_reply(void *ctx)
 {
-    struct minder *m = ctx;
+    struct expiry_client *m = ctx;
 
     if (m->state == WRITES) m->at->number = 0; /* perhaps it was written */
     m->state = RESTS;
@@ -127,15 +127,15 @@ static void lose_answer(void *ctx)
 
 /* ---- connections and time ---- */
 
-void minder_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void expiry_client_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    caller_stream(&w->minder->caller, s, kind);
+    caller_stream(&w->expiry_client->caller, s, kind);
 }
 
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;
-    struct minder *m = w->minder;
+    struct expiry_client *m = w->expiry_client;
 
     (void)unused;
     (void)unused_too;
@@ -145,23 +145,23 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
                 on_tick, w, 0, 0);
 }
 
-struct minder *minder_new(struct world *w)
+struct expiry_client *expiry_client_new(struct world *w)
 {
     if ((w->plan->traits & PLAN_WRONG_CLOCK) == 0) return NULL;
 
-    struct minder *m = mem_zero(&w->mem, sizeof *m);
+    struct expiry_client *m = mem_zero(&w->mem, sizeof *m);
     m->world = w;
     m->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
     m->caller = (struct caller){.world = w,
-                                .node = MINDER_NODE,
+                                .node = EXPIRY_NODE,
                                 .in = buf_new(&w->mem),
-                                .answered = take_answer,
-                                .gone = lose_answer,
+                                .answered = handle_reply,
+                                .gone = lose_reply,
                                 .ctx = m};
     return m;
 }
 
-void minder_begin(struct world *w)
+void expiry_client_begin(struct world *w)
 {
-    if (w->minder != NULL) on_tick(w, 0, 0);
+    if (w->expiry_client != NULL) on_tick(w, 0, 0);
 }

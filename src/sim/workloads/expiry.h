@@ -12,7 +12,7 @@
 
 #include "sim/world/world.h"
 
-struct minder *minder_new(struct world *w); /* NULL: the plan has none */
-void minder_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void minder_begin(struct world *w);
-void minder_judge(struct world *w); /* D3; in the calm */
+struct expiry_client *expiry_client_new(struct world *w); /* NULL: the plan has none */
+void expiry_client_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void expiry_client_begin(struct world *w);
+void expiry_client_check(struct world *w); /* D3; in the calm */

@@ -19,47 +19,48 @@ struct version {
     bool ran;
 };
 
-struct librarians {
-    struct buf versions;        /* from 1 on */
-    int64_t newest, promised;   /* 0: none */
-    int64_t owed[CREW_MEMBERS]; /* `promised` when it called */
-    bool is_last;               /* `promised` is of the calm, and no LOAD follows */
-    uint32_t finished;          /* a bit for each member that has called since */
+struct function_clients {
+    struct buf versions;            /* from 1 on */
+    int64_t newest, promised;       /* 0: none */
+    int64_t owed[WORKLOAD_CLIENTS]; /* `promised` when it called */
+    bool is_last;                   /* `promised` is of the calm, and no LOAD follows */
+    uint32_t finished;              /* a bit for each member that has called since */
 };
 
-static struct version *version_of(const struct librarians *all, int64_t number)
+static struct version *version_of(const struct function_clients *all, int64_t number)
 {
     return (struct version *)(void *)all->versions.at + number - 1;
 }
 
 static bool was_fair_since(const struct world *w, uint64_t since_ns)
 {
-    for (uint32_t i = 0; i < w->story.n; i++) {
-        const struct fault *f = &w->story.faults[i];
-        const uint64_t from_ns = w->storm_ns + f->at_ns;
-        if (w->storm_ns != 0 && !w->story.left_out[i] && from_ns <= w->time.now_ns &&
+    for (uint32_t i = 0; i < w->schedule.n; i++) {
+        const struct fault *f = &w->schedule.faults[i];
+        const uint64_t from_ns = w->faults_began_ns + f->at_ns;
+        if (w->faults_began_ns != 0 && !w->schedule.left_out[i] &&
+            from_ns <= w->time.now_ns &&
             since_ns < from_ns + f->lasts_ns + MENDS_MS * MS_NS)
             return false;
     }
     return true;
 }
 
-static void load(struct member *m)
+static void load(struct workload_client *m)
 {
-    struct librarians *all = m->crew->state;
+    struct function_clients *all = m->run->state;
 
     buf_put(&all->versions, &(struct version){FATE_OPEN, false}, sizeof(struct version));
-    member_ask(m,
-               "FUNCTION LOAD REPLACE \"#!lua name=shelf\\nredis.register_function{"
-               "function_name='version', flags={'no-writes'}, "
-               "callback=function() return %d end}\"",
-               (int)++all->newest);
+    workload_send(m,
+                  "FUNCTION LOAD REPLACE \"#!lua name=shelf\\nredis.register_function{"
+                  "function_name='version', flags={'no-writes'}, "
+                  "callback=function() return %d end}\"",
+                  (int)++all->newest);
 }
 
-static void loaded(struct member *m, enum fate fate)
+static void loaded(struct workload_client *m, enum fate fate)
 {
-    struct librarians *all = m->crew->state;
-    struct world *w = m->crew->world;
+    struct function_clients *all = m->run->state;
+    struct world *w = m->run->world;
     struct version *v = version_of(all, all->newest);
 
     v->fate = fate;
@@ -68,15 +69,15 @@ static void loaded(struct member *m, enum fate fate)
                    (int)all->newest);
     if (fate == FATE_DONE && was_fair_since(w, m->caller.asked_ns)) {
         all->promised = all->newest;
-        all->is_last = m->crew->ends;
+        all->is_last = m->run->ends;
     }
     m->next_ns += prng_below(&m->prng, LOAD_PAUSE_MS * MS_NS);
 }
 
-static void called(struct member *m, struct bytes reply)
+static void called(struct workload_client *m, struct bytes reply)
 {
-    struct librarians *all = m->crew->state;
-    struct world *w = m->crew->world;
+    struct function_clients *all = m->run->state;
+    struct world *w = m->run->world;
     const int64_t owed = all->owed[m->number];
     int64_t number;
 
@@ -90,14 +91,14 @@ static void called(struct member *m, struct bytes reply)
     version_of(all, number)->ran = true;
     w->report.marks[MARK_called]++;
     if (all->is_last && owed == all->promised) all->finished |= 1u << m->number;
-    m->crew->done = (all->finished | 1u << LOADER) == (1u << CREW_MEMBERS) - 1;
+    m->run->done = (all->finished | 1u << LOADER) == (1u << WORKLOAD_CLIENTS) - 1;
 }
 
-static void ask(struct member *m)
+static void ask(struct workload_client *m)
 {
     static const char *const calls[] = {"FCALL version 0", "FCALL version 1 shelf",
                                         "FCALL_RO version 0", "FCALL_RO version 1 shelf"};
-    struct librarians *all = m->crew->state;
+    struct function_clients *all = m->run->state;
 
     if (m->number == LOADER && prng_chance(&m->prng, 200)) {
         caller_next(&m->caller);
@@ -106,11 +107,11 @@ static void ask(struct member *m)
         if (!all->is_last) load(m);
     } else if (all->promised > 0) {
         all->owed[m->number] = all->promised;
-        member_ask(m, "%s", calls[prng_below(&m->prng, sizeof calls / sizeof *calls)]);
+        workload_send(m, "%s", calls[prng_below(&m->prng, sizeof calls / sizeof *calls)]);
     }
 }
 
-static void told(struct member *m, enum fate fate, struct bytes reply)
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 {
     if (m->number == LOADER)
         loaded(m, fate);
@@ -118,15 +119,15 @@ static void told(struct member *m, enum fate fate, struct bytes reply)
         called(m, reply);
 }
 
-static void begin(struct crew *crew)
+static void begin(struct workload_run *run)
 {
-    struct librarians *all = crew->state;
+    struct function_clients *all = run->state;
 
-    all->versions = buf_new(&crew->world->mem);
+    all->versions = buf_new(&run->world->mem);
 }
 
-const struct trade trade_functions = {
-    .state_bytes = sizeof(struct librarians),
+const struct workload workload_functions = {
+    .state_bytes = sizeof(struct function_clients),
     .begin = begin,
     .ask = ask,
     .told = told,

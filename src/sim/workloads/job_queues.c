@@ -7,7 +7,7 @@
 #include "sim/workloads/caller.h"
 
 enum {
-    WORKERS = ROAMERS_MAX - 1,
+    CLIENTS = WORKLOAD_CLIENTS_MAX - 1,
     PUSHED_MAX = 3,
     SLACK_MS = 60,     /* more than all messages and syncs of a hand-over take */
     SETTLES_MS = 5000, /* until the cluster's level has lists */
@@ -26,8 +26,8 @@ struct notice {     /* an entry of the stream; its id is its number, from 1 */
     uint64_t sent_ns;
 };
 
-struct worker { /* or the pusher */
-    struct workers *all;
+struct queue_client { /* or the pusher */
+    struct queue_clients *all;
     struct prng prng;
     struct caller caller;
     enum task task;
@@ -40,9 +40,9 @@ struct worker { /* or the pusher */
     uint64_t reads_from_ns; /* an entry that was sent earlier may lie before its $ */
 };
 
-struct workers {
+struct queue_clients {
     struct world *world;
-    struct worker list[WORKERS + 1];
+    struct queue_client list[CLIENTS + 1];
     struct buf jobs;   /* u8 enum job each */
     size_t pushing;    /* the first job of the push that is out */
     uint32_t n_pushed; /* that are JOB_PUSHED */
@@ -54,22 +54,22 @@ struct workers {
     bool ends, drains, drained;
 };
 
-static bool nothing_fails(const struct workers *all)
+static bool nothing_fails(const struct queue_clients *all)
 {
     return all->world->plan->faults[0].kind == 0;
 }
 
-static uint32_t number_of(const struct worker *p)
+static uint32_t number_of(const struct queue_client *p)
 {
     return (uint32_t)(p - p->all->list);
 }
 
-static bool pops(const struct worker *p)
+static bool pops(const struct queue_client *p)
 {
-    return number_of(p) < WORKERS || p->all->drains;
+    return number_of(p) < CLIENTS || p->all->drains;
 }
 
-static bool is_uncertain(const struct answer_read *a)
+static bool is_uncertain(const struct parsed_reply *a)
 {
     const struct bytes code = BYTES_OF("UNCERTAIN"), text = a->parts[0].b;
 
@@ -79,17 +79,17 @@ static bool is_uncertain(const struct answer_read *a)
 
 /* ---- the stream ---- */
 
-static uint32_t n_news(const struct workers *all)
+static uint32_t n_news(const struct queue_clients *all)
 {
     return (uint32_t)(all->news.len / sizeof(struct notice));
 }
 
-static struct notice *notifications_of(const struct workers *all, uint32_t id)
+static struct notice *notifications_of(const struct queue_clients *all, uint32_t id)
 {
     return (struct notice *)(void *)all->news.at + id - 1;
 }
 
-static void notifications_is(struct workers *all, uint32_t id, enum job state)
+static void notifications_is(struct queue_clients *all, uint32_t id, enum job state)
 {
     struct notice *entry = notifications_of(all, id);
 
@@ -98,16 +98,16 @@ static void notifications_is(struct workers *all, uint32_t id, enum job state)
     entry->state = state;
     if (state == JOB_REFUSED || id <= all->newest) return;
     all->newest = id;
-    for (struct worker *p = all->list; p < all->list + WORKERS; p++)
+    for (struct queue_client *p = all->list; p < all->list + CLIENTS; p++)
         if (p->task == TASK_NEWS && p->passed_ns == 0 &&
             entry->sent_ns >= p->reads_from_ns)
             p->passed_ns = all->world->time.now_ns;
 }
 
 /* `from` is to hold $ or an id.  The moment at which $ is fixed has a bound only where nothing fails. */
-static void notifications_begin(struct worker *p, char *from, size_t size)
+static void notifications_begin(struct queue_client *p, char *from, size_t size)
 {
-    const struct workers *all = p->all;
+    const struct queue_clients *all = p->all;
     const uint64_t now_ns = all->world->time.now_ns;
 
     if (prng_chance(&p->prng, 300)) {
@@ -122,9 +122,9 @@ static void notifications_begin(struct worker *p, char *from, size_t size)
 }
 
 /* The field of an entry is its id.  An entry is five parts of the reply, behind four. */
-static void notifications_got(struct worker *p, const struct answer_read *a)
+static void notifications_got(struct queue_client *p, const struct parsed_reply *a)
 {
-    struct workers *all = p->all;
+    struct queue_clients *all = p->all;
     int64_t id;
 
     for (uint32_t i = 4; i < a->n; i += 5) {
@@ -140,9 +140,9 @@ static void notifications_got(struct worker *p, const struct answer_read *a)
     }
 }
 
-static void notifications_add(struct worker *p)
+static void notifications_add(struct queue_client *p)
 {
-    struct workers *all = p->all;
+    struct queue_clients *all = p->all;
     const struct notice entry = {JOB_SENT, all->world->time.now_ns};
     char text[80];
 
@@ -154,13 +154,13 @@ static void notifications_add(struct worker *p)
 /* ---- pops ---- */
 
 /* A reader tends to go on, or it would never come to the end of the stream and wait. */
-static enum task draw_task(struct worker *p)
+static enum task draw_task(struct queue_client *p)
 {
     if (prng_chance(&p->prng, p->task == TASK_NEWS ? 500 : 80)) return TASK_NEWS;
     return !p->all->sorted && prng_chance(&p->prng, 200) ? TASK_MOVE : TASK_POP;
 }
 
-static void pop(struct worker *p)
+static void pop(struct queue_client *p)
 {
     static const struct {
         const char *pop, *many, *side;
@@ -199,9 +199,9 @@ static void pop(struct worker *p)
 }
 
 /* A job that was moved is still to be got, and may be before its mover is told. */
-static void got(struct worker *p, const struct answer_read *a)
+static void got(struct queue_client *p, const struct parsed_reply *a)
 {
-    struct workers *all = p->all;
+    struct queue_clients *all = p->all;
     struct world *w = all->world;
     const struct bytes text = a->parts[a->n - 1 - all->sorted].b;
     const bool moves = p->task == TASK_MOVE;
@@ -220,16 +220,16 @@ static void got(struct worker *p, const struct answer_read *a)
     }
     all->moved_ns = w->time.now_ns;
     w->report.marks[moves ? MARK_jobs_moved : MARK_jobs_got]++;
-    for (struct worker *other = all->list; other < all->list + WORKERS; other++)
+    for (struct queue_client *other = all->list; other < all->list + CLIENTS; other++)
         if ((other->task == TASK_POP || (other->task == TASK_MOVE && of_jobs0)) &&
             other->passed_ns == 0 &&
             other->caller.asked_ns + SLACK_MS * MS_NS < p->caller.asked_ns)
             other->passed_ns = w->time.now_ns;
 }
 
-static void popped(struct worker *p, const struct answer_read *a)
+static void popped(struct queue_client *p, const struct parsed_reply *a)
 {
-    struct workers *all = p->all;
+    struct queue_clients *all = p->all;
     const uint64_t waited_ns = all->world->time.now_ns - p->caller.asked_ns;
 
     all->n_unsure += is_uncertain(a) && p->task == TASK_POP;
@@ -248,9 +248,9 @@ static void popped(struct worker *p, const struct answer_read *a)
 }
 
 /* One that hangs up still reads what its server has sent before that knew. */
-static void wait_on(struct worker *p)
+static void wait_on(struct queue_client *p)
 {
-    const struct workers *all = p->all;
+    const struct queue_clients *all = p->all;
     struct world *w = all->world;
     const uint64_t long_ago_ns = w->time.now_ns - SLACK_MS * MS_NS;
 
@@ -272,9 +272,9 @@ static void wait_on(struct worker *p)
 
 /* ---- pushes ---- */
 
-static void push(struct worker *p)
+static void push(struct queue_client *p)
 {
-    struct workers *all = p->all;
+    struct queue_clients *all = p->all;
     char text[80];
     size_t len = (size_t)snprintf(text, sizeof text, "%s jobs%u",
                                   all->sorted ? "ZADD" : "RPUSH",
@@ -291,7 +291,7 @@ static void push(struct worker *p)
     caller_ask(&p->caller, text);
 }
 
-static void pushed(struct workers *all, const struct answer_read *a)
+static void pushed(struct queue_clients *all, const struct parsed_reply *a)
 {
     const bool refused = a->parts[0].type != ':';
 
@@ -308,10 +308,10 @@ static void pushed(struct workers *all, const struct answer_read *a)
 
 /* ---- connections and time ---- */
 
-static void answered(void *ctx, const struct answer_read *a)
+static void answered(void *ctx, const struct parsed_reply *a)
 {
-    struct worker *p = ctx;
-    struct workers *all = p->all;
+    struct queue_client *p = ctx;
+    struct queue_clients *all = p->all;
     const uint64_t pause_ms = nothing_fails(all) ? 200 : 30;
 
     if (a->parts[0].type == '-' && nothing_fails(all))
@@ -332,7 +332,7 @@ static void answered(void *ctx, const struct answer_read *a)
 
 static void gone(void *ctx)
 {
-    struct worker *p = ctx;
+    struct queue_client *p = ctx;
 
     p->all->n_unsure += p->waits && pops(p) && p->task == TASK_POP && !p->hung_up;
     if (p->hung_up) caller_next(&p->caller);
@@ -340,22 +340,22 @@ static void gone(void *ctx)
 }
 
 /* Nobody waits, and what was popped for one that hung up is back. */
-static bool all_rest(const struct workers *all)
+static bool all_rest(const struct queue_clients *all)
 {
-    for (const struct worker *p = all->list; p < all->list + WORKERS; p++)
+    for (const struct queue_client *p = all->list; p < all->list + CLIENTS; p++)
         if (p->waits || p->caller.asked_ns + SLACK_MS * MS_NS > all->world->time.now_ns)
             return false;
     return true;
 }
 
-static void ask(struct worker *p)
+static void ask(struct queue_client *p)
 {
-    struct workers *all = p->all;
+    struct queue_clients *all = p->all;
 
-    if (all->drained || (all->ends && number_of(p) < WORKERS)) return;
+    if (all->drained || (all->ends && number_of(p) < CLIENTS)) return;
     all->drains |= all->ends && all_rest(all);
     p->waits = true;
-    if (number_of(p) == WORKERS)
+    if (number_of(p) == CLIENTS)
         p->task = !all->drains && prng_chance(&p->prng, 300) ? TASK_NEWS : TASK_POP;
     if (all->drains)
         caller_ask(&p->caller, all->sorted ? "ZMPOP 2 jobs0 jobs1 MIN\r\n"
@@ -369,36 +369,37 @@ static void ask(struct worker *p)
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;
-    struct worker *p = &w->workers->list[number];
+    struct queue_client *p = &w->queue_clients->list[number];
 
     (void)unused;
-    if (caller_tick(&p->caller, p->waits && number == WORKERS) && !p->hung_up) {
-        if (p->waits && number < WORKERS && nothing_fails(p->all)) wait_on(p);
+    if (caller_tick(&p->caller, p->waits && number == CLIENTS) && !p->hung_up) {
+        if (p->waits && number < CLIENTS && nothing_fails(p->all)) wait_on(p);
         if (!p->waits && w->time.now_ns >= p->next_ns) ask(p);
     }
     timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 10 * MS_NS),
                 on_tick, w, number, 0);
 }
 
-void workers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void queue_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    caller_stream(&w->workers->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+    caller_stream(&w->queue_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
+                  kind);
 }
 
-struct workers *workers_new(struct world *w)
+struct queue_clients *queue_clients_new(struct world *w)
 {
-    if (!w->plan->workers) return NULL;
+    if (!w->plan->queue_clients) return NULL;
 
-    struct workers *all = mem_zero(&w->mem, sizeof *all);
+    struct queue_clients *all = mem_zero(&w->mem, sizeof *all);
     all->world = w;
     all->jobs = all->news = buf_new(&w->mem);
     all->sorted = w->seed % 2 == 0;
-    for (uint32_t i = 0; i <= WORKERS; i++) {
-        struct worker *p = &all->list[i];
+    for (uint32_t i = 0; i <= CLIENTS; i++) {
+        struct queue_client *p = &all->list[i];
         p->all = all;
         p->prng = prng_for(w->seed, PRNG_CLIENTS + 550 + i);
         p->caller = (struct caller){.world = w,
-                                    .node = ROAM_NODE + i,
+                                    .node = WORKLOAD_NODE + i,
                                     .target = i % w->plan->machines,
                                     .in = buf_new(&w->mem),
                                     .answered = answered,
@@ -408,20 +409,20 @@ struct workers *workers_new(struct world *w)
     return all;
 }
 
-void workers_begin(struct world *w)
+void queue_clients_begin(struct world *w)
 {
-    for (uint32_t i = 0; i <= WORKERS && w->workers != NULL; i++) {
-        w->workers->list[i].next_ns = w->time.now_ns + SETTLES_MS * MS_NS;
+    for (uint32_t i = 0; i <= CLIENTS && w->queue_clients != NULL; i++) {
+        w->queue_clients->list[i].next_ns = w->time.now_ns + SETTLES_MS * MS_NS;
         on_tick(w, i, 0);
     }
 }
 
-void workers_finish(struct world *w)
+void queue_clients_finish(struct world *w)
 {
-    if (w->workers != NULL) w->workers->ends = true;
+    if (w->queue_clients != NULL) w->queue_clients->ends = true;
 }
 
-bool workers_finished(struct world *w)
+bool queue_clients_finished(struct world *w)
 {
-    return w->workers == NULL || w->workers->drained;
+    return w->queue_clients == NULL || w->queue_clients->drained;
 }

@@ -19,9 +19,9 @@
 
 #include "sim/world/world.h"
 
-struct workers *workers_new(struct world *w); /* NULL: the plan has none */
-void workers_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void workers_begin(struct world *w);
-void workers_finish(
+struct queue_clients *queue_clients_new(struct world *w); /* NULL: the plan has none */
+void queue_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void queue_clients_begin(struct world *w);
+void queue_clients_finish(
     struct world *w); /* jobs for those that wait; then the rest is counted */
-bool workers_finished(struct world *w);
+bool queue_clients_finished(struct world *w);

@@ -34,7 +34,7 @@ struct lister {
 };
 
 struct listers {
-    struct lister list[CREW_MEMBERS];
+    struct lister list[WORKLOAD_CLIENTS];
     struct key keys[KEYS_MAX];
     uint32_t n_keys;
     uint64_t step;    /* orders the requests and replies of all clients */
@@ -55,7 +55,7 @@ static uint32_t count_live(const struct listers *all, uint32_t *oldest)
     return n;
 }
 
-static enum action draw(struct member *m, struct listers *all, struct lister *l)
+static enum action draw(struct workload_client *m, struct listers *all, struct lister *l)
 {
     static const enum action actions[] = {SETS,  SETS,  SETS,   LISTS,
                                           LISTS, SCANS, COUNTS, PICKS};
@@ -63,7 +63,7 @@ static enum action draw(struct member *m, struct listers *all, struct lister *l)
         actions[prng_below(&m->prng, sizeof actions / sizeof *actions)];
 
     if (l->selected_on != m->caller.conns) return SELECTS;
-    if (m->crew->ends) return LISTS;
+    if (m->run->ends) return LISTS;
     if (l->may_wait && prng_chance(&m->prng, 300)) return WAITS;
     if (prng_chance(&m->prng, 1)) return FLUSHES;
     if (action != SETS) return action;
@@ -73,7 +73,7 @@ static enum action draw(struct member *m, struct listers *all, struct lister *l)
 
 /* Most keys of a client share a hash slot.  Its server then owns the slot, and logs writes that
  * no other server receives during a partition. */
-static uint32_t key_new(struct member *m, struct listers *all)
+static uint32_t key_new(struct workload_client *m, struct listers *all)
 {
     const uint32_t number = all->n_keys++;
     struct key *k = &all->keys[number];
@@ -84,38 +84,38 @@ static uint32_t key_new(struct member *m, struct listers *all)
     return number;
 }
 
-static void ask(struct member *m)
+static void ask(struct workload_client *m)
 {
-    struct listers *all = m->crew->state;
+    struct listers *all = m->run->state;
     struct lister *l = &all->list[m->number];
 
     if (!all->created) {
-        if (m->number == 0) member_ask(m, "KEYSPACE CREATE p MODE paxos DATABASE 1");
+        if (m->number == 0) workload_send(m, "KEYSPACE CREATE p MODE paxos DATABASE 1");
         return;
     }
     l->action = draw(m, all, l);
     l->asked_at = ++all->step;
     switch (l->action) {
-    case SELECTS: member_ask(m, "SELECT 1"); break;
+    case SELECTS: workload_send(m, "SELECT 1"); break;
     case SETS:
         l->key = key_new(m, all);
-        member_ask(m, "SET %s x", all->keys[l->key].name);
+        workload_send(m, "SET %s x", all->keys[l->key].name);
         break;
     case DELETES:
         all->keys[l->key].may_be_deleted = true;
-        member_ask(m, "DEL %s", all->keys[l->key].name);
+        workload_send(m, "DEL %s", all->keys[l->key].name);
         break;
     case FLUSHES:
         all->flushes++;
         for (uint32_t i = 0; i < all->n_keys; i++)
             all->keys[i].may_be_deleted = true;
-        member_ask(m, "FLUSHDB");
+        workload_send(m, "FLUSHDB");
         break;
-    case LISTS: member_ask(m, "KEYS *"); break;
-    case SCANS: member_ask(m, "SCAN 0 COUNT %u", KEYS_MAX); break;
-    case COUNTS: member_ask(m, "DBSIZE"); break;
-    case PICKS: member_ask(m, "RANDOMKEY"); break;
-    case WAITS: member_ask(m, "WAIT 2 100"); break;
+    case LISTS: workload_send(m, "KEYS *"); break;
+    case SCANS: workload_send(m, "SCAN 0 COUNT %u", KEYS_MAX); break;
+    case COUNTS: workload_send(m, "DBSIZE"); break;
+    case PICKS: workload_send(m, "RANDOMKEY"); break;
+    case WAITS: workload_send(m, "WAIT 2 100"); break;
     }
 }
 
@@ -132,9 +132,9 @@ static bool may_show(const struct key *k, const struct lister *l)
 }
 
 /* Reads one key of a reply, and returns its number. */
-static uint32_t check_shown(struct member *m, struct cursor *in)
+static uint32_t check_shown(struct workload_client *m, struct cursor *in)
 {
-    struct listers *all = m->crew->state;
+    struct listers *all = m->run->state;
     struct bytes name;
     int64_t n;
 
@@ -143,15 +143,15 @@ static uint32_t check_shown(struct member *m, struct cursor *in)
     name = (struct bytes){digits, name.len - (size_t)(digits - name.at)};
     check(parse_i64(name, &n) && n < all->n_keys);
     if (!may_show(&all->keys[n], &all->list[m->number]))
-        world_fail(m->crew->world, "member %u got key %d, which was deleted (KL2)",
+        world_fail(m->run->world, "member %u got key %d, which was deleted (KL2)",
                    m->number, (int)n);
     if (all->keys[n].present_at == 0) all->keys[n].present_at = all->step;
     return (uint32_t)n;
 }
 
-static void check_list(struct member *m, struct bytes reply)
+static void check_list(struct workload_client *m, struct bytes reply)
 {
-    const struct listers *all = m->crew->state;
+    const struct listers *all = m->run->state;
     const struct lister *l = &all->list[m->number];
     struct cursor in = cursor_of(reply);
     bool shown[KEYS_MAX] = {false};
@@ -165,14 +165,14 @@ static void check_list(struct member *m, struct bytes reply)
         shown[check_shown(m, &in)] = true;
     for (uint32_t i = 0; i < all->n_keys; i++)
         if (!shown[i] && must_show(&all->keys[i], l))
-            world_fail(m->crew->world, "member %u got a list without key %u (KL1)",
+            world_fail(m->run->world, "member %u got a list without key %u (KL1)",
                        m->number, i);
-    m->crew->world->report.marks[MARK_listed]++;
+    m->run->world->report.marks[MARK_listed]++;
 }
 
-static void check_count(struct member *m, int64_t n)
+static void check_count(struct workload_client *m, int64_t n)
 {
-    const struct listers *all = m->crew->state;
+    const struct listers *all = m->run->state;
     int64_t least = 0, most = 0;
 
     for (uint32_t i = 0; i < all->n_keys; i++) {
@@ -180,15 +180,15 @@ static void check_count(struct member *m, int64_t n)
         most += may_show(&all->keys[i], &all->list[m->number]);
     }
     if (n < least || n > most)
-        world_fail(m->crew->world, "member %u counted %d keys, not %d to %d (KL1, KL2)",
+        world_fail(m->run->world, "member %u counted %d keys, not %d to %d (KL1, KL2)",
                    m->number, (int)n, (int)least, (int)most);
 }
 
 /* A server that has crashed since its report may have the key. */
-static void check_wait(struct member *m, uint32_t key, int64_t n)
+static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
 {
-    const struct listers *all = m->crew->state;
-    struct world *w = m->crew->world;
+    const struct listers *all = m->run->state;
+    struct world *w = m->run->world;
     const struct bytes name = bytes_of_str(all->keys[key].name);
     const struct meta_shard *shard = NULL;
     int64_t holders = 0;
@@ -219,9 +219,9 @@ static void note_flushed(struct listers *all, const struct lister *l)
             k->deleted_at = all->step;
 }
 
-static void check_reply(struct member *m, struct bytes reply)
+static void check_reply(struct workload_client *m, struct bytes reply)
 {
-    struct listers *all = m->crew->state;
+    struct listers *all = m->run->state;
     struct lister *l = &all->list[m->number];
     struct key *k = &all->keys[l->key];
     struct cursor in = cursor_of(reply);
@@ -246,9 +246,9 @@ static void check_reply(struct member *m, struct bytes reply)
     }
 }
 
-static void told(struct member *m, enum fate fate, struct bytes reply)
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 {
-    struct listers *all = m->crew->state;
+    struct listers *all = m->run->state;
     struct lister *l = &all->list[m->number];
 
     if (!all->created) {
@@ -261,10 +261,10 @@ static void told(struct member *m, enum fate fate, struct bytes reply)
     if (l->action == FLUSHES && fate != FATE_OPEN) all->flushes--;
     if (fate != FATE_DONE) return;
     check_reply(m, reply);
-    if (m->crew->ends && l->action == LISTS) m->crew->done = true;
+    if (m->run->ends && l->action == LISTS) m->run->done = true;
 }
 
-const struct trade trade_key_lists = {
+const struct workload workload_key_lists = {
     .state_bytes = sizeof(struct listers),
     .ask = ask,
     .told = told,

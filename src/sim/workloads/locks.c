@@ -8,14 +8,14 @@
 #include "sim/workloads/caller.h"
 
 enum {
-    LOCKERS = 4,
+    CLIENTS = 4,
     DRIFT = 1000, /* clocks of machines differ by less than one in so many */
     ABANDONED_TTL_MS = 6000,
     /* K5 allows for the transfers themselves, and for one that ends in an election. */
     ABANDONED_LATE_MS = 4000,
 };
 
-enum locker_state {
+enum lock_client_state {
     RESTS = 0,
     TRIES, /* tokens */
     ACQUIRES,
@@ -26,11 +26,11 @@ enum locker_state {
     ABANDONS /* acquires a lock that it never renews or releases */
 };
 
-struct locker {
-    struct lockers *all;
+struct lock_client {
+    struct lock_clients *all;
     struct prng prng;
     struct caller caller;
-    enum locker_state state;
+    enum lock_client_state state;
     uint32_t answers; /* that are still to come, the last one counts */
     uint64_t ttl_ms;  /* asked for */
     bool waits;
@@ -42,22 +42,22 @@ struct locker {
     bool slept;
 };
 
-struct lockers {
+struct lock_clients {
     struct world *world;
-    struct locker list[LOCKERS];
+    struct lock_client list[CLIENTS];
     uint64_t newest; /* the largest token that anybody was told */
-    bool ends, judged;
+    bool ends, checked;
     uint64_t free_by_ns; /* the abandoned lock must have ended by then; 0: unknown */
 };
 
 /* ---- judging ---- */
 
-static uint64_t now_of(const struct locker *l)
+static uint64_t now_of(const struct lock_client *l)
 {
     return l->all->world->time.now_ns;
 }
 
-static void count_on(struct locker *l)
+static void count_on(struct lock_client *l)
 {
     const uint64_t lives_ns = l->ttl_ms * MS_NS;
     const uint64_t until_ns = l->caller.asked_ns + lives_ns - lives_ns / DRIFT;
@@ -65,7 +65,7 @@ static void count_on(struct locker *l)
     if (until_ns > l->until_ns) l->until_ns = until_ns;
 }
 
-static void lose(struct locker *l, const char *how)
+static void lose(struct lock_client *l, const char *how)
 {
     if (l->until_ns > now_of(l))
         world_fail(l->all->world,
@@ -75,17 +75,17 @@ static void lose(struct locker *l, const char *how)
                    (l->until_ns - now_of(l)) / MS_NS);
 }
 
-static void pass(struct lockers *all, const struct locker *by, uint64_t token)
+static void pass(struct lock_clients *all, const struct lock_client *by, uint64_t token)
 {
-    for (uint32_t i = 0; i < LOCKERS; i++) {
-        struct locker *l = &all->list[i];
+    for (uint32_t i = 0; i < CLIENTS; i++) {
+        struct lock_client *l = &all->list[i];
         if (l == by || l->token == 0 || l->token >= token) continue;
         lose(l, "to another");
         if (l->passed_ns == 0) l->passed_ns = now_of(l);
     }
 }
 
-static void grow(struct locker *l, uint64_t token)
+static void grow(struct lock_client *l, uint64_t token)
 {
     if (token <= l->newest)
         world_fail(l->all->world,
@@ -94,9 +94,9 @@ static void grow(struct locker *l, uint64_t token)
     l->newest = token;
 }
 
-static void take_token(struct locker *l, uint64_t token)
+static void take_token(struct lock_client *l, uint64_t token)
 {
-    struct lockers *all = l->all;
+    struct lock_clients *all = l->all;
 
     grow(l, token);
     all->world->report.marks[MARK_locked]++;
@@ -108,7 +108,7 @@ static void take_token(struct locker *l, uint64_t token)
     pass(all, l, token);
 }
 
-static void succeed(struct locker *l, const char *what)
+static void succeed(struct lock_client *l, const char *what)
 {
     if (l->passed_ns != 0 && l->passed_ns < l->caller.asked_ns)
         world_fail(l->all->world,
@@ -118,7 +118,7 @@ static void succeed(struct locker *l, const char *what)
 }
 
 /* The text has the tokens in the order of their writes, each with a dot behind it. */
-static void judge_writes(struct lockers *all, struct bytes text)
+static void check_writes(struct lock_clients *all, struct bytes text)
 {
     int64_t last = 0, token;
 
@@ -132,13 +132,13 @@ static void judge_writes(struct lockers *all, struct bytes text)
                        last, token);
         last = token;
     }
-    all->judged = true;
+    all->checked = true;
 }
 
 /* Checks K2 and K5 against a reply to the request for the abandoned lock. */
-static void judge_abandoned(struct locker *l, char type)
+static void check_abandoned(struct lock_client *l, char type)
 {
-    struct lockers *all = l->all;
+    struct lock_clients *all = l->all;
 
     if (type == ':') {
         lose(l, "to its next request");
@@ -156,7 +156,7 @@ static void judge_abandoned(struct locker *l, char type)
 
 /* ---- asking ---- */
 
-static void ask(struct locker *l, enum locker_state state, const char *text)
+static void ask(struct lock_client *l, enum lock_client_state state, const char *text)
 {
     l->state = state;
     l->answers = state == WRITES ? 4 : state == TRIES ? 2 : 1;
@@ -165,7 +165,7 @@ static void ask(struct locker *l, enum locker_state state, const char *text)
 }
 
 /* Two locks that nobody else wants, at the same moment. */
-static void try_tokens(struct locker *l)
+static void try_tokens(struct lock_client *l)
 {
     const unsigned number = (unsigned)(l - l->all->list);
     char text[120];
@@ -176,17 +176,17 @@ static void try_tokens(struct locker *l)
 }
 
 /* Returns whether this client is the one that abandons a lock.  K5 holds only without unplanned failovers. */
-static bool abandons(const struct locker *l)
+static bool abandons(const struct lock_client *l)
 {
     const struct plan_fault *faults = l->all->world->plan->faults;
 
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX && faults[i].kind != 0; i++)
         if (faults[i].kind != FAULT_FAILOVER && faults[i].kind != FAULT_STOP)
             return false;
-    return l == &l->all->list[LOCKERS - 1];
+    return l == &l->all->list[CLIENTS - 1];
 }
 
-static void ask_for_abandoned(struct locker *l)
+static void ask_for_abandoned(struct lock_client *l)
 {
     char text[60];
 
@@ -195,7 +195,7 @@ static void ask_for_abandoned(struct locker *l)
     ask(l, ABANDONS, text);
 }
 
-static void ask_for_lock(struct locker *l)
+static void ask_for_lock(struct lock_client *l)
 {
     const unsigned number = (unsigned)(l - l->all->list);
     const uint64_t wait_ms = prng_range(&l->prng, 1, 8000);
@@ -209,7 +209,7 @@ static void ask_for_lock(struct locker *l)
     ask(l, ACQUIRES, text);
 }
 
-static void use_lock(struct locker *l)
+static void use_lock(struct lock_client *l)
 {
     const uint64_t what = l->slept ? 0 : prng_below(&l->prng, 10);
     char text[160];
@@ -234,7 +234,7 @@ static void use_lock(struct locker *l)
 
 /* ---- answers ---- */
 
-static void take_error(struct locker *l, struct bytes text)
+static void take_error(struct lock_client *l, struct bytes text)
 {
     const bool fenced = text.len > 7 && memcmp(text.at, "FENCED ", 7) == 0;
 
@@ -244,16 +244,16 @@ static void take_error(struct locker *l, struct bytes text)
     l->token = l->until_ns = 0;
 }
 
-static void take_answer(void *ctx, const struct answer_read *a)
+static void handle_reply(void *ctx, const struct parsed_reply *a)
 {
-    struct locker *l = ctx;
-    const struct answer_part *first = &a->parts[0];
+    struct lock_client *l = ctx;
+    const struct parsed_part *first = &a->parts[0];
 
     if (l->state == RESTS) world_fail(l->all->world, "an answer to nothing");
     if (l->state == TRIES && first->type == ':') grow(l, (uint64_t)first->n);
     if (--l->answers > 0) return;
     if (l->state == ABANDONS)
-        judge_abandoned(l, first->type);
+        check_abandoned(l, first->type);
     else if (first->type == '-')
         take_error(l, first->b);
     else if (l->state == ACQUIRES && first->type == ':')
@@ -267,16 +267,16 @@ static void take_answer(void *ctx, const struct answer_read *a)
     else if (l->state == RELEASES)
         l->token = 0;
     else if (l->state == READS)
-        judge_writes(l->all, first->b);
+        check_writes(l->all, first->b);
     l->state = RESTS;
     /* It may sleep through the end of its lease. */
     l->slept = !abandons(l) && prng_chance(&l->prng, 150);
     l->next_ns = now_of(l) + prng_below(&l->prng, l->slept ? 5 * SEC_NS : 50 * MS_NS);
 }
 
-static void lose_answer(void *ctx)
+static void lose_reply(void *ctx)
 {
-    struct locker *l = ctx;
+    struct lock_client *l = ctx;
 
     /* The lock may have been granted or released all the same. */
     if (l->state == ACQUIRES || l->state == RELEASES) l->until_ns = 0;
@@ -286,21 +286,22 @@ static void lose_answer(void *ctx)
 
 /* ---- connections and time ---- */
 
-void lockers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void lock_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    caller_stream(&w->lockers->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+    caller_stream(&w->lock_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
+                  kind);
 }
 
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;
-    struct lockers *all = w->lockers;
-    struct locker *l = &all->list[number];
+    struct lock_clients *all = w->lock_clients;
+    struct lock_client *l = &all->list[number];
 
     (void)unused;
     if (caller_tick(&l->caller, l->state != RESTS) && l->state == RESTS &&
         now_of(l) >= l->next_ns) {
-        if (all->ends && number == 0 && !all->judged)
+        if (all->ends && number == 0 && !all->checked)
             ask(l, READS, "GET {lock}text\r\n");
         else if (!all->ends && abandons(l))
             ask_for_abandoned(l);
@@ -315,39 +316,39 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
                 on_tick, w, number, 0);
 }
 
-struct lockers *lockers_new(struct world *w)
+struct lock_clients *lock_clients_new(struct world *w)
 {
-    if ((w->plan->traits & PLAN_LOCKERS) == 0) return NULL;
+    if ((w->plan->traits & PLAN_LOCKS) == 0) return NULL;
 
-    struct lockers *all = mem_zero(&w->mem, sizeof *all);
+    struct lock_clients *all = mem_zero(&w->mem, sizeof *all);
     all->world = w;
-    for (uint32_t i = 0; i < LOCKERS; i++) {
-        struct locker *l = &all->list[i];
+    for (uint32_t i = 0; i < CLIENTS; i++) {
+        struct lock_client *l = &all->list[i];
         l->all = all;
         l->prng = prng_for(w->seed, PRNG_CLIENTS + 400 + i);
         l->caller = (struct caller){.world = w,
-                                    .node = ROAM_NODE + i,
+                                    .node = WORKLOAD_NODE + i,
                                     .target = i % w->plan->machines,
                                     .in = buf_new(&w->mem),
-                                    .answered = take_answer,
-                                    .gone = lose_answer,
+                                    .answered = handle_reply,
+                                    .gone = lose_reply,
                                     .ctx = l};
     }
     return all;
 }
 
-void lockers_begin(struct world *w)
+void lock_clients_begin(struct world *w)
 {
-    for (uint32_t i = 0; i < LOCKERS && w->lockers != NULL; i++)
+    for (uint32_t i = 0; i < CLIENTS && w->lock_clients != NULL; i++)
         on_tick(w, i, 0);
 }
 
-void lockers_finish(struct world *w)
+void lock_clients_finish(struct world *w)
 {
-    if (w->lockers != NULL) w->lockers->ends = true;
+    if (w->lock_clients != NULL) w->lock_clients->ends = true;
 }
 
-bool lockers_finished(struct world *w)
+bool lock_clients_finished(struct world *w)
 {
-    return w->lockers == NULL || w->lockers->judged;
+    return w->lock_clients == NULL || w->lock_clients->checked;
 }

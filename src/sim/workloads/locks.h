@@ -13,8 +13,8 @@
 
 #include "sim/world/world.h"
 
-struct lockers *lockers_new(struct world *w); /* NULL: the plan has none */
-void lockers_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void lockers_begin(struct world *w);
-void lockers_finish(struct world *w);   /* nothing new is asked but what was written */
-bool lockers_finished(struct world *w); /* K4 is judged */
+struct lock_clients *lock_clients_new(struct world *w); /* NULL: the plan has none */
+void lock_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void lock_clients_begin(struct world *w);
+void lock_clients_finish(struct world *w); /* nothing new is asked but what was written */
+bool lock_clients_finished(struct world *w); /* K4 is judged */

@@ -15,14 +15,14 @@ enum {
     LARGE_BYTES = 1100,
 };
 
-struct scorer {
+struct crdt_client {
     struct caller caller;
     bool waits;
 };
 
-struct scorers {
+struct crdt_clients {
     struct prng prng;
-    struct scorer at[PLAN_MACHINES_MAX];
+    struct crdt_client at[PLAN_MACHINES_MAX];
     struct buf line;
     uint64_t asked;
 };
@@ -47,7 +47,7 @@ static const char *const merge_lines[] = {
     "PFADD r.s n n",   "SETBIT r.o b 1", "SETBIT r.b f 0", "SETBIT r.b f 1",
     "ZADD r.z GT n a", "PEXPIRE k t",    "PEXPIRE k t",    "PEXPIRE k 9000"};
 
-static void put_word(struct scorers *all, char letter, uint64_t kind)
+static void put_word(struct crdt_clients *all, char letter, uint64_t kind)
 {
     const uint64_t n = prng_range(&all->prng, 1, 3000), round = all->asked / KEY_ASKS;
     struct buf *out = &all->line;
@@ -67,7 +67,7 @@ static void put_word(struct scorers *all, char letter, uint64_t kind)
     }
 }
 
-static void ask(struct scorers *all, struct scorer *s)
+static void ask(struct crdt_clients *all, struct crdt_client *s)
 {
     struct prng *prng = &all->prng;
     const uint64_t type = prng_below(prng, KINDS - 1), how = prng_below(prng, 10);
@@ -92,14 +92,14 @@ static void ask(struct scorers *all, struct scorer *s)
 
 static void on_gone(void *ctx)
 {
-    struct scorer *s = ctx;
+    struct crdt_client *s = ctx;
 
     s->waits = false;
 }
 
-static void on_answer(void *ctx, const struct answer_read *a)
+static void on_reply(void *ctx, const struct parsed_reply *a)
 {
-    struct scorer *s = ctx;
+    struct crdt_client *s = ctx;
 
     s->caller.world->report.marks[MARK_scored] += a->parts[0].type != '-';
     s->waits = false;
@@ -108,8 +108,8 @@ static void on_answer(void *ctx, const struct answer_read *a)
 static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
 {
     struct world *w = ctx;
-    struct scorers *all = w->scorers;
-    struct scorer *s = &all->at[machine];
+    struct crdt_clients *all = w->crdt_clients;
+    struct crdt_client *s = &all->at[machine];
 
     (void)unused;
     if (w->calm) return;
@@ -120,34 +120,34 @@ static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
 }
 
 /* A stream that is nobody's any more is closed by whoever gets it. */
-void scorers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void crdt_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
     uint32_t i = w->plan->machines - 1;
 
-    while (i > 0 && w->scorers->at[i].caller.stream != s)
+    while (i > 0 && w->crdt_clients->at[i].caller.stream != s)
         i--;
-    caller_stream(&w->scorers->at[i].caller, s, kind);
+    caller_stream(&w->crdt_clients->at[i].caller, s, kind);
 }
 
-struct scorers *scorers_new(struct world *w)
+struct crdt_clients *crdt_clients_new(struct world *w)
 {
-    if (!w->plan->scorers) return NULL;
+    if (!w->plan->crdt_clients) return NULL;
 
-    struct scorers *all = mem_zero(&w->mem, sizeof *all);
+    struct crdt_clients *all = mem_zero(&w->mem, sizeof *all);
     all->prng = prng_for(w->seed, PRNG_CLIENTS + 350);
     all->line = buf_new(&w->mem);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         all->at[i].caller = (struct caller){.world = w,
-                                            .node = MINDER_NODE,
+                                            .node = EXPIRY_NODE,
                                             .in = buf_new(&w->mem),
-                                            .answered = on_answer,
+                                            .answered = on_reply,
                                             .gone = on_gone,
                                             .ctx = &all->at[i]};
     return all;
 }
 
-void scorers_begin(struct world *w)
+void crdt_clients_begin(struct world *w)
 {
-    for (uint32_t i = 0; w->scorers != NULL && i < w->plan->machines; i++)
+    for (uint32_t i = 0; w->crdt_clients != NULL && i < w->plan->machines; i++)
         on_tick(w, i, 0);
 }

@@ -5,6 +5,6 @@
 
 #include "sim/world/world.h"
 
-struct scorers *scorers_new(struct world *w); /* NULL: the plan has none */
-void scorers_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void scorers_begin(struct world *w); /* they stop with the storm */
+struct crdt_clients *crdt_clients_new(struct world *w); /* NULL: the plan has none */
+void crdt_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void crdt_clients_begin(struct world *w); /* they stop with the storm */

@@ -8,7 +8,7 @@
 #include "sim/workloads/client.h"
 
 enum {
-    MANY = ROAMERS_MAX, /* no plan has both */
+    CLIENTS = WORKLOAD_CLIENTS_MAX, /* no plan has both */
     HOT = 4,
     PLACES = 20,       /* of keys in use, texts and numbers in turn, the hot ones first */
     ASKS_PER_KEY = 40, /* then its place has another key */
@@ -25,7 +25,7 @@ struct read_context {
 enum doing { RESTS = 0, WRITES, READS, READS_CONTEXT, COUNTS, TAKES_TOKEN, RESUMES };
 
 struct one {
-    struct many *all;
+    struct multi_clients *all;
     uint32_t index;
     struct prng prng;
     struct caller caller;
@@ -40,9 +40,9 @@ struct one {
     bool resumed;
 };
 
-struct many {
+struct multi_clients {
     struct world *world;
-    struct one list[MANY];
+    struct one list[CLIENTS];
     uint32_t asked[PLACES], generation[PLACES];
     bool large[PLACES]; /* ASK_FAR was asked for */
     uint32_t n_asked;
@@ -64,7 +64,7 @@ static uint32_t draw_place(struct one *c)
     return (uint32_t)prng_below(&c->prng, prng_chance(&c->prng, 600) ? HOT : PLACES);
 }
 
-static void name_key(struct many *m, uint32_t place, char out[24])
+static void name_key(struct multi_clients *m, uint32_t place, char out[24])
 {
     if (m->asked[place]++ >= ASKS_PER_KEY) {
         m->asked[place] = 0;
@@ -132,7 +132,7 @@ static enum ask_kind draw_kind(struct one *c, bool number)
 
 static void ask_one(struct one *c, struct buf *out, struct ask *a, const char *context)
 {
-    struct many *m = c->all;
+    struct multi_clients *m = c->all;
 
     a->machine = m->all_serve ? c->caller.target : ASK_ANY;
     if (!sites_can_tell(m->world, a)) a->kind = ASK_SET;
@@ -159,7 +159,7 @@ static void write_one(struct one *c, struct buf *out, uint32_t place, uint32_t e
 /* It replaces versions that somebody has read, perhaps long ago and at another site. */
 static void write_by_context(struct one *c, struct buf *out)
 {
-    struct many *m = c->all;
+    struct multi_clients *m = c->all;
     const struct read_context *r = &m->contexts[prng_below(&c->prng, m->n_contexts)];
     struct ask a = {.kind = prng_chance(&c->prng, 250) ? ASK_REMOVE : ASK_SET};
 
@@ -229,7 +229,7 @@ static void ask(struct one *c)
         ask_writes(c, &out);
     }
     buf_put_u8(&out, 0);
-    world_say(c->all->world, "     client %" PRIu32 " asks s%" PRIu32 ": %.*s", c->index,
+    world_log(c->all->world, "     client %" PRIu32 " asks s%" PRIu32 ": %.*s", c->index,
               c->caller.target + 1, (int)out.len - 3, (const char *)out.at);
     caller_ask(&c->caller, (const char *)out.at);
     buf_free(&out);
@@ -262,14 +262,14 @@ static enum ask_end end_of_error(const struct one *c, struct bytes text)
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
 }
 
-static void end_writes(struct one *c, const struct answer_read *a)
+static void end_writes(struct one *c, const struct parsed_reply *a)
 {
     struct world *w = c->all->world;
-    const struct answer_part *p = &a->parts[0];
+    const struct parsed_part *p = &a->parts[0];
     const bool exec = p->type == '*';
 
     for (uint32_t i = 0; i < c->n; i++) {
-        const struct answer_part *one = exec ? p + 1 + i : p;
+        const struct parsed_part *one = exec ? p + 1 + i : p;
         enum ask_end end = one->type == '-'                  ? end_of_error(c, one->b)
                            : one->type == ':' && one->n == 0 ? ASK_REFUSED
                                                              : ASK_DONE;
@@ -281,9 +281,9 @@ static void end_writes(struct one *c, const struct answer_read *a)
     c->n = 0;
 }
 
-static void keep_context(struct one *c, const struct answer_read *a)
+static void keep_context(struct one *c, const struct parsed_reply *a)
 {
-    struct many *m = c->all;
+    struct multi_clients *m = c->all;
     const struct bytes text = a->parts[1].b;
 
     for (uint32_t i = 3; i < a->n; i++)
@@ -309,11 +309,11 @@ static void keep_token(struct one *c, struct bytes text)
     caller_give_up(&c->caller);
 }
 
-static void take_answer(void *ctx, const struct answer_read *a)
+static void handle_reply(void *ctx, const struct parsed_reply *a)
 {
     struct one *c = ctx;
     struct world *w = c->all->world;
-    const struct answer_part *p = &a->parts[0];
+    const struct parsed_part *p = &a->parts[0];
     const enum doing was = c->doing;
 
     if (was == RESTS) world_fail(w, "an answer to nothing");
@@ -344,7 +344,7 @@ static void take_answer(void *ctx, const struct answer_read *a)
         sites_check_session(w, &c->session, c->caller.target, c->caller.asked_ns);
 }
 
-static void lose_answer(void *ctx)
+static void lose_reply(void *ctx)
 {
     struct one *c = ctx;
 
@@ -359,67 +359,68 @@ static void lose_answer(void *ctx)
 
 /* ---- connections and time ---- */
 
-void many_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void multi_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    caller_stream(&w->many->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+    caller_stream(&w->multi_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
+                  kind);
 }
 
 static void on_tick(void *ctx, uint64_t index, uint64_t unused)
 {
     struct world *w = ctx;
-    struct one *c = &w->many->list[index];
+    struct one *c = &w->multi_clients->list[index];
 
     (void)unused;
     if (caller_tick(&c->caller, c->doing != RESTS) && c->doing == RESTS &&
-        w->many->asking)
+        w->multi_clients->asking)
         ask(c);
     const uint64_t most_ms = prng_chance(&c->prng, 700) ? 60 : 400;
     timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * MS_NS,
                 on_tick, w, index, 0);
 }
 
-struct many *many_new(struct world *w)
+struct multi_clients *multi_clients_new(struct world *w)
 {
     if ((w->plan->traits & PLAN_SITES) == 0) return NULL;
 
-    struct many *m = mem_zero(&w->mem, sizeof *m);
+    struct multi_clients *m = mem_zero(&w->mem, sizeof *m);
     m->world = w;
     m->all_serve = w->plan->machines == 3;
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
         if (w->plan->faults[i].kind == FAULT_LOST) m->all_serve = false;
-    for (uint32_t i = 0; i < MANY; i++) {
+    for (uint32_t i = 0; i < CLIENTS; i++) {
         struct one *c = &m->list[i];
         c->all = m;
         c->index = i;
         c->prng = prng_for(w->seed, PRNG_CLIENTS + 400 + i);
         c->token = buf_new(&w->mem);
         c->caller = (struct caller){.world = w,
-                                    .node = ROAM_NODE + i,
+                                    .node = WORKLOAD_NODE + i,
                                     .target = i % w->plan->machines,
                                     .in = buf_new(&w->mem),
-                                    .answered = take_answer,
-                                    .gone = lose_answer,
+                                    .answered = handle_reply,
+                                    .gone = lose_reply,
                                     .ctx = c};
     }
     return m;
 }
 
-void many_begin(struct world *w)
+void multi_clients_begin(struct world *w)
 {
-    if (w->many == NULL) return;
-    w->many->asking = true;
-    for (uint32_t i = 0; i < MANY; i++)
+    if (w->multi_clients == NULL) return;
+    w->multi_clients->asking = true;
+    for (uint32_t i = 0; i < CLIENTS; i++)
         on_tick(w, i, 0);
 }
 
-void many_finish(struct world *w)
+void multi_clients_finish(struct world *w)
 {
-    if (w->many != NULL) w->many->asking = false;
+    if (w->multi_clients != NULL) w->multi_clients->asking = false;
 }
 
-bool many_finished(struct world *w)
+bool multi_clients_finished(struct world *w)
 {
-    for (uint32_t i = 0; w->many != NULL && i < MANY; i++)
-        if (w->many->list[i].doing != RESTS) return false;
+    for (uint32_t i = 0; w->multi_clients != NULL && i < CLIENTS; i++)
+        if (w->multi_clients->list[i].doing != RESTS) return false;
     return true;
 }

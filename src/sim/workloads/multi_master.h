@@ -8,8 +8,9 @@
 
 #include "sim/checkers/sites.h"
 
-struct many *many_new(struct world *w); /* NULL: the plan has no sites */
-void many_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void many_begin(struct world *w);
-void many_finish(struct world *w); /* nothing new is asked */
-bool many_finished(struct world *w);
+struct multi_clients *multi_clients_new(
+    struct world *w); /* NULL: the plan has no sites */
+void multi_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void multi_clients_begin(struct world *w);
+void multi_clients_finish(struct world *w); /* nothing new is asked */
+bool multi_clients_finished(struct world *w);

@@ -56,40 +56,40 @@ struct sender {
 
 /* ---- sending ---- */
 
-static struct sender *sender_of(const struct member *m)
+static struct sender *sender_of(const struct workload_client *m)
 {
-    return (struct sender *)m->crew->state + m->number;
+    return (struct sender *)m->run->state + m->number;
 }
 
 /* Chooses the hash tags.  Without faults, no two clients share a hash slot, because rule O1 does not allow for
  * a slot that moves between servers in MODE paxos.  With faults, all clients use the same slots. */
-static void choose_tags(struct crew *crew)
+static void choose_tags(struct workload_run *run)
 {
-    const bool shared = crew->world->story.n > 0;
+    const bool shared = run->world->schedule.n > 0;
 
-    for (uint32_t id = 0; id < CREW_MEMBERS; id++) {
-        struct sender *s = (struct sender *)crew->state + id;
+    for (uint32_t id = 0; id < WORKLOAD_CLIENTS; id++) {
+        struct sender *s = (struct sender *)run->state + id;
         for (uint32_t tag = 0, n = 0; n < KEYS; tag++) {
             char text[16];
             snprintf(text, sizeof text, "%u", tag);
-            if (shared || (uint32_t)key_slot(bytes_of_str(text)) % CREW_MEMBERS == id)
+            if (shared || (uint32_t)key_slot(bytes_of_str(text)) % WORKLOAD_CLIENTS == id)
                 s->tags[n++] = tag;
         }
     }
 }
 
-static void expect(struct member *m, enum reply_kind kind, uint32_t key)
+static void expect(struct workload_client *m, enum reply_kind kind, uint32_t key)
 {
     struct sender *s = sender_of(m);
 
     s->sent[key] += kind == REPLY_INCREMENT;
     s->queue[(s->first + s->n++) % OUTSTANDING_MAX] = (struct expected){
-        kind, key, s->sent[key], m->crew->world->time.now_ns};
+        kind, key, s->sent[key], m->run->world->time.now_ns};
 }
 
-static enum operation draw_operation(struct member *m)
+static enum operation draw_operation(struct workload_client *m)
 {
-    const uint64_t turn = m->crew->world->seed + m->number;
+    const uint64_t turn = m->run->world->seed + m->number;
     const uint32_t mix = mixes[turn % (sizeof mixes / sizeof *mixes)];
 
     for (;;) {
@@ -98,7 +98,7 @@ static enum operation draw_operation(struct member *m)
     }
 }
 
-static void send_request(struct member *m)
+static void send_request(struct workload_client *m)
 {
     enum { REPLIES_MAX = 3 };
     const uint32_t id = m->number;
@@ -106,26 +106,26 @@ static void send_request(struct member *m)
         &m->prng, prng_chance(&m->prng, 500) ? HOT_KEYS : KEYS);
     const uint32_t tag = sender_of(m)->tags[key];
 
-    if (m->crew->ends) {
-        m->crew->done = !crew_waits(m->crew);
+    if (m->run->ends) {
+        m->run->done = !workload_waits(m->run);
         return;
     }
     if (sender_of(m)->n + REPLIES_MAX > OUTSTANDING_MAX) return;
     const enum operation op = draw_operation(m);
     switch (op) {
-    case OP_INCR: member_ask(m, "INCR own:{%u}%u", tag, id); break;
-    case OP_GET: member_ask(m, "GET own:{%u}%u", tag, id); break;
+    case OP_INCR: workload_send(m, "INCR own:{%u}%u", tag, id); break;
+    case OP_GET: workload_send(m, "GET own:{%u}%u", tag, id); break;
     case OP_EXEC:
-        member_ask(m, "MULTI\r\nINCR own:{%u}%u\r\nEXEC", tag, id);
+        workload_send(m, "MULTI\r\nINCR own:{%u}%u\r\nEXEC", tag, id);
         expect(m, REPLY_OTHER, key);
         expect(m, REPLY_OTHER, key);
         break;
     case OP_EVAL:
-        member_ask(m, "EVAL \"return redis.call('INCR', KEYS[1])\" 1 own:{%u}%u", tag,
-                   id);
+        workload_send(m, "EVAL \"return redis.call('INCR', KEYS[1])\" 1 own:{%u}%u", tag,
+                      id);
         break;
-    case OP_NO_CHANGE: member_ask(m, "DEL own:{%u}%uabsent", tag, id); break;
-    case OP_PUBLISH: member_ask(m, "PUBLISH changes %u", key); break;
+    case OP_NO_CHANGE: workload_send(m, "DEL own:{%u}%uabsent", tag, id); break;
+    case OP_PUBLISH: workload_send(m, "PUBLISH changes %u", key); break;
     case OP_END: check(false);
     }
     const bool increments = op == OP_INCR || op == OP_EXEC || op == OP_EVAL;
@@ -153,9 +153,10 @@ static int64_t value_of(struct bytes reply)
     return n;
 }
 
-static void check_latency(struct member *m, const struct expected *e, enum fate fate)
+static void check_latency(struct workload_client *m, const struct expected *e,
+                          enum fate fate)
 {
-    struct world *w = m->crew->world;
+    struct world *w = m->run->world;
     const uint64_t round_trip_us = 2 * (uint64_t)w->plan->net_us_high +
                                    w->plan->sync_us_high;
     const uint64_t took_us = (w->time.now_ns - e->sent_ns) / 1000;
@@ -170,22 +171,23 @@ static void check_latency(struct member *m, const struct expected *e, enum fate 
                    m->number, (unsigned)(took_us / 1000), ROUND_TRIPS_MAX);
 }
 
-static void check_value(struct member *m, const struct expected *e, struct bytes reply)
+static void check_value(struct workload_client *m, const struct expected *e,
+                        struct bytes reply)
 {
     struct sender *s = sender_of(m);
     const int64_t value = value_of(reply);
 
     s->acknowledged[e->key] += e->kind == REPLY_INCREMENT;
     if (value < s->acknowledged[e->key] || value > e->most)
-        world_fail(m->crew->world,
+        world_fail(m->run->world,
                    "open-loop client %u received %d for counter %u, but expected %u to "
                    "%u (O2)",
                    m->number, (int)value, e->key, s->acknowledged[e->key], e->most);
 }
 
-static void receive_reply(struct member *m, enum fate fate, struct bytes reply)
+static void receive_reply(struct workload_client *m, enum fate fate, struct bytes reply)
 {
-    struct world *w = m->crew->world;
+    struct world *w = m->run->world;
     struct sender *s = sender_of(m);
     const struct expected e = s->queue[s->first];
     const bool disconnected = reply.len == 0;
@@ -193,14 +195,14 @@ static void receive_reply(struct member *m, enum fate fate, struct bytes reply)
     s->first = (s->first + 1) % OUTSTANDING_MAX;
     s->n = disconnected ? 0 : s->n - 1;
     m->waits = s->n > 0;
-    if (w->story.n == 0) check_latency(m, &e, fate);
+    if (w->schedule.n == 0) check_latency(m, &e, fate);
     if (fate != FATE_DONE || e.kind == REPLY_OTHER) return;
     check_value(m, &e, reply);
     w->report.marks[MARK_overlapped] += m->waits;
 }
 
-const struct trade trade_open_loop = {
-    .state_bytes = CREW_MEMBERS * sizeof(struct sender),
+const struct workload workload_open_loop = {
+    .state_bytes = WORKLOAD_CLIENTS * sizeof(struct sender),
     .begin = choose_tags,
     .ask = send_request,
     .told = receive_reply,

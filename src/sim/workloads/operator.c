@@ -6,7 +6,7 @@
 
 static void order_put(struct clients *cs, int target, bool once, const char *text)
 {
-    struct order *o = mem_zero(&cs->world->mem, sizeof *o);
+    struct operator_command *o = mem_zero(&cs->world->mem, sizeof *o);
 
     check(strlen(text) < sizeof o->text);
     memcpy(o->text, text, strlen(text) + 1);
@@ -44,7 +44,7 @@ static void order_some_keyspace(struct client *c)
     order_keyspace(c, o, o->made);
 }
 
-static void keyspace_asked(struct client *c, struct order *o)
+static void keyspace_asked(struct client *c, struct operator_command *o)
 {
     struct linear_op op = client_op_of(
         c, strncmp(o->text, "KEYSPACE DROP", 13) == 0 ? LINEAR_WRITE : LINEAR_TOUCH);
@@ -53,8 +53,8 @@ static void keyspace_asked(struct client *c, struct order *o)
     o->op = client_op_add(c->all, o->object, &op);
 }
 
-static void keyspace_told(struct clients *cs, const struct order *o,
-                          const struct answer_part *p)
+static void keyspace_told(struct clients *cs, const struct operator_command *o,
+                          const struct parsed_part *p)
 {
     struct linear_op *op = &o->object->ops[o->op];
     const bool drops = op->kind == LINEAR_WRITE;
@@ -80,7 +80,7 @@ static void keyspace_told(struct clients *cs, const struct order *o,
 
 void operator_pop_command(struct clients *cs)
 {
-    struct order *o = cs->orders;
+    struct operator_command *o = cs->orders;
 
     cs->orders = o->next;
     if (cs->orders == NULL) cs->orders_end = &cs->orders;
@@ -89,7 +89,7 @@ void operator_pop_command(struct clients *cs)
 
 /* A FORCE that is answered with a bare OK has lost nothing that was acknowledged; one
  * that is refused has not happened. */
-static void force_told(struct clients *cs, const struct answer_part *p)
+static void force_told(struct clients *cs, const struct parsed_part *p)
 {
     const bool sure = p->type == '+' && bytes_equal(p->b, BYTES_OF("OK"));
     const bool uncertain = p->type == '-' && client_text_begins(p->b, "UNCERTAIN ");
@@ -99,16 +99,16 @@ static void force_told(struct clients *cs, const struct answer_part *p)
     cs->world->report.marks[MARK_forced_loss] += p->type == '+' && !sure;
 }
 
-void operator_take_reply(struct client *c, const struct answer_part *p)
+void operator_take_reply(struct client *c, const struct parsed_part *p)
 {
     struct clients *cs = c->all;
-    struct order *o = cs->orders;
+    struct operator_command *o = cs->orders;
     const bool ok = p->type != '-';
 
     if (o == NULL) return;
     snprintf(cs->last_refusal, sizeof cs->last_refusal, "%.*s",
              (int)(p->b.len < 110 ? p->b.len : 110), (const char *)p->b.at);
-    world_say(cs->world, "operator: %s: %s", o->text, cs->last_refusal);
+    world_log(cs->world, "operator: %s: %s", o->text, cs->last_refusal);
     if (o->object != NULL) keyspace_told(cs, o, p);
     if (ok && strncmp(o->text, "SERVER", 6) == 0)
         cs->world->report.marks[MARK_server_orders]++;
@@ -126,7 +126,7 @@ void operator_tick(struct client *c)
     const bool keyspaces = (cs->world->plan->traits & PLAN_KEYSPACES) != 0;
 
     if (cs->orders == NULL && keyspaces && cs->asking) order_some_keyspace(c);
-    struct order *o = cs->orders;
+    struct operator_command *o = cs->orders;
     if (o == NULL || c->n_pending > 0) return;
     if (o->target >= 0 && cs->world->machines[o->target].removed) {
         operator_pop_command(cs); /* nobody is there to carry it out */
@@ -165,7 +165,7 @@ void clients_make_keyspaces(struct world *w)
         order_put(cs, -1, false, text);
         cs->keyspaces[cs->n_keyspaces++] = "wide:";
     }
-    if ((w->plan->traits & PLAN_ROAMERS) != 0 && cs->policy == NULL) {
+    if ((w->plan->traits & PLAN_SESSIONS) != 0 && cs->policy == NULL) {
         order_put(cs, -1, false, "KEYSPACE CREATE any MODE raft READ any");
         order_put(cs, -1, false, "KEYSPACE CREATE loose MODE primary READ any");
     }
@@ -253,7 +253,7 @@ void clients_probe(struct world *w)
     }
 }
 
-bool clients_orders_done(struct world *w)
+bool clients_operator_done(struct world *w)
 {
     return w->clients->orders == NULL;
 }

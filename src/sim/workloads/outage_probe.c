@@ -20,7 +20,7 @@ enum {
 
 enum probe { RESTS = 0, SETS, WAITS };
 
-struct prober {
+struct outage_probe {
     struct net_stream *stream; /* NULL: not connected */
     bool up, leaves;
     bool led; /* its server, when it was asked */
@@ -36,12 +36,12 @@ struct prober {
     uint64_t stood_ns; /* when it was last seen not to run */
 };
 
-struct probers {
+struct outage_probes {
     struct world *world;
     struct prng prng;
     uint64_t conns;
     bool over;
-    struct prober of[PLAN_MACHINES_MAX];
+    struct outage_probe of[PLAN_MACHINES_MAX];
     uint32_t running, voters; /* masks of machines */
     uint64_t changed_ns;      /* `running` has, or has stood still for a moment */
     uint64_t lost_ns;         /* no majority since; 0: there is one */
@@ -69,7 +69,7 @@ static uint32_t count_bits(uint32_t mask)
     return n;
 }
 
-static void look_at_leader(struct probers *p, struct group_id group)
+static void look_at_leader(struct outage_probes *p, struct group_id group)
 {
     struct world *w = p->world;
     const int leader = world_leader(w, group);
@@ -89,7 +89,7 @@ static void look_at_leader(struct probers *p, struct group_id group)
     p->term_ns = w->time.now_ns;
 }
 
-static void look(struct probers *p)
+static void look(struct outage_probes *p)
 {
     struct world *w = p->world;
     const struct group_id group = world_first_group(w);
@@ -100,7 +100,7 @@ static void look(struct probers *p)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         const struct shard *s = world_replica(m, group);
-        struct prober *o = &p->of[i];
+        struct outage_probe *o = &p->of[i];
         if (s != NULL) p->voters |= 1U << i;
         if (is_running(m))
             running |= 1U << i;
@@ -129,12 +129,12 @@ static void look(struct probers *p)
 
 /* ---- asking ---- */
 
-static void value_text(const struct prober *o, char out[40])
+static void value_text(const struct outage_probe *o, char out[40])
 {
     snprintf(out, 40, "<%" PRIu32 "=%" PRIu64 ">", o->machine, o->value);
 }
 
-static void ask(struct probers *p, struct prober *o, enum probe probe)
+static void ask(struct outage_probes *p, struct outage_probe *o, enum probe probe)
 {
     char text[120], value[40];
 
@@ -152,7 +152,7 @@ static void ask(struct probers *p, struct prober *o, enum probe probe)
     o->led = p->leader == (int)o->machine;
 }
 
-static void ask_next(struct probers *p, struct prober *o)
+static void ask_next(struct outage_probes *p, struct outage_probe *o)
 {
     ask(p, o, o->unsure ? WAITS : SETS);
 }
@@ -167,7 +167,7 @@ static bool starts(struct bytes b, const char *word)
 }
 
 /* P1; also while it waits. */
-static void judge_outage(struct probers *p, const struct prober *o)
+static void check_outage(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
 
@@ -184,7 +184,7 @@ static void judge_outage(struct probers *p, const struct prober *o)
 }
 
 /* P2 */
-static void judge_return(struct probers *p, const struct prober *o)
+static void check_return(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
     const bool holds = (p->voters & 1U << o->machine) != 0;
@@ -201,7 +201,7 @@ static void judge_return(struct probers *p, const struct prober *o)
                o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
 }
 
-static void refused(struct probers *p, struct prober *o)
+static void refused(struct outage_probes *p, struct outage_probe *o)
 {
     struct world *w = p->world;
     const uint64_t now_ns = w->time.now_ns;
@@ -223,7 +223,7 @@ static void refused(struct probers *p, struct prober *o)
 }
 
 /* A server that led until nobody answered knows why. */
-static void uncertain(struct probers *p, struct prober *o)
+static void uncertain(struct outage_probes *p, struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
 
@@ -233,7 +233,7 @@ static void uncertain(struct probers *p, struct prober *o)
         o->refused_ns = now_ns;
 }
 
-static void take_wait(struct probers *p, struct prober *o, int64_t n)
+static void take_wait(struct outage_probes *p, struct outage_probe *o, int64_t n)
 {
     if (n != 0)
         world_fail(p->world,
@@ -243,11 +243,12 @@ static void take_wait(struct probers *p, struct prober *o, int64_t n)
     p->world->report.marks[MARK_counted_none]++;
 }
 
-static void take_answer(struct probers *p, struct prober *o, const struct answer_part *a)
+static void handle_reply(struct outage_probes *p, struct outage_probe *o,
+                         const struct parsed_part *a)
 {
     look(p);
-    judge_outage(p, o);
-    judge_return(p, o);
+    check_outage(p, o);
+    check_return(p, o);
     if (o->probe == SETS) o->unsure = false;
     if (a->type == '-' && starts(a->b, "UNCERTAIN "))
         uncertain(p, o);
@@ -267,23 +268,23 @@ static void take_answer(struct probers *p, struct prober *o, const struct answer
                  (a->type == '-' ? 0 : prng_below(&p->prng, 200 * MS_NS));
 }
 
-static void take_bytes(struct probers *p, struct prober *o)
+static void take_bytes(struct outage_probes *p, struct outage_probe *o)
 {
-    struct answer_read a;
+    struct parsed_reply a;
     struct buf *arrived = net_readable(o->stream, 0);
 
     buf_put(&o->in, arrived->at, arrived->len);
     net_took(&p->world->net, o->stream, 0, arrived->len);
-    while (answer_take(buf_bytes(&o->in), &a) == ANSWER_WHOLE) {
+    while (parse_reply(buf_bytes(&o->in), &a) == PARSED_WHOLE) {
         if (o->probe == RESTS) world_fail(p->world, "an answer to nothing");
-        if (!p->over) take_answer(p, o, &a.parts[0]);
+        if (!p->over) handle_reply(p, o, &a.parts[0]);
         buf_cut_front(&o->in, a.used);
     }
 }
 
 /* ---- connections and time ---- */
 
-static void give_up(struct prober *o)
+static void give_up(struct outage_probe *o)
 {
     o->stream = NULL;
     o->up = o->unsure = false; /* WAIT speaks of its connection */
@@ -293,10 +294,10 @@ static void give_up(struct prober *o)
     o->refused_ns = 0;
 }
 
-void probers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void outage_probes_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    struct probers *p = w->probers;
-    struct prober *o = &p->of[s->ends[1].node];
+    struct outage_probes *p = w->outage_probes;
+    struct outage_probe *o = &p->of[s->ends[1].node];
 
     if (o->stream != s) { /* one given up before it was there */
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
@@ -314,7 +315,7 @@ void probers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
     }
 }
 
-static void step(struct probers *p, struct prober *o)
+static void step(struct outage_probes *p, struct outage_probe *o)
 {
     struct world *w = p->world;
     const uint64_t now_ns = w->time.now_ns;
@@ -324,11 +325,11 @@ static void step(struct probers *p, struct prober *o)
         if (now_ns < o->next_ns) return;
         o->next_ns = now_ns + SOON_MS * MS_NS;
         o->asked_ns = now_ns;
-        o->stream = net_dial(&w->net, PROBER_NODE, 0, (struct conn_id){++p->conns},
+        o->stream = net_dial(&w->net, PROBE_NODE, 0, (struct conn_id){++p->conns},
                              o->machine, false);
     } else if (o->up && o->probe != RESTS) {
-        judge_outage(p, o);
-        judge_return(p, o);
+        check_outage(p, o);
+        check_return(p, o);
     } else if (o->up && now_ns >= o->next_ns && o->leaves) {
         net_close(&w->net, o->stream, 0);
         give_up(o);
@@ -340,7 +341,7 @@ static void step(struct probers *p, struct prober *o)
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;
-    struct probers *p = w->probers;
+    struct outage_probes *p = w->outage_probes;
 
     (void)unused;
     (void)unused_too;
@@ -351,11 +352,11 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     timeline_at(&w->time, w->time.now_ns + SAMPLE_MS * MS_NS, on_tick, w, 0, 0);
 }
 
-struct probers *probers_new(struct world *w)
+struct outage_probes *outage_probes_new(struct world *w)
 {
-    if ((w->plan->traits & PLAN_PROBERS) == 0) return NULL;
+    if ((w->plan->traits & PLAN_OUTAGE_PROBES) == 0) return NULL;
 
-    struct probers *p = mem_zero(&w->mem, sizeof *p);
+    struct outage_probes *p = mem_zero(&w->mem, sizeof *p);
     p->world = w;
     p->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
@@ -365,12 +366,12 @@ struct probers *probers_new(struct world *w)
     return p;
 }
 
-void probers_begin(struct world *w)
+void outage_probes_begin(struct world *w)
 {
-    if (w->probers != NULL) on_tick(w, 0, 0);
+    if (w->outage_probes != NULL) on_tick(w, 0, 0);
 }
 
-void probers_finish(struct world *w)
+void outage_probes_finish(struct world *w)
 {
-    if (w->probers != NULL) w->probers->over = true;
+    if (w->outage_probes != NULL) w->outage_probes->over = true;
 }

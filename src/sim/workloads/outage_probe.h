@@ -13,7 +13,7 @@
 
 #include "sim/world/world.h"
 
-struct probers *probers_new(struct world *w); /* NULL: the plan has none */
-void probers_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void probers_begin(struct world *w);
-void probers_finish(struct world *w); /* nothing more is asked or judged */
+struct outage_probes *outage_probes_new(struct world *w); /* NULL: the plan has none */
+void outage_probes_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void outage_probes_begin(struct world *w);
+void outage_probes_finish(struct world *w); /* nothing more is asked or judged */

@@ -8,7 +8,7 @@
 #include "sim/workloads/caller.h"
 
 enum {
-    HEARERS = 3,
+    SUBSCRIBERS = 3,
     SAYERS = 2,
     SAID_MAX = 5,
     PAYLOAD_MAX = 40,
@@ -22,7 +22,7 @@ struct heard_of {  /* a sayer, since SUBSCRIBE was answered */
 };
 
 struct speaker { /* a hearer or a sayer */
-    struct hearers *all;
+    struct pubsub_clients *all;
     struct prng prng;
     struct caller caller;
     uint32_t waits; /* for so many answers */
@@ -36,16 +36,16 @@ struct speaker { /* a hearer or a sayer */
     uint32_t said; /* on this connection */
 };
 
-struct hearers {
+struct pubsub_clients {
     struct world *world;
-    struct speaker list[HEARERS + SAYERS];
+    struct speaker list[SUBSCRIBERS + SAYERS];
     bool ends;
     uint32_t final;  /* messages in the calm */
     int64_t counted; /* by the answer to the last of these */
     uint32_t passed; /* servers from which one has reached all */
 };
 
-static bool nothing_fails(const struct hearers *all)
+static bool nothing_fails(const struct pubsub_clients *all)
 {
     return all->world->plan->faults[0].kind == 0;
 }
@@ -57,7 +57,7 @@ static uint32_t number_of(const struct speaker *p)
 
 /* ---- hearers ---- */
 
-static void judge(struct speaker *p, uint32_t sayer, uint32_t conn, uint32_t n)
+static void check_results(struct speaker *p, uint32_t sayer, uint32_t conn, uint32_t n)
 {
     struct world *w = p->all->world;
     const uint64_t key = (uint64_t)sayer << 32 | conn;
@@ -91,10 +91,10 @@ static void hear(struct speaker *p, struct bytes message)
     if (sayer == SAYERS)
         p->final = n;
     else
-        judge(p, sayer, conn, n);
+        check_results(p, sayer, conn, n);
 }
 
-static void hearer_answered(struct speaker *p, const struct answer_read *a)
+static void subscriber_replied(struct speaker *p, const struct parsed_reply *a)
 {
     const struct bytes what = a->parts[1].b;
 
@@ -112,11 +112,11 @@ static void hearer_answered(struct speaker *p, const struct answer_read *a)
     if (bytes_equal(what, BYTES_OF("pong"))) return;
     p->hears = what.at[p->by_pattern] == 's'; /* [p]subscribe, [p]unsubscribe */
     for (uint32_t i = 0; i < SAYERS; i++)
-        p->sayers[i] = (struct heard_of){p->all->list[HEARERS + i].said, false};
+        p->sayers[i] = (struct heard_of){p->all->list[SUBSCRIBERS + i].said, false};
     p->next_ns = p->all->world->time.now_ns + prng_below(&p->prng, 300 * MS_NS);
 }
 
-static void hearer_tick(struct speaker *p)
+static void subscriber_tick(struct speaker *p)
 {
     if (p->hears && p->all->ends) { /* it may have missed the end of its connection */
         p->next_ns = p->all->world->time.now_ns + SEC_NS;
@@ -143,21 +143,21 @@ static void say(struct speaker *p)
     for (uint32_t i = 0; i < p->waits; i++)
         len += (size_t)snprintf(text + len, sizeof text - len,
                                 "PUBLISH news %" PRIu32 ".%" PRIu32 ".%" PRIu32 "\r\n",
-                                number_of(p) - HEARERS, p->caller.conns, p->said++);
+                                number_of(p) - SUBSCRIBERS, p->caller.conns, p->said++);
     caller_ask(&p->caller, text);
 }
 
-static bool all_have_heard(const struct hearers *all)
+static bool all_have_heard(const struct pubsub_clients *all)
 {
-    for (uint32_t i = 0; i < HEARERS; i++)
+    for (uint32_t i = 0; i < SUBSCRIBERS; i++)
         if (all->list[i].final != all->final || !all->list[i].hears) return false;
-    return all->counted == HEARERS;
+    return all->counted == SUBSCRIBERS;
 }
 
 /* One message from each server, and the same again until all have it. */
 static void say_last(struct speaker *p)
 {
-    struct hearers *all = p->all;
+    struct pubsub_clients *all = p->all;
     char text[80];
 
     if (all->final > 0 && all_have_heard(all)) {
@@ -173,9 +173,9 @@ static void say_last(struct speaker *p)
     caller_ask(&p->caller, text);
 }
 
-static void sayer_answered(struct speaker *p, const struct answer_read *a)
+static void publisher_replied(struct speaker *p, const struct parsed_reply *a)
 {
-    struct hearers *all = p->all;
+    struct pubsub_clients *all = p->all;
     const uint64_t most_ns = all->ends ? 200 * MS_NS : 20 * MS_NS;
 
     if (a->parts[0].type != ':')
@@ -183,7 +183,7 @@ static void sayer_answered(struct speaker *p, const struct answer_read *a)
                    (const char *)a->parts[0].b.at);
     if (all->ends) all->counted = a->parts[0].n;
     if (all->ends)
-        world_say(all->world,
+        world_log(all->world,
                   "     s%u has sent message %" PRIu32 " to %" PRId64 " clients",
                   p->caller.target + 1, all->final, all->counted);
     if (--p->waits == 0)
@@ -192,14 +192,14 @@ static void sayer_answered(struct speaker *p, const struct answer_read *a)
 
 /* ---- connections and time ---- */
 
-static void answered(void *ctx, const struct answer_read *a)
+static void answered(void *ctx, const struct parsed_reply *a)
 {
     struct speaker *p = ctx;
 
-    if (number_of(p) < HEARERS)
-        hearer_answered(p, a);
+    if (number_of(p) < SUBSCRIBERS)
+        subscriber_replied(p, a);
     else
-        sayer_answered(p, a);
+        publisher_replied(p, a);
 }
 
 static void gone(void *ctx)
@@ -211,43 +211,44 @@ static void gone(void *ctx)
     hmap_free(&p->last); /* the next server may have to hear yet what this one has said */
 }
 
-void hearers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void pubsub_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    caller_stream(&w->hearers->list[s->ends[0].node - ROAM_NODE].caller, s, kind);
+    caller_stream(&w->pubsub_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
+                  kind);
 }
 
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;
-    struct speaker *p = &w->hearers->list[number];
+    struct speaker *p = &w->pubsub_clients->list[number];
 
     (void)unused;
     if (caller_tick(&p->caller, p->waits > 0) && p->waits == 0 &&
         w->time.now_ns >= p->next_ns) {
-        if (number < HEARERS)
-            hearer_tick(p);
-        else if (!w->hearers->ends)
+        if (number < SUBSCRIBERS)
+            subscriber_tick(p);
+        else if (!w->pubsub_clients->ends)
             say(p);
-        else if (number == HEARERS && !hearers_finished(w))
+        else if (number == SUBSCRIBERS && !pubsub_clients_finished(w))
             say_last(p);
     }
     timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 20 * MS_NS),
                 on_tick, w, number, 0);
 }
 
-struct hearers *hearers_new(struct world *w)
+struct pubsub_clients *pubsub_clients_new(struct world *w)
 {
-    if (!w->plan->hearers) return NULL;
+    if (!w->plan->pubsub_clients) return NULL;
 
-    struct hearers *all = mem_zero(&w->mem, sizeof *all);
+    struct pubsub_clients *all = mem_zero(&w->mem, sizeof *all);
     all->world = w;
-    for (uint32_t i = 0; i < HEARERS + SAYERS; i++) {
+    for (uint32_t i = 0; i < SUBSCRIBERS + SAYERS; i++) {
         struct speaker *p = &all->list[i];
         p->all = all;
         p->prng = prng_for(w->seed, PRNG_CLIENTS + 500 + i);
         p->last = hmap_new(&w->mem);
         p->caller = (struct caller){.world = w,
-                                    .node = ROAM_NODE + i,
+                                    .node = WORKLOAD_NODE + i,
                                     .target = i % w->plan->machines,
                                     .in = buf_new(&w->mem),
                                     .answered = answered,
@@ -257,20 +258,20 @@ struct hearers *hearers_new(struct world *w)
     return all;
 }
 
-void hearers_begin(struct world *w)
+void pubsub_clients_begin(struct world *w)
 {
-    for (uint32_t i = 0; i < HEARERS + SAYERS && w->hearers != NULL; i++) {
-        w->hearers->list[i].next_ns = w->time.now_ns + SETTLES_MS * MS_NS;
+    for (uint32_t i = 0; i < SUBSCRIBERS + SAYERS && w->pubsub_clients != NULL; i++) {
+        w->pubsub_clients->list[i].next_ns = w->time.now_ns + SETTLES_MS * MS_NS;
         on_tick(w, i, 0);
     }
 }
 
-void hearers_finish(struct world *w)
+void pubsub_clients_finish(struct world *w)
 {
-    if (w->hearers != NULL) w->hearers->ends = true;
+    if (w->pubsub_clients != NULL) w->pubsub_clients->ends = true;
 }
 
-bool hearers_finished(struct world *w)
+bool pubsub_clients_finished(struct world *w)
 {
-    return w->hearers == NULL || w->hearers->passed == w->plan->machines;
+    return w->pubsub_clients == NULL || w->pubsub_clients->passed == w->plan->machines;
 }

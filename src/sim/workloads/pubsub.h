@@ -8,8 +8,8 @@
 
 #include "sim/world/world.h"
 
-struct hearers *hearers_new(struct world *w); /* NULL: the plan has none */
-void hearers_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void hearers_begin(struct world *w);
-void hearers_finish(struct world *w); /* the last messages, one from each server */
-bool hearers_finished(struct world *w);
+struct pubsub_clients *pubsub_clients_new(struct world *w); /* NULL: the plan has none */
+void pubsub_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void pubsub_clients_begin(struct world *w);
+void pubsub_clients_finish(struct world *w); /* the last messages, one from each server */
+bool pubsub_clients_finished(struct world *w);

@@ -4,19 +4,19 @@
 
 #include "base/bytes.h"
 
-enum { ANSWER_PARTS_MAX = 32 };
+enum { PARSED_PARTS_MAX = 32 };
 
-struct answer_part {
+struct parsed_part {
     char type; /* + - : $ *, and _ for null; of RESP3 > and % */
     int64_t n; /* of : the number, of * how many parts follow */
     struct bytes b;
 };
 
-struct answer_read {
-    struct answer_part parts[ANSWER_PARTS_MAX];
+struct parsed_reply {
+    struct parsed_part parts[PARSED_PARTS_MAX];
     uint32_t n;
     size_t used;
 };
 
-enum answer_result { ANSWER_WHOLE = 1, ANSWER_MORE, ANSWER_BROKEN };
-MUST_USE enum answer_result answer_take(struct bytes in, struct answer_read *out);
+enum parse_reply_result { PARSED_WHOLE = 1, PARSED_MORE, PARSED_BROKEN };
+MUST_USE enum parse_reply_result parse_reply(struct bytes in, struct parsed_reply *out);

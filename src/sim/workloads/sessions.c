@@ -48,8 +48,8 @@ struct text {
     struct buf whole;
 };
 
-struct roamer {
-    struct roamers *all;
+struct session_client {
+    struct session_clients *all;
     uint32_t index;
     struct prng prng;
     struct net_stream *stream; /* NULL: not connected */
@@ -75,9 +75,9 @@ struct roamer {
     uint64_t hold_until_ns;
 };
 
-struct roamers {
+struct session_clients {
     struct world *world;
-    struct roamer list[ROAMERS_MAX];
+    struct session_client list[WORKLOAD_CLIENTS_MAX];
     struct text **texts;
     uint32_t n_texts, texts_cap;
     bool asking, finishing;
@@ -90,37 +90,37 @@ struct roamers {
 
 static void on_tick(void *ctx, uint64_t index, uint64_t unused);
 
-static bool watches(const struct roamers *rs)
+static bool watches(const struct session_clients *rs)
 {
     return (rs->world->plan->traits & PLAN_WATCHERS) != 0;
 }
 
 /* Where the texts lie.  A plan with a keyspace of its own has no sessions beside it. */
-static const char *texts_prefix(const struct roamers *rs)
+static const char *texts_prefix(const struct session_clients *rs)
 {
     return rs->world->plan->policies[0] != NULL ? "own:" : "";
 }
 
-static bool repeats(const struct roamer *r)
+static bool repeats(const struct session_client *r)
 {
     return r->index < REPEATERS && !watches(r->all);
 }
 
 /* The last one goes where an answer may be lost with the primary; then its session has to be
  * told so. */
-static bool is_loose(const struct roamer *r)
+static bool is_loose(const struct session_client *r)
 {
-    return r->index == ROAMERS_MAX - 1 || watches(r->all);
+    return r->index == WORKLOAD_CLIENTS_MAX - 1 || watches(r->all);
 }
 
-static void expect(struct roamer *r, enum wait_kind kind, uint32_t counter)
+static void expect(struct session_client *r, enum wait_kind kind, uint32_t counter)
 {
     check(r->n_waits < WAITS_MAX);
     r->waits[r->n_waits++] = (struct wait){kind, counter};
     r->asked_ns = r->all->world->time.now_ns;
 }
 
-static void flush(struct roamer *r)
+static void flush(struct session_client *r)
 {
     if (r->stream == NULL || !r->up || r->out.len == 0) return;
     const size_t taken = net_send(&r->all->world->net, r->stream, 0, buf_bytes(&r->out));
@@ -129,7 +129,7 @@ static void flush(struct roamer *r)
 
 /* ---- a repeater asks ---- */
 
-static struct text *text_now(struct roamers *rs)
+static struct text *text_now(struct session_clients *rs)
 {
     struct mem *mem = &rs->world->mem;
 
@@ -147,7 +147,7 @@ static struct text *text_now(struct roamers *rs)
     return t;
 }
 
-static void request_new_one(struct roamer *r)
+static void request_new_one(struct session_client *r)
 {
     struct text *t = text_now(r->all);
 
@@ -162,13 +162,13 @@ static void request_new_one(struct roamer *r)
 }
 
 /* The same bytes at every try; every fourth is a transaction. */
-static void ask(struct roamer *r)
+static void ask(struct session_client *r)
 {
     struct world *w = r->all->world;
     const char *word = r->all->texts[r->text]->words[r->word].at;
     const bool exec = r->serial % 4 == 0;
 
-    world_say(w, "     roamer %u asks %s of s%u, try %u", r->index, word, r->target + 1,
+    world_log(w, "     roamer %u asks %s of s%u, try %u", r->index, word, r->target + 1,
               r->asked);
     buf_putf(&r->out, "CLIENT REQUEST id-%s\r\n", word);
     expect(r, WAIT_OK, 0);
@@ -188,9 +188,9 @@ static void ask(struct roamer *r)
 
 /* Once nobody asks any more: a word that is answered after a text was read need not be in
  * it. */
-static void read_text(struct roamer *r)
+static void read_text(struct session_client *r)
 {
-    struct roamers *rs = r->all;
+    struct session_clients *rs = r->all;
 
     for (uint32_t i = 0; i < REPEATERS; i++)
         if (rs->list[i].open) return;
@@ -204,9 +204,9 @@ static void read_text(struct roamer *r)
     }
 }
 
-static void tick_repeater(struct roamer *r)
+static void tick_repeater(struct session_client *r)
 {
-    struct roamers *rs = r->all;
+    struct session_clients *rs = r->all;
     const uint64_t now = rs->world->time.now_ns;
 
     if (r->n_waits > 0) return;
@@ -221,7 +221,7 @@ static void tick_repeater(struct roamer *r)
 
 /* ---- a roamer asks ---- */
 
-static void begin_session(struct roamer *r)
+static void begin_session(struct session_client *r)
 {
     if (r->token[0] == 0) {
         buf_putf(&r->out, "SESSION TOKEN\r\n"); /* this begins one */
@@ -233,7 +233,7 @@ static void begin_session(struct roamer *r)
     r->all->world->report.marks[MARK_resumed]++;
 }
 
-static void tick_roamer(struct roamer *r)
+static void tick_session_client(struct session_client *r)
 {
     if (r->n_waits > 0 || !r->all->asking || *texts_prefix(r->all) != 0) return;
     for (uint64_t n = prng_range(&r->prng, 1, 3); n > 0; n--) {
@@ -251,7 +251,7 @@ static void tick_roamer(struct roamer *r)
 /* ---- a watcher asks ---- */
 
 /* A change for others to have read. */
-static void set_blindly(struct roamer *r)
+static void set_blindly(struct session_client *r)
 {
     const uint32_t key = (uint32_t)prng_below(&r->prng, WATCHED_KEYS);
 
@@ -260,7 +260,7 @@ static void set_blindly(struct roamer *r)
     expect(r, WAIT_OK, 0);
 }
 
-static void tick_watcher(struct roamer *r)
+static void tick_watcher(struct session_client *r)
 {
     const uint64_t now = r->all->world->time.now_ns;
 
@@ -307,7 +307,7 @@ static void who_set(struct bytes value, char out[WORD_MAX])
         snprintf(out, WORD_MAX, "%.*s", (int)(end - value.at), (const char *)value.at);
 }
 
-static void set_committed(struct roamers *rs, uint32_t key, struct bytes value)
+static void set_committed(struct session_clients *rs, uint32_t key, struct bytes value)
 {
     const uint8_t *mark = memchr(value.at, '<', value.len);
 
@@ -323,11 +323,11 @@ static void set_committed(struct roamers *rs, uint32_t key, struct bytes value)
     rs->last[key].known = true;
 }
 
-void roamers_committed(struct world *w, const struct raft_entry *e)
+void session_clients_committed(struct world *w, const struct raft_entry *e)
 {
     static const char prefix[] = "own:w";
     const size_t len = sizeof prefix - 1;
-    struct roamers *rs = w->roamers;
+    struct session_clients *rs = w->session_clients;
     struct effect effect;
 
     if (rs == NULL || !watches(rs)) return;
@@ -351,7 +351,7 @@ static bool starts(struct bytes b, const char *word)
 }
 
 /* An error that a client may be told at any time; any other is a failure. */
-static void take_error(struct roamer *r, struct bytes text)
+static void take_error(struct session_client *r, struct bytes text)
 {
     static const char *const may_be[] = {"UNCERTAIN ", "NOLEADER ", "NOQUORUM ",
                                          "FULL ",      "STALE ",    "EXECABORT ",
@@ -369,9 +369,9 @@ static void take_error(struct roamer *r, struct bytes text)
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
 }
 
-static void take_append(struct roamer *r, const struct answer_read *a)
+static void take_append(struct session_client *r, const struct parsed_reply *a)
 {
-    const struct answer_part *p = &a->parts[a->n > 1 ? 1 : 0];
+    const struct parsed_part *p = &a->parts[a->n > 1 ? 1 : 0];
     struct world *w = r->all->world;
     struct word *word = &r->all->texts[r->text]->words[r->word];
 
@@ -380,7 +380,7 @@ static void take_append(struct roamer *r, const struct answer_read *a)
         return;
     }
     if (p->type != ':') world_fail(w, "a request has an odd answer");
-    world_say(w, "     roamer %u: %s ends at %" PRId64, r->index, word->at, p->n);
+    world_log(w, "     roamer %u: %s ends at %" PRId64, r->index, word->at, p->n);
     if (word->told != 0 && word->told != p->n)
         world_fail(w,
                    "request %s of text%u was answered %" PRId64 " first and %" PRId64
@@ -390,7 +390,7 @@ static void take_append(struct roamer *r, const struct answer_read *a)
     if (!prng_chance(&r->prng, 300)) r->open = false;
 }
 
-static void take_text(struct roamer *r, const struct answer_part *p)
+static void take_text(struct session_client *r, const struct parsed_part *p)
 {
     struct text *t = r->all->texts[r->reads];
 
@@ -403,8 +403,8 @@ static void take_text(struct roamer *r, const struct answer_part *p)
     t->read = true;
 }
 
-static void take_counter(struct roamer *r, const struct wait *wait,
-                         const struct answer_part *p)
+static void take_counter(struct session_client *r, const struct wait *wait,
+                         const struct parsed_part *p)
 {
     struct world *w = r->all->world;
     int64_t *seen = &r->seen[wait->counter];
@@ -415,7 +415,7 @@ static void take_counter(struct roamer *r, const struct wait *wait,
         return;
     }
     if (p->type == '$' && !parse_i64(p->b, &v)) world_fail(w, "an odd counter");
-    world_say(w, "     roamer %u at s%u: c%u is %" PRId64, r->index, r->target + 1,
+    world_log(w, "     roamer %u at s%u: c%u is %" PRId64, r->index, r->target + 1,
               wait->counter, v);
     if (v < *seen || (wait->kind == WAIT_COUNT && v == *seen))
         world_fail(w,
@@ -425,7 +425,7 @@ static void take_counter(struct roamer *r, const struct wait *wait,
     *seen = v;
 }
 
-static void take_token(struct roamer *r, const struct answer_part *p)
+static void take_token(struct session_client *r, const struct parsed_part *p)
 {
     if (p->type != '$' || p->b.len >= TOKEN_MAX)
         world_fail(r->all->world, "no token was given");
@@ -434,21 +434,21 @@ static void take_token(struct roamer *r, const struct answer_part *p)
     memcpy(r->covered, r->seen, sizeof r->seen);
 }
 
-static void take_watched(struct roamer *r, const struct answer_part *p)
+static void take_watched(struct session_client *r, const struct parsed_part *p)
 {
     if (p->type == '-')
         take_error(r, p->b);
     else
         who_set(p->type == '$' ? p->b : (struct bytes){NULL, 0}, r->read);
-    world_say(r->all->world, "     watcher %u at s%u: w%" PRIu32 " is by %s", r->index,
+    world_log(r->all->world, "     watcher %u at s%u: w%" PRIu32 " is by %s", r->index,
               r->target + 1, r->key, r->read);
 }
 
-static void take_exec(struct roamer *r, const struct answer_part *p)
+static void take_exec(struct session_client *r, const struct parsed_part *p)
 {
     uint64_t *marks = r->all->world->report.marks;
 
-    world_say(r->all->world, "     watcher %u at s%u: %" PRIu32 "<%s of w%" PRIu32 ": %c",
+    world_log(r->all->world, "     watcher %u at s%u: %" PRIu32 "<%s of w%" PRIu32 ": %c",
               r->index, r->target + 1, r->serial, r->read, r->key, p->type);
     if (p->type == '-')
         take_error(r, p->b);
@@ -456,9 +456,9 @@ static void take_exec(struct roamer *r, const struct answer_part *p)
         marks[p->type == '_' ? MARK_watches_broken : MARK_transactions]++;
 }
 
-static void take_answer(struct roamer *r, const struct answer_read *a)
+static void handle_reply(struct session_client *r, const struct parsed_reply *a)
 {
-    const struct answer_part *p = &a->parts[0];
+    const struct parsed_part *p = &a->parts[0];
 
     if (r->n_waits == 0) world_fail(r->all->world, "an answer to nothing");
     const struct wait wait = r->waits[0];
@@ -480,15 +480,15 @@ static void take_answer(struct roamer *r, const struct answer_read *a)
     }
 }
 
-static void take_bytes(struct roamer *r)
+static void take_bytes(struct session_client *r)
 {
-    struct answer_read a;
+    struct parsed_reply a;
     struct buf *arrived = net_readable(r->stream, 0);
 
     buf_put(&r->in, arrived->at, arrived->len);
     net_took(&r->all->world->net, r->stream, 0, arrived->len);
-    while (answer_take(buf_bytes(&r->in), &a) == ANSWER_WHOLE) {
-        take_answer(r, &a);
+    while (parse_reply(buf_bytes(&r->in), &a) == PARSED_WHOLE) {
+        handle_reply(r, &a);
         buf_cut_front(&r->in, a.used);
     }
 }
@@ -497,7 +497,7 @@ static void take_bytes(struct roamer *r)
 
 /* Open requests may have happened; a session forgets all that it saw since its last
  * token. */
-static void give_up(struct roamer *r)
+static void give_up(struct session_client *r)
 {
     for (uint32_t i = 0; i < r->n_waits; i++)
         if (r->waits[i].kind == WAIT_TEXT) r->all->texts[r->reads]->read_asked = false;
@@ -510,9 +510,9 @@ static void give_up(struct roamer *r)
     memcpy(r->seen, r->covered, sizeof r->seen);
 }
 
-void roamers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void session_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    struct roamer *r = &w->roamers->list[s->ends[0].node - ROAM_NODE];
+    struct session_client *r = &w->session_clients->list[s->ends[0].node - WORKLOAD_NODE];
 
     if (r->stream != s) { /* one given up before it was there */
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
@@ -540,7 +540,7 @@ void roamers_stream(struct world *w, struct net_stream *s, enum input_kind kind)
     }
 }
 
-static void dial(struct roamer *r)
+static void dial(struct session_client *r)
 {
     struct world *w = r->all->world;
 
@@ -552,11 +552,11 @@ static void dial(struct roamer *r)
     if (watches(r->all) && leader >= 0 && prng_chance(&r->prng, 500))
         r->target = (uint32_t)leader;
     r->dialed_ns = w->time.now_ns;
-    r->stream = net_dial(&w->net, ROAM_NODE + r->index, 0, (struct conn_id){++r->conns},
-                         r->target, false);
+    r->stream = net_dial(&w->net, WORKLOAD_NODE + r->index, 0,
+                         (struct conn_id){++r->conns}, r->target, false);
 }
 
-static void forget_session(struct roamer *r)
+static void forget_session(struct session_client *r)
 {
     r->lost = false;
     r->token[0] = 0;
@@ -565,7 +565,7 @@ static void forget_session(struct roamer *r)
     give_up(r);
 }
 
-static bool is_stuck(const struct roamer *r)
+static bool is_stuck(const struct session_client *r)
 {
     const uint64_t now = r->all->world->time.now_ns;
 
@@ -576,7 +576,7 @@ static bool is_stuck(const struct roamer *r)
 static void on_tick(void *ctx, uint64_t index, uint64_t unused)
 {
     struct world *w = ctx;
-    struct roamer *r = &w->roamers->list[index];
+    struct session_client *r = &w->session_clients->list[index];
 
     (void)unused;
     /* Some do not wait for the answer, and some have had enough of a server. */
@@ -592,7 +592,7 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
     else if (r->up && repeats(r))
         tick_repeater(r);
     else if (r->up)
-        tick_roamer(r);
+        tick_session_client(r);
     flush(r);
     timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, 2 * MS_NS, 150 * MS_NS),
                 on_tick, w, index, 0);
@@ -600,16 +600,16 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
 
 /* ---- the whole ---- */
 
-struct roamers *roamers_new(struct world *w)
+struct session_clients *session_clients_new(struct world *w)
 {
-    if ((w->plan->traits & (PLAN_ROAMERS | PLAN_WATCHERS)) == 0) return NULL;
+    if ((w->plan->traits & (PLAN_SESSIONS | PLAN_WATCHERS)) == 0) return NULL;
 
-    struct roamers *rs = mem_zero(&w->mem, sizeof *rs);
+    struct session_clients *rs = mem_zero(&w->mem, sizeof *rs);
     rs->world = w;
     /* A repeat may be under way for long: in a link that is cut, in a server that stands. */
     rs->patience_ns = w->machines[0].limits.dedup_keep_ns / 5;
-    for (uint32_t i = 0; i < ROAMERS_MAX; i++) {
-        struct roamer *r = &rs->list[i];
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS_MAX; i++) {
+        struct session_client *r = &rs->list[i];
         r->all = rs;
         r->index = i;
         r->prng = prng_for(w->seed, PRNG_CLIENTS + 100 + i);
@@ -619,27 +619,27 @@ struct roamers *roamers_new(struct world *w)
     return rs;
 }
 
-void roamers_begin(struct world *w)
+void session_clients_begin(struct world *w)
 {
-    if (w->roamers == NULL) return;
-    w->roamers->asking = true;
-    for (uint32_t i = 0; i < ROAMERS_MAX; i++)
+    if (w->session_clients == NULL) return;
+    w->session_clients->asking = true;
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS_MAX; i++)
         timeline_at(&w->time, w->time.now_ns, on_tick, w, i, 0);
 }
 
-void roamers_finish(struct world *w)
+void session_clients_finish(struct world *w)
 {
-    if (w->roamers == NULL) return;
-    w->roamers->asking = false;
-    w->roamers->finishing = true;
+    if (w->session_clients == NULL) return;
+    w->session_clients->asking = false;
+    w->session_clients->finishing = true;
 }
 
-bool roamers_finished(struct world *w)
+bool session_clients_finished(struct world *w)
 {
-    const struct roamers *rs = w->roamers;
+    const struct session_clients *rs = w->session_clients;
 
     if (rs == NULL) return true;
-    for (uint32_t i = 0; i < ROAMERS_MAX; i++)
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS_MAX; i++)
         if (rs->list[i].open || rs->list[i].n_waits > 0) return false;
     for (uint32_t i = 0; i < rs->n_texts; i++)
         if (!rs->texts[i]->read) return false;
@@ -662,9 +662,9 @@ static int64_t place_of(const struct text *t, const char *word, uint32_t *times)
     return end;
 }
 
-void roamers_judge(struct world *w)
+void session_clients_check(struct world *w)
 {
-    const struct roamers *rs = w->roamers;
+    const struct session_clients *rs = w->session_clients;
     uint64_t told = 0;
 
     for (uint32_t i = 0; rs != NULL && i < rs->n_texts; i++) {

@@ -23,11 +23,13 @@
 
 #include "sim/world/world.h"
 
-struct roamers *roamers_new(struct world *w); /* NULL: the plan has none */
-void roamers_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void roamers_begin(struct world *w);
-void roamers_finish(struct world *w);   /* no new requests; texts are read */
-bool roamers_finished(struct world *w); /* all is answered, and every text was read */
-void roamers_judge(struct world *w);    /* O1 */
+struct session_clients *session_clients_new(
+    struct world *w); /* NULL: the plan has none */
+void session_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void session_clients_begin(struct world *w);
+void session_clients_finish(struct world *w); /* no new requests; texts are read */
+bool session_clients_finished(
+    struct world *w); /* all is answered, and every text was read */
+void session_clients_check(struct world *w); /* O1 */
 /* O4: the next entry that is committed; NULL: one that nobody has in memory any more. */
-void roamers_committed(struct world *w, const struct raft_entry *e);
+void session_clients_committed(struct world *w, const struct raft_entry *e);

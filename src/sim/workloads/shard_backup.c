@@ -8,7 +8,7 @@
 #include "sim/workloads/caller.h"
 #include "sim/workloads/client.h"
 
-struct taker {
+struct shard_backup_client {
     struct world *world;
     struct prng prng;
     struct caller caller;
@@ -16,12 +16,12 @@ struct taker {
     bool idles; /* takes its time before it asks for the next piece */
     enum { RESTS = 0, BEGINS, TAKES } state;
     uint64_t begun_ns, told_ns; /* BEGIN and its answer */
-    struct copied copy;
+    struct backup_contents copy;
 };
 
 /* ---- asking ---- */
 
-static void begin(struct taker *t)
+static void begin(struct shard_backup_client *t)
 {
     char text[40];
 
@@ -41,9 +41,9 @@ static bool starts(struct bytes b, const char *word)
     return b.len >= len && memcmp(b.at, word, len) == 0;
 }
 
-static void lose_answer(void *ctx)
+static void lose_reply(void *ctx)
 {
-    struct taker *t = ctx;
+    struct shard_backup_client *t = ctx;
 
     t->world->report.marks[MARK_copies_ended] += t->state == TAKES;
     t->state = RESTS;
@@ -51,14 +51,14 @@ static void lose_answer(void *ctx)
 }
 
 /* MOVED names the leader; after any other error another server is asked. */
-static void refused(struct taker *t, struct bytes text)
+static void refused(struct shard_backup_client *t, struct bytes text)
 {
     static const char *const may_be[] = {"MOVED ",     "NOLEADER ", "NOQUORUM ",
                                          "UNCERTAIN ", "FULL ",     "ERR the copy was"};
     struct world *w = t->world;
     bool known = false;
 
-    world_say(w, "     taker at s%u: %.*s", t->caller.target + 1, (int)text.len,
+    world_log(w, "     taker at s%u: %.*s", t->caller.target + 1, (int)text.len,
               (const char *)text.at);
     for (uint32_t i = 0; i < sizeof may_be / sizeof may_be[0]; i++)
         known = known || starts(text, may_be[i]);
@@ -75,23 +75,23 @@ static void refused(struct taker *t, struct bytes text)
     caller_give_up(&t->caller);
 }
 
-static void take_end(struct taker *t)
+static void take_end(struct shard_backup_client *t)
 {
     struct world *w = t->world;
 
-    copied_end(&t->copy);
-    world_say(w, "     taker: %" PRIu32 " keys of s%u, %zu bytes", t->copy.n,
+    backup_contents_end(&t->copy);
+    world_log(w, "     taker: %" PRIu32 " keys of s%u, %zu bytes", t->copy.n,
               t->caller.target + 1, t->copy.bytes.len);
     w->report.marks[MARK_copies]++;
-    clients_copied(w, &t->copy, t->begun_ns, t->told_ns);
+    clients_record_backup(w, &t->copy, t->begun_ns, t->told_ns);
     t->finished = t->finishing;
     t->state = RESTS;
 }
 
-static void take_answer(void *ctx, const struct answer_read *a)
+static void handle_reply(void *ctx, const struct parsed_reply *a)
 {
-    struct taker *t = ctx;
-    const struct answer_part *p = &a->parts[0];
+    struct shard_backup_client *t = ctx;
+    const struct parsed_part *p = &a->parts[0];
 
     if (t->state == RESTS) world_fail(t->world, "an answer to nothing");
     if (p->type == '-') {
@@ -99,12 +99,12 @@ static void take_answer(void *ctx, const struct answer_read *a)
         return;
     }
     if (t->state == BEGINS) {
-        copied_clear(&t->copy);
-        copied_begin(&t->copy, a);
+        backup_contents_clear(&t->copy);
+        backup_contents_begin(&t->copy, a);
         t->told_ns = t->world->time.now_ns;
         t->state = TAKES;
     } else if (p->type == '$') {
-        copied_take(&t->copy, p->b);
+        backup_contents_take(&t->copy, p->b);
     } else {
         take_end(t);
     }
@@ -114,15 +114,16 @@ static void take_answer(void *ctx, const struct answer_read *a)
 
 /* ---- connections and time ---- */
 
-void taker_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void shard_backup_client_stream(struct world *w, struct net_stream *s,
+                                enum input_kind kind)
 {
-    caller_stream(&w->taker->caller, s, kind);
+    caller_stream(&w->shard_backup_client->caller, s, kind);
 }
 
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;
-    struct taker *t = w->taker;
+    struct shard_backup_client *t = w->shard_backup_client;
 
     (void)unused;
     (void)unused_too;
@@ -137,38 +138,39 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
                 on_tick, w, 0, 0);
 }
 
-struct taker *taker_new(struct world *w)
+struct shard_backup_client *shard_backup_client_new(struct world *w)
 {
-    if ((w->plan->traits & PLAN_BACKUPS) == 0 || (w->plan->traits & PLAN_APART) != 0)
+    if ((w->plan->traits & PLAN_BACKUPS) == 0 ||
+        (w->plan->traits & PLAN_CROSS_SHARD) != 0)
         return NULL;
 
-    struct taker *t = mem_zero(&w->mem, sizeof *t);
+    struct shard_backup_client *t = mem_zero(&w->mem, sizeof *t);
     t->world = w;
     t->prng = prng_for(w->seed, PRNG_CLIENTS + 200);
     t->caller = (struct caller){.world = w,
-                                .node = TAKER_NODE,
+                                .node = BACKUP_NODE,
                                 .in = buf_new(&w->mem),
-                                .answered = take_answer,
-                                .gone = lose_answer,
+                                .answered = handle_reply,
+                                .gone = lose_reply,
                                 .ctx = t};
     t->copy.world = w;
     return t;
 }
 
-void taker_begin(struct world *w)
+void shard_backup_client_begin(struct world *w)
 {
-    if (w->taker != NULL) on_tick(w, 0, 0);
+    if (w->shard_backup_client != NULL) on_tick(w, 0, 0);
 }
 
 /* One that was begun in the storm does not count. */
-void taker_finish(struct world *w)
+void shard_backup_client_finish(struct world *w)
 {
-    if (w->taker == NULL) return;
-    caller_give_up(&w->taker->caller);
-    w->taker->finishing = true;
+    if (w->shard_backup_client == NULL) return;
+    caller_give_up(&w->shard_backup_client->caller);
+    w->shard_backup_client->finishing = true;
 }
 
-bool taker_finished(struct world *w)
+bool shard_backup_client_finished(struct world *w)
 {
-    return w->taker == NULL || w->taker->finished;
+    return w->shard_backup_client == NULL || w->shard_backup_client->finished;
 }

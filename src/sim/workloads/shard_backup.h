@@ -10,8 +10,10 @@
 
 #include "sim/world/world.h"
 
-struct taker *taker_new(struct world *w); /* NULL: the plan has none */
-void taker_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void taker_begin(struct world *w);
-void taker_finish(struct world *w);   /* one more, and no other */
-bool taker_finished(struct world *w); /* it has come */
+struct shard_backup_client *shard_backup_client_new(
+    struct world *w); /* NULL: the plan has none */
+void shard_backup_client_stream(struct world *w, struct net_stream *s,
+                                enum input_kind kind);
+void shard_backup_client_begin(struct world *w);
+void shard_backup_client_finish(struct world *w);   /* one more, and no other */
+bool shard_backup_client_finished(struct world *w); /* it has come */

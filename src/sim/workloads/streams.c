@@ -6,7 +6,8 @@
 #include "tree/tree.h"
 
 enum {
-    FOREMAN = CREW_MEMBERS - 1, /* it never sleeps; it makes the groups and reads last */
+    FOREMAN = WORKLOAD_CLIENTS -
+              1, /* it never sleeps; it makes the groups and reads last */
     RECENT = 8,
     WAKES_MS = 10000, /* twice as long as a leader keeps the places of a silent server */
 };
@@ -29,7 +30,7 @@ static const struct step {
     {ERRAND_PENDING, 1},
     {ERRAND_RANGE, 0},
 };
-enum { STEP_CALM = 2, STEP_LAST_READS = 5 };
+enum { STEP_QUIET = 2, STEP_LAST_READS = 5 };
 
 struct consumer {
     uint32_t errand; /* its last */
@@ -40,7 +41,7 @@ struct consumer {
 
 struct consumers {
     struct history history;
-    struct consumer list[CREW_MEMBERS];
+    struct consumer list[WORKLOAD_CLIENTS];
     uint64_t recent[GROUPS][RECENT]; /* ids that were delivered; 0: none */
     uint64_t newest;                 /* id that an XADD was answered with */
     uint64_t offered; /* the same, when sleepers were given time to wake; 0: not yet */
@@ -49,16 +50,16 @@ struct consumers {
     bool paused;   /* before this step */
 };
 
-static struct errand *errand_of(const struct member *m)
+static struct errand *errand_of(const struct workload_client *m)
 {
-    const struct consumers *all = m->crew->state;
+    const struct consumers *all = m->run->state;
 
     return (struct errand *)(void *)all->history.errands.at + all->list[m->number].errand;
 }
 
-static void mention(const struct member *m, struct mention what)
+static void mention(const struct workload_client *m, struct mention what)
 {
-    struct consumers *all = m->crew->state;
+    struct consumers *all = m->run->state;
     struct errand *e = errand_of(m);
 
     if (e->n++ == 0) e->first = (uint32_t)(all->history.mentions.len / sizeof what);
@@ -67,14 +68,14 @@ static void mention(const struct member *m, struct mention what)
 
 /* ---- asking ---- */
 
-static const struct errand *errand_begin(struct member *m, struct step step)
+static const struct errand *errand_begin(struct workload_client *m, struct step step)
 {
-    struct consumers *all = m->crew->state;
+    struct consumers *all = m->run->state;
     struct consumer *c = &all->list[m->number];
     const struct errand e = {.kind = step.kind,
                              .group = step.group,
-                             .consumer = c->renamed * CREW_MEMBERS + m->number,
-                             .asked_ns = m->crew->world->time.now_ns,
+                             .consumer = c->renamed * WORKLOAD_CLIENTS + m->number,
+                             .asked_ns = m->run->world->time.now_ns,
                              .told_ns = NEVER_NS};
 
     c->errand = (uint32_t)(all->history.errands.len / sizeof e);
@@ -83,9 +84,9 @@ static const struct errand *errand_begin(struct member *m, struct step step)
 }
 
 /* `id` is for XACK and XDEL, and for a claim, which is XAUTOCLAIM without one. */
-static void errand_send(struct member *m, struct step step, uint64_t id)
+static void errand_send(struct workload_client *m, struct step step, uint64_t id)
 {
-    const struct consumers *all = m->crew->state;
+    const struct consumers *all = m->run->state;
     const uint32_t g = step.group, name = errand_begin(m, step)->consumer;
     const uint32_t n = (uint32_t)prng_below(&m->prng, 400);
     struct errand *e = errand_of(m);
@@ -94,49 +95,53 @@ static void errand_send(struct member *m, struct step step, uint64_t id)
     const char *noack = e->noack ? " NOACK" : "";
     switch (step.kind) {
     case ERRAND_CREATE:
-        member_ask(m, "XGROUP CREATE own:events g%u 0 MKSTREAM", g);
+        workload_send(m, "XGROUP CREATE own:events g%u 0 MKSTREAM", g);
         break;
     case ERRAND_ADD:
-        member_ask(m, "XADD own:events * %u %0*d", all->list[m->number].errand,
-                   n % 23 == 0 ? TREE_APART_MIN : (int)n % 90, 0);
+        workload_send(m, "XADD own:events * %u %0*d", all->list[m->number].errand,
+                      n % 23 == 0 ? TREE_APART_MIN : (int)n % 90, 0);
         break;
     case ERRAND_READ:
-        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d%s STREAMS own:events >", g, name,
-                   ENTRIES_AT_ONCE, noack);
+        workload_send(m, "XREADGROUP GROUP g%u %u COUNT %d%s STREAMS own:events >", g,
+                      name, ENTRIES_AT_ONCE, noack);
         break;
     case ERRAND_WAIT:
         m->sleeps = n % 2 == 0;
-        member_ask(m, "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u%s STREAMS own:events >",
-                   g, name, ENTRIES_AT_ONCE, m->sleeps ? 0 : n, noack);
+        workload_send(m,
+                      "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u%s STREAMS own:events >",
+                      g, name, ENTRIES_AT_ONCE, m->sleeps ? 0 : n, noack);
         break;
     case ERRAND_CLAIM:
         if (id != 0)
-            member_ask(m, "XCLAIM own:events g%u %u 0 " ID_FORMAT, g, name, ID_PARTS(id));
+            workload_send(m, "XCLAIM own:events g%u %u 0 " ID_FORMAT, g, name,
+                          ID_PARTS(id));
         else
-            member_ask(m, "XAUTOCLAIM own:events g%u %u %u 0 COUNT %d", g, name, 5 * n,
-                       ENTRIES_AT_ONCE);
+            workload_send(m, "XAUTOCLAIM own:events g%u %u %u 0 COUNT %d", g, name, 5 * n,
+                          ENTRIES_AT_ONCE);
         break;
     case ERRAND_ACK:
         mention(m, (struct mention){.id = id, .added_by = -1});
-        member_ask(m, "XACK own:events g%u " ID_FORMAT, g, ID_PARTS(id));
+        workload_send(m, "XACK own:events g%u " ID_FORMAT, g, ID_PARTS(id));
         break;
     case ERRAND_DELETE:
         mention(m, (struct mention){.id = id, .added_by = -1});
-        member_ask(m, "XDEL own:events " ID_FORMAT, ID_PARTS(id));
+        workload_send(m, "XDEL own:events " ID_FORMAT, ID_PARTS(id));
         break;
-    case ERRAND_PENDING: member_ask(m, "XPENDING own:events g%u - + 1000000", g); break;
-    case ERRAND_RANGE: member_ask(m, "XRANGE own:events - +"); break;
+    case ERRAND_PENDING:
+        workload_send(m, "XPENDING own:events g%u - + 1000000", g);
+        break;
+    case ERRAND_RANGE: workload_send(m, "XRANGE own:events - +"); break;
     }
 }
 
 /* Some claims and XACKs are of entries that another one holds, or has acknowledged. */
-static void work(struct member *m)
+static void work(struct workload_client *m)
 {
     static const enum errand_kind kinds[] = {
         ERRAND_WAIT, ERRAND_WAIT,  ERRAND_WAIT,  ERRAND_WAIT, ERRAND_READ,    ERRAND_ADD,
         ERRAND_ADD,  ERRAND_CLAIM, ERRAND_CLAIM, ERRAND_ACK,  ERRAND_PENDING,
     };
-    struct consumers *all = m->crew->state;
+    struct consumers *all = m->run->state;
     struct consumer *c = &all->list[m->number];
     struct step step = {kinds[prng_below(&m->prng, sizeof kinds / sizeof *kinds)],
                         m->number % GROUPS};
@@ -157,27 +162,27 @@ static void work(struct member *m)
 }
 
 /* Sleepers get an entry and their time, until none is left. */
-static void wind_up(struct member *m)
+static void wind_up(struct workload_client *m)
 {
-    struct consumers *all = m->crew->state;
+    struct consumers *all = m->run->state;
 
-    all->winds_up = all->step >= STEP_CALM;
-    if (all->step == STEP_LAST_READS && crew_waits(m->crew)) all->step = STEP_CALM;
-    if (all->step == STEP_CALM && !all->paused && crew_waits(m->crew)) {
+    all->winds_up = all->step >= STEP_QUIET;
+    if (all->step == STEP_LAST_READS && workload_waits(m->run)) all->step = STEP_QUIET;
+    if (all->step == STEP_QUIET && !all->paused && workload_waits(m->run)) {
         all->paused = true;
         all->offered = all->newest;
-        m->next_ns = m->crew->world->time.now_ns + WAKES_MS * MS_NS;
+        m->next_ns = m->run->world->time.now_ns + WAKES_MS * MS_NS;
         return;
     }
-    all->paused = all->step == STEP_CALM;
+    all->paused = all->step == STEP_QUIET;
     errand_send(m, steps[all->step], 0);
 }
 
-static void ask(struct member *m)
+static void ask(struct workload_client *m)
 {
-    const struct consumers *all = m->crew->state;
+    const struct consumers *all = m->run->state;
 
-    if (all->step >= STEP_CALM && !m->crew->ends)
+    if (all->step >= STEP_QUIET && !m->run->ends)
         work(m);
     else if (m->number == FOREMAN)
         wind_up(m);
@@ -223,28 +228,28 @@ static uint64_t take_id(struct cursor *in)
 }
 
 /* A client whose server has lost its power may not have heard of that yet. */
-static bool is_served(const struct member *m)
+static bool is_served(const struct workload_client *m)
 {
     const struct net_end *end = &m->caller.stream->ends[1];
-    const struct process *process = m->crew->world->machines[end->node].process;
+    const struct process *process = m->run->world->machines[end->node].process;
 
     return process != NULL && process->number == end->process;
 }
 
-static void mind_sleepers(const struct crew *crew, uint32_t group, uint64_t id)
+static void mind_sleepers(const struct workload_run *run, uint32_t group, uint64_t id)
 {
-    const struct consumers *all = crew->state;
+    const struct consumers *all = run->state;
 
-    for (const struct member *m = crew->members; m < crew->members + FOREMAN; m++)
+    for (const struct workload_client *m = run->clients; m < run->clients + FOREMAN; m++)
         if (id <= all->offered && m->sleeps && errand_of(m)->group == group &&
             is_served(m))
-            world_fail(crew->world, "member %u sleeps beside entry " ID_FORMAT " (G6)",
+            world_fail(run->world, "member %u sleeps beside entry " ID_FORMAT " (G6)",
                        m->number, ID_PARTS(id));
 }
 
-static void take_entries(const struct member *m, struct cursor *in)
+static void take_entries(const struct workload_client *m, struct cursor *in)
 {
-    struct consumers *all = m->crew->state;
+    struct consumers *all = m->run->state;
     struct consumer *c = &all->list[m->number];
     const struct errand *e = errand_of(m);
 
@@ -260,11 +265,11 @@ static void take_entries(const struct member *m, struct cursor *in)
         c->n_held = e->n;
         all->recent[e->group][(e->first + e->n) % RECENT] = id;
         if (e->kind == ERRAND_READ && m->number == FOREMAN)
-            mind_sleepers(m->crew, e->group, id);
+            mind_sleepers(m->run, e->group, id);
     }
 }
 
-static void take_pending(const struct member *m, struct cursor *in)
+static void take_pending(const struct workload_client *m, struct cursor *in)
 {
     for (int64_t n = take_head(in, '*'); n > 0; n--) {
         check(take_head(in, '*') == 4);
@@ -276,9 +281,9 @@ static void take_pending(const struct member *m, struct cursor *in)
     }
 }
 
-static void take_reply(const struct member *m, struct cursor in)
+static void take_reply(const struct workload_client *m, struct cursor in)
 {
-    struct consumers *all = m->crew->state;
+    struct consumers *all = m->run->state;
     struct errand *e = errand_of(m);
     struct cursor behind = in;
     struct bytes text;
@@ -309,11 +314,11 @@ static void take_reply(const struct member *m, struct cursor in)
     }
 }
 
-static void told(struct member *m, enum fate fate, struct bytes reply)
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 {
-    struct consumers *all = m->crew->state;
+    struct consumers *all = m->run->state;
     struct errand *e = errand_of(m);
-    struct world *w = m->crew->world;
+    struct world *w = m->run->world;
 
     e->fate = fate;
     all->list[m->number].renamed += fate == FATE_OPEN;
@@ -324,18 +329,18 @@ static void told(struct member *m, enum fate fate, struct bytes reply)
     take_reply(m, cursor_of(reply));
     if (m->number != FOREMAN || !all->winds_up) return;
     all->step += e->kind != ERRAND_READ || e->n == 0;
-    m->crew->done = e->kind == ERRAND_RANGE;
-    if (m->crew->done) consumers_judge(w, &all->history);
+    m->run->done = e->kind == ERRAND_RANGE;
+    if (m->run->done) streams_check(w, &all->history);
 }
 
-static void begin(struct crew *crew)
+static void begin(struct workload_run *run)
 {
-    struct consumers *all = crew->state;
+    struct consumers *all = run->state;
 
-    all->history.errands = all->history.mentions = buf_new(&crew->world->mem);
+    all->history.errands = all->history.mentions = buf_new(&run->world->mem);
 }
 
-const struct trade trade_streams = {
+const struct workload workload_streams = {
     .state_bytes = sizeof(struct consumers),
     .begin = begin,
     .ask = ask,

@@ -70,4 +70,4 @@ struct history {
 };
 
 /* The last errand is the XRANGE. */
-void consumers_judge(struct world *w, const struct history *h);
+void streams_check(struct world *w, const struct history *h);

@@ -13,25 +13,25 @@ struct writer {
     int64_t written, synced;
 };
 
-static void ask(struct member *m)
+static void ask(struct workload_client *m)
 {
-    struct writer *w = (struct writer *)m->crew->state + m->number;
+    struct writer *w = (struct writer *)m->run->state + m->number;
 
     w->waits = w->wrote_on == m->caller.conns;
     w->wrote_on = 0;
     if (!w->created)
-        member_ask(m, "KEYSPACE CREATE w%u MODE multi CONFLICT crdt DURABILITY memory",
-                   m->number);
+        workload_send(m, "KEYSPACE CREATE w%u MODE multi CONFLICT crdt DURABILITY memory",
+                      m->number);
     else if (w->waits)
-        member_ask(m, "WAITAOF 1 2 3000");
+        workload_send(m, "WAITAOF 1 2 3000");
     else
-        member_ask(m, "INCR w%u:n", m->number);
+        workload_send(m, "INCR w%u:n", m->number);
 }
 
-static void told(struct member *m, enum fate fate, struct bytes reply)
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 {
-    struct writer *w = (struct writer *)m->crew->state + m->number;
-    struct world *world = m->crew->world;
+    struct writer *w = (struct writer *)m->run->state + m->number;
+    struct world *world = m->run->world;
 
     if (!w->created) {
         w->created = fate == FATE_DONE;
@@ -42,7 +42,7 @@ static void told(struct member *m, enum fate fate, struct bytes reply)
         if (!reply_begins(reply, "*2\r\n:1\r\n:2\r\n")) return;
         w->synced = w->written;
         world->report.marks[MARK_held]++;
-        if (m->crew->ends) m->crew->done = true;
+        if (m->run->ends) m->run->done = true;
         return;
     }
     check(reply_read_int(reply, &w->written));
@@ -52,8 +52,8 @@ static void told(struct member *m, enum fate fate, struct bytes reply)
                    m->number, (int)w->written, (int)w->synced);
 }
 
-const struct trade trade_synced_writes = {
-    .state_bytes = CREW_MEMBERS * sizeof(struct writer),
+const struct workload workload_synced_writes = {
+    .state_bytes = WORKLOAD_CLIENTS * sizeof(struct writer),
     .ask = ask,
     .told = told,
     .pause_ms = 100,

@@ -6,7 +6,7 @@
 
 enum { LINE_BYTES = 2048, SAID_MAX = 100 };
 
-void member_ask(struct member *m, const char *format, ...)
+void workload_send(struct workload_client *m, const char *format, ...)
 {
     char line[LINE_BYTES];
     va_list args;
@@ -15,30 +15,30 @@ void member_ask(struct member *m, const char *format, ...)
     const int len = vsnprintf(line, sizeof line, format, args);
     va_end(args);
     check(len > 0 && (size_t)len + sizeof "\r\n" <= sizeof line);
-    world_say(m->crew->world, "     member %u asks s%u: %.*s", m->number,
+    world_log(m->run->world, "     member %u asks s%u: %.*s", m->number,
               m->caller.target + 1, SAID_MAX, line);
     memcpy(line + len, "\r\n", sizeof "\r\n");
     caller_ask(&m->caller, line);
     m->waits = true;
 }
 
-bool crew_waits(const struct crew *crew)
+bool workload_waits(const struct workload_run *run)
 {
-    for (uint32_t i = 0; i < CREW_MEMBERS; i++)
-        if (crew->members[i].waits) return true;
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
+        if (run->clients[i].waits) return true;
     return false;
 }
 
-static void tell(struct member *m, enum fate fate, struct bytes reply)
+static void tell(struct workload_client *m, enum fate fate, struct bytes reply)
 {
-    struct world *w = m->crew->world;
-    const struct trade *trade = w->plan->trade;
+    struct world *w = m->run->world;
+    const struct workload *workload = w->plan->workload;
 
     m->waits = m->sleeps = false;
-    if (!trade->open_loop)
-        m->next_ns = w->time.now_ns + prng_below(&m->prng, trade->pause_ms * MS_NS);
+    if (!workload->open_loop)
+        m->next_ns = w->time.now_ns + prng_below(&m->prng, workload->pause_ms * MS_NS);
     w->report.marks[MARK_open] += fate == FATE_OPEN;
-    trade->told(m, fate, reply);
+    workload->told(m, fate, reply);
 }
 
 bool reply_begins(struct bytes reply, const char *text)
@@ -46,7 +46,7 @@ bool reply_begins(struct bytes reply, const char *text)
     return reply.len >= strlen(text) && memcmp(reply.at, text, strlen(text)) == 0;
 }
 
-static void say_reply(const struct member *m, struct bytes reply)
+static void say_reply(const struct workload_client *m, struct bytes reply)
 {
     char text[SAID_MAX + 1];
     size_t len = 0;
@@ -55,12 +55,12 @@ static void say_reply(const struct member *m, struct bytes reply)
         if (reply.at[i] != '\r')
             text[len++] = reply.at[i] == '\n' ? ' ' : (char)reply.at[i];
     text[len] = 0;
-    world_say(m->crew->world, "     member %u is told %s", m->number, text);
+    world_log(m->run->world, "     member %u is told %s", m->number, text);
 }
 
 static void replied(void *ctx, struct bytes reply)
 {
-    struct member *m = ctx;
+    struct workload_client *m = ctx;
 
     check(m->waits);
     say_reply(m, reply);
@@ -68,8 +68,8 @@ static void replied(void *ctx, struct bytes reply)
     if (reply_begins(reply, "-ERR keyspace")) reply = BYTES_OF("+OK\r\n");
     if (reply_begins(reply, "-ERR") || reply_begins(reply, "-WRONGTYPE") ||
         reply_begins(reply, "-NOGROUP"))
-        world_fail(m->crew->world, "member %u is told %.*s", m->number,
-                   (int)reply.len - 2, (const char *)reply.at);
+        world_fail(m->run->world, "member %u is told %.*s", m->number, (int)reply.len - 2,
+                   (const char *)reply.at);
     tell(m,
          reply_begins(reply, "-UNCERTAIN") ? FATE_OPEN
          : reply_begins(reply, "-")        ? FATE_REFUSED
@@ -79,42 +79,42 @@ static void replied(void *ctx, struct bytes reply)
 
 static void gone(void *ctx)
 {
-    struct member *m = ctx;
+    struct workload_client *m = ctx;
 
     if (m->waits) tell(m, FATE_OPEN, BYTES_OF(""));
 }
 
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
-    struct member *m = ctx;
-    struct world *w = m->crew->world;
+    struct workload_client *m = ctx;
+    struct world *w = m->run->world;
 
     (void)unused;
     (void)unused_too;
-    if (m->crew->done) return;
+    if (m->run->done) return;
     if (caller_tick(&m->caller, m->waits && !m->sleeps) &&
-        (w->plan->trade->open_loop || (!m->waits && w->time.now_ns >= m->next_ns)))
-        w->plan->trade->ask(m);
+        (w->plan->workload->open_loop || (!m->waits && w->time.now_ns >= m->next_ns)))
+        w->plan->workload->ask(m);
     timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, MS_NS, 10 * MS_NS),
                 on_tick, m, 0, 0);
 }
 
-void crew_begin(struct world *w)
+void workload_begin(struct world *w)
 {
-    const struct trade *trade = w->plan->trade;
+    const struct workload *workload = w->plan->workload;
 
-    if (trade == NULL) return;
-    struct crew *crew = w->crew = mem_zero(&w->mem, sizeof *crew);
-    crew->world = w;
-    crew->state = mem_zero(&w->mem, trade->state_bytes);
-    if (trade->begin != NULL) trade->begin(crew);
-    for (uint32_t i = 0; i < CREW_MEMBERS; i++) {
-        struct member *m = &crew->members[i];
-        m->crew = crew;
+    if (workload == NULL) return;
+    struct workload_run *run = w->workload_run = mem_zero(&w->mem, sizeof *run);
+    run->world = w;
+    run->state = mem_zero(&w->mem, workload->state_bytes);
+    if (workload->begin != NULL) workload->begin(run);
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++) {
+        struct workload_client *m = &run->clients[i];
+        m->run = run;
         m->number = i;
         m->prng = prng_for(w->seed, PRNG_CLIENTS + 600 + i);
         m->caller = (struct caller){.world = w,
-                                    .node = ROAM_NODE + i,
+                                    .node = WORKLOAD_NODE + i,
                                     .target = i % w->plan->machines,
                                     .in = buf_new(&w->mem),
                                     .replied = replied,
@@ -124,12 +124,13 @@ void crew_begin(struct world *w)
     }
 }
 
-void crew_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void workload_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
-    caller_stream(&w->crew->members[s->ends[0].node - ROAM_NODE].caller, s, kind);
+    caller_stream(&w->workload_run->clients[s->ends[0].node - WORKLOAD_NODE].caller, s,
+                  kind);
 }
 
-bool crew_finished(struct world *w)
+bool workload_finished(struct world *w)
 {
-    return w->crew->done;
+    return w->workload_run->done;
 }

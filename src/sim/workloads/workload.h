@@ -7,7 +7,7 @@
 
 #include "sim/workloads/caller.h"
 
-enum { CREW_MEMBERS = ROAMERS_MAX };
+enum { WORKLOAD_CLIENTS = WORKLOAD_CLIENTS_MAX };
 
 enum fate {
     FATE_OPEN = 0, /* UNCERTAIN, or no answer: it may happen once, at any later time */
@@ -15,8 +15,8 @@ enum fate {
     FATE_DONE,
 };
 
-struct member {
-    struct crew *crew;
+struct workload_client {
+    struct workload_run *run;
     uint32_t number;
     struct prng prng;
     struct caller caller;
@@ -25,20 +25,20 @@ struct member {
     uint64_t next_ns; /* it asks nothing before */
 };
 
-struct crew {
+struct workload_run {
     struct world *world;
     void *state; /* the trade's */
-    struct member members[CREW_MEMBERS];
+    struct workload_client clients[WORKLOAD_CLIENTS];
     bool ends; /* the calm has come */
     bool done; /* says the trade */
 };
 
-struct trade {
+struct workload {
     size_t state_bytes;
-    void (*begin)(struct crew *crew); /* the state is zeroed; or NULL */
-    void (*ask)(struct member *m);    /* it need not */
+    void (*begin)(struct workload_run *run); /* the state is zeroed; or NULL */
+    void (*ask)(struct workload_client *m);  /* it need not */
     /* Once for each request.  An error that no fault explains has failed the run before. */
-    void (*told)(struct member *m, enum fate fate, struct bytes reply);
+    void (*told)(struct workload_client *m, enum fate fate, struct bytes reply);
     uint32_t pause_ms; /* between an answer and the next request, at most */
     /* Members send without waiting for replies, and have the keyspace "own" to themselves.  `told` sets
      * `waits` again while replies are outstanding. */
@@ -47,19 +47,19 @@ struct trade {
 };
 
 /* Inline form, without the end of the line. */
-void member_ask(struct member *m, const char *format, ...) PRINTF_LIKE(2, 3);
+void workload_send(struct workload_client *m, const char *format, ...) PRINTF_LIKE(2, 3);
 bool reply_begins(struct bytes reply, const char *text);
-bool crew_waits(const struct crew *crew); /* for any answer */
+bool workload_waits(const struct workload_run *run); /* for any answer */
 
-void crew_begin(struct world *w); /* nothing, if the plan has no trade */
-void crew_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-bool crew_finished(struct world *w);
+void workload_begin(struct world *w); /* nothing, if the plan has no trade */
+void workload_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+bool workload_finished(struct world *w);
 
-extern const struct trade trade_streams;       /* streams.h */
-extern const struct trade trade_functions;     /* functions.c */
-extern const struct trade trade_links;         /* broken_links.c */
-extern const struct trade trade_databases;     /* databases.c */
-extern const struct trade trade_open_loop;     /* open_loop.c */
-extern const struct trade trade_counters;      /* counter_reader.c */
-extern const struct trade trade_key_lists;     /* key_lister.c */
-extern const struct trade trade_synced_writes; /* synced_writer.c */
+extern const struct workload workload_streams;       /* streams.h */
+extern const struct workload workload_functions;     /* functions.c */
+extern const struct workload workload_links;         /* broken_links.c */
+extern const struct workload workload_databases;     /* databases.c */
+extern const struct workload workload_open_loop;     /* open_loop.c */
+extern const struct workload workload_counters;      /* counter_reader.c */
+extern const struct workload workload_key_lists;     /* key_lister.c */
+extern const struct workload workload_synced_writes; /* synced_writer.c */

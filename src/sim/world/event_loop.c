@@ -26,15 +26,15 @@ enum { READ_BYTES_MAX = 64 * 1024 };
 
 /* ---- inputs and turns ---- */
 
-static void on_turn(void *ctx, uint64_t index, uint64_t process);
+static void on_iteration(void *ctx, uint64_t index, uint64_t process);
 
-static void plan_turn(struct machine *m, uint64_t at_ns)
+static void schedule_iteration(struct machine *m, uint64_t at_ns)
 {
     struct process *l = m->process;
 
     if (l->iteration_planned) return;
     l->iteration_planned = true;
-    timeline_at(&m->world->time, at_ns, on_turn, m->world, machine_event_key(m),
+    timeline_at(&m->world->time, at_ns, on_iteration, m->world, machine_event_key(m),
                 l->number);
 }
 
@@ -44,7 +44,7 @@ void world_wake(struct machine *m)
     struct world *w = m->world;
 
     if (m->process == NULL) return;
-    plan_turn(m, w->time.now_ns + prng_below(&w->servers, 60000));
+    schedule_iteration(m, w->time.now_ns + prng_below(&w->servers, 60000));
 }
 
 void machine_add_input(struct machine *m, const struct input *input)
@@ -68,7 +68,7 @@ static void on_wake(void *ctx, uint64_t index, uint64_t number)
     struct machine *m = &w->machines[index];
 
     if (m->process == NULL || m->process->wake_number != number) return;
-    plan_turn(m, w->time.now_ns);
+    schedule_iteration(m, w->time.now_ns);
 }
 
 /* The process of this end of the stream, if it still lives and knows the connection. */
@@ -181,7 +181,7 @@ static void hand_in(struct machine *m, const struct input *in)
 
 static void perform_all(struct machine *m, const struct server_actions *out);
 
-static void turn(struct machine *m)
+static void run_iteration(struct machine *m)
 {
     struct world *w = m->world;
     struct process *l = m->process;
@@ -214,7 +214,7 @@ static void turn(struct machine *m)
     checks_after_iteration(w, m->index);
 }
 
-static void on_turn(void *ctx, uint64_t index, uint64_t number)
+static void on_iteration(void *ctx, uint64_t index, uint64_t number)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[index];
@@ -222,7 +222,7 @@ static void on_turn(void *ctx, uint64_t index, uint64_t number)
     if (m->process == NULL || m->process->number != number) return;
     m->process->iteration_planned = false;
     if (m->paused > 0) return; /* woken when that ends */
-    turn(m);
+    run_iteration(m);
 }
 
 /* ---- actions ---- */
@@ -244,7 +244,7 @@ static void dial(struct machine *m, struct conn_id conn, const char *address)
     struct net_stream *s = net_dial(&w->net, m->index, m->process->number, conn, target,
                                     true);
     (void)hmap_put(&m->process->streams, conn.v, s);
-    world_say(w, "     %s dials %s, stream %" PRIu64, m->name, address, s->id);
+    world_log(w, "     %s dials %s, stream %" PRIu64, m->name, address, s->id);
 }
 
 static int side_of(const struct machine *m, const struct net_stream *s,
@@ -309,13 +309,13 @@ static void perform(struct machine *m, const struct server_action *a, const char
     case SERVER_JOB: machine_queue_job(m, a->job); break;
     case SERVER_ROLLBACK: machine_queue_rollback(m, a, text); break;
     case SERVER_LOG:
-        world_say(w, "%s: %s", m->name, text);
+        world_log(w, "%s: %s", m->name, text);
         checks_log_line(w, m->index, text);
         break;
     case SERVER_EXIT: machine_handle_exit(m, a->code, text); break;
     case SERVER_READY:
         l->ready = true;
-        world_say(w, "%s is ready", m->name);
+        world_log(w, "%s is ready", m->name);
         break;
     }
 }
@@ -348,7 +348,7 @@ static void perform_all(struct machine *m, const struct server_actions *out)
 
 /* ---- what the net tells ---- */
 
-static enum net_answer on_accept(void *ctx, struct net_stream *s)
+static enum net_accept_result on_accept(void *ctx, struct net_stream *s)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[s->ends[1].node];
@@ -368,34 +368,34 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
                          enum input_kind kind, const char *why)
 {
     if (s->ends[side].node >= CLIENT_NODE) {
-        if (s->ends[side].node == MINDER_NODE && w->scorers != NULL)
-            scorers_stream(w, s, kind);
-        else if (s->ends[side].node == MINDER_NODE)
-            minder_stream(w, s, kind);
-        else if (s->ends[side].node == PROBER_NODE)
-            probers_stream(w, s, kind);
-        else if (s->ends[side].node == TAKER_NODE && w->holder != NULL)
-            holder_stream(w, s, kind);
-        else if (s->ends[side].node == TAKER_NODE)
-            taker_stream(w, s, kind);
-        else if (s->ends[side].node >= ROAM_NODE && w->many != NULL)
-            many_stream(w, s, kind);
-        else if (s->ends[side].node >= ROAM_NODE && w->workers != NULL)
-            workers_stream(w, s, kind);
-        else if (s->ends[side].node >= ROAM_NODE && w->lockers != NULL)
-            lockers_stream(w, s, kind);
-        else if (s->ends[side].node >= ROAM_NODE && w->cachers != NULL)
-            cachers_stream(w, s, kind);
-        else if (s->ends[side].node >= ROAM_NODE && w->hearers != NULL)
-            hearers_stream(w, s, kind);
-        else if (s->ends[side].node >= ROAM_NODE && w->across != NULL)
-            across_stream(w, s, kind);
-        else if (s->ends[side].node >= ROAM_NODE && w->collectors != NULL)
-            collectors_stream(w, s, kind);
-        else if (s->ends[side].node >= ROAM_NODE && w->crew != NULL)
-            crew_stream(w, s, kind);
-        else if (s->ends[side].node >= ROAM_NODE)
-            roamers_stream(w, s, kind);
+        if (s->ends[side].node == EXPIRY_NODE && w->crdt_clients != NULL)
+            crdt_clients_stream(w, s, kind);
+        else if (s->ends[side].node == EXPIRY_NODE)
+            expiry_client_stream(w, s, kind);
+        else if (s->ends[side].node == PROBE_NODE)
+            outage_probes_stream(w, s, kind);
+        else if (s->ends[side].node == BACKUP_NODE && w->cluster_backup_client != NULL)
+            cluster_backup_client_stream(w, s, kind);
+        else if (s->ends[side].node == BACKUP_NODE)
+            shard_backup_client_stream(w, s, kind);
+        else if (s->ends[side].node >= WORKLOAD_NODE && w->multi_clients != NULL)
+            multi_clients_stream(w, s, kind);
+        else if (s->ends[side].node >= WORKLOAD_NODE && w->queue_clients != NULL)
+            queue_clients_stream(w, s, kind);
+        else if (s->ends[side].node >= WORKLOAD_NODE && w->lock_clients != NULL)
+            lock_clients_stream(w, s, kind);
+        else if (s->ends[side].node >= WORKLOAD_NODE && w->caching_clients != NULL)
+            caching_clients_stream(w, s, kind);
+        else if (s->ends[side].node >= WORKLOAD_NODE && w->pubsub_clients != NULL)
+            pubsub_clients_stream(w, s, kind);
+        else if (s->ends[side].node >= WORKLOAD_NODE && w->cross_shard != NULL)
+            cross_shard_stream(w, s, kind);
+        else if (s->ends[side].node >= WORKLOAD_NODE && w->collection_clients != NULL)
+            collection_clients_stream(w, s, kind);
+        else if (s->ends[side].node >= WORKLOAD_NODE && w->workload_run != NULL)
+            workload_stream(w, s, kind);
+        else if (s->ends[side].node >= WORKLOAD_NODE)
+            session_clients_stream(w, s, kind);
         else
             clients_stream(w, s, kind);
         return;

@@ -5,20 +5,20 @@
 
 /* Lines for rollback/: written as in the product, by the thread that has the engine's
  * jobs. */
-struct aside {
+struct rollback_job {
     struct kv_job job;
     struct group_id group;
     struct buf lines;
 };
 
-static int aside_run(struct kv_job *job, struct kv_txn *txn)
+static int rollback_run(struct kv_job *job, struct kv_txn *txn)
 {
     (void)job;
     (void)txn;
     return 0;
 }
 
-static void aside_done(struct machine *m, struct aside *a, bool written)
+static void rollback_done(struct machine *m, struct rollback_job *a, bool written)
 {
     struct world *w = m->world;
 
@@ -71,14 +71,14 @@ static void on_job_done(void *ctx, uint64_t index, uint64_t number)
     }
     struct kv_job *job = l->jobs[0];
     world_trace(w, number * 16 + 9, job->id);
-    if (job->run == aside_run && errnos_at(m, PLACE_ROLLBACK) != 0) {
+    if (job->run == rollback_run && errnos_at(m, PLACE_ROLLBACK) != 0) {
         start_job(m); /* it is tried again until it is there */
         return;
     }
     memmove(l->jobs, l->jobs + 1, (l->n_jobs - 1) * sizeof *l->jobs);
     l->n_jobs--;
-    if (job->run == aside_run) {
-        aside_done(m, (struct aside *)(void *)job, true);
+    if (job->run == rollback_run) {
+        rollback_done(m, (struct rollback_job *)(void *)job, true);
     } else {
         const int fail = job_fails(m, job);
         const int error = kv_memory_run(m->kv, job, fail);
@@ -109,8 +109,8 @@ void machine_drop_rollback_jobs(struct machine *m)
     const struct process *l = m->process;
 
     for (uint32_t i = 0; i < l->n_jobs; i++)
-        if (l->jobs[i]->run == aside_run)
-            aside_done(m, (struct aside *)(void *)l->jobs[i], false);
+        if (l->jobs[i]->run == rollback_run)
+            rollback_done(m, (struct rollback_job *)(void *)l->jobs[i], false);
 }
 
 void machine_queue_rollback(struct machine *m, const struct server_action *a,
@@ -118,17 +118,17 @@ void machine_queue_rollback(struct machine *m, const struct server_action *a,
 {
     struct world *w = m->world;
     struct cursor in = cursor_of(a->bytes);
-    struct aside *aside = mem_zero(&w->mem, sizeof *aside);
+    struct rollback_job *rollback = mem_zero(&w->mem, sizeof *rollback);
     uint32_t shard;
 
     w->report.marks[MARK_discarded]++;
-    aside->job.run = aside_run;
-    aside->group = a->group;
-    aside->lines = buf_new(&w->mem);
+    rollback->job.run = rollback_run;
+    rollback->group = a->group;
+    rollback->lines = buf_new(&w->mem);
     const bool named = server_rollback_shard(&in, &shard);
     check(named && shard == a->group.v);
-    while (server_rollback_lines(&in, shard, &aside->lines))
+    while (server_rollback_lines(&in, shard, &rollback->lines))
         continue;
-    world_say(w, "%s: rollback/%s", m->name, name);
-    machine_queue_job(m, &aside->job);
+    world_log(w, "%s: rollback/%s", m->name, name);
+    machine_queue_job(m, &rollback->job);
 }

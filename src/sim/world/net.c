@@ -387,7 +387,7 @@ static void on_dial_arrives(void *ctx, uint64_t id, uint64_t unused)
         timeline_at(n->time, now + 3 * SEC_NS, on_dial_failed, n, id, 0);
         return;
     }
-    const enum net_answer answer = n->user.accept(n->user.ctx, s);
+    const enum net_accept_result answer = n->user.accept(n->user.ctx, s);
     if (answer == NET_NOBODY) {
         timeline_at(n->time, now + 3 * SEC_NS, on_dial_failed, n, id, 0);
         return;

@@ -48,13 +48,13 @@ struct net_stream {
     struct net_pipe pipes[2]; /* [i]: from ends[i] */
 };
 
-enum net_answer { NET_ACCEPTED = 1, NET_REFUSED, NET_NOBODY };
+enum net_accept_result { NET_ACCEPTED = 1, NET_REFUSED, NET_NOBODY };
 
 /* The events that the net tells its user; side: which end of the stream hears it. */
 struct net_user {
     void *ctx;
     /* Someone dials: fill stream->ends[1].life and .conn and say yes, or refuse. */
-    enum net_answer (*accept)(void *ctx, struct net_stream *s);
+    enum net_accept_result (*accept)(void *ctx, struct net_stream *s);
     void (*opened)(void *ctx, struct net_stream *s, int side);
     void (*failed)(void *ctx, struct net_stream *s, const char *why); /* to the dialer */
     void (*readable)(void *ctx, struct net_stream *s, int side);

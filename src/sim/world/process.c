@@ -33,13 +33,13 @@ static struct process *process_new(struct machine *m)
     struct world *w = m->world;
     struct process *l = mem_zero(&w->mem, sizeof *l);
 
-    l->number = ++w->lives;
+    l->number = ++w->incarnations;
     l->mem = w->server_mem;
     l->next_conn = 1;
     l->streams = hmap_new(&w->mem);
     l->paused = hmap_new(&w->mem);
     m->process = l;
-    m->lives++;
+    m->incarnations++;
     return l;
 }
 
@@ -57,7 +57,7 @@ static uint64_t boot_of(const struct world *w, const struct machine *m)
  * two seconds, so half of the seeds run without it to test the other protocols under longer ones. */
 static bool relays(const struct world *w)
 {
-    return w->plan->trade == &trade_links || w->seed % 2 == 0;
+    return w->plan->workload == &workload_links || w->seed % 2 == 0;
 }
 
 void world_start(struct world *w, uint32_t index)
@@ -100,7 +100,7 @@ void world_start(struct world *w, uint32_t index)
         .mac = mac,
         .world = w,
     };
-    world_say(w, "%s starts, life %" PRIu64 ", %u log files", m->name, l->number,
+    world_log(w, "%s starts, life %" PRIu64 ", %u log files", m->name, l->number,
               n_files);
     checks_incarnation_begins(w, index);
     l->server = server_new(&config, world_instant(m), world_wall(m));
@@ -149,7 +149,7 @@ void world_wipe(struct world *w, uint32_t index)
     struct machine *m = &w->machines[index];
 
     check(m->process == NULL);
-    copies_drop(m);
+    restored_disk_drop(m);
     disk_free(&m->disk);
     disk_init(&m->disk, &w->mem);
     kv_memory_free(m->kv);
@@ -175,7 +175,7 @@ void machine_handle_exit(struct machine *m, int code, const char *why)
     struct world *w = m->world;
 
     w->report.marks[MARK_exits]++;
-    world_say(w, "%s exits with %d: %s", m->name, code, why);
+    world_log(w, "%s exits with %d: %s", m->name, code, why);
     if (disaster_exit(m, code, why)) return;
     if (code == 0 && !m->process->stopping)
         world_fail(w, "%s ended without being asked", m->name);

@@ -25,7 +25,7 @@
 
 /* ---- telling ---- */
 
-void world_say(struct world *w, const char *format, ...)
+void world_log(struct world *w, const char *format, ...)
 {
     if (!w->verbose) return;
     va_list args;
@@ -49,7 +49,7 @@ _Noreturn void world_fail(struct world *w, const char *format, ...)
     r->verdict = REPORT_FAILED;
     r->ended_ns = w->time.now_ns;
     r->happened = w->time.happened;
-    world_say(w, "FAILED %s", r->text);
+    world_log(w, "FAILED %s", r->text);
     report_end(r);
 }
 
@@ -149,7 +149,7 @@ static void draw_limits(struct world *w, struct machine *m)
     }
     if (prng_chance(&p, 300)) l->client_output_pause_bytes = 4096;
     if ((w->plan->traits & PLAN_SINGLE_ENTRIES) != 0) l->append_entries_max = 1;
-    if ((w->plan->traits & PLAN_ROAMERS) != 0) {
+    if ((w->plan->traits & PLAN_SESSIONS) != 0) {
         struct prng once = prng_for(w->seed, PRNG_LIMITS + 50); /* the same for all */
         if (prng_chance(&once, 600)) l->dedup_keep_ns = 30 * SEC_NS;
         if (prng_chance(&once, 300)) l->dedup_max = 100;
@@ -212,7 +212,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
     w->disks = prng_for(seed, PRNG_DISK);
     w->servers = prng_for(seed, PRNG_SERVERS);
     w->faults = prng_for(seed, PRNG_FAULTS);
-    story_draw(&w->story, plan, seed);
+    schedule_draw(&w->schedule, plan, seed);
 
     struct prng net = prng_for(seed, PRNG_NET);
     net_init(&w->net, &w->mem, &w->time, prng_next(&net));
@@ -226,20 +226,20 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
         machine_init(w, i);
     w->checks = checks_new(w);
     w->clients = clients_new(w);
-    w->roamers = roamers_new(w);
-    w->taker = taker_new(w);
-    w->collectors = collectors_new(w);
-    w->holder = holder_new(w);
-    w->probers = probers_new(w);
-    w->minder = minder_new(w);
-    w->workers = workers_new(w);
-    w->lockers = lockers_new(w);
-    w->cachers = cachers_new(w);
-    w->hearers = hearers_new(w);
-    w->many = many_new(w);
-    w->across = across_new(w);
+    w->session_clients = session_clients_new(w);
+    w->shard_backup_client = shard_backup_client_new(w);
+    w->collection_clients = collection_clients_new(w);
+    w->cluster_backup_client = cluster_backup_client_new(w);
+    w->outage_probes = outage_probes_new(w);
+    w->expiry_client = expiry_client_new(w);
+    w->queue_clients = queue_clients_new(w);
+    w->lock_clients = lock_clients_new(w);
+    w->caching_clients = caching_clients_new(w);
+    w->pubsub_clients = pubsub_clients_new(w);
+    w->multi_clients = multi_clients_new(w);
+    w->cross_shard = cross_shard_new(w);
     w->sites = sites_new(w);
-    w->scorers = scorers_new(w);
+    w->crdt_clients = crdt_clients_new(w);
     return w;
 }
 

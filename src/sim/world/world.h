@@ -23,30 +23,30 @@
 
 enum {
     WORLD_CLIENTS_MAX = 5,
-    ROAMERS_MAX = 5,
+    WORKLOAD_CLIENTS_MAX = 5,
     CLIENT_NODE = PLAN_MACHINES_MAX,
-    ROAM_NODE = CLIENT_NODE + WORLD_CLIENTS_MAX + 1,
-    TAKER_NODE = ROAM_NODE + ROAMERS_MAX,
-    PROBER_NODE,
-    MINDER_NODE,
+    WORKLOAD_NODE = CLIENT_NODE + WORLD_CLIENTS_MAX + 1,
+    BACKUP_NODE = WORKLOAD_NODE + WORKLOAD_CLIENTS_MAX,
+    PROBE_NODE,
+    EXPIRY_NODE,
 };
-static_assert(MINDER_NODE + 1 == NET_NODES_MAX, "nodes");
+static_assert(EXPIRY_NODE + 1 == NET_NODES_MAX, "nodes");
 
 struct clients;
-struct roamers;
-struct taker;
-struct holder;
-struct collectors;
-struct crew;
-struct probers;
-struct minder;
-struct workers;
-struct lockers;
-struct cachers;
-struct hearers;
-struct many;
-struct across;
-struct scorers;
+struct session_clients;
+struct shard_backup_client;
+struct cluster_backup_client;
+struct collection_clients;
+struct workload_run;
+struct outage_probes;
+struct expiry_client;
+struct queue_clients;
+struct lock_clients;
+struct caching_clients;
+struct pubsub_clients;
+struct multi_clients;
+struct cross_shard;
+struct crdt_clients;
 struct sites;
 struct disk_copy;
 struct checks;
@@ -101,7 +101,7 @@ struct process {
     bool saw_read_error; /* which it may end for */
     bool engine_failed;  /* which it must end for */
     uint64_t broken_ns;  /* when a write was told so; the same.  0: none was */
-    bool log_judged;     /* recycled_wal.h */
+    bool wal_checked;    /* recycled_wal.h */
     struct input *inputs;
     uint32_t n_inputs, inputs_cap;
     bool iteration_planned;
@@ -152,12 +152,12 @@ struct machine {
     /* It may have been put back to the older version while the level was being raised. */
     uint64_t put_back_until_ns;
     uint32_t may_exit; /* how many exits with an error are to be expected */
-    uint64_t lives, boots;
+    uint64_t incarnations, boots;
 };
 
 struct world {
     const struct plan *plan;
-    struct story story;
+    struct schedule schedule;
     uint64_t seed;
     bool verbose;
     enum mutant mutant;
@@ -166,8 +166,8 @@ struct world {
     struct net net;
     struct prng disks, servers, faults;
     struct machine machines[PLAN_MACHINES_MAX];
-    uint64_t lives;
-    uint64_t storm_ns; /* when it began */
+    uint64_t incarnations;
+    uint64_t faults_began_ns; /* when it began */
     bool calm;
     uint64_t well_ns;    /* all run from then on, but for other faults */
     uint32_t founder;    /* whom the others ask to join */
@@ -180,22 +180,22 @@ struct world {
     struct buf rolled_back;       /* all that servers have kept in rollback/ */
     uint64_t waiting[MOMENT_END]; /* number + 1 of the fault that waits for it; 0: none */
     struct clients *clients;
-    struct roamers *roamers; /* NULL: the plan has none */
-    struct taker *taker;     /* likewise */
-    struct holder *holder;   /* likewise */
-    struct probers *probers; /* likewise */
-    struct minder *minder;   /* likewise */
-    struct workers *workers; /* likewise */
-    struct lockers *lockers; /* likewise */
-    struct cachers *cachers; /* likewise */
-    struct hearers *hearers; /* likewise */
-    struct many *many;       /* likewise */
-    struct across *across;   /* likewise */
-    struct scorers *scorers; /* likewise */
-    struct sites *sites;     /* likewise */
+    struct session_clients *session_clients;             /* NULL: the plan has none */
+    struct shard_backup_client *shard_backup_client;     /* likewise */
+    struct cluster_backup_client *cluster_backup_client; /* likewise */
+    struct outage_probes *outage_probes;                 /* likewise */
+    struct expiry_client *expiry_client;                 /* likewise */
+    struct queue_clients *queue_clients;                 /* likewise */
+    struct lock_clients *lock_clients;                   /* likewise */
+    struct caching_clients *caching_clients;             /* likewise */
+    struct pubsub_clients *pubsub_clients;               /* likewise */
+    struct multi_clients *multi_clients;                 /* likewise */
+    struct cross_shard *cross_shard;                     /* likewise */
+    struct crdt_clients *crdt_clients;                   /* likewise */
+    struct sites *sites;                                 /* likewise */
 
-    struct collectors *collectors; /* NULL: the plan has none */
-    struct crew *crew;             /* likewise, and before the storm */
+    struct collection_clients *collection_clients; /* NULL: the plan has none */
+    struct workload_run *workload_run;             /* likewise, and before the storm */
     struct checks *checks;
     struct report report;
 };
@@ -216,7 +216,7 @@ void world_wake(struct machine *m); /* a turn soon */
 void world_heal(struct world *w);
 
 _Noreturn void world_fail(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
-void world_say(struct world *w, const char *format, ...)
+void world_log(struct world *w, const char *format, ...)
     PRINTF_LIKE(2, 3); /* if verbose */
 void world_trace(struct world *w, uint64_t a, uint64_t b);
 

@@ -297,7 +297,7 @@ static bool next_order(uint32_t *at, uint32_t n)
     return true;
 }
 
-static bool naive(const struct linear_op *ops, uint32_t n)
+static bool model(const struct linear_op *ops, uint32_t n)
 {
     for (uint32_t leave = 0; leave < 1u << n; leave++) {
         uint32_t order[SMALL], m = 0;
@@ -336,7 +336,7 @@ static void it_agrees_with_trying_every_order(void **state)
                 ops[i].unknown = prng_chance(&prng, 300);
         }
         memcpy(copy, ops, sizeof copy);
-        const bool expected = naive(ops, n);
+        const bool expected = model(ops, n);
         assert_int_equal(linear_check(&values, copy, n, 0, BUDGET, NULL),
                          expected ? LINEAR_YES : LINEAR_NO);
         good += expected;

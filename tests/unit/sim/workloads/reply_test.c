@@ -3,18 +3,18 @@
 
 #include "sim/workloads/reply.h"
 
-static enum answer_result take(const char *text, struct answer_read *out)
+static enum parse_reply_result take(const char *text, struct parsed_reply *out)
 {
-    return answer_take(bytes_of_str(text), out);
+    return parse_reply(bytes_of_str(text), out);
 }
 
 static void a_nested_reply_comes_out_in_order(void **state)
 {
     (void)state;
-    struct answer_read a;
+    struct parsed_reply a;
 
     assert_int_equal(take("*3\r\n:7\r\n*2\r\n$1\r\nx\r\n$-1\r\n+OK\r\n:1\r\n", &a),
-                     ANSWER_WHOLE);
+                     PARSED_WHOLE);
     assert_int_equal(a.n, 6);
     assert_int_equal(a.parts[1].n, 7);
     assert_int_equal(a.parts[2].type, '*');
@@ -28,23 +28,23 @@ static void every_prefix_asks_for_more(void **state)
 {
     (void)state;
     static const char whole[] = "*3\r\n$5\r\nab\r\nc\r\n-ERR no\r\n*-1\r\n";
-    struct answer_read a;
+    struct parsed_reply a;
 
     for (size_t n = 0; n < sizeof whole - 1; n++)
-        assert_int_equal(answer_take((struct bytes){(const uint8_t *)whole, n}, &a),
-                         ANSWER_MORE);
-    assert_int_equal(take(whole, &a), ANSWER_WHOLE);
+        assert_int_equal(parse_reply((struct bytes){(const uint8_t *)whole, n}, &a),
+                         PARSED_MORE);
+    assert_int_equal(take(whole, &a), PARSED_WHOLE);
     assert_int_equal(a.parts[3].type, '_');
 }
 
 static void what_is_not_resp_is_broken(void **state)
 {
     (void)state;
-    struct answer_read a;
+    struct parsed_reply a;
 
-    assert_int_equal(take("hello\r\n", &a), ANSWER_BROKEN);
-    assert_int_equal(take(":x\r\n", &a), ANSWER_BROKEN);
-    assert_int_equal(take("$1\r\nabc\r\n", &a), ANSWER_BROKEN);
+    assert_int_equal(take("hello\r\n", &a), PARSED_BROKEN);
+    assert_int_equal(take(":x\r\n", &a), PARSED_BROKEN);
+    assert_int_equal(take("$1\r\nabc\r\n", &a), PARSED_BROKEN);
 }
 
 int main(void)

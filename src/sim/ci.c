@@ -53,7 +53,7 @@ static void print_schedule(const struct run_options *order)
         told++;
     }
     if (told == 0) buf_putf(&text, "  (no fault is needed)\n");
-    printf("story, %u faults of %u:\n%.*s", told, schedule.n, (int)text.len,
+    printf("fault schedule, %u of %u faults:\n%.*s", told, schedule.n, (int)text.len,
            (const char *)text.at);
     printf("replay: sennit-sim --plan %s --seed %" PRIu64 " --verbose", order->plan->name,
            order->seed);
@@ -131,10 +131,11 @@ static void plan_verdict(struct tally *t, uint32_t plan)
     printf(" %" PRIu64 " operations, %" PRIu64 " unknown, %" PRIu64 " histories;",
            t->marks[plan][MARK_answered], t->marks[plan][MARK_unknown],
            t->marks[plan][MARK_histories]);
-    printf(" longest wait for an answer %" PRIu64 " ms\n", t->longest_ns[plan] / MS_NS);
+    printf(" longest wait for a reply %" PRIu64 " ms\n", t->longest_ns[plan] / MS_NS);
     for (uint32_t i = 0; i < p->n_marks && t->order->seeds >= CI_SEEDS; i++) {
         if (t->marks[plan][p->marks[i]] > 0) continue;
-        printf("FAILED plan %s: never reached: %s\n", p->name, mark_text(p->marks[i]));
+        printf("FAILED plan %s: no seed reached the mark: %s\n", p->name,
+               mark_text(p->marks[i]));
         ok = false;
     }
     count(t, ok);
@@ -169,8 +170,7 @@ static void run_seed_line(struct tally *t, char *line)
     order.plan = plan_named(name);
     order.seed = seed;
     if (order.plan == NULL) {
-        printf("FAILED %s names a plan that there is not: %s\n", t->order->seeds_file,
-               name);
+        printf("FAILED %s names an unknown plan: %s\n", t->order->seeds_file, name);
         count(t, false);
         return;
     }
@@ -190,7 +190,7 @@ static void run_seeds_file(struct tally *t)
     while (fgets(line, sizeof line, file) != NULL)
         run_seed_line(t, line);
     (void)fclose(file);
-    printf("seeds that once failed: %u run again\n", t->passed + t->failed - before);
+    printf("regression seeds: %u run\n", t->passed + t->failed - before);
 }
 
 /* ---- replays ---- */
@@ -213,11 +213,11 @@ static void run_replays(struct tally *t)
                         first.verdict == second.verdict;
         if (!ok)
             printf("FAILED plan %s, seed %" PRIu64
-                   " takes another course when run again\n",
+                   " is not deterministic: a second run differs\n",
                    order.plan->name, order.seed);
         same += ok;
     }
-    printf("replays: %u of %u took the same course\n", same, n);
+    printf("replays: %u of %u were identical\n", same, n);
     count(t, same == n);
 }
 

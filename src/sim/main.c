@@ -16,17 +16,23 @@ static const char usage[] =
     "                  [--jobs N]\n"
     "       sennit-sim --list\n"
     "\n"
-    "  --plan NAME   a threat, see --list; without it a seed runs in every plan\n"
-    "  --seed N      run this seed, as it ran before\n"
-    "  --keep I,J    of its story only these faults, or none\n"
-    "  --verbose     tell what happens\n"
-    "  --here        in this very process, for a debugger\n"
-    "  --mutant NAME with a safety rule broken, see --list\n"
-    "  --ci          8 seeds of each plan, seeds that once failed, replays, mutants\n"
-    "  --long        10,000 seeds over all plans\n"
-    "  --mutants     only the mutants: each must be caught\n"
-    "  --seeds N     how many of each plan       --first N  the first of them\n"
-    "  --jobs N      at a time; the number of processors\n"
+    "Runs sennit clusters with injected faults, deterministically and on virtual time.\n"
+    "A plan defines the cluster, the workload and the kinds of faults. The same plan\n"
+    "and seed always give the same run.\n"
+    "\n"
+    "  --plan NAME    use only this plan (default: every plan)\n"
+    "  --seed N       run this seed once\n"
+    "  --keep I,J     inject only these faults of the seed's schedule, or 'none'\n"
+    "  --verbose      print faults, server logs, requests and replies\n"
+    "  --here         run in this process instead of a child, for a debugger\n"
+    "  --mutant NAME  enable a deliberate bug that the checkers must detect\n"
+    "  --ci           run 8 seeds per plan, regression seeds, replays and mutants\n"
+    "  --long         run 10,000 seeds, spread over all plans\n"
+    "  --mutants      run only the mutants; each must be caught\n"
+    "  --seeds N      number of seeds per plan\n"
+    "  --first N      first seed (default: 1)\n"
+    "  --jobs N       number of concurrent runs (default: number of processors)\n"
+    "  --list         list the plans and the mutants\n"
     "\n"
     "example: sennit-sim --plan power --seed 7 --verbose\n";
 
@@ -52,7 +58,7 @@ static uint64_t number(const char *option, const char *text)
     int64_t n;
 
     if (text == NULL || !parse_i64(bytes_of_str(text), &n) || n < 0)
-        wrong("a number is wanted after", option);
+        wrong("a non-negative number must follow", option);
     return (uint64_t)n;
 }
 
@@ -69,7 +75,7 @@ static int read_option(struct arguments *a, const char *option, const char *valu
         printf("%s", usage);
         exit(0);
     }
-    if (value == NULL) wrong("unknown, or without its value", option);
+    if (value == NULL) wrong("unknown option, or its value is missing", option);
     if (strcmp(option, "--seed") == 0) {
         a->run.seed = number(option, value);
         a->mode = MODE_SEED;
@@ -106,11 +112,11 @@ static void read_keep(struct run_options *run, const char *keep)
         char *end;
         const unsigned long i = strtoul(at, &end, 10);
         if (end == at || i >= SCHEDULE_MAX)
-            wrong("--keep wants numbers parted by commas", keep);
+            wrong("--keep needs comma-separated fault numbers", keep);
         run->left_out[i] = false;
         at = *end == ',' ? end + 1 : end;
         if (*end != ',' && *end != 0)
-            wrong("--keep wants numbers parted by commas", keep);
+            wrong("--keep needs comma-separated fault numbers", keep);
     }
 }
 
@@ -159,7 +165,7 @@ int main(int argc, char **argv)
     for (int i = 1; i < argc;)
         i += read_option(&a, argv[i], i + 1 < argc ? argv[i + 1] : NULL);
     read_keep(&a.run, a.keep);
-    if (a.ci.jobs == 0) wrong("--jobs wants at least 1", NULL);
+    if (a.ci.jobs == 0) wrong("--jobs must be at least 1", NULL);
     switch (a.mode) {
     case MODE_LIST: list(); return 0;
     case MODE_SEED: return run_seed(&a);
@@ -178,5 +184,5 @@ int main(int argc, char **argv)
         return ci_run(&a.ci);
     case MODE_NONE: break;
     }
-    wrong("what is to be run?", NULL);
+    wrong("specify --seed, --ci, --long, --mutants or --list", NULL);
 }

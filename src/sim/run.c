@@ -88,9 +88,9 @@ static void make_keyspaces(struct world *w)
         (void)world_run(w, w->time.now_ns + prng_below(&w->faults, 500 * MS_NS), NULL);
         world_kill(w, machine, false);
     }
-    wait_clients(w, clients_operator_done, setup_ns, "making keyspaces");
+    wait_clients(w, clients_operator_done, setup_ns, "creating keyspaces");
     if (!goes) return;
-    wait_clients(w, is_led, setup_ns, "a shard has no leader while one server is away");
+    wait_clients(w, is_led, setup_ns, "a shard has no leader while one server is down");
     world_start(w, machine);
 }
 
@@ -106,7 +106,7 @@ static void set_up(struct world *w)
     }
     wait_converged(w, setup_ns, "setting up");
     make_keyspaces(w);
-    wait_converged(w, setup_ns, "after making keyspaces");
+    wait_converged(w, setup_ns, "after creating keyspaces");
 }
 
 static void storm(struct world *w)
@@ -127,7 +127,7 @@ static void storm(struct world *w)
     cross_shard_begin(w);
     workload_begin(w);
     (void)world_run(w, w->time.now_ns + SEC_NS, NULL);
-    world_log(w, "==== storm");
+    world_log(w, "==== faults begin");
     faults_plan(w);
     (void)world_run(w, w->faults_began_ns + w->plan->faults_ms * MS_NS, NULL);
     outage_probes_finish(w);
@@ -136,51 +136,57 @@ static void storm(struct world *w)
 
 static void calm(struct world *w)
 {
-    wait_clients(w, lost_disk_all_back, calm_ns, "a server has not its place again");
+    wait_clients(w, lost_disk_all_back, calm_ns,
+                 "a server that lost its disk has not rejoined");
     clients_probe(w);
-    wait_clients(w, clients_operator_done, calm_ns, "in the calm, a write is not taken");
+    wait_clients(w, clients_operator_done, calm_ns,
+                 "in the quiet period, a write is not accepted");
     clients_stop(w);
     multi_clients_finish(w);
-    wait_clients(w, clients_quiet, calm_ns, "in the calm, a client has no answer");
+    wait_clients(w, clients_quiet, calm_ns,
+                 "in the quiet period, a client gets no reply");
     wait_clients(w, multi_clients_finished, calm_ns,
-                 "in the calm, a client has no answer");
+                 "in the quiet period, a client gets no reply");
     queue_clients_finish(w);
     wait_clients(w, queue_clients_finished, calm_ns,
-                 "in the calm, a worker gets no job (Q4)");
+                 "in the quiet period, a blocked client gets no job (Q4)");
     if (w->workload_run != NULL) {
         w->workload_run->ends = true;
         wait_clients(w, workload_finished, calm_ns, w->plan->workload->stuck);
     }
     lock_clients_finish(w);
     wait_clients(w, lock_clients_finished, calm_ns,
-                 "in the calm, a lock is not to be had");
+                 "in the quiet period, the text that the lock protects cannot be read");
     caching_clients_finish(w);
     wait_clients(w, caching_clients_finished, calm_ns,
-                 "a write that was announced is lost (E2)");
+                 "a write is lost although its keyspace event was sent (E2)");
     pubsub_clients_finish(w);
     wait_clients(w, pubsub_clients_finished, calm_ns,
-                 "in the calm, a message does not reach all (H3)");
+                 "in the quiet period, a message does not reach every subscriber (H3)");
     cross_shard_finish(w);
-    wait_clients(w, cross_shard_finished, calm_ns, "in the calm, a client has no answer");
+    wait_clients(w, cross_shard_finished, calm_ns,
+                 "in the quiet period, a client gets no reply");
     wait_clients(w, cross_shard_forgotten, settle_ns,
-                 "in the calm, a transaction is not forgotten (A4)");
+                 "in the quiet period, a shard still has an open transaction (A4)");
     collection_clients_finish(w);
     wait_clients(w, collection_clients_finished, calm_ns,
-                 "in the calm, a collection is not read, expired or swept (E3)");
+                 "in the quiet period, a collection is not read, expired or swept (E3)");
     shard_backup_client_finish(w);
     cluster_backup_client_finish(w);
     wait_clients(w, shard_backup_client_finished, calm_ns,
-                 "in the calm, no backup is to be had");
+                 "in the quiet period, no backup succeeds");
     wait_clients(w, cluster_backup_client_finished, calm_ns,
-                 "in the calm, no backup is to be had");
+                 "in the quiet period, no backup succeeds");
     session_clients_finish(w);
     wait_clients(w, session_clients_finished, calm_ns,
-                 "in the calm, a repeat has no answer");
-    wait_converged(w, calm_ns,
-                   "in the calm"); /* what is read under READ any is the last then */
+                 "in the quiet period, a retried request gets no reply");
+    wait_converged(
+        w, calm_ns,
+        "in the quiet period"); /* what is read under READ any is the last then */
     clients_finish(w);
-    wait_clients(w, clients_finished, calm_ns, "in the calm, something cannot be read");
-    wait_converged(w, calm_ns, "in the calm");
+    wait_clients(w, clients_finished, calm_ns,
+                 "in the quiet period, a key cannot be read");
+    wait_converged(w, calm_ns, "in the quiet period");
 }
 
 static void end_all(struct world *w)
@@ -249,7 +255,7 @@ static void child_start(struct child *c)
 }
 
 /* The report lies in the pipe when the child has ended: it fits. */
-static_assert(sizeof(struct report) < 60000, "a pipe holds a report");
+static_assert(sizeof(struct report) < 60000, "a report must fit in a pipe");
 
 static void child_end(struct child *c, int status, struct report *out)
 {
@@ -261,10 +267,10 @@ static void child_end(struct child *c, int status, struct report *out)
     memset(out, 0, sizeof *out);
     out->verdict = REPORT_FAILED;
     if (WIFSIGNALED(status))
-        snprintf(out->text, sizeof out->text, "ended by signal %d%s", WTERMSIG(status),
-                 WTERMSIG(status) == 14 ? ": it took too long" : "");
+        snprintf(out->text, sizeof out->text, "killed by signal %d%s", WTERMSIG(status),
+                 WTERMSIG(status) == 14 ? ": the run exceeded its time limit" : "");
     else
-        snprintf(out->text, sizeof out->text, "ended with %d and without a report",
+        snprintf(out->text, sizeof out->text, "exited with code %d and without a report",
                  WEXITSTATUS(status));
 }
 

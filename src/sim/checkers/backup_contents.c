@@ -50,7 +50,7 @@ void backup_contents_take(struct backup_contents *c, struct bytes piece)
         const struct bytes rest = {c->rest.at + at, c->rest.len - at};
         const enum backup_result r = backup_read(&c->reader, rest, &record, &used);
         if (r == BACKUP_MORE || (r == BACKUP_DONE && rest.len == 0)) break;
-        if (r != BACKUP_READ) world_fail(c->world, "a backup does not check (B1)");
+        if (r != BACKUP_READ) world_fail(c->world, "a backup is corrupt (B1)");
         take_record(c, &record);
         at += used;
     }
@@ -61,8 +61,8 @@ void backup_contents_end(struct backup_contents *c)
 {
     if (!c->reader.ended || c->told != c->n - c->before)
         world_fail(c->world,
-                   "a backup of %" PRId64 " keys ended with %" PRIu32
-                   " as if it were whole (B1)",
+                   "a backup announced %" PRId64 " keys but ended normally after %" PRIu32
+                   " (B1)",
                    c->told, c->n - c->before);
 }
 

@@ -277,7 +277,7 @@ static void check_committed(struct world *w, uint32_t machine,
     if (h == NULL)
         world_fail(w,
                    "group %" PRIu32 ", index %" PRIu64
-                   ": s%u has it committed in epoch %u, "
+                   ": s%u committed the entry in epoch %u, "
                    "which has had no leader (K2)",
                    g->group.v, index, machine + 1, term_epoch(in));
     struct committed *c = committed_at(w, h, index);
@@ -295,8 +295,8 @@ static void check_committed(struct world *w, uint32_t machine,
     if (c->term.v != term.v)
         world_fail(w,
                    "group %" PRIu32 ", index %" PRIu64
-                   ": s%u has an entry of term %" PRIu64
-                   " committed, s%u had one of term %" PRIu64 " (K2)",
+                   ": s%u committed an entry of term %" PRIu64 ", "
+                   "but s%u committed one of term %" PRIu64 " (K2)",
                    g->group.v, index, machine + 1, term.v, c->by + 1, c->term.v);
     if (c->hash != 0 && hash != 0 && c->hash != hash)
         world_fail(w,
@@ -385,7 +385,7 @@ static void note(struct world *w, uint32_t machine, const struct group_check *g,
     if (r->seen && info->base.v > 1 && info->base.v > r->commit.v) {
         marks[MARK_snapshots]++;
         if (g->group.v != 0) faults_moment(w, MOMENT_INSTALLED, machine);
-        world_log(w, "     s%u took a snapshot of group %" PRIu32 " at %" PRIu64,
+        world_log(w, "     s%u installed a snapshot of group %" PRIu32 " at %" PRIu64,
                   machine + 1, g->group.v, info->base.v);
     }
     if (r->seen && info->config_index.v > r->config_index.v) {
@@ -397,7 +397,7 @@ static void note(struct world *w, uint32_t machine, const struct group_check *g,
               : info->needs_repair ? MARK_doubtful
                                    : MARK_repaired]++;
         world_log(w, "     s%u: group %" PRIu32 " is %s", machine + 1, g->group.v,
-                  info->needs_repair ? "doubtful" : "whole again");
+                  info->needs_repair ? "awaiting repair" : "repaired");
     }
     if (r->seen && info->quiet != r->quiet) {
         marks[info->quiet ? MARK_silences : MARK_wakes]++;
@@ -481,8 +481,9 @@ static void check_silence(struct world *w, uint32_t machine, struct group_id gro
     if (r->orphan_ns == 0) r->orphan_ns = w->time.now_ns;
     if (w->time.now_ns > r->orphan_ns + ORPHAN_MS * MS_NS)
         world_fail(w,
-                   "group %" PRIu32 ": s%u is silent, and server %" PRIu32
-                   " does not lead term %" PRIu64 " any more (K7)",
+                   "group %" PRIu32 ": s%u is idle, but server %" PRIu32
+                   " no longer leads term "
+                   "%" PRIu64 " (K7)",
                    group.v, machine + 1, info->leader.v, info->term.v);
 }
 
@@ -501,7 +502,8 @@ static void check_level(struct world *w, uint32_t machine)
         if (!m->started || m->feature >= level) continue;
         if (w->time.now_ns < m->put_back_until_ns) continue;
         world_fail(w,
-                   "the level is %" PRIu32 ", and s%" PRIu32 " speaks %" PRIu32 " (K8)",
+                   "the feature level is %" PRIu32 ", but s%" PRIu32
+                   " supports only %" PRIu32 " (K8)",
                    level, i + 1, m->feature);
     }
 }
@@ -543,8 +545,10 @@ static void check_lag(struct world *w, uint32_t machine, const struct group_chec
     if (shard_applied(s).v < committed)
         world_fail(
             w,
-            "group %" PRIu32 ": s%u takes itself for fresh and has applied %" PRIu64
-            " of %" PRIu64 " that were committed %" PRIu32 " ms ago (K9)",
+            "group %" PRIu32 ": s%u considers itself within MAXLAG, but has applied "
+            "only %" PRIu64 " of %" PRIu64 " entries that were committed %" PRIu32
+            " ms ago "
+            "(K9)",
             g->group.v, machine + 1, shard_applied(s).v, committed, w->plan->maxlag_ms);
 }
 
@@ -579,8 +583,9 @@ static void check_snapshot(struct world *w, uint32_t machine, const struct group
     if (held.v == 0 || !lacks_bytes(g, leader, held, &bytes)) return;
     if (bytes >= keeps / KEEP_PART / w->checks->n_groups) return;
     world_fail(w,
-               "group %" PRIu32 ": s%u sends %s a snapshot, which answers, has %" PRIu64
-               ", and lacks %" PRIu64 " bytes of a log that keeps %" PRIu64 " (K10)",
+               "group %" PRIu32 ": s%u sends a snapshot to %s, which is responsive, has "
+               "index %" PRIu64 ", and lacks only %" PRIu64 " bytes of a log that keeps "
+               "%" PRIu64 " (K10)",
                g->group.v, machine + 1, to->name, held.v, bytes, keeps);
 }
 
@@ -618,8 +623,9 @@ static void check_fence(struct world *w, uint32_t machine, struct group_check *g
     if (last.index.v == info->base.v) return;
     if (!is_longer(last, r->last) || (h != NULL && !is_longer(last, h->before))) return;
     world_fail(w,
-               "group %" PRIu32 ": s%u is in epoch %" PRIu32 " and took entry %" PRIu64
-               " of term %" PRIu64 ", which that epoch's first leader never had (K12)",
+               "group %" PRIu32 ": s%u is in epoch %" PRIu32
+               " and accepted entry %" PRIu64 " of "
+               "term %" PRIu64 ", which that epoch's first leader never had (K12)",
                g->group.v, machine + 1, epoch, last.index.v, last.term.v);
 }
 
@@ -687,8 +693,9 @@ static void check_shown(struct world *w, uint32_t machine, struct replica_check 
     if (info->rebooted || r->epoch != term_epoch(info->term)) r->shown.v = 0;
     if (shard_regained(s) && info->applied.v < r->shown.v)
         world_fail(w,
-                   "group %" PRIu32 ": s%u would answer by %" PRIu64
-                   ", and had applied %" PRIu64 " before (K14)",
+                   "group %" PRIu32 ": s%u would serve reads at index %" PRIu64
+                   ", but had "
+                   "applied %" PRIu64 " before its restart (K14)",
                    shard_group(s).v, machine + 1, info->applied.v, r->shown.v);
     for (uint64_t i = upto.v; i > r->shown.v; i--) {
         if (!raft_entry_at(shard_raft(s), (struct log_index){i}, &e)) return;
@@ -723,7 +730,8 @@ static void check_ahead(struct world *w, uint32_t machine, struct shard *s)
     w->report.marks[MARK_ahead]++;
     if (!raft_entry_at(shard_raft(s), shown, &e) || !is_shown(s, &e))
         world_fail(w,
-                   "group %" PRIu32 ": s%u shows something else than its log has at "
+                   "group %" PRIu32
+                   ": the data that s%u shows differs from its log entry "
                    "%" PRIu64 " (K15)",
                    shard_group(s).v, machine + 1, shown.v);
 }
@@ -785,11 +793,11 @@ static void check_identity(struct world *w, uint32_t machine)
     /* It has it once that is on disk, and is ready only then. */
     if (ids[machine].v == 0 && !w->machines[machine].process->ready) return;
     if (ids[machine].v != 0)
-        world_fail(w, "s%u was server %" PRIu32 " and is server %" PRIu32 " (K11)",
+        world_fail(w, "s%u changed its server id from %" PRIu32 " to %" PRIu32 " (K11)",
                    machine + 1, ids[machine].v, self.v);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (ids[i].v == self.v)
-            world_fail(w, "s%u and s%u both are server %" PRIu32 " (K11)", i + 1,
+            world_fail(w, "s%u and s%u both have server id %" PRIu32 " (K11)", i + 1,
                        machine + 1, self.v);
     ids[machine] = self;
     if (machine > 0) w->report.marks[MARK_joins]++;
@@ -843,11 +851,12 @@ static bool member_is_up(struct world *w, struct group_id group, struct server_i
 {
     const struct machine *m = machine_of(w, id);
 
-    if (m == NULL) return tell(why, "group %u: server %u is nobody", group.v, id.v);
+    if (m == NULL) return tell(why, "group %u: server %u is not running", group.v, id.v);
     const struct shard *s = world_replica(m, group);
     if (s == NULL) return tell(why, "group %u: %s has no replica", group.v, m->name);
     const struct raft_info info = shard_status(s);
-    if (info.needs_repair) return tell(why, "group %u: %s is doubtful", group.v, m->name);
+    if (info.needs_repair)
+        return tell(why, "group %u: %s is awaiting repair", group.v, m->name);
     if (info.applied.v != leader->commit.v)
         return tell(why, "group %u: %s applied %" PRIu64 " of %" PRIu64, group.v, m->name,
                     info.applied.v, leader->commit.v);
@@ -866,7 +875,8 @@ static bool strangers_gone(struct world *w, struct group_id group,
         if (world_replica(m, group) == NULL ||
             raft_members_has(&leader->config, server_self(m->process->server)))
             continue;
-        return tell(why, "group %u: %s has a replica that is to go", group.v, m->name);
+        return tell(why, "group %u: %s still has a replica that should be removed",
+                    group.v, m->name);
     }
     return true;
 }
@@ -907,7 +917,7 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
     const struct raft_info info = shard_status(s);
     if (!info.ready) return tell(why, "group %u: its leader is not ready", group.v);
     if (info.joint || !info.config_committed)
-        return tell(why, "group %u: its membership is half changed", group.v);
+        return tell(why, "group %u: a membership change is unfinished", group.v);
     if (info.commit.v != info.last.v || info.applied.v != info.last.v)
         return tell(why, "group %u: the leader has committed %" PRIu64 " of %" PRIu64,
                     group.v, info.commit.v, info.last.v);
@@ -918,7 +928,7 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
     if (!varies && info.config.n_voters < wanted)
         return tell(why, "group %u has %u voters", group.v, info.config.n_voters);
     if (group.v == 0 && info.config.n_voters + info.config.n_learners < servers)
-        return tell(why, "the meta shard is not followed by every server");
+        return tell(why, "some server has no replica of the meta shard");
     for (uint32_t i = 0; i < info.config.n_voters; i++)
         if (!member_is_up(w, group, info.config.voters[i], &info, why)) return false;
     for (uint32_t i = 0; i < info.config.n_learners; i++)
@@ -936,8 +946,8 @@ static bool level_converged(const struct world *w, struct buf *why)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (!m->started || server_feature(m->process->server) == spoken) continue;
-        return tell(why, "all speak level %u, and %s knows of %u", spoken, m->name,
-                    server_feature(m->process->server));
+        return tell(why, "all servers support feature level %u, but %s is at level %u",
+                    spoken, m->name, server_feature(m->process->server));
     }
     return true;
 }
@@ -954,7 +964,7 @@ bool checks_converged(struct world *w, struct buf *why)
         if (server_self(m->process->server).v == 0)
             return tell(why, "%s has not joined", m->name);
         if (server_unsettled(m->process->server))
-            return tell(why, "%s sees a keyspace that is neither there nor gone",
+            return tell(why, "%s sees a keyspace whose creation or removal is unfinished",
                         m->name);
     }
     if (c->n_groups < 2) return tell(why, "no shard has been seen yet");
@@ -1058,15 +1068,15 @@ void checks_digests(struct world *w)
 
 static void tell_replica(struct buf *out, const struct machine *m, const struct shard *s)
 {
-    static const char *const roles[] = {"follows", "asks before standing", "stands",
-                                        "leads"};
+    static const char *const roles[] = {"follower", "pre-candidate", "candidate",
+                                        "leader"};
     const struct raft_info i = shard_status(s);
     buf_putf(out,
              "  %s group %" PRIu32 " %s term %" PRIu64 " base %" PRIu64 " last %" PRIu64
              " commit %" PRIu64 " applied %" PRIu64 " durable %" PRIu64 "%s%s; voters",
              m->name, shard_group(s).v, roles[i.role], i.term.v, i.base.v, i.last.v,
              i.commit.v, i.applied.v, i.durable.v, i.ready ? " ready" : "",
-             i.needs_repair ? " doubtful" : "");
+             i.needs_repair ? " awaiting repair" : "");
     for (uint32_t k = 0; k < i.config.n_voters; k++)
         buf_putf(out, " %" PRIu32, i.config.voters[k].v);
     if (i.config.n_old > 0) buf_putf(out, "; old");
@@ -1078,7 +1088,7 @@ static void tell_replica(struct buf *out, const struct machine *m, const struct 
     struct raft_peer peer;
     for (uint32_t k = 0; raft_peer(shard_raft(s), k, &peer); k++)
         buf_putf(out, "; %" PRIu32 " has %" PRIu64 " next %" PRIu64 "%s%s%s", peer.id.v,
-                 peer.match.v, peer.next.v, peer.active ? "" : " silent",
+                 peer.match.v, peer.next.v, peer.active ? "" : " unreachable",
                  peer.probing ? " probing" : "",
                  peer.snapshotting ? " snapshotting" : "");
     buf_putf(out, "\n");

@@ -143,8 +143,8 @@ static void check_wait(struct world *w, const struct object *o,
     if (!op->held || w->report.marks[MARK_snapshots] > w->clients->snapshots_before)
         return;
     if (is_kept_aside(w, value, &term))
-        world_fail(w, "%s: WAIT found SET %.*s at a majority, and it is lost", o->key,
-                   (int)value.len, (const char *)value.at);
+        world_fail(w, "%s: WAIT confirmed SET %.*s on a majority, but the write is lost",
+                   o->key, (int)value.len, (const char *)value.at);
 }
 
 /* A read may show what is lost later, but nothing that was not written, or was refused. */
@@ -158,7 +158,7 @@ static void check_sight(struct world *w, const struct object *o,
             return;
     }
     const struct bytes value = linear_value_bytes(&w->clients->values, read->out);
-    world_fail(w, "%s: a read at %.3f ms was told %.*s, which nobody can have written",
+    world_fail(w, "%s: a read at %.3f ms returned %.*s, which no write can have produced",
                o->key, (double)read->call / 1e6, (int)value.len, (const char *)value.at);
 }
 
@@ -181,7 +181,8 @@ static void check_lossy(struct world *w, const struct object *o)
         if (last != NULL && (last->unknown || last->done >= op->call)) continue;
         if (given_up) continue;
         world_fail(
-            w, "%s: SET %.*s at %.3f ms was answered, is lost, and is not in rollback/",
+            w,
+            "%s: SET %.*s at %.3f ms was acknowledged, is lost, and is not in rollback/",
             o->key, (int)value.len, (const char *)value.at, (double)op->call / 1e6);
     }
     w->report.marks[MARK_histories]++;

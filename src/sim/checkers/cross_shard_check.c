@@ -34,7 +34,7 @@ static const char *tell(const struct cross_shard *x, uint32_t number, char out[4
     for (uint32_t i = 0; i < d->n; i++)
         at += snprintf(out + at, 400 - (size_t)at, " k%" PRIu32 "%s%s%s", d->of[i].key,
                        d->of[i].reads ? " read" : "", d->of[i].writes ? " written" : "",
-                       d->of[i].version > 0 ? " there" : "");
+                       d->of[i].version > 0 ? " logged" : "");
     return out;
 }
 
@@ -70,11 +70,12 @@ static void check_key(struct cross_shard *x, uint32_t number)
         struct touch *t = touch_of(&x->deeds[v->deed], number);
         const char *odd = NULL;
         check(t != NULL && t->writes);
-        if (t->version != 0) odd = "was carried out twice";
-        if (t->under == NO_KEY && v->before != 0) odd = "was done in part";
+        if (t->version != 0) odd = "was executed twice";
+        if (t->under == NO_KEY && v->before != 0) odd = "was partly applied";
         if (form_is_new(x->deeds[v->deed].form) && i > 0 && !is_end(x, k, i))
-            odd = "was to write to a new key only";
-        if (t->length != 0 && t->length != v->length) odd = "was told another length";
+            odd = "overwrote a key that had to be new";
+        if (t->length != 0 && t->length != v->length)
+            odd = "returned a length that differs from the log";
         t->version = i + 1;
         if (odd != NULL)
             world_fail(x->world, "k%" PRIu32 ": %s %s (A1)", number,
@@ -98,7 +99,7 @@ static void check_deed(struct cross_shard *x, uint32_t number)
     const bool right = refused ? there == 0
                                : whole || (there == 0 && d->state != DEED_DONE);
     if (!right)
-        world_fail(x->world, "%s: %" PRIu32 " of %" PRIu32 " writes are there (A1)",
+        world_fail(x->world, "%s: %" PRIu32 " of %" PRIu32 " writes are in the logs (A1)",
                    tell(x, number, text), there, writes);
 }
 
@@ -125,7 +126,8 @@ static bool put_read(struct cross_shard *x, uint32_t deed, uint32_t key, uint64_
     *out = (struct serial_access){
         .txn = deed, .key = key, .version = version_of(k, hash)};
     if (out->version == UINT32_MAX)
-        world_fail(x->world, "k%" PRIu32 ": %s read what was never committed (A2)", key,
+        world_fail(x->world,
+                   "k%" PRIu32 ": %s read a value that was never committed (A2)", key,
                    tell(x, deed, text));
     if (hash != 0 || !k->ended) return true;
     if (t->version > 0 && is_end(x, k, t->version - 1)) out->version = t->version - 1;
@@ -171,7 +173,7 @@ static void check_order(struct cross_shard *x)
     char one[400];
     for (uint32_t i = 0; i < found && i < CIRCLE_TOLD; i++)
         buf_putf(&text, "\n  %s", tell(x, circle[i], one));
-    world_fail(x->world, "%" PRIu32 " transactions each come before the next (A3):%.*s",
+    world_fail(x->world, "%" PRIu32 " transactions form a dependency cycle (A3):%.*s",
                found, (int)text.len, (const char *)text.at);
 }
 
@@ -215,7 +217,7 @@ static void check_copied(struct cross_shard *x, const struct backup *b, uint32_t
     }
     if (missing == 0 || (there == 0 && d->done >= b->begun)) return;
     world_fail(x->world,
-               "%s: a backup has %" PRIu32 " of its writes, and %" PRIu32 " not (B4)",
+               "%s: a backup has %" PRIu32 " of its writes and lacks %" PRIu32 " (B4)",
                tell(x, number, text), there, missing);
 }
 

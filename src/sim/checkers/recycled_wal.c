@@ -30,8 +30,9 @@ static void check_segment(struct world *w, struct machine *m,
         const uint32_t process = load_u32le(head + AT_KIND) >> 8;
         if (process != (segment->seq & INCARNATION_MASK))
             world_fail(w,
-                       "%s read a record from wal-%08" PRIx32 " at %" PRIu64
-                       " that life %" PRIu32 " of the file has left, in life %" PRIu64
+                       "%s read a stale record from wal-%08" PRIx32 " at %" PRIu64
+                       ": it is from "
+                       "segment %" PRIu32 ", but the file now holds segment %" PRIu64
                        " (K16)",
                        m->name, segment->file, wal_offset_of(segment, lsn), process,
                        segment->seq);

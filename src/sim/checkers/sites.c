@@ -180,7 +180,8 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
         .write = write,
     };
     if (!oracle_deed(s->oracle, &deed, now_ms))
-        sites_fail_effect(s, machine, e, "and there was nothing to live so long (Y3)");
+        sites_fail_effect(s, machine, e,
+                          "which sets a TTL on a key that does not exist (Y3)");
     if (e->kind == EFFECT_ADD && s->world->plan->first_feature == 0 &&
         oracle_dropped_row(s->oracle, s->most_settled_ms))
         sites_fail_effect(s, machine, e, "which drops a row that may be extended (Y13)");
@@ -209,8 +210,9 @@ static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
 
     if (c->time_us <= log->time_us)
         world_fail(s->world,
-                   "s%" PRIu32 " has written something at %" PRId64
-                   " us, and had seen what was written at %" PRId64 " us (Y6)",
+                   "s%" PRIu32 " stamped a write with %" PRId64
+                   " us, after seeing a write "
+                   "stamped %" PRId64 " us (Y6)",
                    machine + 1, c->time_us, log->time_us);
     const uint32_t entry = oracle_tell(s->oracle, &write);
     s->entries = rows_open(&s->world->mem, s->entries, &s->n_entries, &s->entries_cap,
@@ -237,16 +239,16 @@ static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
 
     if (log->seen.n[w->writer] + 1U != w->n)
         world_fail(s->world,
-                   "s%" PRIu32 " has taken write %" PRIu32 " of %" PRIx64
-                   " behind %" PRIu16 " (Y1)",
+                   "s%" PRIu32 " accepted write %" PRIu32 " of %" PRIx64
+                   " directly after write %" PRIu16 " (Y1)",
                    machine + 1, w->n, oracle_writer_id(s->oracle, w->writer),
                    log->seen.n[w->writer]);
     for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
         if (w->past->n[i] > log->seen.n[i])
             world_fail(s->world,
-                       "s%" PRIu32 " has taken write %" PRIu32 " of %" PRIx64
-                       ", which had seen write %" PRIu16 " of %" PRIx64
-                       ", before it (Y1)",
+                       "s%" PRIu32 " accepted write %" PRIu32 " of %" PRIx64
+                       " before its dependency, "
+                       "write %" PRIu16 " of %" PRIx64 " (Y1)",
                        machine + 1, w->n, oracle_writer_id(s->oracle, w->writer),
                        w->past->n[i], oracle_writer_id(s->oracle, i));
 }
@@ -263,8 +265,9 @@ static void check_late(struct sites *s, uint32_t machine, uint32_t entry)
         (s->logs[from].forgot || sight_covers(w->past, &log->settled_sight)))
         return;
     world_fail(s->world,
-               "s%" PRIu32 " has taken write %" PRIu32 " of %" PRIx64 ", of %" PRId64
-               " ms, and had called %" PRId64 " ms settled (Y9)",
+               "s%" PRIu32 " accepted write %" PRIu32 " of %" PRIx64 ", stamped %" PRId64
+               " ms, after "
+               "declaring %" PRId64 " ms causally stable (Y9)",
                machine + 1, w->n, oracle_writer_id(s->oracle, w->writer),
                w->time_us / 1000, log->settled.time_ms);
 }
@@ -310,12 +313,13 @@ static void take(struct sites *s, uint32_t machine, const struct raft_entry *e,
     if (!same && known != 0 && !oracle_is_lost(s->oracle, entry))
         world_fail(s->world,
                    "s%" PRIu32 " has write %" PRIu32 " of %" PRIx64
-                   ", and there is another of that name (Y2)",
+                   ", but a different write has the "
+                   "same dot (Y2)",
                    machine + 1, c.n, id);
     if (!same && id >> 32 != server_self(server).v)
         world_fail(s->world,
                    "s%" PRIu32 " has write %" PRIu32 " of %" PRIx64
-                   ", which that one does not have (Y2)",
+                   ", which that writer does not have (Y2)",
                    machine + 1, c.n, id);
     if (!same) entry = learn(s, machine, &c, now_ms);
     const struct site_entry *known_as = &s->entries[entry];
@@ -323,7 +327,8 @@ static void take(struct sites *s, uint32_t machine, const struct raft_entry *e,
         known_as->index > s->logs[known_as->machine].durable)
         world_fail(s->world,
                    "s%" PRIu32 " has write %" PRIu32 " of %" PRIx64
-                   ", which is not on that one's disk yet (Y2)",
+                   ", which is not yet on that "
+                   "writer's disk (Y2)",
                    machine + 1, c.n, id);
     oracle_lose(s->oracle, entry, false);
     check_order(s, machine, entry);
@@ -448,11 +453,13 @@ static void check_vector(struct sites *s, uint32_t machine, const struct shard *
         sites_tell_sight(s, &says, &text);
         buf_putf(&text, "\n");
         sites_tell(s->world, &text);
-        world_fail(s->world, "s%" PRIu32 " says that it has seen%.*s (Y1)", machine + 1,
-                   (int)text.len, (const char *)text.at);
+        world_fail(s->world,
+                   "the version vector of s%" PRIu32 " does not match its log:%.*s (Y1)",
+                   machine + 1, (int)text.len, (const char *)text.at);
     }
     s->world->report.marks[MARK_states]++;
-    world_log(s->world, "     s%" PRIu32 " has taken a state, its log ends at %" PRIu32,
+    world_log(s->world,
+              "     s%" PRIu32 " received a state transfer; its log ends at %" PRIu32,
               machine + 1, log->n);
     log->taken = log->seen = says;
     find_again(s, &says);
@@ -578,7 +585,8 @@ static void look_serving(struct sites *s, uint32_t machine)
     if (!sight_covers(&log->seen, &log->birth))
         world_fail(s->world,
                    "s%" PRIu32
-                   " serves, and lacks what all others had when it joined (Y11)",
+                   " serves requests, but lacks writes that all other replicas "
+                   "had when it joined (Y11)",
                    machine + 1);
 }
 
@@ -653,8 +661,9 @@ void sites_tell(struct world *w, struct buf *out)
         if (shard == NULL) continue;
         const struct settled settled = causal_settled(shard->site->causal);
         buf_putf(out,
-                 "  s%" PRIu32 " is at %" PRId64 " ms, settled at %" PRId64
-                 ", waits for server %" PRIu32 ", and has seen",
+                 "  s%" PRIu32 " is at %" PRId64 " ms, causally stable at %" PRId64
+                 ", waits for "
+                 "server %" PRIu32 ", and has seen",
                  i + 1, shard->wall.ms, settled.time_ms,
                  causal_waits_for(shard->site->causal).v);
         sites_tell_sight(s, &s->logs[i].seen, out);

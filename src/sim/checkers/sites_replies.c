@@ -74,8 +74,8 @@ void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
     const struct parsed_part *p = &got->parts[got->n - 1];
 
     world_fail(s->world,
-               "s%" PRIu32
-               " answers %s %s by %.*s, and all that it has seen says %.*s (Y3)",
+               "s%" PRIu32 " replies to %s %s with %.*s, but the writes that it has "
+               "seen give %.*s (Y3)",
                machine + 1, command, key, p->type == '_' ? 5 : (int)p->b.len,
                p->type == '_' ? "null" : (const char *)p->b.at,
                s->text.len == 0 ? 7 : (int)s->text.len,
@@ -125,7 +125,7 @@ static bool tell(struct buf *why, uint32_t machine, const char *text)
 {
     if (why == NULL) return false;
     why->len = 0;
-    buf_putf(why, "site s%" PRIu32 " %s", machine + 1, text);
+    buf_putf(why, "the replica on s%" PRIu32 " %s", machine + 1, text);
     return false;
 }
 
@@ -144,11 +144,11 @@ bool sites_converged(struct world *w, struct buf *why)
         if (store_has_staged(shard_store(shard))) return tell(why, i, "is writing");
         if (first == NULL) first = seen;
         if (memcmp(first, seen, sizeof *seen) != 0)
-            return tell(why, i, "has not seen all that another has");
+            return tell(why, i, "lacks writes that another replica has");
         if (store_next_deadline(shard_store(shard), &due))
-            return tell(why, i, "has not forgotten all that is over");
+            return tell(why, i, "still has tombstones or TTLs");
     }
-    return first != NULL || tell(why, 0, "is not there");
+    return first != NULL || tell(why, 0, "does not exist");
 }
 
 /* Nobody has it, and nobody needs to. */
@@ -173,8 +173,8 @@ static void check_answers(struct world *w, uint32_t machine)
         if (a->end != ASK_DONE || may_be_lost(w, a->entry - 1)) continue;
         if (!oracle_sees(s->oracle, &s->logs[machine].seen, a->entry - 1))
             world_fail(w,
-                       "write %" PRIu32 " of %s was answered, and s%" PRIu32
-                       " never gets it (Y10)",
+                       "write %" PRIu32
+                       " of %s was acknowledged, but never reaches s%" PRIu32 " (Y10)",
                        i + 1, a->key, machine + 1);
     }
 }

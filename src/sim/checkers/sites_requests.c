@@ -143,18 +143,18 @@ const struct ask *sites_claim(struct sites *s, uint32_t machine, uint32_t entry,
     if (!key->is_ours) return NULL;
     const int64_t number = number_of(s, key, machine, e, old);
     if (number <= 0 || number > s->n_asks)
-        sites_fail_effect(s, machine, e, "which nobody has asked for (Y4)");
+        sites_fail_effect(s, machine, e, "which no client requested (Y4)");
     struct ask *a = &s->asks[number - 1];
     if (strcmp(a->key, key->name) != 0 || !is_as_asked(a, number, e, old))
-        sites_fail_effect(s, machine, e, "which is not what was asked for (Y4)");
+        sites_fail_effect(s, machine, e, "which differs from the request (Y4)");
     if (a->entry != 0) sites_fail_effect(s, machine, e, "for the second time (Y4)");
     if (a->end == ASK_REFUSED)
-        sites_fail_effect(s, machine, e, "and had said that it did not (Y4)");
+        sites_fail_effect(s, machine, e, "although it rejected the request (Y4)");
     a->entry = entry + 1;
     for (uint32_t i = a->exec; i > 0 && i < number; i++)
         if (s->asks[i - 1].exec == a->exec && s->asks[i - 1].entry != 0 &&
             s->asks[i - 1].entry != a->entry)
-            sites_fail_effect(s, machine, e, "apart from the rest of its EXEC (Y5)");
+            sites_fail_effect(s, machine, e, "separately from the rest of its EXEC (Y5)");
     return a;
 }
 
@@ -184,11 +184,11 @@ void sites_end(struct world *w, uint32_t number, enum ask_end end)
     if (end == ASK_DONE && a->kind == ASK_REMOVE && a->by_context && a->entry == 0)
         end = ASK_REFUSED;
     if (end == ASK_DONE && a->entry == 0)
-        world_fail(w, "write %" PRIu32 " of %s was answered, and is in no log (Y4)",
+        world_fail(w, "write %" PRIu32 " of %s was acknowledged, but is in no log (Y4)",
                    number, a->key);
     if (end == ASK_REFUSED && a->entry != 0)
-        world_fail(w, "write %" PRIu32 " of %s was refused, and is there (Y4)", number,
-                   a->key);
+        world_fail(w, "write %" PRIu32 " of %s was rejected, but is in a log (Y4)",
+                   number, a->key);
     a->end = end;
 }
 
@@ -265,8 +265,9 @@ void sites_check_session(struct world *w, const struct sight *session, uint32_t 
     for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
         if (session->n[i] > seen->n[i])
             world_fail(w,
-                       "s%" PRIu32 " answers a session that has seen write %" PRIu16
-                       " of %" PRIx64 ", and has %" PRIu16 " itself (Y7)",
+                       "s%" PRIu32 " replies to a session that has seen write %" PRIu16
+                       " of %" PRIx64 ", "
+                       "but has only write %" PRIu16 " (Y7)",
                        machine + 1, session->n[i], oracle_writer_id(s->oracle, i),
                        seen->n[i]);
 }

@@ -75,7 +75,7 @@ static struct course *course_of(const struct checker *j, const struct errand *e,
     if (at == j->n_entries || j->entries[at].id != m->id)
         fail(j, m->id, e, "is not in the stream (G1)");
     if (m->added_by >= 0 && m->added_by != j->entries[at].added_by)
-        fail(j, m->id, e, "has another content in the end (G1)");
+        fail(j, m->id, e, "has different content in the final XRANGE (G1)");
     return &j->courses[at];
 }
 
@@ -114,7 +114,7 @@ static void check_deleted(const struct checker *j)
             const struct mention *m = &j->mentions[e->first + i];
             struct course *c = course_of(j, e, i);
             if (m->added_by >= 0 && c->deleted_by_ns < e->asked_ns)
-                fail(j, m->id, e, "is there after its XDEL (G8)");
+                fail(j, m->id, e, "is returned after its XDEL (G8)");
             if (e->kind != ERRAND_DELETE || e->fate == FATE_REFUSED) continue;
             lower(&c->deleted_from_ns, e->asked_ns);
             lower(&c->deleted_by_ns, e->told_ns);
@@ -131,10 +131,11 @@ static void check_stream(const struct checker *j)
         check(entry->added_by < j->end - j->errands);
         const struct errand *e = &j->errands[entry->added_by];
         if (e->kind != ERRAND_ADD || e->fate == FATE_REFUSED)
-            fail(j, entry->id, e, "was refused, and is there (G1)");
+            fail(j, entry->id, e, "exists although its XADD was rejected (G1)");
         if (hmap_put(&seen, (uint64_t)entry->added_by, j->courses) != NULL)
             fail(j, entry->id, e, "was added twice (G1)");
-        if (by_ns < e->asked_ns) fail(j, entry->id, e, "lies before an older one (G1)");
+        if (by_ns < e->asked_ns)
+            fail(j, entry->id, e, "precedes an entry that was added earlier (G1)");
         lower(&by_ns, e->told_ns);
         j->courses[i].added_by_ns = by_ns;
     }
@@ -218,9 +219,10 @@ static void check_owner(const struct checker *j, const struct errand *pending,
         most += !errand_reads(e);
         least += !errand_reads(e) && e->told_ns < pending->asked_ns;
     }
-    if (!owned) fail(j, m->id, pending, "has an owner that never got it (G5)");
+    if (!owned)
+        fail(j, m->id, pending, "is owned by a consumer that never received it (G5)");
     if (m->deliveries < least || m->deliveries > most)
-        fail(j, m->id, pending, "has a wrong count of deliveries (G5)");
+        fail(j, m->id, pending, "has a wrong delivery count (G5)");
 }
 
 static void check_mention(const struct checker *j, const struct errand *e, uint32_t nth)
@@ -228,13 +230,15 @@ static void check_mention(const struct checker *j, const struct errand *e, uint3
     const struct mention *m = &j->mentions[e->first + nth];
     const struct course *c = course_of(j, e, nth);
 
-    if (errand_reads(e) && c->n_reads > 1) fail(j, m->id, e, "is new to two reads (G2)");
+    if (errand_reads(e) && c->n_reads > 1)
+        fail(j, m->id, e, "is delivered as new to two reads (G2)");
     if (errand_reads(e) && c->delivered_by_ns < e->asked_ns)
-        fail(j, m->id, e, "is new after the group has passed it (G2)");
+        fail(j, m->id, e, "is delivered as new after the group has passed it (G2)");
     if (errand_reads(e) && nth > 0)
         for (const struct course *over = course_of(j, e, nth - 1) + 1; over < c; over++)
             if (over->deleted_from_ns > e->told_ns)
-                fail(j, m->id, e, "is delivered, and not the one before it (G2)");
+                fail(j, m->id, e,
+                     "is delivered, but the entry before it is skipped (G2)");
     if (c->noack && !errand_reads(e) && (e->kind != ERRAND_ACK || e->removed))
         fail(j, m->id, e, "is pending after a read with NOACK (G7)");
     if ((e->kind != ERRAND_ACK || e->removed) && c->acked_by_ns < e->asked_ns)
@@ -276,7 +280,8 @@ static void check_unheard(const struct checker *j)
                !(is_of_group(j, e) && errand_reads(e) && e->fate == FATE_OPEN))
             e++;
         if (e == j->end || e->asked_ns > c->delivered_by_ns)
-            world_fail(j->world, "entry " ID_FORMAT " went to nobody of g%u (G3)",
+            world_fail(j->world,
+                       "entry " ID_FORMAT " was delivered to no consumer of g%u (G3)",
                        ID_PARTS(j->entries[i].id), j->group);
         e++;
         left = ENTRIES_AT_ONCE - 1;

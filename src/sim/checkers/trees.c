@@ -69,7 +69,7 @@ static void visit_key(struct audit *a, struct bytes key, const struct item *item
     if (item->type == ITEM_HASH && !hash_order_is_sound(item->value))
         fail(a, "the order of a hash does not match its fields (E4)");
     if (!is_indexed(shard_store(a->shard), &c.timed))
-        fail(a, "a deadline of a field is forgotten (E7)");
+        fail(a, "the TTL of a field is missing from the expiry index (E7)");
     tree_walk_end(&walk);
     collection_close(&c);
     buf_free(&last);
@@ -88,8 +88,8 @@ static void visit_page(struct audit *a, struct bytes key, const struct item *ite
     const bool dead = hmap_find(&a->dead, hash64((struct bytes){key.at, ID_BYTES})) !=
                       NULL;
 
-    if (!reached && !dead) fail(a, "a page is left behind (E5)");
-    if (reached && dead) fail(a, "the tree of a key is to be swept (E5)");
+    if (!reached && !dead) fail(a, "a page is leaked (E5)");
+    if (reached && dead) fail(a, "the tree of a live key is listed for sweeping (E5)");
     a->world->report.marks[MARK_pages_dead] += dead;
     a->world->report.marks[MARK_values_apart] += item->type == ITEM_APART;
 }
@@ -117,7 +117,7 @@ static void compare(const struct audit *a, struct hmap *states)
     const void *other = hmap_put(states, at, digest);
 
     if (other != NULL && other != digest)
-        fail(a, "another replica had other collections there (E6)");
+        fail(a, "another replica had different collections at this index (E6)");
 }
 
 /* True: it has nothing to sweep. */

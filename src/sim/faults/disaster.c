@@ -210,7 +210,8 @@ static void recovery_ended(struct machine *m, int code, const char *why)
     const bool whole = prng_chance(&w->faults, 700);
     const uint32_t upto = whole ? n : (uint32_t)prng_below(&w->faults, n + 1);
 
-    if (code != 0) world_fail(w, "recovery of %s ended with %d: %s", m->name, code, why);
+    if (code != 0)
+        world_fail(w, "recovery of %s exited with code %d: %s", m->name, code, why);
     world_kill(w, m->index, false);
     for (uint32_t i = 0; i < upto; i++)
         (void)disk_remove(&m->disk, files[i].file);

@@ -15,7 +15,7 @@ enum {
     GOES_ON_MS = 1000, /* to end for a broken disk */
 };
 
-_Static_assert(PAIRS % STRIDE != 0, "some are left out");
+_Static_assert(PAIRS % STRIDE != 0, "the stride would skip some pairs");
 
 static const int errnos[N_ERRNOS] = {ENOSPC, EDQUOT, EFBIG, EMFILE, ENFILE, ENOMEM,
                                      EINTR,  EAGAIN, EIO,   EROFS,  ENXIO,  EUCLEAN};
@@ -36,7 +36,7 @@ void errnos_begin(struct machine *m, const struct fault *f)
 
     draw(m->world, f, &place, &error);
     m->errnos[place] = error;
-    world_log(m->world, "     place %d of %s: %s", (int)place, m->name,
+    world_log(m->world, "     write site %d of %s: %s", (int)place, m->name,
               file_error_text(error));
 }
 
@@ -69,7 +69,7 @@ int errnos_at(struct machine *m, enum errno_place place)
     const int error = m->errnos[place];
 
     if (l->broken_ns != 0 && w->time.now_ns > l->broken_ns + GOES_ON_MS * MS_NS)
-        world_fail(w, "%s goes on with a disk that is broken", m->name);
+        world_fail(w, "%s keeps running after a permanent disk error", m->name);
     if (error == 0 || place / 2 == WAL_OP_READ) return 0;
     w->report.marks[file_error_is_transient(error) ? MARK_writes_lacked
                                                    : MARK_writes_broken]++;

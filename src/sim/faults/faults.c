@@ -376,7 +376,7 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
 
     w->waiting[moment] = 0;
     w->report.marks[MARK_moments]++;
-    world_log(w, "---- the moment for s%u", leader + 1);
+    world_log(w, "---- a waiting fault is triggered on s%u", leader + 1);
     switch (moment) {
     case MOMENT_TRANSFER: deafen(w, leader, false); break;
     case MOMENT_JOINT: cut(w, f, true, false); break;
@@ -634,5 +634,5 @@ void world_heal(struct world *w)
         if ((w->plan->traits & PLAN_SITES) != 0) m->wall_offset_ms = 0; /* CLOCKSKEW */
         if (m->process == NULL && !m->removed) world_start(w, i);
     }
-    world_log(w, "==== calm");
+    world_log(w, "==== quiet period");
 }

@@ -6,7 +6,7 @@
 /* clang-format off */
 const struct plan plans[] = {
     {
-        .name = "alone", .about = "one server: killed, power cut, slow disk",
+        .name = "alone", .about = "one server: kills, power cuts, a slow disk",
         .machines = 1, .shards = 1, .faults_ms = 20000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -19,8 +19,8 @@ const struct plan plans[] = {
         .n_marks = 7,
     },
     {
-        .name = "recycled", .about = "one server whose log files are small and used again at once: "
-                                     "killed, and without power, again and again",
+        .name = "recycled", .about = "one server with small, quickly reused WAL files: frequent kills "
+                                     "and power cuts",
         .machines = 1, .shards = 1, .faults_ms = 30000,
         .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {{FAULT_KILL, 10, 30, 20, 300, 0, 0}, {FAULT_POWER, 20, 50, 20, 300, 0, 0}},
@@ -29,8 +29,8 @@ const struct plan plans[] = {
         .segment_bytes = 4096,
     },
     {
-        .name = "network", .about = "three servers: links cut one way and both, slow, broken; "
-                                    "frames lost, doubled, overtaken",
+        .name = "network", .about = "three servers: cut, slow and broken links; dropped, duplicated and "
+                                    "reordered frames",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -44,7 +44,7 @@ const struct plan plans[] = {
         .n_marks = 8,
     },
     {
-        .name = "crashes", .about = "three servers killed, paused, stopped, with links cut",
+        .name = "crashes", .about = "three servers: kills, pauses, clean stops and cut links",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -57,7 +57,7 @@ const struct plan plans[] = {
         .n_marks = 6,
     },
     {
-        .name = "halves", .about = "killed, or without power, as a checkpoint is half written",
+        .name = "halves", .about = "kills and power cuts while a checkpoint is half written",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_HALVES | PLAN_TRANSACTIONS | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -69,8 +69,7 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "trees", .about = "collections, and scripts on them: kills, power cuts, links cut, "
-                                  "and logs so short that snapshots are needed",
+        .name = "trees", .about = "collections and scripts: kills, power cuts, cut links and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
         .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -85,8 +84,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
-        .name = "trees-halves", .about = "the same, killed or without power as a checkpoint is half "
-                                         "written",
+        .name = "trees-halves", .about = "collections and scripts: kills and power cuts while a checkpoint "
+                                         "is half written",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
         .traits = PLAN_HALVES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -96,8 +95,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1", "MODE raft SHARDS 2"},
     },
     {
-        .name = "trees-async", .about = "the same where leaders that are cut off go on, and followers "
-                                        "show what is taken back later",
+        .name = "trees-async", .about = "collections with ACK async: partitioned leaders continue, and "
+                                        "followers show writes that are later rolled back",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true, .traits = PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {{FAULT_CUT_BOTH, 3, 8, 1500, 4000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0}},
@@ -106,8 +105,8 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "scripts", .about = "the same where each entry travels alone and frames are lost, so that "
-                                    "followers and new leaders have one entry without the next",
+        .name = "scripts", .about = "scripts with one log entry per message and dropped frames, so that "
+                                    "a replica has one entry without the next",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
         .traits = PLAN_SINGLE_ENTRIES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -117,8 +116,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft READ any", "MODE primary ACK 1 READ any"},
     },
     {
-        .name = "chunks", .about = "long strings that change in parts: kills, also as a checkpoint is "
-                                   "half written, power cuts, links cut, snapshots",
+        .name = "chunks", .about = "partial writes to long strings: kills (also during checkpoints), "
+                                   "power cuts, cut links and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true, .long_strings = true,
         .traits = PLAN_SNAPSHOTS | PLAN_HALVES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -147,7 +146,7 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
-        .name = "pauses", .about = "leaders that stand still and wake with requests waiting",
+        .name = "pauses", .about = "leaders are paused and resume with requests queued",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -158,8 +157,7 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "paxos", .about = "keys that three servers agree on without a leader: killed, without "
-                                  "power, standing still, cut off",
+        .name = "paxos", .about = "MODE paxos on three servers: kills, power cuts, pauses and partitions",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS | PLAN_BACKUPS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -172,8 +170,8 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "paxos-retries", .about = "requests for them that are repeated with their id; deadlines, "
-                                          "and clocks that run as they like",
+        .name = "paxos-retries", .about = "MODE paxos: requests retried with the same id, TTLs, and arbitrary "
+                                          "clock errors",
         .machines = 3, .shards = 1, .faults_ms = 35000,
         .traits = PLAN_SESSIONS | PLAN_DEADLINES | PLAN_WILD_CLOCKS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -202,7 +200,8 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "paxos-kills", .about = "one server of three is killed again and again: nobody else waits",
+        .name = "paxos-kills", .about = "MODE paxos: one of three servers is killed repeatedly, and clients "
+                                        "of the others must not wait",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -213,7 +212,7 @@ const struct plan plans[] = {
         .reply_ms = 250,
     },
     {
-        .name = "paxos-joins", .about = "keys that are agreed on by one server, and then by three of five",
+        .name = "paxos-joins", .about = "MODE paxos: the cluster grows from one server to five, with three replicas",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_START_ALONE | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -226,8 +225,7 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "paxos-members", .about = "they are agreed on while members are drained, removed, "
-                                          "replaced and killed",
+        .name = "paxos-members", .about = "MODE paxos: servers are drained, removed, replaced and killed",
         .machines = 5, .shards = 1, .faults_ms = 30000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -240,7 +238,7 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "paxos-lost", .about = "they are agreed on while one disk after the other is lost",
+        .name = "paxos-lost", .about = "MODE paxos: disks are lost one after another",
         .machines = 4, .shards = 1, .faults_ms = 30000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -252,15 +250,16 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "queues", .about = "workers wait for jobs, give up and hang up, and nothing fails",
+        .name = "queues", .about = "job queues without faults: blocked clients get jobs, time out and "
+                                   "disconnect",
         .machines = 3, .shards = 1, .faults_ms = 15000, .queue_clients = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_jobs_got, MARK_jobs_moved, MARK_news_read},
         .n_marks = 3,
     },
     {
-        .name = "queues-lost", .about = "they wait, one at a server without a replica, while servers "
-                                        "are killed, stand still and are cut off",
+        .name = "queues-lost", .about = "job queues, with one server that has no replica: kills, pauses and "
+                                        "partitions",
         .machines = 4, .shards = 1, .faults_ms = 25000, .queue_clients = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -272,8 +271,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "queues-cut", .about = "they keep their connections, so that only UNCERTAIN can "
-                                       "explain a lost job, while replies between servers are held up",
+        .name = "queues-cut", .about = "job queues with delayed replies between servers: clients stay "
+                                       "connected, so only UNCERTAIN can explain a lost job",
         .machines = 3, .shards = 1, .faults_ms = 30000, .queue_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
         .faults = {{FAULT_CUT, 2, 5, 1500, 4000, 0, 0}, {FAULT_PAUSE, 3, 5, 2500, 4000, 1, 1}},
@@ -281,8 +280,7 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "streams", .about = "groups share the entries of a stream: kills, power cuts, links cut, "
-                                    "and logs so short that snapshots are needed",
+        .name = "streams", .about = "consumer groups on a stream: kills, power cuts, cut links and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 15000, .workload = &workload_streams,
         .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -296,8 +294,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
     },
     {
-        .name = "streams-cut", .about = "readers keep their connections, one at a server without a "
-                                        "replica, while leaders stand still, are cut off and hand over",
+        .name = "streams-cut", .about = "consumer groups whose clients stay connected, one to a server "
+                                        "without a replica: pauses, cut links and leadership transfers",
         .machines = 4, .shards = 1, .faults_ms = 20000, .workload = &workload_streams,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
@@ -310,8 +308,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
     },
     {
-        .name = "functions", .about = "a library is replaced and called, with few faults, so that all "
-                                      "servers can often be reached",
+        .name = "functions", .about = "a function library is replaced and called, with few faults, so "
+                                      "that all servers are often reachable",
         .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_functions,
         .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -323,8 +321,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "databases", .about = "ten numbered databases are created, flushed, and keys moved "
-                                      "between them: kills, power cuts, links cut, snapshots",
+        .name = "databases", .about = "ten numbered databases with FLUSHDB and MOVE: kills, power cuts, "
+                                      "cut links and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 15000, .workload = &workload_databases,
         .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -385,8 +383,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE paxos"},
     },
     {
-        .name = "locks", .about = "one lock that four clients want, while its leader is killed, stands "
-                                  "still, is cut off, and wall clocks jump",
+        .name = "locks", .about = "four clients compete for one lock: kills, pauses, partitions and "
+                                  "wall clock jumps",
         .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_LOCKS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -423,15 +421,16 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "channels", .about = "clients that listen to a channel, and that leave it, while others "
-                                     "send messages there, and nothing fails",
+        .name = "channels", .about = "pub/sub without faults: clients subscribe and unsubscribe while "
+                                     "others publish",
         .machines = 3, .shards = 1, .faults_ms = 15000, .pubsub_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_heard},
         .n_marks = 1,
     },
     {
-        .name = "caches", .about = "clients with caches hear keyspace events, where answers may be lost",
+        .name = "caches", .about = "client-side caching and keyspace events, where acknowledged writes "
+                                   "may be lost",
         .machines = 3, .shards = 1, .faults_ms = 20000, .traits = PLAN_LOSSY, .caching_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -443,7 +442,8 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "caches-strict", .about = "the same where none is lost, and replies wait for a majority",
+        .name = "caches-strict", .about = "client-side caching and keyspace events, where writes wait for a "
+                                          "majority and are never lost",
         .machines = 3, .shards = 1, .faults_ms = 15000, .traits = PLAN_ANY_POLICY, .caching_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -455,8 +455,7 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE paxos"},
     },
     {
-        .name = "channels-lost", .about = "the same while servers are killed and stand still, and "
-                                          "connections break",
+        .name = "channels-lost", .about = "pub/sub: kills, pauses, partitions and broken connections",
         .machines = 3, .shards = 1, .faults_ms = 30000, .pubsub_clients = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -480,8 +479,8 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "outages", .about = "four servers, so many killed and paused for long that a "
-                                    "majority is often away",
+        .name = "outages", .about = "four servers with long kills and pauses, so that a majority is "
+                                    "often unavailable",
         .machines = 4, .shards = 1, .faults_ms = 60000, .traits = PLAN_OUTAGE_PROBES,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -519,8 +518,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "pipelines", .about = "much of one key asked at once on each connection, while "
-                                      "leaders hand over, stand still, are cut off and killed",
+        .name = "pipelines", .about = "pipelined commands on one key: leadership transfers, pauses, "
+                                      "partitions and kills",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_PIPELINES | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 30000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -534,8 +533,8 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "elections", .about = "slow disks, links cut for long, power cuts of an instant: "
-                                      "votes half written and asked for again",
+        .name = "elections", .about = "slow disks, long partitions and brief power cuts, so that votes "
+                                      "are half written and requested again",
         .machines = 3, .shards = 1, .faults_ms = 40000,
         .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 5000, .sync_us_high = 500000,
         .faults = {
@@ -546,7 +545,7 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "power", .about = "power cuts of one and of all, unsynced writes lost or torn",
+        .name = "power", .about = "power cuts of one machine and of all: unsynced writes are lost or torn",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 500, .sync_us_high = 20000,
         .faults = {
@@ -557,7 +556,7 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "damage", .about = "bits flipped in one log of three, and that one repaired",
+        .name = "damage", .about = "bits are flipped in the WAL of one server of three, which is then repaired",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_ONE_VICTIM,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -568,8 +567,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "lost-parts", .about = "sectors that cannot be read, log files that lost their end, "
-                                       "commits of the engine that fail, on one of three",
+        .name = "lost-parts", .about = "one server of three has unreadable sectors, truncated WAL files "
+                                       "and failing storage engine commits",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_ONE_VICTIM | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -583,8 +582,8 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "worn", .about = "the log of one of three hit again and again, also while a "
-                                 "checkpoint is half written",
+        .name = "worn", .about = "the WAL of one server of three is corrupted repeatedly, also "
+                                 "during checkpoints",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_ONE_VICTIM | PLAN_HALVES | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -596,7 +595,7 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "slow-disks", .about = "disks that are slow, stand still, or fail a sync",
+        .name = "slow-disks", .about = "disks are slow, stall or fail a sync",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 30000,
         .faults = {
@@ -608,7 +607,7 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "full-disks", .about = "disks that fill up and are freed again",
+        .name = "full-disks", .about = "disks fill up and are freed again",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -618,8 +617,7 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "errnos", .about = "one server whose writes are told every errno there is, at every "
-                                   "place, and that loses its power",
+        .name = "errnos", .about = "one server: each errno is injected at each write site, with power cuts",
         .machines = 1, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -630,7 +628,7 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "three-errnos", .about = "the same of three servers, with snapshots",
+        .name = "three-errnos", .about = "three servers: each errno is injected at each write site, with snapshots",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -641,7 +639,7 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "clocks", .about = "clocks that run at half or twice the rate, walls that jump",
+        .name = "clocks", .about = "monotonic clocks run at half to twice the true rate, and wall clocks jump",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_WILD_CLOCKS | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -655,8 +653,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "hours", .about = "one wall clock of three that is hours off, or jumps by hours, "
-                                  "under crashes and cuts: deadlines are minded",
+        .name = "hours", .about = "TTLs while one wall clock of three is wrong by hours or jumps, "
+                                  "with crashes and partitions",
         .machines = 3, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_WRONG_CLOCK | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -670,7 +668,7 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "leases", .about = "reads by lease, clocks within the bound, hand-overs",
+        .name = "leases", .about = "READ lease with clock drift within the limit, and leadership transfers",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_LEASE,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -694,7 +692,7 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "snapshots", .about = "logs so short that followers who were away need snapshots",
+        .name = "snapshots", .about = "logs are so short that returning followers need snapshots",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -705,8 +703,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "retries", .about = "requests repeated with their id, sessions that move on, "
-                                    "under crashes and cuts",
+        .name = "retries", .about = "requests retried with the same id, and sessions that change "
+                                    "servers: crashes and partitions",
         .machines = 3, .shards = 1, .faults_ms = 35000,
         .traits = PLAN_SESSIONS | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -722,7 +720,7 @@ const struct plan plans[] = {
         .n_marks = 8,
     },
     {
-        .name = "large", .about = "values of up to a few MB, in pieces",
+        .name = "large", .about = "values of up to a few MB, sent in pieces",
         .machines = 3, .shards = 1, .faults_ms = 15000, .traits = PLAN_LARGE,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 5000,
         .faults = {
@@ -733,8 +731,8 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "overwrites", .about = "five servers, large entries over slow links, leaders cut "
-                                       "off and killed: tails of old terms",
+        .name = "overwrites", .about = "five servers, large entries, slow links: partitioned and killed "
+                                       "leaders leave uncommitted entries of old terms",
         .machines = 5, .shards = 1, .faults_ms = 25000, .traits = PLAN_MIDDLING,
         .net_us_low = 1000, .net_us_high = 40000, .sync_us_low = 200, .sync_us_high = 5000,
         .faults = {
@@ -745,7 +743,7 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "backups", .about = "backups taken while clients write, under crashes, cuts, pauses",
+        .name = "backups", .about = "backups while clients write: crashes, partitions and pauses",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_BACKUPS | PLAN_TRANSACTIONS | PLAN_MIDDLING,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -759,7 +757,7 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "shards", .about = "eight shards on three servers, crashes and cuts",
+        .name = "shards", .about = "eight shards on three servers: crashes and partitions",
         .machines = 3, .shards = 8, .faults_ms = 20000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -771,8 +769,7 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "idle", .about = "56 shards that few ask for, so that most are silent: kills, cuts, "
-                                 "pauses, lost frames",
+        .name = "idle", .about = "56 mostly idle shards: kills, partitions, pauses and dropped frames",
         .machines = 3, .shards = 56, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -786,7 +783,7 @@ const struct plan plans[] = {
         .n_marks = 7,
     },
     {
-        .name = "membership", .about = "five servers, the number of replicas going up and down",
+        .name = "membership", .about = "five servers: the number of replicas goes up and down",
         .machines = 5, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -798,7 +795,7 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "primary", .about = "leader-follower, answered by one follower of two: kills, cuts",
+        .name = "primary", .about = "MODE primary with ACK 1 and two followers: kills and partitions",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -812,7 +809,8 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK 1 READ lease"},
     },
     {
-        .name = "minority", .about = "five servers, two copies are enough: elections need four votes",
+        .name = "minority", .about = "MODE primary with ACK 1 and five replicas, so that an election "
+                                     "needs four votes",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -824,7 +822,7 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK 1 READ lease REPLICAS 5"},
     },
     {
-        .name = "memory", .about = "written and not synced: one machine of three loses its power",
+        .name = "memory", .about = "DURABILITY memory: one machine of three loses power",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_POWER_VICTIM,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 500, .sync_us_high = 20000,
         .faults = {
@@ -836,7 +834,7 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK 1 DURABILITY memory READ lease"},
     },
     {
-        .name = "async", .about = "answered before anybody else has it: what is lost is kept aside",
+        .name = "async", .about = "ACK async: every acknowledged write that is lost must be in rollback/",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -849,8 +847,8 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "overtaken", .about = "the same with logs so short that a snapshot takes the place of "
-                                      "what was answered; killed as it has",
+        .name = "overtaken", .about = "ACK async with short logs: a snapshot replaces acknowledged "
+                                      "writes, and the server is killed just after",
         .machines = 3, .shards = 1, .faults_ms = 30000, .traits = PLAN_LOSSY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -863,8 +861,8 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "ahead", .about = "the same of five servers, read where it has arrived: leaders are "
-                                  "cut off with some of them",
+        .name = "ahead", .about = "ACK async and READ any on five servers: leaders are partitioned "
+                                  "together with some followers",
         .machines = 5, .shards = 1, .faults_ms = 25000, .traits = PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -876,7 +874,7 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any REPLICAS 5"},
     },
     {
-        .name = "watches", .about = "WATCH and EXEC with time between, where answers may be lost",
+        .name = "watches", .about = "long pauses between WATCH and EXEC, where acknowledged writes may be lost",
         .machines = 3, .shards = 1, .faults_ms = 60000, .traits = PLAN_WATCHERS | PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -889,8 +887,8 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "lags", .about = "reads at followers within MAXLAG: clocks off by a tenth, walls "
-                                 "that jump, links cut and slow, pauses, frames lost and late",
+        .name = "lags", .about = "follower reads with MAXLAG: 10% clock drift, wall clock jumps, cut "
+                                 "and slow links, pauses, dropped and late frames",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -908,7 +906,7 @@ const struct plan plans[] = {
         .maxlag_ms = 1000,
     },
     {
-        .name = "alters", .about = "a keyspace that moves between strategies under load",
+        .name = "alters", .about = "KEYSPACE ALTER changes the replication policy under load",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -924,8 +922,8 @@ const struct plan plans[] = {
                      "MODE primary FAILOVER manual READ lease"},
     },
     {
-        .name = "old-terms", .about = "leaders cut off with long tails, new ones killed with their "
-                                      "first entry or at their first commit: figure 8",
+        .name = "old-terms", .about = "figure 8 of the Raft paper: old leaders keep uncommitted entries, "
+                                      "and new leaders are killed at their first entry or commit",
         .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_SINGLE_ENTRIES,
         .net_us_low = 5000, .net_us_high = 60000, .sync_us_low = 100, .sync_us_high = 2000,
         .faults = {
@@ -936,8 +934,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "joints", .about = "three members become one and five and three again, cut in two "
-                                   "as each joint membership begins",
+        .name = "joints", .about = "the number of replicas changes between 1, 3 and 5, with a "
+                                   "partition when each joint consensus begins",
         .machines = 5, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -948,7 +946,7 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "secrets", .about = "servers that know a secret, and are started with a wrong one",
+        .name = "secrets", .about = "servers share a secret, and some are started with a wrong one",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SECRET,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -959,8 +957,8 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "keyspaces", .about = "keyspaces that come and go with their key in use, "
-                                      "crashes and cuts",
+        .name = "keyspaces", .about = "keyspaces are created and dropped while their key is in use: "
+                                      "crashes and partitions",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_KEYSPACES | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -975,7 +973,7 @@ const struct plan plans[] = {
         .n_marks = 6,
     },
     {
-        .name = "moving", .about = "the same with much of the key asked at once on each connection",
+        .name = "moving", .about = "keyspaces are created and dropped while pipelines use their key",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_KEYSPACES | PLAN_PIPELINES,
         .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -990,8 +988,7 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "leaving", .about = "five servers that are drained, removed, replaced, under "
-                                    "load and faults",
+        .name = "leaving", .about = "five servers are drained, removed and replaced under load and faults",
         .machines = 5, .shards = 4, .faults_ms = 40000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -1005,8 +1002,7 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "upgrades", .about = "servers get a newer version one by one, some the old one again, "
-                                     "under crashes and cuts",
+        .name = "upgrades", .about = "a rolling upgrade with some downgrades: crashes and partitions",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1019,8 +1015,8 @@ const struct plan plans[] = {
         .n_marks = 7,
     },
     {
-        .name = "force", .about = "leaders and majorities that die or are cut off, and an operator "
-                                  "who does without their consent",
+        .name = "force", .about = "leaders and majorities are killed or partitioned, and the operator "
+                                  "runs FAILOVER FORCE",
         .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1037,8 +1033,8 @@ const struct plan plans[] = {
                      "MODE raft READ lease", "MODE primary ACK async READ any"},
     },
     {
-        .name = "short-logs", .about = "the same where logs reach back for a moment only: what can't be "
-                                       "kept aside is told",
+        .name = "short-logs", .about = "FAILOVER FORCE with short logs: servers must report lost writes "
+                                       "that they cannot save in rollback/",
         .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1051,8 +1047,7 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK 1 READ lease", "MODE primary ACK async READ any"},
     },
     {
-        .name = "reliefs", .about = "replicas that take the places of others, and an operator who "
-                                    "names a leader meanwhile",
+        .name = "reliefs", .about = "FAILOVER FORCE while replicas move between servers",
         .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1070,8 +1065,8 @@ const struct plan plans[] = {
                      "MODE primary ACK all READ lease"},
     },
     {
-        .name = "fences", .about = "leaders that an operator does without, and that are back with a "
-                                   "follower which was asked, before it hears the new one",
+        .name = "fences", .about = "after FAILOVER FORCE, the old leader reaches a fenced follower "
+                                   "before the new leader does",
         .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1087,8 +1082,8 @@ const struct plan plans[] = {
                      "MODE primary ACK 1 FAILOVER manual READ lease"},
     },
     {
-        .name = "replace", .about = "five servers, and one that is gone for so long that another "
-                                    "takes its place, under load and faults",
+        .name = "replace", .about = "five servers: one is down long enough to be replaced "
+                                    "automatically, under load and faults",
         .machines = 5, .shards = 4, .faults_ms = 40000, .traits = PLAN_REPLACES,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -1101,8 +1096,8 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "lost-disks", .about = "one machine of three loses its disk, and comes again under its "
-                                       "name; then another; some disks are found later",
+        .name = "lost-disks", .about = "one machine after another loses its disk and rejoins under its "
+                                       "name; some old disks are started again later",
         .machines = 4, .shards = 2, .faults_ms = 45000, .traits = PLAN_ANY_POLICY | PLAN_FOUND,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1117,8 +1112,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft READ lease", "MODE primary ACK 1 READ lease"},
     },
     {
-        .name = "recover", .about = "two of three machines are lost, the third is recovered; new ones "
-                                    "join it, and old ones come back",
+        .name = "recover", .about = "two of three machines are lost and the third is recovered; new "
+                                    "machines join, and old ones return",
         .machines = 5, .shards = 2, .faults_ms = 40000, .traits = PLAN_LOSSY | PLAN_RECOVERS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1131,8 +1126,8 @@ const struct plan plans[] = {
         .n_marks = 7,
     },
     {
-        .name = "multi", .about = "three sites that write one keyspace: links cut, slow, broken, "
-                                  "servers killed, without power, paused",
+        .name = "multi", .about = "MODE multi with three replicas: cut, slow and broken links, kills, "
+                                  "power cuts and pauses",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1150,8 +1145,8 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT merge SCRIPT return(table.concat(values))"},
     },
     {
-        .name = "multi-away", .about = "the same, where one is away for longer than the others' logs "
-                                       "reach back, or loses its disk",
+        .name = "multi-away", .about = "MODE multi: a replica is down for longer than the other logs reach "
+                                       "back, or loses its disk",
         .machines = 3, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -1167,7 +1162,7 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww"},
     },
     {
-        .name = "multi-clocks", .about = "the same, where clocks run at other rates and jump by hours",
+        .name = "multi-clocks", .about = "MODE multi: clocks drift and jump by hours",
         .machines = 3, .shards = 1, .faults_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -1181,8 +1176,8 @@ const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT lww", "MODE multi CONFLICT crdt"},
     },
     {
-        .name = "multi-copies", .about = "four sites, of which one is put back to older copies of its "
-                                         "disk; or all lose what was not synced",
+        .name = "multi-copies", .about = "MODE multi with four replicas: one disk is restored from older "
+                                         "images, and power cuts lose unsynced writes",
         .machines = 4, .shards = 1, .faults_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 20000,
         .faults = {
@@ -1197,7 +1192,7 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww REPLICAS 4 DURABILITY memory"},
     },
     {
-        .name = "multi-large", .about = "three sites with values of a MB, in pieces",
+        .name = "multi-large", .about = "MODE multi with values of about 1 MB, sent in pieces",
         .machines = 3, .shards = 1, .faults_ms = 15000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_LARGE | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 5000,
@@ -1211,8 +1206,7 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww"},
     },
     {
-        .name = "multi-types", .about = "three sites that write the same collections, are away for long, "
-                                        "and are killed within checkpoints",
+        .name = "multi-types", .about = "MODE multi collections: long partitions, and kills during checkpoints",
         .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -1227,8 +1221,8 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww"},
     },
     {
-        .name = "multi-merges", .about = "three sites with sketches, bitmaps, high scores and collections "
-                                         "that expire while the sites are partitioned",
+        .name = "multi-merges", .about = "MODE multi with PFADD, SETBIT, ZADD GT, and collections that "
+                                         "expire during partitions",
         .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true, .merges = true,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -1242,8 +1236,8 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT siblings"},
     },
     {
-        .name = "multi-upgrade", .about = "the same while the feature level rises from 3 to 4, and "
-                                          "partitioned sites learn of it late",
+        .name = "multi-upgrade", .about = "MODE multi merge rules while the feature level rises from 3 to 4, "
+                                          "and partitioned replicas learn of it late",
         .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true, .merges = true,
         .first_feature = META_FEATURE_MULTI,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
@@ -1258,7 +1252,7 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT siblings"},
     },
     {
-        .name = "multi-joins", .about = "one site under load grows to three, of five servers",
+        .name = "multi-joins", .about = "MODE multi under load grows from one server to five, with three replicas",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_START_ALONE | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -1271,8 +1265,8 @@ const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
-        .name = "multi-forwarded", .about = "connections through servers without a site, while sites "
-                                            "are partitioned, killed and drained",
+        .name = "multi-forwarded", .about = "MODE multi through servers without a replica, while replicas are "
+                                            "partitioned, killed and drained",
         .machines = 5, .shards = 1, .faults_ms = 25000, .workload = &workload_counters,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -1285,7 +1279,7 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "multi-members", .about = "sites of five servers that are drained, removed, replaced, "
+        .name = "multi-members", .about = "MODE multi on five servers that are drained, removed and replaced "
                                           "under load and faults",
         .machines = 5, .shards = 1, .faults_ms = 40000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
@@ -1301,8 +1295,8 @@ const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
-        .name = "apart", .about = "transactions over several shards, whose leaders are killed, stand "
-                                  "still, are cut off, and hand over",
+        .name = "apart", .about = "cross-shard transactions: kills, pauses, partitions and leadership "
+                                  "transfers",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1318,8 +1312,8 @@ const struct plan plans[] = {
                      "MODE primary ACK 1 SHARDS 4 READ lease"},
     },
     {
-        .name = "apart-steps", .about = "the same, whose coordinators are killed at any step, and "
-                                        "leaders as they begin",
+        .name = "apart-steps", .about = "cross-shard transactions: coordinators are killed at any step, and "
+                                        "leaders just after election",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1333,8 +1327,8 @@ const struct plan plans[] = {
                      "MODE primary ACK 1 SHARDS 6 READ lease"},
     },
     {
-        .name = "apart-wakes", .about = "the same, whose coordinators stand still at any step, while "
-                                        "leaders hand over, and wake",
+        .name = "apart-wakes", .about = "cross-shard transactions: coordinators are paused at any step and "
+                                        "resume after leadership transfers",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1348,8 +1342,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 12 READ lease"},
     },
     {
-        .name = "apart-slow", .about = "the same of five servers, with slow links, disks that stand "
-                                       "still, power cuts of one and of all",
+        .name = "apart-slow", .about = "cross-shard transactions on five servers: slow links, disk stalls "
+                                       "and power cuts",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 200, .sync_us_high = 20000,
@@ -1364,7 +1358,7 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 6 REPLICAS 5 READ lease"},
     },
     {
-        .name = "apart-copied", .about = "the same, while all shards are copied together, again and again",
+        .name = "apart-copied", .about = "cross-shard transactions during repeated backups of all shards",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_BACKUPS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1378,8 +1372,8 @@ const struct plan plans[] = {
                      "MODE primary ACK 1 SHARDS 4 READ lease"},
     },
     {
-        .name = "apart-deposed", .about = "the same of five servers, whose leaders are deposed and do "
-                                          "not hear of it",
+        .name = "apart-deposed", .about = "cross-shard transactions on five servers, with leaders that do not "
+                                          "know that they were deposed",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1405,7 +1399,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 6"},
     },
     {
-        .name = "apart-strays", .about = "the same, with keys in a keyspace that comes and goes",
+        .name = "apart-strays", .about = "cross-shard transactions with keys in a keyspace that is created "
+                                         "and dropped",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_STRAYS | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1420,8 +1415,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 8 READ lease"},
     },
     {
-        .name = "apart-moves", .about = "the same of five servers, whose shards move as servers are drained, "
-                                        "removed, replaced",
+        .name = "apart-moves", .about = "cross-shard transactions on five servers that are drained, removed "
+                                        "and replaced",
         .machines = 5, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1435,7 +1430,7 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 6 READ lease"},
     },
     {
-        .name = "begin", .about = "shards that begin while a server goes that should lead them",
+        .name = "begin", .about = "shards are created while a server that should lead them goes down",
         .machines = 3, .shards = 6, .faults_ms = 8000, .traits = PLAN_BEGIN_SHORT,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1445,7 +1440,7 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "everything", .about = "three or five servers, a little of all at once",
+        .name = "everything", .about = "three servers with a few faults of most kinds",
         .machines = 3, .shards = 2, .faults_ms = 30000,
         .traits = PLAN_TRANSACTIONS | PLAN_SNAPSHOTS | PLAN_DEADLINES | PLAN_ONE_VICTIM,
         .net_us_low = 100, .net_us_high = 10000, .sync_us_low = 100, .sync_us_high = 10000,

@@ -68,7 +68,7 @@ static void check_latency(const struct client *c, const struct pending *p)
 
     if (ns > w->report.longest_ns) w->report.longest_ns = ns;
     if (ms != 0 && ns > ms * MS_NS)
-        world_fail(w, "client %u waited %" PRIu64 " ms for an answer of s%u about %s",
+        world_fail(w, "client %u waited %" PRIu64 " ms for a reply from s%u about %s",
                    c->index, ns / MS_NS, c->target + 1,
                    p->object == NULL ? "" : p->object->key);
 }
@@ -77,7 +77,7 @@ static void handle_reply(struct client *c, const struct parsed_reply *a)
 {
     struct clients *cs = c->all;
 
-    if (c->n_pending == 0) world_fail(cs->world, "an answer to nothing");
+    if (c->n_pending == 0) world_fail(cs->world, "a reply arrived without a request");
     struct pending *first = &c->pending[0];
     if (a->parts[0].type == '-' && first->replies_left > 1) first->refused = true;
     if (--first->replies_left > 0) return;
@@ -108,7 +108,7 @@ static void take_bytes(struct client *c)
         const enum parse_reply_result r = parse_reply(buf_bytes(&c->in), &a);
         if (r == PARSED_MORE) break;
         if (r == PARSED_BROKEN)
-            world_fail(c->all->world, "a client cannot read its answer");
+            world_fail(c->all->world, "a client cannot parse a reply");
         handle_reply(c, &a);
         buf_cut_front(&c->in, a.used);
     }
@@ -353,10 +353,11 @@ void clients_describe(struct world *w, struct buf *out)
     for (uint32_t i = 0; i < cs->n_objects; i++)
         unread += cs->objects[i]->n_ops > 0 && !cs->objects[i]->read_finally;
     if (cs->finishing)
-        buf_putf(out, "%" PRIu32 " of %" PRIu32 " objects are not read; last refusal: %s",
+        buf_putf(out,
+                 "%" PRIu32 " of %" PRIu32 " objects have not been read; last error: %s",
                  unread, cs->n_objects, cs->last_refusal);
     if (cs->orders == NULL) return;
     buf_putf(out, "the operator waits for \"%s\"", cs->orders->text);
-    if (cs->orders->target >= 0) buf_putf(out, " of s%d", cs->orders->target + 1);
-    buf_putf(out, "; last answer: %s", cs->last_refusal);
+    if (cs->orders->target >= 0) buf_putf(out, " on s%d", cs->orders->target + 1);
+    buf_putf(out, "; last reply: %s", cs->last_refusal);
 }

@@ -138,7 +138,8 @@ uint32_t client_bank_from_reply(struct clients *cs, const struct object *o,
             client_fail_on_reply(cs, o, &parts[i]);
     }
     if (nulls == LINEAR_ACCOUNTS) return 0;
-    if (nulls > 0) world_fail(cs->world, "%s: half of a transaction is visible", o->key);
+    if (nulls > 0)
+        world_fail(cs->world, "%s: only part of a transaction is visible", o->key);
     return bank_value(cs, balances);
 }
 
@@ -157,7 +158,9 @@ void client_end_exec(struct client *c, const struct pending *p,
         client_op_end(cs, o, p->op, client_state_of_error(cs, first->b));
         return;
     }
-    if (p->refused) world_fail(cs->world, "%s: EXEC ran what had been refused", o->key);
+    if (p->refused)
+        world_fail(cs->world, "%s: EXEC ran although a queued command was rejected",
+                   o->key);
     if (first->type == '_' && op->kind == LINEAR_WRITE_WATCHED) {
         op->yes = false;
         cs->world->report.marks[MARK_watches_broken]++;

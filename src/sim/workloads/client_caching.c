@@ -69,7 +69,8 @@ static void pushed(struct caching_client *c, const struct parsed_reply *a)
 
     if (!bytes_equal(a->parts[1].b, BYTES_OF("invalidate"))) {
         if (!number_of(last->b, "own:E", &n)) return;
-        if (c->heard[n]) world_fail(w, "write %d is announced twice (E1)", (int)n);
+        if (c->heard[n])
+            world_fail(w, "the keyspace event of write %d arrived twice (E1)", (int)n);
         c->heard[n] = c->all->announced[n] = true;
         w->report.marks[MARK_heard]++;
     } else if (last->type == '_') {

@@ -301,7 +301,7 @@ enum op_state client_state_of_error(struct clients *cs, struct bytes text)
     if (client_text_begins(text, "STALE ")) cs->world->report.marks[MARK_stale]++;
     for (uint32_t i = 0; i < sizeof no / sizeof no[0]; i++)
         if (client_text_begins(text, no[i])) return OP_DROPPED;
-    world_fail(cs->world, "a client was answered: %.*s",
+    world_fail(cs->world, "a client received an unexpected error: %.*s",
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
 }
 
@@ -326,8 +326,8 @@ void client_op_end(struct clients *cs, struct object *o, uint32_t op, enum op_st
 _Noreturn void client_fail_on_reply(struct clients *cs, const struct object *o,
                                     const struct parsed_part *p)
 {
-    world_fail(cs->world, "%s: an answer of type %c that does not fit: %.*s", o->key,
-               p->type, (int)(p->b.len < 100 ? p->b.len : 100), (const char *)p->b.at);
+    world_fail(cs->world, "%s: unexpected reply of type %c: %.*s", o->key, p->type,
+               (int)(p->b.len < 100 ? p->b.len : 100), (const char *)p->b.at);
 }
 
 uint32_t client_value_of_part(struct clients *cs, const struct object *o,
@@ -386,8 +386,9 @@ void client_log_reply(const struct client *c, const struct pending *p,
     struct world *w = c->all->world;
     const struct bytes b = a->parts[0].b;
 
-    world_log(w, "     client %u, %s of op %u at %.3f ms: s%u says %c%.*s", c->index,
-              p->object->key, p->op, (double)p->asked_ns / 1e6, c->target + 1,
+    world_log(w,
+              "     client %u, key %s, operation %u sent at %.3f ms: s%u replies %c%.*s",
+              c->index, p->object->key, p->op, (double)p->asked_ns / 1e6, c->target + 1,
               a->parts[0].type, (int)(b.len < 60 ? b.len : 60), (const char *)b.at);
 }
 

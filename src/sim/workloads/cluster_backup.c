@@ -106,10 +106,10 @@ static void refused(struct one *c, struct bytes text)
     for (uint32_t i = 0; i < sizeof may_be / sizeof *may_be; i++)
         known = known || (text.len > strlen(may_be[i]) &&
                           memcmp(text.at, may_be[i], strlen(may_be[i])) == 0);
-    world_log(w, "     holder at s%u: %.*s", c->caller.target + 1, (int)text.len,
-              (const char *)text.at);
+    world_log(w, "     cluster backup client at s%u: %.*s", c->caller.target + 1,
+              (int)text.len, (const char *)text.at);
     if (!known)
-        world_fail(w, "who holds all shards was answered: %.*s",
+        world_fail(w, "the cluster backup client received an unexpected error: %.*s",
                    (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
     c->all->failed = true;
 }
@@ -136,7 +136,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     struct one *c = ctx;
     struct cluster_backup_client *h = c->all;
 
-    if (!c->waits) world_fail(h->world, "an answer to nothing");
+    if (!c->waits) world_fail(h->world, "a reply arrived without a request");
     c->waits = false;
     h->n_waiting--;
     if (a->parts[0].type == '-') refused(c, a->parts[0].b);

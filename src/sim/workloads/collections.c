@@ -234,7 +234,7 @@ static struct bytes run(struct collection_client *c, const struct model_step *st
 static void check_length(const struct collection_client *c, size_t len)
 {
     if (len % NUMBER_BYTES != 0)
-        world_fail(c->all->world, "s%u shows a part of a script (E2)",
+        world_fail(c->all->world, "s%u shows a partly applied script (E2)",
                    c->caller.target + 1);
 }
 
@@ -255,7 +255,8 @@ static void follow(struct collection_client *c, struct bytes trail)
         check(parse_i64(text, &number));
         const struct deed *d = &deeds[number - NUMBER_FIRST];
         if (is_stopped(d))
-            world_fail(c->all->world, "transaction %d was stopped, and is there (E2)",
+            world_fail(c->all->world,
+                       "transaction %d was aborted, but its writes are visible (E2)",
                        (int)number);
         for (uint32_t i = 0; i < d->n; i++)
             (void)run(c, &d->steps[i]);
@@ -264,7 +265,8 @@ static void follow(struct collection_client *c, struct bytes trail)
         if (c->owed == number) c->owed = 0;
     }
     if (c->owed != 0)
-        world_fail(c->all->world, "transaction %u was answered, and is not there (E4)",
+        world_fail(c->all->world,
+                   "transaction %u was acknowledged, but its writes are missing (E4)",
                    c->owed);
 }
 
@@ -289,7 +291,7 @@ static _Noreturn void differs(struct collection_client *c, const struct model_st
     put_line(&why, "\n  asked: ", buf_bytes(&words), 0);
     put_line(&why, "\n  told:  ", told, same);
     put_line(&why, "\n  model: ", expected, same);
-    world_fail(w, "a reply of s%u is not the model's behind byte %zu (E1)%.*s",
+    world_fail(w, "a reply of s%u differs from the model after byte %zu (E1)%.*s",
                c->caller.target + 1, same, (int)why.len, (const char *)why.at);
 }
 
@@ -352,10 +354,10 @@ static void answered(void *ctx, struct bytes reply)
         return;
     }
     if (reply.at[0] != '-' || reply_begins(reply, "-ERR "))
-        world_fail(w, "a transaction is answered %.*s", (int)reply.len,
+        world_fail(w, "a transaction received an unexpected reply: %.*s", (int)reply.len,
                    (const char *)reply.at);
-    world_log(w, "     collector at s%u: %.*s", c->caller.target + 1, (int)reply.len - 2,
-              (const char *)reply.at);
+    world_log(w, "     collection client at s%u: %.*s", c->caller.target + 1,
+              (int)reply.len - 2, (const char *)reply.at);
     caller_next(&c->caller);
     caller_give_up(&c->caller);
 }

@@ -78,7 +78,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     const int64_t value = value_of(reply);
     if (value < r->seen[r->counter] + r->increments)
         world_fail(
-            w, "member %u got %d for counter %u after %d on the same connection (CR1)",
+            w, "client %u got %d for counter %u after %d on the same connection (CR1)",
             m->number, (int)value, r->counter, (int)r->seen[r->counter]);
     r->seen[r->counter] = value;
     r->finished = r->finishing;

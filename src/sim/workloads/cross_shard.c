@@ -267,7 +267,7 @@ static void ask(struct one *c)
     for (size_t i = 0; i < out.len; i++)
         c->answers_left += out.at[i] == '\n';
     buf_put_u8(&out, 0);
-    world_log(x->world, "     client %" PRIu32 " asks s%" PRIu32 ": %.*s", c->index,
+    world_log(x->world, "     client %" PRIu32 " sends to s%" PRIu32 ": %.*s", c->index,
               c->caller.target + 1, (int)out.len - 3, (const char *)out.at);
     caller_ask(&c->caller, (const char *)out.at);
     buf_free(&out);
@@ -291,7 +291,7 @@ static enum deed_state state_of_error(const struct one *c, const struct deed *d,
         if (row->retry == ERROR_uncertain) return DEED_UNKNOWN;
         if (row->retry == ERROR_safe || o == ERROR_EXECABORT) return DEED_REFUSED;
     }
-    world_fail(c->all->world, "a client was answered: %.*s",
+    world_fail(c->all->world, "a client received an unexpected error: %.*s",
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
 }
 
@@ -302,7 +302,8 @@ static void take_read(struct touch *t, const struct parsed_part *p)
 
 static uint64_t take_length(struct one *c, const struct parsed_part *p)
 {
-    if (p->type != ':') world_fail(c->all->world, "APPEND was answered by %c", p->type);
+    if (p->type != ':')
+        world_fail(c->all->world, "APPEND returned a reply of type %c", p->type);
     return (uint64_t)p->n;
 }
 
@@ -313,7 +314,7 @@ static void take_moved(struct one *c, struct deed *d, const struct parsed_part *
     const struct parsed_part *told = (*p)++;
 
     if (told->type != (copies ? ':' : '+') || (copies && told->n != 1))
-        world_fail(c->all->world, "a key that is there was not moved");
+        world_fail(c->all->world, "RENAME or COPY of an existing key failed");
     d->of[1].length = d->of[0].length;
     if (!copies) d->of[0].length = take_length(c, (*p)++);
 }
@@ -338,7 +339,8 @@ static void take_replies(struct one *c, struct deed *d, const struct parsed_part
                        d->form == FORM_WATCH || d->in_multi;
 
     if (array != (p->type == '*'))
-        world_fail(c->all->world, "an array where there is none, or none");
+        world_fail(c->all->world,
+                   "a reply is an array where none is expected, or the reverse");
     p += array;
     if (d->form == FORM_EXEC) {
         take_exec(c, d, p);
@@ -381,14 +383,16 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     struct deed *d = &c->all->deeds[c->deed];
     const struct parsed_part *p = &a->parts[0];
 
-    if (c->answers_left == 0) world_fail(w, "an answer to nothing");
+    if (c->answers_left == 0) world_fail(w, "a reply arrived without a request");
     if (d->form == FORM_WATCH && c->answers_left == 2 && p->type == '-')
         c->watches = false;
     if (--c->answers_left > 0) {
         d->lacks |= p->type == '-'; /* what it was to move */
         return;
     }
-    world_log(w, "     client %" PRIu32 ", %" PRIu32 ": s%" PRIu32 " says %c%.*s",
+    world_log(w,
+              "     client %" PRIu32 ", transaction %" PRIu32 ": s%" PRIu32
+              " replies %c%.*s",
               c->index, c->deed, c->caller.target + 1, p->type,
               (int)(p->b.len < 60 ? p->b.len : 60), (const char *)p->b.at);
     if (p->type == '-') {

@@ -171,7 +171,8 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     const int64_t n = number_of(reply);
     if (!explain(t, n))
         world_fail(
-            w, "member %u is told %d in database %u, which its writes don't explain (N1)",
+            w,
+            "client %u received %d in database %u, which its writes do not explain (N1)",
             m->number, (int)n, database_of(m, c->side));
     w->report.marks[MARK_moved] += c->kind == CHORE_MOVE && n == 1;
     t->side = c->side;
@@ -196,5 +197,5 @@ const struct workload workload_databases = {
     .ask = ask,
     .told = told,
     .pause_ms = 60,
-    .stuck = "in the calm, a database can't be read",
+    .stuck = "in the quiet period, a database cannot be read",
 };

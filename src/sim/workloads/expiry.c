@@ -47,13 +47,14 @@ static void check_read(struct expiry_client *m, bool there)
 
     if (!there && w->time.now_ns < earliest_ns)
         world_fail(w,
-                   "minded:%" PRIu64 ", to live for %" PRId64 " ms, is gone %" PRIu64
+                   "minded:%" PRIu64 ", with a TTL of %" PRId64 " ms, expired %" PRIu64
                    " ms too early (D1)",
                    k->number, k->lives_ms, (earliest_ns - w->time.now_ns) / MS_NS);
     if (there && m->caller.asked_ns > latest_ns)
         world_fail(w,
-                   "minded:%" PRIu64 ", to live for %" PRId64 " ms, is there %" PRIu64
-                   " ms too long (D2)",
+                   "minded:%" PRIu64 ", with a TTL of %" PRId64
+                   " ms, is still readable %" PRIu64 " "
+                   "ms too late (D2)",
                    k->number, k->lives_ms, (m->caller.asked_ns - latest_ns) / MS_NS);
     w->report.marks[MARK_minded] += !there;
     if (!there) k->number = 0;
@@ -73,8 +74,8 @@ void expiry_client_check(struct world *w)
             if (!store_next_deadline(shard_store(s), &first)) continue;
             if (first.ms + SKEW_MS + REMOVED_MS < now_ms)
                 world_fail(w,
-                           "group %" PRIu32 ": %s leads and holds a key that was to go "
-                           "%" PRId64 " ms ago (D3)",
+                           "group %" PRIu32
+                           ": leader %s holds a key that expired %" PRId64 " ms ago (D3)",
                            shard_group(s).v, m->name, now_ms - first.ms);
         }
     }
@@ -109,7 +110,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     struct expiry_client *m = ctx;
     const char type = a->parts[0].type;
 
-    if (m->state == RESTS) world_fail(m->world, "an answer to nothing");
+    if (m->state == RESTS) world_fail(m->world, "a reply arrived without a request");
     if (m->state == WRITES && type != '+') m->at->number = 0;
     if (m->state == WRITES)
         m->at->upto_ns = m->at->until ? m->at->from_ns : m->world->time.now_ns;

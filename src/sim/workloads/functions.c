@@ -65,7 +65,7 @@ static void loaded(struct workload_client *m, enum fate fate)
 
     v->fate = fate;
     if (fate == FATE_REFUSED && v->ran)
-        world_fail(w, "version %d has run, and its LOAD is refused (F1)",
+        world_fail(w, "version %d has run, but its FUNCTION LOAD was rejected (F1)",
                    (int)all->newest);
     if (fate == FATE_DONE && was_fair_since(w, m->caller.asked_ns)) {
         all->promised = all->newest;
@@ -84,9 +84,9 @@ static void called(struct workload_client *m, struct bytes reply)
     check(reply_read_int(reply, &number));
     if (number < 1 || number > all->newest ||
         version_of(all, number)->fate == FATE_REFUSED)
-        world_fail(w, "version %d runs, which was not loaded (F1)", (int)number);
+        world_fail(w, "version %d runs, but was never loaded (F1)", (int)number);
     if (number < owed && version_of(all, number)->fate == FATE_DONE)
-        world_fail(w, "s%u answers by version %d, after %d was promised (F2)",
+        world_fail(w, "s%u runs version %d after version %d was guaranteed (F2)",
                    m->caller.target + 1, (int)number, (int)owed);
     version_of(all, number)->ran = true;
     w->report.marks[MARK_called]++;
@@ -132,5 +132,5 @@ const struct workload workload_functions = {
     .ask = ask,
     .told = told,
     .pause_ms = 40,
-    .stuck = "in the calm, a library is not loaded or not called",
+    .stuck = "in the quiet period, FUNCTION LOAD or FCALL does not succeed",
 };

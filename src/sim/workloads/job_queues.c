@@ -94,7 +94,7 @@ static void notifications_is(struct queue_clients *all, uint32_t id, enum job st
     struct notice *entry = notifications_of(all, id);
 
     if (entry->state != JOB_SENT && entry->state != state)
-        world_fail(all->world, "entry %u is there, and was skipped or refused (Q7)", id);
+        world_fail(all->world, "entry %u exists, but was skipped or rejected (Q7)", id);
     entry->state = state;
     if (state == JOB_REFUSED || id <= all->newest) return;
     all->newest = id;
@@ -213,7 +213,7 @@ static void got(struct queue_client *p, const struct parsed_reply *a)
         world_fail(w, "worker %u gets job %.*s, which is in no list (Q1)", number_of(p),
                    (int)text.len, (const char *)text.at);
     if (!bytes_equal(text, a->parts[a->n - 1].b))
-        world_fail(w, "job %d has another score (Q1)", (int)job);
+        world_fail(w, "job %d has the wrong score (Q1)", (int)job);
     if (!moves) {
         all->n_pushed -= all->jobs.at[job] == JOB_PUSHED;
         all->jobs.at[job] = JOB_GOT;
@@ -239,10 +239,10 @@ static void popped(struct queue_client *p, const struct parsed_reply *a)
         return;
     }
     if (!all->drains && (p->timeout_ns == 0 || waited_ns < p->timeout_ns / 100 * 99))
-        world_fail(all->world, "worker %u is told too early that there is no job (Q3)",
-                   number_of(p));
+        world_fail(all->world, "worker %u timed out too early (Q3)", number_of(p));
     if (all->drains && all->n_pushed > all->n_unsure)
-        world_fail(all->world, "%u jobs are lost, and %u pops were in doubt (Q2)",
+        world_fail(all->world,
+                   "%u jobs are lost, but only %u pops had an unknown outcome (Q2)",
                    all->n_pushed, all->n_unsure);
     all->drained = all->drains;
 }
@@ -256,15 +256,16 @@ static void wait_on(struct queue_client *p)
 
     if (p->passed_ns != 0 && p->passed_ns < long_ago_ns)
         world_fail(w, "worker %u %s", number_of(p),
-                   p->task == TASK_NEWS ? "waits beside an entry (Q6)"
-                                        : "was passed by one that came later (Q5)");
+                   p->task == TASK_NEWS
+                       ? "stays blocked although an entry is available (Q6)"
+                       : "was overtaken by a worker that blocked later (Q5)");
     if (p->task == TASK_POP && all->n_pushed > 0 && all->moved_ns < long_ago_ns &&
         p->caller.asked_ns < long_ago_ns)
         world_fail(
-            w, "worker %u waits, and a job that nobody has got does not come (Q2, Q6)",
+            w, "worker %u stays blocked although a job has not been delivered (Q2, Q6)",
             number_of(p));
     if (p->timeout_ns != 0 && p->caller.asked_ns + p->timeout_ns < long_ago_ns)
-        world_fail(w, "worker %u waits beyond its time (Q6)", number_of(p));
+        world_fail(w, "worker %u stays blocked after its timeout (Q6)", number_of(p));
     if (p->hangs_up_ns == 0 || w->time.now_ns < p->hangs_up_ns || all->ends) return;
     p->hung_up = true;
     net_shut(&w->net, p->caller.stream, 0);
@@ -299,7 +300,8 @@ static void pushed(struct queue_clients *all, const struct parsed_reply *a)
     if (all->n_pushed == 0) all->moved_ns = all->world->time.now_ns;
     for (size_t job = all->pushing; job < all->jobs.len; job++) {
         if (all->jobs.at[job] == JOB_GOT && refused)
-            world_fail(all->world, "job %zu was got, and its push is refused (Q1)", job);
+            world_fail(all->world, "job %zu was popped, but its push was rejected (Q1)",
+                       job);
         if (all->jobs.at[job] == JOB_GOT) continue;
         all->jobs.at[job] = refused ? JOB_REFUSED : JOB_PUSHED;
         all->n_pushed += !refused;
@@ -315,8 +317,8 @@ static void answered(void *ctx, const struct parsed_reply *a)
     const uint64_t pause_ms = nothing_fails(all) ? 200 : 30;
 
     if (a->parts[0].type == '-' && nothing_fails(all))
-        world_fail(all->world, "worker %u is told %.*s (Q6)", number_of(p),
-                   (int)a->parts[0].b.len, (const char *)a->parts[0].b.at);
+        world_fail(all->world, "worker %u received an error without any fault: %.*s (Q6)",
+                   number_of(p), (int)a->parts[0].b.len, (const char *)a->parts[0].b.at);
     if (pops(p))
         popped(p, a);
     else if (p->task == TASK_POP)

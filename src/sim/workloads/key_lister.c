@@ -143,7 +143,7 @@ static uint32_t check_shown(struct workload_client *m, struct cursor *in)
     name = (struct bytes){digits, name.len - (size_t)(digits - name.at)};
     check(parse_i64(name, &n) && n < all->n_keys);
     if (!may_show(&all->keys[n], &all->list[m->number]))
-        world_fail(m->run->world, "member %u got key %d, which was deleted (KL2)",
+        world_fail(m->run->world, "client %u got key %d, which was deleted (KL2)",
                    m->number, (int)n);
     if (all->keys[n].present_at == 0) all->keys[n].present_at = all->step;
     return (uint32_t)n;
@@ -165,7 +165,7 @@ static void check_list(struct workload_client *m, struct bytes reply)
         shown[check_shown(m, &in)] = true;
     for (uint32_t i = 0; i < all->n_keys; i++)
         if (!shown[i] && must_show(&all->keys[i], l))
-            world_fail(m->run->world, "member %u got a list without key %u (KL1)",
+            world_fail(m->run->world, "client %u got a list without key %u (KL1)",
                        m->number, i);
     m->run->world->report.marks[MARK_listed]++;
 }
@@ -180,7 +180,7 @@ static void check_count(struct workload_client *m, int64_t n)
         most += may_show(&all->keys[i], &all->list[m->number]);
     }
     if (n < least || n > most)
-        world_fail(m->run->world, "member %u counted %d keys, not %d to %d (KL1, KL2)",
+        world_fail(m->run->world, "client %u counted %d keys, not %d to %d (KL1, KL2)",
                    m->number, (int)n, (int)least, (int)most);
 }
 
@@ -208,7 +208,7 @@ static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
                                        store_find(shard_store(replica), name, &item));
     }
     if (holders <= n)
-        world_fail(w, "member %u got %d from WAIT, but only %d servers have key %u (KL3)",
+        world_fail(w, "client %u got %d from WAIT, but only %d servers have key %u (KL3)",
                    m->number, (int)n, (int)holders, key);
 }
 

@@ -69,7 +69,7 @@ static void lose(struct lock_client *l, const char *how)
 {
     if (l->until_ns > now_of(l))
         world_fail(l->all->world,
-                   "locker %u lost token %" PRIu64 " %s, %" PRIu64
+                   "client %u lost token %" PRIu64 " %s, %" PRIu64
                    " ms before its lease ends (K2)",
                    (unsigned)(l - l->all->list), l->token, how,
                    (l->until_ns - now_of(l)) / MS_NS);
@@ -80,7 +80,7 @@ static void pass(struct lock_clients *all, const struct lock_client *by, uint64_
     for (uint32_t i = 0; i < CLIENTS; i++) {
         struct lock_client *l = &all->list[i];
         if (l == by || l->token == 0 || l->token >= token) continue;
-        lose(l, "to another");
+        lose(l, "to another client");
         if (l->passed_ns == 0) l->passed_ns = now_of(l);
     }
 }
@@ -89,8 +89,8 @@ static void grow(struct lock_client *l, uint64_t token)
 {
     if (token <= l->newest)
         world_fail(l->all->world,
-                   "token %" PRIu64 " is given, and %" PRIu64 " was told before (K1)",
-                   token, l->newest);
+                   "token %" PRIu64 " is granted after token %" PRIu64 " (K1)", token,
+                   l->newest);
     l->newest = token;
 }
 
@@ -112,8 +112,8 @@ static void succeed(struct lock_client *l, const char *what)
 {
     if (l->passed_ns != 0 && l->passed_ns < l->caller.asked_ns)
         world_fail(l->all->world,
-                   "%s succeeds with token %" PRIu64 ", and %" PRIu64
-                   " was told before (K3)",
+                   "%s succeeds with token %" PRIu64 " after token %" PRIu64
+                   " was granted (K3)",
                    what, l->token, l->all->newest);
 }
 
@@ -127,8 +127,8 @@ static void check_writes(struct lock_clients *all, struct bytes text)
             end++;
         if (!parse_i64((struct bytes){text.at + at, end - at}, &token) || token < last)
             world_fail(all->world,
-                       "behind the write of token %" PRId64 " comes one of %" PRId64
-                       " (K4)",
+                       "a write with token %" PRId64
+                       " is followed by one with token %" PRId64 " (K4)",
                        last, token);
         last = token;
     }
@@ -240,7 +240,7 @@ static void take_error(struct lock_client *l, struct bytes text)
 
     if (!fenced) return;
     l->all->world->report.marks[MARK_fenced]++;
-    lose(l, "to time");
+    lose(l, "to expiry");
     l->token = l->until_ns = 0;
 }
 
@@ -249,7 +249,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     struct lock_client *l = ctx;
     const struct parsed_part *first = &a->parts[0];
 
-    if (l->state == RESTS) world_fail(l->all->world, "an answer to nothing");
+    if (l->state == RESTS) world_fail(l->all->world, "a reply arrived without a request");
     if (l->state == TRIES && first->type == ':') grow(l, (uint64_t)first->n);
     if (--l->answers > 0) return;
     if (l->state == ABANDONS)
@@ -261,7 +261,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     else if (l->state == RENEWS) {
         succeed(l, "RENEW");
         count_on(l);
-        if (l->passed_ns != 0) lose(l, "to another");
+        if (l->passed_ns != 0) lose(l, "to another client");
     } else if (l->state == WRITES)
         succeed(l, "a write");
     else if (l->state == RELEASES)

@@ -229,8 +229,8 @@ static void ask(struct one *c)
         ask_writes(c, &out);
     }
     buf_put_u8(&out, 0);
-    world_log(c->all->world, "     client %" PRIu32 " asks s%" PRIu32 ": %.*s", c->index,
-              c->caller.target + 1, (int)out.len - 3, (const char *)out.at);
+    world_log(c->all->world, "     client %" PRIu32 " sends to s%" PRIu32 ": %.*s",
+              c->index, c->caller.target + 1, (int)out.len - 3, (const char *)out.at);
     caller_ask(&c->caller, (const char *)out.at);
     buf_free(&out);
 }
@@ -258,7 +258,7 @@ static enum ask_end end_of_error(const struct one *c, struct bytes text)
         return ASK_REFUSED;
     for (uint32_t i = 0; i < sizeof no / sizeof no[0]; i++)
         if (starts(text, no[i])) return ASK_REFUSED;
-    world_fail(c->all->world, "a client was answered: %.*s",
+    world_fail(c->all->world, "a client received an unexpected error: %.*s",
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
 }
 
@@ -316,7 +316,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     const struct parsed_part *p = &a->parts[0];
     const enum doing was = c->doing;
 
-    if (was == RESTS) world_fail(w, "an answer to nothing");
+    if (was == RESTS) world_fail(w, "a reply arrived without a request");
     if (--c->answers_left > 0) return;
     c->doing = RESTS;
     if (was == WRITES) {

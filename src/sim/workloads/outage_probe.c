@@ -178,8 +178,8 @@ static void check_outage(struct outage_probes *p, const struct outage_probe *o)
     if (o->asked_ns < o->refused_ns || since_ns >= o->asked_ns) return;
     if (now_ns - o->asked_ns <= SOON_MS * MS_NS) return;
     world_fail(p->world,
-               "s%" PRIu32 " has refused for want of a majority, and lets the next one "
-               "wait for %" PRIu64 " ms (P1)",
+               "s%" PRIu32 " rejected a request for lack of a majority, but makes the "
+               "next request wait %" PRIu64 " ms (P1)",
                o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
 }
 
@@ -196,7 +196,7 @@ static void check_return(struct outage_probes *p, const struct outage_probe *o)
     if (o->asked_ns < from_ns) return;
     if (now_ns - o->asked_ns <= SOON_MS * MS_NS) return;
     world_fail(p->world,
-               "s%" PRIu32 " knows of a leader, and a request there takes more than "
+               "s%" PRIu32 " knows the leader, but a request there takes more than "
                "%" PRIu64 " ms (P2)",
                o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
 }
@@ -216,8 +216,9 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
     if (now_ns <= p->known_ns + KNOWN_MS * MS_NS) return;
     if (o->led_ns + PATIENCE_MS * MS_NS > now_ns)
         world_fail(w,
-                   "s%" PRIu32 " refuses after %" PRIu64 " ms, and there was a leader "
-                   "%" PRIu64 " ms before it was asked (P3)",
+                   "s%" PRIu32 " rejects a request after %" PRIu64
+                   " ms, although there was a "
+                   "leader %" PRIu64 " ms before the request (P3)",
                    o->machine + 1, (now_ns - o->asked_ns) / MS_NS,
                    (o->asked_ns - o->led_ns) / MS_NS);
 }
@@ -255,7 +256,7 @@ static void handle_reply(struct outage_probes *p, struct outage_probe *o,
     else if (a->type == '-' && (starts(a->b, "NOLEADER ") || starts(a->b, "NOQUORUM ")))
         refused(p, o);
     else if (a->type == '-')
-        world_fail(p->world, "a prober was answered: %.*s", (int)a->b.len,
+        world_fail(p->world, "a probe received an unexpected error: %.*s", (int)a->b.len,
                    (const char *)a->b.at);
     else if (o->probe == WAITS)
         take_wait(p, o, a->n);
@@ -276,7 +277,7 @@ static void take_bytes(struct outage_probes *p, struct outage_probe *o)
     buf_put(&o->in, arrived->at, arrived->len);
     net_took(&p->world->net, o->stream, 0, arrived->len);
     while (parse_reply(buf_bytes(&o->in), &a) == PARSED_WHOLE) {
-        if (o->probe == RESTS) world_fail(p->world, "an answer to nothing");
+        if (o->probe == RESTS) world_fail(p->world, "a reply arrived without a request");
         if (!p->over) handle_reply(p, o, &a.parts[0]);
         buf_cut_front(&o->in, a.used);
     }

@@ -66,14 +66,15 @@ static void check_results(struct speaker *p, uint32_t sayer, uint32_t conn, uint
 
     if (last > n)
         world_fail(w,
-                   "hearer %u hears message %" PRIu32 " of sayer %" PRIu32
-                   " behind %" PRIuPTR " (H1)",
+                   "subscriber %u receives message %" PRIu32 " of publisher %" PRIu32
+                   " after "
+                   "message %" PRIuPTR " (H1)",
                    number_of(p), n, sayer, last - 1);
     hmap_put(&p->last, key, (void *)((uintptr_t)n + 1)); /* NOLINT: no address */
     if (nothing_fails(p->all) && (of->begun ? n != of->next : n > of->next))
-        world_fail(w,
-                   "hearer %u has missed message %" PRIu32 " of sayer %" PRIu32 " (H2)",
-                   number_of(p), of->next, sayer);
+        world_fail(
+            w, "subscriber %u missed message %" PRIu32 " of publisher %" PRIu32 " (H2)",
+            number_of(p), of->next, sayer);
     *of = (struct heard_of){n + 1, true};
     w->report.marks[MARK_heard]++;
 }
@@ -107,7 +108,8 @@ static void subscriber_replied(struct speaker *p, const struct parsed_reply *a)
         return;
     }
     if (a->parts[0].type != '*' || p->waits == 0)
-        world_fail(p->all->world, "hearer %u is told what it did not ask", number_of(p));
+        world_fail(p->all->world, "subscriber %u received an unexpected reply",
+                   number_of(p));
     p->waits--;
     if (bytes_equal(what, BYTES_OF("pong"))) return;
     p->hears = what.at[p->by_pattern] == 's'; /* [p]subscribe, [p]unsubscribe */
@@ -179,7 +181,7 @@ static void publisher_replied(struct speaker *p, const struct parsed_reply *a)
     const uint64_t most_ns = all->ends ? 200 * MS_NS : 20 * MS_NS;
 
     if (a->parts[0].type != ':')
-        world_fail(all->world, "PUBLISH answers %.*s", (int)a->parts[0].b.len,
+        world_fail(all->world, "PUBLISH returned %.*s", (int)a->parts[0].b.len,
                    (const char *)a->parts[0].b.at);
     if (all->ends) all->counted = a->parts[0].n;
     if (all->ends)

@@ -168,8 +168,8 @@ static void ask(struct session_client *r)
     const char *word = r->all->texts[r->text]->words[r->word].at;
     const bool exec = r->serial % 4 == 0;
 
-    world_log(w, "     roamer %u asks %s of s%u, try %u", r->index, word, r->target + 1,
-              r->asked);
+    world_log(w, "     session client %u sends %s to s%u, attempt %u", r->index, word,
+              r->target + 1, r->asked);
     buf_putf(&r->out, "CLIENT REQUEST id-%s\r\n", word);
     expect(r, WAIT_OK, 0);
     if (exec) {
@@ -317,7 +317,8 @@ static void set_committed(struct session_clients *rs, uint32_t key, struct bytes
         !bytes_equal(read, bytes_of_str(rs->last[key].by)))
         world_fail(rs->world,
                    "own:w%" PRIu32
-                   ": %.*s was committed behind %s: EXEC passed over a change (O4)",
+                   ": %.*s was committed after %s: EXEC missed a change to "
+                   "a watched key (O4)",
                    key, (int)value.len, (const char *)value.at, rs->last[key].by);
     who_set(value, rs->last[key].by);
     rs->last[key].known = true;
@@ -365,7 +366,7 @@ static void take_error(struct session_client *r, struct bytes text)
     if (starts(text, "STALE ")) r->all->world->report.marks[MARK_stale]++;
     for (uint32_t i = 0; i < sizeof may_be / sizeof may_be[0]; i++)
         if (starts(text, may_be[i])) return;
-    world_fail(r->all->world, "a roamer was answered: %.*s",
+    world_fail(r->all->world, "a session client received an unexpected error: %.*s",
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
 }
 
@@ -379,12 +380,12 @@ static void take_append(struct session_client *r, const struct parsed_reply *a)
         take_error(r, p->b);
         return;
     }
-    if (p->type != ':') world_fail(w, "a request has an odd answer");
-    world_log(w, "     roamer %u: %s ends at %" PRId64, r->index, word->at, p->n);
+    if (p->type != ':') world_fail(w, "APPEND returned a reply that is not an integer");
+    world_log(w, "     session client %u: %s ends at %" PRId64, r->index, word->at, p->n);
     if (word->told != 0 && word->told != p->n)
         world_fail(w,
-                   "request %s of text%u was answered %" PRId64 " first and %" PRId64
-                   " again (O2)",
+                   "request %s of text%u returned %" PRId64 " first and %" PRId64
+                   " when retried (O2)",
                    word->at, r->text, word->told, p->n);
     word->told = p->n;
     if (!prng_chance(&r->prng, 300)) r->open = false;
@@ -414,13 +415,14 @@ static void take_counter(struct session_client *r, const struct wait *wait,
         take_error(r, p->b);
         return;
     }
-    if (p->type == '$' && !parse_i64(p->b, &v)) world_fail(w, "an odd counter");
-    world_log(w, "     roamer %u at s%u: c%u is %" PRId64, r->index, r->target + 1,
-              wait->counter, v);
+    if (p->type == '$' && !parse_i64(p->b, &v))
+        world_fail(w, "a counter is not an integer");
+    world_log(w, "     session client %u at s%u: c%u is %" PRId64, r->index,
+              r->target + 1, wait->counter, v);
     if (v < *seen || (wait->kind == WAIT_COUNT && v == *seen))
         world_fail(w,
-                   "a session that was told %" PRId64 " of %s:c%u is told %" PRId64
-                   " by s%u (O3)",
+                   "a session that read %" PRId64 " from %s:c%u now gets %" PRId64
+                   " from s%u (O3)",
                    *seen, is_loose(r) ? "loose" : "any", wait->counter, v, r->target + 1);
     *seen = v;
 }
@@ -428,7 +430,7 @@ static void take_counter(struct session_client *r, const struct wait *wait,
 static void take_token(struct session_client *r, const struct parsed_part *p)
 {
     if (p->type != '$' || p->b.len >= TOKEN_MAX)
-        world_fail(r->all->world, "no token was given");
+        world_fail(r->all->world, "SESSION TOKEN returned no token");
     memcpy(r->token, p->b.at, p->b.len);
     r->token[p->b.len] = 0;
     memcpy(r->covered, r->seen, sizeof r->seen);
@@ -440,8 +442,8 @@ static void take_watched(struct session_client *r, const struct parsed_part *p)
         take_error(r, p->b);
     else
         who_set(p->type == '$' ? p->b : (struct bytes){NULL, 0}, r->read);
-    world_log(r->all->world, "     watcher %u at s%u: w%" PRIu32 " is by %s", r->index,
-              r->target + 1, r->key, r->read);
+    world_log(r->all->world, "     watcher %u at s%u: w%" PRIu32 " was set by %s",
+              r->index, r->target + 1, r->key, r->read);
 }
 
 static void take_exec(struct session_client *r, const struct parsed_part *p)
@@ -460,7 +462,7 @@ static void handle_reply(struct session_client *r, const struct parsed_reply *a)
 {
     const struct parsed_part *p = &a->parts[0];
 
-    if (r->n_waits == 0) world_fail(r->all->world, "an answer to nothing");
+    if (r->n_waits == 0) world_fail(r->all->world, "a reply arrived without a request");
     const struct wait wait = r->waits[0];
     memmove(r->waits, r->waits + 1, --r->n_waits * sizeof wait);
     switch (wait.kind) {
@@ -675,8 +677,9 @@ void session_clients_check(struct world *w)
             const int64_t end = place_of(t, word->at, &times);
             if (times > 1 || (word->told != 0 && (times == 0 || word->told != end)))
                 world_fail(w,
-                           "request %s was answered %" PRId64 "; text%u has its word %u "
-                           "times, up to %" PRId64 " (O1)",
+                           "request %s returned %" PRId64
+                           ", but text%u has its word %u times, "
+                           "ending at %" PRId64 " (O1)",
                            word->at, word->told, i, times, end);
             told += word->told != 0;
         }

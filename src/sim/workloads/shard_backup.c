@@ -58,12 +58,12 @@ static void refused(struct shard_backup_client *t, struct bytes text)
     struct world *w = t->world;
     bool known = false;
 
-    world_log(w, "     taker at s%u: %.*s", t->caller.target + 1, (int)text.len,
+    world_log(w, "     backup client at s%u: %.*s", t->caller.target + 1, (int)text.len,
               (const char *)text.at);
     for (uint32_t i = 0; i < sizeof may_be / sizeof may_be[0]; i++)
         known = known || starts(text, may_be[i]);
     if (!known)
-        world_fail(w, "who takes a backup was answered: %.*s",
+        world_fail(w, "the backup client received an unexpected error: %.*s",
                    (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
     caller_next(&t->caller);
     for (uint32_t i = 0; i < w->plan->machines && starts(text, "MOVED "); i++) {
@@ -80,7 +80,7 @@ static void take_end(struct shard_backup_client *t)
     struct world *w = t->world;
 
     backup_contents_end(&t->copy);
-    world_log(w, "     taker: %" PRIu32 " keys of s%u, %zu bytes", t->copy.n,
+    world_log(w, "     backup client: %" PRIu32 " keys from s%u, %zu bytes", t->copy.n,
               t->caller.target + 1, t->copy.bytes.len);
     w->report.marks[MARK_copies]++;
     clients_record_backup(w, &t->copy, t->begun_ns, t->told_ns);
@@ -93,7 +93,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     struct shard_backup_client *t = ctx;
     const struct parsed_part *p = &a->parts[0];
 
-    if (t->state == RESTS) world_fail(t->world, "an answer to nothing");
+    if (t->state == RESTS) world_fail(t->world, "a reply arrived without a request");
     if (p->type == '-') {
         refused(t, p->b);
         return;

@@ -243,7 +243,8 @@ static void mind_sleepers(const struct workload_run *run, uint32_t group, uint64
     for (const struct workload_client *m = run->clients; m < run->clients + FOREMAN; m++)
         if (id <= all->offered && m->sleeps && errand_of(m)->group == group &&
             is_served(m))
-            world_fail(run->world, "member %u sleeps beside entry " ID_FORMAT " (G6)",
+            world_fail(run->world,
+                       "client %u stays blocked despite entry " ID_FORMAT " (G6)",
                        m->number, ID_PARTS(id));
 }
 
@@ -346,5 +347,5 @@ const struct workload workload_streams = {
     .ask = ask,
     .told = told,
     .pause_ms = 30,
-    .stuck = "in the calm, a reader of a stream does not wake (G6)",
+    .stuck = "in the quiet period, a blocked stream reader does not wake (G6)",
 };

@@ -48,7 +48,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     check(reply_read_int(reply, &w->written));
     w->wrote_on = m->caller.conns;
     if (w->written <= w->synced)
-        world_fail(world, "member %u got %d from INCR after WAITAOF had counted %d (SW1)",
+        world_fail(world, "client %u got %d from INCR after WAITAOF had counted %d (SW1)",
                    m->number, (int)w->written, (int)w->synced);
 }
 

@@ -15,7 +15,7 @@ void workload_send(struct workload_client *m, const char *format, ...)
     const int len = vsnprintf(line, sizeof line, format, args);
     va_end(args);
     check(len > 0 && (size_t)len + sizeof "\r\n" <= sizeof line);
-    world_log(m->run->world, "     member %u asks s%u: %.*s", m->number,
+    world_log(m->run->world, "     workload client %u sends to s%u: %.*s", m->number,
               m->caller.target + 1, SAID_MAX, line);
     memcpy(line + len, "\r\n", sizeof "\r\n");
     caller_ask(&m->caller, line);
@@ -55,7 +55,7 @@ static void say_reply(const struct workload_client *m, struct bytes reply)
         if (reply.at[i] != '\r')
             text[len++] = reply.at[i] == '\n' ? ' ' : (char)reply.at[i];
     text[len] = 0;
-    world_log(m->run->world, "     member %u is told %s", m->number, text);
+    world_log(m->run->world, "     workload client %u receives %s", m->number, text);
 }
 
 static void replied(void *ctx, struct bytes reply)
@@ -68,8 +68,8 @@ static void replied(void *ctx, struct bytes reply)
     if (reply_begins(reply, "-ERR keyspace")) reply = BYTES_OF("+OK\r\n");
     if (reply_begins(reply, "-ERR") || reply_begins(reply, "-WRONGTYPE") ||
         reply_begins(reply, "-NOGROUP"))
-        world_fail(m->run->world, "member %u is told %.*s", m->number, (int)reply.len - 2,
-                   (const char *)reply.at);
+        world_fail(m->run->world, "workload client %u received an unexpected error: %.*s",
+                   m->number, (int)reply.len - 2, (const char *)reply.at);
     tell(m,
          reply_begins(reply, "-UNCERTAIN") ? FATE_OPEN
          : reply_begins(reply, "-")        ? FATE_REFUSED

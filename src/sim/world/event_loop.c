@@ -240,7 +240,7 @@ static void dial(struct machine *m, struct conn_id conn, const char *address)
     const uint32_t target = machine_at(w, address);
 
     if (target == UINT32_MAX)
-        world_fail(w, "%s dials \"%s\", which is nobody", m->name, address);
+        world_fail(w, "%s dials \"%s\", which is no machine's address", m->name, address);
     struct net_stream *s = net_dial(&w->net, m->index, m->process->number, conn, target,
                                     true);
     (void)hmap_put(&m->process->streams, conn.v, s);

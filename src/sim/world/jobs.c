@@ -45,7 +45,7 @@ static void start_job(struct machine *m)
 static int job_fails(struct machine *m, const struct kv_job *job)
 {
     if (m->process->engine_failed)
-        world_fail(m->world, "%s goes on with an engine that failed", m->name);
+        world_fail(m->world, "%s keeps using a storage engine that has failed", m->name);
     if (!job->writes) return 0;
     const int error = errnos_at(m, PLACE_ENGINE);
     if (error != 0) return error;

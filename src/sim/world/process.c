@@ -63,7 +63,7 @@ static bool relays(const struct world *w)
 void world_start(struct world *w, uint32_t index)
 {
     struct machine *m = &w->machines[index];
-    static_assert(FILES_MAX < 100000, "the list is made anew at each start");
+    static_assert(FILES_MAX < 100000, "the list is allocated at each start");
 
     const uint32_t founder = w->recovered_ns > 0 ? w->survivor : w->founder;
     check(m->process == NULL && m->power);
@@ -100,7 +100,7 @@ void world_start(struct world *w, uint32_t index)
         .mac = mac,
         .world = w,
     };
-    world_log(w, "%s starts, life %" PRIu64 ", %u log files", m->name, l->number,
+    world_log(w, "%s starts, incarnation %" PRIu64 ", %u WAL files", m->name, l->number,
               n_files);
     checks_incarnation_begins(w, index);
     l->server = server_new(&config, world_instant(m), world_wall(m));
@@ -129,8 +129,7 @@ void world_kill(struct world *w, uint32_t index, bool power)
         net_incarnation_ended(&w->net, index, l->number, power);
         server_free(l->server);
         if (l->mem.used != 0)
-            world_fail(w, "%s: server_free() left %zu bytes behind", m->name,
-                       l->mem.used);
+            world_fail(w, "%s: server_free() leaked %zu bytes", m->name, l->mem.used);
         checks_incarnation_ends(w, index);
         m->process = NULL;
         process_free(w, l);
@@ -178,7 +177,7 @@ void machine_handle_exit(struct machine *m, int code, const char *why)
     world_log(w, "%s exits with %d: %s", m->name, code, why);
     if (disaster_exit(m, code, why)) return;
     if (code == 0 && !m->process->stopping)
-        world_fail(w, "%s ended without being asked", m->name);
+        world_fail(w, "%s exited without a stop request", m->name);
     if (code != 0 && m->removal_asked && strstr(why, "was removed") != NULL) {
         w->report.marks[MARK_removed]++;
         m->removed = true;
@@ -195,8 +194,8 @@ void machine_handle_exit(struct machine *m, int code, const char *why)
                          (m->disk_full > 0 &&
                           strstr(why, "identity can't be written") != NULL);
     if (code != 0 && !excused)
-        world_fail(w, "%s gave up with %d, for no reason that was given it: %s", m->name,
-                   code, why);
+        world_fail(w, "%s exited with code %d, which no injected fault explains: %s",
+                   m->name, code, why);
     if (code != 0 && m->may_exit > 0) m->may_exit--;
     world_kill(w, m->index, false);
 }

@@ -254,7 +254,8 @@ bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w
             return false;
         }
         (void)timeline_next(&w->time);
-        if (w->time.happened > EVENTS_MAX) world_fail(w, "it does not come to rest");
+        if (w->time.happened > EVENTS_MAX)
+            world_fail(w, "the run exceeded the limit on events");
     }
     return true;
 }

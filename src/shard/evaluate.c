@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* evaluate - requests at the leader, on the newest state; reads at a follower. */
+/* Evaluation of requests on the leader. */
 #include "data/collection/field_ttl.h"
-#include "meta/meta.h"
 #include "script/cache.h"
 #include "shard/multi/site.h"
 
@@ -13,318 +12,6 @@ enum {
     UNCHANGED_MS = 20,          /* a read over shards takes less mostly */
     ENTRY_KEPT_BYTES = 1 << 20, /* a larger buffer is given back after its entry */
 };
-
-/* ---- the view that commands read and write through ---- */
-
-static bool shows_uncommitted(const struct shard *s)
-{
-    return store_has_staged(s->store) || (s->site != NULL && site_is_ahead(s));
-}
-
-void evaluation_saw(struct shard *s, bool found, const struct item *item)
-{
-    if (found && item->change.v > s->acked.v && txn_has_decided(s, item->change)) {
-        s->saw = s->applied; /* PREPARED is there */
-        return;
-    }
-    /* A key may be absent because of an uncommitted delete: then the answer waits for all that
-     * is uncommitted.  That is longer than it must, and never too short. */
-    const uint64_t saw = found                  ? item->change.v
-                         : shows_uncommitted(s) ? s->next_index.v - !s->open
-                                                : 0;
-    if (saw > s->seen.v) s->seen.v = saw;
-    if (!found) s->saw = s->applied;
-}
-
-static void count_read(const struct shard *s, bool found, const struct item *item)
-{
-    struct shard_counts *counts = s->config.counts;
-    if (s->reads_at.ms == 0 || counts == NULL) return;
-    if (found && (item->deadline_ms == 0 || item->deadline_ms >= s->reads_at.ms))
-        counts->hits++;
-    else
-        counts->misses++;
-}
-
-static bool find(struct shard *s, struct bytes key, struct item *out)
-{
-    return s->site == NULL ? store_find(s->store, key, out) : site_find(s, key, out);
-}
-
-static bool view_find(void *ctx, struct bytes key, struct item *out)
-{
-    struct shard *s = ctx;
-    const bool found = find(s, key, out);
-    evaluation_saw(s, found, out);
-    count_read(s, found, out);
-    if (found && out->deadline_ms != 0 && notifications_is_tracked(s))
-        notifications_read(s, key, out->deadline_ms);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_saw(s, key, found, out);
-    return found;
-}
-
-/* The value lies in the block that the request came in.  The bytes before it there are
- * not needed any more, and a request's head is longer than an effect's: so the effect's
- * takes its place, and nothing large is copied. */
-static bool emit_in_place(struct shard *s, const struct effect *e,
-                          const struct effect *staged)
-{
-    struct block *lent = e->block != NULL ? e->block : s->lent;
-    const size_t lent_at = e->block != NULL ? 0 : s->lent_at;
-    if (lent == NULL || s->entry_block != NULL || e->kind != EFFECT_PUT) return false;
-    if (e->field.len > 0) return false; /* its command goes on, and needs the key */
-    const struct bytes whole = buf_bytes(&lent->bytes);
-    const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)whole.at;
-    if (at >= whole.len || e->value.len > whole.len - at) return false;
-    if (at < lent_at || e->value.len < whole.len / 2) return false; /* too much is kept */
-
-    const size_t before = s->entry.len;
-    effect_encode_head(&s->entry, e);
-    if (s->entry.len > at - lent_at) {
-        s->entry.len = before;
-        return false;
-    }
-    struct effect own = *staged;
-    struct cursor key = {s->entry.at + before + 2, s->entry.at + s->entry.len};
-    const bool found = get_blob(&key, &own.key) && /* the others are overwritten */
-                       (e != staged || e->meta.len == 0 || get_blob(&key, &own.meta));
-    check(found);
-    uint8_t *start = lent->bytes.at + at - s->entry.len;
-    memcpy(start, s->entry.at, s->entry.len);
-    s->entry_block = block_ref(lent);
-    s->entry_lent = (struct bytes){start, s->entry.len + e->value.len};
-    own.block = own.value.at == e->value.at ? s->entry_block : NULL;
-    store_stage(s->store, s->next_index, &own);
-    return true;
-}
-
-/* Makes the entry's block one that can grow: more effects come behind those that are
- * there. */
-static void entry_block_own(struct shard *s)
-{
-    if (s->entry_block == NULL) {
-        s->entry_block = block_take(&s->entry);
-    } else if (s->entry_lent.len > 0) {
-        struct buf copy = buf_new(s->config.mem);
-        buf_put(&copy, s->entry_lent.at, s->entry_lent.len);
-        block_unref(s->entry_block);
-        s->entry_block = block_take(&copy);
-        s->entry_lent.len = 0;
-    }
-}
-
-/* A large value is copied into the entry alone; overlay and log refer to it there. */
-static void emit_large(struct shard *s, const struct effect *e,
-                       const struct effect *staged)
-{
-    const bool same_value = staged->value.at == e->value.at;
-    struct effect own = *e, shown = *staged;
-
-    if (emit_in_place(s, e, staged)) return;
-    entry_block_own(s);
-    struct buf *entry = &s->entry_block->bytes;
-    const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)entry->at;
-    if (at < entry->len) { /* the same EXEC has put it there, and it may move */
-        buf_reserve(entry, effect_size_max(e));
-        own.value.at = entry->at + at;
-    }
-    effect_encode(entry, &own);
-    if (same_value) {
-        shown.value.at = entry->at + entry->len - own.value.len;
-        shown.block = s->entry_block;
-    }
-    store_stage(s->store, s->next_index, &shown);
-}
-
-void shard_log(struct shard *s, const struct effect *e)
-{
-    if (UNLIKELY(s->entry_block != NULL)) entry_block_own(s);
-    effect_encode(s->entry_block != NULL ? &s->entry_block->bytes : &s->entry, e);
-}
-
-void shard_put(struct shard *s, const struct effect *e, const struct effect *staged)
-{
-    close_note(s, staged);
-    if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) raft_hurry(s->raft);
-    if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING)
-        s->awaits(s->awaits_ctx, e);
-    if (notifications_is_tracked(s)) notifications_note(s, staged);
-    if ((e->flags & EFFECT_EXPIRED) != 0 && s->config.counts != NULL)
-        s->config.counts->expired++;
-    if (UNLIKELY(e->value.len >= BLOCK_BYTES_MIN)) {
-        emit_large(s, e, staged);
-        return;
-    }
-    shard_log(s, e);
-    if (s->site == NULL || !site_applies(s, staged))
-        store_stage(s->store, s->next_index, staged);
-    if (staged->kind != EFFECT_PUT && (staged->flags & EFFECT_SYSTEM) == 0)
-        s->cleared = s->next_index;
-    txn_note(s, s->next_index, staged, false);
-}
-
-void shard_emit(struct shard *s, const struct effect *e)
-{
-    if (s->acceptor != NULL)
-        acceptor_emit(s, e);
-    else if (s->site == NULL)
-        shard_put(s, e, e);
-    else
-        site_emit(s, e);
-}
-
-static void view_emit(void *ctx, const struct effect *e)
-{
-    struct shard *s = ctx;
-
-    /* At a site a key expires when it is forgotten, not each time that it is read. */
-    if (UNLIKELY(s->events != NULL) &&
-        (s->site == NULL || (e->flags & EFFECT_EXPIRED) == 0))
-        event_effect(s->events, e);
-    shard_emit(s, e);
-}
-
-static bool view_walk(void *ctx, struct key_place from, uint32_t skip,
-                      struct key_place *place, struct bytes *key, struct item *out)
-{
-    struct shard *s = ctx;
-    const bool found = store_walk(s->store, from, skip, place, key, out);
-    evaluation_saw(s, false, NULL);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_walked(s, from, found ? place : NULL);
-    if (found && s->site != NULL) site_show(s, *key, out);
-    return found;
-}
-
-static uint64_t view_count(void *ctx)
-{
-    struct shard *s = ctx;
-    evaluation_saw(s, false, NULL);
-    if (s->acceptor != NULL) acceptor_walked(s, (struct key_place){0}, NULL);
-    return store_count(s->store);
-}
-
-static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
-                      struct buf *out)
-{
-    const struct shard *s = ctx;
-    store_read(s->store, key, from, len, out);
-}
-
-static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
-{
-    const struct shard *s = ctx;
-    return store_page(s->store, id, number);
-}
-
-static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
-{
-    const struct shard *s = ctx;
-    store_read_page(s->store, id, number, out);
-}
-
-static struct bytes view_peek_page(void *ctx, struct tree_id id, uint64_t number)
-{
-    const struct shard *s = ctx;
-    return store_peek_page(s->store, id, number);
-}
-
-static struct tree_finger *view_finger(void *ctx)
-{
-    const struct shard *s = ctx;
-    return store_finger(s->store);
-}
-
-/* Not where servers agree on each key, nor before all know of collections. */
-static bool has_collections(const struct shard *s)
-{
-    const struct meta *m = s->config.meta;
-
-    return s->acceptor == NULL && (m == NULL || m->cluster.feature >= META_FEATURE_TYPES);
-}
-
-/* Concurrent writers have no common insertion order, and older servers cannot store one. */
-static bool orders_hashes(const struct shard *s)
-{
-    const struct meta *m = s->config.meta;
-
-    return s->site == NULL &&
-           (m == NULL || m->cluster.feature >= META_FEATURE_HASH_ORDER);
-}
-
-static struct block *view_share(void *ctx, struct bytes key, const struct item *item)
-{
-    const struct shard *s = ctx;
-    return store_share(s->store, key, item);
-}
-
-static bool is_here(const struct shard *s, struct bytes key)
-{
-    const struct meta *m = s->config.meta;
-
-    return m == NULL || meta_group_has(m, s->config.group, key);
-}
-
-static uint8_t view_database(void *ctx)
-{
-    const struct shard *s = ctx;
-    const struct meta *m = s->config.meta;
-
-    return m == NULL ? 0 : meta_group_database(m, s->config.group);
-}
-
-/* All that is asked of the keys that a request names before it is evaluated.  A script waits for a claim.
- * It does not wait for a closed key: it would be run again and again until that is another's. */
-static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
-{
-    struct shard *s = ctx;
-    const struct shard_request *q = s->request;
-
-    if (key.len > KEY_MAX) return ERROR_KEY_LONG;
-    if (!is_here(s, key) || (s->acceptor != NULL && !acceptor_has(s, key)))
-        return ERROR_LUA_KEY_APART;
-    if (q->claims) return ERROR_LUA_KEY_TXN; /* it has claimed what it names */
-    if (close_refuses_key(s, key, writes)) return ERROR_CLOSED;
-    if (s->config.data_bugs.script_halves && s->entry.len > 0) {
-        s->open = true;
-        evaluation_begin(s, q->now);
-    }
-    if (txn_meets(s, key, writes))
-        s->refused = SHARD_CLAIMED;
-    else if (q->read != READ_ANY && s->site == NULL && evaluation_is_past(s, key, q->now))
-        s->refused = shard_may_write(s, q); /* shard_sees_deadline() */
-    return s->refused == SHARD_TAKEN ? ERROR_NONE : ERROR_CLAIMED;
-}
-
-static uint64_t view_entry_bytes(void *ctx)
-{
-    const struct shard *s = ctx;
-    return s->entry_block != NULL ? s->entry_block->bytes.len : s->entry.len;
-}
-
-void evaluation_open(struct shard *s)
-{
-    s->view = (struct view){
-        .ctx = s,
-        .find = view_find,
-        .emit = view_emit,
-        .walk = view_walk,
-        .count = view_count,
-        .read = view_read,
-        .chunk = view_page,
-        .read_page = view_read_page,
-        .finger = view_finger,
-        .peek_page = view_peek_page,
-        .share = view_share,
-        .database = view_database,
-        .lock = lock_run,
-        .touch = view_touch,
-        .may_list = listing_check,
-        .entry_bytes = view_entry_bytes,
-        .bugs = s->config.data_bugs,
-    };
-}
-
-/* ---- at the leader ---- */
 
 static enum shard_refusal may_serve(const struct shard *s)
 {
@@ -390,16 +77,6 @@ static bool writes(const struct shard_request *q)
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (q->commands[i]->flags & CF_WRITE) return true;
     return false;
-}
-
-struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now)
-{
-    struct item item;
-    const bool found = find(s, key, &item);
-    evaluation_saw(s, found, &item);
-    const bool there = found && !item_is_over(&item, now);
-    const struct log_index change = {there ? item.change.v : 0};
-    return s->site == NULL && s->acceptor == NULL ? change : site_change(s, change);
 }
 
 /* Watches are told by index, and an index tells an entry as long as the log that had it
@@ -472,9 +149,8 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
     out->len -= at - start;
 }
 
-/* False: nothing was done, and the answer says why. */
-static bool run_commands(struct shard *s, const struct shard_request *q,
-                         struct reply *reply, bool may_write_now)
+bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
+                             struct reply *reply, bool may_write_now)
 {
     const uint64_t from = command_reply_bytes(reply, q->far);
     s->request = q;
@@ -525,7 +201,7 @@ bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply
     if (fenced != ERROR_NONE)
         reply_error(reply, error_row(fenced)->text);
     else if (watches_hold(s, q))
-        return run_commands(s, q, reply, may_write_now);
+        return evaluation_run_commands(s, q, reply, may_write_now);
     else
         reply_null_array(reply);
     return false;
@@ -577,8 +253,7 @@ void evaluation_begin(struct shard *s, struct wall now)
     s->refused = SHARD_TAKEN;
     notifications_begin(s);
     s->entry.len = 0;
-    s->view.page = has_collections(s) ? view_page : NULL;
-    s->view.orders_hashes = orders_hashes(s);
+    evaluation_refresh_view(s);
     if (s->site != NULL) site_begin(s, now);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_begin(s);
 }
@@ -701,7 +376,7 @@ static void run_shared(struct shard *s, const struct shard_request *q,
     const size_t before = s->entry.len;
     notifications_begin(s);
     if (s->site != NULL) s->site->stands = true;
-    (void)run_commands(s, q, reply, may_write_now);
+    (void)evaluation_run_commands(s, q, reply, may_write_now);
     if (s->site != NULL) s->site->stands = false;
     *condition = (struct shard_reply_condition){.term = s->lead_term};
     const bool wrote = s->entry.len != before || s->entry_block != NULL;
@@ -796,7 +471,7 @@ static enum txn_vote try_run(struct shard *s, const struct shard_request *q,
         return TXN_REFUSED;
     }
     if (!watches_hold(s, q)) return TXN_CHANGED;
-    if (!run_commands(s, q, reply, true)) return TXN_REFUSED;
+    if (!evaluation_run_commands(s, q, reply, true)) return TXN_REFUSED;
     const struct bytes replies = {reply->out->at + start, reply->out->len - start};
     if (!is_as_expected(q->expects, replies)) {
         undo(s, q, reply->out, start, start);
@@ -836,8 +511,7 @@ static bool calls_stale_function(const struct shard *s, const struct shard_reque
     return false;
 }
 
-/* Returns whether the request has a script that must wait for the next event loop iteration. */
-static bool must_yield(const struct shard *s, const struct shard_request *q)
+bool evaluation_must_yield(const struct shard *s, const struct shard_request *q)
 {
     if (LIKELY(s->config.scripts == NULL || !scripts_must_yield(s->config.scripts)))
         return false;
@@ -874,7 +548,7 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
     if (q->at.ns > s->now.ns) s->now = q->at;
     enum shard_refusal refusal = may_run(s, q);
     if (refusal != SHARD_TAKEN) return refusal;
-    if (must_yield(s, q)) return SHARD_BUSY;
+    if (evaluation_must_yield(s, q)) return SHARD_BUSY;
     if (UNLIKELY(s->acceptor != NULL)) return acceptor_run(s, q, reply, condition);
     if (s->site != NULL && site_lacks(s, q)) return SHARD_BEHIND;
     bool may_write_now = true;
@@ -985,73 +659,10 @@ enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
     struct effect e;
     enum effect_result got;
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
-        view_emit(s, &e);
+        s->view.emit(s, &e);
     check(got == EFFECT_END);
     evaluation_end(s, READ_LINEARIZABLE, condition);
     return SHARD_TAKEN;
-}
-
-static bool is_due(struct shard *s, struct wall now)
-{
-    struct wall first;
-    return store_next_deadline(s->store, &first) && first.ms < now.ms;
-}
-
-/* Collections that were deleted go bit by bit: until so much is staged. */
-static void sweep_dead(struct shard *s, uint64_t staged_max)
-{
-    uint8_t copy[SYSTEM_KEY_MAX];
-    struct bytes key;
-    struct item item;
-
-    while (store_count_staged(s->store) < staged_max && store_dead(s->store, &key)) {
-        key.at = memcpy(copy, key.at, key.len); /* what the store gives is borrowed */
-        shard_emit(s, &(struct effect){
-                          .kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
-        if (s->config.counts != NULL && !store_find_system(s->store, key, &item))
-            s->config.counts->swept++;
-    }
-}
-
-bool shard_is_tidying(const struct shard *s)
-{
-    return s->tidying.v != 0;
-}
-
-bool shard_expire(struct shard *s, struct wall now, struct instant at)
-{
-    enum { KEYS_PER_ENTRY = 128, STEPS = 512, STAGED = 200 };
-    const uint64_t staged_max = store_count_staged(s->store) + STAGED;
-    uint32_t steps = STEPS;
-    struct bytes key;
-    dedup_age(s, at);
-    if (s->tidying.v <= s->applied.v) s->tidying.v = 0;
-    if (!s->ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
-    if (s->site != NULL) return site_expire(s, now);
-    if (s->acceptor != NULL) return acceptor_expire(s, now);
-    const struct wall due = {now.ms -
-                             1}; /* a deadline has passed when now is beyond it */
-    if (shard_remembered(s) == 0 && !store_due(s->store, due, &steps, &key))
-        return is_due(s, now);
-
-    evaluation_begin(s, now);
-    uint32_t gone = 0;
-    for (uint32_t n = 0; n < KEYS_PER_ENTRY && store_due(s->store, due, &steps, &key);
-         n += gone) {
-        gone = txn_has_claimed(s, key) ? 0 : command_expire(&s->view, key, now);
-        if (gone == 0) break;
-    }
-    if (!shard_is_tidying(s)) {
-        sweep_dead(s, store_count_staged(s->store) + STAGED);
-        if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
-    }
-    /* The further fields of that hash are not seen to be due before these are committed. */
-    if (gone == FIELD_TTL_CUT_MAX) s->tidying = s->next_index;
-    if (shard_is_tidying(s)) raft_hurry(s->raft);
-    dedup_sweep(s);
-    struct shard_reply_condition condition;
-    evaluation_end(s, READ_ANY, &condition);
-    return condition.wrote || is_due(s, now);
 }
 
 enum shard_condition_state shard_reply_condition(
@@ -1063,117 +674,4 @@ enum shard_condition_state shard_reply_condition(
     if (condition->index.v > s->acked.v || condition->round > s->confirmed_round)
         return CONDITION_PENDING;
     return CONDITION_MET;
-}
-
-/* ---- positions of clients ---- */
-
-struct shard_position shard_position_at(const struct shard *s, struct log_index index)
-{
-    if (s->site != NULL) return site_position(s);
-    if (UNLIKELY(s->acceptor != NULL)) return acceptor_position(s, index);
-    struct term term = raft_term_at(s->raft, index);
-
-    if (term.v == 0) {
-        index = raft_base(s->raft);
-        term = raft_term_at(s->raft, index);
-    }
-    /* Under DURABILITY memory a power cut may take what was committed. */
-    const bool settled = index.v <= s->applied.v && !s->unsynced;
-    return (struct shard_position){index, term, settled};
-}
-
-/* A leader's log is what its answers come from; any other replica has what it shows.  That
- * two entries at one index are the same is told by their terms [RAFT 5.3]. */
-enum shard_position_state shard_position(const struct shard *s,
-                                         const struct shard_position *p)
-{
-    if (p->index.v == 0) return POSITION_HERE;
-    if (s->site != NULL) return site_position_state(s, p);
-
-    const struct term now = raft_term(s->raft);
-    const bool settled = p->settled && term_epoch(p->term) == term_epoch(now);
-    const struct log_index upto = s->ready ? raft_last(s->raft) : shard_shown(s);
-    /* A later leader's log that lacks it: no majority had it, and nobody will have it. */
-    const bool is_out = s->ready && !settled && p->term.v < now.v;
-    if (p->term.v > now.v) return POSITION_AHEAD;
-    if (p->index.v > upto.v) return is_out ? POSITION_LOST : POSITION_AHEAD;
-    if (s->config.bug_position_index) return POSITION_HERE;
-
-    const struct term term = raft_term_at(s->raft, p->index);
-    if (term.v == p->term.v) return POSITION_HERE;
-    if (term.v == 0) {
-        /* Too old to be told by its own entry.  All behind the base is committed. */
-        const bool same = raft_term_at(s->raft, raft_base(s->raft)).v == p->term.v;
-        return settled || same ? POSITION_HERE : POSITION_LOST;
-    }
-    return p->index.v <= s->applied.v || is_out ? POSITION_LOST : POSITION_AHEAD;
-}
-
-/* ---- at a follower ---- */
-
-bool shard_read_here(struct shard *s, const struct shard_request *q, struct reply *reply)
-{
-    if (close_refuses(s, q) || must_yield(s, q)) return false;
-    if (!s->config.txn_bugs.read_here && txn_makes_wait(s, q)) return false;
-    evaluation_begin(s, q->now);
-    (void)run_commands(s, q, reply, false);
-    check(s->entry.len == 0);
-    return s->refused == SHARD_TAKEN;
-}
-
-uint64_t shard_read_round(struct shard *s, struct instant now)
-{
-    return raft_read(s->raft, RAFT_READ_ROUND, now);
-}
-
-enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round)
-{
-    /* The first answer that covers the round: later ones have larger indexes. */
-    for (uint32_t i = 0; i < s->n_rounds; i++) {
-        if (s->rounds[i].round < round) continue;
-        if (s->rounds[i].index.v == 0) return CONDITION_LOST;
-        return s->rounds[i].index.v <= s->applied.v ? CONDITION_MET : CONDITION_PENDING;
-    }
-    return CONDITION_PENDING;
-}
-
-struct log_index shard_applied(const struct shard *s)
-{
-    return s->applied;
-}
-
-bool shard_is_fresh(const struct shard *s, struct instant now, uint64_t lag_max_ns)
-{
-    const struct raft_settings *clock = &s->config.raft;
-    /* Our clock may be as slow as a lease allows for; then more time has passed. */
-    const uint64_t slow_ns = clock->drift_ns == 0
-                                 ? 0
-                                 : lag_max_ns / (clock->election_ns / clock->drift_ns);
-    struct raft_info info;
-    raft_info(s->raft, &info);
-    return info.fresh_ns != 0 && now.ns + slow_ns <= info.fresh_ns + lag_max_ns;
-}
-
-bool shard_regained(const struct shard *s)
-{
-    struct raft_info info;
-
-    raft_info(s->raft, &info);
-    return info.regained;
-}
-
-void shard_hurry(struct shard *s)
-{
-    raft_hurry(s->raft);
-}
-
-uint32_t shard_copies(const struct shard *s, const struct shard_position *p)
-{
-    if (s->lead_term.v == 0) return 0;
-    if (s->site != NULL) return site_copies(s, p);
-    struct raft_peer peer;
-    uint32_t copies = 0;
-    for (uint32_t i = 0; raft_peer(s->raft, i, &peer); i++)
-        copies += peer.match.v >= p->index.v;
-    return copies;
 }

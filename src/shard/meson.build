@@ -1,7 +1,10 @@
 core_sources += files(
     'checkpoint.c',
     'close.c',
+    'command_view.c',
     'evaluate.c',
+    'expiry.c',
+    'follower_read.c',
     'listing.c',
     'notifications.c',
     'position.c',

@@ -85,3 +85,61 @@ enum shard_position_state shard_logged(const struct shard *s,
     }
     return logged && !info.needs_repair ? POSITION_HERE : POSITION_AHEAD;
 }
+
+struct shard_position shard_position_at(const struct shard *s, struct log_index index)
+{
+    if (s->site != NULL) return site_position(s);
+    if (UNLIKELY(s->acceptor != NULL)) return acceptor_position(s, index);
+    struct term term = raft_term_at(s->raft, index);
+
+    if (term.v == 0) {
+        index = raft_base(s->raft);
+        term = raft_term_at(s->raft, index);
+    }
+    /* Under DURABILITY memory a power cut may take what was committed. */
+    const bool settled = index.v <= s->applied.v && !s->unsynced;
+    return (struct shard_position){index, term, settled};
+}
+
+/* A leader's log is what its answers come from; any other replica has what it shows.  That
+ * two entries at one index are the same is told by their terms [RAFT 5.3]. */
+enum shard_position_state shard_position(const struct shard *s,
+                                         const struct shard_position *p)
+{
+    if (p->index.v == 0) return POSITION_HERE;
+    if (s->site != NULL) return site_position_state(s, p);
+
+    const struct term now = raft_term(s->raft);
+    const bool settled = p->settled && term_epoch(p->term) == term_epoch(now);
+    const struct log_index upto = s->ready ? raft_last(s->raft) : shard_shown(s);
+    /* A later leader's log that lacks it: no majority had it, and nobody will have it. */
+    const bool is_out = s->ready && !settled && p->term.v < now.v;
+    if (p->term.v > now.v) return POSITION_AHEAD;
+    if (p->index.v > upto.v) return is_out ? POSITION_LOST : POSITION_AHEAD;
+    if (s->config.bug_position_index) return POSITION_HERE;
+
+    const struct term term = raft_term_at(s->raft, p->index);
+    if (term.v == p->term.v) return POSITION_HERE;
+    if (term.v == 0) {
+        /* Too old to be told by its own entry.  All behind the base is committed. */
+        const bool same = raft_term_at(s->raft, raft_base(s->raft)).v == p->term.v;
+        return settled || same ? POSITION_HERE : POSITION_LOST;
+    }
+    return p->index.v <= s->applied.v || is_out ? POSITION_LOST : POSITION_AHEAD;
+}
+
+void shard_hurry(struct shard *s)
+{
+    raft_hurry(s->raft);
+}
+
+uint32_t shard_copies(const struct shard *s, const struct shard_position *p)
+{
+    if (s->lead_term.v == 0) return 0;
+    if (s->site != NULL) return site_copies(s, p);
+    struct raft_peer peer;
+    uint32_t copies = 0;
+    for (uint32_t i = 0; raft_peer(s->raft, i, &peer); i++)
+        copies += peer.match.v >= p->index.v;
+    return copies;
+}

@@ -86,11 +86,27 @@ struct instant transfer_wake(const struct shard *s);
 enum error_code listing_check(void *ctx, const struct bytes *glob,
                               struct key_place *begin, struct key_place *end);
 
-/* evaluate.c */
+/* command_view.c */
 void evaluation_open(struct shard *s); /* as a part of a new replica */
+void evaluation_refresh_view(struct shard *s);
+void shard_emit(struct shard *s, const struct effect *e);
+/* The entry that changed the key last, as watches are told by; 0: there is none. */
+struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now);
+/* The answer tells of this item, or that there is none: it waits until that is durable. */
+void evaluation_saw(struct shard *s, bool found, const struct item *item);
+/* `e` goes into the entry, and `staged` is what it does here. */
+void shard_put(struct shard *s, const struct effect *e, const struct effect *staged);
+void shard_log(struct shard *s,
+               const struct effect *e); /* the caller stages its outcome */
+
+/* evaluate.c */
+/* Returns whether the request has a script that must wait for the next event loop iteration. */
+bool evaluation_must_yield(const struct shard *s, const struct shard_request *q);
+/* False: nothing was done, and the answer says why. */
+bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
+                             struct reply *reply, bool may_write_now);
 /* An entry is made between these two, and one more effect of it is emitted. */
 void evaluation_begin(struct shard *s, struct wall now);
-void shard_emit(struct shard *s, const struct effect *e);
 /* Proposes what was emitted, and says what the answer must wait for. */
 void evaluation_end(struct shard *s, enum policy_read read,
                     struct shard_reply_condition *condition);
@@ -103,8 +119,6 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
                              struct reply *reply, struct buf *effects);
 /* Notes how far the log was applied before this turn: shard_unchanged(). */
 void evaluation_mark(struct shard *s, struct log_index applied);
-/* The entry that changed the key last, as watches are told by; 0: there is none. */
-struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now);
 /* Whether the key has a deadline, and that is over. */
 bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now);
 enum { SHARED_BYTES = 16 << 10 }; /* an entry that has so much gets no further requests */
@@ -118,12 +132,6 @@ static inline uint32_t entry_weight(struct bytes payload)
 }
 /* Proposes an entry that was left open; so does the next evaluation_begin(). */
 void evaluation_close(struct shard *s);
-/* The answer tells of this item, or that there is none: it waits until that is durable. */
-void evaluation_saw(struct shard *s, bool found, const struct item *item);
-/* `e` goes into the entry, and `staged` is what it does here. */
-void shard_put(struct shard *s, const struct effect *e, const struct effect *staged);
-void shard_log(struct shard *s,
-               const struct effect *e); /* the caller stages its outcome */
 
 /* Evaluates the commands, if watches and fences hold.  False: they don't, or a script was stopped. */
 bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply *reply,

@@ -1,0 +1,329 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The view through which commands read and write a shard. */
+#include "data/collection/field_ttl.h"
+#include "meta/meta.h"
+#include "shard/multi/site.h"
+
+static bool shows_uncommitted(const struct shard *s)
+{
+    return store_has_staged(s->store) || (s->site != NULL && site_is_ahead(s));
+}
+
+void evaluation_saw(struct shard *s, bool found, const struct item *item)
+{
+    if (found && item->change.v > s->acked.v && txn_has_decided(s, item->change)) {
+        s->saw = s->applied; /* PREPARED is there */
+        return;
+    }
+    /* A key may be absent because of an uncommitted delete: then the answer waits for all that
+     * is uncommitted.  That is longer than it must, and never too short. */
+    const uint64_t saw = found                  ? item->change.v
+                         : shows_uncommitted(s) ? s->next_index.v - !s->open
+                                                : 0;
+    if (saw > s->seen.v) s->seen.v = saw;
+    if (!found) s->saw = s->applied;
+}
+
+static void count_read(const struct shard *s, bool found, const struct item *item)
+{
+    struct shard_counts *counts = s->config.counts;
+    if (s->reads_at.ms == 0 || counts == NULL) return;
+    if (found && (item->deadline_ms == 0 || item->deadline_ms >= s->reads_at.ms))
+        counts->hits++;
+    else
+        counts->misses++;
+}
+
+static bool find(struct shard *s, struct bytes key, struct item *out)
+{
+    return s->site == NULL ? store_find(s->store, key, out) : site_find(s, key, out);
+}
+
+static bool view_find(void *ctx, struct bytes key, struct item *out)
+{
+    struct shard *s = ctx;
+    const bool found = find(s, key, out);
+    evaluation_saw(s, found, out);
+    count_read(s, found, out);
+    if (found && out->deadline_ms != 0 && notifications_is_tracked(s))
+        notifications_read(s, key, out->deadline_ms);
+    if (UNLIKELY(s->acceptor != NULL)) acceptor_saw(s, key, found, out);
+    return found;
+}
+
+/* The value lies in the block that the request came in.  The bytes before it there are
+ * not needed any more, and a request's head is longer than an effect's: so the effect's
+ * takes its place, and nothing large is copied. */
+static bool emit_in_place(struct shard *s, const struct effect *e,
+                          const struct effect *staged)
+{
+    struct block *lent = e->block != NULL ? e->block : s->lent;
+    const size_t lent_at = e->block != NULL ? 0 : s->lent_at;
+    if (lent == NULL || s->entry_block != NULL || e->kind != EFFECT_PUT) return false;
+    if (e->field.len > 0) return false; /* its command goes on, and needs the key */
+    const struct bytes whole = buf_bytes(&lent->bytes);
+    const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)whole.at;
+    if (at >= whole.len || e->value.len > whole.len - at) return false;
+    if (at < lent_at || e->value.len < whole.len / 2) return false; /* too much is kept */
+
+    const size_t before = s->entry.len;
+    effect_encode_head(&s->entry, e);
+    if (s->entry.len > at - lent_at) {
+        s->entry.len = before;
+        return false;
+    }
+    struct effect own = *staged;
+    struct cursor key = {s->entry.at + before + 2, s->entry.at + s->entry.len};
+    const bool found = get_blob(&key, &own.key) && /* the others are overwritten */
+                       (e != staged || e->meta.len == 0 || get_blob(&key, &own.meta));
+    check(found);
+    uint8_t *start = lent->bytes.at + at - s->entry.len;
+    memcpy(start, s->entry.at, s->entry.len);
+    s->entry_block = block_ref(lent);
+    s->entry_lent = (struct bytes){start, s->entry.len + e->value.len};
+    own.block = own.value.at == e->value.at ? s->entry_block : NULL;
+    store_stage(s->store, s->next_index, &own);
+    return true;
+}
+
+/* Makes the entry's block one that can grow: more effects come behind those that are
+ * there. */
+static void entry_block_own(struct shard *s)
+{
+    if (s->entry_block == NULL) {
+        s->entry_block = block_take(&s->entry);
+    } else if (s->entry_lent.len > 0) {
+        struct buf copy = buf_new(s->config.mem);
+        buf_put(&copy, s->entry_lent.at, s->entry_lent.len);
+        block_unref(s->entry_block);
+        s->entry_block = block_take(&copy);
+        s->entry_lent.len = 0;
+    }
+}
+
+/* A large value is copied into the entry alone; overlay and log refer to it there. */
+static void emit_large(struct shard *s, const struct effect *e,
+                       const struct effect *staged)
+{
+    const bool same_value = staged->value.at == e->value.at;
+    struct effect own = *e, shown = *staged;
+
+    if (emit_in_place(s, e, staged)) return;
+    entry_block_own(s);
+    struct buf *entry = &s->entry_block->bytes;
+    const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)entry->at;
+    if (at < entry->len) { /* the same EXEC has put it there, and it may move */
+        buf_reserve(entry, effect_size_max(e));
+        own.value.at = entry->at + at;
+    }
+    effect_encode(entry, &own);
+    if (same_value) {
+        shown.value.at = entry->at + entry->len - own.value.len;
+        shown.block = s->entry_block;
+    }
+    store_stage(s->store, s->next_index, &shown);
+}
+
+void shard_log(struct shard *s, const struct effect *e)
+{
+    if (UNLIKELY(s->entry_block != NULL)) entry_block_own(s);
+    effect_encode(s->entry_block != NULL ? &s->entry_block->bytes : &s->entry, e);
+}
+
+void shard_put(struct shard *s, const struct effect *e, const struct effect *staged)
+{
+    close_note(s, staged);
+    if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) raft_hurry(s->raft);
+    if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING)
+        s->awaits(s->awaits_ctx, e);
+    if (notifications_is_tracked(s)) notifications_note(s, staged);
+    if ((e->flags & EFFECT_EXPIRED) != 0 && s->config.counts != NULL)
+        s->config.counts->expired++;
+    if (UNLIKELY(e->value.len >= BLOCK_BYTES_MIN)) {
+        emit_large(s, e, staged);
+        return;
+    }
+    shard_log(s, e);
+    if (s->site == NULL || !site_applies(s, staged))
+        store_stage(s->store, s->next_index, staged);
+    if (staged->kind != EFFECT_PUT && (staged->flags & EFFECT_SYSTEM) == 0)
+        s->cleared = s->next_index;
+    txn_note(s, s->next_index, staged, false);
+}
+
+void shard_emit(struct shard *s, const struct effect *e)
+{
+    if (s->acceptor != NULL)
+        acceptor_emit(s, e);
+    else if (s->site == NULL)
+        shard_put(s, e, e);
+    else
+        site_emit(s, e);
+}
+
+static void view_emit(void *ctx, const struct effect *e)
+{
+    struct shard *s = ctx;
+
+    /* At a site a key expires when it is forgotten, not each time that it is read. */
+    if (UNLIKELY(s->events != NULL) &&
+        (s->site == NULL || (e->flags & EFFECT_EXPIRED) == 0))
+        event_effect(s->events, e);
+    shard_emit(s, e);
+}
+
+static bool view_walk(void *ctx, struct key_place from, uint32_t skip,
+                      struct key_place *place, struct bytes *key, struct item *out)
+{
+    struct shard *s = ctx;
+    const bool found = store_walk(s->store, from, skip, place, key, out);
+    evaluation_saw(s, false, NULL);
+    if (UNLIKELY(s->acceptor != NULL)) acceptor_walked(s, from, found ? place : NULL);
+    if (found && s->site != NULL) site_show(s, *key, out);
+    return found;
+}
+
+static uint64_t view_count(void *ctx)
+{
+    struct shard *s = ctx;
+    evaluation_saw(s, false, NULL);
+    if (s->acceptor != NULL) acceptor_walked(s, (struct key_place){0}, NULL);
+    return store_count(s->store);
+}
+
+static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
+                      struct buf *out)
+{
+    const struct shard *s = ctx;
+    store_read(s->store, key, from, len, out);
+}
+
+static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    const struct shard *s = ctx;
+    return store_page(s->store, id, number);
+}
+
+static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
+{
+    const struct shard *s = ctx;
+    store_read_page(s->store, id, number, out);
+}
+
+static struct bytes view_peek_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    const struct shard *s = ctx;
+    return store_peek_page(s->store, id, number);
+}
+
+static struct tree_finger *view_finger(void *ctx)
+{
+    const struct shard *s = ctx;
+    return store_finger(s->store);
+}
+
+/* Not where servers agree on each key, nor before all know of collections. */
+static bool has_collections(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return s->acceptor == NULL && (m == NULL || m->cluster.feature >= META_FEATURE_TYPES);
+}
+
+/* Concurrent writers have no common insertion order, and older servers cannot store one. */
+static bool orders_hashes(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return s->site == NULL &&
+           (m == NULL || m->cluster.feature >= META_FEATURE_HASH_ORDER);
+}
+
+static struct block *view_share(void *ctx, struct bytes key, const struct item *item)
+{
+    const struct shard *s = ctx;
+    return store_share(s->store, key, item);
+}
+
+static bool is_here(const struct shard *s, struct bytes key)
+{
+    const struct meta *m = s->config.meta;
+
+    return m == NULL || meta_group_has(m, s->config.group, key);
+}
+
+static uint8_t view_database(void *ctx)
+{
+    const struct shard *s = ctx;
+    const struct meta *m = s->config.meta;
+
+    return m == NULL ? 0 : meta_group_database(m, s->config.group);
+}
+
+/* All that is asked of the keys that a request names before it is evaluated.  A script waits for a claim.
+ * It does not wait for a closed key: it would be run again and again until that is another's. */
+static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
+{
+    struct shard *s = ctx;
+    const struct shard_request *q = s->request;
+
+    if (key.len > KEY_MAX) return ERROR_KEY_LONG;
+    if (!is_here(s, key) || (s->acceptor != NULL && !acceptor_has(s, key)))
+        return ERROR_LUA_KEY_APART;
+    if (q->claims) return ERROR_LUA_KEY_TXN; /* it has claimed what it names */
+    if (close_refuses_key(s, key, writes)) return ERROR_CLOSED;
+    if (s->config.data_bugs.script_halves && s->entry.len > 0) {
+        s->open = true;
+        evaluation_begin(s, q->now);
+    }
+    if (txn_meets(s, key, writes))
+        s->refused = SHARD_CLAIMED;
+    else if (q->read != READ_ANY && s->site == NULL && evaluation_is_past(s, key, q->now))
+        s->refused = shard_may_write(s, q); /* shard_sees_deadline() */
+    return s->refused == SHARD_TAKEN ? ERROR_NONE : ERROR_CLAIMED;
+}
+
+static uint64_t view_entry_bytes(void *ctx)
+{
+    const struct shard *s = ctx;
+    return s->entry_block != NULL ? s->entry_block->bytes.len : s->entry.len;
+}
+
+void evaluation_open(struct shard *s)
+{
+    s->view = (struct view){
+        .ctx = s,
+        .find = view_find,
+        .emit = view_emit,
+        .walk = view_walk,
+        .count = view_count,
+        .read = view_read,
+        .chunk = view_page,
+        .read_page = view_read_page,
+        .finger = view_finger,
+        .peek_page = view_peek_page,
+        .share = view_share,
+        .database = view_database,
+        .lock = lock_run,
+        .touch = view_touch,
+        .may_list = listing_check,
+        .entry_bytes = view_entry_bytes,
+        .bugs = s->config.data_bugs,
+    };
+}
+
+void evaluation_refresh_view(struct shard *s)
+{
+    s->view.page = has_collections(s) ? view_page : NULL;
+    s->view.orders_hashes = orders_hashes(s);
+}
+
+struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now)
+{
+    struct item item;
+    const bool found = find(s, key, &item);
+    evaluation_saw(s, found, &item);
+    const bool there = found && !item_is_over(&item, now);
+    const struct log_index change = {there ? item.change.v : 0};
+    return s->site == NULL && s->acceptor == NULL ? change : site_change(s, change);
+}

@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Background removal of expired keys. */
+#include "data/collection/field_ttl.h"
+#include "shard/shard_internal.h"
+
+static bool is_due(struct shard *s, struct wall now)
+{
+    struct wall first;
+    return store_next_deadline(s->store, &first) && first.ms < now.ms;
+}
+
+/* Collections that were deleted go bit by bit: until so much is staged. */
+static void sweep_dead(struct shard *s, uint64_t staged_max)
+{
+    uint8_t copy[SYSTEM_KEY_MAX];
+    struct bytes key;
+    struct item item;
+
+    while (store_count_staged(s->store) < staged_max && store_dead(s->store, &key)) {
+        key.at = memcpy(copy, key.at, key.len); /* what the store gives is borrowed */
+        shard_emit(s, &(struct effect){
+                          .kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
+        if (s->config.counts != NULL && !store_find_system(s->store, key, &item))
+            s->config.counts->swept++;
+    }
+}
+
+bool shard_is_tidying(const struct shard *s)
+{
+    return s->tidying.v != 0;
+}
+
+bool shard_expire(struct shard *s, struct wall now, struct instant at)
+{
+    enum { KEYS_PER_ENTRY = 128, STEPS = 512, STAGED = 200 };
+    const uint64_t staged_max = store_count_staged(s->store) + STAGED;
+    uint32_t steps = STEPS;
+    struct bytes key;
+    dedup_age(s, at);
+    if (s->tidying.v <= s->applied.v) s->tidying.v = 0;
+    if (!s->ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
+    if (s->site != NULL) return site_expire(s, now);
+    if (s->acceptor != NULL) return acceptor_expire(s, now);
+    const struct wall due = {now.ms -
+                             1}; /* a deadline has passed when now is beyond it */
+    if (shard_remembered(s) == 0 && !store_due(s->store, due, &steps, &key))
+        return is_due(s, now);
+
+    evaluation_begin(s, now);
+    uint32_t gone = 0;
+    for (uint32_t n = 0; n < KEYS_PER_ENTRY && store_due(s->store, due, &steps, &key);
+         n += gone) {
+        gone = txn_has_claimed(s, key) ? 0 : command_expire(&s->view, key, now);
+        if (gone == 0) break;
+    }
+    if (!shard_is_tidying(s)) {
+        sweep_dead(s, store_count_staged(s->store) + STAGED);
+        if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
+    }
+    /* The further fields of that hash are not seen to be due before these are committed. */
+    if (gone == FIELD_TTL_CUT_MAX) s->tidying = s->next_index;
+    if (shard_is_tidying(s)) raft_hurry(s->raft);
+    dedup_sweep(s);
+    struct shard_reply_condition condition;
+    evaluation_end(s, READ_ANY, &condition);
+    return condition.wrote || is_due(s, now);
+}

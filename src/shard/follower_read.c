@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads on a follower. */
+#include "shard/shard_internal.h"
+
+bool shard_read_here(struct shard *s, const struct shard_request *q, struct reply *reply)
+{
+    if (close_refuses(s, q) || evaluation_must_yield(s, q)) return false;
+    if (!s->config.txn_bugs.read_here && txn_makes_wait(s, q)) return false;
+    evaluation_begin(s, q->now);
+    (void)evaluation_run_commands(s, q, reply, false);
+    check(s->entry.len == 0);
+    return s->refused == SHARD_TAKEN;
+}
+
+uint64_t shard_read_round(struct shard *s, struct instant now)
+{
+    return raft_read(s->raft, RAFT_READ_ROUND, now);
+}
+
+enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round)
+{
+    /* The first answer that covers the round: later ones have larger indexes. */
+    for (uint32_t i = 0; i < s->n_rounds; i++) {
+        if (s->rounds[i].round < round) continue;
+        if (s->rounds[i].index.v == 0) return CONDITION_LOST;
+        return s->rounds[i].index.v <= s->applied.v ? CONDITION_MET : CONDITION_PENDING;
+    }
+    return CONDITION_PENDING;
+}
+
+struct log_index shard_applied(const struct shard *s)
+{
+    return s->applied;
+}
+
+bool shard_is_fresh(const struct shard *s, struct instant now, uint64_t lag_max_ns)
+{
+    const struct raft_settings *clock = &s->config.raft;
+    /* Our clock may be as slow as a lease allows for; then more time has passed. */
+    const uint64_t slow_ns = clock->drift_ns == 0
+                                 ? 0
+                                 : lag_max_ns / (clock->election_ns / clock->drift_ns);
+    struct raft_info info;
+    raft_info(s->raft, &info);
+    return info.fresh_ns != 0 && now.ns + slow_ns <= info.fresh_ns + lag_max_ns;
+}
+
+bool shard_regained(const struct shard *s)
+{
+    struct raft_info info;
+
+    raft_info(s->raft, &info);
+    return info.regained;
+}

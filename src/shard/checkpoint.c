@@ -10,9 +10,9 @@ enum {
     SWEEP_LOOK_MS = 10, /* a look into the engine costs as much as a write */
     TABLE_PART = 4,     /* of the data in memory */
     LOGGED_TIMES = 2,
-    TABLE_TIMES = 8,          /* pages go into the engine in one transaction */
-    FLEETING_PART = 2,        /* of the table, for a silent shard to write it, ... */
-    FLEETING_LEAST_PART = 32, /* ... and of table-bytes-max */
+    TABLE_TIMES = 8,             /* pages go into the engine in one transaction */
+    EVICT_FIRST_PART = 2,        /* of the table, for a silent shard to write it, ... */
+    EVICT_FIRST_LEAST_PART = 32, /* ... and of table-bytes-max */
 };
 
 void shard_want_checkpoint(struct shard *s)
@@ -86,12 +86,12 @@ static bool is_table_large(const struct shard *s)
 }
 
 /* A backlog need not wait in memory until the table is large; but not much else is written for its sake. */
-void checkpoint_rest(struct shard *s)
+void checkpoint_on_idle(struct shard *s)
 {
     const uint64_t bytes = store_evict_first_bytes(s->store);
 
-    if (bytes >= s->config.table_bytes_max / FLEETING_LEAST_PART &&
-        bytes >= store_memtable_bytes(s->store) / FLEETING_PART)
+    if (bytes >= s->config.table_bytes_max / EVICT_FIRST_LEAST_PART &&
+        bytes >= store_memtable_bytes(s->store) / EVICT_FIRST_PART)
         s->want_checkpoint = true;
 }
 
@@ -178,7 +178,7 @@ struct log_index log_floor(const struct shard *s)
 {
     const struct log_index base = store_base(s->store).index;
 
-    return s->site == NULL ? base : site_holds(s, base);
+    return s->site == NULL ? base : site_log_floor(s, base);
 }
 
 static void checkpoint_made(struct shard *s)

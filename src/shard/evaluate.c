@@ -404,9 +404,9 @@ bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct rep
 }
 
 /* A request with an id that may write: carried out once. */
-static enum shard_refusal run_once(struct shard *s, const struct shard_request *q,
-                                   struct reply *reply,
-                                   struct shard_reply_condition *condition)
+static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_request *q,
+                                           struct reply *reply,
+                                           struct shard_reply_condition *condition)
 {
     if (s->site != NULL && s->site->strict) {
         *condition = (struct shard_reply_condition){0};
@@ -415,7 +415,7 @@ static enum shard_refusal run_once(struct shard *s, const struct shard_request *
     }
     const size_t start = reply->out->len;
     evaluation_begin(s, q->now);
-    if (dedup_again(s, q, reply)) {
+    if (dedup_repeat_reply(s, q, reply)) {
         /* The item that it saw is true for ever once it is committed, whoever leads by
          * then. */
         evaluation_end(s, READ_ANY, condition);
@@ -423,7 +423,7 @@ static enum shard_refusal run_once(struct shard *s, const struct shard_request *
         condition->wrote = condition->index.v != 0 || reply->out->at[start] != '-';
         return SHARD_TAKEN;
     }
-    if (!dedup_room(s)) return SHARD_DEDUP_FULL;
+    if (!dedup_has_space(s)) return SHARD_DEDUP_FULL;
     if (lock_parks(s, q)) return SHARD_PARKED;
 
     const bool hold = evaluation_dedup(s, q, reply);
@@ -433,15 +433,15 @@ static enum shard_refusal run_once(struct shard *s, const struct shard_request *
     return SHARD_TAKEN;
 }
 
-/* As run_once(), for one of several shards. */
-static enum txn_vote try_once(struct shard *s, const struct shard_request *q,
-                              struct reply *reply)
+/* As run_deduplicated(), for one of several shards. */
+static enum txn_vote try_deduplicated(struct shard *s, const struct shard_request *q,
+                                      struct reply *reply)
 {
     const size_t start = reply->out->len;
 
-    if (dedup_again(s, q, reply))
+    if (dedup_repeat_reply(s, q, reply))
         return reply->out->at[start] == '-' ? TXN_REFUSED : TXN_KNOWN;
-    if (dedup_room(s)) return TXN_YES;
+    if (dedup_has_space(s)) return TXN_YES;
     reply_error(reply, error_row(ERROR_REQUEST_FULL)->text);
     return TXN_REFUSED;
 }
@@ -485,7 +485,7 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
                              struct reply *reply, struct buf *effects)
 {
     evaluation_begin(s, q->now);
-    enum txn_vote vote = q->dedup.len > 0 ? try_once(s, q, reply) : TXN_YES;
+    enum txn_vote vote = q->dedup.len > 0 ? try_deduplicated(s, q, reply) : TXN_YES;
     if (vote == TXN_YES) vote = try_run(s, q, reply);
     if (vote != TXN_YES || !has_effects(s)) return vote;
     const struct bytes payload = entry_payload(s);
@@ -558,7 +558,7 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
         if (reads_too_late(s, q->read)) return SHARD_BUSY;
         may_write_now = false; /* a read goes on */
     }
-    if (q->dedup.len > 0 && writes(q)) return run_once(s, q, reply, condition);
+    if (q->dedup.len > 0 && writes(q)) return run_deduplicated(s, q, reply, condition);
     if (lock_parks(s, q)) return SHARD_PARKED;
     if (may_share(s, q)) {
         run_shared(s, q, reply, condition, may_write_now);

@@ -83,7 +83,7 @@ void shard_free(struct shard *s)
 }
 
 /* Starts the core anew on what is known so far; nothing was restored yet. */
-static void raft_anew(struct shard *s, const struct raft_start *start)
+static void raft_recreate(struct shard *s, const struct raft_start *start)
 {
     raft_free(s->raft);
     s->raft = raft_new(&s->config.raft, start);
@@ -102,7 +102,7 @@ void shard_found(struct shard *s, const struct raft_config *config, uint32_t epo
         .now = s->now,
         .state.boot = s->config.raft.boot,
     };
-    raft_anew(s, &start);
+    raft_recreate(s, &start);
     s->applied = start.base;
     s->applied_term = start.base_term;
     s->founding = true;
@@ -240,8 +240,8 @@ void shard_receive(struct shard *s, const struct raft_msg *m, struct instant now
     if (m->kind == RAFT_SNAPSHOT_REPLY) transfer_reply(s, m);
 }
 
-static bool tell_of_peer(struct shard *s, enum raft_event_kind kind,
-                         struct server_id peer, struct instant now)
+static bool on_peer_event(struct shard *s, enum raft_event_kind kind,
+                          struct server_id peer, struct instant now)
 {
     s->now = now;
     if (s->site != NULL) {
@@ -266,27 +266,27 @@ static bool tell_of_peer(struct shard *s, enum raft_event_kind kind,
 bool shard_peer_lost(struct shard *s, struct server_id peer, struct instant now)
 {
     transfer_peer_lost(s, peer);
-    return tell_of_peer(s, RAFT_PEER_LOST, peer, now);
+    return on_peer_event(s, RAFT_PEER_LOST, peer, now);
 }
 
 bool shard_unsent(struct shard *s, struct server_id peer, struct instant now)
 {
-    return tell_of_peer(s, RAFT_UNSENT, peer, now);
+    return on_peer_event(s, RAFT_UNSENT, peer, now);
 }
 
 bool shard_peer_up(struct shard *s, struct server_id peer, struct instant now)
 {
-    return tell_of_peer(s, RAFT_PEER_UP, peer, now);
+    return on_peer_event(s, RAFT_PEER_UP, peer, now);
 }
 
 bool shard_peer_silent(struct shard *s, struct server_id peer, struct instant now)
 {
-    return tell_of_peer(s, RAFT_SILENT, peer, now);
+    return on_peer_event(s, RAFT_SILENT, peer, now);
 }
 
 bool shard_wake(struct shard *s, struct server_id leader, struct instant now)
 {
-    return tell_of_peer(s, RAFT_WAKE, leader, now);
+    return on_peer_event(s, RAFT_WAKE, leader, now);
 }
 
 static bool is_safe(const struct shard_pending *p, struct lsn durable, struct lsn written)
@@ -538,7 +538,7 @@ static struct raft_msg *held_like(const struct shard *s, const struct raft_msg *
     return NULL;
 }
 
-void shard_say(struct shard *s, const struct raft_msg *m)
+void shard_queue_message(struct shard *s, const struct raft_msg *m)
 {
     struct raft_msg *like = held_like(s, m);
     if (like != NULL) {
@@ -681,7 +681,7 @@ static struct instant sooner(struct instant a, struct instant b)
 
 /* A silent shard keeps no room for what it may say later.  False: it has more to give back, little by
  * little, for others are served meanwhile. */
-static bool rest(struct shard *s)
+static bool free_idle_memory(struct shard *s)
 {
     const bool rests = raft_rest(s->raft) && store_rest(s->store);
 
@@ -722,7 +722,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     follow_role(s);
     write_log(s, &r, wal);
     for (uint32_t i = 0; i < r.n_msgs; i++)
-        shard_say(s, &r.msgs[i]);
+        shard_queue_message(s, &r.msgs[i]);
     take_rounds(s, &r);
     for (uint32_t i = 0; i < r.n_snapshots_wanted; i++)
         transfer_wanted(s, r.snapshots_wanted[i]);
@@ -748,10 +748,10 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
 
     transfer_on_iteration(s);
     transfer_install_on_iteration(s, out);
-    if (r.quiet) checkpoint_rest(s);
+    if (r.quiet) checkpoint_on_idle(s);
     checkpoint_on_iteration(s, wal, out);
     release_messages(s, out);
-    const bool rests = !r.quiet || rest(s);
+    const bool rests = !r.quiet || free_idle_memory(s);
 
     struct raft_info info;
     raft_info(s->raft, &info);

@@ -62,7 +62,7 @@ bool hold_is_due(const struct shard *s); /* the table is to be frozen for it */
 void hold_copy(struct shard *s);         /* a checkpoint has been made */
 
 /* checkpoint.c */
-void checkpoint_rest(struct shard *s); /* it is silent */
+void checkpoint_on_idle(struct shard *s); /* it is silent */
 void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
                              struct shard_out *out);
 void checkpoint_done(struct shard *s, int error);
@@ -168,8 +168,8 @@ enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q
 enum shard_condition_state acceptor_condition(
     const struct shard *s, const struct shard_reply_condition *condition);
 bool acceptor_expire(struct shard *s, struct wall now);
-bool acceptor_hear(struct shard *s, struct server_id from, struct bytes body,
-                   struct block *block, bool has_room);
+bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
+                      struct block *block, bool has_room);
 void acceptor_on_iteration(struct shard *s, struct shard_out *out);
 
 /* site.c, site_write.c: only where s->site is there */
@@ -187,7 +187,7 @@ void site_replay(struct shard *s, const struct raft_entry *entry);
 void site_log_ends(struct shard *s); /* all of it is in the state, and it is to go */
 void site_loaded(struct shard *s, const struct wal_read_done *done);
 bool site_expire(struct shard *s, struct wall now);
-struct log_index site_holds(const struct shard *s, struct log_index base);
+struct log_index site_log_floor(const struct shard *s, struct log_index base);
 struct log_index site_change(const struct shard *s, struct log_index change);
 struct shard_position site_position(const struct shard *s);
 enum shard_position_state site_position_state(const struct shard *s,
@@ -204,8 +204,9 @@ void site_show(struct shard *s, struct bytes key, struct item *item);
 
 /* dedup.c: requests with an id */
 /* If it was carried out before, its answer is written again, or an error that says why not. */
-bool dedup_again(struct shard *s, const struct shard_request *q, struct reply *reply);
-bool dedup_room(const struct shard *s);
+bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
+                        struct reply *reply);
+bool dedup_has_space(const struct shard *s);
 void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
                   struct bytes answer);
 void dedup_age(struct shard *s, struct instant now);
@@ -218,8 +219,8 @@ void lock_free(struct shard *s);
 /* At a leader, before the turn's entries leave: locks whose lease has ended are removed. */
 void lock_on_iteration(struct shard *s);
 struct instant lock_wake(struct shard *s);
-bool lock_is_sound(const struct shard *s);       /* S6 */
-void tell_freed(struct shard *s, uint64_t what); /* by shard_freed() */
+bool lock_is_sound(const struct shard *s);             /* S6 */
+void shard_note_freed(struct shard *s, uint64_t what); /* by shard_freed() */
 /* Whether others have what the request wants, and it is to wait: SHARD_PARKED. */
 bool lock_parks(struct shard *s, const struct shard_request *q);
 /* The request was taken back: what it released is held again. */
@@ -252,5 +253,5 @@ void received_follow(struct shard *s); /* the same, if another leader was heard 
 bool received_is_staged(struct shard *s, const struct raft_entry *entry);
 
 /* shard.c */
-void shard_say(struct shard *s,
-               const struct raft_msg *m); /* one more message of this turn */
+void shard_queue_message(struct shard *s,
+                         const struct raft_msg *m); /* one more message of this turn */

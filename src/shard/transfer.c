@@ -240,7 +240,7 @@ static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
             .offset = x->sent,
             .data = {x->window.at + (x->sent - x->acked), len},
         };
-        shard_say(s, &m);
+        shard_queue_message(s, &m);
         x->sent += len;
     }
 }
@@ -303,7 +303,7 @@ static void answer_with(struct shard *s, struct server_id to,
         .log_term = base->term,
         .offset = offset,
     };
-    shard_say(s, &m);
+    shard_queue_message(s, &m);
 }
 
 static void answer(struct shard *s, uint8_t flags)
@@ -314,7 +314,7 @@ static void answer(struct shard *s, uint8_t flags)
 }
 
 /* Nothing of it is here: from the start, please. */
-static void answer_anew(struct shard *s, const struct raft_msg *m)
+static void request_restart(struct shard *s, const struct raft_msg *m)
 {
     const struct store_base base = {.index = m->index, .term = m->log_term};
 
@@ -373,7 +373,7 @@ void transfer_receive(struct shard *s, const struct raft_msg *m)
     if (!same_install(in, m)) {
         if (s->job == NULL && in->active) install_abort(s);
         if (s->job != NULL || m->offset != 0) {
-            answer_anew(s, m);
+            request_restart(s, m);
             return;
         }
         if (!install_begin(s, m, &bytes)) return;

@@ -76,7 +76,7 @@ static bool said_known(const struct call *c)
     return c->outcome == ERROR_NONE && c->reply.len > 0 && c->reply.at[0] == TXN_KNOWN;
 }
 
-static bool is_silent(const struct call *c)
+static bool is_uncertain(const struct call *c)
 {
     const struct bytes reply = buf_bytes(&c->reply);
 
@@ -87,14 +87,15 @@ static bool is_silent(const struct call *c)
 }
 
 /* X2.  One that was silent may have prepared it all the same. */
-static void tell(struct server *s, const struct round *c, const struct call *call)
+static void send_decision(struct server *s, const struct round *c,
+                          const struct call *call)
 {
     const struct group_id group = c->txn.groups[call - c->of];
 
     if (c->end == TXN_COMMITS || !call->sent || call->request != NULL) return;
     if (said_yes(call))
         txn_settle(s, group, &c->txn.id, c->end);
-    else if (is_silent(call))
+    else if (is_uncertain(call))
         txn_settle(s, group, &c->txn.id, TXN_LEFT);
 }
 
@@ -118,7 +119,7 @@ static void call_done(struct server *s, struct request *r,
         task_wake(s, c->task);
         return;
     }
-    tell(s, c, call);
+    send_decision(s, c, call);
     if (c->n_out == 0) round_free(s, c);
 }
 
@@ -128,7 +129,7 @@ static void round_leave(struct server *s, struct round *c, enum txn_end end)
     c->left = true;
     c->end = c->kind == FORWARD_PREPARE ? end : TXN_COMMITS;
     for (uint32_t i = 0; i < c->txn.n_groups; i++)
-        tell(s, c, &c->of[i]);
+        send_decision(s, c, &c->of[i]);
     if (c->n_out == 0) round_free(s, c);
 }
 
@@ -160,8 +161,8 @@ static uint64_t ms_left(const struct server *s, const struct transaction *x)
 }
 
 /* Against the order of groups two may wait for each other: then this one soon gives way. */
-static uint64_t patience_ms(const struct server *s, const struct transaction *x,
-                            uint32_t group)
+static uint64_t claim_wait_ms(const struct server *s, const struct transaction *x,
+                              uint32_t group)
 {
     if (!x->in_turn) return 0;
     return group < x->round->first.v ? OUT_OF_ORDER_MS : ms_left(s, x);
@@ -206,7 +207,7 @@ static void put_head(struct server *s, struct request *r, const struct transacti
     uint8_t asked[2 * sizeof(uint64_t)];
     struct buf txn = buf_new(s->mem), expects = buf_new(s->mem);
     const uint32_t group = x->plan->parts[i].group.v;
-    const unsigned long long wait = patience_ms(s, x, group);
+    const unsigned long long wait = claim_wait_ms(s, x, group);
     const int len = snprintf(ms, sizeof ms, "%llu", wait);
 
     txn_encode(&txn, &x->round->txn);
@@ -331,7 +332,7 @@ enum verdict {
     VERDICT_OPEN = 0, /* not all have answered */
     VERDICT_YES,
     VERDICT_NO, /* a vote other than yes, or an error: `call` has it */
-    VERDICT_SILENT,
+    VERDICT_UNCERTAIN,
 };
 
 static bool is_good(const struct round *c, const struct call *call)
@@ -353,10 +354,10 @@ static enum verdict look(const struct round *c, const struct call **no)
     for (uint32_t i = 0; i < c->txn.n_groups; i++) {
         *no = &c->of[i];
         if (!(*no)->sent || (*no)->request != NULL || is_good(c, *no)) continue;
-        if (!is_silent(*no)) return VERDICT_NO;
+        if (!is_uncertain(*no)) return VERDICT_NO;
         silent = true;
     }
-    if (silent) return VERDICT_SILENT;
+    if (silent) return VERDICT_UNCERTAIN;
     return c->n_out > 0 || next_call(c) != NULL ? VERDICT_OPEN : VERDICT_YES;
 }
 
@@ -390,7 +391,7 @@ static struct bytes replies_of(const struct transaction *x, uint32_t i)
 }
 
 /* The plan has learned something. */
-static bool goes_on(struct server *s, struct transaction *x)
+static bool replan(struct server *s, struct transaction *x)
 {
     const struct client_ctx *client_ctx = x->task.answer->client_ctx;
 
@@ -452,7 +453,7 @@ static bool answer(struct server *s, struct transaction *x)
         replies[i] = replies_of(x, i);
         if (!said_yes(&c->of[i])) news |= plan_learn(x->plan, i, replies[i]);
     }
-    if (news) return goes_on(s, x);
+    if (news) return replan(s, x);
     const bool joined = plan_join(x->plan, replies, &x->task.answer->bytes);
     check(joined); /* our own reply, from a server that knows this kind of request */
     note_positions(x);
@@ -469,7 +470,7 @@ static bool answer(struct server *s, struct transaction *x)
 
 /* ---- no ---- */
 
-static bool again(struct server *s, struct transaction *x, enum error_code why)
+static bool retry(struct server *s, struct transaction *x, enum error_code why)
 {
     round_leave(s, x->round, TXN_ENDS);
     x->round = NULL;
@@ -496,7 +497,7 @@ static bool is_changed(struct server *s, struct transaction *x)
     return true;
 }
 
-static bool is_passing(const struct call *no)
+static bool is_transient(const struct call *no)
 {
     static const enum error_code passing[] = {ERROR_NOLEADER, ERROR_CLOSED, ERROR_CLAIMED,
                                               ERROR_NOQUORUM};
@@ -534,7 +535,7 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
 
     if (x->round->kind == FORWARD_EXEC && reply.len > 0 && reply.at[0] != '-') {
         x->reads++; /* a key has changed since the look */
-        return again(s, x, ERROR_TXNABORT);
+        return retry(s, x, ERROR_TXNABORT);
     }
     if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
     if (votes && reply.at[0] == TXN_OTHER) {
@@ -542,19 +543,19 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
         x->in_turn |= x->unstable;
         x->restless = x->round->txn.groups[no - x->round->of];
         learn_others(x);
-        return goes_on(s, x);
+        return replan(s, x);
     }
     if (votes && reply.at[0] == TXN_LONG) return end(s, x, ERROR_TXN_LONG);
     if (votes && reply.at[0] == TXN_CLAIMED) {
         const bool waited = x->in_turn;
         if (!waited) note_busy(s, x, x->round->txn.groups[no - x->round->of]);
-        (void)again(s, x, ERROR_TXNABORT);
+        (void)retry(s, x, ERROR_TXNABORT);
         if (!waited) begin(s, x);
         return false;
     }
     const size_t from = votes && reply.at[0] == TXN_REFUSED ? 1 : 0; /* then the error */
-    if (from == 0 && is_passing(no))
-        return again(s, x, no->outcome != ERROR_NONE ? no->outcome : ERROR_TXNABORT);
+    if (from == 0 && is_transient(no))
+        return retry(s, x, no->outcome != ERROR_NONE ? no->outcome : ERROR_TXNABORT);
     if (no->outcome != ERROR_NONE) return end(s, x, no->outcome);
     buf_put(&x->task.answer->bytes, reply.at + from, reply.len - from);
     round_leave(s, x->round, TXN_ENDS);
@@ -647,7 +648,7 @@ static bool step(struct server *s, struct task *t)
     switch (x->plan->unknown && c->n_out > 0 ? VERDICT_OPEN : look(c, &no)) {
     case VERDICT_YES: return c->kind == FORWARD_LOOK ? look_done(s, x) : answer(s, x);
     case VERDICT_NO: return refused(s, x, no);
-    case VERDICT_SILENT:
+    case VERDICT_UNCERTAIN:
         x->round = NULL;
         round_leave(s, c, bug ? TXN_ENDS : TXN_LEFT);
         return task_fail(t, x->plan->writes && !x->plan->unknown ? ERROR_UNCERTAIN
@@ -655,7 +656,7 @@ static bool step(struct server *s, struct task *t)
     case VERDICT_OPEN: break;
     }
     if (c->n_out == 0 && c->first.v != 0 && !c->fitted && !fit_to_first(x))
-        return goes_on(s, x);
+        return replan(s, x);
     if (c->n_out == 0)
         ask_next(s, x);
     else

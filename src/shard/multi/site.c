@@ -453,11 +453,11 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
                 struct block *block, bool has_room, struct instant now)
 {
     s->now = now;
-    if (s->acceptor != NULL) return acceptor_hear(s, from, body, block, has_room);
+    if (s->acceptor != NULL) return acceptor_receive(s, from, body, block, has_room);
     if (s->site == NULL || !s->site->begun) return true; /* it will come again */
     s->site->has_room = has_room;
     evaluation_close(s);
-    if (site_is_state(body)) return site_state_hear(s, from, body);
+    if (site_is_state(body)) return site_state_receive(s, from, body);
     const bool sound = causal_receive(s->site->causal, from, body, block, now, s->wall);
     site_extend_queued(s);
     (void)site_restore_queued(s);
@@ -478,7 +478,7 @@ static struct causal_msg *letter_new(struct shard *s)
     return &site->letters[site->n_letters++];
 }
 
-void site_say(struct shard *s, struct server_id to, struct bytes body)
+void site_send(struct shard *s, struct server_id to, struct bytes body)
 {
     struct site *site = s->site;
 

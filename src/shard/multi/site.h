@@ -72,9 +72,9 @@ struct site {
     uint32_t n_ids;
     struct site_back back;
     bool loading, causal_loads; /* something of the log; and the core waits for some */
-    struct site_giver *giver;   /* of a state to another site */
-    struct site_taker *taker;   /* of one that this site lacks */
-    bool switches;              /* to that: nothing is written for a moment */
+    struct site_sender *sender; /* of a state to another site */
+    struct site_receiver *receiver; /* of one that this site lacks */
+    bool switches;                  /* to that: nothing is written for a moment */
     /* Of this turn.  Those beside the core's lie in `said`, and are offsets into it until it ends. */
     struct causal_msg *letters;
     struct buf said;
@@ -279,7 +279,7 @@ void site_replay_joined(struct shard *s, const struct raft_entry *entry);
 /* ---- site.c ---- */
 /* NULL: what was saved is malformed. */
 struct causal *site_core(struct shard *s, struct bytes saved, struct log_index base);
-void site_say(struct shard *s, struct server_id to, struct bytes body);
+void site_send(struct shard *s, struct server_id to, struct bytes body);
 /* An entry of the log, if it is in memory; else site_load_log() brings some. */
 bool site_entry(struct shard *s, struct log_index index, struct raft_entry *out);
 void site_load_log(struct shard *s, struct log_index from, struct shard_out *out);
@@ -291,7 +291,7 @@ struct cells *site_cells(struct shard *s, const struct store_base *base);
 
 /* ---- site_state.c ---- */
 bool site_is_state(struct bytes body);
-bool site_state_hear(struct shard *s, struct server_id from, struct bytes body);
+bool site_state_receive(struct shard *s, struct server_id from, struct bytes body);
 void site_state_want(struct shard *s, struct server_id from);
 void site_state_on_iteration(struct shard *s, struct shard_out *out);
 void site_state_job_done(struct shard *s, int error);
@@ -317,8 +317,8 @@ bool site_names_versions(const struct shard_request *q); /* VSET, VDEL */
 bool site_lacks(const struct shard *s, const struct shard_request *q);
 /* Adds a row to CONFLICTS.  `r` has the versions that stay; `lost` is the one that was overruled,
  * unless its dot.n is 0. */
-void site_clash(struct shard *s, struct bytes key, struct cell_name name,
-                const struct reg *r, const struct version *lost);
+void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
+                          const struct reg *r, const struct version *lost);
 /* The application's program fails on this key. */
 void site_merge_failed(struct shard *s, struct bytes key, struct bytes why);
 void site_conflicts_free(struct shard *s);

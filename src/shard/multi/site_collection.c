@@ -78,7 +78,8 @@ void site_check_types(struct shard *s, struct store_crdt_collection *sb)
                                   .value = bytes_of_str(eval_type_name(type))};
         reg_put(&types, &v, NULL, 0);
     }
-    if (types.n > 1) site_clash(s, sb->key, CELL_STRING, &types, &(struct version){0});
+    if (types.n > 1)
+        site_record_conflict(s, sb->key, CELL_STRING, &types, &(struct version){0});
     reg_free(&types);
 }
 

@@ -143,7 +143,7 @@ void site_restore_later(struct shard *s, struct store_crdt_collection *sb,
 
     if (crdt_collection_first_hidden(&sb->crdt, type, 0, &room, &x)) {
         push_key(&s->site->to_restore, sb->key);
-        if (s->site->taker != NULL) push_key(&s->site->to_restore_joined, sb->key);
+        if (s->site->receiver != NULL) push_key(&s->site->to_restore_joined, sb->key);
     }
     buf_free(&room);
 }
@@ -174,7 +174,7 @@ bool site_restore_queued(struct shard *s)
     struct buf *queue = &site->to_restore;
     uint32_t left = MANY_REMOVED_MAX;
 
-    if (queue->len == 0 && site->taker == NULL && site->to_restore_joined.len > 0)
+    if (queue->len == 0 && site->receiver == NULL && site->to_restore_joined.len > 0)
         queue = &site->to_restore_joined;
     if (LIKELY(queue->len == 0)) return false;
     for (uint32_t n = 0; n < KEYS_PER_CALL && queue->len > 0 && left > 0; n++) {

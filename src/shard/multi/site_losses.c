@@ -81,7 +81,7 @@ static struct site_delete *find_delete(const struct shard *s, const struct site_
 static void record(struct shard *s, const struct site_cell *at, struct version lost)
 {
     if (!(lost.gone && s->config.bugs.hides_deletes))
-        site_clash(s, at->key, at->name, &at->cell->reg, &lost);
+        site_record_conflict(s, at->key, at->name, &at->cell->reg, &lost);
 }
 
 static void record_text(struct shard *s, const struct site_cell *at, struct dot dot,
@@ -177,8 +177,8 @@ static void record_double_pop(struct shard *s, const struct site_cell *at,
     struct version first = {.dot = d->dot, .gone = true};
     const struct reg kept = {.n = 1, .at = &first};
 
-    site_clash(s, at->key, at->name, &kept,
-               &(struct version){.dot = w->dot, .gone = true});
+    site_record_conflict(s, at->key, at->name, &kept,
+                         &(struct version){.dot = w->dot, .gone = true});
     d->popped = false;
 }
 

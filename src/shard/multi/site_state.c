@@ -47,7 +47,7 @@ static struct store *open_store(const struct shard *s, uint32_t bits, bool *foun
 
 /* ---- the site that gives ---- */
 
-struct site_giver {
+struct site_sender {
     struct server_id to;
     uint64_t number;
     struct store *store;
@@ -57,12 +57,12 @@ struct site_giver {
     struct buf part;
 };
 
-static void giver_end(struct shard *s, struct site_giver *g)
+static void sender_end(struct shard *s, struct site_sender *g)
 {
     store_free(g->store);
     buf_free(&g->part);
     mem_free(s->config.mem, g, sizeof *g);
-    s->site->giver = NULL;
+    s->site->sender = NULL;
 }
 
 static void put_item(struct buf *out, const struct cell_found *cell)
@@ -74,7 +74,7 @@ static void put_item(struct buf *out, const struct cell_found *cell)
     buf_put_blob(out, cell->bytes.value);
 }
 
-static void fill_part(struct site_giver *g)
+static void fill_part(struct site_sender *g)
 {
     struct buf *out = &g->part, room = buf_new(out->mem);
     struct cell_found cell;
@@ -100,9 +100,10 @@ static void fill_part(struct site_giver *g)
     buf_free(&room);
 }
 
-static struct site_giver *giver_new(struct shard *s, struct server_id to, uint64_t number)
+static struct site_sender *sender_new(struct shard *s, struct server_id to,
+                                      uint64_t number)
 {
-    struct site_giver *g = mem_zero(s->config.mem, sizeof *g);
+    struct site_sender *g = mem_zero(s->config.mem, sizeof *g);
     bool found;
 
     g->to = to;
@@ -117,11 +118,11 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
                     uint64_t taken, bool all)
 {
     struct site *site = s->site;
-    struct site_giver *g = site->giver;
+    struct site_sender *g = site->sender;
 
     if (g != NULL && g->to.v != from.v) return;
     if (g != NULL && (g->number != number || all)) {
-        giver_end(s, g);
+        sender_end(s, g);
         g = NULL;
     }
     if (all) return;
@@ -129,7 +130,7 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
         struct term term;
         if (taken != 0 || store_mixed(s->store, &term).v != 0)
             return; /* it begins anew */
-        g = site->giver = giver_new(s, from, number);
+        g = site->sender = sender_new(s, from, number);
         site_note_lacked_deletes(s);
         if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
     }
@@ -141,7 +142,7 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
     if (taken != g->given) return;
     g->part.len = 0;
     fill_part(g);
-    site_say(s, from, buf_bytes(&g->part));
+    site_send(s, from, buf_bytes(&g->part));
 }
 
 /* ---- the site that takes ---- */
@@ -156,7 +157,7 @@ enum state_step {
     STATE_SWITCHES,
 };
 
-struct site_taker {
+struct site_receiver {
     enum state_step step;
     struct server_id from;
     uint64_t number, taken;
@@ -176,9 +177,9 @@ struct site_taker {
     bool failed; /* it ends once no job is out */
 };
 
-static void taker_end(struct shard *s)
+static void receiver_end(struct shard *s)
 {
-    struct site_taker *t = s->site->taker;
+    struct site_receiver *t = s->site->receiver;
     struct causal *cores[] = {t->joined, t->ours, t->theirs};
 
     check(t->job == NULL);
@@ -191,24 +192,24 @@ static void taker_end(struct shard *s)
     buf_free(&t->room);
     buf_free(&t->whole);
     mem_free(s->config.mem, t, sizeof *t);
-    s->site->taker = NULL;
+    s->site->receiver = NULL;
 }
 
 void site_state_free(struct shard *s)
 {
-    if (s->site->giver != NULL) giver_end(s, s->site->giver);
-    if (s->site->taker == NULL) return;
-    s->site->taker->job = NULL; /* it will never run */
-    taker_end(s);
+    if (s->site->sender != NULL) sender_end(s, s->site->sender);
+    if (s->site->receiver == NULL) return;
+    s->site->receiver->job = NULL; /* it will never run */
+    receiver_end(s);
 }
 
 void site_state_want(struct shard *s, struct server_id from)
 {
-    struct site_taker *t;
+    struct site_receiver *t;
     bool found;
 
-    if (s->site->taker != NULL) return;
-    t = s->site->taker = mem_zero(s->config.mem, sizeof *t);
+    if (s->site->receiver != NULL) return;
+    t = s->site->receiver = mem_zero(s->config.mem, sizeof *t);
     site_note_lacked_deletes(s);
     t->from = from;
     t->number = prng_next(&s->prng);
@@ -223,9 +224,9 @@ void site_state_want(struct shard *s, struct server_id from)
 }
 
 /* Behind which the log has to stay. */
-struct log_index site_holds(const struct shard *s, struct log_index base)
+struct log_index site_log_floor(const struct shard *s, struct log_index base)
 {
-    const struct site_taker *t = s->site->taker;
+    const struct site_receiver *t = s->site->receiver;
 
     if (t == NULL || t->step < STATE_TAKES) return base;
     const struct log_index of =
@@ -236,7 +237,7 @@ struct log_index site_holds(const struct shard *s, struct log_index base)
 /* ---- joining ---- */
 
 /* Of the string in site->cell, where its key has nothing else. */
-static void put_string(struct shard *s, struct site_taker *t, struct bytes key)
+static void put_string(struct shard *s, struct site_receiver *t, struct bytes key)
 {
     struct site *site = s->site;
     struct buf meta = buf_new(s->config.mem);
@@ -256,7 +257,7 @@ static void put_string(struct shard *s, struct site_taker *t, struct bytes key)
 
 /* Stores a joined cell in its bundle.  Several types at a key are a new conflict only if one side
  * lacked a write of that key. */
-static void put_in_crdt_collection(struct shard *s, struct site_taker *t,
+static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
                                    const struct site_cell *at)
 {
     const enum item_type type = at->name.type;
@@ -279,8 +280,8 @@ static void put_in_crdt_collection(struct shard *s, struct site_taker *t,
 }
 
 /* The join of our cell with theirs goes into the new store.  False: theirs is malformed. */
-static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_found *our,
-                      struct cell_bytes their)
+static bool join_cell(struct shard *s, struct site_receiver *t,
+                      const struct cell_found *our, struct cell_bytes their)
 {
     const bool is_string = our->name.type == ITEM_STRING;
     struct cell *joined = is_string ? &s->site->cell : &s->site->element;
@@ -309,7 +310,7 @@ static bool join_cell(struct shard *s, struct site_taker *t, const struct cell_f
     return true;
 }
 
-static bool take_item(struct shard *s, struct site_taker *t, struct cursor *in)
+static bool take_item(struct shard *s, struct site_receiver *t, struct cursor *in)
 {
     struct cell_found our = {0};
     struct cell_bytes their;
@@ -328,7 +329,8 @@ static bool take_item(struct shard *s, struct site_taker *t, struct cursor *in)
 }
 
 /* False: it makes no sense, and the transfer is given up. */
-static bool take_part(struct shard *s, struct site_taker *t, struct cursor *in, bool last)
+static bool take_part(struct shard *s, struct site_receiver *t, struct cursor *in,
+                      bool last)
 {
     struct bytes saved;
 
@@ -344,27 +346,27 @@ static bool take_part(struct shard *s, struct site_taker *t, struct cursor *in, 
     return true;
 }
 
-static void ask(struct shard *s, struct site_taker *t)
+static void ask(struct shard *s, struct site_receiver *t)
 {
     t->room.len = 0;
     buf_put_u8(&t->room, STATE_WANT);
     buf_put_u64(&t->room, t->number);
     buf_put_varint(&t->room, t->taken);
     buf_put_u8(&t->room, t->ended);
-    site_say(s, t->from, buf_bytes(&t->room));
+    site_send(s, t->from, buf_bytes(&t->room));
     t->asked = s->now;
 }
 
 static void on_part(struct shard *s, struct server_id from, uint64_t number,
                     uint64_t before, struct cursor *in)
 {
-    struct site_taker *t = s->site->taker;
+    struct site_receiver *t = s->site->receiver;
     uint8_t last;
 
     if (t == NULL || t->step != STATE_TAKES || t->ended || t->failed) return;
     if (t->from.v != from.v || t->number != number || t->taken != before) return;
     t->heard = s->now;
-    if (t->job != NULL) return; /* keep_some(); it is asked for again */
+    if (t->job != NULL) return; /* checkpoint_next_store(); it is asked for again */
     if (!get_u8(in, &last) || !take_part(s, t, in, last == 1)) {
         s->site->malformed = from;
         t->failed = true;
@@ -373,7 +375,7 @@ static void on_part(struct shard *s, struct server_id from, uint64_t number,
     ask(s, t);
 }
 
-bool site_state_hear(struct shard *s, struct server_id from, struct bytes body)
+bool site_state_receive(struct shard *s, struct server_id from, struct bytes body)
 {
     struct cursor in = cursor_of(body);
     uint64_t number, items;
@@ -393,7 +395,7 @@ bool site_state_hear(struct shard *s, struct server_id from, struct bytes body)
 
 /* ---- step by step ---- */
 
-static struct store_base base_of(struct shard *s, struct site_taker *t)
+static struct store_base base_of(struct shard *s, struct site_receiver *t)
 {
     struct raft_config config;
     const bool known = raft_config_at(s->raft, t->applied, &config);
@@ -405,7 +407,7 @@ static struct store_base base_of(struct shard *s, struct site_taker *t)
     return (struct store_base){t->applied, t->applied_term, buf_bytes(&t->room)};
 }
 
-static void give_job(struct shard *s, struct site_taker *t, struct kv_job *job,
+static void give_job(struct shard *s, struct site_receiver *t, struct kv_job *job,
                      struct shard_out *out)
 {
     if (job == NULL) return;
@@ -418,8 +420,8 @@ static void give_job(struct shard *s, struct site_taker *t, struct kv_job *job,
 /* The table of the new store is written before it grows large.  A store tells by an item's index whether
  * it is written, and all that is joined has the same index.  So until the join ends, a checkpoint is as of
  * the index before, and nothing is joined while one is written: its end empties the store's memory. */
-static void keep_some(struct shard *s, struct site_taker *t, bool all,
-                      struct shard_out *out)
+static void checkpoint_next_store(struct shard *s, struct site_receiver *t, bool all,
+                                  struct shard_out *out)
 {
     if (s->job != NULL || out->job != NULL) return;
     if (!all && store_memtable_bytes(t->next) < s->config.table_bytes_max) return;
@@ -428,7 +430,7 @@ static void keep_some(struct shard *s, struct site_taker *t, bool all,
     give_job(s, t, store_checkpoint(t->next, &base), out);
 }
 
-static void mark(struct shard *s, struct site_taker *t)
+static void mark(struct shard *s, struct site_receiver *t)
 {
     struct term term;
     bool found;
@@ -447,7 +449,7 @@ static void mark(struct shard *s, struct site_taker *t)
 }
 
 /* Cells that the other has were joined as they came. */
-static void add_own(struct shard *s, struct site_taker *t)
+static void add_own(struct shard *s, struct site_receiver *t)
 {
     struct cell_found our;
     struct cell_bytes there;
@@ -464,7 +466,7 @@ static void add_own(struct shard *s, struct site_taker *t)
 }
 
 /* The shard's knowledge of itself goes along. */
-static void add_system(struct site_taker *t)
+static void add_system(struct site_receiver *t)
 {
     struct key_place from = system_kind_place(0), place;
     struct bytes key;
@@ -486,7 +488,7 @@ static void add_system(struct site_taker *t)
 }
 
 /* The own log behind the checkpoint, as far as the other had not seen it. */
-static void replay(struct shard *s, struct site_taker *t)
+static void replay(struct shard *s, struct site_receiver *t)
 {
     struct store *const store = s->store;
     struct causal *const causal = s->site->causal;
@@ -513,15 +515,15 @@ static void replay(struct shard *s, struct site_taker *t)
 
 /* All of the log up to the switch is in what is kept: a start would join it again with a state that has
  * seen more.  The most is kept while the shard goes on; then it stands still for the rest. */
-static void approach(struct shard *s, struct site_taker *t, struct shard_out *out)
+static void approach(struct shard *s, struct site_receiver *t, struct shard_out *out)
 {
     s->site->switches = t->near && t->applied.v + REPLAY_PER_ITERATION >= s->applied.v;
     /* Also an entry without an effect has a place in the vector. */
     if (t->applied.v < raft_last(s->raft).v) {
-        keep_some(s, t, false, out);
+        checkpoint_next_store(s, t, false, out);
     } else if (store_base(t->next).index.v < t->applied.v) {
         t->near = true;
-        keep_some(s, t, true, out);
+        checkpoint_next_store(s, t, true, out);
     } else {
         s->site->switches = true;
         t->step = STATE_SWITCHES;
@@ -529,7 +531,7 @@ static void approach(struct shard *s, struct site_taker *t, struct shard_out *ou
     }
 }
 
-static void step(struct shard *s, struct site_taker *t, struct shard_out *out)
+static void step(struct shard *s, struct site_receiver *t, struct shard_out *out)
 {
     switch (t->step) {
     case STATE_CLEARS:
@@ -538,14 +540,14 @@ static void step(struct shard *s, struct site_taker *t, struct shard_out *out)
     case STATE_MARKS: mark(s, t); return;
     case STATE_TAKES:
         if (t->ended) t->step = STATE_ADDS;
-        keep_some(s, t, false, out);
+        checkpoint_next_store(s, t, false, out);
         return;
     case STATE_ADDS:
         add_own(s, t);
         if (t->step == STATE_KEEPS) add_system(t);
-        keep_some(s, t, false, out);
+        checkpoint_next_store(s, t, false, out);
         return;
-    case STATE_KEEPS: keep_some(s, t, true, out); return;
+    case STATE_KEEPS: checkpoint_next_store(s, t, true, out); return;
     case STATE_REPLAYS:
         replay(s, t);
         if (t->loads) site_load_log(s, (struct log_index){t->applied.v + 1}, out);
@@ -556,7 +558,7 @@ static void step(struct shard *s, struct site_taker *t, struct shard_out *out)
 }
 
 /* It is what the engine has by now. */
-static void take_over(struct shard *s, struct site_taker *t)
+static void take_over(struct shard *s, struct site_receiver *t)
 {
     struct store *const store = s->store;
     struct causal *const causal = s->site->causal;
@@ -573,20 +575,20 @@ static void take_over(struct shard *s, struct site_taker *t)
     shard_sites(s, s->site->list, s->site->ids, s->site->n_ids);
     for (uint32_t i = 0; causal_site(causal, i, s->now, &other); i++)
         if (other.up) causal_peer_up(s->site->causal, other.id, s->now);
-    taker_end(s);
+    receiver_end(s);
     close_rebuild(s);
 }
 
 void site_state_job_done(struct shard *s, int error)
 {
-    struct site_taker *t = s->site->taker;
+    struct site_receiver *t = s->site->receiver;
     const enum state_step at = t->step;
 
     store_job_done(t->next, t->job, error);
     t->job = NULL;
     if (error != 0) { /* for want of room, as for a checkpoint; all of it begins anew */
         s->site->switches = false;
-        taker_end(s);
+        receiver_end(s);
         return;
     }
     if (at == STATE_CLEARS) t->step = STATE_MARKS;
@@ -597,10 +599,10 @@ void site_state_job_done(struct shard *s, int error)
 
 void site_state_on_iteration(struct shard *s, struct shard_out *out)
 {
-    struct site_taker *t = s->site->taker;
-    struct site_giver *g = s->site->giver;
+    struct site_receiver *t = s->site->receiver;
+    struct site_sender *g = s->site->sender;
 
-    if (g != NULL && s->now.ns > g->asked.ns + GIVE_UP_MS * MS_NS) giver_end(s, g);
+    if (g != NULL && s->now.ns > g->asked.ns + GIVE_UP_MS * MS_NS) sender_end(s, g);
     if (t == NULL) return;
     if (t->step == STATE_TAKES && !t->ended) {
         if (s->now.ns > t->heard.ns + GIVE_UP_MS * MS_NS) t->failed = true;
@@ -608,13 +610,13 @@ void site_state_on_iteration(struct shard *s, struct shard_out *out)
     }
     if (t->job != NULL) return;
     if (t->failed)
-        taker_end(s);
+        receiver_end(s);
     else
         step(s, t, out);
 }
 
 /* Something else will step the shard when there is more to do. */
-static bool waits(const struct shard *s, const struct site_taker *t)
+static bool waits(const struct shard *s, const struct site_receiver *t)
 {
     if (t->job != NULL || s->job != NULL || t->loads) return true;
     if (s->site->store_waits) return true; /* for the disk */
@@ -624,7 +626,7 @@ static bool waits(const struct shard *s, const struct site_taker *t)
 
 struct instant site_state_wake(const struct shard *s)
 {
-    const struct site_taker *t = s->site->taker;
+    const struct site_receiver *t = s->site->receiver;
 
     if (t == NULL) return (struct instant){0};
     if (t->step == STATE_TAKES && !t->ended)

@@ -119,7 +119,7 @@ static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf
 
         if (name.field.len > 0 && v != NULL && version_is_later(&del, v)) {
             struct version kept = del;
-            site_clash(s, sb->key, name, &(struct reg){.n = 1, .at = &kept}, v);
+            site_record_conflict(s, sb->key, name, &(struct reg){.n = 1, .at = &kept}, v);
             site_collection_sweep(s, sb, name);
         }
         x->type = name.type;

@@ -247,8 +247,8 @@ static void put_value(const struct shard *s, struct bytes key, struct cell_name 
     buf_free(&text);
 }
 
-void site_clash(struct shard *s, struct bytes key, struct cell_name name,
-                const struct reg *r, const struct version *lost)
+void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
+                          const struct reg *r, const struct version *lost)
 {
     struct site_conflicts *c = &s->site->conflicts;
     if (c->at == NULL) c->at = mem_zero(s->config.mem, SITE_CONFLICTS * sizeof *c->at);
@@ -290,7 +290,8 @@ void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
     struct site_conflict *one = conflict_of(s, key);
 
     if (one == NULL) { /* it was met long ago, or before the last start */
-        site_clash(s, key, CELL_STRING, &s->site->cell.reg, &(struct version){0});
+        site_record_conflict(s, key, CELL_STRING, &s->site->cell.reg,
+                             &(struct version){0});
         one = conflict_of(s, key);
     }
     one->error.len = 0;

@@ -159,8 +159,8 @@ static bool is_flush(const struct shard_request *q)
 /* False: the request was carried out before, or may not be remembered; the answer says so. */
 static bool is_new(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
-    if (dedup_again(s, q, reply)) return false;
-    if (!dedup_room(s)) s->refused = SHARD_DEDUP_FULL;
+    if (dedup_repeat_reply(s, q, reply)) return false;
+    if (!dedup_has_space(s)) s->refused = SHARD_DEDUP_FULL;
     return s->refused == SHARD_TAKEN;
 }
 
@@ -377,8 +377,8 @@ void acceptor_peer(struct shard *s, struct server_id peer, bool lost, bool up)
     if (up) paxos_peer_up(s->acceptor->core, peer);
 }
 
-bool acceptor_hear(struct shard *s, struct server_id from, struct bytes body,
-                   struct block *block, bool has_room)
+bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
+                      struct block *block, bool has_room)
 {
     struct acceptor *a = s->acceptor;
 

@@ -89,7 +89,8 @@ static bool answer_again(struct bytes record, uint64_t asked, struct reply *repl
     return true;
 }
 
-bool dedup_again(struct shard *s, const struct shard_request *q, struct reply *reply)
+bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
+                        struct reply *reply)
 {
     const struct dedup_key key = key_of(s, q->dedup);
     struct item item;
@@ -118,7 +119,7 @@ uint64_t shard_remembered(const struct shard *s)
     return store_count_system(s->store) - buckets - shard_locks(s) - s->locks.has_last;
 }
 
-bool dedup_room(const struct shard *s)
+bool dedup_has_space(const struct shard *s)
 {
     return shard_remembered(s) < s->config.dedup_max;
 }

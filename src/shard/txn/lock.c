@@ -60,7 +60,7 @@ struct ask { /* LOCK ACQUIRE */
     int64_t ttl_ms, wait_ms;
 };
 
-static uint64_t what_is(struct bytes name)
+static uint64_t name_hash(struct bytes name)
 {
     return hash64(name);
 }
@@ -170,7 +170,7 @@ static void clear(struct shard *s, struct bytes name)
 
 static struct lease *lease_find(const struct shard *s, struct bytes name)
 {
-    return hmap_find(&s->locks.leases, what_is(name));
+    return hmap_find(&s->locks.leases, name_hash(name));
 }
 
 static struct lease *lease_new(struct shard *s, struct bytes name)
@@ -179,7 +179,7 @@ static struct lease *lease_new(struct shard *s, struct bytes name)
 
     lease->len = (uint32_t)name.len;
     memcpy(lease->name, name.at, name.len);
-    hmap_put(&s->locks.leases, what_is(name), lease);
+    hmap_put(&s->locks.leases, name_hash(name), lease);
     return lease;
 }
 
@@ -191,7 +191,7 @@ static void lease_set(struct shard *s, struct lease *lease, uint32_t ttl_ms)
 
 static void lease_free(struct shard *s, struct lease *lease)
 {
-    hmap_remove(&s->locks.leases, what_is(name_of(lease)));
+    hmap_remove(&s->locks.leases, name_hash(name_of(lease)));
     heap_remove(&s->locks.ends, &lease->end);
     mem_free(s->config.mem, lease, sizeof *lease + lease->len);
 }
@@ -202,7 +202,7 @@ static bool has_ended(const struct shard *s, const struct lease *lease)
     return lease->end.key <= s->now.ns && lease->granted.v <= s->applied.v;
 }
 
-void tell_freed(struct shard *s, uint64_t what)
+void shard_note_freed(struct shard *s, uint64_t what)
 {
     buf_put(&s->locks.freed, &what, sizeof what);
 }
@@ -319,7 +319,7 @@ static void expire(struct shard *s)
             continue;
         }
         clear(s, name_of(lease));
-        tell_freed(s, what_is(name_of(lease)));
+        shard_note_freed(s, name_hash(name_of(lease)));
         lease_free(s, lease);
     }
     evaluation_end(s, READ_ANY, &condition);
@@ -332,7 +332,7 @@ void lock_on_iteration(struct shard *s)
     if (!s->ready || s->site != NULL) return;
     if (l->early.ns != 0 && l->early.ns <= s->now.ns) {
         l->early.ns = 0;
-        tell_freed(s, TOKENS);
+        shard_note_freed(s, TOKENS);
     }
     expire(s);
 }
@@ -444,7 +444,7 @@ static enum standing standing(struct shard *s, const struct shard_request *q,
     if (find(s, SYSTEM_LOCK, ask->name, lock) && lease != NULL && !has_ended(s, lease))
         return ask->owner.len > 0 && bytes_equal(ask->owner, lock->owner) ? STANDING_OWN
                                                                           : STANDING_HELD;
-    if (q->lines != NULL && hmap_find(q->lines, what_is(ask->name)) != NULL)
+    if (q->lines != NULL && hmap_find(q->lines, name_hash(ask->name)) != NULL)
         return STANDING_HELD;
     return is_early(s) ? STANDING_EARLY : STANDING_FREE;
 }
@@ -462,7 +462,7 @@ bool lock_parks(struct shard *s, const struct shard_request *q)
     case STANDING_FREE:
     case STANDING_OWN: return false;
     case STANDING_HELD:
-        p->what = what_is(ask.name);
+        p->what = name_hash(ask.name);
         p->until.ns = (q->since.ns != 0 ? q->since.ns : s->now.ns) +
                       (uint64_t)ask.wait_ms * MS_NS;
         break;
@@ -589,7 +589,7 @@ static enum error_code release(struct shard *s, const struct command_call *call)
     if (o == ERROR_FENCED) return ERROR_NONE;
     clear(s, name);
     lease_free(s, lease_find(s, name));
-    tell_freed(s, what_is(name));
+    shard_note_freed(s, name_hash(name));
     return ERROR_NONE;
 }
 
@@ -622,12 +622,14 @@ enum error_code lock_fences(struct shard *s, const struct shard_request *q)
 
 /* ---- LOCK INFO, LOCK LIST ---- */
 
-static void tell(const struct shard *s, const struct shard_request *q, struct bytes name,
-                 const struct lock *lock, struct reply *reply)
+static void reply_lock_info(const struct shard *s, const struct shard_request *q,
+                            struct bytes name, const struct lock *lock,
+                            struct reply *reply)
 {
     const struct lease *lease = lease_find(s, name);
-    const struct shard_line *line = q->lines == NULL ? NULL
-                                                     : hmap_find(q->lines, what_is(name));
+    const struct shard_line *line = q->lines == NULL
+                                        ? NULL
+                                        : hmap_find(q->lines, name_hash(name));
     const uint64_t end_ns = lease == NULL ? 0 : lease->end.key;
 
     reply_map(reply, 6);
@@ -649,7 +651,7 @@ static enum error_code info(struct shard *s, const struct shard_request *q,
 
     if (!is_name(call->args[2])) return ERROR_LOCK_NAME;
     if (find(s, SYSTEM_LOCK, call->args[2], &lock))
-        tell(s, q, call->args[2], &lock, call->reply);
+        reply_lock_info(s, q, call->args[2], &lock, call->reply);
     else
         reply_null(call->reply);
     return ERROR_NONE;
@@ -673,7 +675,7 @@ static enum error_code list(struct shard *s, const struct shard_request *q,
     at.v = (uint64_t)place > first ? (uint64_t)place : first;
     for (before = at; (more = next_lock(s, &at, &skip, &name, &lock)); before = at) {
         if (n >= LISTED && at.v != before.v) break;
-        tell(s, q, name, &lock, &told);
+        reply_lock_info(s, q, name, &lock, &told);
         n++;
     }
     evaluation_saw(s, false, NULL);

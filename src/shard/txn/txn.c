@@ -260,7 +260,7 @@ static void line_look(struct shard *s, uint64_t claim)
     for (const struct place *p = line_first(s->claims, claim); p != NULL; p = p->next) {
         const bool claims = p->want->claims;
         if (!(barred && claims) && may_go(s->claims, p->want))
-            tell_freed(s, p->want->ticket);
+            shard_note_freed(s, p->want->ticket);
         barred |= claims && (p->claim & 1) != 0;
         if (barred && s->claims->n_plain == 0) return;
     }
@@ -272,7 +272,7 @@ void txn_wake(struct shard *s, bool all)
     void *w;
 
     while (s->claims != NULL && hmap_next(&s->claims->wants, &at, &ticket, &w))
-        if (all || may_go(s->claims, w)) tell_freed(s, ticket);
+        if (all || may_go(s->claims, w)) shard_note_freed(s, ticket);
 }
 
 static void want_free(struct shard *s, struct want *w)

@@ -832,11 +832,12 @@ const char *shard_problem(const struct shard *s)
     struct raft_info info;
     raft_info(s->raft, &info);
     if (info.rebooted)
-        return "lost power; it does not count until it has caught up with a leader";
+        return "lost power; not counted in quorums until it has caught up with a leader";
     if (info.needs_repair)
-        return "its log is damaged; it does not vote until its peers have repaired it";
-    if (s->disk_full) return "has no room to write its store; only deletes are taken";
-    if (s->install.active) return "receives a snapshot";
+        return "log is corrupt; the replica does not vote until its peers have repaired "
+               "it";
+    if (s->disk_full) return "no disk space for a checkpoint; only deletes are accepted";
+    if (s->install.active) return "receiving a snapshot";
     return NULL;
 }
 

@@ -10,7 +10,7 @@
 #include "txn/plan.h"
 
 #define MOVE_BYTES_MAX "16777216" /* for TXDUMP */
-static_assert(TXN_BYTES_MAX == 16777216, "what a shard gives, another can take");
+static_assert(TXN_BYTES_MAX == 16777216, "MOVE_BYTES_MAX must equal TXN_BYTES_MAX");
 
 bool move_is(const struct command *command);
 plan_fn move_plan;

@@ -183,14 +183,15 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
     uint32_t beside = 0;
 
     if (!site_context(s, key, text, &context)) {
-        reply_error(reply, "ERR this context is not one that VGET gave of this key");
+        reply_error(reply,
+                    "ERR invalid context; use a context that VGET returned for this key");
         return false;
     }
     if (!load_string(s, key, reply)) return false;
     if (cell_shown(&s->site->cell, s->site->now.ms, &shown) && shown.counts) {
         reply_error(reply,
-                    "MODE the key is a counter; use SET and DEL, which keep what they "
-                    "have not seen");
+                    "MODE VSET and VDEL cannot change a counter; use SET or DEL, which "
+                    "keep concurrent increments");
         return false;
     }
     const struct reg *r = &s->site->cell.reg;
@@ -203,9 +204,9 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
     if (!adds || beside < r->n || beside < SIBLINGS_MAX) return true;
     reply_errorf(
         reply,
-        "ERR the key '%.*s' has %u values that were written side by side, and no "
-        "more are taken from clients; settle them by VGET and VSET",
-        (int)(key.len < 64 ? key.len : 64), (const char *)key.at, beside);
+        "ERR key '%.*s' already has %u concurrent values and clients may write at "
+        "most %d; merge the values with VGET and VSET",
+        (int)(key.len < 64 ? key.len : 64), (const char *)key.at, beside, SIBLINGS_MAX);
     return false;
 }
 

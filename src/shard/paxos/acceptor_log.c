@@ -4,7 +4,7 @@
 #include "shard/paxos/acceptor.h"
 
 enum { BUCKET_SHIFT = KEY_PLACE_BITS - 14 };
-static_assert(PAXOS_BUCKETS == 1 << 14, "a bucket is what cluster clients call a slot");
+static_assert(PAXOS_BUCKETS == 1 << 14, "a bucket is a hash slot");
 
 /* ---- an entry that is being made ---- */
 

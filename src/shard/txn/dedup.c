@@ -30,8 +30,10 @@ enum {
     SWEEP_STEPS_MIN = 64,
     SWEEP_CALLS = 600, /* of shard_expire(), for one walk over all */
 };
-static_assert(DEDUP_HEAD + DEDUP_ANSWER_MAX <= SYSTEM_VALUE_MAX, "a record is an item");
-static_assert(1 + 2 + SHARD_DEDUP_MAX <= SYSTEM_KEY_MAX, "an id is a key");
+static_assert(DEDUP_HEAD + DEDUP_ANSWER_MAX <= SYSTEM_VALUE_MAX,
+              "a record must fit in a system item");
+static_assert(1 + 2 + SHARD_DEDUP_MAX <= SYSTEM_KEY_MAX,
+              "an id must fit in a system key");
 
 struct dedup_key {
     uint8_t at[1 + 2 + SHARD_DEDUP_MAX];

@@ -268,8 +268,9 @@ static void a_context_replaces_what_it_names(void **state)
     assert_non_null(strstr((const char *)w->reply.at, "*2\r\n$1\r\na\r\n$1\r\nb\r\n"));
     shards_expect(w, 2, "SET other 1", "+OK\r\n");
     snprintf(line, sizeof line, "VSET other %s c", context);
-    shards_expect(w, 2, line,
-                  "-ERR this context is not one that VGET gave of this key\r\n");
+    shards_expect(
+        w, 2, line,
+        "-ERR invalid context; use a context that VGET returned for this key\r\n");
     snprintf(line, sizeof line, "VSET k %s c", context);
     shards_expect(w, 2, line, "+OK\r\n");
     shards_run(w, 500);

@@ -4,13 +4,12 @@
 #include "base/text.h"
 #include "context/out_of_space.h"
 #include "context/tombstone.h"
-#include "data/keys/database.h"
 #include "peer/clocks.h"
 #include "route/blocking/waiters.h"
 #include "route/leader_transfer.h"
 #include "route/outage.h"
+#include "route/request_internal.h"
 #include "route/request_txn.h"
-#include "route/request_wait.h"
 #include "route/route.h"
 #include "shard/position.h"
 
@@ -24,16 +23,16 @@ static struct shard_position position_of(const struct request *r)
 /* ---- evaluation of a prepared request at the leader ---- */
 
 /* Others may not agree with what it shows: then it is evaluated again. */
-static bool may_come_back(const struct server *s, const struct request *r)
+static bool may_be_evaluated_again(const struct server *s, const struct request *r)
 {
     const struct policy *policy = policy_of_group(s, r->group);
 
     return policy != NULL && policy->mode == MODE_PAXOS;
 }
 
-static struct pending_reply *own_answer(struct server *s, struct request *r)
+static struct pending_reply *pending_reply_for(struct server *s, struct request *r)
 {
-    return r->origin == FROM_CLIENT && !may_come_back(s, r)
+    return r->origin == FROM_CLIENT && !may_be_evaluated_again(s, r)
                ? r->answer
                : pending_reply_for_request(s, r);
 }
@@ -75,8 +74,8 @@ static enum shard_refusal run_wait(struct server *s, struct group_state *gs,
     return SHARD_TAKEN;
 }
 
-/* True: it is done, and r is freed. */
-static bool lead_turn(struct server *s, const struct group_state *gs, struct request *r)
+bool request_check_transfer(struct server *s, const struct group_state *gs,
+                            struct request *r)
 {
     struct buf bytes = buf_new(s->mem);
     struct reply reply = {&bytes, 2};
@@ -89,8 +88,8 @@ static bool lead_turn(struct server *s, const struct group_state *gs, struct req
     return ended;
 }
 
-static enum shard_refusal run_lead(struct server *s, struct group_state *gs,
-                                   struct request *r, struct forward f)
+static enum shard_refusal run_transfer(struct server *s, struct group_state *gs,
+                                       struct request *r, struct forward f)
 {
     struct server_id to;
 
@@ -100,11 +99,11 @@ static enum shard_refusal run_lead(struct server *s, struct group_state *gs,
     r->target = to;
     r->term = shard_term(gs->shard);
     request_enter(s, r, REQUEST_LEAD);
-    (void)lead_turn(s, gs, r);
+    (void)request_check_transfer(s, gs, r);
     return SHARD_TAKEN;
 }
 
-static enum error_code outcome_of(const struct server *s, enum shard_refusal refusal)
+enum error_code request_refusal_error(const struct server *s, enum shard_refusal refusal)
 {
     switch (refusal) {
     case SHARD_FULL:
@@ -128,7 +127,7 @@ static enum error_code outcome_of(const struct server *s, enum shard_refusal ref
 }
 
 /* Its sender hears why it was not carried out before its own time is over. */
-static void wait_for_claims(struct server *s, struct request *r)
+static void wait_for_key_locks(struct server *s, struct request *r)
 {
     const uint64_t half_ns = s->config.limits.request_timeout_ns / 2;
 
@@ -153,11 +152,11 @@ static void limit_wait_at_site(struct server *s, struct request *r)
 /* True: it is answered, and freed; else it may yet be taken. */
 static bool is_refused(struct server *s, struct request *r, enum shard_refusal refusal)
 {
-    const enum error_code o = outcome_of(s, refusal);
+    const enum error_code o = request_refusal_error(s, refusal);
 
     r->stale = refusal == SHARD_BEHIND;
     limit_wait_at_site(s, r);
-    if (refusal == SHARD_CLAIMED) wait_for_claims(s, r);
+    if (refusal == SHARD_CLAIMED) wait_for_key_locks(s, r);
     if (o == ERROR_NONE) return false;
     request_finish(s, r, NULL, o);
     return true;
@@ -173,26 +172,24 @@ static void park(struct server *s, const struct group_state *gs, struct request 
     heap_set(&s->route->timers, &r->timer, r->deadline.ns);
 }
 
-/* One of another server lies in what came, and is copied only if it has to be tried again. */
-static void keep_body(struct request *r, const struct forward *f)
+void request_keep_body(struct request *r, const struct forward *f)
 {
     if (r->body.len > 0) return;
     forward_encode(&r->body, f);
     forward_put_rest(&r->body, f);
 }
 
-/* At the shard that leads here.  True: the request is on its way or done (and freed). */
-static bool evaluate(struct server *s, struct group_state *gs, struct request *r,
-                     struct forward f, enum shard_refusal *refusal)
+bool request_evaluate(struct server *s, struct group_state *gs, struct request *r,
+                      struct forward f, enum shard_refusal *refusal)
 {
     *refusal = SHARD_CLOSED;
     if (request_is_swapped(s, r)) return false;
     if (r->kind == FORWARD_WAIT || r->kind == FORWARD_LEAD) {
         *refusal = r->kind == FORWARD_WAIT ? run_wait(s, gs, r, f)
-                                           : run_lead(s, gs, r, f);
+                                           : run_transfer(s, gs, r, f);
         return *refusal == SHARD_TAKEN || is_refused(s, r, *refusal);
     }
-    struct pending_reply *a = own_answer(s, r);
+    struct pending_reply *a = pending_reply_for(s, r);
     struct shard_reply_condition condition = {0};
     switch (r->kind) {
     case FORWARD_COMMANDS:
@@ -224,7 +221,8 @@ static bool evaluate(struct server *s, struct group_state *gs, struct request *r
             pending_reply_free(s, a);
         }
         if (*refusal == SHARD_PARKED) park(s, gs, r);
-        if (r->logged && r->reads_only && outcome_of(s, *refusal) != ERROR_NONE) {
+        if (r->logged && r->reads_only &&
+            request_refusal_error(s, *refusal) != ERROR_NONE) {
             r->logged = false; /* An ordinary read works even if the log is full. */
             group_state_retry(s, gs);
             return false;
@@ -244,7 +242,7 @@ static bool evaluate(struct server *s, struct group_state *gs, struct request *r
         r->term = shard_term(gs->shard);
         r->way.v = WAY_ASKS;
         r->early = false;
-        keep_body(r, &f);
+        request_keep_body(r, &f);
         request_enter(s, r, REQUEST_ASKS);
     } else {
         request_enter(s, r, REQUEST_AWAITING);
@@ -255,9 +253,7 @@ static bool evaluate(struct server *s, struct group_state *gs, struct request *r
 
 /* ---- where it goes ---- */
 
-/* A replica that is to go hears nothing more of its shard: it knows no better than a server
- * without one. */
-static bool is_replica(const struct server *s, const struct group_state *gs)
+bool request_has_local_replica(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
     return group_state_replica(gs) != NULL &&
@@ -265,7 +261,8 @@ static bool is_replica(const struct server *s, const struct group_state *gs)
 }
 
 /* Any replica that can be reached knows more than we do. */
-static struct server_id next_to_ask(const struct server *s, const struct group_state *gs)
+static struct server_id next_replica_to_ask(const struct server *s,
+                                            const struct group_state *gs)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
@@ -282,7 +279,7 @@ static struct server_id next_to_ask(const struct server *s, const struct group_s
 static struct server_id leader_of(struct server *s, struct group_state *gs,
                                   struct term *term)
 {
-    if (is_replica(s, gs)) {
+    if (request_has_local_replica(s, gs)) {
         const struct raft_info info = shard_status(gs->shard);
         *term = info.term;
         if (info.term.v >= gs->route->hint_term.v &&
@@ -294,21 +291,19 @@ static struct server_id leader_of(struct server *s, struct group_state *gs,
         return gs->route->hint;
 
     *term = (struct term){0};
-    if (s->now.ns >= gs->route->ask_at.ns) return next_to_ask(s, gs);
+    if (s->now.ns >= gs->route->ask_at.ns) return next_replica_to_ask(s, gs);
     if (s->route->ask_at.ns == 0 || gs->route->ask_at.ns < s->route->ask_at.ns)
         s->route->ask_at = gs->route->ask_at;
     return (struct server_id){0};
 }
 
-/* The one that was asked does not lead, and sent us nowhere.  Once all have said so, they are asked again
- * after a while that grows: there may be no leader for long, or none that we can reach. */
-static void ask_elsewhere(struct server *s, struct group_state *gs,
-                          struct server_id asked)
+void request_try_next_replica(struct server *s, struct group_state *gs,
+                              struct server_id asked)
 {
     enum { PAUSE_MS = 1, DOUBLED_MAX = 6 };
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    if (next_to_ask(s, gs).v != asked.v) return; /* another one was told before */
+    if (next_replica_to_ask(s, gs).v != asked.v) return; /* another one was told before */
     gs->route->tries++;
     if (shard == NULL || gs->route->tries % shard->n_voters != 0) return;
     const uint32_t rounds = gs->route->tries / shard->n_voters;
@@ -318,10 +313,8 @@ static void ask_elsewhere(struct server *s, struct group_state *gs,
                            (PAUSE_MS * MS_NS << (rounds < most ? rounds : most));
 }
 
-/* Our replica has not given up the one that just refused this: it hears of the next one, or of none,
- * before there is any use in asking again. */
-static bool is_still_taken_for_leader(struct server *s, struct group_state *gs,
-                                      const struct request *r)
+bool request_target_still_leads(struct server *s, struct group_state *gs,
+                                const struct request *r)
 {
     struct term term;
 
@@ -360,17 +353,6 @@ static const struct request_queue *request_queue_of_request(const struct request
     const struct client_ctx *c = request_client_ctx(r);
 
     return r->queue != NULL || c == NULL ? r->queue : request_queue_find(c, r->group);
-}
-
-/* A write does not go beside a read that may come back, and other reads do. */
-static struct way way_here(const struct server *s, const struct group_state *gs,
-                           bool reads_only)
-{
-    const bool asks = (reads_only ||
-                       s->config.mutant == MUTANT_paxos_write_passes_read) &&
-                      shard_is_acceptor(gs->shard);
-
-    return (struct way){s->identity.server, shard_term(gs->shard), {asks ? WAY_ASKS : 0}};
 }
 
 /* Returns the server to forward to.  In MODE multi the first attempt goes to the site that served
@@ -424,10 +406,8 @@ static bool replica_can_read(const struct group_state *gs)
            shard_leader(gs->shard).v != 0;
 }
 
-/* A follower's clock decides nothing: a key that only it finds past its deadline is the
- * leader's to expire. */
-static bool is_leaders_to_say(struct server *s, struct group_state *gs,
-                              const struct request *r)
+bool request_reads_expired_key(struct server *s, struct group_state *gs,
+                               const struct request *r)
 {
     struct forward f;
     struct decoded d;
@@ -444,9 +424,9 @@ static bool is_leaders_to_say(struct server *s, struct group_state *gs,
     return yes;
 }
 
-/* Whether this replica has what the request must see; if it never will, it is answered so. */
-static enum shard_position_state see_here(struct server *s, const struct group_state *gs,
-                                          struct request *r)
+enum shard_position_state request_check_position(struct server *s,
+                                                 const struct group_state *gs,
+                                                 struct request *r)
 {
     const struct client_ctx *c = request_reader(r);
     const struct shard_position p = c != NULL ? client_ctx_position(c, r->group)
@@ -462,8 +442,7 @@ static enum shard_position_state see_here(struct server *s, const struct group_s
     return state;
 }
 
-/* False: this replica is closed to it; the leader may know more. */
-static bool read_now(struct server *s, struct group_state *gs, struct request *r)
+bool request_read_local(struct server *s, struct group_state *gs, struct request *r)
 {
     struct forward f;
     const bool ok = forward_decode(buf_bytes(&r->body), &f);
@@ -497,7 +476,7 @@ static bool read_now(struct server *s, struct group_state *gs, struct request *r
 
 /* Whether this client has asked for something here, when this server led, that is not decided:
  * what it applied may not hold it yet. */
-static bool is_owed(const struct client_ctx *c, const struct group_state *gs)
+static bool has_awaiting_reply(const struct client_ctx *c, const struct group_state *gs)
 {
     for (const struct pending_reply *a = c->answers; a != NULL; a = a->next)
         if (a->state == PENDING_REPLY_AWAITING && a->gs == gs) return true;
@@ -530,15 +509,15 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
 {
     if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER)
         return false;
-    if (r->at_leader || !is_replica(s, gs)) return false;
+    if (r->at_leader || !request_has_local_replica(s, gs)) return false;
     if (shard_applied(gs->shard).v == 0) return false;
     struct client_ctx *c = request_client_ctx(r);
     if (c != NULL && c->tracker != NULL && s->config.mutant != MUTANT_tracking_follower)
         return false; /* TR1 in pubsub/tracking.h */
     if (r->read == READ_ANY) {
         if (request_queue_has_earlier(request_queue_of_request(r), r)) return false;
-        if (c != NULL && is_owed(c, gs)) return false;
-        switch (see_here(s, gs, r)) {
+        if (c != NULL && has_awaiting_reply(c, gs)) return false;
+        switch (request_check_position(s, gs, r)) {
         case POSITION_HERE: break;
         case POSITION_AHEAD: return false; /* forwarded, or it waits here */
         case POSITION_LOST: return true;
@@ -547,7 +526,7 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
                    (r->maxlag_ms > 0 &&
                     !shard_is_fresh(gs->shard, lag_now(s), r->maxlag_ms * MS_NS));
         if (r->stale) return false;
-        if (read_now(s, gs, r)) return true;
+        if (request_read_local(s, gs, r)) return true;
         r->at_leader = true;
         return false;
     }
@@ -555,7 +534,7 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
     /* A leader that is not ready yet numbers its rounds otherwise: wait until it is. */
     if (shard_leader(gs->shard).v == s->identity.server.v) return false;
     if (!request_queue_may_go(request_queue_of_request(r), r,
-                              way_here(s, gs, r->reads_only)))
+                              request_way_here(s, gs, r->reads_only)))
         return false;
     r->round = shard_read_round(gs->shard, s->now);
     r->target = s->identity.server;
@@ -565,9 +544,7 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
     return true;
 }
 
-/* In which term this server leads, or is about to be ready to: requests may wait here.
- * 0: in none. */
-static struct term leads_soon(const struct group_state *gs)
+struct term request_leader_term_here(const struct group_state *gs)
 {
     if (group_state_replica(gs) == NULL) return (struct term){0};
     const struct raft_info info = shard_status(gs->shard);
@@ -600,11 +577,7 @@ static bool is_routed_by_keys(const struct request *r)
     return r->origin == FROM_TASK && r->kind == FORWARD_WATCH;
 }
 
-/* The map may have changed since it was routed, and nothing of it was applied: the keys may
- * be another shard's now.  True: it has gone there, or is answered.  A later request of
- * its client may have gone there before it, if a newer map routed that one; by the same
- * map it waits behind this one. */
-static bool reroute(struct server *s, struct request *r)
+bool request_reroute(struct server *s, struct request *r)
 {
     struct forward f;
     struct decoded d;
@@ -646,7 +619,7 @@ static bool reroute(struct server *s, struct request *r)
 
 /* It may have to go to another shard, and what its client asked before it is still under way,
  * and may have to as well. */
-static bool is_to_move_later(struct server *s, const struct request *r)
+static bool must_delay_reroute(struct server *s, const struct request *r)
 {
     struct client_ctx *c = request_client_ctx(r);
     if (c == NULL || !is_routed_by_keys(r)) return false;
@@ -682,8 +655,8 @@ void request_ask_leader(struct server *s, struct group_id group)
 }
 
 /* True: it was not taken, and is not to be sent again: another leader may be asked about it by now. */
-static bool is_over(struct server *s, struct group_state *gs, struct request *r,
-                    enum shard_refusal refusal)
+static bool fail_if_term_ended(struct server *s, struct group_state *gs,
+                               struct request *r, enum shard_refusal refusal)
 {
     struct term term;
 
@@ -699,29 +672,31 @@ static bool is_over(struct server *s, struct group_state *gs, struct request *r,
 
 bool request_go(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (is_over(s, gs, r, SHARD_TAKEN)) return true;
-    if (is_to_move_later(s, r)) return false;
-    if (reroute(s, r)) return true;
+    if (fail_if_term_ended(s, gs, r, SHARD_TAKEN)) return true;
+    if (must_delay_reroute(s, r)) return false;
+    if (request_reroute(s, r)) return true;
     if (r->routed != s->meta.version && r->origin != FROM_PEER &&
         request_is_swapped(s, r)) {
         request_finish(s, r, NULL, ERROR_CLOSED); /* it has no keys to follow */
         return true;
     }
     if (group_state_leads(gs)) {
-        const struct way way = way_here(s, gs, r->reads_only && !r->logged);
+        const struct way way = request_way_here(s, gs, r->reads_only && !r->logged);
         if (!request_queue_may_go(request_queue_of_request(r), r, way)) return false;
         struct forward f;
         const bool ok = forward_decode(buf_bytes(&r->body), &f);
         check(ok);
         enum shard_refusal refusal;
-        if (evaluate(s, gs, r, f, &refusal) || is_over(s, gs, r, refusal)) return true;
+        if (request_evaluate(s, gs, r, f, &refusal) ||
+            fail_if_term_ended(s, gs, r, refusal))
+            return true;
         r->closed = refusal == SHARD_CLOSED;
         if (!r->closed || r->origin != FROM_PEER) return false;
         request_refuse(s, gs, r, FORWARD_CLOSED);
         return true;
     }
     if (r->origin == FROM_PEER) {
-        if (leads_soon(gs).v != 0) return false;
+        if (request_leader_term_here(gs).v != 0) return false;
         request_refuse(s, gs, r, FORWARD_REFUSED);
         return true;
     }
@@ -736,11 +711,12 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
                 request_finish(s, r, NULL, ERROR_READONLY);
                 return true;
             }
-            switch (see_here(s, gs, r)) {
+            switch (request_check_position(s, gs, r)) {
             case POSITION_AHEAD: return false; /* the lost entries may yet be repaired */
             case POSITION_LOST: break;
             case POSITION_HERE:
-                if (!read_now(s, gs, r)) request_finish(s, r, NULL, ERROR_CLOSED);
+                if (!request_read_local(s, gs, r))
+                    request_finish(s, r, NULL, ERROR_CLOSED);
                 break;
             }
             return true;
@@ -756,412 +732,4 @@ void request_submit(struct server *s, struct request *r)
     if (request_go(s, gs, r)) return;
     request_enter(s, r, REQUEST_WAITING);
     group_state_touch(s, gs);
-}
-
-/* ---- a client's command ---- */
-
-bool request_route(struct server *s, uint8_t database, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct group_state **gs,
-                   const struct meta_keyspace **keyspace, enum error_code *o)
-{
-    const struct meta_shard *shard = NULL;
-    uint32_t at = 0;
-    *gs = NULL;
-    *o = ERROR_NONE;
-    while (*o == ERROR_NONE && (at = command_next_key(command, at, args, n_args)) != 0) {
-        const struct bytes key = args[at];
-        const struct meta_shard *its = meta_route(&s->meta, database, key);
-        if (key.len > KEY_MAX)
-            *o = ERROR_KEY_LONG;
-        else if (its == NULL)
-            *o = ERROR_NOLEADER; /* the meta view is not here yet */
-        else if (shard != NULL && its != shard)
-            *o = ERROR_CROSSSLOT;
-        shard = its;
-    }
-    if (shard == NULL && *o == ERROR_NONE) { /* a script without keys */
-        shard = meta_route(&s->meta, database, BYTES_OF(""));
-        if (shard == NULL) *o = ERROR_NOLEADER;
-    }
-    if (*o == ERROR_NONE && database_written(command, args, n_args, database) != database)
-        *o = ERROR_CROSSSLOT;
-    if (*o != ERROR_NONE || shard == NULL) return false;
-    *gs = server_group_state(s, shard->group);
-    *keyspace = meta_keyspace(&s->meta, shard->keyspace);
-    return true;
-}
-
-static struct request *request_of_command(struct server *s, struct client_ctx *c,
-                                          struct group_id group,
-                                          const struct command *command,
-                                          const struct bytes *args, uint32_t n_args)
-{
-    struct request *r = request_new(s, FORWARD_COMMANDS, group, c->resp);
-    const struct forward f = {.kind = FORWARD_COMMANDS,
-                              .resp = c->resp,
-                              .dedup = client_ctx_dedup(c),
-                              .n_commands = 1};
-    forward_encode(&r->body, &f);
-    forward_put_command(&r->body, args, n_args);
-    r->origin = FROM_CLIENT;
-    r->writes = (command->flags & CF_WRITE) != 0;
-    r->reads_only = !r->writes;
-    r->at_leader = (command->flags & CF_LOCK) != 0;
-    const uint64_t patience_ms = shard_patience(command, args, n_args);
-    r->waits = patience_ms > 0;
-    r->deadline.ns += patience_ms * MS_NS;
-    r->by_sha = command_is_script(command);
-    if (command->id == COMMAND_FCALL_RO)
-        r->at_leader = !script_cache_has_function(s, args[1]);
-    return r;
-}
-
-/* As a request that is never carried out: when its client hears of it is request_finish()'s. */
-static void refuse_command(struct server *s, const struct group_state *gs,
-                           struct pending_reply *a, enum error_code o)
-{
-    struct request *r = request_new(s, FORWARD_COMMANDS, gs->group, 2);
-
-    r->origin = FROM_CLIENT;
-    r->answer = a;
-    request_finish(s, r, NULL, o);
-}
-
-struct call_here { /* a client's command at the shard that leads here */
-    struct client_ctx *client_ctx;
-    struct group_state *gs;
-    const struct policy *policy;
-    const struct command *command;
-    const struct bytes *args;
-    uint32_t n_args;
-};
-
-static bool may_run_here(struct server *s, struct client_ctx *c,
-                         const struct group_state *gs)
-{
-    return group_state_leads(gs) && !request_is_too_soon(s, c, gs->group, NULL) &&
-           request_queue_may_go(request_queue_find(c, gs->group), NULL,
-                                way_here(s, gs, false));
-}
-
-static inline enum shard_refusal run_here(struct server *s, const struct call_here *call,
-                                          struct pending_reply *a)
-{
-    struct client_ctx *c = call->client_ctx;
-    struct group_state *gs = call->gs;
-    struct reply reply = {&a->bytes, c->resp};
-    struct shard_reply_condition condition;
-    const struct shard_request q = {
-        .commands = &call->command,
-        .args = &call->args,
-        .n_args = &call->n_args,
-        .n_commands = 1,
-        .dedup = client_ctx_dedup(c),
-        .position = client_ctx_must_see(c, gs->group),
-        .now = s->wall,
-        .at = s->now,
-        .outbox = command_is_script(call->command) ? route_outbox(s) : NULL,
-        .writer.client = request_client_id(c),
-        .lent = s->route->lent,
-        .lent_at = s->route->lent_at,
-        .far = a->far.block == NULL ? &a->far : NULL,
-        .memory_full = !request_has_room(s, call->args, call->n_args),
-        .log_full = s->wal_full != 0,
-        .log_low = s->wal_low,
-        .log_behind = !wal_room(s->wal),
-        .clock_off = request_clock_off(s, call->policy),
-        .read = policy_read_at_leader(call->policy),
-        .no_locks = request_no_locks(s, call->policy),
-        .lines = &gs->route->lines,
-    };
-    const enum shard_refusal refusal = shard_run(gs->shard, &q, &reply, &condition);
-
-    if (refusal != SHARD_TAKEN) return refusal;
-    s->route->served = gs->group;
-    group_state_touch(s, gs);
-    pending_reply_hold(s, a, gs, &condition);
-    return SHARD_TAKEN;
-}
-
-bool request_pop(struct server *s, struct pending_reply *a, struct group_state *gs,
-                 const struct blocking *pop)
-{
-    const struct call_here call = {
-        a->client_ctx, gs,        policy_of_group(s, gs->group),
-        pop->command,  pop->args, pop->n_args};
-
-    if (!may_run_here(s, a->client_ctx, gs) || !waiters_may_pass(s, gs, pop))
-        return false;
-    a->client_ctx->routed = s->meta.version;
-    a->popped = (struct popped){pop->pops ? pop->type : ITEM_NONE, pop->low};
-    if (run_here(s, &call, a) == SHARD_TAKEN) return true;
-    a->popped.type = ITEM_NONE;
-    return false;
-}
-
-bool request_command(struct server *s, struct client_ctx *c,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args)
-{
-    struct group_state *gs;
-    const struct meta_keyspace *keyspace;
-    enum error_code o;
-    if (!request_route(s, c->database, command, args, n_args, &gs, &keyspace, &o)) {
-        if (o == ERROR_CROSSSLOT) return false;
-        client_ctx_error_code(s, c, o == ERROR_NONE ? ERROR_SYNTAX : o);
-        return true;
-    }
-    c->routed = s->meta.version;
-    struct pending_reply *a = NULL;
-    const bool asks = keyspace->policy.mode == MODE_PAXOS && !(command->flags & CF_WRITE);
-    if (!asks && may_run_here(s, c, gs)) {
-        const struct call_here call = {c, gs, &keyspace->policy, command, args, n_args};
-        a = pending_reply_for_condition(c, gs);
-        const enum shard_refusal refusal = run_here(s, &call, a);
-        if (refusal == SHARD_TAKEN) return true;
-        if (a->state != PENDING_REPLY_FILLING) a = NULL;
-        o = outcome_of(s, refusal);
-        if (o != ERROR_NONE) {
-            refuse_command(s, gs, a == NULL ? pending_reply_open(c) : a, o);
-            return true;
-        }
-    }
-    struct request *r = request_of_command(s, c, gs->group, command, args, n_args);
-    r->read = keyspace->policy.read;
-    r->maxlag_ms = keyspace->policy.maxlag_ms;
-    r->answer = a == NULL ? pending_reply_open(c) : a;
-    r->answer->pending = r;
-    request_submit(s, r);
-    return true;
-}
-
-void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n)
-{
-    const struct group_state *gs = server_group_state_find(s, s->route->served);
-
-    if (gs == NULL || gs->shard == NULL || s->route->served.v == 0) return;
-    for (uint32_t i = 0; i < n; i++)
-        store_prefetch_command(shard_store(gs->shard), keys[i].key, keys[i].next,
-                               keys[i].last);
-    store_expected(shard_store(gs->shard));
-}
-
-/* ---- peers ---- */
-
-static void take_forwarded(struct server *s, struct server_id from, struct group_id group,
-                           struct forward *f, struct block *block)
-{
-    struct group_state *gs = server_group_state(s, group);
-    struct request *r = request_new(s, f->kind, group, f->resp);
-    s->route->forwarded_at = s->now;
-    r->origin = FROM_PEER;
-    r->peer = from;
-    r->peer_id = f->id;
-    r->database = f->database;
-    r->term = f->term;
-    if (f->kind == FORWARD_PREPARE) r->only = f->term;
-    r->position = position_in(&f->position);
-    r->writes = true;
-    if (!group_state_leads(gs)) {
-        const struct term term = leads_soon(gs);
-        if (term.v == 0 || (f->term.v != 0 && f->term.v != term.v)) {
-            request_refuse(s, gs, r, FORWARD_REFUSED);
-            return;
-        }
-    } else {
-        if (f->term.v != 0 && f->term.v != shard_term(gs->shard).v) {
-            request_refuse(s, gs, r, FORWARD_REFUSED);
-            return;
-        }
-        enum shard_refusal refusal = SHARD_BUSY;
-        s->route->lent = block;
-        s->route->lent_at = 0;
-        const bool taken = !request_queue_waits(s, r) && evaluate(s, gs, r, *f, &refusal);
-        s->route->lent = NULL;
-        if (taken) return;
-        if (refusal == SHARD_NOT_LEADER || refusal == SHARD_CLOSED) {
-            request_refuse(s, gs, r,
-                           refusal == SHARD_CLOSED ? FORWARD_CLOSED : FORWARD_REFUSED);
-            return;
-        }
-    }
-    keep_body(r, f);
-    request_enter(s, r, REQUEST_WAITING);
-    group_state_touch(s, gs);
-}
-
-bool request_forwarded(struct server *s, const struct heard *heard)
-{
-    struct forward f;
-
-    if (!forward_decode(heard->body, &f)) return false;
-    take_forwarded(s, heard->from, heard->group, &f, heard->block);
-    return true;
-}
-
-/* The leader that it was sent to is closed to a key of it.  It waits here, until the view
- * shows whose the key is now, unless its client has asked for more meanwhile: that may have
- * taken effect, there or where the key is now, and behind it this would be out of order. */
-static void on_closed(struct server *s, struct group_state *gs, struct request *r)
-{
-    const struct client_ctx *c = request_client_ctx(r);
-    request_leave(s, r);
-    if (c != NULL && c->last_answer != r->answer) {
-        request_finish(s, r, NULL, ERROR_CLOSED);
-        return;
-    }
-    if (reroute(s, r)) return;
-    r->closed = true;
-    request_enter(s, r, REQUEST_WAITING);
-    group_state_touch(s, gs);
-}
-
-/* A large reply to a client is not copied out of the block that it came in.  Everybody else
- * reads it, and finds it in `bytes`. */
-static void finish_with(struct server *s, struct request *r,
-                        const struct forward_reply *reply, struct block *block)
-{
-    struct forward_reply out = *reply;
-
-    if (block != NULL && r->origin == FROM_CLIENT && out.bytes.len >= BLOCK_BYTES_MIN) {
-        out.far = (struct far){
-            .block = block,
-            .from = (uint64_t)(out.bytes.at - block->bytes.at),
-            .len = out.bytes.len,
-        };
-        out.bytes.len = 0;
-    }
-    request_finish(s, r, &out, ERROR_NONE);
-}
-
-static void take_reply(struct server *s, struct server_id from,
-                       const struct forward_reply *reply, struct block *block)
-{
-    struct request *r = hmap_find(&s->route->sent, reply->id);
-    if (r == NULL || r->target.v != from.v) return; /* timed out meanwhile */
-    struct group_state *gs = server_group_state(s, r->group);
-    if (reply->status != FORWARD_DONE && r->only.v != 0) {
-        request_finish(s, r, NULL, ERROR_NOLEADER);
-        return;
-    }
-    if (reply->status == FORWARD_CLOSED) {
-        on_closed(s, gs, r);
-        return;
-    }
-    const bool hints = reply->leader.v != 0 && reply->term.v >= gs->route->hint_term.v;
-    if (hints || reply->term.v > gs->route->hint_term.v) {
-        gs->route->hint = reply->leader;
-        gs->route->hint_term = reply->term;
-    }
-    if (reply->status == FORWARD_REFUSED) {
-        if (request_queue_has_passed(r)) {
-            request_finish(s, r, NULL, ERROR_NOLEADER);
-            return;
-        }
-        request_leave(s, r);
-        if (reroute(s, r)) return;
-        if (!hints && gs->route->hint.v == from.v) gs->route->hint.v = 0;
-        if (!hints || !peer_reachable(s, reply->leader)) ask_elsewhere(s, gs, from);
-        request_enter(s, r, REQUEST_WAITING);
-        if (!is_still_taken_for_leader(s, gs, r)) group_state_retry(s, gs);
-        return;
-    }
-    gs->route->tries = 0;
-    gs->route->ask_at.ns = 0;
-    outage_ends(s, gs);
-    if (r->kind == FORWARD_META && gs->shard != NULL &&
-        shard_applied(gs->shard).v < reply->position.index.v) {
-        /* Answered once this server, too, knows what was changed. */
-        request_leave(s, r);
-        r->body.len = 0;
-        buf_put(&r->body, reply->bytes.at, reply->bytes.len);
-        r->index = reply->position.index;
-        request_enter(s, r, REQUEST_APPLY);
-        return;
-    }
-    finish_with(s, r, reply, block);
-}
-
-bool request_reply(struct server *s, const struct heard *heard)
-{
-    struct forward_reply reply;
-
-    if (!forward_reply_decode(heard->body, &reply)) return false;
-    take_reply(s, heard->from, &reply, heard->block);
-    return true;
-}
-
-/* ---- trying again ---- */
-
-static void go_back(struct server *s, struct request *r)
-{
-    request_leave(s, r);
-    request_enter(s, r, REQUEST_WAITING);
-}
-
-static void round_turn(struct server *s, struct group_state *gs, struct request *r)
-{
-    const struct request *waits = r->queue->next;
-
-    /* A server that is no replica any more gets no answer from the leader.  And an
-     * earlier request may have gone back: then this one is not to be answered first. */
-    if (!is_replica(s, gs) || (waits != NULL && waits->serial < r->serial)) {
-        go_back(s, r);
-        return;
-    }
-    switch (shard_round_done(gs->shard, r->round)) {
-    case CONDITION_PENDING: return;
-    case CONDITION_MET:
-        switch (see_here(s, gs, r)) {
-        case POSITION_LOST: return;
-        case POSITION_AHEAD: break; /* it was not committed yet: the leader has it */
-        case POSITION_HERE:
-            if (!is_leaders_to_say(s, gs, r) && read_now(s, gs, r)) return;
-            break;
-        }
-        r->at_leader = true;
-        go_back(s, r);
-        return;
-    case CONDITION_LOST: go_back(s, r); return;
-    }
-}
-
-static void rounds_turn(struct server *s, struct group_state *gs)
-{
-    struct request *next;
-    for (struct request *r = gs->route->rounds; r != NULL; r = next) {
-        next = r->next;
-        if (r->state == REQUEST_ROUND) {
-            round_turn(s, gs, r);
-        } else if (r->state == REQUEST_COPIES) {
-            const uint32_t n = shard_copies(gs->shard, &r->position);
-            if (!shard_leads(gs->shard))
-                request_finish(s, r, NULL, ERROR_UNCERTAIN);
-            else if (n >= r->copies)
-                request_count_reply(s, r, n);
-        } else if (r->state == REQUEST_LEAD) {
-            (void)lead_turn(s, gs, r);
-        } else if (shard_applied(gs->shard).v >= r->index.v) {
-            struct forward_reply done = {.status = FORWARD_DONE,
-                                         .bytes = buf_bytes(&r->body)};
-            request_finish(s, r, &done, ERROR_NONE);
-        }
-    }
-}
-
-void requests_freed(struct server *s, struct group_state *gs)
-{
-    uint64_t what;
-
-    while (shard_freed(gs->shard, &what))
-        request_queues_freed(s, gs, what);
-}
-
-void requests_group_on_iteration(struct server *s, struct group_state *gs)
-{
-    if (!group_state_leads(gs)) lines_end(s, gs);
-    if (gs->shard != NULL) rounds_turn(s, gs);
-    if (gs->shard != NULL && shard_leader(gs->shard).v != 0) outage_ends(s, gs);
-    request_queues_try(s, gs);
-    requests_hurry(s, gs);
 }

@@ -152,7 +152,7 @@ void request_free(struct server *s, struct request *r)
     mem_free(s->mem, r, sizeof *r);
 }
 
-static bool is_agreed_on(const struct server *s, const struct request *r)
+static bool is_paxos(const struct server *s, const struct request *r)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
 
@@ -165,7 +165,7 @@ static bool may_hurry(const struct server *s, const struct request *r)
 {
     return !r->patient && (r->origin == FROM_CLIENT || r->origin == FROM_TASK ||
                            (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) ||
-                           (r->origin == FROM_PEER && is_agreed_on(s, r)));
+                           (r->origin == FROM_PEER && is_paxos(s, r)));
 }
 
 /* One that waits for a leader, while it is known that there will be none soon. */
@@ -260,16 +260,16 @@ static bool may_have_written(const struct server *s, const struct request *r,
 }
 
 /* As this server says it, or the one that evaluated the request. */
-static bool is_outcome(const struct forward_reply *reply, enum error_code o,
-                       enum error_code wanted)
+static bool is_error(const struct forward_reply *reply, enum error_code o,
+                     enum error_code wanted)
 {
     return o == ERROR_NONE ? error_is_reply(wanted, reply->bytes) : o == wanted;
 }
 
 static bool is_uncertain(const struct forward_reply *reply, enum error_code o)
 {
-    return is_outcome(reply, o, ERROR_UNCERTAIN) ||
-           is_outcome(reply, o, ERROR_UNCERTAIN_LATE);
+    return is_error(reply, o, ERROR_UNCERTAIN) ||
+           is_error(reply, o, ERROR_UNCERTAIN_LATE);
 }
 
 static void note_uncertain(const struct request *r)
@@ -282,13 +282,13 @@ static void note_uncertain(const struct request *r)
 /* Too few replicas answer, which is known at once.  A client that asks again at once is
  * to load nobody: each refusal takes as long as it would without a leader.  Nothing comes
  * of the request any more, and those behind it go on. */
-static bool is_put_off(struct server *s, struct request *r,
-                       const struct forward_reply *reply, enum error_code o)
+static bool delay_noquorum(struct server *s, struct request *r,
+                           const struct forward_reply *reply, enum error_code o)
 {
     const uint64_t due_ns = r->born.ns + OUTAGE_WAIT_MS * MS_NS;
 
     if (r->origin != FROM_CLIENT || s->now.ns >= due_ns) return false;
-    if (!is_outcome(reply, o, ERROR_NOQUORUM)) return false;
+    if (!is_error(reply, o, ERROR_NOQUORUM)) return false;
     r->refusal = ERROR_NOQUORUM;
     r->deadline.ns = due_ns;
     r->answer->pending = NULL;
@@ -302,10 +302,10 @@ void request_finish(struct server *s, struct request *r,
     if (r->state == REQUEST_SENT && o == ERROR_NONE) request_queue_answered(r);
     if (r->state != 0) request_leave(s, r);
     request_queue_leave(s, r);
-    if (is_put_off(s, r, reply, o)) return;
+    if (delay_noquorum(s, r, reply, o)) return;
     if (o == ERROR_UNCERTAIN || o == ERROR_UNCERTAIN_LATE) s->stats.uncertain++;
     if (is_uncertain(reply, o)) note_uncertain(r);
-    if (is_outcome(reply, o, ERROR_LOST) && request_reader(r) != NULL)
+    if (is_error(reply, o, ERROR_LOST) && request_reader(r) != NULL)
         client_ctx_forget_lost(request_reader(r), r->group);
     switch (r->origin) {
     case FROM_CLIENT:
@@ -503,8 +503,8 @@ void requests_term_changed(struct server *s, struct group_state *gs)
 /* ---- time ---- */
 
 /* While much moves between us and the leader, or in the log, an answer may be behind it. */
-static bool is_behind_much(const struct server *s, const struct group_state *gs,
-                           const struct request *r)
+static bool is_delayed_by_bulk_data(const struct server *s, const struct group_state *gs,
+                                    const struct request *r)
 {
     if (r->state != REQUEST_SENT) return false;
     if (gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v)
@@ -532,8 +532,8 @@ static bool is_asked_again(struct server *s, struct group_state *gs, struct requ
 }
 
 /* It was hurried, and a majority has come back meanwhile: a leader may come, too. */
-static bool has_time_again(struct server *s, const struct group_state *gs,
-                           struct request *r)
+static bool restore_deadline(struct server *s, const struct group_state *gs,
+                             struct request *r)
 {
     if (r->state != REQUEST_WAITING || s->now.ns >= r->deadline.ns) return false;
     if (outage_lasts(s, gs)) return false;
@@ -552,7 +552,7 @@ static void prepare_waited(struct server *s, struct request *r)
 
 /* One that has waited in a line for as long as it may: it is answered as things are.  And one that stands
  * behind such a one, and has not had its turn yet. */
-static bool has_its_turn(struct server *s, struct request *r)
+static bool extend_parked_deadline(struct server *s, struct request *r)
 {
     const struct request *ahead = r->before;
     const bool in_line = request_queue_in_line(r);
@@ -571,12 +571,12 @@ static bool has_its_turn(struct server *s, struct request *r)
 void request_timeout(struct server *s, struct request *r)
 {
     struct group_state *gs = server_group_state(s, r->group);
-    if (has_its_turn(s, r)) return;
-    if (is_asked_again(s, gs, r) || has_time_again(s, gs, r)) return;
+    if (extend_parked_deadline(s, r)) return;
+    if (is_asked_again(s, gs, r) || restore_deadline(s, gs, r)) return;
 
     /* For as long as the largest value takes, since what moves may never end. */
     if (r->given_up.ns == 0) r->given_up = server_deadline(s, VALUE_MAX);
-    if (s->now.ns < r->given_up.ns && is_behind_much(s, gs, r)) {
+    if (s->now.ns < r->given_up.ns && is_delayed_by_bulk_data(s, gs, r)) {
         heap_set(&s->route->timers, &r->timer, s->now.ns + SEC_NS);
         return;
     }
@@ -589,11 +589,11 @@ void request_timeout(struct server *s, struct request *r)
             request_refuse(s, gs, r, FORWARD_REFUSED);
         else
             request_finish(s, r, NULL,
-                           r->closed            ? ERROR_CLOSED
-                           : r->claimed         ? ERROR_CLAIMED
-                           : r->stale           ? ERROR_STALE
-                           : is_agreed_on(s, r) ? ERROR_NOQUORUM
-                                                : ERROR_NOLEADER);
+                           r->closed        ? ERROR_CLOSED
+                           : r->claimed     ? ERROR_CLAIMED
+                           : r->stale       ? ERROR_STALE
+                           : is_paxos(s, r) ? ERROR_NOQUORUM
+                                            : ERROR_NOLEADER);
         return;
     case REQUEST_SENT:
         request_finish(s, r, NULL,

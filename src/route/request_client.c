@@ -1,0 +1,191 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "data/keys/database.h"
+#include "route/blocking/waiters.h"
+#include "route/request_internal.h"
+#include "route/request_run.h"
+
+bool request_route(struct server *s, uint8_t database, const struct command *command,
+                   const struct bytes *args, uint32_t n_args, struct group_state **gs,
+                   const struct meta_keyspace **keyspace, enum error_code *o)
+{
+    const struct meta_shard *shard = NULL;
+    uint32_t at = 0;
+    *gs = NULL;
+    *o = ERROR_NONE;
+    while (*o == ERROR_NONE && (at = command_next_key(command, at, args, n_args)) != 0) {
+        const struct bytes key = args[at];
+        const struct meta_shard *its = meta_route(&s->meta, database, key);
+        if (key.len > KEY_MAX)
+            *o = ERROR_KEY_LONG;
+        else if (its == NULL)
+            *o = ERROR_NOLEADER; /* the meta view is not here yet */
+        else if (shard != NULL && its != shard)
+            *o = ERROR_CROSSSLOT;
+        shard = its;
+    }
+    if (shard == NULL && *o == ERROR_NONE) { /* a script without keys */
+        shard = meta_route(&s->meta, database, BYTES_OF(""));
+        if (shard == NULL) *o = ERROR_NOLEADER;
+    }
+    if (*o == ERROR_NONE && database_written(command, args, n_args, database) != database)
+        *o = ERROR_CROSSSLOT;
+    if (*o != ERROR_NONE || shard == NULL) return false;
+    *gs = server_group_state(s, shard->group);
+    *keyspace = meta_keyspace(&s->meta, shard->keyspace);
+    return true;
+}
+
+static struct request *request_of_command(struct server *s, struct client_ctx *c,
+                                          struct group_id group,
+                                          const struct command *command,
+                                          const struct bytes *args, uint32_t n_args)
+{
+    struct request *r = request_new(s, FORWARD_COMMANDS, group, c->resp);
+    const struct forward f = {.kind = FORWARD_COMMANDS,
+                              .resp = c->resp,
+                              .dedup = client_ctx_dedup(c),
+                              .n_commands = 1};
+    forward_encode(&r->body, &f);
+    forward_put_command(&r->body, args, n_args);
+    r->origin = FROM_CLIENT;
+    r->writes = (command->flags & CF_WRITE) != 0;
+    r->reads_only = !r->writes;
+    r->at_leader = (command->flags & CF_LOCK) != 0;
+    const uint64_t patience_ms = shard_patience(command, args, n_args);
+    r->waits = patience_ms > 0;
+    r->deadline.ns += patience_ms * MS_NS;
+    r->by_sha = command_is_script(command);
+    if (command->id == COMMAND_FCALL_RO)
+        r->at_leader = !script_cache_has_function(s, args[1]);
+    return r;
+}
+
+/* As a request that is never carried out: when its client hears of it is request_finish()'s. */
+static void refuse_command(struct server *s, const struct group_state *gs,
+                           struct pending_reply *a, enum error_code o)
+{
+    struct request *r = request_new(s, FORWARD_COMMANDS, gs->group, 2);
+
+    r->origin = FROM_CLIENT;
+    r->answer = a;
+    request_finish(s, r, NULL, o);
+}
+
+struct call_here { /* a client's command at the shard that leads here */
+    struct client_ctx *client_ctx;
+    struct group_state *gs;
+    const struct policy *policy;
+    const struct command *command;
+    const struct bytes *args;
+    uint32_t n_args;
+};
+
+static bool may_run_here(struct server *s, struct client_ctx *c,
+                         const struct group_state *gs)
+{
+    return group_state_leads(gs) && !request_is_too_soon(s, c, gs->group, NULL) &&
+           request_queue_may_go(request_queue_find(c, gs->group), NULL,
+                                request_way_here(s, gs, false));
+}
+
+static inline enum shard_refusal run_here(struct server *s, const struct call_here *call,
+                                          struct pending_reply *a)
+{
+    struct client_ctx *c = call->client_ctx;
+    struct group_state *gs = call->gs;
+    struct reply reply = {&a->bytes, c->resp};
+    struct shard_reply_condition condition;
+    const struct shard_request q = {
+        .commands = &call->command,
+        .args = &call->args,
+        .n_args = &call->n_args,
+        .n_commands = 1,
+        .dedup = client_ctx_dedup(c),
+        .position = client_ctx_must_see(c, gs->group),
+        .now = s->wall,
+        .at = s->now,
+        .outbox = command_is_script(call->command) ? route_outbox(s) : NULL,
+        .writer.client = request_client_id(c),
+        .lent = s->route->lent,
+        .lent_at = s->route->lent_at,
+        .far = a->far.block == NULL ? &a->far : NULL,
+        .memory_full = !request_has_room(s, call->args, call->n_args),
+        .log_full = s->wal_full != 0,
+        .log_low = s->wal_low,
+        .log_behind = !wal_room(s->wal),
+        .clock_off = request_clock_off(s, call->policy),
+        .read = policy_read_at_leader(call->policy),
+        .no_locks = request_no_locks(s, call->policy),
+        .lines = &gs->route->lines,
+    };
+    const enum shard_refusal refusal = shard_run(gs->shard, &q, &reply, &condition);
+
+    if (refusal != SHARD_TAKEN) return refusal;
+    s->route->served = gs->group;
+    group_state_touch(s, gs);
+    pending_reply_hold(s, a, gs, &condition);
+    return SHARD_TAKEN;
+}
+
+bool request_pop(struct server *s, struct pending_reply *a, struct group_state *gs,
+                 const struct blocking *pop)
+{
+    const struct call_here call = {
+        a->client_ctx, gs,        policy_of_group(s, gs->group),
+        pop->command,  pop->args, pop->n_args};
+
+    if (!may_run_here(s, a->client_ctx, gs) || !waiters_may_pass(s, gs, pop))
+        return false;
+    a->client_ctx->routed = s->meta.version;
+    a->popped = (struct popped){pop->pops ? pop->type : ITEM_NONE, pop->low};
+    if (run_here(s, &call, a) == SHARD_TAKEN) return true;
+    a->popped.type = ITEM_NONE;
+    return false;
+}
+
+bool request_command(struct server *s, struct client_ctx *c,
+                     const struct command *command, const struct bytes *args,
+                     uint32_t n_args)
+{
+    struct group_state *gs;
+    const struct meta_keyspace *keyspace;
+    enum error_code o;
+    if (!request_route(s, c->database, command, args, n_args, &gs, &keyspace, &o)) {
+        if (o == ERROR_CROSSSLOT) return false;
+        client_ctx_error_code(s, c, o == ERROR_NONE ? ERROR_SYNTAX : o);
+        return true;
+    }
+    c->routed = s->meta.version;
+    struct pending_reply *a = NULL;
+    const bool asks = keyspace->policy.mode == MODE_PAXOS && !(command->flags & CF_WRITE);
+    if (!asks && may_run_here(s, c, gs)) {
+        const struct call_here call = {c, gs, &keyspace->policy, command, args, n_args};
+        a = pending_reply_for_condition(c, gs);
+        const enum shard_refusal refusal = run_here(s, &call, a);
+        if (refusal == SHARD_TAKEN) return true;
+        if (a->state != PENDING_REPLY_FILLING) a = NULL;
+        o = request_refusal_error(s, refusal);
+        if (o != ERROR_NONE) {
+            refuse_command(s, gs, a == NULL ? pending_reply_open(c) : a, o);
+            return true;
+        }
+    }
+    struct request *r = request_of_command(s, c, gs->group, command, args, n_args);
+    r->read = keyspace->policy.read;
+    r->maxlag_ms = keyspace->policy.maxlag_ms;
+    r->answer = a == NULL ? pending_reply_open(c) : a;
+    r->answer->pending = r;
+    request_submit(s, r);
+    return true;
+}
+
+void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n)
+{
+    const struct group_state *gs = server_group_state_find(s, s->route->served);
+
+    if (gs == NULL || gs->shard == NULL || s->route->served.v == 0) return;
+    for (uint32_t i = 0; i < n; i++)
+        store_prefetch_command(shard_store(gs->shard), keys[i].key, keys[i].next,
+                               keys[i].last);
+    store_expected(shard_store(gs->shard));
+}

@@ -1,0 +1,148 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "route/outage.h"
+#include "route/request_internal.h"
+
+static void take_forwarded(struct server *s, struct server_id from, struct group_id group,
+                           struct forward *f, struct block *block)
+{
+    struct group_state *gs = server_group_state(s, group);
+    struct request *r = request_new(s, f->kind, group, f->resp);
+    s->route->forwarded_at = s->now;
+    r->origin = FROM_PEER;
+    r->peer = from;
+    r->peer_id = f->id;
+    r->database = f->database;
+    r->term = f->term;
+    if (f->kind == FORWARD_PREPARE) r->only = f->term;
+    r->position = position_in(&f->position);
+    r->writes = true;
+    if (!group_state_leads(gs)) {
+        const struct term term = request_leader_term_here(gs);
+        if (term.v == 0 || (f->term.v != 0 && f->term.v != term.v)) {
+            request_refuse(s, gs, r, FORWARD_REFUSED);
+            return;
+        }
+    } else {
+        if (f->term.v != 0 && f->term.v != shard_term(gs->shard).v) {
+            request_refuse(s, gs, r, FORWARD_REFUSED);
+            return;
+        }
+        enum shard_refusal refusal = SHARD_BUSY;
+        s->route->lent = block;
+        s->route->lent_at = 0;
+        const bool taken = !request_queue_waits(s, r) &&
+                           request_evaluate(s, gs, r, *f, &refusal);
+        s->route->lent = NULL;
+        if (taken) return;
+        if (refusal == SHARD_NOT_LEADER || refusal == SHARD_CLOSED) {
+            request_refuse(s, gs, r,
+                           refusal == SHARD_CLOSED ? FORWARD_CLOSED : FORWARD_REFUSED);
+            return;
+        }
+    }
+    request_keep_body(r, f);
+    request_enter(s, r, REQUEST_WAITING);
+    group_state_touch(s, gs);
+}
+
+bool request_forwarded(struct server *s, const struct heard *heard)
+{
+    struct forward f;
+
+    if (!forward_decode(heard->body, &f)) return false;
+    take_forwarded(s, heard->from, heard->group, &f, heard->block);
+    return true;
+}
+
+/* The leader that it was sent to is closed to a key of it.  It waits here, until the view
+ * shows whose the key is now, unless its client has asked for more meanwhile: that may have
+ * taken effect, there or where the key is now, and behind it this would be out of order. */
+static void on_closed(struct server *s, struct group_state *gs, struct request *r)
+{
+    const struct client_ctx *c = request_client_ctx(r);
+    request_leave(s, r);
+    if (c != NULL && c->last_answer != r->answer) {
+        request_finish(s, r, NULL, ERROR_CLOSED);
+        return;
+    }
+    if (request_reroute(s, r)) return;
+    r->closed = true;
+    request_enter(s, r, REQUEST_WAITING);
+    group_state_touch(s, gs);
+}
+
+/* A large reply to a client is not copied out of the block that it came in.  Everybody else
+ * reads it, and finds it in `bytes`. */
+static void finish_with(struct server *s, struct request *r,
+                        const struct forward_reply *reply, struct block *block)
+{
+    struct forward_reply out = *reply;
+
+    if (block != NULL && r->origin == FROM_CLIENT && out.bytes.len >= BLOCK_BYTES_MIN) {
+        out.far = (struct far){
+            .block = block,
+            .from = (uint64_t)(out.bytes.at - block->bytes.at),
+            .len = out.bytes.len,
+        };
+        out.bytes.len = 0;
+    }
+    request_finish(s, r, &out, ERROR_NONE);
+}
+
+static void take_reply(struct server *s, struct server_id from,
+                       const struct forward_reply *reply, struct block *block)
+{
+    struct request *r = hmap_find(&s->route->sent, reply->id);
+    if (r == NULL || r->target.v != from.v) return; /* timed out meanwhile */
+    struct group_state *gs = server_group_state(s, r->group);
+    if (reply->status != FORWARD_DONE && r->only.v != 0) {
+        request_finish(s, r, NULL, ERROR_NOLEADER);
+        return;
+    }
+    if (reply->status == FORWARD_CLOSED) {
+        on_closed(s, gs, r);
+        return;
+    }
+    const bool hints = reply->leader.v != 0 && reply->term.v >= gs->route->hint_term.v;
+    if (hints || reply->term.v > gs->route->hint_term.v) {
+        gs->route->hint = reply->leader;
+        gs->route->hint_term = reply->term;
+    }
+    if (reply->status == FORWARD_REFUSED) {
+        if (request_queue_has_passed(r)) {
+            request_finish(s, r, NULL, ERROR_NOLEADER);
+            return;
+        }
+        request_leave(s, r);
+        if (request_reroute(s, r)) return;
+        if (!hints && gs->route->hint.v == from.v) gs->route->hint.v = 0;
+        if (!hints || !peer_reachable(s, reply->leader))
+            request_try_next_replica(s, gs, from);
+        request_enter(s, r, REQUEST_WAITING);
+        if (!request_target_still_leads(s, gs, r)) group_state_retry(s, gs);
+        return;
+    }
+    gs->route->tries = 0;
+    gs->route->ask_at.ns = 0;
+    outage_ends(s, gs);
+    if (r->kind == FORWARD_META && gs->shard != NULL &&
+        shard_applied(gs->shard).v < reply->position.index.v) {
+        /* Answered once this server, too, knows what was changed. */
+        request_leave(s, r);
+        r->body.len = 0;
+        buf_put(&r->body, reply->bytes.at, reply->bytes.len);
+        r->index = reply->position.index;
+        request_enter(s, r, REQUEST_APPLY);
+        return;
+    }
+    finish_with(s, r, reply, block);
+}
+
+bool request_reply(struct server *s, const struct heard *heard)
+{
+    struct forward_reply reply;
+
+    if (!forward_reply_decode(heard->body, &reply)) return false;
+    take_reply(s, heard->from, &reply, heard->block);
+    return true;
+}

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the table of error replies from error_code.def, and recognizes those errors in the replies
+ * of other servers. */
 #include "data/error_code.h"
 
 #include <string.h>
@@ -18,10 +20,62 @@ const struct error_row *error_row(enum error_code o)
     return &rows[o];
 }
 
-bool error_is_reply(enum error_code o, struct bytes reply)
+/* The texts that released versions use for PROTOCOL rows of error_code.def, where they differ from
+ * the current texts.  Never edit an entry. */
+static const struct {
+    enum error_code code;
+    uint32_t feature; /* Feature level of the version that uses the text. */
+    const char *text;
+} released[] = {
+    {ERROR_UNCERTAIN, 3,
+     "UNCERTAIN the outcome is not known: the server that carried it out was lost, or "
+     "had to leave the keys to another one; the command may have been applied"},
+    {ERROR_CLAIMED, 3,
+     "TRYAGAIN a transaction over several shards has this key, and its outcome is not "
+     "known yet; nothing was applied, try again"},
+    {ERROR_STALE, 3,
+     "STALE this replica can't be recent enough in time; read elsewhere or try again"},
+    {ERROR_LOST, 3,
+     "LOST a failover discarded what this session, or this connection since WATCH or "
+     "before WAIT, wrote or saw in this shard, or too long ago for the shard to tell; "
+     "nothing was applied; begin a new session, or UNWATCH"},
+    {ERROR_UNCERTAIN, 1,
+     "UNCERTAIN the outcome is not known: the shard's leader was lost; the command may "
+     "have been applied"},
+    {ERROR_CLOSED, 1,
+     "TRYAGAIN a keyspace with this key's name is being created or dropped; nothing was "
+     "applied, try again"},
+};
+enum { N_RELEASED = sizeof released / sizeof *released };
+
+static bool starts_with_error(struct bytes reply, const char *text)
 {
-    const char *text = error_row(o)->text;
     const size_t len = strlen(text);
 
     return reply.len > len && reply.at[0] == '-' && memcmp(reply.at + 1, text, len) == 0;
+}
+
+bool error_is_reply(enum error_code o, struct bytes reply)
+{
+    if (reply.len == 0 || reply.at[0] != '-') return false;
+    if (starts_with_error(reply, error_row(o)->text)) return true;
+    for (size_t i = 0; i < N_RELEASED; i++)
+        if (released[i].code == o && starts_with_error(reply, released[i].text))
+            return true;
+    return false;
+}
+
+bool error_for_peer(struct bytes reply, uint32_t feature, struct buf *out)
+{
+    if (feature >= ERROR_TEXTS_FEATURE) return false;
+    for (size_t i = 0; i < N_RELEASED; i++) {
+        const char *text = error_row(released[i].code)->text;
+        /* Level 1 servers compare no texts, so the level 3 text suits all older peers. */
+        if (released[i].feature != 3 || !starts_with_error(reply, text)) continue;
+        const size_t end = 1 + strlen(text);
+        buf_putf(out, "-%s", released[i].text);
+        buf_put(out, reply.at + end, reply.len - end);
+        return true;
+    }
+    return false;
 }

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* outcome - the table of answers that say no (error_code.def), for code and docs. */
+/* Error codes: one enum value for each error reply in error_code.def.  The server and the generated
+ * documentation both use that table. */
 #pragma once
 
+#include "base/buf.h"
 #include "base/bytes.h"
 
 enum error_code {
@@ -12,14 +14,24 @@ enum error_code {
     ERROR_END,
 };
 
-enum error_retry { ERROR_safe, ERROR_unsafe, ERROR_uncertain };
+/* The retry classes, which error_code.def explains. */
+enum error_retry { ERROR_safe, ERROR_not_retryable, ERROR_uncertain };
+
+/* The cluster feature level from which all servers recognize the current error texts. */
+enum { ERROR_TEXTS_FEATURE = 4 };
 
 struct error_row {
-    const char *code;
-    const char *text; /* code and text in one, as an error reply bears them */
+    const char *code; /* First word of the reply, such as "ERR". */
+    const char *text; /* The whole message, including the code. */
     enum error_retry retry;
 };
 
+/* Returns the table row for `o`, which must not be ERROR_NONE. */
 const struct error_row *error_row(enum error_code o);
-/* Whether a reply, perhaps another server's, is this one. */
+/* Returns whether the RESP `reply` is the error `o`, in the current wording or in that of a released
+ * version.  If another server produced the reply, `o` must be marked PROTOCOL in error_code.def. */
 bool error_is_reply(enum error_code o, struct bytes reply);
+/* Translates a RESP `reply` for another server of a cluster at feature level `feature`.  If an older
+ * server would not recognize the error in `reply`, appends the reply in the released wording to `out`
+ * and returns true.  Otherwise returns false, and `reply` can be sent unchanged. */
+bool error_for_peer(struct bytes reply, uint32_t feature, struct buf *out);

@@ -353,9 +353,11 @@ static bool keys_step(struct server *s, struct fanout *f, const struct walk_part
     struct reply r = reply_of(f);
 
     if (f->keys.len > KEYS_BYTES_MAX) {
-        reply_error(&r, f->kind == FAN_KEYS
-                            ? "ERR KEYS has found more than 64 MB of keys; use SCAN"
-                            : "ERR there are more than 64 MB of locks; name a keyspace");
+        reply_error(
+            &r, f->kind == FAN_KEYS
+                    ? "ERR reply too large: KEYS returns at most 64 MB of keys; use SCAN"
+                    : "ERR reply too large: at most 64 MB of locks can be listed; "
+                      "specify a keyspace");
         return true;
     }
     if (f->keys.len > REPLY_BYTES_FREE && !mem_room(s->mem, f->keys.len))

@@ -22,8 +22,8 @@ enum lead_state lead_look(struct server *s, const struct group_state *gs,
     if (info.leader.v == self.v && info.term.v == since.v && to.v != self.v) {
         if (info.transferring) return LEAD_WAITS;
         reply_errorf(reply,
-                     "ERR shard %u was not handed over: the other server is not there, "
-                     "or did not catch up in time; '%s' goes on to lead",
+                     "ERR leadership transfer of shard %u failed: the target server is "
+                     "unreachable or did not catch up in time; '%s' is still the leader",
                      gs->group.v, meta_server_name(&s->meta, self));
         return LEAD_ENDED;
     }
@@ -31,7 +31,9 @@ enum lead_state lead_look(struct server *s, const struct group_state *gs,
     if (to.v == 0 ? info.leader.v != self.v : info.leader.v == to.v)
         reply_int(reply, info.leader.v);
     else
-        reply_errorf(reply, "ERR shard %u is led by server '%s' now, whatever was asked",
+        reply_errorf(reply,
+                     "ERR leadership transfer of shard %u failed: server '%s' is now the "
+                     "leader, which is not what was requested",
                      gs->group.v, meta_server_name(&s->meta, info.leader));
     return LEAD_ENDED;
 }

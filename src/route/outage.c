@@ -3,7 +3,7 @@
 
 #include "route/route.h"
 
-#define SEE "see \"A lost server\" in docs/operations.md"
+#define SEE "see docs/operations/troubleshooting.md"
 
 enum {
     LOOK_MS = 1000,
@@ -133,8 +133,8 @@ void outage_look(struct server *s, struct group_state *gs)
         gs->route->leaderless = s->now;
     if (is_long(s, gs))
         notice_state(s, NOTICE_LEADERLESS, gs->group.v, LOG_ERROR,
-                     "shard %u has no leader, though a majority of its servers is here: "
-                     "SHARD LIST tells what troubles its replicas",
+                     "shard %u has no leader, although a majority of its servers is "
+                     "reachable: SHARD LIST shows the problems of its replicas",
                      gs->group.v);
 }
 
@@ -200,11 +200,11 @@ static bool note_servers(struct server *s)
         all = all && heard;
         if (p != NULL && p->heard.ns == 0 && p->dial_tries < DIALS_MIN) continue;
         if (heard)
-            notice_end(s, NOTICE_SERVER, server->id.v, "server '%s' is heard again",
+            notice_end(s, NOTICE_SERVER, server->id.v, "server '%s' is reachable again",
                        server->name.at);
         else
             notice_state(s, NOTICE_SERVER, server->id.v, LOG_WARNING,
-                         "server '%s' at %s is not heard any more: start it, or " SEE,
+                         "server '%s' at %s is unreachable: start it, or " SEE,
                          server->name.at, server->peer.at);
     }
     return all;
@@ -246,20 +246,22 @@ static void note_majority(struct server *s, bool all)
 
     if (lost == NULL) {
         notice_end(s, NOTICE_MAJORITY, 0,
-                   "each shard has a majority of its servers again: writes go on");
+                   "majority restored for every shard: writes are accepted again");
         return;
     }
     struct buf who = buf_new(s->mem);
     put_silent(s, lost, &who);
     if (n == s->meta.n_shards)
-        notice_state(s, NOTICE_MAJORITY, 0, LOG_ERROR,
-                     "no majority of the servers: writes are refused; start %s, or " SEE,
-                     (const char *)who.at);
+        notice_state(
+            s, NOTICE_MAJORITY, 0, LOG_ERROR,
+            "no majority of servers is reachable: writes are refused; start %s, or " SEE,
+            (const char *)who.at);
     else
-        notice_state(s, NOTICE_MAJORITY, 0, LOG_ERROR,
-                     "no majority of the servers of %u of the %u shards: writes to shard "
-                     "%u are refused; start %s, or " SEE,
-                     n, s->meta.n_shards, lost->group.v, (const char *)who.at);
+        notice_state(
+            s, NOTICE_MAJORITY, 0, LOG_ERROR,
+            "no majority of servers is reachable for %u of %u shards: writes to shard "
+            "%u are refused; start %s, or " SEE,
+            n, s->meta.n_shards, lost->group.v, (const char *)who.at);
     buf_free(&who);
 }
 

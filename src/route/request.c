@@ -459,7 +459,8 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
         if (open) route_publish(s);
         group_state_touch(s, gs); /* which may have to read a large value */
     } else {
-        reply_error(&reply, "ERR the command can't be evaluated");
+        reply_error(&reply,
+                    "ERR cannot execute the command: this server could not decode it");
     }
     decoded_free(s, &d);
     const struct shard_position saw = shard_position_at(gs->shard,

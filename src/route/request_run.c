@@ -197,9 +197,8 @@ enum shard_refusal run_commands(struct server *s, struct group_state *gs,
                       : SHARD_CLOSED;
     } else {
         *condition = (struct shard_reply_condition){0};
-        reply_error(&reply,
-                    "ERR this server does not know that command; the servers' versions "
-                    "differ");
+        reply_error(&reply, "ERR the server that received the forwarded command does not "
+                            "know it; the servers run different versions");
     }
     decoded_free(s, &d);
     return refusal;

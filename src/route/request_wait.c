@@ -230,7 +230,12 @@ static void reply_to_peer(struct server *s, struct request *r,
     if (body == NULL) return; /* it will time out there, as UNCERTAIN */
     struct far far = out.far;
     far.at += body->len + FORWARD_REPLY_HEAD;
+    struct buf released = buf_new(s->mem);
+    if (far.block == NULL &&
+        error_for_peer(out.bytes, s->meta.cluster.feature, &released))
+        out.bytes = buf_bytes(&released);
     forward_reply_encode(body, &out);
+    buf_free(&released);
     if (far.block == NULL)
         peer_said(s, r->peer, start);
     else

@@ -87,6 +87,7 @@ unit_tests = [
     ['admin/stat', ['admin/stat_test.c']],
     ['route/stats/gather', ['route/stats/gather_test.c']],
     ['route/request_queue', ['route/request_queue_test.c']],
+    ['route/peer_texts', ['route/peer_texts_test.c']],
     ['route/task', ['route/task_test.c']],
     ['admin/health', ['meta/meta_world.c', 'admin/health_test.c']],
     ['shard/paxos/acceptor', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/paxos/acceptor_test.c']],

@@ -65,8 +65,8 @@ static void on_put_back(struct server *s, struct request *r,
     if (reply_read_int(why, &n)) return;
     const size_t end = o == ERROR_NONE && why.len >= 2 ? 2 : 0; /* of its line */
     server_log(s, LOG_WARNING,
-               "shard %u: elements that were popped for a client that has gone may be "
-               "lost, since putting them back failed: %.*s",
+               "popped elements may be lost in shard %u: the client disconnected, and "
+               "restoring the elements failed: %.*s",
                r->group.v, (int)(why.len - end), (const char *)why.at);
 }
 

@@ -202,7 +202,7 @@ static bool read_args(struct server *s, struct client_ctx *a, const struct bytes
         return false;
     }
     if (parse_i64(args[i + 1], count) && *count > 0 && *count <= COUNT_MAX) return true;
-    client_ctx_error(s, a, "ERR COUNT is a number from 1 to 1000");
+    client_ctx_error(s, a, "ERR COUNT must be a number from 1 to 1000");
     return false;
 }
 

@@ -3,25 +3,38 @@
 #include "route/route.h"
 #include "route/stats/report.h"
 
+/* `why` is part of the protocol between servers: a report row carries only this text, and the
+ * receiver looks the text up to find `help`.  A new text therefore needs a new feature level.
+ * `released` is the text that servers below feature level 4 send and recognize.  The two texts
+ * of SHARD_DAMAGED must be equal, because admin/health.c compares rows with refusal_text(). */
 static const struct {
     enum shard_refusal refusal;
-    const char *why, *help;
+    const char *why, *released, *help;
 } refusals[] = {
-    {SHARD_NOT_READY, "it leads since just now, and is not ready yet",
-     "this takes some seconds; ask again"},
-    {SHARD_LONELY, "fewer followers answer than ACK asks for",
-     "start the servers that are missing, or ask for less: sennit keyspace alter --help"},
-    {SHARD_FULL, "too many writes wait for a majority, or for a slow disk",
-     "look at the disks and the network of its servers; writes go on by themselves"},
-    {SHARD_NO_ROOM, "its disk has no room; writes are refused",
-     "make room there: its log says whether the disk, a quota or a limit is used up; "
-     "writes go on by themselves"},
-    {SHARD_NO_MEMORY, "the memory bound is reached; writes are refused",
+    {SHARD_NOT_READY, "the leader was just elected and is not ready yet",
+     "it leads since just now, and is not ready yet",
+     "wait a few seconds, then check again"},
+    {SHARD_LONELY, "fewer followers are reachable than ACK requires",
+     "fewer followers answer than ACK asks for",
+     "start the missing servers, or lower ACK: sennit keyspace alter --help"},
+    {SHARD_FULL, "too many writes are waiting for a majority or for a slow disk",
+     "too many writes wait for a majority, or for a slow disk",
+     "check the disks and the network of the shard's servers; writes resume "
+     "automatically"},
+    {SHARD_NO_ROOM, "its disk has no free space; writes are refused",
+     "its disk has no room; writes are refused",
+     "free some space on that server: its log shows whether the disk, a quota or a limit "
+     "is exhausted; writes resume automatically"},
+    {SHARD_NO_MEMORY, "the memory limit is reached; writes are refused",
+     "the memory bound is reached; writes are refused",
      "delete keys, or start the server with a larger --memory"},
-    {SHARD_CLOCK_OFF, "its clock is off, and the latest write is kept",
-     "set the clock of that machine; writes go on by themselves"},
+    {SHARD_CLOCK_OFF, "its clock is off, and the keyspace uses last-writer-wins",
+     "its clock is off, and the latest write is kept",
+     "correct the clock of that machine; writes resume automatically"},
     {SHARD_DAMAGED, "its log is damaged, and no other server can repair it",
-     "sennit recover --help tells how to go on with what lies before the damage"},
+     "its log is damaged, and no other server can repair it",
+     "sennit recover --help explains how to continue with the data before the corrupt "
+     "entry"},
 };
 enum { REFUSALS = sizeof refusals / sizeof refusals[0] };
 
@@ -32,9 +45,18 @@ const char *refusal_text(enum shard_refusal refusal)
     return NULL;
 }
 
+const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature)
+{
+    for (size_t i = 0; feature < ERROR_TEXTS_FEATURE && i < REFUSALS; i++)
+        if (refusals[i].refusal == refusal) return refusals[i].released;
+    return refusal_text(refusal);
+}
+
 const char *refusal_help(struct bytes text)
 {
     for (size_t i = 0; i < REFUSALS; i++)
-        if (bytes_equal(text, bytes_of_str(refusals[i].why))) return refusals[i].help;
-    return "the log of that server tells more";
+        if (bytes_equal(text, bytes_of_str(refusals[i].why)) ||
+            bytes_equal(text, bytes_of_str(refusals[i].released)))
+            return refusals[i].help;
+    return "see the log of that server for details";
 }

@@ -89,9 +89,10 @@ static const char *refusal_here(const struct server *s, const struct group_state
 
     if (refusal == SHARD_DAMAGED && s->meta.n_servers > 1) return NULL;
     if (refusal == SHARD_NOT_READY && shard_is_site(gs->shard))
-        return "it has begun just now, and is not ready yet";
-    return refusal_text(refusal == SHARD_NOT_LEADER && s->wal_full ? SHARD_NO_ROOM
-                                                                   : refusal);
+        return "the replica has just started and is not ready yet";
+    return refusal_report_text(refusal == SHARD_NOT_LEADER && s->wal_full ? SHARD_NO_ROOM
+                                                                          : refusal,
+                               s->meta.cluster.feature);
 }
 
 static struct report_row replica_here(const struct server *s,
@@ -102,7 +103,8 @@ static struct report_row replica_here(const struct server *s,
     const bool is_site = shard_is_site(gs->shard);
     if (problem == NULL && info.role == RAFT_LEADER && !is_site &&
         clocks_off(s, s->identity.server))
-        problem = "it leads with a clock that is off, for want of another";
+        problem = "its clock is off, but it remains leader because no other replica can "
+                  "take over";
     return (struct report_row){
         .group = gs->group,
         .role = shard_is_acceptor(gs->shard) ? REPORT_ACCEPTOR

@@ -50,6 +50,9 @@ heard_fn report_message;
 /* Why the leader of a shard refuses writes, for its row of a report; NULL: it takes them.  The text is
  * what travels, since 0.1.0 knows nothing else. */
 const char *refusal_text(enum shard_refusal refusal);
+/* Returns refusal_text() in the wording that all servers of a cluster at feature level `feature`
+ * recognize. */
+const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature);
 const char *refusal_help(struct bytes text); /* what to do about it */
 
 /* ---- gather.c ---- */

@@ -107,7 +107,7 @@ def test_exec_has_one_id(three, keys):
 def test_ids_that_are_none(one):
     with one[0].conn() as c:
         for wrong in ("", "x" * 129):
-            assert "1 to 128 bytes" in c("CLIENT", "REQUEST", wrong)
+            assert "at most 128 bytes" in c("CLIENT", "REQUEST", wrong)
         assert once(c, "y" * 128, "INCR", "ids") == 1
         assert c("CLIENT", "REQUEST", "gone") == "OK"
         assert c("PING") == "PONG"

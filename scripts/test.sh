@@ -124,7 +124,7 @@ run_rules() {
     expect "modules include downward only" tools/floors.py
     expect "the lists of commands are as their table makes them" tools/commands_check.sh build
     expect "the list of scenarios tells what the tests show" tools/scenarios.py
-    expect "sentences of comments and docs begin with their subject" tools/comments.py
+    expect "links, paths and functions in the docs exist" tools/docs_check.py
     expect "flake8 finds nothing in any Python" /usr/bin/python3 -m flake8
     expect "the types of Python agree, but for tests of the product" check_types
 }

@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Every example in the manual runs as printed. manual.py describes how pages are tested."""
+import pathlib
+import subprocess
+import sys
+
+import pytest
+
+import manual
+from cluster import ROOT
+
+PAGES = ["README.md"] + sorted(
+    str(path.relative_to(ROOT)) for path in pathlib.Path(ROOT, "docs").rglob("*.md")
+    if path.parent.name not in ("internals", "reference"))
+
+pytestmark = pytest.mark.skipif(
+    subprocess.run([*manual.UNSHARE, "true"], capture_output=True).returncode != 0,
+    reason="this user cannot create namespaces")
+
+
+def run(page):
+    return subprocess.run([sys.executable, manual.__file__, page], cwd=ROOT, text=True,
+                          capture_output=True)
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_examples_of_a_page_run_as_printed(page):
+    result = run(page)
+    assert result.returncode == 0, result.stderr
+
+
+@pytest.mark.parametrize("block, complaint", [
+    ("```console\n$ echo one\ntwo\n```", "expected:\ntwo"),
+    ("```console\n$ false\n```", "exit status 1"),
+    ("```python\nraise TypeError\n```", "TypeError"),
+    ("```javascript\nconsole.log(1)\n```\n```output\n2\n```", "expected:\n2"),
+    ("```sh\nsennit status\n```", "use a console block"),
+    ("Run:\n\n    sennit status", "use a fenced block"),
+])
+def test_a_wrong_example_is_reported(tmp_path, block, complaint):
+    page = tmp_path / "page.md"
+    page.write_text(f"<!-- example: no cluster -->\n{block}\n")
+    result = run(page)
+    assert result.returncode != 0 and complaint in result.stderr

@@ -21,7 +21,7 @@ PROGRAMS = {
 
 
 def program(title):
-    with open(os.path.join(ROOT, "docs", "locks.md"), encoding="utf-8") as page:
+    with open(os.path.join(ROOT, "docs", "guides", "locks.md"), encoding="utf-8") as page:
         part = page.read().split(f"## {title}\n")[1].split("\n## ")[0]
     return textwrap.dedent(part)
 

@@ -15,7 +15,7 @@ LINE = re.compile(r"^    \$ redis-cli -p (\d+) (.*)$")
 
 def examples():
     """Runs of commands with what they print, by heading."""
-    with open(os.path.join(ROOT, "docs", "multi-master.md"), encoding="utf-8") as page:
+    with open(os.path.join(ROOT, "docs", "modes", "multi.md"), encoding="utf-8") as page:
         lines = page.read().splitlines()
     found, title, answer = {}, "", []
     for line in lines:

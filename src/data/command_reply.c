@@ -129,7 +129,7 @@ static void reply_names(struct reply *r, const struct names *names)
 static bool asks_too_many(struct reply *r, uint32_t n_args)
 {
     if (n_args - 2 <= ASKED_MAX) return false;
-    reply_errorf(r, "ERR more than %d commands are asked for; ask for fewer at once",
+    reply_errorf(r, "ERR too many command names: at most %d; split the request",
                  ASKED_MAX);
     return true;
 }

@@ -15,7 +15,7 @@ enum {
     RANDOM_STEPS = 16,         /* RANDOMKEY goes on by up to this many keys */
 };
 
-static_assert(SCAN_COUNT > 0, "a call must come forward");
+static_assert(SCAN_COUNT > 0, "each call must make progress");
 
 struct walk {
     const struct command_call *call;

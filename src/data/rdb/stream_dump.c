@@ -104,7 +104,7 @@ static void add_entry(struct stream_dump *d, struct node *n, struct bytes shapes
 static bool put_node(struct stream_dump *d, struct bytes shapes, struct buf *out)
 {
     static_assert(STREAM_NODE_ENTRIES <= INT8_MAX,
-                  "a listpack has such a number in one byte");
+                  "a listpack must encode this number in one byte");
     struct node n = {.pack = listpack_new(out->mem), .shape = buf_new(out->mem)};
 
     while (n.entries < STREAM_NODE_ENTRIES && n.pack.bytes.len < STREAM_NODE_BYTES &&

@@ -27,8 +27,8 @@ struct loading {
 
 static const char *name_refusal(struct bytes name)
 {
-    static_assert(FUNCTION_NAME_MAX == 128, "the error tells it");
-    if (name.len > FUNCTION_NAME_MAX) return "a name may have 128 bytes at most";
+    static_assert(FUNCTION_NAME_MAX == 128, "the error text states this limit");
+    if (name.len > FUNCTION_NAME_MAX) return "name too long: at most 128 bytes";
     return function_name_good(name) ? NULL : BAD_NAME;
 }
 
@@ -149,8 +149,9 @@ static int register_function(lua_State *L)
     require(L, lua_isnil(L, -1), "Function already exists in the library");
     function_encode(l->record, &f);
     if (++l->n > LIBRARY_FUNCTIONS_MAX || l->record->len > LIBRARY_BYTES_MAX)
-        return luaL_error(L, "a library may have %d functions and %d bytes at most",
-                          LIBRARY_FUNCTIONS_MAX, LIBRARY_BYTES_MAX);
+        return luaL_error(
+            L, "library too large: at most %d functions and %d bytes; split it",
+            LIBRARY_FUNCTIONS_MAX, LIBRARY_BYTES_MAX);
     push_place(L, f.name);
     lua_pushvalue(L, CALLBACK);
     lua_rawset(L, -3);
@@ -259,8 +260,8 @@ bool function_room(uint32_t libraries, size_t bytes, struct buf *why)
 {
     if (libraries <= LIBRARIES_MAX && bytes <= LIBRARIES_BYTES_MAX) return true;
     buf_putf(why,
-             "there may be %d libraries of %d bytes together at most; FUNCTION DELETE "
-             "makes room",
+             "too many libraries: at most %d, with at most %d bytes in total; remove "
+             "one with FUNCTION DELETE",
              LIBRARIES_MAX, LIBRARIES_BYTES_MAX);
     return false;
 }
@@ -269,7 +270,7 @@ static bool take_name(struct bytes code, const struct functions *set, struct byt
                       struct buf *why)
 {
     if (code.len > LIBRARY_BYTES_MAX) {
-        buf_putf(why, "a library may have %d bytes at most", LIBRARY_BYTES_MAX);
+        buf_putf(why, "library too large: at most %d bytes; split it", LIBRARY_BYTES_MAX);
         return false;
     }
     if (!shebang_of_library(code, name, why)) return false;

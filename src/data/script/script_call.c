@@ -213,7 +213,8 @@ static void call_command(lua_State *L, struct script_run *r)
     check_keys(L, r, c, args, (uint32_t)n);
     show_to_monitors(r, args, (uint32_t)n);
     sandbox_count(L, run(L, r, c, args, (uint32_t)n));
-    if (*r->call->stopped) sandbox_stop(L, "a key of SORT is claimed");
+    if (*r->call->stopped)
+        sandbox_stop(L, "a key that SORT reads is locked by a transaction");
     check_limits(L, r);
 }
 

@@ -81,7 +81,7 @@ static struct aggregate push_one(lua_State *L, struct cursor *in)
         lua_pushnil(L);
         in->at += strlen("_\r\n");
         break;
-    default: luaL_error(L, "redis.setresp(3) can't show this answer");
+    default: luaL_error(L, "this reply type is not supported with redis.setresp(3)");
     }
     return a;
 }

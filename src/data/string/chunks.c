@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "data/string/chunks.h"
 
-static_assert((int)CHUNK_BYTES < (int)TREE_APART_MIN, "a chunk lies in its page");
+static_assert((int)CHUNK_BYTES < (int)TREE_APART_MIN,
+              "a chunk must be stored inside its tree page");
 
 struct bytes chunks_key(uint8_t room[CHUNK_KEY_BYTES], uint64_t offset)
 {

@@ -62,7 +62,7 @@ static void every_command_with_subcommands_has_help(void **state)
         struct reply r = {&out, 2};
         command_run(&(struct command_call){.command = help, .n_args = 2, .reply = &r});
         assert_int_equal(out.at[0], '*');
-        static const char last[] = "What the subcommands are.\r\n";
+        static const char last[] = "Lists the subcommands.\r\n";
         const size_t n = sizeof last - 1;
         assert_memory_equal(out.at + out.len - n, last, n);
         buf_free(&out);
@@ -213,20 +213,21 @@ static void command_docs_are_maps(void **state)
 {
     struct naive *n = *state;
     expect(n, "COMMAND DOCS strlen nosuch",
-           "*2 $6 strlen *10 $7 summary $30 The length of a value in bytes "
+           "*2 $6 strlen *10 $7 summary $39 Returns the length of a string in bytes "
            "$5 since $5 2.2.0 $5 group $6 string $10 complexity $4 O(1) "
            "$9 arguments *1 *6 $4 name $3 key $4 type $3 key $14 key_spec_index :0",
            "");
     n->version = 3;
     expect(
         n, "COMMAND DOCS shard",
-        "%1 $5 shard %5 $7 summary $12 About shards $5 since $10 sennit 0.1 "
+        "%1 $5 shard %5 $7 summary $15 Inspects shards $5 since $10 sennit 0.1 "
         "$5 group $7 cluster $10 complexity $13 by subcommand $11 subcommands %2 "
-        "$10 shard|help %4 $7 summary $24 What the subcommands are $5 since $10 sennit "
+        "$10 shard|help %4 $7 summary $21 Lists the subcommands $5 since $10 sennit "
         "0.2 "
         "$5 group $7 cluster $10 complexity $4 O(1) "
-        "$10 shard|list %5 $7 summary $79 The shards: slots, replicas, leader, epoch, "
-        "term, position, lag, rules in force $5 since $10 sennit 0.1 $5 group $7 cluster "
+        "$10 shard|list %5 $7 summary $107 Lists the shards with their hash slots, "
+        "replicas, leader, epoch, term, log position, lag and current policy "
+        "$5 since $10 sennit 0.1 $5 group $7 cluster "
         "$10 complexity $15 O(N), N: shards "
         "$9 arguments *1 %3 $4 name $8 keyspace $4 type $6 string $5 flags ~1 +optional",
         "");
@@ -274,8 +275,7 @@ static void command_tells_so_many_at_once(void **state)
         assert_memory_equal(n->reply, "*1024 ", docs ? 1 : 6);
         naive_run_args(n, args, 1027);
         assert_string_equal(
-            n->reply,
-            "-ERR more than 1024 commands are asked for; ask for fewer at once");
+            n->reply, "-ERR too many command names: at most 1024; split the request");
     }
 }
 

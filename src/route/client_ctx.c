@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* asker - a client as the answers to it see it: whether it is flushed, goes on, or is held. */
+/* Schedules a client for flushing output and for parsing more input. pending_reply.h
+ * defines struct client_ctx. */
 #include "route/route.h"
 
 void client_ctx_touch(struct server *s, struct client_ctx *c)
@@ -20,5 +21,5 @@ void client_ctx_resume(struct server *s, struct client_ctx *c)
     if (s->route->going_on == NULL) s->route->going_on_end = &s->route->going_on;
     *s->route->going_on_end = c;
     s->route->going_on_end = &c->going_next;
-    client_ctx_touch(s, c); /* its reading may have to go on, too */
+    client_ctx_touch(s, c); /* Reading from the socket may have to resume too. */
 }

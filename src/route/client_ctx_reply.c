@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* asker_reply - the reply to the command that a client has just sent. */
+/* Writes an immediate error or status reply to the command that a client has just
+ * sent. */
 #include "route/route.h"
 
 void client_ctx_plain_error(struct server *s, struct client_ctx *c, const char *text)

@@ -1,22 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* fanout - commands that every shard answers a part of: SCAN, KEYS, LOCK LIST, DBSIZE, RANDOMKEY,
- * FLUSHALL, and FLUSHDB and KEYSPACE FLUSH, which are a FLUSHALL of one keyspace's shards.
+/* Implements commands that visit every shard: SCAN, KEYS, LOCK LIST, DBSIZE, RANDOMKEY
+ * and FLUSHALL. FLUSHDB and KEYSPACE FLUSH are a FLUSHALL of one keyspace's shards. Each
+ * command is a task (task.h) that sends one request at a time. A "part" is one such
+ * request or its reply.
  *
- * Each is a task, and asks one shard after the other; a reply decides on the next call.
+ * A SCAN cursor needs no state on the server. The upper 12 bits are the keyspace's
+ * ordinal. The other 41 bits are the upper bits of a "place", which is a position in the
+ * keyspace's key order (struct key_place). Cursor 0 begins and ends a scan. The ordinal
+ * is the keyspace's id, so that a scan survives a KEYSPACE DROP. Once ids no longer fit
+ * into 12 bits, the ordinal is the index in the keyspace list, and a DROP may make a
+ * running scan miss keys.
  *
- * A SCAN cursor keeps no state here: 12 bits say which keyspace, 41 are the upper bits of
- * a place in the order of its keys (struct key_place).  0 is where a scan begins and
- * ends.  Keyspaces are told apart by their id, so that a scan survives a DROP; once ids
- * are used up by their place in the list, and then a DROP may cost a running scan keys.
- *
- * A connection to a node of a Redis Cluster (--present cluster) is told of the node's own slots, for
- * clients ask each node and add up.  Keys are in the order of their slots, so a walk begins and
- * ends there.  RANDOMKEY picks of all keys, since clients ask one node for it, which may have none;
- * FLUSHALL empties all.
+ * When the server presents itself as a Redis Cluster node (--present cluster), these
+ * commands report only the keys in that node's hash slots, because clients query each
+ * node and combine the results. Keys are ordered by hash slot, so the scan covers one
+ * contiguous range. RANDOMKEY still picks from all keys, because clients send RANDOMKEY
+ * to a single node, which may have no keys. FLUSHALL empties all slots.
  *
  * KEYS and SCAN MATCH skip the shards and hash slots that cannot contain a match.
  *
- * When its client goes a FLUSHALL is carried through; all others end. */
+ * A flush continues if its client disconnects. The other commands stop. */
 #include <stdio.h>
 
 #include "base/hash.h"
@@ -25,8 +28,10 @@
 #include "route/route.h"
 
 enum {
-    SCAN_PARTS_MAX = 32,      /* shards that one SCAN looks into */
-    DBSIZE_WALKED_MAX = 4096, /* keys of a shard */
+    SCAN_PARTS_MAX = 32, /* Maximum number of shards that one SCAN command visits. */
+    /* DBSIZE for a slot range counts keys exactly only in shards with at most this many
+     * keys. */
+    DBSIZE_WALKED_MAX = 4096,
     CURSOR_PLACE_BITS = KEY_PLACE_BITS - KEY_PLACE_CURSOR_CUT,
     CURSOR_KEYSPACES = 1 << 12,
     PLACE_SLOT_SHIFT = 48,
@@ -44,7 +49,7 @@ enum fanout_kind {
 
 struct fanout_shard {
     struct group_id group;
-    uint32_t ordinal; /* of its keyspace, for a cursor */
+    uint32_t ordinal; /* Identifies the shard's keyspace in a SCAN cursor. */
     enum policy_read read;
     uint64_t maxlag_ms;
 };
@@ -53,21 +58,23 @@ struct fanout {
     struct task task;
     enum command_id command;
     enum fanout_kind kind;
-    uint8_t database; /* of its client */
-    struct buf text;  /* copies of the arguments */
+    uint8_t database; /* The client's database. */
+    struct buf text;  /* Storage for the copied arguments. */
     struct bytes *args;
     uint32_t n_args;
     struct fanout_shard *shards;
-    uint32_t n_shards, at, first; /* first: RANDOMKEY begins there */
-    struct slot_range slots;      /* whose keys are told of */
+    /* `at` is the current index in `shards`. `first` is the index at which RANDOMKEY
+     * starts. */
+    uint32_t n_shards, at, first;
+    struct slot_range slots; /* Only keys in these hash slots are reported. */
     uint64_t place, count;
-    bool walks; /* DBSIZE, over the keys of this shard */
-    /* Gathered so far. */
+    bool walks; /* DBSIZE is scanning the current shard to count its keys. */
+    /* The keys collected so far, as RESP bulk strings. */
     struct buf keys;
     uint64_t n_keys;
 };
 
-/* ---- life ---- */
+/* ---- task state ---- */
 
 static struct fanout *fanout_of(struct task *t)
 {
@@ -105,7 +112,7 @@ static struct reply reply_of(struct fanout *f)
     return (struct reply){&f->task.answer->bytes, f->task.resp};
 }
 
-/* ---- which shards ---- */
+/* ---- choosing the shards ---- */
 
 static uint32_t ordinal_of(const struct meta *m, uint32_t i)
 {
@@ -117,8 +124,9 @@ static uint64_t place_of_slot(uint32_t slot)
     return (uint64_t)slot << PLACE_SLOT_SHIFT;
 }
 
-/* All shards with slots of f->slots of the keyspaces that have `from` or a later ordinal; or those
- * of `only`.  Keys are told of the client's database alone. */
+/* Fills f->shards with the shards that overlap f->slots, in keyspaces whose ordinal is at
+ * least `from`. If `only` is not NULL, only that keyspace is used. Commands that report
+ * keys use only the client's database. */
 static void shards_list(struct server *s, struct fanout *f, uint32_t from,
                         const struct meta_keyspace *only)
 {
@@ -175,13 +183,14 @@ static void shards_filter(struct server *s, struct fanout *f, struct bytes glob)
     f->place = place_of_slot(pattern.slot);
 }
 
-/* ---- one part ---- */
+/* ---- sending a request to one shard ---- */
 
 static void part_submit(struct server *s, struct fanout *f, const struct bytes *args,
                         uint32_t n_args)
 {
     const struct fanout_shard *shard = &f->shards[f->at];
-    /* A lock is passed on as it is told; of all others the parts are read here. */
+    /* LOCK LIST entries go to the client unchanged, so they need the client's RESP
+     * version. Other replies are parsed here as RESP2. */
     const uint8_t resp = f->kind == FAN_LOCKS ? f->task.resp : 2;
     struct request *r = request_new(s, FORWARD_COMMANDS, shard->group, resp);
     const struct forward head = {.kind = FORWARD_COMMANDS, .resp = resp, .n_commands = 1};
@@ -196,7 +205,8 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
     task_call(s, &f->task, r);
 }
 
-/* SCAN place MATCH pattern COUNT many: as many as a shard walks in one call. */
+/* Sends a SCAN from f->place to the current shard, with the largest COUNT that a shard
+ * processes in one call. */
 static void walk_submit(struct server *s, struct fanout *f, struct bytes pattern)
 {
     char place[I64_TEXT_MAX];
@@ -260,13 +270,13 @@ static void part_begin(struct server *s, struct fanout *f)
     }
 }
 
-/* ---- reading a part ---- */
+/* ---- parsing a shard's reply ---- */
 
 struct walk_part {
     bool end;
-    uint64_t place; /* to go on from, unless at the end */
+    uint64_t place; /* Position at which the scan continues, unless `end` is set. */
     uint64_t n_keys;
-    struct bytes keys; /* as bulk strings */
+    struct bytes keys; /* The keys, as RESP bulk strings. */
 };
 
 static bool walk_read(struct bytes part, struct walk_part *out)
@@ -286,7 +296,8 @@ static bool walk_read(struct bytes part, struct walk_part *out)
     return true;
 }
 
-/* Keys behind our last slot are cut off, and end the walk over this shard. */
+/* Drops the keys after the last hash slot in f->slots, and ends the scan of this shard
+ * once that slot is passed. Returns false if the reply is malformed. */
 static bool walk_cut(const struct fanout *f, struct walk_part *part)
 {
     struct cursor in = cursor_of(part->keys);
@@ -306,7 +317,7 @@ static bool walk_cut(const struct fanout *f, struct walk_part *part)
     return true;
 }
 
-/* ---- the next part, or the end ---- */
+/* ---- continuing or finishing ---- */
 
 static bool shard_next(struct server *s, struct fanout *f)
 {
@@ -361,7 +372,8 @@ static bool keys_step(struct server *s, struct fanout *f, const struct walk_part
         return true;
     }
     if (f->keys.len > REPLY_BYTES_FREE && !mem_room(s->mem, f->keys.len))
-        return task_fail(&f->task, ERROR_REPLY_MEMORY); /* it is copied once more */
+        /* The keys are copied once more into the reply. */
+        return task_fail(&f->task, ERROR_REPLY_MEMORY);
     if (!part->end) {
         f->place = part->place;
         part_begin(s, f);
@@ -378,13 +390,16 @@ static bool walk_step(struct server *s, struct fanout *f)
     struct walk_part part;
 
     if (!walk_read(f->task.last.bytes, &part) || !walk_cut(f, &part))
-        return task_fail(&f->task, ERROR_NOLEADER); /* another version's words */
+        /* The reply cannot be parsed, probably because the sender runs another
+         * version. */
+        return task_fail(&f->task, ERROR_NOLEADER);
     buf_put(&f->keys, part.keys.at, part.keys.len);
     f->n_keys += part.n_keys;
     return f->kind == FAN_SCAN ? scan_step(s, f, &part) : keys_step(s, f, &part);
 }
 
-/* How many of n keys lie before a slot, if each of the shard's slots has as many. */
+/* Estimates how many of the shard's `n` keys are in hash slots below `slot`, assuming an
+ * even distribution. */
 static uint64_t keys_before(const struct meta_shard *shard, uint64_t n, uint32_t slot)
 {
     if (slot <= shard->slot_first) return 0;
@@ -392,9 +407,10 @@ static uint64_t keys_before(const struct meta_shard *shard, uint64_t n, uint32_t
     return n * (slot - shard->slot_first) / (1u + shard->slot_last - shard->slot_first);
 }
 
-/* A shard knows how many keys it has, not where.  Few are walked over.  Of many that would take
- * seconds, and a node tells the share that its slots would have if the keys were spread evenly.
- * Either way what all nodes tell adds up to what there is. */
+/* Adds a shard's `n` keys to the DBSIZE result. A shard knows only its total, not the
+ * count per hash slot. So for a slot range, a small shard is scanned. Scanning a large
+ * shard would take seconds, so the count is estimated from an even distribution. In both
+ * cases the results of all cluster nodes add up to the true total. */
 static void dbsize_count(struct server *s, struct fanout *f, uint64_t n)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, f->shards[f->at].group);
@@ -454,7 +470,7 @@ static bool randomkey_step(struct server *s, struct fanout *f)
     return true;
 }
 
-/* ---- beginning ---- */
+/* ---- starting a command ---- */
 
 static bool cursor_parse(struct bytes text, uint64_t *out)
 {
@@ -470,7 +486,7 @@ static bool cursor_parse(struct bytes text, uint64_t *out)
     return true;
 }
 
-/* Shards before the cursor's place are behind us. */
+/* Skips the shards that come before the cursor's position. */
 static void scan_skip(struct server *s, struct fanout *f, uint32_t ordinal,
                       uint64_t place)
 {
@@ -507,7 +523,9 @@ static enum error_code scan_options_parse(struct fanout *f, struct bytes *glob)
     return ERROR_NONE;
 }
 
-/* Of this and the next ones.  True: there is nothing to ask, and it is answered. */
+/* Parses the arguments of SCAN and chooses the shards. Returns true if the command is
+ * already finished, with a reply or an error. The other _begin functions below return the
+ * same. */
 static bool scan_begin(struct server *s, struct fanout *f)
 {
     uint64_t cursor;
@@ -519,8 +537,8 @@ static bool scan_begin(struct server *s, struct fanout *f)
     const enum error_code invalid = scan_options_parse(f, &glob);
     if (invalid != ERROR_NONE) return task_fail(&f->task, invalid);
     shards_list(s, f, ordinal, NULL);
-    if (f->n_shards == 0 && cursor == 0)
-        return task_fail(&f->task, ERROR_NOLEADER); /* the meta view is not here yet */
+    if (f->n_shards == 0 && cursor == 0) /* The cluster metadata has not arrived yet. */
+        return task_fail(&f->task, ERROR_NOLEADER);
     shards_filter(s, f, glob);
     if (cursor != 0) scan_skip(s, f, ordinal, (cursor & mask) << KEY_PLACE_CURSOR_CUT);
     return f->at < f->n_shards ? false : scan_end(f, 0);
@@ -538,12 +556,13 @@ static bool keys_begin(struct server *s, struct fanout *f)
     return true;
 }
 
-/* FLUSHALL [ASYNC | SYNC], FLUSHDB [...], KEYSPACE FLUSH name [...].  FLUSHDB empties what is in no
- * keyspace of its own: a framework that clears its cache by it must not take an account's keys along. */
+/* Prepares FLUSHALL, FLUSHDB or KEYSPACE FLUSH name, each with an optional ASYNC or SYNC.
+ * FLUSHDB empties only the database's default keyspace, so that a framework that clears
+ * its cache with FLUSHDB cannot delete data in named keyspaces. */
 static bool flush_begin(struct server *s, struct fanout *f)
 {
     const bool named = f->command == COMMAND_KEYSPACE_FLUSH;
-    const uint32_t n = named ? 3 : 1; /* before the option */
+    const uint32_t n = named ? 3 : 1; /* Arguments before the option. */
     const struct meta_keyspace *only = NULL;
 
     if (f->n_args > n + 1 ||
@@ -560,7 +579,7 @@ static bool flush_begin(struct server *s, struct fanout *f)
     return false;
 }
 
-/* LOCK LIST [keyspace] */
+/* Prepares LOCK LIST [keyspace]. */
 static bool locks_begin(struct server *s, struct fanout *f)
 {
     const struct meta_keyspace *only = NULL;
@@ -614,9 +633,10 @@ static enum fanout_kind kind_of(enum command_id command)
     return FAN_FLUSH;
 }
 
-/* ---- a step ---- */
+/* ---- task steps ---- */
 
-/* The first part that fails ends it; of a FLUSHALL others may have been carried out. */
+/* Ends the command and returns true if the last request failed. A flush then reports
+ * UNCERTAIN if earlier requests have already deleted keys. */
 static bool failed(struct fanout *f)
 {
     const struct task_result *last = &f->task.last;
@@ -630,7 +650,8 @@ static bool failed(struct fanout *f)
                      last->outcome == ERROR_NONE ? ERROR_NOLEADER : last->outcome);
 }
 
-/* A shard that many write to is emptied bit by bit. */
+/* Continues a flush. A multi-master shard is emptied in batches: an integer reply is the
+ * position at which to continue. */
 static bool flush_step(struct server *s, struct fanout *f)
 {
     struct cursor in = cursor_of(f->task.last.bytes);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses leadership transfer requests and reports their result. See leader_transfer.h. */
 #include "route/leader_transfer.h"
 
 #include "route/route.h"

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* lead - LEAD, a request to a shard's leader to hand the lead over: "LEAD", then the server's id as 4
- * bytes little-endian, 0: the voter that has most.  Answered with the number of the
- * server that leads now, or an error. */
+/* The LEAD request asks a shard's leader to transfer leadership. The arguments are "LEAD"
+ * and the target server's id (4 bytes, little-endian), where 0 selects the most
+ * up-to-date voter. The reply is the id of the new leader, or an error. */
 #pragma once
 
 #include "route/route.h"
 
-/* The target of a LEAD request, 0: the fullest voter.  False: malformed. */
+/* Reads the target of a LEAD request into `to`. Returns false if the request is
+ * malformed. */
 bool lead_read(struct forward f, struct server_id *to);
 enum lead_state { LEAD_WAITS = 1, LEAD_ENDED };
-/* How the hand-over stands that began in term `since`, at the leader of that term; ENDED:
- * replied. */
+/* Checks the progress of a transfer to `to` that this server began as the leader of term
+ * `since`. Returns LEAD_ENDED and writes `reply` once the transfer has succeeded or
+ * failed. */
 enum lead_state lead_look(struct server *s, const struct group_state *gs,
                           struct server_id to, struct term since, struct reply *reply);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Detects shards that have no leader, and logs unreachable servers. See outage.h. */
 #include "route/outage.h"
 
 #include "route/route.h"
@@ -8,14 +9,21 @@
 enum {
     LOOK_MS = 1000,
     STOOD_MS = 2 * LOOK_MS,
-    ELECTIONS = 3, /* time-outs: an election that fails is held again within it */
+    /* Number of election timeouts that a failover may take, including a repeated
+     * election. */
+    ELECTIONS = 3,
     SILENT_MS_MIN = 3000,
-    ASK_MS = 1500, /* servers with nothing to say ping each other every second */
-    DIALS_MIN = 6, /* in vain, before it is said of one that was never heard */
+    /* A peer that has sent nothing for this long gets no requests. Idle servers ping each
+     * other every second. */
+    ASK_MS = 1500,
+    /* Number of failed connection attempts before a server that has never connected is
+     * logged as unreachable. */
+    DIALS_MIN = 6,
 };
 
-/* A server that stood still (stopped, or its machine was) has heard nobody, and its requests have
- * waited for nobody but itself. */
+/* Returns the time since which this process has run without being suspended. Time during
+ * a suspension must not count against other servers, because this server could not
+ * receive their messages. */
 static uint64_t awake_since_ns(const struct server *s)
 {
     const bool slept = s->now.ns > s->route->looked_at.ns + STOOD_MS * MS_NS;
@@ -23,7 +31,7 @@ static uint64_t awake_since_ns(const struct server *s)
     return slept ? s->now.ns : s->route->awake.ns;
 }
 
-/* No failover takes longer, if there is a majority. */
+/* Returns the longest time that a failover takes if a majority is available. */
 static uint64_t silent_ns(const struct server *s)
 {
     const uint64_t elections_ns = ELECTIONS * s->config.limits.election_ns;
@@ -80,8 +88,9 @@ bool outage_has_majority(const struct server *s, const struct meta_shard *shard)
     return has_quorum(s, shard, outage_hears);
 }
 
-/* A request that waits although there is a leader waits for something else: room, or a
- * hand-over.  Acceptors need none, but each other. */
+/* Returns whether the group has a known leader. If so, a waiting request is waiting for
+ * something else, such as log space or a leadership transfer. MODE paxos has no leader
+ * and needs a reachable majority instead. */
 static bool is_led(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
@@ -112,9 +121,9 @@ static bool is_long(const struct server *s, const struct group_state *gs)
            s->now.ns >= gs->route->leaderless.ns + s->config.limits.request_timeout_ns;
 }
 
-/* Time without a leader counts while there could be one.  A server without a replica learns of it
- * only by asking: its count begins anew while nobody has answered, and after a time of
- * which it knows nothing. */
+/* Time without a leader counts only while a majority could elect one. A server without a
+ * replica learns about the leader only from replies. So the count restarts while no
+ * replica has replied, and after a period in which this server did not check. */
 void outage_look(struct server *s, struct group_state *gs)
 {
     const uint64_t gap_ns = s->config.limits.request_timeout_ns;
@@ -146,7 +155,8 @@ void outage_ends(struct server *s, struct group_state *gs)
                gs->group.v);
 }
 
-/* The count may have begun a moment later than this request, and the next one is not to wait for that. */
+/* The count of leaderless time may have started slightly after this request. Round the
+ * count up, so that the next request does not have to wait for the difference. */
 void outage_waited(const struct server *s, struct group_state *gs)
 {
     const uint64_t timeout_ns = s->config.limits.request_timeout_ns;
@@ -156,7 +166,8 @@ void outage_waited(const struct server *s, struct group_state *gs)
         gs->route->leaderless.ns = s->now.ns - timeout_ns;
 }
 
-/* The followers of a leader say something several times in a time-out. */
+/* Followers send several messages per election timeout, so a voter that sent none in the
+ * last half timeout counts as unreachable. */
 void outage_deposed(struct server *s, struct group_state *gs)
 {
     gs->route->alone.ns = s->now.ns - s->config.limits.election_ns / 2;
@@ -180,15 +191,17 @@ bool outage_lasts(const struct server *s, const struct group_state *gs)
 
     if (gs->route->leaderless.ns == 0) return false;
     if (s->config.mutant == MUTANT_outage_never)
-        return false; /* the simulator's: never, */
-    if (s->config.mutant == MUTANT_outage_at_once) return true; /* or at once */
+        return false; /* This mutant of the simulator never detects an outage. */
+    /* This mutant of the simulator reports an outage immediately. */
+    if (s->config.mutant == MUTANT_outage_at_once) return true;
     return is_long(s, gs) ||
            (shard != NULL && (is_alone(s, gs, shard) || !outage_has_majority(s, shard)));
 }
 
-/* ---- in the log ---- */
+/* ---- logging ---- */
 
-/* True: all are heard. */
+/* Logs servers that have become unreachable or reachable again. Returns true if all
+ * servers are reachable. */
 static bool note_servers(struct server *s)
 {
     bool all = true;
@@ -210,7 +223,8 @@ static bool note_servers(struct server *s)
     return all;
 }
 
-/* Those that would have to be there, "s2 or s3", as far as there is room. */
+/* Writes the names of the shard's unreachable voters as a C string, such as "s2 or
+ * s3". */
 static void put_silent(const struct server *s, const struct meta_shard *shard,
                        struct buf *out)
 {
@@ -225,7 +239,8 @@ static void put_silent(const struct server *s, const struct meta_shard *shard,
     buf_put_u8(out, 0);
 }
 
-/* The first shard without a majority; `n` is how many there are. */
+/* Returns the first shard without a reachable majority, or NULL. Sets `n` to the number
+ * of such shards. */
 static const struct meta_shard *first_lost(const struct server *s, uint32_t *n)
 {
     const struct meta_shard *first = NULL;
@@ -270,7 +285,8 @@ void outage_on_iteration(struct server *s)
     if (s->now.ns < s->route->looked_at.ns + LOOK_MS * MS_NS) return;
     s->route->awake.ns = awake_since_ns(s);
     s->route->looked_at = s->now;
-    /* Before that it takes all for present. */
+    /* Shortly after a start or suspension, all servers count as reachable, so there is
+     * nothing to log. */
     const bool knows = s->now.ns >= s->route->awake.ns + silent_ns(s);
     if (s->meta.founded && knows) note_majority(s, note_servers(s));
     notices_on_iteration(s);

@@ -1,49 +1,57 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* outage - shards that have no leader and will not soon: how a server knows, and how long requests
- * wait then.
+/* Detects outages: shards that have no leader and will not get one soon.
  *
- * An election takes a second or two, so a request waits for a leader up to request-timeout.  That
- * none will come is known as soon as
+ * An election takes one or two seconds, so a request normally waits for a leader up to
+ * request-timeout. The server assumes an outage as soon as one of these is true:
  *
- *     fewer than a majority of the shard's voters were heard for longer than a failover takes,
- *     the server led the shard itself until they fell silent, or
- *     requests have found no leader for request-timeout.
+ *    - A majority of the shard's voters has been unreachable for longer than a failover
+ *      takes.
+ *    - This server led the shard until a majority became unreachable.
+ *    - Requests have found no leader for request-timeout.
  *
- * From then on a client's request waits OUTAGE_WAIT_MS: so it learns soon that nothing was applied,
- * it is served if a leader comes meanwhile, and clients that ask again at once load nobody. */
+ * During an outage, a client's request waits only OUTAGE_WAIT_MS. The client learns
+ * quickly that nothing was applied, but is still served if a leader appears in that time.
+ * The delay also keeps clients that retry immediately from overloading the servers. */
 #pragma once
 
 #include "route/route.h"
 
 enum { OUTAGE_WAIT_MS = 50 };
 
-/* Whether this server has heard that one, or is it, within the last seconds. */
+/* Returns whether `id` is this server or has sent a message within the last few
+ * seconds. */
 bool outage_hears(const struct server *s, struct server_id id);
-/* Whether to send it a request.  One that stands still may carry it out later, though its connection
- * stands: a client would hear UNCERTAIN, and late. */
+/* Returns whether server `id` is connected and was active recently enough to be sent a
+ * request. A hung server keeps its connection open and may execute the request much
+ * later, so the client would wait and then receive UNCERTAIN. */
 bool outage_may_ask(const struct server *s, struct server_id id);
-/* Whether enough of a shard's voters are heard that they could elect a leader, or agree without one (MODE
- * paxos); of sites (MODE multi) any is one. */
+/* Returns whether enough of the shard's voters are reachable to elect a leader, or to
+ * form a majority in MODE paxos. In MODE multi, one replica is enough. */
 bool outage_has_majority(const struct server *s, const struct meta_shard *shard);
 
 /* Returns whether `id` is this server, or has shown within the last seconds that its link with
  * this server works in both directions. */
 bool outage_responds(const struct server *s, struct server_id id);
-/* Returns whether this server knows that it cannot serve the group: it has no leader, and too
- * few voters have responded for longer than a failover takes.  An ordinary election never makes
- * this true.  In MODE multi, one replica that responds is enough. */
+/* Returns whether this server knows that it cannot serve the group: the group has no
+ * leader, and too few voters have responded for longer than a failover takes.  An
+ * ordinary election never makes this true.  In MODE multi, one replica that responds is
+ * enough. */
 bool outage_is_cut_off(const struct server *s, struct group_id group);
 
-/* Whether there is a leader of this group is looked at whenever a request waits for one, and now and
- * then while it does; the group has answered, or this server's replica of it knows a leader. */
+/* Checks whether the group has a leader, and tracks the time without a leader. Called
+ * when a request starts to wait, and periodically while it waits. */
 void outage_look(struct server *s, struct group_state *gs);
+/* Records that the group has a leader again, because the group has replied or the local
+ * replica knows the leader. */
 void outage_ends(struct server *s, struct group_state *gs);
-/* A request has waited for a leader in vain for all of its time. */
+/* Records that a request has waited for a leader for the whole timeout. */
 void outage_waited(const struct server *s, struct group_state *gs);
-/* This server led it, and most voters have not answered for an election time-out. */
+/* Records that this server stepped down as leader because a majority did not respond for
+ * an election timeout. */
 void outage_deposed(struct server *s, struct group_state *gs);
-/* Whether requests for it wait in vain. */
+/* Returns whether the group has an outage, so that waiting for a leader is pointless. */
 bool outage_lasts(const struct server *s, const struct group_state *gs);
 
-/* Now and then: tells in the log which servers are not heard, and what that costs. */
+/* Once per second, logs which servers are unreachable and which shards have lost their
+ * majority. */
 void outage_on_iteration(struct server *s);

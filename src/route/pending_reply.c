@@ -1,19 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* answer - what is owed to someone, and the gate it waits for.
+/* Implements pending replies and their reply conditions (see pending_reply.h).
  *
- * The commands that a client sends to one shard in one event loop iteration share an answer.
- * Their replies are appended, and the answer waits for the strictest of their gates.  If that gate
- * is lost, each reply becomes an error.  Commands of a later iteration get a new answer, because
- * otherwise a client that keeps sending would postpone its oldest reply forever. */
+ * The commands that a client sends to one shard in one event loop iteration share a
+ * pending reply. Their replies are appended, and the pending reply waits for the
+ * strictest of their conditions. If that condition is lost, each reply becomes an error.
+ * Commands of a later iteration get a new pending reply, because otherwise a client that
+ * keeps sending would postpone its oldest reply forever. */
 #include "route/route.h"
 
 enum {
     FREE_ANSWERS_MAX = 4096,
-    FREE_ANSWER_BYTES_MAX = 4096,         /* a buffer larger than that is given back */
-    ANSWER_EXTEND_BYTES_MAX = 256 * 1024, /* a longer one is not appended to */
+    FREE_ANSWER_BYTES_MAX = 4096, /* A larger buffer is freed instead of reused. */
+    /* No more replies are appended to a pending reply of this size. */
+    ANSWER_EXTEND_BYTES_MAX = 256 * 1024,
 };
 
-/* ---- life ---- */
+/* ---- allocation ---- */
 
 static struct pending_reply *answer_take(struct server *s)
 {
@@ -112,7 +114,8 @@ static void count(struct pending_reply *a)
     a->counted = answer_len(a);
 }
 
-/* The answer leaves the state FILLING. */
+/* Updates the client's counters when a pending reply leaves the state
+ * PENDING_REPLY_FILLING. */
 static void filled(struct server *s, struct pending_reply *a)
 {
     struct client_ctx *c = a->client_ctx;
@@ -165,7 +168,8 @@ void pending_reply_ready(struct server *s, struct pending_reply *a)
     filled(s, a);
     a->state = PENDING_REPLY_READY;
     if (a->client_ctx == NULL) {
-        if (a->popped.type != ITEM_NONE) /* B3 */
+        /* The client has disconnected, so undo the pop (B3 in blocking/blocked.h). */
+        if (a->popped.type != ITEM_NONE)
             undo_pop(s, a->gs->group, a->popped, buf_bytes(&a->bytes));
         pending_reply_free(s, a);
         return;
@@ -189,7 +193,8 @@ void pending_reply_error(struct server *s, struct pending_reply *a, enum error_c
     if (a->replies == 0) a->replies = 1;
     a->bytes.len = 0;
     far_drop(&a->far);
-    struct reply r = {&a->bytes, 2}; /* errors read the same in both versions */
+    /* Errors are encoded identically in RESP2 and RESP3. */
+    struct reply r = {&a->bytes, 2};
     for (uint32_t i = 0; i < a->replies; i++)
         reply_error(&r, error_row(o)->text);
     if (a->state == PENDING_REPLY_AWAITING)
@@ -197,9 +202,10 @@ void pending_reply_error(struct server *s, struct pending_reply *a, enum error_c
     pending_reply_ready(s, a);
 }
 
-/* ---- replies that need no gate ---- */
+/* ---- replies without a reply condition ---- */
 
-/* Whether one more reply may be written behind those of the client's last answer. */
+/* Returns whether another reply may be appended to `a`, the client's last pending
+ * reply. */
 static bool may_extend(const struct client_ctx *c, const struct pending_reply *a)
 {
     return !a->in_flight && a->mute == mutes(c) && a->popped.type == ITEM_NONE &&
@@ -226,7 +232,7 @@ void pending_reply_now_done(struct server *s, struct client_ctx *c)
     client_ctx_touch(s, c);
 }
 
-/* ---- what no command asked for ---- */
+/* ---- push messages ---- */
 
 static struct pending_reply *last_ready(const struct client_ctx *c)
 {
@@ -270,9 +276,10 @@ void pending_reply_pushed(struct server *s, struct pending_reply *a)
     client_ctx_touch(s, a->client_ctx);
 }
 
-/* ---- gates ---- */
+/* ---- reply conditions ---- */
 
-/* Returns true if another reply for `slot` may share the gate of `a`, which is GATED. */
+/* Returns whether another reply from group `gs` may share the reply condition that `a` is
+ * waiting for. */
 static bool may_share_condition(const struct server *s, const struct pending_reply *a,
                                 const struct group_state *gs)
 {
@@ -292,7 +299,8 @@ struct pending_reply *pending_reply_for_condition(struct client_ctx *c,
     return a;
 }
 
-/* The reply just written can't share the fate of those before it. */
+/* Moves the most recent reply in `a` into a new pending reply and returns that. Used if
+ * the reply cannot share the condition of the earlier replies. */
 static struct pending_reply *split(struct pending_reply *a)
 {
     struct pending_reply *next = append(a->client_ctx, PENDING_REPLY_FILLING);
@@ -318,7 +326,8 @@ static enum shard_condition_state condition_state(
                              : shard_reply_condition(gs->shard, condition);
 }
 
-/* A gate that will not open: `unsure` is what a write is answered, `no` anything else. */
+/* Fails a pending reply whose condition will not be met. A write gets the error `unsure`,
+ * and a read gets the error `no`. */
 static void refuse(struct server *s, struct pending_reply *a, enum error_code unsure,
                    enum error_code no)
 {
@@ -333,7 +342,7 @@ static void lost(struct server *s, struct pending_reply *a)
     refuse(s, a, ERROR_UNCERTAIN, ERROR_NOLEADER);
 }
 
-/* The client has seen what this answer tells it. */
+/* Records the log position that this reply reveals to the client. */
 static void note(struct pending_reply *a, const struct group_state *gs,
                  const struct shard_reply_condition *condition)
 {
@@ -371,7 +380,8 @@ static void condition_begin(struct server *s, struct pending_reply *a,
     count(a);
 }
 
-/* Messages of the request just evaluated wait for what it wrote. */
+/* Moves the pub/sub messages of the request just evaluated into `a`, so that they are
+ * published only when the reply condition is met. */
 static void hold_said(struct server *s, struct pending_reply *a)
 {
     struct buf *said = &s->route->said;
@@ -429,7 +439,8 @@ void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_
     condition_begin(s, a, gs, condition, state);
 }
 
-/* Out of the slot's list, in which `at` points to it. */
+/* Unlinks and returns the pending reply that `at` points to in the group's `awaiting`
+ * list. */
 static struct pending_reply *condition_take(struct group_state *gs,
                                             struct pending_reply **at)
 {
@@ -443,9 +454,10 @@ static struct pending_reply *condition_take(struct group_state *gs,
     return a;
 }
 
-/* Returns the state of a GATED answer.  In MODE paxos, the reads of one connection may be confirmed in any
- * order, but they finish in order: if a read must be evaluated again, so must all later ones, or the client
- * would see a newer state before an older one. */
+/* Returns the state of the condition that `a` is waiting for. In MODE paxos, the reads of
+ * one connection may be confirmed in any order, but they finish in order. If a read must
+ * be evaluated again, so must all later reads, or the client would see a newer state
+ * before an older one. */
 static enum shard_condition_state awaiting_state(const struct pending_reply *a,
                                                  const struct group_state *gs)
 {

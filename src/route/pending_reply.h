@@ -1,22 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* answer - the answers owed to a client or another asker: their order, their gates, and
- * what it has seen.
+/* Pending replies and the client context. A pending reply holds a command's place in a
+ * client's output until the reply can be sent.
  *
- *     struct reply r = pending_reply_now(asker);            an answer that is known now
- *     reply_bulk(&r, value);
- *     pending_reply_now_done(s, asker);
+ * A reply condition says what must happen before an evaluated reply may be sent, for
+ * example that a log entry is committed. A condition is lost if it can no longer be met,
+ * for example because the leader was deposed.
  *
- *     struct pending_reply *a = pending_reply_open(asker);         one that comes later: it keeps its place
- *     ...
- *     reply_int(&(struct reply){&a->bytes, asker->resp}, n);
- *     pending_reply_ready(s, a);
+ * To write a reply that is known now:
  *
- * A1  answers leave in the order of the requests
- * A2  an answer is filled once: by evaluation, by a reply from elsewhere, or by an error
- * A3  an evaluated answer leaves when its gate has opened: it is durable where the
- *     keyspace says so
- * A4  an asker that has gone is owed nothing; its answers are freed when nothing points to them
- */
+ *      struct reply r = pending_reply_now(c);
+ *      reply_bulk(&r, value);
+ *      pending_reply_now_done(s, c);
+ *
+ * To reserve the place of a reply that comes later:
+ *
+ *      struct pending_reply *a = pending_reply_open(c);
+ *      ...
+ *      reply_int(&(struct reply){&a->bytes, c->resp}, n);
+ *      pending_reply_ready(s, a);
+ *
+ *  A1  Replies are sent in the order of the commands.
+ *  A2  A pending reply is filled once: by evaluation, by another server's reply, or by an
+ *      error.
+ *  A3  An evaluated reply is sent only when its condition is met, so a write is as durable
+ *      as its keyspace requires.
+ *  A4  A disconnected client gets no replies. That client's pending replies are freed once nothing
+ *      points to them. */
 #pragma once
 
 #include "context/context.h"
@@ -28,210 +37,285 @@ struct client_ctx;
 struct request;
 
 enum pending_reply_state {
-    PENDING_REPLY_FILLING = 0, /* no bytes yet: a request or fan-out will fill it */
-    PENDING_REPLY_AWAITING, /* bytes are there, the gate is not open yet; replies of the same
-                         * event loop iteration may be appended to the client's last one */
-    PENDING_REPLY_READY,    /* may leave */
+    /* No content yet. A request or task will supply the content. */
+    PENDING_REPLY_FILLING = 0,
+    /* The content is there, but the reply condition is not met yet. More replies from the
+     * same event loop iteration may be appended. */
+    PENDING_REPLY_AWAITING,
+    PENDING_REPLY_READY, /* May be sent. */
 };
 
 struct pending_reply {
     enum pending_reply_state state;
-    uint32_t replies; /* how many replies the bytes are; an error replaces each */
+    /* Number of RESP replies in `bytes`. On failure, each becomes an error. */
+    uint32_t replies;
     struct buf bytes;
-    struct far far;   /* a large value that belongs into them */
-    uint64_t sent;    /* of both, already on their way */
-    uint64_t given;   /* to the world, with the SEND that is under way */
-    uint64_t counted; /* of bytes, in client->owed_bytes */
-    uint64_t asked;   /* bytes of its request, in client->asked_bytes while FILLING */
-    uint64_t
-        mark; /* where the reply being written begins: pending_reply_for_condition() */
-    uint64_t command; /* the first that it answers, by its client's commands_total */
-    bool mute;        /* CLIENT REPLY: the client is not told */
-    bool hangs_up;    /* READY, and never sent: the connection ends here */
-    bool in_flight;   /* given to the world in a SEND: may not be grown or moved */
+    struct far far; /* A large value that is sent by reference as part of `bytes`. */
+    uint64_t sent;  /* Bytes of `bytes` and `far` already sent. */
+    uint64_t given; /* Bytes passed to the host in the send that is in progress. */
+    /* Bytes of this reply that are included in client_ctx.owed_bytes. */
+    uint64_t counted;
+    /* Size of the command. Included in client_ctx.asked_bytes while FILLING. */
+    uint64_t asked;
+    /* Offset in `bytes` at which the most recent reply begins. */
+    uint64_t mark;
+    /* Number (client_ctx.commands_total) of the first command that this replies to. */
+    uint64_t command;
+    bool mute;     /* CLIENT REPLY OFF or SKIP: the content is discarded. */
+    bool hangs_up; /* The connection is closed instead of sending this reply. */
+    /* The host is sending `bytes`, so the buffer must not grow or move. */
+    bool in_flight;
     struct shard_reply_condition condition;
-    struct group_state *gs;               /* of the gate */
-    struct pending_reply *condition_next; /* in slot->gated */
-    struct instant deadline;              /* of the gate */
-    struct instant awaiting_at;           /* when it became GATED */
-    /* The one that is owed the answer; exactly one of these. */
-    struct client_ctx *client_ctx; /* in its answers list */
-    struct request
-        *request; /* gives what it evaluated back to the request's own origin */
-    struct call_wait *waits; /* the calls that it answers, until it is READY: calls.c */
-    struct request *pending; /* of this client, which is to give it; NULL: none */
-    struct buf said;         /* GATED: messages that leave when the gate opens */
-    struct popped popped;    /* GATED: put back if the client goes meanwhile */
-    struct pending_reply *next; /* of the same client, in order */
-    bool orphan; /* the client has gone: free it when nothing points to it */
+    struct group_state *gs;               /* Group that `condition` refers to. */
+    struct pending_reply *condition_next; /* Next in route_group.awaiting. */
+    struct instant deadline;              /* Time by which `condition` must be met. */
+    struct instant awaiting_at; /* When the state became PENDING_REPLY_AWAITING. */
+    /* The owner is either `client_ctx` or `request`. Both are NULL if the client has
+     * disconnected. */
+    struct client_ctx *client_ctx; /* Client whose `answers` list contains this reply. */
+    /* Request that passes the reply on to its origin. */
+    struct request *request;
+    /* Statistics of the commands, kept until the reply is ready (stats/calls.c). */
+    struct call_wait *waits;
+    /* The client's request that will fill this reply, or NULL. */
+    struct request *pending;
+    struct buf said; /* Pub/sub messages to publish when `condition` is met. */
+    /* Describes a blocking pop, whose elements are pushed back if the client disconnects
+     * before `condition` is met. */
+    struct popped popped;
+    struct pending_reply *next; /* The client's next pending reply. */
+    /* The client has disconnected. The reply is freed once nothing points to it. */
+    bool orphan;
 };
 
-/* ---- who asks ---- */
+/* ---- the client context ---- */
 
 enum { CLIENT_NAME_MAX = 64, CLIENTS_EXTRA_MAX = 16 };
 
-struct client_ctx_seen { /* of this client in one group, by what it was told */
+/* The log positions that a client has observed in one group. */
+struct client_ctx_seen {
     struct group_id group;
-    struct shard_position seen;  /* written or read: the newest; index 0: nothing */
-    struct shard_position wrote; /* index 0: nothing */
+    /* Newest position written or read. The index is 0 if there is none. */
+    struct shard_position seen;
+    /* Position of the last write. The index is 0 if there is none. */
+    struct shard_position wrote;
 };
 
-/* A client takes this server for one of these, by its commands so far:
+/* The kind of Redis server that a client expects, judging by its commands so far. See
  * admin/presentation.c. */
 enum client_shown {
     SHOWN_NOTHING = 0,
-    SHOWN_LOOKS, /* it reads what the server says of itself: INFO, CONFIG GET */
-    SHOWN_TRIES, /* and then tries whether it is a Sentinel */
+    SHOWN_LOOKS, /* The client has inspected the server with INFO or CONFIG GET. */
+    /* After inspecting the server, the client has probed whether it is a Sentinel. */
+    SHOWN_TRIES,
     SHOWN_CLUSTER,
     SHOWN_SENTINEL,
 };
 
-/* A client as the answers to it see it.  Its room embeds one in struct client. */
+/* The client context: the part of a client's state that routing and replies need. struct
+ * client embeds it. */
 struct client_ctx {
     struct server *server;
     struct conn_id conn;
-    uint64_t number; /* CLIENT ID */
+    uint64_t number; /* The CLIENT ID. */
     uint8_t resp;
-    uint8_t database; /* SELECT */
+    uint8_t database; /* The database chosen with SELECT. */
     bool authenticated;
-    bool held;     /* commands are not parsed until one is done: WATCH, WAIT, SCAN ... */
-    bool draining; /* likewise, until every answer is READY */
-    bool choked;   /* too much is owed or asked: parse on at half of that */
-    bool gone;     /* removed; kept while the world or a list has it */
+    /* Parsing is paused until the current command (such as WATCH, WAIT or SCAN)
+     * finishes. */
+    bool held;
+    bool draining; /* Parsing is paused until every pending reply is ready. */
+    /* Parsing is paused because too many bytes of commands or replies are outstanding.
+     * Parsing resumes at half the limit. */
+    bool choked;
+    /* The client was removed. The struct remains while the host or a list refers to
+     * it. */
+    bool gone;
     bool reply_off, reply_skip;
-    bool failed; /* a command was answered with an error: MULTI looks at it */
+    bool failed; /* A command has failed. MULTI uses this to abort the transaction. */
     char address[64];
     char name[CLIENT_NAME_MAX + 1], lib_name[CLIENT_NAME_MAX + 1];
     enum client_shown shown;
     uint64_t commands_total;
-    uint64_t nodes_asked; /* commands_total at its last CLUSTER NODES */
-    bool reads_names;     /* there: admin/cluster.c */
+    uint64_t nodes_asked; /* Value of `commands_total` at the last CLUSTER NODES. */
+    /* The client is `sennit status` of version 0.1.0, which expects server names in
+     * CLUSTER NODES (admin/cluster.c). */
+    bool reads_names;
 
+    /* The pending replies, in the order of the commands. */
     struct pending_reply *answers, *last_answer;
-    uint32_t n_filling;   /* answers that are FILLING */
-    uint32_t n_open;      /* answers that are not READY: their content is not known yet */
-    uint64_t asked_bytes; /* of their requests */
-    uint64_t owed_bytes;  /* in all its answers */
+    uint32_t n_filling; /* Number of pending replies that have no content yet. */
+    uint32_t n_open;    /* Number of pending replies that are not ready to send. */
+    /* Total size of the commands whose replies have no content yet. */
+    uint64_t asked_bytes;
+    uint64_t owed_bytes; /* Total size of all pending replies. */
 
-    /* Outstanding requests off the fast path, and what it has seen. */
-    uint64_t routed; /* version of the meta view by which its last one was routed */
-    uint64_t
-        none_older; /* no request of it is out that an older map of keyspaces routed */
-    struct request_queue
-        *request_queues; /* of groups of which something is not answered */
+    /* Unfinished requests, and the log positions that the client has observed. */
+    /* Version of the cluster metadata with which the last command was routed. */
+    uint64_t routed;
+    /* A value of meta.version_keyspaces. No unfinished request was routed with an older
+     * version. */
+    uint64_t none_older;
+    /* One request queue for each group with unfinished requests. */
+    struct request_queue *request_queues;
     struct client_ctx_seen *positions;
     uint32_t n_positions, positions_cap;
-    /* If the last write may have ended UNCERTAIN: commands_total at that time.  Else 0. */
+    /* Value of `commands_total` when the last write may have ended UNCERTAIN, else 0. */
     uint64_t uncertain_at;
-    bool session; /* SESSION: a discarded write is an error, never older data */
+    /* SESSION is on: if a failover discarded a write, reads fail instead of returning
+     * older data. */
+    bool session;
     uint32_t n_watches;
-    struct group_id queue_group; /* of them, and of what MULTI has queued on keys */
-    bool watches_apart;          /* they lie in other groups, too */
+    /* Group of the watched keys and of the keys that MULTI has queued. */
+    struct group_id queue_group;
+    bool watches_apart; /* Some watched keys are in other groups than `queue_group`. */
 
     /* CLIENT REQUEST: the id of the next command, or of the EXEC of a MULTI. */
     uint8_t dedup[FORWARD_DEDUP_MAX];
     uint8_t dedup_len;
 
     const struct command *last_command;
-    struct instant told_began; /* calls.c: of the newest that waited and was told */
+    /* Start time of the last command that entered the slow log because it waited.
+     * `told_ns` is that command's duration. */
+    struct instant told_began;
     uint64_t told_ns;
 
-    struct buf deferred; /* messages that wait for its earlier commands: publish.h */
+    /* Published messages that wait for the client's earlier commands (publish.h). */
+    struct buf deferred;
 
-    struct blocked *blocked; /* the command that it waits in; NULL: none */
-    bool waited_in_vain;     /* in the last one */
+    /* The blocking command that the client is waiting in, or NULL. */
+    struct blocked *blocked;
+    /* The last blocking command ended without receiving an element. */
+    bool waited_in_vain;
 
-    struct backup *backup; /* the copy that it takes; NULL: none */
+    struct backup *backup; /* The backup that this client is taking, or NULL. */
 
-    struct listener *listeners; /* pubsub/pubsub.h */
+    struct listener *listeners; /* The client's subscriptions (pubsub/pubsub.h). */
     uint32_t n_listens[CHANNEL_KINDS];
-    struct tracker *tracker; /* pubsub/tracking.h; NULL: it has no cache */
-    bool is_target;          /* of a tracker's REDIRECT, now or earlier */
-    struct pending_reply
-        *held_pushes; /* collects messages until EXEC has replied; or NULL */
-    bool overrun;     /* a message had no room: it is to be disconnected */
+    /* Client-side caching state (pubsub/tracking.h), or NULL if tracking is off. */
+    struct tracker *tracker;
+    bool is_target; /* The client is or was the REDIRECT target of CLIENT TRACKING. */
+    /* Collects push messages until EXEC has replied. NULL otherwise. */
+    struct pending_reply *held_pushes;
+    /* A push message did not fit into the output limit, so the client will be
+     * disconnected. */
+    bool overrun;
 
-    bool dirty;    /* in server->route->dirty */
-    bool going_on; /* in server->route->going_on: more to parse in the next turn */
+    bool dirty; /* The client is in the route.dirty list. */
+    /* The client is in the route.going_on list, to be parsed in the next event loop
+     * iteration. */
+    bool going_on;
     struct client_ctx *dirty_next, *going_next;
 };
 
-/* ---- answers ---- */
+/* ---- pending replies ---- */
 
-struct pending_reply *pending_reply_open(
-    struct client_ctx *c); /* a new FILLING one, last in order */
-/* A FILLING one whose owner is a request (FROM_PEER, FROM_TASK, FROM_SERVER); in no list.
- * When its gate ends request_condition_result() is called, and then it is freed by pending_reply.c. */
+/* Appends an empty pending reply to the client's list and returns it. */
+struct pending_reply *pending_reply_open(struct client_ctx *c);
+/* Returns an empty pending reply that belongs to the request `r` instead of a client.
+ * When the reply condition is met or lost, request_condition_result() is called and the
+ * pending reply is freed. */
 struct pending_reply *pending_reply_for_request(struct server *s, struct request *r);
-/* These fill an answer.  A client's leaves in its turn, an orphan is freed; a request's goes
- * to request_condition_result() before they return. */
-void pending_reply_error(struct server *s, struct pending_reply *a,
-                         enum error_code o); /* fills it */
+/* Replaces each reply in `a` with the error `o`, then acts like pending_reply_ready(). */
+void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o);
+/* Marks `a` as complete. A client's reply is sent in order, or is freed if the client has
+ * disconnected. A request's reply is passed to request_condition_result() before this
+ * function returns. */
 void pending_reply_ready(struct server *s, struct pending_reply *a);
-/* Where a reply that needs no gate is written now: a READY or fresh last answer. */
+/* Returns a writer for a reply that has no reply condition. Call pending_reply_now_done()
+ * after writing. */
 struct reply pending_reply_now(struct client_ctx *c);
-void pending_reply_now_done(struct server *s,
-                            struct client_ctx *c); /* one reply was written */
-/* Where something is written that answers no command: before the first answer that is not there yet. */
+/* Completes the single reply that was written after pending_reply_now(). */
+void pending_reply_now_done(struct server *s, struct client_ctx *c);
+/* Returns the pending reply to which a push message is appended. The message is placed
+ * before the client's first reply that is not ready. */
 struct pending_reply *pending_reply_push(struct client_ctx *c);
+/* Completes the push message that was written after pending_reply_push(). */
 void pending_reply_pushed(struct server *s, struct pending_reply *a);
-/* The first command whose answer a push would pass; UINT64_MAX: none. */
+/* Returns the number of the client's first command whose reply is not ready, or
+ * UINT64_MAX if all are ready. */
 uint64_t pending_replies_first_open(const struct client_ctx *c);
-/* Where shard_run() writes: the client's last answer when one more reply may be appended to
- * it (READY, or gated on the same slot in this iteration), else a new FILLING one.  Then pending_reply_hold(), or,
- * if nothing was written: a FILLING one is the caller's to fill later, of any other state
- * it is left as it is (take pending_reply_open() for a request). */
+/* Returns the pending reply into which shard_run() should write. This is the client's
+ * last pending reply if that can be extended: it is ready, or has waited on the same
+ * group only since this event loop iteration. Otherwise a new, empty pending reply is
+ * returned.
+ *
+ * After writing, call pending_reply_hold(). If nothing was written, the caller must fill
+ * a PENDING_REPLY_FILLING reply later, and must leave a reply in any other state
+ * alone. */
 struct pending_reply *pending_reply_for_condition(struct client_ctx *c,
                                                   struct group_state *gs);
-/* One reply was written behind `gate`.  An open gate makes the answer READY at once (a
- * request's: request_condition_result() is called before this returns). */
+/* Holds the reply that was just written into `a` until `condition` is met. If the
+ * condition is already met, the reply becomes ready immediately, and a request's reply is
+ * passed to request_condition_result() before this function returns. */
 void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_state *gs,
                         const struct shard_reply_condition *condition);
-void pending_replies_check(struct server *s,
-                           struct group_state *gs); /* gates that opened or were lost */
-void pending_replies_expire(struct server *s,
-                            struct group_state *gs); /* gates past their deadline */
+/* Releases the group's pending replies whose condition is met, and fails those whose
+ * condition is lost. */
+void pending_replies_check(struct server *s, struct group_state *gs);
+/* Fails the group's pending replies whose condition was not met by their deadline. */
+void pending_replies_expire(struct server *s, struct group_state *gs);
+/* Frees a pending reply that no longer belongs to a client, or keeps it for reuse. */
 void pending_reply_free(struct server *s, struct pending_reply *a);
+/* Returns the size of the reply in bytes, including a large value that is sent by
+ * reference. */
 static inline uint64_t answer_len(const struct pending_reply *a)
 {
     return a->bytes.len + a->far.len;
 }
 
-void pending_replies_free(struct server *s); /* those kept for use again */
+/* Frees the pending replies that were kept for reuse. */
+void pending_replies_free(struct server *s);
 
-/* ---- client_ctx_reply.c: the whole answer to the command that was just sent ---- */
-/* An error also breaks a MULTI that is being queued. */
+/* ---- client_ctx_reply.c: complete replies to the client's current command ---- */
+/* Replies with the error `text`. If the client is inside MULTI, the transaction will be
+ * aborted. */
 void client_ctx_error(struct server *s, struct client_ctx *c, const char *text);
+/* Replies with the error `text` without aborting a MULTI. */
 void client_ctx_plain_error(struct server *s, struct client_ctx *c, const char *text);
+/* Replies with the error `o`, like client_ctx_error(). */
 void client_ctx_error_code(struct server *s, struct client_ctx *c, enum error_code o);
-void client_ctx_simple(struct server *s, struct client_ctx *c,
-                       const char *text); /* "+OK" */
+/* Replies with a simple string such as "OK". */
+void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text);
 
 /* ---- client_ctx.c ---- */
-void client_ctx_touch(struct server *s,
-                      struct client_ctx *c); /* flush at the end of this turn */
-void client_ctx_resume(struct server *s,
-                       struct client_ctx *c); /* in the next turn, if it may */
+/* Schedules the client's output to be flushed at the end of this event loop iteration. */
+void client_ctx_touch(struct server *s, struct client_ctx *c);
+/* Schedules the client's input to be parsed in the next event loop iteration, unless
+ * parsing is still paused then. */
+void client_ctx_resume(struct server *s, struct client_ctx *c);
 
 /* ---- seen.c ---- */
+/* Records that the client has observed the log position `seen` in `group`. `wrote` says
+ * whether the command may have written. */
 void client_ctx_note(struct client_ctx *c, struct group_id group,
-                     struct shard_position seen, bool wrote); /* perhaps */
+                     struct shard_position seen, bool wrote);
 /* Records that a write ended UNCERTAIN.  WAIT replies 0 until a later write is acknowledged. */
 void client_ctx_note_uncertain(struct client_ctx *c);
-void client_ctx_forget_seen(struct client_ctx *c); /* but not what it wrote: WAIT */
+/* Forgets the positions that the client has read. The positions of writes are kept for
+ * WAIT. */
+void client_ctx_forget_seen(struct client_ctx *c);
 /* Called after a LOST reply.  Outside a session, a MODE multi connection reports the loss once
  * and then continues with the data that exists. */
 void client_ctx_forget_lost(struct client_ctx *c, struct group_id group);
+/* Returns the newest position that the client has observed in `group`. The index is 0 if
+ * there is none. */
 struct shard_position client_ctx_position(const struct client_ctx *c,
                                           struct group_id group);
+/* Returns whether the client has session guarantees for `group`, through SESSION or
+ * between WATCH and EXEC. */
 bool client_ctx_in_session(const struct client_ctx *c, struct group_id group);
+/* Returns the log position that a replica must have reached to serve the client. The
+ * index is 0 if there is no requirement. */
 struct shard_position client_ctx_must_see(const struct client_ctx *c,
                                           struct group_id group);
+/* Returns the request id set by CLIENT REQUEST, which is empty if there is none. */
 static inline struct bytes client_ctx_dedup(const struct client_ctx *c)
 {
     return (struct bytes){c->dedup, c->dedup_len};
 }
 
-/* The client has gone before it heard this reply: disconnect_undo.c. */
+/* Pushes back the elements in `reply`, which a blocking pop took for a client that has
+ * since disconnected. Defined in blocking/disconnect_undo.c. */
 void undo_pop(struct server *s, struct group_id group, struct popped from,
               struct bytes reply);

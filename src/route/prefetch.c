@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Acquires hash slots ahead of time for queued MODE paxos requests. See prefetch.h. */
 #include "route/prefetch.h"
 
 #include "route/request_run.h"

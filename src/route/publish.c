@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Each entry of `asker.deferred` is the number of the PUBLISH command on its connection (u64), followed by the
- * message as a blob in the format of struct outbox. */
+/* Defers published messages as described in publish.h. Each entry of client_ctx.deferred
+ * is the number of the PUBLISH command on its connection (u64), followed by the message
+ * as a blob in the format of struct outbox. */
 #include "route/publish.h"
 
 #include "route/route.h"

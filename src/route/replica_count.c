@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* copies - both sides of the poll that replica_count.h describes.  docs/wire.md has the format. */
+/* Implements both sides of the poll that replica_count.h describes.
+ * docs/internals/wire-format.md has the message format. */
 #include "route/replica_count.h"
 
 #include "route/outage.h"
@@ -17,9 +18,11 @@ struct replica_report {
 
 struct replica {
     struct server_id id;
-    struct incarnation incarnation; /* of the process that reported `report.end` */
+    /* Incarnation of the process that reported `report.end`. */
+    struct incarnation incarnation;
     bool replied;
-    struct replica_report report; /* `end` is from the first report with HAS_WRITE */
+    /* The latest report, except that `end` is from the first report with HAS_WRITE. */
+    struct replica_report report;
 };
 
 struct copies_poll {

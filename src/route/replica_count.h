@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* copies - counts the replicas that have a client's write by asking each of them directly.
+/* Counts the replicas that have a client's write by asking each replica directly.
  *
- * WAITAOF needs this because a leader does not learn when its followers sync under DURABILITY
- * memory.  WAIT needs it in MODE paxos, which has no leader to ask.
+ * WAITAOF needs this because a leader does not learn when its followers sync under
+ * DURABILITY memory. WAIT needs this in MODE paxos, which has no leader to ask.
  *
- * A replica replies immediately and keeps no state, so the client's server polls.  A reply
- * says whether the write is in the replica's write-ahead log, where the shard's last record
- * ends, and how far the log is synced.  The write is on disk once the synced part reaches the
- * end that was first reported together with the write. */
+ * A replica replies immediately and keeps no state, so the client's server polls. A reply
+ * says whether the write is in the replica's write-ahead log, where the shard's last
+ * record ends, and how far the log is synced. The write is on disk once the synced part
+ * reaches the end that was first reported together with the write. */
 #pragma once
 
 #include "peer/peer.h"
@@ -15,11 +15,13 @@
 struct copies_poll;
 
 struct copies {
-    uint32_t n;       /* replicas that have the write */
-    bool at_leader;   /* one of them leads; every site and acceptor leads its own group */
-    bool lost;        /* the leader reports that a failover discarded the write */
-    bool all_replied; /* every reachable replica has replied at least once */
-    struct instant ask_at; /* when copies_count() should be called again at the latest */
+    uint32_t n; /* Number of replicas that have the write. */
+    /* A leader is among those replicas. In MODE multi and paxos, every replica counts as
+     * a leader. */
+    bool at_leader;
+    bool lost;             /* The leader reports that a failover discarded the write. */
+    bool all_replied;      /* Every reachable replica has replied at least once. */
+    struct instant ask_at; /* Time by which copies_count() should be called again. */
 };
 
 /* Starts a poll for the write at `position`.  With `synced`, only writes on disk count. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* request - where a request goes: evaluated here, forwarded to the leader, or waiting.
- * request_wait.h says in which order. */
+/* Decides where a request goes: the request is evaluated on this server, is forwarded to
+ * the leader, or waits. request.h defines the terms, and request_queue.h describes the
+ * ordering rules. */
 #include "base/text.h"
 #include "context/out_of_space.h"
 #include "context/tombstone.h"
@@ -20,9 +21,10 @@ static struct shard_position position_of(const struct request *r)
     return c == NULL ? (struct shard_position){0} : client_ctx_must_see(c, r->group);
 }
 
-/* ---- evaluation of a prepared request at the leader ---- */
+/* ---- evaluation at the leader ---- */
 
-/* Others may not agree with what it shows: then it is evaluated again. */
+/* Returns whether the request is for a MODE paxos shard. There a read is evaluated again
+ * if the other replicas do not confirm the result. */
 static bool may_be_evaluated_again(const struct server *s, const struct request *r)
 {
     const struct policy *policy = policy_of_group(s, r->group);
@@ -51,7 +53,8 @@ static enum shard_refusal run_wait(struct server *s, struct group_state *gs,
     forward_next_command(&f, args);
     if (!parse_i64(args[1], &copies) || !parse_i64(args[2], &ms)) return SHARD_NOT_LEADER;
 
-    /* Where it was, another leader's log may have something else, and copies of that. */
+    /* After a failover, the log may have a different entry at the write's index. Replicas
+     * of that entry must not be counted, so check that the write is still in the log. */
     switch (shard_position(gs->shard, &wrote)) {
     case POSITION_LOST: return SHARD_LOST;
     case POSITION_AHEAD: return SHARD_BEHIND;
@@ -126,7 +129,9 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
     return ERROR_NONE;
 }
 
-/* Its sender hears why it was not carried out before its own time is over. */
+/* Makes a request wait for keys that a transaction has locked. Except for a PREPARE, the
+ * wait is at most half the request timeout, so that the sender receives the reason before
+ * timing out. */
 static void wait_for_key_locks(struct server *s, struct request *r)
 {
     const uint64_t half_ns = s->config.limits.request_timeout_ns / 2;
@@ -138,8 +143,9 @@ static void wait_for_key_locks(struct server *s, struct request *r)
     r->parked = r->serial;
 }
 
-/* A site that lacks what a forwarded request must see replies STALE before the sender times out,
- * because the sender would have to report a write as UNCERTAIN. */
+/* Limits the wait of a forwarded request at a MODE multi replica that lacks data the
+ * client has seen. The replica must reply STALE before the sender times out, because the
+ * sender would have to report a write as UNCERTAIN. */
 static void limit_wait_at_site(struct server *s, struct request *r)
 {
     const uint64_t end_ns = r->born.ns + s->config.limits.request_timeout_ns / 2;
@@ -149,7 +155,8 @@ static void limit_wait_at_site(struct server *s, struct request *r)
     heap_set(&s->route->timers, &r->timer, end_ns);
 }
 
-/* True: it is answered, and freed; else it may yet be taken. */
+/* Handles a refusal by the shard. Returns true if the refusal is final and the request
+ * was finished. Returns false if the request should wait and be retried. */
 static bool is_refused(struct server *s, struct request *r, enum shard_refusal refusal)
 {
     const enum error_code o = request_refusal_error(s, refusal);
@@ -162,7 +169,8 @@ static bool is_refused(struct server *s, struct request *r, enum shard_refusal r
     return true;
 }
 
-/* Others have what it wants: it is tried again once that is freed, or when its time is over. */
+/* Makes a request wait for a resource, such as a lock, that another client holds. The
+ * request is retried when the resource is released or the wait times out. */
 static void park(struct server *s, const struct group_state *gs, struct request *r)
 {
     const struct shard_parking parking = shard_parking(gs->shard);
@@ -251,7 +259,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     return true;
 }
 
-/* ---- where it goes ---- */
+/* ---- choosing the destination ---- */
 
 bool request_has_local_replica(const struct server *s, const struct group_state *gs)
 {
@@ -260,7 +268,8 @@ bool request_has_local_replica(const struct server *s, const struct group_state 
            (target == NULL || meta_server_has(target, s->identity.server));
 }
 
-/* Any replica that can be reached knows more than we do. */
+/* Returns the next reachable voter to try when the leader is unknown, or 0. Any replica
+ * knows more about the leader than this server does. */
 static struct server_id next_replica_to_ask(const struct server *s,
                                             const struct group_state *gs)
 {
@@ -274,8 +283,10 @@ static struct server_id next_replica_to_ask(const struct server *s,
     return (struct server_id){0};
 }
 
-/* By its own replica, if that knows.  It may not have heard of a leader yet, or hear of the next
- * one no more: then what others answered is newer. */
+/* Returns the presumed leader and sets `term`. The local replica's view is used unless it
+ * is older than the hint from other servers' replies, which happens if the replica is new
+ * or no longer receives messages. Without a usable hint, returns a replica to try (with
+ * term 0), or 0 while backing off. */
 static struct server_id leader_of(struct server *s, struct group_state *gs,
                                   struct term *term)
 {
@@ -303,11 +314,12 @@ void request_try_next_replica(struct server *s, struct group_state *gs,
     enum { PAUSE_MS = 1, DOUBLED_MAX = 6 };
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    if (next_replica_to_ask(s, gs).v != asked.v) return; /* another one was told before */
+    /* The refusal of another request has already advanced `tries`. */
+    if (next_replica_to_ask(s, gs).v != asked.v) return;
     gs->route->tries++;
     if (shard == NULL || gs->route->tries % shard->n_voters != 0) return;
     const uint32_t rounds = gs->route->tries / shard->n_voters;
-    /* the simulator's: ever more seldom */
+    /* The simulator's mutant lets the backoff grow too long. */
     const uint32_t most = s->config.mutant == MUTANT_asked_ever_less ? 14 : DOUBLED_MAX;
     gs->route->ask_at.ns = s->now.ns +
                            (PAUSE_MS * MS_NS << (rounds < most ? rounds : most));
@@ -322,7 +334,9 @@ bool request_target_still_leads(struct server *s, struct group_state *gs,
            term.v == r->term.v;
 }
 
-/* A large one is not copied, but for what is addressed anew with each try. */
+/* Appends the request's body to a peer message and sends the message. For a large body,
+ * only the header that changes with each attempt is copied; the rest is sent by
+ * reference. */
 static void put_body(struct server *s, struct request *r, struct buf *out, size_t start)
 {
     const bool large = r->body.len >= BLOCK_BYTES_MIN;
@@ -347,7 +361,8 @@ static void put_body(struct server *s, struct request *r, struct buf *out, size_
     peer_said_around(s, r->target, start, &rest);
 }
 
-/* Its own, or the one that it comes into; NULL: its client has nothing else there. */
+/* Returns the request queue that `r` is in or would join, or NULL if its client has no
+ * other request for the group. */
 static const struct request_queue *request_queue_of_request(const struct request *r)
 {
     const struct client_ctx *c = request_client_ctx(r);
@@ -355,8 +370,9 @@ static const struct request_queue *request_queue_of_request(const struct request
     return r->queue != NULL || c == NULL ? r->queue : request_queue_find(c, r->group);
 }
 
-/* Returns the server to forward to.  In MODE multi the first attempt goes to the site that served
- * the connection last, because no other site is sure to have what the connection has seen. */
+/* Returns the server to forward to. In MODE multi the first attempt goes to the replica
+ * that last served the connection, because no other replica is sure to have all that the
+ * connection has seen. */
 static struct server_id target_of(struct server *s, struct group_state *gs,
                                   const struct request *r, struct term *term)
 {
@@ -437,7 +453,8 @@ enum shard_position_state request_check_position(struct server *s,
     r->stale = state == POSITION_AHEAD;
     if (state != POSITION_LOST) return state;
     if (c != NULL && !client_ctx_in_session(c, r->group))
-        return POSITION_HERE; /* then there is nothing to see */
+        /* Outside a session, the client may read data that lacks the lost write. */
+        return POSITION_HERE;
     request_finish(s, r, NULL, ERROR_LOST);
     return state;
 }
@@ -457,7 +474,7 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
         if (r->origin == FROM_CLIENT) q.far = &far;
         open = shard_read_here(gs->shard, &q, &reply);
         if (open) route_publish(s);
-        group_state_touch(s, gs); /* which may have to read a large value */
+        group_state_touch(s, gs); /* The shard may have to read a large value. */
     } else {
         reply_error(&reply,
                     "ERR cannot execute the command: this server could not decode it");
@@ -475,8 +492,9 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
     return open;
 }
 
-/* Whether this client has asked for something here, when this server led, that is not decided:
- * what it applied may not hold it yet. */
+/* Returns whether the client has an uncommitted command from when this server led the
+ * shard. The applied state may not include that command yet, so a local read could miss
+ * it. */
 static bool has_awaiting_reply(const struct client_ctx *c, const struct group_state *gs)
 {
     for (const struct pending_reply *a = c->answers; a != NULL; a = a->next)
@@ -484,18 +502,20 @@ static bool has_awaiting_reply(const struct client_ctx *c, const struct group_st
     return false;
 }
 
-/* The clock that tells how old a replica's state is. */
+/* Returns the time that is used to measure a replica's lag. */
 static struct instant lag_now(const struct server *s)
 {
     if (s->config.mutant != MUTANT_lag_by_wall) return s->now;
-    /* the simulator's: by the time of day, as far as that has come since the start */
+    /* The simulator's mutant uses the wall-clock time that has elapsed since startup. */
     const int64_t passed_ms = clocks_own_ms(s) - s->started_wall.ms;
     return (struct instant){s->started.ns +
                             (passed_ms > 0 ? (uint64_t)passed_ms : 0) * MS_NS};
 }
 
-/* After a start the log may hold more that was committed, and shown, than is known to be: then a
- * leader is asked.  The same goes for the meta shard, by which a key finds its own. */
+/* Returns whether the replica has caught up with the state that it had before its last
+ * restart. Until then, a local read could return older data than an earlier read did, so
+ * reads go to the leader. The meta shard must have caught up too, because the cluster
+ * metadata maps keys to shards. */
 static bool has_regained(const struct server *s, const struct group_state *gs)
 {
     const struct group_state *meta = server_group_state_find(
@@ -505,7 +525,8 @@ static bool has_regained(const struct server *s, const struct group_state *gs)
            (meta == NULL || meta->shard == NULL || shard_regained(meta->shard));
 }
 
-/* Reads that this server's own replica may answer. */
+/* Serves a read from the local follower replica if the keyspace's READ option allows
+ * that. Returns true if the request was finished or now waits for a read round. */
 static bool read_at_replica(struct server *s, struct group_state *gs, struct request *r)
 {
     if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER)
@@ -514,13 +535,14 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
     if (shard_applied(gs->shard).v == 0) return false;
     struct client_ctx *c = request_client_ctx(r);
     if (c != NULL && c->tracker != NULL && s->config.mutant != MUTANT_tracking_follower)
-        return false; /* TR1 in pubsub/tracking.h */
+        /* Clients with key tracking read at the leader: TR1 in pubsub/tracking.h. */
+        return false;
     if (r->read == READ_ANY) {
         if (request_queue_has_earlier(request_queue_of_request(r), r)) return false;
         if (c != NULL && has_awaiting_reply(c, gs)) return false;
         switch (request_check_position(s, gs, r)) {
         case POSITION_HERE: break;
-        case POSITION_AHEAD: return false; /* forwarded, or it waits here */
+        case POSITION_AHEAD: return false; /* The request is forwarded or waits. */
         case POSITION_LOST: return true;
         }
         r->stale = !has_regained(s, gs) ||
@@ -532,7 +554,8 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
         return false;
     }
     if (r->read != READ_LINEARIZABLE || !replica_can_read(gs)) return false;
-    /* A leader that is not ready yet numbers its rounds otherwise: wait until it is. */
+    /* If this server is the leader but not ready yet, wait. A leader numbers its read
+     * rounds differently from a follower. */
     if (shard_leader(gs->shard).v == s->identity.server.v) return false;
     if (!request_queue_may_go(request_queue_of_request(r), r,
                               request_way_here(s, gs, r->reads_only)))
@@ -552,8 +575,9 @@ struct term request_leader_term_here(const struct group_state *gs)
     return info.role == RAFT_LEADER ? info.term : (struct term){0};
 }
 
-/* The entries that the log lost may be the others' joining: then they dial this server
- * soon, and their being there is the sign that reads here would be stale. */
+/* Returns whether no peer has connected in the first seconds after startup. A corrupt log
+ * may have lost the entries that added other servers. Those servers would connect soon,
+ * which shows that reads here would be stale. */
 static bool seems_alone(const struct server *s)
 {
     enum { ALONE_AFTER_MS = 3000 };
@@ -590,27 +614,31 @@ bool request_reroute(struct server *s, struct request *r)
     const bool ok = forward_decode(buf_bytes(&r->body), &f);
     check(ok);
     const bool together = !decode(s, f, &d) || keys_group(s, r->database, &d, &group);
-    bool is_pinned = false; /* an EXEC with FLUSHDB must not flush another keyspace */
+    /* An EXEC with FLUSHDB must not move, or the FLUSHDB would empty another keyspace. */
+    bool is_pinned = false;
     for (uint32_t i = 0; i < d.n && d.commands[i] != NULL; i++)
         is_pinned |= (d.commands[i]->flags & CF_FANOUT) != 0;
     decoded_free(s, &d);
     const bool stays = together && group.v == r->group.v;
     if (stays && !request_is_swapped(s, r)) return false;
     if (r->kind == FORWARD_EXEC && f.n_watches > 0) {
-        null_reply(s, r); /* the positions are those of another shard's log */
+        /* Abort the EXEC: the WATCH positions refer to the previous shard's log. */
+        null_reply(s, r);
         return true;
     }
     if (!together) {
         request_finish(s, r, NULL, ERROR_CROSSSLOT);
         return true;
     }
-    if (overtaken || is_pinned || stays) { /* stays: its database has no keyspace now */
+    /* If the group stays the same, a SWAPDB has left the database without a keyspace. */
+    if (overtaken || is_pinned || stays) {
         request_finish(s, r, NULL, ERROR_CLOSED);
         return true;
     }
     request_queue_leave(s, r);
     r->group = group;
-    r->position = (struct shard_position){0}; /* of another shard's log */
+    /* The position referred to the previous shard's log. */
+    r->position = (struct shard_position){0};
     r->read = policy_of_group(s, group)->read;
     r->maxlag_ms = policy_of_group(s, group)->maxlag_ms;
     r->closed = r->at_leader = r->stale = false;
@@ -618,8 +646,9 @@ bool request_reroute(struct server *s, struct request *r)
     return true;
 }
 
-/* It may have to go to another shard, and what its client asked before it is still under way,
- * and may have to as well. */
+/* Returns whether the request must wait because the cluster metadata has changed while
+ * earlier requests of the same client are unfinished. Those requests may be rerouted too,
+ * and must stay ahead. */
 static bool must_delay_reroute(struct server *s, const struct request *r)
 {
     struct client_ctx *c = request_client_ctx(r);
@@ -655,7 +684,9 @@ void request_ask_leader(struct server *s, struct group_id group)
     request_submit(s, r);
 }
 
-/* True: it was not taken, and is not to be sent again: another leader may be asked about it by now. */
+/* Fails a request that is tied to one term (`only`) if the shard refused it or that term
+ * has ended. Such a PREPARE must not be retried, because a new leader may already have
+ * been asked about the transaction. Returns true if the request was failed. */
 static bool fail_if_term_ended(struct server *s, struct group_state *gs,
                                struct request *r, enum shard_refusal refusal)
 {
@@ -678,7 +709,8 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
     if (request_reroute(s, r)) return true;
     if (r->routed != s->meta.version && r->origin != FROM_PEER &&
         request_is_swapped(s, r)) {
-        request_finish(s, r, NULL, ERROR_CLOSED); /* it has no keys to follow */
+        /* The request has no keys to reroute by. */
+        request_finish(s, r, NULL, ERROR_CLOSED);
         return true;
     }
     if (group_state_leads(gs)) {
@@ -703,8 +735,10 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
     }
     if (gs->shard != NULL) {
         const struct raft_info info = shard_status(gs->shard);
-        /* Alone and damaged: reads go on.  Not so a copy that was placed here again, and whose
-         * old membership may name one voter: others have gone on without it. */
+        /* The only replica of a shard still serves reads when its log is corrupt. This
+         * does not apply to a replica that was removed and placed here again: that
+         * replica's old membership may list one voter, although other replicas have
+         * continued independently. */
         if (info.needs_repair && info.config.n_voters == 1 &&
             info.config.voters[0].v == s->identity.server.v &&
             !tombstone_find(s, gs->group, NULL) && seems_alone(s)) {
@@ -713,7 +747,8 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
                 return true;
             }
             switch (request_check_position(s, gs, r)) {
-            case POSITION_AHEAD: return false; /* the lost entries may yet be repaired */
+            /* The lost entries may still be repaired. */
+            case POSITION_AHEAD: return false;
             case POSITION_LOST: break;
             case POSITION_HERE:
                 if (!request_read_local(s, gs, r))

@@ -1,18 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* request - a command that can't be answered at once: it is evaluated here later,
- * forwarded to a leader, or waits for one.
+/* Requests. A request holds commands that cannot be executed immediately: they are
+ * executed on this server later, are forwarded to the shard's leader, or wait until the
+ * shard has a leader.
  *
- *     struct request *r = request_new(s, FORWARD_COMMANDS, group, asker->resp);
- *     forward_encode(&r->body, &forward);
- *     r->origin = FROM_SERVER;                       or task_call(), as part of a client's command
- *     r->done = heard;                               called with the result
- *     request_submit(s, r);                          it is the room's from here on
+ *      struct request *r = request_new(s, FORWARD_COMMANDS, group, c->resp);
+ *      forward_encode(&r->body, &forward);
+ *      r->origin = FROM_SERVER;     (or use task_call(), as part of a client's command)
+ *      r->done = on_result;         (called with the result)
+ *      request_submit(s, r);        (the route module now owns r)
  *
- * R1  a request that is out is in `sent` or in `rounds`; each has a deadline, at which it is answered
- * R2  a write that was sent to another server is never sent again on a client's behalf: if its answer
- *     is lost it is UNCERTAIN
- * R3  the requests of one asker for one group take effect in their order: request_queue.h
- */
+ * Terms. A group is one Raft group: a shard, or the meta shard that stores the cluster
+ * metadata. To "evaluate" a request is to execute it against the local replica. A request
+ * is "in flight" while it is neither waiting nor finished, for example after being
+ * forwarded. A "position" is a log index and term. A site is one server's replica of a
+ * MODE multi shard.
+ *
+ *  R1  A forwarded request is in route.sent, and a request that waits for progress of the
+ *      local replica is in route_group.rounds. Each has a deadline, at which it is finished.
+ *  R2  A write that was sent to another server is never sent again on a client's behalf. If
+ *      the reply is lost, the client receives UNCERTAIN.
+ *  R3  The requests of one client for one group take effect in order (request_queue.h). */
 #pragma once
 
 #include "peer/peer.h"
@@ -24,83 +31,130 @@ struct task;
 struct request_queue;
 
 enum request_state {
-    REQUEST_WAITING = 1, /* in its lane: for a leader, for readiness, for room */
-    REQUEST_SENT,        /* in server->route->sent, forwarded to `target` */
-    REQUEST_ROUND,       /* in slot->rounds: a follower's read waits for its round */
-    REQUEST_COPIES,      /* in slot->rounds: WAIT, for copies */
-    REQUEST_LEAD,        /* in slot->rounds: a hand-over, to be done or given up */
-    REQUEST_AWAITING,    /* evaluated here; its answer waits for its gate */
-    REQUEST_APPLY,   /* meta: done elsewhere; waits until this server has applied it */
-    REQUEST_ASKS,    /* as GATED, but it may come back: others may have something else */
-    REQUEST_REFUSED, /* nothing was applied; its client hears of it in a moment */
+    /* Waits in a request queue until there is a leader that accepts the request. */
+    REQUEST_WAITING = 1,
+    REQUEST_SENT, /* Forwarded to `target`. The request is in route.sent. */
+    /* A linearizable read at a follower waits for the leader to confirm the read round.
+     * The request is in route_group.rounds. */
+    REQUEST_ROUND,
+    /* WAIT is waiting for replicas to acknowledge a write. The request is in
+     * route_group.rounds. */
+    REQUEST_COPIES,
+    /* Waits for a leadership transfer to complete or fail. The request is in
+     * route_group.rounds. */
+    REQUEST_LEAD,
+    /* Evaluated here. The reply is held until the reply condition is met. */
+    REQUEST_AWAITING,
+    /* A meta command that the remote leader has executed. The reply waits until this
+     * server has applied the change. */
+    REQUEST_APPLY,
+    /* MODE paxos: a read that waits for a majority to confirm the result. The read is
+     * evaluated again if other replicas have newer data. */
+    REQUEST_ASKS,
+    /* Refused with nothing applied. The error is sent after a short delay, to slow down
+     * retries. */
+    REQUEST_REFUSED,
 };
 
-/* In place of a connection, for requests that ask. */
+/* Placeholder for the connection id in `request.way` while a request is in state
+ * REQUEST_ASKS. */
 #define WAY_ASKS UINT64_MAX
 
-/* Where the result goes. */
+/* Who created a request and receives the result. */
 enum request_origin { FROM_CLIENT = 1, FROM_PEER, FROM_TASK, FROM_SERVER };
 
 struct request {
     enum request_state state;
     enum request_origin origin;
-    uint64_t serial; /* in the order in which they were made */
-    uint64_t id;     /* in server->route->sent while SENT */
+    uint64_t serial; /* Sequence number, in order of creation. */
+    uint64_t id;     /* Key in route.sent while the state is REQUEST_SENT. */
     struct group_id group;
-    struct buf body;      /* forward_encode() form, its id and term set when sent */
-    struct block *shared; /* owns what `body` shows, once a large one was sent */
+    /* The request in forward_encode() format. The id and term are filled in on
+     * sending. */
+    struct buf body;
+    /* Owns the memory of `body` once a large request has been sent. */
+    struct block *shared;
     enum forward_kind kind;
     uint8_t resp;
-    uint8_t database; /* that its keys are of: its group's, when it was made */
+    /* Database that the group belonged to when the request was created. */
+    uint8_t database;
     bool writes, reads_only;
-    uint32_t tries; /* of one that came back */
-    bool early;     /* evaluated (again) behind what its client asked before */
-    bool logged;    /* MODE paxos: it is executed as a write, and only once: prefetch.h */
-    bool at_leader; /* a read that this server's replica may not answer */
-    bool closed;    /* WAITING: the shard is closed to a key of it */
-    bool claimed;   /* WAITING: a transaction over shards has a key of it, or had */
-    /* PREPARE: the term in which it may be taken, once; it waits for claims alone.  0: all others */
+    uint32_t tries; /* MODE paxos: number of times that this read failed confirmation. */
+    /* MODE paxos: this read was evaluated before an earlier request of the same client
+     * had finished, and must be evaluated again. */
+    bool early;
+    /* MODE paxos: the request is executed as a write, and only once (prefetch.h). */
+    bool logged;
+    /* This read must go to the leader, not to the local follower replica. */
+    bool at_leader;
+    /* REQUEST_WAITING: the shard currently refuses one of the keys because keyspaces are
+     * changing. */
+    bool closed;
+    /* REQUEST_WAITING: a cross-shard transaction has or had locked one of the keys. */
+    bool claimed;
+    /* FORWARD_PREPARE: the only term in which the request may be executed. Such a request
+     * is not retried, except while it waits for locked keys. 0 for other kinds. */
     struct term only;
-    /* WAITING: for this, which others have, in a line of request_queue.h; 0: not so.  For claimed keys it is
-     * `serial`. */
+    /* REQUEST_WAITING: id of the resource, such as a lock, that the request waits for in
+     * a line (request_queue.h), or 0. Equal to `serial` if the request waits for keys
+     * that a transaction has locked. */
     uint64_t parked;
-    bool waits;      /* its leader may keep it for as long as its client has said */
-    bool by_sha;     /* it may name scripts that its leader must know: script_cache.c */
-    uint64_t routed; /* version of the meta view that said which group */
-    /* The answer must show the log up to here, FROM_PEER and for WATCH and EXEC with
-     * watches; for others this is taken from their client when they are sent. */
+    /* The command has its own timeout (LOCK ACQUIRE with WAIT), and the leader may keep
+     * the request waiting that long. */
+    bool waits;
+    /* The request may name scripts by SHA1, which the leader must be sent first
+     * (script_cache.c). */
+    bool by_sha;
+    /* Version of the cluster metadata that was used to choose `group`. */
+    uint64_t routed;
+    /* The reply must reflect the log at least up to this position. Set for FROM_PEER,
+     * WATCH, and EXEC with watched keys. Other requests take the position from their
+     * client when they are sent. */
     struct shard_position position;
     enum policy_read read;
-    uint64_t maxlag_ms; /* READ any: how old the replica's state may be; 0: any age */
-    bool stale;   /* it is older than that, or than what must be seen: leader, or wait */
-    bool patient; /* its client has said how long it waits, whatever is known */
-    enum error_code refusal; /* REFUSED */
+    uint64_t maxlag_ms; /* READ any: maximum lag of the replica. 0 means unlimited. */
+    /* The local replica lags by more than `maxlag_ms` or has not reached the required
+     * position, so the request must go to the leader or wait. */
+    bool stale;
+    /* The request waits until its deadline even during a known outage (outage.h). */
+    bool patient;
+    enum error_code refusal; /* REQUEST_REFUSED: the error to send. */
     struct instant born;
-    struct instant hurried; /* waits for a leader no longer than until then; 0: does */
-    struct pending_reply *answer; /* FROM_CLIENT: to be filled */
-    struct task *task;            /* FROM_TASK */
-    struct server_id peer;        /* FROM_PEER, with peer_id */
+    /* Shortened deadline for finding a leader during an outage, or 0. */
+    struct instant hurried;
+    struct pending_reply *answer; /* FROM_CLIENT: the pending reply to fill. */
+    struct task *task;            /* FROM_TASK: the task that receives the result. */
+    /* FROM_PEER: the sender. `peer_id` is the sender's id for the request. */
+    struct server_id peer;
     uint64_t peer_id;
-    /* FROM_SERVER: called with the result; NULL: nobody needs it. */
+    /* FROM_SERVER: called with the result. May be NULL. */
     void (*done)(struct server *s, struct request *r, const struct forward_reply *reply,
                  enum error_code outcome);
-    void *ctx;               /* for it */
-    struct conn_id client;   /* whose it is, for `done`; 0: none */
-    struct server_id target; /* SENT; LEAD: the one that is to lead */
-    struct term term;        /* SENT: the one it was meant for; LEAD: that it ends */
-    struct conn_id way;      /* SENT: the connection on which */
-    uint64_t round;          /* ROUND */
-    struct log_index index;  /* APPLY, COPIES; of APPLY `done` is told, too */
-    uint32_t copies;         /* COPIES: how many are wanted */
+    void *ctx;             /* Context for `done`. */
+    struct conn_id client; /* Connection that `done` replies to, or 0. */
+    /* REQUEST_SENT: the receiving server. REQUEST_LEAD: the intended new leader. */
+    struct server_id target;
+    /* REQUEST_SENT: the leader's expected term. REQUEST_LEAD: the term in which the
+     * transfer began. */
+    struct term term;
+    struct conn_id way; /* REQUEST_SENT: the peer connection that was used. */
+    uint64_t round;     /* REQUEST_ROUND: the read round to wait for. */
+    /* REQUEST_APPLY: log index that this server must apply. `done` can read this field
+     * too. */
+    struct log_index index;
+    uint32_t copies; /* REQUEST_COPIES: number of replicas to wait for. */
     struct instant deadline;
-    struct instant given_up; /* past its deadline, while much moves; 0: not yet past it */
+    /* Final deadline if bulk data delays the reply. 0 until the request first times
+     * out. */
+    struct instant given_up;
     struct heap_node timer;
-    struct request_queue *queue;       /* NULL: in none */
-    struct request *before, *after;    /* in it */
-    struct request *next, **prev_next; /* in slot->rounds */
+    struct request_queue *queue; /* Request queue that contains the request, or NULL. */
+    struct request *before, *after;    /* Neighbors in `queue`. */
+    struct request *next, **prev_next; /* Links in route_group.rounds. */
 };
 
-/* Its CLIENT ID, if there is a client and a forwarded request has room for that; else 0. */
+/* Returns the CLIENT ID of `c`, or 0 if `c` is NULL or the id is too large to fit into a
+ * forwarded request's id. */
 static inline uint32_t request_client_id(const struct client_ctx *c)
 {
     const uint64_t end = FORWARD_NO_CLIENT_ID >> FORWARD_COUNT_BITS;
@@ -108,52 +162,73 @@ static inline uint32_t request_client_id(const struct client_ctx *c)
     return c != NULL && c->number < end ? (uint32_t)c->number : 0;
 }
 
-/* The slot of a command's keys.  False: an error was given to `o` (CROSSSLOT, ...). */
+/* Finds the group and keyspace that serve a command's keys. Returns false and sets `o` if
+ * there is no single such group, for example to ERROR_CROSSSLOT. */
 MUST_USE bool request_route(struct server *s, uint8_t database,
                             const struct command *command, const struct bytes *args,
                             uint32_t n_args, struct group_state **gs,
                             const struct meta_keyspace **keyspace, enum error_code *o);
-/* One shard command of a client, outside MULTI: evaluated at once if it is led here.  False: its keys
- * lie in several shards, and nothing was done. */
+/* Starts a client's data command outside MULTI. The command is evaluated immediately if
+ * this server leads the shard, and otherwise becomes a request. Returns false, having
+ * done nothing, if the keys are in several shards. */
 MUST_USE bool request_command(struct server *s, struct client_ctx *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args);
-/* A command that may wait, if it need not: this server leads, and its keys have something that nobody waits for.  `a` is
- * open.  False: nothing was done. */
+/* Fast path for a blocking command such as BLPOP. Executes the command immediately if
+ * this server leads the shard and a key has an element that no other client waits for.
+ * `a` is the command's open pending reply. Returns false if nothing was done. */
 bool request_pop(struct server *s, struct pending_reply *a, struct group_state *gs,
                  const struct blocking *pop);
-/* Commands with these keys come next.  Most lie in the shard of the last one; to look in vain costs little. */
+/* Prefetches into the CPU cache the data for the keys of upcoming commands. Only the
+ * shard of the previous command is searched: most keys are there, and a miss is cheap. */
 void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n);
-/* One that was prepared (body encoded, origin set): evaluated, forwarded or queued.  It is
- * request.c's from here on. */
+/* Evaluates, forwards or queues a request whose `body` and `origin` are set. Takes
+ * ownership of `r`. */
 void request_submit(struct server *s, struct request *r);
-/* The term of the leader that a request would go to now; false: none is known. */
+/* Sets `term` to the term of the leader that a request for `group` would go to now.
+ * Returns false if no leader or term is known. */
 MUST_USE bool request_term(struct server *s, struct group_id group, struct term *term);
-/* A server without a replica hears of a shard's leader by any answer of the shard.  This asks for one,
- * at most one a second, for whoever wants to know next. */
+/* Sends an empty request to the shard, at most once per second, to discover the leader
+ * for later callers. A server without a replica learns the leader only from replies. Does
+ * nothing if this server has a replica. */
 void request_ask_leader(struct server *s, struct group_id group);
-/* From a peer; with a block, in which the request lies. */
+/* These handle MESSAGE_FORWARD and MESSAGE_FORWARD_REPLY from a peer. They return false
+ * if the message is malformed. */
 heard_fn request_forwarded, request_reply;
-void requests_group_on_iteration(struct server *s,
-                                 struct group_state *gs); /* waiting, rounds: try again */
-void requests_freed(struct server *s,
-                    struct group_state *gs); /* who waits for what others had */
+/* Advances the group's requests in `rounds`, and retries the waiting requests. */
+void requests_group_on_iteration(struct server *s, struct group_state *gs);
+/* Retries the requests that wait for locks or keys that the shard has just released. */
+void requests_freed(struct server *s, struct group_state *gs);
 
+/* Returns a new request with the default deadline. The caller sets `body` and
+ * `origin`. */
 struct request *request_new(struct server *s, enum forward_kind kind,
                             struct group_id group, uint8_t resp);
-/* The same for one command of the meta shard's leader: `done`, and the answer that it fills if
- * there is one, are to be set still. */
+/* Returns a new request that sends one command to the leader of the meta shard. The
+ * caller still sets `done`, and the pending reply if there is one. */
 struct request *request_to_meta(struct server *s, uint8_t resp, const struct bytes *args,
                                 uint32_t n_args);
+/* Returns a request like request_to_meta(), but for an internal meta command. */
 struct request *request_meta_command(struct server *s, uint8_t resp,
                                      const struct meta_command *order);
-void requests_replica_gone(struct server *s,
-                           struct group_state *gs); /* retired: no rounds */
+/* Requeues or fails the requests in `rounds` because the local replica is being
+ * removed. */
+void requests_replica_gone(struct server *s, struct group_state *gs);
+/* Shortens the timers of requests that were forwarded to the leader of an older term. */
 void requests_term_changed(struct server *s, struct group_state *gs);
-void requests_conn_lost(struct server *s, struct conn_id way); /* sent on it */
-void requests_way(struct server *s, struct group_state *gs);   /* there is one (again) */
+/* Handles the loss of the peer connection `way`. Reads in flight on that connection are
+ * retried, and writes finish with UNCERTAIN. */
+void requests_conn_lost(struct server *s, struct conn_id way);
+/* Schedules a retry of the group's waiting requests because a peer connection is now
+ * available. */
+void requests_way(struct server *s, struct group_state *gs);
+/* Handles the expired timer of `r` by extending the timer, or by retrying or finishing
+ * the request. */
 void request_timeout(struct server *s, struct request *r);
+/* Finishes or retries a request once its reply condition has been met or has failed. If
+ * `o` is ERROR_NONE, a->bytes is the reply. */
 void request_condition_result(struct server *s, struct request *r,
-                              struct pending_reply *a,
-                              enum error_code o); /* ERROR_NONE: a->bytes are the reply */
-void requests_free(struct server *s); /* `done` of those with a `ctx` is called */
+                              struct pending_reply *a, enum error_code o);
+/* Frees all requests at shutdown. Calls `done` for requests that have a `ctx`, so that
+ * the context can be freed. */
+void requests_free(struct server *s);

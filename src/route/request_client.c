@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The entry point for a client's data commands. A command is evaluated immediately if
+ * this server leads its shard and no earlier request must go first. Otherwise the command
+ * becomes a request (request.h). */
 #include "data/keys/database.h"
 #include "route/blocking/waiters.h"
 #include "route/request_internal.h"
@@ -18,12 +21,13 @@ bool request_route(struct server *s, uint8_t database, const struct command *com
         if (key.len > KEY_MAX)
             *o = ERROR_KEY_LONG;
         else if (its == NULL)
-            *o = ERROR_NOLEADER; /* the meta view is not here yet */
+            *o = ERROR_NOLEADER; /* The cluster metadata has not arrived yet. */
         else if (shard != NULL && its != shard)
             *o = ERROR_CROSSSLOT;
         shard = its;
     }
-    if (shard == NULL && *o == ERROR_NONE) { /* a script without keys */
+    /* A script without keys runs in the shard of the empty key. */
+    if (shard == NULL && *o == ERROR_NONE) {
         shard = meta_route(&s->meta, database, BYTES_OF(""));
         if (shard == NULL) *o = ERROR_NOLEADER;
     }
@@ -60,7 +64,8 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     return r;
 }
 
-/* As a request that is never carried out: when its client hears of it is request_finish()'s. */
+/* Replies with the error `o`. The error passes through a temporary request, because
+ * request_finish() decides whether to delay the error. */
 static void refuse_command(struct server *s, const struct group_state *gs,
                            struct pending_reply *a, enum error_code o)
 {
@@ -71,7 +76,8 @@ static void refuse_command(struct server *s, const struct group_state *gs,
     request_finish(s, r, NULL, o);
 }
 
-struct call_here { /* a client's command at the shard that leads here */
+/* A client's command for a shard that this server leads. */
+struct call_here {
     struct client_ctx *client_ctx;
     struct group_state *gs;
     const struct policy *policy;

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Functions of request.c that request_client.c, request_peer.c and request_retry.c use. */
+/* Declares the functions of request.c that request_client.c, request_peer.c and
+ * request_retry.c use. request.h defines the terms. */
 #pragma once
 
 #include "route/request_wait.h"
 
-/* A write does not go beside a read that may come back, and other reads do. */
+/* Returns the `struct way` for a request that is evaluated on this server. MODE paxos
+ * reads get a separate value, so that they can run concurrently with each other, but no
+ * write passes a read that may be evaluated again. */
 static inline struct way request_way_here(const struct server *s,
                                           const struct group_state *gs, bool reads_only)
 {
@@ -15,41 +18,54 @@ static inline struct way request_way_here(const struct server *s,
     return (struct way){s->identity.server, shard_term(gs->shard), {asks ? WAY_ASKS : 0}};
 }
 
+/* Returns the error for a shard's refusal, or ERROR_NONE if the request should wait and
+ * be retried. */
 enum error_code request_refusal_error(const struct server *s, enum shard_refusal refusal);
-/* In which term this server leads, or is about to be ready to: requests may wait here.
- * 0: in none. */
+/* Returns the term in which this server is the Raft leader, even if it is not ready to
+ * serve yet. Returns 0 if this server is not the leader. */
 struct term request_leader_term_here(const struct group_state *gs);
-/* At the shard that leads here.  True: the request is on its way or done (and freed). */
+/* Evaluates a request at a shard that this server leads. Returns true if the request was
+ * accepted or finished; `r` may then be freed. Returns false and sets `refusal` if the
+ * request must wait. */
 bool request_evaluate(struct server *s, struct group_state *gs, struct request *r,
                       struct forward f, enum shard_refusal *refusal);
-/* One of another server lies in what came, and is copied only if it has to be tried again. */
+/* Copies a peer's request into r->body, unless that was done before. The first attempt
+ * reads the request from the receive buffer, so only a retry needs the copy. */
 void request_keep_body(struct request *r, const struct forward *f);
-/* The map may have changed since it was routed, and nothing of it was applied: the keys may
- * be another shard's now.  True: it has gone there, or is answered.  A later request of
- * its client may have gone there before it, if a newer map routed that one; by the same
- * map it waits behind this one. */
+/* Routes an unexecuted request again if the cluster metadata has changed, because the
+ * keys may now belong to another shard. Returns true if the request was resubmitted or
+ * finished. The request fails if a later request of the same client was routed with newer
+ * metadata, because the later request may already have executed in the new shard. */
 bool request_reroute(struct server *s, struct request *r);
-/* The one that was asked does not lead, and sent us nowhere.  Once all have said so, they are asked again
- * after a while that grows: there may be no leader for long, or none that we can reach. */
+/* Moves on to the next replica after `asked` refused a request without naming a reachable
+ * leader. Once all replicas have refused, backs off exponentially, because the shard may
+ * have no reachable leader for a long time. */
 void request_try_next_replica(struct server *s, struct group_state *gs,
                               struct server_id asked);
-/* Our replica has not given up the one that just refused this: it hears of the next one, or of none,
- * before there is any use in asking again. */
+/* Returns whether this server still regards the server that just refused `r` as the
+ * leader of the same term. Retrying is pointless until that changes. */
 bool request_target_still_leads(struct server *s, struct group_state *gs,
                                 const struct request *r);
-/* A replica that is to go hears nothing more of its shard: it knows no better than a server
- * without one. */
+/* Returns whether this server has a replica of the group that is not being removed. A
+ * replica that is being removed receives no more updates, so that replica's view of the
+ * leader is unreliable. */
 bool request_has_local_replica(const struct server *s, const struct group_state *gs);
-/* Whether this replica has what the request must see; if it never will, it is answered so. */
+/* Returns whether the local replica has reached the log position that the request's
+ * client has seen. If the result is POSITION_LOST, the request has been finished with
+ * LOST. */
 enum shard_position_state request_check_position(struct server *s,
                                                  const struct group_state *gs,
                                                  struct request *r);
-/* A follower's clock decides nothing: a key that only it finds past its deadline is the
- * leader's to expire. */
+/* Returns whether the request reads a key that has expired by this server's clock but is
+ * still stored. Such a read goes to the leader, because only the leader's clock decides
+ * expiry. */
 bool request_reads_expired_key(struct server *s, struct group_state *gs,
                                const struct request *r);
-/* False: this replica is closed to it; the leader may know more. */
+/* Executes a read at the local replica and finishes the request. Returns false if the
+ * replica currently refuses one of the keys; the leader may still be able to serve the
+ * read. */
 bool request_read_local(struct server *s, struct group_state *gs, struct request *r);
-/* True: it is done, and r is freed. */
+/* Finishes a leadership transfer request if the transfer has ended. Returns true if `r`
+ * was finished and freed. */
 bool request_check_transfer(struct server *s, const struct group_state *gs,
                             struct request *r);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Handles requests that other servers forward to this server, and the replies to requests
+ * that this server has forwarded. See request.h. */
 #include "route/outage.h"
 #include "route/request_internal.h"
 
@@ -54,9 +56,10 @@ bool request_forwarded(struct server *s, const struct heard *heard)
     return true;
 }
 
-/* The leader that it was sent to is closed to a key of it.  It waits here, until the view
- * shows whose the key is now, unless its client has asked for more meanwhile: that may have
- * taken effect, there or where the key is now, and behind it this would be out of order. */
+/* Handles a leader's refusal to serve one of the request's keys while keyspaces are
+ * changing. The request waits until the cluster metadata shows which shard has the key.
+ * If the client has sent later commands, those may already have taken effect, so the
+ * request fails with TRYAGAIN instead of executing out of order. */
 static void on_closed(struct server *s, struct group_state *gs, struct request *r)
 {
     const struct client_ctx *c = request_client_ctx(r);
@@ -71,8 +74,9 @@ static void on_closed(struct server *s, struct group_state *gs, struct request *
     group_state_touch(s, gs);
 }
 
-/* A large reply to a client is not copied out of the block that it came in.  Everybody else
- * reads it, and finds it in `bytes`. */
+/* Finishes a request with a peer's reply. A large reply for a client is passed by
+ * reference to the block in which it arrived. Other origins parse the reply, so they
+ * always get the reply in `bytes`. */
 static void finish_with(struct server *s, struct request *r,
                         const struct forward_reply *reply, struct block *block)
 {
@@ -93,7 +97,8 @@ static void take_reply(struct server *s, struct server_id from,
                        const struct forward_reply *reply, struct block *block)
 {
     struct request *r = hmap_find(&s->route->sent, reply->id);
-    if (r == NULL || r->target.v != from.v) return; /* timed out meanwhile */
+    /* The request has already timed out. */
+    if (r == NULL || r->target.v != from.v) return;
     struct group_state *gs = server_group_state(s, r->group);
     if (reply->status != FORWARD_DONE && r->only.v != 0) {
         request_finish(s, r, NULL, ERROR_NOLEADER);
@@ -127,7 +132,7 @@ static void take_reply(struct server *s, struct server_id from,
     outage_ends(s, gs);
     if (r->kind == FORWARD_META && gs->shard != NULL &&
         shard_applied(gs->shard).v < reply->position.index.v) {
-        /* Answered once this server, too, knows what was changed. */
+        /* Delay the reply until this server has applied the metadata change too. */
         request_leave(s, r);
         r->body.len = 0;
         buf_put(&r->body, reply->bytes.at, reply->bytes.len);

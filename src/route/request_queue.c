@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Keeps each client's requests for a group in order. request_queue.h defines the terms
+ * and the rules L1 to L3. */
 #include "route/request_queue.h"
 
 #include "base/hash.h"
 #include "route/request_wait.h"
 #include "route/route.h"
 
-/* ---- which lane ---- */
+/* ---- finding a queue ---- */
 
 struct request_queue *request_queue_find(const struct client_ctx *c,
                                          struct group_id group)
@@ -17,7 +19,8 @@ struct request_queue *request_queue_find(const struct client_ctx *c,
     return queue;
 }
 
-/* That two clients share one now and then costs the second some patience. */
+/* Returns the hash key for the queue of another server's client. A collision makes two
+ * clients share a queue, which can only delay their requests. */
 static uint64_t key_of(const struct request *r)
 {
     uint8_t who[16];
@@ -68,7 +71,8 @@ static void request_queue_free(struct server *s, struct request_queue *queue)
     mem_free(s->mem, queue, sizeof *queue);
 }
 
-/* In a line to itself: the shard has the order of these. */
+/* Returns whether the queue's next request waits for keys that a transaction has locked.
+ * Such a request has a line of its own, because the shard orders these requests. */
 static bool waits_for_keys(const struct request_queue *queue)
 {
     return queue->line->what == queue->next->serial;
@@ -86,7 +90,7 @@ void request_queues_client_gone(struct client_ctx *c)
     }
 }
 
-/* ---- what waits ---- */
+/* ---- waiting requests ---- */
 
 static struct line *line_of(struct server *s, struct route_group *gs, uint64_t what)
 {
@@ -160,7 +164,8 @@ static void pass_next(struct server *s, struct request_queue *queue)
     set_next(s, queue, r);
 }
 
-/* By serial, which is the order of asking: nearly always the last place. */
+/* Inserts `r` into its queue in order of serial numbers, which nearly always means at the
+ * end. Returns the queue. */
 static struct request_queue *join(struct server *s, struct request *r)
 {
     if (r->queue != NULL) return r->queue;
@@ -205,7 +210,8 @@ void request_queue_comes_back(struct server *s, struct request *r, bool bulky)
     queue->n_bulky -= bulky;
     if (queue->n_out == 0 && queue->next != NULL)
         group_state_retry(
-            s, server_group_state(s, queue->group)); /* it may have waited for this one */
+            /* The next request may have been waiting for this one. */
+            s, server_group_state(s, queue->group));
 }
 
 void request_queue_leave(struct server *s, struct request *r)
@@ -227,9 +233,9 @@ void request_queue_leave(struct server *s, struct request *r)
     if (queue->first == NULL && !queue->tried) request_queue_free(s, queue);
 }
 
-/* ---- rules ---- */
+/* ---- ordering rules ---- */
 
-/* L1, L2 */
+/* Implements L1 and L2 of request_queue.h. */
 bool request_queue_may_go(const struct request_queue *queue, const struct request *r,
                           struct way way)
 {
@@ -240,7 +246,8 @@ bool request_queue_may_go(const struct request_queue *queue, const struct reques
     if (queue->client_ctx != NULL &&
         queue->client_ctx->server->config.mutant == MUTANT_beside_any_way)
         return true;
-    /* Sent in no term, an earlier one may be refused, and this one taken by who leads just then. */
+    /* Without a term, a server could refuse an earlier request, become the leader, and
+     * then accept this request out of order. */
     return way.term.v != 0 && queue->way.target.v == way.target.v &&
            queue->way.term.v == way.term.v && queue->way.conn.v == way.conn.v;
 }
@@ -278,13 +285,14 @@ bool request_queue_in_line(const struct request *r)
            !waits_for_keys(queue);
 }
 
-/* L3 */
+/* Implements L3 of request_queue.h. */
 bool request_queue_has_passed(const struct request *r)
 {
     return r->queue->answered > r->serial;
 }
 
-/* The first that waits.  False: it waits on, perhaps for something else. */
+/* Retries the first waiting request of the queue. Returns false if the request must keep
+ * waiting, possibly for a different resource. */
 static bool try_next(struct server *s, struct group_state *gs,
                      struct request_queue *queue)
 {
@@ -326,7 +334,8 @@ void request_queues_try(struct server *s, struct group_state *gs)
 
 /* ---- lines ---- */
 
-/* The server that has sent it can't hear of what it would be given. */
+/* Returns whether the server that sent `r` is unreachable, so that it would never learn
+ * that the request succeeded. */
 static bool is_forlorn(struct server *s, const struct request *r)
 {
     return r->origin == FROM_PEER && !peer_reachable(s, r->peer);
@@ -356,7 +365,8 @@ void request_queue_unpark(struct server *s, struct request *r)
     set_next(s, r->queue, r);
 }
 
-/* Nothing was given to them, and another leader may not know how long they have waited. */
+/* The requests fail instead of moving to the next leader. They have acquired nothing, and
+ * the next leader would not know how long they have already waited. */
 void lines_end(struct server *s, struct group_state *gs)
 {
     struct hmap lines = gs->route->lines;
@@ -382,7 +392,7 @@ void request_queues_verify(const struct group_state *gs)
         for (const struct request *r = queue->first; r != NULL; r = r->after) {
             check(r->queue == queue && r->group.v == queue->group.v);
             check(r->after == NULL || r->after->serial > r->serial);
-            check(r->timer.place != 0); /* R1 */
+            check(r->timer.place != 0); /* R1 in request.h. */
             n_out += r->state != REQUEST_WAITING;
             if (waits == NULL && r->state == REQUEST_WAITING) waits = r;
         }

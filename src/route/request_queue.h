@@ -1,93 +1,125 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* lane - the requests of one client for one group, in the order in which it asked.
+/* A request queue holds the unfinished requests of one client for one Raft group, in the
+ * order in which the client sent them.
  *
- *   first                next                       last
- *     r1 ──► r2 ──► r3 ──► r4 ──► r5 ──► r6           r1 to r3 are out: sent, or in a round
- *                          (waits)                    r4 to r6 wait
+ *    first                next         last
+ *      r1 ──► r2 ──► r3 ──► r4 ──► r5 ──► r6      r1 to r3 are in flight
+ *                                                 r4 to r6 are waiting
  *
- * A server has lanes of its own clients, and as a leader those of other servers' clients whose requests
- * wait here, by the number in the upper bits of a request's id.  So one that has to wait holds up
- * nobody else.  A request that no client asked for has a lane to itself.
+ * A server has queues for its own clients. A leader also has queues for other servers'
+ * clients whose requests wait there, and identifies those clients by the upper bits of
+ * the request id. So a waiting request delays no other client. A request without a client
+ * has a queue of its own.
  *
- * L1  requests that are out went one way: to one leader, in one term, on one connection.
- *     There they stay in order, since another term refuses them
- * L2  the next goes out beside it only the same way, else when all of it is answered; one that travels
- *     in pieces is passed by smaller messages, so nothing goes out beside it
- *     So does nothing beside one that may wait there for what others have
- * L3  a request that comes back, as its leader or its round is lost, waits before those
- *     that came after it; if any of them was answered already, or is a write whose
- *     connection was lost, it is given up
+ *  L1  All in-flight requests of a queue took the same path (struct way): one leader, one
+ *      term and one connection. They execute in order, because a leader in another term
+ *      refuses them.
+ *  L2  The next request may be sent early only on that same path. Otherwise it waits until
+ *      all in-flight requests have finished. No request is sent while a "bulky" request is
+ *      in flight: one that is sent in pieces, which smaller messages could overtake, or one
+ *      that may wait at the leader for a lock.
+ *  L3  A request that must be retried, because its leader or read round was lost, waits
+ *      ahead of all later requests. It fails instead if a later request has already
+ *      finished, or is a write whose connection was lost.
  *
- * Lines.  A request that waits at the leader for what others have (shard_parking()) takes its lane out of
- * the slot's list, into the line of all that wait for the same.  There it costs nothing until that is freed:
- * then the first of the line is tried, and the next, until one is refused for the same again.  One that
- * waits for claimed keys has a line to itself, and the shard says whose turn it is.
- */
+ * Lines. A line lists the queues whose next request waits at the leader for the same
+ * resource, such as a lock (see shard_parking()). A queue in a line is not in the group's
+ * list, so it costs nothing until the resource is released. Then the queues are tried in
+ * order until one must wait for the same resource again. A request that waits for keys
+ * locked by a transaction has a line of its own, and the shard decides which request goes
+ * next. */
 #pragma once
 
 #include "route/request.h"
 
+/* The path that a request takes to the server that executes it. */
 struct way {
     struct server_id target;
-    struct term term; /* 0: whoever leads; then nothing goes beside */
+    /* The leader's term, or 0 if unknown. With 0, only one request may be in flight. */
+    struct term term;
     struct conn_id conn;
 };
 
+/* The request queues that wait for one resource. */
 struct line {
-    struct shard_line told; /* first: what the shard sees of it */
+    struct shard_line told; /* The part that the shard reads. Must be the first member. */
+    /* Id of the resource. */
     uint64_t what;
     struct request_queue *first, **end;
 };
 
 struct request_queue {
     struct group_id group;
-    uint64_t key; /* of another server's client: in route->peer_request_queues; else 0 */
-    struct client_ctx *client_ctx; /* of one of ours, until it has gone */
+    /* Key in route.peer_request_queues for another server's client, else 0. */
+    uint64_t key;
+    /* The local client. NULL if there is none or it has disconnected. */
+    struct client_ctx *client_ctx;
     struct request *first, *last;
-    struct request *next; /* the first that waits; NULL: none does */
-    struct way way;       /* of what is out */
+    struct request *next; /* The first waiting request, or NULL. */
+    struct way way;       /* Path of the in-flight requests. */
+    /* Number of in-flight requests, and how many of those are bulky (L2). */
     uint32_t n_out, n_bulky;
-    bool tried;        /* request_queues_try() is at it */
-    uint64_t answered; /* the newest that was, while others are here: its serial */
-    struct request_queue *sibling;        /* of the same asker */
-    struct request_queue *later, **place; /* in the slot's list, while one waits, */
-    struct line *line;                    /* ... or, if this is not NULL, in this line */
+    bool tried; /* The queue is being retried right now and must not be freed. */
+    /* Highest serial number of a forwarded request that has finished (L3). */
+    uint64_t answered;
+    struct request_queue *sibling; /* Next queue of the same client. */
+    /* Links in the group's list or in `line`, while a request is waiting. */
+    struct request_queue *later, **place;
+    struct line *line; /* The line that the queue is in, or NULL. */
 };
 
-/* NULL: this client has asked nothing of the group that is not answered. */
+/* Returns the client's queue for `group`, or NULL if the client has no unfinished request
+ * for that group. */
 struct request_queue *request_queue_find(const struct client_ctx *c,
                                          struct group_id group);
-/* Whether `r`, or a new one where that is NULL, may go this way now.  `lane` may be NULL. */
+/* Returns whether `r` may be sent on `way` now (L1, L2). `r` is NULL for a new request,
+ * and `queue` may be NULL. */
 bool request_queue_may_go(const struct request_queue *queue, const struct request *r,
                           struct way way);
-/* Whether anything else of the lane is to be answered before `r`, or before a new one (NULL). */
+/* Returns whether `queue` has another request that must finish before `r`. `r` is NULL
+ * for a new request. */
 bool request_queue_has_earlier(const struct request_queue *queue,
                                const struct request *r);
-/* Nothing that its client asked of the group before `r` is unanswered. */
+/* Returns whether all earlier requests in the queue of `r` have finished. */
 bool request_queue_is_first(const struct request *r);
-/* For one that another server has sent: whether others of the same client wait here, or may come back. */
+/* Returns whether the peer's request `r` must wait because earlier requests of the same
+ * client are waiting here or may be evaluated again. */
 bool request_queue_waits(const struct server *s, const struct request *r);
 
-/* A request is in its lane from its first wait, or its going out, to its end. */
+/* Marks `r` as waiting, and enqueues `r` if necessary. A request stays in its queue until
+ * request_queue_leave(). */
 void request_queue_put_waiting(struct server *s, struct request *r);
+/* Marks `r` as in flight, and enqueues `r` if necessary. */
 void request_queue_put_out(struct server *s, struct request *r, bool bulky);
-/* It is out no more, and at its place; then it waits, goes out anew, or leaves. */
+/* Marks `r` as no longer in flight. The request keeps its place until it waits, is sent
+ * again or leaves the queue. */
 void request_queue_comes_back(struct server *s, struct request *r, bool bulky);
+/* Removes `r` from its queue, and frees the queue if that is now empty. */
 void request_queue_leave(struct server *s, struct request *r);
+/* Records that `r` has been or may have been executed, so that earlier requests are no
+ * longer retried (L3). */
 void request_queue_answered(struct request *r);
-/* Whether it waits in a line by shard_parking(), or is tried as the first of it. */
+/* Returns whether `r` waits in a line for a resource such as a lock. Waiting for keys
+ * that a transaction has locked does not count. */
 bool request_queue_in_line(const struct request *r);
-/* A request behind it was answered, by the state of that moment.  Asked again, this one
- * would show a later state, or what came after it. */
+/* Returns whether a later request in the queue of `r` has already finished. Then `r` must
+ * not be retried, because `r` could see the effects of that later request (L3). */
 bool request_queue_has_passed(const struct request *r);
 
+/* Detaches the queues from a disconnected client, and cancels requests that wait in a
+ * line for a lock. */
 void request_queues_client_gone(struct client_ctx *c);
-/* Tries what waits for this group; each is given to request_go(). */
+/* Retries the waiting requests of the group by passing them to request_go(). */
 void request_queues_try(struct server *s, struct group_state *gs);
+/* Retries the requests in the line for the resource `what`, which was just released. */
 void request_queues_freed(struct server *s, struct group_state *gs, uint64_t what);
-void request_queue_unpark(struct server *s,
-                          struct request *r); /* it is to be tried, whatever is freed */
-uint64_t request_queues_waiting(const struct group_state *gs); /* requests, in no line */
-void lines_end(struct server *s,
-               struct group_state *gs); /* this server does not lead any more */
-void request_queues_verify(const struct group_state *gs); /* those in which one waits */
+/* Takes the queue of `r` out of its line, so that `r` is retried even if the resource is
+ * still held. */
+void request_queue_unpark(struct server *s, struct request *r);
+/* Returns the number of the group's waiting requests that are not in a line. */
+uint64_t request_queues_waiting(const struct group_state *gs);
+/* Fails the requests that wait in the group's lines, because this server is no longer the
+ * leader. */
+void lines_end(struct server *s, struct group_state *gs);
+/* Asserts the invariants of the queues in the group's list. */
+void request_queues_verify(const struct group_state *gs);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Advances requests that could not finish immediately. Waiting requests are retried, and
+ * the requests in route_group.rounds are checked against the progress of the local
+ * replica. See request.h. */
 #include "route/outage.h"
 #include "route/request_internal.h"
 
@@ -12,8 +15,9 @@ static void check_read_round(struct server *s, struct group_state *gs, struct re
 {
     const struct request *waits = r->queue->next;
 
-    /* A server that is no replica any more gets no answer from the leader.  And an
-     * earlier request may have gone back: then this one is not to be answered first. */
+    /* Requeue the read if this server is no longer a replica, because the leader will not
+     * confirm its round. Also requeue the read if an earlier request is waiting again,
+     * because that request must finish first. */
     if (!request_has_local_replica(s, gs) ||
         (waits != NULL && waits->serial < r->serial)) {
         requeue(s, r);
@@ -24,7 +28,9 @@ static void check_read_round(struct server *s, struct group_state *gs, struct re
     case CONDITION_MET:
         switch (request_check_position(s, gs, r)) {
         case POSITION_LOST: return;
-        case POSITION_AHEAD: break; /* it was not committed yet: the leader has it */
+        /* The required position is not committed yet, so only the leader can serve the
+         * read. */
+        case POSITION_AHEAD: break;
         case POSITION_HERE:
             if (!request_reads_expired_key(s, gs, r) && request_read_local(s, gs, r))
                 return;

@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Decodes requests and evaluates them at the local leader. See request_run.h. */
 #include "route/request_run.h"
 
 #include "route/route.h"
 
-enum { SETTLES_AFTER = 3 }; /* times that a read came back */
+/* MODE paxos: a read that has failed confirmation this many times is executed as an empty
+ * write. */
+enum { SETTLES_AFTER = 3 };
 
 static_assert((int)FORWARD_DEDUP_MAX == (int)SHARD_DEDUP_MAX, "an id travels whole");
 
@@ -62,8 +65,8 @@ static uint32_t decoded_next_key(const struct decoded *d, uint32_t i, uint32_t a
     return command_next_key(d->commands[i], after, d->args[i], d->n_args[i]);
 }
 
-/* The sender may not know yet that a keyspace was made or dropped: a key is served by the
- * shard that the newest map known here names, and by no other. */
+/* The sender may not know yet that a keyspace was created or dropped. So the receiver
+ * checks each key against its own cluster metadata. */
 bool request_belongs_here(struct server *s, struct group_id group,
                           const struct decoded *d)
 {
@@ -77,7 +80,8 @@ bool request_belongs_here(struct server *s, struct group_id group,
     return true;
 }
 
-/* Of one key more; false: it lies apart from those before. */
+/* Sets `group` to the shard of `key`. Returns false if an earlier key (`any`) is in a
+ * different shard. */
 static bool key_joins(const struct server *s, uint8_t database, struct bytes key,
                       bool *any, struct group_id *group)
 {
@@ -107,7 +111,8 @@ bool keys_group(const struct server *s, uint8_t database, const struct decoded *
 
 bool request_is_swapped(const struct server *s, const struct request *r)
 {
-    switch ((int)r->kind) { /* these are about a group, whatever its keys are called */
+    /* These requests address a group, regardless of which database it belongs to. */
+    switch ((int)r->kind) {
     case FORWARD_WAIT:
     case FORWARD_LEAD:
     case FORWARD_SETTLE:
@@ -232,7 +237,8 @@ enum shard_refusal run_watch(struct server *s, struct group_state *gs,
     return refusal;
 }
 
-/* One change of the meta shard at a time: each is evaluated against what is committed. */
+/* The meta shard handles one change at a time, so that each command is evaluated against
+ * committed metadata. */
 enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct request *r,
                             struct forward f, struct pending_reply *a,
                             struct shard_reply_condition *condition)

@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* request_run - a prepared request, decoded and evaluated at the shard that leads here.
- * For this folder: request.c decides what is evaluated, and where. */
+/* Decodes a request's commands and evaluates them at a shard that this server leads.
+ * request.c decides which requests are evaluated here, and request.h defines the
+ * terms. */
 #pragma once
 
 #include "peer/clocks.h"
 #include "route/route.h"
 
-struct decoded { /* the commands of a request, for struct shard_request */
+/* The decoded commands and watched keys of a request, in the form that struct
+ * shard_request needs. */
+struct decoded {
     const struct command **commands;
     const struct bytes **args;
     uint32_t *n_args;
@@ -15,48 +18,67 @@ struct decoded { /* the commands of a request, for struct shard_request */
     uint32_t n_flat, n, n_watches;
 };
 
-/* False: a command that this build does not know, or its arguments make no sense: a peer of
- * another version, since every server checks before it forwards.  To be freed either way. */
+/* Decodes the commands of `f` into `d`. Returns false if a command is unknown or has the
+ * wrong number of arguments. That implies a peer of another version, because every server
+ * checks commands before forwarding them. The caller must call decoded_free() in either
+ * case. */
 bool decode(struct server *s, struct forward f, struct decoded *d);
+/* Frees the arrays that decode() allocated. */
 void decoded_free(struct server *s, struct decoded *d);
-/* Whether this shard serves all keys of it, by the newest map that is known here. */
+/* Returns whether `group` serves all keys in `d`, according to this server's cluster
+ * metadata. */
 bool request_belongs_here(struct server *s, struct group_id group,
                           const struct decoded *d);
-/* The group that all keys of it lie in by the view of now; it stays as it was where the view
- * has none.  False: they lie apart. */
+/* Sets `group` to the group that serves all keys in `d`, according to the current cluster
+ * metadata. Leaves `group` unchanged if the metadata has no shard for the keys. Returns
+ * false if the keys are in different shards. */
 bool keys_group(const struct server *s, uint8_t database, const struct decoded *d,
                 struct group_id *group);
-/* By the view of now its group is not of its database: one of two views is from before a SWAPDB. */
+/* Returns whether the request's group now belongs to another database. Then either the
+ * request or this server's cluster metadata predates a SWAPDB. */
 bool request_is_swapped(const struct server *s, const struct request *r);
-/* NULL: the view has no such group, or it is the meta shard. */
+/* Returns the policy of the group's keyspace, or NULL for an unknown group or the meta
+ * shard. */
 const struct policy *policy_of_group(const struct server *s, struct group_id group);
-/* Of a keyspace in which the later write wins: this server's clock is not to be relied on. */
+/* Returns whether the keyspace uses last-writer-wins and this server's clock is too far
+ * off to order writes. */
 static inline bool request_clock_off(const struct server *s, const struct policy *p)
 {
     return UNLIKELY(p != NULL && p->conflict == CONFLICT_LWW) &&
            clocks_off(s, s->identity.server);
 }
-/* The answer to LOCK and FENCE in a keyspace of this policy; ERROR_NONE: it has locks. */
+/* Returns the error for LOCK and FENCE in a keyspace with policy `p`, or ERROR_NONE if
+ * locks are available there. */
 static inline enum error_code request_no_locks(const struct server *s,
                                                const struct policy *p)
 {
     if (p == NULL || p->mode != MODE_RAFT) return ERROR_MODE;
     return s->meta.cluster.feature < META_FEATURE_LOCK ? ERROR_LOCK_VERSION : ERROR_NONE;
 }
-/* Whether memory has room for the large ones among these. */
+/* Returns whether the memory limit leaves enough space to copy the large arguments among
+ * `args`. */
 bool request_has_room(const struct server *s, const struct bytes *args, uint32_t n_args);
+/* Returns the shard_request for evaluating the commands `d` of request `r` now. */
 struct shard_request shard_request_of(struct server *s, const struct decoded *d,
                                       const struct request *r);
 
-/* Each writes the reply into `a` and the gate, or refuses and leaves both alone. */
+/* The run_ functions evaluate one kind of request. Each writes the reply into `a`, sets
+ * the reply `condition` and returns SHARD_TAKEN, or returns a refusal without writing a
+ * reply.
+ *
+ * run_commands() executes a single command or the commands of an EXEC. */
 enum shard_refusal run_commands(struct server *s, struct group_state *gs,
                                 struct request *r, struct forward f,
                                 struct shard_position position, struct pending_reply *a,
                                 struct shard_reply_condition *condition);
+/* Evaluates WATCH. The reply has one u64 per key: the log index of the key's last
+ * change. */
 enum shard_refusal run_watch(struct server *s, struct group_state *gs,
                              const struct request *r, struct forward f,
                              struct shard_position position, struct pending_reply *a,
                              struct shard_reply_condition *condition);
+/* Evaluates a command at the leader of the meta shard and proposes the resulting metadata
+ * change. */
 enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct request *r,
                             struct forward f, struct pending_reply *a,
                             struct shard_reply_condition *condition);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Evaluates the requests of cross-shard transactions. request_txn.h describes their
+ * formats. */
 #include "route/request_txn.h"
 
 #include "base/text.h"
@@ -27,7 +29,8 @@ bool txn_decode(struct bytes in, struct txn *out)
     return cursor_left(&at) == 0;
 }
 
-/* False: it does not have so many arguments. */
+/* Removes the first command from `f` and stores its arguments in `args`. Returns false
+ * unless the command has exactly `n` arguments. */
 static bool take_head(struct forward *f, struct bytes *args, uint32_t n)
 {
     if (f->n_commands == 0 || forward_peek_args(f) != n) return false;
@@ -50,7 +53,7 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
     if (!take_head(&f, head, TXN_HEAD_ARGS) || !txn_decode(head[0], &txn) ||
         !parse_i64(head[1], &wait_ms) || head[2].len != 2 * sizeof(uint64_t))
         return SHARD_NOT_LEADER;
-    /* It waits for claimed keys at most as long as it says, and for nothing else. */
+    /* The coordinator sets how long a PREPARE may wait for locked keys. */
     if (wait_ms > 0 && !r->claimed)
         r->deadline.ns = s->now.ns + (uint64_t)wait_ms * MS_NS;
     enum shard_refusal refusal = SHARD_NOT_LEADER;
@@ -64,7 +67,9 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
         q.origins = head[4];
         const int64_t now_ms = (int64_t)load_u64le(head[2].at + sizeof(uint64_t));
         if (now_ms > 0 && now_ms < q.now.ms) q.now.ms = now_ms;
-        q.lent = NULL; /* the effects are kept apart from the request */
+        /* The prepared effects are stored separately, so they must not refer to the
+         * receive buffer. */
+        q.lent = NULL;
         q.claims = true;
         q.outbox = &s->route->counts;
         if (wait_ms <= 0) q.ticket = 0;
@@ -84,7 +89,8 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
     return SHARD_TAKEN;
 }
 
-/* The changes, and for how long there was none. */
+/* Writes the start of a LOOK reply: how long all keys have been unchanged, and the log
+ * index of each key's last change. */
 static enum shard_refusal look_at_keys(struct group_state *gs,
                                        const struct shard_request *q, struct buf *out,
                                        struct shard_reply_condition *condition)
@@ -123,7 +129,8 @@ enum shard_refusal run_look(struct server *s, struct group_state *gs, struct req
                       ? look_at_keys(gs, &q, &a->bytes, condition)
                       : SHARD_CLOSED;
         q.n_watches = 0;
-        /* It sees the same state, and so its gate has what the other one has. */
+        /* shard_run() sees the same state as look_at_keys(), so shard_run()'s reply
+         * condition covers both. */
         if (refusal == SHARD_TAKEN) refusal = shard_run(gs->shard, &q, &reply, condition);
         if (refusal != SHARD_TAKEN) a->bytes.len = 0;
     }

@@ -1,40 +1,54 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* request_txn - requests about transactions over several shards (shard/txn/txn.h), for a shard that leads
- * here, and how they travel.
+/* Evaluates the requests of cross-shard transactions (shard/txn/txn.h) at a shard that
+ * this server leads. The requests have these formats:
  *
- *   PREPARE  command 0: txn; ms to wait for claimed keys (0: not at all); u64 `asked` of struct
- *            shard_request, u64 the time in ms by which it is evaluated (0: the shard's); `expects`; `origins`.
- *            Then watches and commands as of an EXEC.  Answered by a vote, and the replies
- *   LOOK     keys, as watches, and commands that read them.  Answered by TXN_YES, u64 ns for which at least
- *            none of the keys has changed, u64 the change of each, and what an EXEC replies
- *   SETTLE   txn, enum txn_end as a digit
- *   TELL     each argument a txn and u8: it is PREPARED where the question comes from.  Answered by a
- *            state for each
+ *    PREPARE  The first command is a header with five arguments:
+ *               1. the transaction
+ *               2. ms to wait for keys that other transactions have locked (0: do not wait)
+ *               3. u64 shard_request.asked, u64 evaluation time in ms (0: the shard's time)
+ *               4. shard_request.expects
+ *               5. shard_request.origins
+ *             Watched keys and commands follow, as for EXEC. The reply is a vote, followed
+ *             by the replies of the commands.
+ *    LOOK     Keys, encoded as watched keys, and commands that read them. The reply is
+ *             TXN_YES, u64 minimum ns since any of the keys changed, u64 log index of each
+ *             key's last change, and the reply that EXEC would give.
+ *    SETTLE   The transaction, and its outcome (enum txn_end) as a digit.
+ *    TELL     Each argument is a transaction followed by u8: whether the sender has it in
+ *             state PREPARED. The reply is one state byte per transaction.
  *
- * A txn is u32 server, u64 incarnation, u64 number, and of PREPARE the groups, u32 each. */
+ * A transaction is encoded as u32 server, u64 incarnation, u64 number. In PREPARE, the
+ * participating groups follow as u32 each. */
 #pragma once
 
 #include "route/request_run.h"
 #include "shard/txn/txn.h"
 
-enum { TXN_LOOK_HEAD = 1 + 8 }; /* then the changes */
+enum { TXN_LOOK_HEAD = 1 + 8 }; /* Size of a LOOK reply before the per-key log indexes. */
 enum { TXN_ID_BYTES = 4 + 8 + 8, TXN_ASK_BYTES = TXN_ID_BYTES + 1, TXN_HEAD_ARGS = 5 };
 
+/* Appends the transaction's id and groups to `out`. */
 void txn_encode(struct buf *out, const struct txn *txn);
+/* Decodes the output of txn_encode(). Returns false if `in` is malformed. */
 MUST_USE bool txn_decode(struct bytes in, struct txn *out);
 
-/* As run_commands() in request_run.h. */
+/* Evaluates PREPARE, the first phase of two-phase commit. This and the following
+ * functions return their results like run_commands() in request_run.h. */
 enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
                                struct request *r, struct forward f,
                                struct shard_position position, struct pending_reply *a,
                                struct shard_reply_condition *condition);
+/* Evaluates LOOK, which reads keys without locking them and reports when they last
+ * changed. */
 enum shard_refusal run_look(struct server *s, struct group_state *gs, struct request *r,
                             struct forward f, struct shard_position position,
                             struct pending_reply *a,
                             struct shard_reply_condition *condition);
+/* Evaluates SETTLE, which gives the shard the outcome of a transaction. */
 enum shard_refusal run_settle(struct group_state *gs, struct forward f,
                               struct pending_reply *a,
                               struct shard_reply_condition *condition);
+/* Evaluates TELL, which asks for the shard's state of in-doubt transactions. */
 enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct forward f,
                             struct pending_reply *a,
                             struct shard_reply_condition *condition);

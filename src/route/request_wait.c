@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the state changes, completion and timeouts of requests. See
+ * request_wait.h. */
 #include "route/request_wait.h"
 
 #include "route/outage.h"
@@ -8,7 +10,7 @@
 
 enum { SENT_LOOK_MS = 1000 };
 
-/* ---- whose it is ---- */
+/* ---- the client of a request ---- */
 
 struct client_ctx *request_client_ctx(const struct request *r)
 {
@@ -49,13 +51,14 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r)
     return shard != NULL && meta_has_sites(&s->meta, shard);
 }
 
-/* Nothing that its client asks next is sent beside it. */
+/* Returns whether the client's later requests must wait for this request's reply. They
+ * could overtake a request that is sent in pieces or that waits at the leader. */
 static bool goes_alone(const struct request *r)
 {
     return r->body.len > PIECE_BYTES / 2 || r->waits;
 }
 
-/* ---- lists and life ---- */
+/* ---- creation and state changes ---- */
 
 static void rounds_add(struct group_state *gs, struct request *r)
 {
@@ -159,8 +162,10 @@ static bool is_paxos(const struct server *s, const struct request *r)
     return shard != NULL && meta_has_acceptors(&s->meta, shard);
 }
 
-/* A server's own requests have time, and are asked again all the same.  An acceptor without a majority says so
- * to other servers, too: they can't know. */
+/* Returns whether the request should fail early during an outage (outage.h). The server's
+ * internal requests keep their full timeout, because they are retried anyway. In MODE
+ * paxos, requests from peers fail early too, because the sender cannot know that this
+ * replica lacks a majority. */
 static bool may_hurry(const struct server *s, const struct request *r)
 {
     return !r->patient && (r->origin == FROM_CLIENT || r->origin == FROM_TASK ||
@@ -168,7 +173,7 @@ static bool may_hurry(const struct server *s, const struct request *r)
                            (r->origin == FROM_PEER && is_paxos(s, r)));
 }
 
-/* One that waits for a leader, while it is known that there will be none soon. */
+/* Shortens the timeout of a waiting request because no leader is expected soon. */
 static void hurry(struct server *s, struct request *r)
 {
     if (r->hurried.ns == 0) r->hurried.ns = s->now.ns + OUTAGE_WAIT_MS * MS_NS;
@@ -176,7 +181,8 @@ static void hurry(struct server *s, struct request *r)
         heap_set(&s->route->timers, &r->timer, r->hurried.ns);
 }
 
-/* Its deadline, or for a read that was sent when to see whether that server still answers. */
+/* Sets the request's timer to the deadline. For a forwarded read the timer fires earlier,
+ * to check whether the target server still responds. */
 static void set_timer(struct server *s, struct request *r)
 {
     const uint64_t look_ns = s->now.ns + SENT_LOOK_MS * MS_NS;
@@ -213,7 +219,7 @@ void request_enter(struct server *s, struct request *r, enum request_state state
     request_queue_put_out(s, r, state == REQUEST_SENT && goes_alone(r));
 }
 
-/* ---- ends ---- */
+/* ---- finishing ---- */
 
 static void reply_to_peer(struct server *s, struct request *r,
                           const struct forward_reply *reply)
@@ -227,7 +233,8 @@ static void reply_to_peer(struct server *s, struct request *r,
     }
     size_t start;
     struct buf *body = peer_say(s, r->peer, r->group, MESSAGE_FORWARD_REPLY, &start);
-    if (body == NULL) return; /* it will time out there, as UNCERTAIN */
+    /* The peer will time out and report a write as UNCERTAIN. */
+    if (body == NULL) return;
     struct far far = out.far;
     far.at += body->len + FORWARD_REPLY_HEAD;
     struct buf released = buf_new(s->mem);
@@ -248,10 +255,11 @@ static void error_bytes(struct buf *out, uint8_t resp, enum error_code o)
     reply_error(&reply, error_row(o)->text);
 }
 
-/* An answer from elsewhere does not say whether anything was written.  A position in the
- * term of the leadership that answered may be a write's; an older one was only looked at,
- * as by a SETNX that changed nothing.  That of a site is its last write.  After UNCERTAIN
- * an older position counts too, because the request may be a repeat with the same id. */
+/* Returns whether the request may have changed data, which a forwarded reply does not
+ * state. A position in the replying leader's term may belong to a write. An older
+ * position means that the command only read, like a SETNX that changed nothing. In MODE
+ * multi the position is the replica's last write. After UNCERTAIN an older position
+ * counts too, because the request may be a retry with the same request id. */
 static bool may_have_written(const struct server *s, const struct request *r,
                              const struct forward_reply *reply)
 {
@@ -264,7 +272,8 @@ static bool may_have_written(const struct server *s, const struct request *r,
            (shard != NULL && meta_has_sites(&s->meta, shard));
 }
 
-/* As this server says it, or the one that evaluated the request. */
+/* Returns whether the result is the error `wanted`, either as the local error code `o` or
+ * as the text of a reply. */
 static bool is_error(const struct forward_reply *reply, enum error_code o,
                      enum error_code wanted)
 {
@@ -284,9 +293,9 @@ static void note_uncertain(const struct request *r)
     if (c != NULL && r->writes) client_ctx_note_uncertain(c);
 }
 
-/* Too few replicas answer, which is known at once.  A client that asks again at once is
- * to load nobody: each refusal takes as long as it would without a leader.  Nothing comes
- * of the request any more, and those behind it go on. */
+/* Delays a client's NOQUORUM error until the request is OUTAGE_WAIT_MS old, so that
+ * clients that retry immediately cannot overload the server. The request leaves its
+ * queue, so later requests continue. Returns true if the error was delayed. */
 static bool delay_noquorum(struct server *s, struct request *r,
                            const struct forward_reply *reply, enum error_code o)
 {
@@ -378,7 +387,9 @@ void request_count_reply(struct server *s, struct request *r, uint32_t n)
     buf_free(&bytes);
 }
 
-/* A session that another server has with a site reads there what others wrote: that is told, too. */
+/* Returns the log position to report with a reply. In MODE multi, a session at another
+ * server may have read writes of other replicas here, so the session's position must
+ * cover those writes too. */
 static struct shard_position position_here(struct server *s, const struct request *r,
                                            struct group_state *gs,
                                            const struct shard_reply_condition *condition)
@@ -400,7 +411,8 @@ void request_condition_result(struct server *s, struct request *r,
 
     if (r->state == REQUEST_ASKS) {
         if (o == ERROR_NOLEADER && s->now.ns >= r->deadline.ns) o = ERROR_NOQUORUM;
-        /* Its client would see the newer state first, if one before it came back after this. */
+        /* This result is unusable if an earlier read of the client is evaluated after it,
+         * because the client would see a newer state before an older one. */
         const bool too_early = o == ERROR_NONE &&
                                (r->early || !request_queue_is_first(r));
         const bool again = o == ERROR_NOLEADER ||
@@ -423,14 +435,15 @@ void request_condition_result(struct server *s, struct request *r,
     request_finish(s, r, &reply, o);
 }
 
-/* ---- a way that is lost ---- */
+/* ---- lost connections and leaders ---- */
 
 static struct request *of_timer(struct heap_node *node)
 {
     return (struct request *)(void *)((char *)node - offsetof(struct request, timer));
 }
 
-/* A read whose leader, or the way to it, is lost. */
+/* Retries a read whose leader or peer connection was lost. Fails the read instead if a
+ * later request of the same client has already finished (L3 in request_queue.h). */
 static void ask_again(struct server *s, struct group_state *gs, struct request *r)
 {
     if (gs->route->hint.v == r->target.v) gs->route->hint.v = 0;
@@ -445,14 +458,16 @@ static void ask_again(struct server *s, struct group_state *gs, struct request *
 
 void requests_conn_lost(struct server *s, struct conn_id way)
 {
-    /* Collected first: finishing one may change the table. */
+    /* Collect the requests first, because finishing a request may modify the hash
+     * table. */
     struct heap lost = heap_new(s->mem);
     uint64_t at = 0, id;
     void *value;
     while (hmap_next(&s->route->sent, &at, &id, &value)) {
         struct request *r = value;
         if (r->way.v != way.v) continue;
-        /* The write may have been applied, so an earlier read must not be sent again (L3). */
+        /* The write may have been applied, so an earlier read must not be sent again (L3
+         * in request_queue.h). */
         if (!r->reads_only && s->config.mutant != MUTANT_read_after_lost_write)
             request_queue_answered(r);
         heap_remove(&s->route->timers, &r->timer);
@@ -488,8 +503,8 @@ void requests_replica_gone(struct server *s, struct group_state *gs)
     }
 }
 
-/* A newer term has begun here: what was sent to the leader of an older one is hardly answered
- * any more, though an answer may still be under way. */
+/* The leader of an older term is unlikely to reply, but a reply may already be in
+ * transit. So requests sent to that leader get a short grace period. */
 void requests_term_changed(struct server *s, struct group_state *gs)
 {
     enum { GRACE_MS = 500 };
@@ -505,9 +520,10 @@ void requests_term_changed(struct server *s, struct group_state *gs)
     }
 }
 
-/* ---- time ---- */
+/* ---- timeouts ---- */
 
-/* While much moves between us and the leader, or in the log, an answer may be behind it. */
+/* Returns whether the reply to a forwarded request may just be delayed by a large
+ * transfer to or from the leader, or by a backlog in the write-ahead log. */
 static bool is_delayed_by_bulk_data(const struct server *s, const struct group_state *gs,
                                     const struct request *r)
 {
@@ -517,16 +533,17 @@ static bool is_delayed_by_bulk_data(const struct server *s, const struct group_s
     return peer_is_moving(s, r->target) || wal_backlog(s->wal) >= WAL_SYNC_BYTES;
 }
 
-/* A read may be asked of another server before its time is over: the one that has it stands still,
- * or leads no more. */
+/* Handles the early timer of a forwarded read. Retries the read elsewhere if the target
+ * server has become unreachable or is no longer the leader, and otherwise sets the timer
+ * again. Returns false if the request should be treated as timed out. */
 static bool is_asked_again(struct server *s, struct group_state *gs, struct request *r)
 {
     if (r->state != REQUEST_SENT || !r->reads_only || s->now.ns >= r->deadline.ns)
         return false;
     const bool deposed = gs->shard != NULL && r->term.v != 0 &&
                          r->term.v < shard_term(gs->shard).v;
-    /* Requests that its client has sent behind it may be carried out meanwhile, and their
-     * effects are not to be seen. */
+    /* Retry only if no later request of the client is in flight. Otherwise the repeated
+     * read could see the effects of a later write. */
     const bool alone = r->queue->n_out == 1;
     if (deposed && !alone) return false;
     if (alone && (deposed || !outage_hears(s, r->target)))
@@ -536,7 +553,8 @@ static bool is_asked_again(struct server *s, struct group_state *gs, struct requ
     return true;
 }
 
-/* It was hurried, and a majority has come back meanwhile: a leader may come, too. */
+/* Restores the full timeout of a request whose timeout was shortened during an outage, if
+ * the outage has ended. Returns true if the timeout was restored. */
 static bool restore_deadline(struct server *s, const struct group_state *gs,
                              struct request *r)
 {
@@ -555,8 +573,10 @@ static void prepare_waited(struct server *s, struct request *r)
     request_finish(s, r, &no, ERROR_NONE);
 }
 
-/* One that has waited in a line for as long as it may: it is answered as things are.  And one that stands
- * behind such a one, and has not had its turn yet. */
+/* Handles the timeout of a request that waits in a line (request_queue.h), for example
+ * for a lock. The request gets a final attempt, which replies according to the current
+ * state. A request that is queued after such a waiting request gets a later deadline,
+ * because it has not been tried yet. Returns false for all other requests. */
 static bool extend_parked_deadline(struct server *s, struct request *r)
 {
     const struct request *ahead = r->before;
@@ -579,7 +599,8 @@ void request_timeout(struct server *s, struct request *r)
     if (extend_parked_deadline(s, r)) return;
     if (is_asked_again(s, gs, r) || restore_deadline(s, gs, r)) return;
 
-    /* For as long as the largest value takes, since what moves may never end. */
+    /* Bulk transfers may never end, so extend the wait by at most the time that the
+     * largest value needs. */
     if (r->given_up.ns == 0) r->given_up = server_deadline(s, VALUE_MAX);
     if (s->now.ns < r->given_up.ns && is_delayed_by_bulk_data(s, gs, r)) {
         heap_set(&s->route->timers, &r->timer, s->now.ns + SEC_NS);
@@ -608,7 +629,7 @@ void request_timeout(struct server *s, struct request *r)
         return;
     case REQUEST_ASKS:
         heap_set(&s->route->timers, &r->timer, s->now.ns + SEC_NS);
-        return; /* its answer has a time */
+        return; /* The pending reply has its own deadline. */
     case REQUEST_ROUND: request_finish(s, r, NULL, ERROR_NOQUORUM); return;
     case REQUEST_COPIES:
         request_count_reply(s, r, shard_copies(gs->shard, &r->position));
@@ -620,7 +641,7 @@ void request_timeout(struct server *s, struct request *r)
         request_finish(s, r, &done, ERROR_NONE);
         return;
     }
-    case REQUEST_AWAITING: return; /* its answer has a deadline of its own */
+    case REQUEST_AWAITING: return; /* The pending reply has its own deadline. */
     case REQUEST_REFUSED: request_finish(s, r, NULL, r->refusal); return;
     }
 }
@@ -647,7 +668,8 @@ void requests_free(struct server *s)
 
     while ((node = heap_min(&s->route->timers)) != NULL) {
         struct request *r = of_timer(node);
-        if (r->ctx != NULL) r->done(s, r, NULL, ERROR_NOLEADER); /* it gives that back */
+        /* The callback frees `ctx`. */
+        if (r->ctx != NULL) r->done(s, r, NULL, ERROR_NOLEADER);
         request_free(s, r);
     }
 }

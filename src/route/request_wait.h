@@ -1,54 +1,71 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* request_wait - a request's life: its state, how long it has, how it ends.  For this folder: request.c
- * decides where each goes, request_queue.h in which order.
+/* The life cycle of a request: state changes, timeouts and completion. Only src/route
+ * uses this header. request.c decides where a request goes, and request_queue.h defines
+ * the order.
  *
- * A write that was sent and whose answer is lost is UNCERTAIN, and is not sent again. */
+ * A forwarded write whose reply is lost finishes with UNCERTAIN and is not sent again. */
 #pragma once
 
 #include "data/collection/blocking.h"
 #include "route/route.h"
 
+/* Converts a log position from the wire format. */
 static inline struct shard_position position_in(const struct forward_position *p)
 {
     return (struct shard_position){p->index, p->term, p->settled};
 }
 
+/* Converts a log position to the wire format. */
 static inline struct forward_position position_out(struct shard_position p)
 {
     return (struct forward_position){p.index, p.term, p.settled};
 }
 
-/* NULL: not of a client, or it has gone. */
+/* Returns the client of a FROM_CLIENT request. Returns NULL for other origins, or if the
+ * client has disconnected. */
 struct client_ctx *request_client_ctx(const struct request *r);
-/* The same, or whose command it is a part of: of what it does to keys, that client sees the result. */
+/* Returns the client that will see the request's result. Unlike request_client_ctx(),
+ * this includes the client of a task that sends data commands. */
 struct client_ctx *request_reader(const struct request *r);
-/* Whether what this client has asked before `answer` (NULL: at all) is under way to another
- * group by a map of keyspaces that has changed: it may yet come to the same key, and first. */
+/* Returns whether a request for `group` must wait because keyspaces have changed. That is
+ * so if an earlier request of `c` was routed to another group with the old metadata: the
+ * earlier request may be rerouted to the same key and must execute first. Only requests
+ * before `answer` count, or all if `answer` is NULL. */
 bool request_is_too_soon(struct server *s, struct client_ctx *c, struct group_id group,
                          const struct pending_reply *answer);
 
-/* Into a state, and out of wherever it is: its state is then for the caller to set. */
+/* Puts the request into `state`, sets the timer, and adds the request to the lists for
+ * that state. */
 void request_enter(struct server *s, struct request *r, enum request_state state);
+/* Removes the request from the lists of its current state. The caller must set a new
+ * state or finish the request. */
 void request_leave(struct server *s, struct request *r);
-/* Those that wait here for a leader learn soon that there is none, if that is known (outage.h). */
+/* Shortens the timeouts of the group's waiting requests if no leader is expected soon
+ * (outage.h). */
 void requests_hurry(struct server *s, struct group_state *gs);
 
-/* The one end of every request that is not refused: a reply, or an outcome that says no. */
+/* Delivers the result to the request's origin and takes care of freeing the request. The
+ * result is `reply` if `o` is ERROR_NONE, and otherwise the error `o`. */
 void request_finish(struct server *s, struct request *r,
                     const struct forward_reply *reply, enum error_code o);
+/* Finishes the request with the integer reply `n`. */
 void request_count_reply(struct server *s, struct request *r, uint32_t n);
-/* FROM_PEER: not done here; its sender may try elsewhere. */
+/* Replies to a peer that its request was not executed here, so that the peer can try
+ * another server. Frees the request. */
 void request_refuse(struct server *s, struct group_state *gs, struct request *r,
                     enum forward_status status);
+/* Frees the request without delivering a result. */
 void request_free(struct server *s, struct request *r);
-/* Returns whether another server's request waits here because this MODE multi site lacks
- * what the client has already seen. */
+/* Returns whether another server's request waits here because this MODE multi replica
+ * lacks data that the client has already seen. */
 bool request_is_stale_at_site(const struct server *s, const struct request *r);
 
-/* ---- disconnect_undo.c ---- */
-/* It was carried out, and its client has gone. */
+/* ---- blocking/disconnect_undo.c ---- */
+/* Releases the lock that a LOCK ACQUIRE request obtained for a client that has since
+ * disconnected. Does nothing for other commands or if the command named an OWNER. */
 void undo_request(struct server *s, const struct request *r, struct bytes reply);
 
 /* ---- request.c ---- */
-/* Not in any list when called.  True: it is on its way, done, or gone. */
+/* Tries to evaluate or forward a request that currently has no state. Returns true if the
+ * request is now in flight or finished, and false if the request must wait. */
 bool request_go(struct server *s, struct group_state *gs, struct request *r);

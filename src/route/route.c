@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Creates and frees the state of the route module, and collects the pub/sub messages of
+ * the request being evaluated. */
 #include "route/route.h"
 
 #include "route/replica_count.h"
@@ -9,7 +11,8 @@ void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_comma
     struct route *r = s->route = mem_zero(s->mem, sizeof *r);
 
     r->evaluate_meta_command = evaluate_meta_command;
-    /* An answer to a request of an earlier life must not pass for one to a request of this. */
+    /* Start request ids at a random value, so that a late reply to a request from before
+     * a restart cannot match a new request. */
     r->next_request = prng_next(&s->prng);
     r->sent = hmap_new(s->mem);
     r->polls = hmap_new(s->mem);

@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* route - the ways of commands to the shards that answer them: what the room keeps of the server, and
- * of each group.
+/* The route module takes each client command to the shard that executes it, and returns
+ * the replies in order. This header defines the module's state for the server and for
+ * each Raft group.
  *
- *   pending_reply.h    answers that are owed, and their order
- *   request.h   commands that are evaluated later, or elsewhere
- *   blocked.h   commands that wait for an element
- *   fanout.c    commands that every shard answers a part of: SCAN, KEYS, DBSIZE, FLUSHALL ...
- *   report.h    every server's word about its own replicas
- *   outage.h    shards without a leader
- *   calls.h     the time that clients' commands took
- */
+ *    pending_reply.h     replies that clients are waiting for, and their order
+ *    request.h           commands that are executed later or on another server
+ *    task.h              commands that need several requests
+ *    blocking/blocked.h  blocking commands such as BLPOP
+ *    fanout.c            commands that visit every shard: SCAN, KEYS, DBSIZE, FLUSHALL
+ *    outage.h            shards without a leader
+ *    stats/report.h      each server's report on its own replicas
+ *    stats/calls.h       command statistics and latency */
 #pragma once
 
 #include "route/blocking/blocked.h"
@@ -20,96 +21,139 @@
 struct gather;
 struct digests;
 
-struct route_group {       /* of a group */
-    struct server_id hint; /* the leader, when we have no replica or it does not know */
+/* Routing state of one Raft group. */
+struct route_group {
+    /* The leader according to other servers' replies. Used if no local replica knows
+     * better. */
+    struct server_id hint;
     struct term hint_term;
-    struct instant leader_asked; /* by request_ask_leader(); 0: never */
-    uint32_t tries;              /* replicas asked in turn, without a hint */
-    struct instant ask_at;       /* when they are asked again */
-    struct instant leaderless,
-        looked_at;        /* outage.c: since when, by the last look; 0: led */
-    struct term led;      /* the last that this server led */
-    struct instant alone; /* outage.c: most voters were silent since; 0: never */
-    /* MODE multi: covers all that the local site had when it stopped serving.  Else index 0. */
+    /* When request_ask_leader() last sent a request, or 0. */
+    struct instant leader_asked;
+    uint32_t tries; /* Number of replicas tried in turn while the leader is unknown. */
+    struct instant ask_at; /* End of the backoff after all replicas have refused. */
+    /* `leaderless` is the time since which the group has had no leader, or 0 if it has
+     * one. `looked_at` is the time of the last outage_look(). */
+    struct instant leaderless, looked_at;
+    struct term led; /* The last term in which this server was the leader. */
+    /* Set by outage_deposed(): most voters have been unreachable since this time. 0 if
+     * that never happened. */
+    struct instant alone;
+    /* MODE multi: a position that covers all data of the local replica when it stopped
+     * serving. Otherwise the index is 0. */
     struct shard_position site_left;
+    /* List of pending replies whose reply condition is not met yet. */
     struct pending_reply *awaiting, **awaiting_end;
-    struct request_queue *request_queues,
-        **request_queues_end;       /* of which a request waits */
-    struct request_queue *upcoming; /* request_queues_try() */
-    struct hmap lines;              /* struct line by what is waited for */
+    /* List of request queues that have a waiting request. */
+    struct request_queue *request_queues, **request_queues_end;
+    struct request_queue *upcoming; /* The queue that request_queues_try() visits next. */
+    /* Maps the id of an awaited resource to its struct line (request_queue.h). */
+    struct hmap lines;
+    /* List of requests that wait for progress of the local replica (see enum
+     * request_state). */
     struct request *rounds, **rounds_end;
-    struct blocked_shard *blocked; /* blocked.c; NULL: no client of ours waits there */
-    struct queues *queues;         /* waiters.c; NULL: nobody waits here */
-    uint32_t
-        n_refused; /* transactions of this server that wait for others' claims there */
+    /* This server's blocked clients for the shard (blocked.c), or NULL. */
+    struct blocked_shard *blocked;
+    /* At the leader: the queues of blocked commands (waiters.c), or NULL. */
+    struct queues *queues;
+    /* Number of this server's transactions that wait for keys that other transactions
+     * have locked in this shard. */
+    uint32_t n_refused;
 };
 
-/* One order to the meta shard, evaluated at its leader: what it changes, and the reply. */
+/* Evaluates one command at the leader of the meta shard. Writes the metadata change to
+ * `change` and the reply to `reply`. */
 typedef void evaluate_meta_command_fn(struct server *s, struct server_id from,
                                       const struct bytes *args, uint32_t n_args,
                                       struct meta_change *change, struct reply *reply);
 
+/* Routing state of the server. */
 struct route {
     evaluate_meta_command_fn *evaluate_meta_command;
+    /* Clients whose output is flushed at the end of this event loop iteration. */
     struct client_ctx *dirty, **dirty_end;
-    struct client_ctx *going_on, **going_on_end; /* have more to be parsed */
-    struct heap timers;                          /* of requests */
-    struct hmap sent;                            /* request id -> struct request */
-    struct hmap polls;                           /* struct copies_poll by its id */
-    struct hmap
-        peer_request_queues; /* struct request_queue.key -> struct request_queue */
-    uint32_t n_parked;       /* lanes that are in a line */
+    /* Clients that have more input to parse. */
+    struct client_ctx *going_on, **going_on_end;
+    struct heap timers; /* Timers of all requests. */
+    struct hmap sent;   /* Forwarded requests, by request id. */
+    struct hmap polls;  /* Each struct copies_poll, by poll id. */
+    /* Request queues of other servers' clients, by request_queue.key. */
+    struct hmap peer_request_queues;
+    uint32_t n_parked; /* Number of request queues that wait in a line for a lock. */
     uint64_t next_request, next_serial;
-    struct block *lent; /* the block that the present command came in, if that is much */
-    size_t lent_at;     /* where it begins there */
-    struct group_id served; /* of the last command that was carried out here; 0: none */
-    struct pending_reply *free_answers; /* kept for use again, with small buffers */
+    /* The block in which the current command arrived if the command is large, else
+     * NULL. */
+    struct block *lent;
+    size_t lent_at; /* Offset of the current command in `lent`. */
+    /* Group of the last client command that was executed immediately, or 0. */
+    struct group_id served;
+    /* Free list of pending replies with small buffers. */
+    struct pending_reply *free_answers;
     uint32_t n_free_answers;
     struct tasks tasks;
     struct blocked_room blocked;
     struct waiters waiters;
-    struct gather *gathers;      /* KEYSPACE DIGEST, SHARD LIST under way, oldest first */
-    struct digests *digests;     /* that other servers wait for */
-    struct instant forwarded_at; /* when another server last sent a request here */
-    struct instant ask_at;       /* the first of the slots'; 0: none waits for it */
-    struct instant looked_at,
-        awake;          /* outage.c: its last look; runs without a break since */
-    bool any_site_left; /* some slot has had a `site_left` */
+    /* Running collections of server reports (stats/report.h), oldest first. */
+    struct gather *gathers;
+    struct digests *digests; /* Digest computations that other servers are waiting for. */
+    /* When another server last forwarded a request to this server. */
+    struct instant forwarded_at;
+    /* Earliest route_group.ask_at that a request is waiting for, or 0. */
+    struct instant ask_at;
+    /* `looked_at` is the last periodic check in outage_on_iteration(). `awake` is the
+     * time since which the process has run without being suspended. */
+    struct instant looked_at, awake;
+    bool any_site_left; /* Whether `site_left` has ever been set for a group. */
     struct calls calls;
-    struct hmap told; /* script_cache.c: which servers know which scripts */
+    /* Which scripts were sent on which peer connections (script_cache.c). */
+    struct hmap told;
 
-    /* Messages to channels: what the request that is evaluated has to say, and who sends it. */
+    /* Pub/sub messages that the request being evaluated has produced. */
     struct buf said;
-    struct outbox outbox, counts; /* counts: nothing is kept */
+    /* `outbox` collects messages in `said`. `counts` only counts the subscribers and
+     * discards the messages. */
+    struct outbox outbox, counts;
+    /* Delivers collected pub/sub messages to their subscribers. */
     void (*publish)(struct server *s, struct bytes said);
 };
 
+/* Allocates s->route and registers the module's handlers for peer messages. */
 void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command);
-/* For one request; then route_publish(), or pending_reply_hold() sends it in time. */
+/* Returns the emptied outbox for the pub/sub messages of one request. After evaluation,
+ * either route_publish() sends them immediately, or pending_reply_hold() sends them once
+ * the reply condition is met. */
 const struct outbox *route_outbox(struct server *s);
+/* Sends the pub/sub messages in the outbox and empties it. */
 void route_publish(struct server *s);
+/* Initializes the zeroed routing state of a group. */
 void route_group_begin(struct route_group *r, struct mem *mem);
+/* Frees all requests and s->route. */
 void route_free(struct server *s);
 
-/* ---- conflicts.c ---- */
+/* ---- stats/conflicts.c ---- */
+/* Starts the CONFLICTS command for client `a`. */
 void conflicts_begin(struct server *s, struct client_ctx *a, const struct bytes *args,
                      uint32_t n_args);
 
 /* ---- script_cache.c: scripts that clients name by their SHA1 ---- */
+/* Initializes the script cache state and registers the handler for MESSAGE_SCRIPT. */
 void script_cache_begin(struct server *s);
-/* False: this server may have missed its library, and leaves FCALL_RO to the leader. */
+/* Returns whether this server has an up-to-date definition of the function `name`. If
+ * not, FCALL_RO must go to the leader. */
 bool script_cache_has_function(const struct server *s, struct bytes name);
-/* Before `r` is sent to its target: that is told of the scripts it names. */
+/* Sends r->target the scripts that `r` names by SHA1. Must be called before `r` is
+ * sent. */
 void script_cache_tell(struct server *s, const struct request *r);
-/* SCRIPT LOAD or FLUSH was carried out here; so do the others. */
+/* Passes a SCRIPT LOAD or SCRIPT FLUSH that was executed here on to all other servers. */
 void script_cache_command(struct server *s, const struct command *command,
                           const struct bytes *args);
 
 /* ---- fanout.c ---- */
-struct slot_range { /* of the slots of keys, as Redis Cluster counts them */
+/* A range of Redis Cluster hash slots. `end` is exclusive. */
+struct slot_range {
     uint32_t first, end;
 };
-/* `slots`: of which keys are told; those commands that change keys take all. */
+/* Starts a command that visits every shard. SCAN, KEYS and DBSIZE report only keys in
+ * `slots`. The other commands ignore `slots`. */
 void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, struct slot_range slots);
 /* Converts a client's SCAN cursor to a place in the keyspace of `group`. Returns false if the

@@ -1,18 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Scripts that clients name by their SHA1.  Each server knows those that its own clients gave it; a leader
- * is told of a script, on the same connection, before the first request that names it. */
+/* Distributes the scripts that clients name by SHA1 (EVALSHA). Each server caches the
+ * scripts that its own clients have sent. Before forwarding the first request that names
+ * a script, a server sends the script to the leader on the same connection. */
 #include "base/hash.h"
 #include "route/request_txn.h"
 #include "script/cache.h"
 
 enum {
-    SCRIPT_FEATURE = 3, /* the level from which on there is such a message */
+    SCRIPT_FEATURE = 3, /* First feature level that has MESSAGE_SCRIPT. */
     TOLD_MAX = 64 * 1024,
-    ADD = 1, /* the text follows */
-    FORGET,  /* all */
+    ADD = 1, /* Message type: cache the script text that follows. */
+    FORGET,  /* Message type: remove all cached scripts. */
 };
 
-/* Whether it is Lua, its leader says. */
+/* Adds a script to the local cache. A compile error is ignored here, because the leader
+ * reports the error. */
 static void keep(struct server *s, struct bytes text)
 {
     struct buf why = buf_new(s->mem);
@@ -42,12 +44,14 @@ static void tell(struct server *s, struct server_id to, const struct script *scr
     if (body == NULL) return;
     buf_put(body, script->text.at, script->text.len);
     peer_said(s, to, start);
-    /* A server that is told once more loses nothing. */
+    /* Clearing the table is safe: scripts are merely sent again. */
     if (s->route->told.count == TOLD_MAX) hmap_free(&s->route->told);
     hmap_put(&s->route->told, key, s);
 }
 
-/* A text on its way to a leader is kept here, too: the next leader may be asked by its SHA1. */
+/* Sends server `to` the script that an EVALSHA names. The text of a forwarded EVAL is
+ * cached here instead, because a later EVALSHA may have to send the script to a new
+ * leader. */
 static void prepare(struct server *s, struct server_id to, const struct command *c,
                     struct bytes script)
 {
@@ -66,7 +70,8 @@ void script_cache_tell(struct server *s, const struct request *r)
 
     const bool ok = forward_decode(buf_bytes(&r->body), &f);
     check(ok);
-    if (f.kind == FORWARD_PREPARE) { /* whose first is no command: request_txn.h */
+    /* The first command of a PREPARE is a header (request_txn.h), so skip it. */
+    if (f.kind == FORWARD_PREPARE) {
         struct bytes head[TXN_HEAD_ARGS];
         forward_next_command(&f, head);
         f.n_commands--;

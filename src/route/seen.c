@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* seen - what a client has seen and written in each group, by what it was told. */
+/* Tracks the log positions that a client has read and written in each Raft group.
+ * Sessions, follower reads and WAIT use these positions. A site is one server's replica
+ * of a MODE multi shard. */
 #include "route/route.h"
 #include "shard/position.h"
 
@@ -21,22 +23,26 @@ static struct client_ctx_seen *position_get(struct client_ctx *c, struct group_i
     return p;
 }
 
-/* Along a log terms never fall, so of two positions the one of the later term is later. */
+/* Returns whether `a` is later in the log than `b`. Terms never decrease along a log, so
+ * the term is compared first. */
 static bool is_later(const struct shard_position *a, const struct shard_position *b)
 {
     if (a->term.v != b->term.v) return a->term.v > b->term.v;
     return a->index.v > b->index.v || (a->index.v == b->index.v && a->settled);
 }
 
-/* Of one term the larger index; a write in another term may have been taken by a leader that was
- * deposed, and is the last one all the same. */
+/* Returns whether the write at `a` replaces `b` as the client's last write. Within a
+ * term, the larger index wins. A write in any other term wins too, because even a write
+ * that a deposed leader accepted is the client's latest. */
 static bool is_further(const struct shard_position *a, const struct shard_position *b)
 {
     return a->term.v != b->term.v || a->index.v > b->index.v;
 }
 
-/* MODE multi: the terms are writers, which have no order.  A connection is served only by a site that
- * has all that the connection had seen, so the last reply is the latest. */
+/* Returns whether the group is replicated as in MODE multi. There a position's term
+ * identifies one incarnation of a replica, so terms have no order. The last reply has the
+ * newest position, because a replica serves a connection only if it has all that the
+ * connection has seen. */
 static bool is_sites(const struct client_ctx *c, struct group_id group)
 {
     const struct meta *m = &c->server->meta;
@@ -106,10 +112,11 @@ struct shard_position client_ctx_position(const struct client_ctx *c,
     return (struct shard_position){0};
 }
 
-/* Without SESSION a connection still sees what it was told, as long as there is any replica
- * that has it.  From WATCH to EXEC it is in a session with the shard: what it reads in between
- * is of a log that goes on from where WATCH found it, and so are the changes that EXEC
- * compares.  WATCH asks a leader for all that it has, and so is later than anything before. */
+/* Without SESSION, a connection still reads data at least as new as before, as long as
+ * some replica has that data. From WATCH to EXEC the connection is also in a session with
+ * the shard. This ensures that its reads, and the changes that EXEC compares, come from a
+ * log that extends the log that WATCH saw. WATCH reads the leader's latest state, so the
+ * position of WATCH is later than all earlier ones. */
 bool client_ctx_in_session(const struct client_ctx *c, struct group_id group)
 {
     const bool watches = c->n_watches > 0 &&
@@ -125,8 +132,9 @@ void client_ctx_forget_lost(struct client_ctx *c, struct group_id group)
         position_get(c, group)->seen = (struct shard_position){0};
 }
 
-/* Reads from the local site do not advance a connection's position.  So when that site stops
- * serving, its last position replaces that of each connection that may have read from it. */
+/* MODE multi: reads from the local replica do not advance a connection's position. So
+ * when that replica stops serving, its last position replaces that of each connection
+ * that may have read from it. */
 static struct shard_position after_local_site(const struct client_ctx *c,
                                               struct group_id group,
                                               struct shard_position seen)
@@ -140,9 +148,9 @@ static struct shard_position after_local_site(const struct client_ctx *c,
     return read_here ? gs->route->site_left : seen;
 }
 
-/* An answer has to show the log up to here at the least; else it is an error, or of EXEC
- * nil.  In MODE multi that applies to every connection, because the next site may lack what the
- * connection wrote or read at the previous one. */
+/* A command that cannot be served at this position fails, and an EXEC returns nil. In
+ * MODE multi this applies even outside a session, because the next replica may lack data
+ * that the connection wrote or read at the previous replica. */
 struct shard_position client_ctx_must_see(const struct client_ctx *c,
                                           struct group_id group)
 {

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Runs tasks, which are commands that need several requests or must wait. See task.h. */
 #include "route/task.h"
 
 #include "route/route.h"
@@ -41,7 +42,7 @@ static void move(struct server *s, struct task *t, enum task_state state)
     if (state != TASK_NEW) put(list_of(s, t), t);
 }
 
-/* ---- life ---- */
+/* ---- creation and completion ---- */
 
 void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind)
 {
@@ -63,7 +64,8 @@ static void task_free(struct server *s, struct task *t)
     mem_free(s->mem, t, t->kind->size);
 }
 
-/* A task holds its client, so the client's last command is the command of the task. */
+/* Returns whether the task is a write that ended UNCERTAIN. A task pauses its client, so
+ * the client's last command is the task's command. */
 static bool is_uncertain_write(const struct pending_reply *a, enum error_code failure)
 {
     const struct command *command = a->client_ctx->last_command;
@@ -117,12 +119,13 @@ void tasks_free(struct server *s)
 
 /* ---- steps ---- */
 
-/* False: it has ended. */
+/* Runs one step of the task. Returns false if the task has ended and was freed. */
 static bool step(struct server *s, struct task *t)
 {
     if (t->state == TASK_DUE) move(s, t, TASK_NEW);
     if (t->answer->client_ctx == NULL && !t->kind->outlives) {
-        (void)task_fail(t, ERROR_NOLEADER); /* nobody hears it */
+        /* The client has disconnected, so this error is never sent. */
+        (void)task_fail(t, ERROR_NOLEADER);
     } else if (!t->kind->step(s, t)) {
         if (t->state == TASK_CALLS || t->state == TASK_DUE) return true;
         if (t->state == TASK_NEW) move(s, t, TASK_WAITS);
@@ -135,8 +138,8 @@ static bool step(struct server *s, struct task *t)
 
 void task_start(struct server *s, struct task *t)
 {
-    /* Calls that this server answers by itself have their answer at once, and the task
-     * goes on. */
+    /* A call that this server executes locally may finish immediately. Then the next step
+     * can run now. */
     for (uint32_t n = 0; n < WALKS_PER_ITERATION; n++)
         if ((t->state != TASK_NEW && t->state != TASK_DUE) || !step(s, t)) return;
 }
@@ -205,8 +208,8 @@ void task_result(struct server *s, const struct request *r,
     move(s, t, TASK_DUE);
 }
 
-/* Those that walk over keys take turns; tasks that they hold up are stepped all the
- * same. */
+/* Tasks that scan keys share a limited number of steps per iteration (T3 in task.h).
+ * Other tasks are always stepped. */
 bool tasks_on_iteration(struct server *s)
 {
     struct tasks *tasks = &s->route->tasks;

@@ -1,35 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* task - a command that takes several calls to shards, or has to wait for something: WATCH, WAIT, SCAN,
- * FAILOVER, BACKUP, KEYSPACE CREATE ...
+/* Tasks. A task runs a client's command that needs several requests to shards or must
+ * wait for something, such as WATCH, WAIT, SCAN, FAILOVER, BACKUP or KEYSPACE CREATE. The
+ * task's step function is called repeatedly until it returns true. A "call" is a request
+ * that a step submits; the next step runs when the call's result arrives.
  *
- *     struct count {
- *         struct task task; (first)
- *         uint32_t at;
- *     };
- *     static bool count_step(struct server *s, struct task *t)
- *     {
- *         struct count *c = (struct count *)(void *)t;
- *         if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
- *         ... t->last.bytes has the reply to the call before; none before the first
- *         if (c->at < many) {
- *             task_call(s, t, a request for part c->at++);
- *             return false;
- *         }
- *         reply_int(&(struct reply){&t->answer->bytes, t->resp}, sum);
- *         return true;
- *     }
- *     static const struct task_kind count = {.size = sizeof(struct count), .step = count_step};
- *     task_start(s, task_new(s, asker, &count));
+ *      struct count {
+ *          struct task task;     (must be the first member)
+ *          uint32_t at;
+ *      };
+ *      static bool count_step(struct server *s, struct task *t)
+ *      {
+ *          struct count *c = (struct count *)(void *)t;
+ *          if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
+ *          ... t->last.bytes is the reply to the previous call, if there was one
+ *          if (c->at < many) {
+ *              task_call(s, t, a request for part c->at++);
+ *              return false;
+ *          }
+ *          reply_int(&(struct reply){&t->answer->bytes, t->resp}, sum);
+ *          return true;
+ *      }
+ *      static const struct task_kind count = {.size = sizeof(struct count),
+ *                                             .step = count_step};
+ *      task_start(s, task_new(s, client_ctx, &count));
  *
- * A step that returns false without a call is taken again in each turn: so it waits for what shows in
- * the server's state, such as the meta shard's view.
+ * A step that returns false without making a call is repeated in each event loop
+ * iteration. This lets a task wait for a change in the server's state, such as the
+ * cluster metadata.
  *
- * T1  a task ends once: when a step says so, at its deadline, or when its client has gone and no call is
- *     out; `end` is called then, and nothing of it afterwards
- * T2  a client is held and let go here, and nowhere else but in blocked.c
- * T3  a step is not called within another; and steps that walk over keys are few in one turn, so that
- *     a walk over millions does not hold up the loop
- */
+ *  T1  A task ends exactly once: when a step returns true, at its deadline, or when its
+ *      client has disconnected and no call is in flight. Then `end` is called, and no other
+ *      callback after it.
+ *  T2  Only tasks and blocking/blocked.c pause and resume a client (client_ctx.held).
+ *  T3  A step never runs inside another step. Only a few steps that scan keys run in each
+ *      event loop iteration, so that a scan of millions of keys does not block the loop. */
 #pragma once
 
 #include "route/request.h"
@@ -37,38 +41,46 @@
 struct task;
 
 struct task_kind {
-    size_t size;   /* of the struct that begins with struct task */
-    bool outlives; /* its client: FLUSHALL is carried through */
-    bool walks;    /* its calls walk over keys */
-    /* A bounded part of it.  True: it is done, and the answer has its reply. */
+    size_t size; /* Size of the struct that begins with struct task. */
+    /* The task continues after its client disconnects, as FLUSHALL does. */
+    bool outlives;
+    bool walks; /* The task's calls scan keys, so the steps are rate-limited (T3). */
+    /* Does a limited amount of work. Returns true when the task is done and has written
+     * its reply. */
     bool (*step)(struct server *s, struct task *t);
-    /* Answers with what is known at the deadline. */
+    /* Called at the task's deadline. Writes a reply from what is known so far. */
     void (*too_late)(struct server *s, struct task *t);
-    void (*end)(struct server *s, struct task *t); /* gives back what it holds; or NULL */
+    /* Frees the task's resources. May be NULL. */
+    void (*end)(struct server *s, struct task *t);
 };
 
-struct task_result { /* of the last call */
+/* The result of a task's most recent call. */
+struct task_result {
     enum error_code outcome;
-    struct bytes
-        bytes; /* the reply, where that is ERROR_NONE; good until the next call */
+    /* The reply, if `outcome` is ERROR_NONE. Valid until the next call. */
+    struct bytes bytes;
     struct group_id group;
-    uint64_t routed; /* version of the view that said so */
+    /* Version of the cluster metadata that was used to choose `group`. */
+    uint64_t routed;
     struct shard_position seen;
-    struct log_index index;  /* of what was changed in the meta shard */
-    struct instant deadline; /* that the call had */
+    /* Log index of the change, if the call changed the cluster metadata. */
+    struct log_index index;
+    struct instant deadline; /* The call's deadline. */
 };
 
 struct task {
     const struct task_kind *kind;
-    struct pending_reply *answer; /* its asker is NULL once it has gone */
+    /* The command's reply. answer->client_ctx is NULL once the client has
+     * disconnected. */
+    struct pending_reply *answer;
     uint8_t resp;
-    struct instant deadline; /* of what it waits for without a call; 0: none */
-    enum error_code failure; /* task_fail() */
-    uint32_t n_calls;        /* made so far */
+    struct instant deadline; /* Deadline for waiting without a call, or 0 for none. */
+    enum error_code failure; /* The error set by task_fail(). */
+    uint32_t n_calls;        /* Number of calls made so far. */
     struct task_result last;
-    struct buf reply; /* last.bytes lie in it */
+    struct buf reply; /* Storage for last.bytes. */
     enum task_state { TASK_NEW = 0, TASK_CALLS, TASK_DUE, TASK_WAITS } state;
-    struct task *next, **prev_next; /* in the list of its state */
+    struct task *next, **prev_next; /* Links in the list for `state`. */
 };
 
 struct task_list {
@@ -76,35 +88,47 @@ struct task_list {
 };
 
 struct tasks {
-    struct task_list calling; /* a call is out, or it sleeps */
-    struct task_list due;     /* a reply came, or it was woken */
-    struct task_list waiting; /* stepped each turn */
-    struct instant wake;      /* a turn is due then; 0: for no task */
+    struct task_list calling; /* Tasks that have a call in flight or are sleeping. */
+    struct task_list due;     /* Tasks that have received a result or were woken. */
+    struct task_list waiting; /* Tasks that are stepped in every event loop iteration. */
+    /* Time by which a task needs another event loop iteration, or 0. */
+    struct instant wake;
 };
 
-/* The asker is held from here on, and owed the answer in its order. */
+/* Returns a new zeroed task of `kind`. Reserves the place of the reply and pauses the
+ * client until the task ends. */
 void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind);
-/* Behind its first call, if there is one. */
+/* Runs the task's first steps now. The caller may already have made the task's first
+ * call. */
 void task_start(struct server *s, struct task *t);
-/* At the end of this turn. */
+/* Starts the task at the end of this event loop iteration. */
 void task_start_late(struct server *s, struct task *t);
-/* The last thing that a step does: a request that is prepared but for its origin. */
+/* Submits `r` as the task's next call and sets r->origin. This must be the last action of
+ * a step. */
 void task_call(struct server *s, struct task *t, struct request *r);
 
-/* For a step that returns false without a call: there is a turn at that time, if none comes before.  To be
- * said again in each step. */
+/* Ensures that an event loop iteration runs no later than `until`. A step that returns
+ * false without a call uses this to wait for a time, and must call task_pause() again in
+ * each step. */
 void task_pause(struct server *s, struct instant until);
-/* For a step that returns false: it is not taken again before task_wake(). */
+/* Suspends the task until task_wake(). The calling step must return false. */
 void task_sleep(struct server *s, struct task *t);
+/* Schedules the next step of a sleeping task. */
 void task_wake(struct server *s, struct task *t);
 
-/* For a step to return: the task ends with an error, or with the reply to the last call as it is. */
+/* Makes the task end with the error `o`. Returns true, for the step to return. */
 bool task_fail(struct task *t, enum error_code o);
+/* Makes the task end with the unchanged result of the last call. Returns true, for the
+ * step to return. */
 bool task_pass(struct task *t);
 
+/* Stores the result of the call `r` in its task and schedules the next step. */
 void task_result(struct server *s, const struct request *r,
                  const struct forward_reply *reply, enum error_code o);
-/* True: more is to be done at once. */
+/* Steps the tasks that are waiting or due. Returns true if more steps are due
+ * immediately. */
 bool tasks_on_iteration(struct server *s);
+/* Initializes the task lists. */
 void tasks_begin(struct tasks *t);
+/* Frees all tasks at shutdown. */
 void tasks_free(struct server *s);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Runs blocking commands on the client's server. blocked.h describes the protocol and
+ * defines "try", "call", "leg" and "ticket". */
 #include "route/blocking/blocked.h"
 
 #include "route/outage.h"
@@ -11,48 +13,59 @@ enum {
 };
 #define NEVER UINT64_MAX
 
-struct blocked_shard { /* at which clients of this server wait */
+/* A shard at which clients of this server are blocked. */
+struct blocked_shard {
     struct chain_link link;
     struct group_state *gs;
-    struct chain legs; /* the oldest first */
+    struct chain legs; /* The waiting commands (struct leg), oldest first. */
     uint64_t n_legs;
     uint64_t lease;
-    bool unsure;      /* some may have no place under that lease */
-    struct term term; /* as it was known at `renewed` */
+    bool unsure;      /* Some commands may not be queued at the leader under `lease`. */
+    struct term term; /* The leader's term as known at the time `renewed`. */
     struct instant renewed;
-    struct request *renewal; /* that is out; or NULL */
+    struct request *renewal; /* The lease renewal that is in flight, or NULL. */
 };
 
+/* The next action of a waiting command: none, a read-only try that checks for an element,
+ * or a try that may pop. */
 enum leg_next { LEG_SLEEPS = 0, LEG_LOOKS, LEG_TAKES };
 
-/* A command as one leader sees it: all of it, or one key of a pop whose keys lie in several shards. */
+/* The part of a blocking command that waits at one leader. This is the whole command, or
+ * one key of a pop whose keys are in several shards. */
 struct leg {
     struct chain_link link;
     struct blocked *of;
     struct blocked_shard *shard;
-    uint64_t routed; /* version of the meta view that said which */
+    /* Version of the cluster metadata that was used to choose `shard`. */
+    uint64_t routed;
     uint64_t ticket;
-    struct buf command; /* forward_put_command() form */
+    struct buf command; /* The command in forward_put_command() format. */
     enum leg_next next;
-    bool placed;             /* now or before */
-    uint64_t lease;          /* of its place; 0: none is known */
-    struct server_id leader; /* that may keep one; 0: none */
+    bool placed;    /* The command is or was queued at a leader. */
+    uint64_t lease; /* The lease under which the command is queued, or 0 if unknown. */
+    /* The server that may have queued the command, or 0. */
+    struct server_id leader;
 };
 
+/* A blocking command of one client. */
 struct blocked {
     struct chain_link due;
     struct heap_node end;
     struct pending_reply *answer;
-    struct blocking call; /* without its arguments */
+    /* The parsed command. call.args is NULL once blocked_command() has copied the
+     * arguments into the legs. */
+    struct blocking call;
     uint8_t resp, database;
-    bool dedup;          /* CLIENT REQUEST */
-    struct request *out; /* B1; or NULL */
-    struct leg *tried;   /* by it, or by the last one */
+    bool dedup;          /* The command has a CLIENT REQUEST id. */
+    struct request *out; /* The try that is in flight (B1), or NULL. */
+    struct leg *tried;   /* The leg of the current or most recent try. */
+    /* `slept`: every leg has been tried once. `late`: the timeout has expired. */
     bool slept, late;
-    bool passed;   /* B2: its client has gone on */
-    bool answered; /* the reply is in `answer` */
+    bool passed;   /* The client has been resumed (B2). */
+    bool answered; /* The reply has been written to `answer`. */
     enum unblock unblock;
-    enum error_code failure; /* why a leg has not had a place yet */
+    /* The error that has so far kept the command from being queued at a leader. */
+    enum error_code failure;
     uint32_t n_legs;
     struct leg legs[];
 };
@@ -94,7 +107,8 @@ static void leg_leave(struct server *s, struct leg *leg)
     leg->shard->n_legs--;
 }
 
-/* Its keys may be another shard's by now.  False: they lie apart. */
+/* Moves the leg to another shard if the cluster metadata now puts the leg's keys there.
+ * Returns false if the keys are now in different shards. */
 static bool leg_follow(struct server *s, struct leg *leg)
 {
     const struct forward f = {.n_commands = 1,
@@ -162,7 +176,9 @@ static void on_placed(struct leg *leg, const struct placed *p)
     buf_put(&leg->command, pinned.commands.at, cursor_left(&pinned.commands));
 }
 
-/* An answer that is about the cluster and not about the command, from this server or from the leader. */
+/* Returns the error if the result reports a cluster problem rather than a problem with
+ * the command, else ERROR_NONE. The error may come from this server or from the
+ * leader. */
 static enum error_code trouble_of(const struct forward_reply *reply, enum error_code o)
 {
     static const enum error_code all[] = {
@@ -182,7 +198,9 @@ static bool is_uncertain(enum error_code o)
     return o == ERROR_UNCERTAIN || o == ERROR_UNCERTAIN_LATE;
 }
 
-/* A newcomer hears of an outage, as any command does; a waiter sits it out, up to B4. */
+/* Returns whether the command keeps waiting after a try failed with `problem`. A command
+ * that has never been queued reports an outage, like any other command. A queued command
+ * waits through the outage, within the limit of B4 in blocked.h. */
 static bool may_wait_on(const struct server *s, const struct blocked *b,
                         const struct request *r, enum error_code problem)
 {
@@ -199,7 +217,8 @@ static void refuse(struct blocked *b, enum error_code o)
     b->answered = true;
 }
 
-/* It only takes note: this is called from the midst of walks over requests and answers. */
+/* Records the result of a try. Further work is left to step(), because this callback runs
+ * during iteration over requests and pending replies. */
 static void on_tried(struct server *s, struct request *r,
                      const struct forward_reply *reply, enum error_code o)
 {
@@ -229,7 +248,8 @@ static void on_tried(struct server *s, struct request *r,
         return;
     }
     if (c != NULL) client_ctx_note(c, r->group, position_in(&reply->position), r->writes);
-    if (reply->bytes.len > 0 && reply->bytes.at[0] != '-') leg->leader.v = 0; /* served */
+    /* The leader has served and dequeued the command. */
+    if (reply->bytes.len > 0 && reply->bytes.at[0] != '-') leg->leader.v = 0;
     buf_put(&b->answer->bytes, reply->bytes.at, reply->bytes.len);
     b->answered = true;
 }
@@ -259,7 +279,9 @@ static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
 
     leg->next = LEG_SLEEPS;
     if (s->meta.databases[b->database] == NULL) {
-        leg_unqueue(s, leg); /* SWAPDB: it sleeps until a write makes a keyspace */
+        /* After SWAPDB the database has no keyspace. The command sleeps until a write
+         * creates one. */
+        leg_unqueue(s, leg);
         return;
     }
     if (!leg_follow(s, leg)) {
@@ -302,7 +324,9 @@ static void command_free(struct server *s, struct blocked *b)
     mem_free(s->mem, b, sizeof *b + b->n_legs * sizeof *b->legs);
 }
 
-/* With a request id the client may come back for its element. */
+/* Sends the command's reply and frees the command. If the client has disconnected, popped
+ * elements are pushed back, unless the client used a request id and can still retrieve
+ * them. */
 static void finish(struct server *s, struct blocked *b)
 {
     struct pending_reply *a = b->answer;
@@ -319,7 +343,7 @@ static void finish(struct server *s, struct blocked *b)
             refuse(b, b->failure);
         else
             reply_null_array(&(struct reply){&a->bytes, b->resp});
-    } else if (gone && b->call.pops && !b->dedup) { /* B3 */
+    } else if (gone && b->call.pops && !b->dedup) { /* See B3 in blocked.h. */
         undo_pop(s, b->tried->shard->gs->group,
                  (struct popped){b->call.type, b->call.low}, buf_bytes(&a->bytes));
     }
@@ -328,13 +352,15 @@ static void finish(struct server *s, struct blocked *b)
     pending_reply_ready(s, a);
 }
 
-/* However short its time is, it gets what was there when it came. */
+/* Returns whether the command should stop waiting. A timeout counts only after the first
+ * tries, so that even a very short timeout gets an element that was already there. */
 static bool is_over(const struct blocked *b)
 {
     return b->unblock != UNBLOCK_NOT || (b->late && b->slept);
 }
 
-/* A try that has done nothing need not be waited for. */
+/* Cancels a try that cannot have changed anything, so that the command need not wait for
+ * the result. */
 static void withdraw(struct server *s, struct request *r)
 {
     if (r->state == REQUEST_WAITING || (r->state == REQUEST_SENT && r->reads_only))
@@ -349,7 +375,8 @@ static struct leg *next_leg(struct blocked *b)
     return NULL;
 }
 
-/* False: it has ended. */
+/* Sends the command's next try, or finishes the command. Returns false if the command has
+ * ended and was freed. */
 static bool step(struct server *s, struct blocked *b)
 {
     struct leg *leg;
@@ -364,12 +391,15 @@ static bool step(struct server *s, struct blocked *b)
         finish(s, b);
         return false;
     }
-    /* So the pops of a pipeline share a write of the log. */
+    /* Resume the client before the pop commits, so that pipelined pops share one log
+     * write. */
     if (b->out != NULL && b->out->state == REQUEST_AWAITING && b->call.pops) let_go(s, b);
     return true;
 }
 
-/* 0: it can't wait, and the ordinary way of commands says why.  *slot is NULL if its keys lie apart. */
+/* Returns the number of legs that the command needs. Returns 0 if the command cannot
+ * block; the ordinary command path then reports the error. `*gs` is NULL if the keys are
+ * in several shards. */
 static uint32_t count_legs(struct server *s, const struct client_ctx *c,
                            const struct blocking *call, struct group_state **gs)
 {
@@ -389,8 +419,9 @@ static uint32_t count_legs(struct server *s, const struct client_ctx *c,
     return call->n_keys;
 }
 
-/* A worker whose last wait was in vain will hardly find something now.  It looks first, and so is not told
- * UNCERTAIN if the leader is lost just then. */
+/* Initializes leg number `nth`. A client whose last blocking command got nothing will
+ * probably find nothing now. So the first try is read-only, which avoids an UNCERTAIN
+ * error if the leader fails at that moment. */
 static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
 {
     const struct client_ctx *c = b->answer->client_ctx;
@@ -422,7 +453,8 @@ bool blocked_command(struct server *s, struct client_ctx *c,
     const uint32_t n_legs = count_legs(s, c, &call, &gs);
     if (n_legs == 0) return false;
     if (s->meta.cluster.feature < META_FEATURE_TYPES) {
-        /* The leader may know a newer level already, and would answer null at once. */
+        /* Refuse here, because the leader may already know a newer feature level and
+         * would reply null immediately. */
         client_ctx_error_code(s, c, ERROR_NO_TYPES);
         return true;
     }
@@ -469,7 +501,9 @@ static void on_renewed(struct server *s, struct request *r,
                        const struct forward_reply *reply, enum error_code o)
 {
     struct blocked_shard *shard = r->ctx;
-    struct placed p = {.lease = NEVER}; /* if it is refused, each is to hear why */
+    /* If the renewal is refused, NEVER makes every command try again and receive the
+     * error itself. */
+    struct placed p = {.lease = NEVER};
 
     shard->renewal = NULL;
     if (!placed_read(reply, o, &p) && trouble_of(reply, o) != ERROR_NONE) return;
@@ -519,7 +553,9 @@ static void shard_forget(struct server *s, struct blocked_shard *shard)
     mem_free(s->mem, shard, sizeof *shard);
 }
 
-/* Also when a database gets a keyspace.  Those whose keys have stayed keep their places. */
+/* Makes the shard's commands try again after keyspaces have changed, including when a
+ * database gets a keyspace. Commands whose keys have not moved keep their places in the
+ * queues. */
 static void route_anew(struct server *s, const struct blocked_shard *shard)
 {
     for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
@@ -530,7 +566,8 @@ static void route_anew(struct server *s, const struct blocked_shard *shard)
     }
 }
 
-/* B4.  A pop that is in flight still gets its own reply, which may be UNCERTAIN. */
+/* Ends all commands that wait at a shard from which this server is partitioned (B4). A
+ * pop that is in flight still gets its own reply, which may be UNCERTAIN. */
 static void release_all(struct server *s, const struct blocked_shard *shard)
 {
     for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
@@ -560,7 +597,7 @@ void blocked_sweep(struct server *s)
     room->keyspaces = s->meta.version_others;
 }
 
-/* ---- the turn ---- */
+/* ---- event loop ---- */
 
 bool blocked_turn(struct server *s)
 {

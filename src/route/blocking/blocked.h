@@ -1,59 +1,87 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* blocked - BLPOP and its like, at the server that the client is connected to.
+/* Runs blocking commands such as BLPOP on the server that the client is connected to.
+ * waiters.h describes the leader's side.
  *
- *     this server                          the shard's leader (waiters.h)
- *     try ───────────────────────────────► nothing there: a place in the key's queue
- *         ◄─────────────────────── sleep
- *         ◄──────────────────────── call   a push is evaluated
- *     try ───────────────────────────────► the pop, a write like any other
- *         ◄───────────────────── element
+ * A "try" is a request that executes the command if an element is available, and
+ * otherwise puts the command into the leader's queue for the key. A "call" is the
+ * leader's notification that the command should try again. A "leg" is the part of a
+ * command that waits at one leader, and a "ticket" identifies a leg.
  *
- * The leader pops nothing of its own accord.  So this server alone decides that the time is over or the
- * client has gone, and the death of a leader leaves no doubt about those that sleep: they try at the next.
- * The price is a round trip, which passes while the push is committed.  Where the leader is this
- * server, push and pop are in one write of the log, and a pop that need not wait is evaluated as any command is:
- * request_pop().
+ *      this server                     the shard's leader
+ *      try ──────────────────────────► no element: queue the command
+ *          ◄────────────────── sleep
+ *          ◄─────────────────── call   a push has been evaluated
+ *      try ──────────────────────────► execute the pop as an ordinary write
+ *          ◄──────────────── element
  *
- * Once a second this server renews its lease at each shard where it has waiters, however many.  If the
- * answer names another lease, their places are lost, and they ask for new ones in their order.
+ * The leader pops only in response to a try. So this server alone decides that a command
+ * has timed out or the client has disconnected. A leader failure leaves no doubt about
+ * sleeping commands: they try again at the next leader. The cost is one round trip, which
+ * overlaps with the commit of the push. If this server is the leader, the push and the
+ * pop share one log write, and a pop that need not wait is evaluated like any other
+ * command (request_pop()).
  *
- * B1  a command has one try out at a time, and ends only when it is known what that did, or UNCERTAIN
- * B2  its client is held until then, or until the pop is evaluated here
- * B3  elements that were popped for a client that has gone are put back
- * B4  a command waits through elections, but fails with NOQUORUM once this server is cut off from one of its
- *     shards (outage_is_cut_off()), so that its client can wait on another server
- */
+ * Once per second, this server renews one lease at each shard with waiting commands. If
+ * the reply names a different lease, the commands have lost their places in the queues,
+ * and they queue again in their original order.
+ *
+ *  B1  A command has at most one try in flight. The command ends only when the result of that
+ *      try is known, or with UNCERTAIN.
+ *  B2  The client is paused until then, or until the pop has been evaluated on this server.
+ *  B3  Elements that were popped for a client that has disconnected are pushed back.
+ *  B4  A command waits through elections, but fails with NOQUORUM once this server is
+ *      partitioned from one of its shards (outage_is_cut_off()), so that its client can wait
+ *      on another server. */
 #pragma once
 
 #include "route/blocking/waiters.h"
 
-struct blocked_room {    /* of a server */
-    struct hmap legs;    /* by ticket */
-    struct chain shards; /* struct blocked_shard */
-    struct chain due;    /* struct blocked: something has happened to them */
-    struct heap ends;    /* all of them, by their time-outs */
-    uint64_t keyspaces;  /* version of the map by which they wait */
+/* The blocking commands of this server's clients. */
+struct blocked_room {
+    struct hmap legs; /* Each struct leg, by its ticket. */
+    /* One struct blocked_shard for each shard at which commands wait. */
+    struct chain shards;
+    struct chain due; /* Commands (struct blocked) that have an event to process. */
+    struct heap ends; /* All commands, ordered by timeout. */
+    /* Version of the cluster metadata (meta.version_others) at the last check for moved
+     * keys. */
+    uint64_t keyspaces;
 };
 
-/* False: this call is not one that waits, and nothing was done.  The client must have no lanes. */
+/* Starts a blocking command. Returns false, having done nothing, if the command cannot
+ * block and must be executed as an ordinary command. The client must have no unfinished
+ * requests. */
 MUST_USE bool blocked_command(struct server *s, struct client_ctx *c,
                               const struct command *command, const struct bytes *args,
                               uint32_t n_args);
 
+/* Why a blocking command is ended early. */
 enum unblock {
     UNBLOCK_NOT = 0,
     UNBLOCK_TIMEOUT,
     UNBLOCK_ERROR,
     UNBLOCK_GONE,
-    UNBLOCK_CUT_OFF, /* B4 */
+    UNBLOCK_CUT_OFF, /* This server is partitioned from the shard (B4). */
 };
-/* False: the client does not wait.  A pop that is under way is still answered. */
+/* Ends the client's blocking command for the reason `why`. Returns false if the client is
+ * not blocked. A pop that is already in flight still gets a reply. */
 bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why);
 
-void blocked_call(struct server *s, uint64_t ticket); /* by the leader */
+/* Handles the leader's notification that an element is available for the waiting command
+ * with this ticket. */
+void blocked_call(struct server *s, uint64_t ticket);
 
+/* Initializes the state for blocking commands and registers the handler for
+ * MESSAGE_WAITER. */
 void blocked_begin(struct server *s);
-bool blocked_turn(struct server *s); /* true: a client can go on with its commands */
-struct instant blocked_wake(const struct server *s); /* 0: not for these */
+/* Processes timeouts and events of blocking commands. Returns true if a client can now
+ * continue with further commands. */
+bool blocked_turn(struct server *s);
+/* Returns the time at which blocked_turn() must run next, or 0 if there is no such
+ * time. */
+struct instant blocked_wake(const struct server *s);
+/* Does the periodic work: renews leases, reroutes commands after keyspace changes, and
+ * fails commands at partitioned shards. */
 void blocked_sweep(struct server *s);
+/* Frees all blocking commands and waiter queues at shutdown. */
 void blocked_free(struct server *s);

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* unheard - what was done for a client that has gone meanwhile is undone.  Elements that a blocking pop took
- * are put back.  A lock is released, since nobody else knows its token; but with an OWNER the client may come
- * back for it, and then its time to live is what ends it. */
+/* Undoes work that was done for a client that disconnected before receiving the reply.
+ * Elements that a blocking pop removed are pushed back. An acquired lock is released,
+ * because no other client knows the fencing token. A lock with an OWNER is kept until the
+ * TTL expires, because the client may reconnect and claim the lock. */
 #include "route/request_wait.h"
 
-enum { ARGS_MAX = 8 }; /* LOCK ACQUIRE name ttl-ms OWNER id WAIT ms */
+enum { ARGS_MAX = 8 }; /* Length of "LOCK ACQUIRE name ttl-ms OWNER id WAIT ms". */
 
 static struct request *write_of(struct server *s, struct group_id group,
                                 const struct bytes *args, uint32_t n_args)
@@ -43,7 +44,8 @@ void undo_request(struct server *s, const struct request *r, struct bytes reply)
     if (command == NULL || command->id != COMMAND_LOCK_ACQUIRE || has_owner(args, n_args))
         return;
 
-    const struct bytes token = {reply.at + 1, reply.len - 3}; /* ":17\r\n" */
+    /* Strip the ':' and the CRLF from the integer reply. */
+    const struct bytes token = {reply.at + 1, reply.len - 3};
     const struct bytes release[] = {args[0], BYTES_OF("RELEASE"), args[2], token};
     request_submit(s, write_of(s, r->group, release, 4));
 }
@@ -63,7 +65,8 @@ static void on_put_back(struct server *s, struct request *r,
     int64_t n;
 
     if (reply_read_int(why, &n)) return;
-    const size_t end = o == ERROR_NONE && why.len >= 2 ? 2 : 0; /* of its line */
+    /* Length of the reply's trailing CRLF. */
+    const size_t end = o == ERROR_NONE && why.len >= 2 ? 2 : 0;
     server_log(s, LOG_WARNING,
                "popped elements may be lost in shard %u: the client disconnected, and "
                "restoring the elements failed: %.*s",

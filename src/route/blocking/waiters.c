@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Queues blocking commands at the shard's leader and notifies their servers when elements
+ * arrive. See waiters.h and blocked.h. */
 #include "route/blocking/waiters.h"
 
 #include "base/hash.h"
@@ -6,42 +8,50 @@
 #include "route/request_run.h"
 
 enum {
-    CALLED_MAX = 64, /* of one queue at a time, which bounds each walk over it */
-    CALL_MS = 1000,  /* for a call to be followed */
+    /* Maximum number of waiters of one queue that are called at a time. This limits each
+     * walk over a queue. */
+    CALLED_MAX = 64,
+    CALL_MS = 1000, /* Time within which a notified server must send the next try. */
     LEASE_MS = 5 * WAITERS_RENEW_MS,
-    FEW_KEYS = 64, /* more have to ask for memory */
+    /* A command with more keys is checked against the memory limit before being
+     * queued. */
+    FEW_KEYS = 64,
 };
 
-struct queues { /* of a shard, in one term */
+/* All waiter queues of one shard during one term. */
+struct queues {
     struct chain_link link;
     struct server *server;
     struct group_state *gs;
     struct term term;
-    uint64_t seed;         /* of the hashes, which stand for what they are made of */
-    struct hmap keys;      /* struct awaited */
-    struct hmap by_demand; /* struct queue */
+    /* Random hash seed. Keys and demands are identified by their hashes alone. */
+    uint64_t seed;
+    struct hmap keys;      /* Each struct awaited, by key hash. */
+    struct hmap by_demand; /* Each struct queue, by demand hash. */
     struct chain leases;
 };
 
-struct awaited { /* a key */
+/* A key that commands are waiting for. */
+struct awaited {
     struct chain_link changed;
     struct queues *all;
     uint64_t hash;
     struct chain queues;
 };
 
+/* The waiters that have the same demand, such as an element of one list. */
 struct queue {
     struct chain_link link;
     struct awaited *key;
     uint64_t hash;
     struct chain places;
-    struct demand demand; /* its bytes follow */
+    struct demand demand; /* What the waiters need. The strings are stored in `bytes`. */
     uint8_t bytes[];
 };
 
 struct place {
     struct chain_link link;
-    struct queue *queue; /* NULL: the command names this key twice */
+    struct queue *queue; /* NULL if the command has already named this key. */
     struct waiter *waiter;
 };
 
@@ -49,7 +59,7 @@ struct waiter {
     struct chain_link link, called;
     struct server_lease *lease;
     uint64_t ticket;
-    uint64_t parked; /* serial of its request that waits here; 0: none */
+    uint64_t parked; /* Serial number of the waiter's parked request, or 0. */
     struct instant called_at;
     uint32_t n_places;
     struct place places[];
@@ -147,7 +157,8 @@ static struct waiter *waiter_at(struct chain_link *place)
     return OWNER_OF(place, struct place, link)->waiter;
 }
 
-/* How many stand before `w`, or before a newcomer (NULL); CALLED_MAX at most. */
+/* Returns the number of waiters ahead of `w` in the queue for `d`, at most CALLED_MAX.
+ * `w` is NULL for a command that is not queued yet. */
 static uint32_t rank_of(const struct queues *all, const struct demand *d,
                         const struct waiter *w)
 {
@@ -184,7 +195,8 @@ static struct waiter *waiter_new(struct server *s, struct server_lease *lease,
     return w;
 }
 
-/* An element that was kept for it is the next one's. */
+/* Removes and frees a waiter. The waiter's keys are marked as changed, so that a reserved
+ * element goes to the next waiter. */
 static void waiter_free(struct server *s, struct waiter *w)
 {
     if (w == NULL) return;
@@ -276,7 +288,7 @@ static struct server_lease *lease_renew(struct server *s, struct group_state *gs
     return lease;
 }
 
-/* ---- calls ---- */
+/* ---- notifying waiters ---- */
 
 static void hear(struct server *s, struct server_id from, struct group_id group,
                  enum waiter_word word, uint64_t ticket)
@@ -301,7 +313,8 @@ void waiters_say(struct server *s, struct server_id to, struct group_id group,
         return;
     }
     struct buf *body = peer_say(s, to, group, MESSAGE_WAITER, &start);
-    if (body == NULL) return; /* the lease ends for it */
+    /* Losing the message is safe, because the lease ends when the connection is gone. */
+    if (body == NULL) return;
     buf_put_u8(body, (uint8_t)word);
     buf_put_u64(body, ticket);
     peer_said(s, to, start);
@@ -326,7 +339,9 @@ static void expect_back(struct server *s, struct waiter *w)
     chain_add(&s->route->waiters.called, &w->called);
 }
 
-/* Parked requests that are to be tried are only noted, since a try changes the queue. */
+/* Notifies the first waiters of `q`, for which `supply` elements are available. Parked
+ * requests are only collected in `unparked`, because retrying them here would modify the
+ * queue. */
 static void call_first(struct server *s, const struct queue *q, uint64_t supply,
                        struct buf *unparked)
 {
@@ -397,25 +412,26 @@ bool waiters_may_pass(const struct server *s, const struct group_state *gs,
     return false;
 }
 
-/* ---- a try ---- */
+/* ---- evaluating a try ---- */
 
 struct attempt {
     struct group_state *gs;
     struct server_lease *lease;
-    struct waiter *waiter; /* NULL: a newcomer */
+    struct waiter *waiter; /* NULL if the command is not queued yet. */
     uint64_t ticket;
     uint8_t flags;
     struct blocking call;
-    struct bytes *args; /* of the call */
+    struct bytes *args; /* The arguments of `call`. */
     struct shard_request request;
     struct reply reply;
     struct shard_reply_condition *condition;
 };
 
+/* Whether a blocking command can be served now. */
 enum turn {
-    TURN_EMPTY = 1, /* its keys have nothing */
-    TURN_LATER,     /* what they have is for others */
-    TURN_SOON,      /* there is something for it, when those before it have theirs */
+    TURN_EMPTY = 1, /* The command's keys have no elements. */
+    TURN_LATER,     /* All available elements are for earlier waiters. */
+    TURN_SOON, /* An element is available once the earlier waiters have been served. */
     TURN_NOW,
 };
 
@@ -434,14 +450,15 @@ static enum turn turn_of(const struct server *s, const struct attempt *t, uint32
         if (supply == 0) continue;
         if (supply == SUPPLY_ALL) return TURN_NOW;
         const uint32_t rank = rank_of(t->lease->all, &d, t->waiter);
-        if (rank == 0) return TURN_NOW; /* W1 */
+        if (rank == 0) return TURN_NOW; /* No other waiter is ahead (W1 in waiters.h). */
         if (rank < supply && rank < CALLED_MAX) return TURN_SOON;
         turn = TURN_LATER;
     }
     return turn;
 }
 
-/* A pop sees that key alone: those before it may have elements for others. */
+/* Executes the command. A pop is restricted to key number `nth`, because earlier keys may
+ * have elements that are reserved for other waiters. */
 static enum shard_refusal take(struct server *s, struct attempt *t, uint32_t nth)
 {
     struct bytes narrow[BLOCKING_NARROW_ARGS];
@@ -466,6 +483,9 @@ static void put_result(const struct server *s, const struct attempt *t,
     buf_put_u64(t->reply.out, t->lease->id);
 }
 
+/* Queues the command if it is not queued yet. `due` means that an element is available
+ * for the command, so the request is parked or the client's server is told to try
+ * again. */
 static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
 {
     const uint64_t each = 2 * (sizeof(struct queue) + sizeof(struct awaited));
@@ -483,8 +503,9 @@ static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
     return SHARD_TAKEN;
 }
 
-/* A reader of streams is evaluated before it sleeps.  That makes the consumer of XREADGROUP.  And XREAD gets a
- * gate: the id that stands for "$" from now on must be one that every later leader has. */
+/* Evaluates a stream read once before queuing it. For XREADGROUP this creates the
+ * consumer. For XREAD the evaluation yields a reply condition, which ensures that the id
+ * that replaces "$" in later tries is known to every future leader. */
 static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
 {
     struct buf *out = t->reply.out;
@@ -494,7 +515,8 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
     if (refusal != SHARD_TAKEN || out->at[0] == '-') return refusal;
     out->len = 0;
     t->waiter = NULL;
-    t->condition->wrote = false; /* nothing that could not be done twice */
+    /* Creating the consumer is idempotent, so the try is safe to repeat. */
+    t->condition->wrote = false;
     if (t->call.command->flags & CF_WRITE) return stand(s, t, false);
 
     const struct blocking_look look = look_at(s, t->gs, false);
@@ -524,7 +546,9 @@ static enum shard_refusal try_command(struct server *s, struct attempt *t)
     return stand(s, t, turn >= TURN_SOON);
 }
 
-/* More waiters here than their server has: it has begun anew, or its word was lost that one has left. */
+/* Handles a lease renewal from a server that has `n` waiters. If the leader has more, the
+ * server has restarted or a WAITER_LEAVE was lost. The lease is then replaced, so that
+ * the server queues its commands again. */
 static void compare_counts(struct server *s, struct attempt *t, const struct request *r,
                            uint64_t n)
 {
@@ -581,7 +605,7 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
     return refusal;
 }
 
-/* ---- time ---- */
+/* ---- timeouts ---- */
 
 static void leases_sweep(struct server *s, const struct queues *all)
 {

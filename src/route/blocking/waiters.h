@@ -1,57 +1,82 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* waiters - blocked commands at their shard's leader, which alone knows who came first.  For this folder;
- * blocked.h has the whole story.
+/* Queues blocking commands such as BLPOP at the shard's leader, which is the only server
+ * that knows their order of arrival. blocked.h describes the protocol and defines "try",
+ * "call" and "ticket".
  *
- * A waiter has a place in one queue for each of its keys, and is no request: nothing is done for it
- * before its server tries again.  When a key has n elements, the first n of its queue are called.  A try
- * that comes back before those ahead of it is parked in its lane (request_queue.h), as for a claimed key.
+ * A waiter is a queued command. A waiter has a place in one queue per key. The leader
+ * executes nothing for a waiter until the client's server sends another try. When a key
+ * has n elements, the first n waiters in that key's queue are called. A try that arrives
+ * before the tries of earlier waiters is parked in its request queue (request_queue.h),
+ * like a request for a key that a transaction has locked.
  *
- * The waiters of one server stand and fall with its lease.  That ends when the server does not follow a
- * call, or does not renew it: so a lost message or a dead server holds up a queue for a second.
+ * All waiters of one server belong to that server's lease and are removed when the lease
+ * ends. The lease ends if the server does not respond to a call or does not renew the
+ * lease. So a lost message or a failed server blocks a queue for only a second.
  *
- * W1  a try takes from a key only if nobody stands before it in the key's queue
- * W2  a waiter sleeps only while its keys have nothing for it, or are `changed`
+ *  W1  A try pops from a key only if no other waiter is ahead of it in the key's queue.
+ *  W2  A waiter sleeps only while its keys have no element for it, or are in the `changed`
+ *      list.
  *
- * FORWARD_BLOCK    one watch, whose key is u8 enum try_flag.  With a command its change is the waiter's
- *                  ticket.  Without one it renews the lease, and is the number of the sender's waiters
- * its reply        the command's; or u8 enum try_result, u32 leader, u64 lease, and perhaps a request
- *                  whose command is to be tried from now on
- * MESSAGE_WAITER   u8 enum waiter_word, u64 ticket
- */
+ * Wire formats:
+ *
+ *    FORWARD_BLOCK   Has one watch entry, whose key is a u8 of enum try_flag. With a
+ *                    command, the entry's `change` is the waiter's ticket. Without a
+ *                    command, the request renews the lease, and `change` is the number of
+ *                    the sender's waiters.
+ *    Its reply       Either the command's reply, or u8 enum try_result, u32 leader, u64
+ *                    lease, optionally followed by a request with the command to use in
+ *                    later tries.
+ *    MESSAGE_WAITER  u8 enum waiter_word, u64 ticket. */
 #pragma once
 
 #include "base/chain.h"
 #include "route/request.h"
 
 enum try_flag {
-    TRY_LOOKS = 1, /* nothing is taken, so it may be sent again */
-    TRY_AGAIN = 2, /* it has had a place before */
+    /* The try only checks for an element and pops nothing, so resending is safe. */
+    TRY_LOOKS = 1,
+    TRY_AGAIN = 2, /* The command has been queued before. */
 };
-enum try_result { TRY_SLEEP = 1, TRY_COME }; /* no reply of RESP begins so */
+/* The result of a try that did not execute the command: wait for a call, or try again
+ * now. No RESP reply begins with these bytes. */
+enum try_result { TRY_SLEEP = 1, TRY_COME };
+/* WAITER_CALL tells the client's server to try again. WAITER_LEAVE tells the leader to
+ * remove the waiter. */
 enum waiter_word { WAITER_CALL = 1, WAITER_LEAVE };
 
 enum { WAITERS_RENEW_MS = 1000 };
 
-struct waiters {          /* of a server */
-    struct chain shards;  /* struct queues */
-    struct chain changed; /* struct awaited: keys whose queues are to be looked at */
-    struct chain called;  /* struct waiter, by the time of the call */
+/* The waiters in all shards that this server leads. */
+struct waiters {
+    struct chain shards; /* One struct queues for each shard with waiters. */
+    /* Keys (struct awaited) that have changed, so that their queues must be checked. */
+    struct chain changed;
+    /* Waiters that were called and have not tried again yet, oldest call first. */
+    struct chain called;
     uint64_t n;
 };
 
-/* A request of FORWARD_BLOCK, as those of request_run.h. */
+/* Evaluates a FORWARD_BLOCK request. Returns results like run_commands() in
+ * request_run.h. */
 enum shard_refusal run_block(struct server *s, struct group_state *gs, struct request *r,
                              struct forward f, struct shard_position position,
                              struct pending_reply *a,
                              struct shard_reply_condition *condition);
-/* Whether a newcomer would take an element at once, without passing anybody (W1). */
+/* Returns whether the new command `b` can pop an element immediately without overtaking a
+ * waiter (W1). */
 bool waiters_may_pass(const struct server *s, const struct group_state *gs,
                       const struct blocking *b);
-/* To another server, or to this one. */
+/* Sends a MESSAGE_WAITER to server `to`, or handles the message directly if `to` is this
+ * server. */
 void waiters_say(struct server *s, struct server_id to, struct group_id group,
                  enum waiter_word word, uint64_t ticket);
+/* Handles MESSAGE_WAITER. Returns false if the message is malformed. */
 heard_fn waiters_heard;
-/* Calls those for whom one key that has changed has something; false: none has changed. */
+/* Takes one changed key and calls the waiters for which that key has elements. Returns
+ * false if no key has changed. */
 bool waiters_serve(struct server *s);
+/* Ends leases that have expired or whose server did not respond to a call, and frees the
+ * queues of shards that this server no longer leads. */
 void waiters_sweep(struct server *s);
+/* Frees all queues and waiters at shutdown. */
 void waiters_free(struct server *s);

@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Counts and times the commands of clients. calls.h explains how a call is measured. */
 #include "route/route.h"
 
 #include <stdio.h>
 
 enum {
     FREE_WAITS_MAX = 4096,
-    FREE_WORDS_BYTES_MAX = 1024, /* a longer buffer is given back */
-    WORK_MS = 1, /* of work that is worth to be told by itself, whatever was waited for */
+    FREE_WORDS_BYTES_MAX = 1024, /* A larger buffer is freed instead of reused. */
+    /* A call that executes for this long is logged as slow by itself, without its waiting
+     * time. */
+    WORK_MS = 1,
 };
 
-/* Calls that an answer is owed for, in the order in which they came: those of one command, read in
- * one turn, are one run. */
+/* Consecutive calls of one command that were read in the same event loop iteration and
+ * share a pending reply. */
 struct call_run {
     struct instant began;
     uint32_t n;
@@ -18,13 +21,18 @@ struct call_run {
 };
 
 struct call_wait {
-    struct call_wait *next; /* in calls->free_waits */
-    struct buf runs;        /* of struct call_run */
-    struct buf words;       /* of the first; empty: not to be told */
-    bool filling;           /* nothing was answered when it was noted */
+    struct call_wait *next; /* Next in calls.free_waits. */
+    struct buf runs;        /* Array of struct call_run, in order of arrival. */
+    /* Arguments of the first call, for the slow log. Empty if that call is not to be
+     * logged. */
+    struct buf words;
+    /* The reply had no content when the call was recorded, so the reply must be checked
+     * for an error later. */
+    bool filling;
 };
 
-/* By what its work grows with: O(1) is what takes no longer for any key or argument. */
+/* Whether a command's work depends on its keys or arguments, which means that its
+ * complexity in command.def is not "O(1)". */
 /* clang-format off */
 static const bool call_may_take_long[COMMAND_END] = {
 #define COMMAND(id_, name_, arity_, keys_, eval_, flags_, group_, since_, complexity_,   \
@@ -44,7 +52,8 @@ struct instant calls_clock(const struct server *s)
 
 /* ---- counting ---- */
 
-/* Of a time in us: which power of two, and which of the steps up to the next. */
+/* Returns the histogram bucket for a duration in microseconds. Each power of two is
+ * divided into CALL_STEPS buckets. */
 static uint32_t bucket_of(uint64_t us)
 {
     if (us < CALL_STEPS) return (uint32_t)us;
@@ -54,7 +63,6 @@ static uint32_t bucket_of(uint64_t us)
     return at < CALL_BUCKETS ? at : CALL_BUCKETS - 1;
 }
 
-/* The least time that is above it. */
 uint64_t calls_bucket_end_us(uint32_t at)
 {
     if (at < CALL_STEPS) return at + 1;
@@ -73,7 +81,8 @@ static void count(struct server *s, uint32_t command, uint32_t n, uint64_t ns)
     c->buckets[bucket_of(ns / 1000)] += n;
 }
 
-/* How long they took the end of the turn shows. */
+/* Records `n` calls that finished in the event loop iteration in which they arrived.
+ * calls_end_iteration() determines their duration. */
 static void count_now(struct server *s, uint32_t command, uint32_t n)
 {
     struct calls *calls = &s->route->calls;
@@ -89,8 +98,8 @@ void calls_end_iteration(struct server *s)
     struct calls *calls = &s->route->calls;
 
     if (calls->n_answered == 0) return;
-    /* The world gives the time once more before it ends a turn; what was carried out since then is
-     * timed by the clock. */
+    /* The host updates s->now once more before it ends an iteration. If the calls began
+     * after that update, read the clock instead. */
     const struct instant end = s->now.ns > calls->since.ns ? s->now : calls_clock(s);
     const uint64_t ns = end.ns - calls->since.ns;
     for (uint32_t i = 0; i < calls->n_answered; i++) {
@@ -113,8 +122,8 @@ static size_t code_len(struct bytes error)
     return len;
 }
 
-/* Codes are our own and other servers' words, and few: one more than there is room for is counted
- * in the sum only. */
+/* Counts `n` errors under their code. Only servers generate codes, so there are few. If
+ * the table is full, a new code counts only toward the total. */
 static void code_count(struct calls *calls, struct bytes error, uint32_t n)
 {
     const size_t len = code_len(error);
@@ -135,7 +144,8 @@ void calls_failed(struct server *s, const char *error, uint32_t n)
     code_count(&s->route->calls, bytes_of_str(error), n);
 }
 
-/* The reply written last, if it is an error; else nothing. */
+/* Returns the text of the last reply in `a` if that reply is an error, else an empty
+ * string. */
 static struct bytes error_of(const struct pending_reply *a)
 {
     if (a->bytes.len <= a->mark || a->bytes.at[a->mark] != '-')
@@ -143,7 +153,8 @@ static struct bytes error_of(const struct pending_reply *a)
     return (struct bytes){a->bytes.at + a->mark + 1, a->bytes.len - a->mark - 1};
 }
 
-/* Refused before anything was done for it, as Redis counts that. */
+/* Returns whether Redis would count the call as rejected, meaning refused before
+ * execution. */
 static bool is_rejected(const struct client_ctx *c, const struct command *command,
                         uint32_t n_args)
 {
@@ -151,10 +162,11 @@ static bool is_rejected(const struct client_ctx *c, const struct command *comman
            (!c->authenticated && !(command->flags & CF_NOAUTH));
 }
 
-/* ---- a command of a client ---- */
+/* ---- executing a command ---- */
 
-/* Two looks at the clock cost as much as a few keys or elements do; with a threshold below WORK_MS
- * every call is timed. */
+/* Returns whether the call is timed individually. Two clock reads cost as much as
+ * processing a few keys, so cheap calls are not timed, unless the slow log threshold is
+ * below WORK_MS. */
 static bool is_timed(const struct server *s, const struct command *command,
                      uint32_t n_args)
 {
@@ -183,7 +195,8 @@ static void tell(struct server *s, const struct client_ctx *c, struct bytes word
         slowlog_add(s, c, words, ns);
 }
 
-/* True: it was told. */
+/* Reports a call whose execution alone was slow to the slow log and the latency monitor.
+ * Returns true if the call was reported. */
 static bool timed(struct server *s, const struct client_ctx *c,
                   const struct command *command, const struct bytes *args,
                   uint32_t n_args, bool waits)
@@ -192,7 +205,8 @@ static bool timed(struct server *s, const struct client_ctx *c,
     const uint64_t ns = calls_clock(s).ns - s->route->calls.began.ns;
     const struct server_limits *l = &s->config.limits;
     if (ns < l->slow_ns && (l->latency_ns == 0 || ns < l->latency_ns)) return false;
-    if (waits && ns < WORK_MS * MS_NS) return false; /* told with its answer, whole */
+    /* calls_ended() will report the call, including its waiting time. */
+    if (waits && ns < WORK_MS * MS_NS) return false;
 
     struct buf words = buf_new(s->mem);
     slowlog_words(&words, command, args, n_args);
@@ -243,7 +257,9 @@ void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args
         const struct bytes error = error_of(a);
         if (UNLIKELY(error.len > 0)) {
             code_count(&s->route->calls, error, 1);
-            a->mark = a->bytes.len; /* what answers nothing does not count it again */
+            /* Move the mark, so that a later command without a reply does not count this
+             * error again. */
+            a->mark = a->bytes.len;
             if (command == NULL) return;
             if (is_rejected(c, command, n_args)) {
                 s->route->calls.of[command->id].rejected++;
@@ -265,7 +281,7 @@ void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args
     run_add(w, s->now, command->id);
 }
 
-/* ---- its answer ---- */
+/* ---- finishing a call that waited ---- */
 
 void calls_restart(const struct server *s, struct pending_reply *a)
 {
@@ -293,7 +309,8 @@ void calls_forget(struct server *s, struct pending_reply *a)
     calls->n_free_waits++;
 }
 
-/* Whether a call of this connection was told that came in the same turn and waited about as long. */
+/* Returns whether the slow log already has a call of this client that arrived in the same
+ * event loop iteration and waited more than half as long. If not, remembers this call. */
 static bool is_told(struct client_ctx *c, struct instant began, uint64_t ns)
 {
     if (c == NULL) return false;
@@ -331,7 +348,7 @@ void calls_ended(struct server *s, struct pending_reply *a)
     calls_forget(s, a);
 }
 
-/* ---- life ---- */
+/* ---- reset, cleanup and sampling ---- */
 
 void calls_reset(struct server *s)
 {
@@ -377,7 +394,7 @@ void calls_sweep(struct server *s)
 
 /* ---- INFO ---- */
 
-/* In Redis a subcommand is "config|get" here, too. */
+/* Subcommands appear as "config|get", as in Redis. */
 void calls_info_commands(struct server *s, struct buf *out)
 {
     for (uint32_t i = 1; i < COMMAND_END; i++) {
@@ -393,7 +410,8 @@ void calls_info_commands(struct server *s, struct buf *out)
     }
 }
 
-/* The end of the bucket that holds this part of the calls: none of them took longer. */
+/* Returns an upper limit in microseconds for the duration of the fastest fraction `part`
+ * of the calls. */
 static uint64_t percentile_us(const struct call_stats *c, double part)
 {
     const uint64_t wanted = (uint64_t)((double)c->calls * part);

@@ -1,25 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* calls - how often clients called each command, how long that took, and which calls were
- * slow: what INFO commandstats, latencystats and errorstats, SLOWLOG and LATENCY tell.
+/* Command statistics: how often clients called each command, how long the calls took, and
+ * which calls were slow. INFO commandstats, latencystats and errorstats, SLOWLOG and
+ * LATENCY report these data. A "call" is one execution of a command.
  *
- *     session_command() ──► calls_begin(): what may take long is timed by the clock
- *     it returned       ──► calls_note():  answered? then it lasts as long as this turn
- *     pending_reply_ready()    ──► calls_ended(): what had to wait, for the log or another server
+ *    before the command     calls_begin()  reads the clock if the command may run long
+ *    after the command      calls_note()   counts the call if its reply is ready
+ *    pending_reply_ready()  calls_ended()  counts a call that waited for the log or a peer
  *
- * A call lasts from the turn in which it was read to its answer, so its time includes all
- * waiting, and is what the client waited for, too.  A call is counted by the server that the
- * client is connected to, whoever carries it out.
+ * A call lasts from the event loop iteration in which it was read until its reply is
+ * ready. The duration therefore includes all waiting that the client experiences. The
+ * server that the client is connected to counts the call, even if another server executes
+ * the command.
  *
- * A slow call is told by name.  Of commands whose work is bounded only waiting can be
- * slow: of those that a connection sent in one go the first is told, and another only if
- * it waited twice as long, else one pipeline would fill the list.  All others are timed
- * one by one, too, so that a call that held up the loop is told from those that waited
- * for it.
+ * A command with a constant amount of work can be slow only because it waited. Of such
+ * commands that a connection sent together, the slow log gets the first, and another only
+ * if that waited twice as long. Otherwise one pipeline would fill the slow log. All other
+ * commands are also timed individually, so that a call that blocked the event loop can be
+ * distinguished from the calls that were delayed as a result.
  *
- * Units    ns of the server's clock (struct instant); told in us or ms, as Redis tells them
- * Limits   tables as long as the table of commands; lists as long as their settings say
- * Owner    arguments are copied, each as far as Redis would show it
- */
+ * Times are kept in ns of the server's clock (struct instant), and reported in
+ * microseconds or ms as in Redis. The tables have one entry per command, and settings
+ * limit the lengths of the lists. The slow log copies arguments, truncated as in
+ * Redis. */
 #pragma once
 
 #include "base/buf.h"
@@ -31,35 +33,43 @@ struct client_ctx;
 struct pending_reply;
 
 enum {
-    CALL_STEPS = 4,                 /* buckets from a power of two to the next */
-    CALL_BUCKETS = 33 * CALL_STEPS, /* of us: the last takes all above an hour */
-    CALL_CODES_MAX = 64,            /* kinds of errors */
+    CALL_STEPS = 4, /* Number of histogram buckets per power of two. */
+    /* Size of the latency histogram, in buckets of microseconds. The last bucket takes
+     * all longer times. */
+    CALL_BUCKETS = 33 * CALL_STEPS,
+    CALL_CODES_MAX = 64, /* Maximum number of distinct error codes that are counted. */
     CALL_CODE_MAX = 23,
-    RATE_SAMPLES = 17, /* 100 ms apart */
+    RATE_SAMPLES = 17, /* Number of throughput samples, which are taken 100 ms apart. */
 };
 
-struct call_stats { /* of one command */
+/* Statistics of one command. */
+struct call_stats {
     uint64_t calls, ns, rejected, failed;
-    uint64_t *buckets; /* CALL_BUCKETS, once it was called */
+    /* Latency histogram with CALL_BUCKETS entries, or NULL before the first call. */
+    uint64_t *buckets;
 };
 
-struct call_code { /* an error's first word */
+/* Counts the errors that begin with one code, such as "ERR". */
+struct call_code {
     char text[CALL_CODE_MAX + 1];
     uint64_t n;
 };
 
-struct call_wait; /* what an answer that is not ready yet is an answer to */
+struct call_wait; /* The calls that belong to a pending reply that is not ready yet. */
 struct slow_call;
 
 struct calls {
     struct call_stats of[COMMAND_END];
-    uint32_t now[COMMAND_END]; /* answered in this turn, in which they came */
+    /* Per command: calls that arrived and finished in this event loop iteration. */
+    uint32_t now[COMMAND_END];
     uint16_t answered[COMMAND_END];
-    uint32_t n_answered;  /* those of which `now` is not 0 */
-    struct instant since; /* when the first of them was read */
+    /* Length of `answered`, which lists the commands whose entry in `now` is not 0. */
+    uint32_t n_answered;
+    struct instant since; /* When the first call counted in `now` was read. */
     struct call_code codes[CALL_CODES_MAX];
     uint64_t errors;
-    struct instant began; /* of the command being carried out, if it may take long */
+    /* Start time of the current command, if that command is timed individually. */
+    struct instant began;
 
     struct call_wait *free_waits;
     uint32_t n_free_waits;
@@ -70,50 +80,70 @@ struct calls {
     struct {
         struct instant at;
         uint64_t commands, bytes_in, bytes_out;
-    } rates[RATE_SAMPLES]; /* a ring */
+    } rates[RATE_SAMPLES]; /* Ring buffer of throughput samples. */
     uint32_t n_rates;
     size_t memory_peak;
 };
 
 /* ---- calls.c ---- */
 
-struct instant calls_clock(const struct server *s); /* now, within the turn */
+/* Returns the current time. Unlike s->now, this advances within an event loop
+ * iteration. */
+struct instant calls_clock(const struct server *s);
 
-/* Around the work of each command of a client. */
+/* Starts timing a client's command if the command may run long. Call this before
+ * executing the command. */
 void calls_begin(struct server *s, const struct command *command, uint32_t n_args);
+/* Counts the client's command that was just executed. If the reply is not ready, the call
+ * is attached to the pending reply and counted later. */
 void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args,
                 uint32_t n_args);
-/* Its command has blocked until now, as its client asked: that time does not count. */
+/* Restarts the timing of a blocking command, so that the time for which it was blocked
+ * does not count. */
 void calls_restart(const struct server *s, struct pending_reply *a);
-/* An answer with `waits` is ready, or never will be: who else frees it. */
+/* Counts the calls attached to `a`, whose reply is now ready. a->waits must not be
+ * NULL. */
 void calls_ended(struct server *s, struct pending_reply *a);
+/* Detaches the calls from `a` without counting them. */
 void calls_forget(struct server *s, struct pending_reply *a);
-/* Replies that were written are errors instead; or one that no command asked for. */
+/* Counts `n` error replies that calls_note() does not see: errors that replace replies
+ * already written, or that belong to no command. */
 void calls_failed(struct server *s, const char *error, uint32_t n);
+/* Counts the calls that arrived and finished in this event loop iteration. */
 void calls_end_iteration(struct server *s);
-void calls_sweep(struct server *s);        /* now and then: rates, the most memory */
-void calls_reset(struct server *s);        /* CONFIG RESETSTAT */
-uint64_t calls_bucket_end_us(uint32_t at); /* the least time above a bucket */
+/* Samples the throughput and the peak memory use. Called periodically. */
+void calls_sweep(struct server *s);
+/* Resets the statistics, for CONFIG RESETSTAT. */
+void calls_reset(struct server *s);
+/* Returns the exclusive upper limit of histogram bucket `at`, in microseconds. */
+uint64_t calls_bucket_end_us(uint32_t at);
+/* Frees the statistics and the slow log. */
 void calls_free(struct server *s);
 
-/* Lines of INFO: commandstats, latencystats and errorstats. */
+/* These append the lines of the INFO sections commandstats, latencystats and
+ * errorstats. */
 void calls_info_commands(struct server *s, struct buf *out);
 void calls_info_latency(struct server *s, struct buf *out);
 void calls_info_errors(struct server *s, struct buf *out);
-struct call_rates { /* in a second, over the last second and a half */
+/* Rates per second, averaged over about the last 1.5 seconds. */
+struct call_rates {
     double commands, bytes_in, bytes_out;
 };
-bool calls_rates(const struct server *s,
-                 struct call_rates *out); /* false: not known yet */
+/* Computes the recent rates. Returns false if there are not enough samples yet. */
+bool calls_rates(const struct server *s, struct call_rates *out);
 
 /* ---- slowlog.c ---- */
 
-/* The words of a call, as they are kept and told; nothing of one that may hold a password. */
+/* Appends a call's arguments to `out` in the truncated form that the slow log stores.
+ * Appends nothing for a command that may contain a password. */
 void slowlog_words(struct buf *out, const struct command *command,
                    const struct bytes *args, uint32_t n_args);
-/* `c` may be NULL: it has gone. */
+/* Adds a call that took `ns` to the slow log. `words` comes from slowlog_words(). `c` is
+ * NULL if the client has disconnected. */
 void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words,
                  uint64_t ns);
+/* Executes SLOWLOG GET, LEN or RESET. */
 void slowlog_command(struct server *s, const struct command *command,
                      const struct bytes *args, uint32_t n_args, struct reply *r);
+/* Removes all entries from the slow log. */
 void slowlog_free(struct server *s);

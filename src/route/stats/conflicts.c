@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* CONFLICTS [keyspace] [COUNT count]: writes that had not seen each other, the newest first.
+/* Implements CONFLICTS [keyspace] [COUNT count], which lists recent concurrent writes in
+ * MODE multi, newest first.
  *
- * Each shard that many write to is asked for its last ones, as one site has met them
- * (src/shard/multi/site_versions.c), and the newest of all are told. */
+ * One replica of each MODE multi shard is asked for the last conflicts that it has seen
+ * (src/shard/multi/site_versions.c). The reply contains the newest conflicts of all
+ * shards. */
 #include <stdlib.h>
 
 #include "base/text.h"
@@ -12,7 +14,9 @@ enum { COUNT = 10, COUNT_MAX = 1000 };
 
 struct conflict {
     int64_t ms;
-    size_t at, len, error; /* in the task's `told`, and how long the error behind it is */
+    /* Offset and length of the record in conflicts.told, and length of the error text
+     * that follows the record. */
+    size_t at, len, error;
 };
 
 struct conflicts {
@@ -20,8 +24,8 @@ struct conflicts {
     struct group_id *groups;
     uint32_t n_groups, cap, at;
     int64_t count;
-    struct buf told;  /* as shards tell them */
-    struct buf found; /* of struct conflict */
+    struct buf told;  /* The conflict records as received from the shards. */
+    struct buf found; /* Array of struct conflict. */
 };
 
 static void end(struct server *s, struct task *t)
@@ -33,7 +37,7 @@ static void end(struct server *s, struct task *t)
     buf_free(&c->found);
 }
 
-/* ---- what shards say ---- */
+/* ---- parsing a shard's reply ---- */
 
 static bool take(struct conflicts *c, struct bytes reply)
 {
@@ -56,7 +60,7 @@ static bool take(struct conflicts *c, struct bytes reply)
     return true;
 }
 
-/* ---- the answer ---- */
+/* ---- writing the reply ---- */
 
 static int newest_first(const void *a, const void *b)
 {
@@ -147,7 +151,7 @@ static void answer(const struct server *s, struct conflicts *c)
         put_conflict(s, c, &r, &found[i]);
 }
 
-/* ---- one shard after the other ---- */
+/* ---- querying the shards in turn ---- */
 
 static bool step(struct server *s, struct task *t)
 {
@@ -156,7 +160,8 @@ static bool step(struct server *s, struct task *t)
 
     if (t->n_calls > 0) {
         if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
-        if (!take(c, t->last.bytes)) return task_pass(t); /* an error */
+        /* The shard replied with an error. */
+        if (!take(c, t->last.bytes)) return task_pass(t);
         c->at++;
     }
     if (c->at == c->n_groups) {
@@ -177,7 +182,8 @@ static bool step(struct server *s, struct task *t)
     return false;
 }
 
-/* False: it is answered with an error. */
+/* Parses the arguments of CONFLICTS. Returns false, after replying with an error, if they
+ * are invalid. */
 static bool read_args(struct server *s, struct client_ctx *a, const struct bytes *args,
                       uint32_t n_args, const struct meta_keyspace **only, int64_t *count)
 {

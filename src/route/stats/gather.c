@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* gather - asks every server for a report of its replicas, and answers with what came. */
+/* Asks every server for a report on its replicas and collects the replies. report.h
+ * defines the terms. */
 #include "route/outage.h"
 #include "route/route.h"
 #include "route/stats/report.h"
@@ -10,7 +11,7 @@ enum {
     MISSED_WAIT_MS = 100,
 };
 
-/* ---- life ---- */
+/* ---- allocation ---- */
 
 static struct gather *gather_new(struct server *s, enum report_kind ask,
                                  uint32_t keyspace)
@@ -72,7 +73,8 @@ static void ask_server(struct server *s, const struct gather *g, struct gather_p
     part->deadline.ns = s->now.ns + wait_ns(s, g, p);
 }
 
-/* All are asked in the same turn: without writes they then tell of the same positions. */
+/* Sends the question to all servers in the same event loop iteration, so that they report
+ * the same log positions unless writes are in progress. */
 static void gather_begin(struct server *s, struct gather *g)
 {
     const struct meta *m = &s->meta;
@@ -103,7 +105,7 @@ struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keys
     return g;
 }
 
-/* ---- answers ---- */
+/* ---- receiving reports ---- */
 
 static struct gather_part *part_find(const struct gather *g, struct server_id id)
 {
@@ -153,8 +155,10 @@ void gather_answer(struct server *s, struct server_id from, const struct report 
     while (g != NULL && (!g->begun || g->id != r->id))
         g = g->next;
     struct gather_part *part = g == NULL ? NULL : part_find(g, from);
-    if (part == NULL || g->ask != of) return; /* of an older question */
-    if (part->state != PART_ASKED && part->state != PART_TAKEN) return; /* too late */
+    /* The report belongs to an earlier gather. */
+    if (part == NULL || g->ask != of) return;
+    /* The report arrived too late. */
+    if (part->state != PART_ASKED && part->state != PART_TAKEN) return;
     if (r->kind != REPORT_TAKEN) {
         keep_rows(s, part, *r);
     } else if (part->state == PART_ASKED) {
@@ -163,9 +167,10 @@ void gather_answer(struct server *s, struct server_id from, const struct report 
     }
 }
 
-/* ---- the end ---- */
+/* ---- completion ---- */
 
-/* Of another server.  True: nothing more will come. */
+/* Updates the state of another server's part. Returns true if that server has replied,
+ * timed out or been disconnected. */
 static bool part_ended(struct server *s, struct gather_part *part)
 {
     struct peer *p = peer_find(s, part->server);
@@ -200,7 +205,7 @@ void gather_close(struct server *s, struct gather *g)
     gather_free(s, g);
 }
 
-/* Older ones are before it in the list. */
+/* Returns whether an older gather of the same kind and keyspace is still in the list. */
 static bool must_wait(const struct server *s, const struct gather *g)
 {
     const struct gather *other = s->route->gathers;
@@ -210,7 +215,7 @@ static bool must_wait(const struct server *s, const struct gather *g)
     return other != g;
 }
 
-/* ---- a client that asks ---- */
+/* ---- gathers for clients ---- */
 
 struct gather_task {
     struct task task;
@@ -259,5 +264,7 @@ void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
     w->gather = g != NULL ? g : gather_new(s, ask, keyspace);
     w->gather->wanted++;
     w->reply = reply;
-    task_start_late(s, &w->task); /* others may ask the same in this turn */
+    /* Start late, so that other clients in this event loop iteration can share the
+     * gather. */
+    task_start_late(s, &w->task);
 }

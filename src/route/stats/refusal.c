@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* refusal - why a shard takes no writes, in words, and what to do about it. */
+/* Texts for status output that explain why a shard refuses writes and what the operator
+ * can do. */
 #include "route/route.h"
 #include "route/stats/report.h"
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* report - what this server says of its own replicas, to itself and to other servers. */
+/* Builds this server's report on its own replicas, for local use and for other servers.
+ * See report.h. */
 #include "route/stats/report.h"
 
 #include "peer/clocks.h"
@@ -9,12 +10,15 @@
 
 enum {
     DIGESTS_WAIT_MS = 60000,
-    TO_FORGET_COUNTED = 100000, /* in one report, of all sites here */
+    /* MODE multi: maximum number of tombstones counted for one report, over all local
+     * replicas. */
+    TO_FORGET_COUNTED = 100000,
 };
 
 struct digest_one {
     struct group_id group;
-    struct log_index wanted; /* nothing older will do */
+    /* The digest must cover the log at least up to this index. */
+    struct log_index wanted;
     struct report_row row;
     bool known;
 };
@@ -24,9 +28,9 @@ struct digests {
     struct digest_one *all;
     uint32_t n, cap;
     struct instant deadline;
-    struct server_id
-        peer; /* the server that waits for them, in s->route->digests; gather.c keeps its
-               * own */
+    /* The server that asked for the digests. Set only for entries of route.digests;
+     * gather.c keeps this server's own computations. */
+    struct server_id peer;
     uint64_t peer_id;
     struct digests *next;
 };
@@ -36,7 +40,8 @@ static bool is_of(const struct meta_shard *shard, uint32_t keyspace)
     return keyspace == REPORT_ALL || shard->keyspace == keyspace;
 }
 
-/* With a replica here that is to stay. */
+/* Returns the group's state if this server has a replica of the group that is not being
+ * removed, else NULL. */
 static struct group_state *group_state_kept(const struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_find(s, group);
@@ -44,7 +49,7 @@ static struct group_state *group_state_kept(const struct server *s, struct group
     return group_state_replica(gs) == NULL ? NULL : gs;
 }
 
-/* How many replicas of a keyspace are here. */
+/* Returns the number of local replicas of a keyspace, at most REPORT_ROWS_MAX. */
 static uint32_t count_here(const struct server *s, uint32_t keyspace)
 {
     uint32_t n = 0;
@@ -68,8 +73,8 @@ static enum report_role role_of(const struct raft_info *info, struct server_id s
     return raft_members_has_voter(&info->config, self) ? REPORT_FOLLOWER : REPORT_LEARNER;
 }
 
-/* Why a write would be refused here: a leader's word on it is what others judge by.  Followers that
- * can't log what they are sent say so, too. */
+/* Returns the reason why this replica would refuse a write, or NULL. Health checks rely
+ * on the leader's reason. A follower whose write-ahead log is full reports that too. */
 static const char *refusal_here(const struct server *s, const struct group_state *gs)
 {
     static const struct bytes set[] = {{(const uint8_t *)"SET", 3},
@@ -196,7 +201,8 @@ uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row 
     }
     check(n == cap);
     size_t at = 0;
-    for (uint32_t i = 0; i < n && more->len > 0; i++) { /* which does not move any more */
+    /* Set the pointers only now, because `more` may have been reallocated above. */
+    for (uint32_t i = 0; i < n && more->len > 0; i++) {
         (*rows)[i].more.at = more->at + at;
         at += (*rows)[i].more.len;
     }
@@ -235,7 +241,8 @@ struct digests *digests_begin(struct server *s, uint32_t keyspace)
     return d;
 }
 
-/* True: it is there, or will never be. */
+/* Checks whether one replica's digest has been computed. Returns true if it has, or if
+ * the replica is gone. */
 static bool digest_look(struct server *s, struct digest_one *one)
 {
     struct group_state *gs = group_state_kept(s, one->group);
@@ -246,7 +253,8 @@ static bool digest_look(struct server *s, struct digest_one *one)
     one->known = d.index.v >= one->wanted.v;
     one->row = (struct report_row){
         .group = one->group, .applied = {d.position}, .digest = d.hash, .keys = d.keys};
-    if (!one->known) digest_want(s, gs); /* an older one, asked for by another */
+    /* The digest is from an earlier request and too old, so ask for a new one. */
+    if (!one->known) digest_want(s, gs);
     return one->known;
 }
 
@@ -277,7 +285,7 @@ void digests_free(struct server *s, struct digests *d)
     mem_free(s->mem, d, sizeof *d);
 }
 
-/* ---- to other servers ---- */
+/* ---- replying to other servers ---- */
 
 static void say(struct server *s, struct server_id to, const struct report *head,
                 const struct report_row *rows)
@@ -286,7 +294,7 @@ static void say(struct server *s, struct server_id to, const struct report *head
     struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT,
                                 &start);
 
-    if (body == NULL) return; /* the asker knows by the time that passes */
+    if (body == NULL) return; /* The server that asked will time out. */
     report_encode(body, head);
     for (uint32_t i = 0; i < head->n_rows; i++)
         report_put_row(body, head->kind, &rows[i]);
@@ -315,8 +323,9 @@ static void say_digests(struct server *s, const struct digests *d)
     report_rows_free(s, rows, n);
 }
 
-/* A server has one question about a keyspace at a time: a newer one means that it has
- * given up on the older one, or lives again. */
+/* Starts computing digests for server `from`. A server asks about a keyspace only once at
+ * a time. So an older request from that server is dropped: the server has abandoned that
+ * request or has restarted. */
 static void take_digests(struct server *s, struct server_id from,
                          const struct report *ask)
 {

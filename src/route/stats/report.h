@@ -1,107 +1,133 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* report - what every server says of its own replicas, asked for and gathered: the ground
- * of KEYSPACE DIGEST, SHARD LIST and KEYSPACE HEALTH.
+/* Collects each server's report on its own replicas. KEYSPACE DIGEST, SHARD LIST and
+ * KEYSPACE HEALTH are built on these reports.
  *
- *   client ──► gather_ask() ──► ASK ──► each other server: report_message()
- *                 │                        │  replicas: answered at once
- *                 │ own replicas           │  digests:  TAKEN, then once they are made
- *                 ▼                        ▼
- *              gather_ended() ◄── rows ── gather_answer()
- *                 └─► the reply that each asker wants
+ * A "gather" asks all servers one question and collects their replies. A "part" is one
+ * server's reply, with one row per replica. A digest is a hash of a replica's data.
  *
- *     gather_ask(s, asker, REPORT_ASK_DIGESTS, keyspace->id, digest_reply);
+ *    client ──► gather_ask() ──► ASK ──► each other server: report_message()
+ *                  │                        │  replicas: replies immediately
+ *                  │ local replicas         │  digests:  TAKEN first, rows when computed
+ *                  ▼                        ▼
+ *               gather_ended() ◄── rows ── gather_answer()
+ *                  └─► each client's gather_reply_fn writes its reply
  *
- * One gather of a kind and a keyspace runs at a time.  A client that asks meanwhile waits
- * for the next one and shares it with all that ask until that begins: so it sees its own
- * writes in the answer, and many clients cost no more than two gathers.
+ *      gather_ask(s, client_ctx, REPORT_ASK_DIGESTS, keyspace->id, digest_reply);
  *
- * Limits    an answer that is not there in time counts as none: a second for replicas, the
- *           request timeout for digests, or 60 s from when they were TAKEN; a server that
- *           was silent the last time and since is waited for 100 ms.  Late answers are
- *           known by their number and dropped.
- */
+ * Only one gather per kind and keyspace runs at a time. A client that asks meanwhile
+ * waits for the next gather, and shares it with all clients that ask before it begins. So
+ * the result includes the client's own writes, and any number of clients cost at most two
+ * gathers.
+ *
+ * A server that does not reply in time is treated as missing. The timeout is 1 second for
+ * replica reports. For digests the timeout is the request timeout, extended to 60 seconds
+ * when the server acknowledges with TAKEN. The timeout is 100 ms for a server that missed
+ * the previous gather and has sent nothing since. Late replies are recognized by their id
+ * and dropped. */
 #pragma once
 
 #include "route/route.h"
 #include "wire/report.h"
 
-/* ---- report.c: of this server ---- */
-struct digests; /* of a keyspace's replicas here, being made */
+/* ---- report.c: this server's report ---- */
+struct digests; /* A running computation of the digests of a keyspace's local replicas. */
+/* Starts computing the digests of the local replicas of `keyspace`. */
 struct digests *digests_begin(struct server *s, uint32_t keyspace);
-/* True: nothing more will come.  To be asked again at the end of a turn. */
+/* Returns true once all digests are computed or the time limit has passed. Call this at
+ * the end of each event loop iteration until then. */
 bool digests_ready(struct server *s, struct digests *d);
-/* Those that were made: *rows is the caller's, report_rows_free(). */
+/* Sets `*rows` to the digests computed so far and returns their number. The caller frees
+ * the rows with report_rows_free(). */
 uint32_t digests_rows(struct server *s, const struct digests *d,
                       struct report_row **rows);
+/* Frees a digest computation. */
 void digests_free(struct server *s, struct digests *d);
-/* The replicas here, in order of groups; trouble points to literals, and what some tell beside into
- * `more`, which is empty before. */
+/* Sets `*rows` to one row per local replica of `keyspace`, ordered by group, and returns
+ * their number. A row's `problem` points to a string literal. The row's mode-specific
+ * details point into `more`, which must be empty on entry. */
 uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
                          struct buf *more);
-/* Of a slot with an acceptor; without those that it reaches. */
+/* Returns the statistics of a local MODE paxos replica, without the list of reachable
+ * peers. */
 struct report_acceptor report_agreement(const struct server *s,
                                         const struct group_state *gs);
+/* Frees the rows from report_replicas() or digests_rows(). */
 void report_rows_free(struct server *s, struct report_row *rows, uint32_t n);
-void reports_on_iteration(struct server *s); /* digests that other servers wait for */
+/* Sends finished digests to the servers that asked for them. */
+void reports_on_iteration(struct server *s);
+/* Frees the digest computations that were running for other servers. */
 void reports_free(struct server *s);
+/* Handles MESSAGE_REPORT. Returns false if the message is malformed. */
 heard_fn report_message;
 
 /* ---- refusal.c ---- */
-/* Why the leader of a shard refuses writes, for its row of a report; NULL: it takes them.  The text is
- * what travels, since 0.1.0 knows nothing else. */
+/* Returns a text that explains why a shard's leader refuses writes, or NULL if `refusal`
+ * needs no explanation. Report rows carry the text rather than a number, because version
+ * 0.1.0 understands nothing else. */
 const char *refusal_text(enum shard_refusal refusal);
 /* Returns refusal_text() in the wording that all servers of a cluster at feature level `feature`
  * recognize. */
 const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature);
-const char *refusal_help(struct bytes text); /* what to do about it */
+/* Returns advice for the operator on the refusal that `text` describes. */
+const char *refusal_help(struct bytes text);
 
 /* ---- gather.c ---- */
 enum part_state {
     PART_ASKED = 1,
-    PART_TAKEN, /* it has heard the question */
+    PART_TAKEN, /* The server has acknowledged the question and is computing digests. */
     PART_ANSWERED,
-    PART_SILENT, /* no answer in time */
-    PART_LOST,   /* it could not be asked, or the connection broke */
+    PART_SILENT, /* The server did not reply in time. */
+    PART_LOST,   /* The question could not be sent, or the connection was lost. */
 };
 
-struct gather_part { /* of one server */
+/* One server's contribution to a gather. */
+struct gather_part {
     struct server_id server;
     enum part_state state;
-    struct incarnation incarnation; /* that was asked */
+    /* Incarnation of the server process that was asked. */
+    struct incarnation incarnation;
     struct instant deadline;
-    struct buf body; /* what the rows' texts point to */
+    struct buf body; /* Storage for the strings in `rows`. */
     struct report_row *rows;
     uint32_t n_rows;
 };
 
 struct gather;
-/* Writes what a client is told of one that has ended. */
+/* Writes a client's reply from the finished gather `g`. */
 typedef void gather_reply_fn(struct server *s, const struct gather *g, struct reply *r);
 
 struct gather {
     enum report_kind ask;
-    uint32_t keyspace; /* REPORT_ALL: of every one */
+    uint32_t keyspace; /* Id of the keyspace, or REPORT_ALL for all keyspaces. */
     bool begun;
-    uint32_t wanted; /* by so many: gather_close() */
+    uint32_t wanted; /* Reference count, which gather_close() decrements. */
     uint64_t id;
-    struct digests *own;       /* ASK_DIGESTS */
-    struct gather_part *parts; /* parts[0] is this server's */
+    struct digests *own; /* REPORT_ASK_DIGESTS: the computation of the local digests. */
+    struct gather_part *parts; /* One part per server. parts[0] is this server's. */
     uint32_t n_parts;
     struct gather *next;
 };
 
-/* Answered, with the rows of one that begins no sooner than now. */
+/* Starts a task that replies to `c` by calling `reply` with the result of a gather. That
+ * gather begins no earlier than now. */
 void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
                 uint32_t keyspace, gather_reply_fn *reply);
-/* "... [keyspace]": of the replicas of one keyspace, or of all. */
+/* Runs gather_ask() for the replica reports of the keyspace that a command names in its
+ * optional last argument, or of all keyspaces. */
 void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                         uint32_t n_args, gather_reply_fn *reply);
-/* For this server itself: begun at once, to be looked at when it has ended, and closed. */
+/* Starts and returns a gather for the server's own use. The caller polls gather_ended(),
+ * reads the result and calls gather_close(). */
 struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace);
+/* Returns whether every server has replied, timed out or been disconnected. */
 bool gather_ended(struct server *s, const struct gather *g);
+/* Releases a reference to `g`, and frees the gather if that was the last reference. */
 void gather_close(struct server *s, struct gather *g);
+/* Records the report `r` from server `from` in the gather that asked for it. */
 void gather_answer(struct server *s, struct server_id from, const struct report *r);
+/* Returns the part of server `id`, or NULL if that server was not asked. */
 const struct gather_part *gather_part(const struct gather *g, struct server_id id);
-/* A server's row about its replica of a group; NULL: none, nor of a part that is not there. */
+/* Returns the row for `group` in `part`. Returns NULL if there is no such row or `part`
+ * is NULL. */
 const struct report_row *gather_row(const struct gather_part *part,
                                     struct group_id group);

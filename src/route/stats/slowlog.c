@@ -1,17 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* SLOWLOG: the calls that took long, the last ones. */
+/* Implements SLOWLOG, the list of the most recent slow commands. calls.c decides which
+ * calls are slow. */
 #include <stdio.h>
 
 #include "base/text.h"
 #include "route/route.h"
 
-/* How much of a call is kept, as in Redis. */
+/* As in Redis: the number of arguments and of bytes per argument that are stored, and the
+ * default number of entries for SLOWLOG GET. */
 enum { WORDS_MAX = 32, WORD_BYTES_MAX = 128, TOLD_MAX = 10 };
 
 struct slow_call {
     struct slow_call *older, *newer;
     uint64_t number;
-    int64_t at_s; /* when it was answered */
+    int64_t at_s; /* Unix time of the reply, in seconds. */
     uint64_t us;
     char address[64];
     char name[CLIENT_NAME_MAX + 1];
@@ -19,7 +21,7 @@ struct slow_call {
     uint8_t words[];
 };
 
-/* ---- what is kept ---- */
+/* ---- storing entries ---- */
 
 static void word_put(struct buf *out, struct bytes word)
 {
@@ -39,7 +41,7 @@ static void word_put(struct buf *out, struct bytes word)
 void slowlog_words(struct buf *out, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
-    /* AUTH and HELLO bear passwords. */
+    /* AUTH and HELLO contain passwords. */
     if (command->flags & CF_NOAUTH) return;
     const uint32_t whole = n_args <= WORDS_MAX ? n_args : WORDS_MAX - 1;
     for (uint32_t i = 0; i < whole; i++)
@@ -97,7 +99,7 @@ void slowlog_free(struct server *s)
         drop_oldest(s);
 }
 
-/* ---- what is told ---- */
+/* ---- the SLOWLOG command ---- */
 
 static void reply_slow(struct reply *r, const struct slow_call *slow)
 {

@@ -15,6 +15,8 @@ dir=build-$kind
 cc=gcc
 options=()
 targets=()
+# The builds for CI need stack traces but no debugger, and compile faster this way.
+line_numbers_only=(-Ddebug=false -Dc_args=-g1)
 case "$kind" in
 release)
     dir=build
@@ -23,14 +25,13 @@ asan)
     options=(-Db_sanitize=address,undefined -Dslow_checks=true -Doptimization=1)
     ;;
 tsan)
-    options=(-Db_sanitize=thread -Doptimization=1)
+    options=(-Db_sanitize=thread -Doptimization=1 "${line_numbers_only[@]}")
     targets=(sennit)
     ;;
 clang)
     cc=clang
-    # -fsanitize=fuzzer itself is for linking the targets only; the rest is instrumented.
     options=(-Db_sanitize=address,undefined -Db_lundef=false -Dslow_checks=true
-        -Doptimization=1 -Dfuzzers=true "-Dc_args=-fsanitize=fuzzer-no-link"
+        -Doptimization=1 -Dfuzzers=true "${line_numbers_only[@]}"
         -Dc_link_args=-fuse-ld=lld) # 140 programs are linked
     ;;
 *)

@@ -366,7 +366,7 @@ run_phase() {
         if [ $long = yes ]; then
             run_unit build-clang
         else # all seeds and the mutants have run in the phase "unit"
-            RAFT_SEEDS=60 CAUSAL_SEEDS=80 run_unit build-clang
+            UNIT_QUICK=1 RAFT_SEEDS=60 CAUSAL_SEEDS=80 run_unit build-clang
         fi
         ;;
     fuzz)

@@ -29,7 +29,9 @@ core = {
     'dependencies': [xxhash, lua, libcrypto, libm],
     'pic': false,
 }
-sennit_core = static_library('sennit_core', core_sources, kwargs: core)
+# Only the code under test gets the fuzzer's coverage counters, because they slow everything down.
+fuzzer_args = get_option('fuzzers') ? ['-fsanitize=fuzzer-no-link'] : []
+sennit_core = static_library('sennit_core', core_sources, c_args: fuzzer_args, kwargs: core)
 
 # The two worlds and the command line; each sets its own list.
 subdir('host')

@@ -32,6 +32,7 @@ foreach t : fuzz_targets
         include_directories: [src_inc, include_directories('../unit')],
         link_with: [sennit_core, fuzz_support],
         dependencies: lua,
+        c_args: fuzzer_args,
         link_args: '-fsanitize=fuzzer',
     )
 endforeach

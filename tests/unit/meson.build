@@ -149,9 +149,32 @@ unit_tests = [
     ['meta/sites', ['meta/meta_world.c', 'meta/sites_test.c']],
 ]
 
+# Test code compiles much faster with light optimization and only line numbers as debug information.
+unit_build = {
+    'include_directories': [src_inc, include_directories('.')],
+    'override_options': ['optimization=1'],
+}
+unit_args = get_option('b_sanitize') == 'none' ? ['-g1'] : []
+
+# A file that several tests share is compiled once.
+compiled = {}
 foreach t : unit_tests
-    exe = executable('unit_' + t[0].underscorify(), t[1],
-        include_directories: [src_inc, include_directories('.')],
+    objects = []
+    foreach f : t[1]
+        if f not in compiled
+            library = static_library(f.underscorify(), f,
+                c_args: unit_args,
+                dependencies: [cmocka, lua],
+                build_by_default: false,
+                pic: false,
+                kwargs: unit_build,
+            )
+            compiled += {f: library.extract_all_objects(recursive: false)}
+        endif
+        objects += compiled[f]
+    endforeach
+    exe = executable('unit_' + t[0].underscorify(),
+        objects: objects,
         link_with: [sennit_core, unit_support],
         dependencies: [cmocka, libm, lua],
     )
@@ -183,10 +206,10 @@ foreach t : host_unit_tests
         sources += '../../src/host' / f
     endforeach
     exe = executable('unit_' + t[0].underscorify(), t[1], sources,
-        include_directories: [src_inc, include_directories('.')],
-        c_args: '-D_GNU_SOURCE',
+        c_args: unit_args + ['-D_GNU_SOURCE'],
         link_with: [sennit_core, unit_support],
         dependencies: [cmocka, t[3]],
+        kwargs: unit_build,
     )
     test(t[0], exe, suite: 'unit', timeout: 300)
 endforeach

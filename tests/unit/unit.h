@@ -4,7 +4,23 @@
 
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <stdlib.h>
 
 #include <cmocka.h>
+
+/* Returns whether UNIT_QUICK is set, which shortens the random and exhaustive searches.
+ * scripts/test.sh sets it for the sanitized build, because the release build has already
+ * run the full searches. */
+static inline bool unit_is_quick(void)
+{
+    return getenv("UNIT_QUICK") != NULL;
+}
+
+/* Returns how many of `n` seeds a random test should run. */
+static inline uint64_t unit_seeds(uint64_t n)
+{
+    return unit_is_quick() ? (n + 4) / 5 : n;
+}

@@ -146,7 +146,7 @@ static void look_closely(const struct history *h, void *ctx)
         for (uint32_t j = i + 1; j < n; j++)
             for (uint32_t k = j + 1; k < n; k++)
                 check_joins(&sites[i], &sites[j], &sites[k]);
-    for (uint64_t seed = 1; seed <= 3; seed++)
+    for (uint64_t seed = 1; seed <= unit_seeds(3); seed++)
         check_replays(all_of(h), seed);
 }
 
@@ -156,8 +156,10 @@ static void cells_of_small_histories_hold_what_their_sites_have_heard(void **sta
     for (int lww = 0; lww <= 1; lww++) {
         begin(lww);
         history_each(&(struct history){0}, 3, DEL + 1, 1, look_closely, NULL);
-        history_each(&(struct history){0}, 4, EXPIRE + 1, 1, look_briefly, NULL);
-        assert_true(now_played.histories > 80000);
+        if (!unit_is_quick()) {
+            history_each(&(struct history){0}, 4, EXPIRE + 1, 1, look_briefly, NULL);
+            assert_true(now_played.histories > 80000);
+        }
         end();
     }
 }

@@ -62,7 +62,7 @@ static void look_closely(const struct history *h, void *ctx)
             for (uint32_t k = j + 1; k < n; k++)
                 check_laws(p, &p->sites[i], &p->sites[j], &p->sites[k]);
     }
-    for (uint64_t seed = 1; seed <= 6; seed++) {
+    for (uint64_t seed = 1; seed <= unit_seeds(6); seed++) {
         play_hear(p, all_of(h), seed, &p->spare[0].reg);
         assert_true(play_agrees(p, &p->spare[0].reg, all_of(h)));
     }
@@ -78,8 +78,10 @@ static void joins_of_small_histories_hold_what_both_have_heard(void **state)
         play_begin(&p, lww);
         history_each(&(struct history){0}, 3, lww ? EXPIRE + 1 : SET_EX + 1, lww ? 2 : 1,
                      look_closely, &p);
-        history_each(&(struct history){0}, 4, EXPIRE + 1, 1, look_briefly, &p);
-        assert_true(p.histories > 80000);
+        if (!unit_is_quick()) {
+            history_each(&(struct history){0}, 4, EXPIRE + 1, 1, look_briefly, &p);
+            assert_true(p.histories > 80000);
+        }
         play_end(&p);
     }
 }

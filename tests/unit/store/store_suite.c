@@ -703,7 +703,7 @@ static void random_job(struct world *w)
 static void a_store_is_its_model_whatever_happens(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= 5; seed++) {
+    for (uint64_t seed = 1; seed <= unit_seeds(5); seed++) {
         struct world *w = world_new(suite, seed);
         for (int i = 0; i < suite->rounds; i++) {
             const uint64_t dice = prng_below(&w->rng, 100);
@@ -1474,7 +1474,7 @@ static void a_checkpoint_in_parts_may_end_anywhere(void **state)
     (void)state;
     struct staged *log = calloc(PART_OPS, sizeof *log);
 
-    for (uint64_t seed = 1; seed <= 20; seed++) {
+    for (uint64_t seed = 1; seed <= unit_seeds(20); seed++) {
         struct world *w = world_new(suite, 100 + seed);
         fill_without_wipes(w, log, PART_OPS);
         checkpoint(w);

@@ -222,7 +222,7 @@ static void what_was_durable_comes_back_over_many_seeds(void **state)
 {
     struct model *m = *state;
 
-    for (uint64_t seed = 1; seed <= 300; seed++)
+    for (uint64_t seed = 1; seed <= unit_seeds(300); seed++)
         lives(m, seed);
 }
 

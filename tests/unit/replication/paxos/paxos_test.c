@@ -10,7 +10,7 @@ enum { SEEDS = 500, BROKEN_SEEDS = 1000 };
 static void members_agree(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+    for (uint64_t seed = 1; seed <= unit_seeds(SEEDS); seed++) {
         const char *problem = rig_play(seed, PAXOS_RULE_NONE);
         if (problem != NULL) fail_msg("seed %llu: %s", (unsigned long long)seed, problem);
     }
@@ -30,6 +30,7 @@ static void each_rule_is_needed(void **state)
     };
 
     (void)state;
+    if (unit_is_quick()) skip();
     for (size_t i = 0; i < sizeof rules / sizeof *rules; i++) {
         uint64_t seed = 1;
         while (seed <= BROKEN_SEEDS && rig_play(seed, rules[i].rule) == NULL)

@@ -44,7 +44,7 @@ static void print_help(FILE *out)
           out);
 }
 
-int wrong_use(const char *format, ...)
+int usage_error(const char *format, ...)
 {
     va_list args;
 
@@ -81,10 +81,11 @@ int unknown_flag(const char *command, const char *flag, const char *const *flags
     const char *near = config_nearest(flag, flags, n);
 
     if (near != NULL)
-        return wrong_use("%s: unknown argument '%s' (did you mean %s?)", command, flag,
-                         near);
-    return wrong_use("%s: unknown argument '%s'; `sennit %s --help` lists what there is",
-                     command, flag, command);
+        return usage_error("%s: unknown argument '%s' (did you mean %s?)", command, flag,
+                           near);
+    return usage_error(
+        "%s: unknown argument '%s'; `sennit %s --help` lists what there is", command,
+        flag, command);
 }
 
 struct target target_default(void)
@@ -115,14 +116,14 @@ static const char *value_at_word(int n, const char *const *args, int *i)
 static int take_value(const struct grammar *g, const struct option *o, const char *value)
 {
     if (value == NULL || value[0] == 0)
-        return wrong_use("%s: %s needs %s", g->command, o->name, o->wants);
+        return usage_error("%s: %s needs %s", g->command, o->name, o->wants);
     if (o->value != NULL) {
         *o->value = value;
         return 0;
     }
     if (o->values->n == CLI_ARGS_MAX)
-        return wrong_use("%s: %s may be given %d times", g->command, o->name,
-                         CLI_ARGS_MAX);
+        return usage_error("%s: %s may be given %d times", g->command, o->name,
+                           CLI_ARGS_MAX);
     o->values->all[o->values->n++] = value;
     return 0;
 }
@@ -132,9 +133,9 @@ static int take_target(struct target *t, const char *server, const char *passwor
     struct config_error why;
 
     if (server != NULL && !endpoint_parse(bytes_of_str(server), &t->server))
-        return wrong_use("--server must be HOST:PORT, such as 127.0.0.1:6379");
+        return usage_error("--server must be HOST:PORT, such as 127.0.0.1:6379");
     if (password_file != NULL && !secret_load(password_file, &t->password, &why))
-        return wrong_use("--password-file: %s", why.text);
+        return usage_error("--password-file: %s", why.text);
     return 0;
 }
 
@@ -150,7 +151,7 @@ static int take_word(const struct grammar *g, const struct option *options, size
             names[k] = options[k].name;
         return unknown_flag(g->command, word, names, n);
     }
-    if (out->n == CLI_ARGS_MAX) return wrong_use("%s: too many arguments", g->command);
+    if (out->n == CLI_ARGS_MAX) return usage_error("%s: too many arguments", g->command);
     out->all[out->n++] = word;
     return 0;
 }
@@ -177,7 +178,7 @@ int read_words(const struct grammar *g, int n, const char *const *args, struct w
         else if (options[k].set == NULL)
             wrong = take_value(g, &options[k], value_at_word(n, args, &i));
         else if (strchr(args[i], '=') != NULL)
-            wrong = wrong_use("%s: %s takes no value", g->command, options[k].name);
+            wrong = usage_error("%s: %s takes no value", g->command, options[k].name);
         else
             *options[k].set = true;
         if (wrong != 0) return wrong;
@@ -240,22 +241,22 @@ const struct subcommand *family_find(const struct family *f, const struct words 
         check(len < sizeof list);
     }
     if (words->n == 0) {
-        wrong_use("%s: which of %s?  `sennit %s --help` shows how", f->command, list,
-                  f->command);
+        usage_error("%s: which of %s?  `sennit %s --help` shows how", f->command, list,
+                    f->command);
         return NULL;
     }
     const struct subcommand *sub = named(f, words->all[0]);
     if (sub == NULL) {
         unknown_flag(f->command, words->all[0], names, f->n);
     } else if (words->n - 1 < sub->least || words->n - 1 > sub->most) {
-        wrong_use("%s %s: wrong number of arguments; it is: sennit %s %s", f->command,
-                  sub->name, f->command, sub->usage);
+        usage_error("%s %s: wrong number of arguments; it is: sennit %s %s", f->command,
+                    sub->name, f->command, sub->usage);
         sub = NULL;
     }
     return sub;
 }
 
-bool is_meant(bool yes, const char *format, ...)
+bool confirm(bool yes, const char *format, ...)
 {
     char answer[16] = "";
     va_list args;
@@ -307,7 +308,7 @@ static const char *advice_on(struct bytes text)
     return NULL;
 }
 
-int tell_error(const struct value *reply)
+int print_error_reply(const struct value *reply)
 {
     const char *advice = advice_on(reply->text);
 
@@ -316,7 +317,7 @@ int tell_error(const struct value *reply)
     return 1;
 }
 
-bool color_is_fit(void)
+bool color_is_supported(void)
 {
     const char *no_color = getenv("NO_COLOR"), *term = getenv("TERM");
 
@@ -326,11 +327,11 @@ bool color_is_fit(void)
 
 int color_choose(const char *command, const char *when, bool *coloured)
 {
-    *coloured = color_is_fit();
+    *coloured = color_is_supported();
     if (when == NULL || strcmp(when, "auto") == 0) return 0;
     *coloured = strcmp(when, "always") == 0;
     if (*coloured || strcmp(when, "never") == 0) return 0;
-    return wrong_use("%s: --color is auto, always or never", command);
+    return usage_error("%s: --color is auto, always or never", command);
 }
 
 int cli_main(int argc, const char *const *argv)
@@ -357,7 +358,8 @@ int cli_main(int argc, const char *const *argv)
     }
     const char *near = config_nearest(argv[1], names, COMMANDS);
     if (near != NULL)
-        return wrong_use("unknown command '%s' (did you mean `sennit %s`?)", argv[1],
-                         near);
-    return wrong_use("unknown command '%s'; `sennit --help` lists the commands", argv[1]);
+        return usage_error("unknown command '%s' (did you mean `sennit %s`?)", argv[1],
+                           near);
+    return usage_error("unknown command '%s'; `sennit --help` lists the commands",
+                       argv[1]);
 }

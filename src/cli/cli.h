@@ -80,15 +80,15 @@ bool family_help(const struct family *f, int n, const char *const *args);
 /* The one that words[0] names; NULL: it is wrong, which has been told. */
 const struct subcommand *family_find(const struct family *f, const struct words *words);
 
-bool wants_help(int n, const char *const *args);          /* --help or -h anywhere */
-PRINTF_LIKE(1, 2) int wrong_use(const char *format, ...); /* told on stderr; 2 */
-PRINTF_LIKE(1, 2) int problem(const char *format, ...);   /* told on stderr; 1 */
+bool wants_help(int n, const char *const *args);            /* --help or -h anywhere */
+PRINTF_LIKE(1, 2) int usage_error(const char *format, ...); /* told on stderr; 2 */
+PRINTF_LIKE(1, 2) int problem(const char *format, ...);     /* told on stderr; 1 */
 int unknown_flag(const char *command, const char *flag, const char *const *flags,
                  size_t n);
 
 /* Before something that there is no way back from: on a terminal a person is asked, unless `yes`.
  * Elsewhere nobody is there to ask, and it is done.  False: it is not to be, which has been told. */
-PRINTF_LIKE(2, 3) MUST_USE bool is_meant(bool yes, const char *format, ...);
+PRINTF_LIKE(2, 3) MUST_USE bool confirm(bool yes, const char *format, ...);
 #define HELP_YES                                                                         \
     "  --yes                    do not ask; without a terminal nothing is asked\n"
 
@@ -106,7 +106,7 @@ enum { CALL_TIMEOUT_MS = 15000 };
 /* False: told. */
 MUST_USE bool target_open(const struct target *t, struct client *c);
 /* An error that a server answered, told with what to do about it; 1. */
-int tell_error(const struct value *reply);
-bool color_is_fit(void); /* stdout is a terminal, and nothing speaks against it */
+int print_error_reply(const struct value *reply);
+bool color_is_supported(void); /* stdout is a terminal, and nothing speaks against it */
 /* 0, or 2: `when` is none of --color's values, which has been told.  NULL: auto. */
 int color_choose(const char *command, const char *when, bool *coloured);

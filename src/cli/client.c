@@ -100,9 +100,9 @@ bool client_open(struct client *c, const struct endpoint *to, unsigned timeout_m
     freeaddrinfo(found);
     if (c->fd < 0) return fail(c, what, strerror(last_error));
     if (password == NULL || password->len == 0) return true;
-    c->hasty = true; /* this takes no server any time */
+    c->strict_timeout = true; /* this takes no server any time */
     const bool known = authenticate(c, password);
-    c->hasty = false;
+    c->strict_timeout = false;
     return known;
 }
 
@@ -243,7 +243,7 @@ static bool send_command(struct client *c, int n, const char *const *args)
 }
 
 /* Any answer is one, also that it wants a password. */
-static bool server_lives(const struct client *c)
+static bool server_is_alive(const struct client *c)
 {
     static const char *const ping[] = {"PING"};
     const unsigned most_ms = c->timeout_ms < PING_MS ? c->timeout_ms : PING_MS;
@@ -251,7 +251,7 @@ static bool server_lives(const struct client *c)
     struct client other;
     bool lives = client_open(&other, &c->to, most_ms, NULL);
 
-    other.hasty = true;
+    other.strict_timeout = true;
     lives = lives && client_call(&other, 1, ping, &reply);
     client_close(&other);
     return lives;
@@ -270,7 +270,7 @@ static bool receive_more(struct client *c)
         if (n < 0 && errno == EINTR) continue;
         if (n == 0) return fail(c, "the server closed the connection", "");
         if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) {
-            if (!c->hasty && server_lives(c)) continue;
+            if (!c->strict_timeout && server_is_alive(c)) continue;
             return fail(c, "no answer in time", "");
         }
         if (n < 0) return fail(c, "cannot receive: ", strerror(errno));
@@ -303,21 +303,21 @@ bool client_call(struct client *c, int n, const char *const *args,
     return send_command(c, n, args) && client_receive(c, reply);
 }
 
-void client_take(struct client *c, struct kept *out)
+void client_take(struct client *c, struct owned_reply *out)
 {
     check(c->used == c->len);
-    *out = (struct kept){c->values, c->values, c->in};
+    *out = (struct owned_reply){c->values, c->values, c->in};
     c->values = NULL;
     c->in = NULL;
     c->len = c->cap = c->used = 0;
     c->n_values = c->values_cap = 0;
 }
 
-void read_cache_free(struct kept *k)
+void owned_reply_free(struct owned_reply *k)
 {
     free(k->values);
     free(k->bytes);
-    *k = (struct kept){NULL, NULL, NULL};
+    *k = (struct owned_reply){NULL, NULL, NULL};
 }
 
 /* ---- looking into a reply ---- */

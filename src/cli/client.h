@@ -39,7 +39,7 @@ struct client {
     int fd; /* -1: not connected */
     struct endpoint to;
     unsigned timeout_ms;
-    bool hasty; /* what is not answered within the timeout is not worth more */
+    bool strict_timeout; /* what is not answered within the timeout is not worth more */
     char error[512];
     uint8_t *in;
     size_t len, cap;
@@ -56,13 +56,13 @@ MUST_USE bool client_call(struct client *c, int n, const char *const *args,
                           const struct value **reply);
 
 /* The reply given last, for longer than until the next call.  With nothing sent ahead. */
-struct kept {
+struct owned_reply {
     const struct value *reply; /* NULL: nothing */
     struct value *values;
     uint8_t *bytes;
 };
-void client_take(struct client *c, struct kept *out);
-void read_cache_free(struct kept *k);
+void client_take(struct client *c, struct owned_reply *out);
+void owned_reply_free(struct owned_reply *k);
 
 /* For pipelines: bytes of commands as they are, and the next reply. */
 MUST_USE bool client_send(struct client *c, struct bytes bytes);

@@ -80,27 +80,27 @@ static const struct family family = {
     "  sennit cluster list\n"
     "  sennit cluster drain s3\n"};
 
-struct order {
+struct options {
     const struct subcommand *sub;
     struct words words; /* the first is the subcommand's name */
     bool shrink, no_wait, force, yes, json, coloured;
     struct wait_options wait;
 };
 
-static bool is_sub(const struct order *o, const char *name)
+static bool is_sub(const struct options *o, const char *name)
 {
     return strcmp(o->sub->name, name) == 0;
 }
 
 /* Its own next life is to take its place. */
-static bool renews(const struct order *o)
+static bool renews(const struct options *o)
 {
     return is_sub(o, "replace") && o->words.n == 2;
 }
 
 static int join(const char *member)
 {
-    return wrong_use(
+    return usage_error(
         "cluster join: a running server keeps the cluster that it has begun, and the "
         "data in\n"
         "it.  Start the one that is to join with an empty data directory and\n"
@@ -200,14 +200,14 @@ static void print_list_json(const struct value *servers, const struct value *sha
 static int no_list(const struct client *c, const struct value *reply)
 {
     if (c->error[0] != 0) return problem("SERVER LIST: %s", c->error);
-    return tell_error(reply);
+    return print_error_reply(reply);
 }
 
-static int list(struct client *c, const struct order *o)
+static int list(struct client *c, const struct options *o)
 {
     static const char *const ask_shards[] = {"SHARD", "LIST"};
     const struct value *reply;
-    struct kept servers;
+    struct owned_reply servers;
 
     if (!ask_list(c, &reply)) return no_list(c, reply);
     client_take(c, &servers);
@@ -215,12 +215,12 @@ static int list(struct client *c, const struct order *o)
     if (!client_call(c, 2, ask_shards, &reply))
         code = problem("SHARD LIST: %s", c->error);
     else if (reply->kind != VALUE_ARRAY)
-        code = tell_error(reply);
+        code = print_error_reply(reply);
     else if (o->json)
         print_list_json(servers.reply, reply);
     else
         print_list(servers.reply, reply, o->coloured);
-    read_cache_free(&servers);
+    owned_reply_free(&servers);
     return code;
 }
 
@@ -237,7 +237,7 @@ static const struct value *row_of(const struct value *servers, const char *name)
 
 /* ---- waiting ---- */
 
-static int ended(const struct order *o, const char *how)
+static int ended(const struct options *o, const char *how)
 {
     if (o->json)
         puts("{\"ok\":true}");
@@ -251,7 +251,7 @@ static int ended(const struct order *o, const char *how)
 static bool ask_any(struct link *link, const struct value **reply)
 {
     for (uint32_t i = 0; i < link->n_servers; i++) {
-        if ((link->open || link_again(link)) && ask_list(&link->client, reply))
+        if ((link->open || link_reconnect(link)) && ask_list(&link->client, reply))
             return true;
         link_close(link);
         link->at = (link->at + 1) % link->n_servers;
@@ -263,7 +263,8 @@ static bool has_leader(const struct value *rows, struct bytes shard)
 {
     for (uint32_t i = 0; i < rows->n; i++) {
         const struct value *row = value_at(rows, i);
-        if (bytes_equal(value_text(value_of(row, "shard")), shard) && row_counts(row))
+        if (bytes_equal(value_text(value_of(row, "shard")), shard) &&
+            row_is_authoritative(row))
             return true;
     }
     return false;
@@ -271,7 +272,7 @@ static bool has_leader(const struct value *rows, struct bytes shard)
 
 /* A server that is gone gives nothing away.  Replicas that only it could hand over wait
  * for it, or for somebody who says that it is lost. */
-static void tell_stuck(struct link *link, const struct order *o)
+static void warn_if_stuck(struct link *link, const struct options *o)
 {
     const char *name = o->words.all[1];
     static const char *const list[] = {"SHARD", "LIST"};
@@ -320,7 +321,7 @@ static const struct value *row_of_id(const struct value *servers, int64_t id)
 }
 
 /* The member of this name; or the one before it whose place it takes.  0: there is none. */
-static int64_t id_to_watch(const struct value *servers, const struct order *o)
+static int64_t id_to_watch(const struct value *servers, const struct options *o)
 {
     const int64_t id = number_of(row_of(servers, o->words.all[1]), "id");
 
@@ -333,7 +334,7 @@ static int64_t id_to_watch(const struct value *servers, const struct order *o)
 }
 
 /* Its record is open to the next of its name; false: the old one is there again. */
-static bool still_awaits(const struct order *o, const struct value *row, bool *told)
+static bool still_awaits(const struct options *o, const struct value *row, bool *told)
 {
     const char *name = o->words.all[1];
 
@@ -350,7 +351,7 @@ static bool still_awaits(const struct order *o, const struct value *row, bool *t
 }
 
 /* Until the server has drained, or is gone; each number of shards is told once. */
-static int wait_for(struct link *link, const struct order *o, int64_t id)
+static int wait_for(struct link *link, const struct options *o, int64_t id)
 {
     const char *name = o->words.all[1];
     int64_t told = -1;
@@ -384,7 +385,7 @@ static int wait_for(struct link *link, const struct order *o, int64_t id)
                    told == 1 ? "" : "s");
             fflush(stdout);
         } else if (gone && clock_ms() >= stuck_at) {
-            tell_stuck(link, o);
+            warn_if_stuck(link, o);
             stuck_at = UINT64_MAX;
         }
     }
@@ -392,7 +393,7 @@ static int wait_for(struct link *link, const struct order *o, int64_t id)
 
 /* ---- the command ---- */
 
-static int order_words(const struct order *o, const char *args[8])
+static int build_command(const struct options *o, const char *args[8])
 {
     int n = 0;
 
@@ -438,21 +439,21 @@ static void warn_of_unreplicated_writes(struct link *link, const char *name)
 
 /* A server that is removed can't come back with its data, and a forced hand-over may lose
  * some. */
-static bool may_carry_out(const struct order *o)
+static bool confirm_request(const struct options *o)
 {
     const char *name = o->words.all[1];
 
     if (is_sub(o, "remove") || is_sub(o, "replace"))
-        return is_meant(
+        return confirm(
             o->yes,
             "This removes %s for good: once others hold its replicas, its data "
             "directory is of no use any more.",
             name);
     return !o->force ||
-           is_meant(o->yes,
-                    "This may lose acknowledged writes of keyspace %s that only "
-                    "its present leaders have.",
-                    name);
+           confirm(o->yes,
+                   "This may lose acknowledged writes of keyspace %s that only "
+                   "its present leaders have.",
+                   name);
 }
 
 /* 0.1.0 wants two names. */
@@ -464,7 +465,7 @@ static bool is_unknown_there(const struct value *reply)
            memcmp(reply->text.at, words, sizeof words - 1) == 0;
 }
 
-static int carry_out(struct link *link, const struct order *o)
+static int execute(struct link *link, const struct options *o)
 {
     struct client *c = &link->client;
     const bool waits = is_sub(o, "drain") || is_sub(o, "remove") || is_sub(o, "replace");
@@ -475,36 +476,36 @@ static int carry_out(struct link *link, const struct order *o)
     if (is_sub(o, "list")) return list(c, o);
     if (is_sub(o, "remove") || (is_sub(o, "replace") && !renews(o)))
         warn_of_unreplicated_writes(link, o->words.all[1]);
-    if (!may_carry_out(o)) return 1;
+    if (!confirm_request(o)) return 1;
     if (waits && !ask_list(c, &reply)) return no_list(c, reply);
     if (waits) id = id_to_watch(reply, o);
-    if (!client_call(c, order_words(o, args), args, &reply))
+    if (!client_call(c, build_command(o, args), args, &reply))
         return problem("%s", c->error);
     if (reply->kind == VALUE_ERROR && renews(o) && is_unknown_there(reply))
         return problem("an older version of sennit answered, and can't do that yet: "
                        "upgrade the other servers first, then say it again");
-    if (reply->kind == VALUE_ERROR) return tell_error(reply);
+    if (reply->kind == VALUE_ERROR) return print_error_reply(reply);
     if (waits && !o->no_wait) return wait_for(link, o, id);
     json_or_text(stdout, o->json, reply);
     return 0;
 }
 
-static int check_order(const struct order *o)
+static int check_flags(const struct options *o)
 {
     if (o->shrink && !is_sub(o, "drain") && !is_sub(o, "remove"))
-        return wrong_use("cluster %s: --shrink is for drain and remove", o->sub->name);
+        return usage_error("cluster %s: --shrink is for drain and remove", o->sub->name);
     if (o->force && !is_sub(o, "failover"))
-        return wrong_use("cluster %s: --force is for failover", o->sub->name);
+        return usage_error("cluster %s: --force is for failover", o->sub->name);
     if ((o->wait.timeout != NULL || o->wait.max_lag != NULL) && !is_sub(o, "wait"))
-        return wrong_use("cluster %s: --timeout and --max-lag are for wait",
-                         o->sub->name);
+        return usage_error("cluster %s: --timeout and --max-lag are for wait",
+                           o->sub->name);
     return 0;
 }
 
 int command_cluster(int n, const char *const *args)
 {
     struct target target = target_default();
-    struct order o = {.sub = NULL};
+    struct options o = {.sub = NULL};
     const char *color = NULL;
     const struct option options[] = {
         {"--shrink", .set = &o.shrink},
@@ -524,13 +525,13 @@ int command_cluster(int n, const char *const *args)
     if (wrong == 0) wrong = color_choose("cluster", color, &o.coloured);
     if (wrong != 0) return wrong;
     o.sub = family_find(&family, &o.words);
-    if (o.sub == NULL || check_order(&o) != 0) return 2;
+    if (o.sub == NULL || check_flags(&o) != 0) return 2;
     if (is_sub(&o, "join")) return join(o.words.n == 2 ? o.words.all[1] : NULL);
     o.wait.json = o.json;
     if (is_sub(&o, "wait")) return cluster_wait(&target, &o.wait);
 
     if (!link_open(&link, &target, CALL_TIMEOUT_MS)) return problem("%s", link.error);
-    const int code = carry_out(&link, &o);
+    const int code = execute(&link, &o);
     link_close(&link);
     return code;
 }

@@ -28,8 +28,8 @@ static bool read_time(const char *flag, const char *text, uint64_t *ms)
 
     if (text == NULL) return true;
     if (!parse_duration(bytes_of_str(text), &ns)) {
-        wrong_use("cluster wait: %s must be a time such as 500ms, 30s or 10m, not '%s'",
-                  flag, text);
+        usage_error("cluster wait: %s must be a time such as 500ms, 30s or 10m, not '%s'",
+                    flag, text);
         return false;
     }
     *ms = ns / MS_NS;
@@ -43,7 +43,7 @@ static bool connect_link(struct link *link, const struct target *target)
         link_close(link);
         return link_open(link, target, REPLY_TIMEOUT_MS);
     }
-    return link->open || link_again(link);
+    return link->open || link_reconnect(link);
 }
 
 /* Returns whether the link failed for a reason that waiting cannot fix. */

@@ -76,7 +76,7 @@ static const struct family family = {
     "  sennit keyspace create bank MODE raft READ any\n"
     "  redis-cli SET bank:alice 100\n"};
 
-struct order {
+struct options {
     struct words words; /* the first is the subcommand's name */
     bool json, yes, coloured;
 };
@@ -100,11 +100,11 @@ static void print_sums(const struct site_sums *sums)
 
     printf("  %-12s %lld in the last minute, %lld since the servers started\n",
            "conflicts", (long long)sums->conflicts_minute, (long long)sums->conflicts);
-    if (sums->to_forget > 0) {
+    if (sums->tombstones > 0) {
         snprintf(text, sizeof text,
                  "  %-12s about %s deleted or expired keys, the first for %s%s%.*s",
-                 "to forget", count_text((uint64_t)sums->to_forget, keys),
-                 time_text((uint64_t)sums->to_forget_ms, time),
+                 "to forget", count_text((uint64_t)sums->tombstones, keys),
+                 time_text((uint64_t)sums->tombstone_age_ms, time),
                  sums->waits_for.len > 0 ? "; it waits for " : "",
                  (int)sums->waits_for.len, (const char *)sums->waits_for.at);
         print_wrapped(stdout, screen_width(), 15, text);
@@ -113,7 +113,7 @@ static void print_sums(const struct site_sums *sums)
     putchar('\n');
 }
 
-static void tell_sites(const struct order *o, const struct value *shards)
+static void print_sites(const struct options *o, const struct value *shards)
 {
     const struct site_sums sums = sites_sum(shards, bytes_of_str(o->words.all[1]));
     struct sites sites = {NULL, 0};
@@ -123,7 +123,7 @@ static void tell_sites(const struct order *o, const struct value *shards)
         printf(",\"conflicts\":%lld,\"conflicts_minute\":%lld,\"to_forget\":%lld,"
                "\"to_forget_ms\":%lld,",
                (long long)sums.conflicts, (long long)sums.conflicts_minute,
-               (long long)sums.to_forget, (long long)sums.to_forget_ms);
+               (long long)sums.tombstones, (long long)sums.tombstone_age_ms);
         json_field(stdout, "waits_for", sums.waits_for);
         fputs("\"sites\":", stdout);
         sites_json(&sites, stdout);
@@ -134,7 +134,7 @@ static void tell_sites(const struct order *o, const struct value *shards)
     sites_free(&sites);
 }
 
-static void tell_acceptors(const struct order *o, const struct value *shards)
+static void print_acceptors(const struct options *o, const struct value *shards)
 {
     struct acceptors acceptors = acceptors_of(shards);
 
@@ -148,14 +148,14 @@ static void tell_acceptors(const struct order *o, const struct value *shards)
     acceptors_free(&acceptors);
 }
 
-static int info(struct client *c, const struct order *o)
+static int info(struct client *c, const struct options *o)
 {
     const char *const ask[] = {"KEYSPACE", "INFO", o->words.all[1]};
     const char *const list[] = {"SHARD", "LIST", o->words.all[1]};
     const struct value *reply;
 
     if (!client_call(c, 3, ask, &reply)) return problem("%s", c->error);
-    if (reply->kind != VALUE_ARRAY) return tell_error(reply);
+    if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     const struct bytes mode = value_text(value_of(reply, "mode"));
     const bool multi = bytes_equal(mode, BYTES_OF("multi")),
                paxos = bytes_equal(mode, BYTES_OF("paxos"));
@@ -166,13 +166,13 @@ static int info(struct client *c, const struct order *o)
         print_map(reply);
     }
     const bool told = (!multi && !paxos) || client_call(c, 3, list, &reply);
-    if (multi && told) tell_sites(o, reply);
-    if (paxos && told) tell_acceptors(o, reply);
+    if (multi && told) print_sites(o, reply);
+    if (paxos && told) print_acceptors(o, reply);
     if (o->json) puts("}");
     return told ? 0 : problem("%s", c->error);
 }
 
-static int conflicts(struct client *c, const struct order *o)
+static int conflicts(struct client *c, const struct options *o)
 {
     const char *args[CLI_ARGS_MAX] = {"CONFLICTS"};
     const struct value *reply;
@@ -180,7 +180,7 @@ static int conflicts(struct client *c, const struct order *o)
     for (int i = 1; i < o->words.n; i++)
         args[i] = o->words.all[i];
     if (!client_call(c, o->words.n, args, &reply)) return problem("%s", c->error);
-    if (reply->kind != VALUE_ARRAY) return tell_error(reply);
+    if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     if (o->json)
         conflicts_json(reply, stdout);
     else
@@ -220,17 +220,17 @@ static void put_row(struct grid *g, const struct value *info)
     }
 }
 
-static int list(struct client *c, const struct order *o)
+static int list(struct client *c, const struct options *o)
 {
     static const char *const ask[] = {"KEYSPACE", "LIST"};
     struct grid g = grid_new(list_columns, LIST_COLUMNS);
     const struct value *reply;
-    struct kept names;
+    struct owned_reply names;
     uint32_t shown = 0;
     int code = 0;
 
     if (!client_call(c, 2, ask, &reply)) return problem("%s", c->error);
-    if (reply->kind != VALUE_ARRAY) return tell_error(reply);
+    if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     client_take(c, &names);
     if (o->json) putchar('[');
     for (uint32_t i = 0; i < names.reply->n && code == 0; i++) {
@@ -249,7 +249,7 @@ static int list(struct client *c, const struct order *o)
     else if (code == 0)
         grid_print(&g, stdout, o->coloured);
     grid_free(&g);
-    read_cache_free(&names);
+    owned_reply_free(&names);
     return code;
 }
 
@@ -266,7 +266,7 @@ static int64_t keys_of(struct client *c, const char *name)
     const struct value *row = reply + 1;
     for (uint32_t i = 0; i < reply->n; i++, row += row->span) {
         const struct value *held = value_of(row, "keys"), *of = value_of(row, "shard");
-        if (!row_counts(row) || held == NULL || of == NULL) continue;
+        if (!row_is_authoritative(row) || held == NULL || of == NULL) continue;
         if (of->integer != shard) most = 0;
         shard = of->integer;
         if (held->integer <= most) continue;
@@ -276,17 +276,17 @@ static int64_t keys_of(struct client *c, const char *name)
     return keys;
 }
 
-static bool may_delete(struct client *c, const struct order *o, bool keyspace_too)
+static bool may_delete(struct client *c, const struct options *o, bool keyspace_too)
 {
     const char *name = o->words.all[1];
     const int64_t keys = o->yes ? 0 : keys_of(c, name);
 
     if (keys < 0) return true; /* it is not there, or nobody is: the server says so */
     if (keyspace_too)
-        return is_meant(o->yes, "This removes keyspace %s with its %lld keys, for good.",
-                        name, (long long)keys);
-    return is_meant(o->yes, "This deletes all %lld keys of keyspace %s, for good.",
-                    (long long)keys, name);
+        return confirm(o->yes, "This removes keyspace %s with its %lld keys, for good.",
+                       name, (long long)keys);
+    return confirm(o->yes, "This deletes all %lld keys of keyspace %s, for good.",
+                   (long long)keys, name);
 }
 
 /* ---- the command ---- */
@@ -294,7 +294,7 @@ static bool may_delete(struct client *c, const struct order *o, bool keyspace_to
 /* A keyspace that was just made or altered may want more servers than there are: better
  * told now than by the first write.  Its leader may have begun just now, so one look is
  * not enough. */
-static void tell_unwritable(struct client *c, const char *name)
+static void warn_if_unwritable(struct client *c, const char *name)
 {
     const char *const args[] = {"KEYSPACE", "HEALTH", name};
     const struct value *reply, *health = NULL;
@@ -314,7 +314,7 @@ static void tell_unwritable(struct client *c, const char *name)
             (const char *)help.at);
 }
 
-static int carry_out(struct client *c, const struct order *o)
+static int execute(struct client *c, const struct options *o)
 {
     const char *verb = o->words.all[0];
     const char *args[CLI_ARGS_MAX + 1] = {"KEYSPACE"};
@@ -328,17 +328,17 @@ static int carry_out(struct client *c, const struct order *o)
     for (int i = 0; i < o->words.n; i++)
         args[1 + i] = o->words.all[i];
     if (!client_call(c, o->words.n + 1, args, &reply)) return problem("%s", c->error);
-    if (reply->kind == VALUE_ERROR) return tell_error(reply);
+    if (reply->kind == VALUE_ERROR) return print_error_reply(reply);
     json_or_text(stdout, o->json, reply);
     if (strcmp(verb, "create") == 0 || strcmp(verb, "alter") == 0)
-        tell_unwritable(c, o->words.all[1]);
+        warn_if_unwritable(c, o->words.all[1]);
     return 0;
 }
 
 int command_keyspace(int n, const char *const *args)
 {
     struct target target = target_default();
-    struct order o = {.json = false};
+    struct options o = {.json = false};
     const char *color = NULL;
     const struct option options[] = {
         {"--json", .set = &o.json},
@@ -354,7 +354,7 @@ int command_keyspace(int n, const char *const *args)
     if (family_find(&family, &o.words) == NULL) return 2;
 
     if (!target_open(&target, &client)) return 1;
-    const int code = carry_out(&client, &o);
+    const int code = execute(&client, &o);
     client_close(&client);
     return code;
 }

@@ -32,7 +32,7 @@ bool is_code(const struct value *reply, const char *code)
            memcmp(reply->text.at, code, len) == 0 && reply->text.at[len] == ' ';
 }
 
-bool is_passing(const struct value *reply)
+bool is_transient_error(const struct value *reply)
 {
     static const char *const codes[] = {"NOLEADER", "NOQUORUM", "UNCERTAIN",  "STALE",
                                         "LOADING",  "TRYAGAIN", "CLUSTERDOWN"};
@@ -87,7 +87,7 @@ bool link_select(struct link *l, unsigned database)
 {
     if (l->database == database) return true;
     l->database = database;
-    return link_again(l);
+    return link_reconnect(l);
 }
 
 static uint32_t server_add(struct link *l, const struct endpoint *e)
@@ -133,7 +133,7 @@ static void learn_line(struct link *l, struct bytes line)
     if (endpoint_parse(address, &e) || read_bare(address, &e)) server_add(l, &e);
 }
 
-void link_learn(struct link *l, struct bytes text)
+void link_add_servers(struct link *l, struct bytes text)
 {
     while (text.len > 0) {
         const uint8_t *end = memchr(text.at, '\n', text.len);
@@ -149,7 +149,7 @@ static bool learn(struct link *l)
     static const char *const nodes[] = {"CLUSTER", "NODES"};
     const struct value *reply = link_ask(l, 2, nodes);
 
-    if (reply != NULL) link_learn(l, value_text(reply));
+    if (reply != NULL) link_add_servers(l, value_text(reply));
     return reply != NULL;
 }
 
@@ -171,7 +171,7 @@ void link_close(struct link *l)
     lose(l);
 }
 
-bool link_again(struct link *l)
+bool link_reconnect(struct link *l)
 {
     const uint32_t first = l->at;
 
@@ -277,7 +277,7 @@ static bool keyspaces_read(struct link *l, struct manifest *m)
     struct buf policy = buf_new(m->mem);
     bool good = true;
     for (uint32_t i = 0; good && i < m->n_keyspaces; i++) {
-        struct copy_keyspace *k = &m->keyspaces[i];
+        struct manifest_keyspace_entry *k = &m->keyspaces[i];
         const char *const info[] = {"KEYSPACE", "INFO", k->name};
         const struct value *reply = link_ask(l, 3, info);
         good = reply != NULL && is_there(l, reply, k->name) &&
@@ -310,7 +310,7 @@ static int64_t integer_of(const struct value *row, const char *name)
     return v != NULL && v->kind == VALUE_INTEGER ? v->integer : -1;
 }
 
-bool row_counts(const struct value *row)
+bool row_is_authoritative(const struct value *row)
 {
     const struct bytes role = value_text(value_of(row, "role"));
 
@@ -324,7 +324,7 @@ static bool row_read(struct link *l, const struct value *row, struct manifest *m
     const struct bytes keyspace = value_text(value_of(row, "keyspace"));
     const int64_t shard = integer_of(row, "shard"), keys = integer_of(row, "keys");
     const uint32_t at = manifest_keyspace(m, keyspace);
-    struct copy_shard *s = m->n_shards == 0 ? NULL : &m->shards[m->n_shards - 1];
+    struct manifest_shard *s = m->n_shards == 0 ? NULL : &m->shards[m->n_shards - 1];
 
     if (bytes_equal(keyspace, BYTES_OF("(meta)"))) return true;
     if (shard < 0 || shard > UINT32_MAX || at == m->n_keyspaces)
@@ -336,12 +336,13 @@ static bool row_read(struct link *l, const struct value *row, struct manifest *m
         if (!slots_of(value_text(value_of(row, "slots")), &s->slot_first, &s->slot_last))
             return odd_reply(l, "SHARD LIST");
     }
-    if (row_counts(row) && keys > 0 && (uint64_t)keys > s->keys) s->keys = (uint64_t)keys;
+    if (row_is_authoritative(row) && keys > 0 && (uint64_t)keys > s->keys)
+        s->keys = (uint64_t)keys;
     return true;
 }
 
 /* The shards of each keyspace hold every slot. */
-static bool is_whole(struct link *l, const struct manifest *m)
+static bool covers_all_slots(struct link *l, const struct manifest *m)
 {
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         uint32_t slots = 0;
@@ -368,7 +369,7 @@ bool link_layout(struct link *l, struct mem *mem, struct manifest *out)
     const struct value *row = good ? rows + 1 : NULL;
     for (uint32_t i = 0; good && i < rows->n; i++, row += row->span)
         good = row_read(l, row, out);
-    good = good && is_whole(l, out);
+    good = good && covers_all_slots(l, out);
     if (!good) manifest_free(out);
     return good;
 }

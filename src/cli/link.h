@@ -27,10 +27,11 @@ struct link {
 
 /* To the server named; learns of the others. */
 MUST_USE bool link_open(struct link *l, const struct target *target, unsigned timeout_ms);
-void link_learn(struct link *l, struct bytes nodes); /* of what CLUSTER NODES tells */
+void link_add_servers(struct link *l,
+                      struct bytes nodes); /* of what CLUSTER NODES tells */
 void link_close(struct link *l);
 /* To the server it was connected with, or else the next one that lets it in.  False: none. */
-MUST_USE bool link_again(struct link *l);
+MUST_USE bool link_reconnect(struct link *l);
 MUST_USE bool link_to(struct link *l, uint32_t at);            /* that one alone */
 MUST_USE bool link_move(struct link *l, struct bytes address); /* "host:port" */
 MUST_USE bool link_select(struct link *l, unsigned database);
@@ -44,10 +45,10 @@ MUST_USE bool link_layout(struct link *l, struct mem *mem, struct manifest *out)
 
 /* Of the replicas of a shard that SHARD LIST tells of, one by whose word it has so many keys: its leader,
  * or each site, of which the one with most counts. */
-bool row_counts(const struct value *row);
+bool row_is_authoritative(const struct value *row);
 
 /* Nothing was applied, or perhaps it was; in any case the same may be asked again. */
-bool is_passing(const struct value *reply);
+bool is_transient_error(const struct value *reply);
 bool is_code(const struct value *reply,
              const char *code); /* an error that begins with it */
 void sleep_ms(unsigned ms);

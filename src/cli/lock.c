@@ -51,7 +51,7 @@ static int list(struct client *c, const struct words *words, bool json, bool col
     const struct value *reply;
 
     if (!client_call(c, 1 + words->n, ask, &reply)) return problem("%s", c->error);
-    if (reply->kind != VALUE_ARRAY) return tell_error(reply);
+    if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     if (json) {
         json_rows(stdout, reply);
         putchar('\n');

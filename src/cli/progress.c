@@ -36,7 +36,7 @@ static double done_part(const struct progress *p)
     return 0;
 }
 
-static void tell(struct progress *p, uint64_t now)
+static void draw(struct progress *p, uint64_t now)
 {
     const double s = (double)(now - p->begun_ms) / 1000, part = done_part(p);
     char size[UNIT_TEXT_MAX], rate[UNIT_TEXT_MAX];
@@ -60,7 +60,7 @@ void progress_add(struct progress *p, uint64_t keys, uint64_t bytes)
     const uint64_t now = clock_ms();
     if (now - p->told_ms < EVERY_MS) return;
     p->told_ms = now;
-    tell(p, now);
+    draw(p, now);
 }
 
 void progress_hide(struct progress *p)

@@ -36,9 +36,10 @@ int command_recover(int n, const char *const *args)
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
     if (words.n > 0)
-        return wrong_use("recover: unknown argument '%s'; the data directory is given by "
-                         "--data",
-                         words.all[0]);
+        return usage_error(
+            "recover: unknown argument '%s'; the data directory is given by "
+            "--data",
+            words.all[0]);
     const int code = recover_run(data, yes, SENNIT_VERSION);
     if (code == 0 && !yes) puts("run it again with --yes to do it");
     return code;

@@ -55,7 +55,7 @@ static const struct value *end_of(const struct value *array)
 }
 
 static bool query_rows(struct link *link, const char *command, const char *subcommand,
-                       struct kept *out)
+                       struct owned_reply *out)
 {
     if (link_ask(link, 2, (const char *const[]){command, subcommand}) == NULL)
         return false;
@@ -133,7 +133,7 @@ static void check_links_of(struct safe_stop *s, const struct link *link,
     const bool open = endpoint_parse(row_text(server, "client"), &address) &&
                       client_open(&c, &address, DIRECT_TIMEOUT_MS,
                                   &link->target.password);
-    c.hasty = true;
+    c.strict_timeout = true;
     if (!open || !client_call(&c, 2, (const char *const[]){"SERVER", "LIST"}, &reply))
         messages_add(&s->warnings, "the links of server %.*s were not checked: %s",
                      FIELD(server, "name"), c.error);
@@ -178,7 +178,7 @@ static void check_shard(struct safe_stop *s, const struct value *servers,
     const struct value *first = shard->first;
     const long long id = row_number(first, "shard");
 
-    if (shard->leader == NULL && !row_counts(first))
+    if (shard->leader == NULL && !row_is_authoritative(first))
         messages_add(&s->obstacles, "shard %lld of %.*s has no leader", id,
                      FIELD(first, "keyspace"));
     if (row_number(first, "settled") == 0)
@@ -340,7 +340,7 @@ static enum safe_stop_result evaluate(struct safe_stop *s, struct link *link,
 
 enum safe_stop_result safe_stop_check(struct safe_stop *s, struct link *link)
 {
-    struct kept servers = {NULL, NULL, NULL}, shards = {NULL, NULL, NULL};
+    struct owned_reply servers = {NULL, NULL, NULL}, shards = {NULL, NULL, NULL};
     enum safe_stop_result result = SAFE_STOP_NO_REPLY;
     const uint64_t queried_ms = clock_ms();
 
@@ -350,8 +350,8 @@ enum safe_stop_result safe_stop_check(struct safe_stop *s, struct link *link)
         result = evaluate(s, link, servers.reply, shards.reply, queried_ms);
     else
         s->n_baseline = 0;
-    read_cache_free(&servers);
-    read_cache_free(&shards);
+    owned_reply_free(&servers);
+    owned_reply_free(&shards);
     return result;
 }
 

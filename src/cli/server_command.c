@@ -32,6 +32,6 @@ int command_server(int n, const char *const *args)
         print_help();
         return 0;
     }
-    if (!config_load(&config, n, args, &why)) return wrong_use("%s", why.text);
+    if (!config_load(&config, n, args, &why)) return usage_error("%s", why.text);
     return host_run(&config, SENNIT_VERSION);
 }

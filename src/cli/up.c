@@ -78,7 +78,7 @@ struct up {
 static const struct {
     const char *name, *key, *what;
     const char *policy[6];
-} ready_made[] = {
+} example_keyspaces[] = {
     {"default", "greeting", "raft: acknowledged by a majority, linearizable", {NULL}},
     {"cache",
      "cache:page",
@@ -92,7 +92,7 @@ static const struct {
     {"config", "config:flag", "paxos: no leader to wait for", {"MODE", "paxos"}},
     {"cart", "cart:42", "multi: written anywhere, merged", {"MODE", "multi"}},
 };
-enum { READY_MADE = sizeof ready_made / sizeof ready_made[0] };
+enum { EXAMPLE_KEYSPACES = sizeof example_keyspaces / sizeof example_keyspaces[0] };
 
 /* ---- processes ---- */
 
@@ -360,7 +360,8 @@ static bool open_server(const struct up_server *s, struct client *c)
     struct endpoint to = {"127.0.0.1", s->port};
 
     if (client_open(c, &to, UP_ASK_MS, NULL)) {
-        c->hasty = true; /* it is asked again, and Ctrl-C must get through meanwhile */
+        c->strict_timeout =
+            true; /* it is asked again, and Ctrl-C must get through meanwhile */
         return true;
     }
     client_close(c);
@@ -415,7 +416,7 @@ static bool has_lost_data(const struct up *up, struct up_server *s)
 
 /* Some have ended.  A majority that came back with its data is a cluster all the same; what
  * has never been one is no use in part. */
-static bool goes_on(const struct up *up)
+static bool can_continue(const struct up *up)
 {
     uint32_t back = 0;
 
@@ -440,7 +441,7 @@ static int wait_ready(struct up *up)
             continue;
         }
         if (is_stop(wait_signal(up, UP_POLL_MS))) return 2;
-        if (collect(up, true) > 0 && !goes_on(up)) return 1;
+        if (collect(up, true) > 0 && !can_continue(up)) return 1;
         if (clock_monotonic_ns() < give_up_ns) continue;
         problem("up: %s was not ready after %d s", s->name, UP_READY_MS / 1000);
         print_log_tail(up, s);
@@ -482,15 +483,15 @@ static bool has_keyspace(const struct up *up, const char *name)
  * a moment: then it is asked again. */
 static bool make_keyspace(const struct up *up, size_t which)
 {
-    const char *args[16] = {"KEYSPACE", "CREATE", ready_made[which].name};
+    const char *args[16] = {"KEYSPACE", "CREATE", example_keyspaces[which].name};
     const struct value *reply;
     struct client c;
     int n = 3;
 
-    if (has_keyspace(up, ready_made[which].name)) return true;
-    if (ready_made[which].policy[0] == NULL) return false;
-    for (size_t i = 0; i < 6 && ready_made[which].policy[i] != NULL; i++)
-        args[n++] = ready_made[which].policy[i];
+    if (has_keyspace(up, example_keyspaces[which].name)) return true;
+    if (example_keyspaces[which].policy[0] == NULL) return false;
+    for (size_t i = 0; i < 6 && example_keyspaces[which].policy[i] != NULL; i++)
+        args[n++] = example_keyspaces[which].policy[i];
     for (int i = 0; i < 10; i++) {
         if (!open_server(first_member(up), &c)) return false;
         const bool answered = client_call(&c, n, args, &reply);
@@ -502,7 +503,7 @@ static bool make_keyspace(const struct up *up, size_t which)
         if (made) return true;
         if (refused) break;
         wait_signal(up, UP_POLL_MS * 10);
-        if (has_keyspace(up, ready_made[which].name)) return true;
+        if (has_keyspace(up, example_keyspaces[which].name)) return true;
     }
     return false;
 }
@@ -538,12 +539,12 @@ static uint32_t replicas_wanted(const struct up *up, struct bytes keyspace)
 
 static bool is_voter(const struct value *replica)
 {
-    return row_counts(replica) ||
+    return row_is_authoritative(replica) ||
            bytes_equal(value_text(value_of(replica, "role")), BYTES_OF("follower"));
 }
 
 /* The rows of a shard follow each other, one a replica. */
-static bool shards_are_whole(const struct up *up, const struct value *rows)
+static bool shards_have_voters(const struct up *up, const struct value *rows)
 {
     uint32_t i = 0;
 
@@ -564,14 +565,14 @@ static bool shards_are_whole(const struct up *up, const struct value *rows)
     return true;
 }
 
-static bool is_whole(const struct up *up)
+static bool is_replicated(const struct up *up)
 {
     static const char *const list[] = {"SHARD", "LIST"};
     const struct value *reply;
     struct client c;
 
     if (!open_server(first_member(up), &c)) return false;
-    const bool whole = client_call(&c, 2, list, &reply) && shards_are_whole(up, reply);
+    const bool whole = client_call(&c, 2, list, &reply) && shards_have_voters(up, reply);
     client_close(&c);
     return whole;
 }
@@ -580,16 +581,16 @@ static bool is_whole(const struct up *up)
  * is false, which has been told.  It is looked at twice, because a replica calls itself a
  * follower from when it hears of it, and for two round trips more the shard still needs
  * those who voted before. */
-static int wait_whole(struct up *up, bool *whole)
+static int wait_replicated(struct up *up, bool *whole)
 {
     const uint64_t give_up_ns = clock_monotonic_ns() + UP_WHOLE_MS * MS_NS;
     uint32_t looks = 0;
 
     while (looks < 2) {
         if (members(up) < up->n) return 0; /* nor will it be */
-        looks = is_whole(up) ? looks + 1 : 0;
+        looks = is_replicated(up) ? looks + 1 : 0;
         if (is_stop(wait_signal(up, UP_POLL_MS))) return 2;
-        if (collect(up, true) > 0 && !goes_on(up)) return 1;
+        if (collect(up, true) > 0 && !can_continue(up)) return 1;
         if (clock_monotonic_ns() < give_up_ns) continue;
         problem(
             "up: after %d s some shards still have fewer voters than they should, and "
@@ -626,22 +627,22 @@ static void print_servers(const struct up *up, bool coloured)
     grid_free(&g);
 }
 
-static void print_keyspaces(const struct up *up, const bool there[READY_MADE],
+static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
                             bool coloured)
 {
     static const struct grid_column columns[] = {
         {"KEYSPACE", GRID_TEXT}, {"STRATEGY", GRID_TEXT}, {"TRY", GRID_TEXT}};
     struct grid g = grid_new(columns, 3);
 
-    for (size_t i = 0; i < READY_MADE; i++) {
+    for (size_t i = 0; i < EXAMPLE_KEYSPACES; i++) {
         if (!there[i]) continue;
         /* Another server for each: any of them takes any command. */
         const struct up_server *s = &up->servers[i % up->n];
         if (!is_member(s)) s = first_member(up);
-        grid_put(&g, bytes_of_str(ready_made[i].name), TONE_PLAIN);
-        grid_put(&g, bytes_of_str(ready_made[i].what), TONE_PLAIN);
+        grid_put(&g, bytes_of_str(example_keyspaces[i].name), TONE_PLAIN);
+        grid_put(&g, bytes_of_str(example_keyspaces[i].what), TONE_PLAIN);
         grid_putf(&g, TONE_PLAIN, "redis-cli -p %u SET %s hello", (unsigned)s->port,
-                  ready_made[i].key);
+                  example_keyspaces[i].key);
     }
     grid_print(&g, stdout, coloured);
     grid_free(&g);
@@ -707,9 +708,10 @@ static void print_missing(const struct up *up)
     }
 }
 
-static void print_screen(const struct up *up, const bool there[READY_MADE], bool whole)
+static void print_screen(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
+                         bool whole)
 {
-    const bool coloured = color_is_fit();
+    const bool coloured = color_is_supported();
     const uint32_t n = members(up);
     char word[PROGRAM_WORD];
 
@@ -805,12 +807,12 @@ static int start_all(struct up *up)
 
 static int run(struct up *up)
 {
-    bool there[READY_MADE], whole = false;
+    bool there[EXAMPLE_KEYSPACES], whole = false;
     int started = start_all(up);
 
-    for (size_t i = 0; started == 0 && i < READY_MADE; i++)
+    for (size_t i = 0; started == 0 && i < EXAMPLE_KEYSPACES; i++)
         there[i] = make_keyspace(up, i);
-    if (started == 0) started = wait_whole(up, &whole);
+    if (started == 0) started = wait_replicated(up, &whole);
     if (started != 0) {
         stop_all(up);
         return started == 2 ? 0 : 1;
@@ -853,13 +855,13 @@ int command_up(int n, const char *const *args)
     }
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
-    if (words.n > 0) return wrong_use("up: unknown argument '%s'", words.all[0]);
+    if (words.n > 0) return usage_error("up: unknown argument '%s'", words.all[0]);
     if (!parse_number(nodes_text, 1, UP_NODES_MAX, &nodes))
-        return wrong_use("up: --nodes must be from 1 to %d", UP_NODES_MAX);
-    if (strlen(dir) > 2900) return wrong_use("up: --dir must be a path");
+        return usage_error("up: --nodes must be from 1 to %d", UP_NODES_MAX);
+    if (strlen(dir) > 2900) return usage_error("up: --dir must be a path");
     if (!parse_number(port_text, 1, 65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX, &port))
-        return wrong_use("up: --port must be from 1 to %d",
-                         65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX);
+        return usage_error("up: --port must be from 1 to %d",
+                           65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX);
     snprintf(up.dir, sizeof up.dir, "%s", dir);
     up.n = (uint32_t)nodes;
     up.port = (uint16_t)port;

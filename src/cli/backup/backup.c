@@ -36,7 +36,7 @@ static const char help[] =
     "  sennit backup --server 10.0.0.1:6379 ./monday\n"
     "  sennit backup --verify ./monday\n";
 
-struct wish {
+struct options {
     struct target target;
     const char *dir;
     struct words keyspaces; /* none: all */
@@ -44,14 +44,14 @@ struct wish {
 };
 
 struct run {
-    const struct wish *wish;
+    const struct options *opts;
     struct mem mem;
     struct link link;
     struct link *from;   /* whom the shard at hand is asked of */
     struct holds *holds; /* of which it is; NULL: it is taken alone */
-    struct copy_dir dir;
-    struct manifest now;  /* what the cluster holds */
-    struct manifest copy; /* what is written */
+    struct backup_dir dir;
+    struct manifest now;      /* what the cluster holds */
+    struct manifest manifest; /* what is written */
     struct progress progress;
 };
 
@@ -59,7 +59,7 @@ struct run {
 
 static void print_json(const struct run *r)
 {
-    const struct manifest *m = &r->copy;
+    const struct manifest *m = &r->manifest;
     uint64_t keys = 0, bytes = 0;
 
     printf("{\"cluster\":\"%016llx\",\"time\":%lld,\"keyspaces\":[",
@@ -68,7 +68,7 @@ static void print_json(const struct run *r)
         printf("%s\"%s\"", i > 0 ? "," : "", m->keyspaces[i].name);
     fputs("],\"shards\":[", stdout);
     for (uint32_t i = 0; i < m->n_shards; i++) {
-        const struct copy_shard *s = &m->shards[i];
+        const struct manifest_shard *s = &m->shards[i];
         printf("%s{\"shard\":%u,\"keyspace\":\"%s\",\"epoch\":%u,\"term\":%llu,"
                "\"index\":%llu,\"keys\":%llu,\"bytes\":%llu}",
                i > 0 ? "," : "", s->shard, m->keyspaces[s->keyspace].name,
@@ -84,7 +84,7 @@ static void print_json(const struct run *r)
 
 static void print_summary(const struct run *r, const char *what)
 {
-    const struct manifest *m = &r->copy;
+    const struct manifest *m = &r->manifest;
     uint64_t keys = 0, bytes = 0;
     char size[UNIT_TEXT_MAX];
 
@@ -97,10 +97,10 @@ static void print_summary(const struct run *r, const char *what)
            progress_seconds(&r->progress));
 }
 
-static int tell_end(struct run *r, const char *what)
+static int print_result(struct run *r, const char *what)
 {
     progress_hide(&r->progress);
-    if (r->wish->json)
+    if (r->opts->json)
         print_json(r);
     else
         print_summary(r, what);
@@ -109,21 +109,21 @@ static int tell_end(struct run *r, const char *what)
 
 /* ---- --verify ---- */
 
-static bool verify_shard(struct run *r, const struct copy_shard *shard)
+static bool verify_shard(struct run *r, const struct manifest_shard *shard)
 {
-    struct copy_source source;
+    struct shard_reader source;
     struct backup_record record;
     uint64_t told = 0;
     bool end = false;
-    bool good = copy_source_open(&source, &r->dir, shard);
+    bool good = shard_reader_open(&source, &r->dir, shard);
 
     while (good && !end) {
-        good = copy_source_next(&source, &record, &end);
+        good = shard_reader_next(&source, &record, &end);
         if (!good || end) break;
         progress_add(&r->progress, record.kind == BACKUP_KEY, source.at.offset - told);
         told = source.at.offset;
     }
-    copy_source_close(&source);
+    shard_reader_close(&source);
     return good;
 }
 
@@ -140,18 +140,18 @@ static int verify(struct run *r)
 {
     uint32_t bad = 0;
 
-    if (!copy_dir_open(&r->dir, &r->mem, r->wish->dir, &r->copy))
+    if (!backup_dir_open(&r->dir, &r->mem, r->opts->dir, &r->manifest))
         return problem("%s", r->dir.error);
-    r->progress = progress_begin("checked", 0, size_of(&r->copy));
-    for (uint32_t i = 0; i < r->copy.n_shards; i++) {
-        if (verify_shard(r, &r->copy.shards[i])) continue;
+    r->progress = progress_begin("checked", 0, size_of(&r->manifest));
+    for (uint32_t i = 0; i < r->manifest.n_shards; i++) {
+        if (verify_shard(r, &r->manifest.shards[i])) continue;
         progress_hide(&r->progress);
         problem("%s", r->dir.error);
         bad++;
     }
-    if (bad == 0) return tell_end(r, "good");
-    return problem("%u of %u files of %s are not what was written", bad, r->copy.n_shards,
-                   r->wish->dir);
+    if (bad == 0) return print_result(r, "good");
+    return problem("%u of %u files of %s are not what was written", bad,
+                   r->manifest.n_shards, r->opts->dir);
 }
 
 /* ---- one shard ---- */
@@ -205,7 +205,8 @@ static bool cluster_of(struct bytes hex, uint64_t *out)
 }
 
 /* The answer to BEGIN, about the copy that follows. */
-static enum step head_read(struct run *r, const struct value *map, struct copy_shard *s)
+static enum step head_read(struct run *r, const struct value *map,
+                           struct manifest_shard *s)
 {
     const struct bytes version = value_text(value_of(map, "version"));
     uint64_t time, cluster;
@@ -217,19 +218,19 @@ static enum step head_read(struct run *r, const struct value *map, struct copy_s
         return failed(r, "the server answers BACKUP in a way that this version does not "
                          "understand");
     s->time_ms = (int64_t)time;
-    if (r->copy.cluster.v == 0) {
-        r->copy.cluster.v = cluster;
-        r->copy.time_ms = s->time_ms;
-        memcpy(r->copy.version, version.at, version.len);
+    if (r->manifest.cluster.v == 0) {
+        r->manifest.cluster.v = cluster;
+        r->manifest.time_ms = s->time_ms;
+        memcpy(r->manifest.version, version.at, version.len);
     }
-    if (cluster != r->copy.cluster.v)
+    if (cluster != r->manifest.cluster.v)
         return failed(r,
                       "another cluster answers at the address of a server of this one");
     return STEP_DONE;
 }
 
 /* At its leader, whose address another server may have to tell. */
-static enum step begin(struct run *r, struct copy_shard *s)
+static enum step begin(struct run *r, struct manifest_shard *s)
 {
     enum { HOPS_MAX = 4 };
     char number[16];
@@ -240,7 +241,7 @@ static enum step begin(struct run *r, struct copy_shard *s)
         const struct value *reply = link_call(r->from, 3, args);
         if (reply == NULL) return STEP_AGAIN;
         if (reply->kind != VALUE_ERROR) return head_read(r, reply, s);
-        if (is_passing(reply) || is_code(reply, "FULL")) return again(r, reply);
+        if (is_transient_error(reply) || is_code(reply, "FULL")) return again(r, reply);
         if (!is_code(reply, "MOVED")) {
             again(r, reply);
             return failed(r, r->from->error);
@@ -255,15 +256,15 @@ static enum step begin(struct run *r, struct copy_shard *s)
     return STEP_AGAIN;
 }
 
-struct taking { /* of one shard */
-    struct copy_shard *shard;
+struct download { /* of one shard */
+    struct manifest_shard *shard;
     int fd;
     struct backup_reader reader;
     struct buf in; /* what is not a whole record yet */
 };
 
 /* Whether the bytes are a part of such a stream, so that no server's fault lands in a file. */
-static bool check_piece(struct run *r, struct taking *t, struct bytes piece)
+static bool check_piece(struct run *r, struct download *t, struct bytes piece)
 {
     size_t at = 0, used;
     uint64_t keys = t->reader.keys;
@@ -296,7 +297,7 @@ static bool ask_next(struct run *r)
     return false;
 }
 
-static enum step take_pieces(struct run *r, struct taking *t)
+static enum step take_pieces(struct run *r, struct download *t)
 {
     const struct value *reply;
 
@@ -312,9 +313,10 @@ static enum step take_pieces(struct run *r, struct taking *t)
         if (!check_piece(r, t, reply->text))
             return failed(r, "what the server gives as its copy does not check; please "
                              "report it");
-        if (!copy_file_put(&r->dir, t->fd, reply->text)) return failed(r, r->dir.error);
+        if (!shard_file_write(&r->dir, t->fd, reply->text))
+            return failed(r, r->dir.error);
         if (!ask_next(r)) return STEP_AGAIN;
-        if (r->holds != NULL) holds_stay(r->holds, r->from);
+        if (r->holds != NULL) holds_keep_alive(r->holds, r->from);
     }
     for (int i = 1; i < AHEAD; i++) /* asked for behind the end: refused */
         if (!client_receive(&r->from->client, &reply)) return STEP_AGAIN;
@@ -327,19 +329,19 @@ static enum step take_pieces(struct run *r, struct taking *t)
     return STEP_DONE;
 }
 
-static enum step take_once(struct run *r, struct copy_shard *shard)
+static enum step take_once(struct run *r, struct manifest_shard *shard)
 {
-    struct taking t = {.shard = shard, .in = buf_new(&r->mem)};
+    struct download t = {.shard = shard, .in = buf_new(&r->mem)};
 
     shard->size = 0;
-    if (!r->from->open && (r->from != &r->link || !link_again(r->from)))
+    if (!r->from->open && (r->from != &r->link || !link_reconnect(r->from)))
         return STEP_AGAIN;
     enum step step = begin(r, shard);
     if (step != STEP_DONE) return step;
-    t.fd = copy_file_make(&r->dir, shard->shard);
+    t.fd = shard_file_create(&r->dir, shard->shard);
     if (t.fd < 0) return failed(r, r->dir.error);
     step = take_pieces(r, &t);
-    if (!copy_file_done(&r->dir, t.fd) && step == STEP_DONE)
+    if (!shard_file_finish(&r->dir, t.fd) && step == STEP_DONE)
         step = failed(r, r->dir.error);
     buf_free(&t.in);
     if (step == STEP_AGAIN) link_close(r->from); /* replies may be under way still */
@@ -349,7 +351,7 @@ static enum step take_once(struct run *r, struct copy_shard *shard)
 /* ---- several, as far as transactions go ---- */
 
 struct set {
-    struct copy_shard **shards;
+    struct manifest_shard **shards;
     uint32_t n;
 };
 
@@ -394,10 +396,10 @@ static enum step take_set(struct run *r, const struct set *set)
 }
 
 /* Until it is there, or for TRY_FOR_MS nothing has come of it. */
-static bool take_in_the_end(struct run *r, const struct set *set)
+static bool take_with_retries(struct run *r, const struct set *set)
 {
     const struct progress before = r->progress;
-    const struct copy_shard *first = set->shards[0];
+    const struct manifest_shard *first = set->shards[0];
     uint64_t began_ms = clock_ms();
 
     for (;;) {
@@ -423,13 +425,13 @@ static bool take_in_the_end(struct run *r, const struct set *set)
     }
     progress_hide(&r->progress);
     problem("shard %u of keyspace %s can't be copied: %s", first->shard,
-            r->copy.keyspaces[first->keyspace].name, r->link.error);
+            r->manifest.keyspaces[first->keyspace].name, r->link.error);
     return false;
 }
 
 /* ---- all of them ---- */
 
-static bool is_wanted(const struct wish *w, const char *name)
+static bool is_wanted(const struct options *w, const char *name)
 {
     return w->keyspaces.n == 0 || words_have(&w->keyspaces, name);
 }
@@ -439,22 +441,22 @@ static bool choose(struct run *r)
 {
     const struct manifest *now = &r->now;
 
-    for (int i = 0; i < r->wish->keyspaces.n; i++)
-        if (manifest_keyspace(now, bytes_of_str(r->wish->keyspaces.all[i])) ==
+    for (int i = 0; i < r->opts->keyspaces.n; i++)
+        if (manifest_keyspace(now, bytes_of_str(r->opts->keyspaces.all[i])) ==
             now->n_keyspaces) {
             problem("there is no keyspace '%s'; `sennit keyspace list` shows those there "
                     "are",
-                    r->wish->keyspaces.all[i]);
+                    r->opts->keyspaces.all[i]);
             return false;
         }
     for (uint32_t k = 0; k < now->n_keyspaces; k++) {
-        if (!is_wanted(r->wish, now->keyspaces[k].name)) continue;
-        const uint32_t at = r->copy.n_keyspaces;
-        manifest_add_keyspace(&r->copy, bytes_of_str(now->keyspaces[k].name),
+        if (!is_wanted(r->opts, now->keyspaces[k].name)) continue;
+        const uint32_t at = r->manifest.n_keyspaces;
+        manifest_add_keyspace(&r->manifest, bytes_of_str(now->keyspaces[k].name),
                               bytes_of_str(now->keyspaces[k].policy));
         for (uint32_t i = 0; i < now->n_shards; i++) {
             if (now->shards[i].keyspace != k) continue;
-            struct copy_shard *s = manifest_add_shard(&r->copy);
+            struct manifest_shard *s = manifest_add_shard(&r->manifest);
             *s = now->shards[i];
             s->keyspace = at;
             r->progress.of_keys += s->keys;
@@ -479,7 +481,7 @@ static bool still_the_same(struct run *r)
 {
     struct manifest after;
 
-    if ((!r->link.open && !link_again(&r->link)) ||
+    if ((!r->link.open && !link_reconnect(&r->link)) ||
         !link_layout(&r->link, &r->mem, &after)) {
         problem("%s", r->link.error);
         return false;
@@ -493,10 +495,10 @@ static bool still_the_same(struct run *r)
 }
 
 /* No transaction is over shards of these modes, so each of them is taken alone. */
-static bool is_apart(const struct run *r, const struct copy_shard *s)
+static bool is_apart(const struct run *r, const struct manifest_shard *s)
 {
     static const char multi[] = "MODE multi", paxos[] = "MODE paxos";
-    const char *policy = r->copy.keyspaces[s->keyspace].policy;
+    const char *policy = r->manifest.keyspaces[s->keyspace].policy;
 
     return strncmp(policy, multi, sizeof multi - 1) == 0 ||
            strncmp(policy, paxos, sizeof paxos - 1) == 0;
@@ -504,17 +506,17 @@ static bool is_apart(const struct run *r, const struct copy_shard *s)
 
 static bool take_shards(struct run *r)
 {
-    const uint32_t n = r->copy.n_shards;
-    struct copy_shard **all = mem_alloc(&r->mem, n * sizeof *all);
+    const uint32_t n = r->manifest.n_shards;
+    struct manifest_shard **all = mem_alloc(&r->mem, n * sizeof *all);
     struct set rest = {all, 0};
     bool good = true;
 
     for (uint32_t i = 0; i < n; i++)
-        if (!is_apart(r, &r->copy.shards[i])) all[rest.n++] = &r->copy.shards[i];
-    if (rest.n > 0) good = take_in_the_end(r, &rest);
+        if (!is_apart(r, &r->manifest.shards[i])) all[rest.n++] = &r->manifest.shards[i];
+    if (rest.n > 0) good = take_with_retries(r, &rest);
     for (uint32_t i = 0; i < n && good; i++) {
-        all[0] = &r->copy.shards[i];
-        if (is_apart(r, all[0])) good = take_in_the_end(r, &(struct set){all, 1});
+        all[0] = &r->manifest.shards[i];
+        if (is_apart(r, all[0])) good = take_with_retries(r, &(struct set){all, 1});
     }
     mem_free(&r->mem, all, n * sizeof *all);
     return good;
@@ -525,33 +527,33 @@ static bool take_all(struct run *r)
     if (!choose(r) || !take_shards(r)) return false;
     progress_hide(&r->progress);
     if (!still_the_same(r)) return false;
-    if (r->wish->keyspaces.n == 0 && !libraries_take(&r->link, &r->copy.functions)) {
+    if (r->opts->keyspaces.n == 0 && !libraries_dump(&r->link, &r->manifest.functions)) {
         problem("the libraries of functions can't be copied: %s", r->link.error);
         return false;
     }
-    if (copy_dir_finish(&r->dir, &r->copy)) return true;
+    if (backup_dir_finish(&r->dir, &r->manifest)) return true;
     problem("%s", r->dir.error);
     return false;
 }
 
 static int take(struct run *r)
 {
-    if (!link_open(&r->link, &r->wish->target, LINK_TIMEOUT_MS))
+    if (!link_open(&r->link, &r->opts->target, LINK_TIMEOUT_MS))
         return problem("%s", r->link.error);
     if (!link_layout(&r->link, &r->mem, &r->now)) return problem("%s", r->link.error);
-    if (!copy_dir_make(&r->dir, &r->mem, r->wish->dir))
+    if (!backup_dir_create(&r->dir, &r->mem, r->opts->dir))
         return problem("%s", r->dir.error);
-    r->copy = manifest_new(&r->mem);
+    r->manifest = manifest_new(&r->mem);
     r->from = &r->link;
     r->progress = progress_begin("copied", 0, 0);
-    if (take_all(r)) return tell_end(r, "copied");
-    copy_dir_undo(&r->dir, &r->copy);
+    if (take_all(r)) return print_result(r, "copied");
+    backup_dir_discard(&r->dir, &r->manifest);
     return problem("no backup was made; what had been written of it was removed");
 }
 
 /* ---- words ---- */
 
-static int read_wish(struct wish *w, int n, const char *const *args)
+static int read_options(struct options *w, int n, const char *const *args)
 {
     const struct option options[] = {
         {"--verify", .set = &w->verify},
@@ -563,11 +565,11 @@ static int read_wish(struct wish *w, int n, const char *const *args)
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
     if (words.n == 0)
-        return wrong_use(
+        return usage_error(
             "backup: into which directory? `sennit backup --help` shows how");
-    if (words.n > 1) return wrong_use("backup: one directory, not two");
+    if (words.n > 1) return usage_error("backup: one directory, not two");
     if (w->verify && w->keyspaces.n > 0)
-        return wrong_use("backup: --verify checks all of a copy; leave out --keyspace");
+        return usage_error("backup: --verify checks all of a copy; leave out --keyspace");
     w->dir = words.all[0];
     return 0;
 }
@@ -575,23 +577,23 @@ static int read_wish(struct wish *w, int n, const char *const *args)
 int command_backup(int n, const char *const *args)
 {
     static struct run run;
-    struct wish wish = {.target = target_default()};
+    struct options opts = {.target = target_default()};
 
     if (wants_help(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    const int wrong = read_wish(&wish, n, args);
+    const int wrong = read_options(&opts, n, args);
     if (wrong != 0) return wrong;
 
-    run.wish = &wish;
+    run.opts = &opts;
     run.mem = memory_new(0);
     run.dir.fd = -1;
-    run.now = run.copy = manifest_new(&run.mem);
-    const int code = wish.verify ? verify(&run) : take(&run);
+    run.now = run.manifest = manifest_new(&run.mem);
+    const int code = opts.verify ? verify(&run) : take(&run);
     link_close(&run.link);
-    copy_dir_close(&run.dir);
+    backup_dir_close(&run.dir);
     manifest_free(&run.now);
-    manifest_free(&run.copy);
+    manifest_free(&run.manifest);
     return code;
 }

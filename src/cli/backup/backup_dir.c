@@ -11,7 +11,7 @@
 
 enum { NAME_MAX_BYTES = 32, READ_BYTES = 1 << 20 };
 
-static bool fail(struct copy_dir *d, const char *what, const char *file, int error)
+static bool fail(struct backup_dir *d, const char *what, const char *file, int error)
 {
     snprintf(d->error, sizeof d->error, "cannot %s %s%s%s: %s", what, d->path,
              file[0] != 0 ? "/" : "", file, strerror(error));
@@ -27,7 +27,7 @@ static void name_of(uint32_t shard, char name[NAME_MAX_BYTES])
 
 enum content { NOTHING, WITH_MANIFEST, WITH_SHARDS, WITH_OTHERS };
 
-static bool look_inside(struct copy_dir *d, enum content *out)
+static bool look_inside(struct backup_dir *d, enum content *out)
 {
     const int fd = dup(d->fd);
     DIR *dir = fd < 0 ? NULL : fdopendir(fd);
@@ -53,17 +53,17 @@ static bool look_inside(struct copy_dir *d, enum content *out)
     return true;
 }
 
-static bool dir_open(struct copy_dir *d)
+static bool dir_open(struct backup_dir *d)
 {
     d->fd = open(d->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     return d->fd >= 0 || fail(d, "open", "", errno);
 }
 
-bool copy_dir_make(struct copy_dir *d, struct mem *mem, const char *path)
+bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path)
 {
     enum content content;
 
-    *d = (struct copy_dir){.mem = mem, .path = path, .fd = -1};
+    *d = (struct backup_dir){.mem = mem, .path = path, .fd = -1};
     d->made = mkdir(path, 0700) == 0;
     if (!d->made && errno != EEXIST) return fail(d, "make", "", errno);
     if (!dir_open(d) || !look_inside(d, &content)) return false;
@@ -77,13 +77,13 @@ bool copy_dir_make(struct copy_dir *d, struct mem *mem, const char *path)
     return false;
 }
 
-void copy_dir_close(struct copy_dir *d)
+void backup_dir_close(struct backup_dir *d)
 {
     if (d->fd >= 0) close(d->fd);
     d->fd = -1;
 }
 
-static bool read_manifest(struct copy_dir *d, struct buf *text)
+static bool read_manifest(struct backup_dir *d, struct buf *text)
 {
     const int fd = openat(d->fd, "manifest", O_RDONLY | O_CLOEXEC);
     ssize_t n = 1;
@@ -102,7 +102,7 @@ static bool read_manifest(struct copy_dir *d, struct buf *text)
     return n >= 0 || fail(d, "read", "manifest", error);
 }
 
-static bool parse_manifest(struct copy_dir *d, struct bytes text, struct manifest *out)
+static bool parse_manifest(struct backup_dir *d, struct bytes text, struct manifest *out)
 {
     switch (manifest_parse(d->mem, text, out)) {
     case MANIFEST_OK: return true;
@@ -123,13 +123,13 @@ static bool parse_manifest(struct copy_dir *d, struct bytes text, struct manifes
     return false;
 }
 
-bool copy_dir_open(struct copy_dir *d, struct mem *mem, const char *path,
-                   struct manifest *out)
+bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path,
+                     struct manifest *out)
 {
     enum content content;
     struct buf text = buf_new(mem);
 
-    *d = (struct copy_dir){.mem = mem, .path = path, .fd = -1};
+    *d = (struct backup_dir){.mem = mem, .path = path, .fd = -1};
     *out = manifest_new(mem);
     if (!dir_open(d) || !look_inside(d, &content)) return false;
     if (content != WITH_MANIFEST) {
@@ -146,7 +146,7 @@ bool copy_dir_open(struct copy_dir *d, struct mem *mem, const char *path,
 
 /* ---- writing ---- */
 
-int copy_file_make(struct copy_dir *d, uint32_t shard)
+int shard_file_create(struct backup_dir *d, uint32_t shard)
 {
     char name[NAME_MAX_BYTES];
 
@@ -156,7 +156,7 @@ int copy_file_make(struct copy_dir *d, uint32_t shard)
     return fd;
 }
 
-bool copy_file_put(struct copy_dir *d, int fd, struct bytes bytes)
+bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes)
 {
     while (bytes.len > 0) {
         const ssize_t n = write(fd, bytes.at, bytes.len);
@@ -168,7 +168,7 @@ bool copy_file_put(struct copy_dir *d, int fd, struct bytes bytes)
     return true;
 }
 
-bool copy_file_done(struct copy_dir *d, int fd)
+bool shard_file_finish(struct backup_dir *d, int fd)
 {
     const bool synced = fsync(fd) == 0 || fail(d, "sync a file of", "", errno);
 
@@ -176,7 +176,7 @@ bool copy_file_done(struct copy_dir *d, int fd)
 }
 
 /* That the directory itself is found after a crash. */
-static bool sync_parent(struct copy_dir *d)
+static bool sync_parent(struct backup_dir *d)
 {
     const int fd = openat(d->fd, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) return fail(d, "open the directory of", "", errno);
@@ -185,7 +185,7 @@ static bool sync_parent(struct copy_dir *d)
     return synced;
 }
 
-bool copy_dir_finish(struct copy_dir *d, const struct manifest *m)
+bool backup_dir_finish(struct backup_dir *d, const struct manifest *m)
 {
     const int fd = openat(d->fd, "manifest.partial",
                           O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
@@ -193,9 +193,9 @@ bool copy_dir_finish(struct copy_dir *d, const struct manifest *m)
 
     struct buf text = buf_new(d->mem);
     manifest_print(m, &text);
-    const bool put = copy_file_put(d, fd, buf_bytes(&text));
+    const bool put = shard_file_write(d, fd, buf_bytes(&text));
     buf_free(&text);
-    if (!copy_file_done(d, fd) || !put) return false;
+    if (!shard_file_finish(d, fd) || !put) return false;
     if (fsync(d->fd) != 0) return fail(d, "sync", "", errno);
     if (renameat(d->fd, "manifest.partial", d->fd, "manifest") != 0)
         return fail(d, "rename", "manifest.partial", errno);
@@ -203,7 +203,7 @@ bool copy_dir_finish(struct copy_dir *d, const struct manifest *m)
     return sync_parent(d);
 }
 
-void copy_dir_undo(struct copy_dir *d, const struct manifest *m)
+void backup_dir_discard(struct backup_dir *d, const struct manifest *m)
 {
     char name[NAME_MAX_BYTES];
 
@@ -219,29 +219,29 @@ void copy_dir_undo(struct copy_dir *d, const struct manifest *m)
 
 /* ---- reading ---- */
 
-static bool damaged(struct copy_source *s, const char *why)
+static bool corrupt(struct shard_reader *s, const char *why)
 {
     snprintf(s->dir->error, sizeof s->dir->error, "%s/shard-%u.copy is damaged: %s",
              s->dir->path, s->shard->shard, why);
     return false;
 }
 
-static bool damaged_at(struct copy_source *s)
+static bool corrupt_at(struct shard_reader *s)
 {
     char why[80];
 
     snprintf(why, sizeof why, "what comes from byte %llu on does not check",
              (unsigned long long)s->at.offset);
-    return damaged(s, why);
+    return corrupt(s, why);
 }
 
-bool copy_source_open(struct copy_source *s, struct copy_dir *d,
-                      const struct copy_shard *shard)
+bool shard_reader_open(struct shard_reader *s, struct backup_dir *d,
+                       const struct manifest_shard *shard)
 {
     char name[NAME_MAX_BYTES];
     struct stat stat;
 
-    *s = (struct copy_source){.dir = d, .shard = shard, .in = buf_new(d->mem)};
+    *s = (struct shard_reader){.dir = d, .shard = shard, .in = buf_new(d->mem)};
     name_of(shard->shard, name);
     s->fd = openat(d->fd, name, O_RDONLY | O_CLOEXEC);
     if (s->fd < 0 || fstat(s->fd, &stat) != 0) return fail(d, "open", name, errno);
@@ -250,17 +250,17 @@ bool copy_source_open(struct copy_source *s, struct copy_dir *d,
     char why[96];
     snprintf(why, sizeof why, "it has %llu bytes, and the manifest says %llu",
              (unsigned long long)stat.st_size, (unsigned long long)shard->size);
-    return damaged(s, why);
+    return corrupt(s, why);
 }
 
-void copy_source_close(struct copy_source *s)
+void shard_reader_close(struct shard_reader *s)
 {
     if (s->fd >= 0) close(s->fd);
     s->fd = -1;
     buf_free(&s->in);
 }
 
-bool copy_source_seek(struct copy_source *s, const struct copy_mark *mark)
+bool shard_reader_seek(struct shard_reader *s, const struct shard_file_position *mark)
 {
     s->at = *mark;
     s->in.len = s->in_at = 0;
@@ -269,7 +269,7 @@ bool copy_source_seek(struct copy_source *s, const struct copy_mark *mark)
            fail(s->dir, "read", "", errno);
 }
 
-static bool fill(struct copy_source *s)
+static bool fill(struct shard_reader *s)
 {
     buf_cut_front(&s->in, s->in_at);
     s->in_at = 0;
@@ -285,21 +285,21 @@ static bool fill(struct copy_source *s)
 }
 
 /* That the file is the one that the manifest tells of. */
-static bool is_as_told(struct copy_source *s, const struct backup_record *r)
+static bool matches_manifest(struct shard_reader *s, const struct backup_record *r)
 {
-    const struct copy_shard *m = s->shard;
+    const struct manifest_shard *m = s->shard;
 
     if (r->kind == BACKUP_HEAD &&
         (r->of.group.v != m->shard || r->of.term.v != m->term.v ||
          r->of.index.v != m->index.v))
-        return damaged(s, "it is of another shard or position than the manifest says");
+        return corrupt(s, "it is of another shard or position than the manifest says");
     if (r->kind == BACKUP_TRAILER &&
         (r->keys != m->keys || r->bytes != m->bytes || s->at.reader.chain != m->checksum))
-        return damaged(s, "its keys, bytes or checksum are not those of the manifest");
+        return corrupt(s, "its keys, bytes or checksum are not those of the manifest");
     return true;
 }
 
-bool copy_source_next(struct copy_source *s, struct backup_record *out, bool *end)
+bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *end)
 {
     *end = false;
     for (;;) {
@@ -310,21 +310,21 @@ bool copy_source_next(struct copy_source *s, struct backup_record *out, bool *en
         case BACKUP_READ:
             s->in_at += used;
             s->at.offset += used;
-            return is_as_told(s, out);
+            return matches_manifest(s, out);
         case BACKUP_MORE:
-            if (s->at_end) return damaged_at(s);
+            if (s->at_end) return corrupt_at(s);
             if (!fill(s)) return false;
             break;
         case BACKUP_DONE:
             *end = true;
-            return s->at.offset == s->shard->size || damaged_at(s);
+            return s->at.offset == s->shard->size || corrupt_at(s);
         case BACKUP_NEWER:
             snprintf(s->dir->error, sizeof s->dir->error,
                      "%s/shard-%u.copy is of a newer format than this version reads (%d)",
                      s->dir->path, s->shard->shard, BACKUP_FORMAT);
             return false;
         case BACKUP_FOREIGN:
-        case BACKUP_BROKEN: return damaged_at(s);
+        case BACKUP_BROKEN: return corrupt_at(s);
         }
     }
 }

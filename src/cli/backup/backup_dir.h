@@ -14,7 +14,7 @@
 
 enum { COPY_PATH_MAX = 4096, COPY_ERROR_MAX = 4096 + 512 };
 
-struct copy_dir {
+struct backup_dir {
     struct mem *mem;
     const char *path;
     int fd;
@@ -23,42 +23,44 @@ struct copy_dir {
 };
 
 /* A new directory, or one that is there and empty. */
-MUST_USE bool copy_dir_make(struct copy_dir *d, struct mem *mem, const char *path);
+MUST_USE bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path);
 /* One that is there, with its manifest. */
-MUST_USE bool copy_dir_open(struct copy_dir *d, struct mem *mem, const char *path,
-                            struct manifest *out);
-void copy_dir_close(struct copy_dir *d);
+MUST_USE bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path,
+                              struct manifest *out);
+void backup_dir_close(struct backup_dir *d);
 
 /* The file of a shard, empty again if it was there; -1: see error. */
-MUST_USE int copy_file_make(struct copy_dir *d, uint32_t shard);
-MUST_USE bool copy_file_put(struct copy_dir *d, int fd, struct bytes bytes);
-MUST_USE bool copy_file_done(struct copy_dir *d, int fd); /* synced; closed in any case */
+MUST_USE int shard_file_create(struct backup_dir *d, uint32_t shard);
+MUST_USE bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes);
+MUST_USE bool shard_file_finish(struct backup_dir *d,
+                                int fd); /* synced; closed in any case */
 /* The backup is whole once this is true. */
-MUST_USE bool copy_dir_finish(struct copy_dir *d, const struct manifest *m);
+MUST_USE bool backup_dir_finish(struct backup_dir *d, const struct manifest *m);
 /* Takes back what was written of one that will not be whole. */
-void copy_dir_undo(struct copy_dir *d, const struct manifest *m);
+void backup_dir_discard(struct backup_dir *d, const struct manifest *m);
 
 /* ---- reading a shard's file ---- */
 
-struct copy_mark { /* a place between two records */
+struct shard_file_position { /* a place between two records */
     uint64_t offset;
     struct backup_reader reader;
 };
 
-struct copy_source {
-    struct copy_dir *dir;
-    const struct copy_shard *shard;
+struct shard_reader {
+    struct backup_dir *dir;
+    const struct manifest_shard *shard;
     int fd;
     bool at_end; /* of the file */
     struct buf in;
     size_t in_at;
-    struct copy_mark at;
+    struct shard_file_position at;
 };
 
-MUST_USE bool copy_source_open(struct copy_source *s, struct copy_dir *d,
-                               const struct copy_shard *shard);
-void copy_source_close(struct copy_source *s);
+MUST_USE bool shard_reader_open(struct shard_reader *s, struct backup_dir *d,
+                                const struct manifest_shard *shard);
+void shard_reader_close(struct shard_reader *s);
 /* The next record, checked: HEAD and END against the manifest, too.  *end: there was none. */
-MUST_USE bool copy_source_next(struct copy_source *s, struct backup_record *out,
-                               bool *end);
-MUST_USE bool copy_source_seek(struct copy_source *s, const struct copy_mark *mark);
+MUST_USE bool shard_reader_next(struct shard_reader *s, struct backup_record *out,
+                                bool *end);
+MUST_USE bool shard_reader_seek(struct shard_reader *s,
+                                const struct shard_file_position *mark);

@@ -9,7 +9,7 @@ enum {
     STAY_MS = 10000,   /* servers end after a minute what nobody asks for */
 };
 
-static void put_hold(struct buf *out, struct copy_shard *const *shards, uint32_t n)
+static void put_hold(struct buf *out, struct manifest_shard *const *shards, uint32_t n)
 {
     char number[16];
 
@@ -21,7 +21,7 @@ static void put_hold(struct buf *out, struct copy_shard *const *shards, uint32_t
 }
 
 /* False: the server is not there, and others may lead what it led. */
-static bool say(struct holds *h, struct link *l, struct bytes command)
+static bool send_to(struct holds *h, struct link *l, struct bytes command)
 {
     if (l->open && client_send(&l->client, command)) return true;
     if (l->open) snprintf(h->error, sizeof h->error, "%s", l->client.error);
@@ -29,7 +29,7 @@ static bool say(struct holds *h, struct link *l, struct bytes command)
     return false;
 }
 
-static const struct value *hear(struct holds *h, struct link *l)
+static const struct value *receive_from(struct holds *h, struct link *l)
 {
     const struct value *reply = NULL;
 
@@ -47,24 +47,24 @@ static void note(struct holds *h, const struct value *reply)
 
 /* Which of the shards a server leads, and holds. */
 static void take_names(struct holds *h, uint32_t link, const struct value *reply,
-                       struct copy_shard *const *shards)
+                       struct manifest_shard *const *shards)
 {
     for (uint32_t k = 0; reply->kind == VALUE_ARRAY && k < reply->n; k++)
         for (uint32_t i = 0; i < h->n; i++)
             if (value_at(reply, k)->integer == shards[i]->shard) h->of[i] = link;
 }
 
-static enum holds_result hold(struct holds *h, struct copy_shard *const *shards)
+static enum holds_result hold(struct holds *h, struct manifest_shard *const *shards)
 {
     struct buf command = buf_new(h->mem);
     enum holds_result result = HOLDS_TAKEN;
 
     put_hold(&command, shards, h->n);
     for (uint32_t i = 0; i < h->n_links; i++)
-        (void)say(h, &h->links[i], buf_bytes(&command));
+        (void)send_to(h, &h->links[i], buf_bytes(&command));
     buf_free(&command);
     for (uint32_t i = 0; i < h->n_links; i++) {
-        const struct value *reply = hear(h, &h->links[i]);
+        const struct value *reply = receive_from(h, &h->links[i]);
         if (reply == NULL) continue;
         if (reply->kind != VALUE_ERROR) {
             take_names(h, i, reply, shards);
@@ -98,11 +98,11 @@ static enum holds_result fix(struct holds *h)
     for (uint32_t i = 0; i < h->n_links; i++)
         if (!leads_any(h, i))
             link_close(&h->links[i]);
-        else if (!say(h, &h->links[i], BYTES_OF(text)))
+        else if (!send_to(h, &h->links[i], BYTES_OF(text)))
             result = HOLDS_FAILED;
     for (uint32_t i = 0; i < h->n_links; i++) {
         if (!h->links[i].open) continue;
-        const struct value *reply = hear(h, &h->links[i]);
+        const struct value *reply = receive_from(h, &h->links[i]);
         if (reply != NULL && reply->kind != VALUE_ERROR) continue;
         if (reply != NULL) note(h, reply);
         result = HOLDS_FAILED;
@@ -111,7 +111,7 @@ static enum holds_result fix(struct holds *h)
 }
 
 enum holds_result holds_take(struct holds *h, struct mem *mem, const struct link *known,
-                             struct copy_shard *const *shards, uint32_t n)
+                             struct manifest_shard *const *shards, uint32_t n)
 {
     *h = (struct holds){.mem = mem, .n_links = known->n_servers, .n = n};
     h->links = mem_alloc(mem, h->n_links * sizeof *h->links);
@@ -131,7 +131,7 @@ enum holds_result holds_take(struct holds *h, struct mem *mem, const struct link
     return result == HOLDS_TAKEN ? fix(h) : result;
 }
 
-void holds_stay(struct holds *h, const struct link *giving)
+void holds_keep_alive(struct holds *h, const struct link *giving)
 {
     static const char *const args[] = {"BACKUP", "FIX"};
 

@@ -31,8 +31,8 @@ enum holds_result {
 /* `known` tells of the servers, and stays as it is. */
 MUST_USE enum holds_result holds_take(struct holds *h, struct mem *mem,
                                       const struct link *known,
-                                      struct copy_shard *const *shards, uint32_t n);
+                                      struct manifest_shard *const *shards, uint32_t n);
 /* While one server gives its copies the others keep theirs, if they hear so now and then. */
-void holds_stay(struct holds *h, const struct link *giving);
+void holds_keep_alive(struct holds *h, const struct link *giving);
 struct link *holds_link(struct holds *h, uint32_t i);
 void holds_free(struct holds *h);

@@ -19,7 +19,7 @@ static const struct value *call(struct link *l, struct mem *mem,
     struct reply out = {&request, 2};
     const struct value *reply = NULL;
 
-    if (!l->open && !link_again(l)) return NULL;
+    if (!l->open && !link_reconnect(l)) return NULL;
     reply_array(&out, n);
     for (uint32_t i = 0; i < n; i++)
         reply_bulk(&out, words[i]);
@@ -38,13 +38,14 @@ static const struct value *call(struct link *l, struct mem *mem,
 
 static bool is_due_again(const struct value *reply, uint64_t began_ms)
 {
-    if ((reply != NULL && !is_passing(reply)) || clock_ms() - began_ms > TRY_FOR_MS)
+    if ((reply != NULL && !is_transient_error(reply)) ||
+        clock_ms() - began_ms > TRY_FOR_MS)
         return false;
     sleep_ms(PAUSE_MS);
     return true;
 }
 
-bool libraries_take(struct link *l, struct buf *dump)
+bool libraries_dump(struct link *l, struct buf *dump)
 {
     const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("DUMP")};
     const uint64_t began_ms = clock_ms();
@@ -61,7 +62,7 @@ bool libraries_take(struct link *l, struct buf *dump)
 }
 
 /* A try whose outcome was not known may have brought them. */
-bool libraries_give(struct link *l, const struct buf *dump, bool replace)
+bool libraries_restore(struct link *l, const struct buf *dump, bool replace)
 {
     const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("RESTORE"),
                                   buf_bytes(dump),
@@ -71,7 +72,7 @@ bool libraries_give(struct link *l, const struct buf *dump, bool replace)
 
     do {
         struct buf there = buf_new(dump->mem);
-        const bool told = libraries_take(l, &there);
+        const bool told = libraries_dump(l, &there);
         const bool same = bytes_equal(buf_bytes(&there), buf_bytes(dump));
         buf_free(&there);
         if (!told || same) return told;

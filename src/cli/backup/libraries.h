@@ -8,7 +8,7 @@
 #include "cli/link.h"
 
 /* Appends nothing if there are none, as in a cluster that knows no functions. */
-MUST_USE bool libraries_take(struct link *l, struct buf *dump);
+MUST_USE bool libraries_dump(struct link *l, struct buf *dump);
 /* All or none.  A name that the cluster has already is an error, unless it is to be replaced, or all there is as in
  * the dump. */
-MUST_USE bool libraries_give(struct link *l, const struct buf *dump, bool replace);
+MUST_USE bool libraries_restore(struct link *l, const struct buf *dump, bool replace);

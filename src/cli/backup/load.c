@@ -14,7 +14,7 @@ enum {
 };
 
 /* How a key is set: a string by SET, a collection by RESTORE, a large one by several. */
-struct way {
+struct key_info {
     enum item_type type;
     int64_t deadline_ms;
     struct backup_key_part part;
@@ -22,7 +22,7 @@ struct way {
 
 struct item { /* a key of a batch; its parts lie in the batch's text */
     size_t key_at, key_len, value_at, value_len;
-    struct way way;
+    struct key_info info;
     enum { UNSET = 0, IS_THERE, LOOKS_SAME, IS_DONE } state;
 };
 
@@ -32,7 +32,7 @@ struct load_batch {
     uint32_t n;
 };
 
-enum outcome_of_try { TRY_DONE = 1, TRY_AGAIN, TRY_FAILED };
+enum try_result { TRY_DONE = 1, TRY_AGAIN, TRY_FAILED };
 
 /* ---- telling ---- */
 
@@ -83,7 +83,7 @@ static void conflict(struct load *l, struct bytes key)
 /* ---- when it does not work ---- */
 
 /* Waits a little and connects again if need be; false: nothing has gone on for too long. */
-static bool have_patience(struct load *l)
+static bool wait_before_retry(struct load *l)
 {
     do {
         if (clock_ms() - l->moved_ms >= LOAD_TRY_MS) {
@@ -92,25 +92,25 @@ static bool have_patience(struct load *l)
             return false;
         }
         sleep_ms(PAUSE_MS);
-    } while (!l->link->open && !link_again(l->link));
+    } while (!l->link->open && !link_reconnect(l->link));
     return true;
 }
 
-static enum outcome_of_try lost(struct load *l)
+static enum try_result lost(struct load *l)
 {
     snprintf(l->link->error, sizeof l->link->error, "%s", l->link->client.error);
     link_close(l->link);
     return TRY_AGAIN;
 }
 
-static enum outcome_of_try refused(struct load *l, const struct value *reply,
-                                   struct bytes key)
+static enum try_result refused(struct load *l, const struct value *reply,
+                               struct bytes key)
 {
     char text[LOAD_KEY_TEXT];
 
     snprintf(l->link->error, sizeof l->link->error, "%.*s", (int)reply->text.len,
              (const char *)reply->text.at);
-    if (is_passing(reply)) return TRY_AGAIN;
+    if (is_transient_error(reply)) return TRY_AGAIN;
     progress_hide(l->progress);
     problem("key '%s' could not be set: %s", load_key_text(key, text), l->link->error);
     return TRY_FAILED;
@@ -132,14 +132,14 @@ static void put_number(struct buf *out, int64_t v)
     put_arg(out, (struct bytes){(const uint8_t *)text, format_i64(text, v)});
 }
 
-static void put_look(struct buf *out, const char *name, struct bytes key)
+static void put_query(struct buf *out, const char *name, struct bytes key)
 {
     buf_putf(out, "*2\r\n");
     put_arg(out, bytes_of_str(name));
     put_arg(out, key);
 }
 
-static bool looks_first(const struct load *l)
+static bool checks_first(const struct load *l)
 {
     return l->strict && !l->overwrite;
 }
@@ -149,41 +149,42 @@ static bool sets_new_only(const struct load *l)
     return !l->strict && !l->overwrite;
 }
 
-static bool restores_at(const struct load *l, const struct way *way)
+static bool restores_at(const struct load *l, const struct key_info *info)
 {
-    return way->part.before > 0 || (way->part.all > 0 && !l->overwrite);
+    return info->part.before > 0 || (info->part.all > 0 && !l->overwrite);
 }
 
 /* Up to where the value comes, and from there on. */
 static void put_set_begin(const struct load *l, struct buf *out, struct bytes key,
-                          const struct way *way)
+                          const struct key_info *info)
 {
-    const bool restores = way->type != ITEM_STRING;
+    const bool restores = info->type != ITEM_STRING;
 
     if (restores)
-        buf_putf(out, "*%d\r\n", 5 + (restores_at(l, way) ? 2 : l->overwrite));
+        buf_putf(out, "*%d\r\n", 5 + (restores_at(l, info) ? 2 : l->overwrite));
     else
-        buf_putf(out, "*%d\r\n", 3 + 2 * (way->deadline_ms != 0) + sets_new_only(l));
+        buf_putf(out, "*%d\r\n", 3 + 2 * (info->deadline_ms != 0) + sets_new_only(l));
     put_arg(out, restores ? BYTES_OF("RESTORE") : BYTES_OF("SET"));
     put_arg(out, key);
-    if (restores) put_number(out, way->deadline_ms);
+    if (restores) put_number(out, info->deadline_ms);
 }
 
-static void put_set_end(const struct load *l, struct buf *out, const struct way *way)
+static void put_set_end(const struct load *l, struct buf *out,
+                        const struct key_info *info)
 {
-    if (way->type != ITEM_STRING) {
+    if (info->type != ITEM_STRING) {
         put_arg(out, BYTES_OF("ABSTTL"));
-        if (restores_at(l, way)) {
+        if (restores_at(l, info)) {
             put_arg(out, BYTES_OF("AT"));
-            put_number(out, (int64_t)way->part.before);
+            put_number(out, (int64_t)info->part.before);
         } else if (l->overwrite) {
             put_arg(out, BYTES_OF("REPLACE"));
         }
         return;
     }
-    if (way->deadline_ms != 0) {
+    if (info->deadline_ms != 0) {
         put_arg(out, BYTES_OF("PXAT"));
-        put_number(out, way->deadline_ms);
+        put_number(out, info->deadline_ms);
     }
     if (sets_new_only(l)) put_arg(out, BYTES_OF("NX"));
 }
@@ -230,12 +231,12 @@ static void batch_add(struct load *l, const struct backup_record *r)
     struct load_batch *b = l->batch;
     struct item *item = &b->items[b->n++];
 
-    *item = (struct item){.state = looks_first(l) ? IS_THERE : UNSET,
+    *item = (struct item){.state = checks_first(l) ? IS_THERE : UNSET,
                           .key_at = b->text.len,
                           .key_len = r->key.len,
                           .value_at = b->text.len + r->key.len,
                           .value_len = r->value.len,
-                          .way = {r->type, r->deadline_ms, l->part}};
+                          .info = {r->type, r->deadline_ms, l->part}};
     buf_put(&b->text, r->key.at, r->key.len);
     buf_put(&b->text, r->value.at, r->value.len);
 }
@@ -246,19 +247,19 @@ static bool send_commands(struct load *l)
 }
 
 /* Sets those that are not set yet; one that is there is left to be compared. */
-static enum outcome_of_try batch_set(struct load *l)
+static enum try_result batch_set(struct load *l)
 {
     struct load_batch *b = l->batch;
-    enum outcome_of_try result = TRY_DONE;
+    enum try_result result = TRY_DONE;
     const struct value *reply;
 
     b->commands.len = 0;
     for (uint32_t i = 0; i < b->n; i++) {
         const struct item *item = &b->items[i];
         if (item->state != UNSET) continue;
-        put_set_begin(l, &b->commands, key_of(b, item), &item->way);
+        put_set_begin(l, &b->commands, key_of(b, item), &item->info);
         put_arg(&b->commands, value_in(b, item));
-        put_set_end(l, &b->commands, &item->way);
+        put_set_end(l, &b->commands, &item->info);
     }
     if (!send_commands(l)) return lost(l);
     for (uint32_t i = 0; i < b->n; i++) {
@@ -268,36 +269,36 @@ static enum outcome_of_try batch_set(struct load *l)
         if (says_there(reply)) {
             item->state = IS_THERE;
         } else if (reply->kind == VALUE_ERROR) {
-            const enum outcome_of_try one = refused(l, reply, key_of(b, item));
+            const enum try_result one = refused(l, reply, key_of(b, item));
             if (one == TRY_FAILED) return one;
             result = one;
         } else {
             item->state = IS_DONE;
-            count(l, &l->tally->set, item->way.deadline_ms);
+            count(l, &l->tally->set, item->info.deadline_ms);
         }
     }
     return result;
 }
 
 /* Of one that is there: length and deadline, before its value is asked for. */
-static enum outcome_of_try look_at(struct load *l, struct item *item)
+static enum try_result compare_metadata(struct load *l, struct item *item)
 {
     const struct bytes key = key_of(l->batch, item);
     const struct value *reply;
 
     if (!client_receive(&l->link->client, &reply)) return lost(l);
-    const bool passing = is_passing(reply);
-    const bool fits = item->way.type != ITEM_STRING
+    const bool passing = is_transient_error(reply);
+    const bool fits = item->info.type != ITEM_STRING
                           ? is_code(reply, "WRONGTYPE")
                           : is_integer(reply, (int64_t)item->value_len);
     if (!client_receive(&l->link->client, &reply)) return lost(l);
-    if (passing || is_passing(reply)) return TRY_AGAIN;
+    if (passing || is_transient_error(reply)) return TRY_AGAIN;
     if (is_integer(reply, NO_KEY)) { /* gone again since */
-        item->state = still_lives(l, item->way.deadline_ms) ? UNSET : IS_DONE;
+        item->state = still_lives(l, item->info.deadline_ms) ? UNSET : IS_DONE;
         if (item->state == IS_DONE) count(l, &l->tally->expired, 1);
         return item->state == IS_DONE ? TRY_DONE : TRY_AGAIN;
     }
-    if (fits && is_integer(reply, told_deadline(item->way.deadline_ms))) {
+    if (fits && is_integer(reply, told_deadline(item->info.deadline_ms))) {
         item->state = LOOKS_SAME;
         return TRY_DONE;
     }
@@ -313,24 +314,24 @@ static bool is_same_value(const struct load *l, const struct item *item,
     const struct bytes wanted = value_in(l->batch, item);
 
     return bytes_equal(found, wanted) ||
-           (item->way.type == ITEM_HASH &&
+           (item->info.type == ITEM_HASH &&
             backup_is_same_hash(found, wanted, l->batch->text.mem));
 }
 
-static enum outcome_of_try compare_value(struct load *l, struct item *item)
+static enum try_result compare_value(struct load *l, struct item *item)
 {
     const struct value *reply;
 
     if (!client_receive(&l->link->client, &reply)) return lost(l);
     item->state = IS_THERE;
-    if (is_passing(reply)) return TRY_AGAIN;
+    if (is_transient_error(reply)) return TRY_AGAIN;
     if (reply->kind == VALUE_NULL) { /* gone, and may be set now */
         item->state = UNSET;
         return TRY_AGAIN;
     }
     item->state = IS_DONE;
     if (reply->kind == VALUE_BULK && is_same_value(l, item, reply->text))
-        count(l, &l->tally->there, item->way.deadline_ms);
+        count(l, &l->tally->there, item->info.deadline_ms);
     else
         conflict(l, key_of(l->batch, item));
     return TRY_DONE;
@@ -341,19 +342,19 @@ static const char *look_for_type(const char *look, enum item_type type)
     return type != ITEM_STRING && strcmp(look, "GET") == 0 ? "DUMP" : look;
 }
 
-static enum outcome_of_try batch_ask(struct load *l, int state, const char *const *looks,
-                                     uint32_t n_looks,
-                                     enum outcome_of_try (*take)(struct load *l,
-                                                                 struct item *item))
+static enum try_result batch_ask(struct load *l, int state, const char *const *looks,
+                                 uint32_t n_looks,
+                                 enum try_result (*take)(struct load *l,
+                                                         struct item *item))
 {
     struct load_batch *b = l->batch;
-    enum outcome_of_try result = TRY_DONE;
+    enum try_result result = TRY_DONE;
 
     b->commands.len = 0;
     for (uint32_t i = 0; i < b->n; i++)
         for (uint32_t k = 0; k < n_looks && (int)b->items[i].state == state; k++)
-            put_look(&b->commands, look_for_type(looks[k], b->items[i].way.type),
-                     key_of(b, &b->items[i]));
+            put_query(&b->commands, look_for_type(looks[k], b->items[i].info.type),
+                      key_of(b, &b->items[i]));
     if (!send_commands(l)) return lost(l);
     for (uint32_t i = 0; i < b->n; i++) {
         if ((int)b->items[i].state != state) continue;
@@ -365,14 +366,15 @@ static enum outcome_of_try batch_ask(struct load *l, int state, const char *cons
 
 /* A key that LOOKS_SAME, and was not compared because the connection was lost, IS_THERE
  * still. */
-static enum outcome_of_try batch_compare(struct load *l)
+static enum try_result batch_compare(struct load *l)
 {
     static const char *const looks[] = {"STRLEN", "PEXPIRETIME"}, *const gets[] = {"GET"};
     struct load_batch *b = l->batch;
 
-    const enum outcome_of_try first = batch_ask(l, IS_THERE, looks, 2, look_at);
-    const enum outcome_of_try second =
-        l->link->open ? batch_ask(l, LOOKS_SAME, gets, 1, compare_value) : TRY_AGAIN;
+    const enum try_result first = batch_ask(l, IS_THERE, looks, 2, compare_metadata);
+    const enum try_result second = l->link->open
+                                       ? batch_ask(l, LOOKS_SAME, gets, 1, compare_value)
+                                       : TRY_AGAIN;
     for (uint32_t i = 0; i < b->n; i++)
         if (b->items[i].state == LOOKS_SAME) b->items[i].state = IS_THERE;
     return first == TRY_DONE ? second : TRY_AGAIN;
@@ -381,20 +383,20 @@ static enum outcome_of_try batch_compare(struct load *l)
 static bool batch_run(struct load *l)
 {
     struct load_batch *b = l->batch;
-    enum outcome_of_try result = TRY_DONE;
+    enum try_result result = TRY_DONE;
 
     l->moved_ms = clock_ms();
-    if (looks_first(l)) (void)batch_compare(l);
-    if (!l->link->open && !have_patience(l)) return false;
+    if (checks_first(l)) (void)batch_compare(l);
+    if (!l->link->open && !wait_before_retry(l)) return false;
     while (b->n > 0) {
         result = batch_set(l);
         if (result == TRY_FAILED) return false;
         if (l->link->open) {
-            const enum outcome_of_try compared = batch_compare(l);
+            const enum try_result compared = batch_compare(l);
             if (result == TRY_DONE) result = compared;
         }
         if (result == TRY_DONE) break;
-        if (!have_patience(l)) return false;
+        if (!wait_before_retry(l)) return false;
     }
     b->n = 0;
     b->text.len = 0;
@@ -404,13 +406,13 @@ static bool batch_run(struct load *l)
 /* ---- a large value ---- */
 
 struct large {
-    struct copy_source *source;
-    struct copy_mark pieces; /* where its pieces begin */
+    struct shard_reader *source;
+    struct shard_file_position pieces; /* where its pieces begin */
     struct bytes key;
     struct bytes whole; /* a short part of a collection, which has no pieces */
     uint8_t kind;       /* of such a part, once it was sent: enum dump_kind */
     uint64_t length;
-    struct way way;
+    struct key_info info;
 };
 
 static bool next_piece(struct load *l, struct large *v, struct bytes *out)
@@ -418,7 +420,7 @@ static bool next_piece(struct load *l, struct large *v, struct bytes *out)
     struct backup_record record;
     bool end;
 
-    if (!copy_source_next(v->source, &record, &end)) return fail(l, l->dir->error);
+    if (!shard_reader_next(v->source, &record, &end)) return fail(l, l->dir->error);
     check(!end && record.kind == BACKUP_PIECE); /* it was checked before */
     *out = record.value;
     return true;
@@ -431,7 +433,7 @@ static bool send_large(struct load *l, struct large *v, bool *sent)
     struct buf *text = &l->batch->commands;
 
     text->len = 0;
-    put_set_begin(l, text, v->key, &v->way);
+    put_set_begin(l, text, v->key, &v->info);
     buf_putf(text, "$%llu\r\n", (unsigned long long)v->length);
     buf_put(text, v->whole.at, v->whole.len);
     if (v->whole.len > 0) v->kind = v->whole.at[0];
@@ -445,20 +447,20 @@ static bool send_large(struct load *l, struct large *v, bool *sent)
     }
     text->len = 0;
     buf_put(text, "\r\n", 2);
-    put_set_end(l, text, &v->way);
+    put_set_end(l, text, &v->info);
     *sent = *sent && client_send(c, buf_bytes(text));
     return true;
 }
 
 /* Of a key that is there: is it the same?  Leaves the source behind the value. */
-static enum outcome_of_try compare_pieces(struct load *l, struct large *v, bool *same)
+static enum try_result compare_pieces(struct load *l, struct large *v, bool *same)
 {
     struct client *c = &l->link->client;
     struct buf *text = &l->batch->commands;
     const struct value *reply;
-    enum outcome_of_try result = TRY_DONE;
+    enum try_result result = TRY_DONE;
 
-    if (!copy_source_seek(v->source, &v->pieces)) {
+    if (!shard_reader_seek(v->source, &v->pieces)) {
         fail(l, l->dir->error);
         return TRY_FAILED;
     }
@@ -475,7 +477,7 @@ static enum outcome_of_try compare_pieces(struct load *l, struct large *v, bool 
         if (!*same || result != TRY_DONE) continue;
         if (!client_send(c, buf_bytes(text)) || !client_receive(c, &reply))
             result = lost(l);
-        else if (is_passing(reply))
+        else if (is_transient_error(reply))
             result = TRY_AGAIN;
         else
             *same = reply->kind == VALUE_BULK && bytes_equal(reply->text, piece);
@@ -487,11 +489,11 @@ static enum outcome_of_try compare_pieces(struct load *l, struct large *v, bool 
 /* A collection is counted with its first part, and anew if a later one tells otherwise. */
 static void count_part(struct load *l, const struct large *v, const struct value *reply)
 {
-    const int64_t deadline_ms = v->way.deadline_ms;
+    const int64_t deadline_ms = v->info.deadline_ms;
     const bool may_expire = deadline_ms != 0 || backup_is_timed(v->kind);
     const bool was_there = reply->kind == VALUE_INTEGER;
     const bool is_other = says_there(reply) ||
-                          (was_there && (uint64_t)reply->integer > v->way.part.all);
+                          (was_there && (uint64_t)reply->integer > v->info.part.all);
     const bool was_set = !was_there || l->counted == &l->tally->set;
 
     if (l->counted != NULL) {
@@ -509,54 +511,55 @@ static void count_part(struct load *l, const struct large *v, const struct value
     }
 }
 
-static enum outcome_of_try compare_large(struct load *l, struct large *v)
+static enum try_result compare_large(struct load *l, struct large *v)
 {
     struct client *c = &l->link->client;
     struct buf *text = &l->batch->commands;
     const struct value *reply;
 
     text->len = 0;
-    put_look(text, "STRLEN", v->key);
-    put_look(text, "PEXPIRETIME", v->key);
+    put_query(text, "STRLEN", v->key);
+    put_query(text, "PEXPIRETIME", v->key);
     if (!client_send(c, buf_bytes(text)) || !client_receive(c, &reply)) return lost(l);
-    const bool passing = is_passing(reply);
+    const bool passing = is_transient_error(reply);
     bool same = is_integer(reply, (int64_t)v->length);
     if (!client_receive(c, &reply)) return lost(l);
-    if (passing || is_passing(reply) || is_integer(reply, NO_KEY)) return TRY_AGAIN;
-    same = same && is_integer(reply, told_deadline(v->way.deadline_ms));
-    const enum outcome_of_try result = compare_pieces(l, v, &same);
+    if (passing || is_transient_error(reply) || is_integer(reply, NO_KEY))
+        return TRY_AGAIN;
+    same = same && is_integer(reply, told_deadline(v->info.deadline_ms));
+    const enum try_result result = compare_pieces(l, v, &same);
     if (result != TRY_DONE) return result;
     if (same)
-        count(l, &l->tally->there, v->way.deadline_ms);
+        count(l, &l->tally->there, v->info.deadline_ms);
     else
         conflict(l, v->key);
     return TRY_DONE;
 }
 
-static enum outcome_of_try look_for(struct load *l, struct bytes key, bool *there)
+static enum try_result query_exists(struct load *l, struct bytes key, bool *there)
 {
     struct buf *text = &l->batch->commands;
     const struct value *reply;
 
     text->len = 0;
-    put_look(text, "EXISTS", key);
+    put_query(text, "EXISTS", key);
     if (!send_commands(l) || !client_receive(&l->link->client, &reply)) return lost(l);
     *there = is_integer(reply, 1);
     return reply->kind == VALUE_ERROR ? refused(l, reply, key) : TRY_DONE;
 }
 
-static enum outcome_of_try set_large(struct load *l, struct large *v)
+static enum try_result set_large(struct load *l, struct large *v)
 {
     const struct value *reply;
-    const bool is_part = v->way.part.all > 0;
+    const bool is_part = v->info.part.all > 0;
     bool sent, there = false;
 
-    if (looks_first(l) && !is_part) {
-        const enum outcome_of_try looked = look_for(l, v->key, &there);
+    if (checks_first(l) && !is_part) {
+        const enum try_result looked = query_exists(l, v->key, &there);
         if (looked != TRY_DONE) return looked;
         if (there) return compare_large(l, v);
     }
-    if (!copy_source_seek(v->source, &v->pieces)) {
+    if (!shard_reader_seek(v->source, &v->pieces)) {
         fail(l, l->dir->error);
         return TRY_FAILED;
     }
@@ -569,24 +572,24 @@ static enum outcome_of_try set_large(struct load *l, struct large *v)
     }
     if (sent && says_there(reply)) return compare_large(l, v);
     if (reply->kind == VALUE_ERROR) {
-        const enum outcome_of_try result = refused(l, reply, v->key);
+        const enum try_result result = refused(l, reply, v->key);
         if (!sent) link_close(l->link);
         return result;
     }
     if (!sent) return lost(l);
-    count(l, &l->tally->set, v->way.deadline_ms);
+    count(l, &l->tally->set, v->info.deadline_ms);
     return TRY_DONE;
 }
 
-static bool load_large(struct load *l, struct copy_source *source,
+static bool load_large(struct load *l, struct shard_reader *source,
                        const struct backup_record *r)
 {
     struct buf key = buf_new(l->mem), whole = buf_new(l->mem);
     struct large v = {.source = source,
                       .pieces = source->at,
                       .length = r->length,
-                      .way = {r->type, r->deadline_ms, l->part}};
-    enum outcome_of_try result;
+                      .info = {r->type, r->deadline_ms, l->part}};
+    enum try_result result;
 
     buf_put(&key, r->key.at, r->key.len);
     buf_put(&whole, r->value.at, r->value.len);
@@ -595,13 +598,13 @@ static bool load_large(struct load *l, struct copy_source *source,
     l->moved_ms = clock_ms();
     do {
         result = set_large(l, &v);
-    } while (result == TRY_AGAIN && have_patience(l));
+    } while (result == TRY_AGAIN && wait_before_retry(l));
     buf_free(&key);
     buf_free(&whole);
     return result == TRY_DONE;
 }
 
-static bool skip_large(struct load *l, struct copy_source *source, uint64_t length)
+static bool skip_large(struct load *l, struct shard_reader *source, uint64_t length)
 {
     struct large v = {.source = source};
 
@@ -615,7 +618,7 @@ static bool skip_large(struct load *l, struct copy_source *source, uint64_t leng
 
 /* ---- values that were written side by side ---- */
 
-struct beside {
+struct siblings {
     struct bytes key;
     int64_t deadline_ms;
     uint64_t n;
@@ -623,14 +626,14 @@ struct beside {
     struct buf text;
 };
 
-static struct bytes beside_value(const struct beside *b, uint64_t i)
+static struct bytes sibling_value(const struct siblings *b, uint64_t i)
 {
     const size_t from = i == 0 ? b->key.len : b->ends[i - 1];
 
     return (struct bytes){b->text.at + from, b->ends[i] - from};
 }
 
-static bool beside_read(struct load *l, struct copy_source *source, struct beside *b)
+static bool siblings_read(struct load *l, struct shard_reader *source, struct siblings *b)
 {
     struct large pieces = {.source = source};
     struct backup_record record;
@@ -638,7 +641,7 @@ static bool beside_read(struct load *l, struct copy_source *source, struct besid
     bool end;
 
     for (uint64_t i = 0; i < b->n; i++) {
-        if (!copy_source_next(source, &record, &end)) return fail(l, l->dir->error);
+        if (!shard_reader_next(source, &record, &end)) return fail(l, l->dir->error);
         check(!end && record.kind == BACKUP_KEY); /* it was checked before */
         if (i == 0) buf_put(&b->text, record.key.at, record.key.len);
         b->key.len = record.key.len;
@@ -663,21 +666,21 @@ static bool has_value(const struct value *there, struct bytes value)
 }
 
 /* How many of its first values are there; -1: one is there that the copy has not. */
-static int64_t beside_common(const struct beside *b, const struct value *there)
+static int64_t siblings_present(const struct siblings *b, const struct value *there)
 {
     uint64_t first = 0;
     uint32_t known = 0;
 
     for (uint64_t i = 0; i < b->n; i++)
-        known += has_value(there, beside_value(b, i));
-    while (first < b->n && has_value(there, beside_value(b, first)))
+        known += has_value(there, sibling_value(b, i));
+    while (first < b->n && has_value(there, sibling_value(b, first)))
         first++;
     return known < there->n ? -1 : (int64_t)first;
 }
 
 /* Clients may write no more than a hundred side by side, and several servers had taken more. */
-static enum outcome_of_try beside_refused(struct load *l, const struct value *reply,
-                                          const struct beside *b)
+static enum try_result siblings_refused(struct load *l, const struct value *reply,
+                                        const struct siblings *b)
 {
     char text[LOAD_KEY_TEXT];
 
@@ -691,12 +694,12 @@ static enum outcome_of_try beside_refused(struct load *l, const struct value *re
 }
 
 /* All from `first` on, so that the latest is the latest again. */
-static enum outcome_of_try beside_add(struct load *l, const struct beside *b,
-                                      uint64_t first)
+static enum try_result siblings_add(struct load *l, const struct siblings *b,
+                                    uint64_t first)
 {
     struct buf *text = &l->batch->commands;
     const struct value *reply;
-    enum outcome_of_try result = TRY_DONE;
+    enum try_result result = TRY_DONE;
     bool whole = true;
 
     text->len = 0;
@@ -706,7 +709,7 @@ static enum outcome_of_try beside_add(struct load *l, const struct beside *b,
         put_arg(text, replaces ? BYTES_OF("SET") : BYTES_OF("VSET"));
         put_arg(text, b->key);
         if (!replaces) put_arg(text, (struct bytes){NULL, 0}); /* it replaces nothing */
-        put_arg(text, beside_value(b, i));
+        put_arg(text, sibling_value(b, i));
     }
     buf_putf(text, b->deadline_ms != 0 ? "*3\r\n" : "*2\r\n");
     put_arg(text, b->deadline_ms != 0 ? BYTES_OF("PEXPIREAT") : BYTES_OF("PERSIST"));
@@ -717,19 +720,19 @@ static enum outcome_of_try beside_add(struct load *l, const struct beside *b,
         if (!client_receive(&l->link->client, &reply)) return lost(l);
         if (reply->kind != VALUE_ERROR || !whole) continue;
         whole = false;
-        result = beside_refused(l, reply, b);
+        result = siblings_refused(l, reply, b);
     }
     if (whole) count(l, &l->tally->set, b->deadline_ms);
     return result;
 }
 
 /* Into a keyspace of another mode. */
-static enum outcome_of_try beside_latest(struct load *l, const struct beside *b)
+static enum try_result siblings_set_latest(struct load *l, const struct siblings *b)
 {
     const struct backup_record latest = {.type = ITEM_STRING,
                                          .key = b->key,
                                          .deadline_ms = b->deadline_ms,
-                                         .value = beside_value(b, b->n - 1)};
+                                         .value = sibling_value(b, b->n - 1)};
     char text[LOAD_KEY_TEXT];
 
     if (!l->told_latest) {
@@ -745,45 +748,46 @@ static enum outcome_of_try beside_latest(struct load *l, const struct beside *b)
     return batch_run(l) ? TRY_DONE : TRY_FAILED;
 }
 
-static enum outcome_of_try beside_set(struct load *l, const struct beside *b)
+static enum try_result siblings_set(struct load *l, const struct siblings *b)
 {
     struct buf *text = &l->batch->commands;
     const struct value *reply;
 
     text->len = 0;
-    put_look(text, "PEXPIRETIME", b->key);
-    put_look(text, "VGET", b->key);
+    put_query(text, "PEXPIRETIME", b->key);
+    put_query(text, "VGET", b->key);
     if (!send_commands(l) || !client_receive(&l->link->client, &reply)) return lost(l);
     const bool same_time = is_integer(reply, told_deadline(b->deadline_ms));
     if (!client_receive(&l->link->client, &reply)) return lost(l);
-    if (is_code(reply, "MODE")) return beside_latest(l, b);
+    if (is_code(reply, "MODE")) return siblings_set_latest(l, b);
     if (reply->kind == VALUE_ERROR) return refused(l, reply, b->key);
-    const int64_t common = beside_common(b, value_at(reply, 1));
-    if (l->overwrite) return beside_add(l, b, 0);
+    const int64_t common = siblings_present(b, value_at(reply, 1));
+    if (l->overwrite) return siblings_add(l, b, 0);
     if (common < 0 || ((uint64_t)common == b->n && !same_time))
         conflict(l, b->key);
     else if ((uint64_t)common == b->n)
         count(l, &l->tally->there, b->deadline_ms);
     else
-        return beside_add(l, b, (uint64_t)common);
+        return siblings_add(l, b, (uint64_t)common);
     return TRY_DONE;
 }
 
-static bool load_beside(struct load *l, struct copy_source *source, uint64_t n)
+static bool load_siblings(struct load *l, struct shard_reader *source, uint64_t n)
 {
-    struct beside b = {
+    struct siblings b = {
         .n = n, .ends = mem_alloc(l->mem, n * sizeof *b.ends), .text = buf_new(l->mem)};
-    enum outcome_of_try result = TRY_FAILED;
+    enum try_result result = TRY_FAILED;
 
     l->moved_ms = clock_ms();
-    if (beside_read(l, source, &b)) {
+    if (siblings_read(l, source, &b)) {
         if (!still_lives(l, b.deadline_ms)) {
             l->tally->expired++;
             result = TRY_DONE;
         }
         while (result != TRY_DONE) {
-            result = beside_set(l, &b);
-            if (result == TRY_FAILED || (result == TRY_AGAIN && !have_patience(l))) break;
+            result = siblings_set(l, &b);
+            if (result == TRY_FAILED || (result == TRY_AGAIN && !wait_before_retry(l)))
+                break;
         }
     }
     buf_free(&b.text);
@@ -793,7 +797,7 @@ static bool load_beside(struct load *l, struct copy_source *source, uint64_t n)
 
 /* ---- a shard ---- */
 
-static bool load_key(struct load *l, struct copy_source *source,
+static bool load_key(struct load *l, struct shard_reader *source,
                      const struct backup_record *r)
 {
     struct load_batch *b = l->batch;
@@ -809,33 +813,33 @@ static bool load_key(struct load *l, struct copy_source *source,
     return (b->n < BATCH_KEYS && b->text.len < BATCH_BYTES) || batch_run(l);
 }
 
-bool load_shard(struct load *l, const struct copy_shard *shard)
+bool load_shard(struct load *l, const struct manifest_shard *shard)
 {
-    struct copy_source source;
+    struct shard_reader source;
     struct backup_record record;
     uint64_t told = 0;
     bool end = false;
 
-    if (!copy_source_open(&source, l->dir, shard)) {
-        copy_source_close(&source);
+    if (!shard_reader_open(&source, l->dir, shard)) {
+        shard_reader_close(&source);
         return fail(l, l->dir->error);
     }
     bool good = true;
     while (good && !end) {
-        good = copy_source_next(&source, &record, &end) || fail(l, l->dir->error);
+        good = shard_reader_next(&source, &record, &end) || fail(l, l->dir->error);
         if (!good || end) break;
-        const bool beside = record.kind == BACKUP_BESIDE;
-        const bool is_key = record.kind == BACKUP_KEY || beside;
+        const bool siblings = record.kind == BACKUP_BESIDE;
+        const bool is_key = record.kind == BACKUP_KEY || siblings;
         if (record.kind == BACKUP_PART) l->part = record.part;
-        if (beside)
-            good = load_beside(l, &source, record.values);
+        if (siblings)
+            good = load_siblings(l, &source, record.values);
         else if (is_key)
             good = load_key(l, &source, &record);
         progress_add(l->progress, is_key && l->part.before == 0, source.at.offset - told);
         if (is_key) l->part = (struct backup_key_part){0};
         told = source.at.offset;
     }
-    copy_source_close(&source);
+    shard_reader_close(&source);
     return good && batch_run(l);
 }
 

@@ -31,7 +31,7 @@ struct load_batch;
 struct load {
     struct link *link;
     struct mem *mem;
-    struct copy_dir *dir;
+    struct backup_dir *dir;
     struct progress *progress;
     bool overwrite;
     struct load_tally *tally;    /* of the keyspace that is loaded */
@@ -48,7 +48,7 @@ struct load {
 
 MUST_USE bool load_begin(struct load *l);
 void load_end(struct load *l);
-MUST_USE bool load_shard(struct load *l, const struct copy_shard *shard);
+MUST_USE bool load_shard(struct load *l, const struct manifest_shard *shard);
 
 /* Printable, and cut when it is long. */
 const char *load_key_text(struct bytes key, char text[LOAD_KEY_TEXT]);

@@ -37,14 +37,16 @@ static char *text_of(struct manifest *m, struct bytes text)
     return copy;
 }
 
-void manifest_put_policy(struct manifest *m, struct copy_keyspace *k, struct bytes policy)
+void manifest_put_policy(struct manifest *m, struct manifest_keyspace_entry *k,
+                         struct bytes policy)
 {
     mem_free(m->mem, k->policy, strlen(k->policy) + 1);
     k->policy = text_of(m, policy);
 }
 
-struct copy_keyspace *manifest_add_keyspace(struct manifest *m, struct bytes name,
-                                            struct bytes policy)
+struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m,
+                                                      struct bytes name,
+                                                      struct bytes policy)
 {
     if (m->n_keyspaces == m->keyspaces_cap) {
         const uint32_t cap = grown(m->keyspaces_cap);
@@ -53,13 +55,13 @@ struct copy_keyspace *manifest_add_keyspace(struct manifest *m, struct bytes nam
                                   cap * sizeof *m->keyspaces);
         m->keyspaces_cap = cap;
     }
-    struct copy_keyspace *k = &m->keyspaces[m->n_keyspaces++];
-    *k = (struct copy_keyspace){.policy = text_of(m, policy)};
+    struct manifest_keyspace_entry *k = &m->keyspaces[m->n_keyspaces++];
+    *k = (struct manifest_keyspace_entry){.policy = text_of(m, policy)};
     memcpy(k->name, name.at, name.len);
     return k;
 }
 
-struct copy_shard *manifest_add_shard(struct manifest *m)
+struct manifest_shard *manifest_add_shard(struct manifest *m)
 {
     if (m->n_shards == m->shards_cap) {
         const uint32_t cap = grown(m->shards_cap);
@@ -67,8 +69,8 @@ struct copy_shard *manifest_add_shard(struct manifest *m)
                                cap * sizeof *m->shards);
         m->shards_cap = cap;
     }
-    struct copy_shard *s = &m->shards[m->n_shards++];
-    *s = (struct copy_shard){0};
+    struct manifest_shard *s = &m->shards[m->n_shards++];
+    *s = (struct manifest_shard){0};
     return s;
 }
 
@@ -88,7 +90,7 @@ static unsigned long long ull(uint64_t v)
     return v;
 }
 
-static void print_shard(const struct manifest *m, const struct copy_shard *s,
+static void print_shard(const struct manifest *m, const struct manifest_shard *s,
                         struct buf *out)
 {
     buf_putf(out, "shard %u keyspace %s slots %u-%u epoch %u term %llu index %llu ",
@@ -233,7 +235,7 @@ static bool keyspace_line(const struct line *l, struct manifest *m)
     return true;
 }
 
-static bool slots_read(struct bytes text, struct copy_shard *s)
+static bool slots_read(struct bytes text, struct manifest_shard *s)
 {
     struct bytes first;
     uint64_t a, b;
@@ -248,7 +250,7 @@ static bool slots_read(struct bytes text, struct copy_shard *s)
 static bool shard_line(const struct line *l, struct manifest *m)
 {
     const uint64_t term_max = (UINT64_C(1) << TERM_EPOCH_SHIFT) - 1;
-    struct copy_shard s = {0};
+    struct manifest_shard s = {0};
     uint64_t shard, epoch, term, time;
 
     if (l->n != 22 || !field(l, 0, "shard", UINT32_MAX, &shard)) return false;

@@ -32,12 +32,12 @@ enum {
     MANIFEST_BYTES_MAX = 64 << 20,
 };
 
-struct copy_keyspace {
+struct manifest_keyspace_entry {
     char name[MANIFEST_NAME_MAX + 1];
     char *policy; /* words, one blank between two; the manifest's own */
 };
 
-struct copy_shard {
+struct manifest_shard {
     uint32_t shard, keyspace; /* an index into the manifest's keyspaces */
     uint32_t slot_first, slot_last;
     struct term term;
@@ -51,19 +51,20 @@ struct manifest {
     struct cluster_id cluster;
     char version[MANIFEST_VERSION_MAX + 1];
     int64_t time_ms;
-    struct copy_keyspace *keyspaces;
-    struct copy_shard *shards;
+    struct manifest_keyspace_entry *keyspaces;
+    struct manifest_shard *shards;
     struct buf functions; /* empty: there are none */
     uint32_t n_keyspaces, n_shards, keyspaces_cap, shards_cap;
 };
 
 struct manifest manifest_new(struct mem *mem);
 void manifest_free(struct manifest *m);
-struct copy_keyspace *manifest_add_keyspace(struct manifest *m, struct bytes name,
-                                            struct bytes policy);
-void manifest_put_policy(struct manifest *m, struct copy_keyspace *k,
+struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m,
+                                                      struct bytes name,
+                                                      struct bytes policy);
+void manifest_put_policy(struct manifest *m, struct manifest_keyspace_entry *k,
                          struct bytes policy); /* in place of the one it has */
-struct copy_shard *manifest_add_shard(struct manifest *m);
+struct manifest_shard *manifest_add_shard(struct manifest *m);
 /* Its index; n_keyspaces: there is none of that name. */
 uint32_t manifest_keyspace(const struct manifest *m, struct bytes name);
 

@@ -44,7 +44,7 @@ static const char help[] =
     "example: the accounts of Monday, into a new cluster\n"
     "  sennit restore --server 10.0.0.9:6379 --keyspace bank ./monday\n";
 
-struct wish {
+struct options {
     struct target target;
     const char *dir;
     struct words keyspaces; /* none: all */
@@ -52,11 +52,11 @@ struct wish {
 };
 
 struct run {
-    const struct wish *wish;
+    const struct options *opts;
     struct mem mem;
     struct link link;
-    struct copy_dir dir;
-    struct manifest copy;
+    struct backup_dir dir;
+    struct manifest manifest;
     struct manifest before;     /* what the cluster held */
     struct load_tally *tallies; /* by the copy's keyspaces */
     struct load load;
@@ -72,19 +72,21 @@ static bool fail(struct run *r, const char *text)
 
 static bool is_wanted(const struct run *r, uint32_t keyspace)
 {
-    const struct wish *w = r->wish;
+    const struct options *w = r->opts;
 
     return w->keyspaces.n == 0 ||
-           words_have(&w->keyspaces, r->copy.keyspaces[keyspace].name);
+           words_have(&w->keyspaces, r->manifest.keyspaces[keyspace].name);
 }
 
 /* A keyspace of the copy, in what a cluster holds; its n_keyspaces: it is not there. */
-static uint32_t place_in(const struct manifest *now, const struct copy_keyspace *k)
+static uint32_t place_in(const struct manifest *now,
+                         const struct manifest_keyspace_entry *k)
 {
     return manifest_keyspace(now, bytes_of_str(k->name));
 }
 
-static uint64_t keys_in(const struct manifest *now, const struct copy_keyspace *k)
+static uint64_t keys_in(const struct manifest *now,
+                        const struct manifest_keyspace_entry *k)
 {
     const uint32_t at = place_in(now, k);
     uint64_t keys = 0;
@@ -98,16 +100,16 @@ static uint64_t keys_in(const struct manifest *now, const struct copy_keyspace *
 
 static bool may_begin(struct run *r)
 {
-    for (int i = 0; i < r->wish->keyspaces.n; i++) {
-        const struct bytes name = bytes_of_str(r->wish->keyspaces.all[i]);
-        if (manifest_keyspace(&r->copy, name) < r->copy.n_keyspaces) continue;
-        problem("%s holds no keyspace '%s'", r->wish->dir, r->wish->keyspaces.all[i]);
+    for (int i = 0; i < r->opts->keyspaces.n; i++) {
+        const struct bytes name = bytes_of_str(r->opts->keyspaces.all[i]);
+        if (manifest_keyspace(&r->manifest, name) < r->manifest.n_keyspaces) continue;
+        problem("%s holds no keyspace '%s'", r->opts->dir, r->opts->keyspaces.all[i]);
         return false;
     }
-    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
-        const struct copy_keyspace *k = &r->copy.keyspaces[i];
+    for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
+        const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
         const uint64_t keys = keys_in(&r->before, k);
-        if (!is_wanted(r, i) || keys == 0 || r->wish->resume || r->wish->overwrite)
+        if (!is_wanted(r, i) || keys == 0 || r->opts->resume || r->opts->overwrite)
             continue;
         problem("keyspace %s of this cluster holds %llu keys; give --continue to go on "
                 "with a restore that was interrupted, or --overwrite to replace keys of "
@@ -130,18 +132,18 @@ static unsigned number_of(const char *policy, const char *option)
 }
 
 /* It has all keys of a database, and its name is no prefix. */
-static bool is_numbered(const struct copy_keyspace *k)
+static bool is_numbered(const struct manifest_keyspace_entry *k)
 {
     return strstr(k->policy, " DATABASE ") != NULL && strcmp(k->name, "default") != 0;
 }
 
-static bool has_prefix(const struct copy_keyspace *k)
+static bool has_prefix(const struct manifest_keyspace_entry *k)
 {
     return !is_numbered(k) && strcmp(k->name, "default") != 0;
 }
 
 /* Where its keys are set: those with a prefix go where the cluster has default. */
-static unsigned database_of(const struct run *r, const struct copy_keyspace *k)
+static unsigned database_of(const struct run *r, const struct manifest_keyspace_entry *k)
 {
     const uint32_t at = manifest_keyspace(&r->before, BYTES_OF("default"));
 
@@ -150,10 +152,11 @@ static unsigned database_of(const struct run *r, const struct copy_keyspace *k)
 }
 
 /* Clients are to find the keys in the database that they were in. */
-static bool gets_its_database(const struct run *r, const struct copy_keyspace *k)
+static bool gets_its_database(const struct run *r,
+                              const struct manifest_keyspace_entry *k)
 {
     for (uint32_t i = 0; i < r->before.n_keyspaces; i++) {
-        const struct copy_keyspace *there = &r->before.keyspaces[i];
+        const struct manifest_keyspace_entry *there = &r->before.keyspaces[i];
         const bool same = database_of(r, k) == database_of(r, there) &&
                           has_prefix(k) == has_prefix(there);
         if (strcmp(k->name, there->name) == 0 ? same : !same || has_prefix(k)) continue;
@@ -168,7 +171,8 @@ static bool gets_its_database(const struct run *r, const struct copy_keyspace *k
 }
 
 /* Of a keyspace that is there the policy stays, but for default's. */
-static const char *policy_in_force(const struct run *r, const struct copy_keyspace *k)
+static const char *policy_in_force(const struct run *r,
+                                   const struct manifest_keyspace_entry *k)
 {
     const uint32_t at = place_in(&r->before, k);
 
@@ -178,7 +182,7 @@ static const char *policy_in_force(const struct run *r, const struct copy_keyspa
 }
 
 /* A keyspace that is there and refuses writes, for longer than an election takes. */
-static bool takes_writes(struct run *r, const struct copy_keyspace *k)
+static bool takes_writes(struct run *r, const struct manifest_keyspace_entry *k)
 {
     const char *const args[] = {"KEYSPACE", "HEALTH", k->name};
     const uint64_t began_ms = clock_ms();
@@ -187,7 +191,7 @@ static bool takes_writes(struct run *r, const struct copy_keyspace *k)
     for (;; sleep_ms(PAUSE_MS)) {
         const struct value *reply = link_ask(&r->link, 3, args);
         if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n == 0)
-            return r->link.open || link_again(&r->link); /* an older server */
+            return r->link.open || link_reconnect(&r->link); /* an older server */
         const struct value *health = value_at(reply, 0);
         const struct value *writable = value_of(health, "writable");
         if (writable == NULL || writable->integer != 0) return true;
@@ -207,8 +211,8 @@ static bool can_be_finished(struct run *r)
     if (servers == NULL || servers->kind != VALUE_ARRAY) return fail(r, r->link.error);
     const uint32_t n = servers->n;
 
-    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
-        const struct copy_keyspace *k = &r->copy.keyspaces[i];
+    for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
+        const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
         const unsigned acks = number_of(policy_in_force(r, k), " ACK ");
         if (!is_wanted(r, i)) continue;
         if (acks >= n) {
@@ -236,16 +240,17 @@ static struct bytes keyspace_of(const struct run *r, struct bytes key)
     if (colon == NULL) return BYTES_OF("default");
 
     const struct bytes name = {rest.at, (size_t)(colon - rest.at)};
-    const uint32_t at = manifest_keyspace(&r->copy, name);
-    const bool comes = at < r->copy.n_keyspaces && is_wanted(r, at) &&
-                       has_prefix(&r->copy.keyspaces[at]);
+    const uint32_t at = manifest_keyspace(&r->manifest, name);
+    const bool comes = at < r->manifest.n_keyspaces && is_wanted(r, at) &&
+                       has_prefix(&r->manifest.keyspaces[at]);
     const uint32_t old = manifest_keyspace(&r->before, name);
     const bool there = old < r->before.n_keyspaces &&
                        has_prefix(&r->before.keyspaces[old]);
     return comes || there ? name : BYTES_OF("default");
 }
 
-static bool goes_home(struct run *r, const struct copy_keyspace *home, struct bytes key)
+static bool keeps_its_keyspace(struct run *r, const struct manifest_keyspace_entry *home,
+                               struct bytes key)
 {
     const struct bytes goes = keyspace_of(r, key);
     char text[LOAD_KEY_TEXT];
@@ -258,23 +263,25 @@ static bool goes_home(struct run *r, const struct copy_keyspace *home, struct by
     return false;
 }
 
-static bool check_shard(struct run *r, const struct copy_shard *shard)
+static bool check_shard(struct run *r, const struct manifest_shard *shard)
 {
-    struct copy_source source;
+    struct shard_reader source;
     struct backup_record record;
     uint64_t told = 0;
     bool end = false;
-    bool good = copy_source_open(&source, &r->dir, shard) || fail(r, r->dir.error);
+    bool good = shard_reader_open(&source, &r->dir, shard) || fail(r, r->dir.error);
 
     while (good && !end) {
-        good = copy_source_next(&source, &record, &end) || fail(r, r->dir.error);
+        good = shard_reader_next(&source, &record, &end) || fail(r, r->dir.error);
         if (!good || end) break;
         const bool is_key = record.kind == BACKUP_KEY;
-        if (is_key) good = goes_home(r, &r->copy.keyspaces[shard->keyspace], record.key);
+        if (is_key)
+            good = keeps_its_keyspace(r, &r->manifest.keyspaces[shard->keyspace],
+                                      record.key);
         progress_add(&r->progress, is_key, source.at.offset - told);
         told = source.at.offset;
     }
-    copy_source_close(&source);
+    shard_reader_close(&source);
     return good;
 }
 
@@ -317,7 +324,7 @@ static int keyspace_words(struct mem *mem, const char *verb, const char *name,
 }
 
 /* A CREATE whose outcome was not known may have made it after all. */
-static bool was_made(struct run *r, const struct copy_keyspace *k)
+static bool was_made(struct run *r, const struct manifest_keyspace_entry *k)
 {
     const char *const args[] = {"KEYSPACE", "INFO", k->name};
     char error[LINK_ERROR_MAX];
@@ -329,7 +336,7 @@ static bool was_made(struct run *r, const struct copy_keyspace *k)
 }
 
 static bool keyspace_command(struct run *r, const char *verb,
-                             const struct copy_keyspace *k)
+                             const struct manifest_keyspace_entry *k)
 {
     char policy[MANIFEST_POLICY_MAX + 1];
     const char *args[LINK_WORDS_MAX];
@@ -339,11 +346,11 @@ static bool keyspace_command(struct run *r, const char *verb,
     memcpy(policy, k->policy, strlen(k->policy) + 1);
     const int n = keyspace_words(&r->mem, verb, k->name, policy, args);
     for (;;) {
-        const struct value *reply = r->link.open || link_again(&r->link)
+        const struct value *reply = r->link.open || link_reconnect(&r->link)
                                         ? link_call(&r->link, n, args)
                                         : NULL;
         if (reply != NULL && reply->kind != VALUE_ERROR) return true;
-        const bool passing = reply == NULL || is_passing(reply);
+        const bool passing = reply == NULL || is_transient_error(reply);
         unknown = unknown || reply == NULL || is_code(reply, "UNCERTAIN");
         if (reply != NULL)
             snprintf(r->link.error, sizeof r->link.error, "%.*s", (int)reply->text.len,
@@ -356,7 +363,7 @@ static bool keyspace_command(struct run *r, const char *verb,
     return false;
 }
 
-static bool make_keyspace(struct run *r, const struct copy_keyspace *k)
+static bool make_keyspace(struct run *r, const struct manifest_keyspace_entry *k)
 {
     const uint32_t at = place_in(&r->before, k);
 
@@ -371,9 +378,9 @@ static bool make_keyspace(struct run *r, const struct copy_keyspace *k)
 
 /* ---- all of it ---- */
 
-static bool load_one(struct run *r, const struct copy_shard *shard)
+static bool load_one(struct run *r, const struct manifest_shard *shard)
 {
-    const struct copy_keyspace *k = &r->copy.keyspaces[shard->keyspace];
+    const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[shard->keyspace];
 
     r->load.tally = &r->tallies[shard->keyspace];
     r->load.strict = strstr(policy_in_force(r, k), " STRICT yes") != NULL;
@@ -382,15 +389,17 @@ static bool load_one(struct run *r, const struct copy_shard *shard)
 }
 
 static bool each_shard(struct run *r, const char *what,
-                       bool (*visit)(struct run *r, const struct copy_shard *shard))
+                       bool (*visit)(struct run *r, const struct manifest_shard *shard))
 {
     uint64_t size = 0;
 
-    for (uint32_t i = 0; i < r->copy.n_shards; i++)
-        if (is_wanted(r, r->copy.shards[i].keyspace)) size += r->copy.shards[i].size;
+    for (uint32_t i = 0; i < r->manifest.n_shards; i++)
+        if (is_wanted(r, r->manifest.shards[i].keyspace))
+            size += r->manifest.shards[i].size;
     r->progress = progress_begin(what, 0, size);
-    for (uint32_t i = 0; i < r->copy.n_shards; i++)
-        if (is_wanted(r, r->copy.shards[i].keyspace) && !visit(r, &r->copy.shards[i]))
+    for (uint32_t i = 0; i < r->manifest.n_shards; i++)
+        if (is_wanted(r, r->manifest.shards[i].keyspace) &&
+            !visit(r, &r->manifest.shards[i]))
             return false;
     progress_hide(&r->progress);
     return true;
@@ -401,10 +410,10 @@ static bool each_shard(struct run *r, const char *what,
 static bool counts_fit(const struct run *r, const struct manifest *now, uint32_t keyspace)
 {
     const struct load_tally *t = &r->tallies[keyspace];
-    const uint64_t keys = keys_in(now, &r->copy.keyspaces[keyspace]);
+    const uint64_t keys = keys_in(now, &r->manifest.keyspaces[keyspace]);
 
     if (keys < t->plain) return false;
-    return keys <= t->set + t->there || r->wish->resume || r->wish->overwrite;
+    return keys <= t->set + t->there || r->opts->resume || r->opts->overwrite;
 }
 
 static bool count_all(struct run *r)
@@ -413,12 +422,12 @@ static bool count_all(struct run *r)
 
     for (;;) {
         struct manifest now;
-        uint32_t wrong = r->copy.n_keyspaces;
-        const bool told = (r->link.open || link_again(&r->link)) &&
+        uint32_t wrong = r->manifest.n_keyspaces;
+        const bool told = (r->link.open || link_reconnect(&r->link)) &&
                           link_layout(&r->link, &r->mem, &now);
-        for (uint32_t i = 0; told && i < r->copy.n_keyspaces; i++)
+        for (uint32_t i = 0; told && i < r->manifest.n_keyspaces; i++)
             if (is_wanted(r, i) && !counts_fit(r, &now, i)) wrong = i;
-        if (told && wrong == r->copy.n_keyspaces) {
+        if (told && wrong == r->manifest.n_keyspaces) {
             manifest_free(&now);
             return true;
         }
@@ -428,7 +437,7 @@ static bool count_all(struct run *r)
             continue;
         }
         if (!told) return fail(r, r->link.error);
-        const struct copy_keyspace *k = &r->copy.keyspaces[wrong];
+        const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[wrong];
         const uint64_t keys = keys_in(&now, k);
         const uint64_t wanted = r->tallies[wrong].set + r->tallies[wrong].there;
         manifest_free(&now);
@@ -444,7 +453,7 @@ static struct load_tally sum_of(const struct run *r)
 {
     struct load_tally sum = {0};
 
-    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
+    for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         sum.set += r->tallies[i].set;
         sum.there += r->tallies[i].there;
         sum.expired += r->tallies[i].expired;
@@ -461,12 +470,12 @@ static void print_tally(const char *name, const struct load_tally *t)
            (unsigned long long)t->expired, (unsigned long long)t->conflicts);
 }
 
-static void tell_end(const struct run *r, double seconds)
+static void print_result(const struct run *r, double seconds)
 {
     const struct load_tally sum = sum_of(r);
     bool first = true;
 
-    if (!r->wish->json) {
+    if (!r->opts->json) {
         printf(
             "restored: %llu keys, in %.1f s; %llu were there already, %llu left out as "
             "expired\n",
@@ -475,11 +484,11 @@ static void tell_end(const struct run *r, double seconds)
         return;
     }
     fputs("{\"keyspaces\":[", stdout);
-    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++) {
+    for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         if (!is_wanted(r, i)) continue;
         if (!first) putchar(',');
         first = false;
-        print_tally(r->copy.keyspaces[i].name, &r->tallies[i]);
+        print_tally(r->manifest.keyspaces[i].name, &r->tallies[i]);
     }
     printf("],\"restored\":%llu,\"there\":%llu,\"expired\":%llu,\"conflicts\":%llu,"
            "\"seconds\":%.3f}\n",
@@ -489,8 +498,9 @@ static void tell_end(const struct run *r, double seconds)
 
 static bool load_functions(struct run *r)
 {
-    if (r->copy.functions.len == 0 || r->wish->keyspaces.n > 0) return true;
-    if (libraries_give(&r->link, &r->copy.functions, r->wish->overwrite)) return true;
+    if (r->manifest.functions.len == 0 || r->opts->keyspaces.n > 0) return true;
+    if (libraries_restore(&r->link, &r->manifest.functions, r->opts->overwrite))
+        return true;
     problem("the libraries of functions: %s; --overwrite replaces those of the same "
             "name, --keyspace leaves them out",
             r->link.error);
@@ -499,13 +509,13 @@ static bool load_functions(struct run *r)
 
 static bool load_all(struct run *r)
 {
-    for (uint32_t i = 0; i < r->copy.n_keyspaces; i++)
-        if (is_wanted(r, i) && !make_keyspace(r, &r->copy.keyspaces[i])) return false;
+    for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
+        if (is_wanted(r, i) && !make_keyspace(r, &r->manifest.keyspaces[i])) return false;
     r->load = (struct load){.link = &r->link,
                             .mem = &r->mem,
                             .dir = &r->dir,
                             .progress = &r->progress,
-                            .overwrite = r->wish->overwrite};
+                            .overwrite = r->opts->overwrite};
     const bool good = load_begin(&r->load) && each_shard(r, "restored", load_one) &&
                       count_all(r);
     load_end(&r->load);
@@ -516,17 +526,17 @@ static int restore(struct run *r)
 {
     const uint64_t began_ms = clock_ms();
 
-    if (!copy_dir_open(&r->dir, &r->mem, r->wish->dir, &r->copy))
+    if (!backup_dir_open(&r->dir, &r->mem, r->opts->dir, &r->manifest))
         return problem("%s", r->dir.error);
-    if (!link_open(&r->link, &r->wish->target, LINK_TIMEOUT_MS) ||
+    if (!link_open(&r->link, &r->opts->target, LINK_TIMEOUT_MS) ||
         !link_layout(&r->link, &r->mem, &r->before))
         return problem("%s", r->link.error);
-    r->tallies = mem_zero(&r->mem, r->copy.n_keyspaces * sizeof *r->tallies);
+    r->tallies = mem_zero(&r->mem, r->manifest.n_keyspaces * sizeof *r->tallies);
     if (!may_begin(r)) return 1;
     if (!can_be_finished(r)) return problem("nothing was restored");
-    if (r->wish->overwrite &&
-        !is_meant(r->wish->yes, "This replaces keys of the same name by those of %s.",
-                  r->wish->dir))
+    if (r->opts->overwrite &&
+        !confirm(r->opts->yes, "This replaces keys of the same name by those of %s.",
+                 r->opts->dir))
         return 1;
     if (!each_shard(r, "checked", check_shard)) return problem("nothing was restored");
     if (!load_functions(r)) return problem("no key was restored");
@@ -536,9 +546,9 @@ static int restore(struct run *r)
         return problem(
             "the restore is not complete: %llu keys were set; %s goes on with it",
             (unsigned long long)sum.set,
-            r->wish->overwrite ? "--overwrite" : "--continue");
+            r->opts->overwrite ? "--overwrite" : "--continue");
     }
-    tell_end(r, (double)(clock_ms() - began_ms) / 1000);
+    print_result(r, (double)(clock_ms() - began_ms) / 1000);
     const uint64_t conflicts = sum_of(r).conflicts;
     if (conflicts == 0) return 0;
     return problem(
@@ -549,7 +559,7 @@ static int restore(struct run *r)
 
 /* ---- words ---- */
 
-static int read_wish(struct wish *w, int n, const char *const *args)
+static int read_options(struct options *w, int n, const char *const *args)
 {
     const struct option options[] = {
         {"--continue", .set = &w->resume},
@@ -563,12 +573,12 @@ static int read_wish(struct wish *w, int n, const char *const *args)
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
     if (words.n == 0)
-        return wrong_use("restore: from which directory? `sennit restore --help` shows "
-                         "how");
-    if (words.n > 1) return wrong_use("restore: one directory, not two");
+        return usage_error("restore: from which directory? `sennit restore --help` shows "
+                           "how");
+    if (words.n > 1) return usage_error("restore: one directory, not two");
     if (w->resume && w->overwrite)
-        return wrong_use("restore: --continue leaves keys that are there, --overwrite "
-                         "replaces them; give one");
+        return usage_error("restore: --continue leaves keys that are there, --overwrite "
+                           "replaces them; give one");
     w->dir = words.all[0];
     return 0;
 }
@@ -576,25 +586,25 @@ static int read_wish(struct wish *w, int n, const char *const *args)
 int command_restore(int n, const char *const *args)
 {
     static struct run run;
-    struct wish wish = {.target = target_default()};
+    struct options opts = {.target = target_default()};
 
     if (wants_help(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    const int wrong = read_wish(&wish, n, args);
+    const int wrong = read_options(&opts, n, args);
     if (wrong != 0) return wrong;
 
-    run.wish = &wish;
+    run.opts = &opts;
     run.mem = memory_new(0);
     run.dir.fd = -1;
-    run.copy = run.before = manifest_new(&run.mem);
+    run.manifest = run.before = manifest_new(&run.mem);
     const int code = restore(&run);
     if (run.tallies != NULL)
-        mem_free(&run.mem, run.tallies, run.copy.n_keyspaces * sizeof *run.tallies);
+        mem_free(&run.mem, run.tallies, run.manifest.n_keyspaces * sizeof *run.tallies);
     link_close(&run.link);
-    copy_dir_close(&run.dir);
-    manifest_free(&run.copy);
+    backup_dir_close(&run.dir);
+    manifest_free(&run.manifest);
     manifest_free(&run.before);
     return code;
 }

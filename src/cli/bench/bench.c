@@ -82,7 +82,7 @@ static int find_place(const struct endpoint *server, const struct secret *passwo
         !client_call(&client, 1, ping, &reply))
         code = problem("%s: the connection broke at once", out->name);
     else if (reply->kind == VALUE_ERROR)
-        code = tell_error(reply);
+        code = print_error_reply(reply);
     client_close(&client);
     return code;
 }
@@ -115,7 +115,7 @@ static int ask_policy(const struct plan *p, struct measurement *m)
         client_take(&client, &m->policy);
         m->keyspace = args[2];
     } else if (reply->kind == VALUE_ERROR && !is_code(reply, "ERR")) {
-        code = tell_error(reply);
+        code = print_error_reply(reply);
     }
     client_close(&client);
     return code;
@@ -123,21 +123,21 @@ static int ask_policy(const struct plan *p, struct measurement *m)
 
 /* ---- one load ---- */
 
-struct sight { /* what was seen of a load at the last look */
+struct sample { /* what was seen of a load at the last look */
     struct histogram latency;
     uint64_t at_ns;
 };
 
 /* On a terminal, how the last second went. */
-static void tell_progress(const struct bench *b, const char *what,
-                          const struct task *task, struct sight *before)
+static void print_progress(const struct bench *b, const char *what,
+                           const struct task *task, struct sample *before)
 {
-    static struct sight now;
+    static struct sample now;
     static struct histogram last;
     uint64_t errors = 0;
     char rate[UNIT_TEXT_MAX];
 
-    now = (struct sight){.at_ns = clock_monotonic_ns()};
+    now = (struct sample){.at_ns = clock_monotonic_ns()};
     for (uint32_t i = 0; i < b->plan->threads; i++) {
         const struct outcome *o = worker_outcome(b->workers[i]);
         histogram_merge(&now.latency, &o->latency);
@@ -159,18 +159,18 @@ static void tell_progress(const struct bench *b, const char *what,
 
 static void watch_task(struct bench *b, const char *what, struct task *task)
 {
-    static struct sight before;
+    static struct sample before;
     const struct timespec pause = {.tv_nsec = LOOK_MS * 1000000};
     const bool shown = isatty(STDERR_FILENO) != 0;
 
-    before = (struct sight){.at_ns = task->begin_ns};
+    before = (struct sample){.at_ns = task->begin_ns};
     while (atomic_load(&task->n_ended) < b->plan->threads) {
         if (sigtimedwait(&b->signals, NULL, &pause) > 0) {
             b->was_stopped = true;
             atomic_store(&task->stop, true);
         }
         if (shown && clock_monotonic_ns() >= before.at_ns + second_ns)
-            tell_progress(b, what, task, &before);
+            print_progress(b, what, task, &before);
     }
     if (shown) fputs("\r\033[K", stderr);
 }
@@ -321,7 +321,7 @@ int command_bench(int n, const char *const *args)
     for (uint32_t i = 0; i < plan.threads; i++)
         worker_end(b.workers[i]);
     for (uint32_t i = 0; i < n_all; i++)
-        read_cache_free(&b.all[i].policy);
+        owned_reply_free(&b.all[i].policy);
     free(b.workers);
     free(b.all);
     return code;

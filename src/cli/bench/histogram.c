@@ -4,12 +4,12 @@
 enum { PARTS_IN_POWER = 1 << HISTOGRAM_PART_BITS };
 
 /* One thread adds, so no number needs to be locked against another's adding. */
-static uint64_t look(const _Atomic uint64_t *v)
+static uint64_t load_relaxed(const _Atomic uint64_t *v)
 {
     return atomic_load_explicit(v, memory_order_relaxed);
 }
 
-static void put(_Atomic uint64_t *v, uint64_t to)
+static void store_relaxed(_Atomic uint64_t *v, uint64_t to)
 {
     atomic_store_explicit(v, to, memory_order_relaxed);
 }
@@ -36,25 +36,29 @@ void histogram_add(struct histogram *h, uint64_t ns)
 {
     _Atomic uint64_t *part = &h->parts[part_of(ns)];
 
-    put(part, look(part) + 1);
-    put(&h->sum_ns, look(&h->sum_ns) + ns);
-    if (ns > look(&h->max_ns)) put(&h->max_ns, ns);
+    store_relaxed(part, load_relaxed(part) + 1);
+    store_relaxed(&h->sum_ns, load_relaxed(&h->sum_ns) + ns);
+    if (ns > load_relaxed(&h->max_ns)) store_relaxed(&h->max_ns, ns);
 }
 
 void histogram_merge(struct histogram *into, const struct histogram *from)
 {
     for (uint32_t i = 0; i < HISTOGRAM_PARTS; i++)
-        put(&into->parts[i], look(&into->parts[i]) + look(&from->parts[i]));
-    put(&into->sum_ns, look(&into->sum_ns) + look(&from->sum_ns));
-    if (look(&from->max_ns) > look(&into->max_ns))
-        put(&into->max_ns, look(&from->max_ns));
+        store_relaxed(&into->parts[i],
+                      load_relaxed(&into->parts[i]) + load_relaxed(&from->parts[i]));
+    store_relaxed(&into->sum_ns,
+                  load_relaxed(&into->sum_ns) + load_relaxed(&from->sum_ns));
+    if (load_relaxed(&from->max_ns) > load_relaxed(&into->max_ns))
+        store_relaxed(&into->max_ns, load_relaxed(&from->max_ns));
 }
 
 void histogram_subtract(struct histogram *from, const struct histogram *earlier)
 {
     for (uint32_t i = 0; i < HISTOGRAM_PARTS; i++)
-        put(&from->parts[i], look(&from->parts[i]) - look(&earlier->parts[i]));
-    put(&from->sum_ns, look(&from->sum_ns) - look(&earlier->sum_ns));
+        store_relaxed(&from->parts[i],
+                      load_relaxed(&from->parts[i]) - load_relaxed(&earlier->parts[i]));
+    store_relaxed(&from->sum_ns,
+                  load_relaxed(&from->sum_ns) - load_relaxed(&earlier->sum_ns));
 }
 
 uint64_t histogram_count(const struct histogram *h)
@@ -62,7 +66,7 @@ uint64_t histogram_count(const struct histogram *h)
     uint64_t n = 0;
 
     for (uint32_t i = 0; i < HISTOGRAM_PARTS; i++)
-        n += look(&h->parts[i]);
+        n += load_relaxed(&h->parts[i]);
     return n;
 }
 
@@ -71,7 +75,7 @@ uint64_t histogram_count_below(const struct histogram *h, uint64_t ns)
     uint64_t n = 0;
 
     for (uint32_t i = 0; i < HISTOGRAM_PARTS && middle_of(i) < ns; i++)
-        n += look(&h->parts[i]);
+        n += load_relaxed(&h->parts[i]);
     return n;
 }
 
@@ -79,18 +83,18 @@ double histogram_mean(const struct histogram *h)
 {
     const uint64_t n = histogram_count(h);
 
-    return n == 0 ? 0 : (double)look(&h->sum_ns) / (double)n;
+    return n == 0 ? 0 : (double)load_relaxed(&h->sum_ns) / (double)n;
 }
 
 uint64_t histogram_quantile(const struct histogram *h, double share)
 {
-    const uint64_t n = histogram_count(h), max = look(&h->max_ns);
+    const uint64_t n = histogram_count(h), max = load_relaxed(&h->max_ns);
     const double wanted = share * (double)n;
     uint64_t seen = 0;
 
     if (n == 0) return 0;
     for (uint32_t i = 0; i < HISTOGRAM_PARTS - 1; i++) {
-        seen += look(&h->parts[i]);
+        seen += load_relaxed(&h->parts[i]);
         if (seen == 0 || (double)seen < wanted) continue;
         return middle_of(i) < max ? middle_of(i) : max;
     }

@@ -56,7 +56,7 @@ static const uint64_t rate_max = 100000000, requests_max = UINT64_C(1) << 53,
                       keys_max = 1000000000000, length_max_ns = 365 * 86400000000000,
                       unsent_max = UINT64_C(2) << 30;
 
-struct words_of { /* the options that have a value, as they were written */
+struct raw_options { /* the options that have a value, as they were written */
     const char *mix, *commands, *keys, *distribution, *value, *clients, *threads,
         *pipeline, *rate, *seconds, *requests, *warmup, *color, *password_file;
     struct words keyspaces, servers;
@@ -70,8 +70,8 @@ static int read_number(const char *name, const char *text, uint64_t max, uint64_
 
     if (text == NULL) return 0;
     if (!parse_i64(bytes_of_str(text), &v) || v < 1 || (uint64_t)v > max)
-        return wrong_use("bench: %s must be a number from 1 to %llu, and not '%s'", name,
-                         (unsigned long long)max, text);
+        return usage_error("bench: %s must be a number from 1 to %llu, and not '%s'",
+                           name, (unsigned long long)max, text);
     *out = (uint64_t)v;
     return 0;
 }
@@ -89,8 +89,8 @@ static int read_time(const char *name, const char *text, uint64_t *out_ns)
 {
     if (text == NULL) return 0;
     if (parse_duration(bytes_of_str(text), out_ns) && *out_ns <= length_max_ns) return 0;
-    return wrong_use("bench: %s must be a time such as 10, 500ms or 2m, and not '%s'",
-                     name, text);
+    return usage_error("bench: %s must be a time such as 10, 500ms or 2m, and not '%s'",
+                       name, text);
 }
 
 static int read_value(const char *text, struct traffic *t)
@@ -106,9 +106,10 @@ static int read_value(const char *text, struct traffic *t)
 
     if (!parse_i64((struct bytes){all.at, min_len}, &min) || !parse_i64(max_text, &max) ||
         min < 0 || max < min || max > VALUE_MAX)
-        return wrong_use("bench: --value must be a number of bytes up to %d, or two such "
-                         "as 100-2000, and not '%s'",
-                         VALUE_MAX, text);
+        return usage_error(
+            "bench: --value must be a number of bytes up to %d, or two such "
+            "as 100-2000, and not '%s'",
+            VALUE_MAX, text);
     t->value_min = (uint64_t)min;
     t->value_max = (uint64_t)max;
     return 0;
@@ -136,43 +137,43 @@ static int each_word(struct plan *p, const struct words *lists,
 static int take_server(struct plan *p, struct bytes word)
 {
     if (p->n_servers == PLAN_SERVERS_MAX)
-        return wrong_use("bench: at most %d servers", PLAN_SERVERS_MAX);
+        return usage_error("bench: at most %d servers", PLAN_SERVERS_MAX);
     if (!endpoint_parse(word, &p->servers[p->n_servers++]))
-        return wrong_use("--server must be HOST:PORT, such as 127.0.0.1:6379");
+        return usage_error("--server must be HOST:PORT, such as 127.0.0.1:6379");
     return 0;
 }
 
 static int take_keyspace(struct plan *p, struct bytes word)
 {
     if (p->n_keyspaces == PLAN_KEYSPACES_MAX)
-        return wrong_use("bench: at most %d keyspaces", PLAN_KEYSPACES_MAX);
+        return usage_error("bench: at most %d keyspaces", PLAN_KEYSPACES_MAX);
     if (word.len == 0 || word.len > CONFIG_NAME_MAX || memchr(word.at, ':', word.len))
-        return wrong_use("bench: --keyspace takes names of up to %d bytes without ':', "
-                         "and not '%.*s'",
-                         CONFIG_NAME_MAX, (int)word.len, (const char *)word.at);
+        return usage_error("bench: --keyspace takes names of up to %d bytes without ':', "
+                           "and not '%.*s'",
+                           CONFIG_NAME_MAX, (int)word.len, (const char *)word.at);
     memcpy(p->keyspaces[p->n_keyspaces++], word.at, word.len);
     return 0;
 }
 
 /* ---- all of it ---- */
 
-static int read_traffic(struct traffic *t, const struct words_of *w)
+static int read_traffic(struct traffic *t, const struct raw_options *w)
 {
     t->commands = w->commands;
     if (w->commands != NULL && w->mix != NULL)
-        return wrong_use("bench: --mix or --commands, not both");
+        return usage_error("bench: --mix or --commands, not both");
     if (w->commands != NULL && commands_count(w->commands) == 0)
-        return wrong_use("bench: --commands has commands with a ';' between each two, "
-                         "and not '%s'",
-                         w->commands);
+        return usage_error("bench: --commands has commands with a ';' between each two, "
+                           "and not '%s'",
+                           w->commands);
     if (!mix_parse(bytes_of_str(w->mix != NULL ? w->mix : "set"), &t->mix))
-        return wrong_use(
+        return usage_error(
             "bench: --mix names some of %s, each once, such as get=95,set=5; "
             "and not '%s'",
             mix_names, w->mix);
     if (w->distribution != NULL &&
         !distribution_parse(bytes_of_str(w->distribution), &t->distribution))
-        return wrong_use(
+        return usage_error(
             "bench: --distribution is uniform, zipf, zipf:THETA with THETA up "
             "to %d, or sequential; and not '%s'",
             DISTRIBUTION_THETA_MAX, w->distribution);
@@ -180,7 +181,7 @@ static int read_traffic(struct traffic *t, const struct words_of *w)
     return wrong != 0 ? wrong : read_value(w->value, t);
 }
 
-static int read_load(struct plan *p, const struct words_of *w)
+static int read_load(struct plan *p, const struct raw_options *w)
 {
     int wrong = read_count("--clients", w->clients, PLAN_CLIENTS_MAX, &p->clients);
 
@@ -195,33 +196,36 @@ static int read_load(struct plan *p, const struct words_of *w)
     return wrong;
 }
 
-static int check_together(struct plan *p, const struct words_of *w)
+static int check_together(struct plan *p, const struct raw_options *w)
 {
     if (w->requests != NULL && w->seconds != NULL)
-        return wrong_use("bench: --seconds or --requests, not both");
+        return usage_error("bench: --seconds or --requests, not both");
     if (w->requests != NULL)
         p->length_ns = 0;
     else if (p->length_ns == 0)
-        return wrong_use("bench: --seconds must be more than 0");
-    if (p->open_loop && p->rate == 0) return wrong_use("bench: --open-loop needs --rate");
+        return usage_error("bench: --seconds must be more than 0");
+    if (p->open_loop && p->rate == 0)
+        return usage_error("bench: --open-loop needs --rate");
     if (p->open_loop && w->pipeline != NULL)
-        return wrong_use("bench: --open-loop cannot be combined with --pipeline");
+        return usage_error("bench: --open-loop cannot be combined with --pipeline");
     if (p->threads > p->clients)
-        return wrong_use("bench: %u threads need as many --clients at least", p->threads);
+        return usage_error("bench: %u threads need as many --clients at least",
+                           p->threads);
     if (p->histogram && p->json)
-        return wrong_use("bench: --histogram is for people, and --json for programs");
+        return usage_error("bench: --histogram is for people, and --json for programs");
     /* Requests that a server does not take yet are kept, in the worst case for every
      * connection. */
     if (traffic_request_max(&p->traffic) * p->pipeline * p->clients > unsent_max)
-        return wrong_use("bench: so large values, times --pipeline, times --clients, may "
-                         "take more than %llu GB of memory here; ask for less of one",
-                         (unsigned long long)(unsent_max >> 30));
+        return usage_error(
+            "bench: so large values, times --pipeline, times --clients, may "
+            "take more than %llu GB of memory here; ask for less of one",
+            (unsigned long long)(unsent_max >> 30));
     return 0;
 }
 
 int plan_read(struct plan *p, int n, const char *const *args)
 {
-    struct words_of w = {.mix = NULL};
+    struct raw_options w = {.mix = NULL};
     const char *const number = "a number", *const time = "a time";
     const struct option options[] = {
         {"--mix", .value = &w.mix, .wants = "operations, such as get=95,set=5"},
@@ -268,7 +272,7 @@ int plan_read(struct plan *p, int n, const char *const *args)
     if (wrong == 0) wrong = color_choose("bench", w.color, &p->coloured);
     if (wrong == 0 && w.password_file != NULL &&
         !secret_load(w.password_file, &p->password, &why))
-        wrong = wrong_use("--password-file: %s", why.text);
+        wrong = usage_error("--password-file: %s", why.text);
     if (p->n_servers == 0) p->servers[p->n_servers++] = target_default().server;
     return wrong;
 }

@@ -7,7 +7,8 @@
 
 struct measurement {
     const char *keyspace; /* NULL: none was named, and the server knows of none */
-    struct kept policy;   /* as KEYSPACE INFO tells it; nothing where there is none */
+    struct owned_reply
+        policy; /* as KEYSPACE INFO tells it; nothing where there is none */
     bool was_filled, was_stopped;
     struct outcome fill, load;
 };

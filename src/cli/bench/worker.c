@@ -197,7 +197,7 @@ static uint32_t batch_size(const struct worker *w, uint64_t now)
     return n < w->task->pipeline ? (uint32_t)n : w->task->pipeline;
 }
 
-static void ask(struct worker *w, struct conn *c, uint32_t n, uint64_t now)
+static void send_batch(struct worker *w, struct conn *c, uint32_t n, uint64_t now)
 {
     uint8_t *end = w->out;
 
@@ -223,14 +223,14 @@ static void next_batch(struct worker *w, struct conn *c, uint64_t now)
     const uint32_t n = batch_size(w, now);
 
     if (n > 0) {
-        ask(w, c, n, now);
+        send_batch(w, c, n, now);
     } else if (!c->is_queued) {
         c->is_queued = true;
         w->queue[(w->queue_first + w->n_queued++) % w->share.n] = c;
     }
 }
 
-static void ask_free_ones(struct worker *w, uint64_t now)
+static void send_on_idle_conns(struct worker *w, uint64_t now)
 {
     while (w->n_queued > 0) {
         const uint32_t n = batch_size(w, now);
@@ -239,7 +239,7 @@ static void ask_free_ones(struct worker *w, uint64_t now)
         w->queue_first = (w->queue_first + 1) % w->share.n;
         w->n_queued--;
         c->is_queued = false;
-        if (c->is_open && c->answered == c->asked) ask(w, c, n, now);
+        if (c->is_open && c->answered == c->asked) send_batch(w, c, n, now);
     }
 }
 
@@ -362,7 +362,7 @@ static void nap(const struct worker *w, uint64_t now)
     ppoll(&poll_fd, 1, &time, NULL);
 }
 
-static void turn(struct worker *w, uint64_t now)
+static void poll_once(struct worker *w, uint64_t now)
 {
     struct epoll_event events[EVENTS];
     const bool has_rate = w->step_ns > 0;
@@ -385,7 +385,7 @@ bool worker_open(struct worker *w, char error[WORKER_ERROR_MAX])
     w->moved_ns = now;
     while (w->n_open < w->share.n && w->why[0] == 0) {
         open_closed(w);
-        turn(w, now);
+        poll_once(w, now);
         now = clock_monotonic_ns();
         if (now - w->moved_ns > SILENCE_MS * ms_ns)
             snprintf(w->why, sizeof w->why, "no answer within %d s", SILENCE_MS / 1000);
@@ -500,8 +500,8 @@ static void *run(void *worker)
         if (is_open_loop(w))
             send_due_requests(w, now);
         else
-            ask_free_ones(w, now);
-        turn(w, now);
+            send_on_idle_conns(w, now);
+        poll_once(w, now);
         now = clock_monotonic_ns();
     }
     w->outcome.cpu_ns = cpu_ns();

@@ -51,19 +51,20 @@ static uint64_t number_in(struct bytes text, const char *field)
     return 0;
 }
 
-uint64_t look_number(const struct look_server *s, const char *field)
+uint64_t snapshot_info_number(const struct snapshot_server *s, const char *field)
 {
     return number_in(value_text(s->info.reply), field);
 }
 
-uint64_t look_level(const struct look *l)
+uint64_t snapshot_feature_level(const struct cluster_snapshot *snap)
 {
-    return number_in(value_text(l->cluster.reply), "cluster_feature_level");
+    return number_in(value_text(snap->cluster.reply), "cluster_feature_level");
 }
 
 /* ---- asking ---- */
 
-static bool keep(struct link *link, int n, const char *const *args, struct kept *out)
+static bool keep(struct link *link, int n, const char *const *args,
+                 struct owned_reply *out)
 {
     if (link_ask(link, n, args) == NULL) return false;
     client_take(&link->client, out);
@@ -71,32 +72,32 @@ static bool keep(struct link *link, int n, const char *const *args, struct kept 
 }
 
 static bool keep_pair(struct link *link, const char *container, const char *sub,
-                      struct kept *out)
+                      struct owned_reply *out)
 {
     const char *const args[] = {container, sub};
 
     return keep(link, 2, args, out);
 }
 
-static uint32_t n_rows(const struct kept *k)
+static uint32_t n_rows(const struct owned_reply *k)
 {
     return k->reply != NULL && k->reply->kind == VALUE_ARRAY ? k->reply->n : 0;
 }
 
-static bool take_keyspaces(struct look *l, struct link *link)
+static bool take_keyspaces(struct cluster_snapshot *snap, struct link *link)
 {
-    const uint32_t n = n_rows(&l->names);
+    const uint32_t n = n_rows(&snap->names);
 
-    l->infos = calloc(n + 1, sizeof *l->infos);
-    check(l->infos != NULL);
+    snap->infos = calloc(n + 1, sizeof *snap->infos);
+    check(snap->infos != NULL);
     for (uint32_t i = 0; i < n; i++) {
-        const struct bytes name = value_text(value_at(l->names.reply, i));
+        const struct bytes name = value_text(value_at(snap->names.reply, i));
         char text[CONFIG_NAME_MAX + 1];
 
         snprintf(text, sizeof text, "%.*s", (int)name.len, (const char *)name.at);
         const char *const args[] = {"KEYSPACE", "INFO", text};
-        if (keep(link, 3, args, &l->infos[l->n_keyspaces]))
-            l->n_keyspaces++;
+        if (keep(link, 3, args, &snap->infos[snap->n_keyspaces]))
+            snap->n_keyspaces++;
         else if (!link->open || strstr(link->error, "NOKEYSPACE") == NULL)
             return false; /* else it was dropped meanwhile */
     }
@@ -107,9 +108,9 @@ static bool take_keyspaces(struct look *l, struct link *link)
 
 /* A line of CLUSTER NODES begins with the id, whose first 8 digits are the number that SERVER LIST
  * has; flags are the third word. */
-static void read_node(const struct look *l, struct look_server *s)
+static void read_node(const struct cluster_snapshot *snap, struct snapshot_server *s)
 {
-    struct bytes text = value_text(l->nodes.reply);
+    struct bytes text = value_text(snap->nodes.reply);
     char number[9];
 
     snprintf(number, sizeof number, "%08llx",
@@ -124,13 +125,14 @@ static void read_node(const struct look *l, struct look_server *s)
 }
 
 /* Servers that can't be dialled are not waited for one after the other. */
-static struct kept ask_server(const struct look_server *s, const struct link *link,
-                              uint64_t until_ms, int n, const char *const *args)
+static struct owned_reply ask_server(const struct snapshot_server *s,
+                                     const struct link *link, uint64_t until_ms, int n,
+                                     const char *const *args)
 {
     const uint64_t now_ms = clock_ms();
     const uint64_t left_ms = now_ms < until_ms ? until_ms - now_ms : 1;
     const struct value *reply;
-    struct kept kept = {NULL, NULL, NULL};
+    struct owned_reply kept = {NULL, NULL, NULL};
     struct endpoint e;
     struct client c;
 
@@ -138,7 +140,7 @@ static struct kept ask_server(const struct look_server *s, const struct link *li
     if (client_open(&c, &e,
                     left_ms < INFO_TIMEOUT_MS ? (unsigned)left_ms : INFO_TIMEOUT_MS,
                     &link->target.password)) {
-        c.hasty = true;
+        c.strict_timeout = true;
         if (client_call(&c, n, args, &reply) && reply->kind != VALUE_ERROR)
             client_take(&c, &kept);
     }
@@ -146,42 +148,43 @@ static struct kept ask_server(const struct look_server *s, const struct link *li
     return kept;
 }
 
-static void take_servers(struct look *l, const struct link *link)
+static void take_servers(struct cluster_snapshot *snap, const struct link *link)
 {
     static const char *const info[] = {"INFO"};
     const uint64_t until_ms = clock_ms() + INFOS_TIMEOUT_MS;
 
-    l->n_servers = n_rows(&l->members);
-    l->servers = calloc(l->n_servers + 1, sizeof *l->servers);
-    check(l->servers != NULL);
-    for (uint32_t i = 0; i < l->n_servers; i++) {
-        struct look_server *s = &l->servers[i];
-        s->row = value_at(l->members.reply, i);
+    snap->n_servers = n_rows(&snap->members);
+    snap->servers = calloc(snap->n_servers + 1, sizeof *snap->servers);
+    check(snap->servers != NULL);
+    for (uint32_t i = 0; i < snap->n_servers; i++) {
+        struct snapshot_server *s = &snap->servers[i];
+        s->row = value_at(snap->members.reply, i);
         s->name = row_text(s->row, "name");
         s->address = row_text(s->row, "client");
         s->connected = row_number(s->row, "reachable") == 1;
-        read_node(l, s);
+        read_node(snap, s);
         s->info = ask_server(s, link, until_ms, 1, info);
     }
 }
 
-struct look_server *look_server_named(const struct look *l, struct bytes name)
+struct snapshot_server *snapshot_server_named(const struct cluster_snapshot *snap,
+                                              struct bytes name)
 {
-    for (uint32_t i = 0; i < l->n_servers; i++)
-        if (bytes_equal(l->servers[i].name, name)) return &l->servers[i];
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        if (bytes_equal(snap->servers[i].name, name)) return &snap->servers[i];
     return NULL;
 }
 
 /* Each server has a replica of the meta shard: a server that says nothing of that is
  * silent, also while its connection stands. */
-static void see_shards(struct look *l)
+static void see_shards(struct cluster_snapshot *snap)
 {
     static const struct bytes silent = {(const uint8_t *)"did not answer", 14};
-    const uint32_t n = n_rows(&l->shards);
-    const struct value *row = n > 0 ? l->shards.reply + 1 : NULL;
+    const uint32_t n = n_rows(&snap->shards);
+    const struct value *row = n > 0 ? snap->shards.reply + 1 : NULL;
 
     for (uint32_t i = 0; i < n; i++, row += row->span) {
-        struct look_server *s = look_server_named(l, row_text(row, "name"));
+        struct snapshot_server *s = snapshot_server_named(snap, row_text(row, "name"));
         const struct bytes problem = row_text(row, "trouble");
         const bool meta = bytes_equal(row_text(row, "keyspace"), BYTES_OF("(meta)"));
         if (s == NULL) continue;
@@ -190,71 +193,72 @@ static void see_shards(struct look *l)
             s->connected = false;
         s->leads += !meta && bytes_equal(row_text(row, "role"), BYTES_OF("leader"));
     }
-    for (uint32_t i = 0; i < l->n_servers; i++)
-        l->n_connected += l->servers[i].connected;
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        snap->n_connected += snap->servers[i].connected;
 }
 
 /* ---- keyspaces that every server writes ---- */
 
-static void take_sites(struct look *l, const struct link *link)
+static void take_sites(struct cluster_snapshot *snap, const struct link *link)
 {
     static const char *const list[] = {"SHARD", "LIST"};
     const uint64_t until_ms = clock_ms() + INFOS_TIMEOUT_MS;
 
-    sites_take(&l->sites, l->shards.reply, BYTES_OF(""));
-    if (l->sites.n == 0) return;
-    for (uint32_t i = 0; i < l->n_servers; i++) {
-        struct look_server *s = &l->servers[i];
+    sites_take(&snap->sites, snap->shards.reply, BYTES_OF(""));
+    if (snap->sites.n == 0) return;
+    for (uint32_t i = 0; i < snap->n_servers; i++) {
+        struct snapshot_server *s = &snap->servers[i];
         if (s->connected || s->info.reply == NULL) continue;
         s->own = ask_server(s, link, until_ms, 2, list);
-        if (s->own.reply != NULL) sites_take(&l->sites, s->own.reply, s->name);
+        if (s->own.reply != NULL) sites_take(&snap->sites, s->own.reply, s->name);
     }
 }
 
 /* ---- what needs attention ---- */
 
 PRINTF_LIKE(3, 4)
-static void note(struct look *l, enum grid_tone tone, const char *format, ...)
+static void note(struct cluster_snapshot *snap, enum grid_tone tone, const char *format,
+                 ...)
 {
-    struct look_note n = {.tone = tone};
+    struct snapshot_note n = {.tone = tone};
     va_list args;
 
     va_start(args, format);
     vsnprintf(n.text, sizeof n.text, format, args);
     va_end(args);
-    l->notes = realloc(l->notes, (l->n_notes + 1) * sizeof *l->notes);
-    check(l->notes != NULL);
-    uint32_t at = l->n_notes++;
-    for (; at > 0 && l->notes[at - 1].tone < tone; at--)
-        l->notes[at] = l->notes[at - 1];
-    l->notes[at] = n;
+    snap->notes = realloc(snap->notes, (snap->n_notes + 1) * sizeof *snap->notes);
+    check(snap->notes != NULL);
+    uint32_t at = snap->n_notes++;
+    for (; at > 0 && snap->notes[at - 1].tone < tone; at--)
+        snap->notes[at] = snap->notes[at - 1];
+    snap->notes[at] = n;
 }
 
-static void note_server(struct look *l, const struct look_server *s)
+static void note_server(struct cluster_snapshot *snap, const struct snapshot_server *s)
 {
     const struct bytes state = row_text(s->row, "state"),
                        problem = row_text(s->row, "trouble");
-    const unsigned long long discarded = look_number(s, "rollback_entries"),
-                             files = look_number(s, "rollback_files");
+    const unsigned long long discarded = snapshot_info_number(s, "rollback_entries"),
+                             files = snapshot_info_number(s, "rollback_files");
 
     if (!s->connected && s->info.reply != NULL)
-        note(l, TONE_BAD,
+        note(snap, TONE_BAD,
              "%.*s is cut off: it answers clients at %.*s, and not the other servers",
              (int)s->name.len, (const char *)s->name.at, (int)s->address.len,
              (const char *)s->address.at);
     else if (!s->connected)
-        note(l, TONE_BAD, "%.*s is not reachable at %.*s", (int)s->name.len,
+        note(snap, TONE_BAD, "%.*s is not reachable at %.*s", (int)s->name.len,
              (const char *)s->name.at, (int)s->address.len, (const char *)s->address.at);
     if (state.len > 0 && !bytes_equal(state, BYTES_OF("active")) &&
         !bytes_equal(state, BYTES_OF("drained")))
-        note(l, TONE_WARN, "%.*s is %.*s, %lld shards to go", (int)s->name.len,
+        note(snap, TONE_WARN, "%.*s is %.*s, %lld shards to go", (int)s->name.len,
              (const char *)s->name.at, (int)state.len, (const char *)state.at,
              (long long)row_number(s->row, "to-go"));
     if (problem.len > 0)
-        note(l, TONE_WARN, "%.*s: %.*s", (int)s->name.len, (const char *)s->name.at,
+        note(snap, TONE_WARN, "%.*s: %.*s", (int)s->name.len, (const char *)s->name.at,
              (int)problem.len, (const char *)problem.at);
     if (files > 0)
-        note(l, TONE_WARN,
+        note(snap, TONE_WARN,
              "%.*s holds discarded writes in %llu file%s of its rollback/ (%llu since it "
              "started)",
              (int)s->name.len, (const char *)s->name.at, files, files == 1 ? "" : "s",
@@ -262,18 +266,18 @@ static void note_server(struct look *l, const struct look_server *s)
 }
 
 /* Both ends list a broken link.  It is noted for the one that comes first. */
-static void note_links(struct look *l, const struct look_server *s)
+static void note_links(struct cluster_snapshot *snap, const struct snapshot_server *s)
 {
     const struct value *links = value_of(s->row, "broken-links");
 
     for (uint32_t i = 0; links != NULL && i < links->n; i++) {
         const struct bytes relay = row_text(value_at(links, i), "relay");
-        const struct look_server *to = look_server_named(
-            l, row_text(value_at(links, i), "to"));
+        const struct snapshot_server *to = snapshot_server_named(
+            snap, row_text(value_at(links, i), "to"));
         if (to == NULL || to < s) continue;
         const struct bytes at = row_text(s->row, "peer"),
                            to_at = row_text(to->row, "peer");
-        note(l, TONE_WARN,
+        note(snap, TONE_WARN,
              "broken link between %.*s (%.*s) and %.*s (%.*s): their traffic goes "
              "through %.*s",
              (int)s->name.len, (const char *)s->name.at, (int)at.len, (const char *)at.at,
@@ -282,44 +286,45 @@ static void note_links(struct look *l, const struct look_server *s)
     }
 }
 
-static const struct value *info_of(const struct look *l, struct bytes keyspace)
+static const struct value *info_of(const struct cluster_snapshot *snap,
+                                   struct bytes keyspace)
 {
-    for (uint32_t i = 0; i < l->n_keyspaces; i++)
-        if (bytes_equal(row_text(l->infos[i].reply, "name"), keyspace))
-            return l->infos[i].reply;
+    for (uint32_t i = 0; i < snap->n_keyspaces; i++)
+        if (bytes_equal(row_text(snap->infos[i].reply, "name"), keyspace))
+            return snap->infos[i].reply;
     return NULL;
 }
 
 /* A replica whose server is not reachable has been told with it. */
-static void note_replica(struct look *l, const struct value *row)
+static void note_replica(struct cluster_snapshot *snap, const struct value *row)
 {
     const struct bytes name = row_text(row, "name"), problem = row_text(row, "trouble");
     const struct bytes keyspace = row_text(row, "keyspace");
     const int64_t lag = row_number(row, "lag"), shard = row_number(row, "shard");
     /* The word of a leader or a site is told with its keyspace. */
-    const bool is_told = l->health.reply != NULL && row_counts(row);
+    const bool is_told = snap->health.reply != NULL && row_is_authoritative(row);
     char text[UNIT_TEXT_MAX];
 
-    const struct look_server *server = look_server_named(l, name);
+    const struct snapshot_server *server = snapshot_server_named(snap, name);
 
     if (server == NULL || !server->connected) return;
     if (is_told && bytes_equal(row_text(row, "role"), BYTES_OF("leader"))) return;
     if (problem.len > 0 && !is_told)
-        note(l, TONE_WARN, "shard %lld of %.*s at %.*s: %.*s", (long long)shard,
+        note(snap, TONE_WARN, "shard %lld of %.*s at %.*s: %.*s", (long long)shard,
              (int)keyspace.len, (const char *)keyspace.at, (int)name.len,
              (const char *)name.at, (int)problem.len, (const char *)problem.at);
     else if (lag >= LAG_WARN)
-        note(l, TONE_WARN, "shard %lld of %.*s at %.*s is behind by %s entries",
+        note(snap, TONE_WARN, "shard %lld of %.*s at %.*s is behind by %s entries",
              (long long)shard, (int)keyspace.len, (const char *)keyspace.at,
              (int)name.len, (const char *)name.at, count_text((uint64_t)lag, text));
 }
 
 /* The rules that the keyspace asks for, and those that the shard follows meanwhile. */
-static void note_rules(struct look *l, const struct value *row)
+static void note_pending_policy(struct cluster_snapshot *snap, const struct value *row)
 {
     const struct bytes keyspace = row_text(row, "keyspace"), ack = row_text(row, "ack"),
                        durability = row_text(row, "durability");
-    const struct value *info = info_of(l, keyspace);
+    const struct value *info = info_of(snap, keyspace);
     const bool primary = bytes_equal(row_text(info, "mode"), BYTES_OF("primary"));
     const struct bytes ack_asked = primary ? row_text(info, "ack") : BYTES_OF("majority"),
                        asked = primary ? row_text(info, "durability") : BYTES_OF("fsync");
@@ -328,11 +333,11 @@ static void note_rules(struct look *l, const struct value *row)
     if (info == NULL || (bytes_equal(ack, ack_asked) && bytes_equal(durability, asked)))
         return;
     if (ack.len == 0)
-        note(l, TONE_WARN, "shard %lld of %.*s does not follow its new rules yet",
+        note(snap, TONE_WARN, "shard %lld of %.*s does not follow its new rules yet",
              (long long)row_number(row, "shard"), (int)keyspace.len,
              (const char *)keyspace.at);
     else
-        note(l, TONE_WARN,
+        note(snap, TONE_WARN,
              "shard %lld of %.*s follows ACK %.*s, DURABILITY %.*s until ACK %.*s, "
              "DURABILITY %.*s is in force",
              (long long)row_number(row, "shard"), (int)keyspace.len,
@@ -342,62 +347,64 @@ static void note_rules(struct look *l, const struct value *row)
 }
 
 /* The rows of a shard come one after the other. */
-static void note_shards(struct look *l)
+static void note_shards(struct cluster_snapshot *snap)
 {
-    const uint32_t n = n_rows(&l->shards);
-    const struct value *row = n > 0 ? l->shards.reply + 1 : NULL;
+    const uint32_t n = n_rows(&snap->shards);
+    const struct value *row = n > 0 ? snap->shards.reply + 1 : NULL;
 
     for (uint32_t i = 0; i < n;) {
         const struct value *first = row;
         const int64_t shard = row_number(first, "shard");
         for (; i < n && row_number(row, "shard") == shard; i++, row += row->span)
-            note_replica(l, row);
-        l->n_shards++;
-        note_rules(l, first);
+            note_replica(snap, row);
+        snap->n_shards++;
+        note_pending_policy(snap, first);
     }
 }
 
-static void note_forgetting(struct look *l, struct bytes keyspace)
+static void note_tombstones(struct cluster_snapshot *snap, struct bytes keyspace)
 {
-    const struct site_sums sums = sites_sum(l->shards.reply, keyspace);
+    const struct site_sums sums = sites_sum(snap->shards.reply, keyspace);
     const struct bytes who = sums.waits_for.len > 0 ? sums.waits_for
                                                     : BYTES_OF("each server");
     char keys[UNIT_TEXT_MAX], time[UNIT_TEXT_MAX];
 
-    if (sums.to_forget_ms < FORGET_WARN_MS) return;
-    note(l, TONE_WARN,
+    if (sums.tombstone_age_ms < TOMBSTONE_WARN_MS) return;
+    note(snap, TONE_WARN,
          "%.*s keeps about %s deleted or expired keys, the first for %s, until %.*s has "
          "told what it has; if that is lost for good: sennit cluster remove --help",
          (int)keyspace.len, (const char *)keyspace.at,
-         count_text((uint64_t)sums.to_forget, keys),
-         time_text((uint64_t)sums.to_forget_ms, time), (int)who.len,
+         count_text((uint64_t)sums.tombstones, keys),
+         time_text((uint64_t)sums.tombstone_age_ms, time), (int)who.len,
          (const char *)who.at);
 }
 
 /* ---- how it is, in a sentence ---- */
 
 /* Rows follow each other, from the first to before the end. */
-static const struct value *health_first(const struct look *l)
+static const struct value *health_first(const struct cluster_snapshot *snap)
 {
-    return l->health.reply == NULL ? NULL : l->health.reply + 1;
+    return snap->health.reply == NULL ? NULL : snap->health.reply + 1;
 }
 
-static const struct value *health_end(const struct look *l)
+static const struct value *health_end(const struct cluster_snapshot *snap)
 {
-    return l->health.reply == NULL ? NULL : l->health.reply + l->health.reply->span;
+    return snap->health.reply == NULL ? NULL
+                                      : snap->health.reply + snap->health.reply->span;
 }
 
-const struct value *look_health(const struct look *l, struct bytes keyspace)
+const struct value *snapshot_health(const struct cluster_snapshot *snap,
+                                    struct bytes keyspace)
 {
-    for (const struct value *row = health_first(l); row != health_end(l);
+    for (const struct value *row = health_first(snap); row != health_end(snap);
          row += row->span)
         if (bytes_equal(row_text(row, "name"), keyspace)) return row;
     return NULL;
 }
 
-bool look_has_majority(const struct look *l)
+bool snapshot_has_majority(const struct cluster_snapshot *snap)
 {
-    const struct value *meta = look_health(l, BYTES_OF("(meta)"));
+    const struct value *meta = snapshot_health(snap, BYTES_OF("(meta)"));
 
     return meta == NULL || row_number(meta, "writable") == 1;
 }
@@ -422,13 +429,13 @@ static bool is_same(const struct value *a, const struct value *b)
 }
 
 /* Keyspaces that suffer from the same: "; the same holds for a, b". */
-static void add_others(const struct look *l, const struct value *first,
+static void add_others(const struct cluster_snapshot *snap, const struct value *first,
                        char text[NOTE_TEXT_MAX])
 {
     size_t len = strlen(text);
     uint32_t n = 0;
 
-    for (const struct value *row = first + first->span; row != health_end(l);
+    for (const struct value *row = first + first->span; row != health_end(snap);
          row += row->span) {
         struct bytes name = row_text(row, "name");
         if (!is_same(row, first)) continue;
@@ -443,9 +450,9 @@ static void add_others(const struct look *l, const struct value *first,
         snprintf(text + len, NOTE_TEXT_MAX - len, " and %u more", n - NAMES_SHOWN);
 }
 
-static bool is_told(const struct look *l, const struct value *row)
+static bool is_told(const struct cluster_snapshot *snap, const struct value *row)
 {
-    const struct value *before = health_first(l);
+    const struct value *before = health_first(snap);
 
     while (before != row && !is_same(before, row))
         before += before->span;
@@ -460,65 +467,67 @@ static void text_of(const struct value *row, const char *name, char out[NOTE_TEX
 }
 
 /* The rows come with the worst first, and that is the summary. */
-static void judge(struct look *l)
+static void summarize_health(struct cluster_snapshot *snap)
 {
-    const struct value *worst = health_first(l);
+    const struct value *worst = health_first(snap);
     const int64_t left = row_number(worst, "failures_left");
 
-    l->code = (enum look_code)row_number(worst, "level");
-    text_of(worst, "help", l->help);
-    if (l->code == LOOK_WELL) {
-        snprintf(l->summary, sizeof l->summary,
+    snap->code = (enum status_code)row_number(worst, "level");
+    text_of(worst, "help", snap->help);
+    if (snap->code == STATUS_HEALTHY) {
+        snprintf(snap->summary, sizeof snap->summary,
                  "every keyspace can be written, and %lld more server%s may fail",
                  (long long)left, left == 1 ? "" : "s");
-        l->help[0] = 0;
+        snap->help[0] = 0;
     } else {
-        text_of(worst, "summary", l->summary);
-        add_others(l, worst, l->summary);
-        l->tone = l->code == LOOK_REFUSES ? TONE_BAD
-                  : is_by_choice(worst)   ? TONE_PLAIN
-                                          : TONE_WARN;
+        text_of(worst, "summary", snap->summary);
+        add_others(snap, worst, snap->summary);
+        snap->tone = snap->code == STATUS_UNAVAILABLE ? TONE_BAD
+                     : is_by_choice(worst)            ? TONE_PLAIN
+                                                      : TONE_WARN;
     }
-    for (const struct value *row = worst; row != health_end(l); row += row->span) {
+    for (const struct value *row = worst; row != health_end(snap); row += row->span) {
         char text[NOTE_TEXT_MAX];
-        if (!is_problem(row) || is_told(l, row)) continue;
+        if (!is_problem(row) || is_told(snap, row)) continue;
         text_of(row, "summary", text);
-        add_others(l, row, text);
-        note(l, row_number(row, "level") == LOOK_REFUSES ? TONE_BAD : TONE_WARN, "%s",
-             text);
+        add_others(snap, row, text);
+        note(snap, row_number(row, "level") == STATUS_UNAVAILABLE ? TONE_BAD : TONE_WARN,
+             "%s", text);
     }
 }
 
 /* A server of 0.1.0 does not judge: then a shard without a leader is all that is known. */
-static void judge_by_leaders(struct look *l)
+static void summarize_by_leaders(struct cluster_snapshot *snap)
 {
-    const uint32_t n = n_rows(&l->shards);
-    const struct value *row = n > 0 ? l->shards.reply + 1 : NULL;
+    const uint32_t n = n_rows(&snap->shards);
+    const struct value *row = n > 0 ? snap->shards.reply + 1 : NULL;
 
-    l->code = l->n_connected < l->n_servers ? LOOK_WEAK : LOOK_WELL;
+    snap->code = snap->n_connected < snap->n_servers ? STATUS_AT_RISK : STATUS_HEALTHY;
     for (uint32_t i = 0; i < n;) {
         const struct value *first = row;
         const struct bytes keyspace = row_text(first, "keyspace");
         const int64_t shard = row_number(first, "shard");
         bool led = false;
         for (; i < n && row_number(row, "shard") == shard; i++, row += row->span) {
-            const struct look_server *s = look_server_named(l, row_text(row, "name"));
+            const struct snapshot_server *s = snapshot_server_named(
+                snap, row_text(row, "name"));
             led |= bytes_equal(row_text(row, "role"), BYTES_OF("leader")) && s != NULL &&
                    s->connected;
         }
         if (led) continue;
-        l->code = LOOK_REFUSES;
-        note(l, TONE_BAD, "shard %lld of %.*s has no leader", (long long)shard,
+        snap->code = STATUS_UNAVAILABLE;
+        note(snap, TONE_BAD, "shard %lld of %.*s has no leader", (long long)shard,
              (int)keyspace.len, (const char *)keyspace.at);
     }
-    l->tone = l->code == LOOK_REFUSES ? TONE_BAD
-              : l->code == LOOK_WEAK  ? TONE_WARN
-                                      : TONE_PLAIN;
-    snprintf(l->summary, sizeof l->summary, "%s",
-             l->code == LOOK_REFUSES ? "not every shard has a leader"
-             : l->code == LOOK_WEAK  ? "every shard has a leader, and a server is missing"
-                                     : "every shard has a leader");
-    snprintf(l->help, sizeof l->help,
+    snap->tone = snap->code == STATUS_UNAVAILABLE ? TONE_BAD
+                 : snap->code == STATUS_AT_RISK   ? TONE_WARN
+                                                  : TONE_PLAIN;
+    snprintf(snap->summary, sizeof snap->summary, "%s",
+             snap->code == STATUS_UNAVAILABLE ? "not every shard has a leader"
+             : snap->code == STATUS_AT_RISK
+                 ? "every shard has a leader, and a server is missing"
+                 : "every shard has a leader");
+    snprintf(snap->help, sizeof snap->help,
              "upgrade the server that was asked: its version does not tell how many more "
              "servers may fail");
 }
@@ -526,59 +535,60 @@ static void judge_by_leaders(struct look *l)
 /* ---- all of it ---- */
 
 /* Without an answer: the server is of a version that has no such command. */
-static bool take_health(struct look *l, struct link *link)
+static bool take_health(struct cluster_snapshot *snap, struct link *link)
 {
-    if (keep_pair(link, "KEYSPACE", "HEALTH", &l->health)) return true;
+    if (keep_pair(link, "KEYSPACE", "HEALTH", &snap->health)) return true;
     return link->open && strstr(link->error, "subcommand") != NULL;
 }
 
-bool look_take(struct look *l, struct link *link)
+bool snapshot_take(struct cluster_snapshot *snap, struct link *link)
 {
-    *l = (struct look){.at_ms = clock_ms()};
-    if (!keep_pair(link, "CLUSTER", "NODES", &l->nodes) ||
-        !keep_pair(link, "CLUSTER", "INFO", &l->cluster) ||
-        !keep_pair(link, "SERVER", "LIST", &l->members) ||
-        !keep_pair(link, "SHARD", "LIST", &l->shards) || !take_health(l, link) ||
-        !keep_pair(link, "KEYSPACE", "LIST", &l->names) || !take_keyspaces(l, link)) {
-        look_free(l);
+    *snap = (struct cluster_snapshot){.at_ms = clock_ms()};
+    if (!keep_pair(link, "CLUSTER", "NODES", &snap->nodes) ||
+        !keep_pair(link, "CLUSTER", "INFO", &snap->cluster) ||
+        !keep_pair(link, "SERVER", "LIST", &snap->members) ||
+        !keep_pair(link, "SHARD", "LIST", &snap->shards) || !take_health(snap, link) ||
+        !keep_pair(link, "KEYSPACE", "LIST", &snap->names) ||
+        !take_keyspaces(snap, link)) {
+        snapshot_free(snap);
         return false;
     }
-    link_learn(link, value_text(l->nodes.reply));
-    take_servers(l, link);
-    see_shards(l);
-    take_sites(l, link);
-    if (n_rows(&l->health) > 0)
-        judge(l);
+    link_add_servers(link, value_text(snap->nodes.reply));
+    take_servers(snap, link);
+    see_shards(snap);
+    take_sites(snap, link);
+    if (n_rows(&snap->health) > 0)
+        summarize_health(snap);
     else
-        judge_by_leaders(l);
-    for (uint32_t i = 0; i < l->n_servers; i++)
-        note_server(l, &l->servers[i]);
-    for (uint32_t i = 0; i < l->n_servers; i++)
-        note_links(l, &l->servers[i]);
-    note_shards(l);
-    for (uint32_t i = 0; i < l->n_keyspaces; i++)
-        note_forgetting(l, row_text(l->infos[i].reply, "name"));
-    l->took_ms = clock_ms() - l->at_ms;
+        summarize_by_leaders(snap);
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        note_server(snap, &snap->servers[i]);
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        note_links(snap, &snap->servers[i]);
+    note_shards(snap);
+    for (uint32_t i = 0; i < snap->n_keyspaces; i++)
+        note_tombstones(snap, row_text(snap->infos[i].reply, "name"));
+    snap->took_ms = clock_ms() - snap->at_ms;
     return true;
 }
 
-void look_free(struct look *l)
+void snapshot_free(struct cluster_snapshot *snap)
 {
-    for (uint32_t i = 0; i < l->n_servers; i++)
-        read_cache_free(&l->servers[i].info);
-    for (uint32_t i = 0; i < l->n_servers; i++)
-        read_cache_free(&l->servers[i].own);
-    sites_free(&l->sites);
-    for (uint32_t i = 0; i < l->n_keyspaces; i++)
-        read_cache_free(&l->infos[i]);
-    read_cache_free(&l->nodes);
-    read_cache_free(&l->cluster);
-    read_cache_free(&l->members);
-    read_cache_free(&l->shards);
-    read_cache_free(&l->names);
-    read_cache_free(&l->health);
-    free(l->servers);
-    free(l->infos);
-    free(l->notes);
-    *l = (struct look){.n_servers = 0};
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        owned_reply_free(&snap->servers[i].info);
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        owned_reply_free(&snap->servers[i].own);
+    sites_free(&snap->sites);
+    for (uint32_t i = 0; i < snap->n_keyspaces; i++)
+        owned_reply_free(&snap->infos[i]);
+    owned_reply_free(&snap->nodes);
+    owned_reply_free(&snap->cluster);
+    owned_reply_free(&snap->members);
+    owned_reply_free(&snap->shards);
+    owned_reply_free(&snap->names);
+    owned_reply_free(&snap->health);
+    free(snap->servers);
+    free(snap->infos);
+    free(snap->notes);
+    *snap = (struct cluster_snapshot){.n_servers = 0};
 }

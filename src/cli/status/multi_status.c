@@ -141,12 +141,12 @@ struct site_sums sites_sum(const struct value *shards, struct bytes keyspace)
         most.conflicts = larger(most.conflicts, number(row, "conflicts"));
         most.conflicts_minute = larger(most.conflicts_minute,
                                        number(row, "conflicts-minute"));
-        most.to_forget = larger(most.to_forget, number(row, "to-forget"));
+        most.tombstones = larger(most.tombstones, number(row, "to-forget"));
         sum.conflicts += most.conflicts - before.conflicts;
         sum.conflicts_minute += most.conflicts_minute - before.conflicts_minute;
-        sum.to_forget += most.to_forget - before.to_forget;
-        if (number(row, "to-forget-ms") <= sum.to_forget_ms) continue;
-        sum.to_forget_ms = number(row, "to-forget-ms");
+        sum.tombstones += most.tombstones - before.tombstones;
+        if (number(row, "to-forget-ms") <= sum.tombstone_age_ms) continue;
+        sum.tombstone_age_ms = number(row, "to-forget-ms");
         sum.waits_for = value_text(value_of(row, "waits-for"));
     }
     return sum;

@@ -32,7 +32,7 @@ bool sites_print(const struct sites *s, FILE *out, bool all, bool coloured);
 void sites_json(const struct sites *s, FILE *out);
 
 struct site_sums {
-    int64_t conflicts, conflicts_minute, to_forget, to_forget_ms;
+    int64_t conflicts, conflicts_minute, tombstones, tombstone_age_ms;
     struct bytes waits_for; /* a server that has to tell what it has; empty: none */
 };
 struct site_sums sites_sum(const struct value *shards, struct bytes keyspace);

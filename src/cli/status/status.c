@@ -46,7 +46,7 @@ static const char help[] =
     "  sennit status --watch 0.5 --server 10.0.0.2:6379\n"
     "  sennit status --json | jq '.shards[] | select(.trouble != \"\")'\n";
 
-struct wish {
+struct options {
     struct target target;
     bool json, watch, all, coloured;
     unsigned pause_ms;
@@ -55,32 +55,34 @@ struct wish {
 /* ---- for people ---- */
 
 /* How fast a count of a server grows; "": not known yet. */
-static struct bytes rate_of(const struct look *l, const struct look *before,
-                            const struct look_server *s, const char *field,
+static struct bytes rate_of(const struct cluster_snapshot *snap,
+                            const struct cluster_snapshot *before,
+                            const struct snapshot_server *s, const char *field,
                             char text[UNIT_TEXT_MAX])
 {
     for (uint32_t i = 0; before != NULL && i < before->n_servers; i++) {
-        const struct look_server *then = &before->servers[i];
+        const struct snapshot_server *then = &before->servers[i];
         if (!bytes_equal(then->name, s->name) || then->info.reply == NULL) continue;
-        const uint64_t now = look_number(s, field), old = look_number(then, field);
-        if (s->info.reply == NULL || now < old || l->at_ms <= before->at_ms) break;
+        const uint64_t now = snapshot_info_number(s, field),
+                       old = snapshot_info_number(then, field);
+        if (s->info.reply == NULL || now < old || snap->at_ms <= before->at_ms) break;
         return bytes_of_str(rate_text(
-            (double)(now - old) * 1000 / (double)(l->at_ms - before->at_ms), text));
+            (double)(now - old) * 1000 / (double)(snap->at_ms - before->at_ms), text));
     }
     return BYTES_OF("");
 }
 
-static struct bytes state_of(const struct look_server *s)
+static struct bytes state_of(const struct snapshot_server *s)
 {
     if (s->connected) return row_text(s->row, "state");
     return s->info.reply != NULL ? BYTES_OF("cut off") : BYTES_OF("not reachable");
 }
 
 /* None is no number: a column of them is left out. */
-static void put_count(struct grid *g, const struct look_server *s, const char *field,
+static void put_count(struct grid *g, const struct snapshot_server *s, const char *field,
                       enum grid_tone tone)
 {
-    const uint64_t n = look_number(s, field);
+    const uint64_t n = snapshot_info_number(s, field);
 
     if (n > 0)
         grid_putf(g, tone, "%llu", (unsigned long long)n);
@@ -88,8 +90,9 @@ static void put_count(struct grid *g, const struct look_server *s, const char *f
         grid_put(g, BYTES_OF(""), TONE_PLAIN);
 }
 
-static void put_server(struct grid *g, const struct look *l, const struct look *before,
-                       const struct look_server *s)
+static void put_server(struct grid *g, const struct cluster_snapshot *snap,
+                       const struct cluster_snapshot *before,
+                       const struct snapshot_server *s)
 {
     const bool stays = bytes_equal(row_text(s->row, "state"), BYTES_OF("active"));
     const int64_t level = row_number(s->row, "level");
@@ -109,11 +112,12 @@ static void put_server(struct grid *g, const struct look *l, const struct look *
         return;
     }
     grid_putf(g, TONE_PLAIN, "%llu",
-              (unsigned long long)look_number(s, "connected_clients"));
-    grid_put(g, rate_of(l, before, s, "total_commands_processed", text), TONE_PLAIN);
-    grid_putf(g, TONE_PLAIN, "%s", size_text(look_number(s, "used_memory"), text));
+              (unsigned long long)snapshot_info_number(s, "connected_clients"));
+    grid_put(g, rate_of(snap, before, s, "total_commands_processed", text), TONE_PLAIN);
     grid_putf(g, TONE_PLAIN, "%s",
-              time_text(look_number(s, "uptime_in_seconds") * 1000, text));
+              size_text(snapshot_info_number(s, "used_memory"), text));
+    grid_putf(g, TONE_PLAIN, "%s",
+              time_text(snapshot_info_number(s, "uptime_in_seconds") * 1000, text));
     put_count(g, s, "locks_held", TONE_PLAIN);
     put_count(g, s, "locks_waiting", TONE_PLAIN);
     put_count(g, s, "transactions_in_doubt", TONE_WARN);
@@ -121,13 +125,14 @@ static void put_server(struct grid *g, const struct look *l, const struct look *
 }
 
 /* Their load alone is missing: what they hold and lead is known from the others. */
-static void print_not_dialled(FILE *out, const struct look *l, uint32_t width)
+static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap,
+                              uint32_t width)
 {
     char text[NOTE_TEXT_MAX];
     size_t len = 0;
 
-    for (uint32_t i = 0; i < l->n_servers && len < sizeof text; i++) {
-        const struct look_server *s = &l->servers[i];
+    for (uint32_t i = 0; i < snap->n_servers && len < sizeof text; i++) {
+        const struct snapshot_server *s = &snap->servers[i];
         if (!s->connected || s->info.reply != NULL) continue;
         len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s",
                                 len == 0
@@ -142,8 +147,9 @@ static void print_not_dialled(FILE *out, const struct look *l, uint32_t width)
     fputc('\n', out);
 }
 
-static bool print_servers(FILE *out, const struct look *l, const struct look *before,
-                          const struct wish *w)
+static bool print_servers(FILE *out, const struct cluster_snapshot *snap,
+                          const struct cluster_snapshot *before,
+                          const struct options *opts)
 {
     static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
                                                  {"CLIENTS AT", GRID_TEXT},
@@ -163,11 +169,11 @@ static bool print_servers(FILE *out, const struct look *l, const struct look *be
                                                  {"ROLLBACK", GRID_NUMBER}};
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
 
-    g.all = w->all;
-    for (uint32_t i = 0; i < l->n_servers; i++)
-        put_server(&g, l, before, &l->servers[i]);
-    const bool whole = grid_print(&g, out, w->coloured);
-    print_not_dialled(out, l, g.width);
+    g.all = opts->all;
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        put_server(&g, snap, before, &snap->servers[i]);
+    const bool whole = grid_print(&g, out, opts->coloured);
+    print_not_dialled(out, snap, g.width);
     grid_free(&g);
     return whole;
 }
@@ -194,9 +200,10 @@ static void put_health(struct grid *g, const struct value *health)
 }
 
 /* Writes can meet where every server writes. */
-static void put_conflicts(struct grid *g, const struct look *l, const struct value *info)
+static void put_conflicts(struct grid *g, const struct cluster_snapshot *snap,
+                          const struct value *info)
 {
-    const struct site_sums sums = sites_sum(l->shards.reply, row_text(info, "name"));
+    const struct site_sums sums = sites_sum(snap->shards.reply, row_text(info, "name"));
 
     grid_put(g, row_text(info, "conflict"), TONE_PLAIN);
     if (row_text(info, "conflict").len > 0)
@@ -205,7 +212,8 @@ static void put_conflicts(struct grid *g, const struct look *l, const struct val
         grid_put(g, BYTES_OF(""), TONE_PLAIN);
 }
 
-static void put_policy(struct grid *g, const struct look *l, const struct value *info)
+static void put_policy(struct grid *g, const struct cluster_snapshot *snap,
+                       const struct value *info)
 {
     const bool primary = bytes_equal(row_text(info, "mode"), BYTES_OF("primary"));
     const bool multi = bytes_equal(row_text(info, "mode"), BYTES_OF("multi"));
@@ -217,7 +225,7 @@ static void put_policy(struct grid *g, const struct look *l, const struct value 
     char text[UNIT_TEXT_MAX];
 
     grid_put(g, row_text(info, "name"), TONE_PLAIN);
-    put_health(g, look_health(l, row_text(info, "name")));
+    put_health(g, snapshot_health(snap, row_text(info, "name")));
     grid_put(g, row_text(info, "mode"), TONE_PLAIN);
     grid_put(g,
              primary ? row_text(info, "ack")
@@ -234,12 +242,13 @@ static void put_policy(struct grid *g, const struct look *l, const struct value 
     grid_put(g, row_text(info, "replicas"), TONE_PLAIN);
     grid_put(g, learners > 0 ? row_text(info, "learners") : BYTES_OF(""), TONE_PLAIN);
     grid_put(g, row_text(info, "shards"), TONE_PLAIN);
-    put_conflicts(g, l, info);
+    put_conflicts(g, snap, info);
     grid_put(g, unsettled > 0 ? row_text(info, "unsettled") : BYTES_OF(""), TONE_WARN);
     grid_put(g, bytes_equal(state, BYTES_OF("active")) ? BYTES_OF("") : state, TONE_WARN);
 }
 
-static bool print_keyspaces(FILE *out, const struct look *l, const struct wish *w)
+static bool print_keyspaces(FILE *out, const struct cluster_snapshot *snap,
+                            const struct options *opts)
 {
     static const struct grid_column columns[] = {{"KEYSPACE", GRID_TEXT},
                                                  {"READS", GRID_TEXT},
@@ -260,20 +269,20 @@ static bool print_keyspaces(FILE *out, const struct look *l, const struct wish *
                                                  {"STATE", GRID_TEXT}};
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
 
-    g.all = w->all;
-    for (uint32_t i = 0; i < l->n_keyspaces; i++)
-        put_policy(&g, l, l->infos[i].reply);
-    const bool whole = grid_print(&g, out, w->coloured);
+    g.all = opts->all;
+    for (uint32_t i = 0; i < snap->n_keyspaces; i++)
+        put_policy(&g, snap, snap->infos[i].reply);
+    const bool whole = grid_print(&g, out, opts->coloured);
     grid_free(&g);
     return whole;
 }
 
 /* ---- shards ---- */
 
-static bool row_is_well(const struct value *row)
+static bool row_is_healthy(const struct value *row)
 {
     const struct bytes role = row_text(row, "role");
-    const bool is_led = row_number(row, "leader") > 0 || row_counts(row);
+    const bool is_led = row_number(row, "leader") > 0 || row_is_authoritative(row);
 
     return row_text(row, "trouble").len == 0 && row_number(row, "lag") < LAG_WARN &&
            is_led && !bytes_equal(role, BYTES_OF("candidate")) &&
@@ -289,14 +298,16 @@ static void put_number(struct grid *g, const struct value *row, const char *name
 }
 
 /* That a server does not answer is told once, not with each of its replicas. */
-static struct bytes trouble_of(const struct look *l, const struct value *row)
+static struct bytes problem_of(const struct cluster_snapshot *snap,
+                               const struct value *row)
 {
-    const struct look_server *s = look_server_named(l, row_text(row, "name"));
+    const struct snapshot_server *s = snapshot_server_named(snap, row_text(row, "name"));
 
     return s != NULL && !s->connected ? BYTES_OF("") : row_text(row, "trouble");
 }
 
-static void put_replica(struct grid *g, const struct look *l, const struct value *row)
+static void put_replica(struct grid *g, const struct cluster_snapshot *snap,
+                        const struct value *row)
 {
     const struct bytes role = row_text(row, "role");
     const bool behind = row_number(row, "lag") >= LAG_WARN;
@@ -318,10 +329,11 @@ static void put_replica(struct grid *g, const struct look *l, const struct value
     const int64_t keys = row_number(row, "keys");
     grid_put(g, keys >= 0 ? bytes_of_str(count_text((uint64_t)keys, text)) : BYTES_OF(""),
              TONE_PLAIN);
-    grid_put(g, trouble_of(l, row), TONE_BAD);
+    grid_put(g, problem_of(snap, row), TONE_BAD);
 }
 
-static bool print_shards(FILE *out, const struct look *l, const struct wish *w)
+static bool print_shards(FILE *out, const struct cluster_snapshot *snap,
+                         const struct options *opts)
 {
     static const struct grid_column columns[] = {{"SHARD", GRID_NUMBER},
                                                  {"SERVER", GRID_TEXT},
@@ -335,20 +347,21 @@ static bool print_shards(FILE *out, const struct look *l, const struct wish *w)
                                                  {"KEYS", GRID_NUMBER},
                                                  {"TROUBLE", GRID_TEXT}};
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
-    const uint32_t n = l->shards.reply->kind == VALUE_ARRAY ? l->shards.reply->n : 0;
-    const struct value *row = l->shards.reply + 1;
+    const uint32_t n = snap->shards.reply->kind == VALUE_ARRAY ? snap->shards.reply->n
+                                                               : 0;
+    const struct value *row = snap->shards.reply + 1;
     uint32_t left_out = 0;
     bool whole = true;
 
-    g.all = w->all;
+    g.all = opts->all;
     g.n_names = 2;
     for (uint32_t i = 0; i < n; i++, row += row->span) {
-        if (n > ROWS_SHOWN && !w->all && row_is_well(row))
+        if (n > ROWS_SHOWN && !opts->all && row_is_healthy(row))
             left_out++;
         else
-            put_replica(&g, l, row);
+            put_replica(&g, snap, row);
     }
-    if (left_out < n) whole = grid_print(&g, out, w->coloured);
+    if (left_out < n) whole = grid_print(&g, out, opts->coloured);
     if (left_out > 0)
         fprintf(out, "  %u replicas of %u are well and not shown; --all shows them\n",
                 left_out, n);
@@ -358,28 +371,30 @@ static bool print_shards(FILE *out, const struct look *l, const struct wish *w)
 
 /* ---- the screen ---- */
 
-static void print_toned(FILE *out, const struct wish *w, enum grid_tone tone,
+static void print_toned(FILE *out, const struct options *opts, enum grid_tone tone,
                         uint32_t indent, const char *text)
 {
-    tone_set(out, w->coloured && tone != TONE_PLAIN, tone);
+    tone_set(out, opts->coloured && tone != TONE_PLAIN, tone);
     print_wrapped(out, screen_width(), indent, text);
-    tone_set(out, w->coloured && tone != TONE_PLAIN, TONE_PLAIN);
+    tone_set(out, opts->coloured && tone != TONE_PLAIN, TONE_PLAIN);
     fputc('\n', out);
 }
 
-static void print_notes(FILE *out, const struct look *l, const struct wish *w)
+static void print_notes(FILE *out, const struct cluster_snapshot *snap,
+                        const struct options *opts)
 {
     uint32_t shown = 0, left = 0;
 
-    for (uint32_t i = 0; i < l->n_notes; i++) {
+    for (uint32_t i = 0; i < snap->n_notes; i++) {
         char text[NOTE_TEXT_MAX + 8];
-        if (strcmp(l->notes[i].text, l->summary) == 0) continue; /* it stands above */
+        if (strcmp(snap->notes[i].text, snap->summary) == 0)
+            continue; /* it stands above */
         if (shown == NOTES_SHOWN) {
             left++;
             continue;
         }
-        snprintf(text, sizeof text, "  ! %s", l->notes[i].text);
-        print_toned(out, w, l->notes[i].tone, 4, text);
+        snprintf(text, sizeof text, "  ! %s", snap->notes[i].text);
+        print_toned(out, opts, snap->notes[i].tone, 4, text);
         shown++;
     }
     if (left > 0) fprintf(out, "  ! and %u more\n", left);
@@ -392,51 +407,55 @@ static const char *plural(uint32_t n)
 }
 
 /* One sentence, and what to do: for who has just been woken. */
-static void print_summary(FILE *out, const struct wish *w, const struct look *l)
+static void print_summary(FILE *out, const struct options *opts,
+                          const struct cluster_snapshot *snap)
 {
     char text[NOTE_TEXT_MAX + 32];
 
     snprintf(text, sizeof text, "%s%s",
-             l->code == LOOK_WELL && l->n_notes == 0 ? "all is well: " : "", l->summary);
-    print_toned(out, w, l->tone, 2, text);
-    if (l->help[0] == 0) return;
-    snprintf(text, sizeof text, "  to do: %s", l->help);
-    print_toned(out, w, TONE_PLAIN, 9, text);
+             snap->code == STATUS_HEALTHY && snap->n_notes == 0 ? "all is well: " : "",
+             snap->summary);
+    print_toned(out, opts, snap->tone, 2, text);
+    if (snap->help[0] == 0) return;
+    snprintf(text, sizeof text, "  to do: %s", snap->help);
+    print_toned(out, opts, TONE_PLAIN, 9, text);
 }
 
-static void print_screen(FILE *out, const struct wish *w, const struct link *link,
-                         const struct look *l, const struct look *before)
+static void print_screen(FILE *out, const struct options *opts, const struct link *link,
+                         const struct cluster_snapshot *snap,
+                         const struct cluster_snapshot *before)
 {
     char from[CONFIG_ENDPOINT_TEXT], named[CONFIG_ENDPOINT_TEXT], took[UNIT_TEXT_MAX];
     char text[NOTE_TEXT_MAX];
 
-    print_summary(out, w, l);
+    print_summary(out, opts, snap);
     endpoint_text(&link->servers[link->at], from);
-    endpoint_text(&w->target.server, named);
+    endpoint_text(&opts->target.server, named);
     snprintf(text, sizeof text,
              "%u of %u servers connected, %u keyspace%s, %u shard%s, feature level %llu "
              "(told by %s in %s%s%s%s)",
-             l->n_connected, l->n_servers, l->n_keyspaces, plural(l->n_keyspaces),
-             l->n_shards, plural(l->n_shards), (unsigned long long)look_level(l), from,
-             time_text(l->took_ms, took), link->at != 0 ? "; " : "",
+             snap->n_connected, snap->n_servers, snap->n_keyspaces,
+             plural(snap->n_keyspaces), snap->n_shards, plural(snap->n_shards),
+             (unsigned long long)snapshot_feature_level(snap), from,
+             time_text(snap->took_ms, took), link->at != 0 ? "; " : "",
              link->at != 0 ? named : "",
              link->at != 0 ? " has no majority, or is gone" : "");
-    print_toned(out, w, TONE_PLAIN, 2, text);
+    print_toned(out, opts, TONE_PLAIN, 2, text);
     fputc('\n', out);
-    print_notes(out, l, w);
-    bool whole = print_servers(out, l, before, w);
+    print_notes(out, snap, opts);
+    bool whole = print_servers(out, snap, before, opts);
     fputc('\n', out);
-    whole = print_keyspaces(out, l, w) && whole;
+    whole = print_keyspaces(out, snap, opts) && whole;
     fputc('\n', out);
-    whole = print_shards(out, l, w) && whole;
-    if (l->sites.n > 0) {
+    whole = print_shards(out, snap, opts) && whole;
+    if (snap->sites.n > 0) {
         fputc('\n', out);
-        whole = sites_print(&l->sites, out, w->all, w->coloured) && whole;
+        whole = sites_print(&snap->sites, out, opts->all, opts->coloured) && whole;
     }
-    struct acceptors acceptors = acceptors_of(l->shards.reply);
+    struct acceptors acceptors = acceptors_of(snap->shards.reply);
     if (acceptors.n > 0) {
         fputc('\n', out);
-        whole = acceptors_print(&acceptors, out, w->all, w->coloured) && whole;
+        whole = acceptors_print(&acceptors, out, opts->all, opts->coloured) && whole;
     }
     acceptors_free(&acceptors);
     if (!whole) fputs("\n  --all shows more columns\n", out);
@@ -455,7 +474,7 @@ static void json_broken_links(FILE *out, const struct value *links)
     fputc(',', out);
 }
 
-static void json_server(FILE *out, const struct look_server *s)
+static void json_server(FILE *out, const struct snapshot_server *s)
 {
     fputc('{', out);
     json_field(out, "name", s->name);
@@ -466,19 +485,19 @@ static void json_server(FILE *out, const struct look_server *s)
     json_field(out, "zone", row_text(s->row, "zone"));
     fprintf(out, "\"to_go\":%lld,\"rollback_files\":%llu,\"rollback_entries\":%llu,",
             (long long)row_number(s->row, "to-go"),
-            (unsigned long long)look_number(s, "rollback_files"),
-            (unsigned long long)look_number(s, "rollback_entries"));
+            (unsigned long long)snapshot_info_number(s, "rollback_files"),
+            (unsigned long long)snapshot_info_number(s, "rollback_entries"));
     fprintf(out, "\"level\":%lld,\"used_memory\":%llu,\"connected\":%s,",
             (long long)row_number(s->row, "level"),
-            (unsigned long long)look_number(s, "used_memory"),
+            (unsigned long long)snapshot_info_number(s, "used_memory"),
             s->connected ? "true" : "false");
     json_broken_links(out, value_of(s->row, "broken-links"));
     fprintf(out, "\"transactions_in_doubt\":%llu,",
-            (unsigned long long)look_number(s, "transactions_in_doubt"));
+            (unsigned long long)snapshot_info_number(s, "transactions_in_doubt"));
     fprintf(out,
             "\"leads\":%u,\"locks_held\":%llu,\"locks_waiting\":%llu,\"dialled\":%s}",
-            s->leads, (unsigned long long)look_number(s, "locks_held"),
-            (unsigned long long)look_number(s, "locks_waiting"),
+            s->leads, (unsigned long long)snapshot_info_number(s, "locks_held"),
+            (unsigned long long)snapshot_info_number(s, "locks_waiting"),
             s->info.reply != NULL ? "true" : "false");
 }
 
@@ -490,120 +509,122 @@ static void json_health(FILE *out, const struct value *health)
         json_map(out, health);
 }
 
-static void print_json(FILE *out, const struct look *l)
+static void print_json(FILE *out, const struct cluster_snapshot *snap)
 {
-    fprintf(out, "{\"level\":%llu,\"servers\":[", (unsigned long long)look_level(l));
-    for (uint32_t i = 0; i < l->n_servers; i++) {
+    fprintf(out, "{\"level\":%llu,\"servers\":[",
+            (unsigned long long)snapshot_feature_level(snap));
+    for (uint32_t i = 0; i < snap->n_servers; i++) {
         if (i > 0) fputc(',', out);
-        json_server(out, &l->servers[i]);
+        json_server(out, &snap->servers[i]);
     }
     fputs("],\"keyspaces\":[", out);
-    for (uint32_t i = 0; i < l->n_keyspaces; i++) {
+    for (uint32_t i = 0; i < snap->n_keyspaces; i++) {
         fputs(i > 0 ? ",{" : "{", out);
-        json_field(out, "name", row_text(l->infos[i].reply, "name"));
+        json_field(out, "name", row_text(snap->infos[i].reply, "name"));
         fputs("\"policy\":", out);
-        json_map(out, l->infos[i].reply);
+        json_map(out, snap->infos[i].reply);
         fputs(",\"health\":", out);
-        json_health(out, look_health(l, row_text(l->infos[i].reply, "name")));
+        json_health(out, snapshot_health(snap, row_text(snap->infos[i].reply, "name")));
         fputc('}', out);
     }
     fputs("],\"attention\":[", out);
-    for (uint32_t i = 0; i < l->n_notes; i++) {
+    for (uint32_t i = 0; i < snap->n_notes; i++) {
         if (i > 0) fputc(',', out);
-        json_text(out, bytes_of_str(l->notes[i].text));
+        json_text(out, bytes_of_str(snap->notes[i].text));
     }
     fputs("],\"shards\":", out);
-    json_rows(out, l->shards.reply);
+    json_rows(out, snap->shards.reply);
     fputs(",\"sites\":", out);
-    sites_json(&l->sites, out);
-    fprintf(out, ",\"code\":%d,", l->code);
-    json_field(out, "summary", bytes_of_str(l->summary));
-    json_field(out, "help", bytes_of_str(l->help));
+    sites_json(&snap->sites, out);
+    fprintf(out, ",\"code\":%d,", snap->code);
+    json_field(out, "summary", bytes_of_str(snap->summary));
+    json_field(out, "help", bytes_of_str(snap->help));
     fputs("\"members\":", out);
-    json_health(out, look_health(l, BYTES_OF("(meta)")));
+    json_health(out, snapshot_health(snap, BYTES_OF("(meta)")));
     fputs("}\n", out);
 }
 
 /* ---- once, or again and again ---- */
 
-static void print_look(FILE *out, const struct wish *w, const struct link *link,
-                       const struct look *l, const struct look *before)
+static void print_snapshot(FILE *out, const struct options *opts, const struct link *link,
+                           const struct cluster_snapshot *snap,
+                           const struct cluster_snapshot *before)
 {
-    if (w->json)
-        print_json(out, l);
+    if (opts->json)
+        print_json(out, snap);
     else
-        print_screen(out, w, link, l, before);
+        print_screen(out, opts, link, snap, before);
 }
 
 /* The server that is asked may be cut off, and the others go on without it: then the
  * first of them that has a majority tells how the cluster is. */
-static void look_elsewhere(struct link *link, struct look *l)
+static void query_other_servers(struct link *link, struct cluster_snapshot *snap)
 {
     const uint32_t asked = link->at;
     const unsigned timeout_ms = link->timeout_ms;
 
     link->timeout_ms = ELSEWHERE_MS;
     for (uint32_t i = 0; i < link->n_servers; i++) {
-        struct look other;
-        if (i == asked || !link_to(link, i) || !look_take(&other, link)) continue;
-        if (look_has_majority(&other)) {
-            look_free(l);
-            *l = other;
+        struct cluster_snapshot other;
+        if (i == asked || !link_to(link, i) || !snapshot_take(&other, link)) continue;
+        if (snapshot_has_majority(&other)) {
+            snapshot_free(snap);
+            *snap = other;
             link->timeout_ms = timeout_ms;
             return;
         }
-        look_free(&other);
+        snapshot_free(&other);
     }
     link_close(link);
     link->at = asked;
     link->timeout_ms = timeout_ms;
 }
 
-static int nobody_tells(const struct wish *w, const struct link *link)
+static int report_no_reply(const struct options *opts, const struct link *link)
 {
-    if (w->json) {
-        printf("{\"code\":%d,\"error\":", LOOK_REFUSES);
+    if (opts->json) {
+        printf("{\"code\":%d,\"error\":", STATUS_UNAVAILABLE);
         json_text(stdout, bytes_of_str(link->error));
         puts("}");
     }
     problem("%s", link->error);
-    return LOOK_REFUSES;
+    return STATUS_UNAVAILABLE;
 }
 
-static int look_once(const struct wish *w, struct link *link)
+static int run_once(const struct options *opts, struct link *link)
 {
-    struct look l;
+    struct cluster_snapshot snap;
 
-    if (!link_open(link, &w->target, CALL_TIMEOUT_MS) || !look_take(&l, link))
-        return nobody_tells(w, link);
-    if (!look_has_majority(&l)) look_elsewhere(link, &l);
-    print_look(stdout, w, link, &l, NULL);
-    const int code = (int)l.code;
-    look_free(&l);
+    if (!link_open(link, &opts->target, CALL_TIMEOUT_MS) || !snapshot_take(&snap, link))
+        return report_no_reply(opts, link);
+    if (!snapshot_has_majority(&snap)) query_other_servers(link, &snap);
+    print_snapshot(stdout, opts, link, &snap, NULL);
+    const int code = (int)snap.code;
+    snapshot_free(&snap);
     return code;
 }
 
-static void print_nobody(FILE *out, const struct wish *w, const struct link *link)
+static void print_no_reply(FILE *out, const struct options *opts, const struct link *link)
 {
-    if (w->json) {
+    if (opts->json) {
         fputs("{\"error\":", out);
         json_text(out, bytes_of_str(link->error));
         fputs("}\n", out);
         return;
     }
-    tone_set(out, w->coloured, TONE_BAD);
+    tone_set(out, opts->coloured, TONE_BAD);
     fprintf(out, "no server answers: %s", link->error);
-    tone_set(out, w->coloured, TONE_PLAIN);
+    tone_set(out, opts->coloured, TONE_PLAIN);
     fprintf(out, "\n\ntrying again, also at the %u other%s that it told of\n",
             link->n_servers - 1, plural(link->n_servers - 1));
 }
 
 /* Of this server or, when it does not tell, of the next one that does. */
-static bool look_somewhere(struct link *link, struct look *l)
+static bool query_any_server(struct link *link, struct cluster_snapshot *snap)
 {
     for (uint32_t i = 0; i < link->n_servers; i++) {
-        if ((link->open || link_again(link)) && look_take(l, link)) {
-            if (!look_has_majority(l)) look_elsewhere(link, l);
+        if ((link->open || link_reconnect(link)) && snapshot_take(snap, link)) {
+            if (!snapshot_has_majority(snap)) query_other_servers(link, snap);
             return true;
         }
         link_close(link);
@@ -612,58 +633,60 @@ static bool look_somewhere(struct link *link, struct look *l)
     return false;
 }
 
-static int look_again_and_again(const struct wish *w, struct link *link)
+static int run_watch(const struct options *opts, struct link *link)
 {
-    struct look before = {.n_servers = 0}, now;
+    struct cluster_snapshot before = {.n_servers = 0}, now;
     struct watch watch;
 
     /* The first time it must be there: a wrong address is told, and not watched. */
-    if (!link_open(link, &w->target, WATCH_TIMEOUT_MS)) return nobody_tells(w, link);
-    watch_begin(&watch, !w->json && isatty(STDOUT_FILENO) != 0);
+    if (!link_open(link, &opts->target, WATCH_TIMEOUT_MS))
+        return report_no_reply(opts, link);
+    watch_begin(&watch, !opts->json && isatty(STDOUT_FILENO) != 0);
     for (bool known = false;;) {
-        const bool seen = look_somewhere(link, &now);
+        const bool seen = query_any_server(link, &now);
         FILE *out = watch_frame(&watch);
         if (seen)
-            print_look(out, w, link, &now, known ? &before : NULL);
+            print_snapshot(out, opts, link, &now, known ? &before : NULL);
         else
-            print_nobody(out, w, link);
-        if (!w->json && !watch.in_place) fputc('\n', out);
-        watch_show(&watch, w->pause_ms);
+            print_no_reply(out, opts, link);
+        if (!opts->json && !watch.in_place) fputc('\n', out);
+        watch_show(&watch, opts->pause_ms);
         if (!seen) continue;
-        look_free(&before);
+        snapshot_free(&before);
         before = now;
         known = true;
     }
 }
 
-static int read_pause(struct wish *w, const struct words *words)
+static int read_pause(struct options *opts, const struct words *words)
 {
     if (words->n == 0) return 0;
     char *end = NULL;
-    const double s = w->watch ? strtod(words->all[0], &end) : 0;
+    const double s = opts->watch ? strtod(words->all[0], &end) : 0;
 
-    if (!w->watch || words->n > 1)
-        return wrong_use("status: unknown argument '%s'; `sennit status --help` lists "
-                         "what there is",
-                         words->all[words->n - 1]);
+    if (!opts->watch || words->n > 1)
+        return usage_error("status: unknown argument '%s'; `sennit status --help` lists "
+                           "what there is",
+                           words->all[words->n - 1]);
     if (end == words->all[0] || *end != 0 || !(s >= 0.1 && s <= 3600))
-        return wrong_use("status: --watch takes seconds, from 0.1 to 3600, and not '%s'",
-                         words->all[0]);
-    w->pause_ms = (unsigned)(s * 1000);
+        return usage_error(
+            "status: --watch takes seconds, from 0.1 to 3600, and not '%s'",
+            words->all[0]);
+    opts->pause_ms = (unsigned)(s * 1000);
     return 0;
 }
 
 int command_status(int n, const char *const *args)
 {
     static struct link link; /* large */
-    struct wish w = {.target = target_default(), .pause_ms = WATCH_MS};
+    struct options opts = {.target = target_default(), .pause_ms = WATCH_MS};
     const char *color = NULL;
     const struct option options[] = {
-        {"--json", .set = &w.json},
-        {"--watch", .set = &w.watch},
-        {"--all", .set = &w.all},
+        {"--json", .set = &opts.json},
+        {"--watch", .set = &opts.watch},
+        {"--all", .set = &opts.all},
         {"--color", .value = &color, .wants = "auto, always or never"}};
-    const struct grammar grammar = {"status", options, 4, &w.target};
+    const struct grammar grammar = {"status", options, 4, &opts.target};
     struct words words;
 
     if (wants_help(n, args)) {
@@ -671,10 +694,10 @@ int command_status(int n, const char *const *args)
         return 0;
     }
     int wrong = read_words(&grammar, n, args, &words);
-    if (wrong == 0) wrong = read_pause(&w, &words);
-    if (wrong == 0) wrong = color_choose("status", color, &w.coloured);
+    if (wrong == 0) wrong = read_pause(&opts, &words);
+    if (wrong == 0) wrong = color_choose("status", color, &opts.coloured);
     if (wrong != 0) return wrong;
-    const int code = w.watch ? look_again_and_again(&w, &link) : look_once(&w, &link);
+    const int code = opts.watch ? run_watch(&opts, &link) : run_once(&opts, &link);
     link_close(&link);
     return code;
 }

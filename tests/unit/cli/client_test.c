@@ -78,14 +78,14 @@ static int end(void **state)
     return waitpid(server, NULL, 0) == server ? 0 : -1;
 }
 
-static bool ask(bool hasty)
+static bool ask(bool strict_timeout)
 {
     static const char *const slow[] = {"SLOW"};
     const struct value *reply;
     struct client c;
 
     assert_true(client_open(&c, &at, TIMEOUT_MS, NULL));
-    c.hasty = hasty;
+    c.strict_timeout = strict_timeout;
     const bool answered = client_call(&c, 1, slow, &reply);
     if (answered) assert_int_equal(reply->kind, VALUE_SIMPLE);
     if (!answered) assert_string_equal(c.error, "no answer in time");

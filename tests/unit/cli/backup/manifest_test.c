@@ -21,8 +21,8 @@ static struct manifest sample(void)
         manifest_add_keyspace(&m, bytes_of_str(names[i]),
                               BYTES_OF("MODE raft REPLICAS 3"));
     for (uint32_t i = 0; i < 20; i++) {
-        struct copy_shard *s = manifest_add_shard(&m);
-        *s = (struct copy_shard){
+        struct manifest_shard *s = manifest_add_shard(&m);
+        *s = (struct manifest_shard){
             .shard = i + 1,
             .keyspace = i > 0,
             .slot_first = i,

@@ -14,31 +14,35 @@ struct command {
 
 static const struct command commands[] = {
     {"server", "run a server", command_server},
-    {"up", "run a whole cluster on this machine, in the foreground", command_up},
-    {"status", "show a running cluster: servers, keyspaces, shards", command_status},
-    {"keyspace", "create, alter, drop, list or look at keyspaces", command_keyspace},
-    {"lock", "show who has which lock", command_lock},
-    {"cluster", "change which servers are members", command_cluster},
-    {"recover", "make a cluster of one of a survivor", command_recover},
-    {"backup", "copy a running cluster into a directory, or check such a copy",
+    {"up", "run a local cluster in the foreground", command_up},
+    {"status", "show the health of a cluster, its servers and its keyspaces",
+     command_status},
+    {"keyspace", "create, alter, drop, list or inspect keyspaces", command_keyspace},
+    {"lock", "list locks and their owners", command_lock},
+    {"cluster", "list, drain, remove or replace servers; fail over", command_cluster},
+    {"recover", "turn a surviving server into a single-server cluster", command_recover},
+    {"backup", "back up a running cluster to a directory, or verify a backup",
      command_backup},
-    {"restore", "bring such a copy into a running cluster", command_restore},
-    {"bench", "measure how fast servers answer, Redis too", command_bench},
+    {"restore", "restore a backup into a running cluster", command_restore},
+    {"bench", "measure the throughput and latency of sennit or Redis", command_bench},
 };
 enum { COMMANDS = sizeof commands / sizeof commands[0] };
 
 static void print_help(FILE *out)
 {
-    fputs("sennit - a replicated store that speaks the Redis protocol; each keyspace "
-          "names\n"
-          "its own way of replication\n\n"
-          "usage: sennit COMMAND [options]\n\n",
+    fputs("sennit - a replicated key-value store that speaks the Redis protocol.\n"
+          "Each keyspace has its own replication mode.\n"
+          "\n"
+          "usage: sennit COMMAND [options]\n"
+          "\n",
           out);
     for (size_t i = 0; i < COMMANDS; i++)
         fprintf(out, "  %-10s %s\n", commands[i].name, commands[i].what);
     fputs("\n"
-          "  --version, --help; `sennit COMMAND --help` tells more of each\n\n"
-          "example: a cluster of three in one terminal, a client in another\n"
+          "`sennit COMMAND --help` describes a command. `sennit --version` shows the "
+          "version.\n"
+          "\n"
+          "example: start three servers, then use them from another terminal\n"
           "  sennit up --nodes 3 --dir ./data\n"
           "  redis-cli -p 6379 SET greeting hello\n",
           out);
@@ -83,9 +87,8 @@ int unknown_flag(const char *command, const char *flag, const char *const *flags
     if (near != NULL)
         return usage_error("%s: unknown argument '%s' (did you mean %s?)", command, flag,
                            near);
-    return usage_error(
-        "%s: unknown argument '%s'; `sennit %s --help` lists what there is", command,
-        flag, command);
+    return usage_error("%s: unknown argument '%s'; see `sennit %s --help`", command, flag,
+                       command);
 }
 
 struct target target_default(void)
@@ -122,7 +125,7 @@ static int take_value(const struct grammar *g, const struct option *o, const cha
         return 0;
     }
     if (o->values->n == CLI_ARGS_MAX)
-        return usage_error("%s: %s may be given %d times", g->command, o->name,
+        return usage_error("%s: %s may be given at most %d times", g->command, o->name,
                            CLI_ARGS_MAX);
     o->values->all[o->values->n++] = value;
     return 0;
@@ -219,8 +222,8 @@ bool family_help(const struct family *f, int n, const char *const *args)
     } else {
         for (size_t i = 0; i < f->n; i++)
             printf("  %-9s %s\n", f->all[i].name, f->all[i].what);
-        printf("\n`sennit %s %s --help` tells more of one, with examples.\n", f->command,
-               f->all[0].name);
+        printf("\n`sennit %s %s --help` shows details and examples for a subcommand.\n",
+               f->command, f->all[0].name);
     }
     printf("\n%s", f->options);
     if (one == NULL) printf("\n%s", f->example);
@@ -241,15 +244,15 @@ const struct subcommand *family_find(const struct family *f, const struct words 
         check(len < sizeof list);
     }
     if (words->n == 0) {
-        usage_error("%s: which of %s?  `sennit %s --help` shows how", f->command, list,
-                    f->command);
+        usage_error("%s: missing subcommand: one of %s; see `sennit %s --help`",
+                    f->command, list, f->command);
         return NULL;
     }
     const struct subcommand *sub = named(f, words->all[0]);
     if (sub == NULL) {
         unknown_flag(f->command, words->all[0], names, f->n);
     } else if (words->n - 1 < sub->least || words->n - 1 > sub->most) {
-        usage_error("%s %s: wrong number of arguments; it is: sennit %s %s", f->command,
+        usage_error("%s %s: wrong number of arguments; usage: sennit %s %s", f->command,
                     sub->name, f->command, sub->usage);
         sub = NULL;
     }
@@ -265,7 +268,7 @@ bool confirm(bool yes, const char *format, ...)
     va_start(args, format);
     vfprintf(stderr, format, args);
     va_end(args);
-    fputs(" Go on? [y/N] ", stderr);
+    fputs(" Continue? [y/N] ", stderr);
     if (fgets(answer, sizeof answer, stdin) == NULL) fputc('\n', stderr);
     answer[strcspn(answer, "\r\n")] = 0;
     if (bytes_equal_nocase(bytes_of_str(answer), "y") ||
@@ -280,7 +283,7 @@ bool confirm(bool yes, const char *format, ...)
 bool target_open(const struct target *t, struct client *c)
 {
     if (client_open(c, &t->server, CALL_TIMEOUT_MS, &t->password)) return true;
-    problem("%s; is a server running there? (--server HOST:PORT names another one)",
+    problem("%s; is a server running there? (use --server HOST:PORT for another address)",
             c->error);
     client_close(c);
     return false;
@@ -292,12 +295,12 @@ static const char *advice_on(struct bytes text)
     static const struct {
         const char *code, *advice;
     } all[] = {
-        {"NOAUTH ", "give --password-file FILE"},
-        {"NOLEADER ", "`sennit status` shows which servers are missing"},
-        {"NOQUORUM ", "`sennit status` shows which servers are missing"},
-        {"UNCERTAIN ", "`sennit status` shows how it goes on"},
-        {"NOKEYSPACE ", "`sennit keyspace list` shows them"},
-        {"LOADING ", "the server starts; try again in a moment"},
+        {"NOAUTH ", "pass the password with --password-file FILE"},
+        {"NOLEADER ", "`sennit status` shows which servers are unreachable"},
+        {"NOQUORUM ", "`sennit status` shows which servers are unreachable"},
+        {"UNCERTAIN ", "check `sennit status` to see whether the change was applied"},
+        {"NOKEYSPACE ", "`sennit keyspace list` shows the existing keyspaces"},
+        {"LOADING ", "the server is starting; try again in a moment"},
     };
 
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
@@ -331,7 +334,7 @@ int color_choose(const char *command, const char *when, bool *coloured)
     if (when == NULL || strcmp(when, "auto") == 0) return 0;
     *coloured = strcmp(when, "always") == 0;
     if (*coloured || strcmp(when, "never") == 0) return 0;
-    return usage_error("%s: --color is auto, always or never", command);
+    return usage_error("%s: --color must be auto, always or never", command);
 }
 
 int cli_main(int argc, const char *const *argv)

@@ -90,18 +90,18 @@ int unknown_flag(const char *command, const char *flag, const char *const *flags
  * Elsewhere nobody is there to ask, and it is done.  False: it is not to be, which has been told. */
 PRINTF_LIKE(2, 3) MUST_USE bool confirm(bool yes, const char *format, ...);
 #define HELP_YES                                                                         \
-    "  --yes                    do not ask; without a terminal nothing is asked\n"
+    "  --yes                    do not ask for confirmation (never asked in scripts)\n"
 
 /* ---- common to those that talk to a server ---- */
 
 enum { CALL_TIMEOUT_MS = 15000 };
 
 #define HELP_SERVER                                                                      \
-    "  --server HOST:PORT       any server of the cluster (127.0.0.1:6379)\n"            \
-    "  --password-file FILE     what clients must AUTH with\n"
+    "  --server HOST:PORT       any server of the cluster (default 127.0.0.1:6379)\n"    \
+    "  --password-file FILE     file that contains the password for AUTH\n"
 #define HELP_COLOR                                                                       \
-    "  --color WHEN             auto, always or never (auto: on a terminal, unless\n"    \
-    "                           NO_COLOR is set or TERM is dumb)\n"
+    "  --color WHEN             auto, always or never (default auto: color on a\n"       \
+    "                           terminal, unless NO_COLOR is set or TERM is dumb)\n"
 
 /* False: told. */
 MUST_USE bool target_open(const struct target *t, struct client *c);

@@ -271,7 +271,7 @@ static bool receive_more(struct client *c)
         if (n == 0) return fail(c, "the server closed the connection", "");
         if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) {
             if (!c->strict_timeout && server_is_alive(c)) continue;
-            return fail(c, "no answer in time", "");
+            return fail(c, "timed out waiting for a reply", "");
         }
         if (n < 0) return fail(c, "cannot receive: ", strerror(errno));
         c->len += (size_t)n;
@@ -291,7 +291,7 @@ bool client_receive(struct client *c, const struct value **reply)
         result = parse_reply(c);
     }
     if (result == PARSE_BROKEN)
-        return fail(c, "what answers there does not speak RESP", "");
+        return fail(c, "the reply is not valid RESP; check the address", "");
     *reply = c->values;
     return true;
 }

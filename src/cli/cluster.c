@@ -12,71 +12,81 @@
 enum { POLL_MS = 300, STUCK_MS = 5000 };
 
 static const struct subcommand subcommands[] = {
-    {"list", 0, 0, "list [--json]", "the servers, and what each holds",
-     "  One line for each member: its state, zone and addresses, how many replicas of\n"
-     "  shards it holds and leads, and how many have to go before it has left.\n\n"
-     "example: whose replicas are still to go?\n"
-     "  sennit cluster list --json | jq '.[] | select(.\"to-go\" > 0) | .name'\n"},
+    {"list", 0, 0, "list [--json]", "list the servers and their replica counts",
+     "  Prints one line per server: its state, zone and addresses, the number of\n"
+     "  shards that it stores and leads, and the number of shards that must still move\n"
+     "  before a drain or removal is complete.\n"
+     "\n"
+     "example: list the servers that still have shards to move\n"
+     "  sennit cluster list --json | jq '.[] | select(.\"shards-remaining\" > 0) | "
+     ".name'\n"},
     {"drain", 1, 1, "drain NAME [--shrink] [--no-wait]",
-     "moves all replicas off a server, which stays a member",
-     "  Leads are handed over first, then other servers take the replicas.  The server\n"
-     "  may be switched off meanwhile; `activate` lets it take replicas again.\n\n"
-     "example: a machine that is to be repaired for some days\n"
+     "move all replicas off a server, which remains a member",
+     "  Transfers leadership first, then moves the replicas to other servers. A drained\n"
+     "  server may be switched off. `activate` lets it receive replicas again.\n"
+     "\n"
+     "example: take a machine out of service for a few days\n"
      "  sennit cluster drain s3\n"
      "  sennit cluster activate s3\n"},
-    {"activate", 1, 1, "activate NAME", "ends drain, or a remove that is not done yet",
-     "  The server takes replicas again, a few at a time.\n\n"
+    {"activate", 1, 1, "activate NAME", "undo a drain, or cancel an unfinished removal",
+     "  The server receives replicas again, a few at a time.\n"
+     "\n"
      "example:\n"
      "  sennit cluster activate s3\n"},
     {"remove", 1, 1, "remove NAME [--shrink] [--no-wait] [--yes]",
-     "drains it, and then it is no member any more; it may be dead",
-     "  A removed server ends, and its data directory is of no use any more: it joins\n"
-     "  again with an empty one.  If it is unreachable, the MODE multi writes that it\n"
-     "  has not replicated are lost; the command warns about that.\n\n"
-     "example: a machine that is to be switched off for good\n"
+     "drain a server and remove it from the cluster, even if it is down",
+     "  A removed server exits, and its data directory can no longer be used. To "
+     "rejoin,\n"
+     "  the server needs an empty directory. If the server is unreachable, the MODE\n"
+     "  multi writes that it has not replicated are lost; the command warns about that.\n"
+     "\n"
+     "example: retire a machine permanently\n"
      "  sennit cluster remove s3\n"},
     {"replace", 1, 2, "replace OLD [NEW] [--no-wait] [--yes]",
-     "removes OLD; NEW, or OLD with an empty disk, takes what it held",
-     "  Without NEW: for a server whose disk is lost.  Start it as always, with the "
-     "same\n"
-     "  name and --join, and with an empty data directory.  It waits for this command,\n"
-     "  which may come before it, too, and then joins by itself.  What only the lost "
-     "disk\n"
-     "  held is gone.\n\n"
-     "  NEW must be a member already: start it with --join before.  OLD may be dead.\n\n"
-     "example: the disk of s3 is lost\n"
+     "move the replicas of OLD to NEW, or to OLD with an empty disk",
+     "  Omit NEW if a server has lost its disk. Start that server with the same name,\n"
+     "  --join and an empty data directory, before or after this command. The server\n"
+     "  then rejoins automatically. Data that was only on the lost disk is gone.\n"
+     "\n"
+     "  With NEW, OLD is removed and may be down. NEW must already be a member: start\n"
+     "  it with --join first.\n"
+     "\n"
+     "example: s3 has lost its disk\n"
      "  sennit server --name s3 --data DIR --client HOST:PORT --join MEMBER:PEER-PORT\n"
-     "  sennit cluster replace s3\n\n"
-     "example: a new machine for an old one\n"
+     "  sennit cluster replace s3\n"
+     "\n"
+     "example: replace an old machine with a new one\n"
      "  sennit server --name s4 --data DIR --client HOST:PORT --join MEMBER:PEER-PORT\n"
      "  sennit cluster replace s3 s4\n"},
     {"failover", 1, 2, "failover KEYSPACE [SERVER] [--force [--yes]]",
-     "hands the lead of a keyspace's shards to another server",
-     "  Nothing that was acknowledged is lost.  With --force those who lead now are not\n"
-     "  asked: for FAILOVER manual when the primary is gone for good.  The answer says "
-     "if\n"
-     "  acknowledged writes may be lost by that; see docs/guarantees.md first.\n\n"
-     "example: before a machine is restarted\n"
+     "transfer leadership of a keyspace's shards to another server",
+     "  A normal failover loses no acknowledged write. --force proceeds without the\n"
+     "  current leaders; use it with FAILOVER manual when the primary is permanently\n"
+     "  lost. The reply says whether acknowledged writes may be lost. Read\n"
+     "  docs/modes/primary.md first.\n"
+     "\n"
+     "example: move leadership away from a machine before restarting it\n"
      "  sennit cluster failover orders s2\n"},
     {"wait", 0, 0, "wait [--timeout TIME] [--max-lag TIME] [--json]",
-     "waits until it is safe to stop one server", CLUSTER_WAIT_HELP},
+     "wait until it is safe to stop one server", CLUSTER_WAIT_HELP},
     {"join", 0, 1, "join [MEMBER-HOST:PEER-PORT]",
-     "tells how a server becomes a member of another one's cluster",
-     "  A server joins when it is started for the first time, never later.\n\n"
+     "explain how to add a server to a cluster",
+     "  A server can join a cluster only at its first start.\n"
+     "\n"
      "example:\n"
      "  sennit cluster join 10.0.0.1:16379\n"},
 };
 
 static const struct family family = {
     "cluster", subcommands, sizeof subcommands / sizeof *subcommands,
-    "  --shrink                 drain, remove: go on with fewer voters if nobody can\n"
-    "                           take the place\n"
-    "  --no-wait                do not wait until it is done; Ctrl-C stops the waiting\n"
-    "                           only\n"
-    "  --timeout TIME           wait: how long to wait (5m); 0 checks once\n"
-    "  --max-lag TIME           wait: how far a replica may lag (1s)\n"
-    "  --json                   for programs\n" HELP_YES HELP_COLOR HELP_SERVER,
-    "example: see the servers, move all off one of them\n"
+    "  --shrink                 drain, remove: continue with fewer voters if no other\n"
+    "                           server can take the replicas\n"
+    "  --no-wait                return without waiting for completion (Ctrl-C also\n"
+    "                           stops only the waiting)\n"
+    "  --timeout TIME           wait: how long to wait (default 5m); 0 checks once\n"
+    "  --max-lag TIME           wait: how far a replica may lag (default 1s)\n"
+    "  --json                   print JSON\n" HELP_YES HELP_COLOR HELP_SERVER,
+    "example: list the servers, then move all replicas off s3\n"
     "  sennit cluster list\n"
     "  sennit cluster drain s3\n"};
 
@@ -100,15 +110,11 @@ static bool renews(const struct options *o)
 
 static int join(const char *member)
 {
-    return usage_error(
-        "cluster join: a running server keeps the cluster that it has begun, and the "
-        "data in\n"
-        "it.  Start the one that is to join with an empty data directory and\n"
-        "  sennit server --data DIR --client HOST:PORT --join %s\n"
-        "where --join names the peer address of any member (its client port + 10000, if "
-        "it was\n"
-        "not told otherwise).",
-        member != NULL ? member : "MEMBER-HOST:PEER-PORT");
+    return usage_error("cluster join: a running server cannot join another cluster. "
+                       "Start the new server\nwith an empty data directory:\n  sennit "
+                       "server --data DIR --client HOST:PORT --join %s\n--join takes the "
+                       "peer address of any member (by default its client port + 10000).",
+                       member != NULL ? member : "MEMBER-HOST:PEER-PORT");
 }
 
 /* ---- SERVER LIST ---- */
@@ -139,9 +145,9 @@ static void print_list(const struct value *servers, const struct value *shards,
                        bool coloured)
 {
     static const struct grid_column columns[] = {
-        {"SERVER", GRID_TEXT},     {"STATE", GRID_TEXT},      {"REACHABLE", GRID_TEXT},
-        {"ZONE", GRID_TEXT},       {"CLIENTS AT", GRID_TEXT}, {"PEERS AT", GRID_TEXT},
-        {"REPLICAS", GRID_NUMBER}, {"LEADS", GRID_NUMBER},    {"TO GO", GRID_NUMBER},
+        {"SERVER", GRID_TEXT},     {"STATE", GRID_TEXT},   {"REACHABLE", GRID_TEXT},
+        {"ZONE", GRID_TEXT},       {"ADDRESS", GRID_TEXT}, {"PEER ADDRESS", GRID_TEXT},
+        {"REPLICAS", GRID_NUMBER}, {"LEADS", GRID_NUMBER}, {"TO MOVE", GRID_NUMBER},
         {"LEVEL", GRID_NUMBER}};
     static const char *const keys[] = {"name", "state",    "reachable", "zone",  "client",
                                        "peer", "replicas", "leads",     "to-go", "level"};
@@ -192,6 +198,7 @@ static void print_list_json(const struct value *servers, const struct value *sha
             else
                 json_value(stdout, value_at(row, k + 1));
         }
+        json_aliases(stdout, row);
         putchar('}');
     }
     puts("]");
@@ -288,19 +295,19 @@ static void warn_if_stuck(struct link *link, const struct options *o)
             continue;
         told = keyspace;
         if (renews(o)) {
-            problem("keyspace %.*s has a shard that can't go on without what %s held: "
-                    "sennit cluster failover %.*s --force goes on with what the others "
-                    "have; what %s alone had acknowledged is lost",
+            problem("keyspace %.*s has a shard that is unavailable without the lost data "
+                    "of %s; `sennit cluster failover %.*s --force` continues with the "
+                    "other replicas, and loses acknowledged writes that only %s had",
                     (int)keyspace.len, (const char *)keyspace.at, name, (int)keyspace.len,
                     (const char *)keyspace.at, name);
             continue;
         }
-        problem(
-            "%s is not reachable, and %.*s has a shard that can't go on without it: "
-            "start it; or if its data are lost for good, sennit cluster failover %.*s "
-            "--force goes on with what the others have",
-            name, (int)keyspace.len, (const char *)keyspace.at, (int)keyspace.len,
-            (const char *)keyspace.at);
+        problem("%s is unreachable, and keyspace %.*s has a shard that is unavailable "
+                "without that server; start the server, or, if its data is permanently "
+                "lost, run `sennit cluster failover %.*s --force` to continue with the "
+                "other replicas",
+                name, (int)keyspace.len, (const char *)keyspace.at, (int)keyspace.len,
+                (const char *)keyspace.at);
     }
 }
 
@@ -340,10 +347,9 @@ static bool still_awaits(const struct options *o, const struct value *row, bool 
 
     if (number_of(row, "successor") != number_of(row, "id") && *told) return false;
     if (!*told && !o->json) {
-        printf(
-            "%s can take its place again now; unless it runs already, start it with an "
-            "empty data directory and --join\n",
-            name);
+        printf("%s can now rejoin; if it is not running, start it with an empty data "
+               "directory and --join\n",
+               name);
         fflush(stdout);
     }
     *told = true;
@@ -361,27 +367,28 @@ static int wait_for(struct link *link, const struct options *o, int64_t id)
     for (;; sleep_ms(POLL_MS)) {
         const struct value *reply;
         if (!ask_any(link, &reply))
-            return problem(
-                "it goes on, but no server is there any more to tell (%s); ask "
-                "later: sennit cluster list --server HOST:PORT",
-                link->error);
+            return problem("cannot follow the operation because no server replies (%s); "
+                           "the operation continues; check later with `sennit cluster "
+                           "list --server HOST:PORT`",
+                           link->error);
         const struct value *row = row_of_id(reply, id);
         if (row == NULL)
-            return ended(o, renews(o) ? "has its place again" : "is no member any more");
+            return ended(o, renews(o) ? "has rejoined the cluster"
+                                      : "was removed from the cluster");
         const struct bytes state = value_text(value_of(row, "state"));
         const bool stays = bytes_equal(state, BYTES_OF("active"));
-        if (bytes_equal(state, BYTES_OF("drained")))
-            return ended(o, "holds nothing any more");
-        if (stays && !renews(o)) return problem("%s was activated again meanwhile", name);
+        if (bytes_equal(state, BYTES_OF("drained"))) return ended(o, "is drained");
+        if (stays && !renews(o))
+            return problem("%s was activated again, which cancelled the operation", name);
         if (stays && !still_awaits(o, row, &told_to_start))
-            return problem("%s is there again with its data, and stays as it was", name);
+            return problem("%s is back with its data and was not replaced", name);
         const int64_t left = stays ? -1 : number_of(row, "to-go");
         const bool gone = number_of(row, "reachable") == 0;
         if (left != told) {
             told = left;
             stuck_at = clock_ms() + STUCK_MS;
             if (o->json) continue;
-            printf("%s: %lld shard%s to go\n", name, (long long)told,
+            printf("%s: %lld shard%s left to move\n", name, (long long)told,
                    told == 1 ? "" : "s");
             fflush(stdout);
         } else if (gone && clock_ms() >= stuck_at) {
@@ -444,16 +451,14 @@ static bool confirm_request(const struct options *o)
     const char *name = o->words.all[1];
 
     if (is_sub(o, "remove") || is_sub(o, "replace"))
-        return confirm(
-            o->yes,
-            "This removes %s for good: once others hold its replicas, its data "
-            "directory is of no use any more.",
-            name);
-    return !o->force ||
-           confirm(o->yes,
-                   "This may lose acknowledged writes of keyspace %s that only "
-                   "its present leaders have.",
-                   name);
+        return confirm(o->yes,
+                       "This permanently removes %s. After its replicas have moved, its "
+                       "data directory can no longer be used.",
+                       name);
+    return !o->force || confirm(o->yes,
+                                "This may lose acknowledged writes of keyspace %s that "
+                                "only the current leaders have.",
+                                name);
 }
 
 /* 0.1.0 wants two names. */
@@ -482,8 +487,8 @@ static int execute(struct link *link, const struct options *o)
     if (!client_call(c, build_command(o, args), args, &reply))
         return problem("%s", c->error);
     if (reply->kind == VALUE_ERROR && renews(o) && is_unknown_there(reply))
-        return problem("an older version of sennit answered, and can't do that yet: "
-                       "upgrade the other servers first, then say it again");
+        return problem("a server runs an older version of sennit that does not support "
+                       "this command; upgrade the other servers, then try again");
     if (reply->kind == VALUE_ERROR) return print_error_reply(reply);
     if (waits && !o->no_wait) return wait_for(link, o, id);
     json_or_text(stdout, o->json, reply);
@@ -493,11 +498,12 @@ static int execute(struct link *link, const struct options *o)
 static int check_flags(const struct options *o)
 {
     if (o->shrink && !is_sub(o, "drain") && !is_sub(o, "remove"))
-        return usage_error("cluster %s: --shrink is for drain and remove", o->sub->name);
+        return usage_error("cluster %s: --shrink applies only to drain and remove",
+                           o->sub->name);
     if (o->force && !is_sub(o, "failover"))
-        return usage_error("cluster %s: --force is for failover", o->sub->name);
+        return usage_error("cluster %s: --force applies only to failover", o->sub->name);
     if ((o->wait.timeout != NULL || o->wait.max_lag != NULL) && !is_sub(o, "wait"))
-        return usage_error("cluster %s: --timeout and --max-lag are for wait",
+        return usage_error("cluster %s: --timeout and --max-lag apply only to wait",
                            o->sub->name);
     return 0;
 }

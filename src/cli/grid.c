@@ -192,7 +192,10 @@ static bool leave_out_extras(const struct grid *g, size_t widths[GRID_COLUMNS_MA
 {
     bool left_out = false;
 
-    for (uint32_t i = g->n_columns; i-- > 0 && is_narrow(g, widths);) {
+    for (uint32_t i = g->n_columns; i-- > 0;) {
+        const bool too_wide = g->extras_width > 0 &&
+                              width_of(g, widths) > g->extras_width;
+        if (!too_wide && !is_narrow(g, widths)) break;
         if ((g->columns[i].kind & GRID_EXTRA) == 0 || widths[i] == 0) continue;
         widths[i] = 0;
         left_out = true;

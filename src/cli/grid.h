@@ -42,6 +42,8 @@ struct grid {
     uint32_t n_columns, n_cells, cells_cap;
     uint32_t n_names; /* columns, the first, that name a row: 1 */
     uint32_t width;   /* of the terminal; 0: there is none */
+    /* Extra columns are omitted to fit this width too, even in a pipe. 0 means no limit. */
+    uint32_t extras_width;
     bool all;
     struct grid_cell *cells;
     char *text;

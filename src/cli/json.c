@@ -40,6 +40,29 @@ void json_value(FILE *out, const struct value *v)
     }
 }
 
+void json_aliases(FILE *out, const struct value *map)
+{
+    static const struct {
+        const char *server_name, *alias;
+    } aliases[] = {
+        {"trouble", "problem"},
+        {"to-go", "shards-remaining"},
+        {"to-forget", "tombstones"},
+        {"to-forget-ms", "tombstone-age-ms"},
+        {"buckets", "owned-slots"},
+        {"duels", "ballot-conflicts"},
+        {"duels-minute", "ballot-conflicts-minute"},
+        {"reads-again", "read-retries"},
+    };
+
+    for (size_t i = 0; i < sizeof aliases / sizeof aliases[0]; i++) {
+        const struct value *v = value_of(map, aliases[i].server_name);
+        if (v == NULL || value_of(map, aliases[i].alias) != NULL) continue;
+        fprintf(out, ",\"%s\":", aliases[i].alias);
+        json_value(out, v);
+    }
+}
+
 void json_pairs(FILE *out, const struct value *map)
 {
     for (uint32_t i = 0; map->kind == VALUE_ARRAY && i + 1 < map->n; i += 2) {
@@ -48,6 +71,7 @@ void json_pairs(FILE *out, const struct value *map)
         fputc(':', out);
         json_value(out, value_at(map, i + 1));
     }
+    json_aliases(out, map);
 }
 
 void json_map(FILE *out, const struct value *map)

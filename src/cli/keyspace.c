@@ -15,64 +15,70 @@ enum { LOOK_AGAIN_MS = 500 };
 static const struct subcommand subcommands[] = {
     {"create", 3, CLI_ARGS_MAX,
      "create NAME MODE raft|paxos|primary|multi [OPTION VALUE]...",
-     "makes a keyspace for the keys that begin with NAME:",
-     "  MODE raft       acknowledged by a majority on disk; reads are linearizable\n"
-     "  MODE paxos      the same without a leader: nobody waits for a server that is "
-     "gone\n"
-     "  MODE primary    one writer, ACK async, a number of followers, or all\n"
-     "  MODE multi      each server writes, also alone; what was written at once is "
-     "merged\n"
+     "create a keyspace for the keys that start with NAME:",
+     "  MODE raft       a majority syncs each write to disk; reads are linearizable\n"
+     "  MODE paxos      the same guarantee with no leader, so a server failure needs\n"
+     "                  no election\n"
+     "  MODE primary    leader-follower; ACK async, a number of followers, or all\n"
+     "  MODE multi      multi-master; every server accepts writes, even when\n"
+     "                  partitioned, and concurrent writes are merged\n"
+     "  DATABASE N      hold all keys of database N (SELECT N) instead of a prefix\n"
      "  other options   REPLICAS SHARDS READ ACK DURABILITY FAILOVER MAXLAG LEARNERS\n"
-     "                  CONFLICT, as docs/guarantees.md has them\n"
-     "  DATABASE N      for all keys of clients that SELECT N, whatever they begin "
-     "with\n\n"
-     "example: accounts, and a cache whose writes wait for nobody\n"
+     "                  CONFLICT; see docs/reference/keyspace-options.md\n"
+     "\n"
+     "example: accounts, and a cache whose writes wait for no follower and no disk\n"
      "  sennit keyspace create bank MODE raft SHARDS 4\n"
      "  sennit keyspace create cache MODE primary ACK async DURABILITY memory\n"
      "  redis-cli SET bank:alice 100\n"},
     {"alter", 3, CLI_ARGS_MAX, "alter NAME OPTION VALUE...",
-     "changes options while clients write",
-     "  It ends when all shards follow the new rules; until then the stricter of the "
-     "old\n"
-     "  and the new ones hold.  SHARDS can't be changed.\n\n"
-     "example: the cache is to be on two disks before the answer from now on\n"
+     "change the options of a keyspace while it is in use",
+     "  Returns when all shards use the new options. Until then, the stricter of the\n"
+     "  old and the new options applies. SHARDS cannot be changed.\n"
+     "\n"
+     "example: sync each write to two disks before the reply\n"
      "  sennit keyspace alter cache ACK 1 DURABILITY fsync\n"},
-    {"drop", 1, 1, "drop NAME [--yes]", "removes a keyspace with all its keys",
-     "  There is no way back but a backup.  On a terminal it asks first.\n\n"
+    {"drop", 1, 1, "drop NAME [--yes]", "delete a keyspace and all its keys",
+     "  This cannot be undone, except from a backup. On a terminal, the command asks\n"
+     "  for confirmation.\n"
+     "\n"
      "example:\n"
-     "  sennit backup --keyspace cache ./cache-copy\n"
+     "  sennit backup --keyspace cache ./cache-backup\n"
      "  sennit keyspace drop cache\n"},
-    {"flush", 1, 1, "flush NAME [--yes]", "deletes all keys of a keyspace, and keeps it",
-     "  On a terminal it asks first.\n\n"
-     "example: clear a cache, and nothing else\n"
+    {"flush", 1, 1, "flush NAME [--yes]",
+     "delete all keys of a keyspace, but keep the keyspace",
+     "  On a terminal, the command asks for confirmation.\n"
+     "\n"
+     "example: clear only the cache\n"
      "  sennit keyspace flush cache\n"},
-    {"list", 0, 0, "list [--json]", "all keyspaces with their options",
-     "  A key belongs to the keyspace that its text before the first ':' names, or to\n"
-     "  default if there is none of that name.  One with a DATABASE has all keys of "
-     "that.\n\n"
-     "example: the names alone\n"
+    {"list", 0, 0, "list [--json]", "list all keyspaces and their options",
+     "  The text before the first ':' of a key names its keyspace. If no keyspace has\n"
+     "  that name, the key belongs to `default`. A keyspace with the DATABASE option\n"
+     "  holds all keys of that database.\n"
+     "\n"
+     "example: print only the names\n"
      "  sennit keyspace list --json | jq -r '.[].name'\n"},
-    {"info", 1, 1, "info NAME [--json]", "one keyspace",
-     "  `unsettled` counts shards that do not follow these options yet; `sennit status`\n"
-     "  shows what they follow meanwhile.  With MODE multi also what each server still "
-     "has\n"
-     "  to send to the others, and what waits to be forgotten; with MODE paxos how they "
-     "agree.\n\n"
+    {"info", 1, 1, "info NAME [--json]", "show the options and state of one keyspace",
+     "  `unsettled` is the number of shards that do not use these options yet; `sennit\n"
+     "  status` shows their current options. For MODE multi, the output includes each\n"
+     "  server's replication backlog and the tombstones that await removal. For MODE\n"
+     "  paxos, it includes each server's ballot statistics.\n"
+     "\n"
      "example:\n"
      "  sennit keyspace info bank\n"},
     {"conflicts", 0, 3, "conflicts [NAME] [COUNT N] [--json]",
-     "writes that had not seen each other, the newest first",
-     "  Of keyspaces with MODE multi: which value is kept, and by its policy which ones "
-     "are\n"
-     "  set aside.  Each shard remembers its last 128 since its server started.\n\n"
-     "example: what did clients write against each other while a server was cut off?\n"
+     "list recent conflicts between concurrent writes, newest first",
+     "  For each conflict in a MODE multi keyspace, shows the winning value and the\n"
+     "  other values. Each shard remembers its last 128 conflicts since its server\n"
+     "  started.\n"
+     "\n"
+     "example: see which writes conflicted during a network partition\n"
      "  sennit keyspace conflicts cart COUNT 50\n"},
 };
 
 static const struct family family = {
     "keyspace", subcommands, sizeof subcommands / sizeof *subcommands,
-    "  --json                   for programs\n" HELP_YES HELP_COLOR HELP_SERVER,
-    "example: keys that begin with \"bank:\", on three servers, read from any of them\n"
+    "  --json                   print JSON\n" HELP_YES HELP_COLOR HELP_SERVER,
+    "example: replicate keys that start with \"bank:\", and read from any replica\n"
     "  sennit keyspace create bank MODE raft READ any\n"
     "  redis-cli SET bank:alice 100\n"};
 
@@ -101,12 +107,13 @@ static void print_sums(const struct site_sums *sums)
     printf("  %-12s %lld in the last minute, %lld since the servers started\n",
            "conflicts", (long long)sums->conflicts_minute, (long long)sums->conflicts);
     if (sums->tombstones > 0) {
-        snprintf(text, sizeof text,
-                 "  %-12s about %s deleted or expired keys, the first for %s%s%.*s",
-                 "to forget", count_text((uint64_t)sums->tombstones, keys),
-                 time_text((uint64_t)sums->tombstone_age_ms, time),
-                 sums->waits_for.len > 0 ? "; it waits for " : "",
-                 (int)sums->waits_for.len, (const char *)sums->waits_for.at);
+        snprintf(
+            text, sizeof text,
+            "  %-12s about %s for deleted or expired keys, the oldest kept for %s%s%.*s",
+            "tombstones", count_text((uint64_t)sums->tombstones, keys),
+            time_text((uint64_t)sums->tombstone_age_ms, time),
+            sums->waits_for.len > 0 ? "; removal waits for " : "",
+            (int)sums->waits_for.len, (const char *)sums->waits_for.at);
         print_wrapped(stdout, screen_width(), 15, text);
         putchar('\n');
     }
@@ -126,6 +133,9 @@ static void print_sites(const struct options *o, const struct value *shards)
                (long long)sums.tombstones, (long long)sums.tombstone_age_ms);
         json_field(stdout, "waits_for", sums.waits_for);
         fputs("\"sites\":", stdout);
+        sites_json(&sites, stdout);
+        printf(",\"tombstones\":%lld,\"tombstone_age_ms\":%lld,\"replication\":",
+               (long long)sums.tombstones, (long long)sums.tombstone_age_ms);
         sites_json(&sites, stdout);
     } else {
         print_sums(&sums);
@@ -195,7 +205,7 @@ static const struct grid_column list_columns[LIST_COLUMNS] = {
     {"KEYSPACE", GRID_TEXT},  {"MODE", GRID_TEXT},       {"STATE", GRID_TEXT},
     {"SHARDS", GRID_NUMBER},  {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
     {"ACK", GRID_TEXT},       {"DURABILITY", GRID_TEXT}, {"FAILOVER", GRID_TEXT},
-    {"READ", GRID_TEXT},      {"MAXLAG", GRID_NUMBER},   {"UNSETTLED", GRID_NUMBER},
+    {"READ", GRID_TEXT},      {"MAXLAG", GRID_NUMBER},   {"PENDING SHARDS", GRID_NUMBER},
     {"DATABASE", GRID_NUMBER}};
 static const char *const list_keys[LIST_COLUMNS] = {
     "name",       "mode",     "state", "shards", "replicas",  "learners", "ack",
@@ -283,9 +293,9 @@ static bool may_delete(struct client *c, const struct options *o, bool keyspace_
 
     if (keys < 0) return true; /* it is not there, or nobody is: the server says so */
     if (keyspace_too)
-        return confirm(o->yes, "This removes keyspace %s with its %lld keys, for good.",
+        return confirm(o->yes, "This permanently deletes keyspace %s and its %lld keys.",
                        name, (long long)keys);
-    return confirm(o->yes, "This deletes all %lld keys of keyspace %s, for good.",
+    return confirm(o->yes, "This permanently deletes all %lld keys of keyspace %s.",
                    (long long)keys, name);
 }
 

@@ -160,9 +160,10 @@ bool link_open(struct link *l, const struct target *target, unsigned timeout_ms)
                        .n_servers = 1,
                        .timeout_ms = timeout_ms};
     if (link_to(l, 0)) return learn(l);
-    snprintf(l->error, sizeof l->error,
-             "%s; is a server running there? (--server HOST:PORT names another one)",
-             l->client.error);
+    snprintf(
+        l->error, sizeof l->error,
+        "%s; is a server running there? (use --server HOST:PORT for another address)",
+        l->client.error);
     return false;
 }
 
@@ -185,7 +186,7 @@ bool link_move(struct link *l, struct bytes address)
     struct endpoint e;
 
     if (!endpoint_parse(address, &e)) {
-        snprintf(l->error, sizeof l->error, "a server named an address that is none");
+        snprintf(l->error, sizeof l->error, "a server returned an invalid address");
         return false;
     }
     return link_to(l, server_add(l, &e));
@@ -210,7 +211,7 @@ const struct value *link_ask(struct link *l, int n, const char *const *args)
     if (reply == NULL || reply->kind != VALUE_ERROR) return reply;
     if (is_code(reply, "NOAUTH")) {
         snprintf(l->error, sizeof l->error,
-                 "the server wants a password (NOAUTH); see --password-file");
+                 "the server requires a password (NOAUTH); see --password-file");
         return NULL;
     }
     snprintf(l->error, sizeof l->error, "%s: %.*s", args[0], (int)reply->text.len,
@@ -223,8 +224,7 @@ const struct value *link_ask(struct link *l, int n, const char *const *args)
 static bool odd_reply(struct link *l, const char *what)
 {
     snprintf(l->error, sizeof l->error,
-             "the server answers %s in a way that this version does not understand",
-             what);
+             "unexpected reply to %s; the server may run an incompatible version", what);
     return false;
 }
 
@@ -257,7 +257,7 @@ static bool is_there(struct link *l, const struct value *info, const char *name)
 
     if (state.len == 0 || bytes_equal(state, BYTES_OF("active"))) return true;
     snprintf(l->error, sizeof l->error,
-             "keyspace %s is just being made or dropped; try again", name);
+             "keyspace %s is being created or dropped; try again", name);
     return false;
 }
 
@@ -351,7 +351,7 @@ static bool covers_all_slots(struct link *l, const struct manifest *m)
                 slots += m->shards[i].slot_last - m->shards[i].slot_first + 1;
         if (slots == SLOTS) continue;
         snprintf(l->error, sizeof l->error,
-                 "the server does not tell of all shards of keyspace %s; try again",
+                 "the server did not list all shards of keyspace %s; try again",
                  m->keyspaces[k].name);
         return false;
     }

@@ -9,24 +9,27 @@
 #include "cli/units.h"
 
 static const struct subcommand subcommands[] = {
-    {"list", 0, 1, "list [KEYSPACE] [--json]", "who has which lock, and how many wait",
-     "  A lock ends when nobody renews it: LEFT tells when, by its leader's clock.\n\n"
-     "example: one whose owner is known to be gone is given back at once\n"
+    {"list", 0, 1, "list [KEYSPACE] [--json]",
+     "list each lock with its owner and number of waiters",
+     "  A lock expires unless its owner renews it. TTL is the remaining time, measured\n"
+     "  by the leader's clock. TOKEN is the fencing token.\n"
+     "\n"
+     "example: release a lock immediately because its owner is known to be gone\n"
      "  sennit lock list\n"
      "  redis-cli LOCK RELEASE report 1798082034208000\n"},
 };
 
 static const struct family family = {
     "lock", subcommands, sizeof subcommands / sizeof *subcommands,
-    "  --json                   for programs\n" HELP_COLOR HELP_SERVER,
-    "example: those that somebody waits for\n"
+    "  --json                   print JSON\n" HELP_COLOR HELP_SERVER,
+    "example: list the locks that have waiters\n"
     "  sennit lock list --json | jq '.[] | select(.waiting > 0)'\n"};
 
 static void print(const struct value *locks, bool coloured)
 {
     static const struct grid_column columns[] = {
-        {"LOCK", GRID_TEXT},   {"OWNER", GRID_TEXT},     {"TOKEN", GRID_NUMBER},
-        {"LEFT", GRID_NUMBER}, {"WAITING", GRID_NUMBER},
+        {"LOCK", GRID_TEXT},  {"OWNER", GRID_TEXT},     {"TOKEN", GRID_NUMBER},
+        {"TTL", GRID_NUMBER}, {"WAITING", GRID_NUMBER},
     };
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
     const struct value *row = locks + 1;

@@ -6,15 +6,18 @@
 #include "host/recover.h"
 
 static const char help[] =
-    "usage: sennit recover --data DIR [--yes]\n\n"
-    "  When a majority of the servers is lost for good: makes a cluster of one of a\n"
-    "  stopped survivor.  Take the survivor whose shards go furthest: without --yes it\n"
-    "  only tells how far they go, and what may be lost.  Members of the old cluster "
-    "are\n"
-    "  refused from then on; they join again with empty data directories.\n\n"
-    "  --data DIR               of the stopped server (./sennit-data)\n"
-    "  --yes                    do it; copy the directory first if there is room\n\n"
-    "example: look, then do it, then start it\n"
+    "usage: sennit recover --data DIR [--yes]\n"
+    "\n"
+    "  Turns a stopped server into a single-server cluster. Use this only when a\n"
+    "  majority of the servers is permanently lost. Choose the survivor with the most\n"
+    "  recent logs: without --yes, the command only reports each shard's log index\n"
+    "  and the writes that may be lost. Afterwards, other members of the old cluster\n"
+    "  are refused, and must rejoin with empty data directories.\n"
+    "\n"
+    "  --data DIR               data directory of the server (default ./sennit-data)\n"
+    "  --yes                    perform the recovery; copy DIR first if you can\n"
+    "\n"
+    "example: do a dry run, recover, then start the server\n"
     "  sennit recover --data ./a\n"
     "  sennit recover --data ./a --yes\n"
     "  sennit server --data ./a\n";
@@ -37,10 +40,10 @@ int command_recover(int n, const char *const *args)
     if (wrong != 0) return wrong;
     if (words.n > 0)
         return usage_error(
-            "recover: unknown argument '%s'; the data directory is given by "
-            "--data",
+            "recover: unknown argument '%s'; pass the data directory with --data",
             words.all[0]);
     const int code = recover_run(data, yes, SENNIT_VERSION);
-    if (code == 0 && !yes) puts("run it again with --yes to do it");
+    if (code == 0 && !yes)
+        puts("this was a dry run; run the command again with --yes to recover");
     return code;
 }

@@ -14,8 +14,10 @@ static void print_help(void)
     config_help(&flags);
     printf("usage: sennit server [options]\n\n%.*s\n", (int)flags.len,
            (const char *)flags.at);
-    fputs("SIGTERM hands leadership over, flushes and exits 0.\n\n"
-          "example: a second server that joins the first\n"
+    fputs("On SIGTERM, the server transfers leadership, flushes its data and exits with "
+          "0.\n"
+          "\n"
+          "example: start a server, then a second server that joins the first\n"
           "  sennit server --data ./a\n"
           "  sennit server --data ./b --client 127.0.0.1:6380 --join 127.0.0.1:16379\n",
           stdout);

@@ -42,14 +42,17 @@ enum {
 };
 
 static const char help[] =
-    "usage: sennit up [--nodes N] [--dir DIR] [--port P]\n\n"
-    "  --nodes N    how many servers (3)\n"
-    "  --dir DIR    their data and logs: DIR/s1, DIR/s1.log, ... (./sennit-cluster)\n"
-    "  --port P     clients at P, P+1, ...; servers among themselves 10000 above "
-    "(6379)\n\n"
-    "Runs in the foreground; Ctrl-C stops all servers cleanly.  Started again on the "
-    "same\n"
-    "directory it comes back with its data.\n\n"
+    "usage: sennit up [--nodes N] [--dir DIR] [--port P]\n"
+    "\n"
+    "  Runs a local cluster in the foreground. Ctrl-C stops all servers cleanly.\n"
+    "  Run the command again with the same directory to keep the data.\n"
+    "\n"
+    "  --nodes N    number of servers (default 3)\n"
+    "  --dir DIR    directory for data and logs: DIR/s1, DIR/s1.log, ...\n"
+    "               (default ./sennit-cluster)\n"
+    "  --port P     client ports are P, P+1, ...; peer ports are 10000 higher\n"
+    "               (default 6379)\n"
+    "\n"
     "example:\n"
     "  sennit up --nodes 3 --dir ./data\n"
     "  redis-cli -p 6379 SET greeting hello\n";
@@ -79,18 +82,18 @@ static const struct {
     const char *name, *key, *what;
     const char *policy[6];
 } example_keyspaces[] = {
-    {"default", "greeting", "raft: acknowledged by a majority, linearizable", {NULL}},
+    {"default", "greeting", "raft: on a majority, linearizable", {NULL}},
     {"cache",
      "cache:page",
-     "primary, ACK async: the fastest",
+     "primary, ACK async: on the leader's disk",
      {"MODE", "primary", "ACK", "async"}},
     {"orders",
      "orders:1",
-     "primary, ACK 1: on two servers before the answer",
+     "primary, ACK 1: on two servers' disks",
      {"MODE", "primary", "ACK", "1"}},
-    {"bank", "bank:alice", "raft, for what must never be lost", {"MODE", "raft"}},
-    {"config", "config:flag", "paxos: no leader to wait for", {"MODE", "paxos"}},
-    {"cart", "cart:42", "multi: written anywhere, merged", {"MODE", "multi"}},
+    {"bank", "bank:alice", "raft: for data that must not be lost", {"MODE", "raft"}},
+    {"config", "config:flag", "paxos: on a majority, no leader", {"MODE", "paxos"}},
+    {"cart", "cart:42", "multi: write on any server, merge later", {"MODE", "multi"}},
 };
 enum { EXAMPLE_KEYSPACES = sizeof example_keyspaces / sizeof example_keyspaces[0] };
 
@@ -166,7 +169,7 @@ static void print_log_tail(const struct up *up, const struct up_server *s)
     text[len] = 0;
     fclose(f);
     const char *line = len == LOG_TAIL_BYTES ? strchr(text, '\n') : NULL;
-    fprintf(stderr, "the end of %s:\n%s", path, line != NULL ? line + 1 : text);
+    fprintf(stderr, "last lines of %s:\n%s", path, line != NULL ? line + 1 : text);
 }
 
 /* Collects processes that have ended; how many did unasked.  `told`: say so. */
@@ -178,12 +181,12 @@ static uint32_t collect(struct up *up, bool told)
         struct up_server *s = &up->servers[i];
         if (s->pid == 0 || waitpid(s->pid, &s->status, WNOHANG) != s->pid) continue;
         if (told && WIFSIGNALED(s->status))
-            problem("%s (process %ld) was ended by signal %d", s->name, (long)s->pid,
+            problem("%s (process %ld) was killed by signal %d", s->name, (long)s->pid,
                     WTERMSIG(s->status));
         else if (told && s->status == 0)
             problem("%s (process %ld) was shut down", s->name, (long)s->pid);
         else if (told)
-            problem("%s (process %ld) ended with code %d", s->name, (long)s->pid,
+            problem("%s (process %ld) exited with code %d", s->name, (long)s->pid,
                     WEXITSTATUS(s->status));
         s->pid = 0;
         if (told && s->status != 0) print_log_tail(up, s);
@@ -263,10 +266,9 @@ static int stop_all(struct up *up)
         collect(up, false);
     }
     if (running(up) > 0) {
-        problem(
-            "up: %u servers did not stop within %d s and are ended by force; what was "
-            "acknowledged is on their disks",
-            running(up), UP_STOP_MS / 1000);
+        problem("up: killing %u servers that did not stop within %d s; acknowledged "
+                "writes are on their disks",
+                running(up), UP_STOP_MS / 1000);
         clean = false;
         signal_all(up, SIGKILL);
         while (running(up) > 0) {
@@ -343,11 +345,10 @@ static bool ports_are_free(const struct up *up)
     for (uint32_t i = 0; i < 2 * up->n; i++) {
         const uint16_t port = (uint16_t)(up->port + i / 2 + i % 2 * CONFIG_PEER_OFFSET);
         if (port_is_free(port)) continue;
-        problem(
-            "up: port %u is in use by another program: stop that one, or choose other "
-            "ports with --port (%u servers take as many from there on, and as many "
-            "%d above)",
-            port, up->n, CONFIG_PEER_OFFSET);
+        problem("up: port %u is in use; stop the program that uses it, or choose other "
+                "ports with --port (%u servers need that many consecutive client ports, "
+                "and peer ports %d higher)",
+                port, up->n, CONFIG_PEER_OFFSET);
         return false;
     }
     return true;
@@ -592,10 +593,9 @@ static int wait_replicated(struct up *up, bool *whole)
         if (is_stop(wait_signal(up, UP_POLL_MS))) return 2;
         if (collect(up, true) > 0 && !can_continue(up)) return 1;
         if (clock_monotonic_ns() < give_up_ns) continue;
-        problem(
-            "up: after %d s some shards still have fewer voters than they should, and "
-            "may stop if a server does; the status below shows them",
-            UP_WHOLE_MS / 1000);
+        problem("up: after %d s some shards still have too few voters, and may become "
+                "unavailable if a server stops; `sennit status` shows them",
+                UP_WHOLE_MS / 1000);
         break;
     }
     *whole = looks == 2;
@@ -607,8 +607,8 @@ static int wait_replicated(struct up *up, bool *whole)
 static void print_servers(const struct up *up, bool coloured)
 {
     static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
-                                                 {"CLIENTS AT", GRID_TEXT},
-                                                 {"PROCESS", GRID_NUMBER},
+                                                 {"ADDRESS", GRID_TEXT},
+                                                 {"PID", GRID_NUMBER},
                                                  {"LOG", GRID_TEXT}};
     struct grid g = grid_new(columns, 4);
 
@@ -631,7 +631,7 @@ static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPA
                             bool coloured)
 {
     static const struct grid_column columns[] = {
-        {"KEYSPACE", GRID_TEXT}, {"STRATEGY", GRID_TEXT}, {"TRY", GRID_TEXT}};
+        {"KEYSPACE", GRID_TEXT}, {"REPLICATION", GRID_TEXT}, {"TRY", GRID_TEXT}};
     struct grid g = grid_new(columns, 3);
 
     for (size_t i = 0; i < EXAMPLE_KEYSPACES; i++) {
@@ -692,19 +692,16 @@ static void print_missing(const struct up *up)
         if (is_member(s)) continue;
         if (s->pid != 0) {
             printf(
-                "%s is missing: its data are gone, and the others go on without it.  If "
-                "they are\n"
-                "lost for good, this lets it take its old place:\n"
-                "  %s cluster replace %s --server 127.0.0.1:%u\n\n",
+                "%s is missing: its data is gone, and the other servers continue without "
+                "it.\nIf the data is permanently lost, let the server rejoin with an "
+                "empty disk:\n  %s cluster replace %s --server 127.0.0.1:%u\n\n",
                 s->name, program, s->name, (unsigned)first_member(up)->port);
             continue;
         }
-        printf(
-            "%s is missing, and the others go on without it; its log says why.  If its "
-            "data are\n"
-            "lost, remove it, stop this and start it again, and %s joins anew:\n"
-            "  %s cluster remove %s --shrink --server 127.0.0.1:%u\n\n",
-            s->name, s->name, program, s->name, (unsigned)first_member(up)->port);
+        printf("%s is missing, and the other servers continue without it; see its "
+               "log.\nIf its data is lost, run this command and restart `sennit up`; %s "
+               "then rejoins:\n  %s cluster remove %s --shrink --server 127.0.0.1:%u\n\n",
+               s->name, s->name, program, s->name, (unsigned)first_member(up)->port);
     }
 }
 
@@ -721,12 +718,13 @@ static void print_screen(const struct up *up, const bool there[EXAMPLE_KEYSPACES
     print_servers(up, coloured);
     putchar('\n');
     print_keyspaces(up, there, coloured);
-    printf("\n  the cluster on one screen:\n    %s status --server 127.0.0.1:%u\n",
+    printf("\n  Show the cluster status:\n    %s status --server 127.0.0.1:%u\n",
            program_word(up, word), (unsigned)first_member(up)->port);
     if (whole && voters_of(up->n) >= 3)
-        printf("  see it survive, and go on through another port:\n    kill -9 %ld\n",
+        printf("  Test a failover: kill a server, then connect to another port:\n    "
+               "kill -9 %ld\n",
                (long)up->servers[0].pid);
-    printf("  Ctrl-C stops it; started again with the same --dir it has its data.\n");
+    printf("  Ctrl-C stops the cluster. Restart with the same --dir to keep the data.\n");
     fflush(stdout);
 }
 
@@ -743,7 +741,7 @@ static bool prepare(struct up *up)
     }
     up->program[len] = 0;
     if (mkdir(up->dir, 0700) != 0 && errno != EEXIST) {
-        problem("up: cannot make --dir %s: %s", up->dir, strerror(errno));
+        problem("up: cannot create --dir %s: %s", up->dir, strerror(errno));
         return false;
     }
     for (uint32_t i = 0; i < UP_NODES_MAX; i++) {
@@ -755,8 +753,7 @@ static bool prepare(struct up *up)
     }
     /* Fewer than there were might be without a majority. */
     if (up->n > asked)
-        printf("%s holds the data of %u servers; all of them are started\n", up->dir,
-               up->n);
+        printf("%s holds the data of %u servers; starting all of them\n", up->dir, up->n);
     hide_from_git(up);
     return ports_are_free(up);
 }
@@ -822,10 +819,11 @@ static int run(struct up *up)
         const int number = wait_signal(up, 1000);
         if (is_stop(number)) break;
         if (collect(up, true) > 0 && running(up) > 0)
-            problem("up: %u of %u servers go on; start `sennit up` again for all of them",
+            problem("up: %u of %u servers are still running; restart `sennit up` to "
+                    "start all of them",
                     running(up), up->n);
         if (running(up) > 0) continue;
-        return all_exited_cleanly(up) ? 0 : problem("up: no server is left");
+        return all_exited_cleanly(up) ? 0 : problem("up: all servers have exited");
     }
     printf("\nstopping %u servers\n", running(up));
     fflush(stdout);
@@ -858,7 +856,8 @@ int command_up(int n, const char *const *args)
     if (words.n > 0) return usage_error("up: unknown argument '%s'", words.all[0]);
     if (!parse_number(nodes_text, 1, UP_NODES_MAX, &nodes))
         return usage_error("up: --nodes must be from 1 to %d", UP_NODES_MAX);
-    if (strlen(dir) > 2900) return usage_error("up: --dir must be a path");
+    if (strlen(dir) > 2900)
+        return usage_error("up: --dir is too long: at most 2900 bytes");
     if (!parse_number(port_text, 1, 65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX, &port))
         return usage_error("up: --port must be from 1 to %d",
                            65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX);

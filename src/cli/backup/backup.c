@@ -22,17 +22,18 @@ enum {
 
 static const char help[] =
     "usage: sennit backup [options] DIR\n"
-    "       sennit backup --verify DIR\n\n"
-    "  Copies a running cluster into the new directory DIR, with everything that was\n"
-    "  acknowledged before, and all or nothing of each transaction.\n"
-    "  DIR/manifest is written last, so without it DIR is no backup.  `sennit restore`\n"
-    "  brings it into another cluster.\n\n"
-    "  --keyspace NAME          this one only, and no functions; may be repeated\n"
-    "  --verify                 check the copy in DIR, without any server\n"
-    "  --json                   what was done, for programs\n"
-    "  --server HOST:PORT       any server of the cluster (127.0.0.1:6379)\n"
-    "  --password-file FILE\n\n"
-    "example: copy all, check the copy on another machine\n"
+    "       sennit backup --verify DIR\n"
+    "\n"
+    "  Backs up a running cluster to the new directory DIR. The backup contains every\n"
+    "  write that was acknowledged before it began, and all or none of each\n"
+    "  transaction. DIR/manifest is written last; a backup without it is incomplete.\n"
+    "  Use `sennit restore` to load the backup into a cluster.\n"
+    "\n"
+    "  --keyspace NAME          back up only this keyspace, and no functions; may be\n"
+    "                           repeated\n"
+    "  --verify                 verify the backup in DIR; needs no server\n"
+    "  --json                   print the result as JSON\n" HELP_SERVER "\n"
+    "example: back up all keyspaces, then verify the backup\n"
     "  sennit backup --server 10.0.0.1:6379 ./monday\n"
     "  sennit backup --verify ./monday\n";
 
@@ -142,16 +143,16 @@ static int verify(struct run *r)
 
     if (!backup_dir_open(&r->dir, &r->mem, r->opts->dir, &r->manifest))
         return problem("%s", r->dir.error);
-    r->progress = progress_begin("checked", 0, size_of(&r->manifest));
+    r->progress = progress_begin("verified", 0, size_of(&r->manifest));
     for (uint32_t i = 0; i < r->manifest.n_shards; i++) {
         if (verify_shard(r, &r->manifest.shards[i])) continue;
         progress_hide(&r->progress);
         problem("%s", r->dir.error);
         bad++;
     }
-    if (bad == 0) return print_result(r, "good");
-    return problem("%u of %u files of %s are not what was written", bad,
-                   r->manifest.n_shards, r->opts->dir);
+    if (bad == 0) return print_result(r, "verified");
+    return problem("%u of %u files in %s failed verification", bad, r->manifest.n_shards,
+                   r->opts->dir);
 }
 
 /* ---- one shard ---- */
@@ -215,8 +216,8 @@ static enum step head_read(struct run *r, const struct value *map,
         !number_of(map, "index", &s->index.v) || !number_of(map, "time", &time) ||
         !cluster_of(value_text(value_of(map, "cluster")), &cluster) || version.len == 0 ||
         version.len > MANIFEST_VERSION_MAX)
-        return failed(r, "the server answers BACKUP in a way that this version does not "
-                         "understand");
+        return failed(
+            r, "unexpected reply to BACKUP; the server may run an incompatible version");
     s->time_ms = (int64_t)time;
     if (r->manifest.cluster.v == 0) {
         r->manifest.cluster.v = cluster;
@@ -224,8 +225,7 @@ static enum step head_read(struct run *r, const struct value *map,
         memcpy(r->manifest.version, version.at, version.len);
     }
     if (cluster != r->manifest.cluster.v)
-        return failed(r,
-                      "another cluster answers at the address of a server of this one");
+        return failed(r, "a server's address now belongs to a different cluster");
     return STEP_DONE;
 }
 
@@ -252,7 +252,8 @@ static enum step begin(struct run *r, struct manifest_shard *s)
         if (!link_move(r->from, (struct bytes){text.at + gone, text.len - gone}))
             return STEP_AGAIN;
     }
-    snprintf(r->from->error, sizeof r->from->error, "the servers do not agree who leads");
+    snprintf(r->from->error, sizeof r->from->error,
+             "the servers disagree about the leader");
     return STEP_AGAIN;
 }
 
@@ -311,8 +312,8 @@ static enum step take_pieces(struct run *r, struct download *t)
         if (reply->kind == VALUE_ERROR) return again(r, reply);
         if (reply->kind == VALUE_NULL) break;
         if (!check_piece(r, t, reply->text))
-            return failed(r, "what the server gives as its copy does not check; please "
-                             "report it");
+            return failed(r,
+                          "the server sent corrupt backup data; please report this bug");
         if (!shard_file_write(&r->dir, t->fd, reply->text))
             return failed(r, r->dir.error);
         if (!ask_next(r)) return STEP_AGAIN;
@@ -322,7 +323,7 @@ static enum step take_pieces(struct run *r, struct download *t)
         if (!client_receive(&r->from->client, &reply)) return STEP_AGAIN;
     if (!t->reader.ended)
         return failed(r,
-                      "the server ended its copy before it was whole; please report it");
+                      "the server sent incomplete backup data; please report this bug");
     t->shard->keys = t->reader.keys;
     t->shard->bytes = t->reader.bytes;
     t->shard->checksum = t->reader.chain;
@@ -408,11 +409,11 @@ static bool take_with_retries(struct run *r, const struct set *set)
         if (r->progress.bytes > before.bytes) {
             progress_hide(&r->progress);
             if (set->n == 1)
-                fprintf(stderr, "sennit: shard %u is begun again: %s\n", first->shard,
-                        r->link.error);
+                fprintf(stderr, "sennit: restarting the backup of shard %u: %s\n",
+                        first->shard, r->link.error);
             else
-                fprintf(stderr, "sennit: all %u shards are begun again: %s\n", set->n,
-                        r->link.error);
+                fprintf(stderr, "sennit: restarting the backup of all %u shards: %s\n",
+                        set->n, r->link.error);
             began_ms = clock_ms();
         }
         r->progress.keys = before.keys;
@@ -424,7 +425,7 @@ static bool take_with_retries(struct run *r, const struct set *set)
         link_close(&r->link);
     }
     progress_hide(&r->progress);
-    problem("shard %u of keyspace %s can't be copied: %s", first->shard,
+    problem("cannot back up shard %u of keyspace %s: %s", first->shard,
             r->manifest.keyspaces[first->keyspace].name, r->link.error);
     return false;
 }
@@ -444,8 +445,8 @@ static bool choose(struct run *r)
     for (int i = 0; i < r->opts->keyspaces.n; i++)
         if (manifest_keyspace(now, bytes_of_str(r->opts->keyspaces.all[i])) ==
             now->n_keyspaces) {
-            problem("there is no keyspace '%s'; `sennit keyspace list` shows those there "
-                    "are",
+            problem("there is no keyspace '%s'; `sennit keyspace list` shows the "
+                    "existing keyspaces",
                     r->opts->keyspaces.all[i]);
             return false;
         }
@@ -489,8 +490,8 @@ static bool still_the_same(struct run *r)
     const bool same = same_layout(&r->now, &after);
     manifest_free(&after);
     if (!same)
-        problem("a keyspace was made or dropped while the copy was taken, so it may lack "
-                "keys; take it again");
+        problem("a keyspace was created or dropped during the backup, so keys may be "
+                "missing; run the backup again");
     return same;
 }
 
@@ -528,7 +529,7 @@ static bool take_all(struct run *r)
     progress_hide(&r->progress);
     if (!still_the_same(r)) return false;
     if (r->opts->keyspaces.n == 0 && !libraries_dump(&r->link, &r->manifest.functions)) {
-        problem("the libraries of functions can't be copied: %s", r->link.error);
+        problem("cannot back up the function libraries: %s", r->link.error);
         return false;
     }
     if (backup_dir_finish(&r->dir, &r->manifest)) return true;
@@ -545,10 +546,10 @@ static int take(struct run *r)
         return problem("%s", r->dir.error);
     r->manifest = manifest_new(&r->mem);
     r->from = &r->link;
-    r->progress = progress_begin("copied", 0, 0);
-    if (take_all(r)) return print_result(r, "copied");
+    r->progress = progress_begin("backed up", 0, 0);
+    if (take_all(r)) return print_result(r, "backed up");
     backup_dir_discard(&r->dir, &r->manifest);
-    return problem("no backup was made; what had been written of it was removed");
+    return problem("no backup was made; the partial files were removed");
 }
 
 /* ---- words ---- */
@@ -565,11 +566,11 @@ static int read_options(struct options *w, int n, const char *const *args)
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
     if (words.n == 0)
-        return usage_error(
-            "backup: into which directory? `sennit backup --help` shows how");
-    if (words.n > 1) return usage_error("backup: one directory, not two");
+        return usage_error("backup: missing directory; see `sennit backup --help`");
+    if (words.n > 1)
+        return usage_error("backup: too many arguments: expected one directory");
     if (w->verify && w->keyspaces.n > 0)
-        return usage_error("backup: --verify checks all of a copy; leave out --keyspace");
+        return usage_error("backup: --verify checks the whole backup; omit --keyspace");
     w->dir = words.all[0];
     return 0;
 }

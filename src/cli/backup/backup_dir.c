@@ -65,15 +65,15 @@ bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path)
 
     *d = (struct backup_dir){.mem = mem, .path = path, .fd = -1};
     d->made = mkdir(path, 0700) == 0;
-    if (!d->made && errno != EEXIST) return fail(d, "make", "", errno);
+    if (!d->made && errno != EEXIST) return fail(d, "create", "", errno);
     if (!dir_open(d) || !look_inside(d, &content)) return false;
     if (content == NOTHING) return true;
     snprintf(d->error, sizeof d->error, "%s %s", path,
-             content == WITH_MANIFEST ? "holds a backup already; name another directory"
+             content == WITH_MANIFEST
+                 ? "already contains a backup; choose another directory"
              : content == WITH_SHARDS
-                 ? "holds a backup that was not finished; remove it, or name another "
-                   "directory"
-                 : "is not empty; name a new directory");
+                 ? "contains an incomplete backup; remove it, or choose another directory"
+                 : "is not empty; choose a new directory");
     return false;
 }
 
@@ -108,18 +108,18 @@ static bool parse_manifest(struct backup_dir *d, struct bytes text, struct manif
     case MANIFEST_OK: return true;
     case MANIFEST_FOREIGN:
         snprintf(d->error, sizeof d->error,
-                 "%s is no backup: its file manifest is something else", d->path);
+                 "%s is not a backup: its manifest file has an unknown format", d->path);
         return false;
     case MANIFEST_NEWER:
         snprintf(d->error, sizeof d->error,
-                 "%s is a backup of a newer format than this version reads (%d); use the "
-                 "sennit that made it, or a newer one",
+                 "%s has a newer backup format than this version supports (%d); use the "
+                 "sennit version that made the backup, or a newer one",
                  d->path, MANIFEST_FORMAT);
         return false;
     case MANIFEST_BROKEN: break;
     }
     snprintf(d->error, sizeof d->error,
-             "%s/manifest is damaged: its checksum does not fit what it says", d->path);
+             "%s/manifest is corrupt: invalid content or checksum mismatch", d->path);
     return false;
 }
 
@@ -134,9 +134,8 @@ bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path,
     if (!dir_open(d) || !look_inside(d, &content)) return false;
     if (content != WITH_MANIFEST) {
         snprintf(d->error, sizeof d->error, "%s %s", path,
-                 content == WITH_SHARDS
-                     ? "is a backup that was not finished: it has no manifest"
-                     : "is no backup: it has no manifest");
+                 content == WITH_SHARDS ? "is an incomplete backup: it has no manifest"
+                                        : "is not a backup: it has no manifest");
         return false;
     }
     const bool good = read_manifest(d, &text) && parse_manifest(d, buf_bytes(&text), out);
@@ -152,7 +151,7 @@ int shard_file_create(struct backup_dir *d, uint32_t shard)
 
     name_of(shard, name);
     const int fd = openat(d->fd, name, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0) fail(d, "make", name, errno);
+    if (fd < 0) fail(d, "create", name, errno);
     return fd;
 }
 
@@ -170,17 +169,18 @@ bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes)
 
 bool shard_file_finish(struct backup_dir *d, int fd)
 {
-    const bool synced = fsync(fd) == 0 || fail(d, "sync a file of", "", errno);
+    const bool synced = fsync(fd) == 0 || fail(d, "sync a file in", "", errno);
 
-    return (close(fd) == 0 || fail(d, "close a file of", "", errno)) && synced;
+    return (close(fd) == 0 || fail(d, "close a file in", "", errno)) && synced;
 }
 
 /* That the directory itself is found after a crash. */
 static bool sync_parent(struct backup_dir *d)
 {
     const int fd = openat(d->fd, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0) return fail(d, "open the directory of", "", errno);
-    const bool synced = fsync(fd) == 0 || fail(d, "sync the directory of", "", errno);
+    if (fd < 0) return fail(d, "open the parent directory of", "", errno);
+    const bool synced = fsync(fd) == 0 ||
+                        fail(d, "sync the parent directory of", "", errno);
     close(fd);
     return synced;
 }
@@ -189,7 +189,7 @@ bool backup_dir_finish(struct backup_dir *d, const struct manifest *m)
 {
     const int fd = openat(d->fd, "manifest.partial",
                           O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0) return fail(d, "make", "manifest.partial", errno);
+    if (fd < 0) return fail(d, "create", "manifest.partial", errno);
 
     struct buf text = buf_new(d->mem);
     manifest_print(m, &text);
@@ -221,7 +221,7 @@ void backup_dir_discard(struct backup_dir *d, const struct manifest *m)
 
 static bool corrupt(struct shard_reader *s, const char *why)
 {
-    snprintf(s->dir->error, sizeof s->dir->error, "%s/shard-%u.copy is damaged: %s",
+    snprintf(s->dir->error, sizeof s->dir->error, "%s/shard-%u.copy is corrupt: %s",
              s->dir->path, s->shard->shard, why);
     return false;
 }
@@ -230,7 +230,7 @@ static bool corrupt_at(struct shard_reader *s)
 {
     char why[80];
 
-    snprintf(why, sizeof why, "what comes from byte %llu on does not check",
+    snprintf(why, sizeof why, "invalid data at byte %llu",
              (unsigned long long)s->at.offset);
     return corrupt(s, why);
 }
@@ -248,7 +248,7 @@ bool shard_reader_open(struct shard_reader *s, struct backup_dir *d,
     if ((uint64_t)stat.st_size == shard->size) return true;
 
     char why[96];
-    snprintf(why, sizeof why, "it has %llu bytes, and the manifest says %llu",
+    snprintf(why, sizeof why, "the file has %llu bytes, but the manifest says %llu",
              (unsigned long long)stat.st_size, (unsigned long long)shard->size);
     return corrupt(s, why);
 }
@@ -278,7 +278,7 @@ static bool fill(struct shard_reader *s)
     do {
         n = read(s->fd, s->in.at + s->in.len, READ_BYTES);
     } while (n < 0 && errno == EINTR);
-    if (n < 0) return fail(s->dir, "read a file of", "", errno);
+    if (n < 0) return fail(s->dir, "read a file in", "", errno);
     s->at_end = n == 0;
     s->in.len += (size_t)n;
     return true;
@@ -292,10 +292,11 @@ static bool matches_manifest(struct shard_reader *s, const struct backup_record 
     if (r->kind == BACKUP_HEAD &&
         (r->of.group.v != m->shard || r->of.term.v != m->term.v ||
          r->of.index.v != m->index.v))
-        return corrupt(s, "it is of another shard or position than the manifest says");
+        return corrupt(s, "its shard or log position does not match the manifest");
     if (r->kind == BACKUP_TRAILER &&
         (r->keys != m->keys || r->bytes != m->bytes || s->at.reader.chain != m->checksum))
-        return corrupt(s, "its keys, bytes or checksum are not those of the manifest");
+        return corrupt(
+            s, "its key count, byte count or checksum does not match the manifest");
     return true;
 }
 
@@ -319,9 +320,10 @@ bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *
             *end = true;
             return s->at.offset == s->shard->size || corrupt_at(s);
         case BACKUP_NEWER:
-            snprintf(s->dir->error, sizeof s->dir->error,
-                     "%s/shard-%u.copy is of a newer format than this version reads (%d)",
-                     s->dir->path, s->shard->shard, BACKUP_FORMAT);
+            snprintf(
+                s->dir->error, sizeof s->dir->error,
+                "%s/shard-%u.copy has a newer format than this version supports (%d)",
+                s->dir->path, s->shard->shard, BACKUP_FORMAT);
             return false;
         case BACKUP_FOREIGN:
         case BACKUP_BROKEN: return corrupt_at(s);

@@ -74,10 +74,10 @@ static void conflict(struct load *l, struct bytes key)
     if (l->named++ >= NAMED_MAX) return;
     progress_hide(l->progress);
     fprintf(stderr,
-            "sennit: key '%s' is there already, with another value or deadline; it was "
-            "left as it is%s\n",
+            "sennit: key '%s' already exists with a different value or TTL, and was left "
+            "unchanged%s\n",
             load_key_text(key, text),
-            l->named == NAMED_MAX ? " (further ones are counted only)" : "");
+            l->named == NAMED_MAX ? " (further conflicts are only counted)" : "");
 }
 
 /* ---- when it does not work ---- */
@@ -88,7 +88,7 @@ static bool wait_before_retry(struct load *l)
     do {
         if (clock_ms() - l->moved_ms >= LOAD_TRY_MS) {
             progress_hide(l->progress);
-            problem("nothing went on for %d s: %s", LOAD_TRY_MS / 1000, l->link->error);
+            problem("no progress for %d s: %s", LOAD_TRY_MS / 1000, l->link->error);
             return false;
         }
         sleep_ms(PAUSE_MS);
@@ -686,7 +686,8 @@ static enum try_result siblings_refused(struct load *l, const struct value *repl
 
     if (!is_code(reply, "ERR")) return refused(l, reply, b->key);
     progress_hide(l->progress);
-    fprintf(stderr, "sennit: key '%s' lacks some of its %llu values: %.*s\n",
+    fprintf(stderr,
+            "sennit: key '%s': not all of its %llu sibling values were restored: %.*s\n",
             load_key_text(b->key, text), (unsigned long long)b->n, (int)reply->text.len,
             (const char *)reply->text.at);
     l->tally->conflicts++;
@@ -737,11 +738,11 @@ static enum try_result siblings_set_latest(struct load *l, const struct siblings
 
     if (!l->told_latest) {
         progress_hide(l->progress);
-        fprintf(
-            stderr,
-            "sennit: key '%s' has %llu values that were written side by side, and its "
-            "keyspace keeps one: the latest is restored, here and of other such keys\n",
-            load_key_text(b->key, text), (unsigned long long)b->n);
+        fprintf(stderr,
+                "sennit: key '%s' has %llu sibling values, but its keyspace keeps only "
+                "one; restoring the latest value of this key and of all other keys with "
+                "siblings\n",
+                load_key_text(b->key, text), (unsigned long long)b->n);
     }
     l->told_latest = true;
     batch_add(l, &latest);
@@ -856,8 +857,8 @@ bool load_begin(struct load *l)
     if (reply->kind != VALUE_ARRAY || reply->n != 2 ||
         !parse_i64(value_text(value_at(reply, 0)), &s) ||
         !parse_i64(value_text(value_at(reply, 1)), &us))
-        return fail(l, "the server answers TIME in a way that this version does not "
-                       "understand");
+        return fail(
+            l, "unexpected reply to TIME; the server may run an incompatible version");
     l->clock_offset_ms = s * 1000 + us / 1000 - (int64_t)clock_ms();
     l->batch = mem_zero(l->mem, sizeof *l->batch);
     l->batch->text = buf_new(l->mem);

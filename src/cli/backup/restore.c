@@ -22,26 +22,25 @@ enum {
 };
 
 static const char help[] =
-    "usage: sennit restore [options] DIR\n\n"
-    "  Brings a copy that `sennit backup` made into a running cluster: makes its\n"
-    "  keyspaces with their policies, sets its keys with their deadlines, and counts\n"
-    "  them. Keys whose deadline has passed are left out. A keyspace that is there "
-    "keeps\n"
-    "  its policy (so it may have another number of shards; of `default` all but that "
-    "is\n"
-    "  altered), and must be empty, unless one says:\n\n"
-    "  --continue               a key that is there must be as in the copy; any other "
-    "is\n"
-    "                           left as it is, and told. Goes on with a restore that "
-    "was\n"
-    "                           interrupted\n"
-    "  --overwrite              a key that is there is replaced by that of the "
-    "copy\n" HELP_YES
-    "  --keyspace NAME          this one only, and no functions; may be repeated\n"
-    "  --json                   what was done, for programs\n"
-    "  --server HOST:PORT       any server of the cluster (127.0.0.1:6379)\n"
-    "  --password-file FILE\n\n"
-    "example: the accounts of Monday, into a new cluster\n"
+    "usage: sennit restore [options] DIR\n"
+    "\n"
+    "  Restores a backup from `sennit backup` into a running cluster. Creates the\n"
+    "  keyspaces with their policies, sets the keys with their expiry times, and\n"
+    "  checks the key counts. Expired keys are skipped.\n"
+    "\n"
+    "  An existing keyspace keeps its policy, including its number of shards. The\n"
+    "  exception is `default`, which gets the backup's policy apart from SHARDS and\n"
+    "  DATABASE. Existing keyspaces must be empty, unless you pass --continue or\n"
+    "  --overwrite.\n"
+    "\n"
+    "  --continue               resume an interrupted restore; an existing key that\n"
+    "                           differs from the backup is reported and left unchanged\n"
+    "  --overwrite              replace existing keys with those from the "
+    "backup\n" HELP_YES
+    "  --keyspace NAME          restore only this keyspace, and no functions; may be\n"
+    "                           repeated\n"
+    "  --json                   print the result as JSON\n" HELP_SERVER "\n"
+    "example: restore Monday's accounts into a new cluster\n"
     "  sennit restore --server 10.0.0.9:6379 --keyspace bank ./monday\n";
 
 struct options {
@@ -103,7 +102,8 @@ static bool may_begin(struct run *r)
     for (int i = 0; i < r->opts->keyspaces.n; i++) {
         const struct bytes name = bytes_of_str(r->opts->keyspaces.all[i]);
         if (manifest_keyspace(&r->manifest, name) < r->manifest.n_keyspaces) continue;
-        problem("%s holds no keyspace '%s'", r->opts->dir, r->opts->keyspaces.all[i]);
+        problem("backup %s has no keyspace '%s'", r->opts->dir,
+                r->opts->keyspaces.all[i]);
         return false;
     }
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
@@ -111,9 +111,8 @@ static bool may_begin(struct run *r)
         const uint64_t keys = keys_in(&r->before, k);
         if (!is_wanted(r, i) || keys == 0 || r->opts->resume || r->opts->overwrite)
             continue;
-        problem("keyspace %s of this cluster holds %llu keys; give --continue to go on "
-                "with a restore that was interrupted, or --overwrite to replace keys of "
-                "the same name",
+        problem("keyspace %s already holds %llu keys; use --continue to resume an "
+                "interrupted restore, or --overwrite to replace keys with the same name",
                 k->name, (unsigned long long)keys);
         return false;
     }
@@ -161,8 +160,8 @@ static bool gets_its_database(const struct run *r,
                           has_prefix(k) == has_prefix(there);
         if (strcmp(k->name, there->name) == 0 ? same : !same || has_prefix(k)) continue;
         problem(
-            "keyspace %s is %sdatabase %u in the copy, and %s is %sdatabase %u in this "
-            "cluster; make them fit by SWAPDB or `sennit keyspace drop`",
+            "keyspace %s is %sdatabase %u in the backup, but %s is %sdatabase %u in this "
+            "cluster; resolve the mismatch with SWAPDB or `sennit keyspace drop`",
             k->name, has_prefix(k) ? "a prefix in " : "", database_of(r, k), there->name,
             has_prefix(there) ? "a prefix in " : "", database_of(r, there));
         return false;
@@ -216,11 +215,10 @@ static bool can_be_finished(struct run *r)
         const unsigned acks = number_of(policy_in_force(r, k), " ACK ");
         if (!is_wanted(r, i)) continue;
         if (acks >= n) {
-            problem(
-                "keyspace %s wants each write on %u servers (ACK %u), and this cluster "
-                "has %u: start more first, or give it a smaller ACK (sennit keyspace "
-                "create or alter)",
-                k->name, acks + 1, acks, n);
+            problem("keyspace %s needs %u servers for each write (ACK %u), but this "
+                    "cluster has %u; add servers, or set a smaller ACK with `sennit "
+                    "keyspace create` or `alter`",
+                    k->name, acks + 1, acks, n);
             return false;
         }
         if (!gets_its_database(r, k) || !takes_writes(r, k)) return false;
@@ -257,8 +255,8 @@ static bool keeps_its_keyspace(struct run *r, const struct manifest_keyspace_ent
 
     if (bytes_equal(goes, bytes_of_str(home->name)) || is_numbered(home)) return true;
     progress_hide(&r->progress);
-    problem("key '%s' of keyspace %s would become one of keyspace %.*s in this cluster; "
-            "restore into one that has the same keyspaces",
+    problem("key '%s' of keyspace %s would belong to keyspace %.*s in this cluster; "
+            "restore into a cluster with the same keyspaces",
             load_key_text(key, text), home->name, (int)goes.len, (const char *)goes.at);
     return false;
 }
@@ -371,7 +369,7 @@ static bool make_keyspace(struct run *r, const struct manifest_keyspace_entry *k
     if (strcmp(r->before.keyspaces[at].policy, k->policy) == 0) return true;
     if (strcmp(k->name, "default") == 0) /* nobody could have made it beforehand */
         return keyspace_command(r, "ALTER", k);
-    fprintf(stderr, "sennit: keyspace %s is there already, and keeps its policy: %s\n",
+    fprintf(stderr, "sennit: keyspace %s already exists and keeps its policy: %s\n",
             k->name, r->before.keyspaces[at].policy);
     return true;
 }
@@ -441,10 +439,9 @@ static bool count_all(struct run *r)
         const uint64_t keys = keys_in(&now, k);
         const uint64_t wanted = r->tallies[wrong].set + r->tallies[wrong].there;
         manifest_free(&now);
-        problem(
-            "keyspace %s holds %llu keys, and %llu were restored; somebody else writes "
-            "to it, or keys were lost",
-            k->name, (unsigned long long)keys, (unsigned long long)wanted);
+        problem("keyspace %s holds %llu keys, but %llu were restored; either another "
+                "client is writing to it, or keys were lost",
+                k->name, (unsigned long long)keys, (unsigned long long)wanted);
         return false;
     }
 }
@@ -465,9 +462,10 @@ static struct load_tally sum_of(const struct run *r)
 static void print_tally(const char *name, const struct load_tally *t)
 {
     printf("{\"keyspace\":\"%s\",\"restored\":%llu,\"there\":%llu,\"expired\":%llu,"
-           "\"conflicts\":%llu}",
+           "\"conflicts\":%llu,\"already_present\":%llu}",
            name, (unsigned long long)t->set, (unsigned long long)t->there,
-           (unsigned long long)t->expired, (unsigned long long)t->conflicts);
+           (unsigned long long)t->expired, (unsigned long long)t->conflicts,
+           (unsigned long long)t->there);
 }
 
 static void print_result(const struct run *r, double seconds)
@@ -476,11 +474,10 @@ static void print_result(const struct run *r, double seconds)
     bool first = true;
 
     if (!r->opts->json) {
-        printf(
-            "restored: %llu keys, in %.1f s; %llu were there already, %llu left out as "
-            "expired\n",
-            (unsigned long long)sum.set, seconds, (unsigned long long)sum.there,
-            (unsigned long long)sum.expired);
+        printf("restored: %llu keys in %.1f s; %llu already present, %llu skipped as "
+               "expired\n",
+               (unsigned long long)sum.set, seconds, (unsigned long long)sum.there,
+               (unsigned long long)sum.expired);
         return;
     }
     fputs("{\"keyspaces\":[", stdout);
@@ -491,9 +488,10 @@ static void print_result(const struct run *r, double seconds)
         print_tally(r->manifest.keyspaces[i].name, &r->tallies[i]);
     }
     printf("],\"restored\":%llu,\"there\":%llu,\"expired\":%llu,\"conflicts\":%llu,"
-           "\"seconds\":%.3f}\n",
+           "\"already_present\":%llu,\"seconds\":%.3f}\n",
            (unsigned long long)sum.set, (unsigned long long)sum.there,
-           (unsigned long long)sum.expired, (unsigned long long)sum.conflicts, seconds);
+           (unsigned long long)sum.expired, (unsigned long long)sum.conflicts,
+           (unsigned long long)sum.there, seconds);
 }
 
 static bool load_functions(struct run *r)
@@ -501,8 +499,8 @@ static bool load_functions(struct run *r)
     if (r->manifest.functions.len == 0 || r->opts->keyspaces.n > 0) return true;
     if (libraries_restore(&r->link, &r->manifest.functions, r->opts->overwrite))
         return true;
-    problem("the libraries of functions: %s; --overwrite replaces those of the same "
-            "name, --keyspace leaves them out",
+    problem("cannot restore the function libraries: %s; --overwrite replaces libraries "
+            "with the same name, and --keyspace skips all libraries",
             r->link.error);
     return false;
 }
@@ -535,25 +533,26 @@ static int restore(struct run *r)
     if (!may_begin(r)) return 1;
     if (!can_be_finished(r)) return problem("nothing was restored");
     if (r->opts->overwrite &&
-        !confirm(r->opts->yes, "This replaces keys of the same name by those of %s.",
+        !confirm(r->opts->yes,
+                 "This replaces existing keys with the keys of the same name in %s.",
                  r->opts->dir))
         return 1;
-    if (!each_shard(r, "checked", check_shard)) return problem("nothing was restored");
+    if (!each_shard(r, "verified", check_shard)) return problem("nothing was restored");
     if (!load_functions(r)) return problem("no key was restored");
     if (!load_all(r)) {
         const struct load_tally sum = sum_of(r);
         progress_hide(&r->progress);
-        return problem(
-            "the restore is not complete: %llu keys were set; %s goes on with it",
-            (unsigned long long)sum.set,
-            r->opts->overwrite ? "--overwrite" : "--continue");
+        return problem("the restore is not complete: %llu keys were set; run it again "
+                       "with %s to resume",
+                       (unsigned long long)sum.set,
+                       r->opts->overwrite ? "--overwrite" : "--continue");
     }
     print_result(r, (double)(clock_ms() - began_ms) / 1000);
     const uint64_t conflicts = sum_of(r).conflicts;
     if (conflicts == 0) return 0;
     return problem(
-        "%llu keys were there with another value or deadline, and were left as they are, "
-        "or have more values than they may here; --overwrite replaces them",
+        "%llu keys were not restored: they already exist with a different value or TTL, "
+        "or have too many sibling values; --overwrite replaces existing keys",
         (unsigned long long)conflicts);
 }
 
@@ -573,12 +572,12 @@ static int read_options(struct options *w, int n, const char *const *args)
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
     if (words.n == 0)
-        return usage_error("restore: from which directory? `sennit restore --help` shows "
-                           "how");
-    if (words.n > 1) return usage_error("restore: one directory, not two");
+        return usage_error("restore: missing directory; see `sennit restore --help`");
+    if (words.n > 1)
+        return usage_error("restore: too many arguments: expected one directory");
     if (w->resume && w->overwrite)
-        return usage_error("restore: --continue leaves keys that are there, --overwrite "
-                           "replaces them; give one");
+        return usage_error("restore: --continue keeps existing keys and --overwrite "
+                           "replaces them; use only one");
     w->dir = words.all[0];
     return 0;
 }

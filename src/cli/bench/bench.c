@@ -47,10 +47,9 @@ static int raise_descriptors(const struct plan *p)
     limit.rlim_cur = needed;
     if (limit.rlim_max < needed) limit.rlim_max = needed; /* root may */
     if (setrlimit(RLIMIT_NOFILE, &limit) == 0) return 0;
-    return problem(
-        "%u clients need %llu open files, and this process may have %llu: raise "
-        "`ulimit -n`, or give fewer --clients",
-        p->clients, (unsigned long long)needed, (unsigned long long)before);
+    return problem("%u clients need %llu open files, but this process may open at most "
+                   "%llu; raise `ulimit -n`, or use fewer --clients",
+                   p->clients, (unsigned long long)needed, (unsigned long long)before);
 }
 
 static void make_greeting(struct bench *b)
@@ -80,7 +79,8 @@ static int find_place(const struct endpoint *server, const struct secret *passwo
     out->len = sizeof out->address;
     if (getpeername(client.fd, (struct sockaddr *)&out->address, &out->len) != 0 ||
         !client_call(&client, 1, ping, &reply))
-        code = problem("%s: the connection broke at once", out->name);
+        code = problem("%s: the connection was lost immediately after it was opened",
+                       out->name);
     else if (reply->kind == VALUE_ERROR)
         code = print_error_reply(reply);
     client_close(&client);
@@ -258,8 +258,7 @@ static int open_all(struct bench *b)
 
     for (uint32_t i = 0; i < b->plan->threads; i++)
         if (!worker_open(b->workers[i], error))
-            return problem("not all of %u connections could be opened: %s",
-                           b->plan->clients, error);
+            return problem("cannot open all %u connections: %s", b->plan->clients, error);
     return 0;
 }
 

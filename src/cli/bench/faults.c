@@ -24,7 +24,7 @@ static struct fault *fault_of(struct faults *f, struct bytes text)
     const bool is_last = f->n == FAULTS_MAX;
     copy_text(fault->code, sizeof fault->code, is_last ? BYTES_OF("OTHERS") : word);
     copy_text(fault->text, sizeof fault->text,
-              is_last ? BYTES_OF("OTHERS of yet more kinds") : text);
+              is_last ? BYTES_OF("OTHERS errors with other codes") : text);
     return fault;
 }
 

@@ -6,42 +6,46 @@
 #include "base/text.h"
 
 const char plan_help[] =
-    "usage: sennit bench [options]\n\n"
-    "  Asks for as much as the servers can do, or for a fixed rate, and tells how many\n"
-    "  requests were answered and how long that took.  For whatever speaks the Redis\n"
-    "  protocol.\n\n"
-    "  --mix OPERATION[=N],...  of get, set, incr, del, N parts of each (set)\n"
-    "  --commands TEXT          instead: each request is these, such as\n"
-    "                           'MULTI; INCR {a}__key__; SET {b}__key__ __data__; "
-    "EXEC'\n"
-    "                           or 'ZADD board __number__ __key__'\n"
-    "                           or 'ZRANGE board __number__ __ninth__', for ten\n"
-    "  --keys N                 how many, named key:000000000000 and so on (1000000)\n"
-    "  --keyspace NAME,...      keys begin with NAME:; several are measured in turn\n"
-    "  --distribution HOW       uniform, zipf[:THETA] or sequential (uniform; 0.99)\n"
-    "  --value BYTES            or MIN-MAX (100)\n"
-    "  --fill                   write each key once before\n\n"
-    "  --clients N              connections, over all threads and servers (50)\n"
-    "  --threads N              of this program (1)\n"
-    "  --pipeline N             requests that a connection sends at once (1)\n"
-    "  --rate N                 requests a second in all, evenly spaced; latency counts\n"
-    "                           from when each was due, also where it had to wait\n"
+    "usage: sennit bench [options]\n"
+    "\n"
+    "  Measures the throughput and latency of any server that speaks the Redis\n"
+    "  protocol, at maximum load or at a fixed rate. Defaults are in parentheses.\n"
+    "\n"
+    "  --mix OPERATION[=N],...  get, set, incr or del, each with weight N (set)\n"
+    "  --commands TEXT          send these commands as each request, instead of --mix:\n"
+    "                           'MULTI; INCR {a}__key__; SET {b}__key__ __data__; EXEC'\n"
+    "                           'ZADD board __number__ __key__'\n"
+    "                           'ZRANGE board __number__ __number_plus_9__'\n"
+    "                           __key__ is a key, __data__ a value, and __number__ a\n"
+    "                           random number below --keys\n"
+    "  --keys N                 number of keys, from key:000000000000 (1000000)\n"
+    "  --keyspace NAME,...      prefix keys with NAME:; measure each keyspace in turn\n"
+    "  --distribution HOW       uniform, sequential or zipf[:THETA] (uniform; 0.99)\n"
+    "  --value BYTES            value size, or a range MIN-MAX (100)\n"
+    "  --fill                   write each key once before measuring\n"
+    "\n"
+    "  --clients N              total number of connections (50)\n"
+    "  --threads N              number of benchmark threads (1)\n"
+    "  --pipeline N             requests that a connection sends together (1)\n"
+    "  --rate N                 total requests per second, evenly spaced; latency is\n"
+    "                           measured from each request's scheduled time\n"
     "  --open-loop              with --rate: a connection sends each request when it is\n"
     "                           due, without waiting for earlier replies\n"
-    "  --seconds TIME           how long: 10, 500ms, 2m (10)\n"
-    "  --requests N             instead: how many\n"
-    "  --warmup TIME            load that is not counted, before (0)\n\n"
-    "  --histogram              how many requests took how long\n"
-    "  --json                   for programs: an array with an object for each "
+    "  --seconds TIME           duration, such as 10, 500ms or 2m (10)\n"
+    "  --requests N             number of requests, instead of --seconds\n"
+    "  --warmup TIME            duration of unmeasured load before the test (0)\n"
+    "\n"
+    "  --histogram              print a latency histogram\n"
+    "  --json                   print a JSON array with one object per "
     "keyspace\n" HELP_COLOR
-    "  --server HOST:PORT,...   connections are spread over them (127.0.0.1:6379)\n"
-    "  --password-file FILE     what clients must AUTH with\n\n"
-    "  A connection that breaks is opened again; what it had asked for counts as "
-    "errors.\n"
-    "  Ctrl-C ends it early, with the result so far.  Exit code 1: there were errors.\n\n"
-    "examples: what do the strategies of a cluster cost?  How long do reads take at "
-    "5,000\n"
-    "a second?  How fast can it be?\n"
+    "  --server HOST:PORT,...   servers to spread the connections over (127.0.0.1:6379)\n"
+    "  --password-file FILE     file that contains the password for AUTH\n"
+    "\n"
+    "  A broken connection is reopened, and its pending requests count as errors.\n"
+    "  Ctrl-C stops early and prints the results so far. Exit code 1 means errors.\n"
+    "\n"
+    "examples: compare keyspaces; measure latency at a fixed rate; find the maximum "
+    "rate\n"
     "  sennit bench --keyspace cache,orders,bank --seconds 5\n"
     "  sennit bench --fill --mix get=95,set=5 --distribution zipf --rate 5000 "
     "--histogram\n"
@@ -70,8 +74,8 @@ static int read_number(const char *name, const char *text, uint64_t max, uint64_
 
     if (text == NULL) return 0;
     if (!parse_i64(bytes_of_str(text), &v) || v < 1 || (uint64_t)v > max)
-        return usage_error("bench: %s must be a number from 1 to %llu, and not '%s'",
-                           name, (unsigned long long)max, text);
+        return usage_error("bench: %s must be a number from 1 to %llu, not '%s'", name,
+                           (unsigned long long)max, text);
     *out = (uint64_t)v;
     return 0;
 }
@@ -89,8 +93,8 @@ static int read_time(const char *name, const char *text, uint64_t *out_ns)
 {
     if (text == NULL) return 0;
     if (parse_duration(bytes_of_str(text), out_ns) && *out_ns <= length_max_ns) return 0;
-    return usage_error("bench: %s must be a time such as 10, 500ms or 2m, and not '%s'",
-                       name, text);
+    return usage_error("bench: %s must be a time such as 10, 500ms or 2m, not '%s'", name,
+                       text);
 }
 
 static int read_value(const char *text, struct traffic *t)
@@ -106,10 +110,9 @@ static int read_value(const char *text, struct traffic *t)
 
     if (!parse_i64((struct bytes){all.at, min_len}, &min) || !parse_i64(max_text, &max) ||
         min < 0 || max < min || max > VALUE_MAX)
-        return usage_error(
-            "bench: --value must be a number of bytes up to %d, or two such "
-            "as 100-2000, and not '%s'",
-            VALUE_MAX, text);
+        return usage_error("bench: --value must be a size of at most %d bytes, or a "
+                           "range such as 100-2000, not '%s'",
+                           VALUE_MAX, text);
     t->value_min = (uint64_t)min;
     t->value_max = (uint64_t)max;
     return 0;
@@ -148,9 +151,9 @@ static int take_keyspace(struct plan *p, struct bytes word)
     if (p->n_keyspaces == PLAN_KEYSPACES_MAX)
         return usage_error("bench: at most %d keyspaces", PLAN_KEYSPACES_MAX);
     if (word.len == 0 || word.len > CONFIG_NAME_MAX || memchr(word.at, ':', word.len))
-        return usage_error("bench: --keyspace takes names of up to %d bytes without ':', "
-                           "and not '%.*s'",
-                           CONFIG_NAME_MAX, (int)word.len, (const char *)word.at);
+        return usage_error(
+            "bench: --keyspace takes names of at most %d bytes without ':', not '%.*s'",
+            CONFIG_NAME_MAX, (int)word.len, (const char *)word.at);
     memcpy(p->keyspaces[p->n_keyspaces++], word.at, word.len);
     return 0;
 }
@@ -161,22 +164,20 @@ static int read_traffic(struct traffic *t, const struct raw_options *w)
 {
     t->commands = w->commands;
     if (w->commands != NULL && w->mix != NULL)
-        return usage_error("bench: --mix or --commands, not both");
+        return usage_error("bench: use --mix or --commands, not both");
     if (w->commands != NULL && commands_count(w->commands) == 0)
-        return usage_error("bench: --commands has commands with a ';' between each two, "
-                           "and not '%s'",
-                           w->commands);
-    if (!mix_parse(bytes_of_str(w->mix != NULL ? w->mix : "set"), &t->mix))
         return usage_error(
-            "bench: --mix names some of %s, each once, such as get=95,set=5; "
-            "and not '%s'",
-            mix_names, w->mix);
+            "bench: --commands must be non-empty commands separated by ';', not '%s'",
+            w->commands);
+    if (!mix_parse(bytes_of_str(w->mix != NULL ? w->mix : "set"), &t->mix))
+        return usage_error("bench: --mix must list operations from %s, each at most "
+                           "once, such as get=95,set=5, not '%s'",
+                           mix_names, w->mix);
     if (w->distribution != NULL &&
         !distribution_parse(bytes_of_str(w->distribution), &t->distribution))
-        return usage_error(
-            "bench: --distribution is uniform, zipf, zipf:THETA with THETA up "
-            "to %d, or sequential; and not '%s'",
-            DISTRIBUTION_THETA_MAX, w->distribution);
+        return usage_error("bench: --distribution must be uniform, sequential, zipf, or "
+                           "zipf:THETA with THETA at most %d, not '%s'",
+                           DISTRIBUTION_THETA_MAX, w->distribution);
     const int wrong = read_number("--keys", w->keys, keys_max, &t->keys);
     return wrong != 0 ? wrong : read_value(w->value, t);
 }
@@ -199,7 +200,7 @@ static int read_load(struct plan *p, const struct raw_options *w)
 static int check_together(struct plan *p, const struct raw_options *w)
 {
     if (w->requests != NULL && w->seconds != NULL)
-        return usage_error("bench: --seconds or --requests, not both");
+        return usage_error("bench: use --seconds or --requests, not both");
     if (w->requests != NULL)
         p->length_ns = 0;
     else if (p->length_ns == 0)
@@ -209,17 +210,16 @@ static int check_together(struct plan *p, const struct raw_options *w)
     if (p->open_loop && w->pipeline != NULL)
         return usage_error("bench: --open-loop cannot be combined with --pipeline");
     if (p->threads > p->clients)
-        return usage_error("bench: %u threads need as many --clients at least",
+        return usage_error("bench: %u threads need at least as many --clients",
                            p->threads);
     if (p->histogram && p->json)
-        return usage_error("bench: --histogram is for people, and --json for programs");
+        return usage_error("bench: --histogram cannot be combined with --json");
     /* Requests that a server does not take yet are kept, in the worst case for every
      * connection. */
     if (traffic_request_max(&p->traffic) * p->pipeline * p->clients > unsent_max)
-        return usage_error(
-            "bench: so large values, times --pipeline, times --clients, may "
-            "take more than %llu GB of memory here; ask for less of one",
-            (unsigned long long)(unsent_max >> 30));
+        return usage_error("bench: value size x --pipeline x --clients must be at most "
+                           "%llu GB; reduce one of them",
+                           (unsigned long long)(unsent_max >> 30));
     return 0;
 }
 

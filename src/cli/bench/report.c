@@ -105,12 +105,11 @@ static void print_head(const struct plan *p)
     if (t->value_max > t->value_min)
         snprintf(most, sizeof most, " to %llu", (unsigned long long)t->value_max);
     if (p->rate > 0)
-        snprintf(rate, sizeof rate, "; %llu/s wanted%s", (unsigned long long)p->rate,
+        snprintf(rate, sizeof rate, "; target rate %llu/s%s", (unsigned long long)p->rate,
                  p->open_loop ? ", open loop" : "");
     snprintf(text, sizeof text,
              "%.200s; %llu keys, %s; values of %llu%s bytes; %u client%s, pipeline %u%s; "
-             "times in "
-             "ms",
+             "latency in ms",
              traffic_text(t, mix), (unsigned long long)t->keys,
              distribution_text(&t->distribution, distribution),
              (unsigned long long)t->value_min, most, p->clients,
@@ -155,10 +154,10 @@ static void note_fill(struct notes *notes)
     const struct outcome *o = &notes->of->fill;
     char rate[UNIT_TEXT_MAX];
 
-    note(notes, TONE_PLAIN, "%llu keys written before, in %.1f s (%s)",
+    note(notes, TONE_PLAIN, "--fill wrote %llu keys in %.1f s (%s)",
          (unsigned long long)histogram_count(&o->latency), (double)o->took_ns / ns_per_s,
          rate_text(outcome_rate(o), rate));
-    note_faults(notes, &o->faults, "keys perhaps not written");
+    note_faults(notes, &o->faults, "keys may not have been written");
 }
 
 static void print_notes(const struct plan *p, const struct measurement *m)
@@ -173,21 +172,22 @@ static void print_notes(const struct plan *p, const struct measurement *m)
         note(&notes, TONE_BAD, "connections broke %llu times",
              (unsigned long long)o->connections_lost);
     if (o->misses > 0)
-        note(&notes, TONE_WARN, "%llu answers: no such key%s",
+        note(&notes, TONE_WARN, "%llu misses (no such key)%s",
              (unsigned long long)o->misses,
-             p->fill ? "" : "; --fill writes all of them first");
+             p->fill ? "" : "; use --fill to write all keys first");
     if (!outcome_kept_up(o))
         note(&notes, TONE_WARN,
-             "the rate was not kept: at the end requests were sent %.1f s late",
+             "the target rate was not reached: the last requests were %.1f s late",
              (double)o->late_ns / ns_per_s);
     if (busy(p, o) > busy_share)
         note(&notes, TONE_WARN,
-             "this program was busy for %.0f %% of the time; more --threads may help it",
+             "the benchmark itself was busy %.0f %% of the time; try more --threads",
              busy(p, o) * 100);
     if (o->gave_up)
-        note(&notes, TONE_BAD, "after %.1f s answers were waited for in vain", seconds);
+        note(&notes, TONE_BAD,
+             "gave up after %.1f s because the servers stopped replying", seconds);
     else if (m->was_stopped)
-        note(&notes, TONE_WARN, "ended early, after %.1f s", seconds);
+        note(&notes, TONE_WARN, "stopped early, after %.1f s", seconds);
 }
 
 /* Rows from one round number to the next, six for each power of ten. */
@@ -208,7 +208,7 @@ static void print_histogram(const struct measurement *m)
         if (counts[i] > most) most = counts[i];
     }
     printf("\n  %s%s%10s %12s %9s %9s\n", m->keyspace != NULL ? m->keyspace : "",
-           m->keyspace != NULL ? "\n  " : "", "UP TO", "REQUESTS", "SHARE", "IN ALL");
+           m->keyspace != NULL ? "\n  " : "", "UP TO", "REQUESTS", "SHARE", "TOTAL");
     seen = 0;
     for (uint32_t i = 0; i < ROWS && seen < all; i++) {
         seen += counts[i];

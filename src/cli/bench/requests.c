@@ -237,7 +237,9 @@ static uint8_t *put_word(struct requests *r, uint8_t *out, struct bytes word)
         r->drawn = (int64_t)prng_below(&r->prng, r->traffic->keys);
         return put_integer(r->drawn, out);
     }
-    if (bytes_equal(word, BYTES_OF("__ninth__"))) return put_integer(r->drawn + 9, out);
+    if (bytes_equal(word, BYTES_OF("__number_plus_9__")) ||
+        bytes_equal(word, BYTES_OF("__ninth__")))
+        return put_integer(r->drawn + 9, out);
     if (at == NULL || at >= end)
         return put_line_end(put_bytes(put_length(out, '$', word.len), word));
 

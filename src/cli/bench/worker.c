@@ -333,7 +333,7 @@ static void on_readable(struct worker *w, struct conn *c)
     w->moved_ns = now;
     while ((reply = replies_next(&c->replies, &in)) != REPLY_MORE) {
         if (reply == REPLY_BROKEN || c->answered == c->asked) {
-            conn_close(w, c, "what came is no reply of RESP2 to what was asked");
+            conn_close(w, c, "invalid or unexpected RESP2 reply");
             return;
         }
         if (c->is_open)
@@ -388,7 +388,7 @@ bool worker_open(struct worker *w, char error[WORKER_ERROR_MAX])
         poll_once(w, now);
         now = clock_monotonic_ns();
         if (now - w->moved_ns > SILENCE_MS * ms_ns)
-            snprintf(w->why, sizeof w->why, "no answer within %d s", SILENCE_MS / 1000);
+            snprintf(w->why, sizeof w->why, "no reply within %d s", SILENCE_MS / 1000);
     }
     memcpy(error, w->why, sizeof w->why);
     return w->n_open == w->share.n;
@@ -445,7 +445,7 @@ static void end_task(struct worker *w, uint64_t now)
         w->outcome.late_ns = asked_until - due_ns(w, w->sent);
     for (uint32_t i = 0; i < w->share.n; i++)
         if (w->conns[i].asked > w->conns[i].answered)
-            conn_close(w, &w->conns[i], "no answer in time");
+            conn_close(w, &w->conns[i], "timed out waiting for a reply");
     /* The time in which nobody answered any more is no part of it. */
     const uint64_t end = w->until_ns <= now && w->until_ns > w->moved_ns ? w->until_ns
                                                                          : w->moved_ns;

@@ -243,15 +243,16 @@ static void note_server(struct cluster_snapshot *snap, const struct snapshot_ser
 
     if (!s->connected && s->info.reply != NULL)
         note(snap, TONE_BAD,
-             "%.*s is cut off: it answers clients at %.*s, and not the other servers",
+             "%.*s is partitioned: it replies to clients at %.*s, but the other servers "
+             "cannot reach it",
              (int)s->name.len, (const char *)s->name.at, (int)s->address.len,
              (const char *)s->address.at);
     else if (!s->connected)
-        note(snap, TONE_BAD, "%.*s is not reachable at %.*s", (int)s->name.len,
+        note(snap, TONE_BAD, "%.*s is unreachable at %.*s", (int)s->name.len,
              (const char *)s->name.at, (int)s->address.len, (const char *)s->address.at);
     if (state.len > 0 && !bytes_equal(state, BYTES_OF("active")) &&
         !bytes_equal(state, BYTES_OF("drained")))
-        note(snap, TONE_WARN, "%.*s is %.*s, %lld shards to go", (int)s->name.len,
+        note(snap, TONE_WARN, "%.*s is %.*s, %lld shards left to move", (int)s->name.len,
              (const char *)s->name.at, (int)state.len, (const char *)state.at,
              (long long)row_number(s->row, "to-go"));
     if (problem.len > 0)
@@ -259,8 +260,8 @@ static void note_server(struct cluster_snapshot *snap, const struct snapshot_ser
              (int)problem.len, (const char *)problem.at);
     if (files > 0)
         note(snap, TONE_WARN,
-             "%.*s holds discarded writes in %llu file%s of its rollback/ (%llu since it "
-             "started)",
+             "%.*s has discarded writes in %llu file%s in its rollback/ directory (%llu "
+             "log entries discarded since it started)",
              (int)s->name.len, (const char *)s->name.at, files, files == 1 ? "" : "s",
              discarded);
 }
@@ -310,11 +311,11 @@ static void note_replica(struct cluster_snapshot *snap, const struct value *row)
     if (server == NULL || !server->connected) return;
     if (is_told && bytes_equal(row_text(row, "role"), BYTES_OF("leader"))) return;
     if (problem.len > 0 && !is_told)
-        note(snap, TONE_WARN, "shard %lld of %.*s at %.*s: %.*s", (long long)shard,
+        note(snap, TONE_WARN, "shard %lld of %.*s on %.*s: %.*s", (long long)shard,
              (int)keyspace.len, (const char *)keyspace.at, (int)name.len,
              (const char *)name.at, (int)problem.len, (const char *)problem.at);
     else if (lag >= LAG_WARN)
-        note(snap, TONE_WARN, "shard %lld of %.*s at %.*s is behind by %s entries",
+        note(snap, TONE_WARN, "shard %lld of %.*s on %.*s lags by %s log entries",
              (long long)shard, (int)keyspace.len, (const char *)keyspace.at,
              (int)name.len, (const char *)name.at, count_text((uint64_t)lag, text));
 }
@@ -333,13 +334,13 @@ static void note_pending_policy(struct cluster_snapshot *snap, const struct valu
     if (info == NULL || (bytes_equal(ack, ack_asked) && bytes_equal(durability, asked)))
         return;
     if (ack.len == 0)
-        note(snap, TONE_WARN, "shard %lld of %.*s does not follow its new rules yet",
+        note(snap, TONE_WARN, "shard %lld of %.*s does not use its new policy yet",
              (long long)row_number(row, "shard"), (int)keyspace.len,
              (const char *)keyspace.at);
     else
         note(snap, TONE_WARN,
-             "shard %lld of %.*s follows ACK %.*s, DURABILITY %.*s until ACK %.*s, "
-             "DURABILITY %.*s is in force",
+             "shard %lld of %.*s uses ACK %.*s, DURABILITY %.*s until ACK %.*s, "
+             "DURABILITY %.*s takes effect",
              (long long)row_number(row, "shard"), (int)keyspace.len,
              (const char *)keyspace.at, (int)ack.len, (const char *)ack.at,
              (int)durability.len, (const char *)durability.at, (int)ack_asked.len,
@@ -371,8 +372,9 @@ static void note_tombstones(struct cluster_snapshot *snap, struct bytes keyspace
 
     if (sums.tombstone_age_ms < TOMBSTONE_WARN_MS) return;
     note(snap, TONE_WARN,
-         "%.*s keeps about %s deleted or expired keys, the first for %s, until %.*s has "
-         "told what it has; if that is lost for good: sennit cluster remove --help",
+         "keyspace %.*s keeps about %s tombstones, the oldest for %s, until %.*s reports "
+         "which writes it has; if a server is permanently lost, see `sennit cluster "
+         "remove --help`",
          (int)keyspace.len, (const char *)keyspace.at,
          count_text((uint64_t)sums.tombstones, keys),
          time_text((uint64_t)sums.tombstone_age_ms, time), (int)who.len,
@@ -440,10 +442,10 @@ static void add_others(const struct cluster_snapshot *snap, const struct value *
         struct bytes name = row_text(row, "name");
         if (!is_same(row, first)) continue;
         if (bytes_equal(name, BYTES_OF("(meta)")))
-            name = BYTES_OF("changes of servers and keyspaces");
+            name = BYTES_OF("changes to servers and keyspaces");
         if (n++ < NAMES_SHOWN && len < NOTE_TEXT_MAX)
             len += (size_t)snprintf(text + len, NOTE_TEXT_MAX - len, "%s%.*s",
-                                    n == 1 ? "; the same holds for " : ", ",
+                                    n == 1 ? "; this also applies to " : ", ",
                                     (int)name.len, (const char *)name.at);
     }
     if (n > NAMES_SHOWN && len < NOTE_TEXT_MAX)
@@ -476,7 +478,8 @@ static void summarize_health(struct cluster_snapshot *snap)
     text_of(worst, "help", snap->help);
     if (snap->code == STATUS_HEALTHY) {
         snprintf(snap->summary, sizeof snap->summary,
-                 "every keyspace can be written, and %lld more server%s may fail",
+                 "every keyspace is writable, and the cluster tolerates %lld more server "
+                 "failure%s",
                  (long long)left, left == 1 ? "" : "s");
         snap->help[0] = 0;
     } else {
@@ -525,10 +528,10 @@ static void summarize_by_leaders(struct cluster_snapshot *snap)
     snprintf(snap->summary, sizeof snap->summary, "%s",
              snap->code == STATUS_UNAVAILABLE ? "not every shard has a leader"
              : snap->code == STATUS_AT_RISK
-                 ? "every shard has a leader, and a server is missing"
+                 ? "every shard has a leader, but a server is unreachable"
                  : "every shard has a leader");
     snprintf(snap->help, sizeof snap->help,
-             "upgrade the server that was asked: its version does not tell how many more "
+             "upgrade the queried server: its version does not report how many more "
              "servers may fail");
 }
 

@@ -85,10 +85,10 @@ static void put_pair(struct grid *g, const struct site_pair *p)
 
 bool sites_print(const struct sites *s, FILE *out, bool all, bool coloured)
 {
-    static const struct grid_column columns[] = {{"WRITES OF", GRID_TEXT},
-                                                 {"FOR", GRID_TEXT},
-                                                 {"TO SEND", GRID_NUMBER},
-                                                 {"BEHIND", GRID_NUMBER},
+    static const struct grid_column columns[] = {{"FROM", GRID_TEXT},
+                                                 {"TO", GRID_TEXT},
+                                                 {"BACKLOG", GRID_NUMBER},
+                                                 {"LAG", GRID_NUMBER},
                                                  {"SENT", GRID_NUMBER}};
     struct grid g = grid_new(columns, 5);
     uint32_t left_out = 0;
@@ -103,7 +103,7 @@ bool sites_print(const struct sites *s, FILE *out, bool all, bool coloured)
     }
     const bool whole = left_out == s->n || grid_print(&g, out, coloured);
     if (left_out > 0)
-        fprintf(out, "  %u of %u pairs have nothing to send and are not shown\n",
+        fprintf(out, "  %u of %u server pairs have no backlog and are not shown\n",
                 left_out, s->n);
     grid_free(&g);
     return whole;
@@ -202,8 +202,8 @@ static void put_texts(struct grid *g, struct buf *text, const struct value *conf
 void conflicts_print(const struct value *conflicts, FILE *out, bool coloured)
 {
     static const struct grid_column columns[] = {
-        {"TIME", GRID_TEXT}, {"KEY", GRID_TEXT},   {"CONFLICT", GRID_TEXT},
-        {"KEPT", GRID_TEXT}, {"ASIDE", GRID_TEXT}, {"ERROR", GRID_TEXT}};
+        {"TIME", GRID_TEXT},   {"KEY", GRID_TEXT},          {"POLICY", GRID_TEXT},
+        {"WINNER", GRID_TEXT}, {"OTHER VALUES", GRID_TEXT}, {"ERROR", GRID_TEXT}};
     struct mem mem = memory_new(0);
     struct grid g = grid_new(columns, 6);
     struct buf text = buf_new(&mem);
@@ -240,6 +240,16 @@ static void json_version(FILE *out, const struct value *version)
     fputc('}', out);
 }
 
+static void json_versions(FILE *out, const char *name, const struct value *versions)
+{
+    fprintf(out, ",\"%s\":[", name);
+    for (uint32_t i = 0; versions != NULL && i < versions->n; i++) {
+        if (i > 0) fputc(',', out);
+        json_version(out, value_at(versions, i));
+    }
+    fputc(']', out);
+}
+
 void conflicts_json(const struct value *conflicts, FILE *out)
 {
     fputc('[', out);
@@ -253,12 +263,9 @@ void conflicts_json(const struct value *conflicts, FILE *out)
         json_field(out, "error", value_text(value_of(conflict, "error")));
         fputs("\"kept\":", out);
         json_version(out, value_of(conflict, "kept"));
-        fputs(",\"aside\":[", out);
-        for (uint32_t k = 0; aside != NULL && k < aside->n; k++) {
-            if (k > 0) fputc(',', out);
-            json_version(out, value_at(aside, k));
-        }
-        fputs("]}", out);
+        json_versions(out, "other_values", aside);
+        json_versions(out, "aside", aside);
+        fputc('}', out);
     }
     fputs("]\n", out);
 }

@@ -73,7 +73,7 @@ static void put_reaches(struct grid *g, const struct value *reaches)
         len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s",
                                 i > 0 ? ", " : "", (int)name.len, (const char *)name.at);
     }
-    grid_putf(g, len > 0 ? TONE_PLAIN : TONE_BAD, "%s", len > 0 ? text : "nobody");
+    grid_putf(g, len > 0 ? TONE_PLAIN : TONE_BAD, "%s", len > 0 ? text : "none");
 }
 
 static void put_acceptor(struct grid *g, const struct acceptor *a)
@@ -104,9 +104,11 @@ static void put_acceptor(struct grid *g, const struct acceptor *a)
 bool acceptors_print(const struct acceptors *a, FILE *out, bool all, bool coloured)
 {
     static const struct grid_column columns[] = {
-        {"SERVER", GRID_TEXT},    {"AGREES ON", GRID_TEXT}, {"REACHES", GRID_TEXT},
-        {"BUCKETS", GRID_NUMBER}, {"BALLOTS", GRID_NUMBER}, {"DUELS", GRID_NUMBER},
-        {"TRIPS", GRID_NUMBER},   {"AGAIN", GRID_NUMBER},   {"WAITING", GRID_NUMBER}};
+        {"SERVER", GRID_TEXT},        {"KEYSPACE", GRID_TEXT},
+        {"REACHES", GRID_TEXT},       {"SLOTS", GRID_NUMBER},
+        {"BALLOTS", GRID_NUMBER},     {"CONFLICTS", GRID_NUMBER},
+        {"TRIPS/WRITE", GRID_NUMBER}, {"READ RETRIES", GRID_NUMBER},
+        {"WAITING", GRID_NUMBER}};
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
 
     g.all = all;

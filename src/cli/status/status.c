@@ -17,34 +17,33 @@ enum {
     WATCH_MS = 1000,
     WATCH_TIMEOUT_MS = 3000, /* SHARD LIST may wait a second for who is silent */
     ELSEWHERE_MS = 1000,     /* another server is looked for, and none may be there */
-    NOTES_SHOWN = 12,
-    ROWS_SHOWN = 48, /* of shards that are well: more are for --all */
+    COMPACT_COLUMNS = 100,   /* Width of the compact screen, even in a pipe. */
+    ROWS_SHOWN = 48,         /* of shards that are well: more are for --all */
 };
 
 static const char help[] =
-    "usage: sennit status [--json] [--watch [SECONDS]] [--all]\n\n"
-    "  Whether every keyspace can be written, how many more servers may fail, and what\n"
-    "  to do; then servers, keyspaces and shards.  Red wants somebody to do something,\n"
-    "  yellow to look at it.\n\n"
-    "  --watch [SECONDS]        again each second, or so often, in place; Ctrl-C ends "
-    "it.\n"
-    "                           When the server that it asks goes it asks another one\n"
-    "  --all                    all shards, also when there are many and they are well,\n"
-    "                           and all columns, also on a narrow terminal\n"
-    "  --json                   for programs: one object with servers, keyspaces, "
-    "shards\n"
-    "                           and what needs attention; with --watch one a "
+    "usage: sennit status [--json] [--watch [SECONDS]] [--all]\n"
+    "\n"
+    "  Shows whether every keyspace is writable, how many more servers may fail, and\n"
+    "  what to do about each problem. Then lists the servers and keyspaces. Shard and\n"
+    "  replication details appear if there is a problem, or with --all. Red text\n"
+    "  needs action; yellow text is a warning.\n"
+    "\n"
+    "  --watch [SECONDS]        refresh every SECONDS (default 1) until Ctrl-C; if\n"
+    "                           the queried server fails, query another server\n"
+    "  --all                    show all shards, replication details and columns\n"
+    "  --json                   print one JSON object with servers, keyspaces, shards\n"
+    "                           and problems; with --watch, one object per "
     "line\n" HELP_COLOR HELP_SERVER "\n"
-    "  exit code 0              every keyspace can be written, and bears the loss of a "
-    "server\n"
-    "            1              every keyspace can be written, and not every one bears a "
-    "loss\n"
-    "            2              wrong use\n"
-    "            3              something can't be written, or no server tells\n\n"
-    "examples: how is it, watch a failover, which shards have trouble?\n"
+    "  exit code 0              all keyspaces are writable and tolerate a failure\n"
+    "            1              all are writable, but some tolerate no server failure\n"
+    "            2              usage error\n"
+    "            3              a keyspace is not writable, or no server replies\n"
+    "\n"
+    "examples: check the health, watch a failover, list replicas with a problem\n"
     "  sennit status\n"
     "  sennit status --watch 0.5 --server 10.0.0.2:6379\n"
-    "  sennit status --json | jq '.shards[] | select(.trouble != \"\")'\n";
+    "  sennit status --json | jq '.shards[] | select(.problem != \"\")'\n";
 
 struct options {
     struct target target;
@@ -75,7 +74,7 @@ static struct bytes rate_of(const struct cluster_snapshot *snap,
 static struct bytes state_of(const struct snapshot_server *s)
 {
     if (s->connected) return row_text(s->row, "state");
-    return s->info.reply != NULL ? BYTES_OF("cut off") : BYTES_OF("not reachable");
+    return s->info.reply != NULL ? BYTES_OF("partitioned") : BYTES_OF("unreachable");
 }
 
 /* None is no number: a column of them is left out. */
@@ -134,12 +133,12 @@ static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap,
     for (uint32_t i = 0; i < snap->n_servers && len < sizeof text; i++) {
         const struct snapshot_server *s = &snap->servers[i];
         if (!s->connected || s->info.reply != NULL) continue;
-        len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s",
-                                len == 0
-                                    ? "without load, for clients can't reach them from "
-                                      "here: "
-                                    : ", ",
-                                (int)s->name.len, (const char *)s->name.at);
+        len += (size_t)snprintf(
+            text + len, sizeof text - len, "%s%.*s",
+            len == 0
+                ? "no load figures, because the client address is unreachable from here: "
+                : ", ",
+            (int)s->name.len, (const char *)s->name.at);
     }
     if (len == 0) return;
     fputs("  ", out);
@@ -149,27 +148,28 @@ static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap,
 
 static bool print_servers(FILE *out, const struct cluster_snapshot *snap,
                           const struct cluster_snapshot *before,
-                          const struct options *opts)
+                          const struct options *opts, bool compact)
 {
     static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
-                                                 {"CLIENTS AT", GRID_TEXT},
+                                                 {"ADDRESS", GRID_TEXT},
                                                  {"STATE", GRID_TEXT},
                                                  {"ZONE", GRID_TEXT},
                                                  {"REPLICAS", GRID_NUMBER | GRID_EXTRA},
                                                  {"LEADS", GRID_NUMBER},
-                                                 {"TO GO", GRID_NUMBER},
+                                                 {"TO MOVE", GRID_NUMBER},
                                                  {"LEVEL", GRID_NUMBER | GRID_EXTRA},
                                                  {"CLIENTS", GRID_NUMBER},
                                                  {"COMMANDS", GRID_NUMBER},
                                                  {"MEMORY", GRID_NUMBER},
-                                                 {"UP", GRID_NUMBER | GRID_EXTRA},
+                                                 {"UPTIME", GRID_NUMBER | GRID_EXTRA},
                                                  {"LOCKS", GRID_NUMBER | GRID_EXTRA},
                                                  {"WAITING", GRID_NUMBER | GRID_EXTRA},
-                                                 {"IN DOUBT", GRID_NUMBER | GRID_EXTRA},
+                                                 {"IN DOUBT", GRID_NUMBER},
                                                  {"ROLLBACK", GRID_NUMBER}};
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
 
     g.all = opts->all;
+    if (compact) g.extras_width = COMPACT_COLUMNS;
     for (uint32_t i = 0; i < snap->n_servers; i++)
         put_server(&g, snap, before, &snap->servers[i]);
     const bool whole = grid_print(&g, out, opts->coloured);
@@ -248,7 +248,7 @@ static void put_policy(struct grid *g, const struct cluster_snapshot *snap,
 }
 
 static bool print_keyspaces(FILE *out, const struct cluster_snapshot *snap,
-                            const struct options *opts)
+                            const struct options *opts, bool compact)
 {
     static const struct grid_column columns[] = {{"KEYSPACE", GRID_TEXT},
                                                  {"READS", GRID_TEXT},
@@ -265,11 +265,12 @@ static bool print_keyspaces(FILE *out, const struct cluster_snapshot *snap,
                                                  {"SHARDS", GRID_NUMBER | GRID_EXTRA},
                                                  {"CONFLICT", GRID_TEXT | GRID_EXTRA},
                                                  {"CONFLICTS", GRID_NUMBER},
-                                                 {"UNSETTLED", GRID_NUMBER},
+                                                 {"PENDING SHARDS", GRID_NUMBER},
                                                  {"STATE", GRID_TEXT}};
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
 
     g.all = opts->all;
+    if (compact) g.extras_width = COMPACT_COLUMNS;
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
         put_policy(&g, snap, snap->infos[i].reply);
     const bool whole = grid_print(&g, out, opts->coloured);
@@ -345,7 +346,7 @@ static bool print_shards(FILE *out, const struct cluster_snapshot *snap,
                                                  {"APPLIED", GRID_NUMBER},
                                                  {"LAG", GRID_NUMBER},
                                                  {"KEYS", GRID_NUMBER},
-                                                 {"TROUBLE", GRID_TEXT}};
+                                                 {"PROBLEM", GRID_TEXT}};
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
     const uint32_t n = snap->shards.reply->kind == VALUE_ARRAY ? snap->shards.reply->n
                                                                : 0;
@@ -363,7 +364,7 @@ static bool print_shards(FILE *out, const struct cluster_snapshot *snap,
     }
     if (left_out < n) whole = grid_print(&g, out, opts->coloured);
     if (left_out > 0)
-        fprintf(out, "  %u replicas of %u are well and not shown; --all shows them\n",
+        fprintf(out, "  %u of %u replicas are healthy and not shown; --all shows them\n",
                 left_out, n);
     grid_free(&g);
     return whole;
@@ -383,21 +384,16 @@ static void print_toned(FILE *out, const struct options *opts, enum grid_tone to
 static void print_notes(FILE *out, const struct cluster_snapshot *snap,
                         const struct options *opts)
 {
-    uint32_t shown = 0, left = 0;
+    uint32_t shown = 0;
 
     for (uint32_t i = 0; i < snap->n_notes; i++) {
         char text[NOTE_TEXT_MAX + 8];
         if (strcmp(snap->notes[i].text, snap->summary) == 0)
             continue; /* it stands above */
-        if (shown == NOTES_SHOWN) {
-            left++;
-            continue;
-        }
         snprintf(text, sizeof text, "  ! %s", snap->notes[i].text);
         print_toned(out, opts, snap->notes[i].tone, 4, text);
         shown++;
     }
-    if (left > 0) fprintf(out, "  ! and %u more\n", left);
     if (shown > 0) fputc('\n', out);
 }
 
@@ -413,12 +409,26 @@ static void print_summary(FILE *out, const struct options *opts,
     char text[NOTE_TEXT_MAX + 32];
 
     snprintf(text, sizeof text, "%s%s",
-             snap->code == STATUS_HEALTHY && snap->n_notes == 0 ? "all is well: " : "",
+             snap->code == STATUS_HEALTHY && snap->n_notes == 0 ? "healthy: " : "",
              snap->summary);
     print_toned(out, opts, snap->tone, 2, text);
     if (snap->help[0] == 0) return;
     snprintf(text, sizeof text, "  to do: %s", snap->help);
     print_toned(out, opts, TONE_PLAIN, 9, text);
+}
+
+/* Returns whether the snapshot has any problem, in which case the details are printed. */
+static bool has_problem(const struct cluster_snapshot *snap)
+{
+    const struct value *shards = snap->shards.reply;
+
+    if (snap->tone != TONE_PLAIN || snap->n_notes > 0) return true;
+    for (const struct value *row = shards + 1; row != shards + shards->span;
+         row += row->span)
+        if (!row_is_healthy(row)) return true;
+    for (uint32_t i = 0; i < snap->sites.n; i++)
+        if (snap->sites.pairs[i].behind_ms >= SITE_LATE_MS) return true;
+    return false;
 }
 
 static void print_screen(FILE *out, const struct options *opts, const struct link *link,
@@ -433,19 +443,24 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
     endpoint_text(&opts->target.server, named);
     snprintf(text, sizeof text,
              "%u of %u servers connected, %u keyspace%s, %u shard%s, feature level %llu "
-             "(told by %s in %s%s%s%s)",
+             "(via %s in %s%s%s%s)",
              snap->n_connected, snap->n_servers, snap->n_keyspaces,
              plural(snap->n_keyspaces), snap->n_shards, plural(snap->n_shards),
              (unsigned long long)snapshot_feature_level(snap), from,
              time_text(snap->took_ms, took), link->at != 0 ? "; " : "",
              link->at != 0 ? named : "",
-             link->at != 0 ? " has no majority, or is gone" : "");
+             link->at != 0 ? " is unreachable or has no majority" : "");
     print_toned(out, opts, TONE_PLAIN, 2, text);
     fputc('\n', out);
     print_notes(out, snap, opts);
-    bool whole = print_servers(out, snap, before, opts);
+    const bool compact = !opts->all && !has_problem(snap);
+    bool whole = print_servers(out, snap, before, opts, compact);
     fputc('\n', out);
-    whole = print_keyspaces(out, snap, opts) && whole;
+    whole = print_keyspaces(out, snap, opts, compact) && whole;
+    if (compact) {
+        fputs("\n  --all shows shards, replication details and all columns\n", out);
+        return;
+    }
     fputc('\n', out);
     whole = print_shards(out, snap, opts) && whole;
     if (snap->sites.n > 0) {
@@ -491,6 +506,9 @@ static void json_server(FILE *out, const struct snapshot_server *s)
             (long long)row_number(s->row, "level"),
             (unsigned long long)snapshot_info_number(s, "used_memory"),
             s->connected ? "true" : "false");
+    fprintf(out, "\"shards_remaining\":%lld,\"client_reachable\":%s,",
+            (long long)row_number(s->row, "to-go"),
+            s->info.reply != NULL ? "true" : "false");
     json_broken_links(out, value_of(s->row, "broken-links"));
     fprintf(out, "\"transactions_in_doubt\":%llu,",
             (unsigned long long)snapshot_info_number(s, "transactions_in_doubt"));
@@ -535,6 +553,8 @@ static void print_json(FILE *out, const struct cluster_snapshot *snap)
     fputs("],\"shards\":", out);
     json_rows(out, snap->shards.reply);
     fputs(",\"sites\":", out);
+    sites_json(&snap->sites, out);
+    fputs(",\"replication\":", out);
     sites_json(&snap->sites, out);
     fprintf(out, ",\"code\":%d,", snap->code);
     json_field(out, "summary", bytes_of_str(snap->summary));
@@ -613,9 +633,9 @@ static void print_no_reply(FILE *out, const struct options *opts, const struct l
         return;
     }
     tone_set(out, opts->coloured, TONE_BAD);
-    fprintf(out, "no server answers: %s", link->error);
+    fprintf(out, "no server replies: %s", link->error);
     tone_set(out, opts->coloured, TONE_PLAIN);
-    fprintf(out, "\n\ntrying again, also at the %u other%s that it told of\n",
+    fprintf(out, "\n\nretrying this server and %u other known server%s\n",
             link->n_servers - 1, plural(link->n_servers - 1));
 }
 
@@ -665,13 +685,11 @@ static int read_pause(struct options *opts, const struct words *words)
     const double s = opts->watch ? strtod(words->all[0], &end) : 0;
 
     if (!opts->watch || words->n > 1)
-        return usage_error("status: unknown argument '%s'; `sennit status --help` lists "
-                           "what there is",
+        return usage_error("status: unknown argument '%s'; see `sennit status --help`",
                            words->all[words->n - 1]);
     if (end == words->all[0] || *end != 0 || !(s >= 0.1 && s <= 3600))
-        return usage_error(
-            "status: --watch takes seconds, from 0.1 to 3600, and not '%s'",
-            words->all[0]);
+        return usage_error("status: --watch takes seconds from 0.1 to 3600, not '%s'",
+                           words->all[0]);
     opts->pause_ms = (unsigned)(s * 1000);
     return 0;
 }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the writer and the reader of a shard's backup stream. backup_format.h
+ * describes the format. */
 #include "data/backup_format.h"
 
 #include "base/check.h"
@@ -37,7 +39,7 @@ bool backup_is_same_hash(struct bytes a, struct bytes b, struct mem *mem)
     return sum_fields(a, mem, &sum_a) && sum_fields(b, mem, &sum_b) && sum_a == sum_b;
 }
 
-/* ---- writing ---- */
+/* ---- Writing ---- */
 
 static size_t record_begin(struct buf *out, enum backup_kind kind)
 {
@@ -130,7 +132,7 @@ void backup_put_end(struct backup_writer *w, struct buf *out)
     record_end(w, out, at);
 }
 
-/* ---- reading ---- */
+/* ---- Reading ---- */
 
 static enum backup_result head_read(struct backup_reader *r, struct cursor c,
                                     struct backup_record *out)
@@ -242,7 +244,8 @@ static enum backup_result body_read(struct backup_reader *r, struct bytes body,
     }
 }
 
-/* Whether the first bytes can be those of a stream at all, of whatever format. */
+/* Returns true if the first bytes of the input cannot start a backup stream of any format
+ * version. */
 static bool is_foreign(struct bytes in)
 {
     const size_t before = FRAME_HEAD + 1;

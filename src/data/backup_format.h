@@ -1,35 +1,38 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* copy - the stream of one shard in a backup: its keys with their values and deadlines, as a
- * server gives them out, as they lie in a file, and as they are read to be restored.
+/* Encodes and decodes the backup stream of one shard: its keys with their values and
+ * expiry times. The same bytes are sent by the server, stored in the backup file and read
+ * during a restore.
  *
- *   record  u32 length of the body, body, u64 checksum: of the body, seeded by the checksum
- *           before it (0 at first), so that the last one stands for the whole
- *   body    u8 kind, then by kind:
- *     HEAD    8 bytes "SNTCOPY" 0, u8 format 1, u32 shard, u64 term, u64 index
- *     KEY     u8 type, i64 deadline in ms (0: none), blob key, varint length of the value,
- *             then the value, if it is no longer than BACKUP_PIECE_BYTES
- *     PIECE   else: the value's next BACKUP_PIECE_BYTES, or what is left of it
- *     END     u64 keys, u64 bytes of all values
- *     BESIDE  varint n: the next n KEYs, two or more, are of one key, and have the values that were
- *             written side by side, the latest last.  0.1.0 takes it for damage; only multi-master
- *             has it
- *     PART    varint before, varint all: the next KEY has some elements of a collection of so many in all; unless
- *             none came before, it is of the key before
- *   The value of a collection is what DUMP would answer (data/rdb/dump.h).  One that is longer than a piece, or has
- *   more than about BACKUP_PART_ELEMENTS, comes in PARTs; so does a hash with deadlines of fields, since a later
- *   DUMP of it would differ.  0.1.0 takes both for damage.
- *   Integers little-endian, varint and blob as in base/bytes.h.
+ * The stream is a sequence of records. Integers are little-endian; varint and blob are
+ * defined in base/bytes.h.
  *
- * It is apart from how an engine or a snapshot lays keys out, so that those may change and
- * an older copy can still be read.  Keys that were expired but not yet deleted are in it.
+ *   record   u32 body length, body, u64 checksum of the body
+ *   body     u8 kind, then depending on the kind:
+ *   HEAD     8 bytes "SNTCOPY" 0, u8 format 1, u32 shard, u64 term, u64 index
+ *   KEY      u8 type, i64 expiry time in ms (0 = no TTL), blob key, varint value length,
+ *            then the value if it has at most BACKUP_PIECE_BYTES
+ *   PIECE    the next BACKUP_PIECE_BYTES of a longer value, or its remainder
+ *   TRAILER  u64 number of keys, u64 total bytes of all values
+ *   BESIDE   varint n >= 2. The next n KEY records hold concurrently written values
+ *            (siblings) of one key, the latest last. Only MODE multi has this record.
+ *   PART     varint before, varint all. The next KEY holds part of a collection with
+ *            `all` elements. If before > 0, it continues the previous key.
+ *
+ * Each checksum is seeded with the previous one (0 for the first record), so the last
+ * checksum covers the whole stream.
+ *
+ * The value of a collection is its DUMP payload (data/rdb/dump.h). A collection is
+ * written in PARTs if it is longer than one piece or has more than about
+ * BACKUP_PART_ELEMENTS elements. A hash with field TTLs also uses PARTs, because its DUMP
+ * changes as fields expire. Version 0.1.0 rejects BESIDE and PART as corrupt.
+ *
+ * The format is independent of the storage engine and of snapshots, so older backups stay
+ * readable when those formats change. The stream includes keys that have expired but were
+ * not yet deleted.
  *
  *     struct backup_reader r = {0};
  *     while (backup_read(&r, in, &record, &used) == BACKUP_READ)
- *         ...                                      then `in` goes on behind `used` bytes
- *
- * Errors   a reader tells what it refuses by name, and is unchanged then
- * Owner    what is read is borrowed from the input
- */
+ *         ...                        advance `in` by `used` bytes */
 #pragma once
 
 #include "base/ids.h"
@@ -46,74 +49,91 @@ enum backup_kind {
 enum {
     BACKUP_FORMAT = 1,
     BACKUP_PIECE_BYTES = 256 * 1024,
-    BACKUP_PART_ELEMENTS = 4096, /* a server restores them in one step */
+    /* Elements per PART. A server restores one part in a single step. */
+    BACKUP_PART_ELEMENTS = 4096,
     BACKUP_BODY_MAX = BACKUP_PIECE_BYTES + KEY_MAX + 64,
     BACKUP_RECORD_MAX = 4 + BACKUP_BODY_MAX + 8,
 };
 
 struct backup_key_part {
-    uint64_t before, all; /* elements */
+    /* Number of elements in the earlier parts, and in the whole collection. */
+    uint64_t before, all;
 };
 
 struct backup_record {
     enum backup_kind kind;
-    struct { /* HEAD: what it is of */
+    struct { /* For HEAD: the shard and the log position that the backup was taken at. */
         struct group_id group;
         struct term term;
         struct log_index index;
     } of;
-    enum item_type type; /* KEY, and PIECE of one: */
+    enum item_type type; /* For KEY: the type of the value. */
     int64_t deadline_ms;
-    struct bytes key;            /* KEY */
-    uint64_t length;             /* KEY: of the whole value */
-    struct bytes value;          /* KEY: all of it, or nothing; PIECE: the next of it */
-    uint64_t values;             /* BESIDE */
-    struct backup_key_part part; /* PART */
-    uint64_t keys, bytes;        /* END */
+    struct bytes key; /* For KEY: the name of the key. */
+    uint64_t length;  /* For KEY: the length of the whole value. */
+    /* For KEY: the whole value, or empty if PIECE records follow. For PIECE: the next
+     * part of the value. */
+    struct bytes value;
+    uint64_t values;             /* For BESIDE: the number of siblings that follow. */
+    struct backup_key_part part; /* For PART: the position of the part. */
+    uint64_t keys, bytes;        /* For TRAILER: the total keys and value bytes. */
 };
 
-/* By the first byte of a collection's value: its fields have deadlines, so it may go without one of its own. */
+/* Returns whether a DUMP payload that starts with the byte `kind` is a hash with field
+ * TTLs. Such a hash can disappear even if the key has no TTL. */
 bool backup_is_timed(uint8_t kind);
 /* Returns whether two DUMP payloads hold hashes with the same fields and values, in any order. */
 bool backup_is_same_hash(struct bytes a, struct bytes b, struct mem *mem);
 
-/* ---- writing ---- */
+/* ---- Writing ---- */
 
 struct backup_writer {
+    /* Checksum of the previous record. */
     uint64_t chain;
-    uint64_t beside;      /* KEYs to come that are of one key */
-    bool more;            /* the next KEY is of the key before */
-    uint64_t keys, bytes; /* written so far */
+    uint64_t beside;      /* Number of sibling KEY records still to be written. */
+    bool more;            /* The next KEY record continues the previous key. */
+    uint64_t keys, bytes; /* Number of keys and value bytes written so far. */
 };
 
+/* Appends the HEAD record, which starts the stream. */
 void backup_put_head(struct backup_writer *w, struct buf *out, struct group_id group,
                      struct term term, struct log_index index);
+/* Appends a BESIDE record, which announces `values` siblings of one key. */
 void backup_put_beside(struct backup_writer *w, struct buf *out, uint64_t values);
+/* Appends a PART record. The KEY record with the part's elements must follow. */
 void backup_put_part(struct backup_writer *w, struct buf *out,
                      struct backup_key_part part);
-/* A value longer than BACKUP_PIECE_BYTES follows in pieces, in order and whole. */
+/* Appends a KEY record. If `length` exceeds BACKUP_PIECE_BYTES, `value` must be empty and
+ * the caller must append the whole value with backup_put_piece(). */
 void backup_put_key(struct backup_writer *w, struct buf *out, enum item_type type,
                     int64_t deadline_ms, struct bytes key, uint64_t length,
                     struct bytes value);
+/* Appends a PIECE record with the next bytes of a long value. */
 void backup_put_piece(struct backup_writer *w, struct buf *out, struct bytes piece);
+/* Appends the TRAILER record, which ends the stream. */
 void backup_put_end(struct backup_writer *w, struct buf *out);
 
-/* ---- reading ---- */
+/* ---- Reading ---- */
 
 enum backup_result {
-    BACKUP_READ = 1, /* *out is the next record, *used the bytes it took */
-    BACKUP_MORE,     /* the input ends within a record */
-    BACKUP_DONE,     /* the END has been read; bytes behind it are none of the stream's */
-    BACKUP_BROKEN,   /* not what was written: checksum, form, order or counts */
-    BACKUP_FOREIGN,  /* no such stream at all */
-    BACKUP_NEWER,    /* of a format that this version does not know */
+    BACKUP_READ = 1, /* A record was read. */
+    BACKUP_MORE,     /* The input ends in the middle of a record. */
+    /* The TRAILER was already read. Any further bytes do not belong to the stream. */
+    BACKUP_DONE,
+    /* The stream is corrupt: a checksum, encoding, record order or count is wrong. */
+    BACKUP_BROKEN,
+    BACKUP_FOREIGN, /* The input is not a backup stream. */
+    BACKUP_NEWER,   /* The stream has a newer format than this version reads. */
 };
 
-/* C1  a HEAD comes first and once, nothing after the END
- * C2  `left` bytes of the last key's value are missing: nothing but its pieces may come
- * C3  keys and bytes are those of the KEY records read; the END must say the same
- * C4  so many KEYs that lie `beside` each other are missing: nothing else may come
- * C5  a `part` of a collection must come next, perhaps `more` of the last key */
+/* The state of a reader, which enforces these rules:
+ *
+ *   C1  HEAD comes first and only once. Nothing follows TRAILER.
+ *   C2  While `left` bytes of a value are missing, only PIECE records may follow.
+ *   C3  `keys` and `bytes` count the KEY records read. TRAILER must have the same totals.
+ *   C4  While `beside` siblings are missing, only their records may follow.
+ *   C5  If `part` is set, the KEY record of a collection must follow. If `more` is also
+ *       set, that record continues the previous key. */
 struct backup_reader {
     bool headed, ended;
     uint64_t chain;
@@ -122,5 +142,8 @@ struct backup_reader {
     bool part, more;
 };
 
+/* Reads the record at the start of `in`. On BACKUP_READ, sets *out to the record and
+ * *used to its encoded size; the record points into `in`. On any other result, the reader
+ * is unchanged. */
 MUST_USE enum backup_result backup_read(struct backup_reader *r, struct bytes in,
                                         struct backup_record *out, size_t *used);

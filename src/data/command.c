@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the command table from command.def and looks up commands by name. */
 #include "data/command.h"
 
 #include <string.h>
@@ -27,7 +28,8 @@ static const struct command rows[COMMAND_END] = {
 #undef COMMAND
 };
 
-/* COMMAND_INDEX_SEED, COMMAND_INDEX_BITS, and command_index[]: hash to id. */
+/* This generated file defines COMMAND_INDEX_SEED, COMMAND_INDEX_BITS and command_index[],
+ * which maps the hash of a name to a command ID. */
 #include "data/command_index.inc"
 
 static_assert(COMMAND_END <= UINT16_MAX + 1, "an id has 16 bits");
@@ -48,8 +50,9 @@ static const struct command *top_find(struct bytes name)
     return c;
 }
 
-/* A container's subcommands are the rows after it; there are a dozen at most, and none of
- * them is called often enough for more than a look at each. */
+/* Returns the subcommand with this name, or NULL. The subcommands are the rows that
+ * follow their container. A linear search is enough, because there are few and none is
+ * called often. */
 static const struct command *sub_find(const struct command *container, struct bytes name)
 {
     const size_t len = strlen(container->name);

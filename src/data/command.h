@@ -1,18 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* command - the one table of commands, and those of them that a shard evaluates.
+/* Defines the command table and the entry point for evaluating a command on a shard.
  *
  *     const struct command *container, *c = command_find(args, n_args, &container);
  *     if (c != NULL && command_arity_ok(c, n_args) && (c->flags & CF_SHARD) != 0)
- *         command_run(&call);                      one reply, and effects by call.view
+ *         command_run(&call);        writes one reply, emits effects to call.view
  *
- * command.def describes every command: name, arity, flags, where its keys are, summary,
- * since, complexity, arguments.  The parser's checks, COMMAND's replies, routing and
- * docs/commands.md come from it.  A subcommand is a row of its own ("config|get").
+ * command.def lists every command with its name, arity, flags, key positions and
+ * documentation. Argument checks, routing, the replies of COMMAND and the command
+ * reference all come from that table. A subcommand has its own row ("config|get").
  *
- * Commands on keys are written here, against struct view: they read items and emit
- * effects, and know nothing of logs, replicas or connections.  Commands about the
- * connection, the server and the cluster are rows here too and are answered by the rooms above.
- */
+ * To evaluate a command means to compute its reply and its effects, which are the state
+ * changes to be logged (effect.h). Commands on keys read the shard through a struct view
+ * (item.h) and do not depend on logs, replicas or connections. Commands on the
+ * connection, the server and the cluster also have rows, but higher layers execute
+ * them. */
 #pragma once
 
 #include "base/prng.h"
@@ -20,7 +21,8 @@
 #include "data/item.h"
 #include "resp/reply.h"
 
-#define REDIS_VERSION "7.2.0" /* whose commands and replies ours follow */
+/* The Redis version whose commands and replies sennit follows. */
+#define REDIS_VERSION "7.2.0"
 enum { REDIS_VERSION_NUMBER = 0x070200 };
 
 enum command_id {
@@ -34,26 +36,29 @@ enum command_id {
 enum command_flag {
     CF_WRITE = 1 << 0,
     CF_READ = 1 << 1,
-    CF_DENYOOM = 1 << 2, /* refused when memory or disk is full */
+    CF_DENYOOM = 1 << 2, /* Refused when memory or disk is full. */
     CF_FAST = 1 << 3,
     CF_ADMIN = 1 << 4,
-    CF_NOAUTH = 1 << 5,  /* allowed before AUTH */
-    CF_LOADING = 1 << 6, /* allowed while the server recovers */
-    CF_NOMULTI = 1 << 7, /* refused inside MULTI */
-    CF_SHARD = 1 << 8,   /* evaluated by a shard, through command_run() */
-    CF_FANOUT = 1 << 9,  /* evaluated by every shard in turn, and the answers combined */
-    CF_CONTAINER = 1 << 10, /* only with a subcommand */
-    CF_DANGEROUS = 1 << 11, /* of the ACL category @dangerous */
-    CF_KEYLESS = 1 << 12, /* evaluated by any server, or with the transaction it is in */
-    CF_HELP = 1 << 13,    /* tells what the subcommands beside it are */
-    CF_LOCK =
-        1 << 14, /* evaluated by a shard's leader alone, which remembers more of it than
-                           * the effects: so never as a trial that is taken back (src/shard/txn/lock.c) */
-    CF_BLOCKING = 1 << 15, /* may wait for an element: blocking.h */
+    CF_NOAUTH = 1 << 5,     /* Allowed before AUTH. */
+    CF_LOADING = 1 << 6,    /* Allowed while the server recovers its data. */
+    CF_NOMULTI = 1 << 7,    /* Refused inside MULTI. */
+    CF_SHARD = 1 << 8,      /* Evaluated by one shard, through command_run(). */
+    CF_FANOUT = 1 << 9,     /* Evaluated by every shard; the replies are combined. */
+    CF_CONTAINER = 1 << 10, /* Valid only with a subcommand. */
+    CF_DANGEROUS = 1 << 11, /* Belongs to the ACL category @dangerous. */
+    /* Needs no key, so any server can evaluate the command. Inside a transaction, the
+     * command is evaluated together with the others. */
+    CF_KEYLESS = 1 << 12,
+    CF_HELP = 1 << 13, /* A HELP subcommand. */
+    /* A lock command. Only the shard's leader evaluates lock commands, and the leader
+     * keeps lock state in addition to the effects. Such a command therefore must not run
+     * in a trial evaluation that is rolled back (src/shard/txn/lock.c). */
+    CF_LOCK = 1 << 14,
+    CF_BLOCKING = 1 << 15, /* May block until an element arrives (blocking.h). */
 
-    /* Use of the keys, as the key specifications of COMMAND INFO say it.  Of two keys, a
-     * source and a target, the first four and ACCESS and DELETE are about the source; the
-     * target is overwritten, or with INSERT created. */
+    /* How the command uses its keys, for the key specifications of COMMAND INFO. If the
+     * command has a source and a target key, RO, RW, OW, RM, ACCESS and DELETE describe
+     * the source. The target is reported as OW, with UPDATE or INSERT. */
     CF_KEY_RO = 1 << 16,
     CF_KEY_RW = 1 << 17,
     CF_KEY_OW = 1 << 18,
@@ -68,65 +73,78 @@ struct command_call;
 struct events;
 struct scripts;
 
-/* Messages for clients that listen (src/pubsub): gathered as a request is evaluated, and sent once what it
- * wrote is safe. */
+/* The kinds of pub/sub subscription: SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE. */
 enum channel_kind { CHANNEL_NAME = 0, CHANNEL_PATTERN, CHANNEL_SHARD, CHANNEL_KINDS };
-enum { CHANNEL_MESSAGE_MAX = 16 << 20 }; /* Redis would disconnect who reads so much */
+/* Maximum size of a pub/sub message. Redis would disconnect a subscriber that received
+ * much larger messages. */
+enum { CHANNEL_MESSAGE_MAX = 16 << 20 };
+/* Collects the pub/sub messages that a request publishes. They are sent (src/pubsub) only
+ * after the request's writes are safe to acknowledge. */
 struct outbox {
-    /* Of each u8 kind, then name and message as blobs.  NULL: a transaction over several shards, whose
-     * coordinator sends them. */
+    /* The messages, each as u8 kind, blob channel, blob message. NULL in a cross-shard
+     * transaction, where the coordinator publishes the messages. */
     struct buf *said;
+    /* Returns the number of subscribers that a message on this channel reaches. */
     uint64_t (*listeners)(void *ctx, enum channel_kind kind, struct bytes name);
     void *ctx;
 };
+/* Appends a message to the `said` buffer of an outbox. */
 void outbox_put(struct buf *said, enum channel_kind kind, struct bytes name,
                 struct bytes message);
 
 struct command {
     enum command_id id;
-    const char *name; /* lower case; "config|get" for a subcommand */
-    int8_t arity;     /* as Redis: the command itself counts; negative: at least */
+    const char *name; /* In lower case; "config|get" for a subcommand. */
+    /* Number of arguments including the command name, as in Redis. -N means at least
+     * N. */
+    int8_t arity;
     uint32_t flags;
-    int8_t first_key, last_key, step; /* as Redis; 0, 0, 0: no keys */
-    /* As command_next_key(), where arguments tell the keys (numkeys, STREAMS); else NULL. */
+    /* Indexes of the key arguments, as in Redis. All 0 if the command has no keys. */
+    int8_t first_key, last_key, step;
+    /* Implements command_next_key() for commands whose key positions depend on other
+     * arguments (numkeys, STREAMS). NULL for all other commands. */
     uint32_t (*next_key)(uint32_t after, const struct bytes *args, uint32_t n_args);
-    void (*eval)(const struct command_call *call); /* for command_run() */
-    const char *group; /* "string", "generic", "connection", "server", ... */
-    const char *since; /* of Redis' command of that name, or of sennit's own */
+    void (*eval)(const struct command_call *call); /* Called by command_run(). */
+    const char *group; /* Documentation group, such as "string" or "server". */
+    const char *since; /* The Redis or sennit version that introduced the command. */
     const char *complexity;
-    const char *arguments; /* as a synopsis: "key value [NX | XX] [GET]" */
+    const char *arguments; /* Synopsis, such as "key value [NX | XX] [GET]". */
     const char *summary;
 };
 
-/* By the command's name (args[0]) and, for a container, its subcommand (args[1]); NULL when
- * there is none.  *container is set when args[0] names a container whose subcommand is
- * unknown or missing, else NULL.  COMMAND alone is a command and a container, too. */
+/* Returns the row for the command name in args[0] and, for a container, the subcommand in
+ * args[1]. Returns NULL if there is no such row. If args[0] is a container and the
+ * subcommand is unknown or missing, *container is set to the container's row, otherwise
+ * to NULL. COMMAND is both a command and a container. */
 const struct command *command_find(const struct bytes *args, uint32_t n_args,
                                    const struct command **container);
-const struct command *command_row(enum command_id id); /* 1 .. COMMAND_END - 1 */
+/* Returns the row with this ID, which must be between 1 and COMMAND_END - 1. */
+const struct command *command_row(enum command_id id);
+/* Returns whether the command accepts `n_args` arguments, counting its name. */
 bool command_arity_ok(const struct command *c, uint32_t n_args);
+/* Returns whether the command is EVAL, EVALSHA, FCALL or one of their _RO forms. */
 static inline bool command_is_script(const struct command *c)
 {
     return c->id >= COMMAND_EVAL && c->id <= COMMAND_FCALL_RO;
 }
+/* Returns whether the command is FCALL or FCALL_RO. */
 static inline bool command_is_fcall(const struct command *c)
 {
     return c->id == COMMAND_FCALL || c->id == COMMAND_FCALL_RO;
 }
 
-/* Keys that it does not name, by touch() of the view. */
+/* Returns whether the command can access keys that are not among its arguments. Such
+ * commands report each of those keys through the view's touch(). */
 static inline bool command_reaches_keys(const struct command *c)
 {
     return command_is_script(c) || c->id == COMMAND_SORT || c->id == COMMAND_SORT_RO;
 }
 
-/* The next key of a call after args[after], as an index into args; 0: there is none.  args[0]
- * is the name, so a walk over all keys begins at 0, too:
+/* Returns the index of the next key argument after args[after], or 0 if there is none.
+ * The caller must have checked the arity. To visit all keys, start at 0:
  *
  *     uint32_t at = 0;
- *     while ((at = command_next_key(c, at, args, n_args)) != 0)
- *
- * The arity must have been found to fit. */
+ *     while ((at = command_next_key(c, at, args, n_args)) != 0) */
 static inline uint32_t command_next_key(const struct command *c, uint32_t after,
                                         const struct bytes *args, uint32_t n_args)
 {
@@ -137,73 +155,96 @@ static inline uint32_t command_next_key(const struct command *c, uint32_t after,
     return at <= last && at < n_args ? (uint32_t)at : 0;
 }
 
-/* COMMAND, COMMAND COUNT|LIST|INFO|DOCS|GETKEYS: pure functions of the table. */
+/* Replies to COMMAND and to COMMAND COUNT, LIST, INFO, DOCS and GETKEYS. The replies
+ * depend only on the command table. */
 void command_reply(struct reply *r, const struct command *which, const struct bytes *args,
                    uint32_t n_args);
 
-/* ---- evaluation ---- */
+/* ---- Evaluation ---- */
 
-/* Bounds of the reply to one request, an EXEC too, with the values in it.  MAX: one of
- * the largest values fits.  Between servers the reply is one message, which may be of 2 *
- * VALUE_MAX; replies without values, as the errors of a long EXEC, stay far below the
- * rest of that.  FREE: from here on there has to be memory for each further value; short
- * reads need not ask. */
+/* Limits on the reply to one request; a whole EXEC counts as one request.
+ *
+ * REPLY_BYTES_MAX is large enough for one value of the maximum size. A forwarded reply
+ * travels between servers as one message of at most 2 * VALUE_MAX bytes. Reply parts that
+ * are not checked against the limit, such as the errors in a long EXEC, easily fit into
+ * the difference.
+ *
+ * Once a reply exceeds REPLY_BYTES_FREE, each further value is checked against the memory
+ * limit. Shorter replies skip that check. */
 #define REPLY_BYTES_MAX (VALUE_MAX + (UINT64_C(32) << 20))
 #define REPLY_BYTES_FREE (UINT64_C(1) << 20)
 
+/* The arguments and context of one command evaluation. */
 struct command_call {
     const struct command *command;
-    const struct bytes *args; /* args[0] is the name */
+    const struct bytes *args; /* args[0] is the command name. */
     uint32_t n_args;
-    struct wall now;         /* what "now" is for deadlines */
-    struct prng *prng;       /* RANDOMKEY */
-    const struct view *view; /* of CF_KEYLESS it may be NULL, and prng too */
+    struct wall now;   /* The current time, used for TTLs. */
+    struct prng *prng; /* Random numbers for commands such as RANDOMKEY. */
+    /* The shard's state. `view` and `prng` may be NULL for a CF_KEYLESS command. */
+    const struct view *view;
     struct reply *reply;
-    struct far *far;     /* where one large value of the reply may be put; or NULL */
-    uint64_t reply_from; /* command_reply_bytes() before the first reply of the request */
-    bool may_write;      /* false at a replica that does not lead: nothing is emitted,
-                               * a key past its deadline reads as absent */
-    uint32_t steps_max;  /* KEYS, SCAN, RANDOMKEY: most keys looked at in one call */
-    bool strict;         /* what rests on a key's being absent is refused: STRICT */
-    /* Others write at the same time: PERSIST is emitted also of a key without a deadline, since it may be
-     * given one elsewhere. */
+    /* Can hold one large value of the reply by reference, to avoid a copy. May be
+     * NULL. */
+    struct far *far;
+    /* The value of command_reply_bytes() before the request's first reply. */
+    uint64_t reply_from;
+    /* Whether effects may be emitted. If false, as on a follower, an expired key reads as
+     * absent but is not deleted. */
+    bool may_write;
+    /* Maximum number of keys that one SCAN or RANDOMKEY call examines. The limit for KEYS
+     * is a multiple of this. */
+    uint32_t steps_max;
+    /* The keyspace is STRICT, so commands that write only if a key is absent are
+     * refused. */
+    bool strict;
+    /* The shard is in MODE multi, where other replicas write concurrently. Commands then
+     * emit some effects that change nothing locally. For example, PERSIST is emitted for
+     * a key without a TTL, because another replica may have set one. */
     bool many_write;
-    struct scripts
-        *scripts; /* that this server knows (script/cache.h); NULL: it runs none */
-    const struct outbox *outbox; /* NULL: nothing can be published */
-    struct events *events;       /* event.h; NULL: nobody wants any */
-    bool full;                   /* a script is refused what CF_DENYOOM says */
-    uint64_t *written;           /* by a script, and eval_spend(); or NULL */
-    bool *
-        stopped; /* set: so was a script, and the request, an EXEC too, is to leave nothing */
+    /* This server's script cache (script/cache.h). NULL if scripts cannot run. */
+    struct scripts *scripts;
+    /* Receives published messages. NULL if publishing is not possible. */
+    const struct outbox *outbox;
+    /* Receives keyspace events (event.h). NULL if no events are wanted. */
+    struct events *events;
+    bool full; /* Memory or disk is full, so scripts may not call CF_DENYOOM commands. */
+    /* If a script made this call, eval_spend() adds the command's work here, in bytes.
+     * Otherwise NULL. */
+    uint64_t *written;
+    /* A command sets *stopped to have the whole request rolled back, including a
+     * surrounding EXEC. This happens, for example, when a script is stopped. */
+    bool *stopped;
 };
 
-/* So far, with the value that is not copied. */
+/* Returns the current size of the reply, including a value that `far` holds by
+ * reference. */
 static inline uint64_t command_reply_bytes(const struct reply *reply,
                                            const struct far *far)
 {
     return reply->out->len + (far != NULL ? far->len : 0);
 }
 
-/* Evaluates a CF_SHARD, CF_FANOUT or CF_KEYLESS command, whose arity must have been found to fit:
- * exactly one reply is written (for CF_FANOUT the part below), effects are emitted in
- * order.  A command that answers an error has
- * emitted nothing, but for deletes of keys found past their deadline.
+/* Evaluates a CF_SHARD, CF_FANOUT or CF_KEYLESS command. The caller must have checked the
+ * arity. Writes exactly one reply and emits the effects in order. A command that replies
+ * with an error has emitted nothing except deletes of expired keys.
  *
- * The replies of one shard to the fan-out commands are parts that src/route combines:
- *   DBSIZE      integer
- *   FLUSHALL, FLUSHDB  +OK; or, where many write, a place: args[1] of the call that goes on
- *   RANDOMKEY   bulk or null
- *   SCAN        [next place as a bulk integer, [key ...]]; "end" as the place at the end.
- *               The server replaces the cursor in args[1] with the place to continue from.
- *   KEYS        [key ...], only inside an EXEC.  Otherwise the server sends SCAN instead.
- */
+ * For a CF_FANOUT command, the reply covers only this shard, and src/route combines the
+ * replies of all shards:
+ *
+ *   DBSIZE     An integer.
+ *   FLUSHALL,  +OK. In MODE multi, an unfinished flush returns a place (item.h), which
+ *   FLUSHDB    the caller passes as args[1] of the next call.
+ *   RANDOMKEY  A bulk string or null.
+ *   SCAN       [next place as a bulk integer, [key ...]]. The last place is "end". The
+ *              server replaces the cursor in args[1] with the place to continue from.
+ *   KEYS       [key ...], only inside an EXEC. Otherwise the server sends SCAN. */
 void command_run(const struct command_call *call);
 
-/* The scripts of EVAL (script/cache.h) find `redis` then. */
+/* Creates a script cache (script/cache.h) whose scripts can use the `redis` Lua API. */
 struct scripts *command_scripts(struct mem *mem);
 
-/* For a sweep: emits the expiry of `key` if its deadline is due at `now`.  As in Redis a
- * deadline is due from the millisecond after it on; in its own the key lives.  Likewise of some of
- * its fields.  How many keys or fields have gone. */
+/* Emits the effects that delete `key`, or some of its hash fields, if they have expired
+ * at `now`. Background expiry calls this function. As in Redis, a key still exists during
+ * the millisecond of its expiry time. Returns the number of keys or fields deleted. */
 uint32_t command_expire(const struct view *view, struct bytes key, struct wall now);

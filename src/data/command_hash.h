@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* command_hash - the perfect hash by which a command is found.  Private to command.c and
- * to the program that looks for a seed without collisions and writes command_index.inc. */
+/* Defines the perfect hash function for command names. Only command.c and the build tool
+ * commands-md use it. That tool searches for a seed without collisions and writes
+ * command_index.inc. */
 #pragma once
 
 #include "base/bytes.h"
 
 enum { COMMAND_NAME_MAX = 32 };
 
-/* Of a name of 1 byte or more.  Letters count without their case; of a name over 16 bytes
- * the first and the last eight. */
+/* Returns a hash of `bits` bits for a non-empty command name, ignoring case. For a name
+ * longer than 16 bytes, only the first eight and last eight bytes are hashed. */
 static inline uint32_t command_hash(struct bytes name, uint64_t seed, uint32_t bits)
 {
     const uint8_t *p = name.at;

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* COMMAND and its subcommands: the table, told as Redis 7.2 tells its own.
+/* Implements COMMAND and its subcommands, which report the command table in the format of
+ * Redis 7.2, and the HELP subcommand of every container.
  *
- * Two things differ on purpose.  The command tips (which requests a client shall send to
- * every shard, and how to combine the answers) are left empty: a sennit server does that
- * itself, and a client that did it too would count every key several times.  Flags that
- * have no meaning here (noscript, stale, ...) are not claimed. */
+ * The replies differ from Redis in two ways. First, command tips are empty. Tips ask a
+ * client to send a command to every shard and combine the replies, but a sennit server
+ * already does that, so the client would count every key several times. Second, flags
+ * that have no meaning in sennit (noscript, stale, ...) are omitted. */
 #include <string.h>
 
 #include "base/check.h"
@@ -14,7 +15,9 @@
 
 enum {
     NAMES_MAX = 8,
-    ASKED_MAX = 1024, /* names: each may be answered a thousand times its length */
+    /* Maximum number of command names in one request. The reply for a name can be a
+     * thousand times longer than the name. */
+    ASKED_MAX = 1024,
 };
 
 struct names {
@@ -34,7 +37,7 @@ static bool is_sub(const struct command *c)
     return memchr(c->name, '|', strlen(c->name)) != NULL;
 }
 
-/* How many rows after c are its subcommands. */
+/* Returns the number of subcommands of `c`, which are the rows that follow it. */
 static uint32_t subs_count(const struct command *c)
 {
     uint32_t n = 0;
@@ -170,7 +173,8 @@ static void reply_key_spec(struct reply *r, const struct key_spec *spec)
     reply_int(r, 0);
 }
 
-/* `changes`: whether UPDATE and INSERT are about these keys. */
+/* Returns the flag names for a key specification. "update" and "insert" are included only
+ * if `changes` is set. */
 static struct names key_flag_names(uint32_t flags, bool changes)
 {
     struct names names = {.n = 0};
@@ -209,7 +213,8 @@ static void reply_key_specs(struct reply *r, const struct command *c)
     if (pair) reply_key_spec(r, &target);
 }
 
-/* The first nine elements of ten; the tenth holds the subcommands. */
+/* Writes the first nine of the ten elements of a COMMAND INFO entry. The caller adds the
+ * tenth, which lists the subcommands. */
 static void reply_info_head(struct reply *r, const struct command *c)
 {
     const struct names flags = flag_names(c);
@@ -252,7 +257,7 @@ static void reply_info_all(struct reply *r)
     }
 }
 
-/* By a name as COMMAND gives it: "get", "config|get". */
+/* Returns the row for a name such as "get" or "config|get", or NULL if there is none. */
 static const struct command *row_by_name(struct bytes name)
 {
     const uint8_t *bar = name.len > 0 ? memchr(name.at, '|', name.len) : NULL;
@@ -421,7 +426,7 @@ static void reply_line(struct reply *r, struct buf *line)
     line->len = 0;
 }
 
-/* Lines, as Redis has them. */
+/* Implements HELP for any container. As in Redis, the reply is an array of text lines. */
 void eval_help(const struct command_call *call)
 {
     struct reply *r = call->reply;
@@ -437,7 +442,8 @@ void eval_help(const struct command_call *call)
     upper_put(&line, container->name);
     buf_putf(&line, " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
     reply_line(r, &line);
-    for (uint32_t i = 1; i <= subs; i++) { /* HELP is the first row, and is told last */
+    /* HELP is the first subcommand row, but is printed last. */
+    for (uint32_t i = 1; i <= subs; i++) {
         const struct command *c = command_row(
             (enum command_id)(container->id + i % subs + 1));
         upper_put(&line, c->name + name_len);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Validates, encodes and decodes effects, the logged state changes of commands. effect.h
+ * describes the encoding. */
 #include "data/effect.h"
 
 #include "base/check.h"
@@ -37,7 +39,8 @@ static bool system_sound(const struct effect *e)
            (e->flags & EFFECT_EXPIRED) == 0;
 }
 
-/* Both sides hold this true of an effect: the encoder checks it, the decoder refuses. */
+/* The encoder asserts these conditions, and the decoder rejects an effect that violates
+ * them. */
 bool effect_is_sound(const struct effect *e)
 {
     const bool typed = e->kind == EFFECT_PUT || e->kind == EFFECT_ADD;
@@ -166,7 +169,8 @@ enum effect_result effect_decode(struct cursor *in, struct effect *out)
     return EFFECT_OK;
 }
 
-enum { ENTRY_META = 0 }; /* in the place of a kind */
+/* This value in place of an effect kind introduces the entry's metadata. */
+enum { ENTRY_META = 0 };
 
 void entry_put_meta(struct buf *out, struct bytes meta)
 {

@@ -1,87 +1,108 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* effect - what a command did, as it is logged, replicated and applied.
+/* Defines effects and their encoding. An effect is a state change that a command
+ * produces, such as "this key now has this value". Effects are logged, replicated and
+ * applied; the commands themselves are not.
  *
- * Commands are evaluated once, where they are taken; their effects travel: this item now
- * has this value, this deadline, this much added.  Applying effects reads no clock and
- * draws no random number, so replicas that applied the same log are byte-identical.
+ * Each command is evaluated once, on the replica that accepts the write. Applying effects
+ * uses no clock and no random numbers, so replicas that applied the same log are
+ * byte-identical.
  *
- * An item is addressed by (key, field); field is empty for the key's header, which for a
- * string also holds its value.  Ordered shards apply effects as they stand.  Multi-master
- * shards will wrap the same effects with dot and time and merge them; that is why a sum
- * travels as its delta beside its result, and why a deadline is an effect of its own.
- * Their notes on a value, its dots and times, are its meta; other shards have none.
+ * An effect addresses an item by key and field. The field is the tree key of a collection
+ * element (collection/collection.h), or empty for the key itself. Shards with a single
+ * log apply effects unchanged. MODE multi adds a dot (writer and sequence number) and a
+ * timestamp to each write, and merges concurrent writes. For that reason an increment
+ * carries its delta as well as its result, and a TTL change is a separate effect. The
+ * dots and timestamps of a value are stored as opaque metadata, called `meta`.
  *
  *     struct cursor in = entry_effects(payload, NULL);
  *     while (effect_decode(&in, &effect) == EFFECT_OK) apply(&effect);
  *
- * Encoding (format 1), one after the other until an entry's payload ends.  It may begin with
- * meta of the entry itself: u8 0, which is no kind, blob meta (not empty).
+ * Encoding (format 1): the payload of a log entry is a sequence of effects. The payload
+ * may start with metadata for the whole entry: u8 0, which is not a valid kind, and a
+ * non-empty blob. Each effect is:
  *
- *   u8 kind, u8 flags, blob key, with flag META: blob meta (not empty), then by kind:
+ *   u8 kind, u8 flags, blob key, with flag META a non-empty blob meta, then by kind:
  *     PUT       u8 type, i64 deadline_ms, blob field, blob value
  *     ADD       u8 type, i64 deadline_ms, blob field, i64 delta, blob value
  *     REMOVE    blob field
  *     DEADLINE  i64 deadline_ms
- *     CUT       blob field, blob value: the field that stays behind them
- *     RENAME    blob value: the other key
- *     SWEEP     nothing; the key is that of the system item that tells of it
- *     CLEAR, WIPE  nothing (WIPE: an empty key)
- *   With flag SYSTEM the key is a system item's, whose first byte is its kind.
- *   Marks, fields, flags ABSENT, META, ENDED and ELEMENTS, and an entry's meta, are for what 0.1.0 never
- *   reads: it would refuse them.
- *   blob: varint length, bytes.  Integers little-endian.
+ *     CUT       blob field (start of the range), blob value (exclusive end)
+ *     RENAME    blob value (the new key)
+ *     SWEEP     nothing; the key names the SYSTEM_DEAD item of the collection
+ *     CLEAR     nothing
+ *     WIPE      nothing; the key is empty
  *
- * Limits   keys and fields to KEY_MAX, values to VALUE_MAX, meta to ITEM_META_MAX
- * Owner    decoded runs are borrowed from the payload; a large value may be kept by `block`
- */
+ * A blob is a varint length followed by the bytes. Integers are little-endian. With the
+ * flag SYSTEM, the key names a system item (item.h). Version 0.1.0 rejects ITEM_MARK,
+ * fields, entry metadata and the flags ABSENT, META, ENDED and ELEMENTS, so they appear
+ * only in data that 0.1.0 never reads.
+ *
+ * Keys and fields have at most KEY_MAX bytes, values VALUE_MAX, and metadata
+ * ITEM_META_MAX. A decoded effect points into the payload. A large value can be kept
+ * alive through `block`. */
 #pragma once
 
 #include "base/block.h"
 
 enum {
     KEY_MAX = 64 * 1024,
-    ITEM_META_MAX = 16 * 1024, /* a thousand dots with their times */
+    ITEM_META_MAX = 16 * 1024, /* Enough for a thousand dots with their timestamps. */
 };
 #define VALUE_MAX (UINT64_C(512) << 20)
 
 enum effect_kind {
-    EFFECT_PUT = 1,  /* the item has this value; at the header also type and deadline */
-    EFFECT_ADD,      /* delta was added; value is the result where it was evaluated */
-    EFFECT_REMOVE,   /* the field is gone; others stay */
-    EFFECT_DEADLINE, /* the key's deadline is this, 0: none; the value stays */
-    EFFECT_CLEAR,    /* the key is gone with all its fields */
-    EFFECT_WIPE,     /* every key of the shard is gone */
-    EFFECT_CUT,      /* the fields from this one to another are gone, and some stay */
-    EFFECT_RENAME, /* the key with its fields has this name from now on, which no key had */
-    EFFECT_SWEEP, /* some pages of a collection that is gone */
+    EFFECT_PUT = 1, /* Sets a field, or sets a string with its type and expiry time. */
+    /* Adds `delta` to a number. `value` is the result on the replica that evaluated the
+     * command. */
+    EFFECT_ADD,
+    EFFECT_REMOVE, /* Removes one field. Other fields remain. */
+    /* Sets the key's expiry time, or removes the TTL if the time is 0. */
+    EFFECT_DEADLINE,
+    EFFECT_CLEAR, /* Deletes the key with all its fields. */
+    EFFECT_WIPE,  /* Deletes every key of the shard. */
+    /* Removes the range of fields from `field` up to, but not including, `value`. The key
+     * remains. */
+    EFFECT_CUT,
+    /* Renames the key, with all its fields, to `value`. The new name must be unused. */
+    EFFECT_RENAME,
+    EFFECT_SWEEP, /* Frees some pages of a deleted collection. */
     EFFECT_KIND_END,
 };
 
 enum effect_flag {
-    EFFECT_CREATED =
-        1, /* PUT, ADD: the key did not exist before; its shard counts one more */
-    EFFECT_EXPIRED = 2,   /* CLEAR: because its deadline passed */
-    EFFECT_SYSTEM = 4,    /* PUT, CLEAR: of a system item (item.h), not of a user's key */
-    EFFECT_ABSENT = 8,    /* CLEAR: of no key, but of a mark; its shard counts no less */
-    EFFECT_META = 16,     /* in the encoding alone: there is meta */
-    EFFECT_ENDED = 32,    /* PUT of a mark: there was a key; its shard counts one less */
-    EFFECT_ELEMENTS = 64, /* CLEAR: of a key that had fields */
-    EFFECT_ORDERED = 128, /* PUT that creates a hash: store its order (hash_order.h) */
+    /* On PUT and ADD: the key is new, so the shard's key count increases. */
+    EFFECT_CREATED = 1,
+    EFFECT_EXPIRED = 2, /* On CLEAR: the key has expired. */
+    /* On PUT, CLEAR and SWEEP: the key is a system item (item.h), not a user's key. */
+    EFFECT_SYSTEM = 4,
+    /* On CLEAR: the item is only a tombstone (ITEM_MARK), so the shard's key count does
+     * not change. */
+    EFFECT_ABSENT = 8,
+    EFFECT_META = 16, /* Used only in the encoding: metadata follows the key. */
+    /* On a PUT: a tombstone replaces a key, so the shard's key count decreases. */
+    EFFECT_ENDED = 32,
+    EFFECT_ELEMENTS = 64, /* On CLEAR: the key was a collection. */
+    /* On a PUT that creates a hash: store the insertion order (hash_order.h). */
+    EFFECT_ORDERED = 128,
 };
 
 enum item_type {
     ITEM_NONE = 0,
     ITEM_STRING = 1,
-    ITEM_MARK = 2, /* what many writers must know of a key that is none any more */
-    ITEM_HASH = 3, /* this and the next have fields (collection.h) */
+    /* A tombstone, which keeps the replication metadata of a deleted key. */
+    ITEM_MARK = 2,
+    ITEM_HASH = 3, /* This type and those up to ITEM_CHUNKS have fields (collection.h). */
     ITEM_SET = 4,
     ITEM_ZSET = 5,
     ITEM_LIST = 6,
     ITEM_STREAM = 7,
-    ITEM_CHUNKS = 8, /* to clients a string (chunks.h) */
+    /* A long string stored in chunks (chunks.h). Clients see a string. */
+    ITEM_CHUNKS = 8,
     ITEM_TYPE_END,
-    ITEM_PAGE = 64,  /* in a store: a part of a collection, and no key, ... */
-    ITEM_APART = 65, /* ... or a large value in one */
+    ITEM_PAGE = 64, /* Used only by the store: a page of a collection's tree. */
+    /* Used only by the store: a large element value that is kept outside the tree's
+     * pages. */
+    ITEM_APART = 65,
 };
 
 struct effect {
@@ -89,27 +110,38 @@ struct effect {
     uint8_t flags;
     enum item_type type;
     struct bytes key, field;
-    int64_t deadline_ms; /* Unix time; 0: none */
-    int64_t
-        delta;   /* of a CLEAR where many write, not encoded: so many elements; 0: all */
-    double part; /* ADD, not encoded: the same of INCRBYFLOAT; delta is 0 then */
-    bool by_fields; /* CUT, CLEAR, not encoded: because fields have expired */
-    bool
-        emptied; /* CLEAR, not encoded: its last elements were removed, and no DEL was meant */
-    bool by_context; /* PUT, CLEAR, not encoded: VSET or VDEL names the versions ... */
-    struct bytes context; /* ... that it is in place of */
-    struct bytes meta;    /* beside the value; DEADLINE without any leaves the old one */
+    int64_t deadline_ms; /* Expiry time as Unix time in ms; 0 means no TTL. */
+    /* For ADD: the integer increment. For a CLEAR in MODE multi: the maximum number of
+     * elements to delete, or 0 for all (not encoded). */
+    int64_t delta;
+    /* For ADD: a floating-point increment; `delta` is then 0. Not encoded. */
+    double part;
+    /* For CUT and CLEAR: the cause is the expiry of hash fields. Not encoded. */
+    bool by_fields;
+    /* For CLEAR: the command removed the collection's last elements, as opposed to
+     * deleting the key explicitly. Not encoded. */
+    bool emptied;
+    /* For PUT and CLEAR: the effect comes from VSET or VDEL. Not encoded. */
+    bool by_context;
+    /* With `by_context`: identifies the versions that the effect replaces. */
+    struct bytes context;
+    /* Replication metadata that is stored with the value. A DEADLINE effect with empty
+     * metadata keeps the old metadata. */
+    struct bytes meta;
     struct bytes value;
-    struct block
-        *block; /* that the value lies in; NULL: it is to be copied.  Emitted with
-                          * one: the bytes before the value there may be overwritten */
+    /* The reference-counted block that contains `value`, or NULL if the value must be
+     * copied. When an effect with a block is emitted, the bytes before the value in that
+     * block may be overwritten. */
+    struct block *block;
 };
 
+/* Returns whether values of this type are stored as a tree of fields. */
 static inline bool item_has_fields(enum item_type type)
 {
     return type >= ITEM_HASH && type < ITEM_TYPE_END;
 }
 
+/* Returns whether clients see this type as a string. */
 static inline bool item_is_string(enum item_type type)
 {
     return type == ITEM_STRING || type == ITEM_CHUNKS;
@@ -117,18 +149,22 @@ static inline bool item_is_string(enum item_type type)
 
 enum effect_result { EFFECT_OK, EFFECT_END, EFFECT_MALFORMED };
 
-/* Nothing else is encoded or decoded. */
+/* Returns whether the effect is valid. Only valid effects are encoded or decoded. */
 bool effect_is_sound(const struct effect *e);
+/* Appends the encoded effect to `out`. */
 void effect_encode(struct buf *out, const struct effect *e);
-size_t effect_size_max(const struct effect *e); /* encoded */
-/* All but the bytes of a PUT's value, which end it. */
+/* Returns an upper limit for the encoded size of the effect. */
+size_t effect_size_max(const struct effect *e);
+/* Appends the encoded effect without the value bytes that end a PUT or ADD. */
 void effect_encode_head(struct buf *out, const struct effect *e);
-/* The next effect of a payload; EFFECT_END when it is used up exactly. */
+/* Decodes the next effect of a payload. Returns EFFECT_END if no bytes are left. */
 MUST_USE enum effect_result effect_decode(struct cursor *in, struct effect *out);
 
-/* ---- an entry ---- */
+/* ---- Log entry payloads ---- */
 
-void entry_put_meta(struct buf *out, struct bytes meta); /* before its first effect */
-/* The effects of a payload, and its meta, if somebody wants to know (or NULL).  Malformed meta is
- * a malformed effect. */
+/* Appends the metadata of a log entry, which must precede the entry's first effect. */
+void entry_put_meta(struct buf *out, struct bytes meta);
+/* Returns a cursor over the effects in a log entry's payload. Unless `meta` is NULL, sets
+ * *meta to the entry's metadata. Malformed metadata is not skipped, so effect_decode()
+ * then reports EFFECT_MALFORMED. */
 struct cursor entry_effects(struct bytes payload, struct bytes *meta);

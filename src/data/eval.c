@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements command_run() and the helpers that all commands use to read keys, emit
+ * effects, parse arguments and reply. */
 #include "data/eval.h"
 
 #include "base/check.h"
@@ -125,7 +127,9 @@ static bool may_be_far(const struct command_call *call, const struct item *item)
            item->value.len >= BLOCK_BYTES_MIN;
 }
 
-/* A large value that lies in a block, or can be brought into one bit by bit. */
+/* Adds a large value to the reply by reference instead of copying it. The value must be
+ * in a block, or the view must be able to load it into one. Returns false if the caller
+ * has to copy the value. */
 static bool reply_far(const struct command_call *call, struct bytes key,
                       const struct item *item)
 {
@@ -150,7 +154,8 @@ enum error_code eval_reply_put(const struct command_call *call, struct bytes key
                                const struct item *item)
 {
     const uint64_t len = eval_value_len(call, item);
-    /* A value that lies in memory and is not copied takes none. */
+    /* A value that is already in a block and is sent by reference needs no extra
+     * memory. */
     const bool is_there = item->block != NULL && may_be_far(call, item);
     const enum error_code o = is_there && !reply_too_long(call, len)
                                   ? ERROR_NONE
@@ -188,7 +193,7 @@ static void key_put(const struct command_call *call, struct bytes key,
     bool created = old->type == ITEM_NONE;
 
     if (UNLIKELY(call->written != NULL)) *call->written += value.len;
-    /* Fields of another type must not live on under a string. */
+    /* Delete a value of another type first, so that none of its fields remain. */
     if (!created && old->type != ITEM_STRING) {
         eval_key_clear(call, key, old->type);
         created = true;
@@ -330,7 +335,8 @@ enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
     return at + 1 == n_args ? ERROR_NONE : ERROR_SYNTAX;
 }
 
-/* `at`: of their number, which the keys follow. */
+/* Returns the next key index in "numkeys key [key ...]", where numkeys is argument
+ * `at`. */
 static uint32_t next_behind(uint32_t after, const struct bytes *args, uint32_t n_args,
                             uint32_t at)
 {

@@ -1,101 +1,129 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* eval - what the commands on keys share.  Private to src/data.
+/* Declares the helpers that all command implementations share, and the eval_ function of
+ * every command. Private to src/data.
  *
- * The order in every command: read the arguments, look at the keys, refuse; only then
- * reply and emit.  A reply that bears a value found is written before the emit, since what
- * find gave is borrowed until the next call on the view.
- */
+ * Every command first parses its arguments, reads its keys and checks for errors. Only
+ * then does it reply and emit effects. A value that was found in the view is valid only
+ * until the next call on the view, so a command must copy the value into the reply before
+ * it emits an effect. */
 #pragma once
 
 #include "data/command.h"
 
-/* The key as it reads now.  Past its deadline it is absent, and cleared if the call may
- * write.  Absent: false, and *out has ITEM_NONE and no deadline. */
+/* Looks up a key and returns whether it exists. An expired key counts as absent, and is
+ * also deleted if the call may write. For an absent key, *out has the type ITEM_NONE and
+ * no expiry time. */
 bool eval_key_find(const struct command_call *call, struct bytes key, struct item *out);
-const char *eval_type_name(enum item_type type); /* as TYPE tells it */
-/* Replies WRONGTYPE unless the item is a string or absent. */
+/* Returns the name that the TYPE command reports for this type. */
+const char *eval_type_name(enum item_type type);
+/* Returns true if the item is a string or absent. Otherwise replies with WRONGTYPE. */
 bool eval_is_string(const struct command_call *call, const struct item *item);
 
-uint64_t eval_value_len(const struct command_call *call,
-                        const struct item *item); /* of a string */
-/* Appends part of the value, wherever it lies. */
+/* Returns the length of a string value in bytes. */
+uint64_t eval_value_len(const struct command_call *call, const struct item *item);
+/* Appends `len` bytes of a string to `out`, starting at offset `from`. The string may be
+ * in memory, on disk or in chunks. */
 void eval_value_put(const struct command_call *call, struct bytes key,
                     const struct item *item, uint64_t from, uint64_t len,
                     struct buf *out);
-/* The value as the reply, or as a part of it; else nothing is written, and the outcome says why
- * not. */
+/* Appends a string value to the reply. If the reply would become too large, writes
+ * nothing and returns the error code. */
 enum error_code eval_reply_put(const struct command_call *call, struct bytes key,
                                const struct item *item);
-/* The value as the reply, or the error: then nothing may be emitted. */
+/* Replies with a string value. Returns false after replying with an error; the caller
+ * must then emit no effects. */
 bool eval_reply_value(const struct command_call *call, struct bytes key,
                       const struct item *item);
-/* Whether the reply may get so much longer. */
+/* Returns ERROR_NONE if the reply may grow by `bytes`, or the error for the size or
+ * memory limit that would be exceeded. */
 enum error_code eval_reply_room(const struct command_call *call, uint64_t bytes);
-/* The value if it is short enough to be a number; else nothing, which is none. */
+/* Returns a string value for parsing as a number. For a long value that is not directly
+ * in memory, returns empty bytes, which do not parse as a number. */
 struct bytes eval_text(const struct item *item);
 
-/* `old` is what eval_key_find() gave: it decides whether the key is created. */
+/* Emits the effects that set `key` to a string. `old` is the result of eval_key_find()
+ * for the key, and determines whether the key is created or changes its type. */
 void eval_key_put(const struct command_call *call, struct bytes key,
                   const struct item *old, struct bytes value, int64_t deadline_ms);
-/* For a value that is made anew: room for what will stand before it, then the value, which
- * eval_key_give() gives away without a copy if it is large. */
+/* Returns a buffer in which to build a new value of `len` bytes. The value starts at
+ * offset *at; the bytes before that are reserved for the effect's header. Pass the buffer
+ * to eval_key_give(). */
 struct buf eval_value_new(const struct command_call *call, struct bytes key, uint64_t len,
                           size_t *at);
+/* Works like eval_key_put() for a value built with eval_value_new(). Takes ownership of
+ * the buffer, so that a large value is not copied. */
 void eval_key_give(const struct command_call *call, struct bytes key,
                    const struct item *old, struct buf *bytes, size_t at,
                    int64_t deadline_ms);
+/* Emits the effect that deletes a key, whose current type is `type`. */
 void eval_key_clear(const struct command_call *call, struct bytes key,
-                    enum item_type type); /* that it has */
+                    enum item_type type);
+/* Emits the effect that sets a key's expiry time, or removes its TTL if the time is 0. */
 void eval_key_deadline(const struct command_call *call, struct bytes key,
                        int64_t deadline_ms);
-/* NX, XX, GT or LT as a flag, 0 of any other word; and whether a deadline may replace the one of now. */
+/* Returns the flag for the EXPIRE option NX, XX, GT or LT, or 0 for any other word. */
 unsigned eval_expire_condition(struct bytes word);
+/* Returns whether the conditions in `flags` allow changing an expiry time to `when_ms`.
+ * `now_ms` is the present expiry time (0 for no TTL), not the current time. */
 bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms);
 
+/* Replies with the error `o`. */
 void eval_refuse(const struct command_call *call, enum error_code o);
-/* The same, for a function whose false means that it has answered. */
+/* Replies with the error `o` and returns false, for use in a return statement. */
 static inline bool eval_refused(const struct command_call *call, enum error_code o)
 {
     eval_refuse(call, o);
     return false;
 }
-void eval_refuse_name(const struct command_call *call,
-                      enum error_code o); /* %s: the command */
-/* For a command that writes only what is not there: refused where nobody can know that (STRICT). */
+/* Replies with the error `o`, replacing %s in its text with the command's name. */
+void eval_refuse_name(const struct command_call *call, enum error_code o);
+/* Checks whether a command that writes only if a key is absent (such as SETNX) may run.
+ * In a STRICT keyspace of MODE multi, replies with an error and returns false, because
+ * another replica may be creating the key concurrently. */
 bool eval_knows_absence(const struct command_call *call);
-/* Which of `n` names it is, in either case; `n` if none. */
+/* Returns the index of `word` in `names`, ignoring case, or `n` if there is no match. */
 uint32_t eval_word(struct bytes word, const char *const *names, uint32_t n);
-/* An argument as a number; replies and gives false if it is not one. */
+/* Parses argument `at` as an integer. Returns false after replying with an error. */
 bool eval_arg_i64(const struct command_call *call, uint32_t at, int64_t *out);
 
-/* "numkeys key [key ...]" from this argument on, and "[LIMIT limit]" at the end; 0 is none.  False: answered. */
+/* Parses "numkeys key [key ...]" starting at argument `at`, and sets *n to the number of
+ * keys. Returns false after replying with an error. */
 bool eval_numkeys(const struct command_call *call, uint32_t at, uint32_t *n);
+/* Parses a trailing "[LIMIT limit]" starting at argument `at`. Sets *most to UINT64_MAX
+ * if the limit is absent or 0. Returns false after replying with an error. */
 bool eval_limit(const struct command_call *call, uint32_t at, uint64_t *most);
 
 /* The arguments of LMPOP and ZMPOP. */
 struct mpop {
     uint32_t n_keys;
-    bool low; /* LEFT or MIN */
+    bool low; /* True for LEFT or MIN, false for RIGHT or MAX. */
     uint64_t count;
 };
+/* Parses the arguments of LMPOP or ZMPOP. Returns an error code without replying. */
 enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
                                enum item_type type, struct mpop *out);
 
-/* Replies FULL and gives false if so much more memory would break the bound. */
+/* Returns true if `bytes` more fit within the memory limit. Otherwise replies with
+ * FULL. */
 bool eval_room(const struct command_call *call, uint64_t bytes);
 
 enum {
-    EVAL_ELEMENTS_MAX =
-        500000, /* that one command sorts, searches or draws: some tenths of a second */
-    EVAL_ELEMENT_BYTES = 128, /* copying so many takes as long as one of these */
+    /* Maximum number of elements that one command sorts, searches or picks at random.
+     * That many take a few tenths of a second. */
+    EVAL_ELEMENTS_MAX = 500000,
+    /* The cost of handling one element for eval_spend(), as the number of bytes that take
+     * as long to copy. */
+    EVAL_ELEMENT_BYTES = 128,
 };
-/* Counts work against the bound of a script, if one has called. */
+/* If a script called the command, charges work to the script's limit. Work is measured as
+ * the number of bytes that could be copied in the same time. */
 static inline void eval_spend(const struct command_call *call, uint64_t bytes)
 {
     if (call->written != NULL) *call->written += bytes;
 }
 
-/* Says how the values that this command writes merge with concurrent ones in MODE multi. */
+/* Sets the rule by which the values that this command writes merge with concurrent writes
+ * in MODE multi. Does nothing in other modes. */
 static inline void eval_merge_by(const struct command_call *call, enum merge_rule rule,
                                  const struct bit_range *bits)
 {
@@ -103,27 +131,33 @@ static inline void eval_merge_by(const struct command_call *call, enum merge_rul
         call->view->many->merge_by(call->view->ctx, rule, bits);
 }
 
-/* For work that must outlive a call on the view: it rests on the reply's allocator. */
+/* Returns an empty temporary buffer that uses the reply's allocator. Commands copy data
+ * into such buffers to keep it across calls on the view. */
 static inline struct buf scratch_new(const struct command_call *call)
 {
     return buf_new(call->reply->out->mem);
 }
 
+/* The eval_next_ functions implement command_next_key() for commands whose key positions
+ * vary. This one is for EVAL, FCALL and their variants. */
 uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args);
-/* The first key, and the one behind STORE: of SORT, GEORADIUS and GEORADIUSBYMEMBER. */
+/* Return the source key and then the STORE key of SORT, GEORADIUS and
+ * GEORADIUSBYMEMBER. */
 uint32_t eval_next_sorted(uint32_t after, const struct bytes *args, uint32_t n_args);
 uint32_t eval_next_radius(uint32_t after, const struct bytes *args, uint32_t n_args);
 uint32_t eval_next_radius_member(uint32_t after, const struct bytes *args,
                                  uint32_t n_args);
-/* Of "numkeys key [key ...]", and of the same behind the key where the outcome goes. */
+/* Returns the next key in "numkeys key [key ...]". */
 uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args);
+/* Returns the next key in "destination numkeys key [key ...]". */
 uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_args);
-/* The same behind a time-out. */
+/* Returns the next key in "timeout numkeys key [key ...]". */
 uint32_t eval_next_timed(uint32_t after, const struct bytes *args, uint32_t n_args);
-/* Of "STREAMS key [key ...] id [id ...]". */
+/* Returns the next key in "STREAMS key [key ...] id [id ...]". */
 uint32_t eval_next_stream(uint32_t after, const struct bytes *args, uint32_t n_args);
 
-/* ---- one function for each command, or for several that differ little ---- */
+/* Declares the eval_ function of every row in command.def. Similar commands share a
+ * function. */
 
 #define COMMAND(id_, name_, arity_, keys_, eval_, ...)                                   \
     void eval_(const struct command_call *call);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Summarizes the effects of a command per key, and turns the summaries into keyspace
+ * events by the rules that event.def names. */
 #include "data/event.h"
 
 #include <string.h>
@@ -7,16 +9,18 @@
 #include "data/collection/hash_ex.h"
 #include "data/stream/stream_tree.h"
 
-/* The sum of a command's consecutive effects on one key. */
+/* A summary of a command's consecutive effects on one key. */
 struct change {
-    size_t key_at, key_len;        /* in events.keys */
-    bool is_new;                   /* there was no such key before, */
-    bool is_gone;                  /* there is none now */
-    bool has_deadline;             /* by the last effect */
-    bool has_shrunk;               /* the last effect removed elements */
-    bool is_cut, has_new_consumer; /* of a stream */
-    bool is_source;                /* the command's first argument names it */
-    bool is_whole; /* a string was put: a further effect is another change */
+    size_t key_at, key_len; /* Position of the key's name in events.keys. */
+    bool is_new;            /* The key did not exist before. */
+    bool is_gone;           /* The last effect deleted the key. */
+    bool has_deadline;      /* The last effect carried an expiry time. */
+    bool has_shrunk;        /* The last effect removed elements. */
+    /* Stream entries were trimmed; a stream consumer was created. */
+    bool is_cut, has_new_consumer;
+    bool is_source; /* The key is the command's first argument. */
+    /* MSET or MSETNX set the key, so a further effect on it starts a new change. */
+    bool is_whole;
 };
 
 struct row {
@@ -25,7 +29,7 @@ struct row {
     void (*rule)(struct events *all, const struct row *row, const struct change *c);
 };
 
-/* ---- the setting ---- */
+/* ---- The notify-keyspace-events setting ---- */
 
 bool event_flags_read(struct bytes letters, uint64_t *flags)
 {
@@ -52,7 +56,7 @@ void event_flags_text(uint64_t flags, char out[sizeof EVENT_LETTERS])
     *out = 0;
 }
 
-/* ---- changes ---- */
+/* ---- Collecting changes ---- */
 
 struct events events_new(struct mem *mem)
 {
@@ -83,12 +87,13 @@ static struct bytes key_of(const struct events *all, const struct change *c)
     return (struct bytes){all->keys.at + c->key_at, c->key_len};
 }
 
-/* The key is copied: the entry of a large value overwrites the arguments before that value. */
+/* Returns the change record for a key, creating one if needed. The key is copied, because
+ * logging a large value in place overwrites the arguments before that value. */
 static struct change *change_of(struct events *all, struct bytes key, bool is_new)
 {
     const size_t n = n_changes(all);
 
-    /* A command on two keys may go back and forth between them. */
+    /* A command on two keys may alternate between them, so check the last two changes. */
     for (size_t back = 1; back <= 2 && back <= n; back++) {
         struct change *c = change_at(all, n - back);
         if (!c->is_whole && bytes_equal(key_of(all, c), key)) return c;
@@ -102,7 +107,8 @@ static struct change *change_of(struct events *all, struct bytes key, bool is_ne
     return change_at(all, n);
 }
 
-/* Of a command on two keys: the change of the one that `c` is not about; NULL: there is none. */
+/* If the command changed exactly two keys, returns the change other than `c`. Otherwise
+ * returns NULL. */
 static const struct change *other_change(const struct events *all, const struct change *c)
 {
     return n_changes(all) == 2 ? change_at(all, c == change_at(all, 0)) : NULL;
@@ -116,7 +122,8 @@ static void put(struct events *all, enum event_flag class, const char *name,
     buf_put_blob(&all->out, key);
 }
 
-/* The same effect makes a consumer and notes that it was seen. */
+/* Returns whether the effect creates a stream consumer. The same kind of effect also
+ * updates an existing consumer, so the stream has to be checked. */
 static bool makes_consumer(const struct command_call *call, const struct effect *e)
 {
     struct elements stream;
@@ -163,9 +170,10 @@ void event_miss(const struct command_call *call, struct bytes key)
         put(call->events, EVENT_MISS, "keymiss", key);
 }
 
-/* ---- rules ---- */
+/* ---- Rules named in event.def ---- */
 
-/* The command's own event comes behind `new` and before `del`. */
+/* Records the event `name`, preceded by "new" if the key was created and followed by
+ * "del" if the key was deleted. */
 static void tell(struct events *all, enum event_flag class, const char *name,
                  const struct change *c)
 {
@@ -174,13 +182,15 @@ static void tell(struct events *all, enum event_flag class, const char *name,
     if (c->is_gone) put(all, EVENT_GENERIC, "del", key_of(all, c));
 }
 
-/* The value was changed where it is, and its last element takes the key along. */
+/* Rule for commands that modify a value in place. Removing the last element also deletes
+ * the key. */
 static void edited(struct events *all, const struct row *row, const struct change *c)
 {
     tell(all, row->class, row->name, c);
 }
 
-/* A result takes the place of the value, and an empty one deletes the key. */
+/* Rule for commands that overwrite a key with their result. An empty result produces only
+ * "del". */
 static void stored(struct events *all, const struct row *row, const struct change *c)
 {
     if (c->is_gone)
@@ -189,7 +199,7 @@ static void stored(struct events *all, const struct row *row, const struct chang
         edited(all, row, c);
 }
 
-/* The same, and the key counts as new even if there was one. */
+/* Works like stored(), but produces "new" even if the key existed. */
 static void replaced(struct events *all, const struct row *row, const struct change *c)
 {
     struct change anew = *c;
@@ -205,7 +215,8 @@ static void timed(struct events *all, const struct row *row, const struct change
     put(all, row->class, c->is_gone ? "del" : name, key_of(all, c));
 }
 
-/* A deadline that has passed deletes the fields. */
+/* Rule for HEXPIRE and its variants. An expiry time in the past deletes the fields and
+ * produces "hdel". */
 static void fields_timed(struct events *all, const struct row *row,
                          const struct change *c)
 {
@@ -252,7 +263,8 @@ static void renamed(struct events *all, const struct row *row, const struct chan
     put(all, row->class, row->name, key_of(all, target));
 }
 
-/* One end of a command over several shards: a RESTORE of its target, or a DEL. */
+/* Produces the events for one half of a cross-shard command, which is executed as a
+ * RESTORE of the target key or as a DEL. */
 static void carried(struct events *all, const struct row *row, const struct change *c)
 {
     const bool moves = row->rule == carried;
@@ -265,17 +277,19 @@ static void carried(struct events *all, const struct row *row, const struct chan
         stored(all, row, c);
 }
 
-/* With INCR there is one score and one member, and options stand before them. */
+/* Rule for ZADD, whose event is "zincr" with the INCR option. INCR allows only one score
+ * and member, and all options precede them. */
 static void scored(struct events *all, const struct row *row, const struct change *c)
 {
     const struct bytes *word = all->call->args + 2;
 
-    while (word->len == 2 && word->at[0] > '9') /* NX, XX, GT, LT, CH */
+    while (word->len == 2 && word->at[0] > '9') /* Skip NX, XX, GT, LT and CH. */
         word++;
     tell(all, row->class, bytes_equal_nocase(*word, "incr") ? "zincr" : row->name, c);
 }
 
-/* "... key <LEFT | RIGHT | MIN | MAX> [COUNT count]" */
+/* Rule for LMPOP, ZMPOP and their blocking forms. The event depends on the side in "...
+ * key <LEFT | RIGHT | MIN | MAX> [COUNT count]". */
 static void popped(struct events *all, const struct row *row, const struct change *c)
 {
     const struct bytes *side = all->call->args + all->call->n_args - 1;
@@ -297,7 +311,8 @@ static void member_moved(struct events *all, const struct row *row,
     if (target != NULL) edited(all, row, target);
 }
 
-/* "source destination [<LEFT | RIGHT> <LEFT | RIGHT>]"; the two may be one list. */
+/* Rule for LMOVE, RPOPLPUSH and their blocking forms, which take "source destination
+ * [<LEFT | RIGHT> <LEFT | RIGHT>]". Source and destination may be the same list. */
 static void element_moved(struct events *all, const struct row *row,
                           const struct change *c)
 {
@@ -323,7 +338,7 @@ static void delivered(struct events *all, const struct row *row, const struct ch
     if (c->has_new_consumer) edited(all, row, c);
 }
 
-/* ---- a command ---- */
+/* ---- Running a command ---- */
 
 static const struct row rows[COMMAND_END] = {
 #define EVENT(id, class, name, rule) [COMMAND_##id] = {EVENT_##class, name, rule},
@@ -331,7 +346,8 @@ static const struct row rows[COMMAND_END] = {
 #undef EVENT
 };
 
-/* Redis announces these whenever they succeed on a key, even if they leave it as it was. */
+/* Returns whether the command produces an event although it emitted no effect. Redis does
+ * that when LTRIM, APPEND or PFMERGE succeeds on an existing key. */
 static bool is_announced_anyway(const struct command_call *call, size_t reply_at)
 {
     const enum command_id id = call->command->id;

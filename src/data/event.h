@@ -1,18 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* event - keyspace events, by Redis' names and in its order.
+/* Produces keyspace events (keyspace notifications) with the same names and order as
+ * Redis.
  *
- * Commands know nothing of events.  The view reports each effect here, and at the end of a command
- * its row in event.def names what happened to each key.
+ * Commands do not generate events themselves. The view reports each effect to this
+ * module. When the command ends, its row in event.def turns the changes to each key into
+ * events.
  *
  *     call.events = &events;
- *     command_run(&call);               whose view calls event_effect() before each effect
- *     while (event_next(&in, &event))   over events.out
- */
+ *     command_run(&call);              the view calls event_effect() before each effect
+ *     while (event_next(&in, &event))  `in` is a cursor over events.out */
 #pragma once
 
 #include "data/command.h"
 
-/* The letters of notify-keyspace-events; a flag is the bit at its letter's place. */
+/* The letters of the setting notify-keyspace-events. The letter at index i is bit i of
+ * enum event_flag. */
 #define EVENT_LETTERS "g$lshzxetdnKEm"
 enum event_flag {
     EVENT_GENERIC = 1 << 0,
@@ -22,27 +24,35 @@ enum event_flag {
     EVENT_HASH = 1 << 4,
     EVENT_ZSET = 1 << 5,
     EVENT_EXPIRED = 1 << 6,
-    EVENT_STREAM = 1 << 8, /* e and d are accepted: there is no eviction, and no module */
+    /* Bits 7 and 9 (letters e and d) are accepted but unused, because sennit has no
+     * eviction and no modules. */
+    EVENT_STREAM = 1 << 8,
     EVENT_NEW = 1 << 10,
-    EVENT_BY_KEY = 1 << 11,  /* on __keyspace@N__:key */
-    EVENT_BY_NAME = 1 << 12, /* on __keyevent@N__:name */
+    EVENT_BY_KEY = 1 << 11,  /* Publish on __keyspace@N__:key. */
+    EVENT_BY_NAME = 1 << 12, /* Publish on __keyevent@N__:name. */
     EVENT_MISS = 1 << 13,
-    EVENT_ALL = EVENT_NEW - 1, /* the letter A */
+    EVENT_ALL = EVENT_NEW - 1, /* The classes that the letter A selects. */
 };
 
+/* Parses a value of notify-keyspace-events. Returns false if a letter is unknown. */
 MUST_USE bool event_flags_read(struct bytes letters, uint64_t *flags);
+/* Formats flags as a NUL-terminated value of notify-keyspace-events. */
 void event_flags_text(uint64_t flags, char out[sizeof EVENT_LETTERS]);
 
 struct events {
-    uint32_t flags; /* events of other classes are left out */
-    struct buf out; /* of each: blob name, blob key */
+    uint32_t flags; /* The enabled event classes (enum event_flag). */
+    struct buf out; /* The events produced, each as blob name, blob key. */
 
-    /* A command over several shards is done by others, and keeps its own events. */
-    struct cursor origins; /* names, as blobs */
-    const struct command
-        *origin; /* of the command at hand; NULL: it is the client's own */
+    /* A cross-shard command such as RENAME is executed as other commands (RESTORE, DEL),
+     * but must produce the events of the client's original command. */
+    /* The original name of each command in the request, as blobs. */
+    struct cursor origins;
+    /* The original of the current command, or NULL if the client sent the current command
+     * itself. */
+    const struct command *origin;
 
-    /* The command at hand, if it has a row, and what it did: struct change, and their keys. */
+    /* The current command, if it has a row in event.def. `changes` is an array of struct
+     * change for that command, and `keys` holds their key names. */
     const struct command_call *call;
     struct buf changes, keys;
 };
@@ -51,13 +61,21 @@ struct event {
     struct bytes name, key;
 };
 
+/* Returns an empty event collector. */
 struct events events_new(struct mem *mem);
-void events_free(struct events *all); /* they are empty then, and can be used again */
-void event_next_command(struct events *all);     /* of a request: takes its origin */
-void event_run(const struct command_call *call); /* for command_run() */
+/* Frees the buffers. The collector is then empty and can be used again. */
+void events_free(struct events *all);
+/* Advances `origin` to the request's next command. Call this before each command. */
+void event_next_command(struct events *all);
+/* Evaluates a command and records its events. Called by command_run(). */
+void event_run(const struct command_call *call);
+/* Records an effect of the current command. The view calls this before it applies the
+ * effect. */
 void event_effect(struct events *all, const struct effect *e);
+/* Records a keymiss event for an absent key, unless the command is a write. */
 void event_miss(const struct command_call *call, struct bytes key);
 
+/* Decodes the next event from `events.out`. Returns false at the end. */
 static inline bool event_next(struct cursor *in, struct event *out)
 {
     return get_blob(in, &out->name) && get_blob(in, &out->key);

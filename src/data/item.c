@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Computes the places (positions in a shard's iteration order) of user keys, system items
+ * and collection pages. */
 #include "data/item.h"
 
 #include "base/check.h"
@@ -52,13 +54,14 @@ void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number)
     store_u64be(out + 12, number);
 }
 
-/* Those of a collection lie side by side, so they can be found and go together. */
 bool page_key_is(const uint8_t key[PAGE_KEY_BYTES], struct tree_id id, uint64_t number)
 {
     return load_u64be(key) == id.entry && load_u32be(key + 8) == id.nth &&
            load_u64be(key + 12) == number;
 }
 
+/* The pages of one collection get adjacent places, so that they can be found and deleted
+ * together. */
 struct key_place page_place_of(struct bytes key)
 {
     check(key.len == PAGE_KEY_BYTES);

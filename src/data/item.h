@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* item - the state of a shard as a command sees it: the newest there is, what is not yet
- * committed included.
+/* Defines struct view, the interface through which a command reads and changes a shard.
  *
- * A view is filled by whoever holds the state (src/shard over src/store; a plain map in
- * tests).  Commands read through it and emit effects into it; an emitted effect is visible
- * to the next find at once.
+ * A view shows the newest state, including changes that are not yet committed. src/shard
+ * implements the view on top of src/store, and tests use a plain map. A command emits
+ * effects (effect.h) into the view, and the next find() sees them immediately.
  *
  *     if (view->find(view->ctx, key, &item)) ...
  *     view->emit(view->ctx, &(struct effect){.kind = EFFECT_CLEAR, .key = key});
  *
- * Owner    what find and walk give is borrowed until the next call on the view; of a collection and its pages
- *          until the next effect on it
- */
+ * An item is one stored record: a user's key, a system item, or a page of a collection. A
+ * place is an item's position in the shard's iteration order (struct key_place).
+ *
+ * The results of find() and walk() are valid until the next call on the view. A
+ * collection and its pages are valid until the next effect on that collection. */
 #pragma once
 
 #include "base/ids.h"
@@ -21,111 +22,141 @@
 
 struct item {
     enum item_type type;
-    int64_t deadline_ms;     /* 0: none */
-    struct log_index change; /* of the entry that changed it last; WATCH compares it */
-    struct bytes meta;       /* effect.h */
-    struct bytes value;  /* of a string; a large one may be left out: `at` is NULL then,
-                          * and the view reads it */
-    struct block *block; /* that a large value lies in, and may be kept by; or NULL */
+    int64_t deadline_ms; /* Expiry time as Unix time in ms; 0 means no TTL. */
+    /* Log index of the last change to the key. WATCH compares this index. */
+    struct log_index change;
+    struct bytes meta; /* Replication metadata; see effect.h. */
+    /* The stored value. If a large value is not loaded, `value.at` is NULL and the view's
+     * read() provides the bytes. */
+    struct bytes value;
+    /* The reference-counted block that contains a large value, or NULL. */
+    struct block *block;
 };
 
-/* A place in the order of a shard's keys: slot (14 bits), then 48 bits of the key's hash.
- * 62 bits in all; scans, snapshots and SCAN cursors walk in it. */
+/* The position of a key in the shard's iteration order: the hash slot (14 bits), then 48
+ * bits of the key's hash. Scans, snapshots and SCAN cursors follow this order. Several
+ * keys can share a place. */
 struct key_place {
     uint64_t v;
 };
+/* Returns the place of a user's key. */
 struct key_place key_place_of(struct bytes key);
 
-/* A collection (collection.h), in its shard for ever: by the index of the entry that began it, and which of that
- * entry's it is. */
+/* Identifies a collection (collection.h) permanently within its shard. `entry` is the
+ * index of the log entry that created the collection, and `nth` distinguishes the
+ * collections that the same entry created. */
 struct tree_id {
     uint64_t entry;
     uint32_t nth;
 };
 
-/* Low bits of a place that a client's SCAN cursor leaves out.  With 12 bits for the keyspace
- * it has 53: more a client can't hold whose numbers are doubles, as JavaScript's are. */
+/* A SCAN cursor omits the low KEY_PLACE_CURSOR_CUT bits of a place. With 12 more bits for
+ * the keyspace, a cursor has 53 bits, which is the most that fits in a double, as
+ * JavaScript clients require. */
 enum { KEY_PLACE_BITS = 62, KEY_PLACE_CURSOR_CUT = 21 };
 
-/* System items: what a shard must know of itself, logged, replicated, checkpointed and hashed
- * as keys are, but no user's.  They lie behind all keys, in places of their own, so that no
- * command sees or counts them and a wipe leaves them; they have no deadline.  The first byte
- * of an item's key is its kind; a walk over one kind goes from its first place to the next
- * kind's. */
+/* System items hold a shard's internal state. They are logged, replicated, checkpointed
+ * and included in digests like keys, but have no TTL. Their places come after those of
+ * all user keys, so commands do not see or count them and a flush keeps them. The first
+ * byte of a system item's key is its kind. The items of one kind are between
+ * system_kind_place(kind) and system_kind_place(kind + 1). */
 enum system_kind {
     SYSTEM_NONE = 0,
-    SYSTEM_REQUEST = 1, /* a request that was carried out (src/shard/txn/dedup.c) */
-    SYSTEM_CLOSED = 2,  /* a name that the shard is closed to (src/shard/close.c) */
-    SYSTEM_TXN =
-        3, /* its part in a transaction over several shards (src/shard/txn/txn.h) */
-    SYSTEM_LOCK = 4,  /* a lock that is held (src/shard/txn/lock.c) */
-    SYSTEM_TOKEN = 5, /* the last token that the shard gave */
-    SYSTEM_BUCKET =
-        6, /* what an acceptor knows of a bucket (src/shard/paxos/acceptor.h) */
-    SYSTEM_AGREED = 7, /* as REQUEST, of a bucket, whose number follows; with meta */
-    SYSTEM_DEAD = 8,   /* a collection that is gone, but not all its pages */
+    /* An executed request, kept for deduplication (src/shard/txn/dedup.c). */
+    SYSTEM_REQUEST = 1,
+    /* A keyspace name whose keys the shard no longer accepts (src/shard/close.c). */
+    SYSTEM_CLOSED = 2,
+    /* The shard's state in a cross-shard transaction (src/shard/txn/txn.h). */
+    SYSTEM_TXN = 3,
+    SYSTEM_LOCK = 4,  /* A held lock (src/shard/txn/lock.c). */
+    SYSTEM_TOKEN = 5, /* The last fencing token that the shard issued. */
+    /* The Paxos acceptor state of one hash slot (bucket); see
+     * src/shard/paxos/acceptor.h. */
+    SYSTEM_BUCKET = 6,
+    /* Like SYSTEM_REQUEST, for MODE paxos. The hash slot follows the kind in the key, and
+     * the item has metadata. */
+    SYSTEM_AGREED = 7,
+    SYSTEM_DEAD = 8, /* A deleted collection whose pages are not all freed yet. */
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };
-struct key_place system_place_of(struct bytes key);    /* key.len > 0 */
-struct key_place system_kind_place(uint8_t kind);      /* the first of that kind, */
-struct key_place system_agreed_place(uint32_t bucket); /* and of AGREED in a bucket */
+/* Returns the place of a system item, whose key must not be empty. */
+struct key_place system_place_of(struct bytes key);
+/* Returns the first place for system items of this kind. */
+struct key_place system_kind_place(uint8_t kind);
+/* Returns the first place for the SYSTEM_AGREED items of this hash slot. */
+struct key_place system_agreed_place(uint32_t bucket);
 
-/* Behind these lie the pages of collections.  No walk and no count shows them, and a wipe takes them along. */
+/* The pages of collections are items too, with places after the system items. Key walks
+ * and key counts exclude them, and a flush deletes them. The key of a page consists of
+ * the tree_id and the page number. */
 enum { PAGE_KEY_BYTES = 8 + 4 + 8 };
+/* Writes the key of a collection's page to `out`. */
 void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
 enum { PAGE_NUMBER_BITS = 28 };
+/* Returns whether `key` is the key of this page. */
 bool page_key_is(const uint8_t key[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
+/* Returns the place of the page with this key. */
 struct key_place page_place_of(struct bytes key);
-static inline uint64_t page_place_at(uint64_t first,
-                                     uint64_t number) /* by that of number 0 */
+/* Returns the place of page `number`, given the place `first` of the same collection's
+ * page 0. */
+static inline uint64_t page_place_at(uint64_t first, uint64_t number)
 {
     return first | (number & ((UINT64_C(1) << PAGE_NUMBER_BITS) - 1));
 }
-/* Two places that differ in the number alone are of one collection, or hardly ever of two. */
+/* Returns whether two page places differ only in the page number. The pages then belong
+ * to the same collection, except in a rare hash collision. */
 static inline bool page_place_is_same(uint64_t a, uint64_t b)
 {
     return a >> PAGE_NUMBER_BITS == b >> PAGE_NUMBER_BITS;
 }
 
 enum place_kind { PLACE_KEY = 0, PLACE_SYSTEM, PLACE_PAGE };
+/* Returns whether a place belongs to a user's key, a system item or a page. */
 static inline enum place_kind key_place_kind(struct key_place place)
 {
     return (enum place_kind)(place.v >> KEY_PLACE_BITS);
 }
+/* Returns whether a place belongs to a system item. */
 static inline bool key_place_is_system(struct key_place place)
 {
     return key_place_kind(place) == PLACE_SYSTEM;
 }
 
-enum { DATABASES = 16 }; /* that SELECT chooses from */
+enum { DATABASES = 16 }; /* Number of databases that SELECT can choose from. */
 
 struct reply;
 struct tree_finger;
 struct command_call;
 
-/* Elements that a command removes where many write, without naming or counting them: each is a write of its own,
- * and all are one entry.  ERROR_MANY_LARGE names the number. */
+/* Maximum number of elements that one command in MODE multi may remove implicitly, as DEL
+ * or LTRIM do. Each removal is a separate write, and all must fit in one log entry. The
+ * text of ERROR_MANY_LARGE repeats this number. */
 enum { MANY_REMOVED_MAX = 50000 };
 
-/* Of a shard that many write to (src/shard/multi/site.h). */
+/* The additional view operations of a MODE multi shard (src/shard/multi/site.h). */
 struct view_many {
-    /* The answer to VGET: a context, and all values that were written side by side. */
+    /* Writes the reply to VGET: a context and all siblings (concurrently written
+     * values). */
     void (*versions)(void *ctx, struct bytes key, struct reply *reply);
-    /* Whether there is something to write in place of what this context names; else it is
-     * answered. */
+    /* Returns whether VSET (`adds`) or VDEL with this context has anything to write. If
+     * not, the function has written the reply. */
     bool (*may_replace)(void *ctx, struct bytes key, struct bytes context, bool adds,
                         struct reply *reply);
-    /* The newest conflicts, as the part of CONFLICTS that one shard answers. */
+    /* Writes this shard's part of the reply to CONFLICTS: its newest `count`
+     * conflicts. */
     void (*conflicts)(void *ctx, uint64_t count, struct reply *reply);
-    /* Before a command that writes: NONE, or why it is refused. */
+    /* Called before each write command. Returns ERROR_NONE, or the reason for refusing
+     * the command. */
     enum error_code (*admit)(void *ctx, const struct command_call *call);
-    /* Sets the merge rule for the values that the current command writes.  With MERGE_BITS
-     * the command calls it once for each range that it changes; otherwise `bits` is NULL. */
+    /* Sets the merge rule for the values that the current command writes. With
+     * MERGE_BITS, the command calls this function once for each changed range of bits.
+     * For other rules, `bits` is NULL. */
     void (*merge_by)(void *ctx, enum merge_rule rule, const struct bit_range *bits);
 };
 
-/* Mutants of the simulator (context/mutant.def); false in the product. */
+/* Deliberate bugs that the simulator enables to test its checkers (context/mutant.def).
+ * All are false in a real server. */
 struct data_bugs {
     bool stream_revives, stream_sleeps, chunks_half_cut, copy_unordered;
     bool script_stays, script_undone, script_halves;
@@ -133,42 +164,53 @@ struct data_bugs {
 
 struct view {
     void *ctx;
-    const struct view_many *many; /* NULL: there is one writer */
-    /* False: there is no such key.  A key past its deadline is still found here. */
+    const struct view_many *many; /* NULL unless the shard is in MODE multi. */
+    /* Looks up a key and returns whether it is stored. Expired keys are found too. */
     bool (*find)(void *ctx, struct bytes key, struct item *out);
+    /* Records an effect and makes it visible to later calls on the view. */
     void (*emit)(void *ctx, const struct effect *effect);
-    /* The keys in order of place: of those with place >= from, the one that comes after
-     * `skip` others that share the first one's place.  So a walk calls with skip counted up
-     * until *place changes, then goes on from there.  False at the end. */
+    /* Iterates over the keys in order of place. Finds the first place at or after `from`
+     * that has keys, and skips `skip` keys from there. To visit all keys, increase `skip`
+     * until *place changes, then continue from the new place. Returns false at the
+     * end. */
     bool (*walk)(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
                  struct bytes *key, struct item *out);
-    uint64_t (*count)(void *ctx); /* keys, those past their deadline included */
-    /* Appends `len` bytes from `from` on of a value that the last find of this key left
-     * out. */
+    /* Returns the number of keys, including expired keys that are still stored. */
+    uint64_t (*count)(void *ctx);
+    /* Appends `len` bytes, starting at offset `from`, of a large value that the last
+     * find() of this key did not load. */
     void (*read)(void *ctx, struct bytes key, uint64_t from, uint64_t len,
                  struct buf *out);
-    /* A page of a collection that the last find showed; a large value that lies apart (tree/tree.h) may be left
-     * out, as in find. */
+    /* Returns a page of a collection that find() has returned. A large element value that
+     * is stored outside the tree (tree/tree.h) may be left unloaded, as in find(). NULL
+     * if the shard does not support collections. */
     struct bytes (*page)(void *ctx, struct tree_id id, uint64_t number);
-    /* The same of a string in chunks, which a server reads also before it has heard of the feature level. */
+    /* Works like page() for a chunked string. This is separate because a server must read
+     * such strings even before it knows that the feature level allows collections. */
     struct bytes (*chunk)(void *ctx, struct tree_id id, uint64_t number);
+    /* Appends a large element value that page() did not load. */
     void (*read_page)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
-    /* Of struct tree_pages, for all trees; both may be NULL. */
+    /* Provide `finger` and `peek` of struct tree_pages for all trees. Both may be
+     * NULL. */
     struct tree_finger *(*finger)(void *ctx);
     struct bytes (*peek_page)(void *ctx, struct tree_id id, uint64_t number);
-    /* A reference to a block that will hold all of such a value, as it is now; NULL: it has
-     * to be read. */
+    /* Returns a reference to a block that will hold the current bytes of a value that
+     * find() did not load. Returns NULL if the caller has to use read() instead. */
     struct block *(*share)(void *ctx, struct bytes key, const struct item *item);
-    uint8_t (*database)(void *ctx); /* that its keys are of.  NULL: 0 */
-    /* LOCK and FENCE.  NULL: there are no locks. */
+    /* Returns the number of the shard's database. NULL means database 0. */
+    uint8_t (*database)(void *ctx);
+    /* Evaluates LOCK and FENCE. NULL if the shard does not support locks. */
     void (*lock)(void *ctx, const struct command_call *call);
-    /* A script or SORT comes upon a key that its request does not name.  NONE, or why it is to be stopped. */
+    /* Called when a script or SORT accesses a key that is not among the request's
+     * arguments. Returns ERROR_NONE, or the reason why the command must stop. */
     enum error_code (*touch)(void *ctx, struct bytes key, bool writes);
-    /* A script wants to list the keys that match a glob pattern; with NULL, any keys of this shard.
-     * Returns NONE, or why it may not.  All matches are in [*begin, *end).  NULL: it always may. */
+    /* Called before a script lists the keys that match a glob pattern, or any keys if
+     * `glob` is NULL. Returns ERROR_NONE, or the reason for refusing. All matches are in
+     * [*begin, *end). If this function is NULL, listing is always allowed. */
     enum error_code (*may_list)(void *ctx, const struct bytes *glob,
                                 struct key_place *begin, struct key_place *end);
-    uint64_t (*entry_bytes)(void *ctx); /* of the effects emitted so far; may be NULL */
+    /* Returns the size of the effects emitted so far. May be NULL. */
+    uint64_t (*entry_bytes)(void *ctx);
     bool orders_hashes; /* New hashes store the order of their fields (hash_order.h). */
     struct data_bugs bugs;
 };

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands that need no key and no connection: they are answered wherever they are, and
- * so may stand in a transaction of any shard. */
+/* Implements PING, ECHO, TIME, UNWATCH, PUBLISH and SPUBLISH. These commands need neither
+ * a key nor a connection, so they can be part of a transaction on any shard. */
 #include "data/eval.h"
 
-/* PING and ECHO. */
+/* Implements PING and ECHO. */
 void eval_ping(const struct command_call *call)
 {
     if (call->n_args == 1) {
@@ -25,7 +25,8 @@ void eval_time(const struct command_call *call)
     reply_bulk_int(call->reply, call->now.ms % 1000 * 1000);
 }
 
-/* The connection has forgotten the watched keys already; in a transaction EXEC has. */
+/* Only replies OK. The connection has already dropped its watched keys, or EXEC has done
+ * so if UNWATCH is inside a transaction. */
 void eval_unwatch(const struct command_call *call)
 {
     reply_simple(call->reply, "OK");

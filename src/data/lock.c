@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* LOCK and FENCE: who holds the state knows more of locks than their items (src/shard/txn/lock.c). */
+/* Forwards LOCK and FENCE to the view. The shard implements them (src/shard/txn/lock.c),
+ * because it keeps lock state in addition to the stored items. */
 #include "data/eval.h"
 
 void eval_lock(const struct command_call *call)

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the parsing and formatting of floating-point numbers with the same results
+ * as Redis. */
 #include "data/number.h"
 
 #include <math.h>
@@ -8,7 +10,7 @@
 
 #include "base/text.h"
 
-/* Whether the text, known to be a number, has a digit other than 0 before its exponent. */
+/* Returns whether a valid number has a non-zero digit before its exponent. */
 static bool mantissa_nonzero(const char *text)
 {
     if (*text == '-' || *text == '+') text++;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the parser for argument synopses and formats the result for COMMAND DOCS. */
 #include "data/synopsis.h"
 
 #include <string.h>
@@ -7,7 +8,8 @@
 
 enum { DEPTH_MAX = 8, TOKEN_TEXT_MAX = 32 };
 
-/* A group that is open: the nodes of its current alternative start at `alternative`. */
+/* A group whose closing bracket has not been parsed yet. The nodes of its current
+ * alternative start at index `alternative`. */
 struct frame {
     uint32_t from, alternative, alternatives;
     struct bytes token;
@@ -56,7 +58,8 @@ static void node_add(struct synopsis *s, uint32_t at, const struct synopsis_node
     s->n++;
 }
 
-/* Items that start at `from`, not counting what is inside of them. */
+/* Returns the number of top-level items from node `from` to the end, not counting their
+ * children. */
 static uint32_t items_count(const struct synopsis *s, uint32_t from)
 {
     uint32_t n = 0;
@@ -66,7 +69,8 @@ static uint32_t items_count(const struct synopsis *s, uint32_t from)
     return n;
 }
 
-/* The start of the last k items of those from `from` on. */
+/* Returns the node index at which the last `k` top-level items start, counting items from
+ * node `from`. */
 static uint32_t items_last(const struct synopsis *s, uint32_t from, uint32_t k)
 {
     for (uint32_t skip = items_count(s, from) - k; skip > 0; skip--)
@@ -91,8 +95,8 @@ static void alternative_end(struct reader *r)
     f->alternative = r->s->n;
 }
 
-/* "x y [x y ...]": whether the group at `group` says again what stands before it; if so
- * it becomes a mark on that. */
+/* Handles "x y [x y ...]". If the group at index `group` repeats the items before it,
+ * removes the group, marks those items as repeatable and returns true. */
 static bool repeat_fold(struct synopsis *s, uint32_t from, uint32_t group)
 {
     const struct synopsis_node *g = &s->nodes[group];
@@ -201,13 +205,14 @@ void synopsis_read(struct synopsis *s, const char *text)
     check(r.depth == 0);
 }
 
-/* ---- the reply ---- */
+/* ---- The COMMAND DOCS reply ---- */
 
 struct arg_type {
     const char *name, *type;
 };
 
-/* The first entry that the name begins with; any other is a string. */
+/* Maps argument names to types. The first entry that is a prefix of the name applies. All
+ * other arguments are strings. */
 static const struct arg_type arg_types[] = {
     {"unix-time", "unix-time"},
     {"pattern", "pattern"},
@@ -247,7 +252,7 @@ static const char *type_of(const struct synopsis_node *node)
 
 static void reply_name(struct reply *r, const struct synopsis_node *node)
 {
-    /* A group bears the name of its token or of what it begins with. */
+    /* A group is named after its token, or else after its first child. */
     while (node->name.len == 0 && node->token.len == 0)
         node++;
     if (node->name.len > 0) {
@@ -295,8 +300,8 @@ static void reply_node(struct reply *r, const struct synopsis_node *node)
     }
 }
 
-/* "arguments" is the last field of a map, so that writing the nodes one after the other
- * nests them. */
+/* Writing the nodes in preorder nests them correctly, because the children ("arguments")
+ * are the last field of each map. */
 void synopsis_reply(struct reply *r, const struct synopsis *s)
 {
     reply_array(r, items_count(s, 0));

@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* synopsis - the arguments of a command as COMMAND DOCS tells them, out of the synopsis
- * that its row in command.def gives.  Private to src/data.
+/* Parses the argument synopsis of a command (from command.def) into the argument tree
+ * that COMMAND DOCS returns. Private to src/data. The syntax is:
  *
- *   word        an argument            WORD        a token that stands for itself
- *   WORD word   an argument behind its token
- *   [ ... ]     may be left out        < ... >     just a group
- *   a | b       one of them            x [x ...]   x, as often as wanted
- *   y ...       the last item as often as wanted; before ']': all of the group
- */
+ *   word       an argument
+ *   WORD       a literal token
+ *   WORD word  an argument that follows a token
+ *   [ ... ]    an optional group
+ *   < ... >    a required group
+ *   a | b      alternatives
+ *   x [x ...]  x, one or more times
+ *   y ...      repeats the last item, or the whole group if `]` follows */
 #pragma once
 
 #include "resp/reply.h"
@@ -18,18 +20,21 @@ enum synopsis_kind { SYNOPSIS_ARG = 1, SYNOPSIS_TOKEN, SYNOPSIS_ONEOF, SYNOPSIS_
 
 struct synopsis_node {
     enum synopsis_kind kind;
-    struct bytes name;  /* of an argument; empty: as the token or the first child */
-    struct bytes token; /* empty: none */
+    /* The argument's name. If empty, the token or the first child provides the name. */
+    struct bytes name;
+    struct bytes token; /* The literal token, or empty if there is none. */
     bool optional, multiple;
     uint32_t children;
-    uint32_t size; /* nodes of the subtree, itself included */
+    uint32_t size; /* Number of nodes in the subtree, including this node. */
 };
 
-/* Every node before its children. */
+/* The argument tree in preorder: every node precedes its children. */
 struct synopsis {
     struct synopsis_node nodes[SYNOPSIS_NODES_MAX];
     uint32_t n;
 };
 
+/* Parses a synopsis, which must be well-formed. */
 void synopsis_read(struct synopsis *s, const char *text);
-void synopsis_reply(struct reply *r, const struct synopsis *s); /* an array of maps */
+/* Writes the arguments as an array of maps, in the format of COMMAND DOCS. */
+void synopsis_reply(struct reply *r, const struct synopsis *s);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses the blocking commands, checks whether they can be served, evaluates the blocking
+ * pops, and undoes a pop. */
 #include "data/collection/blocking.h"
 
 #include "data/collection/list.h"
@@ -6,14 +8,15 @@
 #include "data/number.h"
 #include "data/stream/stream.h"
 
-/* ---- arguments ---- */
+/* ---- Arguments ---- */
 
 static bool is_counted(const struct command *c)
 {
     return c->id == COMMAND_BLMPOP || c->id == COMMAND_BZMPOP;
 }
 
-/* Seconds, rounded up to whole ms: a very short time must not become 0, which is for ever. */
+/* Parses a timeout in seconds. Rounds up to whole ms, because a very short timeout must
+ * not become 0, which means no timeout. */
 static enum error_code timeout_read(struct bytes text, struct wall now, uint64_t *out)
 {
     long double seconds;
@@ -27,7 +30,7 @@ static enum error_code timeout_read(struct bytes text, struct wall now, uint64_t
     return ERROR_NONE;
 }
 
-/* Of lists and sorted sets; `b` has the command and its arguments. */
+/* Parses the arguments of a blocking command on lists or sorted sets into `b`. */
 static enum error_code pop_read(struct blocking *b, struct wall now)
 {
     const enum command_id id = b->command->id;
@@ -85,7 +88,7 @@ uint32_t blocking_narrow(const struct blocking *b, uint32_t nth_key,
     return n;
 }
 
-/* ---- demand and supply ---- */
+/* ---- Demand and supply ---- */
 
 struct demand blocking_demand(const struct blocking *b, uint32_t nth_key)
 {
@@ -95,7 +98,8 @@ struct demand blocking_demand(const struct blocking *b, uint32_t nth_key)
     return (struct demand){b->type, takes, *key, takes ? b->group : key[b->n_keys]};
 }
 
-/* Keys are opened by a call: this is one of any command that only reads. */
+/* Returns a dummy read-only call, because opening a key requires a struct
+ * command_call. */
 static struct command_call call_of(const struct blocking_look *look, struct reply *reply)
 {
     return (struct command_call){.command = command_row(COMMAND_EXISTS),
@@ -137,9 +141,10 @@ void blocking_pin(const struct blocking_look *look, const struct blocking *b,
         if (bytes_equal(*seen, BYTES_OF("$"))) *seen = id;
 }
 
-/* ---- evaluation ---- */
+/* ---- Evaluation ---- */
 
-/* As the command that does not wait, whose arguments lie within those of this one. */
+/* Evaluates the non-blocking command `id` with `n_args` of this call's arguments,
+ * starting at index `from`. */
 static void run_as(const struct command_call *call, enum command_id id, uint32_t from,
                    uint32_t n_args)
 {
@@ -173,7 +178,7 @@ static void pop_element(struct elements *e, bool left)
     buf_free(&value);
 }
 
-/* BLPOP, BRPOP, BZPOPMIN and BZPOPMAX. */
+/* Implements BLPOP, BRPOP, BZPOPMIN and BZPOPMAX: pops from the first non-empty key. */
 static void pop_first(const struct command_call *call, const struct blocking *b)
 {
     for (uint32_t i = b->first; i < b->first + b->n_keys; i++) {
@@ -210,9 +215,9 @@ void eval_blocking(const struct command_call *call)
     pop_first(call, &b);
 }
 
-/* ---- putting back ---- */
+/* ---- Undoing a pop ---- */
 
-/* The next string or score of a reply, however deep in its arrays. */
+/* Reads the next bulk string or score of a reply, skipping any array headers. */
 static bool next_word(struct cursor *in, struct bytes *word)
 {
     int64_t n;
@@ -225,12 +230,15 @@ static bool next_word(struct cursor *in, struct bytes *word)
     return true;
 }
 
-/* Read backwards, the words of a reply are what LPUSH and ZADD take: the element that was popped last
- * comes first, and a score before its member.  NX: a member that was added again keeps its newer score. */
+/* In reverse order, the values in a reply are the arguments that LPUSH, RPUSH or ZADD
+ * needs: the element popped last comes first, and each score precedes its member. ZADD
+ * gets NX, so that a member that was added again in the meantime keeps its newer
+ * score. */
 void blocking_undo(struct popped from, struct bytes reply, struct mem *mem,
                    blocking_undo_fn *give, void *ctx)
 {
-    enum { WORDS_MAX = 1024 }; /* in one command; an even number */
+    /* Values per command. Must be even, so that a score stays with its member. */
+    enum { WORDS_MAX = 1024 };
     struct bytes args[3 + WORDS_MAX], word;
     struct cursor in = cursor_of(reply);
     struct buf words = buf_new(mem);

@@ -1,66 +1,85 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* blocking - commands that may wait (CF_BLOCKING): for what, for how long, and whether it is there.
+/* Describes blocking commands (CF_BLOCKING, such as BLPOP and XREAD BLOCK): which keys a
+ * call waits for, for how long, and whether data is available.
  *
- * Their evaluation never waits: without an element it answers null, as in MULTI and scripts.
- * src/route/blocking/blocked.h puts it off until blocking_supply() says that there is one.
+ * Evaluating a blocking command never waits. If there is no element, the reply is null,
+ * as it is inside MULTI and scripts. The waiting is done by src/route/blocking/blocked.h,
+ * which delays the evaluation until blocking_supply() reports an element.
  *
- * Owner    all runs of bytes are borrowed from the arguments
- */
+ * All byte ranges in these structs point into the call's arguments. */
 #pragma once
 
 #include "data/command.h"
 
-struct popped {          /* how to put back what a pop has taken */
-    enum item_type type; /* ITEM_NONE: it was no such pop */
+struct popped { /* Describes a pop, so that its elements can be put back. */
+    /* ITEM_LIST or ITEM_ZSET; ITEM_NONE if the command was not a blocking pop. */
+    enum item_type type;
+    /* The pop took from the left end, or took the lowest scores. */
     bool low;
 };
 
+/* A parsed call of a blocking command. */
 struct blocking {
     const struct command *command;
     const struct bytes *args;
     uint32_t n_args;
     enum item_type type;
-    uint32_t first, n_keys; /* the arguments that are waited for */
-    uint64_t ms;            /* 0: for ever */
-    bool pops;          /* from one of its keys, and the element is in the reply alone */
-    bool low;           /* from the left, or the lowest scores */
-    struct bytes group; /* of XREADGROUP */
+    /* Index of the first key to wait for, and the number of keys. */
+    uint32_t first, n_keys;
+    uint64_t ms; /* Timeout in ms; 0 means no timeout. */
+    /* The command removes elements from one key and stores them nowhere, so only the
+     * reply has them (unlike BLMOVE). */
+    bool pops;
+    bool low;           /* Pop from the left end, or pop the lowest scores. */
+    struct bytes group; /* The consumer group of XREADGROUP. */
 };
 
-/* Fills in the rest by command and arguments.  False: this call does not wait, or it is wrong.  Its evaluation has the answer. */
+/* Parses b->command and b->args into the other fields of `b`. Returns false if the call
+ * does not block or is invalid; evaluating the call then produces the reply. */
 MUST_USE bool blocking_read(struct blocking *b, struct wall now, struct mem *mem);
 
-/* Calls with the same demand wait for the same thing. */
+/* What a call waits for on one key. Calls with equal demands wait for the same data. */
 struct demand {
     enum item_type type;
-    bool takes; /* what one of them gets, the others don't */
+    /* The call consumes the data, so other waiting calls do not get the same elements. */
+    bool takes;
     struct bytes key;
-    struct bytes detail; /* of a stream: the group, or the id that XREAD has seen */
+    /* For a stream: the consumer group, or the last ID that XREAD has seen. */
+    struct bytes detail;
 };
+/* Returns the demand of a call for its nth key. */
 struct demand blocking_demand(const struct blocking *b, uint32_t nth_key);
 
+/* The context for checking whether a waiting call can be served. */
 struct blocking_look {
-    const struct view *view; /* nothing is emitted */
+    const struct view *view; /* Only read; no effects are emitted. */
     struct mem *mem;
     struct wall now;
-    bool waited; /* then a key of another type is no error, but one without elements */
+    /* The call has already been waiting. A key of the wrong type then counts as empty
+     * instead of causing an error. */
+    bool waited;
 };
-#define SUPPLY_ALL UINT64_MAX /* every call has its answer, which may be an error */
-/* For how many calls there is something, at most. */
+#define SUPPLY_ALL UINT64_MAX /* Every waiting call can get a reply, possibly an error. */
+/* Returns the maximum number of calls with this demand that can be served now. */
 uint64_t blocking_supply(const struct blocking_look *look, const struct demand *d);
 
-/* XREAD: replaces each "$" in `args`, which are those of `b`, by the stream's last id, kept in `ids`. */
+/* For XREAD, replaces each "$" in `args` with the stream's current last ID. `args` are
+ * the arguments of `b`, and `ids` provides the storage for the IDs. */
 void blocking_pin(const struct blocking_look *look, const struct blocking *b,
                   struct bytes *args, struct buf *ids);
 
-/* ---- of calls that pop ---- */
+/* ---- Blocking pops ---- */
 
-/* The same call for one of its keys; the number of its arguments. */
+/* Maximum number of arguments that blocking_narrow() produces. */
 enum { BLOCKING_NARROW_ARGS = 7 };
+/* Writes the arguments of the same call, restricted to its nth key, to `out`. Returns
+ * their number. */
 uint32_t blocking_narrow(const struct blocking *b, uint32_t nth_key,
                          struct bytes out[BLOCKING_NARROW_ARGS]);
 
-/* Gives the commands that put the elements of a reply back where they were, in their order. */
+/* Receives one of the commands that blocking_undo() produces. */
 typedef void blocking_undo_fn(void *ctx, const struct bytes *args, uint32_t n_args);
+/* Passes to `give` the commands that put the elements in a pop's reply back into their
+ * key, in the original order. */
 void blocking_undo(struct popped from, struct bytes reply, struct mem *mem,
                    blocking_undo_fn *give, void *ctx);

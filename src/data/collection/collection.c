@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes the records and tree keys of collections, and applies effects to
+ * them. collection.h describes the layout. */
 #include "data/collection/collection.h"
 
 #include "base/check.h"
@@ -15,7 +17,9 @@ static inline bool has_head(uint8_t flags)
     return flags == HAS_HEAD || flags == HAS_HEAD_AND_TIMED;
 }
 
-/* As head_decode(), of what is sound: each command opens its collection twice or more.  Returns where the tree begins. */
+/* Decodes the record up to the tree, and returns where the tree begins. Unlike
+ * head_decode(), this function skips validation for speed, because each command opens a
+ * collection at least twice. */
 static inline const uint8_t *head_load(const uint8_t *at, struct collection *c)
 {
     c->id.entry = load_varint(&at);
@@ -145,7 +149,7 @@ bool collection_page_is_of_queue(struct bytes page)
            (p.prefix.at[0] == PART_LIST || p.prefix.at[0] == PART_ENTRIES);
 }
 
-/* ---- keys of elements ---- */
+/* ---- Tree keys ---- */
 
 struct bytes part_field_begin(uint8_t *out, size_t len, struct bytes name)
 {
@@ -163,12 +167,13 @@ void part_put_field(struct buf *out, struct bytes name)
     (void)part_field_begin(buf_extend(out, len), len, name);
 }
 
-/* Doubles in the order of their bytes: the sign's bit is turned, and of negative ones all the rest. */
+/* Maps a double to an integer with the same order. The sign bit is inverted, and for
+ * negative numbers all other bits are inverted too. */
 static uint64_t sortable(double score)
 {
     uint64_t bits;
 
-    if (score == 0) score = 0; /* not -0 */
+    if (score == 0) score = 0; /* Turn -0 into 0. */
     memcpy(&bits, &score, sizeof bits);
     return (bits >> 63) != 0 ? ~bits : bits | UINT64_C(1) << 63;
 }
@@ -249,9 +254,10 @@ bool collection_takes(const struct effect *e)
     }
 }
 
-/* ---- sorted sets ---- */
+/* ---- Sorted sets ---- */
 
-/* The member's key in SCORES; false: it is in the set not at all. */
+/* Appends a member's tree key in SCORES to `key`, given its tree key in FIELDS. Returns
+ * false if the member is not in the set. */
 static bool find_score(const struct collection *c, struct bytes field, struct buf *key)
 {
     const struct bytes member = part_member(field);
@@ -285,7 +291,8 @@ bool collection_score(const struct collection *c, struct bytes field, double *sc
     return found;
 }
 
-/* The tree has got pages: from now on members are found by their hash. */
+/* Builds the FIELDS part when the tree outgrows its root page. From then on, members are
+ * found by hash instead of by linear search. */
 static void put_fields(struct collection *c)
 {
     struct buf all = buf_new(c->tree.own.mem), field = buf_new(c->tree.own.mem);
@@ -324,7 +331,8 @@ static void put_member(struct collection *c, struct bytes field, struct bytes sc
     struct buf key = buf_new(c->tree.own.mem);
 
     const bool found = find_score(c, field, &key);
-    if (c->both) tree_put(&c->tree, field, score); /* while the finger is there */
+    /* Update FIELDS first, while the tree's search hint (finger) still points there. */
+    if (c->both) tree_put(&c->tree, field, score);
     if (found) tree_remove(&c->tree, buf_bytes(&key));
     key.len = 0;
     buf_put_u8(&key, PART_SCORES);
@@ -335,7 +343,7 @@ static void put_member(struct collection *c, struct bytes field, struct bytes sc
     buf_free(&key);
 }
 
-/* Of a range in SCORES the members go from FIELDS, too. */
+/* Removes a range of SCORES, and removes the same members from FIELDS. */
 static void cut_members(struct collection *c, struct bytes from, struct bytes to)
 {
     struct buf all = buf_new(c->tree.own.mem), field = buf_new(c->tree.own.mem);

@@ -1,31 +1,42 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* collection - what a key holds that has elements: a hash, set, sorted set, list or stream.
+/* Defines how a collection is stored and how effects change it. A collection is a hash,
+ * set, sorted set, list or stream. A long string in chunks uses the same storage.
  *
- * It is one tree (tree/tree.h), whose keys begin with their part:
+ * Each collection is one ordered tree (tree/tree.h). The key of an element in that tree
+ * is called its tree key. The first byte of a tree key is its part (enum part):
  *
- *   type         part     rest of the key                   value
- *   hash, set    FIELDS   hash of the name, name            value; nothing
- *   sorted set   SCORES   score as sortable bytes, member   nothing
- *                FIELDS   hash of the member, member        score; only once the tree has pages: in a
- *                                                           small one the members are looked through
- *   list         LIST     position                          element
- *   stream       GROUPS to ENTRIES: see stream_tree.h
- *   hash         TIMES, DUE: see field_ttl.h
- *   long string  CHUNKS   offset                            bytes (chunks.h)
+ *   type         part    rest of the tree key              value
+ *   hash         FIELDS  hash of the name, name            the field's value
+ *   set          FIELDS  hash of the member, member        empty
+ *   sorted set   SCORES  score as sortable bytes, member   empty
+ *                FIELDS  hash of the member, member        score
+ *   list         LIST    position                          element
+ *   stream       GROUPS to ENTRIES; see stream_tree.h
+ *   hash         TIMES and DUE; see field_ttl.h
+ *   long string  CHUNKS  offset                            bytes (chunks.h)
  *
- *   An item's value: varint entry, varint nth (struct tree_id), u8 1 if both parts of a sorted set are
- *   there, or 2 and a head as a blob, or 3 and struct timed as varints, or 4 and both a head and struct
- *   timed, then the tree.  The head of a hash is the order of its fields (hash_order.h).
- *   A name's place is that of its hash, so that a cursor of HSCAN can tell it.
+ * A sorted set gets its FIELDS part only when the tree outgrows its root page. Until
+ * then, members are found by linear search. FIELDS is ordered by the hash of the name, so
+ * that the hash can serve as the cursor of HSCAN.
  *
- * Changes of elements travel as effects on them (effect.h): PUT, REMOVE and CUT with the
- * element's key as the field, for a sorted set the one in FIELDS.  collection_apply() is all that makes a
- * collection from them, so replicas have the same bytes.
+ * The stored value of the collection's key, called its record, is:
  *
- *     collection_open(&c, value, &pages, mem);            `value` may be empty: a new one
+ *   varint entry, varint nth (struct tree_id), u8 form, extra data, the tree
+ *   form 0  no extra data
+ *   form 1  no extra data; a sorted set that has both parts
+ *   form 2  blob head
+ *   form 3  struct timed, as varints
+ *   form 4  blob head, then struct timed
+ *
+ * The head holds a stream's counters, or the insertion order of a hash (hash_order.h).
+ *
+ * Elements change through PUT, REMOVE and CUT effects (effect.h) whose field is a tree
+ * key. For a sorted set, PUT and REMOVE use the key in FIELDS. Only collection_apply()
+ * turns effects into changes, so all replicas store the same bytes.
+ *
+ *     collection_open(&c, value, &pages, mem);       an empty value: a new collection
  *     collection_apply(&c, &effect);
- *     collection_encode(&c, &out); collection_close(&c);
- */
+ *     collection_encode(&c, &out); collection_close(&c); */
 #pragma once
 
 #include "data/item.h"
@@ -47,59 +58,78 @@ enum part {
 };
 enum { PART_HASH_BYTES = 4, PART_NAME_AT = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
 
+/* The position of the first element added to a list, which leaves room on both sides. */
 #define PART_MIDDLE (UINT64_C(1) << 63)
 
+/* Returns whether streams use this part. */
 static inline bool part_is_of_stream(uint8_t part)
 {
     return part >= PART_HEAD && part <= PART_ENTRIES;
 }
 
-struct timed { /* the fields of a hash that have deadlines */
+struct timed { /* A summary of the hash fields that have a TTL. */
     uint64_t count;
+    /* The earliest expiry time. */
     int64_t first_ms;
-    int64_t end_ms; /* the last one, if all fields have one; else 0 */
+    int64_t end_ms; /* The latest expiry time if every field has a TTL, otherwise 0. */
 };
 
 struct collection {
     struct tree_id id;
     struct tree tree;
     struct timed timed;
-    bool both;           /* parts of a sorted set */
-    struct bytes head;   /* of a stream, or of an ordered hash */
-    struct buf own_head; /* where it lies once it was changed */
+    bool both;           /* The sorted set has both the SCORES and the FIELDS part. */
+    struct bytes head;   /* A stream's counters, or the insertion order of a hash. */
+    struct buf own_head; /* Storage for `head` after a change. */
 };
 
-/* `value` is sound.  `id` of a new one is the caller's to set. */
+/* Opens the collection in a valid record. An empty `value` opens a new collection, and
+ * the caller must then set its `id`. */
 void collection_open(struct collection *c, struct bytes value,
                      const struct tree_pages *pages, struct mem *mem);
-/* The id alone; false: `value` is none. */
+/* Reads the ID from a record, and whether the tree has pages besides its root. Returns
+ * false if the record is malformed. */
 MUST_USE bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages);
-/* Likewise; false: no field has a deadline. */
+/* Reads the summary of field TTLs from a record. Returns false if no field has a TTL. */
 bool collection_timed(struct bytes value, struct timed *out);
-/* `type` is the key's: of a REMOVE or CUT it does not travel. */
+/* Applies a PUT, REMOVE or CUT effect. `type` is the key's type, which REMOVE and CUT
+ * effects do not carry. */
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
-/* Of a member, by its key in FIELDS. */
+/* Finds the score of a sorted set member, given its tree key in FIELDS. Returns false if
+ * there is no such member. */
 bool collection_score(const struct collection *c, struct bytes field, double *score);
+/* Appends the collection's record to `out`. */
 void collection_encode(const struct collection *c, struct buf *out);
+/* Frees the memory of an open collection. */
 void collection_close(struct collection *c);
+/* Returns whether a record is well-formed and therefore safe to open. */
 MUST_USE bool collection_is_sound(struct bytes value);
+/* Returns the number of elements, including hash fields that have expired but are still
+ * stored. */
 uint64_t collection_count(const struct collection *c, enum item_type type);
 
-/* A page with elements of a list or entries of a stream: as a rule it is written once, and read once, much later. */
+/* Returns whether a page holds list elements or stream entries. Such a page is usually
+ * written once and read once, much later. */
 bool collection_page_is_of_queue(struct bytes page);
 
-/* Whether the effect's field and value are such as commands make them. */
+/* Returns whether the effect's field and value have a form that commands produce. */
 MUST_USE bool collection_takes(const struct effect *e);
 
-/* ---- keys of elements, appended ---- */
+/* ---- Tree keys ---- */
+/* Appends the tree key in FIELDS for a field or member name. */
 void part_put_field(struct buf *out, struct bytes name);
-/* Only so many bytes of that, PART_NAME_AT at least. */
+/* Writes at most the first `len` bytes of a name's tree key in FIELDS to `out`, and
+ * returns them. `len` must be at least PART_NAME_AT. */
 struct bytes part_field_begin(uint8_t *out, size_t len, struct bytes name);
-void part_put_score(struct buf *out, double score); /* without the member */
-void part_put_place(struct buf *out,
-                    uint64_t number); /* in a list; PART_MIDDLE is where it begins */
-double part_score(struct bytes key);  /* of a key in SCORES */
-struct bytes part_member(struct bytes key); /* likewise, or in FIELDS */
-/* How a score stands as a value. */
+/* Appends the start of a tree key in SCORES, without the member. */
+void part_put_score(struct buf *out, double score);
+/* Appends the tree key for a list position. A new list starts at PART_MIDDLE. */
+void part_put_place(struct buf *out, uint64_t number);
+/* Returns the score in a tree key in SCORES. */
+double part_score(struct bytes key);
+/* Returns the member or field name in a tree key in SCORES or FIELDS. */
+struct bytes part_member(struct bytes key);
+/* Encodes a score as bytes that sort in numeric order. */
 void score_store(uint8_t out[SCORE_BYTES], double score);
+/* Decodes a score that score_store() encoded. */
 double score_load(const uint8_t *at);

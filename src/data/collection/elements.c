@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the helpers with which commands read and change collections, and the scan
+ * that HSCAN, SSCAN and ZSCAN share. */
 #include "data/collection/elements.h"
 
 #include <math.h>
@@ -9,7 +11,8 @@
 #include "data/collection/hash_order.h"
 #include "data/stream/stream.h"
 
-enum { CHANGE_COST = 4 * EVAL_ELEMENT_BYTES }; /* for eval_spend() */
+/* The work that one effect charges to a script through eval_spend(). */
+enum { CHANGE_COST = 4 * EVAL_ELEMENT_BYTES };
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
@@ -28,7 +31,7 @@ static struct bytes peek_page(void *ctx, uint64_t number)
     return view->peek_page(view->ctx, e->c.id, number);
 }
 
-/* As it is now. */
+/* Opens the collection in e->item and counts its expired fields. */
 static void open_now(struct elements *e)
 {
     const struct bytes value = e->item.type != ITEM_NONE ? e->item.value
@@ -46,8 +49,8 @@ static void open_again(struct elements *e)
     open_now(e);
 }
 
-/* Removes some of the expired fields.  An ordered hash loses all of them, because a field that
- * is set again after it has expired must come last. */
+/* Removes some of the expired fields. In a hash that stores insertion order, removes all
+ * expired fields, because a field that is set again after expiring must come last. */
 static void remove_expired(struct elements *e)
 {
     do {
@@ -56,7 +59,8 @@ static void remove_expired(struct elements *e)
     } while (e->past > 0 && hash_is_ordered(&e->c));
 }
 
-/* Of what is written: names stand in the keys of elements, and each element has to fit into a DUMP. */
+/* Checks the argument count and sizes of a write command. Names are limited because they
+ * are part of tree keys, and values because each element must fit in a DUMP. */
 static enum error_code too_long(const struct command_call *call, struct bytes key,
                                 enum item_type type)
 {
@@ -70,7 +74,7 @@ static enum error_code too_long(const struct command_call *call, struct bytes ke
         return ERROR_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || i % 2 == 0);
-        /* HSETEX checks its names itself, because its options shift their positions. */
+        /* HSETEX checks field names separately, because options shift their positions. */
         if (is_name && call->args[i].len > NAME_MAX &&
             call->command->id != COMMAND_HSETEX)
             return ERROR_NAME_LONG;
@@ -123,7 +127,7 @@ bool elements_is_past(const struct elements *e, struct bytes key)
     return ms != 0 && ms < e->call->now.ms;
 }
 
-/* ---- changes ---- */
+/* ---- Changes ---- */
 
 bool elements_may_write(const struct command_call *call, struct bytes key, uint64_t n)
 {
@@ -277,7 +281,8 @@ bool elements_remove(struct elements *e, struct bytes name)
     return true;
 }
 
-/* Of the element at a rank, or of the end of its part. */
+/* Appends the tree key of the element at `rank`. If `rank` is just past the last element,
+ * appends a key that sorts after the whole part. */
 static void put_key_at(const struct elements *e, uint64_t rank, struct buf *out)
 {
     struct tree_walk w;
@@ -358,7 +363,8 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
     if (!elements_open(&source, call, from, type)) return;
     ordered_walk_begin(&w, &source.c, call->view->bugs.copy_unordered ? ITEM_NONE : type,
                        0);
-    /* Deadlines lie behind the fields, and those that have passed go along. */
+    /* Field TTLs follow the fields in the tree, and are copied too. Expired fields are
+     * copied with their TTLs. */
     uint64_t n = collection_count(&source.c, type) + source.c.timed.count;
     for (; n > 0 && ordered_walk_next(&w, &element); n--) {
         struct buf *out = &source.field;
@@ -366,7 +372,8 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
         if (element.key.at[0] == PART_SCORES) {
             part_put_field(out, part_member(element.key));
             element.value = (struct bytes){element.key.at + 1, SCORE_BYTES};
-        } else if (type == ITEM_LIST) { /* where many write, no place is given twice */
+            /* Renumber the list, because MODE multi must never use a position twice. */
+        } else if (type == ITEM_LIST) {
             part_put_place(out, PART_MIDDLE - n);
         } else {
             buf_put(out, element.key.at, element.key.len);
@@ -398,7 +405,7 @@ void elements_put_all(const struct command_call *call, struct bytes key,
                                             .value = value});
 }
 
-/* ---- values ---- */
+/* ---- Values ---- */
 
 void elements_read(const struct elements *e, const struct element *element,
                    struct buf *out)
@@ -430,7 +437,7 @@ bool elements_room(const struct elements *e, size_t start, uint64_t bytes)
     return false;
 }
 
-/* Members with the same hash take the next numbers. */
+/* On a hash collision, the next free hash value is used (linear probing). */
 size_t elements_unite(const struct command_call *call, struct hmap *index,
                       struct buf *all, struct bytes member, bool *known)
 {
@@ -449,7 +456,7 @@ size_t elements_unite(const struct command_call *call, struct hmap *index,
     return all->len;
 }
 
-/* ---- scans ---- */
+/* ---- Scans ---- */
 
 enum { SCAN_COUNT = 10 };
 
@@ -491,8 +498,9 @@ static bool options_read(const struct command_call *call, struct scan_options *o
     return true;
 }
 
-/* Begins the walk at the cursor, which is the hash of a name.  Returns whether this call has to
- * return all elements: a collection that is small, or not in the order of hashes, has no cursor. */
+/* Begins the walk at the cursor, which is the hash of a name. Returns whether this call
+ * must return all elements, which is the case if the collection is small or is not walked
+ * in hash order. */
 static bool begin_scan(const struct elements *e, int64_t cursor, struct ordered_walk *w)
 {
     uint8_t key[PART_NAME_AT] = {cursor <= UINT32_MAX ? PART_FIELDS : PART_FIELDS + 1};
@@ -505,7 +513,8 @@ static bool begin_scan(const struct elements *e, int64_t cursor, struct ordered_
     return w->n_sorted > 0 || tree_is_whole(&e->c.tree);
 }
 
-/* Names of one hash are given together, so that none is given twice or never. */
+/* Replies with one batch of a scan. The cursor is a hash, so names with the same hash are
+ * returned in the same batch. Otherwise a name could be returned twice or missed. */
 static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32_t each)
 {
     const struct command_call *call = e->call;

@@ -1,14 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* elements - what the commands on collections share.  Private to src/data.
+/* Provides the helpers with which commands read and change collections. Each change is
+ * emitted as an effect. Private to src/data.
  *
  *     struct elements e;
- *     if (!elements_open(&e, call, key, ITEM_HASH)) return;      it has answered
+ *     if (!elements_open(&e, call, key, ITEM_HASH)) return;
  *     if (elements_find(&e, name, &element)) ...
  *     elements_put(&e, name, value);
  *     elements_close(&e);
  *
- * Owner    what is found is good until the next change, which finds the collection anew
- */
+ * An element is a hash field, a member of a set or sorted set, or a list or stream entry.
+ * Its tree key is its key in the collection's tree (collection.h), and its rank is its
+ * index in that tree. Each change reopens the collection, which invalidates all elements
+ * found before. */
 #pragma once
 
 #include "base/hmap.h"
@@ -17,98 +20,134 @@
 #include "data/collection/ordered_walk.h"
 #include "data/eval.h"
 
-enum { NAME_MAX = KEY_MAX - 16 }; /* of a field or member */
+enum { NAME_MAX = KEY_MAX - 16 }; /* Maximum length of a field name or member. */
 #define ELEMENT_MAX (VALUE_MAX - (1 << 20))
 
+/* A collection that a command has opened. */
 struct elements {
     const struct command_call *call;
     struct bytes key;
     enum item_type type;
-    struct item
-        item; /* of the key; ITEM_NONE: there is none, which reads as no elements */
+    /* The key's item. ITEM_NONE means that the key is absent and reads as empty. */
+    struct item item;
     struct collection c;
-    uint64_t
-        past; /* fields that have expired and are there yet; no find or count shows them */
-    bool is_last; /* the command's to set: nothing is asked of it after the next change */
+    /* Number of hash fields that have expired but are still stored. Lookups and counts
+     * exclude them. */
+    uint64_t past;
+    /* The command sets this before its last change, to skip reopening the collection. */
+    bool is_last;
     struct tree_pages pages;
-    struct buf field; /* the key of the element at hand */
+    struct buf field; /* Buffer for the tree key of the current element. */
 };
 
-/* False: the key has another type, or there are no collections here; that is answered. */
+/* Opens the collection at `key`. Returns false after replying with an error if the key
+ * has another type, the shard does not support collections, or the call's arguments
+ * exceed a limit. */
 bool elements_open(struct elements *e, const struct command_call *call, struct bytes key,
                    enum item_type type);
+/* Frees the memory of an open collection. */
 void elements_close(struct elements *e);
+/* Returns the number of elements, not counting expired hash fields. */
 uint64_t elements_count(const struct elements *e);
 
-/* For a command that changes elements which it does not name, one by one: a leader that is busy for a second loses
- * its followers, and the write.  False: so many are refused, and that is answered. */
+/* Maximum number of elements that one command may change one by one without naming them,
+ * as SPOP does. A leader that is busy for a second would lose both leadership and the
+ * write. */
 enum { ELEMENTS_WRITE_MAX = 1 << 17 };
+/* Returns whether a command may write `n` elements of `key`. If not, replies with an
+ * error. */
 bool elements_may_write(const struct command_call *call, struct bytes key, uint64_t n);
 
-/* The same for one that walks over elements or looks for them. */
+/* Maximum number of elements that one command may read or search. */
 enum { ELEMENTS_READ_MAX = 3000000 };
+/* Returns whether a command may read `n` elements. If not, replies with an error. */
 bool elements_may_read(const struct command_call *call, uint64_t n);
-/* And for one that cuts a range out of a list or stream, which each replica does page by page. */
+/* Returns whether a command may trim `n` elements from a list or stream. If not, replies
+ * with an error. The limit is higher than for other writes, because replicas remove a
+ * range page by page. */
 bool elements_may_trim(const struct command_call *call, uint64_t n);
 
-/* ---- by name: of a hash, set or sorted set ---- */
-bool elements_find(struct elements *e, struct bytes name,
-                   struct element *out); /* but of a sorted set: */
+/* ---- Access by name, for hashes, sets and sorted sets ---- */
+/* Finds a hash field or set member, and returns whether it exists. */
+bool elements_find(struct elements *e, struct bytes name, struct element *out);
+/* Finds the score of a sorted set member, and returns whether the member exists. */
 bool elements_score(struct elements *e, struct bytes name, double *score);
+/* Sets a field or member, and creates the key if needed. Removes the field's TTL. */
 void elements_put(struct elements *e, struct bytes name, struct bytes value);
-/* The same of a sum.  Where many write, what was added counts; to a score it is `part`. */
+/* Sets a field or score to the result `sum` of an increment, and keeps the field's TTL.
+ * MODE multi replicates the increment itself: `delta` for an integer, `part` for a
+ * floating-point number or score. */
 void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64_t delta,
                   double part);
-/* False: there was none.  The last one takes the key along. */
+/* Removes a field or member, and returns whether it existed. Removing the last element
+ * deletes the key. */
 bool elements_remove(struct elements *e, struct bytes name);
 
-/* Of a field that is there; 0: none.  elements_put() takes it away, elements_add() does not. */
+/* Returns the expiry time of an existing hash field, or 0 if the field has no TTL. */
 int64_t elements_deadline_ms(struct elements *e, struct bytes name);
+/* Sets the expiry time of an existing hash field, or removes its TTL if the time is 0. */
 void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadline_ms);
 /* Checks that the arguments from `at` on are "FIELDS numfields field [field ...]".  Returns false
  * after replying with an error, which is `too_few` if numfields is not a positive integer. */
 bool elements_check_fields(const struct command_call *call, uint32_t at,
                            enum error_code too_few);
-/* For a walk over a hash, by an element's key. */
+/* Returns whether the hash field with this tree key has expired. Code that walks the tree
+ * directly must skip such fields. */
 bool elements_is_past(const struct elements *e, struct bytes key);
 
-/* HDEL, SREM, ZREM; HLEN, SCARD, ZCARD, LLEN. */
+/* Implements HDEL, SREM and ZREM. */
 void elements_remove_all(const struct command_call *call, enum item_type type);
+/* Implements HLEN, SCARD, ZCARD and LLEN. */
 void elements_reply_count(const struct command_call *call, enum item_type type);
 
-/* ---- by place: `key` is the element's in the tree, and not of `e` ---- */
+/* ---- Access by tree key or rank ---- */
+/* Sets the element with the tree key `key`, and creates the collection if needed. */
 void elements_put_key(struct elements *e, struct bytes key, struct bytes value);
-void elements_remove_key(struct elements *e, struct bytes key); /* not the last one */
-/* False: so many can't go at once here.  That is answered, and `e` is closed. */
+/* Removes the element with the tree key `key`. It must not be the only element of a hash,
+ * set, sorted set or list. */
+void elements_remove_key(struct elements *e, struct bytes key);
+/* Returns whether `n` elements may be removed in one step; only MODE multi limits this.
+ * If not, replies with an error and closes `e`. */
 bool elements_may_cut(struct elements *e, uint64_t n);
-/* Those of some ranks, from one to before another. */
+/* Removes the elements with ranks in [from, to). Removing all elements deletes the key,
+ * unless it is a stream. */
 void elements_cut(struct elements *e, uint64_t from, uint64_t to);
 
-/* Keys and values, as blobs, for a key that is none yet. */
+/* Creates a collection at `key`, which must not exist. `all` holds the tree key and the
+ * value of each element as blobs. */
 void elements_put_all(const struct command_call *call, struct bytes key,
                       enum item_type type, struct bytes all);
-/* All of one key, which has this type, to another, which is none yet. */
+/* Copies the collection at `from`, which has this type, to the key `to`, which must not
+ * exist. */
 void elements_copy(const struct command_call *call, struct bytes from, struct bytes to,
                    enum item_type type);
 
-/* The value, wherever it lies, as a reply or appended. */
+/* Writes an element's value as a bulk string, loading the value first if needed. */
 void elements_reply(const struct elements *e, struct reply *reply,
                     const struct element *element);
+/* Appends an element's value to `out`, loading the value first if needed. */
 void elements_read(const struct elements *e, const struct element *element,
                    struct buf *out);
 
-/* Whether the reply may get so much longer; else it is an error instead of all behind `start`. */
+/* Returns whether the reply may grow by `bytes`. If not, replaces the reply from offset
+ * `start` with an error. */
 bool elements_room(const struct elements *e, size_t start, uint64_t bytes);
 
-/* Appends a member to `all` as a blob, unless `index` knows it there.  Returns the place in `all` behind it. */
+/* Adds a member to a union. Appends the member to `all` as a blob unless the hash index
+ * `index` shows that it is already there, and sets *known accordingly. Returns the offset
+ * in `all` just after the member. */
 size_t elements_unite(const struct command_call *call, struct hmap *index,
                       struct buf *all, struct bytes member, bool *known);
 
-/* HSCAN, SSCAN, ZSCAN: `give` replies what there is of an element, as so many values. */
+/* Writes an element to a reply, for example as a name and a value. */
 typedef void elements_give(struct elements *e, struct reply *reply,
                            const struct element *element);
+/* Implements HSCAN, SSCAN and ZSCAN. `give` writes each element as `each` reply
+ * values. */
 void elements_scan(const struct command_call *call, enum item_type type,
                    elements_give *give, uint32_t each);
-/* HRANDFIELD and its like: names alone, or by `give` after the option `with`, which may be NULL. */
+/* Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. Replies with names only, unless the
+ * call has the option named by `with` (which may be NULL); `give` then writes each
+ * element. */
 void elements_random(const struct command_call *call, enum item_type type,
                      const char *with, elements_give *give);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Reads and updates the TTLs of hash fields. field_ttl.h describes how they are
+ * stored. */
 #include "data/collection/field_ttl.h"
 
 #include "base/check.h"
@@ -20,7 +22,7 @@ enum error_code field_ttl_parse(struct bytes text, int64_t unit_ms, int64_t from
     return ERROR_NONE;
 }
 
-/* ---- keys ---- */
+/* ---- Tree keys ---- */
 
 void field_ttl_put_key(struct buf *out, struct bytes field)
 {
@@ -43,7 +45,7 @@ static struct bytes due_key(struct buf *room, struct bytes field, int64_t ms)
     return buf_bytes(room);
 }
 
-/* ---- reading ---- */
+/* ---- Reading ---- */
 
 int64_t field_ttl_deadline_ms(const struct collection *c, struct bytes field)
 {
@@ -86,7 +88,7 @@ int64_t field_ttl_end_ms(struct bytes value, int64_t deadline_ms)
                                                         : deadline_ms;
 }
 
-/* ---- effects ---- */
+/* ---- Effects ---- */
 
 void field_ttl_emit_cut(const struct view *view, struct bytes key, struct wall now)
 {
@@ -110,7 +112,7 @@ bool field_ttl_takes(const struct effect *e)
            load_u64be(e->value.at) <= FIELD_TTL_MS_MAX;
 }
 
-/* 0: none. */
+/* Sets a field's expiry time in both TIMES and DUE. If `ms` is 0, removes the TTL. */
 static void set_deadline(struct collection *c, struct bytes field, int64_t ms)
 {
     const int64_t was_ms = field_ttl_deadline_ms(c, field);
@@ -160,7 +162,7 @@ static void cut_due(struct collection *c, struct bytes to)
     buf_free(&key);
 }
 
-/* Of a key in DUE. */
+/* Returns the expiry time in the tree key at `rank`, which must be in the DUE part. */
 static int64_t deadline_at(const struct collection *c, uint64_t rank)
 {
     struct tree_walk w;

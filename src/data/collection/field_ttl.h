@@ -1,53 +1,66 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* timed - the deadlines of a hash's fields, in two more parts of its tree (collection.h):
+/* Stores the TTLs of hash fields, in two more parts of the hash's tree (collection.h):
  *
- *   part    rest of the key                    value
- *   TIMES   hash of the name, name             deadline
- *   DUE     deadline, hash of the name, name   nothing
+ *   part   rest of the tree key                  value
+ *   TIMES  hash of the name, name                expiry time
+ *   DUE    expiry time, hash of the name, name   empty
  *
- * A deadline is u64be, Unix time in ms.  The key's record has their number, the first and the last (struct
- * timed): so it tells by itself when the leader has to act, and when no field is left.
+ * An expiry time is a Unix time in ms, stored as u64be. The key's record holds the number
+ * of fields with a TTL and the earliest and latest expiry times (struct timed). The
+ * record alone therefore shows when the leader must remove a field, and when no field is
+ * left.
  *
- *   PUT, REMOVE in TIMES    the field, which is there, has this deadline, or none
- *   PUT, REMOVE in FIELDS   take its deadline away, too
- *   CUT in DUE              the first FIELD_TTL_CUT_MAX fields of that range are gone
+ * Effects change the TTLs as follows:
  *
- * A million fields may expire at one moment.  So readers pass over those that are not removed yet.
- */
+ *   PUT, REMOVE in TIMES   Set or remove the TTL of an existing field.
+ *   PUT, REMOVE in FIELDS  Also remove the field's TTL.
+ *   CUT in DUE             Delete the first FIELD_TTL_CUT_MAX fields in the range.
+ *
+ * A million fields can expire at the same moment, and removing them takes time. Readers
+ * therefore skip expired fields that are still stored. */
 #pragma once
 
 #include "data/collection/collection.h"
 
-enum { FIELD_TTL_BYTES = 8, FIELD_TTL_CUT_MAX = 128 /* belongs to the log's format */ };
-#define FIELD_TTL_MS_MAX ((INT64_C(1) << 46) - 1) /* as in Redis */
+/* FIELD_TTL_CUT_MAX is part of the log format, so it must not change. */
+enum { FIELD_TTL_BYTES = 8, FIELD_TTL_CUT_MAX = 128 };
+/* The latest allowed expiry time, as in Redis. */
+#define FIELD_TTL_MS_MAX ((INT64_C(1) << 46) - 1)
 
+/* Returns whether this part of a tree holds field TTLs. */
 static inline bool part_is_timed(uint8_t part)
 {
     return part == PART_TIMES || part == PART_DUE;
 }
 
-/* Parses a number of `unit_ms` after `from_ms` as the expiry time of a field. */
+/* Parses a time argument as a field's expiry time: `from_ms` plus the number times
+ * `unit_ms`. Returns an error code without replying. */
 MUST_USE enum error_code field_ttl_parse(struct bytes text, int64_t unit_ms,
                                          int64_t from_ms, int64_t *expiry_ms);
 
-/* `field`: its key in FIELDS. */
-void field_ttl_put_key(struct buf *out, struct bytes field); /* that in TIMES */
-int64_t field_ttl_deadline_ms(const struct collection *c,
-                              struct bytes field); /* 0: none */
+/* Appends a field's tree key in TIMES, given its tree key in FIELDS. */
+void field_ttl_put_key(struct buf *out, struct bytes field);
+/* Returns the expiry time of a field, given its tree key in FIELDS, or 0 if the field has
+ * no TTL. */
+int64_t field_ttl_deadline_ms(const struct collection *c, struct bytes field);
+/* Returns the number of fields that have expired but are still stored. */
 uint64_t field_ttl_count_past(const struct collection *c, struct wall now);
-void field_ttl_emit_cut(const struct view *view, struct bytes key,
-                        struct wall now); /* of those */
+/* Emits an effect that deletes up to FIELD_TTL_CUT_MAX expired fields of `key`. */
+void field_ttl_emit_cut(const struct view *view, struct bytes key, struct wall now);
 
-/* Of collection_takes() and collection_apply(). */
+/* Returns whether an effect on TIMES or DUE is valid. Used by collection_takes(). */
 MUST_USE bool field_ttl_takes(const struct effect *e);
+/* Applies an effect to a hash that has or gets field TTLs. Used by collection_apply(). */
 void field_ttl_apply(struct collection *c, const struct effect *e);
 
-/* Of a hash's item, with the key's own deadline: when the first field expires, and when none is left.
- * 0: never. */
+/* Returns the time at which the key or its first field expires, or 0 for never. `value`
+ * is the hash's record, and `deadline_ms` is the key's own expiry time. */
 int64_t field_ttl_due_ms(struct bytes value, int64_t deadline_ms);
+/* Works like field_ttl_due_ms(), but returns the time at which the key or its last
+ * remaining field expires. */
 int64_t field_ttl_end_ms(struct bytes value, int64_t deadline_ms);
 
-/* The key has expired, or one of its fields has. */
+/* Returns whether the key or at least one of its hash fields has expired. */
 static inline bool item_is_due(const struct item *item, struct wall now)
 {
     const int64_t due_ms = item->type != ITEM_HASH
@@ -57,7 +70,8 @@ static inline bool item_is_due(const struct item *item, struct wall now)
     return due_ms != 0 && now.ms > due_ms;
 }
 
-/* The key has expired, or all its fields have.  As in Redis, it lives in the millisecond of its deadline. */
+/* Returns whether the key or all of its hash fields have expired. As in Redis, a key
+ * still exists during the millisecond of its expiry time. */
 static inline bool item_is_over(const struct item *item, struct wall now)
 {
     const int64_t end_ms = item->type != ITEM_HASH

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on single points of a sorted set. */
+/* Implements GEOADD, GEOPOS, GEOHASH and GEODIST. A position is stored as the score of a
+ * sorted set member (geohash.h). */
 #include "data/collection/geo.h"
 
 #include <stdio.h>
@@ -39,7 +40,8 @@ bool geo_find(struct elements *e, struct bytes member, struct point *out)
     return true;
 }
 
-/* A double, but with 17 places and not in its shortest form. */
+/* Replies with a coordinate. As in Redis, it has up to 17 decimal places instead of the
+ * shortest form. */
 static void reply_degrees(struct reply *reply, double degrees)
 {
     char text[NUMBER_TEXT_MAX];
@@ -66,7 +68,8 @@ void geo_reply_distance(struct reply *reply, double distance)
     reply_bulk_str(reply, text);
 }
 
-/* The argument behind the options of GEOADD; 0: a syntax error. */
+/* Returns the index of the first argument after the options of GEOADD, or 0 on a syntax
+ * error. */
 static uint32_t first_point(const struct command_call *call)
 {
     enum { NX, XX, CH, OPTIONS };
@@ -82,7 +85,7 @@ static uint32_t first_point(const struct command_call *call)
     return 0;
 }
 
-/* It is a ZADD with a score in place of each point. */
+/* Implements GEOADD as a ZADD in which each position is replaced by its score. */
 void eval_geoadd(const struct command_call *call)
 {
     const uint32_t first = first_point(call);
@@ -97,8 +100,8 @@ void eval_geoadd(const struct command_call *call)
     struct bytes *args = mem_alloc(scores.mem, call->n_args * sizeof *args);
     uint32_t at = first;
 
-    buf_reserve(&scores,
-                (size_t)call->n_args / 3 * I64_TEXT_MAX); /* so they do not move */
+    /* Reserve all space now, because `args` points into this buffer. */
+    buf_reserve(&scores, (size_t)call->n_args / 3 * I64_TEXT_MAX);
     memcpy(args, call->args, first * sizeof *args);
     zadd.args = args;
     zadd.n_args = first;
@@ -113,7 +116,7 @@ void eval_geoadd(const struct command_call *call)
     buf_free(&scores);
 }
 
-/* GEOPOS and GEOHASH. */
+/* Implements GEOPOS and GEOHASH. */
 void eval_geopos(const struct command_call *call)
 {
     const bool as_text = call->command->id == COMMAND_GEOHASH;

@@ -1,14 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* geo - what the commands on single points and the searches share.  Private to src/data. */
+/* Declares the helpers that geo.c and geo_search.c share. Private to src/data. */
 #pragma once
 
 #include "data/collection/geohash.h"
 #include "data/collection/zset.h"
 
-/* Of the arguments from `at` on.  False: it is answered. */
+/* Parses a longitude and latitude starting at argument `at`. Returns false after replying
+ * with an error. */
 bool geo_point_read(const struct command_call *call, uint32_t at, struct point *out);
+/* Parses the unit in argument `at` and sets *metres to its length. Returns false after
+ * replying with an error. */
 bool geo_unit_read(const struct command_call *call, uint32_t at, double *metres);
 
+/* Finds the position of a member, and returns whether the member exists. */
 bool geo_find(struct elements *e, struct bytes member, struct point *out);
+/* Replies with the array [longitude, latitude]. */
 void geo_reply_point(struct reply *reply, struct point p);
+/* Replies with a distance as text with four decimal places. */
 void geo_reply_distance(struct reply *reply, double distance);

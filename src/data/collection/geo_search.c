@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* GEOSEARCH, GEORADIUS and their kin.  Only the members in a few cells around the area are looked at. */
+/* Implements GEOSEARCH, GEORADIUS and their variants. A search examines only the members
+ * in a few geohash cells that cover the area (geohash.h). */
 #include <stdlib.h>
 
 #include "data/collection/geo.h"
@@ -31,23 +32,25 @@ enum { RADIUS_OPTIONS_AT = 6, MEMBER_OPTIONS_AT = 5 };
 struct search {
     const struct command_call *call;
     struct elements e;
-    bool
-        is_radius; /* of the older commands, which have centre and radius at fixed places */
+    /* The command is a GEORADIUS variant, whose centre and radius are positional
+     * arguments. */
+    bool is_radius;
     bool said[OPTIONS];
     struct area area;
-    double unit; /* in metres */
+    double unit; /* Length of the distance unit in metres. */
     int64_t count;
-    uint32_t target; /* the argument that names the key to store at; 0: none */
+    /* Index of the destination key's argument, or 0 if the result is not stored. */
+    uint32_t target;
     uint64_t looked, n;
     struct buf hits, names;
 };
 
 struct hit {
     double distance, score;
-    size_t name_at, name_len; /* in `names` */
+    size_t name_at, name_len; /* Position of the member's name in search.names. */
 };
 
-/* ---- arguments; false: it is answered ---- */
+/* ---- Arguments (a parser that returns false has replied with an error) ---- */
 
 static uint32_t next_key(uint32_t after, const struct bytes *args, uint32_t n_args,
                          uint32_t options_at)
@@ -106,7 +109,8 @@ static bool box_read(struct search *s, uint32_t at)
     return true;
 }
 
-/* How many values follow the option; -1: it has no place in this call. */
+/* Returns the number of values that follow the option, or -1 if the option is not allowed
+ * in this call. */
 static int option_values(const struct search *s, uint32_t option)
 {
     const bool writes = (s->call->command->flags & CF_WRITE) != 0;
@@ -194,7 +198,7 @@ static bool arguments_read(struct search *s)
     return options_read(s, MEMBER_OPTIONS_AT);
 }
 
-/* ---- finding ---- */
+/* ---- Searching ---- */
 
 static enum error_code look_at(struct search *s, struct bytes key)
 {
@@ -207,7 +211,8 @@ static enum error_code look_at(struct search *s, struct bytes key)
     hit.distance /= s->unit;
     buf_put(&s->hits, &hit, sizeof hit);
     buf_put(&s->names, name.at, name.len);
-    buf_put_u8(&s->names, 0); /* so that `name_at` tells the order of an empty one, too */
+    /* Sorting breaks ties by `name_at`, so even an empty name must advance the offset. */
+    buf_put_u8(&s->names, 0);
     s->n++;
     return eval_reply_room(s->call, s->names.len + s->hits.len * (1 + details(s)));
 }
@@ -261,7 +266,7 @@ static bool find(struct search *s)
     return true;
 }
 
-/* ---- the result ---- */
+/* ---- Results ---- */
 
 static struct bytes hit_at(const struct search *s, uint64_t i, struct hit *out)
 {

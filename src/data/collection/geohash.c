@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Converts between positions and scores, computes distances, and finds the score ranges
+ * that cover an area. */
 #include "data/collection/geohash.h"
 
 #include <math.h>
@@ -7,7 +9,7 @@
 enum { STEP_BITS = 26, STEPS = 1 << STEP_BITS };
 
 #define LONGITUDE_MAX 180.0
-#define LATITUDE_MAX 85.05112878 /* where the square map of Mercator ends */
+#define LATITUDE_MAX 85.05112878 /* The edge of the square Mercator map. */
 #define EARTH_RADIUS 6372797.560856
 #define DEGREE (3.14159265358979323846 / 180)
 
@@ -16,7 +18,7 @@ static double bounded(double v, double max)
     return v < -max ? -max : v > max ? max : v;
 }
 
-/* ---- scores ---- */
+/* ---- Scores ---- */
 
 static uint32_t step_of(double degrees, double max)
 {
@@ -31,19 +33,21 @@ static double middle_of(uint32_t step, double max)
     return bounded((low + high) / 2, max);
 }
 
-/* Runs of 1, 2, 4 ... 32 bits, with gaps as long. */
+/* Masks of alternating runs of ones and zeros, with run lengths 1, 2, 4, ... 32. */
 static const uint64_t combs[] = {0x5555555555555555, 0x3333333333333333,
                                  0x0f0f0f0f0f0f0f0f, 0x00ff00ff00ff00ff,
                                  0x0000ffff0000ffff, 0x00000000ffffffff};
 
-static uint64_t spread(uint64_t v) /* bit n becomes bit 2n */
+/* Moves bit n to bit 2n. */
+static uint64_t spread(uint64_t v)
 {
     for (int i = 4; i >= 0; i--)
         v = (v | v << (1 << i)) & combs[i];
     return v;
 }
 
-static uint32_t squeeze(uint64_t v) /* and back */
+/* Moves bit 2n to bit n, which reverses spread(). */
+static uint32_t squeeze(uint64_t v)
 {
     v &= combs[0];
     for (int i = 0; i <= 4; i++)
@@ -82,12 +86,12 @@ void geohash_text(struct point p, uint8_t out[GEOHASH_TEXT])
 
     for (int i = 1; i < GEOHASH_TEXT; i++)
         out[i - 1] = digits[hash >> (2 * STEP_BITS - 5 * i) & 31];
-    out[GEOHASH_TEXT - 1] = '0'; /* the bits do not fill it */
+    out[GEOHASH_TEXT - 1] = '0'; /* 52 bits do not fill the last digit. */
 }
 
-/* ---- areas ---- */
+/* ---- Areas ---- */
 
-/* By the haversine formula. */
+/* Uses the haversine formula. */
 double geohash_distance(struct point a, struct point b)
 {
     const double from = a.latitude * DEGREE, to = b.latitude * DEGREE;
@@ -111,12 +115,14 @@ bool geohash_is_within(const struct area *a, struct point p, double *distance)
     return a->is_box || *distance <= a->width / 2;
 }
 
-struct bounds { /* in steps, with both ends; longitudes go on around the earth */
+/* A bounding box in steps, with inclusive ends. Longitudes may wrap around the earth. */
+struct bounds {
     uint32_t west, east, south, north;
 };
 
-/* A width takes the most degrees at the latitude that is nearest to a pole.  Rounding does no harm: a member lies in
- * the middle of its step. */
+/* Returns the bounding box of an area. The width is converted to degrees at the latitude
+ * nearest to a pole, where it spans the most degrees. Rounding errors are harmless,
+ * because a member's position is the middle of its step. */
 static struct bounds bounds_of(const struct area *a)
 {
     const double up = a->height / 2 / EARTH_RADIUS / DEGREE;
@@ -148,7 +154,7 @@ uint32_t geohash_cover(const struct area *a, struct score_range out[GEOHASH_RANG
 {
     struct bounds b = bounds_of(a);
     uint32_t around = STEPS, n = 0;
-    double scores = 1; /* of a cell */
+    double scores = 1; /* Number of scores in one cell. */
 
     while ((uint64_t)(b.east - b.west + 1) * (b.north - b.south + 1) >
            GEOHASH_CELLS_MAX) {
@@ -162,7 +168,8 @@ uint32_t geohash_cover(const struct area *a, struct score_range out[GEOHASH_RANG
             out[n++] = (struct score_range){cell * scores, (cell + 1) * scores};
         }
     qsort(out, n, sizeof *out, by_start);
-    /* A point on the very edge in the east or north is one step beyond all cells. */
+    /* A point exactly on the eastern or northern edge of the map has a score above all
+     * cells, so add a range for those scores. */
     out[n++] = (struct score_range){0x1p52, 0x1p54};
     return n;
 }

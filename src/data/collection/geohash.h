@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* geohash - points on the earth as the scores of a sorted set, as Redis has them.
+/* Encodes geographic positions as sorted set scores, in the same way as Redis.
  *
- * Longitude and latitude are each cut into 2^26 steps, and a score has their bits in turn, the longitude's first.
- * So all points of a cell, which is a square of 2^n steps, are one range of scores.
+ * Longitude and latitude are each divided into 2^26 steps. A score interleaves the bits
+ * of the two step numbers, starting with longitude. A cell is an aligned square of 2^n by
+ * 2^n steps, and all points in a cell form one range of scores.
  *
- * Units    degrees and metres; the earth is a sphere
- */
+ * Angles are in degrees and lengths in metres. The earth is treated as a sphere. */
 #pragma once
 
 #include "base/bytes.h"
@@ -17,11 +17,11 @@ struct point {
 struct area {
     struct point centre;
     bool is_box;
-    double width, height; /* of a circle both are its diameter */
+    double width, height; /* For a circle, both are the diameter. */
 };
 
 struct score_range {
-    double from, to; /* without `to` */
+    double from, to; /* `to` is exclusive. */
 };
 
 enum {
@@ -30,14 +30,20 @@ enum {
     GEOHASH_RANGES_MAX = GEOHASH_CELLS_MAX + 1
 };
 
-bool geohash_takes(struct point p); /* the poles are left out */
+/* Returns whether the position can be encoded. The polar regions cannot. */
+bool geohash_takes(struct point p);
+/* Returns the score for a position. */
 int64_t geohash_score(struct point p);
-struct point geohash_point(double score); /* of any score */
-void geohash_text(struct point p,
-                  uint8_t out[GEOHASH_TEXT]); /* the common form, in base 32 */
+/* Returns the position for a score. Any score is accepted. */
+struct point geohash_point(double score);
+/* Writes the standard base-32 geohash string for a position. */
+void geohash_text(struct point p, uint8_t out[GEOHASH_TEXT]);
+/* Returns the great-circle distance between two positions in metres. */
 double geohash_distance(struct point a, struct point b);
 
-/* If so, `distance` is that from the centre. */
+/* Returns whether the position is inside the area. If so, sets *distance to its distance
+ * from the centre. */
 bool geohash_is_within(const struct area *a, struct point p, double *distance);
-/* Ranges that hold all points of the area, in order and without overlap; how many. */
+/* Computes sorted, non-overlapping score ranges that together contain all points of the
+ * area. Returns the number of ranges. */
 uint32_t geohash_cover(const struct area *a, struct score_range out[GEOHASH_RANGES_MAX]);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on hashes. */
+/* Implements the hash commands, except those on field TTLs (hash_expire.c, hash_ex.c). */
 #include <math.h>
 
 #include "base/check.h"
@@ -12,7 +12,7 @@ static bool open_hash(struct elements *e, const struct command_call *call)
     return elements_open(e, call, call->args[1], ITEM_HASH);
 }
 
-/* HSET and HMSET. */
+/* Implements HSET and HMSET. */
 void eval_hset(const struct command_call *call)
 {
     struct elements e;
@@ -45,7 +45,8 @@ void eval_hsetnx(const struct command_call *call)
     reply_int(call->reply, !found);
 }
 
-/* False: there is no room for it, and the answer from `start` on says so. */
+/* Replies with a field's value, or null. If the reply would be too large, replaces it
+ * from offset `start` with an error and returns false. */
 static bool reply_field(struct elements *e, size_t start, struct bytes name)
 {
     struct element element;
@@ -80,7 +81,7 @@ void eval_hmget(const struct command_call *call)
     elements_close(&e);
 }
 
-/* HGETALL, HKEYS, HVALS. */
+/* Implements HGETALL, HKEYS and HVALS. */
 void eval_hgetall(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
@@ -114,7 +115,7 @@ void eval_hlen(const struct command_call *call)
     elements_reply_count(call, ITEM_HASH);
 }
 
-/* HEXISTS and HSTRLEN. */
+/* Implements HEXISTS and HSTRLEN. */
 void eval_hexists(const struct command_call *call)
 {
     struct elements e;
@@ -132,9 +133,10 @@ void eval_hdel(const struct command_call *call)
     elements_remove_all(call, ITEM_HASH);
 }
 
-/* ---- numbers ---- */
+/* ---- Counters ---- */
 
-/* The value if it is short enough to be a number; else nothing, which is none. */
+/* Returns a field's value for parsing as a number. For a value too long to be loaded,
+ * returns empty bytes, which do not parse as a number. */
 static struct bytes number_text(const struct element *element)
 {
     return element->value.at != NULL ? element->value : (struct bytes){NULL, 0};
@@ -189,7 +191,7 @@ void eval_hincrbyfloat(const struct command_call *call)
     elements_close(&e);
 }
 
-/* ---- at random, and in turn ---- */
+/* ---- HRANDFIELD and HSCAN ---- */
 
 static void give_field(struct elements *e, struct reply *reply,
                        const struct element *element)

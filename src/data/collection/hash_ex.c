@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* HGETEX, HSETEX and HGETDEL, which read or write fields and change their TTLs in one step.
- * As in Redis 8, the options of HGETEX and HSETEX may come before or after the fields. */
+/* Implements HGETEX, HSETEX and HGETDEL, which read or write hash fields and change their
+ * TTLs in one step. As in Redis 8, the options of HGETEX and HSETEX may come before or
+ * after the fields. */
 #include "data/collection/hash_ex.h"
 
 #include "base/check.h"
@@ -11,15 +12,15 @@ enum word { EX, PX, EXAT, PXAT, KEEPTTL, PERSIST, FNX, FXX, FIELDS, UNKNOWN };
 
 struct options {
     bool sets; /* The command is HSETEX. */
-    uint32_t first,
-        end; /* The arguments with the fields, and with the values of HSETEX. */
+    /* The range of arguments that holds the fields, and for HSETEX also their values. */
+    uint32_t first, end;
     enum field_ttl ttl;
-    int64_t expiry_ms; /* Unix time, for FIELD_TTL_SET */
+    int64_t expiry_ms; /* The Unix time in ms for FIELD_TTL_SET. */
     bool only_new, only_existing;
     uint32_t at; /* The argument that is being parsed. */
 };
 
-/* ---- arguments ---- */
+/* ---- Arguments ---- */
 
 static enum word word_of(struct bytes text, bool sets)
 {
@@ -78,7 +79,8 @@ static enum error_code parse_options(const struct command_call *call, struct opt
         }
         if (error != ERROR_NONE) return error;
     }
-    return ERROR_NONE; /* The arity leaves no valid call without FIELDS. */
+    /* The command's arity ensures that a call that gets here has FIELDS. */
+    return ERROR_NONE;
 }
 
 enum field_ttl hash_ex_ttl_option(const struct command_call *call)
@@ -111,7 +113,7 @@ static bool read_options(const struct command_call *call, struct options *o)
     return !o->only_new || eval_knows_absence(call);
 }
 
-/* ---- commands ---- */
+/* ---- Commands ---- */
 
 /* Applies the TTL option to a field that exists.  An expiry time that has passed deletes it. */
 static void apply_ttl(struct elements *e, struct bytes name, const struct options *o)
@@ -184,7 +186,7 @@ static void set_field(struct elements *e, struct bytes name, struct bytes value,
     const int64_t kept_ms = o->ttl == FIELD_TTL_KEEP ? elements_deadline_ms(e, name) : 0;
 
     elements_put(e, name, value);
-    /* A field that has expired but is still stored must not pass its TTL on. */
+    /* Do not give the new value the TTL of a field that has already expired. */
     if (kept_ms != 0 && kept_ms >= e->call->now.ms)
         elements_put_deadline(e, name, kept_ms);
     apply_ttl(e, name, o);

@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* hash_ex - the TTL option of HGETEX and HSETEX, which also selects their keyspace events. */
+/* Declares the TTL option of HGETEX and HSETEX. event.c uses the option to select the
+ * keyspace events of those commands. */
 #pragma once
 
 #include "data/command.h"
 
 enum field_ttl {
     FIELD_TTL_DEFAULT = 0, /* There is no option. */
-    FIELD_TTL_SET,         /* EX, PX, EXAT or PXAT */
-    FIELD_TTL_KEEP,        /* KEEPTTL */
-    FIELD_TTL_PERSIST,     /* PERSIST */
+    FIELD_TTL_SET,         /* The option EX, PX, EXAT or PXAT. */
+    FIELD_TTL_KEEP,        /* The option KEEPTTL. */
+    FIELD_TTL_PERSIST,     /* The option PERSIST. */
 };
 
 /* Returns the TTL option of an HGETEX or HSETEX call whose arguments are valid. */

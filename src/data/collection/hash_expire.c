@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on deadlines of fields.  As in Redis, a wrong type is told before a wrong argument. */
+/* Implements HEXPIRE, HTTL, HPERSIST and their variants, which manage the TTLs of hash
+ * fields. As in Redis, a wrong key type is reported before an invalid argument. */
 #include "base/text.h"
 #include "data/collection/elements.h"
 
-/* The answers about a field. */
+/* The reply codes for a single field. */
 enum { NO_FIELD = -2, NO_DEADLINE = -1, NOT_MET = 0, CHANGED = 1, DELETED = 2 };
 
-/* "FIELDS numfields field [field ...]" from this argument on.  Begins the reply, or refuses. */
+/* Checks "FIELDS numfields field [field ...]" starting at argument `at`, and begins the
+ * reply array. Returns false after replying with an error. */
 static bool fields_read(const struct command_call *call, uint32_t at,
                         enum error_code too_few)
 {
@@ -27,7 +29,7 @@ static bool time_read(const struct command_call *call, int64_t *when_ms)
     return o == ERROR_NONE;
 }
 
-/* Or NO_FIELD, NO_DEADLINE. */
+/* Returns a field's expiry time, or NO_FIELD or NO_DEADLINE. */
 static int64_t deadline_of(struct elements *e, struct bytes name)
 {
     struct element element;
@@ -52,7 +54,7 @@ static int expire_field(struct elements *e, struct bytes name, unsigned conditio
     return CHANGED;
 }
 
-/* HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT. */
+/* Implements HEXPIRE, HPEXPIRE, HEXPIREAT and HPEXPIREAT. */
 void eval_hexpire(const struct command_call *call)
 {
     const unsigned condition = eval_expire_condition(call->args[3]);
@@ -68,7 +70,8 @@ void eval_hexpire(const struct command_call *call)
     elements_close(&e);
 }
 
-/* HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME.  Seconds are rounded up, unlike those of TTL. */
+/* Implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Seconds are rounded up, whereas
+ * the TTL command rounds to the nearest second. */
 void eval_httl(const struct command_call *call)
 {
     const enum command_id id = call->command->id;

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Maintains the array that records the insertion order of a small hash. hash_order.h
+ * defines the terms rank and position. */
 #include "data/collection/hash_order.h"
 
 #include "base/check.h"
 
 enum { NARROW_MAX = 256 }; /* Up to this many fields, a position takes one byte. */
 
-/* Returns the bytes of one position.  The length of an order in bytes gives the same result as
- * its number of fields. */
+/* Returns the size of one position in bytes. The argument can be the number of fields or
+ * the length of the order array in bytes; both give the same result. */
 static inline size_t width_for(size_t fields)
 {
     return fields > NARROW_MAX ? 2 : 1;
@@ -92,7 +94,8 @@ static void remove_rank(struct collection *hash, size_t rank)
 
     check(rank < n);
     const uint32_t removed = load_position(hash->head, rank);
-    /* The gap is closed first, because position 256 would not fit into a narrower order. */
+    /* Renumber before copying. When a hash shrinks to 256 fields, positions become one
+     * byte wide, and the old position 256 would not fit. */
     struct buf closed = new_order(hash, n), order = new_order(hash, n - 1);
     memcpy(closed.at, hash->head.at, closed.len);
     close_gap(&closed, removed);

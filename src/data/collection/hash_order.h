@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* hash_order - stores the insertion order of the fields of a small hash.
+/* Stores the insertion order of the fields of a small hash.
  *
- * The tree of a hash is sorted by the hashes of the field names (collection.h).  A field's rank
- * is its index in the tree, and its position is its index in insertion order.  An ordered hash
- * has an array of positions, indexed by rank, in the `head` of its record.  A position takes one
- * byte for up to 256 fields, and two bytes (little-endian) for more.  Finding a field and
- * replacing its value do not use the array.
+ * The tree of a hash is sorted by the hashes of the field names (collection.h). A field's
+ * rank is its index in the tree, and its position is its index in insertion order. An
+ * ordered hash has an array of positions, indexed by rank, in the `head` of its record. A
+ * position takes one byte for up to 256 fields, and two bytes (little-endian) for more.
+ * Finding a field and replacing its value do not use the array.
  *
- * A hash is ordered if the effect that created it has the flag EFFECT_ORDERED.  The leader sets
- * the flag, so all replicas store the same bytes whichever feature level they have seen.  As in
- * Redis, a hash loses its order permanently when it exceeds one of the limits below.
- */
+ * A hash is ordered if the effect that created it has the flag EFFECT_ORDERED. The leader
+ * sets the flag, so all replicas store the same bytes whichever feature level they have
+ * seen. As in Redis, a hash loses its order permanently when it exceeds one of the limits
+ * below. */
 #pragma once
 
 #include "data/collection/collection.h"
@@ -18,9 +18,10 @@
 /* These are Redis' defaults.  They are part of the log format, because replicas apply them. */
 enum {
     HASH_ORDER_FIELDS_MAX = 512,
-    HASH_ORDER_BYTES_MAX = 64, /* of a field's name, and of its value */
+    HASH_ORDER_BYTES_MAX = 64, /* Maximum length of a field's name and of its value. */
 };
 
+/* Returns whether the hash stores its insertion order. */
 static inline bool hash_is_ordered(const struct collection *hash)
 {
     return hash->head.len > 0;

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on lists.  An element's place in the tree is a number of eight bytes: one less than the first, or one
- * more than the last.  Between two neighbours there is always another, longer one. */
+/* Implements the list commands.
+ *
+ * The elements of a list are ordered by their tree keys, called places here. A push uses
+ * an 8-byte number that is one less than the first element's or one more than the last
+ * element's. LINSERT uses a place between two neighbours, which always exists because a
+ * place can be longer than 8 bytes. */
 #include "data/collection/list.h"
 
 #include "base/check.h"
@@ -8,14 +12,15 @@
 
 enum {
     NUMBER_BYTES = 8,
-    /* Bytes; so many elements were put in between, that some get new places.  Twice as many of them are to get places
-     * that are shorter by PLACE_STEP, so that a large stretch is seldom due. */
+    /* If repeated inserts make a place longer than PLACE_MAX bytes, the elements around
+     * it are renumbered. Each doubling of the renumbered range must make the places
+     * PLACE_STEP bytes shorter, so that large ranges are rarely renumbered. */
     PLACE_MAX = 256,
     PLACE_STEP = 8,
-    STRETCH_LEAST = 16, /* elements on each side */
+    STRETCH_LEAST = 16, /* The smallest range to renumber, in elements on each side. */
 };
 
-/* ---- places ---- */
+/* ---- Places ---- */
 
 static uint64_t number_of(struct bytes key)
 {
@@ -23,7 +28,7 @@ static uint64_t number_of(struct bytes key)
     return load_u64be(key.at + 1);
 }
 
-/* Behind all elements, or before them. */
+/* Appends a place before the first element (`left`) or after the last element. */
 static void put_end(const struct elements *e, bool left, struct buf *out)
 {
     struct tree_walk w;
@@ -37,8 +42,10 @@ static void put_end(const struct elements *e, bool left, struct buf *out)
     part_put_place(out, number);
 }
 
-/* Between two keys: what they share, then a byte between the next ones; where there is none, the lower one's,
- * and behind that anything that is higher.  All that begins so lies between them, too. */
+/* Writes a place that sorts between `low` and `high`. The place is their common prefix
+ * plus a byte midway between their next bytes. Where no byte fits between them, the byte
+ * of `low` is copied and the search continues at the next byte. Every key that starts
+ * with the result is also between `low` and `high`. */
 static void put_between(struct bytes low, struct bytes high, struct buf *out)
 {
     size_t at = 0;
@@ -56,13 +63,15 @@ static void put_between(struct bytes low, struct bytes high, struct buf *out)
         buf_put_u8(out, (uint8_t)from);
         if (to != from) bounded = false;
     }
-    while (out->len < 1 + NUMBER_BYTES) /* it may be the first or last one day */
+    /* Pad the place to a full number, because the element may become first or last. */
+    while (out->len < 1 + NUMBER_BYTES)
         buf_put_u8(out, 0x80);
 }
 
-/* ---- one element ---- */
+/* ---- Single elements ---- */
 
-/* From the end if it is negative; false: there is none. */
+/* Converts a list index to a rank. A negative index counts from the end. Returns false if
+ * the index is out of range. */
 static bool rank_of(const struct elements *e, int64_t index, uint64_t *rank)
 {
     const int64_t count = (int64_t)elements_count(e);
@@ -94,7 +103,7 @@ bool list_open(struct elements *e, const struct command_call *call, uint32_t at)
     return elements_open(e, call, call->args[at], ITEM_LIST);
 }
 
-/* LPUSH, RPUSH, LPUSHX, RPUSHX. */
+/* Implements LPUSH, RPUSH, LPUSHX and RPUSHX. */
 void eval_push(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
@@ -166,14 +175,15 @@ void eval_lset(const struct command_call *call)
     elements_close(&e);
 }
 
-/* ---- ranges ---- */
+/* ---- Ranges ---- */
 
 static bool range_read(const struct command_call *call, int64_t *first, int64_t *last)
 {
     return eval_arg_i64(call, 2, first) && eval_arg_i64(call, 3, last);
 }
 
-/* As Redis bounds a range; `from` is `to` if nothing is in it. */
+/* Converts an inclusive range of indexes to the ranks [*from, *to), clamping it as Redis
+ * does. An empty range gives *from == *to. */
 static void range_bound(const struct elements *e, int64_t first, int64_t last,
                         uint64_t *from, uint64_t *to)
 {
@@ -187,7 +197,8 @@ static void range_bound(const struct elements *e, int64_t first, int64_t last,
     *to = first <= last ? (uint64_t)last + 1 : 0;
 }
 
-/* Elements from one rank to before another; false: the answer is an error. */
+/* Replies with the elements at ranks [from, to). Returns false if the reply is an
+ * error. */
 static bool reply_range(struct elements *e, uint64_t from, uint64_t to, bool reverse)
 {
     const struct command_call *call = e->call;
@@ -237,7 +248,7 @@ void eval_ltrim(const struct command_call *call)
     elements_close(&e);
 }
 
-/* ---- popping ---- */
+/* ---- Popping ---- */
 
 bool list_pop(struct elements *e, bool left, uint64_t n)
 {
@@ -250,7 +261,7 @@ bool list_pop(struct elements *e, bool left, uint64_t n)
     return true;
 }
 
-/* Without a copy the value would be gone with the element. */
+/* The value is copied, because removing the element invalidates its bytes. */
 bool list_take(struct elements *e, bool left, struct buf *value)
 {
     const uint64_t count = elements_count(e);
@@ -262,14 +273,15 @@ bool list_take(struct elements *e, bool left, struct buf *value)
     element_at(e, rank, &w, &element);
     elements_read(e, &element, value);
     if (count > 1)
-        elements_remove_key(e, element.key); /* a cut would look for both its ends */
+        /* REMOVE is cheaper than CUT, which has to look up both ends of a range. */
+        elements_remove_key(e, element.key);
     else
         elements_cut(e, 0, 1);
     tree_walk_end(&w);
     return true;
 }
 
-/* LPOP and RPOP. */
+/* Implements LPOP and RPOP. */
 void eval_pop(const struct command_call *call)
 {
     const bool left = call->command->id == COMMAND_LPOP, many = call->n_args == 3;
@@ -302,7 +314,7 @@ void eval_pop(const struct command_call *call)
     elements_close(&e);
 }
 
-/* LMOVE and RPOPLPUSH. */
+/* Implements LMOVE and RPOPLPUSH. */
 void eval_lmove(const struct command_call *call)
 {
     bool from_left = false, to_left = true;
@@ -320,13 +332,15 @@ void eval_lmove(const struct command_call *call)
         elements_close(&source);
         return;
     }
-    if (list_open(&target, call, 2)) { /* else it is refused before anything is done */
+    /* Open the target first, so that a wrong type fails before the source is changed. */
+    if (list_open(&target, call, 2)) {
         const int64_t deadline_ms = target.item.deadline_ms;
         elements_close(&target);
         list_take(&source, from_left, &value);
         check(list_open(&target, call, 2));
         list_push(&target, to_left, buf_bytes(&value));
-        /* A list of one element that is rotated was gone in between. */
+        /* Rotating a one-element list deletes and recreates the key, so restore its
+         * TTL. */
         if (target.item.deadline_ms != deadline_ms)
             eval_key_deadline(call, target.key, deadline_ms);
         elements_close(&target);
@@ -342,7 +356,7 @@ bool list_side(struct bytes word, bool *left)
     return *left || bytes_equal_nocase(word, "right");
 }
 
-/* ---- by value ---- */
+/* ---- Searching by value ---- */
 
 static bool is_value(const struct elements *e, const struct element *element,
                      struct bytes value)
@@ -358,7 +372,8 @@ static bool is_value(const struct elements *e, const struct element *element,
     return same;
 }
 
-/* The next element of a search.  False: there is none, or *looked has become too many. */
+/* Reads the next element of a search and counts it in *looked. Returns false at the end
+ * of the list or when the read limit is exceeded. */
 static bool look_on(struct tree_walk *w, bool back, uint64_t *looked, struct element *out)
 {
     return (back ? tree_before(w, out) : tree_next(w, out)) &&
@@ -400,7 +415,8 @@ void eval_lrem(const struct command_call *call)
     if (may) reply_int(call->reply, (int64_t)n);
 }
 
-/* A place behind the elements before one rank, and before those from another on. */
+/* Writes a place that sorts after the element at rank `from` - 1 and before the element
+ * at rank `to`. */
 static void put_place_in(const struct elements *e, uint64_t from, uint64_t to,
                          struct buf *out)
 {
@@ -422,7 +438,8 @@ static void put_place_in(const struct elements *e, uint64_t from, uint64_t to,
     buf_free(&low);
 }
 
-/* The elements of these ranks once more, at places that begin with `place`. */
+/* Renumbers the elements at ranks [from, to): removes them and inserts them again at
+ * places that start with `place`. */
 static void place_anew(struct elements *e, uint64_t from, uint64_t to, struct buf *place)
 {
     const struct command_call *call = e->call;
@@ -446,13 +463,13 @@ static void place_anew(struct elements *e, uint64_t from, uint64_t to, struct bu
         store_u32be(buf_extend(place, sizeof nth), ++nth);
         elements_put_key(e, buf_bytes(place), value);
     }
-    if (e->item.deadline_ms != deadline_ms) /* it was all of the list */
-        eval_key_deadline(call, e->key, deadline_ms);
+    /* Renumbering the whole list deletes and recreates the key, so restore its TTL. */
+    if (e->item.deadline_ms != deadline_ms) eval_key_deadline(call, e->key, deadline_ms);
     buf_free(&values);
 }
 
-/* In the least stretch around the rank that has room.  That holds about as many as were inserted there, however long
- * the list is. */
+/* Renumbers the smallest range around `rank` that allows short enough places. The range
+ * has about as many elements as were inserted there, regardless of the list's length. */
 static void make_room(struct elements *e, uint64_t rank, struct buf *place)
 {
     const uint64_t count = elements_count(e);
@@ -584,7 +601,7 @@ void eval_lpos(const struct command_call *call)
     buf_free(&found_buf);
 }
 
-/* LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count] */
+/* Implements "LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]". */
 void eval_lmpop(const struct command_call *call)
 {
     const size_t start = call->reply->out->len;
@@ -604,7 +621,7 @@ void eval_lmpop(const struct command_call *call)
             reply_bulk(call->reply, call->args[i]);
             struct buf *out = call->reply->out;
             const size_t at = out->len;
-            if (!list_pop(&e, m.low, m.count)) { /* the error is all of the answer */
+            if (!list_pop(&e, m.low, m.count)) { /* Make the error the whole reply. */
                 memmove(out->at + start, out->at + at, out->len - at);
                 out->len -= at - start;
             }

@@ -1,13 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* list - what the commands on one list and on several share.  Private to src/data. */
+/* Declares the list operations that list.c shares with the blocking commands, SORT and
+ * RESTORE. Private to src/data. */
 #pragma once
 
 #include "data/collection/elements.h"
 
+/* Opens the list named by argument `at`. Returns false after replying with an error. */
 bool list_open(struct elements *e, const struct command_call *call, uint32_t at);
+/* Adds an element at the left or right end. */
 void list_push(struct elements *e, bool left, struct bytes value);
-/* So many as an array, if there is room for the answer; it says so if not. */
+/* Pops up to `n` elements and replies with them as an array. If the reply would be too
+ * large, replies with an error, pops nothing and returns false. */
 bool list_pop(struct elements *e, bool left, uint64_t n);
-/* One, appended; false: there is none. */
+/* Pops one element and appends it to `value`. Returns false if the list is empty. */
 bool list_take(struct elements *e, bool left, struct buf *value);
-MUST_USE bool list_side(struct bytes word, bool *left); /* LEFT or RIGHT */
+/* Parses LEFT or RIGHT. Returns false for any other word. */
+MUST_USE bool list_side(struct bytes word, bool *left);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements iteration in Redis' order, by reading and sorting the elements of small
+ * hashes and small integer sets. */
 #include "data/collection/ordered_walk.h"
 
 #include <stdlib.h>
@@ -8,9 +10,9 @@
 #include "data/collection/hash_order.h"
 
 struct walked_element {
-    int64_t
-        number; /* The value of a set member.  This is first, for compare_integers(). */
-    uint32_t key_at, key_len; /* in `keys` of the walk */
+    /* The numeric value of a set member. It must be first, for compare_integers(). */
+    int64_t number;
+    uint32_t key_at, key_len; /* Position of the tree key in ordered_walk.keys. */
     struct bytes value;
 };
 
@@ -46,7 +48,7 @@ static struct bytes read_element(struct ordered_walk *w, struct walked_element *
     return part_member(element.key);
 }
 
-/* Reads and sorts all `n` elements.  Returns false if a set has a member that is no integer. */
+/* Reads and sorts all `n` elements. Returns false if a set has a non-integer member. */
 static bool read_sorted(struct ordered_walk *w, const struct collection *c,
                         enum item_type type, uint32_t n)
 {

@@ -1,24 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* ordered_walk - walks over a collection in the order in which Redis returns its elements.
+/* Iterates over a collection in the order in which Redis returns its elements.
  *
- * A small hash is in insertion order (hash_order.h).  A small set of integers is in numeric
- * order; that order follows from the members, so it is not stored.  The walk reads such a
- * collection completely when it begins.  Any other collection is walked in the order of its tree.
+ * A small hash is in insertion order (hash_order.h). A small set of integers is in
+ * numeric order; that order follows from the members, so it is not stored. The walk reads
+ * such a collection completely when it begins. Any other collection is walked in the
+ * order of its tree.
  *
  *     ordered_walk_begin(&w, &collection, type, 0);
  *     while (ordered_walk_next(&w, &element)) ...
  *     ordered_walk_end(&w);
  *
- * Owner    an element is valid until the next call on the walk or the next change of the collection
- */
+ * An element is valid until the next call on the walk or the next change of the
+ * collection. */
 #pragma once
 
 #include "data/collection/collection.h"
 
-enum { INTSET_MEMBERS_MAX = 512 }; /* Redis' default for set-max-intset-entries */
+/* Integer sets up to this size are returned sorted. This is Redis' default for
+ * set-max-intset-entries. */
+enum { INTSET_MEMBERS_MAX = 512 };
 
 struct ordered_walk {
-    /* When the sorted elements are used up, the walk continues here with a hash's TTLs. */
+    /* The walk over the tree. After the sorted fields of a hash, it yields the hash's
+     * field TTLs. */
     struct tree_walk tree;
     struct walked_element *sorted;
     uint32_t n_sorted, next; /* n_sorted is 0 if the order is that of the tree. */
@@ -29,8 +33,9 @@ struct ordered_walk {
  * of the tree. */
 void ordered_walk_begin(struct ordered_walk *w, const struct collection *c,
                         enum item_type type, uint64_t skip);
-/* Returns false at the end of the tree. */
+/* Reads the next element. Returns false at the end of the tree. */
 bool ordered_walk_next(struct ordered_walk *w, struct element *out);
+/* Frees the memory of a walk. */
 void ordered_walk_end(struct ordered_walk *w);
 
 /* Sorts `n` set members, given as blobs, numerically.  Returns false and leaves `out` undefined

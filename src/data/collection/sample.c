@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* HRANDFIELD, SRANDMEMBER, ZRANDMEMBER: elements drawn by their ranks, so each is as likely as the others. */
+/* Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. Elements are picked by random rank
+ * (index in the tree), so all are equally likely. */
 #include "base/check.h"
 #include "base/hmap.h"
 #include "base/text.h"
@@ -19,8 +20,9 @@ static void reply_name(struct elements *e, struct reply *reply,
     reply_bulk(reply, part_member(element->key));
 }
 
-/* Each set of so many is as likely as any other [FLOYD]: of the ranks up to j, j itself is taken if the one that was
- * drawn is there already. */
+/* Performs one step of Floyd's algorithm for sampling without replacement [FLOYD]. Picks
+ * a random rank up to `j`, or `j` itself if that rank is already in `drawn`. Every subset
+ * is equally likely. */
 static uint64_t draw_another(const struct command_call *call, struct hmap *drawn,
                              uint64_t j)
 {
@@ -43,7 +45,8 @@ static bool is_past(const struct elements *e, uint64_t rank)
     return past;
 }
 
-/* Again and again, until it is neither a field that has expired nor one of `drawn`, which may be NULL. */
+/* Picks random ranks until one is neither an expired field nor in `drawn`, and returns
+ * that rank. `drawn` may be NULL. */
 static uint64_t draw(const struct elements *e, struct hmap *drawn)
 {
     for (;;) {
@@ -62,7 +65,8 @@ static uint64_t draws_of(const struct elements *e, int64_t n)
     return (uint64_t)n < count ? (uint64_t)n : count;
 }
 
-/* Too many draws would meet fields that have expired. */
+/* Returns whether too many of the random picks would hit expired fields and have to be
+ * repeated. */
 static bool takes_too_long(const struct elements *e, int64_t n)
 {
     enum { IN_VAIN_MAX = 50000 };

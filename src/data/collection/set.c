@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on sets. */
+/* Implements the set commands. */
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/elements.h"
@@ -16,7 +16,8 @@ void eval_sadd(const struct command_call *call)
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool found = elements_find(&e, call->args[i], &old);
         e.is_last = i + 1 == call->n_args;
-        /* Where many write it has to win over a removal elsewhere. */
+        /* MODE multi writes even an existing member, so that this SADD wins over a
+         * concurrent SREM on another replica. */
         if (!found || call->many_write) elements_put(&e, call->args[i], no_value);
         added += !found;
     }
@@ -34,7 +35,7 @@ void eval_scard(const struct command_call *call)
     elements_reply_count(call, ITEM_SET);
 }
 
-/* SISMEMBER and SMISMEMBER. */
+/* Implements SISMEMBER and SMISMEMBER. */
 void eval_sismember(const struct command_call *call)
 {
     struct elements e;
@@ -95,7 +96,7 @@ void eval_smove(const struct command_call *call)
 
 /* ---- SPOP ---- */
 
-/* Of all members the key goes, of some each by its name. */
+/* Removes `n` random members and writes them to the reply. */
 static void pop(struct elements *e, uint64_t n)
 {
     const struct command_call *call = e->call;
@@ -165,7 +166,7 @@ void eval_spop(const struct command_call *call)
     elements_close(&e);
 }
 
-/* ---- several sets ---- */
+/* ---- Intersection, union and difference ---- */
 
 enum joining { JOIN_INTER, JOIN_UNION, JOIN_DIFF };
 
@@ -173,7 +174,7 @@ struct sets {
     const struct command_call *call;
     struct elements *at;
     uint32_t n, opened;
-    uint64_t looks; /* at members */
+    uint64_t looks; /* Number of member reads so far, for the read limit. */
 };
 
 static void sets_close(struct sets *s)
@@ -196,7 +197,8 @@ static bool sets_open(struct sets *s, const struct command_call *call, uint32_t 
     return false;
 }
 
-/* Whether a member of set `of` is in all the others, or in none. */
+/* Returns whether a member of set number `of` is in all the other sets (if `all` is set)
+ * or in none of them. */
 static bool is_in_others(struct sets *s, uint32_t of, struct bytes key, bool all)
 {
     struct element found;
@@ -223,7 +225,9 @@ static bool joins(struct sets *s, enum joining how, uint32_t of, struct bytes ke
     return true;
 }
 
-/* The members, each as a blob; *n of them, at most so many.  False: there are too many to look at, which is answered. */
+/* Computes the intersection, union or difference, stopping at `most` members. Appends the
+ * members to `out` as blobs and sets *n to their number. Returns false after replying
+ * with an error if the read limit is exceeded. */
 static bool sets_join(struct sets *s, enum joining how, uint64_t most, struct buf *out,
                       uint64_t *n)
 {
@@ -292,7 +296,7 @@ static void store_members(const struct command_call *call, struct bytes all)
     reply_int(call->reply, n);
 }
 
-/* SMEMBERS, SINTER, SUNION, SDIFF. */
+/* Implements SMEMBERS, SINTER, SUNION and SDIFF. */
 static void join_reply(const struct command_call *call, enum joining how)
 {
     struct buf all = scratch_new(call);
@@ -354,7 +358,7 @@ void eval_sdiffstore(const struct command_call *call)
     join_store(call, JOIN_DIFF);
 }
 
-/* SINTERCARD numkeys key [key ...] [LIMIT limit] */
+/* Implements "SINTERCARD numkeys key [key ...] [LIMIT limit]". */
 void eval_sintercard(const struct command_call *call)
 {
     uint64_t limit;

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* SORT and SORT_RO.  Elements, weights and results are copied, since each look at another key ends what the view has
- * lent.  A function that returns false has answered. */
+/* Implements SORT and SORT_RO.
+ *
+ * Elements, weights and results are copied into one buffer, because looking up another
+ * key invalidates the data that the view returned before. A row is one element with its
+ * sort weight. A function in this file that fails replies with the error before it
+ * returns false. */
 #include <stdlib.h>
 
 #include "data/collection/list.h"
@@ -10,7 +14,7 @@
 
 enum option { ASC = 0, DESC, ALPHA, LIMIT, BY, GET, STORE, OPTIONS };
 
-struct text { /* in `texts` */
+struct text { /* A string in sort.texts. `found` is false for a missing value. */
     uint32_t at, len;
     bool found;
 };
@@ -19,23 +23,24 @@ struct sort {
     const struct command_call *call;
     bool descending, alpha, unsorted;
     int64_t offset, count;
-    uint32_t by, target; /* arguments; 0: none */
-    struct buf gets;     /* the same, a u32 each */
+    /* Argument indexes of the BY pattern and the STORE key, or 0 if absent. */
+    uint32_t by, target;
+    struct buf gets; /* Argument indexes of the GET patterns, as u32 values. */
     struct row *rows;
-    uint64_t n, from, to; /* rows, and those that LIMIT leaves */
+    uint64_t n, from, to; /* Number of rows, and the range of rows that LIMIT selects. */
     struct buf texts, key;
-    struct buf results; /* a struct text each */
+    struct buf results; /* An array of struct text. */
 };
 
 struct row {
-    const struct sort *sort; /* qsort() hands nothing else on */
+    const struct sort *sort; /* Needed because qsort() passes no context. */
     struct text element, weight;
     double score;
 };
 
-/* ---- arguments ---- */
+/* ---- Arguments ---- */
 
-/* Moves `at` behind the option and its values. */
+/* Returns the option at argument *at, and advances *at past the option and its values. */
 static enum option option_next(const struct bytes *args, uint32_t n_args, uint32_t *at)
 {
     static const char *const names[OPTIONS] = {"asc", "desc", "alpha", "limit",
@@ -93,7 +98,7 @@ static bool options_read(struct sort *s)
     return true;
 }
 
-/* ---- texts ---- */
+/* ---- Copied strings ---- */
 
 static struct bytes text_bytes(const struct sort *s, struct text t)
 {
@@ -107,7 +112,7 @@ static bool has_room(const struct sort *s, uint64_t bytes)
     return o == ERROR_NONE || eval_refused(s->call, o);
 }
 
-/* The caller appends the bytes. */
+/* Starts a string of `len` bytes in s->texts. The caller must append the bytes. */
 static bool text_begin(struct sort *s, uint64_t len, struct text *out)
 {
     *out = (struct text){(uint32_t)s->texts.len, (uint32_t)len, true};
@@ -122,9 +127,10 @@ static bool text_of_element(struct sort *s, const struct elements *e,
     return true;
 }
 
-/* ---- patterns ---- */
+/* ---- BY and GET patterns ---- */
 
-/* A claim of a transaction stops the whole request, which is evaluated again later. */
+/* Returns whether SORT may read a key that a pattern names. If a transaction has locked
+ * the key, the whole request is rolled back and evaluated again later. */
 static bool may_read(const struct command_call *call, struct bytes key)
 {
     const enum error_code o = call->view->touch(call->view->ctx, key, false);
@@ -148,7 +154,8 @@ static bool read_field(struct sort *s, struct bytes key, struct bytes field,
     return good;
 }
 
-/* Puts the key that "before*behind->field" names, and returns the field; it is empty if there is none. */
+/* Expands a pattern of the form "prefix*suffix->field" for an element. Appends the key
+ * name to `key` and returns the hash field, which is empty if the pattern has none. */
 static struct bytes put_key(struct bytes pattern, struct bytes element, struct buf *key)
 {
     const size_t star = (size_t)(star_of(pattern) - pattern.at);
@@ -185,9 +192,10 @@ static bool look_up(struct sort *s, struct bytes pattern, struct text element,
     return true;
 }
 
-/* ---- rows ---- */
+/* ---- Rows ---- */
 
-/* A long pattern counts as several look-ups. */
+/* Returns the cost of one look-up with the pattern in argument `at`. A long pattern
+ * counts as several look-ups. */
 static uint64_t pattern_cost(const struct sort *s, uint32_t at)
 {
     return 1 + s->call->args[at].len / 256;
@@ -205,7 +213,8 @@ static bool is_affordable(const struct sort *s, uint64_t rows)
     return has_room(s, cost * sizeof(struct row));
 }
 
-/* If nothing is sorted, only the elements within LIMIT are read. */
+/* Copies the source's elements into rows. If no sorting is needed, reads only the
+ * elements that LIMIT selects. */
 static bool rows_read(struct sort *s, const struct elements *e)
 {
     const uint64_t all = elements_count(e);
@@ -245,7 +254,8 @@ static bool source_read(struct sort *s)
     if (!eval_key_find(call, call->args[1], &item)) return true;
     if (item.type != ITEM_LIST && item.type != ITEM_SET && item.type != ITEM_ZSET)
         return eval_refused(call, ERROR_WRONGTYPE);
-    /* As in Redis, neither a stored list nor a script gets a set's own order. */
+    /* As in Redis, a set is sorted alphabetically for STORE and for scripts even if BY
+     * disables sorting, so that the result is deterministic. */
     if (s->unsorted && item.type == ITEM_SET &&
         (s->target != 0 || call->written != NULL)) {
         s->unsorted = false;
@@ -269,7 +279,8 @@ static int by_number(const void *a, const void *b)
     return s->descending ? -order : order;
 }
 
-/* The score is the place in the source here: equal weights keep that order. */
+/* Compares rows for ALPHA. Here `score` holds the element's index in the source, so rows
+ * with equal weights keep their order. */
 static int by_text(const void *a, const void *b)
 {
     const struct row *x = a, *y = b;
@@ -297,7 +308,7 @@ static bool rows_sort(struct sort *s)
     return true;
 }
 
-/* ---- the result ---- */
+/* ---- Results ---- */
 
 static bool results_read(struct sort *s)
 {
@@ -332,7 +343,8 @@ static void answer(const struct sort *s, const struct text *results, size_t n)
     }
 }
 
-/* A site admits a command by its keys and arguments, and GET can make more of these than it takes. */
+/* Checks a STORE result against the limits of MODE multi. The usual check before a write
+ * sees only keys and arguments, but GET patterns can produce more and larger elements. */
 static bool suits_many(const struct command_call *call, const struct text *results,
                        size_t n)
 {

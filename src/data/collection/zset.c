@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on one sorted set.  Every range is first converted to spans of ranks, which are
- * then read or removed.  Only a BYLEX range over unequal scores has more than one span. */
+/* Implements the commands on a single sorted set. Every range is first converted to spans
+ * of ranks (struct span), which are then read or removed. Only a BYLEX range over unequal
+ * scores has more than one span. */
 #include "data/collection/zset.h"
 
 #include <math.h>
@@ -73,7 +74,7 @@ static enum error_code add_refused(const struct command_call *call, unsigned fla
     return ERROR_NONE;
 }
 
-/* Whether the member may have this score now. */
+/* Returns whether the options NX, XX, GT and LT allow giving the member this score. */
 static bool may_add(unsigned flags, bool found, double old, double score)
 {
     if (!found) return (flags & ADD_XX) == 0;
@@ -163,9 +164,9 @@ void eval_zincrby(const struct command_call *call)
         add(call, ADD_INCR, 2);
 }
 
-/* ---- one member ---- */
+/* ---- Single members ---- */
 
-/* ZSCORE and ZMSCORE. */
+/* Implements ZSCORE and ZMSCORE. */
 void eval_zscore(const struct command_call *call)
 {
     struct elements e;
@@ -182,7 +183,7 @@ void eval_zscore(const struct command_call *call)
     elements_close(&e);
 }
 
-/* ZRANK and ZREVRANK. */
+/* Implements ZRANK and ZREVRANK. */
 void eval_zrank(const struct command_call *call)
 {
     const bool with_score = call->n_args > 3;
@@ -223,7 +224,8 @@ void eval_zrem(const struct command_call *call)
     elements_remove_all(call, ITEM_ZSET);
 }
 
-/* A score is text here, also in RESP3. */
+/* Writes a member and its score for ZSCAN, which returns scores as strings even in
+ * RESP3. */
 static void give_scanned(struct elements *e, struct reply *reply,
                          const struct element *element)
 {
@@ -240,7 +242,7 @@ void eval_zrandmember(const struct command_call *call)
     elements_random(call, ITEM_ZSET, "withscores", zset_give);
 }
 
-/* ---- ranges ---- */
+/* ---- Ranges ---- */
 
 /* Parses a bound of a score range, and appends the key of the first element after that bound. */
 static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
@@ -281,7 +283,8 @@ static enum error_code zset_ends(const struct command_call *call, enum zset_by b
     return o;
 }
 
-/* As Redis: from the end if they are negative. */
+/* Converts an inclusive range of indexes to a span, clamping it as Redis does. Negative
+ * indexes count from the end. */
 static void ranks_bound(int64_t first, int64_t last, uint64_t count, struct span *out)
 {
     const int64_t n = (int64_t)count;
@@ -322,7 +325,7 @@ static struct span span_by_score(const struct elements *e, struct bytes low,
     return span;
 }
 
-struct spans { /* in ascending order */
+struct spans { /* An array of spans in ascending order. */
     struct span *at;
     size_t n;
 };
@@ -365,8 +368,9 @@ static void selection_close(struct selection *s)
     elements_close(&s->set);
 }
 
-/* Opens the key in argument `at` and finds the range that the next two arguments give.  With
- * `reverse` the upper bound comes first.  Returns false after replying with an error. */
+/* Opens the key in argument `at` and finds the range given by the next two arguments.
+ * With `reverse`, the upper bound comes first. Returns false after replying with an
+ * error. */
 static bool selection_open(struct selection *s, const struct command_call *call,
                            uint32_t at, enum zset_by by, bool reverse)
 {
@@ -388,7 +392,7 @@ static bool selection_open(struct selection *s, const struct command_call *call,
     return true;
 }
 
-/* ZCOUNT and ZLEXCOUNT. */
+/* Implements ZCOUNT and ZLEXCOUNT. */
 void eval_zcount(const struct command_call *call)
 {
     const enum zset_by by = call->command->id == COMMAND_ZCOUNT ? BY_SCORE : BY_MEMBER;
@@ -399,13 +403,15 @@ void eval_zcount(const struct command_call *call)
     selection_close(&s);
 }
 
-/* A range goes at once from the order of scores, but from the names member by member. */
+/* Returns whether `n` members may be removed, and replies with an error if not. The limit
+ * exists because members are removed one by one from the index by name (FIELDS). Deleting
+ * the whole set is always allowed. */
 static bool may_cut(const struct elements *e, uint64_t n)
 {
     return n >= elements_count(e) || elements_may_write(e->call, e->key, n);
 }
 
-/* ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. */
+/* Implements ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX. */
 void eval_zremrange(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
@@ -417,7 +423,7 @@ void eval_zremrange(const struct command_call *call)
     if (!selection_open(&s, call, 1, by, false)) return;
     const struct spans spans = spans_in(&s.spans);
     const uint64_t n = count_members(spans);
-    if (!elements_may_cut(&s.set, n)) { /* This has closed the set. */
+    if (!elements_may_cut(&s.set, n)) { /* On failure, the set is closed. */
         buf_free(&s.spans);
         return;
     }
@@ -430,7 +436,7 @@ void eval_zremrange(const struct command_call *call)
     selection_close(&s);
 }
 
-/* ---- ZRANGE and its like ---- */
+/* ---- ZRANGE and its variants ---- */
 
 struct range {
     enum zset_by by;
@@ -542,7 +548,8 @@ static void store_spans(const struct elements *e, struct spans spans)
     buf_free(&all);
 }
 
-/* ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZREVRANGEBYSCORE, ZRANGEBYLEX, ZREVRANGEBYLEX, ZRANGESTORE. */
+/* Implements ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZREVRANGEBYSCORE, ZRANGEBYLEX,
+ * ZREVRANGEBYLEX and ZRANGESTORE. */
 void eval_zrange(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
@@ -574,9 +581,10 @@ void eval_zrange(const struct command_call *call)
     selection_close(&s);
 }
 
-/* ---- popping ---- */
+/* ---- Popping ---- */
 
-/* ZPOPMIN and ZPOPMAX: one without a count is no array of arrays in RESP3. */
+/* Implements ZPOPMIN and ZPOPMAX. In RESP3, the reply is an array of pairs only if a
+ * count is given. */
 void eval_zpop(const struct command_call *call)
 {
     const bool most = call->command->id == COMMAND_ZPOPMAX, many = call->n_args == 3;
@@ -611,7 +619,7 @@ bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs)
     return true;
 }
 
-/* ZMPOP numkeys key [key ...] MIN|MAX [COUNT count] */
+/* Implements "ZMPOP numkeys key [key ...] MIN|MAX [COUNT count]". */
 void eval_zmpop(const struct command_call *call)
 {
     const size_t start = call->reply->out->len;

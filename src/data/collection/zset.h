@@ -1,20 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* zset - what the commands on one sorted set and on several share.  Private to src/data. */
+/* Declares the sorted set operations that several files share. A member's rank is its
+ * index in score order. Private to src/data. */
 #pragma once
 
 #include "data/collection/elements.h"
 
-struct span { /* of ranks, without `to` */
+struct span { /* A range of ranks; `to` is exclusive. */
     uint64_t from, to;
 };
 enum zset_by { BY_RANK = 0, BY_SCORE, BY_MEMBER };
 
-bool zset_open(struct elements *e, const struct command_call *call); /* its first key */
+/* Opens the sorted set in args[1]. Returns false after replying with an error. */
+bool zset_open(struct elements *e, const struct command_call *call);
+/* Parses a score, and returns whether it is valid. */
 MUST_USE bool zset_score_read(struct bytes text, double *out);
+/* Adds a member or changes its score. */
 void zset_put(struct elements *e, struct bytes member, double score);
-/* Member and score, also of a set's member, which has 1. */
+/* Writes a member and its score to the reply. A member of a plain set has the score 1. */
 void zset_give(struct elements *e, struct reply *reply, const struct element *element);
-/* False: there is no room for the answer, which says so, and nothing is taken. */
+/* Pops up to `n` members with the highest (`most`) or lowest scores, and replies with
+ * them. With `pairs`, each member and its score form an array. Returns false after
+ * replying with an error; nothing is popped then. */
 bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs);
 
 /* Appends a span to an array of ascending spans.  Empty spans are dropped and adjacent ones
@@ -27,6 +33,8 @@ bool zset_lex_is_bound(struct bytes text);
 MUST_USE bool zset_lex_spans(const struct elements *set, struct bytes low,
                              struct bytes high, struct buf *spans);
 
-/* Members with their scores, to be put under the first key in place of what it has. */
+/* Appends a member and its score to a result buffer for zset_store(). */
 void zset_gather(struct buf *all, struct bytes member, double score);
+/* Replaces the key in args[1] with a sorted set of the members in `all`, and replies with
+ * their number. */
 void zset_store(const struct command_call *call, struct bytes all);

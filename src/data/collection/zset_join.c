@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on several sorted sets, of which some may be sets, whose members have the score 1. */
+/* Implements ZUNION, ZINTER, ZDIFF, their STORE forms and ZINTERCARD. An input may be a
+ * plain set, whose members have the score 1. */
 #include <math.h>
 #include <stdlib.h>
 
@@ -7,7 +8,9 @@
 #include "base/text.h"
 #include "data/collection/zset.h"
 
-/* Members are looked for in no order, and those of an answer are sorted: that counts as a look, too. */
+/* Maximum number of member reads per command. The limit is lower than ELEMENTS_READ_MAX
+ * because the look-ups are in random order. Each member of a reply also counts as a read,
+ * because the reply has to be sorted. */
 enum { LOOKS_MAX = ELEMENTS_READ_MAX / 3 };
 
 enum aggregate { TAKE_SUM = 0, TAKE_MIN, TAKE_MAX };
@@ -27,7 +30,7 @@ struct join {
     } * at;
 };
 
-/* ---- members with their scores ---- */
+/* ---- Result buffers ---- */
 
 void zset_gather(struct buf *all, struct bytes member, double score)
 {
@@ -77,7 +80,7 @@ static int by_score(const void *a, const void *b)
     return bytes_compare(x->member, y->member);
 }
 
-/* In the order of a sorted set, which is not made for it. */
+/* Sorts the `n` members in `all` by score and name, and replies with them. */
 static void reply_gathered(const struct join *j, uint64_t n, struct bytes all)
 {
     const struct command_call *call = j->call;
@@ -102,7 +105,7 @@ static void reply_gathered(const struct join *j, uint64_t n, struct bytes all)
     mem_free(call->reply->out->mem, found, n * sizeof *found);
 }
 
-/* ---- joining ---- */
+/* ---- Combining the inputs ---- */
 
 static void join_close(struct join *j)
 {
@@ -151,10 +154,11 @@ static double aggregate(const struct join *j, double a, double b)
 {
     if (j->aggregate == TAKE_MIN) return b < a ? b : a;
     if (j->aggregate == TAKE_MAX) return b > a ? b : a;
-    return isnan(a + b) ? 0 : a + b; /* of infinities */
+    return isnan(a + b) ? 0 : a + b; /* inf + -inf gives 0. */
 }
 
-/* A member of set `of`.  False: it is not new to the result. */
+/* Adds a member of input number `of` to the union in `out`, aggregating its score if the
+ * member is already there. Returns whether the member is new. */
 static bool unite(struct join *j, uint32_t of, struct bytes member, double score,
                   struct buf *out)
 {
@@ -172,7 +176,8 @@ static bool unite(struct join *j, uint32_t of, struct bytes member, double score
     return !known;
 }
 
-/* Likewise. */
+/* Processes a member of input number `of`, and returns whether that adds a new member to
+ * the result. */
 static bool joins(struct join *j, uint32_t of, struct bytes member, double score,
                   struct buf *out)
 {
@@ -189,7 +194,8 @@ static bool joins(struct join *j, uint32_t of, struct bytes member, double score
     return true;
 }
 
-/* A member of all of them is in the smallest one. */
+/* Returns the index of the smallest input. An intersection only needs to iterate over
+ * that input. */
 static uint32_t smallest(const struct join *j)
 {
     uint32_t best = 0;
@@ -227,7 +233,7 @@ static uint64_t join_run(struct join *j, uint64_t most, struct buf *out)
     return n;
 }
 
-/* ---- the commands ---- */
+/* ---- Commands ---- */
 
 static enum error_code options_read(struct join *j, uint32_t at, bool stores)
 {
@@ -261,7 +267,8 @@ static enum error_code options_read(struct join *j, uint32_t at, bool stores)
     return ERROR_NONE;
 }
 
-/* "numkeys key [key ...]" from this argument on.  False: it is answered. */
+/* Parses "numkeys key [key ...]" starting at argument `at`, and opens the keys. Returns
+ * false after replying with an error. */
 static bool keys_open(struct join *j, uint32_t at)
 {
     const struct command_call *call = j->call;

@@ -12,7 +12,7 @@
 enum { WALK_MAX = 32 };
 
 struct bound {
-    int infinite; /* -1 for "-", 1 for "+", else 0 */
+    int infinite; /* -1 for "-", 1 for "+", and 0 for a finite bound. */
     struct bytes member;
     bool after; /* The bound lies just after `member` instead of just before it. */
 };

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses database numbers, and implements SELECT and MOVE as far as a single shard
+ * can. */
 #include "data/keys/database.h"
 
 #include "base/check.h"
@@ -36,7 +38,7 @@ enum error_code destination_read(const struct command *c, const struct bytes *ar
     return o;
 }
 
-/* ---- at a shard ---- */
+/* ---- Evaluation on a shard ---- */
 
 static uint8_t database_here(const struct view *view)
 {
@@ -54,7 +56,8 @@ bool destination_here(const struct command_call *call, struct destination *out)
     return o == ERROR_NONE;
 }
 
-/* One shard can only say what is wrong with it: the destination is the source, or elsewhere. */
+/* On a single shard, MOVE always fails: the target is either the source key itself or in
+ * another database. */
 void eval_move(const struct command_call *call)
 {
     struct destination to;

@@ -1,28 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* database - the numbers of Redis' databases, as commands name them.
+/* Parses the database numbers in SELECT, MOVE and COPY.
  *
- * A shard holds keys of one database.  So a command that names another one is planned by its client's
- * server (src/txn), and is refused where a script gives it to a shard.
- */
+ * A shard holds the keys of only one database. A command that names another database is
+ * therefore planned as a cross-shard transaction by the client's server (src/txn). A
+ * shard refuses such a command if a script calls it. */
 #pragma once
 
 #include "data/command.h"
 
+/* Parses a database number. Returns an error code without replying. */
 MUST_USE enum error_code database_read(struct bytes text, uint8_t *database);
 
-struct destination { /* of MOVE or COPY */
+struct destination { /* The target of a MOVE or COPY. */
     uint8_t database;
     struct bytes key;
     bool replace;
 };
-/* `from`: the database of the source. */
+/* Parses the target of a MOVE or COPY whose source key is in database `from`. Returns an
+ * error code without replying. */
 MUST_USE enum error_code destination_read(const struct command *c,
                                           const struct bytes *args, uint32_t n_args,
                                           uint8_t from, struct destination *out);
-/* Likewise at a shard.  False: it is wrong or in another database, and that is answered. */
+/* Parses the target of a MOVE or COPY on a shard. Returns false after replying with an
+ * error if the arguments are invalid or name another database. */
 bool destination_here(const struct command_call *call, struct destination *out);
 
-/* The database that a command writes to, given in database `from`. */
+/* Returns the database that a command writes to when the client has selected database
+ * `from`. */
 static inline uint8_t database_written(const struct command *c, const struct bytes *args,
                                        uint32_t n_args, uint8_t from)
 {

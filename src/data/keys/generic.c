@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on keys of any type. */
+/* Implements the commands that work on keys of any type: DEL, EXISTS, TYPE, the TTL
+ * commands, RENAME, COPY, DBSIZE and the flushes. */
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/elements.h"
 #include "data/keys/database.h"
 
-/* DEL and UNLINK. */
+/* Implements DEL and UNLINK. */
 void eval_del(const struct command_call *call)
 {
     int64_t gone = 0;
@@ -19,7 +20,7 @@ void eval_del(const struct command_call *call)
     reply_int(call->reply, gone);
 }
 
-/* EXISTS and TOUCH. */
+/* Implements EXISTS and TOUCH. */
 void eval_exists(const struct command_call *call)
 {
     int64_t found = 0;
@@ -39,9 +40,10 @@ void eval_type(const struct command_call *call)
     reply_simple(call->reply, eval_type_name(item.type));
 }
 
-/* ---- deadlines ---- */
+/* ---- TTLs ---- */
 
-enum { OPTION_TEXT_MAX = 128 }; /* of a wrong option, as far as it is repeated */
+/* An error reply quotes at most this many bytes of an invalid option. */
+enum { OPTION_TEXT_MAX = 128 };
 
 enum { IF_NONE = 1, IF_SET = 2, IF_LATER = 4, IF_EARLIER = 8 };
 
@@ -85,7 +87,9 @@ static bool expire_flags_read(const struct command_call *call, unsigned *flags)
     return true;
 }
 
-/* The deadline that EXPIRE and its kin are given, in ms; at most 0 is long past. */
+/* Parses the time argument of EXPIRE and its variants as a Unix time in ms. The result
+ * may be 0 or negative, which is in the past. Returns false after replying with an
+ * error. */
 static bool expire_time_read(const struct command_call *call, int64_t *when_ms)
 {
     const enum command_id id = call->command->id;
@@ -103,7 +107,7 @@ static bool expire_time_read(const struct command_call *call, int64_t *when_ms)
     return true;
 }
 
-/* A key without a deadline lives longest: nothing is later, everything is earlier. */
+/* For GT and LT, a key without a TTL counts as expiring later than any time. */
 bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms)
 {
     if ((flags & IF_NONE) && now_ms != 0) return false;
@@ -113,7 +117,8 @@ bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms)
     return true;
 }
 
-/* False: the key is too large to be deleted at once, and that is answered. */
+/* Returns whether the key may be deleted in one step. In MODE multi a collection can be
+ * too large for that; the function then replies with an error. */
 static bool may_clear(const struct command_call *call, enum item_type type)
 {
     struct elements e;
@@ -125,7 +130,7 @@ static bool may_clear(const struct command_call *call, enum item_type type)
     return true;
 }
 
-/* EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT. */
+/* Implements EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT. */
 void eval_expire(const struct command_call *call)
 {
     const struct bytes key = call->args[1];
@@ -148,7 +153,7 @@ void eval_expire(const struct command_call *call)
     reply_int(call->reply, 1);
 }
 
-/* TTL, PTTL, EXPIRETIME, PEXPIRETIME. */
+/* Implements TTL, PTTL, EXPIRETIME and PEXPIRETIME. */
 void eval_ttl(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
@@ -178,9 +183,10 @@ void eval_persist(const struct command_call *call)
     reply_int(call->reply, item.deadline_ms != 0);
 }
 
-/* ---- names ---- */
+/* ---- RENAME and COPY ---- */
 
-/* Elements are given to the other key one by one; or, with the source gone, all stay where they are. */
+/* Copies or renames the collection in args[1] to `key`. A rename is a single effect,
+ * except in MODE multi. Otherwise the elements are copied one by one. */
 static void put_elements_under(const struct command_call *call, struct bytes key,
                                const struct item *item, bool clear_source)
 {
@@ -201,7 +207,8 @@ static void put_elements_under(const struct command_call *call, struct bytes key
     if (clear_source) eval_key_clear(call, call->args[1], type);
 }
 
-/* The value moves through a copy: the find's result does not outlive the first emit. */
+/* Copies the value of args[1] to `key`, and deletes the source if `clear_source` is set.
+ * A string goes through a buffer, because `item` becomes invalid at the first effect. */
 static void put_under(const struct command_call *call, struct bytes key,
                       const struct item *item, bool clear_source)
 {
@@ -220,7 +227,7 @@ static void put_under(const struct command_call *call, struct bytes key,
     eval_key_give(call, key, &old, &value, begin, deadline_ms);
 }
 
-/* RENAME and RENAMENX. */
+/* Implements RENAME and RENAMENX. */
 void eval_rename(const struct command_call *call)
 {
     const struct bytes source = call->args[1], target = call->args[2];
@@ -228,7 +235,8 @@ void eval_rename(const struct command_call *call)
     struct item item, old;
 
     if (only_new && !eval_knows_absence(call)) return;
-    /* The target first: the source, of which bytes are borrowed, must be found last. */
+    /* Look up the target first, because a later lookup would invalidate the source's
+     * value. */
     const bool taken = only_new && eval_key_find(call, target, &old);
     if (!eval_key_find(call, source, &item)) {
         eval_refuse(call, ERROR_NO_SUCH_KEY);
@@ -245,7 +253,8 @@ void eval_rename(const struct command_call *call)
         reply_ok(call->reply);
 }
 
-/* It finds the source anew. */
+/* Returns whether the source is small enough to copy, and replies with an error if not.
+ * Counting the elements invalidates *item, so the source is looked up again. */
 static bool may_copy(const struct command_call *call, struct item *item)
 {
     struct elements e;
@@ -275,18 +284,20 @@ void eval_copy(const struct command_call *call)
     reply_int(call->reply, 1);
 }
 
-/* ---- all keys ---- */
+/* ---- DBSIZE and flushes ---- */
 
 void eval_dbsize(const struct command_call *call)
 {
     reply_int(call->reply, (int64_t)call->view->count(call->view->ctx));
 }
 
-/* Where many write, all keys that were there are not those that are there elsewhere: so each is
- * deleted by its name, some in one call. */
+/* Deletes one batch of keys for a flush in MODE multi, starting at `place`. A single WIPE
+ * effect cannot be used, because other replicas may have different keys. Replies OK when
+ * done, or with the place at which to continue. */
 static void flush_some(const struct command_call *call, struct key_place place)
 {
-    enum { KEYS_MAX = 500, ELEMENTS_MAX = 8 }; /* a larger collection is met again */
+    /* Limits per batch and per effect. A larger collection is visited again. */
+    enum { KEYS_MAX = 500, ELEMENTS_MAX = 8 };
     const struct view *view = call->view;
     struct buf copy = scratch_new(call);
     struct item item;
@@ -295,7 +306,7 @@ static void flush_some(const struct command_call *call, struct key_place place)
 
     while (n < KEYS_MAX && view->walk(view->ctx, place, 0, &place, &key, &item)) {
         copy.len = 0;
-        buf_put(&copy, key.at, key.len); /* what walk gives is borrowed */
+        buf_put(&copy, key.at, key.len); /* The effect invalidates the key from walk(). */
         view->emit(view->ctx, &(struct effect){.kind = EFFECT_CLEAR,
                                                .key = buf_bytes(&copy),
                                                .delta = ELEMENTS_MAX});
@@ -308,7 +319,8 @@ static void flush_some(const struct command_call *call, struct key_place place)
         reply_int(call->reply, (int64_t)place.v);
 }
 
-/* FLUSHALL, of this shard.  The others that flush are sent to shards as this one. */
+/* Implements FLUSHALL for this shard. FLUSHDB and KEYSPACE FLUSH are sent to shards as
+ * FLUSHALL. */
 void eval_flush(const struct command_call *call)
 {
     int64_t place = 0;

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* OBJECT and MEMORY USAGE: how a key is held. */
+/* Implements OBJECT and MEMORY USAGE, which report how a key is stored. */
 #include "base/text.h"
 #include "data/collection/elements.h"
 
-/* False: there is no such key, and that is answered. */
+/* Looks up the key in args[2]. Replies with null and returns false if the key does not
+ * exist. */
 static bool key_find(const struct command_call *call, struct item *out)
 {
     if (eval_key_find(call, call->args[2], out)) return true;
@@ -54,7 +55,7 @@ void eval_encoding(const struct command_call *call)
     }
 }
 
-/* OBJECT FREQ, IDLETIME and REFCOUNT. */
+/* Implements OBJECT FREQ, IDLETIME and REFCOUNT. */
 void eval_object(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
@@ -84,12 +85,11 @@ static bool samples_read(const struct command_call *call, uint64_t *out)
     return true;
 }
 
-/* By elements at even distances. */
+/* Estimates the size of a tree in bytes from `samples` evenly spaced elements. */
 static uint64_t tree_bytes(const struct tree *t, uint64_t samples)
 {
-    enum {
-        BESIDE_BYTES = 4
-    }; /* an element's lengths, and its share of the pages above */
+    /* BESIDE_BYTES covers an element's length fields and its share of the inner pages. */
+    enum { BESIDE_BYTES = 4 };
     uint64_t sum = 0;
 
     if (samples > t->count) samples = t->count;
@@ -105,10 +105,12 @@ static uint64_t tree_bytes(const struct tree *t, uint64_t samples)
     return samples > 0 ? sum * t->count / samples : 0;
 }
 
-/* The bytes that a key takes where it is held, in memory until the next checkpoint and on disk from then on. */
+/* Implements MEMORY USAGE. The reported bytes are in memory until the next checkpoint,
+ * and on disk after that. */
 void eval_usage(const struct command_call *call)
 {
-    enum { BESIDE_BYTES = 64 }; /* place in the order, type, deadline, last change */
+    /* Overhead of a key: place, type, expiry time and index of the last change. */
+    enum { BESIDE_BYTES = 64 };
     struct elements e;
     struct item item;
     uint64_t samples;

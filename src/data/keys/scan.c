@@ -1,25 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands that walk over the keys: SCAN, KEYS, RANDOMKEY.
+/* Implements SCAN, KEYS and RANDOMKEY for one shard. Keys are visited in order of their
+ * places (struct key_place).
  *
- * A walk passes over keys past their deadline and leaves them to the sweep: to clear them
- * here would make a log entry of every look at the keyspace. */
+ * These commands skip expired keys and leave them for background expiry. Deleting them
+ * here would turn every scan into a log write. */
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/field_ttl.h"
 #include "data/eval.h"
 
 enum {
-    SCAN_COUNT = 10,           /* keys looked at in a call, unless COUNT says otherwise */
-    FOUND_BYTES_MAX = 1 << 20, /* no key is looked at behind so much that was found */
-    KEYS_SCANS = 4,            /* KEYS examines as many keys as this many calls of SCAN */
-    RANDOM_STEPS = 16,         /* RANDOMKEY goes on by up to this many keys */
+    SCAN_COUNT = 10, /* Default for COUNT: keys examined per call. */
+    /* A call stops once the matching keys take this many bytes. */
+    FOUND_BYTES_MAX = 1 << 20,
+    KEYS_SCANS = 4,    /* KEYS examines as many keys as this many SCAN calls. */
+    RANDOM_STEPS = 16, /* RANDOMKEY skips up to this many keys after a random place. */
 };
 
 static_assert(SCAN_COUNT > 0, "each call must make progress");
 
 struct walk {
     const struct command_call *call;
-    struct key_place from, place; /* place: of the key that came last */
+    /* `place` is the place of the key that was returned last. */
+    struct key_place from, place;
     uint32_t skip;
 };
 
@@ -63,8 +66,9 @@ static bool scan_wants(const struct scan *s, struct bytes key, const struct item
     return !s->matching || glob_match(s->pattern, key);
 }
 
-/* Replies [next place, [key ...]].  A call ends only between two keys that a client's
- * cursor can tell apart, so that none is given twice or left out. */
+/* Replies with [next place, [key ...]]. A cursor has fewer bits than a place, so the call
+ * ends only between keys with different cursors. Otherwise a key could be returned twice
+ * or missed. */
 static void scan_reply(const struct command_call *call, const struct scan *s)
 {
     struct walk w = walk_from(call, s->from);
@@ -139,7 +143,8 @@ static bool scan_options_read(const struct command_call *call, struct scan *s)
     return true;
 }
 
-/* SCAN place [MATCH pattern] [COUNT count] [TYPE type] */
+/* Implements "SCAN place [MATCH pattern] [COUNT count] [TYPE type]". The server has
+ * already converted the client's cursor to a place. */
 void eval_scan(const struct command_call *call)
 {
     struct scan s = {.count = SCAN_COUNT};
@@ -180,9 +185,9 @@ void eval_keys(const struct command_call *call)
     buf_free(&found);
 }
 
-/* A place between the first key's and the last one's, found without knowing the last: a
- * draw behind it bounds the next draw, so that a few suffice wherever the shard's slots
- * lie. */
+/* Returns a random place between the first key and the last key. The last key's place is
+ * unknown, so each random place that is past the last key becomes the upper limit for the
+ * next attempt. A few attempts suffice for any range of hash slots. */
 static uint64_t random_place(const struct command_call *call, uint64_t first)
 {
     uint64_t end = UINT64_C(1) << KEY_PLACE_BITS;
@@ -200,8 +205,9 @@ static uint64_t random_place(const struct command_call *call, uint64_t first)
     return first;
 }
 
-/* A key after a wide gap is drawn more often than one after a narrow gap, and the first
- * one hardly ever; going on from there by a random number of keys evens that out. */
+/* Implements RANDOMKEY. Taking the first key after a random place would favor keys that
+ * follow a wide gap, and would almost never pick the first key. Skipping a random number
+ * of further keys reduces that bias. */
 void eval_randomkey(const struct command_call *call)
 {
     struct walk w = walk_from(call, 0);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements CRDT collections, the stored form of hashes, sets, sorted sets and lists in
+ * MODE multi. crdt_collection.h defines the terms and the invariants B1 to B4. */
 #include "data/multi/crdt_collection.h"
 
 #include <math.h>
@@ -9,7 +11,7 @@
 enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
 enum { DUE_PART = 255, DUE_NAME_AT = 1 + 8, FIELD_MAX = KEY_MAX - DUE_NAME_AT - 1 };
 
-/* ---- the item ---- */
+/* ---- Encoding and decoding the item ---- */
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
@@ -18,7 +20,7 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return t->all->find(t->all->ctx, t->c.id, number);
 }
 
-/* A tree needs no id before its first page. */
+/* Stores a page. A tree is assigned an ID only when the first page is stored. */
 static void put_page(void *ctx, uint64_t number, struct bytes content, bool apart)
 {
     struct crdt_collection_tree *t = ctx;
@@ -50,7 +52,8 @@ static struct stored stored_of(struct bytes value)
 
     if (value.len == 0) return s;
     struct cursor in = cursor_of(value);
-    check(get_u8(&in, &s.string) && get_blob(&in, &s.cells.value)); /* it never travels */
+    /* The value is always built locally and never received, so it is well-formed. */
+    check(get_u8(&in, &s.string) && get_blob(&in, &s.cells.value));
     for (struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++)
         check(get_varint(&in, &t->begun) && get_varint(&in, &t->until_ms) &&
               get_blob(&in, &t->value));
@@ -111,7 +114,7 @@ void crdt_collection_close(struct crdt_collection *b)
     buf_free(&b->key);
 }
 
-/* ---- reading ---- */
+/* ---- Reading ---- */
 
 bool crdt_collection_show(struct item *item, int64_t now_ms)
 {
@@ -143,7 +146,7 @@ bool crdt_collection_is_key(const struct crdt_collection *b)
     return b->string == STRING_VALUE;
 }
 
-/* In the tree of cells: of the cell itself, or with a time, of its listing. */
+/* Returns the tree key of a cell, or of its B3 listing if `due_ms` is not 0. */
 static struct bytes key_of(struct crdt_collection *b, struct cell_name name,
                            int64_t due_ms)
 {
@@ -162,7 +165,8 @@ static struct cell_name name_of(const uint8_t *at, size_t len)
     return (struct cell_name){at[0], {at + 1, len - 1}};
 }
 
-/* Copies the element's key and value into `room`, and returns when the cell is due. */
+/* Copies a stored cell into `room` and points *out at it. Returns the time at which its
+ * cleanup is due, or 0. */
 static int64_t read_cell(const struct crdt_collection *b, const struct element *e,
                          struct buf *room, struct cell_bytes *out)
 {
@@ -261,7 +265,7 @@ struct crdt_collection_head crdt_collection_head_of(const struct version *v)
         ms == 0 ? INT64_MAX : ms};
 }
 
-/* ---- hidden elements ---- */
+/* ---- Hidden elements ---- */
 
 static void put_hidden_key(struct buf *out, struct cell_name name, int64_t until_ms)
 {
@@ -314,7 +318,7 @@ bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
     return out->until_ms < INT64_MAX;
 }
 
-/* B4: adds the cell's listings, or removes them. */
+/* Adds or removes the listings (B4) of a cell's hidden parts. */
 static void list_hidden(struct crdt_collection *b, struct cell_name name,
                         const struct cell *c, bool adds)
 {
@@ -342,9 +346,10 @@ static void unlist_hidden(struct crdt_collection *b, struct cell_name name,
     cell_free(&c);
 }
 
-/* ---- writing ---- */
+/* ---- Writing ---- */
 
-/* Removes the B3 listing of the stored cell and returns true, if it has one. */
+/* Reads the stored cell into *old and removes its B3 listing. Returns whether the cell
+ * was listed. */
 static bool unlist_due(struct crdt_collection *b, struct cell_name name, struct buf *room,
                        struct cell_bytes *old)
 {
@@ -356,8 +361,9 @@ static bool unlist_due(struct crdt_collection *b, struct cell_name name, struct 
     return was_ms != 0;
 }
 
-/* Stores a cell that is not listed, and lists it (B3).  Nothing is due before it came here: only
- * then can `settled` speak of it. */
+/* Stores a cell that has no listing, and lists it under `due_ms` unless that is 0 (B3).
+ * The due time is never earlier than now, because causal stability (struct settled)
+ * covers a cell only from the time it arrived here. */
 static void put_cell(struct crdt_collection *b, struct cell_name name,
                      struct cell_bytes cell, int64_t due_ms)
 {
@@ -393,11 +399,12 @@ static void note_head(struct crdt_collection_tree *t, const struct reg *r)
 
 static int64_t head_due_ms(const struct crdt_collection_tree *t)
 {
-    if (t->until_ms != 0 && t->c.tree.count == 0) return 1; /* at once */
+    if (t->until_ms != 0 && t->c.tree.count == 0) return 1; /* Due immediately. */
     return t->until_ms == INT64_MAX ? 0 : t->until_ms;
 }
 
-/* B1; and B3 of the head, when the first element comes or the last one goes. */
+/* Updates the element in the ordinary collection to match its cell (B1). Also updates the
+ * head's listing (B3) when the collection becomes empty or non-empty. */
 static void show_element(struct crdt_collection *b, struct cell_name name,
                          const struct cell *c)
 {
@@ -427,7 +434,8 @@ void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
     struct buf meta = buf_new(b->mem), room = buf_new(b->mem);
     struct cell_bytes old;
 
-    /* A cell with hidden parts is always due. */
+    /* A cell with hidden parts always has a B3 listing, so other cells have no B4
+     * listings to remove. */
     if (unlist_due(b, name, &room, &old) && name.field.len > 0)
         unlist_hidden(b, name, old, c->reg.lww, w);
     const struct bytes value = cell_encode(&meta, &room, c, w);
@@ -456,7 +464,7 @@ void crdt_collection_adopt(struct crdt_collection *b, const struct item *item)
              item->deadline_ms);
 }
 
-/* ---- what comes from other sites ---- */
+/* ---- Validating data from other sites ---- */
 
 static bool takes_name(struct cell_name name)
 {

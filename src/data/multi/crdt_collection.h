@@ -1,54 +1,75 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* bundle - a key of a multi-master shard to which elements were written.
+/* Stores a CRDT collection, which is the state of a key in MODE multi once hash, set,
+ * sorted set or list elements have been written to it.
  *
- * Each element is a cell (crdt/cell.h), as a string is.  Sites agree cell by cell, so the laws of cells
- * are those of collections.  Sites may give one key different types, so a cell's name has the type:
+ * A site is one server's replica of a MODE multi shard. A cell (crdt/cell.h) is the CRDT
+ * state of one string or element, and holds its concurrent versions. Sites merge a
+ * collection cell by cell, so collections converge because cells do. Sites can
+ * concurrently give one key different types, so the name of a cell includes a type:
  *
- *   type             field                       a version's value
- *   string           none                        the string
- *   a collection's   the element's key           the element's value or score (collection.h)
- *   a collection's   none: the type's *head*     i64 deadline, 0: none.  The longest holds.  Then, unless this
- *                                                version began the collection, i64 when that was
- *   mark             none                        under `lww` alone, and always gone: the last DEL of a collection
+ *   type        field               value of a version
+ *   string      empty               the string
+ *   collection  element's tree key  the element's value or score (collection.h)
+ *   collection  empty               the head; see below
+ *   mark        empty               none. A tombstone for the last DEL of a collection,
+ *                                   used only with CONFLICT lww.
  *
- * Commands read no cells.  Beside the tree of cells lies an ordinary collection for each type:
+ * The head is the cell for the TTL of one type's collection. Its value is the i64 expiry
+ * time (0 for no TTL), followed by the i64 creation time unless this version created the
+ * collection. Among concurrent versions, the longest TTL wins.
  *
- * B1  a collection has exactly the elements whose cells have a value without an expiry time, each as its
- *     cell shows it.  So this needs no clock.  Versions and rows with an expiry time are *hidden*
- *     (shard/multi/site_expiry.c)
- * B2  clients see one type: of the collections that have elements and are not over, the one that was
- *     begun last; else the string
- * B3  a cell with something to be forgotten, and a head that has a deadline or no elements, is listed
- *     once under the time at which it is due
- * B4  an element is listed under each expiry time of its hidden parts (level 4)
+ * Commands do not read cells. In addition to the tree of cells, the key holds an ordinary
+ * collection for each type, with these invariants:
  *
- *   item      meta CRDT_COLLECTION_META; value: u8 enum crdt_collection_string, blob tree of cells, then for each type:
- *             varint when it was begun, varint its deadline, blob collection
- *   cells     u8 type, field                     ->  varint due, blob meta, value (cell_encode)
- *   B3        u8 255, u64be due, u8 type, field  ->  u64 index of the entry that listed it
- *   B4        u8 254, u8 type, u64be expiry time, field  ->  u64 when it was hidden, in ms
+ *   B1  The collection has exactly the elements whose cells have a value without an
+ *       expiry time, each with the value that its cell shows. No clock is needed for
+ *       this. Versions and counter rows that have an expiry time are called hidden
+ *       (shard/multi/site_expiry.c).
+ *   B2  Clients see one type: the most recently created collection that is neither
+ *       empty nor expired, or else the string.
+ *   B3  A cell that needs cleanup, such as tombstone removal, is listed once under the
+ *       time when the cleanup is due. So is a head that has a TTL or no elements.
+ *   B4  An element is listed under each expiry time of its hidden parts (feature level
+ *       4).
  *
- * Owner    the item's value is borrowed until crdt_collection_close(); what is found lies in the caller's `room`
- */
+ * The key's item has the metadata CRDT_COLLECTION_META. Its value is u8 enum
+ * crdt_collection_string, the tree of cells as a blob, and for each type a varint
+ * creation time, a varint expiry time and the collection as a blob. The tree of cells
+ * contains:
+ *
+ *   cell  u8 type, field -> varint due time, blob meta, value (cell_encode())
+ *   B3    u8 255, u64be due time, u8 type, field -> u64 log index of the listing
+ *   B4    u8 254, u8 type, u64be expiry time, field -> u64 time of hiding in ms
+ *
+ * The item's value must stay valid until crdt_collection_close(). Functions with a `room`
+ * parameter copy their results into that buffer. */
 #pragma once
 
 #include "crdt/cell.h"
 #include "data/collection/collection.h"
 
-/* Bytes: one version of each site has to fit into a cell. */
+/* Maximum size of an element in bytes. One version from every site must fit in a cell. */
 enum { CRDT_COLLECTION_ELEMENT_MAX = 8 << 20 };
 
-#define CRDT_COLLECTION_META BYTES_OF("B") /* shorter than that of any version */
+/* The metadata that marks an item as a CRDT collection. The metadata of a plain cell is
+ * always longer. */
+#define CRDT_COLLECTION_META BYTES_OF("B")
+/* Returns whether an item with this metadata is a CRDT collection. */
 static inline bool meta_is_crdt_collection(struct bytes meta)
 {
     return meta.len == 1;
 }
 
-#define CRDT_COLLECTION_NOW_MS INT64_MAX /* B1: the time at which elements are read */
+/* Elements are read as of this time, so every version with an expiry time counts as
+ * expired (B1). */
+#define CRDT_COLLECTION_NOW_MS INT64_MAX
 
 enum { CRDT_COLLECTION_TYPES = ITEM_LIST - ITEM_HASH + 1 };
-enum { CRDT_COLLECTION_PLACE_BYTES = 1 + 8 + 16 }; /* in a list: part, number, dot */
+/* Size of a list element's tree key: part, number, and the dot (writer and sequence
+ * number) of the write. */
+enum { CRDT_COLLECTION_PLACE_BYTES = 1 + 8 + 16 };
 
+/* Returns whether a CRDT collection can hold this type. */
 static inline bool crdt_collection_has_type(enum item_type type)
 {
     return type >= ITEM_HASH && type <= ITEM_LIST;
@@ -61,26 +82,30 @@ struct cell_name {
 #define CELL_STRING ((struct cell_name){.type = ITEM_STRING})
 #define CELL_CLEARED ((struct cell_name){.type = ITEM_MARK})
 
+/* Returns whether the cell is a head, which holds a collection's TTL. */
 static inline bool cell_name_is_head(struct cell_name name)
 {
     return crdt_collection_has_type(name.type) && name.field.len == 0;
 }
 
-/* In a keyspace of CONFLICT lww: of heads all versions stay even so, for the longest deadline holds. */
+/* Returns whether the cell uses last-writer-wins. `lww` is true in a keyspace with
+ * CONFLICT lww. Heads keep all concurrent versions even then, so that the longest TTL
+ * wins. */
 static inline bool cell_name_is_lww(struct cell_name name, bool lww)
 {
     return lww && !cell_name_is_head(name);
 }
 
-struct cell_bytes { /* for cell_decode() */
+struct cell_bytes { /* An encoded cell, for cell_decode(). */
     struct bytes meta, value;
 };
 
-/* Where the pages lie: as struct tree_pages, for several trees.  A reader has `find` and `read` alone. */
+/* Callbacks for page storage, like struct tree_pages but for several trees. Read-only
+ * users need only `find` and `read`. */
 struct crdt_collection_pages {
     struct bytes (*find)(void *ctx, struct tree_id id, uint64_t number);
     void (*read)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
-    /* ITEM_NONE: the page goes. */
+    /* Stores a page, or deletes the page if `type` is ITEM_NONE. */
     void (*put)(void *ctx, struct tree_id id, uint64_t number, enum item_type type,
                 struct bytes content);
     struct tree_id (*new_id)(void *ctx);
@@ -91,51 +116,66 @@ struct crdt_collection_tree {
     struct collection c;
     struct tree_pages pages;
     const struct crdt_collection_pages *all;
-    int64_t begun;    /* as the times of versions */
-    int64_t until_ms; /* INT64_MAX: for ever; 0: likewise, and there is no head */
+    int64_t begun; /* Creation time, in microseconds like the timestamps of versions. */
+    /* Expiry time. INT64_MAX means no TTL, and 0 means no TTL and no head. */
+    int64_t until_ms;
 };
 
 enum crdt_collection_string { STRING_NONE = 0, STRING_MARK, STRING_VALUE };
 
-struct crdt_collection { /* it must not move while it is open */
+/* An open CRDT collection. The struct contains pointers into itself, so it must not be
+ * moved. */
+struct crdt_collection {
     struct mem *mem;
     struct crdt_collection_pages pages;
     enum crdt_collection_string string;
     struct crdt_collection_tree cells, types[CRDT_COLLECTION_TYPES];
     struct buf key;
-    /* Of the changes, for B3; the writer sets them. */
+    /* The time and log index of the current change, for the B3 listing. The caller sets
+     * them before writing. */
     struct wall now;
     struct log_index index;
 };
 
-/* An empty `value`: a new one. */
+/* Opens the CRDT collection in an item's value. An empty value opens a new collection. */
 void crdt_collection_open(struct crdt_collection *b, struct bytes value,
                           const struct crdt_collection_pages *pages, struct mem *mem);
-void crdt_collection_encode(const struct crdt_collection *b,
-                            struct buf *out); /* nothing, if it has no cell */
+/* Appends the item's value to `out`. Appends nothing if no cell is left. */
+void crdt_collection_encode(const struct crdt_collection *b, struct buf *out);
+/* Frees the memory of an open CRDT collection. */
 void crdt_collection_close(struct crdt_collection *b);
 
-/* ---- reading ---- */
+/* ---- Reading ---- */
 
-/* B2: type, value and deadline of the bundle's item become the collection's.  False: none shows. */
+/* Replaces the type, value and expiry time in `item` with those of the collection that
+ * clients see (B2). Returns false if no collection is visible. */
 bool crdt_collection_show(struct item *item, int64_t now_ms);
-bool crdt_collection_is_key(const struct crdt_collection *b); /* as cell_is_key() */
+/* Returns whether the key has any element or a string value, ignoring expiry. This is the
+ * equivalent of cell_is_key(). */
+bool crdt_collection_is_key(const struct crdt_collection *b);
+/* Returns the number of elements in the collection of this type. */
 uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type);
+/* Returns the ordinary collection of this type. */
 static inline const struct crdt_collection_tree *crdt_collection_tree(
     const struct crdt_collection *b, enum item_type type)
 {
     return &b->types[type - ITEM_HASH];
 }
 
-/* False: there is no such cell, and `out` is an empty one. */
+/* Reads the cell with this name. If there is none, sets *out to an empty cell and returns
+ * false. */
 bool crdt_collection_get(struct crdt_collection *b, struct cell_name name,
                          struct buf *room, struct cell_bytes *out);
-/* All cells, by ranks from 0; false behind the last. */
+/* Reads the cell at index `rank` in name order, starting at 0. Returns false after the
+ * last cell. */
 bool crdt_collection_at(const struct crdt_collection *b, uint64_t rank, struct buf *room,
                         struct cell_name *name, struct cell_bytes *out);
-/* The rank of a cell, there or not. */
+/* Returns the number of cells that sort before this name, whether or not its cell
+ * exists. */
 uint64_t crdt_collection_rank(struct crdt_collection *b, struct cell_name name);
-/* The first element of a range as EFFECT_CUT has it; an empty `to` is the end.  False: there is none. */
+/* Finds the first element in the range [from, to) of an EFFECT_CUT, and writes its cell's
+ * field to `field`. An empty `to` means no upper limit. Returns false if the range is
+ * empty. */
 bool crdt_collection_first(const struct crdt_collection *b, enum item_type type,
                            struct bytes from, struct bytes to, struct buf *field);
 
@@ -144,14 +184,16 @@ struct crdt_collection_due {
     int64_t ms;
     struct log_index index;
 };
+/* Finds the cell whose cleanup is due first (B3). Returns false if no cell is listed. */
 bool crdt_collection_due(const struct crdt_collection *b, struct buf *room,
                          struct crdt_collection_due *first);
 
-/* One version of a head. */
+/* The decoded value of one version of a head. */
 struct crdt_collection_head {
-    int64_t begun;    /* when the collection was created, as the times of versions */
-    int64_t until_ms; /* INT64_MAX: no TTL */
+    int64_t begun;    /* Creation time of the collection in microseconds. */
+    int64_t until_ms; /* Expiry time; INT64_MAX means no TTL. */
 };
+/* Decodes a version of a head. */
 struct crdt_collection_head crdt_collection_head_of(const struct version *v);
 
 /* The hidden parts of one element that have the same expiry time. */
@@ -159,7 +201,8 @@ struct crdt_collection_hidden {
     struct cell_name name;
     int64_t until_ms, hidden_ms;
 };
-/* Finds the element of this type with the earliest expiry time at or after `from_ms` (B4). */
+/* Finds the hidden element of this type with the earliest expiry time at or after
+ * `from_ms` (B4). Returns false if there is none. */
 bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_type type,
                                   int64_t from_ms, struct buf *room,
                                   struct crdt_collection_hidden *out);
@@ -168,15 +211,20 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
 bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
                                  struct crdt_collection_hidden *out);
 
-/* ---- writing ---- */
+/* ---- Writing ---- */
 
-/* `c` has the bytes of all its values, and none of them lies in the bundle. */
+/* Stores a cell and updates the ordinary collection and the listings. All values in `c`
+ * must be loaded, and none may point into `b`. */
 void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
                          const struct cell *c, struct writers *w);
-/* The item that the key had as a string, with all of its value. */
+/* Stores the key's former string item as the string cell of a new CRDT collection. The
+ * item's value must be fully loaded. */
 void crdt_collection_adopt(struct crdt_collection *b, const struct item *item);
 
-/* Whether a write or a cell from another site is such as commands make them.  Not for the string. */
+/* Returns whether a write from another site has a form that commands produce. Not for use
+ * on the string cell. */
 MUST_USE bool crdt_collection_takes_write(struct cell_name name, const struct write *w,
                                           bool lww);
+/* Returns whether a cell from another site has a form that commands produce. Not for use
+ * on the string cell. */
 MUST_USE bool crdt_collection_takes_cell(struct cell_name name, const struct cell *c);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Merges the concurrent versions of a MODE multi value by their merge rule (bits,
+ * HyperLogLog union, highest or lowest score) and adds the counter. */
 #include "data/multi/merged.h"
 
 #include <math.h>
@@ -20,13 +22,15 @@ static void free_versions(const struct reg *r, struct edited alive)
     mem_free(r->mem, alive.at, r->n * sizeof *alive.at);
 }
 
-/* A value that the store has left out is far too long to be a sketch. */
+/* Returns whether the value is a HyperLogLog. A value that the store did not load is far
+ * too long to be one. */
 static bool is_sketch(struct bytes value)
 {
     return value.at != NULL && hll_is_sketch(value);
 }
 
-/* Returns false if a sketch is corrupt. */
+/* Writes the union of the HyperLogLog versions to `out`. Returns false if one is
+ * corrupt. */
 static bool put_union(struct buf *out, struct edited alive)
 {
     struct hll h = {0};
@@ -79,7 +83,8 @@ struct bytes merged_value(const struct cell *c, const struct shown *shown,
     room->len = 0;
     if (shown->value != NULL)
         base = merge_versions(&c->reg, shown->value, type, now_ms, room);
-    if (!shown->counts || room->len > 0) return base; /* merged bits are not a number */
+    /* If `room` holds a merged bitmap or HyperLogLog, there is no number to add to. */
+    if (!shown->counts || room->len > 0) return base;
 
     const struct bytes result = cell_result(c, now_ms);
     if (type == ITEM_ZSET ? result.len == SCORE_BYTES && !isnan(score_load(result.at))
@@ -87,7 +92,7 @@ struct bytes merged_value(const struct cell *c, const struct shown *shown,
         return result;
     if (type != ITEM_ZSET)
         return number_put_sum(room, base, shown->sum) ? buf_bytes(room) : base;
-    /* A sum is finite, so a score is a number even if its base is infinite. */
+    /* The sum is finite, so adding it to an infinite score cannot give NaN. */
     const double score = base.len > 0 ? score_load(base.at) : 0;
     score_store(buf_extend(room, SCORE_BYTES), score + shown->sum.part);
     return buf_bytes(room);

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* merged - computes the value that clients see from the versions and counter rows of a cell.
+/* Computes the value that clients see for a cell, which is the CRDT state of one key or
+ * element in MODE multi (crdt/cell.h).
  *
- * The latest version is the base.  If it has a merge rule (crdt/rule.h), the concurrent versions
- * are merged into it.  Then the rows are added.  The result depends only on the cell and the time,
- * so all sites that have the same writes show the same value.
- */
+ * A cell holds concurrent versions of the value and counter rows, which are the
+ * increments of each writer. The latest version is the base. If that version has a merge
+ * rule (crdt/rule.h), the concurrent versions are merged into the base. Then the counter
+ * rows are added. The result depends only on the cell and the time, so all replicas that
+ * have the same writes show the same value. */
 #pragma once
 
 #include "crdt/cell.h"
@@ -14,6 +16,6 @@
  * value is borrowed from the cell or from `room`, whose contents are replaced. */
 struct bytes merged_value(const struct cell *c, const struct shown *shown,
                           enum item_type type, int64_t now_ms, struct buf *room);
-/* Returns whether the latest version has a merge rule, and the merged value contains the effect
- * of every version that is alive. */
+/* Returns whether the latest version has a merge rule, and the merged value includes the
+ * changes of every unexpired version. */
 bool merged_loses_nothing(const struct reg *r, int64_t now_ms);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on values that were written side by side: VGET, VSET, VDEL, CONFLICTS. */
+/* Implements VGET, VSET, VDEL and CONFLICTS, which expose concurrently written values
+ * (siblings) in MODE multi. The shard does most of the work through struct view_many. */
 #include "data/eval.h"
 
 static const struct view_many *many_of(const struct command_call *call)
@@ -15,7 +16,7 @@ void eval_vget(const struct command_call *call)
     if (many != NULL) many->versions(call->view->ctx, call->args[1], call->reply);
 }
 
-/* VSET key context value, VDEL key context. */
+/* Implements "VSET key context value" and "VDEL key context". */
 void eval_vset(const struct command_call *call)
 {
     const struct view_many *many = many_of(call);
@@ -35,7 +36,8 @@ void eval_vset(const struct command_call *call)
     reply_ok(call->reply);
 }
 
-/* CONFLICTS count, of one shard. */
+/* Implements one shard's part of CONFLICTS. The server passes the count as the only
+ * argument. */
 void eval_conflicts(const struct command_call *call)
 {
     const struct view_many *many = call->view->many;

@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Writes the parts of a DUMP payload and computes its CRC64. dump.h describes the
+ * format. */
 #include "data/rdb/dump.h"
 
 #include "base/check.h"
 #include "data/collection/field_ttl.h"
 
 enum { LENGTH_6 = 64, LENGTH_14 = 16384 };
-#define CRC64_POLYNOMIAL UINT64_C(0x95ac9329ac4bc9b5) /* [REDIS crc64.c], reflected */
+/* The polynomial of [REDIS crc64.c], in reflected bit order. */
+#define CRC64_POLYNOMIAL UINT64_C(0x95ac9329ac4bc9b5)
 
 static uint64_t crc_step(uint64_t crc, uint32_t bits)
 {
@@ -14,7 +17,8 @@ static uint64_t crc_step(uint64_t crc, uint32_t bits)
     return crc;
 }
 
-/* Slicing by 8. */
+/* Computes the CRC eight bytes at a time ("slicing by 8"). `len` must be a multiple of
+ * 8. */
 static uint64_t crc_words(uint64_t crc, const uint8_t *at, size_t len)
 {
     uint64_t table[8][256];
@@ -33,7 +37,8 @@ static uint64_t crc_words(uint64_t crc, const uint8_t *at, size_t len)
     return crc;
 }
 
-/* The tables are made at each call, so short runs go by half bytes, whose table is small. */
+/* The lookup tables are built on every call. Short inputs are therefore processed four
+ * bits at a time, which needs only a small table. */
 uint64_t crc64(uint64_t crc, struct bytes b)
 {
     enum { WORDS_FROM = 2048 };

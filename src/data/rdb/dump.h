@@ -1,20 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* dump - a key's value as Redis' DUMP writes it and RESTORE reads it.
+/* Encodes and decodes the payloads of DUMP and RESTORE, which use Redis' RDB format for
+ * values.
  *
- *   u8 type, the value, u16 version, u64 CRC64 of all before it
+ *   payload  u8 kind, the value, u16 RDB version, u64 CRC64 of all preceding bytes
+ *   length   one byte if below 64; 0x40 and 14 bits; 0x80 and u32be; or 0x81 and u64be
+ *   string   a length and the bytes; 0xC0 to 0xC2 and an integer of 1, 2 or 4 bytes;
+ *            or 0xC3, two lengths and LZF-compressed bytes
  *
- *   length  below 64 in a byte; 0x40 and 14 bits; 0x80 and u32; 0x81 and u64 (big-endian)
- *   string  a length and its bytes; or 0xC0 to 0xC2 and a number of 1, 2 or 4 bytes; or 0xC3, two lengths and what
- *           LZF made of it
+ * sennit writes only the plain kinds, which Redis 4.0 and later can read: 0 string, 1
+ * list, 2 set, 4 hash and 5 sorted set. A collection starts with its number of elements.
+ * sennit also reads the compact kinds that Redis 2.6 to 7.2 use for small collections.
+ * stream_dump.h describes streams.
  *
- * Written are the plain forms alone, which all versions of Redis from 4.0 on read: type 0 string, 1 list, 2 set, 4
- * hash, 5 sorted set, each with its number of elements first.  Read are also those that Redis 2.6 to 7.2 packs small
- * collections into.  stream_dump.h has the form of streams.
- *
- * A hash whose fields have deadlines is type 24 of Redis 7.4: u64 the first deadline, the number of fields, and before
- * each a length: 0, or 1 more than its deadline lies behind the first.  Type 25 is read: the same u64, then a listpack
- * of name, value and deadline.
- */
+ * A hash with field TTLs is written as kind 24 of Redis 7.4: u64 earliest expiry time,
+ * the number of fields, then the fields. Each field is preceded by a length that is 0 for
+ * no TTL, or else its expiry time minus the earliest plus 1. Kind 25 is only read: the
+ * same u64, then a listpack with the name, value and expiry time of each field. */
 #pragma once
 
 #include "data/collection/ordered_walk.h"
@@ -22,10 +23,12 @@
 enum {
     DUMP_VERSION_MAX = 12,
     DUMP_TAIL = 2 + 8,
-    UNDUMP_ELEMENTS_MAX = 1 << 18, /* they are one entry, and the loop waits for it */
+    /* Maximum number of elements in a payload. They form one log entry, and the event
+     * loop is blocked while it is processed. */
+    UNDUMP_ELEMENTS_MAX = 1 << 18,
 };
 
-/* The first byte; the numbers are Redis'. */
+/* The first byte of a payload. The numbers are Redis' RDB types. */
 enum dump_kind {
     KIND_STRING = 0,
     KIND_LIST = 1,
@@ -49,15 +52,21 @@ enum dump_kind {
     KIND_HASH_TIMED_PACK = 25,
 };
 
+/* Returns `crc` updated with the bytes `b`, using Redis' CRC64. */
 uint64_t crc64(uint64_t crc, struct bytes b);
 
+/* Appends the plain kind byte for a type. */
 void dump_put_type(struct buf *out, enum item_type type);
-/* Of a collection but a stream: all before its `count` elements. */
+/* Appends the start of a payload for a collection of `count` elements. Not for
+ * streams. */
 void dump_put_head(struct buf *out, const struct collection *c, enum item_type type,
                    uint64_t count);
-void dump_put_length(struct buf *out, uint64_t len); /* of a string that follows, too */
+/* Appends a length, which may be a count or the length of a following string. */
+void dump_put_length(struct buf *out, uint64_t len);
+/* Appends a score as a binary double. */
 void dump_put_score(struct buf *out, double score);
-/* `crc`: of all before it.  The version is the oldest that has the kind. */
+/* Appends the version and the checksum. `crc` is the checksum of the payload so far. The
+ * version is the oldest one that supports `kind`. */
 void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc);
 
 /* Begins a walk over the elements in the order of a payload.  That is insertion order for an
@@ -65,26 +74,33 @@ void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc);
 void dump_walk_begin(struct ordered_walk *w, const struct collection *c,
                      enum item_type type);
 
-/* An element as the payload has it, but for the value, which follows if it is one of a hash or list. */
+/* Appends an element. For a hash or list, the caller must then append the bytes of the
+ * element's value. */
 void dump_put_element(struct buf *out, const struct collection *c, enum item_type type,
                       const struct element *element);
+/* Returns the size of an element in a payload, including its value. */
 uint64_t dump_element_length(const struct collection *c, enum item_type type,
                              const struct element *element);
 
-/* One string of a payload; if it is packed, *out lies in `room`. */
+/* Reads one string of a payload. A compressed or integer-encoded string is decoded into
+ * `room`. Returns false if the string is invalid. */
 MUST_USE bool undump_string(struct cursor *in, struct buf *room, struct bytes *out);
 
+/* The input and result of undump(). */
 struct undumped {
-    struct wall
-        now;    /* the caller's: fields that have expired are left out, perhaps all */
-    bool timed; /* its kind has deadlines of fields */
+    /* Set by the caller. Hash fields that expired before this time are dropped, which can
+     * leave no fields. */
+    struct wall now;
+    bool timed; /* The payload is a hash with field TTLs. */
     enum item_type type;
     uint64_t elements;
-    /* A string's; of a collection the field and the value of each effect that puts an element, as blobs.  The
-     * caller makes and frees it. */
+    /* The string itself, or for a collection the tree key and value of each element as
+     * blobs. The caller creates and frees this buffer. */
     struct buf value;
 };
 
-/* Refuses what is damaged, of an unknown kind, too large, or has an element twice. */
+/* Decodes a payload that has passed undump_is_whole(). Returns an error code if the
+ * payload is corrupt, has an unknown kind, is too large or contains an element twice. */
 MUST_USE enum error_code undump(struct bytes payload, struct undumped *out);
-MUST_USE bool undump_is_whole(struct bytes payload); /* by its sum and version */
+/* Returns whether the payload has a correct checksum and a supported version. */
+MUST_USE bool undump_is_whole(struct bytes payload);

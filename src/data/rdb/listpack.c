@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the writer and the reader for listpacks. listpack.h describes the format. */
 #include "data/rdb/listpack.h"
 
 enum {
@@ -11,7 +12,8 @@ enum {
     END = 0xFF,
 };
 
-/* Redis takes a further byte one length earlier than it would have to, but for the second. */
+/* Returns the size of the trailing length of an item of `len` bytes. Except for the
+ * first, Redis' thresholds are one lower than necessary, and these must match them. */
 static uint32_t tail_bytes(size_t len)
 {
     return len < 128 ? 1 : len < 16383 ? 2 : len < 2097151 ? 3 : len < 268435455 ? 4 : 5;
@@ -73,7 +75,7 @@ struct bytes listpack_end(struct listpack *p)
     return buf_bytes(&p->bytes);
 }
 
-/* ---- reading ---- */
+/* ---- Reading ---- */
 
 static int64_t sign_of(uint64_t v, uint32_t bits)
 {

@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* listpack - Redis' packed run of strings and numbers, as it stands in a DUMP.
+/* Encodes and decodes listpacks, Redis' compact sequences of strings and integers that
+ * occur in DUMP payloads.
  *
- *   u32 bytes in all, u16 items (65535: that many or more), the items, 0xFF
- *   item    a number: 0 and 7 bits; 110 and 13 bits; 0xF1 to 0xF4 and 2, 3, 4 or 8 bytes
- *           a string behind its length: 10 and 6 bits; 1110 and 12 bits; 0xF0 and u32
- *           then the length of all that in groups of 7 bits, for readers that go backwards
- */
+ *   listpack  u32 total bytes, u16 item count (65535 means at least that many), the
+ *             items, 0xFF
+ *   item      an integer or a string, then the size of that encoding in groups of 7
+ *             bits, which allows reading backwards
+ *   integer   0 and 7 bits; 110 and 13 bits; or 0xF1 to 0xF4 and 2, 3, 4 or 8 bytes
+ *   string    a length, then the bytes. The length is 10 and 6 bits; 1110 and 12 bits;
+ *             or 0xF0 and u32 */
 #pragma once
 
 #include "base/buf.h"
@@ -14,23 +17,30 @@
 enum { LISTPACK_HEAD = 4 + 2 };
 
 struct listpack {
-    struct buf bytes; /* the caller's to free */
+    struct buf bytes; /* The caller must free this buffer. */
     uint64_t items;
 };
 
+/* Returns a new, empty listpack. */
 struct listpack listpack_new(struct mem *mem);
+/* Appends a string item. */
 void listpack_put(struct listpack *p, struct bytes s);
+/* Appends an integer item. */
 void listpack_put_number(struct listpack *p, int64_t v);
+/* Completes the listpack and returns its bytes. */
 struct bytes listpack_end(struct listpack *p);
 
 struct listpack_reader {
-    struct cursor in;          /* the items that are left */
-    char number[I64_TEXT_MAX]; /* the item given last may lie here */
+    struct cursor in;          /* The items that have not been read yet. */
+    char number[I64_TEXT_MAX]; /* Holds the text of the last item if it was an integer. */
 };
 
-/* False: it is damaged, or at its end. */
+/* Starts reading a listpack. Returns false if its header or end marker is invalid. */
 MUST_USE bool listpack_open(struct listpack_reader *r, struct bytes pack);
+/* Reads the next item as text. Returns false at the end or if the item is corrupt. */
 MUST_USE bool listpack_get(struct listpack_reader *r, struct bytes *out);
+/* Works like listpack_get(), but also returns false if the item is not an integer. */
 MUST_USE bool listpack_get_number(struct listpack_reader *r, int64_t *out);
-/* A signed little-endian number of 1 to 8 bytes, as Redis' other packed forms have them too. */
+/* Reads a signed little-endian integer of 1 to 8 bytes. Redis' other compact formats use
+ * such integers too. Returns false if the input is too short. */
 MUST_USE bool listpack_get_signed(struct cursor *in, uint32_t bytes, int64_t *out);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* DUMP and RESTORE. */
+/* Implements DUMP and RESTORE, including sennit's RESTORE option AT, which restores a
+ * large collection in parts. */
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/list.h"
@@ -13,7 +14,8 @@ static void read_large(void *ctx, const struct element *element, struct buf *out
     elements_read(ctx, element, out);
 }
 
-/* These two give false when they stop early, past `most` bytes. */
+/* put_stream() and put_elements() append a collection's payload. They return false if
+ * they stopped early because it exceeded `most` bytes. */
 static bool put_stream(struct elements *e, uint64_t most, struct buf *out)
 {
     struct stream_dump d;
@@ -42,12 +44,13 @@ static bool put_elements(struct elements *e, uint64_t most, struct buf *out)
     return left == 0;
 }
 
-/* False: it has answered. */
+/* Appends the payload of the collection in args[1]. Returns false after replying with an
+ * error. */
 static bool put_collection(const struct command_call *call, enum item_type type,
                            struct buf *out)
 {
-    const uint64_t room = mem_left(out->mem) / 2 +
-                          REPLY_BYTES_FREE; /* the reply is a copy */
+    /* Use only half of the free memory, because the payload is copied into the reply. */
+    const uint64_t room = mem_left(out->mem) / 2 + REPLY_BYTES_FREE;
     const uint64_t most = room < REPLY_BYTES_MAX ? room : REPLY_BYTES_MAX;
     struct elements e;
 
@@ -102,8 +105,8 @@ void eval_dump(const struct command_call *call)
 
 struct options {
     bool replace, absolute, idle, frequency;
-    bool is_part; /* of a collection, ... */
-    int64_t at;   /* ... behind so many elements */
+    bool is_part; /* The AT option was given: the payload is part of a collection. */
+    int64_t at;   /* Number of elements that precede the part. */
 };
 
 static enum error_code options_read(const struct command_call *call, struct options *o)
@@ -191,7 +194,10 @@ static bool has_element(struct elements *e, uint64_t rank, struct bytes field,
     return bytes_equal(buf_bytes(&e->field), value);
 }
 
-/* Where fields expire their number tells nothing.  But parts come in the order of the tree. */
+/* Returns whether `part` directly follows the elements that the collection already has.
+ * Normally the element count must equal `at`. With field TTLs the count may have dropped,
+ * so the part's first field must instead sort after all existing fields; parts arrive in
+ * tree order. */
 static bool follows(const struct elements *e, const struct undumped *part, uint64_t at)
 {
     struct cursor in = cursor_of(buf_bytes(&part->value));
@@ -202,7 +208,9 @@ static bool follows(const struct elements *e, const struct undumped *part, uint6
            tree_rank(&e->c.tree, first) == collection_count(&e->c, e->type);
 }
 
-/* A backup brings a large collection in parts, and may send one again. */
+/* Adds a part of a large collection, as sent when restoring a backup. A part may be sent
+ * again: if the collection already has the part's elements, the reply is the element
+ * count. */
 static void put_part(const struct command_call *call, const struct undumped *part,
                      uint64_t at)
 {
@@ -253,7 +261,8 @@ static enum error_code payload_read(const struct command_call *call, struct undu
     return mem_room(u->value.mem, logged) ? ERROR_NONE : ERROR_FULL_MEMORY;
 }
 
-/* NONE: it has answered. */
+/* Executes RESTORE. Returns ERROR_NONE after replying, or else the error that the caller
+ * must reply with. */
 static enum error_code restore(const struct command_call *call, struct undumped *u)
 {
     int64_t deadline_ms = 0;

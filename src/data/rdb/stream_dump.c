@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Writes a stream with its consumer groups in Redis' RDB format. stream_dump.h describes
+ * the layout. */
 #include "data/rdb/stream_dump.h"
 
 #include "data/rdb/listpack.h"
 
-/* Things whose number stands before them. */
+/* Buffers a list of items, because the payload needs their count before the items. */
 struct counted {
     struct buf all;
     uint64_t n;
@@ -46,7 +48,7 @@ static bool has_room(const struct stream_dump *d)
     return d->bytes <= d->bytes_max && d->done < d->done_max;
 }
 
-/* ---- entries ---- */
+/* ---- Entries ---- */
 
 struct node {
     struct listpack pack;
@@ -61,7 +63,7 @@ static void node_begin(struct node *n, struct stream_id id, const struct stream_
 
     n->id = id;
     buf_put(&n->shape, f->shape.at, f->shape.len);
-    listpack_put_number(&n->pack, 0); /* live entries: set at the end */
+    listpack_put_number(&n->pack, 0); /* Live entry count; put_node() sets it. */
     listpack_put_number(&n->pack, 0);
     listpack_put_number(&n->pack, (int64_t)f->n);
     for (struct cursor names = f->names; get_blob(&names, &name);)
@@ -100,7 +102,7 @@ static void add_entry(struct stream_dump *d, struct node *n, struct bytes shapes
     d->done++;
 }
 
-/* False: no entry is left. */
+/* Appends the next node of entries. Returns false if no entry is left. */
 static bool put_node(struct stream_dump *d, struct bytes shapes, struct buf *out)
 {
     static_assert(STREAM_NODE_ENTRIES <= INT8_MAX,
@@ -137,9 +139,11 @@ static void put_entries(struct stream_dump *d, struct buf *out)
     dump_put_length(out, head.added);
 }
 
-/* ---- groups ---- */
+/* ---- Consumer groups ---- */
 
-/* Steps to the next group or consumer, unless one is unfinished, and opens the walk over what it has. */
+/* Advances `outer` to the next group or consumer, and opens `inner` over its consumers or
+ * pending entries. Does nothing if the current one is unfinished (*inside). Returns false
+ * at the end. */
 static bool enter(struct stream_dump *d, struct stream_walk *outer,
                   struct stream_walk *inner, bool *inside)
 {
@@ -182,7 +186,7 @@ static void put_consumer(struct stream_dump *d, struct counted *pending, struct 
     for (; has_room(d) && stream_next(&d->owned); ids.n++) {
         put_raw_id(d, &ids.all, d->owned.at.id);
         put_pending(d, d->owned.at, &pending->all);
-        d->done += 2; /* in PENDING and in OWNED */
+        d->done += 2; /* One element in PENDING and one in OWNED. */
     }
     if (has_room(d)) leave(&d->owned, &d->in_consumer);
     pending->n += ids.n;
@@ -205,7 +209,7 @@ static void put_group(struct stream_dump *d, struct buf *out)
     put_counted(out, &consumers);
 }
 
-/* ---- parts ---- */
+/* ---- Parts ---- */
 
 static enum dump_kind oldest_kind(const struct tree *t)
 {
@@ -252,5 +256,7 @@ void stream_dump_part(struct stream_dump *d, uint64_t bytes_max, uint32_t elemen
     for (; has_room(d) && enter(d, &d->groups, &d->consumers, &d->in_group); groups.n++)
         put_group(d, &groups.all);
     put_counted(out, &groups);
-    if (has_room(d)) d->done = d->c->tree.count; /* also if a peer's tree had strays */
+    /* The whole stream has been written. Set `done` explicitly, because a tree received
+     * from another server could contain elements that the walks do not reach. */
+    if (has_room(d)) d->done = d->c->tree.count;
 }

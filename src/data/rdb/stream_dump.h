@@ -1,21 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* stream_dump - a stream in the form of DUMP (dump.h), whole or in parts.
+/* Writes a stream as a DUMP payload (dump.h), either whole or in parts.
  *
- *   stream    length n, n nodes, length entries, last id, first id*, greatest id deleted*, length entries added*,
- *             length n, n groups
- *   node      string: a raw id; string: a listpack of live entries, deleted entries, n, n names, 0, the entries
- *   entry     flags, its two differences from the node's id, the values (or n, then n names each with its value),
- *             how many items that were
- *   group     string name, last id, length entries read*, length n, n pending, length n, n consumers
- *   pending   raw id, u64 time delivered, length deliveries
- *   consumer  string name, u64 time seen, u64 time active**, length n, n raw ids
+ *   stream    length n, n nodes, length entries, last ID, first ID*,
+ *             greatest deleted ID*, length entries added*, length n, n groups
+ *   node      a string with a raw ID; a string with a listpack of: live entries, deleted
+ *             entries, n, n field names, 0, the entries
+ *   entry     flags, the two differences from the node's ID, the values (or n, then n
+ *             names with their values), the number of preceding items in the entry
+ *   group     string name, last ID, length entries read*, length n, n pending,
+ *             length n, n consumers
+ *   pending   raw ID, u64 delivery time, length deliveries
+ *   consumer  string name, u64 seen time, u64 active time**, length n, n raw IDs
  *
- * An id is two lengths, a raw id two u64be.  Kind 15 lacks what has a star, and kind 19 what has two.  Kind 19 is
- * written unless that loses something, since Redis 7.0 reads it too.
+ * An ID is two lengths, and a raw ID is two u64be. Kind 15 lacks the starred fields, and
+ * kind 19 lacks the field with two stars. sennit writes kind 19, which Redis 7.0 can
+ * read, unless that would lose an active time.
  *
- * Each part is a stream of its own with some of the elements, entries first.  It repeats the head, and the group and
- * consumer that the part before has left unfinished.
- */
+ * Each part is a valid stream payload with some of the elements; entries come first.
+ * Every part repeats the stream's IDs and counters, and any group and consumer that the
+ * previous part left unfinished. */
 #pragma once
 
 #include "data/rdb/dump.h"
@@ -23,7 +26,7 @@
 
 enum { STREAM_RAW_ID = 16, STREAM_ENTRY_DELETED = 1, STREAM_ENTRY_SAME_NAMES = 2 };
 
-/* Appends a value that the tree has left out. */
+/* Appends a large element value that the tree did not load. */
 typedef void stream_dump_read(void *ctx, const struct element *element, struct buf *out);
 
 struct stream_dump {
@@ -31,15 +34,20 @@ struct stream_dump {
     stream_dump_read *read;
     void *ctx;
     enum dump_kind kind;
-    uint64_t done; /* elements of the tree that the parts so far bring */
+    uint64_t done; /* Number of tree elements covered by the parts so far. */
     struct stream_walk entries, groups, consumers, owned;
-    bool in_group, in_consumer;          /* `consumers`, `owned` are open */
-    uint64_t bytes, bytes_max, done_max; /* of the part at hand */
+    /* The walks `consumers` and `owned`, respectively, are open. */
+    bool in_group, in_consumer;
+    /* The current part's size, and its limits for `bytes` and `done`. */
+    uint64_t bytes, bytes_max, done_max;
 };
 
+/* Starts dumping the stream `c`. */
 void stream_dump_open(struct stream_dump *d, const struct collection *c,
                       stream_dump_read *read, void *ctx);
+/* Frees the memory of a dump. */
 void stream_dump_close(struct stream_dump *d);
-/* Appends the next part, without a tail.  It ends soon after one of the bounds is passed. */
+/* Appends the next part, without the version and checksum. The part ends shortly after it
+ * exceeds `bytes_max` or `elements_max`. */
 void stream_dump_part(struct stream_dump *d, uint64_t bytes_max, uint32_t elements_max,
                       struct buf *out);

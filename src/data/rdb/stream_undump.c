@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads the form of stream_dump.h.  Ids must ascend, counts must be true, and each pending entry needs exactly one
- * consumer. */
+/* Decodes a stream from a DUMP payload (stream_dump.h). A valid payload has ascending
+ * IDs, correct counts and exactly one consumer for each pending entry. */
 #include "base/hash.h"
 #include "data/rdb/listpack.h"
 #include "data/rdb/stream_dump.h"
@@ -10,10 +10,13 @@ struct reader {
     struct reading *r;
     struct cursor *in;
     enum dump_kind kind;
-    struct stream_head head; /* while entries come: of those so far */
+    /* While entries are being read, describes the entries so far. */
+    struct stream_head head;
     struct stream_id first;
     struct buf room, group_room, node_shape, shape, value;
-    struct omap *unowned; /* hash of a raw id -> that pending entry in the payload */
+    /* Pending entries without a consumer so far: maps the hash of a raw ID to the entry's
+     * position in the payload. */
+    struct omap *unowned;
 };
 
 static bool put(struct reader *s, const struct stream_key *key, struct bytes value)
@@ -32,12 +35,12 @@ static struct stream_id raw_id(struct bytes raw)
     return (struct stream_id){load_u64be(raw.at), load_u64be(raw.at + sizeof(uint64_t))};
 }
 
-/* ---- entries ---- */
+/* ---- Entries ---- */
 
 struct node {
     struct listpack_reader items;
     struct stream_id id;
-    int64_t live, deleted; /* entries still to come */
+    int64_t live, deleted; /* Numbers of live and deleted entries still to be read. */
     int64_t names;
 };
 
@@ -55,7 +58,7 @@ static bool get_shape(struct listpack_reader *items, int64_t n, bool between_val
     return n > 0;
 }
 
-/* Into s->value. */
+/* Decodes the fields of one entry into s->value. Returns false if they are invalid. */
 static bool get_fields(struct reader *s, struct node *node, bool same_names, bool lives)
 {
     struct buf *shape = same_names ? &s->node_shape : &s->shape;
@@ -67,7 +70,8 @@ static bool get_fields(struct reader *s, struct node *node, bool same_names, boo
         struct listpack_reader ahead = node->items;
         if (!get_shape(&ahead, n, true, shape)) return false;
     }
-    /* No bound counts deleted entries, so long names are not copied for each of them. */
+    /* Deleted entries count toward no limit, so avoid copying long field names for each
+     * of them. */
     stream_fields_begin(&s->value, lives ? buf_bytes(shape) : BYTES_OF(""));
     for (int64_t i = 1; i <= n; i++) {
         if (!same_names && !listpack_get(&node->items, &item)) return false;
@@ -126,7 +130,7 @@ static bool take_head(struct reader *s)
 {
     struct stream_head *head = &s->head;
     const struct stream_id top = head->last;
-    struct stream_id first; /* the entries tell it */
+    struct stream_id first; /* Read but ignored; the entries determine the first ID. */
 
     if (!undump_count(s->in, &head->added) || head->added != head->length) return false;
     if (!get_id(s->in, &head->last) || stream_id_less(head->last, top)) return false;
@@ -138,7 +142,7 @@ static bool take_head(struct reader *s)
                stream_head_encode(&s->value, head));
 }
 
-/* ---- groups ---- */
+/* ---- Consumer groups ---- */
 
 static bool get_name(struct reader *s, struct buf *room, struct bytes *name)
 {
@@ -202,7 +206,7 @@ static bool take_consumer(struct reader *s, struct bytes group)
     return true;
 }
 
-/* A length, and so many. */
+/* Reads a count and calls `take` that many times. Returns false on the first failure. */
 static bool take_each(struct reader *s, bool (*take)(struct reader *s))
 {
     uint64_t n;

@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* TXDUMP: a value that is too large for another shard is refused before it is read. */
+/* Implements TXDUMP, which cross-shard transactions use to read a value. TXDUMP works
+ * like DUMP, but first rejects a value that exceeds the given limits. */
 #include "data/collection/elements.h"
 
-/* About what the collection takes as effects; the count ends behind `most`. */
+/* Estimates the size of the effects that would create the collection. Counting stops once
+ * the size exceeds `most`. */
 static uint64_t bytes_of_elements(const struct elements *e, uint64_t most)
 {
-    enum { EFFECT_BYTES = 8 }; /* beside key, field and value */
-    /* The second order of a sorted set does not travel. */
+    /* Overhead of an effect besides its key, field and value. */
+    enum { EFFECT_BYTES = 8 };
+    /* A sorted set stores each member twice, but needs only one effect per member. */
     uint64_t left = e->type == ITEM_ZSET ? elements_count(e) : e->c.tree.count;
     uint64_t bytes = 0;
     struct tree_walk w;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The forms in which Redis stores values.  All is bytes from outside: what does not fit ends the reading. */
+/* Decodes DUMP payloads in all the RDB encodings that sennit accepts (dump.h). The
+ * payload comes from a client, so any inconsistency ends the decoding with an error. */
 #include "data/rdb/undump.h"
 
 #include <math.h>
@@ -16,16 +17,19 @@ bool undump_fits(struct reading *r, uint64_t size, uint64_t most,
     return size <= most;
 }
 
-/* A little that is packed may be much. */
+/* Returns whether the output may grow by `more` bytes. A small compressed payload can
+ * expand to a very large value. */
 static bool may_grow(struct reading *r, uint64_t so_far, uint64_t more)
 {
     return undump_fits(r, so_far + more, VALUE_MAX, ERROR_DUMP_LARGE) &&
            undump_fits(r, more, mem_left(r->mem), ERROR_FULL_MEMORY);
 }
 
-/* ---- elements ---- */
+/* ---- Elements ---- */
 
-/* By 64 bits of a hash: among the most elements, two meet by chance in one payload of 30 million. */
+/* Returns whether the tree key r->key has not occurred before. Only 64-bit hashes are
+ * compared, so about one in 30 million payloads of the maximum size is wrongly
+ * rejected. */
 static bool is_new(struct reading *r)
 {
     if (r->key.at[0] == PART_LIST || r->key.at[0] == PART_ENTRIES) return true;
@@ -59,7 +63,7 @@ static bool put_scored(struct reading *r, double score)
     uint8_t bytes[SCORE_BYTES];
 
     if (isnan(score)) return false;
-    r->n++; /* it lies in the tree twice */
+    r->n++; /* A member is stored twice in the tree, so it counts twice. */
     score_store(bytes, score);
     return put_named(r, (struct bytes){bytes, sizeof bytes});
 }
@@ -71,7 +75,8 @@ static bool take_scored(struct reading *r, struct bytes text)
     return number_parse_double(text, NUMBER_ANY_SIZE, &score) && put_scored(r, score);
 }
 
-/* The next string of a collection: an element, or half of one. */
+/* Processes the next string of a collection: a list element, a set member, a name, or the
+ * value or score for the previous name. */
 static bool take(struct reading *r, struct bytes s)
 {
     if (r->type == ITEM_LIST) {
@@ -94,9 +99,10 @@ static bool take_number(struct reading *r, int64_t v)
     return take(r, (struct bytes){(const uint8_t *)text, format_i64(text, v)});
 }
 
-/* ---- lengths and strings ---- */
+/* ---- Lengths and strings ---- */
 
-/* *coded: it is no length, but tells how a string is written. */
+/* Reads a length. If *coded is set, *len is not a length but the code of a special string
+ * encoding. */
 static bool get_length(struct cursor *in, uint64_t *len, bool *coded)
 {
     struct bytes more;
@@ -127,8 +133,9 @@ bool undump_count(struct cursor *in, uint64_t *n)
     return get_length(in, n, &coded) && !coded;
 }
 
-/* LZF: a byte below 32 tells how many bytes follow as they are; any other, how far back to copy from, and how
- * much. */
+/* Decompresses LZF data, which must give exactly `len` bytes. A control byte below 32
+ * introduces literal bytes. Any other control byte introduces the length and distance of
+ * a copy from earlier output. */
 static bool expand(struct bytes from, size_t len, struct buf *out)
 {
     struct cursor in = cursor_of(from);
@@ -181,7 +188,7 @@ bool undump_next(struct reading *r, struct buf *room, struct bytes *out)
     return true;
 }
 
-/* ---- packed collections ---- */
+/* ---- Listpacks, ziplists and intsets ---- */
 
 static bool take_pack(struct reading *r, struct bytes pack)
 {
@@ -255,7 +262,7 @@ static bool take_ints(struct reading *r, struct bytes set)
     return true;
 }
 
-/* ---- values ---- */
+/* ---- Values ---- */
 
 static bool take_score(struct reading *r, bool as_text)
 {
@@ -274,7 +281,8 @@ static bool take_score(struct reading *r, bool as_text)
     return get_bytes(&r->in, len, &b) && take_scored(r, b);
 }
 
-/* Each string for itself, with a score behind those of a sorted set. */
+/* Decodes a collection in a plain kind: a count, then separate strings. In a sorted set,
+ * a score follows each member. */
 static bool take_plain(struct reading *r, enum dump_kind kind, struct buf *room)
 {
     const bool scored = r->type == ITEM_ZSET;
@@ -290,7 +298,8 @@ static bool take_plain(struct reading *r, enum dump_kind kind, struct buf *room)
     return true;
 }
 
-/* The value of the field that is named; `ms` 0: it has no deadline. */
+/* Outputs the hash field r->name with its value and expiry time `ms` (0 for no TTL). An
+ * expired field is dropped. */
 static bool put_timed(struct reading *r, struct bytes value, uint64_t ms)
 {
     uint8_t deadline[FIELD_TTL_BYTES];
@@ -336,7 +345,8 @@ static bool take_timed_pack(struct reading *r, struct buf *room)
     while (cursor_left(&items.in) > 0) {
         if (!listpack_get(&items, &s) || !take(r, s) || !listpack_get(&items, &s))
             return false;
-        struct listpack_reader next = items; /* the value may lie in `items` */
+        /* Read on with a copy of the reader, because `s` may point into `items`. */
+        struct listpack_reader next = items;
         if (!listpack_get_number(&next, &ms) || !put_timed(r, s, (uint64_t)ms))
             return false;
         items = next;
@@ -344,7 +354,8 @@ static bool take_timed_pack(struct reading *r, struct buf *room)
     return true;
 }
 
-/* A list in parts. */
+/* Decodes a quicklist: a list stored as a sequence of ziplists, listpacks or plain
+ * elements. */
 static bool take_parts(struct reading *r, enum dump_kind kind, struct buf *room)
 {
     uint64_t n, form = 2;
@@ -384,7 +395,7 @@ static enum item_type type_of(enum dump_kind kind)
     case KIND_STREAM:
     case KIND_STREAM_COUNTED:
     case KIND_STREAM_ACTIVE: return ITEM_STREAM;
-    default: return ITEM_NONE; /* a byte from outside */
+    default: return ITEM_NONE; /* `kind` comes from the payload and can be any byte. */
     }
 }
 

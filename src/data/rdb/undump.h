@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* undump - what the readers of a DUMP share.  Private to undump.c and stream_undump.c.
+/* Declares the state and helpers for decoding a DUMP payload. Private to undump.c and
+ * stream_undump.c.
  *
- * Errors   false ends the reading, and `refusal` says why
- */
+ * A function that returns false ends the decoding, and `refusal` in struct reading then
+ * holds the error code. */
 #pragma once
 
 #include "base/omap.h"
@@ -15,20 +16,25 @@ struct reading {
     struct wall now;
     bool any_expired;
     struct buf *out;
-    struct buf name; /* of a field or member, until its value or score comes */
+    struct buf name; /* A field name or member that is waiting for its value or score. */
     bool named;
     struct buf key;
-    struct omap *seen;    /* hashes of the keys so far */
-    uint64_t n, expanded; /* elements; bytes that LZF has made */
+    struct omap *seen; /* Hashes of the tree keys so far, to detect duplicates. */
+    /* Number of elements so far, and bytes produced by LZF decompression. */
+    uint64_t n, expanded;
     enum error_code refusal;
 };
 
+/* Reads a length (see dump.h) into *n. */
 MUST_USE bool undump_count(struct cursor *in, uint64_t *n);
-/* The next string.  One that does not lie in the payload as it is comes into `room`. */
+/* Reads the next string. A compressed or integer-encoded string is decoded into
+ * `room`. */
 MUST_USE bool undump_next(struct reading *r, struct buf *room, struct bytes *out);
-/* An element under `key`, which may not come twice. */
+/* Outputs an element with the tree key r->key. Fails for a duplicate or if a limit is
+ * exceeded. */
 MUST_USE bool undump_put(struct reading *r, struct bytes value);
-/* Whether something has at most this size. */
+/* Returns whether `size` is at most `most`. If not, sets r->refusal to `otherwise`. */
 MUST_USE bool undump_fits(struct reading *r, uint64_t size, uint64_t most,
                           enum error_code otherwise);
+/* Decodes the value of a stream payload. */
 MUST_USE bool undump_stream(struct reading *r, enum dump_kind kind);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* FUNCTION LIST, STATS and DUMP, from the libraries that this server has. */
+/* Implements FUNCTION LIST, STATS and DUMP from this server's copy of the libraries, and
+ * decodes dumps for FUNCTION RESTORE. */
 #include "data/script/function.h"
 
 #include "base/text.h"
@@ -12,7 +13,7 @@ enum { DUMP_LIBRARY = 245, SHOWN_MAX = 128 };
 
 struct listing {
     bool with_code;
-    const struct bytes *pattern; /* NULL: all */
+    const struct bytes *pattern; /* The LIBRARYNAME pattern, or NULL for all libraries. */
 };
 
 static bool listing_read(const struct command_call *call, struct listing *o)
@@ -80,7 +81,8 @@ static void reply_library(struct reply *r, const struct library *l, bool with_co
     reply_bulk(r, l->code);
 }
 
-/* A transaction may ask for all the code many times. */
+/* Returns whether all libraries fit in the reply, and replies with an error if not. One
+ * transaction could otherwise request all the code many times. */
 static bool has_room(const struct command_call *call)
 {
     const enum error_code o = eval_reply_room(call, call->scripts->functions.bytes);
@@ -129,7 +131,7 @@ void eval_function_stats(const struct command_call *call)
     reply_pair_uint(r, "functions_count", functions);
 }
 
-/* ---- dumps ---- */
+/* ---- Dumps ---- */
 
 void eval_function_dump(const struct command_call *call)
 {
@@ -148,7 +150,8 @@ void eval_function_dump(const struct command_call *call)
     buf_free(&out);
 }
 
-/* Unlike that of a key, a dump of libraries may be its tail alone. */
+/* Checks the version and checksum of a dump. Unlike the dump of a key, a dump without
+ * libraries consists of only those two fields. */
 static bool is_whole(struct bytes payload)
 {
     if (payload.len != DUMP_TAIL) return undump_is_whole(payload);

@@ -1,33 +1,40 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* function - libraries as clients give them: the code of FUNCTION LOAD, the payload of FUNCTION RESTORE.
+/* Loads libraries of Lua functions from the code of FUNCTION LOAD or the payload of
+ * FUNCTION RESTORE. The related files are:
  *
- *   function_load.c    runs a library's code, which registers its functions
- *   function.c         FUNCTION LIST, STATS and DUMP, and the reader of a dump
- *   meta/functions.c   LOAD, RESTORE, DELETE and FLUSH, as changes of the meta shard
- *   script.c           FCALL
+ *   function_load.c   runs a library's code, which registers its functions
+ *   function.c        FUNCTION LIST, STATS and DUMP, and the decoder for dumps
+ *   meta/functions.c  LOAD, RESTORE, DELETE and FLUSH, which change cluster metadata
+ *   script.c          FCALL
  *
- * A dump is Redis': for each library the byte 245 and its code as a string, then the tail of dump.h.
+ * A dump has Redis' format: for each library, the byte 245 and the code as a string, and
+ * finally the version and checksum (dump.h).
  *
- * Errors    false or NULL, and Redis' sentence in `why`; `set` may have got some libraries by then */
+ * On failure, these functions return false or NULL and append the error text to `why`.
+ * Some libraries may already have been added to `set` by then. */
 #pragma once
 
 #include "script/cache.h"
 
-#define FUNCTION_SOURCE "user_function" /* errors begin with it, and the line */
+#define FUNCTION_SOURCE "user_function" /* The source name in Lua error messages. */
 
-/* The library joins `set`, which must not have its name or that of one of its functions. */
+/* Runs a library's code and adds the library to `set`. Fails if `set` already has a
+ * library or a function of the same name. */
 MUST_USE bool function_load(struct scripts *s, struct bytes code, struct functions *set,
                             struct buf *why);
-/* The same for all of a dump. */
+/* Works like function_load() for every library in a dump. */
 MUST_USE bool function_undump(struct scripts *s, struct bytes payload,
                               struct functions *set, struct buf *why);
-/* Whether the set has none of these functions of a record. */
+/* Returns whether `set` has no function with the same name as any of the encoded
+ * `functions`. */
 MUST_USE bool function_names_free(struct cursor functions, const struct functions *set,
                                   struct buf *why);
-/* Whether a set may have so many libraries, of so many bytes. */
+/* Returns whether this number of libraries and total size are within the limits. */
 MUST_USE bool function_room(uint32_t libraries, size_t bytes, struct buf *why);
 
-/* The box in which the library's code has run; and in a run there, one of its functions. */
+/* Returns the Lua sandbox in which the library's code has run, creating it on first use.
+ * Returns NULL on failure. */
 struct sandbox *function_sandbox(struct scripts *s, struct library *library,
                                  struct buf *why);
+/* Pushes the registered function with this name onto the stack of a library's sandbox. */
 void function_push(lua_State *L, struct bytes name);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A library's code runs once in its box, and finds only a small `redis` there, as in Redis.  So it can
- * read neither keys nor chance, and registers the same functions at every server. */
+/* Loads a library by running its code once in a Lua sandbox. As in Redis, the code sees
+ * only a reduced `redis` table while it loads. The code can use neither keys nor random
+ * numbers, so it registers the same functions on every server. */
 #include <lauxlib.h>
 
 #include "data/script/function.h"
@@ -8,20 +9,23 @@
 
 enum {
     LOAD_STEPS_MAX = 100 * 1000,
-    /* A stored library may have been accepted by a version that counted less of its work. */
+    /* The instruction limit for a library that is already stored. The limit is higher
+     * because an older version, which counted fewer steps, may have accepted the
+     * library. */
     STORED_STEPS_MAX = 100 * LOAD_STEPS_MAX,
     LOAD_BYTES_MAX = 1 << 20,
 };
 
-#define CALLBACKS "callbacks" /* in the registry, by the hash of their names */
-#define LOADING "loading"     /* in the registry, while the code runs */
+/* Registry key of the table that maps name hashes to functions. */
+#define CALLBACKS "callbacks"
+#define LOADING "loading" /* Registry key of struct loading, set while the code runs. */
 #define BAD_NAME                                                                         \
     "Library names can only contain letters, numbers, or underscores(_) and must be at " \
     "least one character long"
 
 struct loading {
-    struct script_run run; /* for redis.log() */
-    struct buf *record;    /* gets the functions */
+    struct script_run run; /* Needed by redis.log(). */
+    struct buf *record;    /* Receives the encoded functions. */
     uint32_t n;
 };
 
@@ -49,7 +53,8 @@ void function_push(lua_State *L, struct bytes name)
 
 /* ---- redis.register_function ---- */
 
-enum { CALLBACK = 2 }; /* its place on the stack, however it was given */
+/* Stack index of the callback, for both positional and named arguments. */
+enum { CALLBACK = 2 };
 
 static int refuse(lua_State *L, const char *why)
 {
@@ -62,7 +67,8 @@ static void require(lua_State *L, bool holds, const char *why)
     if (!holds) refuse(L, why);
 }
 
-/* The bytes stay: nothing is collected in a box. */
+/* Returns the string at stack index `at`, or raises the error `why`. The bytes stay
+ * valid, because the sandbox does not collect garbage. */
 static struct bytes string_at(lua_State *L, int at, const char *why)
 {
     struct bytes b;
@@ -158,9 +164,10 @@ static int register_function(lua_State *L)
     return 0;
 }
 
-/* ---- running the code ---- */
+/* ---- Running the code ---- */
 
-/* An empty table that refuses unknown names and new ones, as that of the globals does. */
+/* Pushes an empty table that, like the globals, raises an error when code reads an
+ * unknown name or adds a new one. */
 static void push_strict(lua_State *L)
 {
     lua_newtable(L);
@@ -206,7 +213,8 @@ static int run_code(lua_State *L)
     lua_pushnil(L);
     lua_setfield(L, LUA_REGISTRYINDEX, LOADING);
 
-    /* Its functions keep the globals of the code that made them: these become the full ones. */
+    /* The registered functions keep the reduced environment of the loading code. Copy the
+     * real globals into that environment, so that the functions get the full API. */
     for (lua_pushnil(L); lua_next(L, LUA_GLOBALSINDEX) != 0;) {
         lua_pushvalue(L, -2);
         lua_insert(L, -2);
@@ -254,7 +262,7 @@ struct sandbox *function_sandbox(struct scripts *s, struct library *library,
     return library->sandbox;
 }
 
-/* ---- into a set ---- */
+/* ---- Adding a library to a set ---- */
 
 bool function_room(uint32_t libraries, size_t bytes, struct buf *why)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* EVAL, EVALSHA, FCALL, their _RO forms, and SCRIPT. */
+/* Implements EVAL, EVALSHA, FCALL, their _RO forms and the SCRIPT subcommands. */
 #include "data/script/script.h"
 
 #include <lauxlib.h>
@@ -9,7 +9,7 @@
 
 enum { ERROR_MAX = 1000, FIRST_KEY = 3 };
 
-/* ---- one run ---- */
+/* ---- Running a script ---- */
 
 static void push_list(lua_State *L, const struct bytes *at, uint32_t n)
 {
@@ -20,8 +20,8 @@ static void push_list(lua_State *L, const struct bytes *at, uint32_t n)
     }
 }
 
-/* Lua calls it where an error is raised that nobody catches.  It takes no memory of the program's: there
- * may be none left. */
+/* Formats an uncaught Lua error into r->error. This handler avoids allocating Lua memory,
+ * because the script may have reached the memory limit. */
 static int on_error(lua_State *L)
 {
     struct script_run *r = script_run_of(L);
@@ -47,7 +47,7 @@ static int on_error(lua_State *L)
 
 static int run(lua_State *L)
 {
-    enum { HANDLER = 2, PROGRAM }; /* on the stack */
+    enum { HANDLER = 2, PROGRAM }; /* Indexes on the Lua stack. */
     struct script_run *r = lua_touserdata(L, 1);
 
     script_begin(L, r);
@@ -70,7 +70,8 @@ static int run(lua_State *L)
     return 0;
 }
 
-/* Runs the script within the time limit, and adds its time to that of this event loop iteration. */
+/* Runs the script within the time limit, and adds the elapsed time to the total for this
+ * event loop iteration. */
 static bool run_limited(struct script_run *r, struct sandbox *sandbox, struct buf *why)
 {
     struct scripts *s = r->call->scripts;
@@ -108,7 +109,7 @@ static void run_script(struct script_run *r, struct sandbox *sandbox)
                      (int)why.len, (const char *)why.at);
     } else if (!done) {
         if (call->view->bugs.script_undone) *call->stopped = true;
-        if (r->error.len == 0) /* not even on_error() had room */
+        if (r->error.len == 0) /* Lua ran out of memory before on_error() could run. */
             buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
         buf_put_u8(&r->error, 0);
         reply_error(call->reply, (const char *)r->error.at);
@@ -121,7 +122,7 @@ static void run_script(struct script_run *r, struct sandbox *sandbox)
     buf_free(&why);
 }
 
-/* ---- the commands ---- */
+/* ---- Commands ---- */
 
 uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
@@ -148,7 +149,8 @@ static struct script *keep(const struct command_call *call, struct bytes text)
     return script;
 }
 
-/* False: that is answered. */
+/* Parses numkeys and initializes `r` with the keys and arguments. Returns false after
+ * replying with an error. */
 static bool take_keys(const struct command_call *call, struct script_run *r)
 {
     int64_t n;
@@ -171,7 +173,9 @@ static bool take_keys(const struct command_call *call, struct script_run *r)
     return true;
 }
 
-/* A program that says that it may write is refused before it begins, not halfway.  False: so it was. */
+/* Applies the flags that a script declares. If the call is read-only or the server is
+ * full, a script that is declared to write is refused up front instead of failing
+ * halfway. Returns false after replying with that error. */
 static bool take_flags(struct script_run *r, uint8_t flags)
 {
     r->reads_only |= (flags & SCRIPT_NO_WRITES) != 0;
@@ -214,9 +218,9 @@ void eval_fcall(const struct command_call *call)
     r.name = f.name;
     struct buf why = scratch_new(call);
     struct sandbox *sandbox = function_sandbox(call->scripts, f.library, &why);
-    if (sandbox != NULL)
-        run_script(&r, sandbox);
-    else /* another version has accepted it */
+    if (sandbox != NULL) run_script(&r, sandbox);
+    /* A different sennit version accepted the library, but this one cannot load it. */
+    else
         reply_errorf(call->reply, "ERR %.*s", (int)why.len, (const char *)why.at);
     buf_free(&why);
 }

@@ -1,55 +1,70 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* script - EVAL, FCALL and their like: a program in Lua, for which redis.call() evaluates commands on the same
- * view.  So all of its effects are one entry, and the program itself is never logged.
+/* Declares the state of a running Lua script or function (EVAL, FCALL and their
+ * variants). Private to src/data.
  *
- *     eval_script()  ──► sandbox_run() ──► the program ──► redis.call() ──► command_run()
- *      script.c                                         script_call.c ◄──── RESP as values of Lua
- *                                                                            script_value.c
+ * redis.call() evaluates each command on the same view as the script's own call. All
+ * effects of a script therefore form one log entry, and the script itself is never
+ * logged.
  *
- * An error of Lua jumps out of C functions, so they hold nothing then that must be freed: what lasts
- * longer lies in struct script_run.  Private to src/data. */
+ *     eval_script() ──► sandbox_run() ──► Lua code ──► redis.call() ──► command_run()
+ *     script.c                                         script_call.c
+ *
+ * script_value.c converts between RESP replies and Lua values.
+ *
+ * A Lua error jumps out of C functions with longjmp, so those functions must not hold
+ * memory that needs freeing. Such memory belongs in struct script_run. */
 #pragma once
 
 #include "data/eval.h"
 #include "script/cache.h"
 
 enum {
-    SCRIPT_NS_PER_STEP = 40,       /* converts the time limit where there is no clock */
-    SCRIPT_OUTPUT_MAX = 128 << 20, /* of its writes and messages; also of its reply */
-    SCRIPT_BYTES_MAX = 64 << 20,   /* also what it has let go of */
-    SCRIPT_BYTES_PER_STEP = 8,     /* of what is copied */
+    /* Converts the time limit to instructions if there is no clock. */
+    SCRIPT_NS_PER_STEP = 40,
+    /* Limit on a script's writes plus pub/sub messages, and separately on its reply. */
+    SCRIPT_OUTPUT_MAX = 128 << 20,
+    SCRIPT_BYTES_MAX = 64 << 20, /* Limit on a script's memory, including garbage. */
+    SCRIPT_BYTES_PER_STEP = 8,   /* Copying this many bytes counts as one instruction. */
 };
 
 struct script_run {
-    const struct command_call *call; /* of EVAL or FCALL */
-    struct bytes name;               /* the SHA1 of a script, or the name of a function */
+    const struct command_call *call; /* The EVAL or FCALL call. */
+    struct bytes name; /* The SHA1 of the script, or the name of the function. */
     const struct bytes *keys, *args;
     uint32_t n_keys, n_args;
-    uint32_t last_key; /* that a command used */
+    uint32_t last_key; /* Index in `keys` of the key that a command used last. */
     bool reads_only;
-    uint8_t resp; /* in which commands answer the program */
+    uint8_t resp; /* The RESP version of the replies that the script receives. */
     uint64_t random;
-    uint64_t output_before;  /* script_output_bytes() when it began */
-    struct buf heard;        /* the last answer */
-    struct buf found;        /* the matches of the running KEYS or SCAN */
-    struct buf error;        /* why it failed, as the reply says it */
-    enum error_code refused; /* why its answer is none */
+    /* The value of script_output_bytes() when the script began. */
+    uint64_t output_before;
+    struct buf heard; /* The reply to the script's last command. */
+    struct buf found; /* The matches of the running KEYS or SCAN. */
+    struct buf error; /* The error text for the reply if the script fails. */
+    /* Why the script was stopped or its result cannot be returned. */
+    enum error_code refused;
 };
 
-int script_open(lua_State *L); /* for scripts_new() */
+/* Installs the `redis` API and the other libraries in a Lua state. Passed to
+ * scripts_new(). */
+int script_open(lua_State *L);
+/* Returns the run that script_begin() attached to this Lua state. */
 struct script_run *script_run_of(lua_State *L);
-void script_begin(lua_State *L, struct script_run *r); /* it is the one of this state */
+/* Attaches `r` to the Lua state as its current run. */
+void script_begin(lua_State *L, struct script_run *r);
 
 /* Returns the size of the writes and pub/sub messages that the request has produced so far. */
 uint64_t script_output_bytes(const struct command_call *call);
 
 /* Returns whether the command is KEYS, SCAN, DBSIZE or RANDOMKEY. */
 bool script_lists_keys(const struct command *c);
-/* Executes one of those commands in the script's shard, with the reply in r->heard.  May stop the script. */
+/* Executes KEYS, SCAN, DBSIZE or RANDOMKEY in the script's shard, and writes the reply to
+ * r->heard. May stop the script. */
 void script_list_keys(lua_State *L, struct script_run *r,
                       const struct command_call *call);
 
-/* Pushes what a command answered. */
+/* Converts a command's RESP reply to a Lua value and pushes that value. */
 void script_push(lua_State *L, struct bytes reply);
-/* Replies with the value on top; or nothing, and the outcome says why not. */
+/* Writes the Lua value on top of the stack as the call's reply. On failure, writes
+ * nothing and returns the error code. */
 enum error_code script_reply(const struct command_call *call, lua_State *L);

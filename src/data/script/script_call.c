@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Functions that programs find beside Lua's own: `redis`, `cjson`, `cmsgpack`, `struct`, `bit` and chance. */
+/* Implements the `redis` table for scripts, including redis.call(), and math.random().
+ * Also installs the libraries `cjson`, `cmsgpack`, `struct` and `bit`. Work is counted in
+ * steps, and one step is about one Lua instruction. */
 #include <lauxlib.h>
 #include <lua-bitop.h>
 #include <math.h>
@@ -11,14 +13,14 @@
 #include "script/struct.h"
 
 enum {
-    ARG_STEPS = 30, /* a command takes about as long as so many instructions for each */
-    FRACTION_STEPS = 100, /* to find its shortest text */
+    ARG_STEPS = 30,       /* Steps charged for each argument of a command. */
+    FRACTION_STEPS = 100, /* Steps charged for formatting a non-integer number. */
     KEYS_PER_STEP = 4,
     REPLICATE_ALL = 3,
     WARNING = 3,
 };
 
-#define RUN "run" /* in the registry */
+#define RUN "run" /* Registry key of the current struct script_run. */
 
 void script_begin(lua_State *L, struct script_run *r)
 {
@@ -50,7 +52,8 @@ static int raise(lua_State *L, const char *text)
 
 /* ---- redis.call ---- */
 
-/* With the digits that it needs, not the 14 that Lua shows. */
+/* Pushes a number as text with all the digits that it needs. Lua's own conversion would
+ * keep only 14. */
 static void push_number_text(lua_State *L, lua_Number n)
 {
     char text[DOUBLE_TEXT_MAX];
@@ -80,7 +83,8 @@ static enum error_code args_refusal(lua_State *L, int n)
     return n == 0 ? ERROR_LUA_NO_ARGS : ERROR_NONE;
 }
 
-/* Of XREAD and XREADGROUP.  A group, a consumer or a key may be called "block" too. */
+/* Returns whether an XREAD or XREADGROUP call has the BLOCK option. A group, consumer or
+ * key named "block" does not count. */
 static bool has_block_option(const struct bytes *args, uint32_t n_args)
 {
     for (uint32_t i = 1; i + 1 < n_args && !bytes_equal_nocase(args[i], "streams"); i++) {
@@ -111,7 +115,8 @@ static enum error_code refusal(const struct script_run *r, const struct command 
 
 static bool is_named(lua_State *L, struct script_run *r, struct bytes key)
 {
-    uint32_t i = 0, at = r->last_key; /* programs take their keys in order mostly */
+    /* Start at the key used last, because scripts usually access their keys in order. */
+    uint32_t i = 0, at = r->last_key;
 
     while (i < r->n_keys && !bytes_equal(r->keys[at], key))
         at = (r->last_key + ++i) % r->n_keys;
@@ -120,7 +125,8 @@ static bool is_named(lua_State *L, struct script_run *r, struct bytes key)
     return i < r->n_keys;
 }
 
-/* Whether KEYS may be touched was asked before the script began. */
+/* Stops the script if the command uses a key that the script may not access. Keys in the
+ * script's KEYS table are skipped, because they were checked before the script began. */
 static void check_keys(lua_State *L, struct script_run *r, const struct command *c,
                        const struct bytes *args, uint32_t n_args)
 {
@@ -135,7 +141,8 @@ static void check_keys(lua_State *L, struct script_run *r, const struct command 
     }
 }
 
-/* How many steps it counts for: in time, and in what has to be logged. */
+/* Evaluates a command for the script. Returns the number of steps to charge for its run
+ * time and its writes. */
 static size_t run(lua_State *L, struct script_run *r, const struct command *c,
                   const struct bytes *args, uint32_t n_args)
 {
@@ -150,7 +157,8 @@ static size_t run(lua_State *L, struct script_run *r, const struct command *c,
     call.far = NULL;
     if (call.outbox != NULL && call.outbox->said == NULL) call.outbox = NULL;
     call.written = &written;
-    /* An answer that the program could not hold is too long. */
+    /* Lower the reply limit to SCRIPT_BYTES_MAX, because the script could not hold a
+     * longer reply. */
     call.reply_from = SCRIPT_BYTES_MAX - REPLY_BYTES_MAX;
     if (script_lists_keys(c))
         script_list_keys(L, r, &call);
@@ -187,7 +195,8 @@ static void check_limits(lua_State *L, const struct script_run *r)
         sandbox_stop(L, "a script may write and publish at most 128 MB; split the work");
 }
 
-/* Its answer is in `heard`. */
+/* Executes the command whose arguments are on the Lua stack, and leaves the reply in
+ * r->heard. */
 static void call_command(lua_State *L, struct script_run *r)
 {
     const int n = lua_gettop(L);
@@ -223,7 +232,7 @@ static int redis_pcall(lua_State *L)
     struct script_run *r = script_run_of(L);
 
     call_command(L, r);
-    lua_settop(L, 0); /* the arguments may have filled the stack */
+    lua_settop(L, 0); /* Make room for the reply; the arguments may fill the stack. */
     script_push(L, buf_bytes(&r->heard));
     return 1;
 }
@@ -234,7 +243,7 @@ static int redis_call(lua_State *L)
     return script_run_of(L)->heard.at[0] == '-' ? lua_error(L) : 1;
 }
 
-/* ---- the rest of `redis` ---- */
+/* ---- Other functions of the `redis` table ---- */
 
 static bool is_one_text(lua_State *L)
 {
@@ -243,7 +252,7 @@ static bool is_one_text(lua_State *L)
 
 #define WRONG_ARGS "ERR wrong number or type of arguments"
 
-/* An error of one word gets a code. */
+/* Implements redis.error_reply(). A single-word message gets the prefix ERR. */
 static int redis_error_reply(lua_State *L)
 {
     if (!is_one_text(L)) return push_field(L, "err", WRONG_ARGS);
@@ -307,7 +316,8 @@ static int redis_setresp(lua_State *L)
     return 0;
 }
 
-/* Effects are logged in any case, so these two change nothing. */
+/* redis.replicate_commands() and redis.set_repl() do nothing, because a script's effects
+ * are always replicated. */
 static int redis_replicate_commands(lua_State *L)
 {
     lua_pushboolean(L, true);
@@ -326,7 +336,7 @@ static int redis_set_repl(lua_State *L)
     return 0;
 }
 
-/* ---- chance: that of drand48(), which Redis has ---- */
+/* ---- math.random(), with the drand48() generator that Redis uses ---- */
 
 static int math_random(lua_State *L)
 {
@@ -356,9 +366,10 @@ static int math_randomseed(lua_State *L)
     return 0;
 }
 
-/* ---- bit ---- */
+/* ---- The `bit` library ---- */
 
-/* The library's own, its upvalue, writes far beyond its buffer if the width is -2^31. */
+/* Wraps the library's bit.tohex() (the upvalue) and clamps the width. The original
+ * overflows its buffer if the width is -2^31. */
 static int bit_tohex(lua_State *L)
 {
     enum { WIDTH_MAX = 8 };
@@ -380,7 +391,7 @@ static void bit_open(lua_State *L)
     lua_setfield(L, -2, "tohex");
 }
 
-/* ---- globals ---- */
+/* ---- Globals ---- */
 
 static int on_unknown(lua_State *L)
 {
@@ -394,7 +405,8 @@ static int on_new(lua_State *L)
     return luaL_error(L, "Attempt to modify a readonly table");
 }
 
-/* Of an error with a code it gives the text alone, as that of Redis does. */
+/* Implements pcall(). As in Redis, an error of the form {err = text} is returned as just
+ * the text. */
 static int base_pcall(lua_State *L)
 {
     const int n = sandbox_pcall(L);

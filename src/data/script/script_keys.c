@@ -1,27 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* KEYS, SCAN, DBSIZE and RANDOMKEY inside a script.
+/* Implements KEYS, SCAN, DBSIZE and RANDOMKEY inside a script.
  *
- * For a client, src/route/fanout.c sends these commands to every shard and combines the replies.  A
- * script has only its own shard.  The view decides whether that shard is sufficient, and this file
- * turns the shard's partial replies into the replies of Redis. */
+ * For a client, src/route/fanout.c sends these commands to every shard and combines the
+ * replies. A script has only its own shard. The view decides whether that shard is
+ * sufficient, and this file turns the shard's partial replies into the replies of
+ * Redis. */
 #include "base/text.h"
 #include "data/script/script.h"
 
 enum {
     SCAN_DEFAULT_COUNT = 10,
-    STEPS_PER_KEY = 4, /* that a scan examines */
+    STEPS_PER_KEY = 4, /* Instructions charged for each key that a scan examines. */
 };
 
-/* A cursor is the upper part of a key's place.  A client's SCAN adds the keyspace above these bits. */
+/* A cursor is the upper part of a key's place (struct key_place). The cursor of a
+ * client's SCAN also has the keyspace above these bits. */
 #define CURSOR_MASK ((UINT64_C(1) << (KEY_PLACE_BITS - KEY_PLACE_CURSOR_CUT)) - 1)
 
 struct listing {
     struct bytes glob;
-    const struct bytes *type; /* NULL: any type */
-    uint64_t count;           /* the keys that are still to be examined */
-    uint64_t from;            /* the place at which to continue */
-    struct key_place end;     /* no match is at or after this place */
-    uint64_t n_found;         /* the keys in script_run.found */
+    const struct bytes *type; /* The TYPE filter, or NULL for any type. */
+    uint64_t count;           /* Number of keys still to be examined. */
+    uint64_t from;            /* The place at which to continue. */
+    struct key_place end;     /* All matches are before this place. */
+    uint64_t n_found;         /* Number of keys in script_run.found. */
 };
 
 /* Reads the arguments of SCAN.  Returns the error if one is invalid. */
@@ -75,7 +77,8 @@ static void scan_once(struct script_run *r, const struct command_call *call,
     struct cursor in = cursor_of(buf_bytes(&r->heard));
     check(reply_read_head(&in, '*', &n) && reply_read_bulk(&in, &place) &&
           reply_read_head(&in, '*', &n));
-    l->from = parse_i64(place, &from) ? (uint64_t)from : l->end.v; /* else "end" */
+    /* At the end of the shard, the place is the word "end" instead of a number. */
+    l->from = parse_i64(place, &from) ? (uint64_t)from : l->end.v;
     l->n_found += (uint64_t)n;
     buf_put(&r->found, in.at, cursor_left(&in));
     r->heard.len = 0;

@@ -1,14 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Replies as values of Lua, and back, as Redis converts them. */
+/* Converts RESP replies to Lua values and back, following the rules of Redis. */
 #include <lauxlib.h>
 
 #include "data/script/script.h"
 
-/* ---- what a command answered ---- */
+/* ---- From a command's reply to a Lua value ---- */
 
-enum { NESTED_MAX = 16 }; /* of what commands answer; XINFO STREAM FULL has 7 levels */
+/* Maximum nesting of a reply. XINFO STREAM FULL has 7 levels. */
+enum { NESTED_MAX = 16 };
 
-/* The value on top becomes {field = value}: `+OK` is {ok = 'OK'}. */
+/* Wraps the value on top of the stack in a table {field = value}. For example, +OK
+ * becomes {ok = 'OK'}. */
 static void mark_as(lua_State *L, const char *field)
 {
     lua_createtable(L, 0, 1);
@@ -32,7 +34,7 @@ static void push_line(lua_State *L, struct cursor *in)
 
 struct aggregate {
     char type;
-    int64_t n, done; /* values, the keys of a map among them */
+    int64_t n, done; /* Total and converted values. A map's keys count as values. */
 };
 
 static void end_table(lua_State *L, const struct aggregate *a)
@@ -53,7 +55,8 @@ static void push_table(lua_State *L, struct cursor *in, struct aggregate *a)
     if (a->n == 0) end_table(L, a);
 }
 
-/* Pushes one value.  Of an aggregate: an empty table, whose values follow. */
+/* Pushes the next value of the reply. For an array, map or set, pushes an empty table
+ * that the following values will fill. */
 static struct aggregate push_one(lua_State *L, struct cursor *in)
 {
     struct aggregate a = {.type = (char)*in->at};
@@ -86,8 +89,8 @@ static struct aggregate push_one(lua_State *L, struct cursor *in)
     return a;
 }
 
-/* Puts the value on top into its table; the key of a map waits for its value.  True: the table is
- * whole. */
+/* Moves the value on top of the stack into its table. A map's key stays on the stack
+ * until its value arrives. Returns whether the table is complete. */
 static bool add_value(lua_State *L, struct aggregate *a)
 {
     a->done++;
@@ -119,9 +122,10 @@ void script_push(lua_State *L, struct bytes reply)
     } while (depth > 0);
 }
 
-/* ---- what a program answers ---- */
+/* ---- From a script's result to a reply ---- */
 
-enum { MAP = -1, SET = -2 }; /* else a list, and how long it is */
+/* Table kinds. A value of 0 or more is the length of an array. */
+enum { MAP = -1, SET = -2 };
 enum { STEPS_PER_VALUE = 8 };
 
 static enum error_code put_text(const struct command_call *call, lua_State *L, int at)
@@ -142,7 +146,8 @@ static enum error_code put_plain(const struct command_call *call, lua_State *L, 
     const lua_Number n = lua_tonumber(L, at);
 
     if (type == LUA_TSTRING) return put_text(call, L, at);
-    if (type == LUA_TNUMBER) /* what is too large is the least, as for Redis */
+    /* As in Redis, a number outside the range of int64_t becomes INT64_MIN. */
+    if (type == LUA_TNUMBER)
         reply_int(call->reply, n >= -0x1p63 && n < 0x1p63 ? (int64_t)n : INT64_MIN);
     else if (type == LUA_TBOOLEAN && script_run_of(L)->resp == 3)
         reply_bool(call->reply, lua_toboolean(L, at));
@@ -162,7 +167,8 @@ static bool push_field(lua_State *L, const char *name, int type)
     return false;
 }
 
-/* A table that stands for one value: {ok = 'fine'}. */
+/* If the table on top of the stack has an `err`, `ok` or `double` field, replies with
+ * that single value and returns true. */
 static bool put_marked(struct reply *reply, lua_State *L)
 {
     if (push_field(L, "err", LUA_TSTRING)) {
@@ -199,7 +205,8 @@ static lua_Integer count(lua_State *L, bool pairs)
     return n;
 }
 
-/* A table that is being written has above it on the stack what it is, and its last key. */
+/* Writes the reply header for the table on top of the stack. Then pushes the iteration
+ * state: the table's kind (MAP, SET or the array length) and the current key. */
 static void begin_table(struct reply *reply, lua_State *L)
 {
     const bool map = push_field(L, "map", LUA_TTABLE);
@@ -220,7 +227,8 @@ static void begin_table(struct reply *reply, lua_State *L)
     }
 }
 
-/* Pushes the next value of the innermost table, or takes that off, and gives false. */
+/* Pushes the next value of the innermost table. At the end of the table, pops the table
+ * and its iteration state and returns false. */
 static bool next_value(const struct command_call *call, lua_State *L, enum error_code *o)
 {
     const lua_Integer what = lua_tointeger(L, -2), i = lua_tointeger(L, -1) + 1;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The entries of a stream: XADD, XTRIM, XDEL, XLEN, XRANGE, XSETID. */
+/* Implements the commands on a stream's entries: XADD, XTRIM, XDEL, XLEN, XRANGE,
+ * XREVRANGE and XSETID. */
 #include "data/stream/stream.h"
 
 bool stream_open(struct stream *s, const struct command_call *call, struct bytes key)
@@ -67,7 +68,8 @@ void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at)
     reply_int(call->reply, gone);
 }
 
-/* An element's value as the effect that puts it has it. */
+/* Converts a stored element to the value of the PUT effect that would create it. In an
+ * effect, an entry carries its own field names. */
 static struct bytes effect_value(struct elements *e, enum part part,
                                  const struct element *element, struct buf *room)
 {
@@ -121,7 +123,7 @@ void stream_copy(const struct command_call *call, struct bytes from, struct byte
     buf_free(&all);
 }
 
-/* ---- trimming ---- */
+/* ---- Trimming ---- */
 
 enum { TRIM_LIMIT = 100 * STREAM_NODE_ENTRIES };
 
@@ -130,10 +132,11 @@ struct trim {
     int64_t length;
     struct stream_id id;
     bool approximate, has_limit;
-    int64_t limit; /* 0: none */
+    int64_t limit; /* The LIMIT option; 0 means unlimited. */
 };
 
-/* *at goes from MAXLEN or MINID to its threshold. */
+/* Parses "<MAXLEN | MINID> [= | ~] threshold" at argument *at, and leaves *at on the
+ * threshold. */
 static bool threshold_read(const struct command_call *call, uint32_t *at, struct trim *t)
 {
     if (t->by != TRIM_NONE) return stream_refuse(call, ERROR_X_TRIM_BOTH);
@@ -145,7 +148,7 @@ static bool threshold_read(const struct command_call *call, uint32_t *at, struct
            (t->length >= 0 || stream_refuse(call, ERROR_X_MAXLEN));
 }
 
-/* *at goes on to the first argument that is not about trimming. */
+/* Parses the trimming options, and advances *at to the first other argument. */
 static bool trim_read(const struct command_call *call, uint32_t *at, struct trim *t)
 {
     for (;; ++*at) {
@@ -182,7 +185,8 @@ static uint64_t excess(struct stream *s, const struct trim *t)
            (s->tree->count - length);
 }
 
-/* With "~" entries go about as Redis' nodes would, so most XADDs of a capped stream stay one change. */
+/* For trimming with "~", rounds `n` down to roughly the size of whole Redis stream nodes.
+ * Most XADDs on a capped stream then trim nothing and need only one effect. */
 static uint64_t whole_nodes(const struct stream *s, const struct trim *t, uint64_t n)
 {
     const uint64_t limit = t->has_limit ? (uint64_t)t->limit : TRIM_LIMIT;
@@ -203,7 +207,8 @@ static uint64_t trimmed(struct stream *s, const struct trim *t)
     return t->approximate ? whole_nodes(s, t, excess(s, t)) : excess(s, t);
 }
 
-/* False: that is answered. */
+/* Returns whether the trim is within the limit for one command. If not, replies with an
+ * error. */
 static bool may_trim(struct stream *s, const struct trim *t)
 {
     return t->by == TRIM_NONE || s->head.length <= ELEMENTS_READ_MAX ||
@@ -241,7 +246,8 @@ void eval_xtrim(const struct command_call *call)
 struct add {
     struct trim trim;
     bool must_exist;
-    enum { GIVEN_NONE = 0, GIVEN_MS, GIVEN_ALL } given; /* of the id */
+    /* How much of the ID the client gave: "*", "ms-*" or a complete ID. */
+    enum { GIVEN_NONE = 0, GIVEN_MS, GIVEN_ALL } given;
     struct stream_id id;
     uint32_t fields_at;
 };
@@ -260,7 +266,7 @@ static bool add_id_parse(struct bytes text, struct add *a)
 
 static bool add_read(const struct command_call *call, struct add *a)
 {
-    enum { FRAME_BYTES = 10 }; /* around a string in a DUMP */
+    enum { FRAME_BYTES = 10 }; /* Maximum overhead of one string in a DUMP. */
     uint64_t bytes = 0;
     uint32_t at = 2;
 
@@ -285,7 +291,9 @@ static bool add_read(const struct command_call *call, struct add *a)
     return bytes <= ELEMENT_MAX || stream_refuse(call, ERROR_X_ENTRY_LONG);
 }
 
-/* The last id is replicated, so ids grow whatever this leader's clock says. */
+/* Chooses or validates the ID of a new entry. The stream's last ID is replicated, so IDs
+ * increase even if this leader's clock is behind. Returns false after replying with an
+ * error. */
 static bool id_choose(const struct stream *s, struct add *a)
 {
     struct stream_id least = s->head.last;
@@ -389,8 +397,9 @@ void eval_xrange(const struct command_call *call)
 /* ---- XSETID ---- */
 
 struct setid {
-    struct stream_id last, deleted; /* 0-0: as it is */
-    int64_t added;                  /* STREAM_UNKNOWN: likewise */
+    /* The new last ID and MAXDELETEDID. If `deleted` is 0-0, the old value is kept. */
+    struct stream_id last, deleted;
+    int64_t added; /* ENTRIESADDED, or STREAM_UNKNOWN to keep the old value. */
 };
 
 static bool setid_read(const struct command_call *call, struct setid *o)

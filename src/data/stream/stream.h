@@ -1,24 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* stream - what the commands on streams share.  Private to src/data.
+/* Declares the helpers that the stream commands share. Private to src/data.
  *
  *     struct stream s;
- *     if (!stream_open(&s, call, key)) return;                 it has answered
+ *     if (!stream_open(&s, call, key)) return;
  *     if (stream_group_find(&s, name)) stream_pending_put(&s, id, &pending);
  *     stream_close(&s);
  *
- * stream.c has the entries, stream_group.c XGROUP, stream_read.c XREAD and XREADGROUP, stream_pending.c what
- * becomes of delivered entries, stream_info.c XINFO, stream_text.c arguments and replies.
+ * The current group is the consumer group that stream_group_find() selected last. A
+ * pending entry has been delivered to a consumer but not acknowledged. stream_tree.h
+ * describes the storage and defines the terms head and scope.
  *
- * Errors   a function that reads arguments has answered when it gives false
- * Owner    as in elements.h: a change ends all walks, and all that was found
- */
+ * A function that parses arguments replies with an error before it returns false. As in
+ * elements.h, any change invalidates all walks and all elements found before. */
 #pragma once
 
 #include "data/collection/blocking.h"
 #include "data/collection/elements.h"
 #include "data/stream/stream_tree.h"
 
-/* One command delivers or claims no more entries of a stream: each is a change, and the loop waits for them. */
+/* Maximum number of entries that one command delivers or claims per stream. Each is a
+ * write, and the event loop is blocked until all are done. */
 enum { STREAM_DELIVERIES_MAX = 10000 };
 
 #define STREAM_ENTRIES ((struct stream_key){.part = PART_ENTRIES})
@@ -28,81 +29,117 @@ struct stream {
     const struct command_call *call;
     const struct tree *tree;
     struct stream_head head;
-    struct bytes group_name; /* of the last stream_group_find() */
+    struct bytes group_name; /* Name of the current consumer group. */
     struct stream_group group;
-    struct buf value;        /* room to encode one */
-    uint64_t given;          /* parts of the reply */
-    enum error_code refusal; /* why the reply could not get longer */
+    struct buf value;        /* Scratch buffer for encoding a value. */
+    uint64_t given;          /* Number of reply elements so far, for the read limit. */
+    enum error_code refusal; /* The error, if the reply has reached a limit. */
 };
 
-/* A key that is not there reads as an empty stream. */
+/* Opens the stream at `key`. An absent key reads as an empty stream. Returns false after
+ * replying with an error. */
 bool stream_open(struct stream *s, const struct command_call *call, struct bytes key);
+/* Frees the memory of an open stream. */
 void stream_close(struct stream *s);
+/* Returns whether the stream's key exists. */
 bool stream_exists(const struct stream *s);
+/* Emits the effect that stores an entry, group, consumer or pending entry. */
 void stream_put(struct stream *s, const struct stream_key *key, struct bytes value);
-bool stream_remove(struct stream *s,
-                   const struct stream_key *key); /* false: it is not there */
+/* Removes an entry, group, consumer or pending entry, and returns whether it existed. */
+bool stream_remove(struct stream *s, const struct stream_key *key);
+/* Emits the effect that stores the IDs and the entries-added counter in s->head. */
 void stream_head_put(struct stream *s);
-/* XDEL and XACK: the ids from this argument on. */
+/* Implements XDEL and XACK: removes from `scope` the IDs that start at argument `at`, and
+ * replies with the number removed. */
 void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at);
-/* Whether a stream has already what an effect would put. */
+/* Returns whether the stream already contains what a PUT effect with this field and value
+ * would store. */
 bool stream_has(struct elements *e, struct bytes field, struct bytes value);
+/* Copies the stream at `from`, with its consumer groups, to the key `to`, which must not
+ * exist. */
 void stream_copy(const struct command_call *call, struct bytes from, struct bytes to);
 
-/* ---- for blocking_read() and blocking_supply() ---- */
+/* ---- Blocking reads ---- */
+/* Implements blocking_read() for XREAD and XREADGROUP. */
 bool stream_blocks(const struct command_call *call, struct blocking *b);
+/* Implements blocking_supply() for streams. */
 uint64_t stream_supply(const struct command_call *call, const struct demand *d,
                        bool waited);
 
-/* ---- arguments ---- */
-bool stream_refuse(const struct command_call *call, enum error_code o); /* always false */
+/* ---- Arguments ---- */
+/* Replies with the error `o` and returns false. */
+bool stream_refuse(const struct command_call *call, enum error_code o);
+/* Replies that the subcommand of `container` is unknown or has wrong arguments, and
+ * returns false. */
 bool stream_refuse_subcommand(const struct command_call *call, const char *container);
+/* Parses a stream ID, and returns whether it is valid. Does not reply. */
 MUST_USE bool stream_id_parse(struct bytes text, struct stream_id *id);
+/* Parses argument `at` as a stream ID. */
 bool stream_arg_id(const struct command_call *call, uint32_t at, struct stream_id *id);
-/* An end of a range, which includes it: also "-", "+" and "(id". */
+/* Parses argument `at` as the start or end of a range, and converts it to an inclusive
+ * ID. Also accepts "-", "+" and the exclusive form "(id". */
 bool stream_arg_bound(const struct command_call *call, uint32_t at, bool is_end,
                       struct stream_id *id);
+/* Checks that the group or consumer name in argument `at` is not too long. */
 bool stream_arg_name(const struct command_call *call, uint32_t at);
-/* Whether an argument is this word, and another one follows. */
+/* Returns whether argument `at` is `word` and is followed by another argument. */
 bool stream_is_option(const struct command_call *call, uint32_t at, const char *word);
-bool stream_id_next(struct stream_id *id); /* false: it is the greatest */
+/* Increments the ID. Returns false and leaves it unchanged if it is the maximum. */
+bool stream_id_next(struct stream_id *id);
 /* Decrements the ID.  Returns false and leaves it unchanged if it is 0-0. */
 bool stream_id_previous(struct stream_id *id);
 
-/* ---- replies ---- */
+/* ---- Replies ---- */
 struct stream_range {
-    struct stream_id from, to; /* both included */
+    struct stream_id from, to; /* Both ends are inclusive. */
     uint64_t most;
     bool backwards;
 };
 
+/* Replies with an ID in the form "ms-seq". */
 void stream_reply_id(struct reply *r, struct stream_id id);
-/* False, now and from now on: there is no room, and `refusal` says why. */
+/* Returns whether the reply may grow by an element of `bytes` bytes. If not, sets
+ * s->refusal, and all later calls return false too. */
 bool stream_reply_room(struct stream *s, uint64_t bytes);
+/* Replies with an entry's ID and fields. Returns false and writes nothing if the reply
+ * has reached a limit. */
 bool stream_reply_entry(struct stream *s, struct stream_id id,
                         const struct element *entry);
-uint64_t stream_reply_range(struct stream *s,
-                            const struct stream_range *range); /* how many */
-/* Moves what was replied from `from` on to the earlier place `to`: a length is often known last. */
+/* Writes the entries in a range to the reply, without an array header, and returns their
+ * number. */
+uint64_t stream_reply_range(struct stream *s, const struct stream_range *range);
+/* Moves the end of the reply, from offset `from`, to the earlier offset `to`. This allows
+ * writing an array's header after its elements, when their number is known. */
 void stream_reply_move(struct reply *r, size_t from, size_t to);
+/* Inserts the header of an array of `n` elements at offset `at` of the reply. */
 void stream_reply_array_at(struct reply *r, size_t at, uint64_t n);
-/* The refusal, if there is one, replaces all that was replied from `start` on. */
+/* If the reply has reached a limit (s->refusal), replaces it from offset `start` with
+ * that error. */
 void stream_reply_end(const struct stream *s, size_t start);
 
-/* ---- of the group at hand ---- */
+/* ---- The current consumer group ---- */
+/* Makes the named group the current group, and returns whether it exists. */
 bool stream_group_find(struct stream *s, struct bytes name);
-/* The same, or it answers with one of the errors NOGROUP. */
+/* Works like stream_group_find(), but replies with the NOGROUP error `o` if the group
+ * does not exist. */
 bool stream_group_need(struct stream *s, struct bytes name, enum error_code o);
+/* Emits the effect that stores s->group. */
 void stream_group_put(struct stream *s);
+/* Returns the key of a pending entry of the current group. */
 struct stream_key stream_pending_key(const struct stream *s, struct stream_id id);
+/* Returns the key of a pending entry in the index by consumer. */
 struct stream_key stream_owned_key(const struct stream *s, struct bytes consumer,
                                    struct stream_id id);
-/* One that is not there is all zeros. */
+/* Finds a pending entry of the current group. If there is none, zeroes *out and returns
+ * false. */
 bool stream_pending_find(const struct stream *s, struct stream_id id,
                          struct stream_pending *out);
+/* Emits the effect that stores a pending entry of the current group. */
 void stream_pending_put(struct stream *s, struct stream_id id,
                         const struct stream_pending *pending);
-/* A consumer, perhaps a new one, has asked for entries; `active`: it got some. */
+/* Records that a consumer asked for entries, and creates the consumer if needed. `active`
+ * means that the consumer received entries. */
 void stream_consumer_seen(struct stream *s, struct bytes name, bool active);
-/* Never negative, though the leader before may have had a clock that was ahead. */
+/* Returns the ms elapsed since `since_ms`. The result is never negative, even if a
+ * previous leader's clock was ahead. */
 int64_t stream_idle_ms(const struct stream *s, int64_t since_ms);

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Consumer groups and their consumers: XGROUP. */
+/* Implements XGROUP, and the helpers that read and update consumer groups and
+ * consumers. */
 #include "data/stream/stream.h"
 
-/* A consumer that asks and gets nothing is noted this often: else each poll would be a write to all disks. */
+/* A consumer that polls and gets nothing has its seen time updated at most this often.
+ * Otherwise every poll would be a replicated write. */
 enum { SEEN_EVERY_MS = 1000 };
 
 static struct stream_key group_key(const struct stream *s)
@@ -104,7 +106,7 @@ static bool position_read(const struct stream *s, struct stream_id *id)
     if (call->n_args > ARGS_MAX) return stream_refuse_subcommand(call, "XGROUP");
     if (bytes_equal(call->args[4], BYTES_OF("$"))) return true;
     if (call->command->id == COMMAND_XGROUP_SETID && call->args[4].len == 1)
-        return stream_arg_bound(call, 4, false, id); /* "-" and "+" too */
+        return stream_arg_bound(call, 4, false, id); /* SETID also accepts "-" and "+". */
     return stream_arg_id(call, 4, id);
 }
 

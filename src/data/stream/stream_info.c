@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* XINFO. */
+/* Implements XINFO STREAM, XINFO GROUPS and XINFO CONSUMERS. */
 #include "data/stream/stream.h"
 
 enum { FULL_COUNT = 10 };
@@ -9,7 +9,7 @@ struct info {
     struct reply *r;
     struct stream_id first;
     bool full;
-    uint64_t most; /* of FULL: entries of each list */
+    uint64_t most; /* With FULL: the maximum number of entries in each list. */
 };
 
 typedef void give(struct info *i, const struct stream_walk *w);

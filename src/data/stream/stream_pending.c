@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Entries that were delivered and not yet acknowledged: XACK, XPENDING, XCLAIM, XAUTOCLAIM. */
+/* Implements XACK, XPENDING, XCLAIM and XAUTOCLAIM. These commands work on pending
+ * entries, which have been delivered to a consumer but not acknowledged. */
 #include "data/stream/stream.h"
 
 struct stream_key stream_pending_key(const struct stream *s, struct stream_id id)
@@ -32,7 +33,8 @@ void stream_pending_put(struct stream *s, struct stream_id id,
     stream_put(s, &key, stream_pending_encode(&s->value, pending));
 }
 
-/* Of "COMMAND key group ...". */
+/* Opens the stream in args[1] and selects the group in args[2]. Returns false after
+ * replying with an error. */
 static bool open_group(struct stream *s, const struct command_call *call)
 {
     if (!stream_open(s, call, call->args[1])) return false;
@@ -99,7 +101,7 @@ static void reply_summary(struct stream *s)
 struct filter {
     struct stream_id from, to;
     int64_t idle_ms, count;
-    const struct bytes *consumer; /* NULL: any */
+    const struct bytes *consumer; /* Only this consumer's entries, or NULL for all. */
 };
 
 static bool filter_read(const struct command_call *call, struct filter *f)
@@ -162,11 +164,12 @@ void eval_xpending(const struct command_call *call)
     stream_close(&s);
 }
 
-/* ---- claiming: COMMAND key group consumer min-idle-time ... ---- */
+/* ---- XCLAIM and XAUTOCLAIM: key group consumer min-idle-time ... ---- */
 
 struct claim {
     int64_t idle_ms, delivered_ms;
-    int64_t deliveries; /* negative: they are counted */
+    /* RETRYCOUNT, or negative to update the delivery count normally. */
+    int64_t deliveries;
     bool force, just_id;
     struct stream_id last;
     uint64_t claimed, dropped;
@@ -188,7 +191,8 @@ static bool claim_begin(const struct command_call *call, struct claim *c)
            stream_arg_name(call, 3);
 }
 
-/* False: the entry is gone from the stream, and so is pending no longer. */
+/* Claims one entry if it qualifies. If the entry was deleted from the stream, removes it
+ * from the pending entries and returns false. */
 static bool claim_one(struct stream *s, struct claim *c, struct stream_id id)
 {
     const struct stream_key key = stream_pending_key(s, id);
@@ -215,7 +219,9 @@ static bool claim_one(struct stream *s, struct claim *c, struct stream_id id)
     return true;
 }
 
-/* A reply without room for all is an error only if nothing has changed; else it tells what has. */
+/* Completes the reply to a claim. Reaching the reply limit is an error only if nothing
+ * has changed; otherwise the reply lists the entries claimed so far. Returns false after
+ * replying with an error. */
 static bool claim_end(struct stream *s, const struct claim *c, size_t start)
 {
     if (s->refusal != ERROR_NONE && c->claimed + c->dropped == 0)
@@ -306,7 +312,8 @@ static bool autoclaim_options_read(const struct command_call *call, struct claim
     return true;
 }
 
-/* The first pending entry from an id on. */
+/* Sets *id to the group's first pending ID at or after *id. Returns false if there is
+ * none. */
 static bool pending_from(const struct stream *s, struct stream_id *id)
 {
     const struct stream_key key = stream_pending_key(s, *id);

@@ -1,23 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* XREAD and XREADGROUP.  A reply that runs out of room ends early, as under a smaller COUNT: entries that were
- * delivered before that must reach their consumer. */
+/* Implements XREAD and XREADGROUP. A reply that reaches the size limit ends early, as if
+ * COUNT were smaller. An error would be wrong there, because entries that are already
+ * marked as delivered must reach their consumer. */
 #include "data/stream/stream.h"
 
 struct read {
     const struct command_call *call;
     bool of_group, no_ack, blocks;
-    int64_t timeout_ms;       /* of BLOCK; 0: for ever */
-    uint64_t most;            /* entries of each stream */
-    uint32_t group_at;        /* the consumer follows */
-    uint32_t keys_at, n_keys; /* their ids follow */
+    int64_t timeout_ms; /* The BLOCK timeout; 0 means no timeout. */
+    uint64_t most;      /* Maximum number of entries per stream. */
+    uint32_t group_at;  /* Argument index of the group name. The consumer is next. */
+    /* Argument index and number of the keys. Their IDs follow them. */
+    uint32_t keys_at, n_keys;
     enum error_code refusal;
 };
 
-/* ---- arguments ---- */
+/* ---- Arguments ---- */
 
 uint32_t eval_next_stream(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
-    enum { OPTIONS_MAX = 64 }; /* they are passed again for each key */
+    /* Limited because the options are scanned again for each key. */
+    enum { OPTIONS_MAX = 64 };
     uint32_t at = 1;
 
     while (at < n_args && !bytes_equal_nocase(args[at], "streams")) {
@@ -44,7 +47,8 @@ static bool timeout_read(struct read *r, uint32_t at)
            stream_refuse(call, ERROR_TIMEOUT_RANGE);
 }
 
-/* `at`: of STREAMS. */
+/* Locates the keys and IDs after the word STREAMS, which is argument `at`. Returns false
+ * after replying with an error. */
 static bool keys_read(struct read *r, uint32_t at)
 {
     const struct command_call *call = r->call;
@@ -104,7 +108,8 @@ static struct stream_id before_last_entry(const struct stream *s)
     return id;
 }
 
-/* The id behind which a stream is read; ">" is the greatest, as in Redis. */
+/* Parses the ID after which a stream is read. As in Redis, ">" is represented by the
+ * maximum ID. Returns false after replying with an error. */
 static bool position_read(const struct read *r, struct stream *s, uint32_t at,
                           struct stream_id *after)
 {
@@ -137,7 +142,7 @@ static bool open_nth(const struct read *r, uint32_t nth, struct stream *s,
     return false;
 }
 
-/* ---- of a group ---- */
+/* ---- Delivering entries to a consumer group ---- */
 
 static void advance(struct stream *s, struct stream_id first, struct stream_id id)
 {
@@ -151,7 +156,8 @@ static void advance(struct stream *s, struct stream_id first, struct stream_id i
     g->last = id;
 }
 
-/* Moves a key on to the next one of its scope. */
+/* Advances `key` to the next element of the same kind (its scope; see stream_tree.h).
+ * Returns false if there is none. */
 static bool step(const struct stream *s, struct stream_key *key, struct element *out)
 {
     struct stream_walk w;
@@ -208,9 +214,11 @@ static uint64_t deliver_again(const struct read *r, struct stream *s,
     return n;
 }
 
-/* ---- the reply ---- */
+/* ---- The reply ---- */
 
-/* False: the stream has no part in the reply.  A consumer's history has one even when it is empty. */
+/* Writes one stream's entries and sets *n to their number. Returns whether the stream
+ * appears in the reply. A request for a consumer's pending entries always appears, even
+ * if there are none. */
 static bool reply_entries(const struct read *r, struct stream *s, struct stream_id after,
                           uint64_t *n)
 {
@@ -257,7 +265,7 @@ void eval_xread(const struct command_call *call)
     uint64_t found = 0;
 
     if (!options_read(&r)) return;
-    /* An error about any of the streams comes before the first delivery. */
+    /* Validate all streams first, so that an error cannot follow a delivery. */
     for (uint32_t i = 0; i < r.n_keys; i++) {
         struct stream_id after;
         struct stream s;
@@ -289,7 +297,8 @@ bool stream_blocks(const struct command_call *call, struct blocking *b)
     for (uint32_t at = r.keys_at + r.n_keys; at < call->n_args; at++) {
         if (bytes_equal_nocase(call->args[at], r.of_group ? ">" : "$")) continue;
         if (!r.of_group && is_last_entry(call->args[at])) continue;
-        /* A consumer's history is answered at once, even when it is empty. */
+        /* A request for a consumer's pending entries never blocks, even if there are
+         * none. */
         if (r.of_group || !stream_id_parse(call->args[at], &id)) return false;
     }
     b->type = ITEM_STREAM;
@@ -312,7 +321,8 @@ static uint64_t count_behind(struct stream *s, struct stream_id id)
     return tree_rank(s->tree, stream_key_encode(&s->value, &last)) + 1 - from;
 }
 
-/* A consumer is told when its group is gone; XREAD waits for the stream to come back. */
+/* If the stream or group is deleted, a blocked XREADGROUP is woken to receive the error.
+ * A blocked XREAD keeps waiting for the stream to be created again. */
 uint64_t stream_supply(const struct command_call *call, const struct demand *d,
                        bool waited)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Ids and entries of streams as clients write and read them. */
+/* Parses stream IDs and other arguments, and writes stream IDs and entries to replies. */
 #include "data/stream/stream.h"
 
 enum { ID_TEXT_MAX = 127, U64_DIGITS = 20 };
@@ -17,9 +17,10 @@ bool stream_refuse_subcommand(const struct command_call *call, const char *conta
     return false;
 }
 
-/* ---- arguments ---- */
+/* ---- Arguments ---- */
 
-/* Redis takes spaces, a plus and zeros before the numbers of an id. */
+/* Parses one number of a stream ID. Like Redis, it accepts leading spaces, a plus sign
+ * and leading zeros. */
 static bool get_decimal(struct cursor *in, uint64_t *v)
 {
     while (cursor_left(in) > 0 && *in->at == ' ')
@@ -33,7 +34,7 @@ static bool get_decimal(struct cursor *in, uint64_t *v)
     return in->at != first;
 }
 
-/* `seq`: of an id that names none. */
+/* Parses "ms-seq" or "ms". The parameter `seq` is the default sequence number. */
 static bool id_parse(struct bytes text, uint64_t seq, struct stream_id *id)
 {
     struct cursor in = cursor_of(text);
@@ -97,7 +98,7 @@ bool stream_is_option(const struct command_call *call, uint32_t at, const char *
     return at + 1 < call->n_args && bytes_equal_nocase(call->args[at], word);
 }
 
-/* ---- replies ---- */
+/* ---- Replies ---- */
 
 static uint8_t *digits_before(uint8_t *end, uint64_t v)
 {

@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes, decodes and iterates over the stored form of streams, and applies effects to
+ * it. stream_tree.h describes the layout. */
 #include "data/stream/stream_tree.h"
 
 enum {
     NUMBER_SHORT_MAX = 247,
-    SHAPES_BYTES_MAX = 512, /* the head is written with each change */
+    /* Limit on the list of shapes, because every change rewrites the head. */
+    SHAPES_BYTES_MAX = 512,
     FIELDS_BARE = 1,
 };
 
@@ -19,7 +22,7 @@ static uint64_t varint_or_zero(struct cursor *in)
     return get_varint(in, &v) ? v : 0;
 }
 
-/* ---- keys ---- */
+/* ---- Keys ---- */
 
 static void put_number(struct buf *out, uint64_t v)
 {
@@ -75,7 +78,8 @@ static struct bytes scope_encode(struct buf *out, const struct stream_key *key)
     return buf_bytes(out);
 }
 
-/* Turns a prefix into the first key behind all that begin with it.  The part is never 255. */
+/* Turns a prefix into the smallest key that is greater than all keys with that prefix.
+ * The loop ends because the first byte, the part, is never 255. */
 static struct bytes prefix_end(struct buf *prefix)
 {
     while (prefix->at[prefix->len - 1] == UINT8_MAX)
@@ -119,9 +123,11 @@ static bool key_decode(struct bytes bytes, struct stream_key *key)
     return key->group.len <= STREAM_NAME_MAX && key->consumer.len <= STREAM_NAME_MAX;
 }
 
-/* ---- values ---- */
+/* ---- Values ---- */
 
-/* Only the fields of an entry are so long that a tree may leave them out. */
+/* Returns a cursor over a stored value, or an empty cursor if the value is not loaded. In
+ * a valid stream, only entries are large enough for that, and they are not read through
+ * this function. */
 static struct cursor short_value(struct bytes value)
 {
     return cursor_of(value.at != NULL ? value : BYTES_OF(""));
@@ -204,7 +210,7 @@ struct stream_pending stream_pending_decode(struct bytes value)
     return pending;
 }
 
-/* ---- the fields of an entry ---- */
+/* ---- The fields of an entry ---- */
 
 void stream_fields_begin(struct buf *out, struct bytes shape)
 {
@@ -268,7 +274,7 @@ struct bytes stream_fields_encode(struct buf *out, const struct stream_fields *f
     return buf_bytes(out);
 }
 
-/* ---- reading ---- */
+/* ---- Reading ---- */
 
 static void seek(struct stream_walk *w, const struct tree *t,
                  const struct stream_key *key, bool behind)
@@ -365,7 +371,8 @@ bool stream_has_gap(const struct stream_head *head, struct stream_id first,
            !stream_id_less(head->deleted, from);
 }
 
-/* A rank would tell more, but clients expect to be told what Redis knows. */
+/* Ranks in the tree could give an answer in more cases, but clients expect the same
+ * results as from Redis. */
 int64_t stream_added_upto(const struct stream_head *head, struct stream_id first,
                           struct stream_id id)
 {
@@ -377,7 +384,7 @@ int64_t stream_added_upto(const struct stream_head *head, struct stream_id first
     return (int64_t)(head->added - head->length + stream_id_equal(id, first));
 }
 
-/* ---- effects ---- */
+/* ---- Effects ---- */
 
 static bool effect_key(const struct effect *e, struct stream_key *key)
 {
@@ -405,7 +412,8 @@ struct change {
     struct buf room;
 };
 
-/* 0: the head has no room to list it. */
+/* Returns the number of a shape (a list of field names), and schedules a new shape for
+ * adding to the head. Returns 0 if the head has no space for it. */
 static uint64_t shape_number(struct change *c, struct bytes shape)
 {
     struct cursor listed = cursor_of(c->head.shapes);
@@ -463,7 +471,7 @@ static void change_pending(struct change *c, const struct stream_key *key,
         tree_remove(c->tree, e->field);
 }
 
-/* All keys that begin with what `room` has. */
+/* Removes all elements whose tree key starts with the bytes in c->room. */
 static void cut_prefix(struct change *c)
 {
     struct buf end = buf_new(c->room.mem);
@@ -533,7 +541,8 @@ void stream_apply(struct collection *c, const struct effect *e)
                             .room = buf_new(c->tree.own.mem)};
     struct stream_key key;
 
-    if (!effect_key(e, &key)) return; /* a peer's effect on another type */
+    /* Ignore an effect from another server that was meant for a different type. */
+    if (!effect_key(e, &key)) return;
     if (key.part == PART_PENDING)
         change_pending(&change, &key, e);
     else if (e->kind == EFFECT_PUT)

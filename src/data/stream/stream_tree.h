@@ -1,42 +1,57 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* stream_tree - how a stream and its consumer groups lie in a collection (collection.h).
+/* Defines how a stream and its consumer groups are stored in the tree of a collection
+ * (collection.h).
  *
- *   part        rest of the key                  value
- *   GROUPS      group                            id delivered last, varint entries read + 1
- *   CONSUMERS   blob group, consumer             varint time seen, varint time active + 1
- *   PENDING     blob group, id                   varint time delivered, varint deliveries, consumer
- *   OWNED       blob group, blob consumer, id    nothing: PENDING again, by consumer
- *   ENTRIES     id                               fields
+ *   part       rest of the tree key           value
+ *   GROUPS     group                          last delivered ID, varint entries read + 1
+ *   CONSUMERS  blob group, consumer           varint seen time, varint active time + 1
+ *   PENDING    blob group, ID                 varint delivery time, varint deliveries,
+ *                                             consumer
+ *   OWNED      blob group, blob consumer, ID  empty; an index of PENDING by consumer
+ *   ENTRIES    ID                             fields
  *
- *   head    id given last, greatest id deleted, varint entries added, varint length, shapes as blobs
- *   id      two numbers, each a byte below 248, or 247 + n and n bytes, big-endian: so ids sort as bytes
- *   fields  varint 2 * shape + bare, for shape 0 a blob of names, then the values
- *   value   varint 2 * length and the bytes, or varint 2 * number + 1; with `bare` the last one is just bytes
+ *   head    last ID, greatest deleted ID, varint entries added, varint length, the
+ *           shapes as blobs
+ *   ID      two numbers. Each is one byte below 248, or the byte 247 + n followed by n
+ *           big-endian bytes, so that IDs sort bytewise.
+ *   fields  varint 2 * shape number + bare, the shape as a blob if its number is 0, then
+ *           the values
+ *   value   varint 2 * length and the bytes, or varint 2 * integer + 1. If `bare` is 1,
+ *           the last value is just its bytes.
  *
- * A shape is the names of an entry's fields, as blobs.  Most entries of a stream have one of a few shapes, so the
- * head lists the first ones that it meets and entries refer to them, from 1.  Entries are the last part, since a
- * tree that grows at its end has full pages.
+ * The head holds the stream's counters and is stored in the collection's record. A shape
+ * is the list of an entry's field names, as blobs. Most entries of a stream share a few
+ * shapes, so the head lists the first shapes that occur, and entries refer to them by
+ * numbers starting at 1. ENTRIES is the last part because a tree that grows at its end
+ * keeps its pages full.
  *
- * An effect names one thing, and stream_apply() does what follows from it.  So XADD is one effect:
+ * An effect names one element, and stream_apply() makes the dependent changes. XADD
+ * therefore needs only one effect.
  *
- *   PUT of an entry, always of shape 0      length, entries added, the last id, its shape
- *   REMOVE of an entry; CUT of entries      length and the greatest id deleted; length
- *   PUT, REMOVE in PENDING                  OWNED
- *   REMOVE of a consumer or a group         all that belongs to it
- *   PUT of the field PART_HEAD              the head but for length and shapes; so an empty stream begins
+ *   effect                         also updates
+ *   PUT of an entry (shape 0)      length, entries added, last ID, list of shapes
+ *   REMOVE of an entry             length, greatest deleted ID
+ *   CUT of entries                 length
+ *   PUT or REMOVE in PENDING       OWNED
+ *   REMOVE of a consumer or group  removes everything that belongs to it
+ *   PUT of the field PART_HEAD     the head, except length and shapes; this can also
+ *                                  create an empty stream
  *
- * Errors   a stored value may come from a peer: one that is cut short reads as zeros, or as empty strings
- * Owner    decoded names are borrowed
- */
+ * Stored values may come from another server, so the decoders tolerate truncation:
+ * missing data reads as zeros or empty strings. Decoded names point into the encoded
+ * bytes. */
 #pragma once
 
 #include "base/text.h"
 #include "data/collection/collection.h"
 
 enum {
-    STREAM_NAME_MAX = 1000, /* of a group or consumer: each pending entry repeats them */
+    /* Maximum length of a group or consumer name. Each pending entry stores both
+     * names. */
+    STREAM_NAME_MAX = 1000,
     STREAM_UNKNOWN = -1,
-    /* Redis keeps entries in nodes of this size, which shows in DUMP and in trimming with "~". */
+    /* Redis stores entries in nodes of this size. sennit imitates that in DUMP and when
+     * trimming with "~". */
     STREAM_NODE_ENTRIES = 100,
     STREAM_NODE_BYTES = 4096,
 };
@@ -47,17 +62,19 @@ struct stream_id {
 #define STREAM_ID_MIN ((struct stream_id){0, 0})
 #define STREAM_ID_MAX ((struct stream_id){UINT64_MAX, UINT64_MAX})
 
+/* Returns whether ID `a` is less than ID `b`. */
 static inline bool stream_id_less(struct stream_id a, struct stream_id b)
 {
     return a.ms != b.ms ? a.ms < b.ms : a.seq < b.seq;
 }
 
+/* Returns whether two IDs are equal. */
 static inline bool stream_id_equal(struct stream_id a, struct stream_id b)
 {
     return a.ms == b.ms && a.seq == b.seq;
 }
 
-/* ---- keys and values ---- */
+/* ---- Keys and values ---- */
 
 struct stream_key {
     enum part part;
@@ -73,11 +90,12 @@ struct stream_head {
 
 struct stream_group {
     struct stream_id last;
-    int64_t read; /* entries ever added up to `last`, or STREAM_UNKNOWN */
+    int64_t read; /* Number of entries ever added up to `last`, or STREAM_UNKNOWN. */
 };
 
 struct stream_consumer {
-    int64_t seen_ms, active_ms; /* the second is STREAM_UNKNOWN until it got an entry */
+    /* `active_ms` is STREAM_UNKNOWN until the consumer has received an entry. */
+    int64_t seen_ms, active_ms;
 };
 
 struct stream_pending {
@@ -86,7 +104,8 @@ struct stream_pending {
     struct bytes consumer;
 };
 
-/* Each empties `out` first, and gives its bytes. */
+/* Each of these functions replaces the contents of `out` with the encoded struct, and
+ * returns those bytes. */
 struct bytes stream_key_encode(struct buf *out, const struct stream_key *key);
 struct bytes stream_head_encode(struct buf *out, const struct stream_head *head);
 struct bytes stream_group_encode(struct buf *out, const struct stream_group *group);
@@ -94,33 +113,42 @@ struct bytes stream_consumer_encode(struct buf *out,
                                     const struct stream_consumer *consumer);
 struct bytes stream_pending_encode(struct buf *out, const struct stream_pending *pending);
 
+/* Each of these functions decodes a stored value. Missing data reads as zeros. */
 struct stream_head stream_head_decode(struct bytes value);
 struct stream_group stream_group_decode(struct bytes value);
 struct stream_consumer stream_consumer_decode(struct bytes value);
 struct stream_pending stream_pending_decode(struct bytes value);
 
-/* ---- the fields of an entry ---- */
+/* ---- The fields of an entry ---- */
 
 struct stream_fields {
     struct bytes shape;
     uint64_t n;
     struct cursor names, values;
     bool bare;
-    char number[I64_TEXT_MAX]; /* the value given last may lie here */
+    /* Holds the text of the last value if it was an integer. */
+    char number[I64_TEXT_MAX];
 };
 
-/* The names, then each value. */
+/* Starts encoding an entry's fields in `out`, replacing its contents. `shape` holds the
+ * field names as blobs. */
 void stream_fields_begin(struct buf *out, struct bytes shape);
+/* Appends the value of the next field. */
 void stream_fields_put(struct buf *out, struct bytes value, bool is_last);
+/* Starts reading the fields of a stored entry. `shapes` is the list in the stream's
+ * head. */
 void stream_fields_open(struct stream_fields *f, struct bytes shapes, struct bytes value);
+/* Reads the next field's name and value. Returns false after the last field. */
 bool stream_fields_next(struct stream_fields *f, struct bytes *name, struct bytes *value);
-/* Fields that were just opened, as an effect has them. */
+/* Encodes fields in the form that effects use, with the names included, and returns the
+ * bytes. No field may have been read from `f` yet. */
 struct bytes stream_fields_encode(struct buf *out, const struct stream_fields *f);
 
-/* ---- reading ---- */
+/* ---- Reading ---- */
 
-/* The scope of a key is all keys that differ in the last component alone: all entries, all groups, a group's
- * consumers or pending entries, those that a consumer owns.  A walk begins before a key and stays in its scope. */
+/* An iterator over one scope. The scope of a key is the set of keys that differ only in
+ * their last component: all entries, all groups, a group's consumers, a group's pending
+ * entries, or a consumer's pending entries. */
 struct stream_walk {
     struct tree_walk walk;
     struct buf scope;
@@ -128,27 +156,40 @@ struct stream_walk {
     struct element element;
 };
 
+/* Starts a walk over the scope of `key`, positioned just before `key`. */
 void stream_seek(struct stream_walk *w, const struct tree *t,
                  const struct stream_key *key);
+/* Starts a walk over the scope of `key`, positioned just after `key`. */
 void stream_seek_behind(struct stream_walk *w, const struct tree *t,
                         const struct stream_key *key);
+/* Reads the next element into w->at and w->element. Returns false at the end of the
+ * scope. */
 bool stream_next(struct stream_walk *w);
+/* Works like stream_next(), but moves backwards. */
 bool stream_before(struct stream_walk *w);
+/* Frees the memory of a walk. */
 void stream_walk_end(struct stream_walk *w);
 
+/* Finds the element with this key, and returns whether it exists. */
 bool stream_find(const struct tree *t, const struct stream_key *key, struct element *out);
+/* Returns the number of elements in a scope. */
 uint64_t stream_count(const struct tree *t, const struct stream_key *scope);
-/* 0-0 if the scope is empty. */
+/* Returns the lowest ID in a scope, or 0-0 if the scope is empty. */
 struct stream_id stream_first(const struct tree *t, struct stream_key scope);
+/* Returns the highest ID in a scope, or 0-0 if the scope is empty. */
 struct stream_id stream_last(const struct tree *t, struct stream_key scope);
 
-/* The entries ever added up to an id, as far as the head and the first entry's id tell; else STREAM_UNKNOWN. */
+/* Returns the number of entries ever added up to `id`, if that follows from the head and
+ * the first entry's ID. Otherwise returns STREAM_UNKNOWN. */
 int64_t stream_added_upto(const struct stream_head *head, struct stream_id first,
                           struct stream_id id);
-/* Whether XDEL may have left a gap among the entries, from this id on. */
+/* Returns whether XDEL may have left a gap among the entries at or after the ID
+ * `from`. */
 bool stream_has_gap(const struct stream_head *head, struct stream_id first,
                     struct stream_id from);
 
-/* ---- for collection_takes() and collection_apply() ---- */
+/* ---- Effects ---- */
+/* Returns whether an effect on a stream is valid. Used by collection_takes(). */
 MUST_USE bool stream_takes(const struct effect *e);
+/* Applies an effect to a stream. Used by collection_apply(). */
 void stream_apply(struct collection *c, const struct effect *e);

@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on integers of 1 to 64 bits in strings: BITFIELD, and SETBIT and GETBIT for those of one. */
+/* Implements BITFIELD and BITFIELD_RO, which access integers of 1 to 64 bits (fields)
+ * inside a string. SETBIT and GETBIT use the same code with a width of 1. A step is one
+ * GET, SET, INCRBY or OVERFLOW operation. */
 #include "base/text.h"
 #include "data/string/edit.h"
 
-__extension__ typedef __int128 wide; /* holds any field plus any increment */
+__extension__ typedef __int128 wide; /* Holds the sum of any field and any increment. */
 
-enum { WRITES_MAX = 16384 }; /* of one command: each may copy a chunk */
+/* Maximum number of writing steps per command, because each may copy a chunk of the
+ * string. */
+enum { WRITES_MAX = 16384 };
 
 enum verb { VERB_GET = 0, VERB_SET, VERB_INCRBY, VERB_OVERFLOW, VERB_END };
 enum overflow { OVERFLOW_WRAP = 0, OVERFLOW_SAT, OVERFLOW_FAIL, OVERFLOW_END };
@@ -15,11 +19,11 @@ struct step {
     enum overflow overflow;
     bool is_signed;
     uint32_t width;
-    uint64_t offset; /* in bits */
+    uint64_t offset; /* Offset of the field in bits. */
     int64_t operand;
 };
 
-/* ---- arguments ---- */
+/* ---- Arguments ---- */
 
 static bool parse_behind_first(struct bytes text, int64_t *out)
 {
@@ -37,7 +41,7 @@ static bool type_read(struct bytes text, struct step *s)
            width <= 63 + s->is_signed;
 }
 
-/* With `counts`, "#3" is the fourth field of that width. */
+/* Parses a bit offset. If `counts` is set, "#N" means N times the field's width. */
 static bool offset_read(struct bytes text, bool counts, struct step *s)
 {
     const bool counted = counts && text.len > 0 && text.at[0] == '#';
@@ -48,7 +52,8 @@ static bool offset_read(struct bytes text, bool counts, struct step *s)
     return (uint64_t)n / 8 < VALUE_MAX && s->offset / 8 < VALUE_MAX;
 }
 
-/* Moves `at` behind the step.  The rule of overflow stays from one step to the next. */
+/* Parses the step at argument *at and advances *at past it. The OVERFLOW mode in `s`
+ * carries over to later steps. */
 static enum error_code step_read(const struct command_call *call, uint32_t *at,
                                  struct step *s)
 {
@@ -70,7 +75,7 @@ static enum error_code step_read(const struct command_call *call, uint32_t *at,
                                                                   : ERROR_NOT_INT;
 }
 
-/* ---- one field, in the bytes that it touches ---- */
+/* ---- Operations on one field ---- */
 
 static uint64_t field_bytes(const struct step *s)
 {
@@ -97,7 +102,8 @@ static void field_store(const struct step *s, uint8_t *at, uint64_t v)
     }
 }
 
-/* Carries out a step and answers it.  True: the bytes have changed. */
+/* Executes a step on the bytes at `at` and writes its reply. Returns whether the bytes
+ * changed. */
 static bool step_run(const struct step *s, uint8_t *at, struct reply *reply)
 {
     const wide max = ((wide)1 << (s->width - s->is_signed)) - 1;
@@ -119,17 +125,18 @@ static bool step_run(const struct step *s, uint8_t *at, struct reply *reply)
     return now != old;
 }
 
-/* ---- all steps of a command ---- */
+/* ---- Executing all steps of a command ---- */
 
 struct run {
     const struct command_call *call;
-    uint64_t end;    /* in bytes, of the fields that are written */
-    uint64_t writes; /* steps */
-    size_t start;    /* of the reply */
+    uint64_t end;    /* Byte offset just past the last field that is written. */
+    uint64_t writes; /* Number of SET and INCRBY steps. */
+    size_t start;    /* Offset of this command's reply in the output buffer. */
     struct item item;
     struct edit edit;
-    bool
-        edits; /* not before the first change: a command that changes nothing logs nothing */
+    /* Whether `edit` is in use. Editing begins at the first change, so that a command
+     * that changes nothing logs nothing. */
+    bool edits;
 };
 
 static void run_plan(struct run *r, const struct step *s)
@@ -141,7 +148,8 @@ static void run_plan(struct run *r, const struct step *s)
     if (r->end < end) r->end = end;
 }
 
-/* A refusal takes the place of the replies so far. */
+/* Begins editing the string. On failure, the error replaces the replies to the earlier
+ * steps. */
 static bool run_edit(struct run *r)
 {
     struct buf *out = r->call->reply->out;
@@ -160,7 +168,8 @@ static bool run_begin(struct run *r)
     eval_key_find(r->call, r->call->args[1], &r->item);
     if (!eval_is_string(r->call, &r->item)) return false;
     if (r->end <= eval_value_len(r->call, &r->item)) return true;
-    /* Growing the string merges with any other edit, even if no bit changes. */
+    /* The string must grow even if no bit changes. In MODE multi, an empty bit range lets
+     * that write merge with any concurrent edit. */
     eval_merge_by(r->call, MERGE_BITS, &(struct bit_range){0, 0, true});
     return run_edit(r);
 }
@@ -185,7 +194,7 @@ static bool run_step(struct run *r, const struct step *s)
     return good;
 }
 
-/* BITFIELD and BITFIELD_RO. */
+/* Implements BITFIELD and BITFIELD_RO. */
 void eval_bitfield(const struct command_call *call)
 {
     struct run r = {.call = call};
@@ -214,7 +223,7 @@ void eval_bitfield(const struct command_call *call)
     if (r.edits) edit_end(&r.edit);
 }
 
-/* SETBIT and GETBIT. */
+/* Implements SETBIT and GETBIT. */
 void eval_bit(const struct command_call *call)
 {
     const bool sets = call->command->id == COMMAND_SETBIT;

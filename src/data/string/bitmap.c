@@ -1,22 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on ranges of bits in strings.  Bit 0 is the highest of the first byte. */
+/* Implements BITCOUNT, BITPOS and BITOP. Bit 0 is the most significant bit of the
+ * string's first byte. */
 #include "data/eval.h"
 
-enum { WINDOW_BYTES = 64 * 1024 }; /* read at once */
+enum { WINDOW_BYTES = 64 * 1024 }; /* Strings are read in windows of this size. */
 enum {
+    /* For a script's work limit, reading this many bytes costs as much as writing one. */
     READS_PER_WRITE = 8
-}; /* so many bytes are looked at for the cost of one that is logged */
+};
 
 /* ---- BITCOUNT and BITPOS ---- */
 
 struct bits {
     const struct command_call *call;
     struct item item;
-    uint64_t from, to; /* the bits that are left, without `to` */
+    uint64_t from, to; /* The range of bits still to be read; `to` is exclusive. */
     struct buf window;
 };
 
-/* How many bits an index counts for, by the option at this argument.  False: it is answered. */
+/* Parses the optional BYTE or BIT at argument `at`, and sets *unit to 8 or 1 bits.
+ * Returns false after replying with an error. */
 static bool unit_read(const struct command_call *call, uint32_t at, int64_t *unit)
 {
     *unit = at < call->n_args && bytes_equal_nocase(call->args[at], "bit") ? 1 : 8;
@@ -25,7 +28,8 @@ static bool unit_read(const struct command_call *call, uint32_t at, int64_t *uni
     return eval_refused(call, ERROR_SYNTAX);
 }
 
-/* A negative index counts from the end, and stops at the start. */
+/* Sets the bit range from the indexes `first` and `last`. A negative index counts from
+ * the end of the string, and is clamped to the start. */
 static void bits_bound(struct bits *b, int64_t first, int64_t last, int64_t unit)
 {
     const int64_t n = (int64_t)eval_value_len(b->call, &b->item) * 8 / unit;
@@ -38,7 +42,8 @@ static void bits_bound(struct bits *b, int64_t first, int64_t last, int64_t unit
     b->to = (uint64_t)((last + 1) * unit);
 }
 
-/* The next bytes as whole words, in which those bits of the range are set that equal `bit`. */
+/* Reads the next window of the range into b->window, padded to whole 64-bit words. A bit
+ * in the window is 1 if it is inside the range and equals `bit` in the string. */
 static void bits_next(struct bits *b, bool bit)
 {
     const uint64_t first = b->from / 8, rest = (b->to + 7) / 8 - first;
@@ -115,7 +120,8 @@ static int64_t bits_find(struct bits *b, bool bit)
             if (word != 0) return (int64_t)(first + i) * 8 + __builtin_clzll(word);
         }
     }
-    /* Zeros follow the string, unless the range names its end. */
+    /* As in Redis, the string counts as followed by zeros unless the command gave an end
+     * index. */
     return !bit && b->to > 0 && b->call->n_args <= 4 ? (int64_t)b->to : -1;
 }
 
@@ -206,7 +212,8 @@ void eval_bitop(const struct command_call *call)
         if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
         return;
     }
-    /* NOT is XOR with ones.  AND leaves zeros behind the shortest source. */
+    /* NOT is computed as XOR with ones. The result of AND is zero past the end of the
+     * shortest source. */
     const uint64_t ones = op == OP_AND || op == OP_NOT ? len.min : 0;
     struct buf value = eval_value_new(call, key, len.max, &begin);
     uint8_t *target = buf_extend(&value, len.max);

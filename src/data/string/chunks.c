@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Reads and writes byte ranges of a long string that is stored as a tree of chunks. */
 #include "data/string/chunks.h"
 
 static_assert((int)CHUNK_BYTES < (int)TREE_APART_MIN,

@@ -1,25 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* chunks - a long string as a tree, so that a change of some bytes copies only those around them.
+/* Stores a long string as a tree of chunks, so that changing a few bytes copies only the
+ * chunks around them.
  *
- * An element's key is PART_CHUNKS and u32be offset, a multiple of CHUNK_BYTES.  Its value has up to so many
- * bytes from there on.  Bytes that no chunk has are zero, and the last chunk ends where the string does.
+ * The tree key of a chunk is PART_CHUNKS followed by a u32be offset, which is a multiple
+ * of CHUNK_BYTES. The value holds up to CHUNK_BYTES bytes from that offset. Bytes that
+ * are in no chunk are zero. The string ends where the last chunk ends.
  *
- * The only effect is a PUT whose field has the same form with any offset: these bytes stand there now.
- */
+ * The only effect on a chunked string is a PUT that overwrites bytes. Its field has the
+ * form of a chunk's key, but the offset need not be aligned. */
 #pragma once
 
 #include "data/collection/collection.h"
 
 enum {
-    CHUNK_BYTES = 920, /* two fill a page, and none lies apart */
+    /* Two chunks fill a tree page, and a chunk is small enough to be stored inside a
+     * page. */
+    CHUNK_BYTES = 920,
     CHUNK_KEY_BYTES = 1 + 4,
 };
 
+/* Encodes the tree key for a byte offset into `room` and returns it. */
 struct bytes chunks_key(uint8_t room[CHUNK_KEY_BYTES], uint64_t offset);
+/* Returns the byte offset in a chunk's tree key. */
 uint64_t chunks_offset(struct bytes key);
+/* Returns whether the effect is a valid write to a chunked string. */
 MUST_USE bool chunks_takes(const struct effect *e);
 
+/* Returns the length of the string in bytes. */
 uint64_t chunks_len(const struct tree *t);
-/* Appends `len` > 0 bytes. */
+/* Appends `len` bytes of the string to `out`, starting at offset `from`. `len` must not
+ * be 0. */
 void chunks_read(const struct tree *t, uint64_t from, uint64_t len, struct buf *out);
+/* Overwrites the string at offset `from`, extending it if needed. */
 void chunks_write(struct tree *t, uint64_t from, struct bytes bytes);

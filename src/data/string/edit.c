@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements partial reads and writes of strings, and decides when a string is split into
+ * chunks. */
 #include "data/string/edit.h"
 
 #include "data/string/chunks.h"
 
 static const uint8_t zero = 0;
 
-/* ---- reading ---- */
+/* ---- Reading ---- */
 
 struct reader {
     const struct view *view;
@@ -69,7 +71,7 @@ void edit_read(const struct edit *e, uint64_t from, uint64_t len, struct buf *ou
     edit_read_item(e->call, &now, from, len, out);
 }
 
-/* ---- writing ---- */
+/* ---- Writing ---- */
 
 void edit_write(struct edit *e, uint64_t from, struct bytes bytes)
 {
@@ -95,7 +97,8 @@ void edit_write(struct edit *e, uint64_t from, struct bytes bytes)
     if (e->reached < from + bytes.len) e->reached = from + bytes.len;
 }
 
-/* An empty string gets its first zero here, since the deadline needs a key. */
+/* Replaces a plain string with a chunked string of the same contents. An empty string
+ * gets one zero byte, because the key must exist before its TTL can be restored. */
 static void cut_into_chunks(struct edit *e)
 {
     const struct command_call *call = e->call;
@@ -115,7 +118,9 @@ static void cut_into_chunks(struct edit *e)
 bool edit_begin(struct edit *e, const struct command_call *call, const struct item *old,
                 uint64_t end, uint64_t written)
 {
-    enum { CUT_COPIES = 3 }; /* in the entry, staged, committed */
+    /* The data is held three times: in the log entry, the overlay and the committed
+     * state. */
+    enum { CUT_COPIES = 3 };
     const uint64_t had = eval_value_len(call, old);
     const uint64_t cut = written + (old->type == ITEM_STRING ? had : 0);
 

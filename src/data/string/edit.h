@@ -1,49 +1,61 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* edit - changes parts of a string.  Private to src/data.
+/* Changes parts of a string, for commands such as APPEND, SETRANGE and SETBIT. Private to
+ * src/data.
  *
  *     struct edit e;
- *     if (!edit_begin(&e, call, &old, offset + part.len, part.len)) return;      it has answered
+ *     if (!edit_begin(&e, call, &old, offset + part.len, part.len)) return;
  *     edit_write(&e, offset, part);
  *     edit_end(&e);
  *
- * A short string is logged whole.  A long one is cut into chunks (chunks.h) by its first edit, which logs it
- * whole for the last time; later edits log the bytes that they write.
+ * An edit of a short string logs the whole new value. The first edit of a long string
+ * splits it into chunks (chunks.h), which logs the whole value one last time. Later edits
+ * log only the bytes that they write.
  *
- * Limits   a string stays whole in MODE multi and paxos, below feature level 3, and if more than
- *          EDIT_CUT_MAX bytes would have to be cut at once
- */
+ * A string is not split in MODE multi and paxos, below feature level 3, or if more than
+ * EDIT_CUT_MAX bytes would have to be split in one step. */
 #pragma once
 
 #include "data/eval.h"
 
 enum {
-    EDIT_WHOLE_MAX = 8 * 1024, /* more than any number, less than a dense HyperLogLog */
-    EDIT_CUT_MAX = 16 << 20,   /* each replica does that in one turn */
+    /* Strings up to this length are not split. The limit is above the length of any
+     * number and below that of a dense HyperLogLog. */
+    EDIT_WHOLE_MAX = 8 * 1024,
+    /* Maximum size to split, because each replica does the work in one event loop
+     * iteration. */
+    EDIT_CUT_MAX = 16 << 20,
 };
 
 struct edit {
     const struct command_call *call;
     struct item old;
-    uint64_t len;     /* that the string will have */
-    uint64_t reached; /* in chunks: the length so far */
+    uint64_t len;     /* Length of the string after the edit. */
+    uint64_t reached; /* For a chunked string: the length after the writes so far. */
     bool in_chunks;
-    struct buf whole; /* else the new value, from `begin` on */
+    /* For an unchunked string: the new value, starting at offset `begin`. */
+    struct buf whole;
     size_t begin;
 };
 
-/* `old` is the string of the call's first key, or none, as it was just found.  It grows with zeros to at least
- * `end` bytes, and about `written` of them will be written. */
+/* Begins an edit of the string in args[1]. `old` is the result of eval_key_find() for
+ * that key. The string is padded with zeros to at least `end` bytes. `written` estimates
+ * how many bytes the caller will write. Returns false after replying with an error. */
 bool edit_begin(struct edit *e, const struct command_call *call, const struct item *old,
                 uint64_t end, uint64_t written);
+/* Overwrites the string at offset `from`. */
 void edit_write(struct edit *e, uint64_t from, struct bytes bytes);
+/* Emits the remaining effects and frees the edit. */
 void edit_end(struct edit *e);
 
-/* Both append `len` bytes, which are zero beyond the end: of a string as it is edited, and as it was found. */
+/* Appends `len` bytes of the string being edited to `out`, starting at offset `from`.
+ * Bytes past the end read as zero. */
 void edit_read(const struct edit *e, uint64_t from, uint64_t len, struct buf *out);
+/* Works like edit_read() for the string `item` in args[1], when no edit has begun. */
 void edit_read_item(const struct command_call *call, const struct item *item,
                     uint64_t from, uint64_t len, struct buf *out);
 
-/* For eval_value_len() and eval_value_put(), of an ITEM_CHUNKS. */
+/* Returns the length of an ITEM_CHUNKS string. Used by eval_value_len(). */
 uint64_t edit_chunks_len(const struct command_call *call, const struct item *item);
+/* Appends a byte range of an ITEM_CHUNKS string to `out`. Used by eval_value_put(). */
 void edit_chunks_read(const struct command_call *call, const struct item *item,
                       uint64_t from, uint64_t len, struct buf *out);

@@ -1,14 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the encodings, the hash function and the estimator of HyperLogLog
+ * sketches. */
 #include "data/string/hll.h"
 
 #include <math.h>
 
 enum {
     FORM_AT = 4,
-    STALE = 0x80, /* in the last byte of the head */
+    STALE = 0x80, /* Flag in the header's last byte: the cached count is invalid. */
     RANK_BITS = 64 - HLL_INDEX_BITS,
     REGISTER_MAX = 63,
-    SPARSE_BYTES_MAX = 3000, /* Redis' default */
+    SPARSE_BYTES_MAX = 3000, /* Redis' default for hll-sparse-max-bytes. */
     SPARSE_VALUE_MAX = 32,
 };
 
@@ -23,7 +25,7 @@ bool hll_is_sketch(struct bytes value)
     return hll_is_dense(value) ? value.len == HLL_DENSE_BYTES : value.at[FORM_AT] == 1;
 }
 
-/* ---- dense: four registers in three bytes ---- */
+/* ---- Dense encoding: four registers in three bytes ---- */
 
 static uint8_t dense_load(const uint8_t *value, size_t index)
 {
@@ -40,9 +42,9 @@ static void dense_store(uint8_t *value, size_t index, uint8_t rank)
         value[HLL_HEAD + index / 4 * 3 + i] ^= (uint8_t)(flips >> 8 * i);
 }
 
-/* ---- adding ---- */
+/* ---- Adding elements ---- */
 
-/* MurmurHash64A, with the seed that Redis has. */
+/* Returns MurmurHash64A of the bytes, with the seed that Redis uses. */
 static uint64_t murmur(struct bytes b)
 {
     const uint64_t m = UINT64_C(0xc6a4a7935bd1e995);
@@ -93,7 +95,7 @@ bool hll_add_dense(uint8_t value[HLL_DENSE_BYTES], struct bytes element)
     return true;
 }
 
-/* ---- from bytes and to bytes ---- */
+/* ---- Decoding and encoding ---- */
 
 static bool merge_sparse(struct hll *h, struct cursor in)
 {
@@ -127,7 +129,8 @@ bool hll_merge(struct hll *h, struct bytes value)
     return true;
 }
 
-/* Equal registers from this one on, as many as one run can tell. */
+/* Returns the number of equal registers starting at `index`, up to the most that one
+ * sparse run can encode. */
 static size_t run_len(const struct hll *h, size_t index)
 {
     const uint8_t *at = h->registers + index;
@@ -168,9 +171,10 @@ void hll_encode(const struct hll *h, struct buf *out)
         dense_store(out->at, i, h->registers[i]);
 }
 
-/* ---- the estimate: both series are summed until a double does not change any more ---- */
+/* ---- The estimator ---- */
 
-/* Corrects for the share x < 1 of registers that are empty. */
+/* Returns the estimator's correction for the fraction x < 1 of registers that are zero.
+ * The series is summed until the result stops changing. */
 static double sigma(double x)
 {
     double sum = x, before = -1, weight = 1;
@@ -184,7 +188,8 @@ static double sigma(double x)
     return sum;
 }
 
-/* Corrects for the share 1 - x of registers that are full. */
+/* Returns the estimator's correction for the fraction 1 - x of registers that are at
+ * their maximum. */
 static double tau(double x)
 {
     double sum = 1 - x, before = -1, weight = 1;
@@ -211,6 +216,6 @@ int64_t hll_count(const struct hll *h)
     for (size_t rank = RANK_BITS; rank > 0; rank--)
         z = (z + with_rank[rank]) / 2;
     z += m * sigma(with_rank[0] / m);
-    /* Only registers that somebody has made up count beyond 63 bits. */
+    /* The estimate can exceed INT64_MAX only for hand-crafted registers. */
     return z * 0x1p63 > alpha * m * m ? (int64_t)(alpha * m * m / z + 0.5) : INT64_MAX;
 }

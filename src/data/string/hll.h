@@ -1,13 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* hll - a HyperLogLog sketch in the bytes that Redis uses, with its hash and its estimate.
+/* Implements HyperLogLog sketches with the same byte format, hash function and estimate
+ * as Redis.
  *
- *   "HYLL", u8 0 dense or 1 sparse, 3 zeros, u64le the last count (top bit: it is stale), then the registers
- *   dense    6 bits each, the lowest bit first
- *   sparse   runs, whose numbers are stored less one:
- *            00nnnnnn n zeros; 01nnnnnn nnnnnnnn n zeros; 1vvvvvnn n times the value v
+ *   header  "HYLL", u8 encoding (0 dense, 1 sparse), 3 zero bytes, u64le cached count
+ *           (the top bit marks it as stale); the registers follow
+ *   dense   6 bits per register, least significant bit first
+ *   sparse  runs of registers, with n and v stored minus one:
+ *             00nnnnnn           n zeros
+ *             01nnnnnn nnnnnnnn  n zeros
+ *             1vvvvvnn           n registers with the value v
  *
- * The count is Ertl's improved raw estimator.
- */
+ * The count uses Ertl's improved raw estimator. */
 #pragma once
 
 #include "base/buf.h"
@@ -17,23 +20,28 @@ enum {
     HLL_REGISTERS = 1 << HLL_INDEX_BITS,
     HLL_HEAD = 16,
     HLL_DENSE_BYTES = HLL_HEAD + HLL_REGISTERS * 6 / 8,
-    HLL_BYTES_MAX = HLL_HEAD +
-                    2 * HLL_REGISTERS, /* sparse, written as wastefully as can be */
+    /* The longest possible sketch: sparse, with two bytes for every register. */
+    HLL_BYTES_MAX = HLL_HEAD + 2 * HLL_REGISTERS,
 };
 
-struct hll { /* zeroed: empty */
+struct hll { /* A decoded sketch. A zeroed struct is an empty sketch. */
     uint8_t registers[HLL_REGISTERS];
-    bool dense; /* a dense one was merged into it */
+    bool dense; /* A dense sketch was merged in, so the result is encoded as dense. */
 };
 
-/* By head and length.  The functions below take only such values. */
+/* Returns whether a string has the header and length of a sketch. The other functions
+ * accept only strings that pass this check. */
 MUST_USE bool hll_is_sketch(struct bytes value);
+/* Returns whether the sketch uses the dense encoding. */
 bool hll_is_dense(struct bytes value);
-/* False: the runs are corrupt. */
+/* Merges an encoded sketch into `h`. Returns false if its sparse runs are corrupt. */
 MUST_USE bool hll_merge(struct hll *h, struct bytes value);
+/* Encodes the sketch into the empty buffer `out`, in sparse form if possible. */
 void hll_encode(const struct hll *h, struct buf *out);
+/* Returns the estimated number of distinct elements. */
 int64_t hll_count(const struct hll *h);
 
-/* True: a register has grown. */
+/* Adds an element and returns whether a register changed. */
 bool hll_add(struct hll *h, struct bytes element);
+/* Works like hll_add(), directly on a dense encoded sketch. */
 bool hll_add_dense(uint8_t value[HLL_DENSE_BYTES], struct bytes element);

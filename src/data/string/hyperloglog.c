@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* PFADD, PFCOUNT and PFMERGE, on strings that hold a sketch (hll.h). */
+/* Implements PFADD, PFCOUNT and PFMERGE on strings that hold a HyperLogLog sketch
+ * (hll.h). */
 #include "data/string/edit.h"
 #include "data/string/hll.h"
 
-enum { KEYS_MAX = 4096 }; /* of one command: each has 16,384 registers */
+/* Maximum number of keys per command, because each key has 16,384 registers to merge. */
+enum { KEYS_MAX = 4096 };
 
-/* `value` stays empty if there is no such key.  False: it is answered. */
+/* Reads the sketch at `key` into `value`, which is left empty if the key does not exist.
+ * Returns false after replying with an error. */
 static bool sketch_read(const struct command_call *call, struct bytes key,
                         struct item *item, struct buf *value)
 {
@@ -13,7 +16,8 @@ static bool sketch_read(const struct command_call *call, struct bytes key,
     if (!eval_key_find(call, key, item)) return true;
     if (!eval_is_string(call, item)) return false;
 
-    /* One byte too many shows that a long value is no sketch. */
+    /* Do not read all of an overlong value; one byte more than a sketch can have is
+     * enough. */
     const uint64_t len = eval_value_len(call, item);
     eval_value_put(call, key, item, 0, len <= HLL_BYTES_MAX ? len : HLL_BYTES_MAX + 1,
                    value);
@@ -38,7 +42,7 @@ static void sketch_put(const struct command_call *call, const struct hll *h)
     buf_free(&value);
 }
 
-/* Writes the runs of blocks that differ. */
+/* Writes only the 16-byte blocks in which the dense sketch `now` differs from `was`. */
 static void write_changes(struct edit *e, const uint8_t *was, const uint8_t *now)
 {
     enum { BLOCK = 16 };
@@ -96,7 +100,8 @@ void eval_pfadd(const struct command_call *call)
     buf_free(&value);
 }
 
-/* The union of all keys of the call.  False: it is answered. */
+/* Merges the sketches of all key arguments into `h`. Returns false after replying with an
+ * error. */
 static bool merge_keys(const struct command_call *call, struct hll *h)
 {
     struct buf value = scratch_new(call);
@@ -111,7 +116,8 @@ static bool merge_keys(const struct command_call *call, struct hll *h)
     return good;
 }
 
-/* Redis notes the count in the value.  That would make a write of each read, so it is neither noted nor trusted. */
+/* Redis caches the count in the value. Here that would turn each read into a replicated
+ * write, so the cached count is neither updated nor used. */
 void eval_pfcount(const struct command_call *call)
 {
     struct hll h = {0};

@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* LCS: the longest common subsequence of two strings, 64 cells of its table at a time, by the bit vectors of Crochemore et al.
+/* Implements LCS, the longest common subsequence of two strings a and b. The bit-vector
+ * algorithm of Crochemore et al. computes 64 cells of the dynamic programming table at a
+ * time.
  *
- * Row i of the table is about the first i bytes of a.  Its bit j is clear if byte j of b makes their longest common
- * subsequence longer.  That is all that the way back has to know. */
+ * Row i of the table describes the first i bytes of a. Bit j of the row is 0 if byte j of
+ * b makes the longest common subsequence longer. Those bits are enough to reconstruct the
+ * subsequence by backtracking. */
 #include "data/eval.h"
 
 enum {
-    CELLS_MAX = 1 << 27, /* as in Redis */
-    LENGTH_MAX =
-        1 << 20, /* of each string: against a short one, a byte still costs up to 32 */
+    CELLS_MAX = 1 << 27, /* Maximum size of the table, as in Redis. */
+    /* Maximum length of each string. Even if the other string is short, each byte costs
+     * up to 32 bytes of memory. */
+    LENGTH_MAX = 1 << 20,
 };
 
 struct lcs {
@@ -17,7 +21,7 @@ struct lcs {
     int64_t match_min;
     struct buf a, b;
     uint64_t *rows;
-    size_t words; /* of a row */
+    size_t words; /* Number of 64-bit words per row. */
 };
 
 static bool options_read(struct lcs *l)
@@ -54,7 +58,8 @@ static bool string_read(const struct command_call *call, struct bytes key,
     return true;
 }
 
-/* Behind the rows lies one more for each value of a byte: the places where b has it. */
+/* Fills the table. After the table come 256 more rows, one per byte value, which mark the
+ * positions of that value in b. */
 static void fill(const struct lcs *l)
 {
     uint64_t *places = l->rows + (l->a.len + 1) * l->words;
@@ -81,7 +86,9 @@ static void reply_range(struct reply *reply, size_t first, size_t len)
     reply_int(reply, (int64_t)(first + len - 1));
 }
 
-/* Walks back, and returns the subsequence.  It is gathered at the end of a, which has been passed by then. */
+/* Backtracks through the table and returns the subsequence. With IDX, also writes the
+ * matching ranges. The subsequence is built in the tail of `a`, which the backtracking
+ * has already passed. */
 static struct bytes trace(const struct lcs *l, struct reply *matches, uint64_t *n_matches)
 {
     size_t i = l->a.len, j = l->b.len, len = 0;

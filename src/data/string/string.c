@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands on strings. */
+/* Implements the string commands: GET, SET and their variants, APPEND, GETRANGE, SETRANGE
+ * and the counters. */
 #include <math.h>
 
 #include "base/check.h"
@@ -7,7 +8,7 @@
 #include "data/number.h"
 #include "data/string/edit.h"
 
-/* ---- the options of SET and GETEX ---- */
+/* ---- Options of SET and GETEX ---- */
 
 enum condition { ALWAYS, IF_ABSENT, IF_PRESENT, IF_EQUAL };
 enum expiry {
@@ -24,8 +25,8 @@ struct options {
     enum condition condition;
     enum expiry expiry;
     bool get;
-    struct bytes compare; /* IF_EQUAL */
-    struct bytes time;    /* EXPIRY_EX .. EXPIRY_PXAT */
+    struct bytes compare; /* The value that IFEQ compares with. */
+    struct bytes time;    /* The argument of EX, PX, EXAT or PXAT. */
 };
 
 enum { OF_SET = 1, OF_GETEX = 2 };
@@ -60,7 +61,9 @@ static const struct option_word *option_find(struct bytes word, uint8_t of)
     return NULL;
 }
 
-/* An option may be said twice, the last one holds; two of one kind may not be mixed. */
+/* Parses the options and returns false on a syntax error. If an option is repeated, the
+ * last one applies. Two different conditions, or two different TTL options, are an
+ * error. */
 static bool options_read(const struct command_call *call, uint32_t from, uint8_t of,
                          struct options *o)
 {
@@ -89,7 +92,8 @@ static bool expiry_is_time(enum expiry e)
     return e >= EXPIRY_EX && e <= EXPIRY_PXAT;
 }
 
-/* The deadline that an option names, in ms; replies and gives false if there is none. */
+/* Converts the TTL option to a Unix time in ms. Returns false after replying with an
+ * error if the time is invalid. */
 static bool expiry_read(const struct command_call *call, const struct options *o,
                         int64_t *deadline_ms)
 {
@@ -112,9 +116,10 @@ static bool expiry_read(const struct command_call *call, const struct options *o
     return true;
 }
 
-/* ---- whole values ---- */
+/* ---- Whole values ---- */
 
-/* False: it is an error. */
+/* Replies with the string, or with null if it is absent. Returns false if the reply is an
+ * error. */
 static bool reply_item(const struct command_call *call, const struct item *item)
 {
     if (item->type != ITEM_NONE) return eval_reply_value(call, call->args[1], item);
@@ -188,7 +193,7 @@ void eval_set(const struct command_call *call)
     set_with(call, &o, call->args[2]);
 }
 
-/* SETEX and PSETEX. */
+/* Implements SETEX and PSETEX. */
 void eval_setex(const struct command_call *call)
 {
     const bool seconds = call->command->id == COMMAND_SETEX;
@@ -252,7 +257,7 @@ void eval_getex(const struct command_call *call)
         eval_key_deadline(call, key, 0);
 }
 
-/* Takes back the beginning of a reply that can't be finished. */
+/* Discards a partly written reply from offset `from`, so that an error can replace it. */
 static void reply_undo(const struct command_call *call, size_t from, bool drop_far)
 {
     if (drop_far) far_drop(call->far);
@@ -289,7 +294,8 @@ static bool pairs_whole(const struct command_call *call)
     return false;
 }
 
-/* Each key is looked up after the puts before it: one named twice is created once. */
+/* Sets all key-value pairs. Each key is looked up after the earlier pairs are set, so a
+ * key that appears twice is created only once. */
 static void put_pairs(const struct command_call *call)
 {
     for (uint32_t i = 1; i < call->n_args; i += 2) {
@@ -320,7 +326,7 @@ void eval_msetnx(const struct command_call *call)
     reply_int(call->reply, 1);
 }
 
-/* ---- parts of values ---- */
+/* ---- Parts of values ---- */
 
 static void write_part(const struct command_call *call, const struct item *old,
                        uint64_t from, struct bytes part)
@@ -356,8 +362,8 @@ void eval_strlen(const struct command_call *call)
         reply_int(call->reply, (int64_t)eval_value_len(call, &item));
 }
 
-/* A position from the end counts back from it; an offset before the start is the
- * start. */
+/* Converts a GETRANGE index to an offset. A negative index counts from the end of the
+ * string, and is clamped to the start. */
 static int64_t position(int64_t at, int64_t len)
 {
     if (at >= 0) return at;
@@ -413,7 +419,7 @@ void eval_setrange(const struct command_call *call)
         write_part(call, &old, (uint64_t)offset, part);
 }
 
-/* ---- numbers ---- */
+/* ---- Counters ---- */
 
 static bool delta_read(const struct command_call *call, int64_t *delta)
 {
@@ -431,7 +437,7 @@ static bool delta_read(const struct command_call *call, int64_t *delta)
     return true;
 }
 
-/* INCR, DECR, INCRBY, DECRBY. */
+/* Implements INCR, DECR, INCRBY and DECRBY. */
 void eval_incr(const struct command_call *call)
 {
     int64_t delta, v = 0;

@@ -172,8 +172,7 @@ def test_keys_and_values_at_their_bounds(one):
         assert c("SET", key, "1") == "OK"
         assert c("GET", key) == b"1"
         assert c("DEL", key) == 1
-        long = "ERR the key is longer than 65536 bytes, the most that sennit takes; use a " \
-               "shorter key"
+        long = "ERR key too long: at most 65536 bytes; use a shorter key"
         assert c("SET", key + "k", "1") == long
         assert c("GET", key + "k") == long
         assert c("PING") == "PONG"

@@ -173,7 +173,7 @@ def test_sort_reaches_no_other_shard(modes):
         c("RPUSH", "ids", 1)
         assert "the same shard" in c("SORT", "ids", "GET", "raft:*", "STORE", "ids")
         replies = c.transaction(("SORT_RO", "ids", "GET", "w*"), ("GET", "raft:x"))
-        assert "over several shards" in replies[0]
+        assert "cross-shard transaction" in replies[0]
         assert c("SORT", "ids") == [b"1"]
 
 
@@ -189,7 +189,7 @@ def test_sort_and_object_work_where_every_server_writes(modes):
 
 
 def test_too_many_fields_and_sketches_are_refused(one):
-    assert "16384 fields" in one[0].ask("BITFIELD", "many", *["SET", "u1", 0, 1] * 16385)
+    assert "at most 16384" in one[0].ask("BITFIELD", "many", *["SET", "u1", 0, 1] * 16385)
     assert "4096 HyperLogLogs" in one[0].ask("PFMERGE", *["many"] * 4097)
     assert one[0].ask("EXISTS", "many") == 0
 

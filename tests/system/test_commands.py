@@ -17,8 +17,8 @@ NOT_INT = "ERR value is not an integer or out of range"
 OVERFLOW = "ERR increment or decrement would overflow"
 SYNTAX = "ERR syntax error"
 NOT_FLOAT = "ERR value is not a valid float"
-CROSSSLOT = ("CROSSSLOT Keys in request don't live in the same shard; give them one {hash tag}, "
-             "as in {7}:cart and {7}:paid, and one keyspace")
+CROSSSLOT = ("CROSSSLOT Keys in request don't live in the same shard; use one keyspace and "
+             "the same {hash tag} for all keys, as in {7}:cart and {7}:paid")
 
 PLACES = [("one", 0), ("three", 0), ("three", 1), ("three", 2)]
 MODES = {"default": "raft", "k8": "raft", "p8": "primary"}

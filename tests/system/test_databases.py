@@ -117,7 +117,7 @@ def test_a_script_stays_in_its_database(three):
     script = "redis.call('SELECT', 5) return redis.call('INCR', 's')"
     assert ask(three[0], 5, "EVAL", script, 0) == 1
     for call in ("'SELECT', 0", "'MOVE', 's', 0", "'COPY', 's', 't', 'DB', 0"):
-        assert "stays in the database" in ask(three[1], 5, "EVAL", f"redis.call({call})", 0)
+        assert "cannot switch to another" in ask(three[1], 5, "EVAL", f"redis.call({call})", 0)
     assert [ask(three[2], n, "GET", "s") for n in (0, 5)] == [None, b"1"]
 
 

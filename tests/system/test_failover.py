@@ -125,7 +125,7 @@ def test_a_hand_over_that_can_not_be_says_why_and_changes_nothing(make_cluster):
     assert isinstance(reply, Error) and "no voter" in reply, reply
     away.pause()
     reply = asked.ask("FAILOVER", "default", "TO", away.name)
-    assert isinstance(reply, Error) and "not handed over" in reply, reply
+    assert isinstance(reply, Error) and "is still the leader" in reply, reply
     assert asked.ask("SET", "a", "1") == "OK"
     assert cluster.leader(server=asked) is leader
     away.resume()
@@ -480,12 +480,13 @@ def test_the_log_says_once_that_a_majority_is_away(make_cluster):
     def said(text):
         return stays.log_text()[before:].count(text)
     names = " or ".join(s.name for s in away)
-    wait_until(lambda: said(f"no majority of the servers: writes are refused; start {names}") or
-               said("no majority of the servers: writes are refused; start "
+    wait_until(lambda: said(f"no majority of servers is reachable: writes are refused; start "
+                            f"{names}") or
+               said("no majority of servers is reachable: writes are refused; start "
                     + " or ".join(s.name for s in reversed(away))), 10)
     for s in away:
         s.start()
-    wait_until(lambda: said("each shard has a majority of its servers again"), 20)
+    wait_until(lambda: said("majority restored for every shard"), 20)
     assert said("no majority") == 1
     assert len(stays.log_text()[before:].splitlines()) < 15
 

@@ -144,12 +144,12 @@ def test_a_command_that_would_change_too_many_is_refused_whole(one):
                         "SORT {m}s STORE {m}to", "SPOP {m}s 131073", "LREM {m}l 0 x",
                         "ZREMRANGEBYRANK {m}z 0 131072", "ZPOPMIN {m}z 131073",
                         "ZMPOP 1 {m}z MAX COUNT 131073"):
-            assert "131072 elements" in str(c(*command.split())), command
+            assert "at most 131072" in str(c(*command.split())), command
         for command in (("SADD", long_key, *range(10000)),
                         ("ZRANGESTORE", long_key, "{m}z", 0, 9999)):
             assert "512 MB" in str(c(*command))
         for verb, key in ("SADD", "{m}s"), ("SREM", "{m}s"), ("RPUSH", "{m}l"):
-            assert "262144 arguments" in str(c(verb, key, *range(2 * most + 1)))
+            assert "at most 262144 after" in str(c(verb, key, *range(2 * most + 1)))
         assert c.pipeline(state) == before
         assert c("ZREMRANGEBYRANK", "{m}z", 1, most) == most
 
@@ -182,8 +182,8 @@ def test_a_read_that_would_cost_the_leader_its_place_is_refused(one):
                         ("ZINTERSTORE", "{r}to", 11, *sets[:11]), ("ZINTERCARD", 11, *sets[:11]),
                         ("LPOS", "{r}l", "none"), ("LPOS", "{r}l", 5, "COUNT", 0),
                         ("LREM", "{r}l", 0, 5), ("LINSERT", "{r}l", "BEFORE", "none", "x")):
-            assert str(c(*command)).startswith("ERR one command looks at"), command[0]
-        assert str(c("LTRIM", "{r}l", 1, 99999)).startswith("ERR one command trims")
+            assert "a command can read at most" in str(c(*command)), command[0]
+        assert "a command can trim at most" in str(c("LTRIM", "{r}l", 1, 99999))
         assert c.pipeline([("LTRIM", "{r}all", 1, 0), ("EXISTS", "{r}all")]) == ["OK", 0]
         assert c("LPOS", "{r}l", "none", "MAXLEN", most) is None
         assert c("LPOS", "{r}l", 5, "RANK", -1) == most + 5
@@ -201,7 +201,7 @@ def test_a_long_stream_is_trimmed_in_steps(one):
     with Conn(port, timeout=60) as c:
         for command in ("XTRIM long MAXLEN 1", "XTRIM long MINID 99999999999999",
                         "XTRIM long MAXLEN ~ 0 LIMIT 0", "XADD long MAXLEN 1 * f v"):
-            assert str(c(*command.split())).startswith("ERR one command trims"), command
+            assert "a command can trim at most" in str(c(*command.split())), command
         assert c("XLEN", "long") == most + 2
         assert c("XTRIM", "long", "MAXLEN", "~", 1) == 10000
         assert c("XTRIM", "long", "MAXLEN", 1) == most + 1 - 10000

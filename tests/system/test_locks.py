@@ -171,8 +171,8 @@ def test_wrong_names_and_numbers_get_clear_errors(three):
         other = acquire(c, "other")
         assert c.transaction(("FENCE", odd, other), ("SET", "x", 1)).code == "FENCED"
         for wrong in ("abc", -5, 0, 1.5, 2 ** 63):
-            assert "a token is a number" in c("LOCK", "RENEW", odd, wrong, 1000)
-            assert "a token is a number" in c.transaction(("FENCE", odd, wrong), ("SET", "x", 1))
+            assert "invalid fencing token" in c("LOCK", "RENEW", odd, wrong, 1000)
+            assert "invalid fencing token" in c.transaction(("FENCE", odd, wrong), ("SET", "x", 1))
         assert "between MULTI and EXEC" in c("FENCE", odd, token)
         assert c("MULTI") == "OK"
         assert "can't be part of a transaction" in c("LOCK", "ACQUIRE", "y", 1000)
@@ -187,7 +187,7 @@ def test_renew_and_release_refuse_what_is_not_this_locks(three):
         for ttl in (0, -1, 100 * 365 * 86400 * 1000, "soon", ""):
             assert "1 to 86400000 ms" in c("LOCK", "RENEW", "mine", mine, ttl)
         for wrong in ("abc", -5, 0, 1.5, 2 ** 63, ""):
-            assert "a token is a number" in release(c, "mine", wrong)
+            assert "invalid fencing token" in release(c, "mine", wrong)
         assert c("LOCK", "RENEW", "mine", other, 1000).code == "FENCED"
         assert release(c, "mine", other) == 0
         assert table(c("LOCK", "INFO", "mine"))["ttl-ms"] > MINUTE / 2

@@ -42,7 +42,7 @@ def test_a_context_of_something_else_is_refused(three, keyspace):
                "0" * 99999]
     for one in strange:
         for command in (("VSET", key, one, "y"), ("VDEL", key, one)):
-            assert a(*command) == "ERR this context is not one that VGET gave of this key"
+            assert a(*command) == "ERR invalid context; use a context that VGET returned for this key"
     assert a("VGET", key) == before
     assert a("VSET", key, context, "y") == "OK"
 
@@ -83,13 +83,13 @@ def test_a_key_has_a_hundred_values_from_clients(three):
             many = [("VSET", "siblings:many", "", f"{server.name}.{i}") for i in range(101)]
             *answers, last = c.pipeline(many)
             assert answers == ["OK"] * 100
-            assert last.startswith("ERR the key 'siblings:many' has 100 values")
+            assert last.startswith("ERR key 'siblings:many' already has 100 concurrent values")
     three.heal()
     meet(three, ["siblings"])
     a = three[0].conn()
     context, values = a("VGET", "siblings:many")
     assert len(values) == 300
-    assert a("VSET", "siblings:many", "", "one more").startswith("ERR the key")
+    assert a("VSET", "siblings:many", "", "one more").startswith("ERR key 'siblings:many'")
     assert a("VSET", "siblings:many", context, "one") == "OK"
     assert a("VGET", "siblings:many")[1] == [b"one"]
 

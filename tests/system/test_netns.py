@@ -188,7 +188,7 @@ def test_a_flapping_link_resumes_from_the_log(three):
 def is_sent_a_snapshot(cluster, leader, server):
     """By what its leader says, or, once it answers, by its own word."""
     return any(row["name"] == server.name and
-               row["trouble"] in ("it is sent a snapshot", "receives a snapshot")
+               row["trouble"] in ("it is sent a snapshot", "receiving a snapshot")
                for row in cluster.shard_rows(leader, "p"))
 
 

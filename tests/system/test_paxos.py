@@ -12,7 +12,7 @@ from test_histories import History, keys_of
 from wire import Closed, Error, table, text
 
 MB = 1 << 20
-APART = "give all keys of a command or MULTI one {hash tag}"
+APART = "all keys of a command or MULTI must be in one hash slot"
 QUICK = ("--request-timeout", "2s")
 
 

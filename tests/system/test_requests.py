@@ -57,7 +57,7 @@ def test_a_repeat_gets_the_first_answer_at_every_server(three, keys):
         assert once(a, b"\0binary\xff", "INCRBY", n, 5) == 10
         assert a("INCRBY", n, 5) == 15  # for the next command only
         assert once(b, "r2", "INCRBY", n, 1) == 16
-        assert "was used for another command" in once(c, "r2", "INCRBY", n, 2)
+        assert "used for a different command" in once(c, "r2", "INCRBY", n, 2)
         assert c("GET", n) == b"16"
 
 
@@ -71,7 +71,7 @@ def test_a_large_request_is_carried_out_once(three, keys):
             assert once(conn, "large-1", "APPEND", large, value) == len(value)
         for conn in (a, b, c):
             reply = once(conn, "large-1", "APPEND", large, value[:-1] + b"y")
-            assert "was used for another command" in reply
+            assert "used for a different command" in reply
         assert b("STRLEN", large) == len(value)
         assert b("DEL", large) == 1
 

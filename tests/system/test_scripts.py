@@ -214,7 +214,7 @@ TOO_MUCH = {
     "a long answer": "local s, t = ('x'):rep(1e6), {} for i = 1, 999 do t[i] = s end return t",
 }
 ELSEWHERE = "ERR Script attempted to access a non local key in a cluster node; nothing was " \
-            "applied; give all its keys one {hash tag}: user_script:1: "
+            "applied; use the same {hash tag} for all its keys: user_script:1: "
 FAILING = {
     "an error": ("error('its own')", "its own"),
     "recursion": ("local function f() return 1 + f() end return f()", "stack overflow"),
@@ -377,7 +377,7 @@ def test_keys_of_several_shards_are_refused_with_the_way_out(three):
     with three[1].conn() as c:
         keys = [f"wide:{i}" for i in range(20)]
         wait_until(lambda: c("EVAL", "return 1", 20, *keys).code == "CROSSSLOT", 10)
-        way_out = "one {hash tag}, as in {7}:cart and {7}:paid, and one keyspace"
+        way_out = "the same {hash tag} for all keys, as in {7}:cart and {7}:paid"
         assert c("EVAL", "return 1", 20, *keys).endswith(way_out)
         assert c("MULTI") == "OK"
         assert c("EVAL", "return 1", 20, *keys).endswith(way_out)

@@ -143,7 +143,7 @@ def test_a_full_disk(make_cluster, small_disk):  # noqa: F811
     wait_until(lambda: s.ask("SET", "more", b"x" * 1000000).code == "FULL", 20)
     seen = wait_until(lambda: look(s) if look(s)["code"] == REFUSES else None, 10)
     assert seen["summary"].startswith("Writes to default fail, reads go on") and \
-        "disk has no room" in seen["summary"] and "room" in seen["help"]
+        "disk has no free space" in seen["summary"] and "free some space" in seen["help"]
     free_some()
     wait_until(lambda: health(s) == (WEAK, 1, 1, 0), 30)
     assert is_written(s, "later")

@@ -22,14 +22,15 @@ def test_a_transaction_has_keys_of_64_shards_at_most(shops):
         sets = [("SET", key, 1) for key in ["a:x", *WIDE]]
         for answer in (c("MSET", *(word for _, *pair in sets for word in pair)), c("MGET", *WIDE),
                        c("WATCH", *WIDE), c.transaction(*sets)):
-            assert answer == "ERR a transaction may have keys of 64 shards; nothing was applied"
+            assert answer == "ERR too many shards: a transaction can use keys of at most 64 " \
+                             "shards; nothing was applied"
         assert c.transaction(("MGET", "a:x", WIDE[0], WIDE[-1])) == [[None] * 3]
 
 
 def test_a_transaction_writes_16_mb_in_each_shard_at_most(shops):
     with shops[1].conn() as c:
         sets = ("SET", "a:x", 1), ("SET", "b:x", b"x" * (17 << 20))
-        assert "may write 16 MB" in c.transaction(*sets)
+        assert "can write at most 16 MB" in c.transaction(*sets)
         assert c("MGET", "a:x", "b:x") == [None, None]
 
 

@@ -108,7 +108,7 @@ def test_a_request_with_an_id_is_carried_out_once(bank):
                 c(*words)
             assert c("EXEC") == [5, -5]
             assert c("CLIENT", "REQUEST", "transfer-7") == "OK"
-            assert "was used for another command" in str(c("MSET", "a:n", "1", "b:n", "1"))
+            assert "used for a different command" in str(c("MSET", "a:n", "1", "b:n", "1"))
             assert c("MGET", "a:n", "b:n") == [b"5", b"-5"]
 
 
@@ -239,7 +239,7 @@ def test_scripts_in_a_transaction_over_shards_touch_what_they_name(bank):
     with bank[0].conn() as c:
         for name, call in (("EVAL", "SET', 'a:2', 1"), ("EVAL_RO", "GET', 'a:2'")):
             script = f"return redis.call('{call})"
-            assert "may touch only its KEYS" in c.transaction(
+            assert "can access only the keys in KEYS" in c.transaction(
                 ("GET", "b:1"), (name, script, "1", "a:1"))
             assert c.transaction(("GET", "b:1"), (name, script, "1", "a:2"))[0] is None
 

@@ -172,7 +172,7 @@ def test_endless_draws_are_refused(one, name, key):
         assert c(name, key, "-" + MAX) == []
         c(*KEYS[key][0].split())
         for count in (-500001, "-" + MAX):
-            assert "may draw 500000" in c(name, key, count)
+            assert "at most 500000 random" in c(name, key, count)
 
 
 @pytest.mark.parametrize("story", [

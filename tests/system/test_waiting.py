@@ -274,7 +274,7 @@ def test_a_waiter_stays_with_the_number_of_its_database(cluster, block):
 def test_modes_without_a_leader_refuse(cluster):
     for mode in ("multi", "paxos"):
         assert cluster[0].ask("KEYSPACE", "CREATE", mode, "MODE", mode) == "OK"
-        assert "use MODE raft or primary" in cluster[0].ask("BLPOP", f"{mode}:q", 0)
+        assert "require MODE raft or primary" in cluster[0].ask("BLPOP", f"{mode}:q", 0)
 
 
 # ---- clients that go, servers that die ----

@@ -109,7 +109,7 @@ static void names_are_bounded(void **state)
 
     naive_run_args(n, args, 3);
     assert_string_equal(n->effects, "");
-    assert_non_null(strstr(n->reply, "longer than 65520 bytes"));
+    assert_non_null(strstr(n->reply, "at most 65520 bytes"));
     args[2].len--;
     naive_run_args(n, args, 3);
     assert_string_equal(n->reply, ":1");

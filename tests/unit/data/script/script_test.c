@@ -131,7 +131,7 @@ static void flags_decide_whether_a_function_begins(void **state)
         "add{function_name = 'reads', callback = f, flags = {'no-writes'}}\n"
         "add{function_name = 'frees', callback = f, flags = {'allow-oom'}}\n");
     const char *full =
-        "-FULL this server's memory bound is reached; deletes and reads go on";
+        "-FULL this server has reached its memory limit; reads and deletes still work";
 
     assert_true(function_load(n->scripts, code, &n->scripts->functions, &why));
     expect(n, "FCALL plain 1 a INCR", ":1", "add a 1 1 new");
@@ -146,7 +146,7 @@ static void an_answer_too_long_is_refused(void **state)
 {
     struct naive *n = *state;
     n->reply_from = 0 - (REPLY_BYTES_MAX - 1000);
-    expect_error(n, "return {1, string.rep('x', 2000)}", "the answer would be longer");
+    expect_error(n, "return {1, string.rep('x', 2000)}", "reply too large");
     expect_run(n, "return #string.rep('x', 2000)", ":2000", "");
 }
 

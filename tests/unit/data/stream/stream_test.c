@@ -98,7 +98,7 @@ static void lag_is_told_unless_a_gap_lies_ahead(void **state)
 static void only_entries_that_fit_the_reply_are_delivered(void **state)
 {
     static const char refusal[] =
-        "-ERR the answer would be longer than 544 MB; ask for fewer values at once";
+        "-ERR reply too large: at most 544 MB; request fewer values";
     struct naive *n = *state;
 
     naive_run(n, "XADD s 1 a 1");

@@ -262,7 +262,7 @@ static void what_does_not_fit_in_memory_is_refused(void **state)
 {
     struct naive *n = *state;
     const char full[] =
-        "-FULL this server's memory bound is reached; deletes and reads go on";
+        "-FULL this server has reached its memory limit; reads and deletes still work";
 
     n->mem.limit = 1 << 20;
     n->view.page = NULL; /* in chunks the gap would take no room */
@@ -277,8 +277,7 @@ static void what_does_not_fit_in_memory_is_refused(void **state)
 static void an_answer_too_long_is_refused_before_anything(void **state)
 {
     struct naive *n = *state;
-    const char refused[] =
-        "-ERR the answer would be longer than 544 MB; ask for fewer values at once";
+    const char refused[] = "-ERR reply too large: at most 544 MB; request fewer values";
 
     naive_run(n, "MSET k 0123456789 l 0123456789");
     n->reply_from = 64 - REPLY_BYTES_MAX; /* 64 bytes are left */
@@ -298,9 +297,8 @@ static void an_answer_too_long_is_refused_before_anything(void **state)
 static void a_long_answer_needs_memory(void **state)
 {
     struct naive *n = *state;
-    const char refused[] =
-        "-FULL this server's memory bound leaves no room for so long an "
-        "answer; ask for fewer values at once, or again later";
+    const char refused[] = "-FULL the reply does not fit within this server's memory "
+                           "limit; request fewer values, or try again later";
 
     naive_run(n, "SET k 0123456789");
     n->mem.limit = 1;
@@ -328,8 +326,7 @@ static void a_key_too_long_is_refused_before_anything(void **state)
         text[i] = 'x';
     naive_run_args(n, args, 5);
     assert_string_equal(n->reply,
-                        "-ERR the key is longer than 65536 bytes, the most that "
-                        "sennit takes; use a shorter key");
+                        "-ERR key too long: at most 65536 bytes; use a shorter key");
     assert_string_equal(n->effects, "");
     args[3].len--;
     naive_run_args(n, args, 5);

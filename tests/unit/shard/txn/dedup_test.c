@@ -73,7 +73,7 @@ static void an_id_is_good_for_one_command(void **state)
     const char *const others[] = {"SET a 2", "SET b 1", "DEL a"};
     for (uint32_t i = 0; i < 3; i++) {
         assert_int_equal(shards_ask(w, id, others[i]), SHARD_TAKEN);
-        assert_true(says(w, "-ERR the id of CLIENT REQUEST"));
+        assert_true(says(w, "-ERR this CLIENT REQUEST id"));
         assert_false(w->condition.wrote);
     }
     assert_string_equal(shards_committed(w, id, "a"), "$1\r\n1\r\n");

@@ -124,9 +124,10 @@ static void a_renewed_lease_outlives_its_leader_and_never_shrinks(void **state)
     shards_expect(w, next, "LOCK ACQUIRE a 200", "$-1\r\n");
     shards_run(w, 12000);
     assert_true(number(w, next, "LOCK ACQUIRE a 200") > token);
-    shards_expect(w, next, with(line, "LOCK RENEW a %lld 100", token),
-                  "-FENCED the lock is not held under this token any more; nothing was "
-                  "applied\r\n");
+    shards_expect(
+        w, next, with(line, "LOCK RENEW a %lld 100", token),
+        "-FENCED the lock is no longer held with this fencing token; nothing was "
+        "applied\r\n");
     shards_free(w);
 }
 
@@ -174,7 +175,7 @@ static void exec_takes_effect_only_while_the_fence_holds(void **state)
     assert_true(says(w, "-FENCED "));
     shards_expect(w, id, "GET x", "$-1\r\n");
     shards_ask(w, id, fence);
-    assert_true(says(w, "-ERR FENCE protects"));
+    assert_true(says(w, "-ERR FENCE is allowed only"));
     shards_free(w);
 }
 
@@ -281,21 +282,21 @@ static void locks_take_no_room_from_request_ids(void **state)
 static void wrong_words_are_refused_and_change_nothing(void **state)
 {
     static const char *const lines[][2] = {
-        {"LOCK ACQUIRE a 0", "-ERR the time to live"},
-        {"LOCK ACQUIRE a -5", "-ERR the time to live"},
-        {"LOCK ACQUIRE a 3155760000000", "-ERR the time to live"}, /* a century */
-        {"LOCK ACQUIRE a x", "-ERR the time to live"},
+        {"LOCK ACQUIRE a 0", "-ERR the TTL of a lock"},
+        {"LOCK ACQUIRE a -5", "-ERR the TTL of a lock"},
+        {"LOCK ACQUIRE a 3155760000000", "-ERR the TTL of a lock"}, /* a century */
+        {"LOCK ACQUIRE a x", "-ERR the TTL of a lock"},
         {"LOCK ACQUIRE a 5 WAIT", "-ERR syntax"},
         {"LOCK ACQUIRE a 5 SOON 5", "-ERR syntax"},
         {"LOCK ACQUIRE a 5 WAIT -1", "-ERR WAIT"},
         {"LOCK ACQUIRE a 5 WAIT 86400001", "-ERR WAIT"},
-        {"LOCK RENEW a 0 5", "-ERR a token"},
-        {"LOCK RENEW a x 5", "-ERR a token"},
-        {"LOCK RENEW a -7 5", "-ERR a token"},
-        {"LOCK RENEW a 9007199254740992 5", "-ERR a token"},
-        {"LOCK RENEW a 7 0", "-ERR the time to live"},
+        {"LOCK RENEW a 0 5", "-ERR invalid fencing token"},
+        {"LOCK RENEW a x 5", "-ERR invalid fencing token"},
+        {"LOCK RENEW a -7 5", "-ERR invalid fencing token"},
+        {"LOCK RENEW a 9007199254740992 5", "-ERR invalid fencing token"},
+        {"LOCK RENEW a 7 0", "-ERR the TTL of a lock"},
         {"LOCK RENEW a 7 5", "-FENCED"},
-        {"LOCK RELEASE a 1.5", "-ERR a token"},
+        {"LOCK RELEASE a 1.5", "-ERR invalid fencing token"},
     };
     struct shards *w = shards_new(1, 1);
     const uint32_t id = lead(w);

@@ -325,7 +325,7 @@ static void a_script_that_lists_keys_waits_for_prepared_writes(void **state)
 
     assert_int_equal(prepare(w, id, &two, exec, 2), SHARD_TAKEN);
     assert_int_equal(w->vote, TXN_REFUSED);
-    assert_non_null(strstr((const char *)w->reply.at, "may touch only its KEYS"));
+    assert_non_null(strstr((const char *)w->reply.at, "only the keys in KEYS"));
     shards_free(w);
 }
 
@@ -388,7 +388,7 @@ static void a_script_that_is_prepared_touches_what_it_names(void **state)
 
     assert_int_equal(prepare(w, id, &one, bad, 2), SHARD_TAKEN);
     assert_int_equal(w->vote, TXN_REFUSED);
-    assert_non_null(strstr((const char *)w->reply.at, "may touch only its KEYS"));
+    assert_non_null(strstr((const char *)w->reply.at, "only the keys in KEYS"));
     shards_expect(w, id, "MGET a b", "*2\r\n$-1\r\n$-1\r\n");
     expect_prepared(w, id, &one, good, 2, "+OK\r\n$-1\r\n");
     shards_free(w);

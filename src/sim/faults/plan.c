@@ -6,7 +6,8 @@
 /* clang-format off */
 const struct plan plans[] = {
     {
-        .name = "alone", .about = "one server: kills, power cuts, a slow disk",
+        .name = "alone",
+        .about = "one server: kills, power cuts, a slow disk",
         .machines = 1, .shards = 1, .faults_ms = 20000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -19,8 +20,9 @@ const struct plan plans[] = {
         .n_marks = 7,
     },
     {
-        .name = "recycled", .about = "one server with small, quickly reused WAL files: frequent kills "
-                                     "and power cuts",
+        .name = "recycled",
+        .about = "one server with small, quickly reused WAL files: frequent kills and "
+                 "power cuts",
         .machines = 1, .shards = 1, .faults_ms = 30000,
         .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {{FAULT_KILL, 10, 30, 20, 300, 0, 0}, {FAULT_POWER, 20, 50, 20, 300, 0, 0}},
@@ -29,8 +31,9 @@ const struct plan plans[] = {
         .segment_bytes = 4096,
     },
     {
-        .name = "network", .about = "three servers: cut, slow and broken links; dropped, duplicated and "
-                                    "reordered frames",
+        .name = "network",
+        .about = "three servers: cut, slow and broken links; dropped, duplicated and "
+                 "reordered frames",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -44,7 +47,8 @@ const struct plan plans[] = {
         .n_marks = 8,
     },
     {
-        .name = "crashes", .about = "three servers: kills, pauses, clean stops and cut links",
+        .name = "crashes",
+        .about = "three servers: kills, pauses, clean stops and cut links",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -57,7 +61,8 @@ const struct plan plans[] = {
         .n_marks = 6,
     },
     {
-        .name = "halves", .about = "kills and power cuts while a checkpoint is half written",
+        .name = "halves",
+        .about = "kills and power cuts while a checkpoint is half written",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_HALVES | PLAN_TRANSACTIONS | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -69,7 +74,8 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "trees", .about = "collections and scripts: kills, power cuts, cut links and snapshots",
+        .name = "trees",
+        .about = "collections and scripts: kills, power cuts, cut links and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
         .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -84,8 +90,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
-        .name = "trees-halves", .about = "collections and scripts: kills and power cuts while a checkpoint "
-                                         "is half written",
+        .name = "trees-halves",
+        .about = "collections and scripts: kills and power cuts while a checkpoint is "
+                 "half written",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
         .traits = PLAN_HALVES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -95,8 +102,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1", "MODE raft SHARDS 2"},
     },
     {
-        .name = "trees-async", .about = "collections with ACK async: partitioned leaders continue, and "
-                                        "followers show writes that are later rolled back",
+        .name = "trees-async",
+        .about = "collections with ACK async: partitioned leaders continue, and "
+                 "followers show writes that are later rolled back",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true, .traits = PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {{FAULT_CUT_BOTH, 3, 8, 1500, 4000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0}},
@@ -105,8 +113,9 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "scripts", .about = "scripts with one log entry per message and dropped frames, so that "
-                                    "a replica has one entry without the next",
+        .name = "scripts",
+        .about = "scripts with one log entry per message and dropped frames, so that a "
+                 "replica has one entry without the next",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
         .traits = PLAN_SINGLE_ENTRIES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -116,8 +125,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft READ any", "MODE primary ACK 1 READ any"},
     },
     {
-        .name = "chunks", .about = "partial writes to long strings: kills (also during checkpoints), "
-                                   "power cuts, cut links and snapshots",
+        .name = "chunks",
+        .about = "partial writes to long strings: kills (also during checkpoints), "
+                 "power cuts, cut links and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true, .long_strings = true,
         .traits = PLAN_SNAPSHOTS | PLAN_HALVES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -132,8 +142,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
-        .name = "hash-order", .about = "small hashes keep their insertion order through kills, power cuts, "
-                                       "partitions and snapshots",
+        .name = "hash-order",
+        .about = "small hashes keep their insertion order through kills, power cuts, "
+                 "partitions and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 10000, .collection_clients = true, .small_hashes = true,
         .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -146,7 +157,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
-        .name = "pauses", .about = "leaders are paused and resume with requests queued",
+        .name = "pauses",
+        .about = "leaders are paused and resume with requests queued",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -157,7 +169,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "paxos", .about = "MODE paxos on three servers: kills, power cuts, pauses and partitions",
+        .name = "paxos",
+        .about = "MODE paxos on three servers: kills, power cuts, pauses and partitions",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS | PLAN_BACKUPS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -170,8 +183,9 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "paxos-retries", .about = "MODE paxos: requests retried with the same id, TTLs, and arbitrary "
-                                          "clock errors",
+        .name = "paxos-retries",
+        .about = "MODE paxos: requests retried with the same id, TTLs, and arbitrary "
+                 "clock errors",
         .machines = 3, .shards = 1, .faults_ms = 35000,
         .traits = PLAN_SESSIONS | PLAN_DEADLINES | PLAN_WILD_CLOCKS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -187,8 +201,9 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "paxos-keyless", .about = "keys are listed, counted and flushed at servers that have "
-                                          "missed writes or are partitioned",
+        .name = "paxos-keyless",
+        .about = "keys are listed, counted and flushed at servers that have missed "
+                 "writes or are partitioned",
         .machines = 4, .shards = 1, .faults_ms = 15000, .workload = &workload_key_lists,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -200,8 +215,9 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "paxos-kills", .about = "MODE paxos: one of three servers is killed repeatedly, and clients "
-                                        "of the others must not wait",
+        .name = "paxos-kills",
+        .about = "MODE paxos: one of three servers is killed repeatedly, and clients of "
+                 "the others must not wait",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -212,7 +228,9 @@ const struct plan plans[] = {
         .reply_ms = 250,
     },
     {
-        .name = "paxos-joins", .about = "MODE paxos: the cluster grows from one server to five, with three replicas",
+        .name = "paxos-joins",
+        .about = "MODE paxos: the cluster grows from one server to five, with three "
+                 "replicas",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_START_ALONE | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -225,7 +243,8 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "paxos-members", .about = "MODE paxos: servers are drained, removed, replaced and killed",
+        .name = "paxos-members",
+        .about = "MODE paxos: servers are drained, removed, replaced and killed",
         .machines = 5, .shards = 1, .faults_ms = 30000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -238,7 +257,8 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "paxos-lost", .about = "MODE paxos: disks are lost one after another",
+        .name = "paxos-lost",
+        .about = "MODE paxos: disks are lost one after another",
         .machines = 4, .shards = 1, .faults_ms = 30000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -250,16 +270,18 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "queues", .about = "job queues without faults: blocked clients get jobs, time out and "
-                                   "disconnect",
+        .name = "queues",
+        .about = "job queues without faults: blocked clients get jobs, time out and "
+                 "disconnect",
         .machines = 3, .shards = 1, .faults_ms = 15000, .queue_clients = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_jobs_got, MARK_jobs_moved, MARK_news_read},
         .n_marks = 3,
     },
     {
-        .name = "queues-lost", .about = "job queues, with one server that has no replica: kills, pauses and "
-                                        "partitions",
+        .name = "queues-lost",
+        .about = "job queues, with one server that has no replica: kills, pauses and "
+                 "partitions",
         .machines = 4, .shards = 1, .faults_ms = 25000, .queue_clients = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -271,8 +293,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "queues-cut", .about = "job queues with delayed replies between servers: clients stay "
-                                       "connected, so only UNCERTAIN can explain a lost job",
+        .name = "queues-cut",
+        .about = "job queues with delayed replies between servers: clients stay "
+                 "connected, so only UNCERTAIN can explain a lost job",
         .machines = 3, .shards = 1, .faults_ms = 30000, .queue_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
         .faults = {{FAULT_CUT, 2, 5, 1500, 4000, 0, 0}, {FAULT_PAUSE, 3, 5, 2500, 4000, 1, 1}},
@@ -280,7 +303,9 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "streams", .about = "consumer groups on a stream: kills, power cuts, cut links and snapshots",
+        .name = "streams",
+        .about = "consumer groups on a stream: kills, power cuts, cut links and "
+                 "snapshots",
         .machines = 3, .shards = 1, .faults_ms = 15000, .workload = &workload_streams,
         .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -294,8 +319,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
     },
     {
-        .name = "streams-cut", .about = "consumer groups whose clients stay connected, one to a server "
-                                        "without a replica: pauses, cut links and leadership transfers",
+        .name = "streams-cut",
+        .about = "consumer groups whose clients stay connected, one to a server without "
+                 "a replica: pauses, cut links and leadership transfers",
         .machines = 4, .shards = 1, .faults_ms = 20000, .workload = &workload_streams,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
@@ -308,8 +334,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
     },
     {
-        .name = "functions", .about = "a function library is replaced and called, with few faults, so "
-                                      "that all servers are often reachable",
+        .name = "functions",
+        .about = "a function library is replaced and called, with few faults, so that "
+                 "all servers are often reachable",
         .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_functions,
         .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -321,8 +348,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "databases", .about = "ten numbered databases with FLUSHDB and MOVE: kills, power cuts, "
-                                      "cut links and snapshots",
+        .name = "databases",
+        .about = "ten numbered databases with FLUSHDB and MOVE: kills, power cuts, cut "
+                 "links and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 15000, .workload = &workload_databases,
         .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -334,7 +362,8 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "open-raft", .about = "open-loop clients of a healthy MODE raft keyspace",
+        .name = "open-raft",
+        .about = "open-loop clients of a healthy MODE raft keyspace",
         .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -343,7 +372,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE raft READ lease", "MODE raft READ any"},
     },
     {
-        .name = "open-primary", .about = "open-loop clients of a healthy MODE primary keyspace",
+        .name = "open-primary",
+        .about = "open-loop clients of a healthy MODE primary keyspace",
         .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -353,7 +383,8 @@ const struct plan plans[] = {
                      "MODE primary ACK async DURABILITY memory READ any"},
     },
     {
-        .name = "open-multi", .about = "open-loop clients of a healthy MODE multi keyspace",
+        .name = "open-multi",
+        .about = "open-loop clients of a healthy MODE multi keyspace",
         .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -362,7 +393,8 @@ const struct plan plans[] = {
         .policies = {"MODE multi", "MODE multi DURABILITY memory"},
     },
     {
-        .name = "open-paxos", .about = "open-loop clients of a healthy MODE paxos keyspace",
+        .name = "open-paxos",
+        .about = "open-loop clients of a healthy MODE paxos keyspace",
         .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
         .net_us_low = 20000, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_overlapped},
@@ -370,7 +402,8 @@ const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
-        .name = "open-faults", .about = "open-loop clients while servers are killed, paused and partitioned",
+        .name = "open-faults",
+        .about = "open-loop clients while servers are killed, paused and partitioned",
         .machines = 4, .shards = 1, .faults_ms = 6000, .workload = &workload_open_loop,
         .traits = PLAN_ANY_POLICY,
         .net_us_low = 500, .net_us_high = 10000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -383,8 +416,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE paxos"},
     },
     {
-        .name = "locks", .about = "four clients compete for one lock: kills, pauses, partitions and "
-                                  "wall clock jumps",
+        .name = "locks",
+        .about = "four clients compete for one lock: kills, pauses, partitions and wall "
+                 "clock jumps",
         .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_LOCKS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -397,7 +431,8 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "lock-transfers", .about = "locks, one of them abandoned, during planned leader transfers",
+        .name = "lock-transfers",
+        .about = "locks, one of them abandoned, during planned leader transfers",
         .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_LOCKS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -407,8 +442,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "lock-transfer-faults", .about = "locks during leader transfers that fail, are delayed or "
-                                                 "meet a crash, with drifting clocks",
+        .name = "lock-transfer-faults",
+        .about = "locks during leader transfers that fail, are delayed or meet a crash, "
+                 "with drifting clocks",
         .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_LOCKS,
         .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 10000,
         .faults = {
@@ -421,16 +457,18 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "channels", .about = "pub/sub without faults: clients subscribe and unsubscribe while "
-                                     "others publish",
+        .name = "channels",
+        .about = "pub/sub without faults: clients subscribe and unsubscribe while "
+                 "others publish",
         .machines = 3, .shards = 1, .faults_ms = 15000, .pubsub_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_heard},
         .n_marks = 1,
     },
     {
-        .name = "caches", .about = "client-side caching and keyspace events, where acknowledged writes "
-                                   "may be lost",
+        .name = "caches",
+        .about = "client-side caching and keyspace events, where acknowledged writes "
+                 "may be lost",
         .machines = 3, .shards = 1, .faults_ms = 20000, .traits = PLAN_LOSSY, .caching_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -442,8 +480,9 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "caches-strict", .about = "client-side caching and keyspace events, where writes wait for a "
-                                          "majority and are never lost",
+        .name = "caches-strict",
+        .about = "client-side caching and keyspace events, where writes wait for a "
+                 "majority and are never lost",
         .machines = 3, .shards = 1, .faults_ms = 15000, .traits = PLAN_ANY_POLICY, .caching_clients = true,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -455,7 +494,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft", "MODE paxos"},
     },
     {
-        .name = "channels-lost", .about = "pub/sub: kills, pauses, partitions and broken connections",
+        .name = "channels-lost",
+        .about = "pub/sub: kills, pauses, partitions and broken connections",
         .machines = 3, .shards = 1, .faults_ms = 30000, .pubsub_clients = true,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -467,8 +507,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "waitaof", .about = "writes under DURABILITY memory are followed by WAITAOF, and all "
-                                    "machines lose power",
+        .name = "waitaof",
+        .about = "writes under DURABILITY memory are followed by WAITAOF, and all "
+                 "machines lose power",
         .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_synced_writes,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -479,8 +520,9 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "outages", .about = "four servers with long kills and pauses, so that a majority is "
-                                    "often unavailable",
+        .name = "outages",
+        .about = "four servers with long kills and pauses, so that a majority is often "
+                 "unavailable",
         .machines = 4, .shards = 1, .faults_ms = 60000, .traits = PLAN_OUTAGE_PROBES,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -492,8 +534,9 @@ const struct plan plans[] = {
         .n_marks = 6,
     },
     {
-        .name = "links", .about = "three servers: single links break for a long time, in one direction "
-                                  "or both, and servers are isolated",
+        .name = "links",
+        .about = "three servers: single links break for a long time, in one direction "
+                 "or both, and servers are isolated",
         .machines = 3, .shards = 8, .faults_ms = 45000, .workload = &workload_links,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -504,8 +547,9 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "relays", .about = "five servers: many links break and heal under pipelines, while "
-                                   "the servers that relay are paused and killed",
+        .name = "relays",
+        .about = "five servers: many links break and heal under pipelines, while the "
+                 "servers that relay are paused and killed",
         .machines = 5, .shards = 2, .faults_ms = 30000, .workload = &workload_links,
         .traits = PLAN_PIPELINES | PLAN_SECRET,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -518,8 +562,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "pipelines", .about = "pipelined commands on one key: leadership transfers, pauses, "
-                                      "partitions and kills",
+        .name = "pipelines",
+        .about = "pipelined commands on one key: leadership transfers, pauses, "
+                 "partitions and kills",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_PIPELINES | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 30000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -533,8 +578,9 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "elections", .about = "slow disks, long partitions and brief power cuts, so that votes "
-                                      "are half written and requested again",
+        .name = "elections",
+        .about = "slow disks, long partitions and brief power cuts, so that votes are "
+                 "half written and requested again",
         .machines = 3, .shards = 1, .faults_ms = 40000,
         .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 5000, .sync_us_high = 500000,
         .faults = {
@@ -545,7 +591,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "power", .about = "power cuts of one machine and of all: unsynced writes are lost or torn",
+        .name = "power",
+        .about = "power cuts of one machine and of all: unsynced writes are lost or "
+                 "torn",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 500, .sync_us_high = 20000,
         .faults = {
@@ -556,7 +604,9 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "damage", .about = "bits are flipped in the WAL of one server of three, which is then repaired",
+        .name = "damage",
+        .about = "bits are flipped in the WAL of one server of three, which is then "
+                 "repaired",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_ONE_VICTIM,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -567,8 +617,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "lost-parts", .about = "one server of three has unreadable sectors, truncated WAL files "
-                                       "and failing storage engine commits",
+        .name = "lost-parts",
+        .about = "one server of three has unreadable sectors, truncated WAL files and "
+                 "failing storage engine commits",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_ONE_VICTIM | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -582,8 +633,9 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "worn", .about = "the WAL of one server of three is corrupted repeatedly, also "
-                                 "during checkpoints",
+        .name = "worn",
+        .about = "the WAL of one server of three is corrupted repeatedly, also during "
+                 "checkpoints",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_ONE_VICTIM | PLAN_HALVES | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -595,7 +647,8 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "slow-disks", .about = "disks are slow, stall or fail a sync",
+        .name = "slow-disks",
+        .about = "disks are slow, stall or fail a sync",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 30000,
         .faults = {
@@ -607,7 +660,8 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "full-disks", .about = "disks fill up and are freed again",
+        .name = "full-disks",
+        .about = "disks fill up and are freed again",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -617,7 +671,9 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "errnos", .about = "one server: each errno is injected at each write site, with power cuts",
+        .name = "errnos",
+        .about = "one server: each errno is injected at each write site, with power "
+                 "cuts",
         .machines = 1, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -628,7 +684,9 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "three-errnos", .about = "three servers: each errno is injected at each write site, with snapshots",
+        .name = "three-errnos",
+        .about = "three servers: each errno is injected at each write site, with "
+                 "snapshots",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -639,7 +697,9 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "clocks", .about = "monotonic clocks run at half to twice the true rate, and wall clocks jump",
+        .name = "clocks",
+        .about = "monotonic clocks run at half to twice the true rate, and wall clocks "
+                 "jump",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_WILD_CLOCKS | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -653,8 +713,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "hours", .about = "TTLs while one wall clock of three is wrong by hours or jumps, "
-                                  "with crashes and partitions",
+        .name = "hours",
+        .about = "TTLs while one wall clock of three is wrong by hours or jumps, with "
+                 "crashes and partitions",
         .machines = 3, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_WRONG_CLOCK | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -668,7 +729,9 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "leases", .about = "READ lease with clock drift within the limit, and leadership transfers",
+        .name = "leases",
+        .about = "READ lease with clock drift within the limit, and leadership "
+                 "transfers",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_LEASE,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -681,7 +744,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "joins", .about = "one server with data grows to five under load",
+        .name = "joins",
+        .about = "one server with data grows to five under load",
         .machines = 5, .shards = 2, .faults_ms = 30000, .traits = PLAN_START_ALONE,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -692,7 +756,8 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "snapshots", .about = "logs are so short that returning followers need snapshots",
+        .name = "snapshots",
+        .about = "logs are so short that returning followers need snapshots",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -703,8 +768,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "retries", .about = "requests retried with the same id, and sessions that change "
-                                    "servers: crashes and partitions",
+        .name = "retries",
+        .about = "requests retried with the same id, and sessions that change servers: "
+                 "crashes and partitions",
         .machines = 3, .shards = 1, .faults_ms = 35000,
         .traits = PLAN_SESSIONS | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -720,7 +786,8 @@ const struct plan plans[] = {
         .n_marks = 8,
     },
     {
-        .name = "large", .about = "values of up to a few MB, sent in pieces",
+        .name = "large",
+        .about = "values of up to a few MB, sent in pieces",
         .machines = 3, .shards = 1, .faults_ms = 15000, .traits = PLAN_LARGE,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 5000,
         .faults = {
@@ -731,8 +798,9 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "overwrites", .about = "five servers, large entries, slow links: partitioned and killed "
-                                       "leaders leave uncommitted entries of old terms",
+        .name = "overwrites",
+        .about = "five servers, large entries, slow links: partitioned and killed "
+                 "leaders leave uncommitted entries of old terms",
         .machines = 5, .shards = 1, .faults_ms = 25000, .traits = PLAN_MIDDLING,
         .net_us_low = 1000, .net_us_high = 40000, .sync_us_low = 200, .sync_us_high = 5000,
         .faults = {
@@ -743,7 +811,8 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "backups", .about = "backups while clients write: crashes, partitions and pauses",
+        .name = "backups",
+        .about = "backups while clients write: crashes, partitions and pauses",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_BACKUPS | PLAN_TRANSACTIONS | PLAN_MIDDLING,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -757,7 +826,8 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "shards", .about = "eight shards on three servers: crashes and partitions",
+        .name = "shards",
+        .about = "eight shards on three servers: crashes and partitions",
         .machines = 3, .shards = 8, .faults_ms = 20000, .traits = PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -769,7 +839,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "idle", .about = "56 mostly idle shards: kills, partitions, pauses and dropped frames",
+        .name = "idle",
+        .about = "56 mostly idle shards: kills, partitions, pauses and dropped frames",
         .machines = 3, .shards = 56, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -783,7 +854,8 @@ const struct plan plans[] = {
         .n_marks = 7,
     },
     {
-        .name = "membership", .about = "five servers: the number of replicas goes up and down",
+        .name = "membership",
+        .about = "five servers: the number of replicas goes up and down",
         .machines = 5, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -795,7 +867,8 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "primary", .about = "MODE primary with ACK 1 and two followers: kills and partitions",
+        .name = "primary",
+        .about = "MODE primary with ACK 1 and two followers: kills and partitions",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -809,8 +882,9 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK 1 READ lease"},
     },
     {
-        .name = "minority", .about = "MODE primary with ACK 1 and five replicas, so that an election "
-                                     "needs four votes",
+        .name = "minority",
+        .about = "MODE primary with ACK 1 and five replicas, so that an election needs "
+                 "four votes",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -822,7 +896,8 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK 1 READ lease REPLICAS 5"},
     },
     {
-        .name = "memory", .about = "DURABILITY memory: one machine of three loses power",
+        .name = "memory",
+        .about = "DURABILITY memory: one machine of three loses power",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_POWER_VICTIM,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 500, .sync_us_high = 20000,
         .faults = {
@@ -834,7 +909,8 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK 1 DURABILITY memory READ lease"},
     },
     {
-        .name = "async", .about = "ACK async: every acknowledged write that is lost must be in rollback/",
+        .name = "async",
+        .about = "ACK async: every acknowledged write that is lost must be in rollback/",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -847,8 +923,9 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "overtaken", .about = "ACK async with short logs: a snapshot replaces acknowledged "
-                                      "writes, and the server is killed just after",
+        .name = "overtaken",
+        .about = "ACK async with short logs: a snapshot replaces acknowledged writes, "
+                 "and the server is killed just after",
         .machines = 3, .shards = 1, .faults_ms = 30000, .traits = PLAN_LOSSY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -861,8 +938,9 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "ahead", .about = "ACK async and READ any on five servers: leaders are partitioned "
-                                  "together with some followers",
+        .name = "ahead",
+        .about = "ACK async and READ any on five servers: leaders are partitioned "
+                 "together with some followers",
         .machines = 5, .shards = 1, .faults_ms = 25000, .traits = PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -874,7 +952,9 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any REPLICAS 5"},
     },
     {
-        .name = "watches", .about = "long pauses between WATCH and EXEC, where acknowledged writes may be lost",
+        .name = "watches",
+        .about = "long pauses between WATCH and EXEC, where acknowledged writes may be "
+                 "lost",
         .machines = 3, .shards = 1, .faults_ms = 60000, .traits = PLAN_WATCHERS | PLAN_LOSSY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -887,8 +967,9 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK async READ any"},
     },
     {
-        .name = "lags", .about = "follower reads with MAXLAG: 10% clock drift, wall clock jumps, cut "
-                                 "and slow links, pauses, dropped and late frames",
+        .name = "lags",
+        .about = "follower reads with MAXLAG: 10% clock drift, wall clock jumps, cut "
+                 "and slow links, pauses, dropped and late frames",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -906,7 +987,8 @@ const struct plan plans[] = {
         .maxlag_ms = 1000,
     },
     {
-        .name = "alters", .about = "KEYSPACE ALTER changes the replication policy under load",
+        .name = "alters",
+        .about = "KEYSPACE ALTER changes the replication policy under load",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -922,8 +1004,9 @@ const struct plan plans[] = {
                      "MODE primary FAILOVER manual READ lease"},
     },
     {
-        .name = "old-terms", .about = "figure 8 of the Raft paper: old leaders keep uncommitted entries, "
-                                      "and new leaders are killed at their first entry or commit",
+        .name = "old-terms",
+        .about = "figure 8 of the Raft paper: old leaders keep uncommitted entries, and "
+                 "new leaders are killed at their first entry or commit",
         .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_SINGLE_ENTRIES,
         .net_us_low = 5000, .net_us_high = 60000, .sync_us_low = 100, .sync_us_high = 2000,
         .faults = {
@@ -934,8 +1017,9 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "joints", .about = "the number of replicas changes between 1, 3 and 5, with a "
-                                   "partition when each joint consensus begins",
+        .name = "joints",
+        .about = "the number of replicas changes between 1, 3 and 5, with a partition "
+                 "when each joint consensus begins",
         .machines = 5, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -946,7 +1030,8 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
-        .name = "secrets", .about = "servers share a secret, and some are started with a wrong one",
+        .name = "secrets",
+        .about = "servers share a secret, and some are started with a wrong one",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SECRET,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -957,8 +1042,9 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "keyspaces", .about = "keyspaces are created and dropped while their key is in use: "
-                                      "crashes and partitions",
+        .name = "keyspaces",
+        .about = "keyspaces are created and dropped while their key is in use: crashes "
+                 "and partitions",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_KEYSPACES | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -973,7 +1059,8 @@ const struct plan plans[] = {
         .n_marks = 6,
     },
     {
-        .name = "moving", .about = "keyspaces are created and dropped while pipelines use their key",
+        .name = "moving",
+        .about = "keyspaces are created and dropped while pipelines use their key",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_KEYSPACES | PLAN_PIPELINES,
         .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -988,7 +1075,8 @@ const struct plan plans[] = {
         .n_marks = 5,
     },
     {
-        .name = "leaving", .about = "five servers are drained, removed and replaced under load and faults",
+        .name = "leaving",
+        .about = "five servers are drained, removed and replaced under load and faults",
         .machines = 5, .shards = 4, .faults_ms = 40000,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -1002,7 +1090,8 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "upgrades", .about = "a rolling upgrade with some downgrades: crashes and partitions",
+        .name = "upgrades",
+        .about = "a rolling upgrade with some downgrades: crashes and partitions",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1015,8 +1104,9 @@ const struct plan plans[] = {
         .n_marks = 7,
     },
     {
-        .name = "force", .about = "leaders and majorities are killed or partitioned, and the operator "
-                                  "runs FAILOVER FORCE",
+        .name = "force",
+        .about = "leaders and majorities are killed or partitioned, and the operator "
+                 "runs FAILOVER FORCE",
         .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1033,8 +1123,9 @@ const struct plan plans[] = {
                      "MODE raft READ lease", "MODE primary ACK async READ any"},
     },
     {
-        .name = "short-logs", .about = "FAILOVER FORCE with short logs: servers must report lost writes "
-                                       "that they cannot save in rollback/",
+        .name = "short-logs",
+        .about = "FAILOVER FORCE with short logs: servers must report lost writes that "
+                 "they cannot save in rollback/",
         .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1047,7 +1138,8 @@ const struct plan plans[] = {
         .policies = {"MODE primary ACK 1 READ lease", "MODE primary ACK async READ any"},
     },
     {
-        .name = "reliefs", .about = "FAILOVER FORCE while replicas move between servers",
+        .name = "reliefs",
+        .about = "FAILOVER FORCE while replicas move between servers",
         .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1065,8 +1157,9 @@ const struct plan plans[] = {
                      "MODE primary ACK all READ lease"},
     },
     {
-        .name = "fences", .about = "after FAILOVER FORCE, the old leader reaches a fenced follower "
-                                   "before the new leader does",
+        .name = "fences",
+        .about = "after FAILOVER FORCE, the old leader reaches a fenced follower before "
+                 "the new leader does",
         .machines = 5, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1082,8 +1175,9 @@ const struct plan plans[] = {
                      "MODE primary ACK 1 FAILOVER manual READ lease"},
     },
     {
-        .name = "replace", .about = "five servers: one is down long enough to be replaced "
-                                    "automatically, under load and faults",
+        .name = "replace",
+        .about = "five servers: one is down long enough to be replaced automatically, "
+                 "under load and faults",
         .machines = 5, .shards = 4, .faults_ms = 40000, .traits = PLAN_REPLACES,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -1096,8 +1190,9 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
-        .name = "lost-disks", .about = "one machine after another loses its disk and rejoins under its "
-                                       "name; some old disks are started again later",
+        .name = "lost-disks",
+        .about = "one machine after another loses its disk and rejoins under its name; "
+                 "some old disks are started again later",
         .machines = 4, .shards = 2, .faults_ms = 45000, .traits = PLAN_ANY_POLICY | PLAN_FOUND,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1112,8 +1207,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft READ lease", "MODE primary ACK 1 READ lease"},
     },
     {
-        .name = "recover", .about = "two of three machines are lost and the third is recovered; new "
-                                    "machines join, and old ones return",
+        .name = "recover",
+        .about = "two of three machines are lost and the third is recovered; new "
+                 "machines join, and old ones return",
         .machines = 5, .shards = 2, .faults_ms = 40000, .traits = PLAN_LOSSY | PLAN_RECOVERS,
         .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1126,8 +1222,9 @@ const struct plan plans[] = {
         .n_marks = 7,
     },
     {
-        .name = "multi", .about = "MODE multi with three replicas: cut, slow and broken links, kills, "
-                                  "power cuts and pauses",
+        .name = "multi",
+        .about = "MODE multi with three replicas: cut, slow and broken links, kills, "
+                 "power cuts and pauses",
         .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1145,8 +1242,9 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT merge SCRIPT return(table.concat(values))"},
     },
     {
-        .name = "multi-away", .about = "MODE multi: a replica is down for longer than the other logs reach "
-                                       "back, or loses its disk",
+        .name = "multi-away",
+        .about = "MODE multi: a replica is down for longer than the other logs reach "
+                 "back, or loses its disk",
         .machines = 3, .shards = 1, .faults_ms = 40000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -1162,7 +1260,8 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww"},
     },
     {
-        .name = "multi-clocks", .about = "MODE multi: clocks drift and jump by hours",
+        .name = "multi-clocks",
+        .about = "MODE multi: clocks drift and jump by hours",
         .machines = 3, .shards = 1, .faults_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
@@ -1176,8 +1275,9 @@ const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT lww", "MODE multi CONFLICT crdt"},
     },
     {
-        .name = "multi-copies", .about = "MODE multi with four replicas: one disk is restored from older "
-                                         "images, and power cuts lose unsynced writes",
+        .name = "multi-copies",
+        .about = "MODE multi with four replicas: one disk is restored from older "
+                 "images, and power cuts lose unsynced writes",
         .machines = 4, .shards = 1, .faults_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 20000,
         .faults = {
@@ -1192,7 +1292,8 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww REPLICAS 4 DURABILITY memory"},
     },
     {
-        .name = "multi-large", .about = "MODE multi with values of about 1 MB, sent in pieces",
+        .name = "multi-large",
+        .about = "MODE multi with values of about 1 MB, sent in pieces",
         .machines = 3, .shards = 1, .faults_ms = 15000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_LARGE | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 5000,
@@ -1206,7 +1307,8 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww"},
     },
     {
-        .name = "multi-types", .about = "MODE multi collections: long partitions, and kills during checkpoints",
+        .name = "multi-types",
+        .about = "MODE multi collections: long partitions, and kills during checkpoints",
         .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -1221,8 +1323,9 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT lww"},
     },
     {
-        .name = "multi-merges", .about = "MODE multi with PFADD, SETBIT, ZADD GT, and collections that "
-                                         "expire during partitions",
+        .name = "multi-merges",
+        .about = "MODE multi with PFADD, SETBIT, ZADD GT, and collections that expire "
+                 "during partitions",
         .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true, .merges = true,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -1236,8 +1339,9 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT siblings"},
     },
     {
-        .name = "multi-upgrade", .about = "MODE multi merge rules while the feature level rises from 3 to 4, "
-                                          "and partitioned replicas learn of it late",
+        .name = "multi-upgrade",
+        .about = "MODE multi merge rules while the feature level rises from 3 to 4, and "
+                 "partitioned replicas learn of it late",
         .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true, .merges = true,
         .first_feature = META_FEATURE_MULTI,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
@@ -1252,7 +1356,9 @@ const struct plan plans[] = {
                      "MODE multi CONFLICT siblings"},
     },
     {
-        .name = "multi-joins", .about = "MODE multi under load grows from one server to five, with three replicas",
+        .name = "multi-joins",
+        .about = "MODE multi under load grows from one server to five, with three "
+                 "replicas",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_START_ALONE | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
@@ -1265,8 +1371,9 @@ const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
-        .name = "multi-forwarded", .about = "MODE multi through servers without a replica, while replicas are "
-                                            "partitioned, killed and drained",
+        .name = "multi-forwarded",
+        .about = "MODE multi through servers without a replica, while replicas are "
+                 "partitioned, killed and drained",
         .machines = 5, .shards = 1, .faults_ms = 25000, .workload = &workload_counters,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -1279,8 +1386,9 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "multi-members", .about = "MODE multi on five servers that are drained, removed and replaced "
-                                          "under load and faults",
+        .name = "multi-members",
+        .about = "MODE multi on five servers that are drained, removed and replaced "
+                 "under load and faults",
         .machines = 5, .shards = 1, .faults_ms = 40000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
         .faults = {
@@ -1295,8 +1403,9 @@ const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
-        .name = "apart", .about = "cross-shard transactions: kills, pauses, partitions and leadership "
-                                  "transfers",
+        .name = "apart",
+        .about = "cross-shard transactions: kills, pauses, partitions and leadership "
+                 "transfers",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1312,8 +1421,9 @@ const struct plan plans[] = {
                      "MODE primary ACK 1 SHARDS 4 READ lease"},
     },
     {
-        .name = "apart-steps", .about = "cross-shard transactions: coordinators are killed at any step, and "
-                                        "leaders just after election",
+        .name = "apart-steps",
+        .about = "cross-shard transactions: coordinators are killed at any step, and "
+                 "leaders just after election",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1327,8 +1437,9 @@ const struct plan plans[] = {
                      "MODE primary ACK 1 SHARDS 6 READ lease"},
     },
     {
-        .name = "apart-wakes", .about = "cross-shard transactions: coordinators are paused at any step and "
-                                        "resume after leadership transfers",
+        .name = "apart-wakes",
+        .about = "cross-shard transactions: coordinators are paused at any step and "
+                 "resume after leadership transfers",
         .machines = 3, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1342,8 +1453,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 12 READ lease"},
     },
     {
-        .name = "apart-slow", .about = "cross-shard transactions on five servers: slow links, disk stalls "
-                                       "and power cuts",
+        .name = "apart-slow",
+        .about = "cross-shard transactions on five servers: slow links, disk stalls and "
+                 "power cuts",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 200, .sync_us_high = 20000,
@@ -1358,7 +1470,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 6 REPLICAS 5 READ lease"},
     },
     {
-        .name = "apart-copied", .about = "cross-shard transactions during repeated backups of all shards",
+        .name = "apart-copied",
+        .about = "cross-shard transactions during repeated backups of all shards",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_BACKUPS,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1372,8 +1485,9 @@ const struct plan plans[] = {
                      "MODE primary ACK 1 SHARDS 4 READ lease"},
     },
     {
-        .name = "apart-deposed", .about = "cross-shard transactions on five servers, with leaders that do not "
-                                          "know that they were deposed",
+        .name = "apart-deposed",
+        .about = "cross-shard transactions on five servers, with leaders that do not "
+                 "know that they were deposed",
         .machines = 5, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1385,8 +1499,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 8"},
     },
     {
-        .name = "apart-clocks", .about = "transactions that move keys with a TTL between shards whose "
-                                         "leaders' clocks differ",
+        .name = "apart-clocks",
+        .about = "transactions that move keys with a TTL between shards whose leaders' "
+                 "clocks differ",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_DEADLINES,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1399,8 +1514,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 6"},
     },
     {
-        .name = "apart-strays", .about = "cross-shard transactions with keys in a keyspace that is created "
-                                         "and dropped",
+        .name = "apart-strays",
+        .about = "cross-shard transactions with keys in a keyspace that is created and "
+                 "dropped",
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .traits = PLAN_CROSS_SHARD | PLAN_STRAYS | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1415,8 +1531,9 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 8 READ lease"},
     },
     {
-        .name = "apart-moves", .about = "cross-shard transactions on five servers that are drained, removed "
-                                        "and replaced",
+        .name = "apart-moves",
+        .about = "cross-shard transactions on five servers that are drained, removed "
+                 "and replaced",
         .machines = 5, .shards = 1, .faults_ms = 30000,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -1430,7 +1547,8 @@ const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 6 READ lease"},
     },
     {
-        .name = "begin", .about = "shards are created while a server that should lead them goes down",
+        .name = "begin",
+        .about = "shards are created while a server that should lead them goes down",
         .machines = 3, .shards = 6, .faults_ms = 8000, .traits = PLAN_BEGIN_SHORT,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
@@ -1440,7 +1558,8 @@ const struct plan plans[] = {
         .n_marks = 2,
     },
     {
-        .name = "everything", .about = "three servers with a few faults of most kinds",
+        .name = "everything",
+        .about = "three servers with a few faults of most kinds",
         .machines = 3, .shards = 2, .faults_ms = 30000,
         .traits = PLAN_TRANSACTIONS | PLAN_SNAPSHOTS | PLAN_DEADLINES | PLAN_ONE_VICTIM,
         .net_us_low = 100, .net_us_high = 10000, .sync_us_low = 100, .sync_us_high = 10000,

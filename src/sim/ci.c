@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the batch runs that ci.h describes, and prints their results. */
 #include "sim/ci.h"
 
 #include <inttypes.h>
@@ -24,7 +25,7 @@ static void count(struct tally *t, bool ok)
     t->failed += !ok;
 }
 
-/* ---- telling a failure ---- */
+/* ---- reporting a failure ---- */
 
 static void *resize_by_libc(void *ctx, void *old, size_t size_old, size_t size_new)
 {
@@ -84,7 +85,7 @@ static void tell_failure(const struct run_options *order, const struct report *r
     fflush(stdout);
 }
 
-/* ---- seeds of plans ---- */
+/* ---- running each plan with many seeds ---- */
 
 static bool wants(const struct ci_options *order, uint32_t plan)
 {
@@ -121,7 +122,8 @@ static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
     return true;
 }
 
-/* A plan passes when all its seeds do and, over them, what it names was seen to happen. */
+/* Prints the result of a plan. A plan passes if all its seeds pass and each mark (event
+ * counter, see report.h) that the plan lists was reached by at least one seed. */
 static void plan_verdict(struct tally *t, uint32_t plan)
 {
     const struct plan *p = &plans[plan];
@@ -157,7 +159,7 @@ static void run_plans(struct tally *t)
     fflush(stdout);
 }
 
-/* ---- seeds that once failed ---- */
+/* ---- regression seeds ---- */
 
 static void run_seed_line(struct tally *t, char *line)
 {
@@ -195,7 +197,8 @@ static void run_seeds_file(struct tally *t)
 
 /* ---- replays ---- */
 
-/* The same seed twice, with memory that holds other bytes at other addresses. */
+/* Checks determinism by running every third plan twice with the same seed. The second run
+ * uses different addresses and different bytes in uninitialized memory. */
 static void run_replays(struct tally *t)
 {
     uint32_t same = 0, n = 0;
@@ -253,14 +256,16 @@ struct hunt {
     const struct tally *tally;
     enum mutant mutant;
     uint32_t n_plans;
-    uint64_t seeds_skipped; /* they come last */
+    uint64_t seeds_skipped; /* Seeds before the hinted seed. They are tried last. */
     bool caught;
     const struct plan *plan;
     uint64_t seed;
     char text[160];
 };
 
-/* A hint saves time while the code keeps its course.  One that is out of date changes only the order of runs. */
+/* Returns the number of seeds to skip so that the search starts at the seed that
+ * tests/seeds/caught.txt lists for this mutant. An outdated hint only changes the order
+ * of the runs. */
 static uint64_t seeds_before_hint(const struct ci_options *order, const char *mutant)
 {
     FILE *file = fopen("tests/seeds/caught.txt", "r");
@@ -295,7 +300,8 @@ static bool hunt_done(void *ctx, uint32_t i, const struct run_options *order,
 
     (void)i;
     if (report->verdict != REPORT_FAILED || h->caught) return !h->caught;
-    /* It is the mutant that must have been caught: without it the same run passes. */
+    /* The failure counts only if the mutant caused it, so the same run must pass without
+     * the mutant. */
     struct run_options sound = *order;
     struct report r;
     sound.mutant = MUTANT_NONE;

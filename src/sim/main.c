@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* sennit-sim - whole clusters in one process, on virtual time. */
+/* The command line of sennit-sim, which runs whole clusters in one process on virtual
+ * time. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -62,7 +63,7 @@ static uint64_t number(const char *option, const char *text)
     return (uint64_t)n;
 }
 
-/* One option; returns how many words it took. */
+/* Parses one option and returns the number of arguments that it consumed. */
 static int read_option(struct arguments *a, const char *option, const char *value)
 {
     if (strcmp(option, "--ci") == 0) return a->mode = MODE_CI, 1;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Sends the report of a run to the parent process. See report.h. */
 #include "sim/report.h"
 
 #include <stdio.h>
@@ -27,7 +28,8 @@ const char *mark_text(enum mark mark)
     return texts[mark];
 }
 
-/* The simulator's answer to a mistake of our own: it is what the run has found. */
+/* Handles a failed check() assertion in the simulator or the server by reporting the run
+ * as failed. Set SENNIT_SIM_ABORT to abort instead. */
 _Noreturn void check_failed(const char *what, const char *file, int line)
 {
     struct report report = {.verdict = REPORT_FAILED};

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* report - what one run tells whoever started it.
+/* The result of one simulator run.
  *
- * Every run is a process of its own, so that a crash of the code under test, or a loop that
- * does not end, is a result like any other.  The report is written as one struct to
- * REPORT_FD; without that descriptor it goes to stderr as text. */
+ * Each run has its own process, so a crash or an endless loop in the code under test is
+ * reported like any other failure. The run writes its report as one struct to REPORT_FD.
+ * If that descriptor is not open, the failure text goes to stderr. */
 #pragma once
 
 #include <stdbool.h>
@@ -11,8 +11,9 @@
 
 enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
 
-/* Events that should be seen over all the seeds of a plan that names them: a mark that is
- * never reached means that the world is too kind, or that a path is dead. */
+/* A mark counts how often an event happens in a run. Each plan lists the marks that its
+ * seeds must reach. If no seed reaches a listed mark, the faults are too mild or a code
+ * path is dead. */
 #define MARKS                                                                            \
     MARK(answered, "operations that got a result")                                       \
     MARK(refused, "operations rejected and not applied")                                 \
@@ -140,14 +141,17 @@ enum report_verdict { REPORT_NONE = 0, REPORT_PASSED, REPORT_FAILED };
 
 struct report {
     enum report_verdict verdict;
-    uint64_t trace;      /* a hash of all that happened */
-    uint64_t happened;   /* events */
-    uint64_t ended_ns;   /* virtual */
-    uint64_t longest_ns; /* that a client waited for an answer during the storm */
+    uint64_t trace;    /* Hash of the run's events. Identical runs have the same trace. */
+    uint64_t happened; /* Number of events executed. */
+    uint64_t ended_ns; /* Virtual time at the end of the run. */
+    /* Longest time that a client waited for a reply during the faults. */
+    uint64_t longest_ns;
     uint64_t marks[MARK_END];
-    char text[REPORT_TEXT_MAX]; /* what was violated, and the last it knew */
+    /* The violated rule and the last known state, if the run failed. */
+    char text[REPORT_TEXT_MAX];
 };
 
-/* Writes the report and ends the process. */
+/* Writes the report and exits the process. */
 _Noreturn void report_end(const struct report *report);
+/* Returns the description of a mark. */
 const char *mark_text(enum mark mark);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Takes one run through its phases, starts runs in child processes, and shrinks the fault
+ * schedule of a failed run. See run.h. */
 #include "sim/run.h"
 
 #include <errno.h>
@@ -32,11 +34,11 @@ enum { JOBS_MAX = 64 };
 static const uint64_t setup_ns = 90 * SEC_NS, calm_ns = 240 * SEC_NS,
                       settle_ns = 15 * SEC_NS;
 
-/* ---- the course of a run ---- */
+/* ---- the phases of a run ---- */
 
 static bool converged(struct world *w)
 {
-    /* Looked at now and then: it costs more than an event. */
+    /* Check only every 64th event, because the check costs more than an event. */
     return w->time.happened % 64 == 0 && checks_converged(w, NULL) &&
            sites_converged(w, NULL);
 }
@@ -182,7 +184,8 @@ static void calm(struct world *w)
                  "in the quiet period, a retried request gets no reply");
     wait_converged(
         w, calm_ns,
-        "in the quiet period"); /* what is read under READ any is the last then */
+        /* After convergence, even reads under READ any return the final values. */
+        "in the quiet period");
     clients_finish(w);
     wait_clients(w, clients_finished, calm_ns,
                  "in the quiet period, a key cannot be read");
@@ -219,10 +222,10 @@ _Noreturn void run_here(const struct run_options *order)
     report_end(&w->report);
 }
 
-/* ---- in processes ---- */
+/* ---- child processes ---- */
 
 struct child {
-    pid_t pid; /* 0: none */
+    pid_t pid; /* 0 if this entry is unused. */
     int from;
     uint32_t number;
     struct run_options order;
@@ -254,7 +257,8 @@ static void child_start(struct child *c)
     c->from = pipes[0];
 }
 
-/* The report lies in the pipe when the child has ended: it fits. */
+/* The parent reads the report only after the child has exited, so the whole report must
+ * fit in the pipe's buffer. */
 static_assert(sizeof(struct report) < 60000, "a report must fit in a pipe");
 
 static void child_end(struct child *c, int status, struct report *out)
@@ -330,8 +334,8 @@ void run_batch(const struct run_batch *batch)
 
 /* ---- shrinking ---- */
 
-/* First halves of what is left, then smaller runs of it, then one by one, as long as the
- * run goes on failing. */
+/* Tries to omit ranges of faults, halving the range length down to single faults. An
+ * omission is kept if the run still fails. */
 void run_shrink(struct run_options *order, struct report *report, uint32_t tries)
 {
     struct schedule schedule;

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* run - one plan with one seed, from the first start to the verdict; and many of them, each
- * in a process of its own.
+/* Executes runs. A run is one plan with one seed, and has four phases:
  *
- *   setting up   the servers start, join, and every shard has its members
- *   storm        clients ask, faults come and go as the story says
- *   calm         faults have ended: everything must make progress again
- *   verdict      every object is read once more; histories, states, memberships are judged
- */
+ *   setup         The servers start and join, and every shard gets its replicas.
+ *   faults        Clients send requests while the fault schedule is injected
+ *                 (`storm` in the code).
+ *   quiet period  All faults have ended, and every workload must make progress
+ *                 again (`calm` in the code).
+ *   final checks  Every key is read once more. The checkers then verify the
+ *                 histories, the replica states and the memberships. */
 #pragma once
 
 #include "sim/faults/plan.h"
@@ -19,15 +20,18 @@ struct run_options {
     bool verbose;
     enum mutant mutant;
     bool left_out[SCHEDULE_MAX];
-    uint32_t seconds_max; /* of real time; the run fails past them */
+    /* Limit in seconds of real time, after which the run fails. 0 means no limit. */
+    uint32_t seconds_max;
 };
 
-/* In this process; never returns. */
+/* Executes the run in this process, writes its report and exits. */
 _Noreturn void run_here(const struct run_options *order);
+/* Executes the run in a child process, waits for it, and stores the report in `out`. */
 void run_in_child(const struct run_options *order, struct report *out);
 
-/* Runs `n` orders, `jobs` at a time; next() fills in order i (false: skip it), done() is
- * called as each ends and says whether to go on. */
+/* A batch of `n` runs, of which `jobs` execute concurrently. next() fills in the options
+ * of run `i`, or returns false to skip that run. done() is called when a run ends, and
+ * returns false to stop the batch. */
 struct run_batch {
     uint32_t n, jobs;
     void *ctx;
@@ -37,6 +41,7 @@ struct run_batch {
 };
 void run_batch(const struct run_batch *batch);
 
-/* Leaves out what faults it can while the run still fails; at most `tries` runs.  *order is
- * the smallest found, *report its report. */
+/* Omits as many faults as possible while the run still fails, using at most `tries` runs.
+ * Updates `order` to the smallest failing run found, and `report` to the report of that
+ * run. */
 void run_shrink(struct run_options *order, struct report *report, uint32_t tries);

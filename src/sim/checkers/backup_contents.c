@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Decodes backup streams into keys and values. See backup_contents.h. */
 #include "sim/checkers/backup_contents.h"
 
 #include <inttypes.h>

@@ -1,33 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* copied - what the pieces of a backup have: keys with their values.
+/* Collects the keys and values of a backup from the pieces that BACKUP NEXT returns, and
+ * checks this rule:
  *
- *   B1  a copy that ends is whole: its stream checks, up to its END, and has as many keys as were told
- */
+ *   B1  A backup that ends normally is complete: its stream is valid up to the
+ *       trailer, and it has as many keys as BACKUP BEGIN announced. */
 #pragma once
 
 #include "data/backup_format.h"
 #include "sim/workloads/reply.h"
 #include "sim/world/world.h"
 
-struct backup_contents_key { /* both lie in `bytes` */
+/* The positions of a key and its value in backup_contents.bytes. */
+struct backup_contents_key {
     size_t key_at, key_len, value_at, value_len;
 };
 
 struct backup_contents {
     struct world *world;
     struct backup_reader reader;
-    struct buf rest; /* what is not a whole record yet */
+    struct buf rest; /* Received bytes that do not form a complete record yet. */
     struct buf bytes;
     struct backup_contents_key *keys;
     uint32_t n, cap;
-    int64_t told;    /* keys of the shard at hand, by the answer to BEGIN */
-    uint32_t before; /* keys of others */
+    int64_t told; /* Number of keys that BACKUP BEGIN announced for the current shard. */
+    uint32_t before; /* Number of keys from earlier shards. */
 };
 
+/* Discards all keys, to start a new backup. */
 void backup_contents_clear(struct backup_contents *c);
-/* The answer to BEGIN: the next shard's pieces follow. */
+/* Starts the next shard's backup. `head` is the reply to BACKUP BEGIN. */
 void backup_contents_begin(struct backup_contents *c, const struct parsed_reply *head);
+/* Decodes one piece of the stream. Fails the run if the piece is corrupt. */
 void backup_contents_take(struct backup_contents *c, struct bytes piece);
-void backup_contents_end(struct backup_contents *c); /* of a shard */
+/* Checks that the current shard's backup is complete (B1). */
+void backup_contents_end(struct backup_contents *c);
+/* Stores the key's value in `value`. Returns false if the backup lacks the key. */
 bool backup_contents_value(const struct backup_contents *c, struct bytes key,
                            struct bytes *value);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the replication invariants K1 to K15, which checks.h lists. While it inspects
+ * the replicas, this file also counts marks and reports the events that trigger waiting
+ * faults. */
 #include "sim/checkers/checks.h"
 
 #include <inttypes.h>
@@ -22,10 +25,11 @@ enum {
 
 struct committed {
     struct term term;
-    struct term in; /* that of the replica which knew of the commit first */
-    uint64_t hash;  /* of kind and payload; 0: not seen */
+    struct term in; /* Current term of the first replica that knew of the commit. */
+    /* Hash of the entry's kind and payload, or 0 if the entry was never seen. */
+    uint64_t hash;
     uint64_t bytes;
-    uint32_t by; /* machine that was first */
+    uint32_t by; /* The machine that knew of the commit first. */
 };
 
 struct moment_of_commit {
@@ -37,54 +41,62 @@ struct log_end {
     struct log_index index;
 };
 
-/* The entries committed in an epoch.  They begin with those that its first leader had.
- * FORCE and recovery may give up others that were committed before. */
+/* The committed log of one epoch. It starts with the committed entries that the epoch's
+ * first leader had. FAILOVER FORCE and recovery may discard other entries that earlier
+ * epochs committed. */
 struct history {
     uint32_t epoch;
-    bool own;      /* something was committed in this epoch itself */
-    bool served;   /* it has had a leader that was ready */
-    bool outlives; /* enough of its voters had not heard of a newer one when that began */
-    struct log_end before;     /* of what its first leader had of older epochs */
-    struct committed *entries; /* by index, from 1 */
+    bool own;    /* An entry that was created in this epoch has been committed. */
+    bool served; /* The epoch has had a leader that was ready. */
+    /* When a newer epoch began, enough voters were unaware of it for this epoch's leader
+     * to continue. */
+    bool outlives;
+    struct log_end before; /* The last entry of older epochs in the first leader's log. */
+    struct committed *entries; /* entries[i] is the entry at log index i + 1. */
     uint64_t n, cap;
 };
 
 struct group_check {
     struct group_id group;
-    struct hmap leaders;               /* term -> machine + 1 */
-    struct history epochs[EPOCHS_MAX]; /* those that had a leader, oldest first */
+    struct hmap leaders; /* Maps each term to its leader's machine index + 1. */
+    struct history epochs[EPOCHS_MAX]; /* The epochs that had a leader, oldest first. */
     uint32_t n_epochs;
-    struct moment_of_commit recent[RECENT_MAX]; /* a ring, by time; only with MAXLAG */
+    /* A ring buffer of recent commit times. Only plans with MAXLAG use it. */
+    struct moment_of_commit recent[RECENT_MAX];
     uint64_t n_recent;
 };
 
 struct replica_check {
-    bool seen; /* in this life */
+    bool seen; /* The replica has been checked in this incarnation. */
     struct log_index commit, base, checked;
-    struct log_index held[PLAN_MACHINES_MAX]; /* by a follower that answers and finds the
-                                               * rest in this leader's log; 0: not so */
-    uint32_t epoch;                           /* when it was looked at last ... */
-    struct log_end last;                      /* ... and how far its log went */
-    struct term led;                          /* the newest term it led ... */
-    struct term committed;                    /* ... and in which it committed */
+    /* On a leader: each follower's match index, or 0 if that follower is unresponsive or
+     * cannot catch up from this log. */
+    struct log_index held[PLAN_MACHINES_MAX];
+    uint32_t epoch;        /* The replica's epoch at the previous check. */
+    struct log_end last;   /* The end of the replica's log at the previous check. */
+    struct term led;       /* The newest term in which the replica was leader. */
+    struct term committed; /* The newest term in which the replica committed as leader. */
     bool joint;
     struct log_index config_index;
-    struct log_index halved; /* a checkpoint that is half written is to be as of here */
-    bool needs_repair;       /* outlives the life */
-    struct log_index
-        shown; /* likewise: the newest command that was applied and on disk */
+    struct log_index halved; /* Log index of the checkpoint that is half written, or 0. */
+    bool needs_repair;       /* This field is kept across restarts. */
+    /* Index of the newest command that was applied and durable. Kept across restarts. */
+    struct log_index shown;
     bool quiet;
-    uint64_t woke_ns;   /* when it was silent last; 0: counted */
-    uint64_t orphan_ns; /* since when it is silent and nobody leads so; 0: not so */
+    /* When the replica stopped being idle, or 0 once that has been counted. */
+    uint64_t woke_ns;
+    /* Since when the replica has been idle without a valid leader, or 0. */
+    uint64_t orphan_ns;
 };
 
 struct checks {
     struct group_check groups[GROUPS_MAX];
     uint32_t n_groups;
     struct replica_check replicas[PLAN_MACHINES_MAX][GROUPS_MAX];
-    struct server_id ids[PLAN_MACHINES_MAX]; /* 0: not joined yet */
+    /* The server id of each machine, or 0 before it has joined. */
+    struct server_id ids[PLAN_MACHINES_MAX];
     uint64_t turns[PLAN_MACHINES_MAX];
-    uint32_t level; /* the highest that a server has known */
+    uint32_t level; /* The highest cluster feature level that any server has seen. */
 };
 
 struct checks *checks_new(struct world *w)
@@ -168,7 +180,7 @@ static bool is_longer(struct log_end a, struct log_end b)
     return a.index.v > b.index.v;
 }
 
-/* Of what is older than `epoch` in this log. */
+/* Returns the last entry in this log that belongs to an epoch before `epoch`. */
 static struct log_end end_before(uint32_t epoch, const struct raft *raft,
                                  const struct raft_info *info)
 {
@@ -179,7 +191,8 @@ static struct log_end end_before(uint32_t epoch, const struct raft *raft,
     return (struct log_end){raft_term_at(raft, at), at};
 }
 
-/* The newest epoch before `epoch` that wrote something into its first leader's log. */
+/* Returns the history of the newest epoch before `epoch` that has entries in the first
+ * leader's log, which ends at `before`. Returns NULL if there is none. */
 static const struct history *history_before(const struct group_check *g, uint32_t epoch,
                                             struct log_end before)
 {
@@ -192,8 +205,10 @@ static const struct history *history_before(const struct group_check *g, uint32_
     return found;
 }
 
-/* Its history is that of the epoch before as far as the first leader's log follows it.  Once
- * more, if that one ended before it had committed anything, and comes back with less. */
+/* Starts the history of the leader's epoch by copying the previous epoch's history as far
+ * as the leader's log matches it. This is repeated for each new leader until the epoch
+ * commits an entry of its own, because a leader may crash and return with a shorter
+ * log. */
 static void epoch_begins(struct world *w, uint32_t machine, struct group_check *g,
                          const struct raft *raft, const struct raft_info *info)
 {
@@ -218,8 +233,8 @@ static void epoch_begins(struct world *w, uint32_t machine, struct group_check *
         const struct term term = raft_term_at(raft, (struct log_index){i});
         if (i > info->base.v && c->term.v != term.v) break;
         *committed_at(w, h, i) = *c;
-        /* The recovered entries were brought into a store, as if in a term of the new
-         * epoch. */
+        /* Recovery moved the entries into the store, and gave the log's base a term of
+         * the new epoch. */
         if (i == info->base.v)
             *committed_at(w, h,
                           i) = (struct committed){.term = term, .in = c->in, .by = c->by};
@@ -243,10 +258,11 @@ uint32_t checks_epoch(const struct world *w, struct group_id group)
 
 /* ---- K2 ---- */
 
-/* The history whose leader said that this is committed: of the epoch that the replica is
- * in, or, if it came into that in this very turn, perhaps of the one before.  One that is
- * fenced and follows nobody may still find that it had been the only voter, or bring in a
- * snapshot that was whole. */
+/* Returns the history against which the replica's entry at `index` is checked. This is
+ * normally the history of the replica's epoch. If the replica entered that epoch in this
+ * iteration, the commit may belong to the previous epoch. A fenced replica without a
+ * leader also uses the epoch of its last entry: it may still commit as the only voter, or
+ * install a snapshot that it had fully received. */
 static struct history *history_here(struct group_check *g, const struct replica_check *r,
                                     const struct raft *raft, const struct raft_info *info,
                                     uint64_t index)
@@ -273,7 +289,7 @@ static void check_committed(struct world *w, uint32_t machine,
     const struct term term = raft_term_at(raft, at);
     uint64_t hash = 0;
 
-    if (term.v == 0) return; /* below its base */
+    if (term.v == 0) return; /* The entry is before the start of the log. */
     if (h == NULL)
         world_fail(w,
                    "group %" PRIu32 ", index %" PRIu64
@@ -315,8 +331,9 @@ static void check_complete(struct world *w, uint32_t machine, struct group_check
     const struct history *h = history_of(g, term_epoch(info->term));
     uint64_t index = h->n;
 
-    /* Entries that later terms committed before this one noticed that it won are not its
-     * concern, also when they are older themselves. */
+    /* Skip entries that were committed in this term or later, even if they were created
+     * earlier. A later term may have committed them before this leader learned that it
+     * had won. */
     while (index > 0 && h->entries[index - 1].in.v >= info->term.v)
         index--;
     if (index == 0 || index < info->base.v) return;
@@ -350,7 +367,7 @@ static void check_leader(struct world *w, uint32_t machine, struct group_check *
     check_complete(w, machine, g, raft, info);
 }
 
-/* ---- after a turn ---- */
+/* ---- marks and fault triggers ---- */
 
 static void put_ids(struct buf *out, const struct server_id *ids, uint32_t n)
 {
@@ -403,7 +420,7 @@ static void note(struct world *w, uint32_t machine, const struct group_check *g,
         marks[info->quiet ? MARK_silences : MARK_wakes]++;
         r->woke_ns = info->quiet ? 0 : w->time.now_ns;
     }
-    /* Before its own timer could have run out. */
+    /* Count elections that start sooner after waking than the election timeout allows. */
     if (r->woke_ns != 0 && info->role == RAFT_PRECANDIDATE) {
         marks[MARK_bereaved] += w->time.now_ns < r->woke_ns + 900 * MS_NS;
         r->woke_ns = 0;
@@ -450,8 +467,9 @@ static bool leads_in(const struct world *w, struct server_id id, struct group_id
     return info.role == RAFT_LEADER && info.term.v == term.v;
 }
 
-/* Within an epoch: a leader that is cut off may lead an older one on, alone, until it
- * hears of the new one (K13). */
+/* Returns whether the group has a leader with a higher term in the same epoch. Other
+ * epochs do not count, because a partitioned leader may continue its old epoch until it
+ * learns of the new one (K13). */
 static bool is_deposed(const struct world *w, struct group_id group, struct term term)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
@@ -465,8 +483,9 @@ static bool is_deposed(const struct world *w, struct group_id group, struct term
     return false;
 }
 
-/* R115: a silent replica has a leader.  One that was deposed, or died, is not believed in
- * for much longer than an election timeout, least of all by itself. */
+/* Checks K7 (scenario R115): an idle replica has a leader. No replica, including the
+ * leader itself, may rely on a deposed or dead leader for much longer than an election
+ * timeout. */
 static void check_silence(struct world *w, uint32_t machine, struct group_id group,
                           struct replica_check *r, const struct raft_info *info)
 {
@@ -532,7 +551,8 @@ static uint64_t committed_by(const struct group_check *g, uint64_t time_ns)
     return 0;
 }
 
-/* By the time of the world: the replica's own clock is not asked. */
+/* Checks K9. The lag is measured in true virtual time, so the replica's own clock cannot
+ * hide an error. */
 static void check_lag(struct world *w, uint32_t machine, const struct group_check *g,
                       const struct shard *s)
 {
@@ -554,12 +574,13 @@ static void check_lag(struct world *w, uint32_t machine, const struct group_chec
 
 /* ---- K10 ---- */
 
-/* The log keeps entries by the mean of their sizes, and files whole, of all groups and with
- * what else is written: so the part of its bound that is sure to be there is asked for.  The other
- * groups may have written as much each. */
+/* K10 requires only 1 / KEEP_PART of wal_keep_bytes, divided by the number of groups. The
+ * log estimates its size from the average entry, and the WAL keeps whole files that all
+ * groups and other records share. */
 enum { KEEP_PART = 2 };
 
-/* The bytes of the leader's log that it lacks; false: it can't be told. */
+/* Stores in `bytes` how much of the leader's log follows index `held`. Returns false if
+ * the size of some entry is unknown. */
 static bool lacks_bytes(const struct group_check *g, const struct raft_info *leader,
                         struct log_index held, uint64_t *bytes)
 {
@@ -609,9 +630,10 @@ static void check_snapshots(struct world *w, uint32_t machine,
 
 /* ---- K12 ---- */
 
-/* P5: a fenced replica takes nothing until it has a leader, and then only what that one
- * sends.  A snapshot that was whole by then may still be brought in: it holds only
- * committed entries, and nobody counts it. */
+/* Checks K12 (scenario P5): a fenced replica accepts no entries until it has a leader,
+ * and then only entries from that leader. The replica may still install a snapshot that
+ * it had fully received, because the snapshot holds only committed entries and counts
+ * towards no quorum. */
 static void check_fence(struct world *w, uint32_t machine, struct group_check *g,
                         const struct replica_check *r, const struct raft_info *info)
 {
@@ -631,7 +653,8 @@ static void check_fence(struct world *w, uint32_t machine, struct group_check *g
 
 /* ---- K13 ---- */
 
-/* With those of its voters that no newer epoch has reached: FORCE does not call itself sure then. */
+/* Returns whether this replica could still commit with the voters that no newer epoch has
+ * reached. In that case FAILOVER FORCE does not claim that nothing was lost. */
 static bool may_lead_on(const struct world *w, struct group_id group,
                         const struct raft_info *info)
 {
@@ -705,7 +728,8 @@ static void check_shown(struct world *w, uint32_t machine, struct replica_check 
 
 /* ---- K15 ---- */
 
-/* Whether the last effect of the entry is what a reader finds. */
+/* Returns whether the store shows the result of the entry's last effect. Only effects
+ * that put a user key are checked. */
 static bool is_shown(struct shard *s, const struct raft_entry *entry)
 {
     struct cursor in = entry_effects(entry->payload, NULL);
@@ -745,7 +769,8 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
     struct raft_info info;
 
     raft_info(raft, &info);
-    /* Nothing at all: it was retired here, and placed here anew. */
+    /* An empty log means that the replica was removed from this server and created
+     * again. */
     if (info.last.v == 0) *r = (struct replica_check){0};
     if (r->seen && info.commit.v < r->commit.v)
         world_fail(
@@ -790,7 +815,8 @@ static void check_identity(struct world *w, uint32_t machine)
     struct server_id *ids = w->checks->ids;
 
     if (self.v == ids[machine].v) return;
-    /* It has it once that is on disk, and is ready only then. */
+    /* A server's id is final only once it is on disk, which is before the server becomes
+     * ready. */
     if (ids[machine].v == 0 && !w->machines[machine].process->ready) return;
     if (ids[machine].v != 0)
         world_fail(w, "s%u changed its server id from %" PRIu32 " to %" PRIu32 " (K11)",
@@ -865,8 +891,9 @@ static bool member_is_up(struct world *w, struct group_id group, struct server_i
     return true;
 }
 
-/* A replica that has moved elsewhere, or was left behind by an epoch, is given up, and
- * perhaps kept aside. */
+/* Returns whether only members of the group still have a replica. A server must delete a
+ * replica that has moved away or that a new epoch excludes, possibly after saving entries
+ * in rollback/. */
 static bool strangers_gone(struct world *w, struct group_id group,
                            const struct raft_info *leader, struct buf *why)
 {
@@ -898,7 +925,7 @@ static bool replicas_vary(const struct plan *plan)
     return false;
 }
 
-/* Of a keyspace that was dropped: nobody has any of it. */
+/* Returns whether no server has a replica of the group, as after KEYSPACE DROP. */
 static bool is_dropped(struct world *w, struct group_id group)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++)
@@ -913,7 +940,8 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
     if (is_dropped(w, group)) return true;
     if (leader < 0) return tell(why, "group %u has no leader", group.v);
     const struct shard *s = world_replica(&w->machines[leader], group);
-    if (shard_is_acceptor(s)) return true; /* each is a group of its own */
+    /* In MODE paxos each replica has its own local log. */
+    if (shard_is_acceptor(s)) return true;
     const struct raft_info info = shard_status(s);
     if (!info.ready) return tell(why, "group %u: its leader is not ready", group.v);
     if (info.joint || !info.config_committed)
@@ -1000,7 +1028,8 @@ bool checks_led(struct world *w)
 
 /* ---- K5 ---- */
 
-/* Keys, and behind them what the shard knows of itself. */
+/* Hashes the store's items from position `from` onwards into `digest`, and returns the
+ * result. Stores the number of items in `keys`. */
 static uint64_t digest_from(struct world *w, struct shard *s, struct key_place from,
                             uint64_t digest, uint64_t *keys)
 {
@@ -1064,7 +1093,7 @@ void checks_digests(struct world *w)
     }
 }
 
-/* ---- telling ---- */
+/* ---- describing the cluster ---- */
 
 static void tell_replica(struct buf *out, const struct machine *m, const struct shard *s)
 {

@@ -1,49 +1,64 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* checks - what must be true of the servers, looked at from outside after each turn, and
- * what must come true once the storm is over.
+/* Checks the replication invariants by inspecting the servers after each event loop
+ * iteration and in the quiet period after the faults. An epoch is a range of terms.
+ * FAILOVER FORCE and `sennit recover` begin a new epoch.
  *
- * K1  at most one leader of a group in a term
- * K2  an entry once committed at an index is the same on every replica, for ever; but where
- *     FORCE or recovery began an epoch, only as far as the epoch's first leader had it
- * K3  who becomes leader holds everything that was committed in earlier terms of its epoch, and
- *     of what came before as far as the epoch's first leader had it
- * K4  a replica's commit index does not go back within a life, and nothing is applied
- *     that is not committed
- * K5  replicas of a group that applied the same position hold the same state
- * K6  after the storm every group has a leader, every member has caught up, every server
- *     has joined, no log is doubtful, no membership is left half changed
- * K7  who is silent is led
- * K8  the feature level is one that every server speaks; after the storm the highest such
- * K9  a replica that would answer reads under MAXLAG has applied all that was committed so
- *     long ago
- * K10 no follower that answers is sent a snapshot for lack of less than the log is to keep
- * K11 a server's number is its machine's for ever, and no other machine's
- * K12 a replica that is in an epoch takes of older ones only what the epoch's first leader had
- * K13 when an epoch's first leader is ready, no older one has a lease, unless so many replicas had
- *     not heard of the epoch that followed on its own that it may lead on
- * K14 a replica that answers READ any has applied every command that it had applied, and on disk,
- *     in a life before, unless its epoch or a power cut has taken it
- * K15 what a follower shows before it knows that it is committed is what its log has there
- * K16 a start reads no record from the log that an earlier life of a segment's file has left there:
- *     recycled_wal.h
- */
+ *   K1   A group has at most one leader per term.
+ *   K2   A committed entry is the same on every replica and never changes. A new
+ *        epoch keeps only the committed entries that its first leader had.
+ *   K3   A new leader has every entry that earlier terms of its epoch committed,
+ *        and the older committed entries that the epoch's first leader had.
+ *   K4   A replica's commit index never decreases within an incarnation, and only
+ *        committed entries are applied.
+ *   K5   Replicas that have applied the same index hold the same state.
+ *   K6   In the quiet period, every group has a leader, every member has caught up,
+ *        every server has joined, no log needs repair, and no membership change
+ *        is unfinished.
+ *   K7   An idle replica has a leader.
+ *   K8   Every server supports the cluster's feature level. In the quiet period,
+ *        the level is the highest one that all servers support.
+ *   K9   A replica that would serve reads under MAXLAG has applied every entry
+ *        that was committed at least MAXLAG ago.
+ *   K10  A responsive follower is not sent a snapshot if it lacks fewer bytes than
+ *        the log is configured to keep.
+ *   K11  A machine keeps its server id, and no other machine has that id.
+ *   K12  A replica accepts entries of older epochs only if the first leader of its
+ *        own epoch had them.
+ *   K13  When an epoch's first leader is ready, no leader of an older epoch has a
+ *        lease. The exception is an old leader with enough replicas that did not
+ *        know of the next epoch.
+ *   K14  A replica that serves READ any has applied every command that was applied
+ *        and durable in an earlier incarnation, unless a new epoch or a power cut
+ *        removed that command.
+ *   K15  Uncommitted data that a follower shows to readers matches its log.
+ *   K16  At startup, a server reads no stale record from a reused WAL file
+ *        (recycled_wal.h). */
 #pragma once
 
 #include "sim/world/world.h"
 
+/* Allocates the state of these checks. */
 struct checks *checks_new(struct world *w);
-void checks_after_iteration(struct world *w, uint32_t machine); /* K1 to K4, K7 to K16 */
-void checks_wiped(struct world *w, uint32_t machine); /* it is nobody any more */
+/* Checks K1 to K4 and K7 to K16 after an event loop iteration of the machine. */
+void checks_after_iteration(struct world *w, uint32_t machine);
+/* Forgets the machine's server id and replicas, because its disk was replaced. */
+void checks_wiped(struct world *w, uint32_t machine);
+/* Resets the state that describes only the machine's previous process. */
 void checks_incarnation_begins(struct world *w, uint32_t machine);
+/* Resets the state that describes only the process that has just ended. */
 void checks_incarnation_ends(struct world *w, uint32_t machine);
+/* Counts the marks that are visible only in a server's log lines. */
 void checks_log_line(struct world *w, uint32_t machine, const char *text);
 
-/* K6; if not, says in `why` (may be NULL) what is missing. */
+/* Returns whether K6 holds. If not, writes the reason to `why`, which may be NULL. */
 bool checks_converged(struct world *w, struct buf *why);
-/* Machine, which is not up, is in no shard's membership but the meta shard's. */
+/* Returns whether every data shard has a leader and none has this machine as a member. */
 bool checks_holds_nothing(struct world *w, uint32_t machine);
-bool checks_led(struct world *w); /* every group has a leader */
-uint32_t checks_epoch(const struct world *w,
-                      struct group_id group);       /* the newest led in */
-void checks_digests(struct world *w);               /* K5 */
-void checks_tell(struct world *w, struct buf *out); /* a line for each replica */
+/* Returns whether every group has a leader. */
+bool checks_led(struct world *w);
+/* Returns the newest epoch in which the group has had a leader. */
+uint32_t checks_epoch(const struct world *w, struct group_id group);
+/* Checks K5 by comparing hashes of the replicas' stores. */
+void checks_digests(struct world *w);
+/* Appends a status line for each server and each replica. */
+void checks_tell(struct world *w, struct buf *out);

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Whether what clients were told can be true. */
+/* Checks the histories that the clients of client.h recorded. A history must be
+ * linearizable. In plans that may lose acknowledged writes, each lost write must instead
+ * be in rollback/. */
 #include <inttypes.h>
 #include <string.h>
 
@@ -9,7 +11,7 @@
 
 enum { CHECK_BUDGET = 400000 };
 
-/* ---- one order for all that was answered ---- */
+/* ---- linearizability ---- */
 
 static void tell_history(struct world *w, const struct object *o, struct linear_op *ops,
                          uint32_t n, uint32_t placed)
@@ -24,15 +26,16 @@ static void tell_history(struct world *w, const struct object *o, struct linear_
                (const char *)text.at);
 }
 
-/* A state that was the newest at some time since then is not older than that. */
+/* Moves the start of each read back by `lag_ns`. A read may then return any value that
+ * was current within MAXLAG before the read was sent. */
 static void let_reads_lag(struct linear_op *ops, uint32_t n, uint64_t lag_ns)
 {
     for (uint32_t i = 0; i < n; i++)
         if (ops[i].kind == LINEAR_READ) ops[i].call -= lag_ns;
 }
 
-/* The history up to a copy, which is its end: what was answered before the copy began is there, and the rest may
- * be. */
+/* Checks a MODE paxos backup as a read at the end of the history. The backup must include
+ * every operation that completed before it began, and may include the others. */
 static void check_copy(struct world *w, struct object *o, const struct linear_op *copy)
 {
     struct linear_op *ops = mem_alloc(&w->mem, o->n_ops * sizeof *ops);
@@ -81,9 +84,10 @@ static void check_results(struct world *w, struct object *o)
         if (o->states[i] == OP_COPIED) check_copy(w, o, &o->ops[i]);
 }
 
-/* ---- where answers may be lost: never without a trace ---- */
+/* ---- plans that may lose acknowledged writes ---- */
 
-/* Where it is kept: the line's term.  False: nowhere. */
+/* Returns whether `value` is in rollback/. If so, stores the term of its entry in
+ * `term`. */
 static bool is_kept_aside(const struct world *w, struct bytes value, struct term *term)
 {
     static const char word[] = "\"term\":";
@@ -95,7 +99,7 @@ static bool is_kept_aside(const struct world *w, struct bytes value, struct term
             continue;
         size_t at = i;
         while (memcmp(all.at + at, word, sizeof word - 1) != 0)
-            at--; /* each line has one before its value */
+            at--; /* Each line has a "term" field before its value. */
         term->v = 0;
         for (at += sizeof word - 1; all.at[at] >= '0' && all.at[at] <= '9'; at++)
             term->v = term->v * 10 + (uint64_t)(all.at[at] - '0');
@@ -104,7 +108,7 @@ static bool is_kept_aside(const struct world *w, struct bytes value, struct term
     return false;
 }
 
-/* The write that the object was found to hold in the end; NULL: none. */
+/* Returns the write whose value the last successful read returned, or NULL. */
 static const struct linear_op *last_write(const struct object *o)
 {
     uint32_t value = 0;
@@ -122,7 +126,8 @@ static bool answers_async(const struct clients *cs)
     return cs->policy != NULL && strstr(cs->policy, "ACK async") != NULL;
 }
 
-/* Within an epoch only ACK async loses what was answered. */
+/* Returns whether `value` is in rollback/ and its loss is allowed. Without a new epoch,
+ * only ACK async may lose an acknowledged write. */
 static bool was_given_up(struct world *w, struct bytes value)
 {
     struct term term;
@@ -133,7 +138,9 @@ static bool was_given_up(struct world *w, struct bytes value)
            term_epoch(term) < checks_epoch(w, world_first_group(w));
 }
 
-/* Behind a snapshot nobody can tell what it contains, and so it is kept aside. */
+/* Checks that a write that WAIT confirmed on a majority is not in rollback/. The check is
+ * skipped once a snapshot was installed. A replica cannot know which of its entries a
+ * snapshot contains, so it may save surviving writes too. */
 static void check_wait(struct world *w, const struct object *o,
                        const struct linear_op *op)
 {
@@ -147,7 +154,8 @@ static void check_wait(struct world *w, const struct object *o,
                    o->key, (int)value.len, (const char *)value.at);
 }
 
-/* A read may show what is lost later, but nothing that was not written, or was refused. */
+/* Checks that a read returned the value of a write that was sent and not rejected. That
+ * write may be lost later. */
 static void check_sight(struct world *w, const struct object *o,
                         const struct linear_op *read)
 {
@@ -162,8 +170,9 @@ static void check_sight(struct world *w, const struct object *o,
                o->key, (double)read->call / 1e6, (int)value.len, (const char *)value.at);
 }
 
-/* An answered write that is not kept aside has taken effect, and so the last value is its own, or
- * that of a write which it did not come after. */
+/* Checks that no acknowledged write disappears silently. A write that is not in rollback/
+ * has taken effect. The final value must then come from that write, or from a write that
+ * did not complete before it was sent. */
 static void check_lossy(struct world *w, const struct object *o)
 {
     const struct linear_op *last = last_write(o);
@@ -175,7 +184,8 @@ static void check_lossy(struct world *w, const struct object *o)
         if (op->kind != LINEAR_WRITE) continue;
         check_wait(w, o, op);
         const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
-        const bool told = w->report.marks[MARK_untold] > 0; /* of what nobody can name */
+        /* A server has logged that it lost writes that it could not save. */
+        const bool told = w->report.marks[MARK_untold] > 0;
         const bool given_up = told || was_given_up(w, value) ||
                               disaster_lost(w, value, op->done);
         if (last != NULL && (last->unknown || last->done >= op->call)) continue;
@@ -188,7 +198,8 @@ static void check_lossy(struct world *w, const struct object *o)
     w->report.marks[MARK_histories]++;
 }
 
-/* Used before a recovery, and perhaps lost in part. */
+/* Returns whether the object was used before a recovery, which may have lost some of its
+ * writes. */
 static bool spans_disaster(const struct world *w, const struct object *o)
 {
     return w->recovered_ns > 0 && o->n_ops > 0 && o->ops[0].call < w->recovered_ns;

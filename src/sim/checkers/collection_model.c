@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the reference model that collection_model.h describes, and draws random
+ * commands for it. */
 #include "sim/checkers/collection_model.h"
 
 #include <stdio.h>
@@ -11,10 +13,12 @@
 
 enum { AT_ONCE = 30, LIST_KEPT = MODEL_NAMES - AT_ONCE, SCORES = 50, SOON_MS = 700 };
 enum { ENTRIES_KEPT = 20 };
-enum { PERIOD = 89 }; /* of the bytes of a piece: a prime, so no two chunks look alike */
-#define FAR_MS INT64_C(4000000000000) /* no run lasts until then */
+/* The bytes of a piece repeat with this period. It is prime so that no two chunks are
+ * equal. */
+enum { PERIOD = 89 };
+#define FAR_MS INT64_C(4000000000000) /* An expiry time that no run reaches. */
 
-/* ---- texts ---- */
+/* ---- turning numbers into names and values ---- */
 
 const char *model_key_name(uint32_t key)
 {
@@ -24,7 +28,8 @@ const char *model_key_name(uint32_t key)
     return names[key];
 }
 
-/* In the order of their numbers. */
+/* Writes the text that `number` stands for. The texts sort in the same order as their
+ * numbers. */
 static void put_text(struct reply *r, uint32_t number, size_t padding)
 {
     char digits[12];
@@ -49,13 +54,15 @@ static void put_value(struct reply *r, uint32_t value)
         put_text(r, value, value % 23 == 0 ? TREE_APART_MIN + value % 500 : value % 90);
 }
 
-/* No byte is zero, as those of a gap are. */
+/* Returns the piece that a step writes at offset `from`. None of its bytes is zero, so
+ * they differ from the zero padding of a gap. */
 static struct model_piece piece_of(const struct model_step *step, uint32_t from)
 {
     return (struct model_piece){from, step->n, (uint8_t)('!' + step->value % 100)};
 }
 
-/* `n` bytes from `from` on, of a string that these pieces were written to. */
+/* Stores in `out` the `n` bytes at offset `from` of the string that results from writing
+ * `pieces` in order. */
 static void paint(const struct model_piece *pieces, uint32_t n_pieces, uint32_t from,
                   uint32_t n, uint8_t *out)
 {
@@ -74,7 +81,7 @@ static void put_pieces(struct reply *r, const struct model_piece *pieces,
     reply_bulk_end(r);
 }
 
-/* ---- what commands do ---- */
+/* ---- collection commands ---- */
 
 struct run {
     struct model_key *key, *other;
@@ -146,7 +153,7 @@ static void count(const struct run *r)
     reply_int(r->reply, r->key->count);
 }
 
-/* How many of the step's ranks there are. */
+/* Returns how many of the ranks in the step's range exist. */
 static uint32_t in_range(const struct run *r)
 {
     const uint32_t from = r->step->from;
@@ -343,7 +350,7 @@ static void read_field_deadlines(const struct run *r)
                   deadline_told(r->key->values[name] != 0, r->key->deadlines[name]));
 }
 
-/* ---- what commands do to long strings ---- */
+/* ---- commands on long strings ---- */
 
 static uint32_t length_of(const struct model_key *key)
 {
@@ -354,7 +361,8 @@ static uint32_t length_of(const struct model_key *key)
     return len;
 }
 
-/* DEL and SET come so often that no string lives to get so many. */
+/* Records a write to a long string. DEL and SET are frequent enough that no string
+ * reaches MODEL_NAMES pieces. */
 static void add_piece(struct model_key *key, struct model_piece piece)
 {
     check(key->count < MODEL_NAMES);
@@ -413,14 +421,16 @@ static void get_long(const struct run *r)
         put_pieces(r->reply, r->key->pieces, r->key->count, 0, length_of(r->key));
 }
 
-/* ---- the commands ---- */
+/* ---- the command table ---- */
 
-/* A small letter in `words` stands for what put_argument() makes of it. */
+/* The commands that can be drawn. Each lowercase letter in `words` is a placeholder that
+ * put_argument() expands. */
 static const struct verb {
     const char *words;
     void (*run)(const struct run *r);
-    enum item_type type; /* NONE: any */
-    uint32_t often;      /* is it drawn among the writes; 0: it reads */
+    /* The key type that the command needs, or ITEM_NONE for any type. */
+    enum item_type type;
+    uint32_t often; /* Relative frequency among the writes, or 0 for a read command. */
 } verbs[] = {
     {"HSET k p", add_names, ITEM_HASH, 16},
     {"HDEL k m", remove_names, ITEM_HASH, 6},
@@ -448,16 +458,16 @@ static const struct verb {
     {"XRANGE k - +", read_entries, ITEM_STREAM, 0},
     {"SET k v", set_string, ITEM_NONE, 2},
     {"GET k", get_string, ITEM_STRING, 0},
-    /* Drawn with either kind: */
+    /* The next commands are drawn for both collections and long strings. */
     {"DEL k", delete_key, ITEM_NONE, 4},
     {"RENAME k o", rename_key, ITEM_NONE, 4},
     {"COPY k o REPLACE", copy_key, ITEM_NONE, 2},
     {"PEXPIREAT k t", set_deadline, ITEM_NONE, 2},
     {"PEXPIRETIME k", read_deadline, ITEM_NONE, 0},
-    /* Of the fleeting key alone: */
+    /* The next commands are used only on the key MODEL_FLEETING. */
     {"PEXPIRE k s", NULL, ITEM_NONE, 1},
     {"HPEXPIRE k s FIELDS n m", NULL, ITEM_HASH, 8},
-    /* Of long strings: */
+    /* The next commands are for long strings. */
     {"SETRANGE k i x", set_range, ITEM_STRING, 16},
     {"APPEND k x", append, ITEM_STRING, 12},
     {"SETBIT k b y", set_bit, ITEM_STRING, 10},
@@ -492,7 +502,7 @@ void model_run(struct collection_model *model, const struct model_step *step,
     if (r.key->count == 0) *r.key = (struct model_key){0};
 }
 
-/* How many words it makes. */
+/* Writes the arguments for one placeholder letter, and returns their number. */
 static uint32_t put_argument(struct reply *r, char letter, const struct model_step *step)
 {
     switch (letter) {
@@ -511,7 +521,9 @@ static uint32_t put_argument(struct reply *r, char letter, const struct model_st
     case 'x':
         put_pieces(r, (struct model_piece[]){piece_of(step, 0)}, 1, 0, step->n);
         return 1;
-    default: break; /* several: m names, w values, p both, z scores and names */
+    /* These letters expand to lists: m names, w values, p name-value pairs, z score-name
+     * pairs. */
+    default: break;
     }
     for (uint32_t i = 0; i < step->n; i++) {
         if (letter == 'z') reply_bulk_int(r, (step->value + i) % SCORES);
@@ -535,7 +547,7 @@ uint32_t model_words(const struct model_step *step, struct buf *out)
     return n;
 }
 
-/* ---- drawing ---- */
+/* ---- drawing random commands ---- */
 
 static uint32_t verb_named(const char *name)
 {
@@ -546,7 +558,8 @@ static uint32_t verb_named(const char *name)
     return verb;
 }
 
-struct span { /* of verbs */
+/* A range of indexes in `verbs`. */
+struct span {
     uint32_t first, end;
 };
 
@@ -567,7 +580,8 @@ static uint32_t draw_verb(struct prng *p, struct span span, bool writes)
     }
 }
 
-/* Each type has a key where it is at home, or most commands would be refused. */
+/* Draws a key for a command. Each collection type prefers its own key, because most
+ * commands would otherwise fail with WRONGTYPE. */
 static uint32_t draw_key(struct prng *p, const struct verb *verb)
 {
     if (verb->run == NULL) return MODEL_FLEETING;
@@ -576,7 +590,7 @@ static uint32_t draw_key(struct prng *p, const struct verb *verb)
                                : (uint32_t)prng_below(p, MODEL_KEYS + 1);
 }
 
-/* Often a byte more or less than whole chunks. */
+/* Draws a length or offset, often within one byte of a chunk boundary. */
 static uint32_t draw_bytes(struct prng *p, uint32_t most)
 {
     const uint32_t n = (uint32_t)prng_range(p, 1, most);
@@ -621,7 +635,7 @@ uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
     if (kind == MODEL_STRINGS && verb->type == ITEM_STRING) draw_range(p, &step);
     if (kind == MODEL_SMALL_HASHES && verb->run == add_names) draw_short_fields(p, &step);
     if (verb->run == NULL &&
-        verb->type == ITEM_HASH) { /* the fields that are to expire */
+        verb->type == ITEM_HASH) { /* Create the fields before setting their TTL. */
         out[n] = step;
         out[n++].verb = verb_named("HSET ");
     }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the cross-shard workload at the end of a run: rules A1 to A3 of cross_shard.h
+ * and rule B4 of cluster_backup.h. cross_shard_state.h defines the terms. */
 #include "sim/workloads/cross_shard_state.h"
 
 #include <inttypes.h>
@@ -11,7 +13,7 @@
 
 enum { CIRCLE_TOLD = 6 };
 
-/* ---- verdict ---- */
+/* ---- transactions ---- */
 
 static const char *tell(const struct cross_shard *x, uint32_t number, char out[400])
 {
@@ -58,7 +60,8 @@ static bool is_end(const struct cross_shard *x, const struct key *k, uint32_t ve
     return version > 0 && x->deeds[k->versions[version - 1].deed].form == FORM_END;
 }
 
-/* A1: each version is one that somebody asked for, as it was asked and told. */
+/* Checks A1 for one key: each version in the log comes from one transaction, and matches
+ * that transaction's request and reply. */
 static void check_key(struct cross_shard *x, uint32_t number)
 {
     struct key *k = &x->keys[number];
@@ -103,7 +106,8 @@ static void check_deed(struct cross_shard *x, uint32_t number)
                    tell(x, number, text), there, writes);
 }
 
-/* UINT32_MAX: it never had this value. */
+/* Returns the number of the key's version with this hash, or UINT32_MAX if the key never
+ * had that value. Hash 0 (absent) gives version 0. */
 static uint32_t version_of(const struct key *k, uint64_t hash)
 {
     uint32_t i = 0;
@@ -114,8 +118,9 @@ static uint32_t version_of(const struct key *k, uint64_t hash)
     return i < k->n ? i + 1 : UINT32_MAX;
 }
 
-/* Where a key has ended there was nothing more than once.  A write behind it tells when; a mere read does
- * not: false. */
+/* Stores a read access in `out`, and returns whether its version is known. A key that has
+ * expired was absent more than once. A read of "absent" then has a known version only if
+ * the same transaction also wrote the key. */
 static bool put_read(struct cross_shard *x, uint32_t deed, uint32_t key, uint64_t hash,
                      struct serial_access *out)
 {
@@ -134,7 +139,8 @@ static bool put_read(struct cross_shard *x, uint32_t deed, uint32_t key, uint64_
     return t->version > 0;
 }
 
-/* Text that was appended to was read, also if nobody was told. */
+/* Stores the reads and writes of a transaction in `out`, and returns their number. An
+ * APPEND counts as a read of the old value, even if the client got no reply. */
 static uint32_t put_accesses(struct cross_shard *x, uint32_t number,
                              struct serial_access *out)
 {
@@ -198,7 +204,7 @@ void cross_shard_record_backup(struct world *w, const struct backup_contents *co
     }
 }
 
-/* B4 */
+/* Checks B4 for one backup and one transaction. */
 static void check_copied(struct cross_shard *x, const struct backup *b, uint32_t number)
 {
     const struct deed *d = &x->deeds[number];

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the linearizability checker that linear.h describes. To "place" an operation
+ * means to append it to the order that the search is building. */
 #include "sim/checkers/linear.h"
 
 #include <inttypes.h>
@@ -45,7 +47,7 @@ uint32_t linear_value(struct linear_values *v, struct bytes bytes)
 {
     uint64_t hash = hash64(bytes);
 
-    /* Hashes that collide take the next free number up: a chain without links. */
+    /* After a hash collision, try the next hash value (linear probing). */
     for (;; hash++) {
         const void *found = hmap_find(&v->by_hash, hash);
         if (found == NULL) break;
@@ -68,11 +70,11 @@ uint32_t linear_value_of_int(struct linear_values *v, int64_t n)
     return linear_value(v, (struct bytes){(const uint8_t *)text, len});
 }
 
-/* ---- what a single copy would do ---- */
+/* ---- the sequential model ---- */
 
 struct state {
-    uint32_t value; /* 0: absent */
-    bool lapses;    /* it may vanish by itself */
+    uint32_t value; /* Number of the value, or 0 if the key is absent. */
+    bool lapses;    /* The value has a TTL, so it may vanish at any time. */
 };
 
 static uint32_t appended(struct linear_values *v, uint32_t value, uint32_t tail)
@@ -130,8 +132,9 @@ static bool append_done(struct linear_values *v, const struct linear_op *op,
     return true;
 }
 
-/* A value was to be written on a condition that holds or not; the client was told which.
- * An unknown outcome whose condition does not hold changes nothing, and may be left out. */
+/* Applies a conditional write, whose condition is true if `holds` is set. Returns false
+ * if the client's reply contradicts that. If the outcome is unknown, either case is
+ * accepted. */
 static bool conditional(const struct linear_op *op, struct state *s, bool holds,
                         uint32_t value)
 {
@@ -140,7 +143,8 @@ static bool conditional(const struct linear_op *op, struct state *s, bool holds,
     return true;
 }
 
-/* Whether `op` can be the next one in state *s; if so *s is what it leaves. */
+/* Returns whether `op` can run next in state `s` with its recorded result. If so, updates
+ * `s`. */
 static bool apply(struct linear_values *v, const struct linear_op *op, struct state *s)
 {
     const bool known = !op->unknown;
@@ -152,7 +156,8 @@ static bool apply(struct linear_values *v, const struct linear_op *op, struct st
     case LINEAR_WRITE_EQUAL:
         return conditional(op, s, s->value != 0 && s->value == op->a, op->b);
     case LINEAR_WRITE_WATCHED:
-        if (known && !op->yes) return true; /* it may have changed and changed back */
+        /* An abort is always valid: the value may have changed and changed back. */
+        if (known && !op->yes) return true;
         if (s->value != op->a) return false;
         return wrote(s, op->b, false);
     case LINEAR_SWAP:
@@ -175,15 +180,15 @@ static bool apply(struct linear_values *v, const struct linear_op *op, struct st
     return false;
 }
 
-/* ---- the set of configurations visited ---- */
+/* ---- the set of visited configurations ---- */
 
 struct seen {
     struct mem *mem;
-    struct hash128 *cells; /* 0, 0: free */
+    struct hash128 *cells; /* An open-addressing hash table. All-zero cells are free. */
     uint64_t count, cap;
 };
 
-/* True if it was not there before. */
+/* Adds a hash to the set. Returns true if the hash is new. */
 static bool seen_add(struct seen *seen, struct hash128 h);
 
 static void seen_grow(struct seen *seen)
@@ -215,9 +220,9 @@ static bool seen_add(struct seen *seen, struct hash128 h)
 
 /* ---- the search ---- */
 
-static const uint32_t none = UINT32_MAX; /* no moment, no place */
+static const uint32_t none = UINT32_MAX; /* Stands for "no index". */
 
-/* An operation twice in the list of times, or once if its outcome is unknown. */
+/* The call or the reply of an operation whose outcome is known. */
 struct moment {
     uint64_t at;
     uint32_t op;
@@ -230,27 +235,30 @@ struct search {
     uint32_t n;
     struct mem *mem;
 
-    /* Known ones: call and answer in order of time, linked; `head` is n_moments. */
+    /* Calls and replies of operations with known outcomes, sorted by time. They form a
+     * doubly linked list whose head has the index n_moments. */
     struct moment *moments;
     uint32_t n_moments;
-    uint32_t *next, *previous; /* n_moments + 1 of each */
-    uint32_t *answer;          /* op -> its second moment */
-    /* Unknown ones in order of call. */
+    uint32_t *next, *previous; /* List links. Each array has n_moments + 1 elements. */
+    uint32_t *answer; /* For each operation, the index of its reply in `moments`. */
+    /* Operations with unknown outcomes, sorted by call time. */
     uint32_t *unknown;
     uint32_t n_unknown;
-    bool *placed; /* by op */
-    uint32_t
-        *asked_before; /* op -> the known one that its connection asked before; none */
+    bool *placed; /* For each operation, whether it is in the current order. */
+    /* For each operation, the previous one with a known outcome on its connection, or
+     * `none`. */
+    uint32_t *asked_before;
 
     struct step {
-        uint32_t moment;  /* none: an unknown one */
-        uint32_t unknown; /* its place in `unknown` */
-        uint8_t variant;  /* 1: the value had lapsed first */
+        uint32_t moment;  /* Index in `moments`, or `none` if the outcome is unknown. */
+        uint32_t unknown; /* Index in search.unknown, if the outcome is unknown. */
+        uint8_t variant;  /* 1 if the value expired just before the operation. */
         struct state before;
         struct hash128 set_before;
     } * steps;
     uint32_t n_steps, longest;
-    struct hash128 *names; /* of the ops, random */
+    /* A random id for each operation. `set` is the XOR of the placed ones. */
+    struct hash128 *names;
     struct state state;
     struct hash128 set;
     struct seen seen;
@@ -259,11 +267,12 @@ struct search {
 static int moment_order(const struct moment *a, const struct moment *b)
 {
     if (a->at != b->at) return a->at < b->at ? -1 : 1;
-    /* Calls first: equal times overlap. */
+    /* At equal times, calls sort before replies, so that the operations count as
+     * overlapping. */
     return (int)a->is_done - (int)b->is_done;
 }
 
-/* Insertion into runs that double: a merge sort without recursion, stable. */
+/* Sorts by time with a stable bottom-up merge sort. */
 static void moments_sort(struct mem *mem, struct moment *at, uint32_t n)
 {
     struct moment *spare = mem_alloc(mem, n * sizeof *spare);
@@ -310,7 +319,8 @@ static bool is_before(const struct linear_op *ops, uint32_t a, uint32_t b)
     return ops[a].asked != ops[b].asked ? ops[a].asked < ops[b].asked : a < b;
 }
 
-/* In the order in which they were asked; where that is not told, by call. */
+/* Fills in `asked_before`. The operations of a connection are ordered by their `asked`
+ * field, and by call time if those fields are equal. */
 static void search_order(struct search *s)
 {
     for (uint32_t i = 0; i < s->n; i++) {
@@ -381,14 +391,15 @@ static void relink_moment(struct search *s, uint32_t m)
     s->previous[s->next[m]] = m;
 }
 
-/* Where the search stands: the next candidate to be tried after what is placed. */
+/* The next operation that the search tries to place. */
 struct candidate {
     bool known;
-    uint32_t at; /* moment, or place in `unknown` */
+    uint32_t at; /* Index in `moments` if `known` is set, and otherwise in `unknown`. */
     uint8_t variant;
 };
 
-/* Tries to place one operation; true if that leads where nobody has been. */
+/* Tries to place the candidate. Returns true if that is valid and leads to a
+ * configuration that has not been visited. */
 static bool place(struct search *s, const struct candidate *c)
 {
     const uint32_t op = c->known ? s->moments[c->at].op : s->unknown[c->at];
@@ -424,7 +435,8 @@ static bool place(struct search *s, const struct candidate *c)
     return true;
 }
 
-/* Takes the last placed one back and gives the candidate behind it; false: none is left. */
+/* Backtracks by removing the last placed operation, and stores that operation in `c`.
+ * Returns false if no operation is placed. */
 static bool take_back(struct search *s, struct candidate *c)
 {
     if (s->n_steps == 0) return false;
@@ -443,7 +455,8 @@ static bool take_back(struct search *s, struct candidate *c)
     return true;
 }
 
-/* The candidate after `c`; false: there is none, some answer must come first. */
+/* Moves `c` to the next candidate. Each operation is tried twice: as it is, and after an
+ * expiry. Always returns true. */
 static bool advance(const struct search *s, struct candidate *c)
 {
     if (c->variant == 0) {
@@ -455,8 +468,9 @@ static bool advance(const struct search *s, struct candidate *c)
     return true;
 }
 
-/* Moves on to something that can be tried: a call before the first answer, or then one of
- * the unknown ones called before it. */
+/* Moves `c` forward to an operation that was called before the first remaining reply.
+ * Known outcomes come first, then unknown ones. Returns false if no such operation is
+ * left. */
 static bool settle(const struct search *s, struct candidate *c, uint64_t first_reply)
 {
     if (c->known) {
@@ -509,7 +523,7 @@ enum linear_result linear_check(struct linear_values *values, struct linear_op *
 {
     struct search s;
 
-    /* By insertion: histories are nearly in order already. */
+    /* Insertion sort is fast here, because histories are nearly sorted. */
     for (uint32_t i = 1; i < n; i++) {
         const struct linear_op op = ops[i];
         uint32_t at = i;
@@ -524,7 +538,7 @@ enum linear_result linear_check(struct linear_values *values, struct linear_op *
     return result;
 }
 
-/* ---- telling ---- */
+/* ---- printing ---- */
 
 static void tell_value(struct buf *out, const struct linear_values *v, uint32_t value)
 {

@@ -1,85 +1,99 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* linear - is a history of operations on one object linearizable?
+/* Checks whether a history of operations on one object is linearizable.
  *
- *     linear_values  what clients wrote and read, each distinct run of bytes numbered once
- *     linear_op      what one client asked, when, and what it was told
- *     linear_check() looks for an order of the operations that a single copy could have
- *                    executed, each somewhere between its call and its answer
+ * linear_check() searches for an order in which a single server could have executed the
+ * operations, each at some time between its call and its reply. An operation with an
+ * unknown outcome may have happened at any time after its call, or never. The caller
+ * omits operations that certainly did not happen. Operations of one connection with known
+ * outcomes must take effect in the order in which they were sent, even if they were
+ * pipelined.
  *
- * An operation whose outcome is not known may have happened at any time after its call, or
- * never.  One that surely did not happen is not handed in.  Operations of one connection
- * with known outcomes happened in the order in which it asked, also where it did not wait
- * for the answers.
+ * The algorithm is Wing and Gong's search [WING93], with the cache that [LOWE17] adds:
+ * each configuration (set of placed operations, state) is tried only once. A set is
+ * represented by the XOR of a random 128-bit number per operation. The probability of a
+ * collision is 2^-128 times the square of the number of visited configurations.
+ * Operations with known outcomes are tried before those with unknown outcomes.
  *
- * Method   Wing and Gong's search [WING93] with the memory of visited configurations that
- *          [LOWE17] adds: (set of operations done, state) is tried once.  The set is kept as
- *          the XOR of two 64-bit random numbers per operation: two sets fall together with
- *          probability 2^-128 times the square of the number visited.
- *          Operations with known outcomes are tried first, those with unknown ones last.
- * Cost     exponential at worst; `budget` bounds the configurations visited
- */
+ * The worst case takes exponential time, so `budget` limits the number of visited
+ * configurations. */
 #pragma once
 
 #include "base/buf.h"
 #include "base/hmap.h"
 #include "base/mem.h"
 
-/* Values by number.  0 is "absent"; equal bytes have equal numbers. */
+/* A table that gives each distinct byte string a number. The number 0 means "absent". */
 struct linear_values {
     struct mem *mem;
     struct buf store;
-    uint64_t *starts; /* value i is store[starts[i - 1] .. starts[i]) */
+    uint64_t *starts; /* Value i is store[starts[i - 1] .. starts[i]). */
     uint32_t count, cap;
-    struct hmap by_hash; /* hash -> number, of the first with that hash */
+    struct hmap by_hash; /* Maps the hash of a value to its number. */
 };
 
+/* Initializes an empty table. */
 void linear_values_init(struct linear_values *v, struct mem *mem);
+/* Frees the table's memory. */
 void linear_values_free(struct linear_values *v);
+/* Returns the number of a byte string, and adds the string if it is new. */
 uint32_t linear_value(struct linear_values *v, struct bytes bytes);
+/* Returns the number of the decimal text of `n`. */
 uint32_t linear_value_of_int(struct linear_values *v, int64_t n);
+/* Returns the bytes of a value. They are valid until the next value is added. */
 struct bytes linear_value_bytes(const struct linear_values *v, uint32_t value);
 
-enum { LINEAR_ACCOUNTS = 4 }; /* of a bank: an object of several balances */
+/* Number of accounts in a bank, which is an object made of several balances. */
+enum { LINEAR_ACCOUNTS = 4 };
 
+/* The kinds of operations. The comments refer to the fields of struct linear_op. */
 enum linear_kind {
-    LINEAR_READ = 1,    /* out: the value */
-    LINEAR_WRITE,       /* a */
-    LINEAR_WRITE_NEW,   /* a, if absent; out: done or not */
-    LINEAR_WRITE_EQUAL, /* b, if the value is a; out: done or not */
-    LINEAR_WRITE_WATCHED, /* b; when done the value was a; when not: anything may be there */
-    LINEAR_SWAP,          /* a; out: the value before */
-    LINEAR_APPEND,        /* a behind the value; number: length after */
-    LINEAR_ADD,           /* n; number: the sum */
-    LINEAR_REMOVE,        /* out: was it there */
-    LINEAR_TOUCH,         /* changes nothing; out: was it there */
-    LINEAR_TRANSFER, /* n from account `from` to account `to`; out: the whole after it */
+    LINEAR_READ = 1,    /* Returns the value in `out`. */
+    LINEAR_WRITE,       /* Writes `a`. */
+    LINEAR_WRITE_NEW,   /* Writes `a` if the key is absent. `yes` is set if it wrote. */
+    LINEAR_WRITE_EQUAL, /* Writes `b` if the value is `a`. `yes` is set if it wrote. */
+    /* Writes `b` under WATCH. If `yes` is set, the value was `a`. Otherwise it can be
+     * anything. */
+    LINEAR_WRITE_WATCHED,
+    LINEAR_SWAP,   /* Writes `a`, and returns the old value in `out`. */
+    LINEAR_APPEND, /* Appends `a`, and returns the new length in `number`. */
+    LINEAR_ADD,    /* Adds `n`, and returns the sum in `number`. */
+    LINEAR_REMOVE, /* Deletes the key. `yes` is set if the key existed. */
+    LINEAR_TOUCH,  /* Changes nothing. `yes` is set if the key existed. */
+    /* Moves `n` from account `from` to account `to`, and returns all new balances in
+     * `out`. */
+    LINEAR_TRANSFER,
 };
 
 struct linear_op {
-    uint64_t call, done; /* in the order of the world; equal times count as overlapping */
-    bool unknown;        /* the outcome was never told; `done` is not used */
+    /* Virtual times of the request and the reply. Equal times count as overlapping. */
+    uint64_t call, done;
+    bool unknown; /* The outcome is unknown, and `done` is ignored. */
     enum linear_kind kind;
-    bool lapses; /* WRITE*: with a deadline, the value may vanish at any time */
+    bool lapses; /* The write sets a TTL, so its value may vanish at any time. */
     uint32_t a, b;
     int64_t n;
     uint8_t from, to;
-    uint32_t out; /* a value */
-    bool yes;     /* out of the conditional kinds */
+    uint32_t out; /* Number of the returned value. */
+    bool yes;     /* Result of an operation that returns yes or no. */
     int64_t number;
-    bool held;       /* WAIT said that a majority has it; for the caller */
-    uint32_t client; /* for telling only */
-    uint64_t conn;   /* whose order it is in; 0: nobody's */
-    uint32_t
-        asked; /* its place there, where `call` is not when it was asked; 0: by call */
+    /* WAIT confirmed this write on a majority. Only the caller uses this field. */
+    bool held;
+    uint32_t client; /* Used only for printing. */
+    uint64_t conn;   /* Identifies the connection. 0 imposes no connection order. */
+    /* Position in the connection's send order, for cases where `call` does not show it.
+     * If 0, `call` is used. */
+    uint32_t asked;
 };
 
 enum linear_result { LINEAR_YES = 1, LINEAR_NO, LINEAR_UNDECIDED };
 
-/* Orders `ops` by call.  `initial`: the value before all of them.  *stuck_at (may be NULL):
- * for LINEAR_NO, how many operations the longest order found could place. */
+/* Sorts `ops` by call time and returns whether the history is linearizable, or
+ * LINEAR_UNDECIDED if the budget runs out. `initial` is the value before the first
+ * operation. `stuck_at`, if not NULL, receives the length of the longest valid order
+ * found. */
 enum linear_result linear_check(struct linear_values *values, struct linear_op *ops,
                                 uint32_t n, uint32_t initial, uint64_t budget,
                                 uint32_t *stuck_at);
-/* One line that tells an operation to a reader. */
+/* Appends a line that describes the operation. */
 void linear_tell(struct buf *out, const struct linear_values *values,
                  const struct linear_op *op);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the MODE multi reference model. oracle.h defines the terms. */
 #include "sim/checkers/oracle.h"
 
 #include "crdt/rows.h"
@@ -13,8 +14,9 @@ struct entry {
 struct done {
     struct deed deed;
     uint32_t entry;
-    uint32_t
-        part; /* DEADLINE: the deed whose value or row it is of; ADD: that began the row */
+    /* Index of a deed. For DEED_DEADLINE, the deed whose value or row gets the TTL. For
+     * DEED_ADD, the deed that began the row. */
+    uint32_t part;
 };
 
 struct key_deeds {
@@ -44,7 +46,7 @@ struct oracle *oracle_new(struct mem *mem, bool lww)
     return o;
 }
 
-/* ---- what it is told ---- */
+/* ---- recording writes ---- */
 
 uint32_t oracle_writer(struct oracle *o, uint64_t writer)
 {
@@ -95,9 +97,9 @@ bool oracle_sees(const struct oracle *o, const struct sight *seen, uint32_t entr
     return !e->lost && seen->n[e->write.writer] >= e->write.n;
 }
 
-/* ---- what follows from it ---- */
+/* ---- computing a key's value ---- */
 
-/* Of one key, and what a site has seen of it. */
+/* One key, as seen by a site with the version vector `seen` at the time `now_ms`. */
 struct look {
     const struct oracle *o;
     const struct key_deeds *key;
@@ -115,7 +117,7 @@ static bool is_seen(const struct look *l, const struct done *d)
     return oracle_sees(l->o, l->seen, d->entry);
 }
 
-/* Whether who did the later one had seen the other. */
+/* Returns whether the writer of `later` had seen `d` when it wrote. */
 static bool knew(const struct look *l, const struct done *later, const struct done *d)
 {
     if (later->entry == d->entry) return later > d;
@@ -142,7 +144,7 @@ static bool is_meant(const struct look *l, const struct deed *by, const struct d
     return false;
 }
 
-/* By a SET or DEL that had seen it. */
+/* Returns whether the site has seen a SET or DEL that supersedes `d`. */
 static bool is_past(const struct look *l, const struct done *d)
 {
     for (uint32_t i = 0; i < l->key->n; i++) {
@@ -163,7 +165,8 @@ bool oracle_is_later(const struct oracle *o, uint32_t entry, uint32_t other)
     return o->writers[a->writer] < o->writers[b->writer];
 }
 
-/* Of one entry's deeds the last is the latest. */
+/* Returns whether `a` is later than `b`. Within one entry, deeds are ordered by
+ * position. */
 static bool is_later(const struct look *l, const struct done *a, const struct done *b)
 {
     return a->entry == b->entry ? a > b : oracle_is_later(l->o, a->entry, b->entry);
@@ -174,7 +177,8 @@ static int64_t last_ms(const struct done *d)
     return d->deed.deadline_ms == 0 ? INT64_MAX : d->deed.deadline_ms;
 }
 
-/* Of several deadlines that nobody replaced the longest holds; under `lww` the latest. */
+/* Returns the expiry time of a part. Of several concurrent TTL changes the longest wins,
+ * or the latest under last-writer-wins. */
 static int64_t own_until(const struct look *l, uint32_t part)
 {
     const struct done *last = NULL;
@@ -196,7 +200,8 @@ static int64_t own_until(const struct look *l, uint32_t part)
     return last_ms(last != NULL ? last : &l->o->deeds[part]);
 }
 
-/* The writer has begun another row since, and has not kept this one. */
+/* Returns whether the writer of `d` has since begun another counter row without keeping
+ * the row of `d`. */
 static bool is_old_row(const struct look *l, const struct done *d)
 {
     const uint32_t writer = l->o->entries[d->entry].write.writer;
@@ -212,7 +217,8 @@ static bool is_old_row(const struct look *l, const struct done *d)
     return false;
 }
 
-/* Values and additions that count: the deeds, the latest value last. */
+/* Stores the puts and increments that have not been superseded in `out`, latest last, and
+ * returns their number. TTLs are ignored. */
 static uint32_t what_counts(const struct look *l, const struct done **out)
 {
     const struct done *last = NULL;
@@ -241,7 +247,8 @@ static uint32_t part_of(const struct look *l, const struct done *d)
     return d->deed.kind == DEED_ADD ? d->part : (uint32_t)(d - l->o->deeds);
 }
 
-/* A row also lives as long as the part that it inherited its TTL from. */
+/* Returns the expiry time of a part. A counter row also lives as long as the part from
+ * which it inherited its TTL. */
 static int64_t until(const struct look *l, uint32_t part)
 {
     const struct done *all[ORACLE_DEEDS_MAX], *d = &l->o->deeds[part];
@@ -299,7 +306,7 @@ bool oracle_item(const struct oracle *o, uint32_t key, const struct sight *seen,
     return out->n > 0 || out->counts;
 }
 
-/* ---- deeds ---- */
+/* ---- recording deeds ---- */
 
 static void put(struct oracle *o, const struct deed *deed, uint32_t part)
 {
@@ -315,7 +322,8 @@ static void put(struct oracle *o, const struct deed *deed, uint32_t part)
     key->at[key->n++] = number;
 }
 
-/* A writer goes on with its newest row for as long as something of it is left. */
+/* Returns the counter row that the writer's next increment continues: its newest live
+ * row, or NOWHERE. */
 static uint32_t row_of(const struct look *l, uint32_t writer)
 {
     const struct done *all[ORACLE_DEEDS_MAX];
@@ -350,7 +358,8 @@ bool oracle_dropped_row(const struct oracle *o, int64_t from_ms)
     return false;
 }
 
-/* Each part that is alive gets it. */
+/* Records the TTL change for each live part of the key. Returns false if there is
+ * none. */
 static bool put_deadlines(struct oracle *o, const struct look *l, const struct deed *deed)
 {
     const struct done *all[ORACLE_DEEDS_MAX];
@@ -379,7 +388,7 @@ bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms)
                             sizeof *o->keys);
         o->keys[o->n_keys - 1].n = 0;
     }
-    /* The entry's earlier deeds are seen, too. */
+    /* A deed also sees the earlier deeds of its own entry. */
     seen.n[w->writer] = (uint16_t)w->n;
     const struct look l = look_at(o, deed->key, &seen, now_ms);
     if (deed->kind == DEED_DEADLINE) return put_deadlines(o, &l, deed);

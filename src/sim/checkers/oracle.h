@@ -1,18 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* oracle - what a site of a multi-master shard must hold, by the writes that it has seen and nothing
- * else.
+/* A reference model of MODE multi. It computes the value that a site must hold from the
+ * writes that the site has seen.
  *
- * It is told of every write once: by whom, when, what its site had seen by then, and what the client
- * meant by it.  It has no joins, forgets nothing, and shares no code with src/crdt; so it is slow,
- * and right where that is wrong.  Its rules are those of tests/model/multi/oracle.py.
+ * A site is one server's replica of a MODE multi shard, and a writer is one incarnation
+ * of a site. An entry is one command or EXEC. A deed is one change that an entry makes to
+ * a key. A row is a run of increments by one writer. A part is a written value or a row,
+ * and has its own TTL.
  *
- *     uint32_t entry = oracle_tell(o, &write);             one command, or one EXEC
- *     oracle_deed(o, &deed, now_ms);                       each thing that it does
- *     oracle_item(o, key, &seen, now_ms, &item);           at any site that has seen that much
+ * The model records each write once, with its writer, its time, the writes that its site
+ * had seen, and the client's intent. It never merges states or removes tombstones, and it
+ * does not use the merge code of src/crdt. It is therefore slow, but does not share that
+ * code's bugs. Its rules are those of tests/model/multi/oracle.py.
  *
- * Limits   ORACLE_DEEDS_MAX of one key: whoever asks takes another key in time
- * Owner    nothing is freed before the process ends; values are borrowed for as long
- */
+ *   entry = oracle_tell(o, &write);              record an entry
+ *   oracle_deed(o, &deed, now_ms);               record each of its deeds
+ *   oracle_item(o, key, &seen, now_ms, &item);   compute a key's value at a site
+ *
+ * A key can have at most ORACLE_DEEDS_MAX deeds, so clients must move to a new key in
+ * time. Nothing is freed, and values passed in must stay valid until the process ends. */
 #pragma once
 
 #include "base/mem.h"
@@ -20,16 +25,19 @@
 
 enum { ORACLE_WRITERS_MAX = 256, ORACLE_DEEDS_MAX = 192 };
 
-/* Of each writer, by its place here, so many writes. */
+/* A version vector: the number of writes seen from each writer, indexed by
+ * oracle_writer(). */
 struct sight {
     uint16_t n[ORACLE_WRITERS_MAX];
 };
 
+/* Returns the recorded description of an entry. */
 struct oracle_write {
-    uint32_t writer;  /* oracle_writer() */
-    uint32_t n, last; /* the numbers of its first and its last change */
+    uint32_t writer;  /* The writer's index from oracle_writer(). */
+    uint32_t n, last; /* Sequence numbers of the entry's first and last change. */
     int64_t time_us;
-    const struct sight *past; /* what its site had seen */
+    /* The writes that the site had seen when it wrote this entry. */
+    const struct sight *past;
 };
 
 enum deed_kind { DEED_PUT = 1, DEED_REMOVE, DEED_ADD, DEED_DEADLINE };
@@ -37,46 +45,60 @@ enum deed_kind { DEED_PUT = 1, DEED_REMOVE, DEED_ADD, DEED_DEADLINE };
 struct deed {
     enum deed_kind kind;
     uint32_t key;
-    struct bytes value;  /* PUT */
-    int64_t amount;      /* ADD */
-    int64_t deadline_ms; /* the last with it; 0: none */
-    /* PUT, REMOVE: only these versions are meant (VSET, VDEL); NULL: all that was seen. */
+    struct bytes value; /* The value of a DEED_PUT. */
+    int64_t amount;     /* The increment of a DEED_ADD. */
+    /* The last millisecond in which the key exists, or 0 for no TTL. */
+    int64_t deadline_ms;
+    /* The versions that a VSET or VDEL replaces. If NULL, a put or removal replaces all
+     * versions that its site had seen. */
     const struct dot *context;
     uint32_t n_context;
-    /* The write as it travels.  The oracle reads from it only what its site was free to choose at
-     * level 4: which expired parts stay, and which part a new row follows. */
+    /* The write in its replicated form. The oracle reads only the choices that a site is
+     * free to make at feature level 4: which expired parts stay, and from which part a
+     * new row inherits its TTL. */
     const struct write *write;
 };
 
 /* A key as clients see it. */
 struct oracle_item {
-    struct bytes values[ORACLE_DEEDS_MAX]; /* the latest is the last */
+    /* The concurrent values (siblings), latest last. */
+    struct bytes values[ORACLE_DEEDS_MAX];
     uint32_t n;
-    bool counts; /* there is something that was added */
+    bool counts; /* The key has increments, whose total is `sum`. */
     int64_t sum;
-    int64_t deadline_ms; /* when nothing of it is left; 0: never */
+    int64_t deadline_ms; /* Expiry time of the longest-lived part, or 0 for no TTL. */
 };
 
 struct oracle;
 
-/* `lww`: only the latest value counts. */
+/* Creates an empty oracle. With `lww` (last-writer-wins), only the latest value
+ * counts. */
 struct oracle *oracle_new(struct mem *mem, bool lww);
+/* Returns the index of the writer with this id, and adds the writer if it is new. */
 uint32_t oracle_writer(struct oracle *o, uint64_t writer);
+/* Returns the id of the writer with this index. */
 uint64_t oracle_writer_id(const struct oracle *o, uint32_t writer);
+/* Records an entry and returns its number. */
 uint32_t oracle_tell(struct oracle *o, const struct oracle_write *write);
-/* Of the entry that was told last.  False: a deadline of nothing. */
+/* Records a deed of the most recent entry. Returns false if the deed changes the TTL of a
+ * key that does not exist. */
 bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms);
-/* Returns whether the ADD that was told last replaced a row that expired at or after `from_ms`,
- * although it could have kept the row. */
+/* Returns whether the most recent deed, an increment, replaced a row that expired at or
+ * after `from_ms`, although it could have kept the row. */
 bool oracle_dropped_row(const struct oracle *o, int64_t from_ms);
 /* Returns whether `entry` is later than `other`: by time, then by the lower writer. */
 bool oracle_is_later(const struct oracle *o, uint32_t entry, uint32_t other);
-/* Nobody has it any more, and its name may be given again; or it is there after all. */
+/* Sets whether an entry is lost. No site has a lost entry, so its sequence numbers may be
+ * reused. */
 void oracle_lose(struct oracle *o, uint32_t entry, bool lost);
+/* Returns whether the entry is marked as lost. */
 bool oracle_is_lost(const struct oracle *o, uint32_t entry);
 const struct oracle_write *oracle_write(const struct oracle *o, uint32_t entry);
+/* Returns whether the version vector `seen` includes the entry, and the entry is not
+ * lost. */
 bool oracle_sees(const struct oracle *o, const struct sight *seen, uint32_t entry);
 
-/* False: the key is not there. */
+/* Computes the key's value at a site that has seen `seen`. Returns false if the key does
+ * not exist there. */
 bool oracle_item(const struct oracle *o, uint32_t key, const struct sight *seen,
                  int64_t now_ms, struct oracle_item *out);

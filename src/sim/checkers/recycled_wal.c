@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Checks that a server reads no stale records from reused WAL files. See
+ * recycled_wal.h. */
 #include "sim/checkers/recycled_wal.h"
 
 #include <inttypes.h>
@@ -6,7 +8,8 @@
 #include "context/context.h"
 #include "wal/wal_state.h"
 
-/* Of a record's head, as wal.h lays it out: behind the kind lie the low bits of the life's number. */
+/* Offsets in a WAL record header. The three bytes after the kind hold the low bits of the
+ * segment's sequence number. */
 enum { AT_LENGTH = 32, AT_KIND = 56, INCARNATION_MASK = 0xffffff };
 
 static bool head_read(struct machine *m, const struct wal_segment *segment, uint64_t lsn,
@@ -40,7 +43,8 @@ static void check_segment(struct world *w, struct machine *m,
     }
 }
 
-/* Whether the start could have gone on with what is left there. */
+/* Returns whether a stale record lies exactly at the end of the log, where the server
+ * could have mistaken it for a new one. */
 static bool has_leftover(struct machine *m, const struct wal_segment *segment,
                          uint64_t end)
 {

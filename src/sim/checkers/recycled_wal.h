@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* recycled - files of the log have many lives, and what one has left lies behind the end of the next.
+/* Checks invariant K16 of checks.h. WAL files are reused for new segments, so stale
+ * records from an earlier segment can follow the end of the log:
  *
- *     ├── written in this life ──┤── left by an earlier one ──┤
- *                                └ where a start has to end
- *
- * The check reads the files by itself, once a start has opened the log (K16 in checks.h).  It is for
- * disks that are sound: in the middle of damage anything may lie. */
+ *   ├── records of this segment ──┤── stale records ──┤
+ *                                 └ reading must stop here at startup */
 #pragma once
 
 #include "sim/world/world.h"
 
+/* Reads the machine's WAL files once per process, after the server has opened its WAL.
+ * Fails the run if the server accepted a stale record. Corrupt disks are skipped, because
+ * they can contain anything. */
 void recycled_wal_check(struct world *w, uint32_t machine);

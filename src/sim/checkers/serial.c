@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the dependency graph of transactions and searches it for a cycle. See
+ * serial.h. */
 #include "sim/checkers/serial.h"
 
 #include <stdlib.h>
@@ -9,11 +11,14 @@ struct edge {
     uint32_t from, to;
 };
 
-/* Nodes: the transactions, and behind them the instants at which they were sent, in their order. */
+/* The dependency graph. The first half of the nodes are the transactions. The second half
+ * are their send times in order, which represent real-time dependencies with few
+ * edges. */
 struct graph {
     uint32_t n, n_edges;
     struct edge *edges;
-    uint32_t *before; /* of each node: how many come before it and are not placed yet */
+    /* For each node, the number of predecessors that are not placed yet. */
+    uint32_t *before;
 };
 
 static void edge_add(struct graph *g, uint32_t from, uint32_t to)
@@ -23,7 +28,7 @@ static void edge_add(struct graph *g, uint32_t from, uint32_t to)
     g->before[to]++;
 }
 
-/* ---- what was read and written ---- */
+/* ---- dependencies from reads and writes ---- */
 
 static int by_version(const void *a, const void *b)
 {
@@ -37,7 +42,8 @@ static int by_version(const void *a, const void *b)
 
 static void add_accesses(struct graph *g, struct serial_access *of, uint32_t n)
 {
-    uint32_t here = 0, last = 0; /* where this version begins, and the one before it */
+    /* First access of the current version and of the previous version. */
+    uint32_t here = 0, last = 0;
 
     if (n > 0) qsort(of, n, sizeof *of, by_version);
     for (uint32_t i = 0; i < n; i++) {
@@ -53,7 +59,7 @@ static void add_accesses(struct graph *g, struct serial_access *of, uint32_t n)
     }
 }
 
-/* ---- what was answered before another was sent ---- */
+/* ---- dependencies from real time ---- */
 
 struct instant_sent {
     uint64_t at;
@@ -68,7 +74,7 @@ static int by_time(const void *a, const void *b)
     return x->txn < y->txn ? -1 : x->txn > y->txn;
 }
 
-/* The first that was sent after `at`; n: none. */
+/* Returns the index of the first transaction sent after `at`, or `n` if there is none. */
 static uint32_t next_sent(const struct instant_sent *sent, uint32_t n, uint64_t at)
 {
     uint32_t low = 0, high = n;
@@ -100,7 +106,7 @@ static void add_instants(struct graph *g, struct mem *mem, const struct serial_t
     mem_free(mem, sent, (n + 1) * sizeof *sent);
 }
 
-/* ---- is there an order? ---- */
+/* ---- finding a cycle ---- */
 
 static int by_from(const void *a, const void *b)
 {
@@ -110,11 +116,13 @@ static int by_from(const void *a, const void *b)
     return x->to < y->to ? -1 : x->to > y->to;
 }
 
-/* Places each node that has nobody before it.  Those that are left are in circles, or behind one. */
+/* Sorts the graph topologically by placing each node whose predecessors are all placed.
+ * The remaining nodes are in a cycle or depend on one. */
 static void place(struct graph *g, struct mem *mem)
 {
     uint32_t *ready = mem_alloc(mem, (g->n + 1) * sizeof *ready);
-    uint32_t *first = mem_zero(mem, (g->n + 1) * sizeof *first); /* edge of each node */
+    /* Index of each node's first edge. */
+    uint32_t *first = mem_zero(mem, (g->n + 1) * sizeof *first);
     uint32_t n = 0;
 
     if (g->n_edges > 0) qsort(g->edges, g->n_edges, sizeof *g->edges, by_from);
@@ -130,7 +138,7 @@ static void place(struct graph *g, struct mem *mem)
     mem_free(mem, first, (g->n + 1) * sizeof *first);
 }
 
-/* Somebody who is not placed either. */
+/* Returns a predecessor of `node` that is not placed. */
 static uint32_t one_before(const struct graph *g, uint32_t node)
 {
     uint32_t i = 0;
@@ -140,7 +148,8 @@ static uint32_t one_before(const struct graph *g, uint32_t node)
     return g->edges[i].from;
 }
 
-/* Backwards from anyone who is left one comes into a circle. */
+/* Finds a cycle by walking backwards from an unplaced node. Stores at most `max` of its
+ * transactions in `circle`, and returns their total number, or 0 if there is no cycle. */
 static uint32_t find_circle(const struct graph *g, uint32_t n_txns, uint32_t *circle,
                             uint32_t max)
 {

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* serial - is a history of transactions over several keys strictly serializable?
+/* Checks whether a history of multi-key transactions is strictly serializable.
  *
- * The versions of each key are known in their order, and who wrote and read which.  So a transaction
- * comes after those that wrote what it read or replaced, before those that replaced what it read, and
- * after all that were answered before it was sent.  There is an order for all of them if nobody comes
- * before itself so: that takes time in proportion to the history, where a search would not end. */
+ * The caller provides the order of each key's versions, and the transactions that read
+ * and wrote each version. A transaction must come after those whose writes it read or
+ * replaced, before those that replaced what it read, and after all that completed before
+ * it was sent. The history is strictly serializable if these dependencies have no cycle.
+ * This test takes nearly linear time, whereas a search over all orders would be too
+ * slow. */
 #pragma once
 
 #include <stdbool.h>
@@ -13,17 +15,20 @@
 #include "base/mem.h"
 
 struct serial_txn {
-    uint64_t call, done; /* done: UINT64_MAX if nobody was told */
+    /* Times of the request and the reply. `done` is UINT64_MAX without a reply. */
+    uint64_t call, done;
 };
 
 struct serial_access {
     uint32_t txn, key;
-    uint32_t version; /* of the key, from 1 without gaps; 0: none yet */
-    bool writes;      /* each version but 0 has one that does */
+    /* The key's versions are numbered from 1 without gaps. 0 is the initial state. */
+    uint32_t version;
+    bool writes; /* Each version except 0 has exactly one access that writes it. */
 };
 
-/* How many transactions there are in a circle, and at most `max` of them in their order; 0: none are.
- * Sorts the accesses. */
+/* Returns 0 if the history is strictly serializable. Otherwise returns the length of a
+ * dependency cycle, and stores at most `max` of its transactions in `circle`, in order.
+ * Sorts `accesses`. */
 uint32_t serial_check(struct mem *mem, const struct serial_txn *txns, uint32_t n,
                       struct serial_access *accesses, uint32_t n_accesses,
                       uint32_t *circle, uint32_t max);

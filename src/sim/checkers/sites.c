@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Follows the log of each site (one server's replica of a MODE multi shard), records new
+ * writes in the oracle, and checks the order in which sites receive writes. sites.h lists
+ * the rules Y1 to Y15. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -57,18 +60,21 @@ void sites_tell_sight(const struct sites *s, const struct sight *seen, struct bu
                      seen->n[i]);
 }
 
-/* ---- entries ---- */
+/* ---- log entries ---- */
 
 struct came {
     uint32_t writer,
-        n; /* the writer's place in the oracle, the number of its first change */
+        /* The writer's index in the oracle, and the sequence number of the entry's first
+         * change. */
+        n;
     uint16_t changes;
     int64_t time_us;
     uint64_t hash;
     struct cursor effects;
 };
 
-/* False: it does not travel. */
+/* Decodes a log entry into `out`. Returns false if the entry is local and is not
+ * replicated to other sites. */
 static bool read_entry(struct sites *s, const struct raft_entry *e, struct came *out)
 {
     uint64_t writer, n, time_us, hash;
@@ -82,7 +88,7 @@ static bool read_entry(struct sites *s, const struct raft_entry *e, struct came 
                     get_varint(&in, &n) && get_u64(&in, &time_us);
     check(ok && n + out->changes <= UINT16_MAX);
     hash = hash64(meta);
-    /* Flags are each site's own. */
+    /* The hash omits the effects' flags, because they differ between sites. */
     for (struct cursor c = out->effects; effect_decode(&c, &effect) == EFFECT_OK;) {
         const uint64_t parts[] = {hash,
                                   (uint64_t)effect.kind,
@@ -121,7 +127,7 @@ const struct write *sites_write_of(struct sites *s, uint32_t entry,
     return w;
 }
 
-/* Y15 */
+/* Checks Y15: no write uses feature level 4 before every server supports it. */
 static void check_level(struct sites *s, uint32_t machine, uint32_t entry,
                         const struct effect *e)
 {
@@ -151,7 +157,7 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
     struct sight seen = s->logs[machine].seen;
     struct oracle_item item;
 
-    seen.n[w->writer] = (uint16_t)w->n; /* also what the entry has done before */
+    seen.n[w->writer] = (uint16_t)w->n; /* Include the earlier effects of this entry. */
     if (s->keys[key].has_rules) {
         sites_tell_merge(s, key, entry, &seen, e);
         return;
@@ -198,7 +204,8 @@ static bool is_sweep(struct cursor in)
     return true;
 }
 
-/* A write of this site, in its log for the first time. */
+/* Records a write that has just appeared in the log of the site that made it. Returns the
+ * number of its oracle entry. */
 static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
                       int64_t now_ms)
 {
@@ -231,7 +238,7 @@ static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
     return entry;
 }
 
-/* Y1 */
+/* Checks Y1: the site has already received everything that this entry depends on. */
 static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
 {
     const struct site_log *log = &s->logs[machine];
@@ -253,7 +260,9 @@ static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
                        w->past->n[i], oracle_writer_id(s->oracle, i));
 }
 
-/* Y9.  A writer that had lost something by then has not seen it, and writes under another name. */
+/* Checks Y9: a received write is not older than the site's causally stable point, and its
+ * writer had seen everything up to that point. The second condition is waived for a site
+ * that has lost writes, which continues as a new writer. */
 static void check_late(struct sites *s, uint32_t machine, uint32_t entry)
 {
     const struct site_log *log = &s->logs[machine];
@@ -337,7 +346,7 @@ static void take(struct sites *s, uint32_t machine, const struct raft_entry *e,
     touch_keys(s, machine, entry, c.effects);
 }
 
-/* ---- lives ---- */
+/* ---- restarts and lost writes ---- */
 
 static bool has_another(const struct sites *s, uint32_t machine, uint32_t entry)
 {
@@ -346,7 +355,9 @@ static bool has_another(const struct sites *s, uint32_t machine, uint32_t entry)
     return false;
 }
 
-/* The log has lost its end; gone: none of that can be on its way to others. */
+/* Truncates the recorded log to `upto` entries, and marks the removed entries that no
+ * other site has as lost. `gone` means that the loss is legitimate, even for acknowledged
+ * writes. */
 static void cut(struct sites *s, uint32_t machine, uint32_t upto, bool gone)
 {
     struct site_log *log = &s->logs[machine];
@@ -371,7 +382,6 @@ void sites_give_up(struct world *w, uint32_t machine)
     if (w->sites != NULL) w->sites->logs[machine].given_up = true;
 }
 
-/* Its log is as it was at some time before. */
 void sites_put_back(struct world *w, uint32_t machine)
 {
     if (w->sites == NULL) return;
@@ -386,7 +396,9 @@ void sites_wiped(struct world *w, uint32_t machine)
     cut(w->sites, machine, 0, true);
 }
 
-/* A power cut may have taken the end, and others may stand there now. */
+/* Compares the recorded log with the real log after a restart, and truncates it where
+ * they differ. A power cut may have removed the last entries, and new entries may have
+ * taken their indexes. */
 static void take_up(struct sites *s, uint32_t machine, const struct raft *raft,
                     const struct raft_info *info)
 {
@@ -397,7 +409,8 @@ static void take_up(struct sites *s, uint32_t machine, const struct raft *raft,
 
     for (; n > info->base.v; n--) {
         const struct log_index at = {n};
-        if (raft_term_at(raft, at).v == info->term.v) continue; /* of this life */
+        /* This incarnation wrote the entry. */
+        if (raft_term_at(raft, at).v == info->term.v) continue;
         if (!raft_entry_at(raft, at, &e)) break;
         const bool travels = read_entry(s, &e, &c);
         if (travels ? log->at[n - 1] != 0 && s->entries[log->at[n - 1] - 1].hash == c.hash
@@ -420,7 +433,8 @@ static bool is_whole(const struct sites *s, const struct sight *seen)
     return true;
 }
 
-/* A state may have been on its way when the only site that had its entries lost them. */
+/* Clears the lost flag of entries that a state transfer has delivered. The transfer may
+ * have been in transit when the only site with those entries lost them. */
 static void find_again(struct sites *s, const struct sight *seen)
 {
     for (uint32_t entry = 0; entry < s->n_entries; entry++) {
@@ -434,8 +448,8 @@ static void find_again(struct sites *s, const struct sight *seen)
     }
 }
 
-/* Y1, by the site's own word.  It says more than its log when it has just taken the state of another
- * site. */
+/* Checks Y1 against the site's own version vector. The vector may be ahead of the site's
+ * log only directly after a state transfer from another site. */
 static void check_vector(struct sites *s, uint32_t machine, const struct shard *shard)
 {
     const struct vector *v = causal_vector(shard->site->causal);
@@ -465,9 +479,11 @@ static void check_vector(struct sites *s, uint32_t machine, const struct shard *
     find_again(s, &says);
 }
 
-/* ---- after a turn ---- */
+/* ---- checks after an event loop iteration ---- */
 
-/* A second ago or two: a site that joins asks before it is seen here. */
+/* Returns the writes that all sites except `but` had seen one or two seconds ago. The
+ * delay is needed because a joining site requests its state before this checker notices
+ * it. */
 static struct sight seen_by_all(const struct sites *s, uint32_t but)
 {
     struct sight all = {{0}};
@@ -500,7 +516,8 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
     const uint64_t process = s->world->machines[machine].process->number;
 
     if (log->process == process && log->shard == shard) return;
-    if (log->process == process) { /* it was given up here, and is placed here again */
+    /* The replica was removed from this server and created again. */
+    if (log->process == process) {
         log->taken = (struct sight){{0}};
         cut(s, machine, 0, false);
     }
@@ -508,12 +525,14 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
     log->shard = shard;
     take_up(s, machine, shard_raft(shard), info);
     log->process = process;
-    log->serves_ns = 0; /* an answer may be on its way since the last one */
+    /* A reply from the previous incarnation may still be in transit. */
+    log->serves_ns = 0;
     log->clashes = 0;
     log->core = NULL;
 }
 
-/* Such an entry is in no memory any more when a large one has come in the same turn. */
+/* Returns whether the entry at `at` is the first of its term. Such an entry may already
+ * be evicted from memory if a large entry arrived in the same iteration. */
 static bool begins_term(const struct raft *raft, struct log_index at)
 {
     return raft_term_at(raft, at).v != raft_term_at(raft, (struct log_index){at.v - 1}).v;
@@ -535,7 +554,8 @@ static void read_log(struct sites *s, uint32_t machine, const struct shard *shar
             push(s, log, 0);
             continue;
         }
-        /* A request may have been evaluated, and the shard not stepped since. */
+        /* Use the later time, because a request may have run after the shard's last
+         * step. */
         take(s, machine, &e, asked.ms > stepped.ms ? asked.ms : stepped.ms);
     }
 }
@@ -570,7 +590,8 @@ static void look_halved(struct sites *s, uint32_t machine, struct shard *shard)
     log->halved = at;
 }
 
-/* A server may have a replica, and send what it is asked to another all the same. */
+/* Notes when the server starts to serve requests from its own replica, and checks Y11
+ * then. Until that time the server forwards requests, although it has a replica. */
 static void look_serving(struct sites *s, uint32_t machine)
 {
     const struct server *server = s->world->machines[machine].process->server;
@@ -604,16 +625,20 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     struct sites *s = w->sites;
     struct raft_info info;
 
-    if (shard_is_acceptor(shard)) return true; /* clients judge those */
-    if (!shard_is_site(shard)) /* or what is left of one that was given up */
+    /* MODE paxos is checked only through client histories. */
+    if (shard_is_acceptor(shard)) return true;
+    if (!shard_is_site(shard)) /* This may be the remainder of a site that was removed. */
         return s != NULL && s->group.v != 0 && s->group.v == shard_group(shard).v;
     if (s == NULL) return true; /* The workload of this plan has its own checker. */
     raft_info(shard_raft(shard), &info);
-    if (!info.ready) return true; /* a start has not read its log yet */
+    /* The server is still reading its log after a restart. */
+    if (!info.ready) return true;
     struct site_log *log = &s->logs[machine];
     s->group = shard_group(shard);
     begin_incarnation(s, machine, shard,
-                      &info); /* before a checkpoint hides where the log was cut */
+                      /* This must happen before a checkpoint hides where the log was
+                       * truncated. */
+                      &info);
     if (!shard_leads(shard)) return true;
     look_halved(s, machine, shard);
     const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];
@@ -629,7 +654,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     note_lately(s, log);
     if (info.commit.v > log->durable) log->durable = info.commit.v;
     note_settled(s, log, shard);
-    if (shard->open) return true; /* it shows more than its log has */
+    if (shard->open) return true; /* The site shows writes that are not in its log yet. */
     for (uint32_t i = 0; i < s->n_touched; i++)
         sites_look_at(s, machine, shard, s->touched[i]);
     if (s->n_keys > 0)
@@ -637,9 +662,9 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     return true;
 }
 
-/* ---- telling ---- */
+/* ---- describing the sites ---- */
 
-/* The key that should have been forgotten first. */
+/* Appends the key whose tombstone or TTL is due first. */
 static void tell_due(struct shard *shard, struct buf *out)
 {
     uint32_t steps = 100;

@@ -1,30 +1,36 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* sites - what must be true of the sites of a multi-master shard, looked at from outside.
+/* Checks MODE multi by inspecting the sites. A site is one server's replica of a MODE
+ * multi shard. A writer is one incarnation of a site, and a dot is a (writer, sequence
+ * number) pair.
  *
- * The log of each site is a record of what it has seen, and in which order; an oracle (oracle.h) says
- * what follows from that.  Every write of a client has a number that its effects show, so each is
- * found in the logs again.
+ * Each site's log records which writes the site has seen, and in which order. The oracle
+ * (oracle.h) computes the values that follow from those writes. Each client write carries
+ * a unique number, by which the checker finds it in the logs.
  *
- * Y1  an entry comes to each site behind its writer's previous one, and behind all that its writer
- *     had seen
- * Y2  no two entries have the same name, and one is the same at every site; its writer's disk has it
- *     before any other site
- * Y3  a site answers by all that it has seen, and by nothing else
- * Y4  what was answered is in a log, once; what was refused is in none
- * Y5  an EXEC is one entry
- * Y6  a write is later than all that its writer had seen
- * Y7  a session that goes on at another site sees there what it had seen
- * Y8  WAIT counts no site that lacks the write
- * Y9  nothing comes to a site that is older than what it calls settled, or whose writer had not seen that
- * Y10 after the storm all sites have seen the same, each answered write is there unless its site was
- *     lost, and nothing is kept of what is gone
- * Y11 a site that joins serves nothing before it has what all others had then
- * Y12 under `lww`, after the storm no element is left that is older than a DEL of its key
- * Y13 a site does not give up an expired element or counter row whose TTL is, or may still be,
- *     extended by another site
- * Y14 a site records a conflict when it receives the removal of an element that stays
- * Y15 no write uses feature level 4 while a server speaks only level 3
- */
+ *   Y1   A site receives an entry after the writer's previous entry, and after all
+ *        entries that the writer had seen.
+ *   Y2   No two entries have the same dot, and an entry is the same at every site.
+ *        An entry is on its writer's disk before another site has it.
+ *   Y3   A site's replies follow from exactly the writes that it has seen.
+ *   Y4   An acknowledged write is logged once, and a rejected write is not logged.
+ *   Y5   An EXEC is one log entry.
+ *   Y6   A write's timestamp is later than those of all writes its writer had seen.
+ *   Y7   A session that resumes at another site sees all that it saw before.
+ *   Y8   WAIT counts only sites that have the write.
+ *   Y9   A site receives no write that is older than its causally stable point, or
+ *        whose writer had not seen everything up to that point.
+ *   Y10  In the quiet period, all sites have seen the same writes. Each
+ *        acknowledged write is among them unless its site was lost, and no
+ *        tombstone remains.
+ *   Y11  A joining site serves no request until it has the writes that all other
+ *        sites had when it joined.
+ *   Y12  Under CONFLICT lww, no element that is older than a DEL of its key remains
+ *        in the quiet period.
+ *   Y13  A site does not remove an expired element or counter row whose TTL another
+ *        site has extended or may still extend.
+ *   Y14  A site records a conflict when it receives the removal of an element that
+ *        survives the removal.
+ *   Y15  No write uses feature level 4 while a server supports only level 3. */
 #pragma once
 
 #include "sim/checkers/oracle.h"
@@ -37,64 +43,83 @@ enum ask_kind {
     ASK_REMOVE,
     ASK_DEADLINE,
     ASK_PERSIST,
-    ASK_FAR, /* of a key once: a short command that makes its value large */
+    /* A SETRANGE at a high offset, which makes the value large. Used once per key. */
+    ASK_FAR,
 };
 
 enum ask_end {
     ASK_OPEN = 0,
     ASK_DONE,
     ASK_UNKNOWN,
-    ASK_REFUSED, /* or there was nothing to do */
+    ASK_REFUSED, /* The write was rejected or changed nothing. */
 };
 
-/* A write that a client asks for, with a number n from 1 that nobody else has:
+/* Each client write (struct ask) has a unique number n, starting at 1, which shows in the
+ * written value. The key's name determines whether the key holds text or a number:
  *
- *   text     "n." is set or appended, or ".n." stands at ASK_FAR_AT, with zeros before it
- *   number   n * ASK_SETS is set, or n added
- *   key      whichever: its name says which of both it is
- */
+ *   text    "n." is set or appended. ASK_FAR writes ".n." at offset ASK_FAR_AT.
+ *   number  n * ASK_SETS is set, or n is added. */
 #define ASK_SETS INT64_C(1000000)
 enum { ASK_ANY = PLAN_MACHINES_MAX, ASK_FAR_AT = 1200000 };
 struct ask {
     enum ask_kind kind;
     char key[24];
-    uint32_t machine;    /* that was asked; ASK_ANY: it may pass it on */
-    int64_t deadline_ms; /* SET: or 0 */
-    bool by_context;     /* VSET, VDEL */
+    /* The machine that got the request, or ASK_ANY if it may forward the request. */
+    uint32_t machine;
+    int64_t deadline_ms; /* The expiry time that the write sets, or 0. */
+    bool by_context;     /* The command is VSET or VDEL. */
     struct dot *context;
     uint32_t n_context;
-    uint32_t exec; /* the first number of the same EXEC; 0: it is alone */
+    uint32_t exec; /* Number of the first write in the same EXEC, or 0 outside an EXEC. */
     enum ask_end end;
-    uint32_t entry; /* of the oracle, + 1; 0: it is in no log */
+    /* 1 + the write's entry in the oracle, or 0 if the write is in no log. */
+    uint32_t entry;
 };
 
-/* Keys "own:c..." have elements.  A score grows by this much, since no effect shows it. */
+/* The increment of every ZINCRBY on the collection keys "own:c...". It is fixed because
+ * the checker does not read it from the logged effect. */
 enum { SITES_SCORE_STEP = 7 };
 
-struct sites *sites_new(struct world *w); /* NULL: the plan has none */
-/* False: it is no site.  Each site leads alone, so the checks of checks.h are not for them. */
+/* Creates the checker. Returns NULL if the plan lacks PLAN_SITES. */
+struct sites *sites_new(struct world *w);
+/* Checks a shard after an event loop iteration. Returns true for MODE multi and MODE
+ * paxos shards, to which the Raft invariants of checks.h do not apply. */
 bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *s);
-/* A site may have taken a state by that, and writes on it before the turn ends. */
+/* Checks the site's version vector after a storage engine job. The job may have completed
+ * a state transfer, and the site may write again before the iteration ends. */
 void sites_after_job(struct world *w, uint32_t machine);
+/* Records that the machine has lost its disk. */
 void sites_wiped(struct world *w, uint32_t machine);
-void sites_put_back(struct world *w, uint32_t machine); /* to an older copy of its disk */
-void sites_give_up(struct world *w, uint32_t machine);  /* what only it has may be lost */
+/* Records that the machine's disk was restored from an older image. */
+void sites_put_back(struct world *w, uint32_t machine);
+/* Records that writes that only this machine has may be lost. */
+void sites_give_up(struct world *w, uint32_t machine);
 
-uint32_t sites_ask(struct world *w, const struct ask *ask); /* its number */
+/* Records a write that a client is about to send, and returns its number. */
+uint32_t sites_ask(struct world *w, const struct ask *ask);
+/* Records the outcome of a write, and checks it against the logs (Y4). */
 void sites_end(struct world *w, uint32_t number, enum ask_end end);
-/* False: another write that looks alike may be on its way there. */
+/* Returns whether the checker could identify this write in the log. A DEL or PERSIST
+ * carries no number, so it is ambiguous while a similar write is outstanding. */
 bool sites_can_tell(const struct world *w, const struct ask *ask);
-/* Reads the dots of a context. */
+/* Decodes a context from VGET into the dots of `out`. */
 void sites_context(struct world *w, struct bytes text, struct ask *out);
 
-/* Sessions, by all that they have seen. */
+/* Adds a write, and the writes that it depends on, to the version vector `session`. */
 void sites_note(const struct world *w, struct sight *session, uint32_t number);
+/* Adds the write that produced `value` to the version vector `session`. */
 void sites_note_value(struct world *w, struct sight *session, struct bytes value);
+/* Checks that a machine that replied to a session has all writes that the session has
+ * seen (Y7). */
 void sites_check_session(struct world *w, const struct sight *session, uint32_t machine,
-                         uint64_t asked_ns); /* Y7 */
-void sites_check_wait(struct world *w, uint32_t number, uint32_t machine,
-                      int64_t n); /* Y8 */
+                         uint64_t asked_ns);
+/* Checks that at least `n` other sites have had the write, as WAIT reported (Y8). */
+void sites_check_wait(struct world *w, uint32_t number, uint32_t machine, int64_t n);
 
-bool sites_converged(struct world *w, struct buf *why); /* Y10 */
+/* Returns whether all sites have converged (Y10). If not, writes the reason to `why`,
+ * which may be NULL. */
+bool sites_converged(struct world *w, struct buf *why);
+/* Checks every key and every acknowledged write at every site, at the end of a run. */
 void sites_check(struct world *w);
+/* Appends a status line for each site. */
 void sites_tell(struct world *w, struct buf *out);

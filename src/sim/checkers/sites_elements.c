@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Y3 for keys with elements.  Every write is kept with what its site had seen.  It counts at a site until
- * that has seen a PUT or a removal of the same element whose writer had seen it; under `lww`, or one that is later.  Like the oracle, this
- * joins nothing and forgets nothing.  It reads the dots that a write names only where the write is
- * about single parts: to hide, restore or sweep them, or to keep a row. */
+/* Checks rules Y3 and Y12 to Y14 of sites.h for MODE multi collections. A site is one
+ * server's replica. A head is the record of a collection that holds its type and TTL.
+ *
+ * Each write is stored with the writes that its site had seen. A write counts at a site
+ * until that site sees a put or removal of the same element whose writer had seen the
+ * write. Under last-writer-wins, any later put or removal supersedes it.
+ *
+ * Like the oracle, this model never merges states or removes tombstones. It reads the
+ * dots in a write only if the write concerns single parts: to hide, restore or sweep
+ * them, or to keep a counter row. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -14,24 +20,30 @@
 struct element_write {
     uint32_t entry;
     enum effect_kind kind;
-    bool only_seen; /* a removal that is never one by time */
+    /* The removal affects only the writes that it names, even under last-writer-wins. */
+    bool only_seen;
     struct buf text;
-    int64_t number; /* that is added; or a head's deadline */
+    int64_t number; /* The increment of an ADD, or the expiry time in a head. */
     const struct write *write;
-    uint32_t part;    /* the write that began the row of an ADD; else this write */
-    int64_t begun_us; /* of a head that changes a deadline alone; else -1 */
+    /* For an ADD, the index of the write that began its row. Otherwise this write's own
+     * index. */
+    uint32_t part;
+    /* For a head that changes only the TTL, the time when the collection was created.
+     * Otherwise -1. */
+    int64_t begun_us;
 };
 
 struct site_element {
     enum item_type type;
-    struct buf field; /* empty: the string, or a head */
+    struct buf field; /* Empty for a string value or a head. */
     struct element_write *at;
     uint32_t n, cap;
 };
 
-/* ---- writes ---- */
+/* ---- recording writes ---- */
 
-/* They are kept in the order of fields, which is that of a list. */
+/* Returns the key's element with this type and field, and creates it if needed. Elements
+ * are sorted by field, which is also the order of a list. */
 static struct site_element *element_of(struct mem *mem, struct site_key *k,
                                        enum item_type type, struct bytes field)
 {
@@ -103,7 +115,7 @@ void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e)
     x->at[x->n - 1] = w;
 }
 
-/* ---- what follows from them ---- */
+/* ---- computing the expected state ---- */
 
 struct look {
     struct sites *s;
@@ -117,7 +129,8 @@ static bool is_head(const struct site_element *x)
     return x->type != ITEM_STRING && x->field.len == 0;
 }
 
-/* Returns whether the ADD at `k` begins a new row of the same writer without keeping this one. */
+/* Returns whether the ADD at `k` begins a new row of the same writer without keeping the
+ * row of write `i`. */
 static bool replaces_row(const struct site_element *x, uint32_t k, uint32_t i)
 {
     return x->at[i].kind == EFFECT_ADD && x->at[k].part == k && k > x->at[i].part &&
@@ -158,8 +171,8 @@ static bool sets_expiry(const struct look *l, const struct site_element *x, uint
            oracle_sees(l->s->oracle, &l->s->logs[l->machine].seen, x->at[k].entry);
 }
 
-/* Returns the write that hides write `i`, or NULL.  Of concurrent expiry times the longest holds,
- * and under `lww` the latest. */
+/* Returns the expiry write that hides write `i`, or NULL. Of concurrent expiry times the
+ * longest wins, or the latest under last-writer-wins. */
 static const struct write *hidden_by(const struct look *l, const struct site_element *x,
                                      uint32_t i)
 {
@@ -186,7 +199,8 @@ static const struct write *hidden_by(const struct look *l, const struct site_ele
     return longest;
 }
 
-/* Into s->text; false: it is not there. */
+/* Stores the element's expected value in l->s->text. Returns false if the element is
+ * absent. */
 static bool value_of(const struct look *l, const struct site_element *x)
 {
     const struct element_write *latest = NULL;
@@ -198,7 +212,7 @@ static bool value_of(const struct look *l, const struct site_element *x)
 
         if (!counts(l, x, i) || hidden_by(l, x, i) != NULL) continue;
         if (w->kind == EFFECT_ADD)
-            sum += w->number; /* always more than 0 */
+            sum += w->number; /* Increments are always positive. */
         else if (latest == NULL || oracle_is_later(l->s->oracle, w->entry, latest->entry))
             latest = w;
     }
@@ -215,7 +229,8 @@ static int64_t begun_us(const struct element_write *head)
     return head->begun_us >= 0 ? head->begun_us : head->write->time;
 }
 
-/* Returns whether the site has seen a TTL of the same collection that reaches past the hiding. */
+/* Returns whether the site has seen a TTL of the collection that extends past the time of
+ * `hides`, the write that hid an expired element. */
 static bool is_extended(const struct look *l, enum item_type type,
                         const struct write *hides)
 {
@@ -241,7 +256,8 @@ void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
     for (uint32_t i = 0; w->kind == WRITE_REMOVE && i < x->n; i++) {
         const struct write *hides = counts(&l, x, i) ? hidden_by(&l, x, i) : NULL;
 
-        /* Under `lww` an element also goes because a later DEL has left it behind. */
+        /* Under last-writer-wins the check is skipped, because a sweep also removes
+         * elements that are older than a DEL. */
         if (hides != NULL && write_names(w, x->at[x->at[i].part].write->dot) && !s->lww &&
             is_extended(&l, x->type, hides))
             world_fail(s->world,
@@ -271,7 +287,7 @@ bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry,
 struct typed {
     enum item_type type;
     int64_t count, time_us;
-    int64_t until_ms; /* as PEXPIRETIME has it */
+    int64_t until_ms; /* The expected reply to PEXPIRETIME. */
 };
 
 static struct typed typed_of(const struct look *l, enum item_type type)
@@ -310,7 +326,7 @@ static struct typed shown_of(const struct look *l)
     return shown;
 }
 
-/* In the end, when all is settled. */
+/* This runs at the end, when all writes are causally stable. */
 void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key)
 {
     const struct look l = {s, &s->keys[key], machine, NULL};
@@ -332,7 +348,7 @@ void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key)
     }
 }
 
-/* ---- what the site answers ---- */
+/* ---- checking the site's replies ---- */
 
 static void expect_text(const struct look *l, enum command_id id, struct bytes arg)
 {

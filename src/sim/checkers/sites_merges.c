@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks Y3 for keys whose writes have merge rules.  The names of these keys start with "own:m" and
- * end in a letter for the command that writes them (multi_collections.c):
+/* Checks rule Y3 of sites.h for keys whose writes have merge rules. The names of these
+ * keys start with "own:m" and end in a letter for the command that writes them
+ * (multi_collections.c). A site (one server's replica) must show:
  *
- *   s  PFADD             a site shows the union of all sketches that it has seen
- *   z  ZADD GT           the highest score
- *   o  SETBIT to 1       the OR of all values
- *   b  SETBIT to 0 or 1  for each bit, the latest write that changed it
+ *   s  PFADD              the union of all sketches that the site has seen
+ *   z  ZADD GT            the highest score
+ *   o  SETBIT to 1        the OR of all values
+ *   b  SETBIT to 0 or 1   for each bit, the latest write that changed it
  *
- * The expected value is computed from all writes that the site has seen, and not from the versions
- * that it holds.  Writes of feature level 3 have no rule and can be lost.  For a key with such a
- * write, the only check is that all sites finally agree. */
+ * The expected value is computed from all writes that the site has seen, and not from the
+ * versions that it holds. Writes of feature level 3 have no rule and can be lost. For a
+ * key with such a write, the only check is that all sites finally agree. */
 #include <inttypes.h>
 
 #include "crdt/rows.h"
@@ -19,8 +20,8 @@
 struct merge_write {
     uint32_t entry;
     struct buf value;
-    struct buf
-        changed; /* the bits in which the value differs from what its site had shown */
+    /* The bits that this write changed at its own site. */
+    struct buf changed;
 };
 
 static char letter_of(const struct site_key *k)
@@ -91,7 +92,7 @@ void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
     struct merge_write w = {entry, buf_new(mem), buf_new(mem)};
 
     if (e->kind != EFFECT_PUT || e->type == ITEM_MARK)
-        return; /* the head of a sorted set */
+        return; /* Skip removals and the head record of a sorted set. */
     const bool has_rule = write_rule(sites_write_of(s, entry, e)).len > 0;
     if (!has_rule && s->world->plan->first_feature == 0)
         sites_fail_effect(s, s->entries[entry].machine, e, "without a merge rule (Y3)");

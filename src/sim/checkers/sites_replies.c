@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Reads keys directly from each site (one server's replica of a MODE multi shard), and
+ * compares the replies with the oracle. This checks rules Y3 and Y10 of sites.h. */
 #include <inttypes.h>
 
 #include "base/text.h"
@@ -20,7 +22,7 @@ bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
     return true;
 }
 
-/* ---- Y3 ---- */
+/* ---- comparing replies with the oracle (Y3) ---- */
 
 bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
                     const char *key, struct bytes arg, struct parsed_reply *out)
@@ -51,7 +53,8 @@ static bool is_among(struct bytes v, const struct parsed_part *at, uint32_t n)
     return false;
 }
 
-/* All values side by side, each once. */
+/* Returns whether the VGET reply lists each expected sibling value exactly once, and no
+ * others. */
 static bool same_values(const struct oracle_item *item, const struct parsed_reply *got)
 {
     const struct parsed_part *at = got->parts + 3;
@@ -119,7 +122,7 @@ void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint3
     if (!same_values(&item, &got)) sites_fail_look(s, machine, name, "VGET", &got);
 }
 
-/* ---- Y10 ---- */
+/* ---- convergence (Y10) ---- */
 
 static bool tell(struct buf *why, uint32_t machine, const char *text)
 {
@@ -151,7 +154,7 @@ bool sites_converged(struct world *w, struct buf *why)
     return first != NULL || tell(why, 0, "does not exist");
 }
 
-/* Nobody has it, and nobody needs to. */
+/* Returns whether no site has the entry, and a fault excuses its loss. */
 static bool may_be_lost(const struct world *w, uint32_t entry)
 {
     const struct sites *s = w->sites;

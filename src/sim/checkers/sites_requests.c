@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Matches the effects in the logs of MODE multi replicas (sites) with the writes that
+ * clients sent, and checks sessions and WAIT. This covers rules Y4, Y5, Y7 and Y8 of
+ * sites.h. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -7,9 +10,9 @@
 #include "crdt/rows.h"
 #include "sim/checkers/sites_state.h"
 
-/* ---- whose write it is ---- */
+/* ---- matching effects with requests ---- */
 
-/* That of the last piece of "12.17." */
+/* Returns the last number in a text such as "12.17.", or 0 if there is none. */
 static int64_t last_number(struct bytes text)
 {
     int64_t n;
@@ -22,13 +25,16 @@ static int64_t last_number(struct bytes text)
     return parse_i64(piece, &n) ? n : 0;
 }
 
-/* A deadline that is over when it comes removes the key. */
+/* Returns whether the request can remove its key. PEXPIREAT does so if its time has
+ * passed on arrival. */
 static bool may_remove(const struct ask *a)
 {
     return a->kind == ASK_REMOVE || a->kind == ASK_DEADLINE;
 }
 
-/* The last write that may be on its way to there, and may do this. */
+/* Finds the request for an effect that carries no number (a removal or TTL change).
+ * Returns the number of the newest unmatched request that could cause the effect on this
+ * machine, or 0. */
 static int64_t unnumbered(const struct sites *s, const char *key, uint32_t machine,
                           const struct effect *e)
 {
@@ -67,7 +73,8 @@ static bool has_zeros(struct bytes value, size_t from, size_t upto)
     return from == upto;
 }
 
-/* Whether a PUT has what was asked for, behind what was there. */
+/* Returns whether a PUT effect holds the value that the request should produce from the
+ * previous value `old`. */
 static bool is_as_asked(const struct ask *a, int64_t number, const struct effect *e,
                         struct bytes old)
 {
@@ -76,7 +83,8 @@ static bool is_as_asked(const struct ask *a, int64_t number, const struct effect
     const size_t at = far ? ASK_FAR_AT : kept;
     char piece[24];
 
-    if (e->kind != EFFECT_PUT || a->kind == ASK_ADD) return true; /* the number says it */
+    /* The matching number already proves this. */
+    if (e->kind != EFFECT_PUT || a->kind == ASK_ADD) return true;
     if (a->kind == ASK_SET && e->deadline_ms != a->deadline_ms) return false;
     const bool counts = strncmp(a->key, "own:n", 5) == 0;
     const int len = counts ? snprintf(piece, sizeof piece, "%" PRId64, number * ASK_SETS)
@@ -114,7 +122,6 @@ void sites_say(struct sites *s, uint32_t machine, const struct effect *e)
     buf_free(&text);
 }
 
-/* The effect and the write that it comes from. */
 _Noreturn void sites_fail_effect(struct sites *s, uint32_t machine,
                                  const struct effect *e, const char *why)
 {
@@ -134,7 +141,6 @@ bool sites_is_rewrite(const struct sites *s, const struct write *w,
            s->asks[number - 1].entry != 0;
 }
 
-/* Y4, Y5; NULL: nobody asks for such keys here. */
 const struct ask *sites_claim(struct sites *s, uint32_t machine, uint32_t entry,
                               const struct effect *e, struct bytes old)
 {
@@ -158,7 +164,7 @@ const struct ask *sites_claim(struct sites *s, uint32_t machine, uint32_t entry,
     return a;
 }
 
-/* ---- clients ---- */
+/* ---- calls from clients ---- */
 
 uint32_t sites_ask(struct world *w, const struct ask *ask)
 {
@@ -178,9 +184,10 @@ void sites_end(struct world *w, uint32_t number, enum ask_end end)
                                       [ASK_REFUSED] = MARK_refused};
 
     w->report.marks[marks[end]]++;
-    /* It says whether there was a deadline here; there may be one elsewhere. */
+    /* PERSIST returns 0 if the key had no TTL at this site, but may still log a write,
+     * because another site may have set a TTL. */
     if (end == ASK_REFUSED && a->kind == ASK_PERSIST && a->entry != 0) end = ASK_DONE;
-    /* VDEL does not say that the versions were gone already. */
+    /* VDEL reports success even if the versions were already gone. */
     if (end == ASK_DONE && a->kind == ASK_REMOVE && a->by_context && a->entry == 0)
         end = ASK_REFUSED;
     if (end == ASK_DONE && a->entry == 0)
@@ -197,7 +204,7 @@ bool sites_can_tell(const struct world *w, const struct ask *ask)
     const struct sites *s = w->sites;
     const bool persists = ask->kind == ASK_PERSIST;
 
-    if (!persists && !may_remove(ask)) return true; /* its number shows */
+    if (!persists && !may_remove(ask)) return true; /* Other writes carry their number. */
     for (uint32_t i = s->n_asks; i-- > 0;) {
         const struct ask *a = &s->asks[i];
         if (a->entry != 0 || a->end == ASK_DONE || a->end == ASK_REFUSED) continue;
@@ -261,7 +268,8 @@ void sites_check_session(struct world *w, const struct sight *session, uint32_t 
     const struct process *process = w->machines[machine].process;
 
     if (process == NULL || process->number != s->logs[machine].process) return;
-    if (since_ns == 0 || asked_ns < since_ns) return; /* it has asked another */
+    /* The server may have forwarded the request to another site. */
+    if (since_ns == 0 || asked_ns < since_ns) return;
     for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
         if (session->n[i] > seen->n[i])
             world_fail(w,
@@ -278,7 +286,7 @@ void sites_check_wait(struct world *w, uint32_t number, uint32_t machine, int64_
     const uint32_t entry = s->asks[number - 1].entry - 1;
     int64_t have = 0;
 
-    if (s->asks[number - 1].entry == 0) return; /* there was nothing to do */
+    if (s->asks[number - 1].entry == 0) return; /* The write changed nothing. */
     for (uint32_t i = 0; i < w->plan->machines; i++)
         have += i != machine && oracle_sees(s->oracle, &s->logs[i].ever, entry);
     if (n > have)

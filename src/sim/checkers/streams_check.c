@@ -1,26 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* In a group an entry goes one way: not delivered, pending, acknowledged.  So no search for an order is needed.
- * Answers set bounds on the two moments, and each reply must fit those bounds. */
+/* Checks the history of the streams workload against the rules in streams.h.
+ *
+ * Within a consumer group, an entry only moves forward: undelivered, pending,
+ * acknowledged. The checker therefore needs no search for an order. It derives time
+ * limits for both transitions from the replies, and then checks each reply against those
+ * limits. */
 #include "sim/workloads/streams.h"
 
 struct checker {
     struct world *world;
     const struct errand *errands, *end;
     const struct mention *mentions;
-    const struct mention *entries; /* of the stream, with those that were deleted */
+    /* All entries of the stream, including deleted ones, sorted by id. */
+    const struct mention *entries;
     uint32_t n_entries;
-    struct course *courses; /* of each entry */
+    struct course *courses; /* The time limits of each entry. */
     uint32_t group;
 };
 
 struct course {
-    uint64_t added_by_ns;                    /* the stream had it at that time */
-    uint64_t deleted_from_ns, deleted_by_ns; /* NEVER_NS: it can't be, or need not be */
-    /* In the group at hand: */
+    uint64_t added_by_ns; /* The entry was in the stream by this time. */
+    /* Earliest and latest time of the deletion. NEVER_NS means that the deletion cannot
+     * have happened, or need not have happened. */
+    uint64_t deleted_from_ns, deleted_by_ns;
+    /* The remaining fields refer to the consumer group being checked. */
     uint64_t delivered_by_ns;
-    uint64_t acked_from_ns, acked_by_ns; /* likewise */
-    uint32_t n_reads, n_removals;        /* that were told so */
-    bool noack;                          /* such a read has delivered it */
+    /* Earliest and latest time of the acknowledgement, or NEVER_NS. */
+    uint64_t acked_from_ns, acked_by_ns;
+    /* Number of reads that returned the entry, and of XACKs that returned 1. */
+    uint32_t n_reads, n_removals;
+    bool noack; /* A read with NOACK delivered the entry. */
 };
 
 static _Noreturn void fail(const struct checker *j, uint64_t id, const struct errand *e,
@@ -43,7 +52,7 @@ static bool is_of_group(const struct checker *j, const struct errand *e)
            e->kind != ERRAND_DELETE && e->kind != ERRAND_RANGE;
 }
 
-/* Its place among `n` in the order of ids, or that of the next greater one. */
+/* Returns the index of the first of `n` sorted entries whose id is at least `id`. */
 static uint32_t place_of(const struct mention *all, uint32_t n, uint64_t id)
 {
     uint32_t low = 0;
@@ -81,7 +90,8 @@ static struct course *course_of(const struct checker *j, const struct errand *e,
 
 /* ---- the stream ---- */
 
-/* The XRANGE has the entries that are left.  One that XDEL names has been in an earlier reply. */
+/* Collects all entries of the stream. The final XRANGE has the remaining entries. Each
+ * entry that an XDEL names has appeared in an earlier reply. */
 static void find_entries(struct checker *j)
 {
     const struct errand *range = j->end - 1;
@@ -142,7 +152,7 @@ static void check_stream(const struct checker *j)
     hmap_free(&seen);
 }
 
-/* ---- the bounds in a group ---- */
+/* ---- time limits within a consumer group ---- */
 
 static void note_ack(struct course *c, const struct errand *e)
 {
@@ -153,20 +163,22 @@ static void note_ack(struct course *c, const struct errand *e)
     c->n_removals++;
 }
 
-/* A read that is not filled has left nothing of what was there when it was asked. */
+/* Handles a read that returned fewer entries than its COUNT. Every entry that existed
+ * when the read was sent has then been delivered. */
 static void note_dry(const struct checker *j, const struct errand *e)
 {
     for (uint32_t i = 0; i < j->n_entries && j->courses[i].added_by_ns < e->asked_ns; i++)
         lower(&j->courses[i].delivered_by_ns, e->told_ns);
 }
 
-/* The group may have passed over it. */
+/* Returns whether the entry may have been deleted before the group delivered it. */
 static bool may_be_skipped(const struct course *c)
 {
     return c->n_reads == 0 && c->deleted_from_ns != NEVER_NS;
 }
 
-/* No XACK is needed for an entry that was never pending.  A claim removes one that was deleted. */
+/* Accounts for the ways in which an entry can be not pending without an XACK. It may
+ * never have been pending, or a claim may have removed it after its deletion. */
 static void note_unacked(struct course *c, bool open_noack)
 {
     lower(&c->acked_from_ns, c->deleted_from_ns);
@@ -203,7 +215,7 @@ static void find_bounds(const struct checker *j)
         lower(&j->courses[i - 1].delivered_by_ns, j->courses[i].delivered_by_ns);
 }
 
-/* ---- replies against the bounds ---- */
+/* ---- checking replies against the limits ---- */
 
 static void check_owner(const struct checker *j, const struct errand *pending,
                         const struct mention *m)
@@ -260,16 +272,18 @@ static void check_absent(const struct checker *j, const struct errand *pending)
     }
 }
 
-/* Each open read explains one run of entries.  The oldest is spent first, on as long a run as can be: no other
- * choice explains more. */
+/* Checks that each entry that no client received was delivered by a read of unknown
+ * outcome (G3). Each such read explains at most COUNT consecutive entries. Using the
+ * oldest read first, for as many entries as possible, explains the most. */
 static void check_unheard(const struct checker *j)
 {
     const struct errand *e = j->errands;
-    uint32_t left = 0; /* of its COUNT */
+    uint32_t left = 0; /* Number of further entries that the current read can explain. */
 
     for (uint32_t i = 0; i < j->n_entries; i++) {
         const struct course *c = &j->courses[i];
-        if (c->delivered_by_ns == NEVER_NS) return; /* of an open XADD that came late */
+        /* An XADD of unknown outcome added this entry after the last read. */
+        if (c->delivered_by_ns == NEVER_NS) return;
         if (may_be_skipped(c)) continue;
         j->world->report.marks[c->n_reads > 0 ? MARK_consumed : MARK_unheard]++;
         if (c->n_reads > 0 || left > 0) {

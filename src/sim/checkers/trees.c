@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Audits the collection trees in every replica's store. See trees.h. */
 #include "sim/checkers/trees.h"
 
 #include <inttypes.h>
@@ -8,13 +9,14 @@
 
 enum { ID_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
 
-struct audit { /* of one replica */
+/* The state of the audit of one replica. */
+struct audit {
     struct world *world;
     const struct machine *machine;
     struct shard *shard;
-    struct tree_id id;   /* of the tree at hand */
-    struct hmap reached; /* hashes of the keys of pages */
-    struct hmap dead;    /* hashes of ids */
+    struct tree_id id;   /* The tree that is being visited. */
+    struct hmap reached; /* Key hashes of the pages that are reachable from a key. */
+    struct hmap dead;    /* Id hashes of the trees that are listed for sweeping. */
     uint64_t digest;
 };
 
@@ -34,7 +36,8 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return store_page(shard_store(a->shard), a->id, number);
 }
 
-/* A staged deadline comes there with its commit. */
+/* Returns whether the expiry index covers the first field TTL of a collection. A staged
+ * TTL enters the index only on commit, so a store with staged changes always passes. */
 static bool is_indexed(struct store *store, const struct timed *timed)
 {
     struct wall next;
@@ -113,14 +116,15 @@ static void compare(const struct audit *a, struct hmap *states)
 {
     const uint64_t at = (uint64_t)shard_group(a->shard).v << 32 |
                         shard_applied(a->shard).v;
-    void *digest = (void *)(uintptr_t)(a->digest | 1); /* NOLINT: no address */
+    /* NOLINT: the pointer holds a number. */
+    void *digest = (void *)(uintptr_t)(a->digest | 1);
     const void *other = hmap_put(states, at, digest);
 
     if (other != NULL && other != digest)
         fail(a, "another replica had different collections at this index (E6)");
 }
 
-/* True: it has nothing to sweep. */
+/* Audits one replica. Returns true if it has no trees left to sweep. */
 static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
 {
     struct audit a = {.world = m->world,

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* trees - looks into the stores of all replicas, at their collections.
+/* Inspects the collections in the stores of all replicas. A large collection is stored as
+ * a tree of pages. The pages of a deleted tree are freed later, by a sweep.
  *
- *   E4  a tree has as many elements as it says, in order
- *   E5  each page belongs to the tree of a key, or to one that is listed to be swept
- *   E6  replicas that have applied the same have the same keys, trees and elements, whenever that is
- *   E7  the first deadline of a field is in the index of deadlines, so that any leader would remove it
- */
+ *   E4  A tree's elements are sorted, and their number matches its count.
+ *   E5  Each page belongs to the tree of a key, or to a tree listed for sweeping.
+ *   E6  Replicas at the same applied index have the same keys, trees and elements,
+ *       even if they reach that index at different times.
+ *   E7  The earliest field TTL of a collection is in the expiry index, so that any
+ *       leader would expire the field. */
 #pragma once
 
 #include "sim/world/world.h"
 
-/* `states` is the caller's, empty at first: what earlier calls have seen.  True: no replica has anything to
- * sweep, and none has the key `fleeting`. */
+/* Checks E4 to E7 on every replica. `states` starts empty and keeps hashes between calls.
+ * Returns true if no replica has trees to sweep, and none has the key `evict_first`. */
 bool trees_audit(struct world *w, struct hmap *states, struct bytes evict_first);

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Simulates the loss of a majority and the recovery from it. See disaster.h. */
 #include "sim/faults/disaster.h"
 
 #include "sim/checkers/checks.h"
 
-/* ---- who is lost ---- */
+/* ---- losing the majority ---- */
 
 static uint32_t some_survivor(struct world *w)
 {
@@ -21,7 +22,7 @@ static void on_lost(void *ctx, uint64_t was_cut, uint64_t unused)
     struct world *w = ctx;
 
     (void)unused;
-    w->lost_ns = w->time.now_ns + SEC_NS; /* answers may be under way */
+    w->lost_ns = w->time.now_ns + SEC_NS; /* Replies may still be in transit. */
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         struct machine *m = &w->machines[i];
         if (i == w->survivor) continue;
@@ -34,13 +35,15 @@ static void on_lost(void *ctx, uint64_t was_cut, uint64_t unused)
     }
 }
 
-/* Often the survivor is cut off before, so that it lacks what the others acknowledged last. */
+/* In half of the runs the survivor is partitioned first, so that it lacks the last writes
+ * that the other servers acknowledged. */
 void disaster_begins(struct world *w, uint64_t number)
 {
     const uint64_t cuts = prng_below(&w->faults, 2);
     const uint64_t wait_ns = cuts * prng_range(&w->faults, 100 * MS_NS, 4500 * MS_NS);
 
-    w->cut_ns = w->time.now_ns - 6 * SEC_NS; /* it may have been cut off before */
+    /* An earlier fault may already have partitioned the survivor. */
+    w->cut_ns = w->time.now_ns - 6 * SEC_NS;
     w->survivor = some_survivor(w);
     w->old_returning = (uint32_t)w->schedule.faults[number].n;
     for (uint32_t i = 0; i < DISASTER_MEMBERS && cuts != 0; i++) {
@@ -51,7 +54,7 @@ void disaster_begins(struct world *w, uint64_t number)
     timeline_at(&w->time, w->time.now_ns + wait_ns, on_lost, w, cuts, 0);
 }
 
-/* ---- what survives ---- */
+/* ---- recording the surviving data ---- */
 
 static bool may_be_told(const struct shard *s)
 {
@@ -151,7 +154,7 @@ void disaster_recovers(struct world *w)
                     on_interrupted, w, m->index, prng_below(&w->faults, 2));
 }
 
-/* ---- and after ---- */
+/* ---- after the recovery ---- */
 
 static void on_new_machine(void *ctx, uint64_t machine, uint64_t unused)
 {
@@ -167,8 +170,8 @@ static void on_new_machine(void *ctx, uint64_t machine, uint64_t unused)
     world_start(w, m->index);
 }
 
-/* While the survivor is there to be heard: without it a majority of old ones would be right to
- * think itself the cluster. */
+/* Restarts a lost machine with its old disk. This waits until the survivor is running.
+ * Otherwise a majority of old servers would rightly consider itself the cluster. */
 static void on_old_machine(void *ctx, uint64_t machine, uint64_t unused)
 {
     struct world *w = ctx;
@@ -201,7 +204,8 @@ static void goes_on(struct world *w, struct machine *m)
     }
 }
 
-/* Its last step is the host's: the files of the log go, the newest last or not at all. */
+/* Performs the last step of `sennit recover`, which the real host does: removing the WAL
+ * files, oldest first. Sometimes the removal is interrupted, and recovery runs again. */
 static void recovery_ended(struct machine *m, int code, const char *why)
 {
     static struct wal_file files[DISK_FILES_MAX];

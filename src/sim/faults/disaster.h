@@ -1,24 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* disaster - a majority of the machines is lost, and an operator makes the best of it.
+/* The disaster fault: two of three machines are lost, and the operator runs `sennit
+ * recover` on the third (the survivor).
  *
- *     two of three machines go ──► sennit recover on the third ──► it goes on, a cluster of one
- *         new machines join it; of the lost ones some come again with an empty disk,
- *         and some with their old one, which have no place in it and must not go on by themselves
+ * The survivor continues as a cluster of one server, and new machines join it. Some lost
+ * machines return with an empty disk. Others return with their old disk. Those do not
+ * belong to the recovered cluster and must not continue on their own.
  *
- * `sennit recover` is a life like any other, in which nobody is connected.  It is sometimes ended
- * half way, and run again. */
+ * `sennit recover` runs as an ordinary server process without connections. It is
+ * sometimes killed halfway and run again. */
 #pragma once
 
 #include "sim/world/world.h"
 
 enum {
+    /* Number of machines in the cluster before the disaster. The other machines join
+     * afterwards. */
     DISASTER_MEMBERS = 3
-}; /* machines before it; those behind them are new after it */
+};
 
+/* Chooses the survivor and schedules the loss of the other machines. `number` is the
+ * fault's index in the schedule. */
 void disaster_begins(struct world *w, uint64_t number);
-void disaster_recovers(struct world *w); /* as soon as what survived can be told */
-/* A process of machine m ended: by a recovery that did, or since it heard of one without it. */
+/* Starts `sennit recover` on the survivor, as soon as its data can be recorded. */
+void disaster_recovers(struct world *w);
+/* Handles the exit of a process and returns true if the disaster explains it: either
+ * `sennit recover` has finished, or an old server has learned that the cluster was
+ * recovered without it. */
 bool disaster_exit(struct machine *m, int code, const char *why);
-/* True of a value that was answered just before the others were lost, and never reached
- * the survivor: the operator has consented to its loss. */
+/* Returns whether `value` was acknowledged just before the majority was lost and never
+ * reached the survivor. The operator accepts such a loss by running `sennit recover`. */
 bool disaster_lost(struct world *w, struct bytes value, uint64_t answered_ns);

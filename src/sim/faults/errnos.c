@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Injects errno values into disk writes. See errnos.h. */
 #include "sim/faults/errnos.h"
 
 #include <errno.h>
@@ -9,10 +10,13 @@
 
 enum {
     N_ERRNOS = 12,
-    FAULTS_PER_SEED = 6, /* as many as the plan draws at most */
+    FAULTS_PER_SEED = 6, /* The most FAULT_ERRNO faults that a plan draws for one seed. */
     PAIRS = N_ERRNOS * PLACE_END,
-    STRIDE = 31,       /* through them, so that a few seeds see some of all */
-    GOES_ON_MS = 1000, /* to end for a broken disk */
+    /* Step through the (place, errno) pairs, so that even a few seeds cover varied
+     * pairs. */
+    STRIDE = 31,
+    /* A server must exit within this time after a permanent disk error. */
+    GOES_ON_MS = 1000,
 };
 
 _Static_assert(PAIRS % STRIDE != 0, "the stride would skip some pairs");
@@ -54,8 +58,9 @@ enum errno_place errnos_place(const struct wal_op *op)
     return (enum errno_place)(PLACE_LOG + 2 * (int)op->kind + op->beside);
 }
 
-/* A file that can't be removed is met again at the next start, and rollback/ is tried again whatever
- * it is. */
+/* Returns whether the server is expected to exit because of this error. A file that
+ * cannot be removed is found again at the next start, and writes to rollback/ are retried
+ * after any error, so neither ends the server. */
 static bool ends_server(const struct machine *m, enum errno_place place, int error)
 {
     if (place == PLACE_ROLLBACK || place / 2 == WAL_OP_REMOVE) return false;

@@ -1,19 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* errnos - whatever a write can be told, at each place that writes.
+/* The errno fault: every kind of disk write fails with every errno that a write can get.
  *
- * The table is places by errnos.  The runs of a plan go through all of it: the faults of a seed go on where
- * those of the seed before ended.  A new kind of the log's operations is a place by itself.
+ * A "place" is one kind of write: a WAL operation, a storage engine commit, or a write to
+ * rollback/. Consecutive seeds go through all (place, errno) pairs, each continuing where
+ * the previous seed ended. A new kind of WAL operation automatically becomes a place.
  *
- * Checks: an errno that can pass (file_error_is_transient()) ends no server that is ready, and
- * once it has passed writes go on; any other ends it, or concerns a file that nobody
- * needs.  Every plan checks that no answered write is lost, and that reads are answered.
- */
+ * A transient errno (file_error_is_transient()) must not end a server that is ready, and
+ * writes must resume when the error stops. Any other errno must end the server, unless it
+ * concerns a file that is no longer needed. As in every plan, no acknowledged write may
+ * be lost, and reads must succeed. */
 #pragma once
 
 #include "wal/wal.h"
 
 enum errno_place {
-    PLACE_LOG = 0, /* + 2 * kind of the operation + whether it is beside others */
+    /* First of the WAL places. Each kind of operation has two: see errnos_place(). */
+    PLACE_LOG = 0,
     PLACE_ENGINE = 2 * WAL_OP_KINDS,
     PLACE_ROLLBACK,
     PLACE_END,
@@ -22,8 +24,12 @@ enum errno_place {
 struct machine;
 struct fault;
 
+/* Makes one place on the machine fail with one errno, both chosen by seed and fault. */
 void errnos_begin(struct machine *m, const struct fault *f);
+/* Ends the failure that errnos_begin() started for this fault. */
 void errnos_end(struct machine *m, const struct fault *f);
+/* Returns the place of a WAL operation. */
 enum errno_place errnos_place(const struct wal_op *op);
-/* The errno that this write is told; 0: none. */
+/* Returns the errno for a write at this place, or 0 if the write succeeds. Fails the run
+ * if the server keeps writing long after a permanent error. */
 int errnos_at(struct machine *m, enum errno_place place);

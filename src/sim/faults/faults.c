@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The faults of a story: the effect of each, and its end. */
+/* Begins and ends the faults of a run's schedule. plan.h describes each kind of fault. */
 #include "sim/checkers/checks.h"
 #include "sim/checkers/sites.h"
 #include "sim/faults/disaster.h"
@@ -27,7 +27,7 @@ static void begin_again(struct world *w, uint32_t index)
     if (m->process == NULL && m->started) world_start(w, index);
 }
 
-/* ---- cuts ---- */
+/* ---- partitions ---- */
 
 static void cut(struct world *w, const struct fault *f, bool back, bool mend)
 {
@@ -64,7 +64,9 @@ static void deafen(struct world *w, uint32_t machine, bool mend)
     }
 }
 
-/* Its clients go on to write there, and all of that is lost with it. */
+/* Partitions a server from all others and removes it from the cluster, or ends the
+ * partition if `mend` is set. Its clients keep writing to it, and those writes are lost
+ * with the server. */
 static void cast_out(struct world *w, struct machine *m, bool mend)
 {
     const struct fault f = {.a = 1u << m->index, .b = (1u << w->plan->machines) - 1};
@@ -77,7 +79,7 @@ static void cast_out(struct world *w, struct machine *m, bool mend)
 
 /* ---- clocks ---- */
 
-/* The clock goes on from where it is. */
+/* Changes the rate of the machine's monotonic clock without making the clock jump. */
 static void change_rate(struct machine *m, int64_t ppm)
 {
     const uint64_t now = m->world->time.now_ns;
@@ -87,17 +89,17 @@ static void change_rate(struct machine *m, int64_t ppm)
     m->anchor_local_ns += passed / 1000000 * rate + passed % 1000000 * rate / 1000000;
     m->anchor_ns = now;
     m->rate_ppm = ppm;
-    world_wake(m); /* its timers now mean other moments */
+    world_wake(m); /* The server's timers now fire at different times. */
 }
 
-/* ---- one fault ---- */
+/* ---- faults of one machine ---- */
 
 static void flip(struct world *w, struct machine *m, const struct fault *f, bool kill)
 {
     uint32_t flipped = 0;
 
-    /* Not among the newest syncs: below the position that later records name as durable,
-     * where damage can be told from a torn tail. */
+    /* Spare the last 8 syncs. The WAL can distinguish corruption from a torn tail only
+     * below a position that later records declare durable. */
     for (int64_t i = 0; i < f->n; i++)
         flipped += disk_flip(&m->disk, 8, &w->disks);
     w->report.marks[MARK_flips] += flipped;
@@ -105,9 +107,9 @@ static void flip(struct world *w, struct machine *m, const struct fault *f, bool
     if (kill) world_kill(w, m->index, false);
 }
 
-/* The process comes back at once when it was killed for this: it is to meet the bytes
- * that it can't read.  With a head that can't be read it does not come up; its supervisor
- * tries again. */
+/* Makes sectors unreadable. With `kill`, the process restarts immediately so that it has
+ * to read them. If a segment header is unreadable, the server fails to start, and the
+ * supervisor tries again later. */
 static void spoil(struct world *w, struct machine *m, const struct fault *f, bool kill)
 {
     for (int64_t i = 0; i < f->n; i++)
@@ -125,7 +127,8 @@ static void shorten(struct world *w, struct machine *m)
     m->damaged = true;
 }
 
-/* Started again with the right one, when that ends, by whatever starts it. */
+/* Sets whether the machine uses the wrong cluster secret, and restarts its process if one
+ * is running. */
 static void change_secret(struct world *w, struct machine *m, bool wrong)
 {
     m->wrong_secret = wrong;
@@ -135,8 +138,9 @@ static void change_secret(struct world *w, struct machine *m, bool wrong)
     world_start(w, m->index);
 }
 
-/* The others may go by an old connection, and a change of the meta shard may wait for its
- * majority. */
+/* Restarts the server with a different feature level. After a downgrade, the cluster may
+ * still raise its level for KNOWN_MS: other servers may rely on an old connection, and a
+ * change in the meta shard may be waiting for a majority. */
 static void change_version(struct world *w, struct machine *m, uint32_t feature)
 {
     enum { KNOWN_MS = 20000 };
@@ -182,7 +186,7 @@ static void power_all(struct world *w, uint64_t number)
 static void kill_for_a_while(struct world *w, uint64_t number, struct machine *m,
                              bool power)
 {
-    enum { WELL_MS = 500 }; /* after its start all have found each other */
+    enum { WELL_MS = 500 }; /* Time for the servers to reconnect after a restart. */
     const struct fault *f = &w->schedule.faults[number];
 
     if (f->kind == FAULT_KILL && f->n == 1) {
@@ -203,9 +207,10 @@ static void change_clock(struct world *w, struct machine *m, const struct fault 
         change_rate(m, f->n);
 }
 
-/* ---- FORCE ---- */
+/* ---- FAILOVER FORCE ---- */
 
-/* A machine that is none of these, with a replica of the plan's keyspace if there is one. */
+/* Returns a random machine outside `mask`, preferring one with a replica of the plan's
+ * keyspace. */
 static uint32_t other_replica(struct world *w, uint32_t mask)
 {
     const struct group_id group = world_first_group(w);
@@ -258,7 +263,9 @@ static void on_force(void *ctx, uint64_t number, uint64_t unused)
     clients_force(w, asked);
 }
 
-/* Others still reach it, and it takes itself for the leader for longer than its followers do. */
+/* Partitions the leader from its followers only, and halves its clock rate. Other servers
+ * still reach it, and it considers itself leader for longer than its followers do. With
+ * `mend`, undoes both. */
 static void depose(struct world *w, struct fault *f, struct machine *m, bool mend)
 {
     if (!mend) f->b = peers_of(w, m->index);
@@ -266,8 +273,9 @@ static void depose(struct world *w, struct fault *f, struct machine *m, bool men
     change_rate(m, mend ? 0 : -500000);
 }
 
-/* The machines that are hit are known only now: the fault's a; b: those that they do not
- * hear.  The operator has to notice it first. */
+/* Starts the outage that precedes FAILOVER FORCE, and schedules that command after a
+ * delay in which the operator notices the outage. Sets the fault's `a` to the mask of
+ * affected machines, and `b` to the machines that they cannot reach. */
 static void begin_trouble(struct world *w, uint64_t number, uint32_t leader)
 {
     struct fault *f = &w->schedule.faults[number];
@@ -288,7 +296,8 @@ static void begin_trouble(struct world *w, uint64_t number, uint32_t leader)
                 w, number, 0);
 }
 
-/* The new leader's messages are still on their way, and are held up by the cut. */
+/* Moves one more replica to the old leader's side of the partition. The new leader's
+ * messages to that replica are still in transit, so the partition holds them back. */
 static void change_sides(struct world *w, struct fault *f, uint32_t leader)
 {
     cut(w, f, true, true);
@@ -316,7 +325,7 @@ static void end_trouble(struct world *w, uint64_t number)
         if ((f->a & (1u << i)) != 0) begin_again(w, i);
 }
 
-/* ---- faults that wait for their moment ---- */
+/* ---- faults that wait for an event (enum moment) ---- */
 
 static enum moment moment_of(const struct fault *f)
 {
@@ -341,7 +350,8 @@ static void on_hand_over(void *ctx, uint64_t machine, uint64_t unused)
     clients_failover(ctx, (uint32_t)machine);
 }
 
-/* Each shard has another leader twice: what the first one noted about others is gone then. */
+/* Schedules two leadership transfers while a coordinator is paused. After them, the
+ * original leaders have lost the notes that they kept in memory about other servers. */
 static void lead_in_turn(struct world *w, const struct fault *f, uint32_t besides)
 {
     for (uint32_t i = 1; i <= 2; i++)
@@ -366,8 +376,8 @@ static void on_moment(void *ctx, uint64_t number, uint64_t machine)
     ends_later(w, number, m->index);
 }
 
-/* Called from within the checks: a fault that ends a process is put off, if only to the
- * next event. */
+/* The checkers call this function in the middle of an event, so a fault that kills a
+ * process is deferred to a later event. */
 void faults_moment(struct world *w, enum moment moment, uint32_t leader)
 {
     if (w->waiting[moment] == 0 || w->calm) return;
@@ -380,16 +390,18 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
     switch (moment) {
     case MOMENT_TRANSFER: deafen(w, leader, false); break;
     case MOMENT_JOINT: cut(w, f, true, false); break;
-    case MOMENT_FENCE: cut_off(w, f, leader); return; /* its end is planned */
+    /* The end of this fault is already scheduled. */
+    case MOMENT_FENCE: cut_off(w, f, leader); return;
     case MOMENT_EPOCH: change_sides(w, f, leader); return;
-    case MOMENT_ASKED: /* a step of the transaction takes some ms */
+    case MOMENT_ASKED: /* A step of the transaction takes a few milliseconds. */
     case MOMENT_PREPARED:
     case MOMENT_AGAIN:
     case MOMENT_INSTALLED:
     case MOMENT_HALVED:
     case MOMENT_LEADS:
     case MOMENT_COMMITS: {
-        /* Its first entry is on disk by then, and has perhaps not arrived anywhere. */
+        /* Strike after a short random delay. For example, a new leader's first entry may
+         * then be on its own disk but on no other server. */
         const bool unheard = moment == MOMENT_PREPARED || moment == MOMENT_AGAIN;
         const uint64_t most = moment == MOMENT_ASKED   ? 30 * MS_NS
                               : unheard                ? MS_NS / 10
@@ -404,7 +416,7 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
     ends_later(w, number, leader);
 }
 
-/* True: the fault's end is to be planned. */
+/* Begins a fault. Returns true if the caller must schedule the end of the fault. */
 static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
 {
     const struct fault *f = &w->schedule.faults[number];
@@ -553,8 +565,9 @@ static void on_fault_ends(void *ctx, uint64_t number, uint64_t machine)
 
 static void on_fault(void *ctx, uint64_t number, uint64_t tries);
 
-/* A crash is worth most while something is written and not yet synced: most of them wait a
- * little for such a moment. */
+/* Postpones a crash briefly until the disk has unsynced writes, because a crash then
+ * tests the most. Every fourth fault does not wait. Returns true if the fault was
+ * postponed. */
 static bool waits_for_its_moment(struct world *w, uint64_t number, uint64_t tries)
 {
     enum { TRIES_MAX = 60 };
@@ -587,7 +600,7 @@ static void on_fault(void *ctx, uint64_t number, uint64_t tries)
     if (begin_fault(w, number, &w->machines[machine])) ends_later(w, number, machine);
 }
 
-/* A process that ended by itself is started again, as an operator's supervisor would. */
+/* Periodically restarts processes that are down, as a service manager would. */
 static void on_supervisor(void *ctx, uint64_t a, uint64_t b)
 {
     struct world *w = ctx;
@@ -613,8 +626,8 @@ void faults_plan(struct world *w)
     timeline_at(&w->time, w->faults_began_ns + 5 * SEC_NS, on_supervisor, w, 0, 0);
 }
 
-/* Faults still in force end by themselves: none lasts longer than the longest of its plan.
- * Machines that are down by then are started. */
+/* Every fault ends on its own, so it is enough to run until the last scheduled end and
+ * then start the machines that are still down. */
 void world_heal(struct world *w)
 {
     uint64_t last = w->time.now_ns;
@@ -631,7 +644,8 @@ void world_heal(struct world *w)
         if (m->away > 0) continue;
         m->power = true;
         m->sync_error_next = m->engine_error_next = false;
-        if ((w->plan->traits & PLAN_SITES) != 0) m->wall_offset_ms = 0; /* CLOCKSKEW */
+        /* Otherwise the server would keep replying CLOCKSKEW. */
+        if ((w->plan->traits & PLAN_SITES) != 0) m->wall_offset_ms = 0;
         if (m->process == NULL && !m->removed) world_start(w, i);
     }
     world_log(w, "==== quiet period");

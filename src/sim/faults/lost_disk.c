@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Simulates the loss of a disk and the replacement of its server. See lost_disk.h. */
 #include "sim/faults/lost_disk.h"
 
 #include "sim/workloads/client.h"
@@ -12,7 +13,7 @@ static void look_later(struct world *w, uint64_t number)
     timeline_at(&w->time, w->time.now_ns + LOOK_MS * MS_NS, on_look, w, number, 0);
 }
 
-/* ---- whose disk may go ---- */
+/* ---- deciding whether a disk may be lost now ---- */
 
 static bool was_lost(const struct world *w, struct server_id id)
 {
@@ -34,7 +35,8 @@ static bool is_whole(struct world *w, struct group_id group)
     return info.config.n_voters >= 3;
 }
 
-/* All acceptors have what was agreed on, as far as this one knows. */
+/* Returns whether this MODE paxos shard has at least three members, none of which has
+ * lost its disk, as far as this replica knows. */
 static bool is_agreed(const struct world *w, const struct shard *s)
 {
     struct server_id ids[PAXOS_MEMBERS_MAX];
@@ -53,14 +55,15 @@ static bool one_may_go(struct world *w)
         const struct shard *s;
         for (uint32_t k = 0; (s = server_shard(l->server, &k)) != NULL;) {
             if (shard_is_acceptor(s) && !is_agreed(w, s)) return false;
-            if (shard_is_site(s)) continue; /* what only it has is lost, and no more */
+            /* A MODE multi replica loses only the writes that no other replica has. */
+            if (shard_is_site(s)) continue;
             if (!is_whole(w, shard_group(s))) return false;
         }
     }
     return true;
 }
 
-/* ---- and how it is back ---- */
+/* ---- restarting with an empty disk ---- */
 
 static void on_again(void *ctx, uint64_t number, uint64_t machine)
 {
@@ -72,14 +75,15 @@ static void on_again(void *ctx, uint64_t number, uint64_t machine)
     if (m->process == NULL) world_start(w, m->index);
 }
 
-/* ---- what is found ---- */
+/* ---- finding the old disk again ---- */
 
 uint32_t lost_disk_members(struct world *w)
 {
     const uint32_t n = w->plan->machines;
 
     if ((w->plan->traits & PLAN_FOUND) == 0) return n;
-    w->machines[n - 1].removed = true; /* until it has a disk */
+    /* The spare machine stays off until it gets a lost disk. */
+    w->machines[n - 1].removed = true;
     return n - 1;
 }
 
@@ -90,7 +94,7 @@ static struct machine *finder(struct world *w)
     return (w->plan->traits & PLAN_FOUND) != 0 && m->removed ? m : NULL;
 }
 
-/* The other machine has the disk now, and its server goes by the same name. */
+/* Moves the lost disk to the spare machine `to`, whose server takes the same name. */
 static void keep_old_disk(struct world *w, uint64_t number, struct machine *from,
                           struct machine *to)
 {
@@ -131,7 +135,8 @@ static void lose(struct world *w, uint64_t number, struct machine *m)
     timeline_at(&w->time, w->time.now_ns + f->lasts_ns, on_again, w, number, m->index);
 }
 
-/* Until the disk can go; and then, now and again, the operator's word, until it is a member. */
+/* Polls until the disk may be lost, and then loses it. Afterwards, sends SERVER REPLACE
+ * from time to time until the restarted server is ready. */
 static void on_look(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;
@@ -166,7 +171,7 @@ void lost_disk_begin(struct world *w, uint64_t number)
         f->a = leader < 0 ? 0 : (uint32_t)leader;
     }
     if ((w->plan->traits & PLAN_FOUND) != 0) f->a %= w->plan->machines - 1;
-    f->b = 0; /* not lost yet */
+    f->b = 0; /* `b` becomes 1 once the disk is lost. */
     on_look(w, number, 0);
 }
 

@@ -1,19 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* lost - the disk of one machine is lost, and its server comes again under the same name.
+/* The lost-disk fault: a machine loses its disk, and its server returns under the same
+ * name.
  *
- *     power and disk go ──► an empty one, started as always ──► it waits
- *                  an operator says SERVER REPLACE, before or after ──► it has its place again
+ * The machine loses power and restarts with an empty disk. Its server waits until the
+ * operator sends SERVER REPLACE, before or after the restart, and then becomes a member
+ * again.
  *
- * The old disk may be found, and started elsewhere, once the new server is a member: it is of use
- * for as long as it is one, too, and then it ends.
+ * With PLAN_FOUND, the old disk is started on a spare machine once the new server is a
+ * member. The old server may take part for as long as it is still a member too, and must
+ * then exit.
  *
- * One disk at a time: the next one goes only when no voter is left of the one before, wherever
- * that has got to.  More at once is more than a cluster of three promises to bear. */
+ * Only one disk is lost at a time. The next disk is lost only when the previous disk's
+ * server is no longer a voter in any group, because a cluster of three does not guarantee
+ * to tolerate more. */
 #pragma once
 
 #include "sim/world/world.h"
 
+/* Begins the fault with index `number` in the schedule. The disk is lost as soon as the
+ * cluster can tolerate that. */
 void lost_disk_begin(struct world *w, uint64_t number);
-bool lost_disk_all_back(struct world *w); /* all of them */
-/* The machines that have a server from the beginning; with PLAN_FOUND there is one more. */
+/* Returns whether every server that lost its disk is ready again. */
+bool lost_disk_all_back(struct world *w);
+/* Returns the number of machines that run a server from the start. With PLAN_FOUND, also
+ * reserves the last machine as the spare. */
 uint32_t lost_disk_members(struct world *w);

@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* plan - threats: how large a cluster, in which weather, with which faults and workload.
- * A plan and a seed make a run; the story is the list of faults drawn for it, up front, so
- * that they can be left out one by one when a failure is shrunk. */
+/* Plans and fault schedules.
+ *
+ * A plan defines a test: the cluster size, the network and disk latencies, the kinds of
+ * faults and the workload. A plan and a seed determine a run. The fault schedule is the
+ * list of faults that the seed draws from the plan. It is drawn before the run starts, so
+ * that single faults can be omitted when a failure is shrunk. */
 #pragma once
 
 #include "base/buf.h"
@@ -16,63 +19,89 @@ enum {
     PLAN_MARKS_MAX = 10,
     PLAN_POLICIES_MAX = 6
 };
-enum { MACHINE_LEADER = 100 }; /* whichever leads the first shard at that time */
+/* In place of a machine index: the machine that leads the first shard when the fault
+ * begins. */
+enum { MACHINE_LEADER = 100 };
 
+/* The kinds of faults. `a`, `b`, `n` and `lasts_ns` are fields of struct fault. Unless
+ * stated otherwise, a fault affects machine `a` and ends after `lasts_ns`. */
 enum fault_kind {
-    FAULT_KILL = 1, /* process a, back after `lasts`; n 1: while the others are well */
-    FAULT_POWER,    /* machine a */
+    /* Kills the process. If n is 1, the fault is skipped until the previous such kill is
+     * over. */
+    FAULT_KILL = 1,
+    FAULT_POWER, /* Cuts the machine's power. */
     FAULT_POWER_ALL,
-    FAULT_CUT,      /* what goes from the machines of mask a to those of mask b waits */
-    FAULT_CUT_BOTH, /* and back */
-    FAULT_CUT_CLIENTS, /* machine a from its clients, both ways */
-    FAULT_DEPOSE, /* a leader is cut off from its followers alone, and its clock is slow */
-    FAULT_BREAK,  /* every connection of machine a */
-    FAULT_SLOW_LINKS, /* of machine a, n times slower */
-    FAULT_FRAMES,     /* frames between servers are dropped, doubled, overtaken */
-    FAULT_DISK_SLOW,  /* n times */
+    /* Holds back traffic from the machines in mask `a` to those in mask `b`. */
+    FAULT_CUT,
+    FAULT_CUT_BOTH,    /* Like FAULT_CUT, in both directions. */
+    FAULT_CUT_CLIENTS, /* Partitions the machine from all clients. */
+    FAULT_DEPOSE, /* Partitions a leader from its followers only, and slows its clock. */
+    FAULT_BREAK,  /* Breaks every connection of the machine. */
+    FAULT_SLOW_LINKS, /* Makes the machine's links n times slower. */
+    FAULT_FRAMES,     /* Drops, duplicates and reorders Raft frames between servers. */
+    FAULT_DISK_SLOW,  /* Makes the disk n times slower. */
     FAULT_DISK_STALL,
     FAULT_DISK_FULL,
-    FAULT_ERRNO,            /* writes of machine a are told one, by a table: errnos.h */
-    FAULT_SYNC_ERROR,       /* the next sync of machine a fails; back after `lasts` */
-    FAULT_FLIP,             /* n bits on machine a, then its process is killed */
-    FAULT_FLIP_LIVE,        /* n bits under a process that runs on */
-    FAULT_CLOCK_RATE,       /* n ppm */
-    FAULT_WALL_JUMP,        /* n ms */
-    FAULT_PAUSE,            /* in a plan's row, n 1: always the leader */
-    FAULT_STOP,             /* as an operator would, back after `lasts` */
-    FAULT_FAILOVER,         /* to machine a */
-    FAULT_DEAF_AT_FAILOVER, /* to machine a; as it begins the old leader hears no peer */
-    FAULT_REPLICAS,         /* of the keyspaces: n */
-    FAULT_ALTER,            /* the plan's keyspace to its policy n */
-    FAULT_START,            /* machine a, for the first time */
-    FAULT_KILL_NEW_LEADER,  /* the next one, as it begins; n 1: at its first commit */
-    /* The coordinator of the next transaction over shards, at any step; n not 0: as a part of it is
-     * prepared. */
+    FAULT_ERRNO,      /* Makes one kind of disk write fail with an errno. See errnos.h. */
+    FAULT_SYNC_ERROR, /* Makes the machine's next WAL sync fail. */
+    FAULT_FLIP,       /* Flips n bits in the WAL and kills the process. */
+    FAULT_FLIP_LIVE,  /* Flips n bits in the WAL while the process keeps running. */
+    FAULT_CLOCK_RATE, /* Makes the monotonic clock drift by n parts per million. */
+    FAULT_WALL_JUMP,  /* Moves the wall clock by n milliseconds. */
+    /* Pauses the process. If n is 1 in the plan, the fault always hits the leader. */
+    FAULT_PAUSE,
+    FAULT_STOP,     /* Stops the server cleanly. The supervisor restarts it. */
+    FAULT_FAILOVER, /* Transfers leadership to the machine. */
+    /* Like FAULT_FAILOVER, but the old leader stops receiving from its peers when the
+     * transfer begins. */
+    FAULT_DEAF_AT_FAILOVER,
+    FAULT_REPLICAS, /* Sets REPLICAS of the keyspaces to n. */
+    FAULT_ALTER,    /* Changes the plan's keyspace to the plan's policies[n]. */
+    FAULT_START,    /* Starts the machine for the first time. */
+    /* Kills the next leader just after its election or, if n is 1, at its first
+     * commit. */
+    FAULT_KILL_NEW_LEADER,
+    /* Kills the coordinator of the next cross-shard transaction at a random step or, if n
+     * is not 0, when a shard has prepared its part. */
     FAULT_KILL_ASKED,
-    /* The same, and it wakes in the middle of it; n not 0: as the first part of one is prepared that asks
-     * its shards in turn, and leaders go round until it wakes. */
+    /* Pauses the coordinator of the next cross-shard transaction at a random step. If n
+     * is not 0, the pause begins at the first prepare of a retry that goes shard by
+     * shard, and leadership is transferred twice during the pause. */
     FAULT_PAUSE_ASKED,
-    FAULT_KILL_INSTALLED, /* the next one that takes in a snapshot, as it has */
-    FAULT_KILL_HALVED,  /* the next one that has written a part of a checkpoint; n 1: its
-                             * machine's power */
-    FAULT_SHORTEN,      /* a log file of machine a, its process killed before */
-    FAULT_SPOIL,        /* n sectors of its log can't be read until it ends; killed */
-    FAULT_SPOIL_LIVE,   /* the same under a process that runs on */
-    FAULT_ENGINE_ERROR, /* the next commit of machine a's engine fails */
-    FAULT_WRONG_SECRET, /* machine a is started with it, until it ends */
-    FAULT_CUT_AT_JOINT, /* as FAULT_CUT_BOTH, when a joint membership begins */
-    FAULT_SERVER,       /* enum server_meta_command n of machine a, by b */
-    FAULT_UPGRADE, /* machine a gets a newer version; n 1: and the old one again when it ends */
-    FAULT_AWAY,     /* machine a, for so long that it may be replaced */
-    FAULT_DISASTER, /* all but one machine are lost; n of them come back: disaster.h */
-    FAULT_FORCE,    /* after enum force_trouble n, which outlasts it */
-    FAULT_LOST,     /* the disk of machine a: lost_disk.h */
-    FAULT_COPY, /* the last machine's disk is copied, and the copy returns: restored_disk.h */
-    FAULT_OUTCAST, /* machine a is cut off from all others, and removed meanwhile */
+    /* Kills the next server that installs a snapshot, just after the installation. */
+    FAULT_KILL_INSTALLED,
+    /* Kills the next server that has written part of a checkpoint. If n is 1, cuts its
+     * power. */
+    FAULT_KILL_HALVED,
+    FAULT_SHORTEN, /* Kills the process and truncates a WAL file. */
+    FAULT_SPOIL,   /* Makes n sectors of the WAL unreadable and restarts the process. */
+    FAULT_SPOIL_LIVE,   /* Like FAULT_SPOIL, but the process keeps running. */
+    FAULT_ENGINE_ERROR, /* Makes the next commit of the storage engine fail. */
+    FAULT_WRONG_SECRET, /* Restarts the server with the wrong cluster secret. */
+    FAULT_CUT_AT_JOINT, /* Like FAULT_CUT_BOTH, when the next joint consensus begins. */
+    /* Sends SERVER command n (enum server_meta_command) for machine `a`. `b` is the
+     * replacement. */
+    FAULT_SERVER,
+    /* Upgrades the server. If n is 1, the server is downgraded when the fault ends. */
+    FAULT_UPGRADE,
+    FAULT_AWAY, /* Turns the machine off for so long that it may be replaced. */
+    /* Loses all machines but one. n of them return with their old disks. See
+     * disaster.h. */
+    FAULT_DISASTER,
+    /* Causes outage n (enum force_trouble), and sends FAILOVER FORCE during the
+     * outage. */
+    FAULT_FORCE,
+    FAULT_LOST, /* Loses the machine's disk. See lost_disk.h. */
+    /* Saves an image of the last machine's disk and restores it later. See
+     * restored_disk.h. */
+    FAULT_COPY,
+    /* Partitions the server from all others and removes it from the cluster. */
+    FAULT_OUTCAST,
     FAULT_KIND_END,
 };
 
-/* The orders of an operator: SERVER DRAIN ... */
+/* The SERVER commands that the operator sends. RENEW is SERVER REPLACE for a server that
+ * returns under its own name. */
 enum server_meta_command {
     META_COMMAND_DRAIN = 1,
     META_COMMAND_ACTIVATE,
@@ -81,24 +110,29 @@ enum server_meta_command {
     META_COMMAND_RENEW
 };
 
-/* The trouble that makes an operator FORCE the plan's keyspace; it hits replicas of it,
- * the leader first. */
+/* The outage that makes the operator send FAILOVER FORCE for the plan's keyspace. It hits
+ * the leader and, for the _TWO kinds, one more replica. */
 enum force_trouble {
-    TROUBLE_NONE = 0, /* nothing did */
+    TROUBLE_NONE = 0, /* No outage. */
     TROUBLE_KILLED,
-    TROUBLE_CUT,   /* from every other machine, not from clients */
-    TROUBLE_PEERS, /* the leader from the keyspace's other replicas, and from nobody else */
+    /* The leader is partitioned from all other machines, but not from clients. */
+    TROUBLE_CUT,
+    /* The leader is partitioned only from the keyspace's other replicas. */
+    TROUBLE_PEERS,
     TROUBLE_KILLED_TWO,
-    TROUBLE_CUT_TWO, /* which still hear each other */
-    TROUBLE_RETURNS, /* as TROUBLE_CUT; when a new epoch's leader begins, another replica that
-                      * has not heard it yet comes over to the old one's side */
-    TROUBLE_LATE, /* its leader is well until another replica is fenced, and is then cut off
-                      * from every machine before it hears of it, its connections broken */
+    /* Two replicas are partitioned from the rest, but still reach each other. */
+    TROUBLE_CUT_TWO,
+    /* Like TROUBLE_CUT. When the new epoch's leader is elected, a replica that has not
+     * yet received its messages moves to the old leader's side. */
+    TROUBLE_RETURNS,
+    /* The leader is healthy until another replica is fenced. Before the leader learns of
+     * that, it is partitioned from all machines and its connections are broken. */
+    TROUBLE_LATE,
 };
 
 struct fault {
     enum fault_kind kind;
-    uint64_t at_ns; /* since the storm began */
+    uint64_t at_ns; /* Start time, relative to the start of the fault phase. */
     uint64_t lasts_ns;
     uint32_t a, b;
     int64_t n;
@@ -106,49 +140,65 @@ struct fault {
 
 struct plan_fault {
     enum fault_kind kind;
-    uint32_t few, many; /* how often, in one storm */
+    uint32_t few, many; /* Minimum and maximum number of these faults in one run. */
     uint32_t short_ms, long_ms;
-    int64_t low, high; /* n */
+    int64_t low, high; /* Range from which the fault's parameter n is drawn. */
 };
 
 enum plan_trait {
-    PLAN_ONE_VICTIM =
-        1 << 0, /* damage hits one machine only, of a majority that is sound */
-    PLAN_SNAPSHOTS = 1 << 1, /* the log is kept so short that followers need snapshots */
-    PLAN_LARGE = 1 << 2,     /* values of up to a few MB */
+    /* Disk corruption hits only one machine, so a majority stays intact. */
+    PLAN_ONE_VICTIM = 1 << 0,
+    PLAN_SNAPSHOTS = 1 << 1, /* Logs are so short that followers need snapshots. */
+    PLAN_LARGE = 1 << 2,     /* Values are up to a few MB long. */
     PLAN_TRANSACTIONS = 1 << 3,
     PLAN_DEADLINES = 1 << 4,
-    PLAN_LEASE = 1 << 5,       /* a keyspace that reads by lease; clocks keep the bound */
-    PLAN_START_ALONE = 1 << 6, /* one server with data, the others come by FAULT_START */
-    PLAN_WILD_CLOCKS = 1 << 7, /* rates far outside any bound */
-    PLAN_MIDDLING = 1 << 8,    /* values of about half an append message */
-    PLAN_POWER_VICTIM = 1 << 9, /* power fails at one machine only, of a majority */
-    PLAN_LOSSY =
-        1 << 10, /* answers may be lost with the primary, if they are kept aside */
-    PLAN_SINGLE_ENTRIES = 1 << 11, /* each entry in a message of its own */
-    PLAN_SECRET = 1 << 12,         /* servers prove to each other that they know one */
-    PLAN_KEYSPACES = 1 << 13,      /* keyspaces of one key each come and go */
-    PLAN_SESSIONS = 1 << 14, /* clients that ask again, and that move on: sessions.h */
-    PLAN_WATCHERS = 1 << 15, /* clients that WATCH a key for long: sessions.h */
-    PLAN_ANY_POLICY =
-        1 << 16,              /* the keyspace is made with one of its policies, by seed */
-    PLAN_LONG_LOGS = 1 << 17, /* what gives way to a new epoch is still in the log */
-    PLAN_REPLACES = 1 << 18,  /* who is gone for some seconds is replaced */
-    PLAN_RECOVERS = 1 << 19,  /* it begins with three machines: disaster.h */
-    PLAN_PIPELINES = 1 << 20, /* clients ask much of one key at once */
-    PLAN_BEGIN_SHORT = 1 << 21, /* a server goes as keyspaces are made, and stays away */
-    PLAN_BACKUPS = 1 << 22,     /* a client takes backups: shard_backup.h */
-    PLAN_HALVES = 1 << 23,      /* checkpoints are many, and each has several parts */
-    PLAN_OUTAGE_PROBES = 1 << 28, /* a client at each server: outage_probe.h */
-    PLAN_FOUND =
-        1 << 24, /* the last machine is for lost disks that are found: lost_disk.h */
-    PLAN_WRONG_CLOCK = 1 << 25, /* one wall clock is off by hours: expiry.h */
-    PLAN_SITES =
-        1 << 26, /* the plan's keyspace has many masters: multi_master.h, sites.h */
-    PLAN_LOCKS = 1 << 27, /* clients that want one lock: locks.h */
-    PLAN_CROSS_SHARD =
-        1 << 29,           /* transactions reach over several shards: cross_shard.h */
-    PLAN_STRAYS = 1 << 30, /* ... and into a keyspace that comes and goes */
+    /* Adds a keyspace with READ lease. Clock drift stays within the lease's limit. */
+    PLAN_LEASE = 1 << 5,
+    /* The cluster starts as one server, and FAULT_START adds the others. */
+    PLAN_START_ALONE = 1 << 6,
+    PLAN_WILD_CLOCKS = 1 << 7, /* Wall clocks start up to an hour off. */
+    PLAN_MIDDLING = 1 << 8, /* Values are about half the size of a Raft append message. */
+    /* Power cuts hit only one machine, so a majority keeps its unsynced writes. */
+    PLAN_POWER_VICTIM = 1 << 9,
+    /* Acknowledged writes may be lost with the primary, provided that they are in
+     * rollback/. */
+    PLAN_LOSSY = 1 << 10,
+    PLAN_SINGLE_ENTRIES = 1 << 11, /* Each log entry is sent in its own message. */
+    PLAN_SECRET = 1 << 12, /* Servers authenticate each other with a shared secret. */
+    /* The operator creates and drops keyspaces that hold one key each. */
+    PLAN_KEYSPACES = 1 << 13,
+    /* Adds clients that retry requests and resume sessions elsewhere. See sessions.h. */
+    PLAN_SESSIONS = 1 << 14,
+    /* Adds clients that WATCH a key for a long time. See sessions.h. */
+    PLAN_WATCHERS = 1 << 15,
+    /* The seed chooses which of the plan's policies the keyspace starts with. */
+    PLAN_ANY_POLICY = 1 << 16,
+    /* Logs are so long that the entries that a new epoch discards are still in them. */
+    PLAN_LONG_LOGS = 1 << 17,
+    /* A server that is down for a few seconds is replaced automatically. */
+    PLAN_REPLACES = 1 << 18,
+    /* The cluster starts with three machines and loses two. See disaster.h. */
+    PLAN_RECOVERS = 1 << 19,
+    PLAN_PIPELINES = 1 << 20, /* Clients pipeline several commands for the same key. */
+    /* One server is down from around the creation of the keyspaces until every shard has
+     * a leader. */
+    PLAN_BEGIN_SHORT = 1 << 21,
+    /* Adds a backup client. See shard_backup.h and cluster_backup.h. */
+    PLAN_BACKUPS = 1 << 22,
+    /* Checkpoints are frequent, and each is written in several parts. */
+    PLAN_HALVES = 1 << 23,
+    /* Adds a client at each server that times the replies. See outage_probe.h. */
+    PLAN_OUTAGE_PROBES = 1 << 28,
+    /* The last machine is a spare that starts lost disks again. See lost_disk.h. */
+    PLAN_FOUND = 1 << 24,
+    PLAN_WRONG_CLOCK = 1 << 25, /* One wall clock is wrong by hours. See expiry.h. */
+    /* The plan's keyspace is MODE multi. See multi_master.h and sites.h. */
+    PLAN_SITES = 1 << 26,
+    PLAN_LOCKS = 1 << 27, /* Adds clients that compete for a lock. See locks.h. */
+    /* Transactions span several shards. See cross_shard.h. */
+    PLAN_CROSS_SHARD = 1 << 29,
+    /* Cross-shard transactions also write to a keyspace that is created and dropped. */
+    PLAN_STRAYS = 1 << 30,
 };
 
 struct workload;
@@ -159,47 +209,59 @@ struct plan {
     uint32_t shards;
     uint32_t faults_ms;
     uint32_t traits;
-    bool queue_clients; /* clients that wait for jobs: job_queues.h */
-    bool
-        caching_clients; /* clients with a cache, that hear keyspace events: client_caching.h */
-    bool pubsub_clients;              /* clients that listen to a channel: pubsub.h */
-    uint32_t net_us_low, net_us_high; /* If both are equal, the delay never varies. */
+    bool queue_clients; /* Adds clients that block for jobs. See job_queues.h. */
+    /* Adds clients with a cache and keyspace events. See client_caching.h. */
+    bool caching_clients;
+    bool pubsub_clients; /* Adds publishers and subscribers. See pubsub.h. */
+    /* Range of the network delay. If both are equal, the delay never varies. */
+    uint32_t net_us_low, net_us_high;
     uint32_t sync_us_low, sync_us_high;
-    bool
-        crdt_clients; /* clients that write collections at all sites: multi_collections.h */
-    bool merges; /* the scorers also send PFADD, SETBIT and ZADD GT, and set more TTLs */
-    uint32_t first_feature; /* the level before FAULT_UPGRADE; 0: META_FEATURE */
+    /* Adds clients that write collections at every MODE multi replica. See
+     * multi_collections.h. */
+    bool crdt_clients;
+    /* The crdt_clients also send PFADD, SETBIT and ZADD GT, and set more TTLs. */
+    bool merges;
+    /* Feature level of the servers before FAULT_UPGRADE. 0 means META_FEATURE. */
+    uint32_t first_feature;
     struct plan_fault faults[PLAN_FAULTS_MAX];
-    enum mark marks[PLAN_MARKS_MAX]; /* to be reached over the plan's seeds */
+    /* Marks that at least one seed of this plan must reach. */
+    enum mark marks[PLAN_MARKS_MAX];
     uint32_t n_marks;
-    /* Of the keyspace "own", which is then the only one that is used; the first is what it is made
-     * with, but for PLAN_ANY_POLICY. */
+    /* Options for the plan's keyspace, which is named "own". If any are given, clients
+     * use "own" instead of the default keyspace. It is created with the first policy,
+     * unless PLAN_ANY_POLICY is set. */
     const char *policies[PLAN_POLICIES_MAX];
-    uint32_t
-        maxlag_ms; /* its MAXLAG: how old a state reads of it may see; 0: the newest */
-    uint32_t reply_ms; /* clients wait no longer than that; 0: they may */
-    /* Of the log's files, which are then used again as soon as can be; 0: by seed. */
+    /* MAXLAG of the plan's keyspace. 0 means that reads must not be stale. */
+    uint32_t maxlag_ms;
+    /* The run fails if a client waits longer for a reply. 0 means no limit. */
+    uint32_t reply_ms;
+    /* Size of WAL segments, whose files are then reused as early as possible. If 0, the
+     * seed chooses the size. */
     uint32_t segment_bytes;
-    bool
-        collection_clients; /* clients of collections have "own" to themselves: collections.h */
-    bool long_strings; /* they change parts of long strings instead */
-    bool small_hashes; /* The collectors check the field order of small hashes instead. */
-    const struct workload *workload; /* of further clients: workload.h; NULL: none */
+    /* Adds collection clients, which are the only users of the keyspace "own". See
+     * collections.h. */
+    bool collection_clients;
+    bool long_strings; /* The collection clients change parts of long strings instead. */
+    /* The collection clients check the field order of small hashes instead. */
+    bool small_hashes;
+    const struct workload *workload; /* An additional workload (workload.h), or NULL. */
 };
 
 extern const struct plan plans[];
 extern const uint32_t n_plans;
-const struct plan *plan_named(const char *name); /* NULL */
+/* Returns the plan with this name, or NULL. */
+const struct plan *plan_named(const char *name);
 /* Returns true if a special workload has the keyspace "own" to itself. */
 bool plan_reserves_keyspace(const struct plan *plan);
 
 struct schedule {
-    struct fault faults[SCHEDULE_MAX]; /* by time */
+    struct fault faults[SCHEDULE_MAX]; /* Sorted by start time. */
     bool left_out[SCHEDULE_MAX];
     uint32_t n;
 };
 
-/* Streams of randomness: one per concern, so that leaving a fault out moves nothing else. */
+/* Each part of the simulator has its own random number stream, so that omitting a fault
+ * does not shift the random numbers of the other parts. */
 enum prng_concern {
     PRNG_SCHEDULE = 1,
     PRNG_LIMITS,
@@ -207,11 +269,15 @@ enum prng_concern {
     PRNG_DISK,
     PRNG_SERVERS,
     PRNG_FAULTS,
-    PRNG_CLIENTS, /* + number of the client */
+    PRNG_CLIENTS, /* Each client adds its own offset to this value. */
 };
+/* Returns the random number stream of a seed for one part of the simulator. */
 struct prng prng_for(uint64_t seed, uint64_t concern);
 
-/* The machine that faults of some traits hit, and no other. */
+/* Returns the only machine that faults hit under PLAN_ONE_VICTIM, PLAN_POWER_VICTIM and
+ * PLAN_WRONG_CLOCK. */
 uint32_t plan_victim(const struct plan *plan, uint64_t seed);
+/* Fills `schedule` with the faults that the seed draws from the plan. */
 void schedule_draw(struct schedule *schedule, const struct plan *plan, uint64_t seed);
+/* Appends a line that describes the fault with index `number`. */
 void fault_tell(struct buf *out, uint32_t number, const struct fault *f);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Saves and restores an image of a machine's WAL files and storage engine. See
+ * restored_disk.h. */
 #include "sim/faults/restored_disk.h"
 
 #include "sim/checkers/checks.h"
@@ -9,7 +11,7 @@ struct disk_copy {
     struct kv_memory *kv;
 };
 
-/* ---- a copy ---- */
+/* ---- copying ---- */
 
 static void copy_files(struct world *w, const struct disk *from, struct disk *to)
 {
@@ -21,7 +23,7 @@ static void copy_files(struct world *w, const struct disk *from, struct disk *to
         const struct wal_file *f = &files[i];
         uint8_t *all = mem_alloc(&w->mem, f->length + 1);
         uint64_t got = 0;
-        /* Sectors that can't be read are no matter of this story. */
+        /* Plans with this fault have no unreadable sectors, so the read succeeds. */
         int error = disk_read((struct disk *)(uintptr_t)from, f->file, 0, all, f->length,
                               &got);
         if (error == 0) error = disk_create(to, f->file, f->length);
@@ -52,7 +54,7 @@ static int copy_keys(struct kv_job *job, struct kv_txn *txn)
     return error;
 }
 
-/* ---- how it is taken, and comes back ---- */
+/* ---- saving and restoring ---- */
 
 static bool votes(const struct machine *m)
 {

@@ -1,15 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* copies - an older copy of a machine's disk takes the place of the disk, as when a virtual machine is
- * put back to a snapshot.
+/* The restored-disk fault: a machine's disk is replaced by an older image, as when a
+ * virtual machine is reverted to a snapshot.
  *
- *     stopped, copied, started ──► it runs on ──► killed ──► started from the copy
+ * The server is killed, its disk is copied, and it restarts. Later it is killed again and
+ * restarts from the copy.
  *
- * Ordered shards do not promise to bear that (docs/operations.md), multi-master ones do.  So it happens
- * only to a machine that votes nowhere. */
+ * Only MODE multi guarantees to tolerate this (docs/operations/backup.md). The fault
+ * therefore hits only a machine that is not a voter in any other kind of shard. */
 #pragma once
 
 #include "sim/world/world.h"
 
+/* Saves an image of the disk. Does nothing if there is an image already, or if the server
+ * is not ready or is a voter. */
 void restored_disk_save(struct machine *m);
+/* Restarts the machine from the saved image. Discards the image instead if the server is
+ * not ready or is a voter. */
 void restored_disk_restore(struct machine *m);
-void restored_disk_drop(struct machine *m); /* the disk is lost, and the copy with it */
+/* Frees the saved image, if there is one. */
+void restored_disk_drop(struct machine *m);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The story of a run: the faults that a seed draws from a plan, and how they are told. */
+/* Draws the fault schedule of a run from its plan and seed, and prints faults. See
+ * plan.h. */
 #include <inttypes.h>
 
 #include "base/hash.h"
@@ -18,7 +19,7 @@ static uint32_t some_machine(const struct plan *plan, struct prng *p)
     return (uint32_t)prng_below(p, plan->machines);
 }
 
-/* Two sides, neither empty. */
+/* Splits the machines into two non-empty sides, and stores their masks in `a` and `b`. */
 static void draw_sides(const struct plan *plan, struct prng *p, struct fault *f)
 {
     const uint32_t all = (1u << plan->machines) - 1;
@@ -26,7 +27,7 @@ static void draw_sides(const struct plan *plan, struct prng *p, struct fault *f)
     if (plan->machines <= 1) return;
     f->a = (uint32_t)prng_range(p, 1, all - 1);
     f->b = all & ~f->a;
-    /* Sometimes a single link, so that the graph is not a partition. */
+    /* Sometimes cut only one link, so that a third machine still reaches both ends. */
     if (prng_chance(p, 400)) {
         const uint32_t from = (uint32_t)prng_below(p, plan->machines);
         const uint32_t step = (uint32_t)prng_range(p, 1, plan->machines - 1);
@@ -70,7 +71,8 @@ static struct fault draw_fault(const struct plan *plan, const struct plan_fault 
         if (f.n != 0) f.a = MACHINE_LEADER;
         f.n = 0;
         break;
-    case FAULT_REPLICAS: f.n = f.n / 2 * 2 + 1; break; /* 1, 3, 5 */
+    /* Round to an odd number: 1, 3 or 5. */
+    case FAULT_REPLICAS: f.n = f.n / 2 * 2 + 1; break;
     case FAULT_SERVER:
         f.a = (uint32_t)prng_below(p, plan->machines);
         f.b = (uint32_t)prng_below(p, plan->machines);
@@ -118,8 +120,9 @@ static void schedule_put(struct schedule *schedule, const struct fault *f)
     schedule->n++;
 }
 
-/* It comes in the middle.  Links are cut and machines stand still before it only: behind it the old
- * ones are to hear of it, and the others to be as busy as can be. */
+/* Moves the disaster towards the middle of the run, and partitions and pauses before it.
+ * Afterwards, the old servers must be able to learn of the recovery, and the other
+ * servers should be as busy as possible. */
 static void place_around_disaster(const struct plan *plan, struct fault *f)
 {
     const uint64_t faults_began_ns = plan->faults_ms * MS_NS;

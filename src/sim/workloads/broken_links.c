@@ -21,13 +21,14 @@
 enum {
     SUBSCRIBER = 3,
     BLOCKER = 4,
-    STABLE_MS =
-        10000, /* a dead connection is closed after 5 s; a quorum is lost 3 s later */
-    BALANCED_MS = 15000, /* leaders have moved back to where the controller wants them */
+    /* A dead connection is closed after 5 s, and a quorum is lost 3 s later. */
+    STABLE_MS = 10000,
+    /* By then, leaders have moved back to where the controller wants them. */
+    BALANCED_MS = 15000,
     PROMPT_MS = 1000,
     RELEASED_MS = 6000,
     CHECK_MS = 100,
-    KEYS = 4, /* few, so that most shards stay idle */
+    KEYS = 4, /* Few keys are used, so that most shards stay idle. */
 };
 
 enum request {
@@ -40,10 +41,10 @@ enum request {
 
 struct links_state {
     enum request last[WORKLOAD_CLIENTS];
-    uint64_t subscribed_ns; /* 0: the subscriber is not subscribed */
-    uint64_t received_ns;   /* when the subscriber last received anything */
-    uint64_t owed_ns;       /* when an undelivered message was published; 0: none */
-    uint64_t terms;         /* the sum over all replicas at the last check; 0: unknown */
+    uint64_t subscribed_ns; /* When the subscription began, or 0 if there is none. */
+    uint64_t received_ns;   /* When the subscriber last received anything. */
+    uint64_t owed_ns;       /* When an undelivered message was published, or 0. */
+    uint64_t terms; /* Sum of all replicas' terms at the last check, or 0 if unknown. */
 };
 
 /* ---- the network ---- */
@@ -193,7 +194,7 @@ static void subscriber_received(struct workload_client *m)
     all->received_ns = m->run->world->time.now_ns;
     all->owed_ns = 0;
     if (all->subscribed_ns == 0) all->subscribed_ns = all->received_ns;
-    m->waits = m->sleeps = true; /* for the next message */
+    m->waits = m->sleeps = true; /* Keep waiting for the next message. */
 }
 
 static void check_reply(struct workload_client *m, struct bytes reply)

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the client connection that caller.h describes. */
 #include "sim/workloads/caller.h"
 
 enum { PATIENCE_MS = 15000, DIAL_MS = 3000 };
@@ -7,7 +8,8 @@ void caller_ask(struct caller *c, const char *text)
 {
     const size_t sent = net_send(&c->world->net, c->stream, 0, bytes_of_str(text));
 
-    check(sent == strlen(text)); /* nothing else is on its way */
+    /* Requests are small enough to fit in the send window. */
+    check(sent == strlen(text));
     c->asked_ns = c->world->time.now_ns;
 }
 
@@ -56,7 +58,7 @@ static void take_bytes(struct caller *c)
 
 void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
 {
-    if (c->stream != s) { /* one given up before it was there */
+    if (c->stream != s) { /* The client abandoned this connection before it opened. */
         if (kind == INPUT_OPEN) net_close(&c->world->net, s, 0);
         return;
     }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* caller - the connection of a simulated client that asks one thing at a time, and goes to the next
- * server when one does not answer. */
+/* The connection of a simulated client. It sends commands to one server and passes the
+ * replies to callbacks. If the server does not reply in time, the connection moves to the
+ * next server. */
 #ifndef SENNIT_SIM_CALLER_H
 #define SENNIT_SIM_CALLER_H
 
@@ -10,24 +11,31 @@
 struct caller {
     struct world *world;
     uint32_t node;
-    struct net_stream *stream; /* NULL: not connected */
+    struct net_stream *stream; /* NULL if not connected. */
     bool up;
     uint32_t target, conns;
     struct buf in;
     uint64_t asked_ns;
-    /* Given to the one who asks; `gone` when the connection is, whatever was awaited. */
+    /* `answered` is called for each reply. `gone` is called when the connection ends,
+     * even if no reply was outstanding. */
     void (*answered)(void *ctx, const struct parsed_reply *a);
     void (*gone)(void *ctx);
-    /* In place of `answered`, for replies of any length; or NULL. */
+    /* If not NULL, this is called instead of `answered`, with the raw bytes of a reply of
+     * any length. */
     void (*replied)(void *ctx, struct bytes reply);
     void *ctx;
 };
 
+/* Handles a network event on the stream `s`. */
 void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind);
-/* Now and then.  Whether there is a connection to ask on; `waits`: for an answer. */
+/* Handles timeouts and reconnects, and must be called regularly. `waits` says whether a
+ * reply is due. Returns whether the connection is open. */
 bool caller_tick(struct caller *c, bool waits);
+/* Sends `text`, which holds one or more complete commands. */
 void caller_ask(struct caller *c, const char *text);
+/* Closes the connection and calls `gone`. */
 void caller_give_up(struct caller *c);
-void caller_next(struct caller *c); /* the next server is the one to ask */
+/* Makes the next connection go to the next server. */
+void caller_next(struct caller *c);
 
 #endif

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Manages the connections and timers of the basic clients, and passes each reply to the
+ * code that handles its operation. See client.h. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>
@@ -24,7 +26,6 @@ void client_put_str(struct buf *out, const char *text)
     client_put_arg(out, bytes_of_str(text));
 }
 
-/* A command of words parted by blanks. */
 void client_put_words(struct buf *out, const char *text)
 {
     uint32_t n = 1;
@@ -58,7 +59,7 @@ void client_expect(struct client *c, enum pending_kind kind, struct object *o,
                                                   .asked_ns = c->all->world->time.now_ns};
 }
 
-/* ---- connections ---- */
+/* ---- replies and connections ---- */
 
 static void check_latency(const struct client *c, const struct pending *p)
 {
@@ -115,7 +116,6 @@ static void take_bytes(struct client *c)
     client_send_output(c);
 }
 
-/* Nobody will answer any more: what was asked may have happened. */
 void client_give_up(struct client *c)
 {
     struct clients *cs = c->all;
@@ -149,7 +149,7 @@ void clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 
     check(index <= cs->n);
     struct client *c = &cs->list[index];
-    if (c->stream != s) { /* one given up before it was there */
+    if (c->stream != s) { /* The client abandoned this connection before it opened. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
         return;
     }
@@ -184,12 +184,12 @@ void client_dial(struct client *c, uint32_t target)
                          target, false);
 }
 
-/* ---- time ---- */
+/* ---- timers ---- */
 
 static void tick_later(struct client *c)
 {
     struct world *w = c->all->world;
-    /* Short gaps mostly, so that operations of several clients overlap. */
+    /* Most pauses are short, so that the operations of different clients overlap. */
     const uint64_t gap = c->pace *
                          prng_range(&c->prng, 1, prng_chance(&c->prng, 700) ? 60 : 400);
 
@@ -257,7 +257,7 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
     tick_later(c);
 }
 
-/* ---- the whole ---- */
+/* ---- lifecycle ---- */
 
 static const char *policy_of(const struct world *w)
 {
@@ -301,7 +301,9 @@ void clients_begin(struct world *w)
 {
     struct clients *cs = w->clients;
 
-    cs->asking = w->multi_clients == NULL; /* what they know holds where one leads */
+    /* These clients stay idle in MODE multi plans, because that mode is not
+     * linearizable. */
+    cs->asking = w->multi_clients == NULL;
     cs->snapshots_before = w->report.marks[MARK_snapshots];
     for (uint32_t i = 0; i < cs->n; i++)
         tick_later(&cs->list[i]);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Adds each completed backup to the histories of the basic clients (client.h), as a read
+ * of every object. The linearizability check then verifies the backup. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The bank workload of the basic clients (client.h). A bank is a set of account keys that
+ * is checked as one object. Clients move money between the accounts with MULTI and EXEC,
+ * with or without WATCH, and read all balances with MGET. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>
@@ -74,8 +77,9 @@ static void ask_watch(struct client *c, struct object *o)
     c->alone = true;
 }
 
-/* The balances that were read are written back with money moved from one account to
- * another, if nothing has changed. */
+/* Queues a transaction that moves money between two accounts by writing new balances.
+ * `read` is the value that was read after WATCH, so EXEC must abort if the bank has
+ * changed since. */
 static void ask_watched(struct client *c, struct object *o, uint32_t read)
 {
     int64_t balances[LINEAR_ACCOUNTS];
@@ -116,7 +120,8 @@ void client_ask_bank(struct client *c, struct object *o)
         ask_open_bank(c, o);
         return;
     }
-    if (!o->usable) return; /* its first write is not answered yet */
+    /* The MSET that creates the bank has not been acknowledged. */
+    if (!o->usable) return;
     if (what < 30)
         client_ask_read(c, o);
     else if (what < 70 || c->n_pending > 0)
@@ -125,7 +130,6 @@ void client_ask_bank(struct client *c, struct object *o)
         ask_watch(c, o);
 }
 
-/* Four balances in a row; all null: the bank is not there. */
 uint32_t client_bank_from_reply(struct clients *cs, const struct object *o,
                                 const struct parsed_part *parts)
 {
@@ -143,7 +147,8 @@ uint32_t client_bank_from_reply(struct clients *cs, const struct object *o,
     return bank_value(cs, balances);
 }
 
-/* The answer of EXEC ends a transaction; those before it only matter if they refuse. */
+/* The reply to EXEC decides the outcome. Replies to the queued commands matter only if
+ * they are errors. */
 void client_end_exec(struct client *c, const struct pending *p,
                      const struct parsed_reply *a)
 {

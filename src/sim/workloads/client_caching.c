@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the client-side caching workload and its checks. See client_caching.h. */
 #include "sim/workloads/client_caching.h"
 
 #include <stdio.h>
@@ -9,26 +10,34 @@
 enum {
     CLIENTS = 3,
     WRITERS = 2,
-    KEYS = 1024, /* own:C0 ...: each is written for KEY_MS */
+    /* Number of cached keys (own:C0 ...). Each is written for KEY_MS and then left
+     * alone. */
+    KEYS = 1024,
     KEY_MS = 100,
-    WRITES = 4096,   /* own:E0 ...: each is written once */
-    AUDITED = 40,    /* so many of the last keys are read although they are cached */
-    STALE_MS = 4000, /* a deposed leader has noticed by then */
+    /* Number of keys for keyspace events (own:E0 ...). Each is written once. */
+    WRITES = 4096,
+    /* This many recent keys are read again although they are cached, to detect stale
+     * values. */
+    AUDITED = 40,
+    /* Longest time that a value may stay stale. A deposed leader has noticed its state by
+     * then. */
+    STALE_MS = 4000,
     TICK_MS = 30,
     KEY_PREFIX_BYTES = sizeof "own:C" - 1,
 };
 
 struct cached {
-    uint64_t read_ns;  /* 0: it is not in the cache */
-    int64_t value;     /* -1: no such key */
-    uint64_t stale_ns; /* since when another is known; 0: none is */
+    uint64_t read_ns;  /* When the value was cached, or 0 if it is not cached. */
+    int64_t value;     /* -1 if the key did not exist. */
+    uint64_t stale_ns; /* Since when the cached value is known to be stale, or 0. */
 };
 
-struct caching_client { /* or a writer */
+/* A caching client or a writer. */
+struct caching_client {
     struct caching_clients *all;
     struct prng prng;
     struct caller caller;
-    uint32_t waits; /* for so many answers */
+    uint32_t waits; /* Number of outstanding replies. */
     enum { ASKED_NOTHING = 0, ASKED_OTHER, ASKED_KEY, ASKED_WRITE } asked;
     uint32_t key;
     struct cached cache[KEYS];
@@ -40,7 +49,9 @@ struct caching_clients {
     struct caching_client list[CLIENTS + WRITERS];
     uint64_t begun_ns;
     uint32_t writes,
-        found; /* found: in the end, all that were announced before this one */
+        /* Number of writes sent, and the index of the next write that the final reads
+         * must confirm (E2). */
+        found;
     bool announced[WRITES];
     bool ends;
 };
@@ -51,7 +62,8 @@ static uint32_t key_now(const struct caching_clients *all)
                       KEYS);
 }
 
-/* False: the key is not one of these. */
+/* Parses the number after `prefix` into `n`. Returns false if the key does not have that
+ * form. */
 static bool number_of(struct bytes key, const char *prefix, int64_t *n)
 {
     return key.len > KEY_PREFIX_BYTES && memcmp(key.at, prefix, KEY_PREFIX_BYTES) == 0 &&
@@ -59,7 +71,7 @@ static bool number_of(struct bytes key, const char *prefix, int64_t *n)
                (struct bytes){key.at + KEY_PREFIX_BYTES, key.len - KEY_PREFIX_BYTES}, n);
 }
 
-/* ---- what comes ---- */
+/* ---- replies and push messages ---- */
 
 static void pushed(struct caching_client *c, const struct parsed_reply *a)
 {
@@ -92,7 +104,8 @@ static void keep(struct caching_client *c, const struct parsed_part *reply)
     if (at->value != value && at->stale_ns == 0) at->stale_ns = w->time.now_ns;
 }
 
-/* All that was read before this write was sent is stale, unless the write may be lost. */
+/* Marks the cached values that were read before this acknowledged write was sent as
+ * stale. Plans that may lose the write are exempt. */
 static void written(const struct caching_client *writer)
 {
     const struct world *w = writer->all->world;
@@ -105,7 +118,8 @@ static void written(const struct caching_client *writer)
     }
 }
 
-/* With each answer: only then is the server known to run. */
+/* Checks E3. This runs only when a reply arrives, because only then is the server known
+ * to be running. */
 static void check_results(const struct caching_client *c)
 {
     struct world *w = c->all->world;
@@ -144,7 +158,7 @@ static void gone(void *ctx)
     memset(c->heard, 0, sizeof c->heard);
 }
 
-/* ---- what is asked ---- */
+/* ---- requests ---- */
 
 static void write_next(struct caching_client *c)
 {
@@ -207,7 +221,7 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
                 on_tick, w, number, 0);
 }
 
-/* ---- the whole ---- */
+/* ---- lifecycle ---- */
 
 struct caching_clients *caching_clients_new(struct world *w)
 {

@@ -1,17 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* cacher - clients that keep a cache by CLIENT TRACKING and hear keyspace events, while others write.
- * A key is written for a moment and then never again, so no later write hides a missing invalidation.
+/* A workload for client-side caching. Some clients keep a cache with CLIENT TRACKING and
+ * subscribe to keyspace events, while other clients write. Each key is written only for a
+ * short time, so that no later write hides a missing invalidation.
  *
- *   E1  a connection hears of a write once at most
- *   E2  a write that was announced is there in the end
- *   E3  a cached value that was overwritten or lost is invalidated within seconds */
+ *   E1  A connection receives the event for a write at most once.
+ *   E2  A write whose event was received is never lost.
+ *   E3  A cached value that was overwritten or lost is invalidated within seconds. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct caching_clients *caching_clients_new(
-    struct world *w); /* NULL: the plan has none */
+/* Creates the clients. Returns NULL if the plan does not use this workload. */
+struct caching_clients *caching_clients_new(struct world *w);
+/* Handles a network event on a client's connection. */
 void caching_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+/* Starts the clients, if the plan has them. */
 void caching_clients_begin(struct world *w);
-void caching_clients_finish(struct world *w); /* all that was announced is read */
+/* Stops the writers, and makes one client read every key whose event was received. */
+void caching_clients_finish(struct world *w);
+/* Returns whether every write whose event was received has been found (E2). */
 bool caching_clients_finished(struct world *w);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Creates the objects of the basic clients (client.h), sends random operations on
+ * registers and counters, and records the replies in each object's history. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>
@@ -80,9 +82,10 @@ uint32_t client_op_add(struct clients *cs, struct object *o, const struct linear
     return o->n_ops++;
 }
 
-/* ---- asking ---- */
+/* ---- requests ---- */
 
-/* A value as histories know it: large ones by length and hash. */
+/* Returns the number that histories use for a value. Large values are identified by
+ * length and hash. */
 static uint32_t value_of(struct clients *cs, struct bytes b)
 {
     char text[64];
@@ -144,7 +147,7 @@ static void ask_set(struct client *c, struct object *o, struct linear_op op,
     op.lapses = deadlines && prng_chance(&c->prng, 400);
     const uint32_t extra = op.lapses ? 2 : 0;
     if (op.kind == LINEAR_WRITE_EQUAL) {
-        /* The value that it may have now: one that this history has written. */
+        /* Guess the current value by picking a recent write from the history. */
         uint32_t guess = written;
         for (uint32_t i = o->n_ops; i-- > 0 && guess == written;)
             if (o->ops[i].kind == LINEAR_WRITE && prng_chance(&c->prng, 600))
@@ -172,7 +175,7 @@ static void ask_set(struct client *c, struct object *o, struct linear_op op,
     client_expect(c, PENDING_SINGLE, o, client_op_add(cs, o, &op), 1);
 }
 
-/* NAME key [argument] */
+/* Queues the command `name key [argument]`, and records its operation. */
 static void ask_plain(struct client *c, struct object *o, const struct linear_op *op,
                       const char *name, const struct bytes *argument)
 {
@@ -188,7 +191,8 @@ static void ask_register(struct client *c, struct object *o)
     const bool large = (c->all->world->plan->traits & (PLAN_LARGE | PLAN_MIDDLING)) != 0;
     const bool absent_often = (c->all->world->plan->traits & PLAN_KEYSPACES) != 0 &&
                               prng_chance(&c->prng, 200);
-    const uint64_t what = absent_often ? 90 : prng_below(&c->prng, 100); /* 90: DEL */
+    /* 90 selects DEL below. */
+    const uint64_t what = absent_often ? 90 : prng_below(&c->prng, 100);
     const struct bytes long_time = BYTES_OF("1000000");
     struct buf value = buf_new(&c->all->world->mem);
 
@@ -252,7 +256,8 @@ static void ask_of(struct client *c, struct object *o)
     }
 }
 
-/* Where every follower is a voter two of them and any majority meet. */
+/* Returns whether the client should send WAIT 2 now. This is done only with three
+ * machines, where two followers overlap with every majority. */
 static bool asks_for_copies(struct client *c)
 {
     return clients_are_lossy(c->all) && c->all->world->plan->machines == 3 &&
@@ -269,7 +274,6 @@ void client_ask(struct client *c)
     ask_of(c, object_for(c->all, &c->prng));
 }
 
-/* Much of one object at once, so that the order in which it takes effect shows. */
 void client_ask_pipeline(struct client *c)
 {
     struct object *o = object_for(c->all, &c->prng);
@@ -279,7 +283,7 @@ void client_ask_pipeline(struct client *c)
         ask_of(c, o);
 }
 
-/* ---- answers ---- */
+/* ---- replies ---- */
 
 bool client_text_begins(struct bytes b, const char *word)
 {
@@ -288,7 +292,6 @@ bool client_text_begins(struct bytes b, const char *word)
     return b.len >= len && memcmp(b.at, word, len) == 0;
 }
 
-/* Whether it happened, as the error says; unknown codes are a failure of their own. */
 enum op_state client_state_of_error(struct clients *cs, struct bytes text)
 {
     static const char *const no[] = {"NOLEADER ",  "NOQUORUM ", "FULL ",
@@ -410,7 +413,6 @@ void client_end_single(struct client *c, const struct pending *p,
     c->wrote_op = p->op;
 }
 
-/* The write that it was about is there then, or the answer says that it is not. */
 void client_end_wait(struct client *c, const struct parsed_part *answer)
 {
     struct clients *cs = c->all;

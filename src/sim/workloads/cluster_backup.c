@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the client that backs up all shards together. See cluster_backup.h. */
 #include "sim/workloads/cluster_backup.h"
 
 #include <inttypes.h>
@@ -10,11 +11,12 @@
 
 enum { GROUPS_MAX = 16 };
 
-struct one { /* at one server */
+/* The connection to one server. */
+struct one {
     struct cluster_backup_client *all;
     struct caller caller;
     bool waits;
-    uint32_t groups[GROUPS_MAX]; /* that it leads */
+    uint32_t groups[GROUPS_MAX]; /* The groups that this server leads and holds. */
     uint32_t n;
 };
 
@@ -24,14 +26,15 @@ struct cluster_backup_client {
     struct one list[PLAN_MACHINES_MAX];
     enum { RESTS = 0, HOLDS, FIXES, TAKES } phase;
     uint32_t n_waiting;
-    uint32_t server, group; /* TAKES: at which we are */
-    bool failed;            /* this time */
+    /* In phase TAKES, the current server and the index of its next group. */
+    uint32_t server, group;
+    bool failed; /* The current attempt has failed. */
     bool finishing, finished;
     uint64_t begun_ns;
     struct backup_contents copy;
 };
 
-/* ---- asking ---- */
+/* ---- requests ---- */
 
 static void ask(struct one *c, const char *text)
 {
@@ -71,7 +74,8 @@ static void fix(struct cluster_backup_client *h)
         if (h->list[i].n > 0) ask(&h->list[i], "BACKUP FIX\r\n");
 }
 
-/* The next shard's copy, of this server or the one after it. */
+/* Starts the backup of the next shard, or records the whole backup if no shard is
+ * left. */
 static void take(struct cluster_backup_client *h)
 {
     char text[40];
@@ -94,7 +98,7 @@ static void take(struct cluster_backup_client *h)
     h->phase = RESTS;
 }
 
-/* ---- answers ---- */
+/* ---- replies ---- */
 
 static void refused(struct one *c, struct bytes text)
 {
@@ -168,7 +172,7 @@ static void lose_reply(void *ctx)
     h->failed = h->failed || h->phase != RESTS;
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 void cluster_backup_client_stream(struct world *w, struct net_stream *s,
                                   enum input_kind kind)
@@ -232,7 +236,8 @@ void cluster_backup_client_begin(struct world *w)
     if (w->cluster_backup_client != NULL) on_tick(w, 0, 0);
 }
 
-/* A copy that was begun in the storm does not count. */
+/* Abandon the current attempt, because B5 needs a backup that begins in the quiet
+ * period. */
 void cluster_backup_client_finish(struct world *w)
 {
     if (w->cluster_backup_client == NULL) return;

@@ -1,19 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* holder - a client that takes copies of all shards together (BACKUP HOLD, FIX), one connection to each
- * server.
+/* A client that takes consistent backups of all shards with BACKUP HOLD and BACKUP FIX.
+ * It has a connection to each server.
  *
- *   B4  each transaction over several shards is in all of its shards' copies or in none, and what was
- *       answered before the first question is there: across_copied()
- *   B5  once the storm is over there are some to be had
- */
+ *   B4  A cross-shard transaction is in the backups of all its shards or of none.
+ *       Every transaction acknowledged before BACKUP HOLD is in the backup.
+ *       cross_shard_check.c checks this rule.
+ *   B5  A backup succeeds in the quiet period after the faults. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct cluster_backup_client *cluster_backup_client_new(
-    struct world *w); /* NULL: the plan has none */
+/* Creates the client. Returns NULL unless the plan has PLAN_BACKUPS and
+ * PLAN_CROSS_SHARD. */
+struct cluster_backup_client *cluster_backup_client_new(struct world *w);
+/* Handles a network event on one of the client's connections. */
 void cluster_backup_client_stream(struct world *w, struct net_stream *s,
                                   enum input_kind kind);
+/* Starts the client, if the plan has it. */
 void cluster_backup_client_begin(struct world *w);
-void cluster_backup_client_finish(struct world *w); /* once more, and then no more */
+/* Makes the client take one last backup. */
+void cluster_backup_client_finish(struct world *w);
+/* Returns whether the last backup has succeeded. */
 bool cluster_backup_client_finished(struct world *w);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the collection workload and its checks. collections.h defines the terms. */
 #include "sim/workloads/collections.h"
 
 #include <stdio.h>
@@ -13,7 +14,8 @@
 enum {
     CLIENTS = 3,
     STEPS_MAX = 16,
-    NUMBER_FIRST = 10000, /* so that all in a trail have five digits */
+    /* The first transaction number. All numbers in the trail then have five digits. */
+    NUMBER_FIRST = 10000,
     NUMBER_BYTES = 5,
     AUDIT_MS = 400,
     TOLD_MAX = 60,
@@ -23,21 +25,25 @@ enum {
 
 enum ending { ENDS_WELL = 0, ENDS_FAILING, ENDS_ASTRAY, ENDS_SPENT, ENDINGS };
 
-/* The last line of a script, which has its replies in `told`; and how the answer begins. */
+/* For each way in which a script can end: its last line, and the start of the expected
+ * error. The script keeps its replies in the Lua variable `told`. */
 static const struct {
     const char *line, *error;
 } endings[ENDINGS] = {
     [ENDS_WELL] = {"return told", NULL},
     [ENDS_FAILING] = {"redis.call('GET')", "-ERR Wrong number of args"},
-    /* The key is another shard's. */
+    /* The key "elsewhere" belongs to another shard. */
     [ENDS_ASTRAY] = {"redis.call('GET', 'elsewhere')", "-ERR Script attempted"},
-    /* That call counts for all steps at once.  A loop would take 0.2 s. */
+    /* This call uses up all of the script's steps immediately. A loop would take 0.2
+     * s. */
     [ENDS_SPENT] = {"pcall(string.rep, '', 1e9) return told",
                     "-ERR the script was stopped"},
 };
 #define SCRIPT_OF_ONE "local told = redis.pcall(unpack(ARGV))"
-/* ARGV has the number for the trail, and then commands, each behind the count of its words.  The trail gets
- * one digit first and the others last, so that its length shows a script that is there in part. */
+/* The script for a whole transaction. ARGV holds the transaction number, followed by the
+ * commands, each preceded by its argument count. The script appends one digit to the
+ * trail first and the other digits last, so the trail's length reveals a partly applied
+ * script. */
 #define SCRIPT_OF_ALL                                                                    \
     "local told, at = {redis.call('GET', KEYS[1])}, 2 "                                  \
     "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(1, 1)) end "       \
@@ -47,45 +53,50 @@ static const struct {
     "end "                                                                               \
     "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(2)) end"
 
-struct deed { /* a transaction */
+/* One transaction. */
+struct deed {
     struct model_step steps[STEPS_MAX];
     uint32_t n;
-    uint32_t number;    /* in the trail; 0: it only reads */
-    bool scripted;      /* all of it is one script, and no EXEC */
-    enum ending ending; /* of that script, or of one around the last step */
+    /* The number appended to the trail, or 0 if the transaction only reads. */
+    uint32_t number;
+    bool scripted; /* The whole transaction is one script instead of an EXEC. */
+    /* How the script ends. In an EXEC, this applies to a script around the last step. */
+    enum ending ending;
 };
 
 struct collection_client {
     struct collection_clients *all;
     struct prng prng;
     struct caller caller;
-    uint32_t waits;   /* for so many answers; the last one is judged */
-    struct deed deed; /* no steps: it has asked something else */
+    uint32_t waits; /* Number of outstanding replies. Only the last is checked. */
+    /* The current transaction. It has no steps if the client sent another command. */
+    struct deed deed;
     struct collection_model model;
-    struct buf trail; /* that the model has gone through */
-    uint32_t owed;    /* the number that its connection's next trail must have; 0: none */
-    bool surveys;     /* with what it waits for */
-    uint32_t surveyed; /* keys, in the calm */
+    struct buf trail; /* The transactions that `model` has applied. */
+    /* The number that the next trail on this connection must contain, or 0. */
+    uint32_t owed;
+    bool surveys;      /* The current transaction is one of the final reads. */
+    uint32_t surveyed; /* Number of keys that the final reads have covered. */
 };
 
 struct collection_clients {
     struct world *world;
     enum model_kind kind;
     struct collection_client list[CLIENTS];
-    struct buf deeds; /* those that write, by their numbers */
+    struct buf deeds; /* All transactions that write, indexed by number - NUMBER_FIRST. */
     struct buf text, words;
-    struct hmap states; /* trees.h */
+    struct hmap states; /* State for trees_audit(). */
     bool ends, tidy;
 };
 
-/* ---- asking ---- */
+/* ---- requests ---- */
 
 static bool is_stopped(const struct deed *d)
 {
     return d->ending == ENDS_ASTRAY || d->ending == ENDS_SPENT;
 }
 
-/* Two words. */
+/* Appends two arguments: EVAL or EVAL_RO, and the script. */
 static void put_eval(struct reply *r, const struct deed *d, const char *script,
                      enum ending ending)
 {
@@ -127,8 +138,10 @@ static void put_exec(struct collection_client *c)
     c->waits = 3 + d->n + (d->number != 0);
 }
 
-/* Its reply begins as that of the EXEC.  Keys beside the trail are named or not.  A script that is
- * to be stopped names all, so that script_halves is caught only where a whole script is seen in part. */
+/* Appends the transaction as one script, whose reply starts like that of the EXEC form.
+ * Keys other than the trail are declared at random. A script that will be aborted
+ * declares all its keys, so that the mutant script_halves is caught only when a script is
+ * visible in part. */
 static void put_script(struct collection_client *c)
 {
     const struct deed *d = &c->deed;
@@ -176,7 +189,8 @@ static bool has_tag_of_trail(const struct model_step *step)
 
 static void act(struct collection_client *c)
 {
-    /* Several shards are not flushed at one moment, nor reached by one script. */
+    /* With several shards, a flush is not atomic, and a script can reach only one
+     * shard. */
     const bool one_shard = strstr(clients_policy(c->all->world), "SHARDS") == NULL;
     struct deed *d = &c->deed;
 
@@ -186,7 +200,8 @@ static void act(struct collection_client *c)
         caller_ask(&c->caller, "KEYSPACE FLUSH own\r\n");
         return;
     }
-    /* A read by itself has a follower show what it has received (READ any). */
+    /* Under READ any, a read outside a transaction makes a follower show the uncommitted
+     * writes that it has received. */
     if (prng_chance(&c->prng, 150)) {
         c->waits = 1;
         caller_ask(&c->caller, "STRLEN " TRAIL "\r\n");
@@ -203,7 +218,8 @@ static void act(struct collection_client *c)
         d->n += n;
         left--;
     }
-    /* A script around a step names one key, and would go astray at a second. */
+    /* A script around one step declares only one key, so it cannot wrap a step with two
+     * keys. */
     const struct model_step *last = &d->steps[d->n - 1];
     if (!d->scripted && last->key != last->other) d->ending = ENDS_WELL;
     ask(c);
@@ -220,7 +236,7 @@ static void survey(struct collection_client *c)
     ask(c);
 }
 
-/* ---- judging ---- */
+/* ---- checking ---- */
 
 static struct bytes run(struct collection_client *c, const struct model_step *step)
 {
@@ -247,7 +263,7 @@ static void follow(struct collection_client *c, struct bytes trail)
         !bytes_equal(buf_bytes(&c->trail), (struct bytes){trail.at, c->trail.len})) {
         c->model = (struct collection_model){0};
         c->trail.len = 0;
-        c->owed = 0; /* flushed */
+        c->owed = 0; /* The keyspace was flushed, or writes were lost. */
     }
     while (c->trail.len < trail.len) {
         const struct bytes text = {trail.at + c->trail.len, NUMBER_BYTES};
@@ -304,8 +320,8 @@ static void check_results(struct collection_client *c, struct cursor in)
     check(bytes_equal(told, BYTES_OF("$-1\r\n")) || reply_read_bulk(&first, &trail));
     follow(c, trail);
 
-    const struct collection_model before =
-        c->model; /* the next trail may lack this one */
+    /* Restore the model afterwards, because the next trail may lack this transaction. */
+    const struct collection_model before = c->model;
     for (uint32_t i = 0; i < c->deed.n; i++) {
         struct bytes expected = run(c, &c->deed.steps[i]);
         check(reply_read_whole(&in, &told));
@@ -321,7 +337,8 @@ static void check_results(struct collection_client *c, struct cursor in)
     c->all->world->report.marks[MARK_collected]++;
 }
 
-/* An empty trail could be flushed unseen. */
+/* Notes that the next trail must contain this transaction (E4). An empty trail is exempt,
+ * because a flush after it could not be detected. */
 static void owe(struct collection_client *c)
 {
     if (c->trail.len > 0 && !(c->all->world->plan->traits & PLAN_LOSSY))
@@ -338,7 +355,8 @@ static void answered(void *ctx, struct bytes reply)
 
     if (--c->waits > 0) return;
     if (d->n == 0) {
-        if (reply_read_int(reply, &n)) check_length(c, (size_t)n); /* STRLEN */
+        /* This is the reply to STRLEN. */
+        if (reply_read_int(reply, &n)) check_length(c, (size_t)n);
         return;
     }
     const bool is_error = is_stopped(d) || (d->scripted && d->ending == ENDS_FAILING);
@@ -362,7 +380,7 @@ static void answered(void *ctx, struct bytes reply)
     caller_give_up(&c->caller);
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 static void gone(void *ctx)
 {
@@ -387,7 +405,8 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
     if (c->surveyed == MODEL_KEYS) return;
     if (caller_tick(&c->caller, c->waits > 0) && c->waits == 0)
         (c->all->ends ? survey : act)(c);
-    /* In bursts, so that several entries are staged at once. */
+    /* Send a burst in the first 50 ms of each second, so that several entries are staged
+     * together. */
     const uint64_t most_ms = w->time.now_ns % SEC_NS < 50 * MS_NS ? 5 : 200;
     timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS),
                 on_tick, w, number, 0);

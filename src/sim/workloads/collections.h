@@ -1,28 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* collector - clients that share some collections, or long strings, in the plan's keyspace, and write them by EXEC and scripts.
+/* A workload whose clients share a few collections or long strings in the plan's
+ * keyspace, and write them with EXEC and scripts.
  *
- * Each transaction reads the trail, a string, and one that writes appends its number to it.  So each answer
- * tells which writes its replica has had, in which order, whatever was lost or is uncertain; the model (collection_model.h)
- * goes through the same ones.  That a string is kept as its keyspace promises is the business of other clients.
+ * Each transaction reads a string key called the trail, and each writing transaction
+ * appends its number to the trail. Every reply therefore shows which writes the replica
+ * has applied and in which order, even after lost or uncertain writes. The client replays
+ * those writes in the model (collection_model.h). The basic clients (client.h) test the
+ * guarantees for plain strings, on which this workload relies.
  *
- * A transaction is an EXEC, with scripts around some of its commands, or one script as a whole.  Some scripts
- * write and then fail by themselves, and their writes stay.  Others write and are stopped, by the limit of steps
- * or by a key of another shard.
+ * A transaction is either one script or an EXEC with scripts around some commands. Some
+ * scripts write and then fail, and their writes stay. Other scripts write and are then
+ * aborted, by the step limit or by a key of another shard.
  *
- *   E1  every reply is the model's
- *   E2  no trail has a transaction whose script was stopped, or a part of a script
- *   E3  in the calm all can be read, and then nothing is left to expire or to sweep
- *   E4  a connection's next trail has the write that was answered before, also if its script has failed; but
- *       for plans where answers may be lost
- */
+ *   E1  Every reply matches the model.
+ *   E2  No trail contains an aborted transaction or a part of a script.
+ *   E3  In the quiet period all keys can be read, and eventually nothing is left
+ *       to expire or sweep.
+ *   E4  The next trail on a connection contains the write acknowledged before it,
+ *       even if its script failed. Plans that may lose writes are exempt. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct collection_clients *collection_clients_new(
-    struct world *w); /* NULL: the plan has none */
+/* Creates the clients. Returns NULL if the plan does not use this workload. */
+struct collection_clients *collection_clients_new(struct world *w);
+/* Handles a network event on a client's connection. */
 void collection_clients_stream(struct world *w, struct net_stream *s,
                                enum input_kind kind);
+/* Starts the clients and the periodic audit of the stores (trees.h). */
 void collection_clients_begin(struct world *w);
+/* Makes each client stop writing and read every key. */
 void collection_clients_finish(struct world *w);
+/* Returns whether all keys have been read and nothing is left to expire or sweep. */
 bool collection_clients_finished(struct world *w);

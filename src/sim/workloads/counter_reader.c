@@ -12,11 +12,12 @@
 enum { WRITERS = 2 };
 
 struct reader {
-    int64_t seen[WRITERS]; /* the highest value of each counter on this connection */
+    int64_t seen[WRITERS]; /* The highest value of each counter on this connection. */
     uint32_t connection;
-    uint32_t counter; /* of the pending request */
+    uint32_t counter; /* The counter of the pending request. */
     bool increments;
-    bool finishing, finished; /* the last request, sent after all faults have ended */
+    /* The last request, sent after all faults have ended, is pending or has succeeded. */
+    bool finishing, finished;
 };
 
 struct readers {

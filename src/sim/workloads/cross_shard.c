@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Sends the transactions of the cross-shard workload, and records their replies and their
+ * committed effects. cross_shard_state.h defines the terms. */
 #include "sim/workloads/cross_shard_state.h"
 
 #include <inttypes.h>
@@ -18,7 +20,7 @@ void *cross_shard_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap, si
     return mem_resize(mem, old, had * size, *cap * size);
 }
 
-/* ---- what is asked ---- */
+/* ---- requests ---- */
 
 static uint32_t key_at(struct cross_shard *x, uint32_t place)
 {
@@ -54,7 +56,8 @@ static void draw_touch(struct one *c, const struct deed *d, struct touch *t)
     t->under = (exec && !t->deletes) || d->form == FORM_APPEND ? t->key : NO_KEY;
 }
 
-/* The first key has its own word as well, so that it is there to be moved. */
+/* Makes the EXEC rename or copy its first key to its second key. The EXEC appends to the
+ * first key beforehand, so that the key exists. */
 static void draw_move(struct one *c, struct deed *d)
 {
     struct touch *from = &d->of[0], *to = &d->of[1];
@@ -77,7 +80,8 @@ static uint32_t draw_ttl_ms(struct one *c)
 
 static void draw_touches(struct one *c, struct deed *d)
 {
-    const bool busy = prng_chance(&c->prng, 500); /* some keys are wanted most */
+    /* Half of the transactions compete for the same keys. */
+    const bool busy = prng_chance(&c->prng, 500);
     const uint32_t from = busy ? 0 : (uint32_t)prng_below(&c->prng, PLACES);
     const bool exec = d->form == FORM_EXEC;
     const bool only_reads = exec && prng_chance(&c->prng, 150);
@@ -101,7 +105,8 @@ static void draw_touches(struct one *c, struct deed *d)
                 prng_chance(&c->prng, 300);
 }
 
-/* The same keys as the WATCH before it.  Those that it does not write it only watches. */
+/* Gives the EXEC the keys of the preceding WATCH. It writes the first key and a random
+ * subset of the others. */
 static void take_watched(struct one *c, struct deed *d, const struct deed *watch)
 {
     d->watched = true;
@@ -124,8 +129,9 @@ static void put_keys(struct buf *out, const char *name, const struct deed *d,
     buf_putf(out, "\r\n");
 }
 
-/* In a transaction over shards a script names its keys.  Alone it makes one up, in the shard of the one
- * that it names. */
+/* Appends an APPEND command, sometimes wrapped in a script. In a cross-shard transaction,
+ * the script declares its key. If it runs `alone`, the script builds the key name and
+ * declares a different key of the same shard. */
 static void put_append(struct buf *out, const struct touch *t, uint32_t word, bool alone)
 {
     const uint32_t key = t->key;
@@ -144,7 +150,8 @@ static void put_append(struct buf *out, const struct touch *t, uint32_t word, bo
                  key, word);
 }
 
-/* From the first key to the second.  A key that goes so comes again. */
+/* Appends a RENAME or COPY from the first key to the second. After a RENAME, the first
+ * key is written again. */
 static void put_moved(struct buf *out, const struct deed *d, uint32_t word)
 {
     const bool copies = d->moves == FORM_COPY;
@@ -196,7 +203,8 @@ static void put_new(struct buf *out, const struct deed *d, uint32_t word)
     if (d->in_multi) buf_putf(out, "EXEC\r\n");
 }
 
-/* It can't come while `default` has such keys. */
+/* Appends commands that drop or create the keyspace "stray". Keys with that prefix in the
+ * default keyspace would prevent the creation, so they are deleted first. */
 static void put_keyspace(struct buf *out, uint32_t word)
 {
     if (word % 2 == 0)
@@ -274,9 +282,10 @@ static void ask(struct one *c)
     if (d->form == FORM_EXEC) faults_moment(x->world, MOMENT_ASKED, c->caller.target);
 }
 
-/* ---- answers ---- */
+/* ---- replies ---- */
 
-/* An error that promises something else than these is a failure of its own. */
+/* Returns the outcome that an error reply implies. Fails the run if the error is neither
+ * safe to retry nor uncertain. */
 static enum deed_state state_of_error(const struct one *c, const struct deed *d,
                                       struct bytes text)
 {
@@ -307,7 +316,8 @@ static uint64_t take_length(struct one *c, const struct parsed_part *p)
     return (uint64_t)p->n;
 }
 
-/* The second key has what the first one had when it was moved. */
+/* Checks the reply to RENAME or COPY in an EXEC. The second key now has the length that
+ * the first key had. */
 static void take_moved(struct one *c, struct deed *d, const struct parsed_part **p)
 {
     const bool copies = d->moves == FORM_COPY;
@@ -346,7 +356,7 @@ static void take_replies(struct one *c, struct deed *d, const struct parsed_part
         take_exec(c, d, p);
         return;
     }
-    p += d->in_multi && form_moves(d->form); /* SET */
+    p += d->in_multi && form_moves(d->form); /* Skip the reply to SET. */
     for (uint32_t i = 0; i < d->n; i++)
         if (d->of[i].reads) take_read(&d->of[i], p++);
     if (d->form == FORM_APPEND) d->of[0].length = take_length(c, p);
@@ -387,7 +397,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     if (d->form == FORM_WATCH && c->answers_left == 2 && p->type == '-')
         c->watches = false;
     if (--c->answers_left > 0) {
-        d->lacks |= p->type == '-'; /* what it was to move */
+        d->lacks |= p->type == '-'; /* The SET of the source key may have failed. */
         return;
     }
     world_log(w,
@@ -405,7 +415,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
         note_done(w, d, c->deed);
         end_deed(c, DEED_DONE);
     }
-    /* It may watch all the same. */
+    /* The WATCH may be in effect despite the error, so reconnect. */
     if (d->form == FORM_WATCH && !c->watches) caller_give_up(&c->caller);
 }
 
@@ -418,7 +428,7 @@ static void lose_reply(void *ctx)
     c->watches = false;
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 void cross_shard_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
@@ -498,9 +508,10 @@ bool cross_shard_forgotten(struct world *w)
     return true;
 }
 
-/* ---- the log ---- */
+/* ---- committed log entries ---- */
 
-/* Its number, behind the text before it. */
+/* Returns the last word of a value, which is the number of the transaction that wrote it.
+ * Stores the length of the preceding text in `before`. */
 static uint32_t last_word(struct bytes value, size_t *before)
 {
     int64_t word = 0;
@@ -519,7 +530,9 @@ static void add_version(struct cross_shard *x, uint32_t number, struct version v
     struct key *k = &x->keys[number];
 
     check(number < x->n_keys && v.deed < x->n_deeds);
-    /* Nobody sees more than the last that a transaction makes of a key.  APPENDs share entries. */
+    /* Only a transaction's last write to a key is visible, so it replaces an earlier
+     * version from the same entry. Separate APPENDs can share an entry and keep their own
+     * versions. */
     if (k->n > 0 && k->versions[k->n - 1].index == v.index &&
         k->versions[k->n - 1].hash != 0 && x->deeds[v.deed].form != FORM_APPEND)
         k->n--;
@@ -556,8 +569,9 @@ static void note_end(struct cross_shard *x, uint32_t number, uint64_t index)
     add_version(x, number, (struct version){.index = index, .deed = deed_new(x, d)});
 }
 
-/* Its coordinator has not heard of it yet.  A try that was taken back is followed by one that asks shard
- * after shard. */
+/* Triggers waiting faults when a shard commits a prepare record, before the coordinator
+ * learns of it. After an aborted attempt, the coordinator retries shard by shard
+ * (MOMENT_AGAIN). */
 static void note_part(struct world *w, const struct effect *e)
 {
     const uint32_t server = load_u32le(e->key.at + 1);
@@ -589,7 +603,8 @@ static bool is_numbered(struct bytes key, const char *prefix, uint32_t *number)
     return true;
 }
 
-/* Only expiry ends a key: every workload that deletes a key writes it again in the same entry. */
+/* Records a committed effect. Only expiry ends a key, because every transaction that
+ * deletes a key writes it again in the same entry. */
 static void note_effect(struct cross_shard *x, uint64_t index, const struct effect *e)
 {
     const bool ends = (e->flags & EFFECT_EXPIRED) != 0;

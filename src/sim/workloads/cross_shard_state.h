@@ -1,14 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state of across, for cross_shard.c, which asks and listens, and cross_shard_check.c. */
+/* The state that cross_shard.c and cross_shard_check.c share.
+ *
+ * A deed is one transaction, and its form is the command that it uses. A touch is the
+ * access of a deed to one key. A deed's word is its number followed by a dot, which is
+ * the text that it writes. */
 #pragma once
 
 #include "sim/workloads/caller.h"
 #include "sim/workloads/cross_shard.h"
 
 enum {
-    CALLERS = WORKLOAD_CLIENTS_MAX, /* no plan has both */
-    PLACES = 6,                     /* of keys in use */
-    WRITES_PER_KEY = 40,            /* then its place has another key */
+    /* Number of clients. They use the network nodes that start at WORKLOAD_NODE. */
+    CALLERS = WORKLOAD_CLIENTS_MAX,
+    PLACES = 6,          /* Number of keys in use at a time. */
+    WRITES_PER_KEY = 40, /* After this many writes, a new key replaces the key. */
     TOUCHED_MAX = 4,
     NO_KEY = INT32_MAX,
 };
@@ -20,63 +25,71 @@ enum form {
     FORM_APPEND,
     FORM_WATCH,
     FORM_MSETNX,
-    /* From a key that nobody else has, so that the value tells who has moved it. */
+    /* The next three forms use a private source key, so that the value identifies the
+     * transaction that moved it. */
     FORM_RENAME,
     FORM_RENAMENX,
     FORM_COPY,
-    FORM_KEYSPACE, /* one that EXECs write to as well comes or goes */
-    FORM_END,      /* of a key whose deadline has passed: nobody's deed */
+    /* Creates or drops the keyspace "stray", to which some EXECs also write. */
+    FORM_KEYSPACE,
+    FORM_END, /* The expiry of a key. No client sends this. */
     FORMS
 };
 enum deed_state { DEED_OPEN = 0, DEED_DONE, DEED_REFUSED, DEED_UNKNOWN };
 
-struct touch { /* what is done to one key: read, then written */
+/* The access of a transaction to one key. A read comes before a write. */
+struct touch {
     uint32_t key;
     bool reads, writes;
-    bool deletes;     /* before it writes */
-    bool calls;       /* a script, which writes */
-    uint32_t under;   /* the key whose text its word is put behind, or NO_KEY */
-    uint64_t read;    /* the value's hash; 0: none */
-    uint64_t length;  /* that it has now, as APPEND was answered; 0: not told */
-    uint32_t version; /* written, by the log; 0: none */
+    bool deletes;    /* The transaction deletes the key before writing it. */
+    bool calls;      /* The write is done by a script. */
+    uint32_t under;  /* The key whose text the write appends to, or NO_KEY. */
+    uint64_t read;   /* Hash of the value that was read, or 0 if the key was absent. */
+    uint64_t length; /* The length that APPEND returned, or 0 if unknown. */
+    /* The version that this write created according to the log, or 0. */
+    uint32_t version;
 };
 
 struct deed {
     enum form form;
     enum deed_state state;
-    bool watched;  /* `read` is from the WATCH before */
-    bool in_multi; /* one of the forms that need none */
-    enum form
-        moves; /* EXEC: RENAME or COPY from the first key to the second; 0: neither */
-    uint32_t lives_ms; /* what the first key has; 0: for ever */
-    bool lacks;        /* there may be nothing to move */
-    bool declined;     /* it was answered that there is such a key already */
-    bool strays;       /* it writes to the keyspace that comes and goes, too */
-    uint32_t besides;  /* its effects on keys that nobody reads, by the log */
+    bool watched;  /* The reads were done by the preceding WATCH request. */
+    bool in_multi; /* A single command is wrapped in MULTI and EXEC. */
+    /* In an EXEC: FORM_RENAME or FORM_COPY from the first key to the second, or 0. */
+    enum form moves;
+    /* The TTL to set on the first key or the moved key, or 0 for none. */
+    uint32_t lives_ms;
+    bool lacks;    /* The source key of a move may be missing. */
+    bool declined; /* The command did nothing because its target key existed. */
+    bool strays;   /* The transaction also writes to the keyspace "stray". */
+    /* Number of logged effects on private source keys and on "stray" keys. */
+    uint32_t besides;
     uint32_t client, n;
     uint64_t call, done;
     struct touch of[TOUCHED_MAX];
 };
 
 struct version {
-    uint64_t index; /* in the log */
-    uint32_t nth;   /* orders those of one entry */
+    uint64_t index; /* Log index of the write. */
+    uint32_t nth;   /* Orders the versions within one log entry. */
     uint32_t deed;
     uint64_t hash,
-        before; /* of the value, and of what is under its last word; 0: nothing */
+        /* Hashes of the value with and without its last word. 0 means absent or empty. */
+        before;
     uint64_t length;
 };
 
 struct key {
     uint32_t asked, n, cap;
-    bool ended; /* once at least */
+    bool ended; /* The key has expired at least once. */
     struct version *versions;
 };
 
-struct backup { /* of all shards */
+/* A backup of all shards. */
+struct backup {
     uint64_t begun;
-    uint32_t n;       /* keys there were */
-    uint64_t *hashes; /* of their values; 0: none */
+    uint32_t n;       /* Number of keys that had been used when the backup ended. */
+    uint64_t *hashes; /* Hash of each key's value, or 0 if the backup lacks the key. */
 };
 
 struct one {
@@ -84,14 +97,15 @@ struct one {
     uint32_t index;
     struct prng prng;
     struct caller caller;
-    uint32_t answers_left; /* 0: it rests */
+    uint32_t answers_left; /* Number of outstanding replies. */
     uint32_t deed;
-    bool watches; /* the last deed was a WATCH */
+    bool watches; /* The last request was a WATCH, so an EXEC comes next. */
 };
 
-struct tries {       /* that a machine coordinates */
-    uint64_t newest; /* that a shard has prepared */
-    bool again;      /* it was taken back */
+/* The two-phase commit attempts that one machine coordinates. */
+struct tries {
+    uint64_t newest; /* Number of the newest attempt that a shard has prepared. */
+    bool again;      /* That attempt was aborted. */
 };
 
 struct cross_shard {
@@ -106,19 +120,20 @@ struct cross_shard {
     struct backup *backups;
     uint32_t n_backups, backups_cap;
     bool asking;
-    bool gaps; /* an entry was not seen */
+    bool gaps; /* A committed entry left memory before it could be recorded. */
 };
 
-/* Room for one more behind `n`. */
+/* Grows an array of `n` elements, if needed, so that one more fits. Returns the array. */
 void *cross_shard_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap,
                        size_t size);
 
-/* It writes to no key that there is. */
+/* Returns whether the form writes only to keys that do not exist. */
 static inline bool form_is_new(enum form f)
 {
     return f == FORM_MSETNX || f == FORM_RENAMENX || f == FORM_COPY;
 }
 
+/* Returns whether the form renames or copies a key. */
 static inline bool form_moves(enum form f)
 {
     return f == FORM_RENAME || f == FORM_RENAMENX || f == FORM_COPY;

@@ -1,42 +1,49 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* tenant - a trade (workload.h): each client has two numbered databases to itself, which its first writes create.
- * It sets, moves, reads and flushes one key there, whose name is the same in all databases.
+/* A workload (workload.h) for numbered databases. Each client has two databases of its
+ * own, called sides, which its first writes create. The client sets, moves, reads and
+ * flushes one key, whose name is the same in all databases.
  *
- *   N1  each reply follows from the client's own writes: all that were answered, none that was refused, and
- *       each open one once at most, at any later time
+ *   N1  Each reply follows from the client's own writes: all acknowledged ones,
+ *       no rejected ones, and each write of unknown outcome at most once, at any
+ *       later time.
  *
- * So a FLUSHDB that reaches another database shows, and so does a MOVE that is done by half.  Database 0 is
- * that of the ordinary clients, whose histories show the same. */
+ * This detects a FLUSHDB that affects another database, and a MOVE that is only half
+ * applied. The histories of the basic clients (client.h) do the same for database 0. */
 #include "base/text.h"
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
 enum {
     SIDES = 2,
-    OPEN_MAX = 8, /* then it only reads, since each may double the cases */
+    /* After this many writes of unknown outcome a client only reads, because each can
+     * double the number of possible states. */
+    OPEN_MAX = 8,
 };
 
 enum chore_kind { CHORE_SELECT = 1, CHORE_GET, CHORE_SET, CHORE_MOVE, CHORE_FLUSH };
 
 struct chore {
     enum chore_kind kind;
-    uint32_t side; /* which of its databases */
+    uint32_t side; /* Which of the client's two databases the command uses. */
     int64_t value;
 };
 
-struct possible {          /* a state of its databases */
-    int64_t values[SIDES]; /* 0: no key */
-    uint32_t spent;        /* a bit for each open write that has happened */
+/* One possible state of a client's databases. */
+struct possible {
+    int64_t values[SIDES]; /* The key's value in each database, or 0 if absent. */
+    uint32_t spent; /* One bit for each write of unknown outcome that has taken effect. */
 };
 
 struct database_client {
     struct chore chore, open[OPEN_MAX];
     uint32_t n_open;
-    struct buf cases; /* struct possible */
+    struct buf cases; /* All states that fit the replies so far (struct possible). */
     uint32_t side;
-    uint32_t selected_on; /* the number of the connection that has `side`; 0: none */
-    uint32_t last_reads;  /* sides that were read in the calm */
-    bool is_last;         /* the chore is such a read */
+    /* Number of the connection on which `side` is selected, or 0. */
+    uint32_t selected_on;
+    /* Number of databases that have been read in the quiet period. */
+    uint32_t last_reads;
+    bool is_last; /* The pending command belongs to the final reads. */
 };
 
 struct database_clients {
@@ -47,7 +54,8 @@ struct database_clients {
 
 /* ---- the model ---- */
 
-/* The reply as a number; OK and null are 0. */
+/* Applies a command to a state, and returns the expected reply as a number. OK and null
+ * are 0. */
 static int64_t apply(struct possible *p, const struct chore *c)
 {
     int64_t *here = &p->values[c->side], *there = &p->values[1 - c->side];
@@ -76,7 +84,9 @@ static struct possible case_at(const struct buf *cases, size_t i)
     return ((const struct possible *)(const void *)cases->at)[i];
 }
 
-/* An open write need never happen, so a case with more of them left explains all that this one does. */
+/* Adds a possible state, unless the list has one with the same values that has used only
+ * a subset of the unknown writes. That state explains at least as much, because an
+ * unknown write need never happen. */
 static void add_case(struct buf *cases, struct possible p)
 {
     for (size_t i = 0; i < count_of(cases); i++) {
@@ -88,7 +98,8 @@ static void add_case(struct buf *cases, struct possible p)
     buf_put(cases, &p, sizeof p);
 }
 
-/* Only the cases that give this reply are kept.  False: none does. */
+/* Applies the client's command to all possible states, and keeps those that give this
+ * reply. Returns false if none does. */
 static bool explain(struct database_client *t, int64_t reply)
 {
     struct buf kept = buf_new(t->cases.mem);

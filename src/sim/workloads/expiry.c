@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the client that checks TTLs. See expiry.h. */
 #include "sim/workloads/expiry.h"
 
 #include <inttypes.h>
@@ -7,17 +8,17 @@
 #include "sim/workloads/caller.h"
 
 enum {
-    MINDED_MAX = 12, /* keys at a time */
-    SKEW_MS = 500,   /* as all servers of the simulator allow */
-    SLEW = 100,      /* the time may go faster or slower by one in so many */
+    MINDED_MAX = 12, /* Number of keys that are tracked at a time. */
+    SKEW_MS = 500,   /* The clock skew that simulated servers allow. */
+    SLEW = 100,      /* The cluster's time may run fast or slow by 1 part in SLEW. */
     REMOVED_MS = 5000,
 };
 
 struct minded {
-    uint64_t number; /* 0: none */
+    uint64_t number; /* The number in the key's name, or 0 if this entry is unused. */
     int64_t lives_ms;
-    uint64_t from_ns, upto_ns; /* it lives from some time in between */
-    bool until;                /* a time of day: both are the same */
+    uint64_t from_ns, upto_ns; /* The TTL started between these two times. */
+    bool until; /* The key was set with PXAT, so `from_ns` equals `upto_ns`. */
 };
 
 struct expiry_client {
@@ -26,11 +27,11 @@ struct expiry_client {
     struct caller caller;
     enum { RESTS = 0, WRITES, READS } state;
     struct minded keys[MINDED_MAX];
-    struct minded *at; /* what is asked of */
+    struct minded *at; /* The key of the pending request. */
     uint64_t n_written;
 };
 
-/* ---- judging ---- */
+/* ---- checking ---- */
 
 static uint64_t tolerance_ns(const struct minded *k)
 {
@@ -81,7 +82,7 @@ void expiry_client_check(struct world *w)
     }
 }
 
-/* ---- asking ---- */
+/* ---- requests ---- */
 
 static void ask_of(struct expiry_client *m, struct minded *k)
 {
@@ -122,11 +123,12 @@ static void lose_reply(void *ctx)
 {
     struct expiry_client *m = ctx;
 
-    if (m->state == WRITES) m->at->number = 0; /* perhaps it was written */
+    /* The outcome is unknown, so stop tracking the key. */
+    if (m->state == WRITES) m->at->number = 0;
     m->state = RESTS;
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 void expiry_client_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {

@@ -1,18 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* minder - a client that minds deadlines.  It writes keys with one, each key once, and reads them
- * until they are gone: some are to live for so long (PX), some until a time of day (PXAT).
+/* A client that checks TTLs while one server's wall clock is wrong. It writes each key
+ * once, with PX or PXAT, and reads the key until it has expired.
  *
- *   D1  no key is gone before its deadline by the time of the majority, less the skew allowed
- *   D2  none is read for longer than the same after it
- *   D3  once the storm is over no leader holds one for long behind its deadline, read or not
+ *   D1  No key expires earlier than its expiry time minus the allowed clock skew.
+ *   D2  No key is readable later than its expiry time plus the allowed clock skew.
+ *   D3  In the quiet period, no leader keeps an expired key for long, even if the
+ *       key is never read.
  *
- * That time is the world's own: the plan lets one clock be off by more, and no others.
- */
+ * The rules use true virtual time. A majority of the clocks is close to that time,
+ * because the plan lets only one clock exceed the allowed skew. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct expiry_client *expiry_client_new(struct world *w); /* NULL: the plan has none */
+/* Creates the client. Returns NULL if the plan does not use it. */
+struct expiry_client *expiry_client_new(struct world *w);
+/* Handles a network event on the client's connection. */
 void expiry_client_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+/* Starts the client, if the plan has it. */
 void expiry_client_begin(struct world *w);
-void expiry_client_check(struct world *w); /* D3; in the calm */
+/* Checks D3 at the end of a run. */
+void expiry_client_check(struct world *w);

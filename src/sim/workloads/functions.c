@@ -1,30 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* librarian - a trade (workload.h): one client replaces a library again and again, and the others call its
- * function, which answers the library's version.
+/* A workload (workload.h) for Redis functions. One client repeatedly replaces a library.
+ * The other clients call its function, which returns the library's version.
  *
- *   F1  no FCALL runs a version whose FUNCTION LOAD was refused
- *   F2  a LOAD that was answered while all servers could be reached is a promise.  No later FCALL runs an older
- *       version, whatever fails afterwards, unless the LOAD of that one is open and may have come late */
+ *   F1  No FCALL runs a version whose FUNCTION LOAD was rejected.
+ *   F2  If a LOAD was acknowledged while all servers were reachable, no later
+ *       FCALL runs an older version, whatever fails afterwards. An older version
+ *       whose LOAD has an unknown outcome is exempt: it may have been applied late. */
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
 enum {
     LOADER = 0,
     LOAD_PAUSE_MS = 300,
-    MENDS_MS = 5000, /* from the end of a fault until the servers have found each other */
+    MENDS_MS = 5000, /* Time for the servers to reconnect after a fault ends. */
 };
 
 struct version {
-    enum fate fate; /* of its LOAD */
+    enum fate fate; /* The outcome of this version's FUNCTION LOAD. */
     bool ran;
 };
 
 struct function_clients {
-    struct buf versions;            /* from 1 on */
-    int64_t newest, promised;       /* 0: none */
-    int64_t owed[WORKLOAD_CLIENTS]; /* `promised` when it called */
-    bool is_last;                   /* `promised` is of the calm, and no LOAD follows */
-    uint32_t finished;              /* a bit for each member that has called since */
+    struct buf versions; /* An array of struct version, starting with version 1. */
+    /* The last version sent, and the last version that F2 guarantees. 0 means none. */
+    int64_t newest, promised;
+    /* The value of `promised` when each client sent its FCALL. */
+    int64_t owed[WORKLOAD_CLIENTS];
+    /* `promised` was loaded in the quiet period, and no further LOAD follows. */
+    bool is_last;
+    uint32_t finished; /* One bit for each client that has called the last version. */
 };
 
 static struct version *version_of(const struct function_clients *all, int64_t number)

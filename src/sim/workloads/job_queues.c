@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the job queue workload and its checks. See job_queues.h. */
 #include "sim/workloads/job_queues.h"
 
 #include <stdio.h>
@@ -9,48 +10,58 @@
 enum {
     CLIENTS = WORKLOAD_CLIENTS_MAX - 1,
     PUSHED_MAX = 3,
-    SLACK_MS = 60,     /* more than all messages and syncs of a hand-over take */
-    SETTLES_MS = 5000, /* until the cluster's level has lists */
+    SLACK_MS = 60, /* Longer than all messages and syncs that delivering a job takes. */
+    /* Initial wait until the cluster's feature level supports lists. */
+    SETTLES_MS = 5000,
 };
 
 enum job { JOB_SENT = 1, JOB_PUSHED, JOB_REFUSED, JOB_GOT };
 
 enum task {
-    TASK_POP = 0, /* or push */
-    TASK_MOVE,    /* from jobs0 to jobs1 */
-    TASK_NEWS,    /* XREAD, or XADD */
+    TASK_POP = 0, /* A worker pops a job, or the producer pushes jobs. */
+    TASK_MOVE,    /* A worker moves a job from jobs0 to jobs1. */
+    TASK_NEWS,    /* A worker sends XREAD, or the producer sends XADD. */
 };
 
-struct notice {     /* an entry of the stream; its id is its number, from 1 */
-    enum job state; /* PUSHED: somebody was told of it.  REFUSED: or of its absence */
+/* An entry of the stream. Entries are numbered from 1, and the number is the entry's
+ * id. */
+struct notice {
+    /* JOB_PUSHED if a reply showed that the entry exists, and JOB_REFUSED if a reply
+     * showed that it does not. */
+    enum job state;
     uint64_t sent_ns;
 };
 
-struct queue_client { /* or the pusher */
+/* A worker or the producer. */
+struct queue_client {
     struct queue_clients *all;
     struct prng prng;
     struct caller caller;
     enum task task;
     bool waits, hung_up;
     uint64_t next_ns;
-    uint64_t timeout_ns;  /* 0: none */
-    uint64_t hangs_up_ns; /* 0: it does not */
-    uint64_t passed_ns;   /* when a later one got a job, or its entry came; 0: not yet */
-    uint32_t read; /* the id behind which it reads; with $ the least that it can be */
-    uint64_t reads_from_ns; /* an entry that was sent earlier may lie before its $ */
+    uint64_t timeout_ns;  /* Timeout of the blocking command, or 0 for none. */
+    uint64_t hangs_up_ns; /* When the worker will close its connection, or 0 for never. */
+    /* When a later worker got a job, or an entry arrived for this XREAD. 0 until then. */
+    uint64_t passed_ns;
+    /* The id after which the worker reads. For the id $, the lowest possible value. */
+    uint32_t read;
+    /* With the id $, entries sent before this time may be skipped. */
+    uint64_t reads_from_ns;
 };
 
 struct queue_clients {
     struct world *world;
     struct queue_client list[CLIENTS + 1];
-    struct buf jobs;   /* u8 enum job each */
-    size_t pushing;    /* the first job of the push that is out */
-    uint32_t n_pushed; /* that are JOB_PUSHED */
-    uint32_t n_unsure; /* pops */
-    uint64_t moved_ns; /* when the last job was got, or came into empty lists */
+    struct buf jobs;   /* One byte (enum job) for each job. */
+    size_t pushing;    /* The first job of the pending push. */
+    uint32_t n_pushed; /* Number of jobs in state JOB_PUSHED. */
+    uint32_t n_unsure; /* Number of pops with an unknown outcome. */
+    /* When a job was last popped, or pushed while the lists were empty. */
+    uint64_t moved_ns;
     struct buf news;
-    uint32_t newest; /* id that somebody was told of */
-    bool sorted;     /* the jobs lie in sorted sets, with their numbers as scores */
+    uint32_t newest; /* The highest stream id that any client has seen. */
+    bool sorted;     /* The queues are sorted sets, with the job numbers as scores. */
     bool ends, drains, drained;
 };
 
@@ -104,7 +115,8 @@ static void notifications_is(struct queue_clients *all, uint32_t id, enum job st
             p->passed_ns = all->world->time.now_ns;
 }
 
-/* `from` is to hold $ or an id.  The moment at which $ is fixed has a bound only where nothing fails. */
+/* Writes the id for XREAD to `from`, either $ or a number. The time at which the server
+ * resolves $ is known only in plans without faults. */
 static void notifications_begin(struct queue_client *p, char *from, size_t size)
 {
     const struct queue_clients *all = p->all;
@@ -121,7 +133,8 @@ static void notifications_begin(struct queue_client *p, char *from, size_t size)
     if (p->read < all->newest) p->passed_ns = now_ns;
 }
 
-/* The field of an entry is its id.  An entry is five parts of the reply, behind four. */
+/* Checks the entries in an XREAD reply (Q7). The parsed reply has four leading parts, and
+ * then five parts per entry. Each entry's field name is its id. */
 static void notifications_got(struct queue_client *p, const struct parsed_reply *a)
 {
     struct queue_clients *all = p->all;
@@ -153,7 +166,8 @@ static void notifications_add(struct queue_client *p)
 
 /* ---- pops ---- */
 
-/* A reader tends to go on, or it would never come to the end of the stream and wait. */
+/* Draws a worker's next task. A stream reader tends to keep reading, because it would
+ * otherwise never reach the end of the stream and block. */
 static enum task draw_task(struct queue_client *p)
 {
     if (prng_chance(&p->prng, p->task == TASK_NEWS ? 500 : 80)) return TASK_NEWS;
@@ -198,7 +212,8 @@ static void pop(struct queue_client *p)
     caller_ask(&p->caller, text);
 }
 
-/* A job that was moved is still to be got, and may be before its mover is told. */
+/* Checks a job that a worker has popped or moved (Q1). A moved job must still be popped,
+ * which may happen before the reply to BLMOVE arrives. */
 static void got(struct queue_client *p, const struct parsed_reply *a)
 {
     struct queue_clients *all = p->all;
@@ -247,7 +262,9 @@ static void popped(struct queue_client *p, const struct parsed_reply *a)
     all->drained = all->drains;
 }
 
-/* One that hangs up still reads what its server has sent before that knew. */
+/* Checks Q5 and Q6 for a blocked worker, and disconnects the worker when its time has
+ * come. Only the sending direction is closed, so the worker still receives a job that the
+ * server has already sent. */
 static void wait_on(struct queue_client *p)
 {
     const struct queue_clients *all = p->all;
@@ -308,7 +325,7 @@ static void pushed(struct queue_clients *all, const struct parsed_reply *a)
     }
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 static void answered(void *ctx, const struct parsed_reply *a)
 {
@@ -341,7 +358,8 @@ static void gone(void *ctx)
     p->waits = p->hung_up = false;
 }
 
-/* Nobody waits, and what was popped for one that hung up is back. */
+/* Returns whether no worker is waiting, and enough time has passed for the jobs of
+ * disconnected workers to be put back. */
 static bool all_rest(const struct queue_clients *all)
 {
     for (const struct queue_client *p = all->list; p < all->list + CLIENTS; p++)

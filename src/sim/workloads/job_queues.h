@@ -1,27 +1,37 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* worker - clients that wait for the jobs of two lists, and one that pushes them.
+/* A workload for blocking commands. Workers block for jobs on two lists, and a producer
+ * pushes the jobs.
  *
- * Under even seeds the lists are sorted sets.  Under odd ones some jobs are first moved from one list to the
- * other, by BLMOVE.  Now and then a worker waits by XREAD for the entries of a stream instead.
+ * With even seeds, the queues are sorted sets instead of lists. With odd seeds, BLMOVE
+ * first moves some jobs from one list to the other. Sometimes a worker blocks on a stream
+ * with XREAD instead.
  *
- *   Q1  a job is got once at most, and only if its push was not refused
- *   Q2  a job whose push was answered is got, but for one with each pop that was UNCERTAIN or lost its
- *       connection by a fault.  A worker that hangs up loses none, and neither does a BLMOVE
- *   Q3  no wait ends before its time
- *   Q4  in the calm, every worker that has waited through the storm gets a job
- *   Q7  a reader is told each entry behind its id once and in order, and none that was refused
+ *   Q1  A job is popped at most once, and only if its push was not rejected.
+ *   Q2  Every acknowledged job is popped. One job may be lost for each pop that got
+ *       UNCERTAIN or lost its connection by a fault. A worker that disconnects by
+ *       itself loses no job, and neither does a BLMOVE.
+ *   Q3  No blocking command times out early.
+ *   Q4  In the quiet period, every worker that is still blocked gets a job.
+ *   Q7  XREAD returns each entry after its id once and in order, and no entry whose
+ *       XADD was rejected.
  *
- * And where nothing fails:
+ * In plans without faults, two more rules hold:
  *
- *   Q5  no worker gets a job while one that came before it waits on for that list
- *   Q6  no worker waits beside a job or an entry, or beyond its time, and none is told an error */
+ *   Q5  No worker gets a job while an earlier worker is blocked on the same list.
+ *   Q6  No worker stays blocked past its timeout or while a job or entry is
+ *       available, and no worker gets an error. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct queue_clients *queue_clients_new(struct world *w); /* NULL: the plan has none */
+/* Creates the clients. Returns NULL if the plan does not use this workload. */
+struct queue_clients *queue_clients_new(struct world *w);
+/* Handles a network event on a client's connection. */
 void queue_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+/* Starts the clients, if the plan has them. */
 void queue_clients_begin(struct world *w);
-void queue_clients_finish(
-    struct world *w); /* jobs for those that wait; then the rest is counted */
+/* Stops new pops. The producer serves the blocked workers, and then drains the queues to
+ * check Q2. */
+void queue_clients_finish(struct world *w);
+/* Returns whether the queues have been drained. */
 bool queue_clients_finished(struct world *w);

@@ -18,27 +18,28 @@ enum { KEYS_MAX = 4000, LIVE_MAX = 12 };
 
 enum action { SELECTS = 1, SETS, DELETES, FLUSHES, LISTS, SCANS, COUNTS, PICKS, WAITS };
 
-/* The fields are values of `listers.step`; 0 means that it has not happened. */
+/* `present_at` and `deleted_at` are values of `listers.step`, or 0 if the event has not
+ * happened. */
 struct key {
     uint64_t present_at, deleted_at;
     bool may_be_deleted, refused;
-    char name[24]; /* {tag}number */
+    char name[24]; /* The name has the form {tag}number. */
 };
 
 struct lister {
     enum action action;
     uint32_t key;
     uint64_t asked_at;
-    uint32_t selected_on; /* the connection that has selected database 1 */
-    bool may_wait;        /* the previous command was a SET that may have been applied */
+    uint32_t selected_on; /* The connection that has selected database 1. */
+    bool may_wait;        /* The previous command was a SET that may have been applied. */
 };
 
 struct listers {
     struct lister list[WORKLOAD_CLIENTS];
     struct key keys[KEYS_MAX];
     uint32_t n_keys;
-    uint64_t step;    /* orders the requests and replies of all clients */
-    uint32_t flushes; /* that may still be running */
+    uint64_t step;    /* A counter that orders the requests and replies of all clients. */
+    uint32_t flushes; /* Number of FLUSHDB commands that may still be running. */
     bool created;
 };
 
@@ -184,7 +185,8 @@ static void check_count(struct workload_client *m, int64_t n)
                    m->number, (int)n, (int)least, (int)most);
 }
 
-/* A server that has crashed since its report may have the key. */
+/* Checks KL3. A server that has crashed since it confirmed the write counts as having the
+ * key. */
 static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
 {
     const struct listers *all = m->run->state;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the lock workload and its checks. locks.h lists the rules K1 to K5. */
 #include "sim/workloads/locks.h"
 
 #include <inttypes.h>
@@ -9,21 +10,22 @@
 
 enum {
     CLIENTS = 4,
-    DRIFT = 1000, /* clocks of machines differ by less than one in so many */
+    DRIFT = 1000, /* Clock rates differ by less than 1 part in DRIFT. */
     ABANDONED_TTL_MS = 6000,
-    /* K5 allows for the transfers themselves, and for one that ends in an election. */
+    /* The delay that K5 allows. It covers the leadership transfers, including one that
+     * ends in an election. */
     ABANDONED_LATE_MS = 4000,
 };
 
 enum lock_client_state {
     RESTS = 0,
-    TRIES, /* tokens */
+    TRIES, /* Acquires two private locks to check that tokens increase. */
     ACQUIRES,
     RENEWS,
     WRITES,
     RELEASES,
     READS,
-    ABANDONS /* acquires a lock that it never renews or releases */
+    ABANDONS /* Acquires a lock that is never renewed or released. */
 };
 
 struct lock_client {
@@ -31,13 +33,15 @@ struct lock_client {
     struct prng prng;
     struct caller caller;
     enum lock_client_state state;
-    uint32_t answers; /* that are still to come, the last one counts */
-    uint64_t ttl_ms;  /* asked for */
+    uint32_t answers; /* Number of outstanding replies. The last one holds the result. */
+    uint64_t ttl_ms;  /* The requested TTL. */
     bool waits;
-    uint64_t newest;    /* all.newest when it asked; of TRIES the last token */
-    uint64_t token;     /* 0: it has no lock */
-    uint64_t until_ns;  /* it counts on the lock */
-    uint64_t passed_ns; /* a later token was told; 0: not yet */
+    /* The highest token known when the request was sent. In state TRIES, the last token
+     * received. */
+    uint64_t newest;
+    uint64_t token;     /* The client's fencing token, or 0 if it has no lock. */
+    uint64_t until_ns;  /* The client relies on holding the lock until this time. */
+    uint64_t passed_ns; /* When another client received a higher token, or 0. */
     uint64_t next_ns;
     bool slept;
 };
@@ -45,12 +49,13 @@ struct lock_client {
 struct lock_clients {
     struct world *world;
     struct lock_client list[CLIENTS];
-    uint64_t newest; /* the largest token that anybody was told */
+    uint64_t newest; /* The highest token that any client has received. */
     bool ends, checked;
-    uint64_t free_by_ns; /* the abandoned lock must have ended by then; 0: unknown */
+    /* The abandoned lock must have expired by this time. 0 means unknown. */
+    uint64_t free_by_ns;
 };
 
-/* ---- judging ---- */
+/* ---- checking ---- */
 
 static uint64_t now_of(const struct lock_client *l)
 {
@@ -103,7 +108,8 @@ static void take_token(struct lock_client *l, uint64_t token)
     l->token = token;
     l->until_ns = 0;
     l->passed_ns = token < all->newest ? now_of(l) : 0;
-    if (!l->waits) count_on(l); /* else it may have begun at any time since */
+    /* With WAIT, the lease may have begun at any time since the request. */
+    if (!l->waits) count_on(l);
     if (token > all->newest) all->newest = token;
     pass(all, l, token);
 }
@@ -117,7 +123,7 @@ static void succeed(struct lock_client *l, const char *what)
                    what, l->token, l->all->newest);
 }
 
-/* The text has the tokens in the order of their writes, each with a dot behind it. */
+/* Checks K4. The text lists the token of each write in order, each followed by a dot. */
 static void check_writes(struct lock_clients *all, struct bytes text)
 {
     int64_t last = 0, token;
@@ -151,10 +157,10 @@ static void check_abandoned(struct lock_client *l, char type)
     if (type == ':')
         all->free_by_ns = now_of(l) + (ABANDONED_TTL_MS + ABANDONED_LATE_MS) * MS_NS;
     else if (type == '-')
-        all->free_by_ns = 0; /* the lock may have been granted again */
+        all->free_by_ns = 0; /* The lock may have been granted again. */
 }
 
-/* ---- asking ---- */
+/* ---- requests ---- */
 
 static void ask(struct lock_client *l, enum lock_client_state state, const char *text)
 {
@@ -164,7 +170,8 @@ static void ask(struct lock_client *l, enum lock_client_state state, const char 
     caller_ask(&l->caller, text);
 }
 
-/* Two locks that nobody else wants, at the same moment. */
+/* Acquires two uncontended locks in one pipeline, to check that their tokens increase
+ * (K1). */
 static void try_tokens(struct lock_client *l)
 {
     const unsigned number = (unsigned)(l - l->all->list);
@@ -232,7 +239,7 @@ static void use_lock(struct lock_client *l)
     }
 }
 
-/* ---- answers ---- */
+/* ---- replies ---- */
 
 static void take_error(struct lock_client *l, struct bytes text)
 {
@@ -269,7 +276,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     else if (l->state == READS)
         check_writes(l->all, first->b);
     l->state = RESTS;
-    /* It may sleep through the end of its lease. */
+    /* Sometimes pause for so long that the lease expires. */
     l->slept = !abandons(l) && prng_chance(&l->prng, 150);
     l->next_ns = now_of(l) + prng_below(&l->prng, l->slept ? 5 * SEC_NS : 50 * MS_NS);
 }
@@ -278,13 +285,13 @@ static void lose_reply(void *ctx)
 {
     struct lock_client *l = ctx;
 
-    /* The lock may have been granted or released all the same. */
+    /* The lock may have been granted or released although the reply was lost. */
     if (l->state == ACQUIRES || l->state == RELEASES) l->until_ns = 0;
     if (l->state == ABANDONS) l->all->free_by_ns = 0;
     l->state = RESTS;
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 void lock_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {

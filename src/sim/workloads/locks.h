@@ -1,20 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* locker - clients that want one lock, and write behind its fence.  They wait for it, renew it for longer
- * and for less, sleep through its end, and lose their answers.
+/* A workload whose clients compete for one lock and make writes that FENCE guards with
+ * the fencing token. Clients wait for the lock, renew it with longer and shorter TTLs,
+ * pause until it expires, and lose replies. The rule ids below are unrelated to those in
+ * checks.h.
  *
- *   K1  a token is larger than all that were told before it was asked for
- *   K2  nobody loses the lock, to another or to time, while it counts on it: from the moment that it asked
- *       until the time to live is over
- *   K3  once a later token was told, neither RENEW nor a write behind the fence of an earlier one succeeds
- *   K4  the writes that took effect lie in the order of their tokens
- *   K5  if all leader changes are planned, a lock that is never renewed ends soon after its TTL
- */
+ *   K1  A token is higher than all tokens granted before it was requested.
+ *   K2  A client keeps the lock for the whole TTL, counted from its request.
+ *   K3  Once a higher token is granted, RENEW and fenced writes fail for all lower
+ *       tokens.
+ *   K4  The writes that took effect are in the order of their tokens.
+ *   K5  If all leader changes are planned, a lock that is never renewed expires
+ *       soon after its TTL. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct lock_clients *lock_clients_new(struct world *w); /* NULL: the plan has none */
+/* Creates the clients. Returns NULL if the plan does not use this workload. */
+struct lock_clients *lock_clients_new(struct world *w);
+/* Handles a network event on a client's connection. */
 void lock_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+/* Starts the clients, if the plan has them. */
 void lock_clients_begin(struct world *w);
-void lock_clients_finish(struct world *w); /* nothing new is asked but what was written */
-bool lock_clients_finished(struct world *w); /* K4 is judged */
+/* Stops the lock requests, and makes one client read the written text. */
+void lock_clients_finish(struct world *w);
+/* Returns whether the written text has been read and checked (K4). */
+bool lock_clients_finished(struct world *w);

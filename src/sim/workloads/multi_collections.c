@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the clients that write MODE multi collections. See multi_collections.h. */
 #include "sim/workloads/multi_collections.h"
 
 #include <inttypes.h>
@@ -7,11 +8,15 @@
 #include "sim/workloads/caller.h"
 
 enum {
-    KINDS = 5, /* keys at a time: one of each type, and one that gets all types */
-    KEY_ASKS =
-        400, /* then come new keys, since the judge's work grows with their writes */
+    /* Number of keys in use: one for each collection type, and one that gets all
+     * types. */
+    KINDS = 5,
+    /* New keys are used after this many requests, because the checker's work grows with
+     * the writes per key. */
+    KEY_ASKS = 400,
     NAMES = 8,
-    NAME_BYTES = 90, /* times its number: so a few fill pages */
+    /* Element names are multiples of this length, so that a few elements fill a page. */
+    NAME_BYTES = 90,
     LARGE_BYTES = 1100,
 };
 
@@ -27,7 +32,8 @@ struct crdt_clients {
     uint64_t asked;
 };
 
-/* k: the key, o: the one of all types, m: a name, n: a number, v: a large value, s: SITES_SCORE_STEP */
+/* Command templates. The lowercase letters stand for: k the key, o the key that gets all
+ * types, m an element name, n a number, v a large value, s SITES_SCORE_STEP. */
 static const char *const lines[KINDS][8] = {
     {"HSET k m n", "HSET k m n m n", "HSET k m v", "HINCRBY k m n", "HINCRBY k m n",
      "HINCRBY k m n", "HDEL k m", "HDEL k m m m"},
@@ -41,8 +47,9 @@ static const char *const lines[KINDS][8] = {
      "RENAME k o"},
 };
 
-/* With plan->merges.  r: the start of a key of sites_merges.c, b: one of 200 bits, f: one of 5 bits,
- * which is so few that no edit history drops one, t: a short TTL */
+/* Additional templates for plan->merges. The letters stand for: r the prefix of a key of
+ * sites_merges.c, b one of 200 bits, f one of 5 bits (so few that no edit history drops
+ * one), t a short TTL. */
 static const char *const merge_lines[] = {
     "PFADD r.s n n",   "SETBIT r.o b 1", "SETBIT r.b f 0", "SETBIT r.b f 1",
     "ZADD r.z GT n a", "PEXPIRE k t",    "PEXPIRE k t",    "PEXPIRE k 9000"};
@@ -119,7 +126,8 @@ static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
                 on_tick, w, machine, 0);
 }
 
-/* A stream that is nobody's any more is closed by whoever gets it. */
+/* If no client owns the stream any more, client 0 gets the event and closes the
+ * stream. */
 void crdt_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
     uint32_t i = w->plan->machines - 1;

@@ -1,10 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* scorer - a client at each site that writes collections, all to the same few keys.  They judge nothing:
- * sites.h holds each site against the writes in its log. */
+/* A workload for MODE multi collections, with one client at each server. All clients
+ * write to the same few keys. They check nothing themselves, because sites.h compares
+ * each replica with the writes in its log. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct crdt_clients *crdt_clients_new(struct world *w); /* NULL: the plan has none */
+/* Creates the clients. Returns NULL if the plan does not use this workload. */
+struct crdt_clients *crdt_clients_new(struct world *w);
+/* Handles a network event on a client's connection. */
 void crdt_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-void crdt_clients_begin(struct world *w); /* they stop with the storm */
+/* Starts the clients. They stop when the faults have ended. */
+void crdt_clients_begin(struct world *w);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the MODE multi workload for strings and counters. See multi_master.h. */
 #include "sim/workloads/multi_master.h"
 
 #include <inttypes.h>
@@ -8,12 +9,16 @@
 #include "sim/workloads/client.h"
 
 enum {
-    CLIENTS = WORKLOAD_CLIENTS_MAX, /* no plan has both */
+    /* These clients use the network nodes that start at WORKLOAD_NODE. */
+    CLIENTS = WORKLOAD_CLIENTS_MAX,
     HOT = 4,
-    PLACES = 20,       /* of keys in use, texts and numbers in turn, the hot ones first */
-    ASKS_PER_KEY = 40, /* then its place has another key */
-    CONTEXTS = 6,      /* the last that somebody has read */
-    CONTEXT_MAX = 1000, /* digits */
+    /* Number of keys in use. Text keys and number keys alternate, and the first HOT keys
+     * get most requests. */
+    PLACES = 20,
+    ASKS_PER_KEY = 40, /* After this many requests, a new key replaces the key. */
+    /* Number of VGET contexts that are kept for later VSET and VDEL commands. */
+    CONTEXTS = 6,
+    CONTEXT_MAX = 1000, /* Maximum length of a context, in hex digits. */
     EXEC_MAX = 3,
 };
 
@@ -31,12 +36,13 @@ struct one {
     struct caller caller;
     enum doing doing;
     uint32_t answers_left;
-    char key[24];         /* that is read */
-    uint32_t first, n;    /* numbers of what is being written */
-    uint32_t wrote;       /* the last on this connection that was answered; 0: none */
-    struct sight session; /* what this connection has seen */
-    struct sight token_covers; /* ... when it took its token */
-    struct buf token;          /* empty: none */
+    char key[24]; /* The key of the pending read. */
+    /* The first number and the count of the pending writes (sites_ask()). */
+    uint32_t first, n;
+    uint32_t wrote; /* Number of the last acknowledged write on this connection, or 0. */
+    struct sight session;      /* The writes that this connection has seen. */
+    struct sight token_covers; /* The value of `session` when the token was taken. */
+    struct buf token;          /* The session token, or empty if there is none. */
     bool resumed;
 };
 
@@ -44,12 +50,13 @@ struct multi_clients {
     struct world *world;
     struct one list[CLIENTS];
     uint32_t asked[PLACES], generation[PLACES];
-    bool large[PLACES]; /* ASK_FAR was asked for */
+    bool large[PLACES]; /* An ASK_FAR write has been sent for the key. */
     uint32_t n_asked;
     struct read_context contexts[CONTEXTS];
     uint32_t n_contexts;
     bool asking;
-    bool all_serve; /* each server is a site for ever, and passes nothing on */
+    /* Every server has a replica for the whole run, so no request is forwarded. */
+    bool all_serve;
 };
 
 /* ---- keys ---- */
@@ -77,7 +84,7 @@ static void name_key(struct multi_clients *m, uint32_t place, char out[24])
 
 /* ---- writes ---- */
 
-/* The command for it, as the number is known now. */
+/* Appends the command for write `a`, whose number is `n`. */
 static void put_command(struct buf *out, const struct ask *a, uint32_t n,
                         const char *context)
 {
@@ -156,7 +163,8 @@ static void write_one(struct one *c, struct buf *out, uint32_t place, uint32_t e
     ask_one(c, out, &a, NULL);
 }
 
-/* It replaces versions that somebody has read, perhaps long ago and at another site. */
+/* Appends a VSET or VDEL that replaces the versions from an earlier VGET, which may have
+ * run long ago on another replica. */
 static void write_by_context(struct one *c, struct buf *out)
 {
     struct multi_clients *m = c->all;
@@ -168,7 +176,8 @@ static void write_by_context(struct one *c, struct buf *out)
     ask_one(c, out, &a, r->text);
 }
 
-/* Each of another key: an EXEC is one write, and it says least then. */
+/* Appends an EXEC with several writes. Each uses a different key, because an EXEC is one
+ * log entry and may not show separate writes to the same key. */
 static void write_several(struct one *c, struct buf *out)
 {
     const uint32_t exec = c->all->n_asked + 1;
@@ -195,7 +204,7 @@ static void ask_writes(struct one *c, struct buf *out)
         write_one(c, out, draw_place(c), 0);
 }
 
-/* ---- the rest ---- */
+/* ---- reads and sessions ---- */
 
 static void ask_read(struct one *c, struct buf *out)
 {
@@ -235,7 +244,7 @@ static void ask(struct one *c)
     buf_free(&out);
 }
 
-/* ---- answers ---- */
+/* ---- replies ---- */
 
 static bool starts(struct bytes b, const char *word)
 {
@@ -244,7 +253,8 @@ static bool starts(struct bytes b, const char *word)
     return b.len >= len && memcmp(b.at, word, len) == 0;
 }
 
-/* An error that is none of these is a failure of its own. */
+/* Returns the outcome that an error reply implies. Fails the run if the error is
+ * unexpected. */
 static enum ask_end end_of_error(const struct one *c, struct bytes text)
 {
     static const char *const no[] = {"NOLEADER ",  "NOQUORUM ", "FULL ",
@@ -252,7 +262,8 @@ static enum ask_end end_of_error(const struct one *c, struct bytes text)
                                      "CLOCKSKEW ", "EXECABORT "};
 
     if (starts(text, "UNCERTAIN ")) return ASK_UNKNOWN;
-    /* Numbers that were merged into one text may be too long for one. */
+    /* The merge script concatenates numbers, and the result may be too long for an
+     * integer. */
     if (starts(text, "ERR value is not an integer") &&
         strstr(clients_policy(c->all->world), "merge") != NULL)
         return ASK_REFUSED;
@@ -297,7 +308,8 @@ static void keep_context(struct one *c, const struct parsed_reply *a)
              (const char *)text.at);
 }
 
-/* Sometimes it goes on elsewhere. */
+/* Stores a session token, and often moves to the next server to resume the session
+ * there. */
 static void keep_token(struct one *c, struct bytes text)
 {
     c->token.len = 0;
@@ -323,7 +335,8 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
         end_writes(c, a);
     } else if (p->type == '-') {
         (void)end_of_error(c, p->b);
-        /* It may wait for something that was lost with a disk: another session begins. */
+        /* The session may be waiting for a write that was lost with a disk, so sometimes
+         * start a new session. */
         if (prng_chance(&c->prng, 300)) c->token.len = 0;
         return;
     }
@@ -357,7 +370,7 @@ static void lose_reply(void *ctx)
     c->session = (struct sight){{0}};
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 void multi_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The simulated operator: a client that sends administrative commands from a queue, one
+ * at a time. Setup and faults add the commands. See client.h. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>
@@ -18,9 +20,9 @@ static void order_put(struct clients *cs, int target, bool once, const char *tex
     cs->orders_end = &o->next;
 }
 
-/* A keyspace with the prefix of an object's key comes, or goes.  When it comes, the key is not
- * there at some instant of that, or it is refused because the key is.  When it goes, the key
- * is gone. */
+/* Queues the creation or removal of a keyspace for the object's key prefix. Both are
+ * operations in the object's history. A creation succeeds only if the key is absent, and
+ * a drop deletes the key. */
 static void order_keyspace(struct client *c, struct object *o, bool drops)
 {
     struct clients *cs = c->all;
@@ -37,7 +39,7 @@ static void order_some_keyspace(struct client *c)
     struct object *o = c->all->active[prng_below(&c->prng, OBJECTS_ACTIVE)];
     struct object *other = c->all->active[prng_below(&c->prng, OBJECTS_ACTIVE)];
 
-    /* Rather a young one, whose first write may just be under way. */
+    /* Prefer the newer object, whose first write may be in progress. */
     if (o != NULL && other != NULL && other->n_ops < o->n_ops) o = other;
     if (o == NULL || !o->own_space || o->n_ops >= OPS_PER_OBJECT) return;
     if (o->made && prng_chance(&c->prng, 500)) return;
@@ -49,7 +51,7 @@ static void keyspace_asked(struct client *c, struct operator_command *o)
     struct linear_op op = client_op_of(
         c, strncmp(o->text, "KEYSPACE DROP", 13) == 0 ? LINEAR_WRITE : LINEAR_TOUCH);
 
-    op.a = 0; /* a DROP writes that it is absent */
+    op.a = 0; /* A DROP counts as a write of "absent". */
     o->op = client_op_add(c->all, o->object, &op);
 }
 
@@ -71,7 +73,7 @@ static void keyspace_told(struct clients *cs, const struct operator_command *o,
     } else if (client_text_begins(p->b, "UNCERTAIN ")) {
         o->object->made = !o->object->made;
         client_op_end(cs, o->object, o->op, OP_UNKNOWN);
-    } else { /* there already, or not there, or no leader */
+    } else { /* The keyspace already exists, does not exist, or there is no leader. */
         if (client_text_begins(p->b, "ERR ")) o->object->made = true;
         if (client_text_begins(p->b, "NOKEYSPACE ")) o->object->made = false;
         client_op_end(cs, o->object, o->op, OP_DROPPED);
@@ -87,8 +89,8 @@ void operator_pop_command(struct clients *cs)
     mem_free(&cs->world->mem, o, sizeof *o);
 }
 
-/* A FORCE that is answered with a bare OK has lost nothing that was acknowledged; one
- * that is refused has not happened. */
+/* Notes whether FAILOVER FORCE may have lost acknowledged writes. A plain OK means that
+ * it lost none, and an error other than UNCERTAIN means that it did not happen. */
 static void force_told(struct clients *cs, const struct parsed_part *p)
 {
     const bool sure = p->type == '+' && bytes_equal(p->b, BYTES_OF("OK"));
@@ -114,7 +116,7 @@ void operator_take_reply(struct client *c, const struct parsed_part *p)
         cs->world->report.marks[MARK_server_orders]++;
     if (o->is_force) force_told(cs, p);
     if (ok && o->is_failover) cs->world->report.marks[MARK_failovers] += !o->is_force;
-    /* Made by an earlier try whose answer was lost. */
+    /* An earlier attempt, whose reply was lost, has created the keyspace. */
     const bool made = strstr(cs->last_refusal, "exists") != NULL &&
                       strncmp(o->text, "KEYSPACE CREATE", 15) == 0;
     if (ok || o->once || made) operator_pop_command(cs);
@@ -129,7 +131,8 @@ void operator_tick(struct client *c)
     struct operator_command *o = cs->orders;
     if (o == NULL || c->n_pending > 0) return;
     if (o->target >= 0 && cs->world->machines[o->target].removed) {
-        operator_pop_command(cs); /* nobody is there to carry it out */
+        /* The target server was removed, so skip the command. */
+        operator_pop_command(cs);
         return;
     }
     if (c->stream != NULL && o->target >= 0 && c->target != (uint32_t)o->target)
@@ -217,7 +220,7 @@ void clients_server(struct world *w, enum server_meta_command order, uint32_t ma
     static const char *const words[] = {
         [META_COMMAND_DRAIN] = "DRAIN",   [META_COMMAND_ACTIVATE] = "ACTIVATE",
         [META_COMMAND_REMOVE] = "REMOVE", [META_COMMAND_REPLACE] = "REPLACE",
-        [META_COMMAND_RENEW] = "REPLACE", /* its next life */
+        [META_COMMAND_RENEW] = "REPLACE", /* SERVER REPLACE without a second name. */
     };
     char text[META_COMMAND_BYTES_MAX];
     const bool replaces = order == META_COMMAND_REPLACE;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the probes that time replies during outages. outage_probe.h lists the rules
+ * P1 to P4. */
 #include "sim/workloads/outage_probe.h"
 
 #include <inttypes.h>
@@ -9,31 +11,42 @@
 enum {
     SAMPLE_MS = 5,
     SOON_MS = 100,
-    FAILOVER_MS = 950,  /* P3: a majority that is away for longer may be known to be */
-    PATIENCE_MS = 4500, /* ... and with one a leader is waited for at the least */
-    QUICK_MS = 1000,    /* ... and a refusal that comes later has waited */
-    YOUNG_MS = 10000,   /* a server that began so lately may know nothing yet */
+    /* For P3: if the majority is down for longer than this, servers may know that and
+     * reject requests quickly. */
+    FAILOVER_MS = 950,
+    /* For P3: otherwise a server must wait at least this long for a leader. */
+    PATIENCE_MS = 4500,
+    /* For P3: a rejection that takes longer than this counts as having waited. */
+    QUICK_MS = 1000,
+    /* A server that started less than this long ago may know nothing about the
+     * cluster. */
+    YOUNG_MS = 10000,
     DIAL_MS = 3000,
-    ASKED_MS = 1600, /* a server that is silent for longer is not asked */
-    KNOWN_MS = 1200, /* a server without a replica has to find the leader, and dial it */
+    /* A server without a replica stops asking a peer that has been unreachable for this
+     * long. */
+    ASKED_MS = 1600,
+    /* Time for a server without a replica to find the leader and connect to it. */
+    KNOWN_MS = 1200,
 };
 
 enum probe { RESTS = 0, SETS, WAITS };
 
 struct outage_probe {
-    struct net_stream *stream; /* NULL: not connected */
+    struct net_stream *stream; /* NULL if not connected. */
     bool up, leaves;
-    bool led; /* its server, when it was asked */
+    bool led; /* The probe's server was leader when the request was sent. */
     uint32_t machine;
     struct buf in;
     enum probe probe;
     uint64_t asked_ns, next_ns;
-    uint64_t led_ns;     /* when it was asked: struct probers has it */
-    uint64_t value;      /* the last that was set */
-    bool unsure;         /* ... was answered UNCERTAIN */
-    uint64_t refused_ns; /* the first refusal of this outage; 0: none */
+    /* When the request was sent: the last time that the probe's server could have known a
+     * leader. */
+    uint64_t led_ns;
+    uint64_t value;      /* The last value that the probe has sent in a SET. */
+    bool unsure;         /* The last SET got UNCERTAIN, so WAIT comes next. */
+    uint64_t refused_ns; /* Time of the first rejection in the current outage, or 0. */
     uint64_t process, life_ns, knows_ns;
-    uint64_t stood_ns; /* when it was last seen not to run */
+    uint64_t stood_ns; /* When the server was last seen down or paused. */
 };
 
 struct outage_probes {
@@ -42,18 +55,21 @@ struct outage_probes {
     uint64_t conns;
     bool over;
     struct outage_probe of[PLAN_MACHINES_MAX];
-    uint32_t running, voters; /* masks of machines */
-    uint64_t changed_ns;      /* `running` has, or has stood still for a moment */
-    uint64_t lost_ns;         /* no majority since; 0: there is one */
-    uint64_t known_ns; /* when a majority was last away for longer than a failover */
-    uint64_t led_ns;   /* when somebody was last seen to lead */
-    uint64_t found_ns; /* ... and had done so for long enough to be found */
-    struct term term;  /* of the newest leader */
-    uint64_t term_ns;  /* ready since */
-    int leader;        /* now; -1: nobody */
+    /* Bit masks of the machines that are running, and of those with a replica. */
+    uint32_t running, voters;
+    uint64_t changed_ns; /* When `running` last changed. */
+    /* Since when no majority has been running, or 0 if one is running. */
+    uint64_t lost_ns;
+    /* The last time when the majority had been down for more than FAILOVER_MS. */
+    uint64_t known_ns;
+    uint64_t led_ns;   /* The last time when a leader was seen. */
+    uint64_t found_ns; /* The last time when a leader had been stable for KNOWN_MS. */
+    struct term term;  /* Term of the newest leader. */
+    uint64_t term_ns;  /* When the newest leader became ready. */
+    int leader;        /* The current leader's machine, or -1. */
 };
 
-/* ---- what there is ---- */
+/* ---- observing the cluster ---- */
 
 static bool is_running(const struct machine *m)
 {
@@ -105,7 +121,8 @@ static void look(struct outage_probes *p)
         if (is_running(m))
             running |= 1U << i;
         else
-            o->stood_ns = now_ns; /* what was asked before says nothing of now */
+            /* Requests sent before this time do not count for P1. */
+            o->stood_ns = now_ns;
         if (o->stood_ns == now_ns) o->refused_ns = 0;
         if (m->process != NULL && m->process->number != o->process) {
             o->process = m->process->number;
@@ -127,7 +144,7 @@ static void look(struct outage_probes *p)
         p->of[i].refused_ns = 0;
 }
 
-/* ---- asking ---- */
+/* ---- requests ---- */
 
 static void value_text(const struct outage_probe *o, char out[40])
 {
@@ -145,7 +162,7 @@ static void ask(struct outage_probes *p, struct outage_probe *o, enum probe prob
     else
         snprintf(text, sizeof text, "WAIT 2 300\r\n");
     const size_t sent = net_send(&p->world->net, o->stream, 0, bytes_of_str(text));
-    check(sent == strlen(text)); /* nothing else is on its way */
+    check(sent == strlen(text)); /* No other request is in transit, so this one fits. */
     o->probe = probe;
     o->asked_ns = p->world->time.now_ns;
     o->led_ns = (p->voters & 1U << o->machine) != 0 ? p->led_ns : p->found_ns;
@@ -157,7 +174,7 @@ static void ask_next(struct outage_probes *p, struct outage_probe *o)
     ask(p, o, o->unsure ? WAITS : SETS);
 }
 
-/* ---- answers ---- */
+/* ---- replies ---- */
 
 static bool starts(struct bytes b, const char *word)
 {
@@ -166,13 +183,14 @@ static bool starts(struct bytes b, const char *word)
     return b.len >= len && memcmp(b.at, word, len) == 0;
 }
 
-/* P1; also while it waits. */
+/* Checks P1, both when a reply arrives and while the probe waits. */
 static void check_outage(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
 
     if (o->probe == WAITS || p->lost_ns == 0 || o->refused_ns == 0) return;
-    /* A server without a replica has to ask, and one that has just stood still may be asked. */
+    /* A server without a replica must ask its peers, and may still ask one that has just
+     * stopped. Allow time for that. */
     const bool holds = (p->voters & 1U << o->machine) != 0;
     const uint64_t since_ns = p->changed_ns + (holds ? 0 : ASKED_MS * MS_NS);
     if (o->asked_ns < o->refused_ns || since_ns >= o->asked_ns) return;
@@ -183,7 +201,7 @@ static void check_outage(struct outage_probes *p, const struct outage_probe *o)
                o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
 }
 
-/* P2 */
+/* Checks P2: once the server knows the new leader, requests are fast. */
 static void check_return(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
@@ -192,7 +210,9 @@ static void check_return(struct outage_probes *p, const struct outage_probe *o)
 
     if (o->probe == WAITS || o->knows_ns == 0 || p->leader < 0) return;
     if (p->changed_ns + SAMPLE_MS * MS_NS >= p->term_ns)
-        return; /* who leads may be alone */
+        /* Servers have started or stopped since the election, so the leader may lack a
+         * majority. */
+        return;
     if (o->asked_ns < from_ns) return;
     if (now_ns - o->asked_ns <= SOON_MS * MS_NS) return;
     world_fail(p->world,
@@ -208,7 +228,8 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
     const bool young = now_ns < o->life_ns + YOUNG_MS * MS_NS;
 
     w->report.marks[MARK_refusals]++;
-    /* A read is also refused as its leader steps down, which is no more than a failover may be. */
+    /* Only a rejected SET starts P1. A read is also rejected when its leader steps down,
+     * which can happen in an ordinary failover. */
     if (o->refused_ns == 0 && p->lost_ns != 0 && o->probe == SETS &&
         o->asked_ns > o->stood_ns)
         o->refused_ns = now_ns;
@@ -223,7 +244,8 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
                    (o->asked_ns - o->led_ns) / MS_NS);
 }
 
-/* A server that led until nobody answered knows why. */
+/* Handles an UNCERTAIN reply. If the server was leader when it lost its majority, it
+ * knows of the outage, so the reply counts as a first rejection for P1. */
 static void uncertain(struct outage_probes *p, struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
@@ -240,7 +262,8 @@ static void take_wait(struct outage_probes *p, struct outage_probe *o, int64_t n
         world_fail(p->world,
                    "s%" PRIu32 ": WAIT replied %" PRId64 " after UNCERTAIN (P4)",
                    o->machine + 1, n);
-    o->unsure = prng_chance(&p->prng, 500); /* ask again, or write the next value */
+    /* Either repeat WAIT or write the next value. */
+    o->unsure = prng_chance(&p->prng, 500);
     p->world->report.marks[MARK_counted_none]++;
 }
 
@@ -260,11 +283,12 @@ static void handle_reply(struct outage_probes *p, struct outage_probe *o,
                    (const char *)a->b.at);
     else if (o->probe == WAITS)
         take_wait(p, o, a->n);
-    /* A connection that has written before is another case for WAIT than one that has
-     * not. */
+    /* Sometimes reconnect, because WAIT behaves differently on a connection that has not
+     * written before. */
     o->leaves = o->probe == SETS && a->type == '+' && prng_chance(&p->prng, 300);
     o->probe = RESTS;
-    /* A prober that is refused asks again at once; else it is in no hurry. */
+    /* After an error, send the next request immediately. Otherwise pause for a random
+     * time. */
     o->next_ns = p->world->time.now_ns +
                  (a->type == '-' ? 0 : prng_below(&p->prng, 200 * MS_NS));
 }
@@ -283,12 +307,12 @@ static void take_bytes(struct outage_probes *p, struct outage_probe *o)
     }
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 static void give_up(struct outage_probe *o)
 {
     o->stream = NULL;
-    o->up = o->unsure = false; /* WAIT speaks of its connection */
+    o->up = o->unsure = false; /* WAIT refers only to writes on its own connection. */
     o->in.len = 0;
     o->probe = RESTS;
     o->leaves = false;
@@ -300,7 +324,7 @@ void outage_probes_stream(struct world *w, struct net_stream *s, enum input_kind
     struct outage_probes *p = w->outage_probes;
     struct outage_probe *o = &p->of[s->ends[1].node];
 
-    if (o->stream != s) { /* one given up before it was there */
+    if (o->stream != s) { /* The probe abandoned this connection before it opened. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
         return;
     }

@@ -1,19 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* prober - a client at each server, which measures what it is told while a majority is away.
+/* A workload that times replies while a majority of servers is down. Each server has one
+ * client (a probe), which repeatedly sets its own key.
  *
- * It sets its own key to one value after the other, and looks closely where that fails:
- *
- *   P1  once a server has refused it, or led and does not know the outcome, later refusals come within
- *       100 ms, as long as there is no majority
- *   P2  behind a new leader, as soon as its server knows of that, requests succeed within 100 ms
- *   P3  an ordinary failover is waited out: nobody is refused soon unless a majority has been away, or
- *       nobody has led, for longer than that takes
- *   P4  WAIT replies 0 after UNCERTAIN, because no replica is known to have the write */
+ *   P1  Once a server has rejected a request, or has replied UNCERTAIN as leader,
+ *       it rejects further requests within 100 ms while there is no majority.
+ *   P2  Once a server knows the new leader, requests there complete within 100 ms.
+ *   P3  Requests wait for an ordinary failover. A server rejects quickly only if
+ *       the majority or the leader has been missing for longer than a failover.
+ *   P4  WAIT replies 0 after UNCERTAIN, because no replica is known to have the
+ *       write. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct outage_probes *outage_probes_new(struct world *w); /* NULL: the plan has none */
+/* Creates the probes. Returns NULL if the plan does not use them. */
+struct outage_probes *outage_probes_new(struct world *w);
+/* Handles a network event on a probe's connection. */
 void outage_probes_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+/* Starts the probes, if the plan has them. */
 void outage_probes_begin(struct world *w);
-void outage_probes_finish(struct world *w); /* nothing more is asked or judged */
+/* Stops sending requests and checking replies. */
+void outage_probes_finish(struct world *w);

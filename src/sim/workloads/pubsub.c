@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the pub/sub workload and its checks. See pubsub.h. The code calls a
+ * publisher a "sayer". */
 #include "sim/workloads/pubsub.h"
 
 #include <inttypes.h>
@@ -12,37 +14,43 @@ enum {
     SAYERS = 2,
     SAID_MAX = 5,
     PAYLOAD_MAX = 40,
-    SETTLES_MS =
-        5000, /* servers greet each other once more when all speak a newer level */
+    /* Initial wait, because servers repeat their handshake once all support a newer
+     * feature level. */
+    SETTLES_MS = 5000,
 };
 
-struct heard_of {  /* a sayer, since SUBSCRIBE was answered */
-    uint32_t next; /* its next message */
-    bool begun;    /* `next` is known, else it is that one at most */
+/* The messages that a subscriber has received from one publisher since it subscribed. */
+struct heard_of {
+    uint32_t next; /* Number of the next expected message. */
+    /* A message has arrived, so `next` is exact. Until then, `next` is an upper limit. */
+    bool begun;
 };
 
-struct speaker { /* a hearer or a sayer */
+/* A subscriber or a publisher. */
+struct speaker {
     struct pubsub_clients *all;
     struct prng prng;
     struct caller caller;
-    uint32_t waits; /* for so many answers */
+    uint32_t waits; /* Number of outstanding replies. */
     uint64_t next_ns;
-    /* A hearer: */
+    /* The next fields are for subscribers. */
     bool hears, by_pattern;
-    struct hmap last; /* connection of a sayer -> its last message, and 1 */
+    /* Maps each publisher connection to 1 + the number of its last received message. */
+    struct hmap last;
     struct heard_of sayers[SAYERS];
-    uint32_t final; /* the last message of the calm that it has heard */
-    /* A sayer: */
-    uint32_t said; /* on this connection */
+    uint32_t final; /* Number of the last message received in the quiet period. */
+    /* The next field is for publishers. */
+    uint32_t said; /* Number of messages published on this connection. */
 };
 
 struct pubsub_clients {
     struct world *world;
     struct speaker list[SUBSCRIBERS + SAYERS];
     bool ends;
-    uint32_t final;  /* messages in the calm */
-    int64_t counted; /* by the answer to the last of these */
-    uint32_t passed; /* servers from which one has reached all */
+    uint32_t final;  /* Number of the newest message of the quiet period. */
+    int64_t counted; /* The subscriber count that PUBLISH returned for that message. */
+    /* Number of servers from which a message has reached all subscribers. */
+    uint32_t passed;
 };
 
 static bool nothing_fails(const struct pubsub_clients *all)
@@ -55,7 +63,7 @@ static uint32_t number_of(const struct speaker *p)
     return (uint32_t)(p - p->all->list);
 }
 
-/* ---- hearers ---- */
+/* ---- subscribers ---- */
 
 static void check_results(struct speaker *p, uint32_t sayer, uint32_t conn, uint32_t n)
 {
@@ -70,7 +78,8 @@ static void check_results(struct speaker *p, uint32_t sayer, uint32_t conn, uint
                    " after "
                    "message %" PRIuPTR " (H1)",
                    number_of(p), n, sayer, last - 1);
-    hmap_put(&p->last, key, (void *)((uintptr_t)n + 1)); /* NOLINT: no address */
+    /* NOLINT: the pointer holds a number. */
+    hmap_put(&p->last, key, (void *)((uintptr_t)n + 1));
     if (nothing_fails(p->all) && (of->begun ? n != of->next : n > of->next))
         world_fail(
             w, "subscriber %u missed message %" PRIu32 " of publisher %" PRIu32 " (H2)",
@@ -112,7 +121,8 @@ static void subscriber_replied(struct speaker *p, const struct parsed_reply *a)
                    number_of(p));
     p->waits--;
     if (bytes_equal(what, BYTES_OF("pong"))) return;
-    p->hears = what.at[p->by_pattern] == 's'; /* [p]subscribe, [p]unsubscribe */
+    /* True for subscribe and psubscribe, false for the unsubscribe replies. */
+    p->hears = what.at[p->by_pattern] == 's';
     for (uint32_t i = 0; i < SAYERS; i++)
         p->sayers[i] = (struct heard_of){p->all->list[SUBSCRIBERS + i].said, false};
     p->next_ns = p->all->world->time.now_ns + prng_below(&p->prng, 300 * MS_NS);
@@ -120,7 +130,8 @@ static void subscriber_replied(struct speaker *p, const struct parsed_reply *a)
 
 static void subscriber_tick(struct speaker *p)
 {
-    if (p->hears && p->all->ends) { /* it may have missed the end of its connection */
+    /* Send PING to detect a connection that broke unnoticed. */
+    if (p->hears && p->all->ends) {
         p->next_ns = p->all->world->time.now_ns + SEC_NS;
         p->waits = 1;
         caller_ask(&p->caller, "PING\r\n");
@@ -134,7 +145,7 @@ static void subscriber_tick(struct speaker *p)
     caller_ask(&p->caller, text);
 }
 
-/* ---- sayers ---- */
+/* ---- publishers ---- */
 
 static void say(struct speaker *p)
 {
@@ -156,7 +167,8 @@ static bool all_have_heard(const struct pubsub_clients *all)
     return all->counted == SUBSCRIBERS;
 }
 
-/* One message from each server, and the same again until all have it. */
+/* Checks H3 by publishing through one server until a message reaches all subscribers, and
+ * then moving to the next server. */
 static void say_last(struct speaker *p)
 {
     struct pubsub_clients *all = p->all;
@@ -164,7 +176,7 @@ static void say_last(struct speaker *p)
 
     if (all->final > 0 && all_have_heard(all)) {
         all->passed++;
-        all->final++; /* nobody has that one */
+        all->final++; /* Skip a number, so that all_have_heard() is false again. */
         caller_next(&p->caller);
         caller_give_up(&p->caller);
         return;
@@ -192,7 +204,7 @@ static void publisher_replied(struct speaker *p, const struct parsed_reply *a)
         p->next_ns = all->world->time.now_ns + prng_range(&p->prng, most_ns / 2, most_ns);
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 static void answered(void *ctx, const struct parsed_reply *a)
 {
@@ -210,7 +222,9 @@ static void gone(void *ctx)
 
     p->hears = false;
     p->waits = p->said = 0;
-    hmap_free(&p->last); /* the next server may have to hear yet what this one has said */
+    /* The next server may still deliver messages that the old server has already
+     * delivered. */
+    hmap_free(&p->last);
 }
 
 void pubsub_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)

@@ -1,15 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* hearer - clients that listen to a channel, while others send messages there.
+/* A pub/sub workload. Some clients subscribe to a channel and unsubscribe again, while
+ * other clients publish to it.
  *
- *   H1  messages of one connection arrive on another in its order, each once at most
- *   H2  where nothing fails, each that is sent after SUBSCRIBE was answered arrives
- *   H3  in the calm a message from any server reaches all, and PUBLISH answers how many they are */
+ *   H1  A subscriber's connection receives the messages of one publisher's
+ *       connection in order, and each at most once.
+ *   H2  Without faults, every message published after the reply to SUBSCRIBE
+ *       arrives.
+ *   H3  In the quiet period, a message from any server reaches all subscribers,
+ *       and PUBLISH returns their number. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct pubsub_clients *pubsub_clients_new(struct world *w); /* NULL: the plan has none */
+/* Creates the clients. Returns NULL if the plan does not use this workload. */
+struct pubsub_clients *pubsub_clients_new(struct world *w);
+/* Handles a network event on a client's connection. */
 void pubsub_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+/* Starts the clients, if the plan has them. */
 void pubsub_clients_begin(struct world *w);
-void pubsub_clients_finish(struct world *w); /* the last messages, one from each server */
+/* Starts the check of H3, which publishes through each server in turn. */
+void pubsub_clients_finish(struct world *w);
+/* Returns whether H3 has been confirmed for every server. */
 bool pubsub_clients_finished(struct world *w);

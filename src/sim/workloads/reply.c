@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses RESP replies for the simulated clients. See reply.h. */
 #include "sim/workloads/reply.h"
 
 #include "base/text.h"
@@ -15,7 +16,7 @@ static bool line(struct bytes in, size_t from, struct bytes *out, size_t *after)
     return false;
 }
 
-/* One part at *at, which moves behind it. */
+/* Parses the part at offset `*at`, and advances `*at` past it. */
 static enum parse_reply_result part(struct bytes in, size_t *at, struct parsed_part *out)
 {
     struct bytes text;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* answer - a reply as a client reads it: its parts in the order of the bytes. */
+/* A RESP parser for the simulated clients. It flattens a reply into a list of parts in
+ * wire order, so an array header is followed by the array's elements. */
 #pragma once
 
 #include "base/bytes.h"
@@ -7,8 +8,9 @@
 enum { PARSED_PARTS_MAX = 32 };
 
 struct parsed_part {
-    char type; /* + - : $ *, and _ for null; of RESP3 > and % */
-    int64_t n; /* of : the number, of * how many parts follow */
+    char type; /* The RESP type byte: one of + - : $ * > %, or _ for any null. */
+    /* The value of an integer, or the length of a bulk string, array or map. */
+    int64_t n;
     struct bytes b;
 };
 
@@ -19,4 +21,6 @@ struct parsed_reply {
 };
 
 enum parse_reply_result { PARSED_WHOLE = 1, PARSED_MORE, PARSED_BROKEN };
+/* Parses the first reply in `in`. Returns PARSED_MORE if the reply is incomplete, and
+ * PARSED_BROKEN if it is invalid or has too many parts. */
 MUST_USE enum parse_reply_result parse_reply(struct bytes in, struct parsed_reply *out);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the clients that test request deduplication, sessions and WATCH. sessions.h
+ * defines the three roles: repeater, roamer and watcher. */
 #include "sim/workloads/sessions.h"
 
 #include <inttypes.h>
@@ -18,14 +20,14 @@ enum {
 };
 
 enum wait_kind {
-    WAIT_OK = 1,  /* +OK, or +QUEUED, which may be refused */
-    WAIT_APPEND,  /* the answer of a request with an id */
-    WAIT_TEXT,    /* a text, whole */
-    WAIT_COUNT,   /* INCR */
-    WAIT_READ,    /* GET of a counter */
-    WAIT_TOKEN,   /* SESSION TOKEN */
-    WAIT_RESUMED, /* SESSION RESUME */
-    WAIT_WATCHED, /* GET behind WATCH */
+    WAIT_OK = 1,  /* +OK, +QUEUED or an error. */
+    WAIT_APPEND,  /* The reply to a request with an id. */
+    WAIT_TEXT,    /* The reply to the final GET of a text. */
+    WAIT_COUNT,   /* The reply to INCR. */
+    WAIT_READ,    /* The reply to GET of a counter. */
+    WAIT_TOKEN,   /* The reply to SESSION TOKEN. */
+    WAIT_RESUMED, /* The reply to SESSION RESUME. */
+    WAIT_WATCHED, /* The reply to GET after WATCH. */
     WAIT_EXEC,
 };
 
@@ -38,7 +40,9 @@ struct wait {
 
 struct word {
     char at[WORD_MAX];
-    int64_t told; /* where it ends, by the first answer; 0: never told */
+    /* The length that APPEND returned, which is where the word ends. 0 if there was no
+     * reply. */
+    int64_t told;
 };
 
 struct text {
@@ -52,26 +56,27 @@ struct session_client {
     struct session_clients *all;
     uint32_t index;
     struct prng prng;
-    struct net_stream *stream; /* NULL: not connected */
+    struct net_stream *stream; /* NULL if not connected. */
     bool up;
     uint32_t target, conns;
     uint64_t dialed_ns, asked_ns;
     struct buf in, out;
     struct wait waits[WAITS_MAX];
     uint32_t n_waits;
-    /* A repeater's request. */
+    /* The next fields describe a repeater's current request. */
     bool open;
     uint32_t serial, text, word, asked;
     uint64_t first_ns;
-    uint32_t reads; /* WAIT_TEXT: which */
-    /* A roamer's session. */
+    uint32_t reads; /* Index of the text that WAIT_TEXT refers to. */
+    /* The next fields describe a roamer's session. */
     char token[TOKEN_MAX];
-    int64_t seen[COUNTERS], covered[COUNTERS]; /* covered: by the token */
-    bool lost; /* what it has seen is no more: another one is to begin */
-    /* A watcher's transaction. */
+    /* The highest value seen of each counter: now, and when the token was taken. */
+    int64_t seen[COUNTERS], covered[COUNTERS];
+    bool lost; /* The session has seen lost writes, so a new session must begin. */
+    /* The next fields describe a watcher's transaction. */
     enum watch_step step;
     uint32_t key;
-    char read[WORD_MAX]; /* who set what it has read */
+    char read[WORD_MAX]; /* Id of the write whose value the watcher has read. */
     uint64_t hold_until_ns;
 };
 
@@ -81,9 +86,9 @@ struct session_clients {
     struct text **texts;
     uint32_t n_texts, texts_cap;
     bool asking, finishing;
-    uint64_t patience_ns; /* a request is not repeated later than this */
+    uint64_t patience_ns; /* A request is retried for at most this long. */
     struct {
-        char by[WORD_MAX]; /* who set the watched key, of what is committed */
+        char by[WORD_MAX]; /* Id of the last committed write to the watched key. */
         bool known;
     } last[WATCHED_KEYS];
 };
@@ -95,7 +100,8 @@ static bool watches(const struct session_clients *rs)
     return (rs->world->plan->traits & PLAN_WATCHERS) != 0;
 }
 
-/* Where the texts lie.  A plan with a keyspace of its own has no sessions beside it. */
+/* Returns the key prefix of the repeaters' texts. If the plan has its own keyspace, the
+ * texts are stored there and roamers send no counter commands. */
 static const char *texts_prefix(const struct session_clients *rs)
 {
     return rs->world->plan->policies[0] != NULL ? "own:" : "";
@@ -106,8 +112,8 @@ static bool repeats(const struct session_client *r)
     return r->index < REPEATERS && !watches(r->all);
 }
 
-/* The last one goes where an answer may be lost with the primary; then its session has to be
- * told so. */
+/* Returns whether the client uses a keyspace that can lose acknowledged writes with its
+ * primary. Such a client may get a LOST error. */
 static bool is_loose(const struct session_client *r)
 {
     return r->index == WORKLOAD_CLIENTS_MAX - 1 || watches(r->all);
@@ -127,7 +133,7 @@ static void flush(struct session_client *r)
     buf_cut_front(&r->out, taken);
 }
 
-/* ---- a repeater asks ---- */
+/* ---- repeaters ---- */
 
 static struct text *text_now(struct session_clients *rs)
 {
@@ -161,7 +167,8 @@ static void request_new_one(struct session_client *r)
              r->serial);
 }
 
-/* The same bytes at every try; every fourth is a transaction. */
+/* Sends the current request, with the same bytes on every attempt. Every fourth request
+ * is a transaction. */
 static void ask(struct session_client *r)
 {
     struct world *w = r->all->world;
@@ -186,8 +193,8 @@ static void ask(struct session_client *r)
     w->report.marks[MARK_repeats] += r->asked++ > 0;
 }
 
-/* Once nobody asks any more: a word that is answered after a text was read need not be in
- * it. */
+/* Reads the next unread text. This waits until no request is open, because a word that is
+ * acknowledged after the read need not be in the text. */
 static void read_text(struct session_client *r)
 {
     struct session_clients *rs = r->all;
@@ -210,7 +217,8 @@ static void tick_repeater(struct session_client *r)
     const uint64_t now = rs->world->time.now_ns;
 
     if (r->n_waits > 0) return;
-    /* A request that was begun too long ago may be forgotten: it stays unknown. */
+    /* Stop retrying an old request, because the server may have forgotten its id. The
+     * outcome stays unknown. */
     if (r->open && now > r->first_ns + rs->patience_ns) r->open = false;
     if (!r->open && rs->asking) request_new_one(r);
     if (r->open)
@@ -219,12 +227,12 @@ static void tick_repeater(struct session_client *r)
         read_text(r);
 }
 
-/* ---- a roamer asks ---- */
+/* ---- roamers ---- */
 
 static void begin_session(struct session_client *r)
 {
     if (r->token[0] == 0) {
-        buf_putf(&r->out, "SESSION TOKEN\r\n"); /* this begins one */
+        buf_putf(&r->out, "SESSION TOKEN\r\n"); /* SESSION TOKEN also begins a session. */
         expect(r, WAIT_TOKEN, 0);
         return;
     }
@@ -248,9 +256,9 @@ static void tick_session_client(struct session_client *r)
     expect(r, WAIT_TOKEN, 0);
 }
 
-/* ---- a watcher asks ---- */
+/* ---- watchers ---- */
 
-/* A change for others to have read. */
+/* Sets a watched key without WATCH, so that other watchers have changes to detect. */
 static void set_blindly(struct session_client *r)
 {
     const uint32_t key = (uint32_t)prng_below(&r->prng, WATCHED_KEYS);
@@ -288,7 +296,8 @@ static void tick_watcher(struct session_client *r)
         expect(r, WAIT_EXEC, 0);
         break;
     }
-    /* Time for others to change the key, and then for an election. */
+    /* Often wait long enough for another client to change the key, and after the read,
+     * long enough for an election. */
     static const uint64_t late_ms[] = {
         [STEP_WATCH] = 1000, [STEP_READ] = 3000, [STEP_EXEC] = 100};
     const uint64_t most_ms = prng_chance(&r->prng, 600) ? late_ms[r->step] : 100;
@@ -296,7 +305,8 @@ static void tick_watcher(struct session_client *r)
     r->step = r->step == STEP_EXEC ? STEP_WATCH : r->step + 1;
 }
 
-/* "who<whom it read": the first, or "0" of what is not there. */
+/* Stores the id of the write that produced `value`, or "0" if the key is absent. A value
+ * has the form "write id<id of the write that was read". */
 static void who_set(struct bytes value, char out[WORD_MAX])
 {
     const uint8_t *end = value.len == 0 ? NULL : memchr(value.at, '<', value.len);
@@ -342,7 +352,7 @@ void session_clients_committed(struct world *w, const struct raft_entry *e)
             set_committed(rs, effect.key.at[len] - '0', effect.value);
 }
 
-/* ---- answers ---- */
+/* ---- replies ---- */
 
 static bool starts(struct bytes b, const char *word)
 {
@@ -351,7 +361,7 @@ static bool starts(struct bytes b, const char *word)
     return b.len >= len && memcmp(b.at, word, len) == 0;
 }
 
-/* An error that a client may be told at any time; any other is a failure. */
+/* Handles an error reply. Fails the run unless a fault can explain the error. */
 static void take_error(struct session_client *r, struct bytes text)
 {
     static const char *const may_be[] = {"UNCERTAIN ", "NOLEADER ", "NOQUORUM ",
@@ -362,7 +372,7 @@ static void take_error(struct session_client *r, struct bytes text)
         r->lost = true;
         return;
     }
-    if (watches(r->all)) r->lost = true; /* it begins anew */
+    if (watches(r->all)) r->lost = true; /* A watcher starts over after any error. */
     if (starts(text, "STALE ")) r->all->world->report.marks[MARK_stale]++;
     for (uint32_t i = 0; i < sizeof may_be / sizeof may_be[0]; i++)
         if (starts(text, may_be[i])) return;
@@ -396,7 +406,7 @@ static void take_text(struct session_client *r, const struct parsed_part *p)
     struct text *t = r->all->texts[r->reads];
 
     if (p->type == '-') {
-        t->read_asked = false; /* somebody asks again */
+        t->read_asked = false; /* The text will be read again. */
         take_error(r, p->b);
         return;
     }
@@ -497,8 +507,8 @@ static void take_bytes(struct session_client *r)
 
 /* ---- connections ---- */
 
-/* Open requests may have happened; a session forgets all that it saw since its last
- * token. */
+/* Closes the connection. Outstanding requests have an unknown outcome, and the session
+ * falls back to the state of its last token. */
 static void give_up(struct session_client *r)
 {
     for (uint32_t i = 0; i < r->n_waits; i++)
@@ -516,7 +526,7 @@ void session_clients_stream(struct world *w, struct net_stream *s, enum input_ki
 {
     struct session_client *r = &w->session_clients->list[s->ends[0].node - WORKLOAD_NODE];
 
-    if (r->stream != s) { /* one given up before it was there */
+    if (r->stream != s) { /* The client abandoned this connection before it opened. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
         return;
     }
@@ -548,8 +558,8 @@ static void dial(struct session_client *r)
 
     r->target = (r->target + 1 + (uint32_t)prng_below(&r->prng, w->plan->machines - 1)) %
                 w->plan->machines;
-    /* A watcher at a primary that is cut off is told most of what nobody else will
-     * have. */
+    /* Watchers prefer the leader, because a partitioned primary shows the most writes
+     * that are later lost. */
     const int leader = world_leader(w, world_first_group(w));
     if (watches(r->all) && leader >= 0 && prng_chance(&r->prng, 500))
         r->target = (uint32_t)leader;
@@ -581,7 +591,8 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
     struct session_client *r = &w->session_clients->list[index];
 
     (void)unused;
-    /* Some do not wait for the answer, and some have had enough of a server. */
+    /* Clients sometimes disconnect before a reply arrives, and sometimes change servers
+     * between requests. */
     const bool impatient = r->n_waits > 0 && prng_chance(&r->prng, 30);
     if (r->lost && r->n_waits == 0) forget_session(r);
     const bool free = r->n_waits == 0 && r->step == STEP_WATCH;
@@ -600,7 +611,7 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
                 on_tick, w, index, 0);
 }
 
-/* ---- the whole ---- */
+/* ---- lifecycle and final check ---- */
 
 struct session_clients *session_clients_new(struct world *w)
 {
@@ -608,7 +619,8 @@ struct session_clients *session_clients_new(struct world *w)
 
     struct session_clients *rs = mem_zero(&w->mem, sizeof *rs);
     rs->world = w;
-    /* A repeat may be under way for long: in a link that is cut, in a server that stands. */
+    /* Stop retrying well before the server forgets the id, because a partition or a
+     * paused server can delay a retry for a long time. */
     rs->patience_ns = w->machines[0].limits.dedup_keep_ns / 5;
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS_MAX; i++) {
         struct session_client *r = &rs->list[i];
@@ -648,7 +660,8 @@ bool session_clients_finished(struct world *w)
     return true;
 }
 
-/* Where the word ends in the text, 0: nowhere; *times: how often it is there. */
+/* Returns the offset at which `word` ends in the text, or 0 if it is absent. Stores the
+ * number of occurrences in `times`. */
 static int64_t place_of(const struct text *t, const char *word, uint32_t *times)
 {
     const size_t len = strlen(word);

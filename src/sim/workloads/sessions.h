@@ -1,35 +1,41 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* roam - clients that ask again, and clients that move on.
+/* A workload for request deduplication, sessions and WATCH. Each client has one of three
+ * roles.
  *
- * A repeater gives each request an id (CLIENT REQUEST) and asks until it is answered, at
- * whichever server, and now and then once more.  Each request appends a word of its own
- * to a text, so that the text tells how often it was carried out, and where:
+ * A repeater gives each request an id (CLIENT REQUEST) and retries on any server until it
+ * gets a result, and sometimes once more. Each request appends a unique word to a text,
+ * so the text shows how often and where the request was executed.
  *
- *   O1  a word is in its text once at most, and once if its request was ever answered
- *   O2  every answer of a request tells the place where its word is
+ *   O1  A word is in its text at most once, and exactly once if its request was
+ *       acknowledged.
+ *   O2  Every successful reply to a request gives the position of its word.
  *
- * A roamer counts and reads counters of a keyspace with READ any, takes a SESSION TOKEN and
- * goes on at another server.  Counters only rise, so that what it is told may never fall:
+ * A roamer increments and reads counters under READ any, takes a SESSION TOKEN, and
+ * resumes the session on another server.
  *
- *   O3  a session never reads less than it has read or written; where answers may be lost
- *       with the primary, it may be told that it is lost itself, and not older data
+ *   O3  A session never reads a lower value than it has read or written. If writes
+ *       can be lost with the primary, it may get LOST, but never older data.
  *
- * A watcher takes its time between WATCH, GET and EXEC, in a keyspace where answers may be lost
- * with the primary.  The value that it sets says what it has read:
+ * A watcher pauses between WATCH, GET and EXEC, in a keyspace that can lose acknowledged
+ * writes. The value that it writes names the value that it read.
  *
- *   O4  what a committed EXEC says that it read is what was committed before it
- */
+ *   O4  A committed EXEC has read the value that was committed directly before it. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct session_clients *session_clients_new(
-    struct world *w); /* NULL: the plan has none */
+/* Creates the clients. Returns NULL if the plan does not use this workload. */
+struct session_clients *session_clients_new(struct world *w);
+/* Handles a network event on a client's connection. */
 void session_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+/* Starts the clients, if the plan has them. */
 void session_clients_begin(struct world *w);
-void session_clients_finish(struct world *w); /* no new requests; texts are read */
-bool session_clients_finished(
-    struct world *w); /* all is answered, and every text was read */
-void session_clients_check(struct world *w); /* O1 */
-/* O4: the next entry that is committed; NULL: one that nobody has in memory any more. */
+/* Stops new requests, and makes the repeaters read the texts. */
+void session_clients_finish(struct world *w);
+/* Returns whether no request is open and every text has been read. */
+bool session_clients_finished(struct world *w);
+/* Checks O1 at the end of a run. */
+void session_clients_check(struct world *w);
+/* Checks O4 for the next committed entry. `e` is NULL if the entry is no longer in
+ * memory. */
 void session_clients_committed(struct world *w, const struct raft_entry *e);

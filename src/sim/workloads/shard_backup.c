@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the client that backs up one shard. See shard_backup.h. */
 #include "sim/workloads/shard_backup.h"
 
 #include <inttypes.h>
@@ -13,13 +14,14 @@ struct shard_backup_client {
     struct prng prng;
     struct caller caller;
     bool finishing, finished;
-    bool idles; /* takes its time before it asks for the next piece */
+    /* The client waits until its next tick before it requests the next piece. */
+    bool idles;
     enum { RESTS = 0, BEGINS, TAKES } state;
-    uint64_t begun_ns, told_ns; /* BEGIN and its answer */
+    uint64_t begun_ns, told_ns; /* Times of BACKUP BEGIN and of its reply. */
     struct backup_contents copy;
 };
 
-/* ---- asking ---- */
+/* ---- requests ---- */
 
 static void begin(struct shard_backup_client *t)
 {
@@ -32,7 +34,7 @@ static void begin(struct shard_backup_client *t)
     t->state = BEGINS;
 }
 
-/* ---- answers ---- */
+/* ---- replies ---- */
 
 static bool starts(struct bytes b, const char *word)
 {
@@ -50,7 +52,8 @@ static void lose_reply(void *ctx)
     t->idles = false;
 }
 
-/* MOVED names the leader; after any other error another server is asked. */
+/* Handles an error reply by reconnecting: to the leader that MOVED names, or otherwise to
+ * the next server. */
 static void refused(struct shard_backup_client *t, struct bytes text)
 {
     static const char *const may_be[] = {"MOVED ",     "NOLEADER ", "NOQUORUM ",
@@ -112,7 +115,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     if (t->state == TAKES && !t->idles) caller_ask(&t->caller, "BACKUP NEXT\r\n");
 }
 
-/* ---- connections and time ---- */
+/* ---- connections and timers ---- */
 
 void shard_backup_client_stream(struct world *w, struct net_stream *s,
                                 enum input_kind kind)
@@ -162,7 +165,8 @@ void shard_backup_client_begin(struct world *w)
     if (w->shard_backup_client != NULL) on_tick(w, 0, 0);
 }
 
-/* One that was begun in the storm does not count. */
+/* Abandon the current backup, because B3 needs a backup that begins in the quiet
+ * period. */
 void shard_backup_client_finish(struct world *w)
 {
     if (w->shard_backup_client == NULL) return;

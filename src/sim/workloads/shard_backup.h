@@ -1,19 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* taker - a client that takes backups of the first shard (BACKUP BEGIN, NEXT), one after the other,
- * at whoever leads it.
+/* A client that repeatedly backs up one shard from its leader, with BACKUP BEGIN and
+ * BACKUP NEXT.
  *
- *   B2  a whole copy is a read of every key at one moment between BEGIN and its answer: each object's
- *       history stays linearizable with it (clients_judge()), and no transaction is in it by half
- *   B3  once the storm is over there is one to be had
- */
+ *   B2  A complete backup equals a read of every key at one time between BACKUP
+ *       BEGIN and its reply. Each history stays linearizable with that read
+ *       (clients_check()), and no transaction is only partly in the backup.
+ *   B3  A backup succeeds in the quiet period after the faults. */
 #pragma once
 
 #include "sim/world/world.h"
 
-struct shard_backup_client *shard_backup_client_new(
-    struct world *w); /* NULL: the plan has none */
+/* Creates the client. Returns NULL unless the plan has PLAN_BACKUPS without
+ * PLAN_CROSS_SHARD. */
+struct shard_backup_client *shard_backup_client_new(struct world *w);
+/* Handles a network event on the client's connection. */
 void shard_backup_client_stream(struct world *w, struct net_stream *s,
                                 enum input_kind kind);
+/* Starts the client, if the plan has it. */
 void shard_backup_client_begin(struct world *w);
-void shard_backup_client_finish(struct world *w);   /* one more, and no other */
-bool shard_backup_client_finished(struct world *w); /* it has come */
+/* Makes the client take one last backup. */
+void shard_backup_client_finish(struct world *w);
+/* Returns whether the last backup has succeeded. */
+bool shard_backup_client_finished(struct world *w);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Sends the requests of the streams workload and records their history. See streams.h. */
 #include "sim/workloads/streams.h"
 
 #include "base/text.h"
@@ -7,23 +8,28 @@
 
 enum {
     FOREMAN = WORKLOAD_CLIENTS -
-              1, /* it never sleeps; it makes the groups and reads last */
+              /* The foreman is the client that creates the groups and makes the final
+               * reads. It never blocks. */
+              1,
     RECENT = 8,
-    WAKES_MS = 10000, /* twice as long as a leader keeps the places of a silent server */
+    /* Time for blocked readers to wake: twice as long as a leader remembers the waiters
+     * of an unreachable server. */
+    WAKES_MS = 10000,
 };
 
-/* The foreman goes on when a step is done, behind a read when that has found nothing. */
+/* The foreman's steps. It advances when a step succeeds, but repeats a read until the
+ * read returns nothing. */
 static const struct step {
     enum errand_kind kind;
     uint32_t group;
 } steps[] = {
     {ERRAND_CREATE, 0},
     {ERRAND_CREATE, 1},
-    /* In the calm, for as long as anybody waits: */
+    /* In the quiet period, these steps repeat while any client is blocked. */
     {ERRAND_READ, 0},
     {ERRAND_READ, 1},
     {ERRAND_ADD, 0},
-    /* And then: */
+    /* These are the final steps. */
     {ERRAND_READ, 0},
     {ERRAND_READ, 1},
     {ERRAND_PENDING, 0},
@@ -33,21 +39,24 @@ static const struct step {
 enum { STEP_QUIET = 2, STEP_LAST_READS = 5 };
 
 struct consumer {
-    uint32_t errand; /* its last */
+    uint32_t errand; /* Index of the client's last request in the history. */
     uint32_t renamed;
-    uint64_t held[ENTRIES_AT_ONCE]; /* to be acknowledged */
+    /* Ids of the entries that the client has yet to acknowledge. */
+    uint64_t held[ENTRIES_AT_ONCE];
     uint32_t n_held;
 };
 
 struct consumers {
     struct history history;
     struct consumer list[WORKLOAD_CLIENTS];
-    uint64_t recent[GROUPS][RECENT]; /* ids that were delivered; 0: none */
-    uint64_t newest;                 /* id that an XADD was answered with */
-    uint64_t offered; /* the same, when sleepers were given time to wake; 0: not yet */
+    /* Recently delivered ids of each group. Unused elements are 0. */
+    uint64_t recent[GROUPS][RECENT];
+    uint64_t newest; /* The highest id that an XADD has returned. */
+    /* The value of `newest` when blocked readers were last given time to wake, or 0. */
+    uint64_t offered;
     uint32_t step;
-    bool winds_up; /* the foreman has begun the steps of the calm */
-    bool paused;   /* before this step */
+    bool winds_up; /* The foreman has begun the steps of the quiet period. */
+    bool paused;   /* The foreman has already paused before the current step. */
 };
 
 static struct errand *errand_of(const struct workload_client *m)
@@ -66,7 +75,7 @@ static void mention(const struct workload_client *m, struct mention what)
     buf_put(&all->history.mentions, &what, sizeof what);
 }
 
-/* ---- asking ---- */
+/* ---- requests ---- */
 
 static const struct errand *errand_begin(struct workload_client *m, struct step step)
 {
@@ -83,7 +92,8 @@ static const struct errand *errand_begin(struct workload_client *m, struct step 
     return errand_of(m);
 }
 
-/* `id` is for XACK and XDEL, and for a claim, which is XAUTOCLAIM without one. */
+/* Sends a request and records it. `id` is the entry for XACK, XDEL or XCLAIM. A claim
+ * with id 0 is sent as XAUTOCLAIM. */
 static void errand_send(struct workload_client *m, struct step step, uint64_t id)
 {
     const struct consumers *all = m->run->state;
@@ -134,7 +144,8 @@ static void errand_send(struct workload_client *m, struct step step, uint64_t id
     }
 }
 
-/* Some claims and XACKs are of entries that another one holds, or has acknowledged. */
+/* Sends a random request. Some claims and XACKs name entries that another consumer holds
+ * or has already acknowledged. */
 static void work(struct workload_client *m)
 {
     static const enum errand_kind kinds[] = {
@@ -161,7 +172,8 @@ static void work(struct workload_client *m)
     errand_send(m, step, id);
 }
 
-/* Sleepers get an entry and their time, until none is left. */
+/* Sends the foreman's next step. In the quiet period, the foreman adds an entry and waits
+ * for blocked readers to wake, until no reader is blocked. */
 static void wind_up(struct workload_client *m)
 {
     struct consumers *all = m->run->state;
@@ -227,7 +239,8 @@ static uint64_t take_id(struct cursor *in)
                       sequence);
 }
 
-/* A client whose server has lost its power may not have heard of that yet. */
+/* Returns whether the process at the other end of the client's connection is still
+ * running. A client may not have noticed a power cut yet. */
 static bool is_served(const struct workload_client *m)
 {
     const struct net_end *end = &m->caller.stream->ends[1];
@@ -305,7 +318,7 @@ static void take_reply(const struct workload_client *m, struct cursor in)
         (void)take_bulk(&in);
         take_entries(m, &in);
         break;
-    case ERRAND_CLAIM: /* XAUTOCLAIM has a cursor before its entries */
+    case ERRAND_CLAIM: /* The reply to XAUTOCLAIM has a cursor before the entries. */
         if (take_head(&behind, '*') == 3 && reply_read_bulk(&behind, &text)) in = behind;
         take_entries(m, &in);
         break;

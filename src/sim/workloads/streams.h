@@ -1,27 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* consumer - a trade (workload.h): clients that add to one stream, and share its entries in two groups.
+/* A workload (workload.h) whose clients add entries to one stream and read them in two
+ * consumer groups.
  *
- *   G1  the stream has each entry whose XADD was answered, under that id, none twice and none that was refused;
- *       an XADD that begins after another's answer gets a greater id
- *   G2  a group delivers an entry as new once at most, and none before an earlier one
- *   G3  an entry is pending from its delivery until an XACK removes it, and in the end all are delivered.  Only
- *       a read whose outcome is open may deliver what nobody hears of, and at most COUNT entries
- *   G4  an entry whose XACK was answered is never pending again
- *   G5  owner and count of deliveries are those that reads and claims can have left
- *   G6  in the calm, no reader sleeps beside an entry that its group has not delivered
- *   G7  an entry that a read with NOACK has delivered is never pending
- *   G8  an entry whose XDEL was answered is not read or claimed any more.  From its XDEL on, G1 to G3 allow that
- *       it is missing
+ *   G1  The stream has each acknowledged entry once, under the returned id, and no
+ *       rejected entry. An XADD sent after another's reply gets a greater id.
+ *   G2  A group delivers each entry as new at most once, and in order.
+ *   G3  An entry is pending from its delivery until XACK removes it, and every
+ *       entry is eventually delivered. Only a read of unknown outcome may deliver
+ *       entries that no client receives, and at most COUNT of them.
+ *   G4  After a successful XACK, the entry is never pending again.
+ *   G5  An entry's owner and delivery count follow from the reads and claims.
+ *   G6  In the quiet period, no reader stays blocked while its group has an
+ *       undelivered entry.
+ *   G7  An entry that a read with NOACK delivered is never pending.
+ *   G8  After a successful XDEL, the entry is never read or claimed. Once an XDEL
+ *       is sent, G1 to G3 allow the entry to be missing.
  *
- * streams.c asks, keeps the history and minds G6.  streams_check.c holds the history against the stream as
- * it is read last.  The history is private to the two. */
+ * streams.c sends the requests (errands), records the history and checks G6.
+ * streams_check.c checks the other rules against the final content of the stream. Only
+ * those two files include this header. */
 #pragma once
 
 #include <inttypes.h>
 
 #include "sim/workloads/workload.h"
 
-enum { GROUPS = 2, ENTRIES_AT_ONCE = 3 /* each COUNT of a read or a claim */ };
+enum { GROUPS = 2, ENTRIES_AT_ONCE = 3 /* The COUNT of every read and claim. */ };
 #define NEVER_NS UINT64_MAX
 
 enum { SEQUENCE_BITS = 16 };
@@ -32,7 +36,7 @@ enum errand_kind {
     ERRAND_CREATE = 1,
     ERRAND_ADD,
     ERRAND_READ,
-    ERRAND_WAIT, /* a read with BLOCK, whose null proves nothing */
+    ERRAND_WAIT, /* A read with BLOCK. A null reply to it proves nothing. */
     ERRAND_CLAIM,
     ERRAND_ACK,
     ERRAND_DELETE,
@@ -40,26 +44,32 @@ enum errand_kind {
     ERRAND_RANGE,
 };
 
-/* An entry as a request or its reply names it. */
+/* A reference to a stream entry in a request or a reply. */
 struct mention {
-    uint64_t id;        /* both parts in one number, in their order */
-    int64_t added_by;   /* the number of an errand, which is the entry's field; or -1 */
-    int64_t owner;      /* of XPENDING */
-    int64_t deliveries; /* likewise */
+    /* Both parts of the stream id, packed into one number that sorts like the id. */
+    uint64_t id;
+    /* Index of the XADD request, which is stored as the entry's field name, or -1 if
+     * unknown. */
+    int64_t added_by;
+    int64_t owner;      /* The consumer that XPENDING reports. */
+    int64_t deliveries; /* The delivery count that XPENDING reports. */
 };
 
-struct errand { /* a request */
+/* One request and its outcome. */
+struct errand {
     enum errand_kind kind;
     enum fate fate;
     uint32_t group;
-    uint32_t consumer; /* its name, which is never used behind an open outcome */
+    /* The consumer name. A client takes a new name after each unknown outcome. */
+    uint32_t consumer;
     uint64_t asked_ns;
-    uint64_t told_ns;  /* NEVER_NS unless it is done */
-    uint32_t first, n; /* its mentions */
-    bool noack;        /* a read with NOACK */
-    bool removed;      /* XACK has answered 1 */
+    uint64_t told_ns; /* Time of the reply, or NEVER_NS if the request did not succeed. */
+    uint32_t first, n; /* The request's range in history.mentions. */
+    bool noack;        /* The request is a read with NOACK. */
+    bool removed;      /* XACK returned 1. */
 };
 
+/* Returns whether the request is an XREADGROUP. */
 static inline bool errand_reads(const struct errand *e)
 {
     return e->kind == ERRAND_READ || e->kind == ERRAND_WAIT;
@@ -69,5 +79,5 @@ struct history {
     struct buf errands, mentions;
 };
 
-/* The last errand is the XRANGE. */
+/* Checks the history, whose last request must be the final XRANGE. */
 void streams_check(struct world *w, const struct history *h);

@@ -9,7 +9,8 @@
 
 struct writer {
     bool created, waits;
-    uint32_t wrote_on; /* the connection of an INCR that WAITAOF has not followed yet */
+    /* The connection of an INCR that WAITAOF has not followed yet, or 0. */
+    uint32_t wrote_on;
     int64_t written, synced;
 };
 

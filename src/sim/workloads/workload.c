@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Manages the connections and the pacing of a plan's workload. See workload.h. */
 #include "sim/workloads/workload.h"
 
 #include <stdarg.h>

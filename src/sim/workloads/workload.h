@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* crew - clients at different servers that never repeat a request.  A client waits for each reply,
- * unless its workload is open-loop.
+/* A framework for simple workloads. It runs WORKLOAD_CLIENTS clients at different
+ * servers, and manages their connections and pacing. A client never retries a request,
+ * and waits for each reply unless the workload is open-loop.
  *
- * The crew has the connections and the pace.  The plan names a trade, which says what is asked and judges it. */
+ * A plan names a struct workload, whose callbacks choose the requests and check the
+ * replies. */
 #pragma once
 
 #include "sim/workloads/caller.h"
@@ -10,7 +12,9 @@
 enum { WORKLOAD_CLIENTS = WORKLOAD_CLIENTS_MAX };
 
 enum fate {
-    FATE_OPEN = 0, /* UNCERTAIN, or no answer: it may happen once, at any later time */
+    /* Unknown outcome (UNCERTAIN or no reply). The request may take effect once, at any
+     * later time. */
+    FATE_OPEN = 0,
     FATE_REFUSED,
     FATE_DONE,
 };
@@ -21,38 +25,47 @@ struct workload_client {
     struct prng prng;
     struct caller caller;
     bool waits;
-    bool sleeps;      /* its command may wait for ever, so it does not give up */
-    uint64_t next_ns; /* it asks nothing before */
+    /* The pending command may block forever, so the client does not time out. */
+    bool sleeps;
+    uint64_t next_ns; /* The client sends no request before this time. */
 };
 
 struct workload_run {
     struct world *world;
-    void *state; /* the trade's */
+    void *state; /* The workload's own state, of `state_bytes` bytes. */
     struct workload_client clients[WORKLOAD_CLIENTS];
-    bool ends; /* the calm has come */
-    bool done; /* says the trade */
+    bool ends; /* The quiet period has begun, so the workload should finish. */
+    bool done; /* The workload sets this when it has finished. */
 };
 
 struct workload {
     size_t state_bytes;
-    void (*begin)(struct workload_run *run); /* the state is zeroed; or NULL */
-    void (*ask)(struct workload_client *m);  /* it need not */
-    /* Once for each request.  An error that no fault explains has failed the run before. */
+    /* Initializes the state, which starts zeroed. May be NULL. */
+    void (*begin)(struct workload_run *run);
+    /* Called when a client may send a request. It need not send one. */
+    void (*ask)(struct workload_client *m);
+    /* Called once for each request, with the outcome. An error that no fault can explain
+     * fails the run before this call. */
     void (*told)(struct workload_client *m, enum fate fate, struct bytes reply);
-    uint32_t pause_ms; /* between an answer and the next request, at most */
-    /* Members send without waiting for replies, and have the keyspace "own" to themselves.  `told` sets
-     * `waits` again while replies are outstanding. */
+    uint32_t pause_ms; /* Maximum pause between a reply and the next request. */
+    /* Clients send without waiting for replies, and are the only users of the keyspace
+     * "own". `told` must set `waits` again while replies are outstanding. */
     bool open_loop;
-    const char *stuck; /* the failure if it is never done */
+    const char *stuck; /* The failure message if the workload does not finish. */
 };
 
-/* Inline form, without the end of the line. */
+/* Sends a command in inline form. The line ending is added. */
 void workload_send(struct workload_client *m, const char *format, ...) PRINTF_LIKE(2, 3);
+/* Returns whether the reply starts with `text`. */
 bool reply_begins(struct bytes reply, const char *text);
-bool workload_waits(const struct workload_run *run); /* for any answer */
+/* Returns whether any client is waiting for a reply. */
+bool workload_waits(const struct workload_run *run);
 
-void workload_begin(struct world *w); /* nothing, if the plan has no trade */
+/* Starts the plan's workload, if it has one. */
+void workload_begin(struct world *w);
+/* Handles a network event on a client's connection. */
 void workload_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+/* Returns whether the workload has finished. */
 bool workload_finished(struct world *w);
 
 extern const struct workload workload_streams;       /* streams.h */

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the simulated disk that disk.h describes. */
 #include "sim/world/disk.h"
 
 #include <errno.h>
@@ -134,8 +135,8 @@ int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into,
     return 0;
 }
 
-/* A write past the end makes the file longer, at once and durably: the product never does
- * it, and a checker would see the bytes missing. */
+/* Extends a file, immediately and durably, for a write past its end. This simplification
+ * is safe because the server never writes past the end of a WAL file. */
 static void file_lengthen(struct disk *d, struct disk_file *f, uint64_t length)
 {
     if (length <= f->length) return;
@@ -146,7 +147,7 @@ static void file_lengthen(struct disk *d, struct disk_file *f, uint64_t length)
     f->length = length;
 }
 
-/* A sector that is written over can be read again: the drive puts it elsewhere. */
+/* Makes overwritten sectors readable again, as a drive does by remapping them. */
 static void sectors_heal(struct disk *d, uint32_t file, uint64_t offset, uint64_t len)
 {
     uint32_t kept = 0;
@@ -233,12 +234,13 @@ void disk_sync_failed(struct disk *d, uint32_t file, struct prng *prng)
         struct disk_write *w = &d->writes[i];
         if (w->file != file) continue;
         if (prng_chance(prng, 500)) write_durable(d, w, 0, w->len);
-        w->lost = true; /* if it was written it is so twice, which changes nothing */
+        /* Later syncs skip this write, whether or not it reached the disk. */
+        w->lost = true;
     }
 }
 
-/* Of a write that the power cut off: sectors that made it, a run of bytes from its start, or
- * a run of sectors in its middle. */
+/* Makes part of a write durable at a power cut: either a prefix of its bytes or a random
+ * subset of its sectors. */
 static void write_torn(struct disk *d, const struct disk_write *w, struct prng *prng)
 {
     if (prng_chance(prng, 400)) {
@@ -289,7 +291,8 @@ struct disk_loss disk_power_cut(struct disk *d, struct prng *prng)
     return loss;
 }
 
-/* Whether something younger than sync number `newest` lies in this run. */
+/* Returns whether the extent overlaps an unsynced write, or data from a sync after the
+ * one numbered `newest`. */
 static bool is_young(const struct disk *d, const struct disk_extent *e, uint64_t newest)
 {
     const uint64_t end = e->offset + e->len;
@@ -328,7 +331,8 @@ bool disk_flip(struct disk *d, uint64_t spare, struct prng *prng)
     return false;
 }
 
-/* A place in something that was synced lately; NULL: there is none. */
+/* Picks a random position in recently synced data. Returns its file and stores the offset
+ * in `at`, or returns NULL if none was found. */
 static struct disk_file *some_place(struct disk *d, struct prng *prng, uint64_t *at)
 {
     const uint64_t n = d->n_extents < DISK_EXTENTS ? d->n_extents : DISK_EXTENTS;
@@ -364,7 +368,8 @@ bool disk_shorten(struct disk *d, struct prng *prng)
     struct disk_file *f = some_place(d, prng, &at);
 
     if (f == NULL) return false;
-    /* Often the head goes, too.  Of nothing at all nobody can tell that it was a segment. */
+    /* Often truncate within the segment header. Keep at least one byte, because the
+     * server cannot recognize an empty file as a former segment. */
     if (prng_below(prng, 3) == 0) at %= WAL_SEGMENT_HEAD;
     if (at == 0) at = 1;
     writes_forget(d, f->id);

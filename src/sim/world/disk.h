@@ -1,14 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* disk - the log files of one simulated machine: what programs see, and what would be there
- * after a power cut.
+/* The simulated disk that holds one machine's WAL files. For each file, the disk keeps
+ * the content that a process sees and the content that would survive a power cut.
  *
- * A write changes what is seen; a sync makes durable what was written to its file before.
- * A power cut leaves of each unsynced write all, nothing, or a part, by the seed.  A program
- * that is killed loses nothing that it had written.
+ * A write changes the visible content. A sync makes the earlier writes to its file
+ * durable. At a power cut, each unsynced write is kept, dropped or torn, as the seed
+ * decides. Killing a process loses nothing that it has written.
  *
- * Removals are made durable, as a journal orders them, by the next sync or create; until
- * then a power cut may bring the newest of them back.
- */
+ * File removals become durable with the next sync or file creation, as in a journaling
+ * file system. Until then, a power cut may bring the most recently removed files back. */
 #pragma once
 
 #include "base/buf.h"
@@ -27,7 +26,8 @@ struct disk_write {
     uint64_t offset, len;
     uint64_t number;
     uint8_t *data;
-    bool lost; /* a sync failed on it: the system believes it clean, it is not on disk */
+    /* A sync failed, so this write counts as clean although it may not be on disk. */
+    bool lost;
 };
 
 struct disk_file {
@@ -38,54 +38,66 @@ struct disk_file {
 
 struct disk {
     struct mem *mem;
-    struct disk_file **files; /* by id */
+    struct disk_file **files; /* Sorted by id. */
     uint32_t n_files, files_cap;
-    struct disk_file **removed; /* not durably, oldest first */
+    /* Files whose removal is not durable yet, oldest first. */
+    struct disk_file **removed;
     uint32_t n_removed, removed_cap;
-    struct disk_write *writes; /* unsynced, oldest first */
+    struct disk_write *writes; /* Unsynced writes, oldest first. */
     uint32_t n_writes, writes_cap;
-    uint64_t written; /* writes so far */
+    uint64_t written; /* Total number of writes so far. */
     uint64_t syncs;
-    struct disk_extent { /* what was synced lately; a ring */
+    struct disk_extent { /* A ring buffer of recently synced byte ranges. */
         uint32_t file;
         uint64_t offset, len, sync;
     } extents[DISK_EXTENTS];
     uint64_t n_extents;
-    struct disk_spoiled { /* cannot be read until it is written over or mended */
+    /* Sectors that are unreadable until they are overwritten or disk_mend() is called. */
+    struct disk_spoiled {
         uint32_t file;
-        uint64_t offset; /* of a sector */
+        uint64_t offset; /* Start of the sector. */
     } spoiled[DISK_SPOILED_MAX];
     uint32_t n_spoiled;
 };
 
-struct disk_loss { /* what a power cut did to unsynced writes */
+/* Counts of what a power cut did to the unsynced writes. */
+struct disk_loss {
     uint32_t kept, dropped, torn;
 };
 
+/* Initializes an empty disk. */
 void disk_init(struct disk *d, struct mem *mem);
+/* Frees all files and pending writes. */
 void disk_free(struct disk *d);
-/* Fills out with at most `most` files in order of id; returns how many there are. */
+/* Stores at most `most` files in `out`, sorted by id. Returns the total number of
+ * files. */
 uint32_t disk_list(const struct disk *d, struct wal_file *out, uint32_t most);
 
-/* Each returns 0 or an errno, as the product's thread would report it. */
+/* The next five functions perform one file operation each. They return 0 or an errno, as
+ * the real WAL thread would. */
 int disk_create(struct disk *d, uint32_t file, uint64_t length);
 int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into,
               uint64_t length, uint64_t *got);
 int disk_write(struct disk *d, uint32_t file, uint64_t offset, struct bytes data);
-int disk_sync(struct disk *d, uint32_t file,
-              uint64_t upto); /* the write with this number */
+/* Makes the file's writes durable, up to and including the write numbered `upto`. */
+int disk_sync(struct disk *d, uint32_t file, uint64_t upto);
 int disk_remove(struct disk *d, uint32_t file);
-void disk_sync_folder(struct disk *d); /* what was removed does not come back */
-/* A sync that failed: some of what it should have written is on disk, some never will be. */
+/* Makes all file removals durable. */
+void disk_sync_folder(struct disk *d);
+/* Simulates a failed sync: some unsynced writes of the file reach the disk, and the
+ * others never will. */
 void disk_sync_failed(struct disk *d, uint32_t file, struct prng *prng);
 
+/* Keeps, drops or tears each unsynced write, and returns the counts. */
 struct disk_loss disk_power_cut(struct disk *d, struct prng *prng);
-/* Flips bits in something that was synced, and not among the last `spare` syncs.  False:
- * there is nothing so old. */
+/* Flips one bit in data that was synced before the last `spare` syncs. Returns false if
+ * no such data was found. */
 bool disk_flip(struct disk *d, uint64_t spare, struct prng *prng);
-/* A sector of what was synced lately gives EIO from now on.  False: nothing was. */
+/* Makes reads of one recently synced sector fail with EIO. Returns false if no sector was
+ * made unreadable. */
 bool disk_spoil(struct disk *d, struct prng *prng);
+/* Makes all sectors readable again. */
 void disk_mend(struct disk *d);
-/* The end of a file that was synced to lately is gone, down to some place behind its head.
- * Only while nothing has it open. */
+/* Truncates a recently synced file at a random position, which may lie within the segment
+ * header. Returns false if there is no such file. No process may have the file open. */
 bool disk_shorten(struct disk *d, struct prng *prng);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The simulated event loop. It collects the inputs of each server process, passes them to
+ * the server in iterations, and performs the actions that the server returns. It also
+ * routes network events to servers and clients. See world.h. */
 #include "sim/world/machine.h"
 
 #include <inttypes.h>
@@ -24,7 +27,7 @@
 
 enum { READ_BYTES_MAX = 64 * 1024 };
 
-/* ---- inputs and turns ---- */
+/* ---- inputs and iterations ---- */
 
 static void on_iteration(void *ctx, uint64_t index, uint64_t process);
 
@@ -38,7 +41,8 @@ static void schedule_iteration(struct machine *m, uint64_t at_ns)
                 l->number);
 }
 
-/* Soon, not at once: so inputs gather, as they do while a loop is busy. */
+/* The random delay lets several inputs accumulate, as they do while a real event loop is
+ * busy. */
 void world_wake(struct machine *m)
 {
     struct world *w = m->world;
@@ -71,7 +75,8 @@ static void on_wake(void *ctx, uint64_t index, uint64_t number)
     schedule_iteration(m, w->time.now_ns);
 }
 
-/* The process of this end of the stream, if it still lives and knows the connection. */
+/* Returns the process at this end of the stream, or NULL if that process has ended or has
+ * closed the connection. */
 static struct process *process_of(struct world *w, const struct net_stream *s, int side)
 {
     const struct net_end *e = &s->ends[side];
@@ -97,7 +102,7 @@ static void read_some(struct machine *m, struct net_stream *s, int side)
                               : server_client_space(l->server, conn, &room);
         size_t len = in->len < room ? in->len : room;
         if (len > budget) len = budget;
-        if (room == 0 || to == NULL) return; /* closing: it wants nothing more */
+        if (room == 0 || to == NULL) return; /* The server is closing the connection. */
         memcpy(to, in->at, len);
         world_trace(w, s->id * 2 + (uint64_t)side, hash64((struct bytes){in->at, len}));
         if (s->peer)
@@ -189,7 +194,7 @@ static void run_iteration(struct machine *m)
     uint32_t done = m->one_input_at_once && n > 1 ? 1 : n;
 
     server_time(l->server, world_instant(m), world_wall(m));
-    /* Inputs given while these are handed in are for the next turn. */
+    /* Inputs that are added during this loop wait for the next iteration. */
     for (uint32_t i = 0; i < done; i++) {
         const struct input in = l->inputs[i];
         world_trace(w, l->number, (uint64_t)in.kind + in.a * 8);
@@ -206,7 +211,8 @@ static void run_iteration(struct machine *m)
     if (m->process == NULL || m->process->number != number) return;
 
     if (l->n_inputs > 0) world_wake(m);
-    if (m->recovering) return; /* it waits for its disk and nothing else */
+    /* `sennit recover` waits only for its disk, so it needs no timer. */
+    if (m->recovering) return;
     l->wake_number++;
     if (wake.ns != 0)
         timeline_at(&w->time, machine_to_world_ns(m, wake.ns), on_wake, w,
@@ -221,7 +227,7 @@ static void on_iteration(void *ctx, uint64_t index, uint64_t number)
 
     if (m->process == NULL || m->process->number != number) return;
     m->process->iteration_planned = false;
-    if (m->paused > 0) return; /* woken when that ends */
+    if (m->paused > 0) return; /* The end of the pause wakes the process. */
     run_iteration(m);
 }
 
@@ -262,7 +268,8 @@ static void perform_send(struct machine *m, const struct server_action *a)
     struct process *l = m->process;
     struct net_stream *s = hmap_find(&l->streams, a->conn.v);
 
-    /* Closed by the other side in this very turn: nobody takes the bytes, nobody waits. */
+    /* The other side closed the connection in this iteration, so the bytes are
+     * dropped. */
     if (s == NULL) return;
     const size_t taken = net_send(&m->world->net, s, side_of(m, s, a->conn), a->bytes);
     const bool soon = server_sent(l->server, a->conn, taken);
@@ -320,7 +327,9 @@ static void perform(struct machine *m, const struct server_action *a, const char
     }
 }
 
-/* The list and its texts are the server's until it is called again, and a SEND calls it. */
+/* Performs the server's actions. The list and its texts are copied first, because they
+ * are valid only until the next call into the server, and SERVER_SEND makes such a
+ * call. */
 static void perform_all(struct machine *m, const struct server_actions *out)
 {
     struct world *w = m->world;
@@ -346,7 +355,7 @@ static void perform_all(struct machine *m, const struct server_actions *out)
     buf_free(&texts);
 }
 
-/* ---- what the net tells ---- */
+/* ---- network callbacks ---- */
 
 static enum net_accept_result on_accept(void *ctx, struct net_stream *s)
 {
@@ -401,7 +410,7 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
         return;
     }
     if (process_of(w, s, side) == NULL) {
-        /* Somebody who is gone was meant: its system refuses. */
+        /* The process has ended, so its kernel closes the connection. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, side);
         return;
     }

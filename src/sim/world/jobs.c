@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Simulates the storage engine's thread. It runs a server's engine jobs and its writes to
+ * rollback/ one at a time, with random latencies and injected errors. */
 #include "sim/world/machine.h"
 
 #include <errno.h>
 
-/* Lines for rollback/: written as in the product, by the thread that has the engine's
- * jobs. */
+/* A write of discarded log entries to rollback/. As in the real host, it shares a thread
+ * with the storage engine's jobs. */
 struct rollback_job {
     struct kv_job job;
     struct group_id group;
@@ -72,7 +74,7 @@ static void on_job_done(void *ctx, uint64_t index, uint64_t number)
     struct kv_job *job = l->jobs[0];
     world_trace(w, number * 16 + 9, job->id);
     if (job->run == rollback_run && errnos_at(m, PLACE_ROLLBACK) != 0) {
-        start_job(m); /* it is tried again until it is there */
+        start_job(m); /* Retry until the write succeeds. */
         return;
     }
     memmove(l->jobs, l->jobs + 1, (l->n_jobs - 1) * sizeof *l->jobs);

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Declares the functions that the parts of the simulated host share. Only files in
+ * src/sim/world include this header. The types are in world.h. */
 #pragma once
 
 #include "sim/world/world.h"
 
+/* Returns the value that identifies the machine in timeline events. */
 static inline uint64_t machine_event_key(const struct machine *m)
 {
     return (uint64_t)m->index;
@@ -10,25 +13,36 @@ static inline uint64_t machine_event_key(const struct machine *m)
 
 /* ---- world.c ---- */
 
+/* Returns the virtual time at which the machine's monotonic clock reaches `wanted_ns`. */
 uint64_t machine_to_world_ns(const struct machine *m, uint64_t wanted_ns);
 
 /* ---- event_loop.c ---- */
 
+/* Queues an input for the machine's process, and schedules an event loop iteration. */
 void machine_add_input(struct machine *m, const struct input *input);
+/* Returns the callbacks that route network events to servers and clients. */
 struct net_user world_net_user(struct world *w);
 
 /* ---- wal_io.c ---- */
 
+/* Queues a WAL operation, which completes after a random latency. */
 void machine_queue_wal_op(struct machine *m, const struct wal_op *op);
+/* Applies a random part of the WAL operation in progress, for a process that is
+ * killed. */
 void machine_interrupt_wal_op(struct machine *m);
 
 /* ---- jobs.c ---- */
 
+/* Queues a job for the simulated storage engine thread. */
 void machine_queue_job(struct machine *m, struct kv_job *job);
+/* Frees the queued writes to rollback/ of a process that is killed. */
 void machine_drop_rollback_jobs(struct machine *m);
+/* Queues the write of discarded log entries to the file `name` in rollback/. */
 void machine_queue_rollback(struct machine *m, const struct server_action *a,
                             const char *name);
 
 /* ---- process.c ---- */
 
+/* Ends a process that has asked to exit. Fails the run if neither a fault nor a stop
+ * request explains the exit. */
 void machine_handle_exit(struct machine *m, int code, const char *why);

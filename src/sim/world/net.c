@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the simulated network that net.h describes. */
 #include "sim/world/net.h"
 
 #include "wire/frame.h"
@@ -7,7 +8,7 @@ struct net_chunk {
     struct net_chunk *next;
     uint64_t arrives_ns;
     size_t len;
-    bool end; /* nothing follows: the connection is closed */
+    bool end; /* The sender has closed the connection, so no chunk follows. */
     uint8_t bytes[];
 };
 
@@ -53,7 +54,8 @@ static bool is_cut(const struct net *n, uint32_t from, uint32_t to)
     return n->cut[from][to] > 0;
 }
 
-/* Mostly near the low end; one in a hundred is far out, unless the plan fixes the delay. */
+/* Returns a random delay, usually near the low end of the range. One delay in a hundred
+ * is much longer, unless the plan fixes the delay. */
 static uint64_t delay(struct net *n, uint32_t from, uint32_t to)
 {
     const uint64_t a = prng_range(&n->prng, n->low_ns, n->high_ns);
@@ -80,7 +82,8 @@ static void schedule(struct net *n, struct net_stream *s, int side, uint64_t at_
     timeline_at(n->time, at_ns, on_arrival, n, s->id, (uint64_t)side);
 }
 
-/* The sender's system gives up on bytes that nobody acknowledges. */
+/* Breaks a connection whose bytes have gone unacknowledged for too long, like a TCP
+ * timeout. */
 static void on_patience_over(void *ctx, uint64_t id, uint64_t side)
 {
     struct net *n = ctx;
@@ -137,7 +140,7 @@ static void on_arrival(void *ctx, uint64_t id, uint64_t from_side)
     if (ended)
         end_of_bytes(n, s, side);
     else if (p->deaf && news && n->user.has_power(n->user.ctx, s->ends[1 - side].node))
-        net_break(n, s); /* the other system answers that nobody is there */
+        net_break(n, s); /* The receiver's kernel replies with a reset. */
 }
 
 static void put_on_way(struct net *n, struct net_stream *s, int side, const uint8_t *at,
@@ -163,7 +166,8 @@ static void put_on_way(struct net *n, struct net_stream *s, int side, const uint
     schedule(n, s, side, c->arrives_ns);
 }
 
-/* In pieces of any size now and then: no reader may rely on whole anything. */
+/* Sends bytes, sometimes split at random positions, so that no reader can rely on
+ * receiving a whole message. */
 static void send_raw(struct net *n, struct net_stream *s, int side, struct bytes b)
 {
     while (b.len > 0) {
@@ -177,7 +181,7 @@ static void send_raw(struct net *n, struct net_stream *s, int side, struct bytes
 
 /* ---- frames ---- */
 
-/* Nothing in it but messages of the ordered core? */
+/* Returns whether the frame contains only Raft messages. */
 static bool may_be_tampered(struct bytes whole)
 {
     struct frame f;
@@ -244,7 +248,7 @@ static void send_framed(struct net *n, struct net_stream *s, int side, struct by
     buf_cut_front(&p->frames, done);
 }
 
-/* ---- the ends ---- */
+/* ---- sending, reading and closing ---- */
 
 size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes bytes)
 {
@@ -315,7 +319,7 @@ void net_break(struct net *n, struct net_stream *s)
     for (int side = 0; side < 2; side++) {
         struct net_pipe *p = &s->pipes[side];
         p->ended = true;
-        /* Bytes that have not arrived by now never will. */
+        /* Bytes in transit are lost. */
         chunks_drop(n, p);
         const uint64_t soon = n->time->now_ns +
                               delay(n, s->ends[0].node, s->ends[1].node);
@@ -332,7 +336,8 @@ void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool 
             if (e->node != node || e->process != process) continue;
             if (s->pipes[side].ended && !e->open) continue;
             if (!power) {
-                /* Its system closes what it held: after the bytes, or at once. */
+                /* The kernel closes a killed process's connections, either gracefully or
+                 * with a reset. */
                 if (prng_chance(&n->prng, 500)) {
                     net_close(n, s, side);
                 } else {
@@ -343,8 +348,8 @@ void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool 
             }
             go_deaf(n, s, side);
             s->pipes[side].ended = true;
-            /* The other end learns by its own patience, or when it sends to a machine that
-             * is up again (on_arrival). */
+            /* The other end notices by a timeout, or when it sends after the machine has
+             * power again (on_arrival). */
             const uint64_t patience = prng_range(&n->prng, 2 * SEC_NS, 20 * SEC_NS);
             timeline_at(n->time, n->time->now_ns + patience, on_reset, n, s->id,
                         (uint64_t)(1 - side));
@@ -368,7 +373,7 @@ static void on_dialer_opened(void *ctx, uint64_t id, uint64_t unused)
     struct net_stream *s = stream_of(n, id);
 
     (void)unused;
-    if (s->pipes[0].ended) return; /* given up meanwhile */
+    if (s->pipes[0].ended) return; /* The connection ended in the meantime. */
     s->ends[0].open = true;
     n->user.opened(n->user.ctx, s, 0);
     if (s->pipes[1].readable.len > 0) n->user.readable(n->user.ctx, s, 0);
@@ -453,7 +458,7 @@ void net_mend(struct net *n, uint32_t from, uint32_t to)
                 net_break(n, s);
                 continue;
             }
-            /* The next time the sender's system tries. */
+            /* The bytes arrive with the sender's next TCP retransmission. */
             const uint64_t at = n->time->now_ns + prng_below(&n->prng, 400 * MS_NS);
             for (struct net_chunk *c = p->head; c != NULL; c = c->next) {
                 if (c->arrives_ns < at) c->arrives_ns = at;

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* net - connections between machines and clients, as TCP gives them: bytes of one direction
- * arrive in order, whole and once, or not at all, after delays; a link may be cut in one
- * direction, and then bytes wait and arrive late, or the connection breaks.
+/* The simulated network. It connects nodes (machines and clients) by streams that behave
+ * like TCP connections. The bytes of each direction arrive in order and once, after a
+ * delay, or not at all. A link can be cut in one direction. Its bytes then wait and
+ * arrive late, or the connection breaks.
  *
- * One thing is not TCP's: while frames are tampered with, whole frames between servers that
- * carry nothing but messages of the ordered core are dropped, doubled, or overtaken by later
- * ones.  The core must stand it.  Frames with forwarded requests are left alone: that they
- * come once is what the stream promises.
+ * FAULT_FRAMES is worse than TCP: it drops, duplicates and reorders whole frames between
+ * servers, provided that they contain only Raft messages. Raft must tolerate that. Frames
+ * with forwarded requests are never touched, because servers rely on the connection to
+ * deliver them once.
  *
- * Owner    streams live as long as the net
- */
+ * Streams are freed only by net_free(). */
 #pragma once
 
 #include "base/buf.h"
@@ -22,41 +22,48 @@ enum { NET_NODES_MAX = 19 };
 struct net_chunk;
 
 struct net_pipe {
-    struct net_chunk *head, *tail; /* on their way */
-    uint64_t on_way, arrival_ns;   /* bytes; of the newest chunk */
-    uint64_t held_since_ns;        /* the link is cut and the first chunk waits */
-    bool held, ended, deaf; /* ended: nothing more is sent.  deaf: nobody receives */
+    struct net_chunk *head, *tail; /* Chunks in transit, oldest first. */
+    /* Bytes in transit, and the arrival time of the newest chunk. */
+    uint64_t on_way, arrival_ns;
+    /* When the first chunk began to wait because the link is cut. */
+    uint64_t held_since_ns;
+    /* held: the link is cut. ended: the sender has closed. deaf: the receiver has
+     * closed. */
+    bool held, ended, deaf;
     bool sender_waits;
-    struct buf readable; /* arrived, not yet read */
+    struct buf readable; /* Bytes that have arrived but have not been read. */
     bool end_arrived;
-    struct buf frames; /* begun by the sender, not yet whole */
-    struct buf late;   /* a frame to be overtaken */
-    uint32_t late_by;  /* frames that still go first */
+    struct buf frames; /* The start of a frame that the sender has not finished. */
+    struct buf late;   /* A frame that is held back so that later frames overtake it. */
+    uint32_t late_by;  /* Number of frames that will still overtake `late`. */
 };
 
 struct net_end {
     uint32_t node;
-    uint64_t process; /* of the process, or 0 for a client */
+    uint64_t process; /* Number of the server process, or 0 for a client. */
     struct conn_id conn;
-    bool open; /* told of, and not closed since */
+    bool open; /* The owner was notified that the stream opened, and has not closed it. */
 };
 
 struct net_stream {
-    uint64_t id;              /* from 1 */
-    bool peer;                /* between servers */
-    struct net_end ends[2];   /* [0] dialed */
-    struct net_pipe pipes[2]; /* [i]: from ends[i] */
+    uint64_t id;              /* Ids start at 1. */
+    bool peer;                /* True if both ends are servers. */
+    struct net_end ends[2];   /* ends[0] is the end that dialed. */
+    struct net_pipe pipes[2]; /* pipes[i] carries the bytes that ends[i] sends. */
 };
 
 enum net_accept_result { NET_ACCEPTED = 1, NET_REFUSED, NET_NOBODY };
 
-/* The events that the net tells its user; side: which end of the stream hears it. */
+/* Callbacks for network events. `side` is the index of the stream end that gets the
+ * event. */
 struct net_user {
     void *ctx;
-    /* Someone dials: fill stream->ends[1].life and .conn and say yes, or refuse. */
+    /* Handles an incoming connection. To accept it, fill in `process` and `conn` of
+     * s->ends[1] and return NET_ACCEPTED. NET_NOBODY lets the attempt time out. */
     enum net_accept_result (*accept)(void *ctx, struct net_stream *s);
     void (*opened)(void *ctx, struct net_stream *s, int side);
-    void (*failed)(void *ctx, struct net_stream *s, const char *why); /* to the dialer */
+    /* Reports a failed connection attempt to the end that dialed. */
+    void (*failed)(void *ctx, struct net_stream *s, const char *why);
     void (*readable)(void *ctx, struct net_stream *s, int side);
     void (*writable)(void *ctx, struct net_stream *s, int side);
     void (*closed)(void *ctx, struct net_stream *s, int side);
@@ -70,34 +77,49 @@ struct net {
     uint64_t *marks;
     uint64_t low_ns, high_ns;
     uint64_t window_bytes;
-    bool by_frames; /* streams between servers are cut into frames, so that */
-    uint32_t frames_per_thousand; /* so many of them can be tampered with, now */
-    uint32_t cut[NET_NODES_MAX][NET_NODES_MAX]; /* how many faults cut this direction */
-    uint32_t slow[NET_NODES_MAX];               /* factor; 1: none */
+    /* Streams between servers are split into frames, as FAULT_FRAMES requires. */
+    bool by_frames;
+    /* Current chance that a frame is dropped, duplicated or delayed. */
+    uint32_t frames_per_thousand;
+    /* cut[from][to] is the number of faults that cut this direction. */
+    uint32_t cut[NET_NODES_MAX][NET_NODES_MAX];
+    uint32_t slow[NET_NODES_MAX]; /* Delay factor of each node's links. 1 is normal. */
     struct net_stream **streams;
     uint64_t n_streams, cap;
 };
 
+/* Initializes a network without streams or faults. */
 void net_init(struct net *n, struct mem *mem, struct timeline *time, uint64_t seed);
+/* Frees all streams. */
 void net_free(struct net *n);
 
+/* Starts a connection from `node` to `target` and returns its stream. The `opened` or
+ * `failed` callback reports the result. */
 struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
                             struct conn_id conn, uint32_t target, bool peer);
-size_t net_send(struct net *n, struct net_stream *s, int side,
-                struct bytes bytes); /* taken */
-/* Takes what was read from the front of what is readable at this side. */
+/* Sends as many bytes as fit in the window, and returns their number. */
+size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes bytes);
+/* Consumes the first `len` readable bytes at this side. */
 void net_took(struct net *n, struct net_stream *s, int side, size_t len);
-void net_close(struct net *n, struct net_stream *s, int side); /* after what was sent */
-void net_shut(struct net *n, struct net_stream *s, int side);  /* but it reads on */
-/* Both ends hear of it soon; what is on its way may be lost. */
+/* Closes this side. The other side sees the close after the bytes already sent. */
+void net_close(struct net *n, struct net_stream *s, int side);
+/* Closes only the sending direction of this side, like shutdown(SHUT_WR). */
+void net_shut(struct net *n, struct net_stream *s, int side);
+/* Resets the connection. Both ends are notified soon, and bytes in transit are lost. */
 void net_break(struct net *n, struct net_stream *s);
-/* A process is gone: killed (its system says so) or without power (nobody says anything). */
+/* Ends the connections of a process. After a kill, the kernel closes them. After a power
+ * cut (`power`), the other ends get no notice and time out. */
 void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool power);
 
+/* Cuts the link in one direction. Cuts nest, so each needs its own net_mend(). */
 void net_cut(struct net *n, uint32_t from, uint32_t to);
+/* Undoes one net_cut(). After the last, waiting bytes are delivered or their connection
+ * breaks. */
 void net_mend(struct net *n, uint32_t from, uint32_t to);
+/* Resets every open connection of the node. */
 void net_break_all_of(struct net *n, uint32_t node);
 
+/* Returns the bytes that have arrived at this side and have not been consumed. */
 static inline struct buf *net_readable(struct net_stream *s, int side)
 {
     return &s->pipes[1 - side].readable;

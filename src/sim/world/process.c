@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Starts, stops and kills the server process of a machine, and checks that each exit of a
+ * process has a valid reason. */
 #include "sim/world/machine.h"
 
 #include <inttypes.h>
@@ -12,7 +14,8 @@
 
 enum { FILES_MAX = DISK_FILES_MAX };
 
-/* Stands in for the product's HMAC: keyed, and that is all that is asked of it here. */
+/* Replaces the real HMAC with a cheap keyed hash. The simulator only needs different
+ * secrets to give different results. */
 static void mac(struct bytes secret, struct bytes message, uint8_t out[32])
 {
     for (uint64_t i = 0; i < 4; i++)
@@ -43,8 +46,8 @@ static struct process *process_new(struct machine *m)
     return l;
 }
 
-/* Another number after each start of the machine.  In some runs one of them does not tell, and
- * may have lost power whenever its server starts. */
+/* Returns a boot id that changes with each power cut. In some runs one machine reports 0
+ * (unknown), so its server must assume a power cut at every start. */
 static uint64_t boot_of(const struct world *w, const struct machine *m)
 {
     const bool is_shy = (w->plan->traits & PLAN_POWER_VICTIM) != 0 && w->seed % 5 == 2 &&

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the event queue of timeline.h with a heap. */
 #include "sim/world/timeline.h"
 
 struct timeline_event {
-    struct heap_node node; /* first: the heap gives it back */
+    /* Must be the first field, because heap nodes are cast to events. */
+    struct heap_node node;
     timeline_act *act;
     void *ctx;
     uint64_t a, b;

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Performs the WAL operations of a server on its simulated disk, with random latencies
+ * and injected errors. Operations run one at a time. Those with the `beside` flag have a
+ * second queue that runs concurrently. */
 #include "sim/world/machine.h"
 
 #include <errno.h>
@@ -20,7 +23,8 @@ static uint64_t op_latency(struct machine *m, const struct wal_op *op)
         ns = (a < b ? a : b) * 1000;
     }
     ns *= m->disk_factor;
-    if (ns > DISK_SLOWEST_NS) ns = DISK_SLOWEST_NS; /* several faults at once multiply */
+    /* Overlapping faults multiply their factors. */
+    if (ns > DISK_SLOWEST_NS) ns = DISK_SLOWEST_NS;
     if (m->disk_stalled_until_ns > w->time.now_ns)
         ns += m->disk_stalled_until_ns - w->time.now_ns;
     return ns;
@@ -73,7 +77,8 @@ static int perform_op(struct machine *m, const struct wal_op *op, uint64_t *got)
     return EINVAL;
 }
 
-/* A write may be short; a sync may have written some, and what it has not counts as clean. */
+/* Performs an operation or fails it with an injected errno. A failed write may be partly
+ * done. A failed sync may have written some data, and the rest then counts as clean. */
 static int perform_any(struct machine *m, const struct wal_op *op, uint64_t upto,
                        uint64_t *got)
 {
@@ -98,7 +103,8 @@ static void on_op_done(void *ctx, uint64_t index, uint64_t number)
     struct process *l = m->process;
 
     if (l == NULL || l->number != number) return;
-    if (m->disk_stalled_until_ns > w->time.now_ns) { /* it began to stall meanwhile */
+    /* The disk began to stall while the operation was in progress. */
+    if (m->disk_stalled_until_ns > w->time.now_ns) {
         timeline_at(&w->time, m->disk_stalled_until_ns, on_op_done, w, index, number);
         return;
     }
@@ -126,7 +132,8 @@ static void start_beside(struct machine *m)
                 w, machine_event_key(m), l->number);
 }
 
-/* A sync need not take along what was written since it began. */
+/* Completes an operation of the second queue. A sync there covers only the writes that
+ * were done before it started. */
 static void on_beside_done(void *ctx, uint64_t index, uint64_t number)
 {
     struct world *w = ctx;
@@ -165,7 +172,6 @@ void machine_queue_wal_op(struct machine *m, const struct wal_op *op)
     if (l->n_ops == 1) start_op(m);
 }
 
-/* The operation of the log's thread is done in part when the process is killed. */
 void machine_interrupt_wal_op(struct machine *m)
 {
     struct world *w = m->world;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Creates the simulated world and runs its events. This file also has the clocks, the
+ * allocator, the log output, and the queries that checkers use. See world.h. */
 #include "sim/world/world.h"
 
 #include <stdarg.h>
@@ -23,7 +25,7 @@
 #include "sim/workloads/shard_backup.h"
 #include "sim/world/machine.h"
 
-/* ---- telling ---- */
+/* ---- logging and failing ---- */
 
 void world_log(struct world *w, const char *format, ...)
 {
@@ -62,8 +64,9 @@ void world_trace(struct world *w, uint64_t a, uint64_t b)
 
 /* ---- memory ---- */
 
-/* Fresh memory holds the salt, and every block has a few bytes more than asked for: what
- * reads it unset, or orders by address, runs another course under another salt. */
+/* The allocator. It fills new memory with the salt and pads each block by an amount that
+ * depends on the salt. Code that reads uninitialized memory or depends on addresses
+ * therefore behaves differently under another salt. */
 static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     const uint8_t salt = (uint8_t)(uintptr_t)ctx;
@@ -89,7 +92,6 @@ static uint64_t local_ns(const struct machine *m, uint64_t now_ns)
            passed % 1000000 * rate / 1000000;
 }
 
-/* When this machine's clock will show local_ns, at the earliest. */
 uint64_t machine_to_world_ns(const struct machine *m, uint64_t wanted_ns)
 {
     const uint64_t rate = (uint64_t)(1000000 + m->rate_ppm);
@@ -114,14 +116,15 @@ struct instant world_instant(const struct machine *m)
     return (struct instant){local_ns(m, m->world->time.now_ns)};
 }
 
-/* ---- the world ---- */
+/* ---- creating and running the world ---- */
 
 static uint64_t pick(struct prng *p, const uint64_t *from, uint32_t n)
 {
     return from[prng_below(p, n)];
 }
 
-/* Limits so small that they are hit: drawn for each machine of each seed. */
+/* Draws the machine's server limits and clock errors from the seed. The limits are small
+ * enough for a short run to reach them. */
 static void draw_limits(struct world *w, struct machine *m)
 {
     static const uint64_t small[] = {16 << 10, 64 << 10, 256 << 10, 1 << 20};
@@ -139,7 +142,8 @@ static void draw_limits(struct world *w, struct machine *m)
     l->uncommitted_bytes_max = prng_chance(&p, 300) ? 64 << 10 : 4 << 20;
     if (large) l->uncommitted_bytes_max = 16 << 20;
     if ((w->plan->traits & PLAN_REPLACES) != 0) {
-        struct prng once = prng_for(w->seed, PRNG_LIMITS + 50); /* the same for all */
+        /* Gives every machine the same value. */
+        struct prng once = prng_for(w->seed, PRNG_LIMITS + 50);
         l->replace_after_ns = (4000 + prng_below(&once, 4000)) * MS_NS;
     }
     if ((w->plan->traits & PLAN_LONG_LOGS) != 0) l->wal_keep_bytes = 64 << 20;
@@ -150,7 +154,8 @@ static void draw_limits(struct world *w, struct machine *m)
     if (prng_chance(&p, 300)) l->client_output_pause_bytes = 4096;
     if ((w->plan->traits & PLAN_SINGLE_ENTRIES) != 0) l->append_entries_max = 1;
     if ((w->plan->traits & PLAN_SESSIONS) != 0) {
-        struct prng once = prng_for(w->seed, PRNG_LIMITS + 50); /* the same for all */
+        /* Gives every machine the same value. */
+        struct prng once = prng_for(w->seed, PRNG_LIMITS + 50);
         if (prng_chance(&once, 600)) l->dedup_keep_ns = 30 * SEC_NS;
         if (prng_chance(&once, 300)) l->dedup_max = 100;
     }
@@ -158,7 +163,8 @@ static void draw_limits(struct world *w, struct machine *m)
     m->wall_offset_ms = (int64_t)prng_below(&p, 400) - 200;
     if ((w->plan->traits & PLAN_WILD_CLOCKS) != 0)
         m->wall_offset_ms = (int64_t)prng_below(&p, 7200000) - 3600000;
-    /* Not the first's: it founds the cluster, whose time is its own until others come. */
+    /* Machine 0 never starts with the wrong clock. It founds the cluster, so its clock
+     * alone defines the cluster's time until other servers join. */
     const bool wrong = (w->plan->traits & PLAN_WRONG_CLOCK) != 0 && m->index != 0 &&
                        m->index == plan_victim(w->plan, w->seed);
     if (wrong) m->wall_offset_ms = (int64_t)prng_below(&p, 36000000) - 18000000;
@@ -260,7 +266,7 @@ bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w
     return true;
 }
 
-/* ---- looking in ---- */
+/* ---- inspecting servers ---- */
 
 struct shard *world_replica(const struct machine *m, struct group_id group)
 {

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* world - machines with clocks and disks, the network between them, and on each machine the
- * very code of the product (src/server), driven as src/host drives it.
+/* The simulated world: machines with clocks and disks, and the network between them. Each
+ * machine runs the real server code (src/server), driven in the same way as by src/host.
  *
- *     timeline ──► arrivals, disk completions, wakes ──► inputs of a process
- *     a turn   ──► server_*() for every input, server_end_iteration(), its actions performed
+ * Timeline events, such as arriving bytes and completed disk operations, become inputs of
+ * a process. An event loop iteration passes the inputs to the server_*() functions, calls
+ * server_end_iteration(), and performs the actions that the server returns.
  *
- * A process may end between any two events: killed, without power, or by its own decision.
- * The machine's disk and engine stay; the next process starts from them.
- */
+ * A process can end between any two events, by a kill, a power cut or its own decision.
+ * The machine's disk and storage engine remain, and the next process starts from them. */
 #pragma once
 
 #include "base/hmap.h"
@@ -52,20 +52,21 @@ struct disk_copy;
 struct checks;
 struct world;
 
-/* The moments that some faults wait for: on a timer they would nearly always miss
+/* Events that trigger a waiting fault. A fault on a timer would almost always miss
  * them. */
 enum moment {
-    MOMENT_TRANSFER = 0, /* a hand-over begins */
-    MOMENT_LEADS,        /* a term's leader begins */
-    MOMENT_COMMITS,      /* it commits something for the first time */
-    MOMENT_INSTALLED,    /* a snapshot has taken the place of a log */
-    MOMENT_HALVED,       /* a part of a checkpoint is written, and more is to come */
-    MOMENT_JOINT,        /* a joint membership begins */
-    MOMENT_FENCE,        /* a replica hears of a new epoch, and its leader has not */
-    MOMENT_ASKED,        /* for a transaction over several shards */
-    MOMENT_PREPARED,     /* a shard has prepared its part of one */
-    MOMENT_AGAIN,        /* the first has, of one that asks its shards in turn */
-    MOMENT_EPOCH,        /* the first leader of an epoch that FORCE began begins */
+    MOMENT_TRANSFER = 0, /* A leadership transfer begins. */
+    MOMENT_LEADS,        /* A leader is elected. */
+    MOMENT_COMMITS,      /* A leader commits for the first time in its term. */
+    MOMENT_INSTALLED,    /* A replica has installed a snapshot. */
+    MOMENT_HALVED,       /* Part of a checkpoint is written, and more will follow. */
+    MOMENT_JOINT,        /* A joint consensus begins. */
+    MOMENT_FENCE,        /* A replica learns of a new epoch before its leader does. */
+    MOMENT_ASKED,        /* A client sends a cross-shard transaction. */
+    MOMENT_PREPARED,     /* A shard has prepared its part of a cross-shard transaction. */
+    /* The first shard has prepared its part of a retry that goes shard by shard. */
+    MOMENT_AGAIN,
+    MOMENT_EPOCH, /* The first leader of an epoch that FAILOVER FORCE began is elected. */
     MOMENT_END,
 };
 
@@ -80,40 +81,48 @@ enum input_kind {
     INPUT_ROLLBACK_DONE,
 };
 
-enum { BESIDES_MAX = 4 }; /* a sync, and the write and the sync of a note */
+/* Limit on queued WAL operations with the `beside` flag: one sync, plus the write and the
+ * sync of a WAL note. */
+enum { BESIDES_MAX = 4 };
 
 struct input {
     enum input_kind kind;
     struct net_stream *stream;
     int side;
-    uint64_t a, b; /* INPUT_WAL_DONE: op, got; with `error` */
+    /* For INPUT_WAL_DONE, the operation's id and the bytes read. For INPUT_ROLLBACK_DONE,
+     * `a` is the group. */
+    uint64_t a, b;
     int error;
     struct kv_job *job;
     const char *why;
 };
 
-/* One process, from its start to its end. */
+/* One incarnation of a server: a process from its start to its end. */
 struct process {
-    uint64_t number; /* over all machines, never reused */
+    uint64_t number; /* Unique across all machines, and never reused. */
     struct server *server;
     struct mem mem;
     bool ready, stopping;
-    bool saw_read_error; /* which it may end for */
-    bool engine_failed;  /* which it must end for */
-    uint64_t broken_ns;  /* when a write was told so; the same.  0: none was */
-    bool wal_checked;    /* recycled_wal.h */
+    bool saw_read_error; /* A disk read failed, so the process may exit. */
+    bool engine_failed;  /* The storage engine failed, so the process must exit. */
+    /* When a write got an error after which the process must exit, or 0. */
+    uint64_t broken_ns;
+    bool wal_checked; /* recycled_wal_check() has run for this process. */
     struct input *inputs;
     uint32_t n_inputs, inputs_cap;
     bool iteration_planned;
-    uint64_t wake_number; /* the newest wake asked for; older ones are stale */
-    uint64_t next_conn;   /* odd */
-    struct hmap streams;  /* conn -> stream */
-    struct hmap paused;   /* conn -> stream, not read from */
-    struct wal_op *ops;   /* waiting, oldest first; the first is under way */
+    /* Identifies the newest wake-up timer. Older timers are ignored. */
+    uint64_t wake_number;
+    uint64_t next_conn;  /* Id for the next accepted connection. These ids are odd. */
+    struct hmap streams; /* Maps connection ids to streams. */
+    struct hmap paused;  /* The streams from which the server has paused reading. */
+    struct wal_op *ops;  /* Queued WAL operations. The first one is in progress. */
     uint32_t n_ops, ops_cap;
-    struct wal_op besides[BESIDES_MAX]; /* the same, of those beside them */
+    /* A second queue for WAL operations with the `beside` flag, which run concurrently
+     * with `ops`. */
+    struct wal_op besides[BESIDES_MAX];
     uint32_t n_besides;
-    uint64_t beside_from; /* writes that were done when the first began */
+    uint64_t beside_from; /* Value of disk.written when besides[0] started. */
     struct kv_job **jobs;
     uint32_t n_jobs, jobs_cap;
 };
@@ -124,34 +133,41 @@ struct machine {
     char name[16], client_address[24], peer_address[24];
     struct disk disk;
     struct kv_memory *kv;
-    struct disk_copy *copy;   /* an older one of both: restored_disk.h; NULL: none */
-    struct process *process;  /* NULL: no process */
-    bool removal_asked;       /* an operator wants it gone */
-    bool removed;             /* it was told so, and stays away */
-    uint32_t away;            /* gone: nothing starts it */
-    struct server_id lost_id; /* that its last disk was lost with: lost_disk.h */
-    uint64_t lost_number; /* by which fault, + 1, the disk was lost that it has found */
-    bool recovering;      /* its next life is sennit recover */
-    bool outcast;         /* of a cluster that was recovered without it */
-    bool power, started, wanted; /* wanted: an operator's supervisor starts it again */
+    /* Saved image of the disk and the storage engine (restored_disk.h), or NULL. */
+    struct disk_copy *copy;
+    struct process *process; /* NULL while no process is running. */
+    bool removal_asked;      /* The operator has asked to remove this server. */
+    bool removed;            /* The server is out of the cluster and is not restarted. */
+    uint32_t away;           /* While this is not 0, the machine stays off. */
+    /* The server id that was on the machine's last lost disk (lost_disk.h). */
+    struct server_id lost_id;
+    /* On the spare machine: 1 + the index of the fault whose lost disk it has. */
+    uint64_t lost_number;
+    bool recovering; /* The next process runs `sennit recover`. */
+    bool outcast;    /* The cluster was recovered without this server. */
+    /* If `wanted` is set, the supervisor restarts the process when it is down. */
+    bool power, started, wanted;
     struct server_limits limits;
-    uint32_t one_input_at_once; /* perturb: turns are as small as can be */
+    /* If not 0, each event loop iteration handles only one input. */
+    uint32_t one_input_at_once;
 
-    /* clocks: local = anchor_local + (now - anchor) * (1e6 + rate_ppm) / 1e6 */
+    /* The monotonic clock is anchor_local_ns + (now - anchor_ns) * (1e6 + rate_ppm) /
+     * 1e6. */
     uint64_t anchor_ns, anchor_local_ns;
     int64_t rate_ppm, wall_offset_ms;
 
-    /* faults in force */
+    /* The remaining fields mostly describe the faults that are in effect. */
     uint32_t paused, disk_full;
     uint64_t disk_stalled_until_ns;
     uint32_t disk_factor;
-    int errnos[PLACE_END]; /* what writes are told; 0: nothing */
+    int errnos[PLACE_END]; /* The errno that each kind of write fails with, or 0. */
     bool sync_error_next, engine_error_next, damaged;
-    bool wrong_secret; /* of its next lives */
-    uint32_t feature;  /* the level that its next lives speak */
-    /* It may have been put back to the older version while the level was being raised. */
+    bool wrong_secret; /* Future processes start with the wrong cluster secret. */
+    uint32_t feature;  /* The feature level that future processes support. */
+    /* Until this time, a downgrade of this server may have raced with a rise of the
+     * cluster's feature level. */
     uint64_t put_back_until_ns;
-    uint32_t may_exit; /* how many exits with an error are to be expected */
+    uint32_t may_exit; /* Number of error exits that injected faults still explain. */
     uint64_t incarnations, boots;
 };
 
@@ -161,75 +177,101 @@ struct world {
     uint64_t seed;
     bool verbose;
     enum mutant mutant;
-    struct mem mem, server_mem; /* server_mem: the form of each life's own */
+    /* `server_mem` is the template for each process's allocator. */
+    struct mem mem, server_mem;
     struct timeline time;
     struct net net;
     struct prng disks, servers, faults;
     struct machine machines[PLAN_MACHINES_MAX];
     uint64_t incarnations;
-    uint64_t faults_began_ns; /* when it began */
+    uint64_t faults_began_ns; /* When the fault phase began. */
     bool calm;
-    uint64_t well_ns;    /* all run from then on, but for other faults */
-    uint32_t founder;    /* whom the others ask to join */
-    uint32_t disks_lost; /* and their servers not back yet: lost_disk.h */
-    /* disaster.c */
+    /* Time from which the last process killed by FAULT_KILL with n = 1 counts as healthy
+     * again. */
+    uint64_t well_ns;
+    uint32_t founder; /* The machine that new servers contact to join. */
+    /* Number of servers that lost their disk and have not rejoined (lost_disk.h). */
+    uint32_t disks_lost;
+    /* The next fields, up to `survived`, belong to disaster.c. */
     uint32_t survivor, old_returning;
-    uint64_t cut_ns, lost_ns;     /* what was answered between them may be lost */
-    uint64_t recovered_ns;        /* 0: not */
-    struct buf survived;          /* what the survivor's stores and logs held */
-    struct buf rolled_back;       /* all that servers have kept in rollback/ */
-    uint64_t waiting[MOMENT_END]; /* number + 1 of the fault that waits for it; 0: none */
+    uint64_t cut_ns, lost_ns; /* Writes acknowledged between these times may be lost. */
+    uint64_t recovered_ns;    /* When the recovery finished, or 0. */
+    struct buf survived;      /* The values that the survivor's stores and logs held. */
+    struct buf rolled_back;   /* Everything that servers have written to rollback/. */
+    /* For each event, 1 + the index of the fault that waits for it, or 0. */
+    uint64_t waiting[MOMENT_END];
     struct clients *clients;
-    struct session_clients *session_clients;             /* NULL: the plan has none */
-    struct shard_backup_client *shard_backup_client;     /* likewise */
-    struct cluster_backup_client *cluster_backup_client; /* likewise */
-    struct outage_probes *outage_probes;                 /* likewise */
-    struct expiry_client *expiry_client;                 /* likewise */
-    struct queue_clients *queue_clients;                 /* likewise */
-    struct lock_clients *lock_clients;                   /* likewise */
-    struct caching_clients *caching_clients;             /* likewise */
-    struct pubsub_clients *pubsub_clients;               /* likewise */
-    struct multi_clients *multi_clients;                 /* likewise */
-    struct cross_shard *cross_shard;                     /* likewise */
-    struct crdt_clients *crdt_clients;                   /* likewise */
-    struct sites *sites;                                 /* likewise */
+    /* This and the next pointers, up to `workload_run`, are NULL if the plan lacks that
+     * workload. */
+    struct session_clients *session_clients;
+    struct shard_backup_client *shard_backup_client;
+    struct cluster_backup_client *cluster_backup_client;
+    struct outage_probes *outage_probes;
+    struct expiry_client *expiry_client;
+    struct queue_clients *queue_clients;
+    struct lock_clients *lock_clients;
+    struct caching_clients *caching_clients;
+    struct pubsub_clients *pubsub_clients;
+    struct multi_clients *multi_clients;
+    struct cross_shard *cross_shard;
+    struct crdt_clients *crdt_clients;
+    struct sites *sites;
 
-    struct collection_clients *collection_clients; /* NULL: the plan has none */
-    struct workload_run *workload_run;             /* likewise, and before the storm */
+    struct collection_clients *collection_clients;
+    struct workload_run *workload_run; /* Also NULL before the fault phase. */
     struct checks *checks;
     struct report report;
 };
 
-/* `salt` changes addresses and what fresh memory holds, and must change nothing else. */
+/* Creates a world whose machines have not started yet. `salt` changes memory addresses
+ * and the content of uninitialized memory, and must not affect the run. */
 struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
                         bool verbose);
-/* Returns the feature level that the servers speak until they are upgraded. */
+/* Returns the feature level that the servers support until they are upgraded. */
 uint32_t world_first_feature(const struct world *w);
+/* Starts a server process on a machine that has power and no process. */
 void world_start(struct world *w, uint32_t machine);
+/* Kills the machine's process, if any. With `power`, also cuts the machine's power. */
 void world_kill(struct world *w, uint32_t machine, bool power);
-void world_wipe(struct world *w, uint32_t machine); /* another disk, an empty one */
+/* Gives the machine an empty disk and storage engine. No process may be running. */
+void world_wipe(struct world *w, uint32_t machine);
+/* Asks the machine's server to shut down cleanly, unless it is paused. */
 void world_stop(struct world *w, uint32_t machine);
-/* Lets time pass until `until_ns` or, asked after every event, until() is true (may be NULL). */
+/* Runs events until the time `until_ns`, or until until() returns true. until() may be
+ * NULL, and is called after every event. Returns true if until() ended the run of
+ * events. */
 bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w));
-void world_wake(struct machine *m); /* a turn soon */
-/* All faults end; every machine runs. */
+/* Schedules an event loop iteration for the machine's process after a short delay. */
+void world_wake(struct machine *m);
+/* Runs until all faults have ended, restarts stopped machines, and begins the quiet
+ * period. */
 void world_heal(struct world *w);
 
+/* Ends the run as failed, with this message. */
 _Noreturn void world_fail(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
-void world_log(struct world *w, const char *format, ...)
-    PRINTF_LIKE(2, 3); /* if verbose */
+/* Prints a line with the virtual time if --verbose is set. */
+void world_log(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
+/* Mixes the current time and two numbers into the trace, the hash that identifies a
+ * run. */
 void world_trace(struct world *w, uint64_t a, uint64_t b);
 
+/* Returns the time on the machine's wall clock. */
 struct wall world_wall(const struct machine *m);
-struct wall world_unix(const struct world *w); /* what a clock that is right shows */
-struct instant world_instant(const struct machine *m); /* by its monotonic clock */
-/* The machine that leads this group now, in its own eyes and of the newest term; or -1. */
+/* Returns the true wall clock time. */
+struct wall world_unix(const struct world *w);
+/* Returns the time on the machine's monotonic clock. */
+struct instant world_instant(const struct machine *m);
+/* Returns the machine that considers itself leader of the group in the highest term, or
+ * -1. */
 int world_leader(struct world *w, struct group_id group);
+/* Returns the machine's replica of the group, or NULL. */
 struct shard *world_replica(const struct machine *m, struct group_id group);
-/* Some group that is not the meta shard: of the plan's keyspace if it has one, else the first
- * there is. */
+/* Returns a data group for faults and clients to target. This is the highest group id if
+ * the plan has its own keyspace, and otherwise the lowest id after the meta shard. */
 struct group_id world_first_group(struct world *w);
 
-/* faults.c */
+/* Schedules all faults of the run, starting now, and starts the supervisor. */
 void faults_plan(struct world *w);
-void faults_moment(struct world *w, enum moment moment, uint32_t leader); /* it is now */
+/* Reports that `moment` is happening on machine `leader`, and triggers the fault that
+ * waits for that moment, if any. */
+void faults_moment(struct world *w, enum moment moment, uint32_t leader);

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The answers of a member to those that write and read.  All that it tells is on its disk by then (P5). */
+/* The acceptor role of MODE paxos: handles the requests of proposers and readers for a
+ * hash slot (bucket). A promise, acknowledgement or read confirmation is held until the
+ * state that it reports is durable (P5 in paxos_state.h). */
 #include "data/effect.h"
 #include "replication/paxos/paxos_state.h"
 
@@ -14,7 +16,8 @@ static void refuse(struct paxos *p, const struct paxos_heard *m, uint64_t round,
     paxos_say(p, m->from, &no);
 }
 
-/* The members have changed, or another server has taken the bucket. */
+/* Sends REFUSED and returns true if the request is from an older epoch, or if its round
+ * is lower than the round that this acceptor has promised. */
 static bool refuses(struct paxos *p, const struct paxos_heard *m, uint64_t round,
                     const struct paxos_bucket *b)
 {
@@ -26,8 +29,9 @@ static bool refuses(struct paxos *p, const struct paxos_heard *m, uint64_t round
     return true;
 }
 
-/* Nobody takes a bucket so often while a member is away; and rounds that were given away for nothing would be
- * missing at the end. */
+/* Returns true if `round` is implausibly far above the promised round. No hash slot
+ * changes owner 2^32 times while a member is offline. Promising such a round could
+ * exhaust the round counter and make the hash slot unwritable. */
 static bool is_absurd(const struct paxos_bucket *b, uint64_t round)
 {
     const uint64_t ahead_max = UINT64_C(1) << 32;
@@ -92,7 +96,8 @@ static void behind(struct paxos *p, const struct paxos_heard *m, struct ballot b
     paxos_say(p, m->from, &no);
 }
 
-/* Its state is a part of what is there: later ballots of a round contain the earlier ones. */
+/* Returns true if the accepted state already includes the write `ballot`. Within a round,
+ * each state includes all earlier writes. */
 static bool contains(const struct paxos_bucket *b, struct ballot ballot)
 {
     return b->now.accepted.round == ballot.round &&
@@ -120,6 +125,9 @@ static bool took(struct paxos *p, const struct paxos_heard *m, struct paxos_buck
     return true;
 }
 
+/* Handles ACCEPT. The message carries only a change, so it applies only to the exact
+ * state on which the owner based it. An acceptor with another state replies BEHIND.
+ * Returns false if the message is malformed. */
 static bool on_accept(struct paxos *p, const struct paxos_heard *m,
                       struct paxos_bucket *b)
 {
@@ -161,6 +169,10 @@ static bool on_fill(struct paxos *p, const struct paxos_heard *m, struct paxos_b
     return took(p, m, b, m->ballot, p->config.log->state(p->config.ctx, &s, m->body));
 }
 
+/* Handles READ. The acceptor confirms the read if the keys have the same versions here
+ * and its accepted state is from the same round as the reader's. Equal versions in
+ * different rounds are not enough: a third acceptor could have a state without these
+ * versions in a round between the two, and a later Phase 1 could choose that state. */
 static void on_read(struct paxos *p, const struct paxos_heard *m,
                     const struct paxos_bucket *b)
 {
@@ -181,7 +193,7 @@ bool paxos_answer(struct paxos *p, const struct paxos_heard *m)
     struct paxos_bucket *b = paxos_bucket(p, m->bucket);
 
     if (m->kind == SAY_READ) {
-        on_read(p, m, b); /* it changes no epoch */
+        on_read(p, m, b); /* A read does not make this server adopt the sender's epoch. */
         return true;
     }
     if (is_absurd(b, m->kind == SAY_FILL ? m->ballot.round : m->round)) return false;

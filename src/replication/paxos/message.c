@@ -1,30 +1,37 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The messages between members.  A letter has any number of these, each u8 kind, varint epoch, varint bucket,
- * and then:
+/* Encoding and dispatch of the Paxos messages. The messages of one event loop iteration
+ * to one member are concatenated into a batch. Each message starts with u8 kind, varint
+ * epoch, varint hash slot (bucket), and continues as follows:
  *
- *   PREPARE   varint round
- *   PROMISE   varint round, ballot accepted
- *   REFUSED   varint round that was asked for, varint round that is promised
- *   FETCH     varint round, ballot, blob keys that the asker has, with their last changes
- *   FETCHED   varint round, ballot, ballot of the last deletion, blob state
- *   ACCEPT    blob payload of the entry
- *   ACCEPTED  ballot
- *   BEHIND    ballot that was not taken, blob keys that are there, with their last changes
- *   FILL      ballot, ballot of the last deletion, blob state
- *   READ      varint id, varint round, blob keys that were looked at, with their last changes
- *   SEEN      varint id, u8 1: they are the same here
- *   ASK       nothing: the sender wants to write
- *   LEFT      varint server that may take the bucket
- *   SURVEY    varint id, varint last bucket of the range that begins at `bucket`
- *   BALLOTS   varint id, varint last bucket, blob: for each bucket that has a state, varint bucket,
- *             ballot accepted, ballot last accepted in an earlier round
- */
+ *    PREPARE   Phase 1a: varint round
+ *    PROMISE   Phase 1b: varint round, accepted ballot
+ *    REFUSED   rejects a request: varint requested round, varint promised round
+ *    FETCH     requests a slot's state: varint round, ballot, blob of the sender's keys
+ *              and their versions
+ *    FETCHED   replies to FETCH: varint round, ballot, ballot of the last deletion,
+ *              blob state
+ *    ACCEPT    Phase 2a: blob payload of the log entry
+ *    ACCEPTED  Phase 2b: ballot
+ *    BEHIND    reports that an ACCEPT or FILL could not be applied: its ballot, blob of
+ *              the sender's keys and their versions
+ *    FILL      replies to BEHIND with the whole state: ballot, ballot of the last
+ *              deletion, blob state
+ *    READ      asks to confirm a read: varint ticket id, varint round, blob of the keys
+ *              that were read and their versions
+ *    SEEN      replies to READ: varint ticket id, u8 (1 if the versions match)
+ *    ASK       asks the owner to release the slot: no further fields
+ *    LEFT      replies to ASK: varint id of the server that may acquire the slot next
+ *    SURVEY    asks for the ballots of a range of slots, starting at the slot in the
+ *              header: varint ticket id, varint last slot
+ *    BALLOTS   replies to SURVEY: varint ticket id, varint last slot, blob. For each slot
+ *              that has a state, the blob has: varint slot, accepted ballot, last ballot
+ *              accepted in an earlier round. */
 #include "replication/paxos/paxos_state.h"
 
 enum {
     HAS_ROUND = 1,
     HAS_BALLOT = 2,
-    HAS_OTHER = 4, /* of the last deletion */
+    HAS_OTHER = 4, /* The ballot of the last deletion. */
     HAS_BODY = 8,
     HAS_FLAG = 16,
     HAS_PROMISED = 32,
@@ -77,9 +84,8 @@ bool paxos_stamp_get(struct bytes meta, struct paxos_stamp *out)
     return cursor_left(&in) == 0;
 }
 
-/* ---- saying ---- */
+/* ---- sending ---- */
 
-/* The messages of the last turn are not needed any more. */
 void paxos_given(struct paxos *p)
 {
     for (uint32_t i = 0; i < p->n_msgs; i++)
@@ -128,7 +134,8 @@ static void post(struct paxos *p, uint32_t to, struct far far)
         p->msgs_cap = cap;
     }
     far.at = m->text.len - m->posted;
-    /* The text may move until the turn ends: this is an offset until then. */
+    /* The buffer may still be reallocated, so store an offset for now. paxos_give() turns
+     * the offset into a pointer. */
     p->msgs[p->n_msgs++] = (struct paxos_msg){
         .to = m->id,
         .body = {(const uint8_t *)(uintptr_t)m->posted, m->text.len - m->posted},
@@ -137,7 +144,8 @@ static void post(struct paxos *p, uint32_t to, struct far far)
     m->posted = m->text.len;
 }
 
-/* A large payload is not copied: it ends a letter of its own. */
+/* A large payload is referenced instead of copied. It must be the last part of a batch,
+ * so the current batch ends with this message. */
 void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket,
                        struct bytes payload, struct block *block)
 {
@@ -170,7 +178,7 @@ void paxos_hold(struct paxos *p, const struct paxos_held *h)
     p->held[p->n_held++] = *h;
 }
 
-/* P5 */
+/* Sends the held replies whose log entries have become durable (P5). */
 static void release(struct paxos *p)
 {
     uint32_t kept = 0;
@@ -202,7 +210,7 @@ void paxos_give(struct paxos *p, struct paxos_out *out)
     p->gave = true;
 }
 
-/* ---- hearing ---- */
+/* ---- receiving ---- */
 
 static bool read_one(struct cursor *in, struct paxos_heard *m)
 {
@@ -248,7 +256,8 @@ bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body,
     while (cursor_left(&in) > 0) {
         struct paxos_heard m = {.from = place, .block = block};
         if (!read_one(&in, &m)) return false;
-        if (place == p->n_members) continue; /* it is no member any more, or not yet */
+        /* Ignore messages from a server that is not a member. */
+        if (place == p->n_members) continue;
         if (!dispatch(p, &m)) return false;
     }
     return true;

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A life, members, entries of the log, and what requests wait for. */
+/* The parts of the Paxos core that proposer and acceptor share: creation and recovery,
+ * the member list, tracking of log entries per hash slot (bucket), tickets and status. */
 #include "replication/paxos/paxos_state.h"
 
-/* ---- life ---- */
+/* ---- creation, checkpoints and destruction ---- */
 
 bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved)
 {
@@ -16,7 +17,7 @@ bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved)
         return false;
     struct paxos_bucket *b = paxos_bucket(p, bucket);
     b->now = b->disk = k;
-    b->index.v = 1; /* on disk */
+    b->index.v = 1; /* Any nonzero index makes paxos_knows() return true. */
     if (epoch > p->epoch) p->epoch = epoch;
     return true;
 }
@@ -38,8 +39,9 @@ struct paxos *paxos_new(const struct paxos_config *config)
     p->config = *config;
     p->mem = config->mem;
     p->prng = prng_seed(config->seed);
-    p->last_ticket = prng_next(&p->prng) >>
-                     8; /* a late answer is for no read of a later life */
+    /* Start ticket ids at a random value, so that a late reply to a previous incarnation
+     * of this server matches no read. */
+    p->last_ticket = prng_next(&p->prng) >> 8;
     p->buckets = hmap_new(p->mem);
     p->tickets = hmap_new(p->mem);
     p->dues = heap_new(p->mem);
@@ -115,7 +117,9 @@ bool paxos_majority(const struct paxos *p, uint32_t members)
            (!both || has_more_than_half(p, p->sets[1], members));
 }
 
-/* Owner of nothing: others may have been promised rounds by members that this server does not know. */
+/* Gives up all hash slots and fails all pending reads after an epoch change. Promises and
+ * confirmations from the old member list are no longer a quorum, because a majority of
+ * the new list may have promised a higher round. */
 static void own_nothing(struct paxos *p)
 {
     uint64_t at = 0, key;
@@ -186,7 +190,7 @@ void paxos_peer_up(struct paxos *p, struct server_id peer)
 
     if (place == p->n_members || place == p->self || p->members[place].up) return;
     p->members[place].up = true;
-    p->progressed = true; /* surveys may have waited for a majority */
+    p->progressed = true; /* Surveys may be waiting for a majority. */
     paxos_tell_again(p, place);
 }
 
@@ -217,6 +221,8 @@ static void fresh_add(struct paxos *p, const struct paxos_fresh *f)
     p->fresh[(p->fresh_at + p->n_fresh++) % p->fresh_cap] = *f;
 }
 
+/* Updates the acceptor state `k` for a log entry. Accepting a write also counts as a
+ * promise for its round, because the acceptor may have missed the PREPARE. */
 static void change(const struct paxos *p, struct paxos_kept *k,
                    const struct paxos_stamp *s, bool deletes)
 {
@@ -334,7 +340,7 @@ void paxos_drop(struct paxos *p, uint64_t ticket)
     if (t->dropped && t->outcome != PAXOS_WAITS) ticket_free(p, t);
 }
 
-/* ---- the end of a turn ---- */
+/* ---- the end of an event loop iteration, and status ---- */
 
 void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *out)
 {

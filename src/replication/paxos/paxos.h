@@ -1,28 +1,42 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* paxos - agreement on small groups of keys, each by itself, with no leader.  A core: no I/O.
+/* The core of MODE paxos: leaderless consensus, as a state machine without I/O.
  *
- * The keys of a shard lie in buckets.  Each server keeps all of them in a log of its own, and may take a
- * bucket to write into it: it asks the others to promise it a new round, and fetches what it has missed.
- * From then on it owns the bucket, and each write costs one round trip, until another server takes it.
+ * Each hash slot (called `bucket` in the code) is an independent replicated register, in
+ * the style of CASPaxos (Rystsov, 2018). The register's value is the set of all keys in
+ * the hash slot. Every member stores every hash slot and acts as both proposer and
+ * acceptor.
  *
- *     paxos_owns(p, bucket)              ─┐                  ┌─► messages to other members
- *     paxos_next() log paxos_wrote()      │                  │
- *     paxos_read(p, bucket, looks)        ├──► struct paxos ─┼─► the caller's log: struct paxos_log
- *     paxos_receive(p, from, body)        │                  │
- *     paxos_durable(p, index)            ─┘                  └─► what became of each ticket
+ * To write to a hash slot, a server first acquires it. The server runs Paxos Phase 1
+ * (PREPARE and PROMISE) with a new round, and fetches the slot's latest accepted state if
+ * its own is older. The server is then the slot's "owner". As in Multi-Paxos, each
+ * further write needs only Phase 2 (ACCEPT and ACCEPTED), which is one round trip, until
+ * another server acquires the slot. ACCEPT carries only the change. An acceptor that
+ * missed an earlier change receives the slot's whole state instead.
  *
- * Log and data are the caller's: it logs what it is given, tells it by paxos_logged(), and knows the keys of a
- * bucket.  All that it says of them is as of its newest entry; what leaves waits until that is on disk.
+ * A read needs no ownership. The server reads locally and then asks a majority to confirm
+ * that they have the same versions of the keys. The "version" of a key is the ballot of
+ * the write that last changed the key.
  *
- * Its invariants, P1 to P5, are in paxos_state.h.
+ *      paxos_owns()                ─┐                  ┌─► messages to other members
+ *      paxos_next(), paxos_wrote()  │                  │
+ *      paxos_read()                 ├──► struct paxos ─┼─► struct paxos_log callbacks
+ *      paxos_receive()              │                  │
+ *      paxos_durable()             ─┘                  └─► the outcome of each ticket
  *
- * Errors    paxos_receive() says false to a malformed message; one that is late, doubled, or of a server
- *           that is no member changes nothing
- * Silence   without requests nobody says anything, but to a member that has missed a write
- * Owner     arguments are borrowed.  `out` is good until the next call
- * Limits    PAXOS_MEMBERS_MAX; buckets to PAXOS_BUCKETS
- * Source    Rystsov, CASPaxos, 2018; tests/model/paxos has the rules, and a story for each
- */
+ * A "ticket" is the id of a pending read or write. An "epoch" is the version number of
+ * the member list.
+ *
+ * The caller (src/shard/paxos) owns the local write-ahead log and the keys, and exposes
+ * them through struct paxos_log. Those callbacks reflect the latest log entry, which may
+ * not be durable yet, so the core holds each promise and acknowledgement until that entry
+ * is on disk.
+ *
+ * There are no heartbeats. Without client requests, the only messages are resends to a
+ * member that has missed a write. Late and duplicate messages, and messages from
+ * non-members, have no effect. Arguments are borrowed for the duration of a call.
+ *
+ * paxos_state.h lists the invariants P1 to P5. tests/model/paxos has an executable model
+ * of the protocol, with a failing scenario for each rule that is left out. */
 #pragma once
 
 #include "base/block.h"
@@ -30,56 +44,75 @@
 
 enum { PAXOS_MEMBERS_MAX = 32, PAXOS_BUCKETS = 16384 };
 
-/* ---- entries of the log ---- */
+/* ---- log entries ---- */
 
 enum paxos_entry {
-    PAXOS_PROMISE = 1, /* of a round */
-    PAXOS_WRITE,       /* the entry's effects change the bucket from `base` to `ballot` */
-    PAXOS_STATE,       /* they make of it what another server had: `ballot` */
+    PAXOS_PROMISE = 1, /* This acceptor promises to reject all lower rounds. */
+    /* The entry's effects change the hash slot from the state `base` to the state
+     * `ballot`. */
+    PAXOS_WRITE,
+    /* The entry's effects replace the hash slot's contents with another server's copy, as
+     * the state `ballot`. */
+    PAXOS_STATE,
     PAXOS_ENTRY_END,
 };
 
-/* The meta of an entry (data/effect.h): u8 kind, varint epoch, varint bucket, ballot; of WRITE also
- * ballot base, of STATE ballot deleted. */
+/* The Paxos header of a log entry, stored as the entry's metadata (data/effect.h). The
+ * encoding is: u8 kind, varint epoch, varint bucket, ballot; then `base` for PAXOS_WRITE,
+ * or `deleted` for PAXOS_STATE. */
 struct paxos_stamp {
     enum paxos_entry kind;
     uint64_t epoch;
     uint32_t bucket;
-    struct ballot ballot;  /* of PROMISE the round */
-    struct ballot base;    /* that the bucket had before */
-    struct ballot deleted; /* the last one that took a key away */
+    struct ballot ballot; /* For PAXOS_PROMISE, only the round is set. */
+    /* For PAXOS_WRITE, the ballot of the state that the write modifies. */
+    struct ballot base;
+    /* For PAXOS_STATE, the ballot of the last write that deleted a key in the hash
+     * slot. */
+    struct ballot deleted;
 };
+/* Appends the encoding of a stamp to `out`. */
 void paxos_stamp_put(struct buf *out, const struct paxos_stamp *s);
+/* Decodes a stamp that fills all of `meta`. Returns false if the stamp is malformed. */
 MUST_USE bool paxos_stamp_get(struct bytes meta, struct paxos_stamp *out);
 
-/* ---- the caller's log and data ---- */
+/* ---- callbacks into the caller's log and data ---- */
 
+/* The result of a callback that logs an entry. */
 enum paxos_took {
     PAXOS_TOOK = 1,
-    PAXOS_LACKS,   /* a value did not travel, and is not here any more */
-    PAXOS_NOT_NOW, /* the log has no room; it will come again */
+    /* The sender omitted a value that this server was thought to have, but no longer
+     * has. */
+    PAXOS_LACKS,
+    PAXOS_NOT_NOW, /* The log has no space. The sender will retry. */
     PAXOS_SENSELESS,
 };
 
 struct paxos_log {
-    /* These log an entry, and tell it by paxos_logged() before they return. */
+    /* Logs a promise. On success, this and the next two callbacks must call
+     * paxos_logged() before they return. */
     enum paxos_took (*promise)(void *ctx, const struct paxos_stamp *s);
-    /* `payload`: of a WRITE, as its owner has logged it, perhaps in a block. */
+    /* Logs and applies a write. `payload` is the log entry as the owner logged it.
+     * `block` is the block that contains the payload, or NULL. */
     enum paxos_took (*write)(void *ctx, const struct paxos_stamp *s, struct bytes payload,
                              struct block *block);
+    /* Logs and applies a whole hash slot, as encoded by put_state(). */
     enum paxos_took (*state)(void *ctx, const struct paxos_stamp *s, struct bytes state);
-    /* Appends the bucket's keys with their last changes ... */
+    /* Appends the keys of a hash slot with their versions to `out`. */
     void (*known)(void *ctx, uint32_t bucket, struct buf *out);
-    /* ... and the whole bucket, without the values that one who knows these has.  False: malformed. */
+    /* Appends the contents of a hash slot to `out`. `known` is the receiver's output of
+     * known(); values that the receiver already has are omitted. Returns false if `known`
+     * is malformed. */
     bool (*put_state)(void *ctx, uint32_t bucket, struct bytes known, struct buf *out);
-    /* Whether the keys that a reader has looked at have the same last changes here. */
+    /* Returns true if the keys listed in `looks` have the same versions on this server as
+     * on the reader; see paxos_read(). */
     bool (*agrees)(void *ctx, uint32_t bucket, struct bytes looks);
 };
 
 /* ---- the core ---- */
 
-/* Rules that tests and the simulator can do without, to see that it shows; tests/model/paxos/rules.py tells
- * what happens then. */
+/* Safety rules that tests and the simulator can disable, one at a time, to prove that
+ * they detect the resulting bug. tests/model/paxos/rules.py describes each failure. */
 enum paxos_rule {
     PAXOS_RULE_NONE = 0,
     RULE_ROUND_ONCE,
@@ -97,10 +130,11 @@ enum paxos_rule {
     RULE_AGREED,
     RULE_BOTH_SETS,
     RULE_MORE_THAN_HALF,
-    RULE_KNOWN_MEMBERS, /* who has heard of an epoch, and not of its members, agrees with nobody */
+    /* A server that has seen a new epoch but not its member list confirms no reads. */
+    RULE_KNOWN_MEMBERS,
     RULE_SURVEY_RECENT,
     RULE_SURVEY_CHOSEN,
-    RULE_SWEEP, /* these are the shard's */
+    RULE_SWEEP, /* This and the next two rules are implemented in src/shard/paxos. */
     RULE_SWEEP_WRITES,
     RULE_EXPIRY_AGREED,
     PAXOS_RULE_END,
@@ -110,64 +144,85 @@ struct paxos_config {
     struct mem *mem;
     struct server_id self;
     uint64_t seed;
-    uint64_t resend_ns; /* what is not answered for so long is said again */
-    uint64_t pause_ns;  /* after a bucket was lost to another server: the first step */
+    uint64_t resend_ns; /* Resend a request that has had no reply for this long. */
+    /* The initial backoff after losing a hash slot to another server. */
+    uint64_t pause_ns;
     const struct paxos_log *log;
     void *ctx;
-    bool asks_nobody;        /* for tests: buckets are taken while their owners write */
-    enum paxos_rule without; /* NONE in the product */
+    /* For tests: acquire a hash slot without first asking its owner to finish pending
+     * writes. */
+    bool asks_nobody;
+    enum paxos_rule without; /* The rule to disable; PAXOS_RULE_NONE in production. */
 };
 
 struct paxos;
 
-/* Then paxos_load() for each bucket that a checkpoint has, and paxos_logged() for each entry of the log behind
- * it. */
+/* Creates the core. To recover from disk, call paxos_load() for each hash slot in the
+ * checkpoint, and then paxos_logged() for each later log entry. */
 struct paxos *paxos_new(const struct paxos_config *config);
+/* Frees the core and all its tickets. */
 void paxos_free(struct paxos *p);
-/* The record of a bucket, beside its keys: varint epoch, varint round promised, ballot accepted, ballot
- * of the last deletion.  False: malformed. */
+/* Restores the acceptor state of a hash slot from a record written by paxos_save().
+ * Returns false if the record is malformed. */
 MUST_USE bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved);
-void paxos_save(const struct paxos *p, uint32_t bucket,
-                struct buf *out); /* as of its last entry */
+/* Appends the acceptor state of a hash slot, as of its latest log entry, to `out`. The
+ * encoding is: varint epoch, varint promised round, accepted ballot, ballot of the last
+ * deletion. */
+void paxos_save(const struct paxos *p, uint32_t bucket, struct buf *out);
 
-/* The members that count; during a change a majority of `old` is needed, too.  An older epoch is ignored. */
+/* Sets the member list for `epoch`. During a membership change, `old` is the previous
+ * list, and every quorum needs a majority of both lists. The call is ignored if the epoch
+ * is older than one already seen. A new list ends all of this server's ownerships and
+ * fails its pending requests. */
 void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids,
                    uint32_t n, const struct server_id *old, uint32_t n_old);
+/* Reports that a member is connected. The core resends what that member may have
+ * missed. */
 void paxos_peer_up(struct paxos *p, struct server_id peer);
+/* Reports that the connection to a member broke. */
 void paxos_peer_lost(struct paxos *p, struct server_id peer);
 
-/* An entry with a stamp is logged, or found in the log at a start.  deletes: it takes a key away. */
+/* Reports that an entry with stamp `s` was appended to the log, or was replayed at
+ * startup. `deletes` is true if the entry deletes a key. */
 void paxos_logged(struct paxos *p, struct log_index index, const struct paxos_stamp *s,
                   bool deletes);
+/* Reports that the log is durable up to index `upto`. */
 void paxos_durable(struct paxos *p, struct log_index upto);
 
 /* ---- requests ---- */
 
-/* Whether the bucket may be written now.  If not it is taken, and the caller asks again after a turn
- * that has progressed. */
+/* Returns true if this server owns the hash slot and may write to it now. Otherwise
+ * starts to acquire the slot, and the caller tries again after paxos_out.progressed is
+ * set. */
 MUST_USE bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now);
-/* Starts to acquire a bucket that a queued request will need.  Until paxos_owns() is called for the bucket,
- * this server gives it up as soon as another server asks.  Returns false and does nothing if another server has
- * wanted the bucket recently. */
+/* Starts to acquire a hash slot that a queued request will need. Until paxos_owns() is
+ * called for the slot, this server gives the slot up as soon as another server asks.
+ * Returns false and does nothing if another server has wanted the slot recently, or if
+ * this server is not a member of the current epoch. */
 bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now);
-/* Of the next write into a bucket that is owned. */
+/* Returns the stamp for the next write to a hash slot that this server owns. */
 struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket);
-/* It was logged, and told by paxos_logged(): the others are sent it. */
+/* Sends a write to the other members (Phase 2) and returns its ticket. The caller must
+ * already have logged the write and called paxos_logged(). */
 uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes payload,
                      struct block *block);
-/* `looks`: the keys that an answer rests on, with their last changes, for struct paxos_log. */
+/* Starts to confirm a local read with a majority, and returns its ticket. `looks` lists
+ * the keys that were read, with their versions. Each other member passes the list to its
+ * agrees() callback. */
 uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
                     struct instant now);
 
-/* A read of all keys in the buckets `first` to `last`, which was just evaluated locally. */
+/* A read of all keys in the hash slots `first` to `last`, which was just evaluated
+ * locally. */
 struct paxos_range_read {
     uint32_t first, last;
-    struct instant arrived; /* the request, before its first evaluation */
-    /* Some members do not know the SURVEY message, so every bucket is repaired instead. */
+    struct instant arrived; /* When the request arrived, before its first evaluation. */
+    /* True if some members run a version without the SURVEY message. Every hash slot in
+     * the range is then repaired instead. */
     bool without_messages;
 };
-/* Returns whether a majority is connected and the limits allow another survey.  If not, the
- * caller tries again after an iteration that has progressed. */
+/* Returns true if a majority is connected and the limits allow another survey (survey.c).
+ * Otherwise the caller tries again after paxos_out.progressed is set. */
 bool paxos_may_survey(const struct paxos *p);
 /* Starts to confirm a range read with a majority (survey.c), and returns its ticket. */
 uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
@@ -176,60 +231,82 @@ uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
 enum paxos_outcome {
     PAXOS_AGREED = 1,
     PAXOS_WAITS,
-    PAXOS_LOST, /* a write: nobody can know; a read: others have something else, so evaluate it again */
+    /* For a write: the outcome is unknown, and the write may still take effect. For a
+     * read: no majority confirmed the result, so the read must be evaluated again. */
+    PAXOS_LOST,
 };
+/* Returns the current outcome of a ticket that has not been dropped. */
 enum paxos_outcome paxos_outcome(const struct paxos *p, uint64_t ticket);
-/* One more asks for its outcome, and will call paxos_drop(), too. */
+/* Adds a second holder to a ticket. Each holder must call paxos_drop(). */
 void paxos_share(struct paxos *p, uint64_t ticket);
-void paxos_drop(struct paxos *p, uint64_t ticket); /* nobody asks any more */
+/* Releases a ticket. The request itself continues if it is still pending. */
+void paxos_drop(struct paxos *p, uint64_t ticket);
 
 /* ---- other members ---- */
 
-/* False: malformed.  `block`: that the body lies in, or NULL. */
+/* Processes a batch of messages from server `from`. `block` is the block that contains
+ * `body`, or NULL. Returns false if a message is malformed. */
 MUST_USE bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body,
                             struct block *block, struct instant now);
 
 struct paxos_msg {
     struct server_id to;
     struct bytes body;
-    struct far far; /* a large payload that ends it, or block NULL */
+    /* A large payload to send after `body` without copying. far.block is NULL if there is
+     * none. */
+    struct far far;
 };
 struct paxos_out {
     const struct paxos_msg *msgs;
     uint32_t n_msgs;
-    struct instant wake; /* then another turn's end is wanted; 0: never */
-    bool progressed;     /* some outcome is known, or a bucket was taken */
+    /* When to call paxos_end_iteration() again; 0 if no timer is needed. */
+    struct instant wake;
+    /* True if a waiting request may be able to continue, for example because a ticket has
+     * its outcome or a hash slot was acquired. */
+    bool progressed;
 };
+/* Runs the expired timers and fills `out` with the messages of this event loop iteration.
+ * `out` is valid until the next call to the core. */
 void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *out);
 
-/* A bucket, as far as it is known. */
-bool paxos_knows(const struct paxos *p, uint32_t bucket); /* there was an entry of it */
-bool paxos_has(const struct paxos *p, uint32_t bucket);   /* it is owned */
-bool paxos_is_empty(const struct paxos *p, uint32_t bucket); /* nothing was written */
-/* Returns the ballot of the bucket's state, which may not be on disk yet. */
+/* ---- status ---- */
+/* Returns true if this server has logged a promise or a write for the hash slot. */
+bool paxos_knows(const struct paxos *p, uint32_t bucket);
+/* Returns true if this server currently owns the hash slot. */
+bool paxos_has(const struct paxos *p, uint32_t bucket);
+/* Returns true if this server has never accepted a write to the hash slot. */
+bool paxos_is_empty(const struct paxos *p, uint32_t bucket);
+/* Returns the ballot of the hash slot's current state, which may not be on disk yet. */
 struct ballot paxos_accepted(const struct paxos *p, uint32_t bucket);
-/* Returns the ballot of the bucket's last durable state. */
+/* Returns the ballot of the hash slot's last durable state. */
 struct ballot paxos_on_disk(const struct paxos *p, uint32_t bucket);
+/* Returns the highest epoch that this server has seen. */
 uint64_t paxos_epoch(const struct paxos *p);
-/* The members that count; 0: they change. */
+/* Copies the member ids to `ids` and returns their number. Returns 0 while a membership
+ * change is in progress. */
 uint32_t paxos_members_now(const struct paxos *p,
                            struct server_id ids[PAXOS_MEMBERS_MAX]);
-struct ballot paxos_deleted(const struct paxos *p,
-                            uint32_t bucket); /* the last deletion */
+/* Returns the ballot of the last write that deleted a key in the hash slot. This ballot
+ * serves as the version of every absent key, so no tombstones are needed. */
+struct ballot paxos_deleted(const struct paxos *p, uint32_t bucket);
 
-struct paxos_counts { /* since the start */
-    uint64_t taken;   /* buckets */
-    uint64_t
-        ballot_conflicts; /* another server took one that was being taken here, or just had been */
-    uint64_t writes, reads; /* that were agreed on */
-    uint64_t trips; /* to the others and back, for those writes and to take buckets */
-    uint64_t again; /* reads that were to be evaluated again */
+/* Counters since the core was created. */
+struct paxos_counts {
+    uint64_t taken; /* Number of times that this server acquired a hash slot. */
+    /* Number of times that another server acquired a hash slot while this server was
+     * acquiring it, or shortly afterwards. */
+    uint64_t ballot_conflicts;
+    uint64_t writes, reads; /* Number of requests that a majority confirmed. */
+    uint64_t trips; /* Round trips used for those writes and for acquiring hash slots. */
+    uint64_t again; /* Number of reads that had to be evaluated again. */
 };
 struct paxos_info {
     struct paxos_counts counts;
-    uint64_t ballot_conflicts_recent; /* in the last minute */
-    uint64_t owned;                   /* buckets */
-    uint64_t waits;                   /* requests that others have not answered yet */
+    uint64_t ballot_conflicts_recent; /* Ballot conflicts in the last minute. */
+    uint64_t owned;                   /* Number of hash slots that this server owns. */
+    uint64_t waits; /* Number of requests that are waiting for a majority. */
 };
+/* Returns the core's statistics. */
 struct paxos_info paxos_info(const struct paxos *p, struct instant now);
+/* Checks the invariants listed in paxos_state.h and aborts if one is violated. */
 void paxos_verify(const struct paxos *p);

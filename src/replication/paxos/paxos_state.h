@@ -1,14 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state of the Paxos core, and what is always true of it between calls.
+/* The internal state of the Paxos core, and the functions that its files share. Only
+ * src/replication/paxos, its tests and the simulator's checkers may include this file.
+ * paxos.h defines the terms hash slot (bucket), owner, ticket and epoch.
  *
- * P1  a round is given once: its first write leaves when the own promise of it is on disk, and a new round is
- *     above every promise here
- * P2  a bucket that is owned has here the state that was sent last
- * P3  what is on disk of a bucket is what its last durable entry made of it
- * P4  writes of an owner wait in the order of their numbers
- * P5  an answer leaves when the disk has all that it tells
+ * These invariants hold between calls:
  *
- * For src/replication/paxos, its tests and the simulator's checkers only. */
+ *  P1  A round is used only once. A new round is higher than every round promised on this
+ *      server, and its first write is sent only after this server's own promise is durable.
+ *  P2  The owner of a hash slot has the state that it last sent to the acceptors.
+ *  P3  A hash slot's `disk` state is the state after its last durable log entry.
+ *  P4  An owner's pending writes are listed in the order of their ballot numbers.
+ *  P5  A promise, acknowledgement or read confirmation is sent only when the state that it
+ *      reports is durable.
+ *
+ * A set of members is stored as a bit mask, indexed by position in paxos.members. */
 #pragma once
 
 #include "base/heap.h"
@@ -17,6 +22,7 @@
 #include "base/prng.h"
 #include "replication/paxos/paxos.h"
 
+/* The message types. message.c describes their purpose and encoding. */
 enum paxos_kind {
     SAY_PREPARE = 1,
     SAY_PROMISE,
@@ -36,112 +42,131 @@ enum paxos_kind {
     SAY_END,
 };
 
-/* The record of a bucket, beside its keys. */
+/* The acceptor state of one hash slot, apart from its keys. */
 struct paxos_kept {
-    uint64_t promised; /* a round */
+    uint64_t promised; /* The highest round promised. */
     struct ballot accepted;
-    struct ballot deleted;  /* the last one that took a key away */
-    struct ballot previous; /* the last one accepted in an earlier round; not saved */
+    struct ballot deleted; /* The ballot of the last write that deleted a key. */
+    /* The last ballot accepted in an earlier round than `accepted`. Not saved in
+     * checkpoints. */
+    struct ballot previous;
 };
 
 enum paxos_phase {
-    PHASE_ASKS = 1, /* its last owner to end its writes */
-    PHASE_TAKES,    /* PREPARE is out */
-    PHASE_FETCHES,  /* the newest state is on its way */
+    PHASE_ASKS = 1, /* Waiting for the previous owner to finish its writes. */
+    PHASE_TAKES,    /* Paxos Phase 1: waiting for a majority of promises. */
+    /* Waiting for the highest accepted state from the acceptor that has it. */
+    PHASE_FETCHES,
     PHASE_OWNS,
-    PHASE_RESTS, /* another server has taken it, and is left alone for a while */
+    PHASE_RESTS, /* Backing off after another server acquired the hash slot. */
 };
 
-/* A server's part in a bucket as the one that writes it. */
+/* This server's proposer state for one hash slot. */
 struct paxos_owner {
-    struct heap_node due; /* then something is said again */
+    struct heap_node due; /* The timer for resends and for the end of the backoff. */
     struct paxos_bucket *bucket;
     enum paxos_phase phase;
-    struct instant since; /* that it owns the bucket */
+    struct instant since; /* When this server became the owner. */
     uint64_t round;
-    uint32_t promised;  /* members, by their bits */
-    struct ballot best; /* the highest that they have accepted */
-    uint32_t best_from; /* a member */
-    uint32_t tries;     /* of what is said again */
-    uint32_t asked;     /* by these members, who want the bucket */
+    uint32_t promised;  /* The set of members that have promised `round`. */
+    struct ballot best; /* The highest accepted ballot in those promises. */
+    uint32_t best_from; /* The position of the member that has `best`. */
+    uint32_t tries;     /* Number of retries in the current phase. */
+    uint32_t asked;     /* The set of members that have asked for the hash slot. */
     bool wrote;
-    bool prefetched; /* No request has needed the bucket yet. */
-    struct server_id
-        heir; /* RESTS: who has the bucket now, or is about to; ASKS: who is asked */
-    struct paxos_ticket *writes, **writes_end; /* that are not agreed on yet (P4) */
+    bool prefetched; /* True if no request has needed the hash slot yet. */
+    /* In PHASE_RESTS, the new or next owner. In PHASE_ASKS, the server that was asked to
+     * release the hash slot. */
+    struct server_id heir;
+    /* The writes that a majority has not yet accepted, oldest first (P4). */
+    struct paxos_ticket *writes, **writes_end;
     struct paxos_told {
-        uint64_t acked;  /* the number that the member has on disk */
-        uint64_t filled; /* it was sent the whole state as of this number */
-    } at[];              /* each member */
+        uint64_t acked;  /* The highest write number that the member has on disk. */
+        uint64_t filled; /* The write number of the last FILL sent to the member. */
+    } at[];              /* One element per member. */
 };
 
+/* The state of one hash slot. */
 struct paxos_bucket {
     uint32_t number;
-    uint32_t losses;                /* one after the other */
-    struct instant contended_until; /* It is not prefetched before this time. */
-    uint64_t heard;                 /* the highest round that others spoke of */
-    struct paxos_kept now;          /* as of the last entry */
-    struct paxos_kept disk;         /* P3 */
-    struct log_index index;         /* of its last entry */
-    struct paxos_owner *owner;      /* NULL: this server has not written it lately */
+    /* Consecutive losses of the hash slot; the exponent of the backoff. */
+    uint32_t losses;
+    /* The hash slot is not prefetched before this time. */
+    struct instant contended_until;
+    uint64_t heard;         /* The highest round reported in a REFUSED message. */
+    struct paxos_kept now;  /* The acceptor state after the latest log entry. */
+    struct paxos_kept disk; /* The acceptor state after the latest durable entry (P3). */
+    struct log_index index; /* The log index of the hash slot's latest entry. */
+    /* The proposer state, or NULL if this server does not own the hash slot and is not
+     * acquiring it or backing off. */
+    struct paxos_owner *owner;
 };
 
-/* A request that waits for others. */
+/* A read or write that waits for a majority. */
 struct paxos_ticket {
     uint64_t id;
     enum paxos_outcome outcome;
-    bool shared;  /* two ask */
-    bool dropped; /* nobody asks any more */
-    /* of a write */
+    bool shared; /* True if the ticket has two holders. */
+    /* True if no holder is left, so the ticket is freed once it has an outcome. */
+    bool dropped;
+    /* Used for a write: its number in the owner's round, and the next pending write. */
     uint64_t number;
     struct paxos_ticket *next;
-    /* of a read */
+    /* Used for a read of named keys (`reads`) or of a range of hash slots (`surveys`). */
     bool reads, surveys;
-    uint32_t agree, differ; /* members */
+    /* The sets of members that confirmed or contradicted the read. */
+    uint32_t agree, differ;
     struct log_index saw;
     struct instant until;
     struct paxos_ticket *earlier, *later;
 };
 
-/* An entry that is not on disk yet, and what it makes of its bucket. */
+/* A log entry that is not durable yet, with the acceptor state that results from it. */
 struct paxos_fresh {
     struct log_index index;
     struct paxos_bucket *bucket;
     struct paxos_kept kept;
 };
 
-/* A message; what each kind has is told in message.c. */
+/* A decoded or outgoing message. message.c lists the fields that each kind uses. */
 struct paxos_heard {
     enum paxos_kind kind;
-    uint32_t from; /* a member */
+    uint32_t from; /* The sender's position in paxos.members. */
     uint64_t epoch;
     uint32_t bucket;
-    uint64_t round;    /* or the id of a read */
-    uint64_t promised; /* a round */
+    /* A round. READ, SEEN, SURVEY and BALLOTS store the ticket id here, and LEFT a server
+     * id. */
+    uint64_t round;
+    /* A second round. SURVEY and BALLOTS store the last hash slot of the range here. */
+    uint64_t promised;
     struct ballot ballot, deleted;
     uint8_t agrees;
     struct bytes body;
-    struct block *block; /* that it lies in, or NULL */
+    struct block *block; /* The block that contains `body`, or NULL. */
 };
 
-/* P5 */
+/* A reply that is held until the log is durable up to index `after` (P5). */
 struct paxos_held {
     struct log_index after;
     struct server_id to;
-    struct paxos_heard says; /* without a body */
+    struct paxos_heard says; /* The reply, which has no body. */
 };
 
 struct paxos_member {
     struct server_id id;
     bool up;
-    bool silent; /* it did not answer who wants a bucket, and has said nothing since */
-    struct buf text; /* of this turn */
-    size_t posted;   /* of it */
+    /* True if the member did not reply to an ASK and has sent nothing since. Its hash
+     * slots are then acquired without asking. */
+    bool silent;
+    /* The encoded messages to the member in this event loop iteration. */
+    struct buf text;
+    size_t posted; /* Number of bytes of `text` already listed in paxos.msgs. */
 };
 
 enum { PAXOS_SURVEYS_MAX = 64 };
 
-/* This server has every write to these buckets that was acknowledged before `started`. */
+/* Records a completed catch-up: this server has every write to the hash slots `first` to
+ * `last` that was acknowledged before `started`. */
 struct paxos_catch_up {
     uint32_t first, last;
     uint64_t epoch;
@@ -154,79 +179,118 @@ struct paxos {
     struct instant now;
     struct prng prng;
 
-    uint64_t epoch;       /* the newest that was heard of */
-    uint64_t epoch_known; /* whose members these are */
+    uint64_t epoch;       /* The highest epoch seen in any message or log entry. */
+    uint64_t epoch_known; /* The epoch of the member list in `members`. */
     struct paxos_member members[PAXOS_MEMBERS_MAX];
-    uint32_t n_members, self; /* self: its place; n_members: it is none */
-    uint32_t sets[2];         /* who counts, by their bits; 0: no second set */
+    /* `self` is this server's position in `members`, or n_members if it is not a
+     * member. */
+    uint32_t n_members, self;
+    /* The sets of members of which a quorum needs a majority. sets[1] is the old member
+     * list during a change, and otherwise 0. */
+    uint32_t sets[2];
 
     struct hmap buckets;
     struct heap dues;
     struct log_index last, durable;
-    struct paxos_fresh *fresh; /* a ring */
+    /* A ring buffer of the entries that are not durable yet. */
+    struct paxos_fresh *fresh;
     uint32_t fresh_at, n_fresh, fresh_cap;
     struct paxos_held *held;
     uint32_t n_held, held_cap;
 
     struct hmap tickets;
     uint64_t last_ticket;
-    struct paxos_ticket *reads, *last_read; /* that wait, the oldest first */
+    struct paxos_ticket *reads, *last_read; /* The list of pending reads, oldest first. */
 
     struct paxos_survey *surveys;
-    uint32_t n_surveys, n_surveyed; /* n_surveyed: the sum of their buckets */
-    struct paxos_catch_up catch_ups[PAXOS_SURVEYS_MAX]; /* a ring of the latest ones */
+    /* n_surveyed is the total number of hash slots in all running surveys. */
+    uint32_t n_surveys, n_surveyed;
+    /* A ring buffer of the latest completed catch-ups. */
+    struct paxos_catch_up catch_ups[PAXOS_SURVEYS_MAX];
     uint32_t n_catch_ups;
 
     struct paxos_msg *msgs;
     uint32_t n_msgs, msgs_cap;
     struct buf scratch;
-    bool gave; /* the messages are those of the last turn */
+    /* True if `msgs` has been handed to the caller and must be cleared before reuse. */
+    bool gave;
     bool progressed;
-    struct paxos_info info; /* ballot_conflicts_recent: 0 */
+    /* info.ballot_conflicts_recent is not maintained here; paxos_info() computes it. */
+    struct paxos_info info;
     struct minute ballot_conflicts;
 };
 
+/* Returns true unless a test has disabled `rule`. */
 static inline bool paxos_keeps(const struct paxos *p, enum paxos_rule rule)
 {
     return LIKELY(p->config.without != rule);
 }
 
-/* paxos.c */
+/* --- paxos.c --- */
+/* Returns the state of hash slot `number`, and creates the state if necessary. */
 struct paxos_bucket *paxos_bucket(struct paxos *p, uint32_t number);
+/* Returns true if the set `members` is a quorum: a majority of the member list, and
+ * during a membership change also of the old list. */
 bool paxos_majority(const struct paxos *p, uint32_t members);
-uint32_t paxos_place(const struct paxos *p, struct server_id id); /* n_members: none */
+/* Returns the position of server `id` in p->members, or n_members if it is not a
+ * member. */
+uint32_t paxos_place(const struct paxos *p, struct server_id id);
+/* Adopts `epoch` if it is newer. That ends all ownerships and fails the pending
+ * requests. */
 void paxos_hear_epoch(struct paxos *p, uint64_t epoch);
+/* Creates a ticket with the outcome PAXOS_WAITS. */
 struct paxos_ticket *paxos_ticket(struct paxos *p);
+/* Sets the final outcome of a ticket, and frees the ticket if it has been dropped. */
 void paxos_settle(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome outcome);
 
-/* message.c */
+/* --- message.c --- */
+/* Queues a message to the member at position `to`, unless that member is disconnected. */
 void paxos_say(struct paxos *p, uint32_t to, const struct paxos_heard *m);
+/* Queues an ACCEPT that carries the log entry `payload`. */
 void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket,
                        struct bytes payload, struct block *block);
+/* Holds a reply until the log is durable up to h->after (P5). */
 void paxos_hold(struct paxos *p, const struct paxos_held *h);
+/* Releases the held replies that may now be sent, and puts all queued messages in
+ * `out`. */
 void paxos_give(struct paxos *p, struct paxos_out *out);
+/* Discards the queued messages, which the caller has sent or no longer needs. */
 void paxos_given(struct paxos *p);
 
-/* acceptor.c */
-bool paxos_answer(struct paxos *p, const struct paxos_heard *m); /* false: malformed */
+/* --- acceptor.c --- */
+/* Handles a PREPARE, FETCH, ACCEPT, FILL, READ or ASK request. Returns false if the
+ * request is malformed. */
+bool paxos_answer(struct paxos *p, const struct paxos_heard *m);
 
-/* proposer.c */
-bool paxos_hear(struct paxos *p, const struct paxos_heard *m); /* an answer */
+/* --- proposer.c --- */
+/* Handles a reply to one of this server's requests. Always returns true. */
+bool paxos_hear(struct paxos *p, const struct paxos_heard *m);
+/* Handles ASK: gives up the hash slot once the pending writes are done, or refers the
+ * sender to the server that probably owns the slot. */
 void paxos_asked(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b);
+/* Stops waiting for a disconnected peer to release its hash slots. */
 void paxos_ask_no_more(struct paxos *p, struct server_id peer);
+/* Stops proposing for the hash slot and backs off, if `round` is higher than this
+ * server's round. */
 void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round);
+/* Counts this server's own promise or acceptance, after a log entry became durable. */
 void paxos_own_durable(struct paxos *p, struct paxos_bucket *b);
+/* Runs the expired proposer timers and fails the reads that have timed out. */
 void paxos_due(struct paxos *p);
-void paxos_look(struct paxos *p, struct paxos_ticket *t); /* at a read, after news */
+/* Decides the outcome of a pending read, if the replies so far determine it. */
+void paxos_look(struct paxos *p, struct paxos_ticket *t);
+/* Drops the proposer state of a hash slot. Its pending writes end as PAXOS_LOST. */
 void paxos_owner_free(struct paxos *p, struct paxos_bucket *b);
-void paxos_tell_again(struct paxos *p, uint32_t member); /* what it may have missed */
-/* Writes an entry without effects to an owned bucket.  Returns its ticket, or 0 if the log is
- * full. */
+/* Schedules immediate resends after `member` has reconnected. */
+void paxos_tell_again(struct paxos *p, uint32_t member);
+/* Writes an entry without effects to a hash slot that this server owns. Returns the
+ * write's ticket, or 0 if the log is full. */
 uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket);
 
-/* survey.c */
-/* These handle SURVEY and BALLOTS, and return false if the message is malformed. */
+/* --- survey.c --- */
+/* Handles a SURVEY request. Returns false if the request is malformed. */
 bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m);
+/* Handles a BALLOTS reply. Returns false if the reply is malformed. */
 bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m);
 /* Sends a held BALLOTS reply with the ballots that are on disk now. */
 void paxos_say_ballots(struct paxos *p, uint32_t to, struct paxos_heard reply);

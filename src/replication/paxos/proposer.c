@@ -1,18 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The server that writes a bucket, and reads it.
+/* The proposer role of MODE paxos: acquiring a hash slot (bucket), writing to it, and
+ * confirming reads. A write goes through these steps; an owner repeats only the last one.
  *
- *     ASK its last owner ──► PREPARE to all ──► a majority promises ──► FETCH, if the newest
- *     is not here ──► ACCEPT to all
+ *   1. ASK the previous owner to finish its pending writes. This step is optional.
+ *   2. Send PREPARE to all members and wait for a majority of promises (Phase 1).
+ *   3. FETCH the state with the highest accepted ballot, unless this server has it.
+ *   4. Send ACCEPT to all members and wait for a majority to accept (Phase 2).
  *
- * The own log is one of the members', and answers by becoming durable. */
+ * The local acceptor gets no messages. Its promise or acceptance counts when the
+ * corresponding entry in the local log becomes durable. */
 #include "data/effect.h"
 #include "replication/paxos/paxos_state.h"
 
 enum {
     DOUBLED_MAX = 6,
-    CALM = 64,  /* pauses: a bucket that was owned for so long is no duel */
-    TENURE = 8, /* pauses: an owner that is asked to leave begins writes for so long */
-    NS_PER_BYTE = 50, /* of a large write, which takes so long to arrive */
+    /* Losing a hash slot after owning it for this many pause_ns intervals does not count
+     * as a ballot conflict. */
+    CALM = 64,
+    /* An owner that has been asked for its hash slot may still start writes until it has
+     * owned the slot for this many pause_ns intervals. */
+    TENURE = 8,
+    /* The resend timeout grows by this much per payload byte, to allow for the transfer
+     * time of a large write. */
+    NS_PER_BYTE = 50,
 };
 
 static uint32_t bit(uint32_t member)
@@ -22,7 +32,7 @@ static uint32_t bit(uint32_t member)
 
 static struct paxos_owner *owner_of(struct heap_node *due)
 {
-    return (struct paxos_owner *)(void *)due; /* its first field */
+    return (struct paxos_owner *)(void *)due; /* `due` is the first field. */
 }
 
 static void say_to_others(struct paxos *p, const struct paxos_heard *m)
@@ -36,12 +46,13 @@ static void due_in(struct paxos *p, struct paxos_owner *o, uint64_t ns)
     heap_set(&p->dues, &o->due, p->now.ns + ns);
 }
 
+/* Returns true if this server is a member and has the member list of the latest epoch. */
 static bool may_act(const struct paxos *p)
 {
     return p->self < p->n_members && p->epoch_known == p->epoch;
 }
 
-/* ---- taking a bucket ---- */
+/* ---- acquiring a hash slot ---- */
 
 static size_t owner_size(const struct paxos *p)
 {
@@ -58,7 +69,8 @@ static struct paxos_owner *owner_new(struct paxos *p, struct paxos_bucket *b)
     return o;
 }
 
-/* Nobody can know any more what became of them. */
+/* Ends the pending writes as PAXOS_LOST. Their outcome is unknown: the next owner adopts
+ * a write if its Phase 1 happens to reach an acceptor that has the write. */
 static void give_up_writes(struct paxos *p, struct paxos_owner *o)
 {
     while (o->writes != NULL) {
@@ -90,7 +102,9 @@ static void say_left(struct paxos *p, uint32_t members, uint32_t bucket,
         if (members & bit(i)) paxos_say(p, i, &m);
 }
 
-/* Another server has it now, and gets to write. */
+/* Gives up the hash slot in favor of server `heir`, and backs off for a random time. The
+ * backoff doubles with each consecutive loss, so that competing proposers do not keep
+ * preempting each other. */
 static void rest(struct paxos *p, struct paxos_bucket *b, struct server_id heir)
 {
     struct paxos_owner *o = b->owner;
@@ -129,6 +143,8 @@ static void prepare(struct paxos *p, const struct paxos_owner *o)
         if (i != p->self && !(o->promised & bit(i))) paxos_say(p, i, &m);
 }
 
+/* Starts Phase 1 with a round above every round that this server knows for the hash slot.
+ * If the promise cannot be logged, the timer retries. */
 static void take(struct paxos *p, struct paxos_bucket *b)
 {
     struct paxos_owner *o = b->owner;
@@ -153,10 +169,15 @@ static void take(struct paxos *p, struct paxos_bucket *b)
     prepare(p, o);
 }
 
-/* ---- handing it over ---- */
+/* ---- transferring ownership ---- */
 
-/* A write that is under way when its bucket is taken has an outcome that nobody can know.  So the last owner is
- * asked first; it ends its writes, and says who may go on.  No promise rests on that. */
+/* Asks `server`, the presumed owner, to release the hash slot. Starts Phase 1 directly if
+ * that server is unknown or unreachable.
+ *
+ * Preempting an owner leaves its pending writes with an unknown outcome, which its
+ * clients see as errors. After an ASK, the owner first finishes those writes and then
+ * replies with LEFT, naming the server that may go next. The exchange only avoids errors;
+ * safety does not depend on it. */
 static void ask(struct paxos *p, struct paxos_bucket *b, struct server_id server)
 {
     const struct paxos_heard m = {.kind = SAY_ASK, .bucket = b->number};
@@ -173,13 +194,15 @@ static void ask(struct paxos *p, struct paxos_bucket *b, struct server_id server
     paxos_say(p, to, &m);
 }
 
-/* To the next one in turn. */
+/* Releases the hash slot if other members have asked for it and no write is pending. The
+ * next owner is chosen round-robin among those members. */
 static void leave(struct paxos *p, struct paxos_owner *o)
 {
     uint32_t next = p->self;
 
     if (o->phase != PHASE_OWNS || o->writes != NULL || o->asked == 0) return;
-    if (!o->wrote && !o->prefetched) return; /* A request is about to write. */
+    /* Let the request that acquired the hash slot make its write first. */
+    if (!o->wrote && !o->prefetched) return;
     do
         next = (next + 1) % p->n_members;
     while (!(o->asked & bit(next)));
@@ -208,7 +231,7 @@ static void on_left(struct paxos *p, const struct paxos_heard *m, struct paxos_b
     if (o->phase != PHASE_ASKS) return;
     if (o->tries++ < p->n_members)
         ask(p, b, (struct server_id){(uint32_t)m->round});
-    else /* they send it round in a circle */
+    else /* The referrals form a cycle; start Phase 1 after a short pause. */
         due_in(p, o, p->config.pause_ns);
 }
 
@@ -240,7 +263,7 @@ bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now)
     p->now = now;
     if (!may_act(p)) return false;
     struct paxos_bucket *b = paxos_bucket(p, bucket);
-    /* Another server would request a contended bucket before this one uses it. */
+    /* Another server would request a contended hash slot before this server uses it. */
     if (now.ns < b->contended_until.ns) return false;
     if (b->owner != NULL) return true;
     acquire(p, b);
@@ -286,7 +309,10 @@ static void fetch(struct paxos *p, struct paxos_owner *o)
     due_in(p, o, p->config.resend_ns);
 }
 
-/* P1: it has promised itself, on disk. */
+/* Completes Phase 1 once a majority has promised. The majority must include this server's
+ * own durable promise; otherwise the server could reuse the round after a crash (P1). As
+ * Paxos requires, the proposer continues from the state with the highest accepted ballot,
+ * which it fetches if necessary. */
 static void look_at_promises(struct paxos *p, struct paxos_owner *o)
 {
     if (!(o->promised & bit(p->self)) || !paxos_majority(p, o->promised)) return;
@@ -326,7 +352,8 @@ struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket)
     };
 }
 
-/* Returns the payload of an entry without effects.  It is valid until p->scratch changes. */
+/* Returns the payload of an entry without effects. The payload is valid until p->scratch
+ * changes. */
 static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
 {
     struct buf meta = buf_new(p->mem);
@@ -338,7 +365,9 @@ static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
     return buf_bytes(&p->scratch);
 }
 
-/* A write of nothing: who has the ballot says so, and who has another one is sent the state. */
+/* Sends an ACCEPT without effects that moves the hash slot from `base` to `ballot`. An
+ * acceptor that has either state replies ACCEPTED. Any other acceptor replies BEHIND and
+ * then receives the whole state. */
 static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
                        struct ballot ballot, struct ballot base)
 {
@@ -351,6 +380,10 @@ static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
     paxos_say_payload(p, to, bucket, empty_payload(p, &s), NULL);
 }
 
+/* Handles FETCHED: adopts the fetched state and proposes it as the first write of this
+ * server's round. The state must not be logged under its original ballot. That ballot may
+ * be lower than one of a write that was never chosen, and a later Phase 1 would then
+ * prefer that write. */
 static void on_fetched(struct paxos *p, const struct paxos_heard *m,
                        struct paxos_owner *o)
 {
@@ -369,7 +402,7 @@ static void on_fetched(struct paxos *p, const struct paxos_heard *m,
     case PAXOS_TOOK: break;
     case PAXOS_LACKS: fetch(p, o); return;
     case PAXOS_NOT_NOW:
-    case PAXOS_SENSELESS: return; /* it is asked for again */
+    case PAXOS_SENSELESS: return; /* The timer restarts Phase 1. */
     }
     owns(p, o);
     for (uint32_t i = 0; i < p->n_members && paxos_keeps(p, RULE_NEW_BALLOT); i++)
@@ -403,7 +436,7 @@ uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket)
     return paxos_wrote(p, &s, payload, NULL);
 }
 
-/* The oldest writes that a majority has on disk. */
+/* Completes, in order, the pending writes that a majority has accepted. */
 static void settle_writes(struct paxos *p, struct paxos_owner *o)
 {
     while (o->writes != NULL) {
@@ -418,7 +451,8 @@ static void settle_writes(struct paxos *p, struct paxos_owner *o)
     }
 }
 
-/* A member that is there, and has not said that it has the newest state. */
+/* Returns true if `member` is connected and has not acknowledged this owner's latest
+ * write. */
 static bool lacks(const struct paxos *p, const struct paxos_owner *o, uint32_t member)
 {
     const struct ballot ballot = o->bucket->now.accepted;
@@ -459,6 +493,7 @@ void paxos_own_durable(struct paxos *p, struct paxos_bucket *b)
     if (b->disk.accepted.round == o->round) acked(p, o, p->self, b->disk.accepted.number);
 }
 
+/* Handles BEHIND by sending the acceptor the hash slot's whole current state (FILL). */
 static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos_owner *o)
 {
     const struct paxos_bucket *b = o->bucket;
@@ -468,7 +503,8 @@ static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos
                                .deleted = b->now.deleted};
 
     if (o->phase != PHASE_OWNS || m->ballot.round != o->round) return;
-    if (m->ballot.number < o->at[m->from].filled) return; /* that is on its way */
+    /* A FILL that includes this write has already been sent. */
+    if (m->ballot.number < o->at[m->from].filled) return;
     p->scratch.len = 0;
     if (!p->config.log->put_state(p->config.ctx, m->bucket, m->body, &p->scratch)) return;
     fill.body = buf_bytes(&p->scratch);
@@ -480,14 +516,16 @@ static void on_refused(struct paxos *p, const struct paxos_heard *m,
                        struct paxos_bucket *b)
 {
     if (m->promised > b->heard) b->heard = m->promised;
-    paxos_hear_epoch(p, m->epoch); /* then it owns nothing */
+    paxos_hear_epoch(p, m->epoch); /* A newer epoch frees b->owner. */
     if (b->owner != NULL && b->owner->round == m->round && b->owner->phase != PHASE_RESTS)
         rest(p, b, round_server(m->promised));
 }
 
 /* ---- reading ---- */
 
-/* Of those that are there.  Without a majority a read waits for the others, too. */
+/* Returns true if a majority can still confirm the read. Disconnected members are not
+ * expected to reply, unless the connected members are no majority; in that case the read
+ * waits for reconnections until it times out. */
 static bool may_agree(const struct paxos *p, const struct paxos_ticket *t)
 {
     const uint32_t all = bit(p->n_members) - 1;
@@ -545,7 +583,7 @@ static void on_seen(struct paxos *p, const struct paxos_heard *m)
     paxos_look(p, t);
 }
 
-/* ---- answers, and none ---- */
+/* ---- replies and timeouts ---- */
 
 bool paxos_hear(struct paxos *p, const struct paxos_heard *m)
 {
@@ -593,7 +631,9 @@ static void owner_due(struct paxos *p, struct paxos_owner *o)
         take(p, o->bucket);
         return;
     case PHASE_TAKES:
-        if (o->tries++ == DOUBLED_MAX) { /* whoever still wants it asks for it again */
+        /* Give up. A request that still needs the hash slot starts over in
+         * paxos_owns(). */
+        if (o->tries++ == DOUBLED_MAX) {
             paxos_owner_free(p, o->bucket);
             p->progressed = true;
             return;
@@ -605,9 +645,9 @@ static void owner_due(struct paxos *p, struct paxos_owner *o)
         }
         take(p, o->bucket);
         return;
-    case PHASE_FETCHES: /* the one that has the newest may be gone, and counts no more then */
-        take(p, o->bucket);
-        return;
+    /* The acceptor with the highest state may have failed. A new Phase 1 can complete
+     * without that acceptor. */
+    case PHASE_FETCHES: take(p, o->bucket); return;
     case PHASE_OWNS:
         if (say_again(p, o)) due_in(p, o, p->config.resend_ns << o->tries);
         if (o->tries < DOUBLED_MAX) o->tries++;

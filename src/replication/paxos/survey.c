@@ -1,45 +1,52 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* survey - confirms a read of a range of buckets, such as KEYS or DBSIZE.
+/* Surveys confirm a read of a range of hash slots (buckets), such as KEYS or DBSIZE.
  *
- * paxos_read() compares named keys, so it cannot detect a key that this server has missed.
- * A survey instead asks each member for its ballot of every bucket in the range, and compares
- * these with the ballots that the local read saw.  The read stands if each bucket is
+ * paxos_read() compares named keys, so it cannot detect a key that this server has
+ * missed. A survey instead asks each member for its ballot of every hash slot in the
+ * range, and compares these with the ballots that the local read saw. The read is
+ * confirmed if the state of each hash slot is
  *
- *   chosen   a majority has accepted its ballot, or a later ballot of the same round; and
- *   recent   a majority has no higher ballot, so no acknowledged write is missing.
+ *    chosen   a majority has accepted its ballot, or a later ballot of the same round; and
+ *    recent   a majority has no higher ballot, so no acknowledged write is missing.
  *
- * Otherwise this server catches up.  It waits briefly for writes in flight, and then repairs
- * each remaining bucket by taking it and making an empty write.  The survey then reports
- * PAXOS_LOST, and the caller evaluates the read again.
+ * Otherwise this server catches up. It waits briefly for writes in flight, and then
+ * "repairs" each remaining hash slot by acquiring the slot and making an empty write. The
+ * survey then reports PAXOS_LOST, and the caller evaluates the read again.
  *
- * Under load some member is always ahead in some bucket, so the second attempt would fail
- * like the first.  It does not have to be recent, though: after the catch-up this server has
- * every write that was acknowledged before the request arrived. */
+ * Under load some member is always ahead in some hash slot, so the second attempt would
+ * fail like the first. The second attempt does not have to be recent, though: after the
+ * catch-up this server has every write that was acknowledged before the request
+ * arrived. */
 #include "replication/paxos/paxos_state.h"
 
 enum {
-    SURVEYED_MAX = 8 * PAXOS_BUCKETS, /* buckets of all running surveys */
-    REPAIRS_MAX = 256,                /* concurrent repairs of one survey */
+    /* Maximum total hash slots in all running surveys. */
+    SURVEYED_MAX = 8 * PAXOS_BUCKETS,
+    REPAIRS_MAX = 256, /* Maximum concurrent repairs in one survey. */
     RESEND_DOUBLINGS_MAX = 4,
 };
 
 enum survey_phase {
-    SURVEY_ASKS = 1,    /* no majority has replied yet */
-    SURVEY_AWAITS_REST, /* the remaining members may still show that a ballot is chosen */
+    SURVEY_ASKS = 1, /* Waiting for replies from a majority. */
+    /* Waiting for the remaining members, whose replies may still show that a ballot is
+     * chosen. */
+    SURVEY_AWAITS_REST,
     SURVEY_AWAITS_WRITES,
     SURVEY_REPAIRS,
 };
 
+/* A survey's findings for one hash slot. */
 struct surveyed {
-    struct ballot read;    /* that the local read saw */
-    struct ballot highest; /* that any member has reported */
-    uint32_t holders;      /* other members that have accepted `read` */
-    uint32_t ahead;        /* other members that have a higher ballot */
+    struct ballot read;    /* The ballot that the local read saw. */
+    struct ballot highest; /* The highest ballot that any member has reported. */
+    uint32_t holders;      /* The set of other members that have accepted `read`. */
+    uint32_t ahead;        /* The set of other members that have a higher ballot. */
 };
 
 struct repair {
     uint32_t bucket;
-    uint64_t ticket; /* of the empty write; 0 while the bucket is being taken */
+    /* The ticket of the empty write; 0 while the hash slot is being acquired. */
+    uint64_t ticket;
 };
 
 struct paxos_survey {
@@ -48,12 +55,13 @@ struct paxos_survey {
     struct paxos_catch_up range;
     enum survey_phase phase;
     bool must_be_recent;
-    uint32_t
-        replied;     /* members; this server is one when its disk has what the read saw */
-    uint32_t judged; /* `replied` at the last comparison */
+    /* The set of members that have replied. This server counts once the state that the
+     * read saw is durable. */
+    uint32_t replied;
+    uint32_t judged; /* The value of `replied` at the last comparison of ballots. */
     uint32_t resends;
     struct instant due;
-    uint32_t next_bucket; /* the catch-up has handled all buckets before this one */
+    uint32_t next_bucket; /* The catch-up has handled all hash slots before this one. */
     uint32_t n_repairs;
     struct repair repairs[REPAIRS_MAX];
     struct surveyed buckets[];
@@ -157,7 +165,8 @@ uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
     v->phase = read->without_messages ? SURVEY_REPAIRS : SURVEY_ASKS;
     if (!read->without_messages) ask_members(p, v);
     for (uint32_t i = 0; read->without_messages && i < length_of(v); i++)
-        v->buckets[i].highest.round = UINT64_MAX; /* any bucket may be behind */
+        /* Without a survey, any hash slot may be out of date. */
+        v->buckets[i].highest.round = UINT64_MAX;
     return t->id;
 }
 
@@ -230,7 +239,8 @@ static bool is_chosen(const struct paxos *p, const struct paxos_survey *v,
            paxos_majority(p, b->holders | (v->judged & bit(p->self)));
 }
 
-/* Returns true if the read stands.  Otherwise the survey may move to its next phase. */
+/* Returns true if the replies confirm the read. Otherwise the survey may move to its next
+ * phase. */
 static bool judge(struct paxos *p, struct paxos_survey *v)
 {
     const bool overdue = p->now.ns >= v->due.ns;
@@ -268,7 +278,8 @@ static bool needs_repair(const struct paxos *p, const struct paxos_survey *v,
            (ballot_is(now, b->read) && !is_chosen(p, v, b));
 }
 
-/* Returns true when the empty write is agreed. */
+/* Advances the repair of one hash slot. Returns true once a majority has accepted the
+ * empty write. */
 static bool repair_step(struct paxos *p, struct repair *r)
 {
     if (r->ticket == 0 && paxos_owns(p, r->bucket, p->now))
@@ -281,14 +292,15 @@ static bool repair_step(struct paxos *p, struct repair *r)
     return outcome == PAXOS_AGREED;
 }
 
-/* Returns true when no bucket of the range needs a repair any more. */
+/* Advances the catch-up. Returns true once no hash slot in the range needs repair. */
 static bool catch_up(struct paxos *p, struct paxos_survey *v)
 {
     uint32_t kept = 0;
 
     if (p->now.ns >= v->due.ns) {
         v->phase = SURVEY_REPAIRS;
-        v->due.ns = p->now.ns + p->config.resend_ns; /* to retry if the log was full */
+        /* The timer retries repairs that found the log full. */
+        v->due.ns = p->now.ns + p->config.resend_ns;
     }
     for (uint32_t i = 0; i < v->n_repairs; i++)
         if (!repair_step(p, &v->repairs[i])) v->repairs[kept++] = v->repairs[i];

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements cells, the per-key CRDT state of MODE multi. cell.h defines the terms. A
+ * "part" is a version or a counter row, and a "name" is one element of a write's encoded
+ * list of observed parts. */
 #include "crdt/cell.h"
 
 #include "base/hash.h"
@@ -15,9 +18,10 @@ void cell_free(struct cell *c)
     deadlines_free(&c->row_times);
 }
 
-/* ---- parts ---- */
+/* ---- expiry times of parts ---- */
 
-/* The last ms in which clients see it; INT64_MIN: there is nothing to see. */
+/* Returns the last millisecond in which version `v` is visible, or INT64_MIN for a
+ * tombstone. */
 static int64_t version_until(const struct cell *c, const struct version *v)
 {
     return v->gone ? INT64_MIN : reg_deadline_ms(&c->reg, v->dot);
@@ -30,7 +34,8 @@ static int64_t row_own_until(const struct cell *c, const struct counter_row *row
                : deadlines_longest(&c->row_times, counter_row_dot(row));
 }
 
-/* Like cell_until(), but ignores the part that a row follows. */
+/* Returns the expiry time of a part like cell_until(), but ignores any part from which a
+ * counter row inherits its TTL. */
 static int64_t own_until(const struct cell *c, struct dot part)
 {
     const struct version *v = reg_version(&c->reg, part);
@@ -47,7 +52,7 @@ static int64_t row_until(const struct cell *c, const struct counter_row *row)
 
     if (LIKELY(row->follows.n == 0) || own == INT64_MIN) return own;
     const int64_t followed = own_until(c, row->follows);
-    return followed > own ? followed : own; /* G2 */
+    return followed > own ? followed : own; /* The longer TTL applies (G2). */
 }
 
 static bool has_row(const struct cell *c, struct dot since)
@@ -55,7 +60,7 @@ static bool has_row(const struct cell *c, struct dot since)
     return counter_row_at(&c->counter, since) != NULL;
 }
 
-/* G3: of rows that are not there any more. */
+/* Removes the expiry times of counter rows that no longer exist (G3). */
 static void tidy_row_times(struct cell *c)
 {
     for (uint32_t i = 0; i < c->row_times.n;) {
@@ -66,16 +71,19 @@ static void tidy_row_times(struct cell *c)
     }
 }
 
-/* ---- names: what a write has seen ---- */
+/* ---- encoding of the parts that a write observed ---- */
 
 enum name_kind { NAME_VERSION, NAME_ROW, NAME_ROW_PARTS, NAME_DEADLINE };
 enum { NAME_ROWS = 1 << NAME_ROW | 1 << NAME_ROW_PARTS };
 
+/* One decoded element of write.seen. cell_see() in cell.h describes the encoding. */
 struct name {
     enum name_kind kind;
     struct dot dot;
-    struct tally row;  /* as it was seen, or has become by ADD */
-    struct bytes rule; /* in a PUT, NAME_DEADLINE introduces the merge rule */
+    /* For a row: the tally that the write observed, or for ADD the new tally. */
+    struct tally row;
+    /* The merge rule, which a PUT encodes as a name of kind NAME_DEADLINE. */
+    struct bytes rule;
 };
 
 static void put_dot(struct buf *out, const struct write *w, enum name_kind kind,
@@ -112,7 +120,8 @@ static bool get_dot(struct cursor *in, const struct write *w, struct name *out)
     return true;
 }
 
-/* The next name; false: there is none, or it is malformed. */
+/* Decodes the next element of w->seen. Returns false at the end of the input or if the
+ * element is malformed. */
 static bool get_name(struct cursor *in, const struct write *w, struct name *out)
 {
     uint64_t more;
@@ -153,9 +162,10 @@ bool write_is_sound(const struct write *w, bool lww)
     return n > 0 || w->kind != WRITE_DEADLINE;
 }
 
-/* ---- where a write is evaluated ---- */
+/* ---- preparing a write on its originating site ---- */
 
-/* Returns whether a write leaves this expired part in place. */
+/* Returns true if a part with expiry time `until` has expired so recently that the write
+ * must not replace it; see write.keeps_from_ms. */
 static bool keeps(const struct write *w, int64_t until, int64_t now_ms)
 {
     return w->keeps_from_ms != 0 && w->keeps_from_ms <= until && until < now_ms;
@@ -193,8 +203,9 @@ static void see_all(struct buf *seen, const struct cell *c, const struct write *
     }
 }
 
-/* Returns the part that a new row follows: one whose own TTL is the key's, and if possible one
- * that follows no other, because more sites know that part. */
+/* Returns the part from which a new counter row inherits its TTL, or a dot with n = 0.
+ * The part's own expiry time must be `until`, the key's expiry time. A part that does not
+ * itself inherit its TTL is preferred, because more sites know that part. */
 static struct dot part_to_follow(const struct cell *c, struct dot row, int64_t until)
 {
     struct dot found = {0, 0};
@@ -214,7 +225,8 @@ static struct dot part_to_follow(const struct cell *c, struct dot row, int64_t u
     return found;
 }
 
-/* Appends the older rows that a new row keeps (K4), and the part that it follows. */
+/* Appends the writer's older rows that a new row keeps (K4 in counter.h), and the part
+ * from which the new row inherits its TTL. */
 static void see_new_row(struct buf *seen, const struct cell *c, const struct write *w,
                         int64_t now_ms)
 {
@@ -240,7 +252,9 @@ static void see_row(struct buf *seen, const struct cell *c, struct write *w,
     struct tally t = {dot.writer, dot.n, dot.n, more};
     struct shown shown;
 
-    for (uint32_t i = 0; i < c->counter.n; i++) { /* K3, G2 */
+    /* Continue the writer's row only if it is neither fully reset (K3) nor expired
+     * (G2). */
+    for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
         if (row->all.writer == dot.writer && now_ms <= row_until(c, row))
@@ -289,7 +303,7 @@ void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct am
     }
 }
 
-/* ---- where it is applied ---- */
+/* ---- applying a write on every site ---- */
 
 bool write_names(const struct write *w, struct dot part)
 {
@@ -316,7 +330,8 @@ struct bytes write_rule(const struct write *w)
     struct cursor in = cursor_of(w->seen);
     struct name x = {0};
 
-    /* The kind is in the first byte, so a plain SET does not parse its names again. */
+    /* The first byte shows whether there is a rule, so a plain SET needs no further
+     * parsing. */
     if (w->kind != WRITE_PUT || w->seen.len == 0 ||
         (w->seen.at[0] >> 1 & 3) != NAME_DEADLINE)
         return (struct bytes){NULL, 0};
@@ -338,8 +353,9 @@ uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
     return n;
 }
 
-/* A value whose time was over when the other was written is no loss: its writer may have
- * forgotten it. */
+/* Records in `clash` whether the new version `v` conflicts with a version that its writer
+ * had not seen. A version that had expired by the time of the write is not a conflict,
+ * because the writer's site may already have removed that version. */
 static void find_clash(const struct cell *c, const struct write *w,
                        const struct version *v, struct clash *clash)
 {
@@ -358,8 +374,11 @@ static void find_clash(const struct cell *c, const struct write *w,
     }
 }
 
-/* An EXEC may begin its row, take it away, and begin it again under the same dot.  When that
- * is done again behind later additions, the row is not the one that it took. */
+/* Resets the increments in the tally `seen`, which the write `w` observed.
+ *
+ * A transaction can begin a row, reset it, and begin it again with the same dot. If that
+ * transaction is replayed after later increments by the same writer, the cell holds the
+ * second row, and the reset must not apply to it. The reset is skipped in that case. */
 static void take(struct cell *c, const struct write *w, const struct tally *seen)
 {
     const struct counter_row *row = counter_row_at(
@@ -369,8 +388,9 @@ static void take(struct cell *c, const struct write *w, const struct tally *seen
     counter_take(&c->counter, seen, 1);
 }
 
-/* Removes what the write had seen.  Under `lww` time decides instead, with two exceptions: a
- * removal that no client asked for, and a write with a rule, which replaces others with a rule. */
+/* Removes the parts that the write observed. Under `lww`, timestamps decide instead, with
+ * two exceptions. An `only_seen` removal turns the observed versions into tombstones, and
+ * a write with a merge rule replaces the observed versions that also have a rule. */
 static void remove_seen(struct cell *c, const struct write *w, bool has_rule)
 {
     struct cursor in = cursor_of(w->seen);
@@ -419,7 +439,9 @@ static void add(struct cell *c, const struct write *w)
     if (!get_name(&in, w, &x)) return;
     const uint32_t n_kept = cursor_left(&in) > 0 ? write_kept_rows(w, kept, &follows) : 0;
     const bool begins = x.row.since == x.row.n;
-    if (begins) deadlines_drop(&c->row_times, x.dot); /* an EXEC may begin it twice */
+    /* A transaction may begin the same row twice, so drop the first row's expiry
+     * times. */
+    if (begins) deadlines_drop(&c->row_times, x.dot);
     struct counter_row *row = counter_add(&c->counter, &x.row, kept, n_kept);
     if (row != NULL) row->result = w->value;
     if (row != NULL && begins) row->follows = follows;
@@ -516,10 +538,11 @@ bool cell_is_key(const struct cell *c)
     return false;
 }
 
-/* ---- forgetting ---- */
+/* ---- removing tombstones and expired parts ---- */
 
-/* The last ms in which somebody may need it.  A version whose own time is ahead of the clocks
- * still has to hide older ones. */
+/* Returns the last millisecond in which version `v` must be kept. Even an expired version
+ * or a tombstone is needed until its own timestamp has passed, to override older writes
+ * that can still arrive. */
 static int64_t version_needed(const struct cell *c, const struct version *v)
 {
     const int64_t until = version_until(c, v), written = v->time / 1000;
@@ -621,7 +644,7 @@ uint64_t cell_digest(const struct cell *c, struct cell_digest *d)
     return h;
 }
 
-/* ---- exact results ---- */
+/* ---- exact results of floating-point increments ---- */
 
 /* Hashes the version and the rows that make up the sum that is visible now. */
 static uint64_t hash_sum(const struct cell *c, int64_t now_ms)
@@ -698,7 +721,7 @@ struct bytes cell_encode(struct buf *meta, struct buf *room, const struct cell *
         meta->len = before;
     } else {
         buf_put_blob(room, (struct bytes){0});
-        reg_encode(meta, room, &c->reg, w); /* behind it */
+        reg_encode(meta, room, &c->reg, w); /* Appends the versions to `room`. */
     }
     return buf_bytes(room);
 }

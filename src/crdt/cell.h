@@ -1,33 +1,44 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* cell - all that one key of a multi-master keyspace has: versions of its value, rows of its
- * counter, and deadlines of both.
+/* A cell is the CRDT state of one key, or of one collection element, in MODE multi. A
+ * cell combines a register (crdt/reg.h), a counter (crdt/counter.h) and expiry times
+ * (crdt/deadlines.h). A "part" of a cell is a version in its register or a row of its
+ * counter. dot.h defines the terms site, writer and dot.
  *
- * A write of a client is evaluated at one site.  It names all that it saw there of the key, and
- * each site changes its own cell by that: so all that have heard the same writes have equal cells.
+ * Cells are replicated by operations, in two steps. On the site that runs the client's
+ * command, cell_see() records which parts the write has observed. Then every site,
+ * including that one, applies the write with cell_write(). Given causal delivery, sites
+ * that have applied the same writes have identical cells. cell_join() merges whole
+ * states, for a state transfer.
  *
- *     struct write w = {.kind = WRITE_PUT, .dot = dot, .time = time, .value = value};
- *     cell_see(&seen, &cell, &w, more, NULL, now_ms);    where it is evaluated: what it names
- *     w.seen = buf_bytes(&seen);
- *     cell_write(&cell, &w, NULL);                       there, and at every other site
+ *      struct write w = {.kind = WRITE_PUT, .dot = dot, .time = time, .value = value};
+ *      cell_see(&seen, &cell, &w, more, NULL, now_ms);      on the originating site
+ *      w.seen = buf_bytes(&seen);
+ *      cell_write(&cell, &w, NULL);                         on every site
  *
- *   PUT       a version, and all that was seen is replaced: versions, and what the rows had
- *   REMOVE    the same without a version; under `lww` a version that is gone, or with `only_seen` the
- *             named one is gone from now on, and keeps its time
- *   ADD       to the writer's row, or to a new one if there is none that is alive
- *   DEADLINE  of each version and row that was alive
+ * There are four kinds of write:
  *
- * G1  cell_join() is commutative, associative and idempotent, for cells with their vectors
- * G2  a version and a row are over each for itself, and then those beside them show.  A row
- *     that inherited its TTL also lives as long as the part that it inherited from
- * G3  a deadline goes with the version or row that it belongs to
- * G4  a write that is done again, with all that came after it in the same order, changes nothing
+ *    PUT       Adds a version, replaces the observed versions and resets the observed
+ *              increments.
+ *    REMOVE    Like PUT, but adds no version. Under `lww` it adds a tombstone, or with
+ *              `only_seen` turns the observed versions into tombstones.
+ *    ADD       Increments the writer's counter row, or begins a new row if the writer has
+ *              no live row.
+ *    DEADLINE  Sets the expiry time of each observed live part.
  *
- * Units     `time` in microseconds, deadlines in milliseconds
- * Owner     values are borrowed, as in crdt/reg.h.  A cell that is used again allocates nothing
- * Large     a value may be elsewhere, as in data/item.h: `at` is NULL then.  Only cell_encode()
- *           wants its bytes, once the version is not all that the cell has; so the caller reads
- *           them before that, and puts them into reg.at[].value
- */
+ *  G1  cell_join() is commutative, associative and idempotent on pairs of a cell and its
+ *      version vector.
+ *  G2  Each part expires separately, and the remaining parts then determine the value. A
+ *      row that inherited its TTL lives at least as long as the part it inherited from.
+ *  G3  An expiry time is removed together with its part.
+ *  G4  Replaying a write, followed by all later writes in their original order, leaves the
+ *      cell unchanged.
+ *
+ * Timestamps (`time`) are in microseconds and expiry times in milliseconds. Values are
+ * borrowed, not copied, and a reused cell keeps its capacity.
+ *
+ * The bytes of a large value may be stored elsewhere (data/item.h), in which case
+ * value.at is NULL. Only cell_encode() needs the bytes, and only if the cell has more
+ * than that one part. The caller must then load them into reg.at[].value first. */
 #pragma once
 
 #include "crdt/counter.h"
@@ -35,147 +46,201 @@
 
 struct cell {
     struct reg reg;
-    struct counter counter;     /* only under `crdt` */
-    struct deadlines row_times; /* of rows: `of` is the dot with which a row began */
+    struct counter counter; /* Has rows only under the `crdt` conflict policy. */
+    /* The expiry times of the counter rows. Each `of` is the dot of the write that began
+     * the row. */
+    struct deadlines row_times;
 };
 
+/* Returns an empty cell, whose register is last-writer-wins if `lww` is true. */
 struct cell cell_new(struct mem *mem, bool lww);
+/* Frees the cell's memory and leaves the cell empty. */
 void cell_free(struct cell *c);
 
 enum write_kind { WRITE_PUT = 1, WRITE_REMOVE, WRITE_ADD, WRITE_DEADLINE };
 
+/* An operation on one cell, in the form in which it is replicated. */
 struct write {
     enum write_kind kind;
-    struct dot dot; /* of its entry, which may change the same key several times */
+    /* The dot of the write's log entry. One entry may contain several writes to the same
+     * cell. */
+    struct dot dot;
     int64_t time;
-    struct bytes value;  /* PUT; of an ADD, what cell_put_result() wrote, or empty */
-    int64_t deadline_ms; /* PUT, DEADLINE: the last with the value; 0: none.  ADD: of the
-                          * row, if that begins with it */
-    struct bytes seen;   /* what cell_see() wrote */
-    bool only_seen;      /* REMOVE of no client: it beats nothing by its time */
+    /* For PUT, the new value. For ADD, the output of cell_put_result(), or empty. */
+    struct bytes value;
+    /* The last millisecond in which the value is visible, or 0 for no TTL. For ADD, this
+     * applies only if the write begins a new row. */
+    int64_t deadline_ms;
+    struct bytes seen; /* The parts that the write observed, as encoded by cell_see(). */
+    /* True for a REMOVE that no client requested, such as the removal of expired
+     * elements. Even under `lww` it deletes only the observed versions, never a
+     * concurrent write with an older timestamp. */
+    bool only_seen;
 
-    /* The remaining fields are options of cell_see(); the first two need feature level 4. */
-    struct bytes rule; /* PUT: the encoded merge rule (crdt/rule.h), or empty */
-    /* If not 0, an ADD or a PUT with a rule leaves the parts in place that expired at or after
-     * this time, because another site may have extended their TTL. */
+    /* The remaining fields are options for cell_see(). The first two need feature level
+     * 4. */
+    struct bytes rule; /* For PUT, the encoded merge rule (crdt/rule.h), or empty. */
+    /* If not 0, an ADD or a PUT with a rule does not replace parts that expired at or
+     * after this time, because another site may have extended their TTL. */
     int64_t keeps_from_ms;
-    int64_t
-        only_ms; /* REMOVE, DEADLINE: if not 0, name only parts with this expiry time */
+    /* If not 0, a REMOVE or DEADLINE observes only the parts with exactly this expiry
+     * time. */
+    int64_t only_ms;
 };
 
-/* A write leaves at most this many expired parts in place. */
+/* The maximum number of expired versions or counter rows that a write keeps instead of
+ * replacing; see write.keeps_from_ms. */
 enum { CELL_KEPT_MAX = 8 };
 
-struct context { /* versions that a client had read */
+/* A causal context: the dots of the versions that a client has read with VGET. */
+struct context {
     const struct dot *dots;
     uint32_t n;
 };
 
-/* Appends what a write names of the cell as it is where the write is evaluated.  ADD: `more` is
- * added, and w->deadline_ms becomes that of the key if a row begins.  `context` (PUT, REMOVE): only
- * these versions are replaced, and no rows; NULL: all that is there.
+/* Prepares a write on its originating site, by appending the parts of `c` that the write
+ * observes to `seen`.
  *
- *   PUT, REMOVE  each version: dot; each row with something left: dot, varint n - since, sum
- *   ADD          the row: dot, sum.  If the row begins, level 4 adds a dot of kind 0 for each older
- *                row that stays, and a dot of kind 3 for the part that the row follows
- *   PUT          from level 4 it may start with its own dot as kind 3, then blob rule
- *   DEADLINE     each part that is alive: dot; behind it each deadline that gives way: dot
+ * For ADD, `more` is the increment. If the ADD begins a new row, the row inherits the
+ * key's expiry time, which is stored in w->deadline_ms. For PUT and REMOVE, a `context`
+ * limits the write to those versions and leaves the counter alone; NULL means all parts.
  *
- *   dot          varint m * 8 + kind * 2 + (1: another writer's), [u64 writer].  m is n then, else
- *                w->dot.n - n: so a value of the same site takes 1 to 4 bytes
- *   kind         0 version, 1 row, 2 row that has parts, 3 deadline.  A row's dot is where it began
- *   sum          as amount_encode() has it */
+ * The output is a list of tagged dots:
+ *
+ *    PUT, REMOVE  For each version: dot. For each non-empty row: dot, varint n - since, sum.
+ *                 From feature level 4, a PUT may start with its own dot as kind 3,
+ *                 followed by blob rule.
+ *    ADD          The row: dot, sum. For a new row, feature level 4 adds a dot of kind 0
+ *                 for each older row that is kept, and a dot of kind 3 for the part whose
+ *                 TTL the row inherits.
+ *    DEADLINE     For each live part: dot, then the dot of each expiry time it replaces.
+ *
+ *    dot          varint m * 8 + kind * 2 + other, then u64 writer if `other` is 1. For
+ *                 another writer's dot, m is n. For the same writer, m is w->dot.n - n,
+ *                 so the dot usually takes 1 to 4 bytes.
+ *    kind         0 version, 1 row, 2 row with a floating-point sum, 3 expiry time. A row's
+ *                 dot is that of the write that began the row.
+ *    sum          See amount_encode(). */
 void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct amount more,
               const struct context *context, int64_t now_ms);
 
-/* Describes the concurrent write that a write has met.
- *   any    a PUT met a value that its writer had not seen, a delete met such a value, or the
- *          value that a DEADLINE was meant for has been replaced
- *   lost   the value or delete that was overruled, which may be the write's own.  dot.n is 0 if
- *          the cell still has all versions */
+/* Describes the conflict that cell_write() found between a write and concurrent writes.
+ *
+ *    any    True if a PUT or REMOVE found a value that its writer had not seen, or if the
+ *           value that a DEADLINE was meant for has been replaced.
+ *    lost   The value or delete that lost the conflict, which may be the write's own.
+ *           lost.dot.n is 0 if the cell keeps all versions. */
 struct clash {
     bool any;
     struct version lost;
 };
-/* Returns whether the write names this version or row. */
+/* Returns true if the write observed the version or counter row with the dot `part`. */
 bool write_names(const struct write *w, struct dot part);
-/* Returns a version that the write had seen; n is 0 if it had seen none. */
+/* Returns the dot of the first version that the write observed; n is 0 if there is
+ * none. */
 struct dot write_first_name(const struct write *w);
-/* Reads the part that an ADD follows and the rows that it keeps, and returns their number. */
+/* Decodes the options of an ADD that begins a row. Stores the older rows that the ADD
+ * keeps in `kept` and returns their number. Sets *follows to the part whose TTL the row
+ * inherits; n is 0 if there is none. */
 uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
                          struct dot *follows);
 /* Returns the encoded merge rule of a PUT; it is empty if the PUT has none. */
 struct bytes write_rule(const struct write *w);
-/* w->seen is well-formed, in cells of this kind. */
+/* Returns true if w->seen is well formed for the write's kind and for a cell with the
+ * given `lww` setting. */
 MUST_USE bool write_is_sound(const struct write *w, bool lww);
-/* False: it is not, and nothing has changed.  `clash`: or NULL, as for a write that is
- * done again. */
+/* Applies a write to the cell. Returns false and changes nothing if the write is
+ * malformed. If `clash` is not NULL, it receives any conflict that the write found; pass
+ * NULL when replaying a write. */
 MUST_USE bool cell_write(struct cell *c, const struct write *w, struct clash *clash);
 
-/* `out` is neither of both, and loses what it had. */
+/* Merges the cells `a` and `b`, given the version vectors of their sites. The result
+ * replaces the contents of `out`, which must be a third cell. */
 void cell_join(struct cell *out, const struct cell *a, const struct vector *seen_a,
                const struct cell *b, const struct vector *seen_b);
 
 /* ---- reading ---- */
 
-/* The key as clients see it at this time.  False: it is not there.
- *   value        of the latest version that is alive; NULL: there is none, only rows
- *   sum          of the rows that are alive and have something left
- *   deadline_ms  when nothing of it is left; 0: never */
+/* The state of a cell as clients see it.
+ *
+ *    value        The latest unexpired version, or NULL if there are only counter rows.
+ *    sum          The sum of the live (unexpired and non-empty) counter rows.
+ *    deadline_ms  The expiry time of the longest-lived part, or 0 for no TTL. */
 struct shown {
     const struct version *value;
     struct amount sum;
-    bool counts; /* there are such rows */
+    bool counts; /* True if there is at least one live counter row. */
     int64_t deadline_ms;
 };
+/* Fills `out` with the state that clients see at `now_ms`. Returns false if the key does
+ * not exist at that time. */
 bool cell_shown(const struct cell *c, int64_t now_ms, struct shown *out);
 /* Returns the last millisecond in which a version or row is visible: INT64_MAX if it has no TTL,
  * INT64_MIN if the cell has no such part.  A row is identified by the dot with which it began. */
 int64_t cell_until(const struct cell *c, struct dot part);
-/* Floating-point sums depend on the order of additions.  So an ADD can carry the result that its
- * client received, and the cell shows that result until a concurrent write changes the cell.
- * Appends a hash of the cell as it is after the ADD, then the result, for use as the ADD's value. */
+/* Appends the value for an ADD that carries its exact result: a hash of the cell `c`
+ * after the ADD, followed by `result`. Floating-point sums depend on the order of
+ * additions, so the sum of the rows can differ from the result that the client received.
+ * The cell shows the carried result until another write changes the hash. */
 void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms,
                      struct bytes result);
-/* Returns the result that describes the cell as it is now; it is empty if there is none. */
+/* Returns the exact result stored by cell_put_result() if its hash matches the cell's
+ * current state, or else empty bytes. */
 struct bytes cell_result(const struct cell *c, int64_t now_ms);
-/* A value is there, or was until a deadline: this needs no clock, and keys are counted by it. */
+/* Returns true if the cell has a value or a non-empty counter row, even an expired one.
+ * Key counts use this test because it does not depend on the clock. */
 bool cell_is_key(const struct cell *c);
 
-/* ---- forgetting ---- */
+/* ---- removing tombstones and expired parts ---- */
 
-/* When something of it may have become useless, in ms; 0: never.  `now_ms`: the time of the write
- * that has changed it last. */
+/* Returns the earliest time, in milliseconds, at which cell_forget() may have something
+ * to remove, or 0 if it never will. `now_ms` is the time of the cell's last write, and is
+ * the lowest nonzero result. */
 int64_t cell_due_ms(const struct cell *c, int64_t now_ms);
-/* Lets go of what nobody can refer to any more: deletes, rows of which all is gone, and what was
- * over before `settled_ms`, less the skew of clocks.  Only when all of the cell was here before
- * that (M11), and none of its writes will be done again: one that had lost would come back. */
+/* Removes the tombstones, fully reset counter rows and expired parts that are not needed
+ * at or after `settled_ms`. That argument is the causally stable time minus the allowed
+ * clock skew.
+ *
+ * Every write in the cell must be causally stable (rule M11 in tests/model/README.md),
+ * and no restart may replay those writes. Otherwise a write that had lost to a removed
+ * tombstone could reappear. */
 void cell_forget(struct cell *c, int64_t settled_ms);
-bool cell_is_empty(const struct cell *c); /* nothing is left to be stored */
+/* Returns true if the cell has no versions, tombstones or rows, so it need not be
+ * stored. */
+bool cell_is_empty(const struct cell *c);
 
-/* A hash of what all that have seen the same writes have alike: without deletes, rows of which all
- * is gone, and parts that are over before `from_ms`, for each site forgets those in its own time.  0:
- * there is nothing else.  `value` hashes the value of a version. */
+/* The parameters of cell_digest().
+ *
+ *    from_ms  Parts that expire before this time are ignored.
+ *    value    Returns the hash of a version's value. */
 struct cell_digest {
-    int64_t from_ms; /* no earlier than now */
+    int64_t from_ms; /* Must not be in the past. */
     uint64_t (*value)(void *ctx, struct bytes value);
     void *ctx;
-    bool timed; /* set: some of it will be over */
+    bool timed; /* Output: set to true if a hashed part has a TTL. */
 };
+/* Returns a hash of the cell that is equal on all sites that have seen the same writes,
+ * or 0 if there is nothing to hash. Tombstones, fully reset rows and parts that expire
+ * before d->from_ms are left out, because sites remove them at different times. */
 uint64_t cell_digest(const struct cell *c, struct cell_digest *d);
 
-/* ---- an item's meta and value (data/effect.h) ---- */
+/* ---- encoding ---- */
 
-/* One version alone is as reg_encode() has it: the value is the item's, and borrowed from c.  Else
- * meta is empty, and the value has all, and lies in `room`:
+/* Encodes the cell as the metadata and value of a stored item (data/effect.h). Appends
+ * the metadata to `meta` and returns the value.
  *
- *   rows (counter_encode); varint count, then each deadline of a row: varint place of its writer,
- *   [varint since, if the writer has several rows],
- *   deadline (deadline_encode); blob meta of the versions, and to its end their value (reg_encode)
- */
+ * A cell with a single version and no counter rows is encoded by reg_encode(), and the
+ * value is borrowed from `c`. Otherwise the metadata is empty, and the value is built in
+ * `room`:
+ *
+ *    the counter rows (counter_encode())
+ *    varint count, then for each expiry time of a row: varint index of the row's writer,
+ *        [varint since, if that writer has several rows], deadline_encode()
+ *    blob metadata of the register, then the register's value to the end (reg_encode()) */
 struct bytes cell_encode(struct buf *meta, struct buf *room, const struct cell *c,
                          struct writers *w);
-/* Into a cell that is there; it loses what it had, also if this is false.  No bytes are an empty
- * cell. */
+/* Decodes the output of cell_encode() into the initialized cell `out`, replacing its
+ * contents. Empty input gives an empty cell. Returns false and leaves `out` empty if the
+ * input is malformed. */
 MUST_USE bool cell_decode(struct bytes meta, struct bytes value, const struct writers *w,
                           struct cell *out);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the counter CRDT described in counter.h. */
 #include "crdt/counter.h"
 
 #include <float.h>
@@ -62,7 +63,8 @@ static struct counter_row *insert(struct counter *c, const struct counter_row *r
 
 /* ---- amounts ---- */
 
-/* Other sites refuse a number that is not finite, and with it the entry. */
+/* Clamps `v` to a finite value. Other sites would reject a log entry that contains an
+ * infinity. */
 static double finite(double v)
 {
     return v > DBL_MAX ? DBL_MAX : v < -DBL_MAX ? -DBL_MAX : v;
@@ -123,8 +125,9 @@ struct counter_row *counter_add(struct counter *c, const struct tally *t,
 
     check(t->since > 0 && t->since <= t->n);
     if (has_later_write(c, t)) return NULL;
-    /* An EXEC may add, delete and add again: then the row begins twice with one write,
-     * and the amount that was taken in between was of the first. */
+    /* Update the existing row, unless this write begins the row. A transaction that
+     * increments, deletes and increments again begins a row twice with the same dot. The
+     * second row must replace the first, because the reset applied only to the first. */
     if (row != NULL && t->since != t->n) {
         row->all = *t;
         return row;
@@ -145,7 +148,8 @@ void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen)
     for (uint32_t i = 0; i < n_seen; i++) {
         struct counter_row *row = row_at(c, (struct dot){seen[i].writer, seen[i].since});
 
-        if (row == NULL) continue; /* K3: it was all gone */
+        /* The row was already reset completely and removed (K3). */
+        if (row == NULL) continue;
         if (seen[i].n <= row->gone_n || seen[i].n > row->all.n) continue;
         row->gone_n = seen[i].n;
         row->gone = seen[i].sum;
@@ -166,7 +170,7 @@ void counter_forget(struct counter *c, struct dot last)
     c->n = left;
 }
 
-/* ---- join ---- */
+/* ---- merging ---- */
 
 static struct counter_row join_rows(const struct counter_row *a,
                                     const struct counter_row *b)
@@ -179,8 +183,9 @@ static struct counter_row join_rows(const struct counter_row *a,
     return joined;
 }
 
-/* A row that one side lacks, though it has seen its last write, was forgotten or replaced
- * there. */
+/* Adds the rows of `of` that survive a merge with `other` to `out`. If the other site has
+ * seen a row's last increment but lacks the row, it has removed or replaced that row, so
+ * the row is dropped. */
 static void keep_rows(struct counter *out, const struct counter *of,
                       const struct counter *other, const struct vector *seen_other)
 {
@@ -211,8 +216,8 @@ void counter_join(struct counter *out, const struct counter *a,
 
 static void put_whole(struct buf *out, whole_t v)
 {
-    bits_t left = (bits_t)v << 1 ^
-                  (v < 0 ? ~(bits_t)0 : 0); /* zigzag: small ones are short */
+    /* Zigzag encoding keeps small negative numbers short. */
+    bits_t left = (bits_t)v << 1 ^ (v < 0 ? ~(bits_t)0 : 0);
 
     for (; left >= 0x80; left >>= 7)
         buf_put_u8(out, (uint8_t)(left | 0x80));
@@ -226,8 +231,9 @@ static bool get_whole(struct cursor *in, whole_t *out)
 
     for (int i = 0; byte & 0x80; i++) {
         if (i == WHOLE_BYTES || !get_u8(in, &byte)) return false;
-        if (byte == 0 && i > 0) return false;               /* not the shortest form */
-        if (byte > 3 && i == WHOLE_BYTES - 1) return false; /* 18 * 7 + 2 bits */
+        if (byte == 0 && i > 0) return false; /* Reject an overlong encoding. */
+        /* The last byte holds only 2 of the 128 bits. */
+        if (byte > 3 && i == WHOLE_BYTES - 1) return false;
         v |= (bits_t)(byte & 0x7f) << (7 * i);
     }
     *out = (whole_t)(v >> 1 ^ (v & 1 ? ~(bits_t)0 : 0));
@@ -271,7 +277,8 @@ static void put_extras(struct buf *out, const struct counter_row *row, struct wr
     buf_put_blob(out, row->result);
 }
 
-/* Reads the extras that follow their leading 0. */
+/* Reads a row's optional `follows` and `result` fields, after the 0 byte that introduces
+ * them. Returns false if they are malformed. */
 static bool get_extras(struct cursor *in, const struct writers *w,
                        struct counter_row *out)
 {

@@ -1,51 +1,64 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* counter - a number that many writers add to, and none of their additions is lost.
+/* A counter CRDT that supports increments, decrements and observed reset. No concurrent
+ * increment is lost. dot.h defines the terms site, writer and dot.
  *
- * Each writer has a row: all that it has added since its write `since`.  A write that
- * sets or deletes the counter names how much it saw of each row, and that much is gone
- * from it.  An addition that it had not seen stays.  Both travel as tallies.
+ * Each writer has a "row", which holds the sum of the writer's increments since the write
+ * that began the row. A "tally" is the state of a row at one point. An increment is
+ * replicated as the row's new tally, not as a delta.
  *
- *     value = the newest SET (crdt/reg.h) + all rows (sum - gone)
+ * SET and DEL reset the counter by listing the tallies that their site had seen. Each row
+ * records the latest such tally as removed (`gone`). Increments that were concurrent with
+ * the reset therefore survive:
  *
- *     struct tally t = counter_next(row, dot, amount);     INCR; at its own site too:
- *     counter_add(&c, &t, NULL, 0);
- *     counter_take(&c, seen, n_seen);                      SET, DEL: `all` of each row
+ *      value = the latest SET (crdt/reg.h) + the sum over all rows of (all.sum - gone)
  *
- * K1  counter_join() is commutative, associative and idempotent, for counters with their
- *     vectors
- * K2  rows are in the order of writers, then of `since`: sites that have seen the same writes hold equal
- *     counters
- * K3  a row of which all is gone (gone_n == all.n) never grows again: its writer begins a
- *     new one.  So it may be forgotten once all have seen that
- * K4  a new row replaces its writer's older rows, except those that the write keeps.  A
- *     writer keeps rows that have expired, because another site may have extended their TTL
+ *      struct tally t = counter_next(row, dot, amount);   INCR, on the originating site
+ *      counter_add(&c, &t, NULL, 0);                      INCR, on every site
+ *      counter_take(&c, seen, n_seen);                    SET or DEL, on every site
  *
- * Amounts   whole numbers are summed modulo 2^128 and bounded as they are read; what
- *           INCRBYFLOAT adds is summed apart, in the order of writers, so all sites print
- *           the same digits; a sum of parts stays finite
- * Limits    none, as in crdt/reg.h.  Each write is heard once; the vector sees to that
- */
+ *  K1  counter_join() is commutative, associative and idempotent on pairs of a counter and
+ *      its version vector.
+ *  K2  Rows are sorted by writer and then by `since`, so sites that have seen the same
+ *      writes have identical counters.
+ *  K3  A row that has been reset completely (gone_n == all.n) never grows again, because
+ *      its writer begins a new row. The row can be removed once every site has seen the
+ *      reset.
+ *  K4  A new row replaces its writer's older rows, except those that the write lists as
+ *      kept. A writer keeps rows that have expired, because another site may have extended
+ *      their TTL.
+ *
+ * Integer increments are summed modulo 2^128 and clamped to 64 bits when read.
+ * Floating-point increments (INCRBYFLOAT) are summed separately and in writer order, so
+ * all sites compute the same digits. That sum is clamped to a finite value.
+ *
+ * The number of rows is not limited, because a site must accept every remote write. The
+ * caller uses its version vector to deliver each write once. */
 #pragma once
 
 #include "crdt/dot.h"
 
 __extension__ typedef __int128 whole_t;
 
+/* An increment or a sum: `whole` is the integer component, and `part` the floating-point
+ * component. */
 struct amount {
     whole_t whole;
     double part;
 };
 
+/* The sum of one writer's increments from its write `since` to its write `n`. */
 struct tally {
     uint64_t writer;
-    uint64_t since; /* its write with which the row began, from 1 */
-    uint64_t n;     /* its last that added, >= since */
+    uint64_t since; /* The sequence number of the write that began the row, from 1. */
+    uint64_t n;     /* The sequence number of the last increment; at least `since`. */
     struct amount sum;
 };
 
 struct counter_row {
     struct tally all;
-    uint64_t gone_n; /* up to this one what it added was taken away; 0: nothing */
+    /* The increments up to this sequence number have been reset, and `gone` is their sum.
+     * 0 if there was no reset. */
+    uint64_t gone_n;
     struct amount gone;
     /* The version or row from which this row inherited its TTL; n is 0 if there is none. */
     struct dot follows;
@@ -53,7 +66,8 @@ struct counter_row {
     struct bytes result;
 };
 
-static inline bool counter_row_is_empty(const struct counter_row *row) /* K3 */
+/* Returns true if all increments of the row have been reset (K3). */
+static inline bool counter_row_is_empty(const struct counter_row *row)
 {
     return row->gone_n == row->all.n;
 }
@@ -66,11 +80,13 @@ static inline struct dot counter_row_dot(const struct counter_row *row)
 
 struct counter {
     struct mem *mem;
-    struct counter_row *at; /* K2 */
+    struct counter_row *at; /* The rows, sorted by writer and `since` (K2). */
     uint32_t n, cap;
 };
 
+/* Returns a counter without rows. */
 struct counter counter_new(struct mem *mem);
+/* Frees the counter's memory and leaves the counter empty. */
 void counter_free(struct counter *c);
 /* Returns the writer's newest row, or NULL. */
 const struct counter_row *counter_row(const struct counter *c, uint64_t writer);
@@ -80,33 +96,51 @@ const struct counter_row *counter_row_at(const struct counter *c, struct dot sin
 /* Returns the tally after adding `more` to the writer's `row`, which may be NULL. */
 struct tally counter_next(const struct counter_row *row, struct dot dot,
                           struct amount more);
-/* Stores the tally and returns its row, or NULL if the counter already has a later write of
- * that writer.  If the tally begins a row, `kept` lists the older rows that stay (K4). */
+/* Applies an increment by storing its tally, and returns the row. Returns NULL if the
+ * counter already has a later write of that writer. If the tally begins a row, `kept`
+ * lists the writer's older rows that are not replaced (K4). */
 struct counter_row *counter_add(struct counter *c, const struct tally *t,
                                 const struct dot *kept, uint32_t n_kept);
+/* Applies a reset (SET or DEL). `seen` lists the tallies that the resetting site had
+ * seen; the increments that they cover no longer count. */
 void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen);
-/* The row whose last write is this one, if all of it is gone.  Only when that is settled:
- * a site that has not seen it would add to the old row, and bring back all of it. */
+/* Removes the row whose last increment is `last`, if the row has been reset completely.
+ * Call this only once the reset is causally stable. A writer that has not seen the reset
+ * could still add to the row, and its tally would bring back the row's whole sum. */
 void counter_forget(struct counter *c, struct dot last);
-/* `out` is neither of both, and loses its old rows. */
+/* Merges the counters `a` and `b`, given the version vectors of their sites. The result
+ * replaces the contents of `out`, which must be a third counter. */
 void counter_join(struct counter *out, const struct counter *a,
                   const struct vector *seen_a, const struct counter *b,
                   const struct vector *seen_b);
 
+/* Returns a + b. The integer component wraps, and the floating-point component is clamped
+ * to a finite value. */
 struct amount amount_plus(struct amount a, struct amount b);
-struct amount counter_row_sum(const struct counter_row *row); /* less what is gone */
-struct amount counter_sum(const struct counter *c);           /* of all rows */
-/* The whole part within 64 bits; *bounded: it was not. */
+/* Returns the sum of the row's increments that have not been reset. */
+struct amount counter_row_sum(const struct counter_row *row);
+/* Returns the total of counter_row_sum() over all rows. */
+struct amount counter_sum(const struct counter *c);
+/* Returns the integer component clamped to int64_t, and sets *bounded to true if it was
+ * out of range. */
 int64_t amount_bound(struct amount a, bool *bounded);
 
-/* The whole number as zigzag and varint, in 19 bytes at most; with `part` then f64 part. */
+/* Appends the integer component as a zigzag varint of at most 19 bytes. If `part` is
+ * true, also appends the floating-point component as an f64. */
 void amount_encode(struct buf *out, struct amount a, bool part);
+/* Decodes the output of amount_encode(). Returns false if the input is malformed or not
+ * finite. */
 MUST_USE bool amount_decode(struct cursor *in, bool part, struct amount *out);
-/* varint count, then each row:
- *   varint place * 4 + (2: some is gone) + (1: has parts), [extras], varint since,
- *   varint n - since, amount sum, [varint gone_n - since, amount gone]
- *   extras (level 4): u8 0, varint follows.n, [varint place of its writer], blob result */
+/* Appends the counter as a varint row count, followed by each row:
+ *
+ *    varint writer index * 4 + (2 if there was a reset) + (1 if the amounts have floats),
+ *    [extras], varint since, varint n - since, amount sum,
+ *    [after a reset: varint gone_n - since, amount gone]
+ *
+ *    extras (feature level 4): u8 0, varint follows.n,
+ *    [if follows.n > 0: varint index of follows.writer], blob result */
 void counter_encode(struct buf *out, const struct counter *c, struct writers *w);
-/* Into a counter that is there; it loses its old rows, also if this is false. */
+/* Decodes a counter into the initialized counter `out`, replacing its contents. Returns
+ * false and leaves `out` empty if the input is malformed. */
 MUST_USE bool counter_decode(struct cursor *in, const struct writers *w,
                              struct counter *out);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the sets of expiry times described in deadlines.h. */
 #include "crdt/deadlines.h"
 
 #include "crdt/rows.h"
@@ -68,7 +69,7 @@ int64_t deadlines_longest(const struct deadlines *d, struct dot of)
     return any ? longest : INT64_MAX;
 }
 
-/* ---- join ---- */
+/* ---- merging ---- */
 
 static bool has(const struct deadlines *d, const struct deadline *one)
 {

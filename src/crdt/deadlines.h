@@ -1,48 +1,63 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* deadlines - until when the parts of a key are there: versions of its value, and rows of its
- * counter.
+/* Expiry times ("deadlines") in MODE multi, as a CRDT.
  *
- * A deadline is a version of its own, and belongs to the dot of one part.  Of several that
- * nobody replaced the longest holds; all are kept, since the next one may have seen only some.
+ * An expiry time belongs not to a key but to one "part" of the key: a version of its
+ * value (crdt/reg.h) or a row of its counter (crdt/counter.h). Each part is identified by
+ * a dot.
  *
- *     deadlines_put(&d, &deadline, replaced, n_replaced);
- *     if (now_ms > deadlines_longest(&d, part))                 its time is over
- *     deadlines_drop(&d, part);                                 it is gone
- */
+ * The expiry times of a part form a multi-value register. A new expiry time replaces
+ * those that its writer had seen, and the longest of the concurrent ones applies. The
+ * shorter ones must be kept too, because a later write may have seen, and may replace,
+ * only the longest.
+ *
+ *      deadlines_put(&d, &deadline, replaced, n_replaced);
+ *      if (now_ms > deadlines_longest(&d, part))         the part has expired
+ *      deadlines_drop(&d, part);                         after the part is removed */
 #pragma once
 
 #include "crdt/dot.h"
 
+/* One expiry time, with the dot and timestamp of the write that set it. */
 struct deadline {
-    struct dot of; /* the part */
+    struct dot of; /* The dot of the version or counter row that expires. */
     struct dot dot;
     int64_t time;
-    int64_t ms; /* Unix time, the last with the part; INT64_MAX: none, as PERSIST says */
+    /* The last millisecond (Unix time) in which the part is visible. INT64_MAX means no
+     * TTL, as set by PERSIST. */
+    int64_t ms;
 };
 
 struct deadlines {
     struct mem *mem;
-    struct deadline *at; /* by `of`, then dot */
+    struct deadline *at; /* Sorted by `of`, then by `dot`. */
     uint32_t n, cap;
 };
 
+/* Returns an empty set of expiry times. */
 struct deadlines deadlines_new(struct mem *mem);
+/* Frees the set's memory and leaves the set empty. */
 void deadlines_free(struct deadlines *d);
 
-/* `replaced`: deadlines of the same part. */
+/* Adds the expiry time `one`, and removes the expiry times of the same part whose dots
+ * are listed in `replaced`. */
 void deadlines_put(struct deadlines *d, const struct deadline *one,
                    const struct dot *replaced, uint32_t n_replaced);
+/* Removes all expiry times of the part `of`. */
 void deadlines_drop(struct deadlines *d, struct dot of);
-int64_t deadlines_longest(const struct deadlines *d, struct dot of); /* INT64_MAX: none */
-/* One survives when both sides have it, or when the side that lacks it has not seen its dot.
- * `out` is neither of both, and loses its old ones.  The caller drops those of parts that did
- * not survive. */
+/* Returns the longest expiry time of the part `of`, or INT64_MAX if the part has none. */
+int64_t deadlines_longest(const struct deadlines *d, struct dot of);
+/* Merges the sets `a` and `b`, given the version vectors of their sites. An expiry time
+ * survives if both sides have it, or if the side without it has not seen its dot. The
+ * result replaces the contents of `out`, which must be a third set. The caller must then
+ * drop the expiry times of parts that did not survive. */
 void deadlines_join(struct deadlines *out, const struct deadlines *a,
                     const struct vector *seen_a, const struct deadlines *b,
                     const struct vector *seen_b);
 
-/* varint place, varint n, i64 time, i64 ms: of one, but for its part. */
+/* Appends one expiry time, without its `of` field: varint writer index, varint n, i64
+ * time, i64 ms. */
 void deadline_encode(struct buf *out, const struct deadline *d, struct writers *w);
-/* Behind those that are there; false also if that is not its place. */
+/* Decodes one expiry time of the part `of` and appends it to `out`. Returns false if the
+ * input is malformed or does not sort after the last element of `out`. */
 MUST_USE bool deadlines_decode(struct cursor *in, struct dot of, const struct writers *w,
                                struct deadlines *out);

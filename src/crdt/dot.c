@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements version vectors and the writer table. dot.h defines the terms. */
 #include "crdt/dot.h"
 
 #include "crdt/rows.h"
@@ -25,7 +26,8 @@ struct vector vector_copy(struct mem *mem, const struct vector *v)
     return copy;
 }
 
-/* The row of a writer, or the place where it would be. */
+/* Returns the position of `writer` in the vector, or the position at which to insert
+ * it. */
 static uint32_t row_of(const struct vector *v, uint64_t writer)
 {
     uint32_t from = 0, to = v->n;
@@ -110,7 +112,7 @@ bool vector_decode(struct cursor *in, struct vector *out)
     return true;
 }
 
-/* ---- the table of writers ---- */
+/* ---- the writer table ---- */
 
 struct writers writers_new(struct mem *mem)
 {

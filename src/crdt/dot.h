@@ -1,19 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* dot - the name of one entry, and how much of each writer's a site has seen.
+/* Dots and version vectors, which identify writes and track causality in MODE multi.
  *
- * A writer is one life of a site: the server's id in the upper 32 bits, below it random
- * ones.  It numbers its changes from 1, and an entry has the number of its first one.  An
- * entry is what was written at once, so it may change the same thing several times.  A vector
- * has, for each writer, the last number up to which all is seen.
+ * A "site" is one server's replica of a shard. A "writer" is one incarnation of a site. A
+ * writer id has the server id in its upper 32 bits and random lower bits. Each writer
+ * numbers its changes from 1, and a "dot" is the pair (writer, sequence number).
  *
- *     struct vector seen = vector_new(mem);
- *     if (vector_next(&seen, dot))                 the entry behind those that are seen
- *         vector_raise(&seen, dot);
- *     vector_sees(&seen, older)                    true
+ * An "entry" is the set of changes that one command or MULTI makes atomically. An entry
+ * is identified by the dot of its first change, and may change the same key several
+ * times. A version vector stores, for each writer, the sequence number up to which all
+ * changes have been seen.
  *
- * V1  a vector has no holes and never goes back
- * V2  its rows are in the order of writers, none with n 0: equal vectors are equal bytes
- */
+ *      struct vector seen = vector_new(mem);
+ *      if (vector_next(&seen, dot))        is this the writer's next change?
+ *          vector_raise(&seen, dot);
+ *      vector_sees(&seen, older)           true for every earlier dot of that writer
+ *
+ *  V1  A version vector has no gaps and never decreases.
+ *  V2  Its elements are sorted by writer and none has n = 0, so equal vectors have equal
+ *      encodings. */
 #pragma once
 
 #include "base/buf.h"
@@ -21,21 +25,24 @@
 
 struct dot {
     uint64_t writer;
-    uint64_t n; /* from 1; 0: no dot */
+    uint64_t n; /* The sequence number, from 1. 0 means "no dot". */
 };
 
-/* < 0, 0, > 0: by writer, then n. */
+/* Returns -1, 0 or 1 if `a` sorts before, with or after `b`, by writer and then by
+ * sequence number. This is not causal order. */
 static inline int dot_order(struct dot a, struct dot b)
 {
     if (a.writer != b.writer) return a.writer < b.writer ? -1 : 1;
     return a.n < b.n ? -1 : a.n > b.n;
 }
 
+/* Returns true if the two dots are equal. */
 static inline bool dot_equal(struct dot a, struct dot b)
 {
     return a.n == b.n && a.writer == b.writer;
 }
 
+/* Returns true if `d` is one of the `n` dots in `dots`. */
 static inline bool dot_is_among(struct dot d, const struct dot *dots, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
@@ -43,46 +50,64 @@ static inline bool dot_is_among(struct dot d, const struct dot *dots, uint32_t n
     return false;
 }
 
+/* A version vector. */
 struct vector {
     struct mem *mem;
-    struct dot *at; /* V2 */
+    struct dot *at; /* The last dot seen of each writer, sorted by writer (V2). */
     uint32_t n, cap;
 };
 
+/* Returns an empty version vector. Nothing is allocated yet. */
 struct vector vector_new(struct mem *mem);
+/* Frees the vector's memory and leaves the vector empty. */
 void vector_free(struct vector *v);
+/* Returns a copy of `v`, allocated from `mem`. */
 struct vector vector_copy(struct mem *mem, const struct vector *v);
-/* 0: nothing is seen of it. */
+/* Returns the last sequence number of `writer` that `v` has seen, or 0 if there is
+ * none. */
 uint64_t vector_of(const struct vector *v, uint64_t writer);
+/* Returns true if `v` includes the change `d`. */
 static inline bool vector_sees(const struct vector *v, struct dot d)
 {
     return vector_of(v, d.writer) >= d.n;
 }
+/* Returns true if `d` directly follows the last change of its writer in `v`. */
 static inline bool vector_next(const struct vector *v, struct dot d)
 {
     return vector_of(v, d.writer) + 1 == d.n;
 }
+/* Returns true if `v` includes every change that `other` includes. */
 bool vector_covers(const struct vector *v, const struct vector *other);
-void vector_raise(struct vector *v, struct dot d); /* to d.n, if that is more */
-void vector_join(struct vector *v, const struct vector *other); /* the larger of both */
+/* Raises the sequence number of d.writer in `v` to d.n, unless it is already higher. */
+void vector_raise(struct vector *v, struct dot d);
+/* Merges `other` into `v` by taking the maximum for each writer. */
+void vector_join(struct vector *v, const struct vector *other);
 
-/* varint count, then each: u64 writer, varint n. */
+/* Appends the vector as a varint count, followed by u64 writer, varint n for each
+ * element. */
 void vector_encode(struct buf *out, const struct vector *v);
-/* Into a vector that is there; it loses its old rows, also if this is false. */
+/* Decodes a vector into the initialized vector `out`, replacing its contents. Returns
+ * false and leaves `out` empty if the input is malformed. */
 MUST_USE bool vector_decode(struct cursor *in, struct vector *out);
 
-/* ---- the table of writers: each has a place, so that a dot on disk is short ---- */
+/* ---- the writer table ---- */
 
-/* Saved with all that names places.  To load it, ask for the place of each in turn. */
+/* Maps 64-bit writer ids to small indexes ("places"), which keep stored dots short. The
+ * table must be saved with any data that uses its indexes. To load the table, call
+ * writers_place() for each writer in index order. */
 struct writers {
     struct mem *mem;
-    uint64_t *at; /* a place is never given to another */
+    uint64_t *at; /* The writer ids, by index. An index is never reassigned. */
     uint32_t n, cap;
-    struct hmap places; /* writer -> its place + 1 */
+    struct hmap places; /* Maps a writer id to its index + 1. */
 };
 
+/* Returns an empty writer table. */
 struct writers writers_new(struct mem *mem);
+/* Frees the table's memory and leaves the table empty. */
 void writers_free(struct writers *w);
-uint32_t writers_place(struct writers *w, uint64_t writer); /* made if need be */
-/* False: nobody has this place. */
+/* Returns the index of `writer`, and adds the writer to the table if it is new. */
+uint32_t writers_place(struct writers *w, uint64_t writer);
+/* Sets *writer to the writer id with index `place`. Returns false if there is no such
+ * index. */
 MUST_USE bool writers_at(const struct writers *w, uint64_t place, uint64_t *writer);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the edit histories and the merging of bitmaps described in edits.h. */
 #include "crdt/edits.h"
 
 #include <stdlib.h>
@@ -7,18 +8,21 @@
 
 enum {
     SERVERS_MAX = 32,
-    MERGED_MAX = 16, /* versions in one merge; there is normally one for each site */
-    BITS_LIMIT = 33, /* a string has fewer than 2^33 bits */
+    /* Maximum versions in one merge. There is normally one per replica. */
+    MERGED_MAX = 16,
+    BITS_LIMIT = 33, /* A string has fewer than 2^33 bits. */
 };
 
 struct editor {
     uint32_t server;
-    int64_t last, dropped; /* times of edits */
+    /* The timestamps of the server's last edit and of its last edit that was dropped from
+     * the history. */
+    int64_t last, dropped;
 };
 
 struct edit {
     uint32_t server;
-    uint32_t version; /* index of the version whose history has this edit */
+    uint32_t version; /* The index of the version whose history has this edit. */
     int64_t time;
     struct bit_range bits;
 };
@@ -117,7 +121,7 @@ struct merge {
     struct history histories[MERGED_MAX];
     struct bytes values[MERGED_MAX];
     uint32_t n;
-    struct buf room; /* of struct edit */
+    struct buf room; /* The storage for `edits`. */
     struct edit *edits;
     uint32_t n_edits;
 };
@@ -137,7 +141,8 @@ static void append_edit(struct merge *m, const struct edit *e)
     m->edits = (struct edit *)(void *)m->room.at;
 }
 
-/* A total order, so that every site applies the edits in the same order. */
+/* Compares two edits for qsort(), by timestamp first. The order is total, so every
+ * replica applies the edits in the same order. */
 static int oldest_first(const void *left, const void *right)
 {
     const struct edit *a = left, *b = right;
@@ -264,7 +269,8 @@ static bool raise_editor(struct history *h, struct editor to)
     return true;
 }
 
-/* Adds the newest edit.  It replaces an edit of the same range by the same server. */
+/* Adds `e` as the newest edit, and removes any edit of the same range by the same
+ * server. */
 static void add_edit(struct merge *m, struct edit e)
 {
     uint32_t n = 0;
@@ -272,7 +278,9 @@ static void add_edit(struct merge *m, struct edit e)
     for (uint32_t i = 0; i < m->n_edits; i++) {
         const struct edit old = m->edits[i];
 
-        /* An older edit would undo this one if this one were dropped first. */
+        /* An edit that only sets bits may be dropped early. If this edit overlaps an
+         * older edit that clears bits, the older edit would then undo it, so clear the
+         * flag. */
         if (!old.bits.only_sets && overlap(old.bits, e.bits)) e.bits.only_sets = false;
         if (old.server != e.server || old.bits.from != e.bits.from ||
             old.bits.n != e.bits.n)
@@ -288,7 +296,9 @@ static bool is_same_edit(const struct edit *a, const struct edit *b)
            a->bits.n == b->bits.n;
 }
 
-/* Moves the newest edits that fit into a history to the end, and returns the first of them. */
+/* Moves the newest edits that fit in a history to the end of m->edits, and returns the
+ * index of the first of them. Records in `h` which other edits were dropped, except those
+ * that only set bits. */
 static uint32_t drop_oldest(struct merge *m, struct history *h)
 {
     uint32_t first = m->n_edits, sets = 0, others = 0;

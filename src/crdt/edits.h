@@ -1,38 +1,46 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* edits - merges concurrent versions of a string that were changed in place (MERGE_BITS).
+/* Merges concurrent versions of a string that was changed in place, by SETBIT, BITFIELD
+ * or SETRANGE (the merge rule MERGE_BITS).
  *
- * The bitwise OR of the versions keeps every bit that was set, but it also brings back bits that
- * one version has cleared.  So each version carries a history of its recent edits.  An edit is a
- * range of bits, with the server and the time of the write.  A merge takes the OR.  Then it copies
- * the range of each edit that some version has not seen, oldest edit first.
+ * The bitwise OR of the versions keeps every bit that was set, but it also brings back
+ * bits that one version has cleared. So each version carries a history of its recent
+ * edits. An edit is a range of bits, with the server and the timestamp of the write. A
+ * merge first takes the OR. Then, for each edit that some version has not seen, oldest
+ * first, the merge copies the edit's range from the version that has the edit.
  *
- * The history is limited.  An edit that only sets bits can be dropped, because the OR covers it.
- * If any other edit is dropped before a concurrent version has seen it, the two versions cannot be
- * merged.  Neither can versions that descend from different SETs.
+ * The history is limited. An edit that only sets bits can be dropped, because the OR
+ * covers it. If any other edit is dropped before a concurrent version has seen it, the
+ * two versions cannot be merged. Versions that descend from different SETs cannot be
+ * merged either.
  *
- *   history  u64 hash of the dot of that SET (0: the key did not exist); u8 number of servers;
- *            for each: u32 server, i64 time of its last edit, i64 time of its last dropped edit;
- *            then each edit, oldest first: u8 index of its server, varint its age relative to
- *            that server's last edit, varint first bit, varint bits * 2 + only_sets
- */
+ * A history is encoded as:
+ *
+ *    u64  hash of the dot of the SET that the version descends from; 0 if there was none
+ *    u8   number of servers
+ *    for each server: u32 server id, i64 time of its last edit, i64 time of its last
+ *        dropped edit
+ *    for each edit, oldest first: u8 index of its server, varint age relative to that
+ *        server's last edit, varint first bit, varint number of bits * 2 + only_sets */
 #pragma once
 
 #include "crdt/reg.h"
 
 enum {
-    EDITS_MAX = 256,     /* in one history */
-    EDITS_SETS_MAX = 16, /* of these, edits that only set bits */
+    EDITS_MAX = 256,     /* Maximum edits in one history. */
+    EDITS_SETS_MAX = 16, /* Of those, the maximum number of edits that only set bits. */
 };
 
-/* The functions below take the versions that are alive, the latest last (reg_alive()). */
+/* The input of the functions below: the unexpired versions of a string, oldest first, as
+ * returned by reg_alive(). */
 struct edited {
     struct mem *mem;
     const struct version **at;
     uint32_t n;
 };
 
-/* Appends the rule for a new version that changes `ranges` in the merged value.  Appends nothing
- * if the history would have too many servers. */
+/* Appends the merge rule, including the edit history, for the new version `next`, which
+ * changes `ranges` in the merged value. Appends nothing if the history would have too
+ * many servers. */
 void edits_put_rule(struct buf *rule, struct edited versions, const struct version *next,
                     const struct bit_range *ranges, uint32_t n_ranges);
 /* Appends the merged value.  Versions that cannot be merged with the latest are left out. */

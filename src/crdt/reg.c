@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the multi-value and last-writer-wins registers described in reg.h. */
 #include "crdt/reg.h"
 
 #include "crdt/rows.h"
 
-enum { HEAD_MAX = 10 + 10 + 8 }; /* place, n, time: without deadlines */
+/* The maximum size of a version header's writer index, sequence number and timestamp. */
+enum { HEAD_MAX = 10 + 10 + 8 };
 
 struct reg reg_new(struct mem *mem, bool lww)
 {
@@ -69,8 +71,9 @@ void reg_remove(struct reg *r, const struct dot *dots, uint32_t n)
     r->n = kept;
 }
 
-/* Establishes J3.  The latest version without a rule replaces all older ones.  If later
- * versions exist it loses its value, but stays to replace older writes that arrive late. */
+/* Restores the last-writer-wins invariant (J3 in reg.h). The latest version without a
+ * merge rule replaces all older versions. If later versions with a rule exist, that
+ * version becomes a tombstone, which stays to override older writes that arrive late. */
 static void apply_lww(struct reg *r)
 {
     struct version last = {.dot.n = 0};
@@ -102,7 +105,8 @@ void reg_put(struct reg *r, const struct version *v, const struct dot *replaced,
 {
     if (r->n > 0) {
         if (!r->lww) reg_remove(r, replaced, n_replaced);
-        /* Of an EXEC that sets twice, and so has one dot twice, the last one counts. */
+        /* A transaction that sets the key twice uses the same dot twice; the last write
+         * wins. */
         reg_remove(r, &v->dot, 1);
     }
     if (r->lww && r->n == 1 && v->rule.len == 0 && version_is_later(v, r->at)) clear(r);
@@ -124,14 +128,16 @@ void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *rep
     deadlines_put(&r->deadlines, d, replaced, n_replaced);
 }
 
-/* ---- join ---- */
+/* ---- merging ---- */
 
 static void keep(struct reg *out, const struct version *v)
 {
     if (reg_version(out, v->dot) == NULL) insert(out, v);
 }
 
-/* Each against all: there is one version nearly always, and rarely a hundred. */
+/* Adds the versions of `of` that survive a merge with `other` to `out`. The quadratic
+ * search is acceptable, because a register nearly always has one version and rarely as
+ * many as a hundred. */
 static void keep_versions(struct reg *out, const struct reg *of, const struct reg *other,
                           const struct vector *seen_other)
 {
@@ -139,13 +145,14 @@ static void keep_versions(struct reg *out, const struct reg *of, const struct re
         const struct version *v = &of->at[i], *same = reg_version(other, v->dot);
 
         if (same != NULL)
-            keep(out, same->gone ? same : v); /* J4 */
+            keep(out, same->gone ? same : v); /* A tombstone wins (J4). */
         else if (!vector_sees(seen_other, v->dot))
             keep(out, v);
     }
 }
 
-/* Those of versions that stayed; and under `lww` the latest of them. */
+/* Removes the expiry times of versions that were replaced or deleted. Under `lww`, also
+ * reduces each version's expiry times to the most recently written one. */
 static void tidy_deadlines(struct reg *r)
 {
     struct deadlines *d = &r->deadlines;
@@ -220,7 +227,8 @@ uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **o
 
 /* ---- encoding ---- */
 
-/* The way of every SET: so room is asked for once, and not for each field. */
+/* Appends the header of version `v`. Every SET runs this code, so it reserves buffer
+ * space once instead of once per field. */
 static void put_head(struct buf *out, const struct reg *r, const struct version *v,
                      struct writers *w)
 {
@@ -306,7 +314,8 @@ static bool get_versions(struct bytes value, const struct writers *w, struct reg
             !get_version(head, one, w, out))
             return false;
     if (out->lww && !satisfies_lww(out)) return false;
-    return out->n != 1; /* that one would have its head in meta */
+    /* A single version must be encoded with its header in the metadata. */
+    return out->n != 1;
 }
 
 bool reg_decode(struct bytes meta, struct bytes value, const struct writers *w,

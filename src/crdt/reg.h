@@ -1,35 +1,40 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* reg - a register: the versions of one value that no write has replaced.
+/* A register CRDT: the versions of one value that no later write has replaced. dot.h
+ * defines the terms site, writer and dot.
  *
- * A write names the dots of the versions that it replaces.  Each site removes those and
- * adds the new one; so versions stay side by side whose writers had not seen each other.
- * Under `lww` a write replaces all older versions, and a delete is a version that is gone.
- * The exception is a write with a merge rule: concurrent versions with a rule stay next to it.
+ * By default this is a multi-value register. A write lists the dots of the versions that
+ * its writer had seen. Every site removes those versions and adds the new one, so
+ * concurrent versions remain as siblings. A delete removes the listed versions and adds
+ * nothing.
  *
- * A deadline goes with its version (crdt/deadlines.h).  Under `lww` only the latest is kept
- * here too.
+ * Under the `lww` conflict policy this is a last-writer-wins register. A write replaces
+ * all versions with an older timestamp, and a delete is stored as a tombstone. The
+ * exception is a write with a merge rule (crdt/rule.h): concurrent versions that have a
+ * rule remain as siblings. The "latest" version is the one with the highest timestamp,
+ * and the lower writer id wins a tie.
  *
- *     struct reg r = reg_new(mem, false);
- *     reg_put(&r, &version, replaced, n_replaced);
- *     const struct version *shown = reg_shown(&r, now_ms);       NULL: there is no value
+ * Each version has its own expiry times (crdt/deadlines.h). Under `lww`, only the most
+ * recently written expiry time of a version is kept.
  *
- * J1  reg_join() is commutative, associative and idempotent, for registers with their
- *     vectors
- * J2  versions are in the order of their dots: sites that have seen the same writes hold
- *     equal registers
- * J3  `lww`: at most one version has no merge rule (crdt/rule.h).  It is the oldest version,
- *     and it is gone if there are others.  Each version has at most one deadline.  Under the
- *     other policies no version is gone
- * J4  two dots are equal only if they name the same write: so versions are compared by
- *     dot, not by bytes.  One side may have let go of the value, and then the version is
- *     gone at both
+ *      struct reg r = reg_new(mem, false);
+ *      reg_put(&r, &version, replaced, n_replaced);
+ *      const struct version *shown = reg_shown(&r, now_ms);     NULL if there is no value
  *
- * Latest    by (time, lower writer)
- * Limits    none: others' writes must be taken, however many there are.  A command that
- *           adds a version counts those that are there first
- * Owner     values are borrowed.  A register that is used again allocates nothing.  No
- *           argument lies in the register that a call changes
- */
+ *  J1  reg_join() is commutative, associative and idempotent on pairs of a register and
+ *      its version vector.
+ *  J2  Versions are sorted by dot, so sites that have seen the same writes have identical
+ *      registers.
+ *  J3  Under `lww`, at most one version has no merge rule. That version is the oldest, and
+ *      is a tombstone if there are others. Each version has at most one expiry time. Under
+ *      the other policies there are no tombstones.
+ *  J4  A dot identifies one write, so versions are compared by dot, not by value. If one
+ *      site has turned a version into a tombstone, the merged version is a tombstone.
+ *
+ * The number of versions is not limited here, because a site must accept every remote
+ * write. A command that adds a version checks the limit on its own site first.
+ *
+ * Values are borrowed, not copied. A reused register keeps its capacity and so avoids
+ * allocation. Arguments must not point into the register that a call modifies. */
 #pragma once
 
 #include "crdt/deadlines.h"
@@ -37,13 +42,17 @@
 
 struct version {
     struct dot dot;
-    int64_t time; /* hybrid: later than all that its writer had seen */
-    bool gone;    /* it is a delete, and has no value */
+    /* A hybrid logical timestamp in microseconds, later than every timestamp that the
+     * writer had seen. */
+    int64_t time;
+    bool gone; /* True for a tombstone, which has no value. */
     struct bytes value;
-    struct bytes rule; /* the encoded merge rule, or empty; borrowed */
+    struct bytes rule; /* The encoded merge rule (borrowed), or empty. */
 };
 
-/* Times of one writer only grow, so among its writes the number never decides. */
+/* Returns true if `a` wins over `b` in last-writer-wins order: by timestamp, and then by
+ * the lower writer id. One writer's timestamps strictly increase, so a tie always
+ * involves two writers. */
 bool version_is_later(const struct version *a, const struct version *b);
 
 struct reg {
@@ -54,45 +63,61 @@ struct reg {
     struct deadlines deadlines;
 };
 
+/* Returns an empty register, which is last-writer-wins if `lww` is true and multi-value
+ * otherwise. */
 struct reg reg_new(struct mem *mem, bool lww);
+/* Frees the register's memory and leaves the register empty. */
 void reg_free(struct reg *r);
 
-/* Of a version that is gone nothing stays but under `lww`. */
+/* Applies a write or a delete. A multi-value register removes the versions listed in
+ * `replaced` and adds `v`, unless `v` is a tombstone. An `lww` register ignores
+ * `replaced` and keeps the latest version (J3). */
 void reg_put(struct reg *r, const struct version *v, const struct dot *replaced,
              uint32_t n_replaced);
+/* Removes the versions with the given dots, together with their expiry times. */
 void reg_remove(struct reg *r, const struct dot *dots, uint32_t n);
 /* Under `lww`, turns a version into a tombstone that keeps its time. */
 void reg_bury(struct reg *r, struct dot dot);
-/* `replaced`: deadlines of the same version.  If that is not here any more, nothing
- * changes. */
+/* Sets an expiry time for the version d->of. `replaced` lists the dots of that version's
+ * expiry times that the writer had seen. Does nothing if the version has been replaced or
+ * deleted. */
 void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *replaced,
                   uint32_t n_replaced);
-/* A version survives when both sides have it, or when the side that lacks it has not seen
- * its dot; so do deadlines.  `out` is neither of both, and loses its old versions. */
+/* Merges the registers `a` and `b`, given the version vectors of their sites. A version
+ * or expiry time survives if both sides have it, or if the side without it has not seen
+ * its dot. The result replaces the contents of `out`, which must be a third register. */
 void reg_join(struct reg *out, const struct reg *a, const struct vector *seen_a,
               const struct reg *b, const struct vector *seen_b);
 
 /* Returns the version with this dot, or NULL. */
 const struct version *reg_version(const struct reg *r, struct dot dot);
-/* The latest of those whose time is not over: one that is may be freed here, and not yet
- * there.  NULL: none. */
+/* Returns the latest unexpired version, or NULL if there is none. An expired version must
+ * not hide its siblings, because sites remove expired versions at different times and
+ * would then show different values. */
 const struct version *reg_shown(const struct reg *r, int64_t now_ms);
-/* All of those, the earliest first; `out` has room for r->n. */
+/* Stores all unexpired versions in `out`, oldest first, and returns their number.
+ * Tombstones are skipped. `out` must have space for r->n pointers. */
 uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **out);
-int64_t reg_deadline_ms(const struct reg *r, struct dot of); /* INT64_MAX: none */
+/* Returns the expiry time of the version `of`, or INT64_MAX if it has no TTL. */
+int64_t reg_deadline_ms(const struct reg *r, struct dot of);
 
-/* An item's meta and value (data/effect.h).  One version: its value is the item's, and
- * meta is its head.  Else meta is empty, since it is bounded, and the value has all.
+/* Encodes the register as the metadata and value of a stored item (data/effect.h).
+ * Appends the metadata to `meta` and returns the value.
  *
- *   head      varint place * 2 + gone, [level 4: u8 0, blob rule], varint n, i64 time, then
- *             to its end each deadline
- *   several   each version: blob head, blob value
+ * With one version, the metadata is the version's header, and the returned value is the
+ * version's own, borrowed from `r`. With several versions the metadata is empty, because
+ * its size is limited. The versions are then appended to `room`, and the returned value
+ * points there.
  *
- * A head without deadlines has 15 bytes at most, up to 8192 writers and 2^35 writes of
- * each.  The value of one is borrowed from r; that of several is put behind what `room`
- * has. */
+ *    header    varint writer index * 2 + gone, [feature level 4: u8 0, blob rule],
+ *              varint n, i64 time, then each expiry time (deadline_encode())
+ *    several   for each version: blob header, blob value
+ *
+ * A header without a rule or expiry times takes at most 15 bytes, for up to 8192 writers
+ * with 2^35 writes each. */
 struct bytes reg_encode(struct buf *meta, struct buf *room, const struct reg *r,
                         struct writers *w);
-/* Into a register that is there; it loses its old versions, also if this is false. */
+/* Decodes the output of reg_encode() into the initialized register `out`, replacing its
+ * contents. Returns false and leaves `out` empty if the input is malformed. */
 MUST_USE bool reg_decode(struct bytes meta, struct bytes value, const struct writers *w,
                          struct reg *out);

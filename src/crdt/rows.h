@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rows - the array that vectors, registers and counters keep: in order, and doubled. */
+/* Insertion into the growable arrays that version vectors, registers and counters use. */
 #pragma once
 
 #include <stdint.h>
@@ -7,7 +7,9 @@
 
 #include "base/mem.h"
 
-/* Makes place for one more at `i`, and returns where the array is now. */
+/* Opens a gap for one element of `size` bytes at position `i` of the array `at`, and
+ * increments *n. Doubles the capacity *cap if the array is full. Returns the array's
+ * address, which may have changed. */
 static inline void *rows_open(struct mem *mem, void *at, uint32_t *n, uint32_t *cap,
                               uint32_t i, size_t size)
 {

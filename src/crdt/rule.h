@@ -1,30 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rule - how a version merges with concurrent versions.  Needs feature level 4.
+/* Merge rules, which say how a version of a value combines with concurrent versions in
+ * MODE multi. They need feature level 4.
  *
- * A write such as SET replaces a value, so only one of two concurrent SETs can be shown.  A write
- * such as PFADD adds to a value.  Its version still holds the whole new value, and it also has a
- * merge rule.  Readers combine the concurrent versions by the rule of the latest one
- * (data/multi/merged.h), and the next write replaces them all with the combined value.
+ * A write such as SET replaces a value, so only one of two concurrent SETs can be shown.
+ * A write such as PFADD adds to a value. Its version still holds the whole new value, and
+ * also has a merge rule. Readers combine the concurrent versions by the rule of the
+ * latest version (data/multi/merged.h), and the next write replaces them all with the
+ * combined value.
  *
- * An encoded rule is u8 enum merge_rule.  With MERGE_BITS an edit history follows (crdt/edits.h).
- */
+ * An encoded rule is one byte, an enum merge_rule. With MERGE_BITS an edit history
+ * follows (crdt/edits.h). */
 #pragma once
 
 #include "base/bytes.h"
 
 enum merge_rule {
     MERGE_NONE = 0,
-    MERGE_SKETCH, /* PFADD, PFMERGE: the union of the HyperLogLog sketches */
-    MERGE_MAX,    /* ZADD GT: the highest score */
-    MERGE_MIN,    /* ZADD LT: the lowest score */
-    MERGE_BITS,   /* SETBIT, BITFIELD, SETRANGE: the changed bits of each version */
+    MERGE_SKETCH, /* PFADD, PFMERGE: take the union of the HyperLogLog sketches. */
+    MERGE_MAX,    /* ZADD GT: take the highest score. */
+    MERGE_MIN,    /* ZADD LT: take the lowest score. */
+    /* SETBIT, BITFIELD, SETRANGE: combine the bits that each version changed. */
+    MERGE_BITS,
     MERGE_END,
 };
 
 /* The bits of a string that a command changes.  Bit 0 is the highest bit of the first byte. */
 struct bit_range {
     uint64_t from, n;
-    bool only_sets; /* no bit changes from 1 to 0, and each bit is a value of its own */
+    /* True if no bit changes from 1 to 0 and the bits are independent flags, not part of
+     * a larger value. */
+    bool only_sets;
 };
 
 /* Returns the kind of an encoded rule; empty bytes are MERGE_NONE. */

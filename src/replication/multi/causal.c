@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The life of the core: its log, its own writes, the list of members, the end of a turn. */
+/* The main file of the MODE multi replication core: creation, the member list, stamps for
+ * local writes, tracking of the local log, and the output of each event loop iteration. A
+ * site is one server's replica of the shard; causal.h defines the other terms. */
 #include "replication/multi/causal_state.h"
 
-/* ---- begin and end ---- */
+/* ---- creation and destruction ---- */
 
 static struct causal *new_core(const struct causal_config *config)
 {
@@ -16,7 +18,9 @@ static struct causal *new_core(const struct causal_config *config)
         c->mark.vector = vector_new(mem);
     c->writers = writers_new(mem);
     c->text = buf_new(mem);
-    c->drawn = (uint64_t)config->self.v << 32 | (uint32_t)config->start; /* M1 */
+    /* A writer id is the server id plus random bits, so a site that was restored from an
+     * old disk does not reuse dots (M1). */
+    c->drawn = (uint64_t)config->self.v << 32 | (uint32_t)config->start;
     c->ask_wait_ns = config->resend_ns;
     return c;
 }
@@ -32,7 +36,8 @@ struct causal *causal_new(const struct causal_config *config, struct bytes saved
     }
     c->last = c->durable = c->saved = base;
     vector_join(&c->on_disk, &c->vector);
-    vector_join(&c->grew, &c->vector); /* the first own write tells all of it */
+    /* The first local write depends on everything in the checkpoint. */
+    vector_join(&c->grew, &c->vector);
     return c;
 }
 
@@ -40,7 +45,8 @@ void causal_begin(struct causal *c, struct instant now)
 {
     c->now = now;
     c->has_begun = true;
-    c->untold.n = 0; /* the first BEAT has it */
+    /* No SEEN is needed, because the first BEAT carries the whole vector. */
+    c->untold.n = 0;
 }
 
 static void free_peers(struct causal *c, struct causal_peer *peers, uint32_t n)
@@ -81,7 +87,8 @@ struct causal_peer *causal_peer_find(const struct causal *c, struct server_id id
     return NULL;
 }
 
-/* A site that stays keeps all that is known of it. */
+/* Returns the peer state for site `id` in a new member list. A site that was already a
+ * member keeps its state, whose vectors move to the result. */
 static struct causal_peer take_over(struct causal *c, struct server_id id)
 {
     const struct vector none = vector_new(c->mem);
@@ -117,7 +124,8 @@ void causal_members(struct causal *c, uint64_t version, const struct server_id *
     if (version < c->members || (version == c->members && ready == c->ready)) return;
     if (version > c->members) {
         replace_peers(c, ids, n);
-        causal_take_none(c); /* a removed site may have written it (M13) */
+        /* A buffered entry may come from a site that was just removed (M13). */
+        causal_take_none(c);
         c->asked = 0;
         c->helps = false;
     }
@@ -150,9 +158,16 @@ void causal_peer_lost(struct causal *c, struct server_id peer, struct instant no
     memset(p->flight, 0, sizeof p->flight);
 }
 
-/* ---- own writes ---- */
+/* ---- local writes ---- */
 
-/* Nobody has more of it than there is here, nor will anybody take more (M2). */
+/* Returns true if this incarnation may continue with the server's previous writer id,
+ * which keeps version vectors small (M2).
+ *
+ * Reuse is safe only if no site has, or can still receive, a change of that writer that
+ * is missing here; otherwise a dot would be assigned twice. So every peer must have
+ * reported no later change. Every peer must also know the same incarnations and member
+ * list, which shows that it has discarded any buffered entries of the previous
+ * incarnation. */
 static bool may_keep_writer(const struct causal *c)
 {
     const uint64_t w = c->last_writer, n = vector_of(&c->vector, w);
@@ -167,12 +182,13 @@ static bool may_keep_writer(const struct causal *c)
     return true;
 }
 
+/* Returns the writer id for the next local write. An incarnation uses a new id (M1)
+ * unless the previous id is safe to reuse (M2). */
 static uint64_t writer_of(const struct causal *c)
 {
     if (c->writer != 0) return c->writer;
-    if (may_keep_writer(c)) return c->last_writer;                          /* M2 */
-    return c->config.bug_new_writer && c->last_writer != 0 ? c->last_writer /* M1 */
-                                                           : c->drawn;
+    if (may_keep_writer(c)) return c->last_writer;
+    return c->config.bug_new_writer && c->last_writer != 0 ? c->last_writer : c->drawn;
 }
 
 void causal_stamp(struct causal *c, struct wall wall, struct stamp *out)
@@ -185,8 +201,8 @@ void causal_stamp(struct causal *c, struct wall wall, struct stamp *out)
     *out = (struct stamp){
         .dot = c->stamped,
         .changes = 1,
-        .time = wall_us > after || c->config.bug_later_time ? wall_us
-                                                            : after + 1, /* M5 */
+        /* The timestamp must exceed every timestamp seen so far (M5). */
+        .time = wall_us > after || c->config.bug_later_time ? wall_us : after + 1,
         .grew = c->grew.at,
         .n_grew = c->grew.n,
     };
@@ -217,7 +233,8 @@ void causal_logged(struct causal *c, struct log_index index, const struct stamp 
     } else {
         vector_raise(&c->grew, last);
     }
-    if (!c->has_begun) causal_durable(c, index); /* a start has read it from there */
+    /* An entry that is replayed at startup is already on disk. */
+    if (!c->has_begun) causal_durable(c, index);
 }
 
 void causal_durable(struct causal *c, struct log_index upto)
@@ -243,11 +260,11 @@ void causal_durable(struct causal *c, struct log_index upto)
 void causal_loaded(struct causal *c, bool there)
 {
     c->load_out = false;
-    /* A log that can't be read there begins behind it. */
+    /* Treat an unreadable entry as if the log started after it. */
     if (!there) causal_log_begins(c, (struct log_index){c->load.v + 1});
 }
 
-/* ---- the turn's end ---- */
+/* ---- the end of an event loop iteration ---- */
 
 bool causal_due(struct causal *c, uint64_t at_ns)
 {
@@ -268,6 +285,9 @@ void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
     };
 }
 
+/* Updates `lag` to track a change that is in the vector `has` but not in `lacks`. Keeps
+ * the tracked change while it is still missing, and otherwise moves on to the next
+ * writer. */
 static void watch(struct causal_lag *lag, const struct vector *has,
                   const struct vector *lacks, struct instant now)
 {
@@ -284,7 +304,8 @@ static void watch(struct causal_lag *lag, const struct vector *has,
     *lag = (struct causal_lag){next, now};
 }
 
-/* Most shards are idle most of the time, and there are thousands. */
+/* Frees the buffers when they are unused. A server can have thousands of shards, most of
+ * them idle. */
 static void let_go(struct causal *c)
 {
     if (c->n_msgs > 0 || c->n_fresh > 0 || c->n_aside > 0) return;

@@ -1,37 +1,45 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* causal - what travels between the sites of one multi-master shard.  A core: no I/O.
+/* The replication core of MODE multi (multi-master): reliable causal broadcast between
+ * the replicas of one shard, as a state machine without I/O.
  *
- * Each site has a log of its own, of its writes and of the others' as they arrived.  An entry is what
- * was written at once, whole, with a stamp: its dot, its time, and what its writer had seen.  This core
- * numbers own entries, sends them once they are durable, takes the others' in an order in which each
- * comes after all that its writer had seen, lets a third site pass on what two can't tell each other,
- * and says what may be forgotten.  Effects are opaque; applying and logging are the caller's.
+ * Terms:
  *
- *     causal_stamp(c, wall, &stamp)          ─┐
- *     causal_logged(c, index, &stamp, own)    │                    ┌─► messages to other sites
- *     causal_receive(c, from, body) ──take()─►├──► struct causal ──┼─► entries wanted from the disk
- *     causal_durable(c, index)                │                    ├─► settled: what may be forgotten
- *     causal_end_iteration(c, now, wall, &out)    ─┘                    └─► a state is needed from another
+ *    site     One server's replica of the shard. Every site accepts writes by itself.
+ *    writer   One incarnation of a site, which numbers its changes from 1 (crdt/dot.h).
+ *    dot      The id of a change: (writer, sequence number).
+ *    entry    The changes of one command or MULTI, which are applied atomically.
+ *    stamp    The header of an entry: its dot, timestamp and causal dependencies.
  *
- *   ENTRIES   new entries of the sender, and whoever's to one that has asked
- *   BEAT      the sender's start, member list, clock and vector
- *   SEEN      what changed of the sender's vector, soon after entries came
- *   ASK       "I lack something that you have, and it does not come"
- *   CUT       the log does not go back to what you lack
+ * Each site has its own log, which holds its own entries and those of other sites in the
+ * order of their arrival. This core stamps local entries and sends them to the other
+ * sites once they are durable. It delivers remote entries in causal order: after the
+ * writer's previous entry, and after every entry that the writer had seen. The core also
+ * determines which entries are causally stable, so that their tombstones can be removed
+ * (settled.c). The contents of entries are opaque here. The caller (src/shard/multi) logs
+ * them and applies them to the CRDTs of src/crdt.
  *
- * Its invariants, N1 to N9, are in causal_state.h.
+ *      causal_stamp()         ─┐                   ┌─► messages to other sites
+ *      causal_logged()         │                   ├─► the take() callback
+ *      causal_receive()        ├──► struct causal ─┼─► requests to read entries from disk
+ *      causal_durable()        │                   ├─► the causally stable point
+ *      causal_end_iteration() ─┘                   └─► a request for a state transfer
  *
- * Order     an entry is given to take() after its writer's previous one and after all of stamp.grew.
- *           One that comes too early is kept aside up to a bound, else sent again
- * Errors    causal_receive() says false to a malformed message; one that makes no sense (of a removed
- *           site, old, doubled) changes nothing
- * Units     `time` of stamps in microseconds: the wall clock, but later than all that was seen here and
- *           than each clock that was told.  So a clock that is set back costs nothing but time
- * Silence   once all have everything and know it, nobody says anything, and there is no wake
- * Owner     arguments are borrowed.  `out` is good until the next call
- * Limits    aside_bytes_max; flight_bytes_max on their way to one site; CAUSAL_SITES_MAX
- * Source    ours; tests/model/multi has the rules (M1 to M14 there), and a story for each
- */
+ * Sites exchange version vectors to detect missing entries. A site can request missing
+ * entries from any site that has them, so two sites that cannot reach each other converge
+ * through a third. If no log goes back far enough, the caller must perform a state
+ * transfer, which merges another site's checkpoint into the local data. message.c
+ * describes the messages. Once every site has every entry and knows that the others do,
+ * there are no messages and no timers.
+ *
+ * Timestamps come from a hybrid logical clock, in microseconds. A timestamp is the wall
+ * clock time, raised if necessary above every timestamp in the local log and every clock
+ * value that this site has announced. A wall clock that jumps backward therefore does not
+ * break the ordering.
+ *
+ * Duplicate and outdated messages, and messages from removed sites, have no effect.
+ * Arguments are borrowed for the duration of a call. causal_state.h lists the invariants
+ * N1 to N9. The rule ids M1 to M14 refer to the model in tests/model/multi; see
+ * tests/model/README.md. */
 #pragma once
 
 #include "base/block.h"
@@ -40,65 +48,88 @@
 
 enum { CAUSAL_SITES_MAX = 32 };
 
-/* ---- an entry ---- */
+/* ---- entries and stamps ---- */
 
-/* The writer's next entry goes on behind its last change. */
+/* The header of an entry. An entry uses `changes` consecutive sequence numbers, and the
+ * writer's next entry starts after them. */
 struct stamp {
-    struct dot dot;   /* of its first change */
-    uint16_t changes; /* from 1; those past the end of the type do not count */
+    struct dot dot;   /* The dot of the entry's first change. */
+    uint16_t changes; /* The number of changes, at least 1 and capped at UINT16_MAX. */
     int64_t time;
-    /* Other writers' entries that its writer had seen since its previous one (M4). */
+    /* The causal dependencies: the part of the writer's version vector that has grown
+     * since the writer's previous entry (M4). */
     const struct dot *grew;
     uint32_t n_grew;
 };
 
-/* The meta of a log entry (data/effect.h): u16 changes, u64 writer, varint n, i64 time, then to its end
- * each that grew: u64 writer, varint n. */
+/* Appends the encoding of a stamp, which is stored as the metadata of a log entry
+ * (data/effect.h). The layout is u16 changes, u64 writer, varint n, i64 time, followed by
+ * u64 writer, varint n for each dependency. */
 void stamp_encode(struct buf *out, const struct stamp *s);
-void stamp_count(uint8_t *meta, uint16_t changes); /* once they are known */
-struct dot stamp_last(const struct stamp *s);      /* of its last change */
-/* `grew` is read into a vector that is there, and lent to the stamp. */
+/* Overwrites the number of changes in an encoded stamp. That number is known only after
+ * the command has run. */
+void stamp_count(uint8_t *meta, uint16_t changes);
+/* Returns the dot of the entry's last change. */
+struct dot stamp_last(const struct stamp *s);
+/* Decodes a stamp. The dependencies replace the contents of the initialized vector
+ * `grew`, and out->grew points into that vector. Returns false if the stamp is
+ * malformed. */
 MUST_USE bool stamp_decode(struct bytes meta, struct vector *grew, struct stamp *out);
 
 struct causal_entry {
     struct stamp stamp;
-    struct bytes payload; /* of the log entry, with the stamp */
-    struct block *block;  /* that it lies in, if it is large; or NULL */
+    struct bytes payload; /* The whole log entry, including the encoded stamp. */
+    struct block *block;  /* The block that contains a large payload, or NULL. */
 };
 
 /* ---- the core ---- */
 
+/* The result of the entry_at() callback. */
 enum causal_at {
     CAUSAL_THERE = 1,
-    CAUSAL_LOCAL, /* it has no stamp, and never leaves this site */
-    CAUSAL_AWAY,  /* on disk only */
+    CAUSAL_LOCAL, /* The entry has no stamp and is never replicated. */
+    CAUSAL_AWAY,  /* The entry is only on disk. */
 };
 
 struct causal_config {
     struct mem *mem;
     struct server_id self;
-    uint64_t start;           /* random, another one for each process */
-    uint64_t beat_ns;         /* 1 s: between beats, while there is something to tell */
-    uint64_t ask_ns;          /* 100 ms: another has more for so long: ASK */
-    uint64_t seen_ns;         /* 5 ms: at most between an entry's arrival and SEEN */
-    uint64_t resend_ns;       /* 1 s: at least between two ASK */
-    int64_t ahead_us_max;     /* a time further ahead of the wall clock is not taken */
-    uint64_t aside_bytes_max; /* of entries that came too early */
+    uint64_t start; /* A random, nonzero id of this incarnation of the server process. */
+    /* The interval between BEAT requests to a site, while its reply is needed. 1 s in
+     * production. */
+    uint64_t beat_ns;
+    /* Send ASK after lacking an entry that another site has for this long. 100 ms in
+     * production. */
+    uint64_t ask_ns;
+    /* SEEN messages are batched over this interval. 5 ms in production. */
+    uint64_t seen_ns;
+    /* The minimum interval between ASK messages. 1 s in production. */
+    uint64_t resend_ns;
+    /* An entry is rejected while its timestamp is more than this far ahead of the local
+     * wall clock. */
+    int64_t ahead_us_max;
+    /* Limit on the buffer for entries that arrive before their dependencies. */
+    uint64_t aside_bytes_max;
     uint64_t flight_bytes_max;
     uint64_t message_bytes_max;
-    uint32_t mark_entries; /* of the log between two places from which it can be read */
+    /* Start a new span after this many log entries. Catch-up reads begin at a span
+     * (spans.c). */
+    uint32_t mark_entries;
 
-    /* The stamp is next in order and not seen: it is to be logged and applied now, and told by
-     * causal_logged() before this returns.  False: not now, and it will come again.  Called by
-     * causal_receive() alone. */
+    /* Delivers a new remote entry whose dependencies are all satisfied. The callback must
+     * log and apply the entry, and call causal_logged(), before it returns true. It may
+     * return false if it cannot accept the entry now; the entry is then delivered again
+     * later. Only causal_receive() calls this callback. */
     bool (*take)(void *ctx, const struct causal_entry *e);
-    /* An entry of the own log, from where it begins to where it is durable; out->stamp is left as it
-     * is, since its payload tells it. */
+    /* Looks up a durable entry of the local log, and sets out->payload and out->block if
+     * the entry is in memory. out->stamp need not be set, because the payload contains
+     * the stamp. */
     enum causal_at (*entry_at)(void *ctx, struct log_index index,
                                struct causal_entry *out);
     void *ctx;
 
-    /* mutants of the simulator; all false in the product */
+    /* Mutants: each flag deliberately breaks one rule, so that the simulator can prove
+     * that it detects the bug. All are false in production. */
     bool bug_new_writer, bug_no_holes, bug_causal_order, bug_later_time,
         bug_settled_there, bug_settled_here, bug_settled_clocks, bug_same_members,
         bug_same_start, bug_removed, bug_before_durable;
@@ -106,110 +137,151 @@ struct causal_config {
 
 struct causal;
 
-/* `saved`: what causal_save() gave with the checkpoint at `base`; empty: there is nothing yet.  The
- * entries of the log behind it are then told by causal_logged(), where the log begins by
- * causal_log_begins(), and it ends with causal_begin().  Nobody else is heard before the newest member
- * list is known. */
+/* Creates the core from `saved`, the output of causal_save() for the checkpoint at log
+ * index `base`. `saved` is empty for a new site. Returns NULL if `saved` is malformed.
+ *
+ * To finish recovery, call causal_logged() for each log entry after the checkpoint, then
+ * causal_log_begins(), then causal_begin(). The caller must supply the latest member list
+ * before it passes in any message. */
 struct causal *causal_new(const struct causal_config *config, struct bytes saved,
-                          struct log_index base); /* NULL: `saved` is malformed */
-/* Of two states that were joined: as of a place in the log of `a`. */
+                          struct log_index base);
+/* Returns a new core for the result of a state transfer, in which the checkpoints of the
+ * local site (`a`) and of another site (`b`) were merged. `base` is the index of the
+ * merged checkpoint in the local log. */
 struct causal *causal_joined(const struct causal *a, const struct causal *b,
                              struct log_index base);
+/* Ends recovery. From now on, a logged entry is durable only after causal_durable(). */
 void causal_begin(struct causal *c, struct instant now);
+/* Frees the core. */
 void causal_free(struct causal *c);
-/* For a checkpoint of all that is durable by causal_durable(): vector, highest time, writers' places,
- * the clock that was told, the last own writer, and places from which the log can be read. */
+/* Appends the core's state to `out`, for a checkpoint of all entries reported to
+ * causal_durable(). checkpoint.c describes the encoding. */
 void causal_save(struct causal *c, struct buf *out);
-/* The places of writers in items.  Each writer gets its own when its first entry is logged. */
+/* Returns the table that maps writer ids to the short indexes used in stored items. A
+ * writer is added to the table when its first entry is logged. */
 struct writers *causal_writers(struct causal *c);
 
-/* The sites of the shard and the version of that list, from 1; an older one is ignored.  It makes no
- * difference whether this site is among them.  Then causal_peer_up() tells those that are connected.
- * `ready`: this site counts, as it has in a checkpoint all that it joined with (M14).  A new one says so
- * after out->joined; it takes entries before, or a state where logs are cut. */
+/* Sets the list of sites. `version` starts at 1, and an older version is ignored. The
+ * list may or may not include this site. Afterwards, call causal_peer_up() for each
+ * connected site.
+ *
+ * `ready` is false for a new site until it has caught up (M14). Such a site receives
+ * entries or a state transfer, but does not take part in causal stability. The caller
+ * sets `ready` after causal_out.joined was reported and a checkpoint has been written. */
 void causal_members(struct causal *c, uint64_t version, const struct server_id *ids,
                     uint32_t n, bool ready);
 
 /* ---- entries ---- */
 
-/* For the next own write; nothing has changed until it is logged.  Good until the next call. */
+/* Fills `out` with the stamp for the next local write. The stamp takes effect only when
+ * it is passed to causal_logged(), and is valid until the next call to the core. */
 void causal_stamp(struct causal *c, struct wall wall, struct stamp *out);
-/* The log has an entry at `index`, in order and without holes but for entries that have no stamp.
- * Also for each entry that a start finds behind the checkpoint. */
+/* Reports that the entry with stamp `s` was appended to the log at `index`, or was
+ * replayed at startup. Every stamped entry must be reported, in log order. */
 void causal_logged(struct causal *c, struct log_index index, const struct stamp *s);
-/* Durable and applied up to here: from now on others may hear of it. */
+/* Reports that the log is durable and applied up to `upto`. Only such entries are sent or
+ * acknowledged to other sites. */
 void causal_durable(struct causal *c, struct log_index upto);
-/* The log has no entries before this one any more. */
+/* Reports that the entries before index `first` have been removed from the log. */
 void causal_log_begins(struct causal *c, struct log_index first);
 
 /* ---- other sites ---- */
 
-/* False: malformed. */
+/* Processes a message from site `from`. `block` is the block that contains `body`, or
+ * NULL. Returns false if the message is malformed. */
 MUST_USE bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
                              struct block *block, struct instant now, struct wall wall);
+/* Reports that a site is connected. Sending starts after an exchange of BEAT messages. */
 void causal_peer_up(struct causal *c, struct server_id peer, struct instant now);
-/* The connection broke.  If only messages to it were dropped on our side, causal_peer_up() follows at
- * once. */
+/* Reports that the connection to a site broke. If this server merely dropped outgoing
+ * messages, call this function and then causal_peer_up(). */
 void causal_peer_lost(struct causal *c, struct server_id peer, struct instant now);
-/* Entries asked for by out->load_from are in memory until the next ones are, or can't be had (`there`
- * false). */
+/* Reports the result of a read requested by causal_out.load_wanted. If `there` is true,
+ * entry_at() can return the entries until the next such read. Otherwise the entries could
+ * not be read. */
 void causal_loaded(struct causal *c, bool there);
 
-/* ---- the turn's end ---- */
+/* ---- the end of an event loop iteration ---- */
 
 struct causal_msg {
     struct server_id to;
     struct bytes body;
-    struct far far; /* a large payload that ends it, of the log; or block NULL */
+    /* A large payload from the log, to send after `body` without copying. far.block is
+     * NULL if there is none. */
+    struct far far;
 };
 
 struct causal_out {
     const struct causal_msg *msgs;
     uint32_t n_msgs;
-    bool load_wanted; /* entries from here on, some that fit a message, from the disk */
+    /* True if the caller must read about one message's worth of entries from disk,
+     * starting at load_from, and then call causal_loaded(). */
+    bool load_wanted;
     struct log_index load_from;
-    struct instant wake;    /* then another turn's end is wanted; 0: never */
-    bool progressed;        /* another site has told of more: WAIT looks again */
-    bool settled;           /* causal_settled() has risen */
-    bool joined;            /* not ready yet: now a checkpoint makes it so */
-    struct server_id cut;   /* it has what is lacking here, and no log that brings it */
-    struct server_id early; /* its clock is too far ahead to take its entries */
+    /* When to call causal_end_iteration() again; 0 if no timer is needed. */
+    struct instant wake;
+    /* True if another site reported its version vector, so clients blocked in WAIT should
+     * be checked again. */
+    bool progressed;
+    bool settled; /* True if causal_settled() has advanced. */
+    /* True if this new site has caught up and will be ready after its next checkpoint. */
+    bool joined;
+    /* A site from which a state transfer is needed, because no reachable log still has
+     * the entries that are missing here; or 0. */
+    struct server_id cut;
+    /* A site whose clock is too far ahead for its entries to be accepted, or 0. */
+    struct server_id early;
 };
-/* `forgets`: something waits to be forgotten, so beats go on though all is told.  Only then does
- * causal_settled() rise. */
+/* Fills `out` with the messages and results of this event loop iteration. `out` is valid
+ * until the next call to the core.
+ *
+ * `forgets` must be true while tombstones or expired data are waiting for removal. Only
+ * then does the core exchange the extra BEAT messages that advance causal_settled(). */
 void causal_end_iteration(struct causal *c, struct instant now, struct wall wall,
                           bool forgets, struct causal_out *out);
 
-/* ---- what it knows ---- */
+/* ---- status ---- */
 
-/* Nothing can come any more that is older than `time_ms`, or that has not seen what the log had up
- * to `index` (M11).  0: nothing is settled yet. */
+/* The causally stable point (M11). Every entry that can still arrive has a timestamp of
+ * at least `time_ms`, and its writer had seen all entries of the local log up to `index`.
+ * Both fields are 0 if nothing is stable yet. */
 struct settled {
     int64_t time_ms;
     struct log_index index;
 };
+/* Returns the current causally stable point. */
 struct settled causal_settled(const struct causal *c);
-const struct vector *causal_vector(const struct causal *c); /* of all that is logged */
+/* Returns the version vector of all logged entries, durable or not. */
+const struct vector *causal_vector(const struct causal *c);
+/* Returns the version vector of the durable entries. */
 const struct vector *causal_durable_vector(const struct causal *c);
-struct dot causal_last(const struct causal *c); /* own; n 0: none in this life */
+/* Returns the dot of this site's last change. Its n is 0 if the site has not written
+ * since it started. */
+struct dot causal_last(const struct causal *c);
 /* Returns the log index of this site's last durable entry, or 0 if the core has seen none. */
 struct log_index causal_own_durable(const struct causal *c);
-/* Sites besides this one that have this entry on disk, as they say. */
+/* Returns the number of other sites that have reported the change `own` as durable. */
 uint32_t causal_copies(const struct causal *c, struct dot own);
 
-/* For status: one other site. */
+/* The replication status of one other site. */
 struct causal_site {
     struct server_id id;
     bool up;
-    bool follows;       /* the same member list, by a clock that can be believed */
-    uint64_t to_send;   /* changes that it lacks, as far as is known here */
-    uint64_t to_come;   /* changes that it has, and the disk here has not */
-    uint64_t behind_ns; /* for so long it has lacked something that was here */
+    /* True if the site uses the same member list and its clock is not too far ahead. */
+    bool follows;
+    uint64_t to_send; /* Number of changes that the site is not known to have. */
+    /* Number of changes that the site has and that are not yet durable here. */
+    uint64_t to_come;
+    /* How long the site has been missing a change that is durable here. */
+    uint64_t behind_ns;
     uint64_t bytes_sent;
     struct instant heard;
 };
+/* Fills `out` with the status of the other site number `i`. Returns false if `i` is past
+ * the last site. */
 bool causal_site(const struct causal *c, uint32_t i, struct instant now,
-                 struct causal_site *out); /* false: past the last */
-/* The site for which the next `settled` waits; 0: for none. */
+                 struct causal_site *out);
+/* Returns a site that is holding up causal stability, or 0 if there is none. */
 struct server_id causal_waits_for(const struct causal *c);
+/* Checks the invariants listed in causal_state.h and aborts if one is violated. */
 void causal_verify(const struct causal *c);

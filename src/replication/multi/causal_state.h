@@ -1,23 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state of the multi-master core, and what is always true of it between calls.
+/* The internal state of the MODE multi replication core, and the functions that its files
+ * share. Only src/replication/multi, its tests and the simulator's checkers may include
+ * this file. A site is one server's replica of the shard, and a peer is another site.
+ * causal.h defines the other terms.
  *
- * N1  what is on disk and what is on its way there are together all that is logged
- * N2  each writer in the vector has a place, in the order in which they came
- * N3  spans lie in the order of the log, and with `before` they are what is on disk
- * N4  a cursor stands nowhere before the log's first entry
- * N5  entries kept aside are in the order of their dots, each once, within their bound
- * N6  the clock never goes back: it is no older than a mark and what is settled
- * N7  a mark never lies before what is settled
- * N8  something is in flight only to a site that is up
- * N9  this site is not among the others, and none is there twice
+ * These invariants hold between calls:
  *
- * For src/replication/multi, its tests and the simulator's checkers only.
- */
+ *  N1  `vector` equals `on_disk` plus the entries in `fresh`.
+ *  N2  Each writer in `vector` has an index in `writers`, assigned in order of arrival.
+ *  N3  The spans are in log order. Together with `before`, they add up to `on_disk`.
+ *  N4  No peer's send cursor is before the first entry of the log.
+ *  N5  The buffered entries are sorted by dot, unique, and within aside_bytes_max.
+ *  N6  `clock` never decreases, and is at least the time of `mark` and of `settled`.
+ *  N7  The log index of `mark` is at least that of `settled`.
+ *  N8  Only a connected peer has entries in flight.
+ *  N9  `peers` contains no duplicates and does not contain this site. */
 #pragma once
 
 #include "crdt/rows.h"
 #include "replication/multi/causal.h"
 
+/* The message types. message.c describes their purpose and encoding. */
 enum causal_kind {
     CAUSAL_ENTRIES = 1,
     CAUSAL_BEAT,
@@ -26,21 +29,27 @@ enum causal_kind {
     CAUSAL_CUT,
 };
 
-/* One entry that somebody lacks, and since when.  As soon as it has come, one of the next writer is
- * watched: so one that never comes is found, however much else does. */
+/* Tracks one change that a site is missing, and since when. Once that change arrives, a
+ * missing change of the next writer is tracked. This rotation detects a writer whose
+ * changes never arrive, even while other writers' changes keep arriving. */
 struct causal_lag {
-    struct dot dot; /* n 0: nothing is lacking */
+    struct dot dot; /* The missing change; n is 0 if nothing is missing. */
     struct instant since;
 };
 
-/* Where the log is read for a site. */
+/* The state of a peer's send cursor, the position in the local log from which entries are
+ * sent to that peer. */
 enum causal_cursor {
-    CAUSAL_WAITS = 0, /* for its vector */
-    CAUSAL_LOST,      /* it is to be set by that vector */
+    CAUSAL_WAITS = 0, /* Waiting for a BEAT with the peer's version vector. */
+    CAUSAL_LOST, /* The position must be recomputed from the peer's version vector. */
     CAUSAL_SET,
-    CAUSAL_BEYOND, /* the log does not go back so far; looked at again each turn */
+    /* The peer needs entries that the log no longer has. This is checked again in every
+     * event loop iteration. */
+    CAUSAL_BEYOND,
 };
 
+/* A run of entries that were sent but not yet acknowledged: the last dot and the total
+ * size. */
 struct causal_flight {
     struct dot last;
     uint64_t bytes;
@@ -51,52 +60,66 @@ struct causal_peer {
     bool up;
     struct instant heard;
 
-    /* as it has told */
-    uint64_t start;       /* 0: nothing yet */
-    uint64_t starts;      /* see causal_starts() */
-    uint64_t members;     /* version of its list */
-    struct vector vector; /* on its disk */
-    struct vector more;   /* on its way there */
+    /* What the peer has reported. */
+    uint64_t start;  /* The peer's incarnation id, or 0 before its first BEAT. */
+    uint64_t starts; /* The peer's value of causal_starts(). */
+    /* The version of the peer's member list, or 0 if the peer is not ready or its clock
+     * is too far ahead. */
+    uint64_t members;
+    struct vector vector; /* The version vector of the peer's durable entries. */
+    /* The version vector of entries that the peer has logged but not synced. */
+    struct vector more;
 
-    struct causal_lag lacks;  /* what is here and not there */
-    struct causal_lag brings; /* what is there and not here */
-    bool cut;                 /* ... and its log does not go back to that */
-    bool passed;              /* the mark */
+    struct causal_lag lacks;  /* A change that is durable here and missing on the peer. */
+    struct causal_lag brings; /* A change that the peer has and that is missing here. */
+    /* True if the peer replied CUT: its log no longer has what is missing here. */
+    bool cut;
+    /* True if the peer has confirmed the current stability mark (settled.c). */
+    bool passed;
 
-    /* what is sent to it */
+    /* The state of sending to the peer. */
     enum causal_cursor cursor;
     struct log_index next;
-    struct causal_flight flight[2]; /* the older part, closed, and the newer */
-    struct instant lost_at;         /* then what is in flight counts as lost */
-    struct instant asked_until;     /* until then it gets others' entries too */
-    bool answer;                    /* it waits for a BEAT */
-    struct instant beat_at;         /* no sooner is it asked for one */
+    /* The unacknowledged entries, as two runs. New entries extend the second run while
+     * the first waits for its acknowledgement. */
+    struct causal_flight flight[2];
+    struct instant lost_at; /* When to assume that the entries in flight were lost. */
+    /* Until this time the peer also gets entries written by other sites, because it sent
+     * ASK. */
+    struct instant asked_until;
+    bool answer; /* True if a BEAT must be sent to the peer in this iteration. */
+    struct instant beat_at; /* The earliest time to request another BEAT from the peer. */
     uint64_t bytes_sent;
 };
 
-/* An entry on its way to the disk. */
+/* A logged entry that is not durable yet, with the dot of its last change. */
 struct causal_fresh {
     struct log_index index;
     struct dot dot;
 };
 
-/* A stretch of the log, up to the next one. */
+/* A range of the log, from index `from` up to the next span. See spans.c. */
 struct causal_span {
     struct log_index from;
-    struct vector grew; /* what is in it */
+    struct vector grew; /* The highest dot of each writer in the span. */
 };
 
-/* An entry that came too early. */
+/* A buffered entry that arrived before its causal dependencies, or that the take()
+ * callback declined. */
 struct causal_aside {
     struct dot dot;
     struct bytes payload;
-    struct block *block; /* that it lies in */
+    struct block *block; /* The block that owns the payload. */
 };
 
-/* While this site is not ready only `vector` counts: it is what it joins with. */
+/* The stability mark: a clock value and log position that are waiting to become causally
+ * stable (settled.c). A new site that is not ready uses only `is_set` and `vector`, which
+ * is then the version vector that the site must reach. */
 struct causal_mark {
     bool is_set;
-    bool is_kept; /* all have passed it, and `vector` is what they had then */
+    /* True once all peers have confirmed the mark. `vector` then includes the peers'
+     * version vectors at that time. */
+    bool is_kept;
     int64_t clock;
     struct log_index index;
     struct vector vector;
@@ -108,120 +131,161 @@ struct causal {
     struct instant now;
     bool has_begun;
 
-    /* the log */
+    /* The local log. */
     struct log_index last, durable;
     struct vector vector, on_disk;
     struct writers writers;
     struct causal_fresh *fresh;
     uint32_t n_fresh, fresh_cap;
-    struct log_index first; /* that there is */
-    struct log_index saved; /* where the last checkpoint was */
-    struct vector before;   /* what was seen where the spans begin */
+    struct log_index first; /* The first index that is still in the log. */
+    struct log_index saved; /* The log index of the last checkpoint. */
+    struct vector before;   /* The version vector of all entries before the first span. */
     struct causal_span *spans;
     uint32_t n_spans, spans_cap;
 
-    /* time, in microseconds */
-    int64_t time;  /* the highest of all that is logged */
-    int64_t clock; /* the highest that was told */
+    /* The hybrid logical clock, in microseconds. */
+    int64_t time; /* The highest timestamp of any logged entry. */
+    /* The highest clock value announced in a BEAT or used for a stability mark. Later
+     * local writes get higher timestamps. */
+    int64_t clock;
 
-    /* own writes */
-    uint64_t writer;              /* of this life; 0: it has not written yet */
-    uint64_t drawn;               /* it will be this one ... */
-    uint64_t last_writer;         /* ... or this server's last one */
-    struct log_index own_durable; /* of the last durable entry of `writer` */
-    struct dot stamped;           /* given out, and not logged yet */
-    struct vector grew;           /* what others wrote since the last own write */
+    /* Local writes. */
+    uint64_t writer; /* This incarnation's writer id, or 0 before its first write. */
+    uint64_t drawn;  /* A new random writer id, used if last_writer cannot be reused. */
+    /* The writer id of this server's most recent entry in the log. */
+    uint64_t last_writer;
+    /* The log index of the last durable entry of `writer`. */
+    struct log_index own_durable;
+    /* The dot issued by causal_stamp() and not yet logged; n is 0 if there is none. */
+    struct dot stamped;
+    /* The remote changes logged since the last local write. They are the dependencies of
+     * the next local write. */
+    struct vector grew;
 
-    /* other sites */
-    uint64_t members; /* the list's version; 0: there is none yet */
+    /* Membership. */
+    uint64_t members; /* The version of the member list, or 0 if none is known yet. */
     bool ready;
     struct causal_peer *peers;
     uint32_t n_peers;
 
-    /* what comes */
+    /* Receiving. */
     struct causal_aside *aside;
     uint32_t n_aside, aside_cap;
     uint64_t aside_bytes;
-    struct vector read, read_too; /* messages are read into these */
-    uint32_t asked;               /* the peer that was asked last ... */
-    bool helps;                   /* ... and has brought something since */
-    struct instant ask_at;        /* no sooner is anybody asked */
+    /* Scratch vectors for decoding and encoding messages. */
+    struct vector read, read_too;
+    uint32_t asked; /* The index in `peers` of the last peer that was sent ASK. */
+    bool helps; /* True if that peer has relayed another site's entry since the ASK. */
+    struct instant ask_at; /* The earliest time for the next ASK. */
     uint64_t ask_wait_ns;
     bool progressed;
     struct server_id early;
 
     struct causal_mark mark;
-    struct instant mark_at; /* no sooner is there another */
+    struct instant mark_at; /* The earliest time to set the next stability mark. */
     struct settled settled;
 
-    /* the turn */
-    struct vector untold;   /* of on_disk, since the last SEEN */
-    struct instant seen_at; /* no sooner is there another */
-    struct log_index load;  /* entries from here on are to be read back; 0: none */
-    bool load_out;          /* ... and are asked for */
+    /* Output of the current event loop iteration. */
+    /* Changes that became durable and must be acknowledged in the next SEEN. */
+    struct vector untold;
+    struct instant seen_at; /* The earliest time for the next SEEN. */
+    struct log_index load;  /* The first log index to read back from disk, or 0. */
+    bool load_out;          /* True if the caller has been asked to read from `load`. */
     uint64_t wake;
     struct buf text;
-    struct causal_msg *msgs; /* bodies as offsets into `text` until they are given */
+    /* Outgoing messages. Each body pointer holds an offset into `text` until the messages
+     * are handed to the caller. */
+    struct causal_msg *msgs;
     uint32_t n_msgs, msgs_cap;
 };
 
-/* The entries that a site is to get: this server's, or all. */
+/* Returns true if entries of `writer` should be sent to peer `p`. A site normally sends
+ * only the entries that its own server wrote, but sends all entries to a peer that has
+ * recently sent ASK. */
 static inline bool causal_is_for(const struct causal *c, const struct causal_peer *p,
                                  uint64_t writer)
 {
     return writer >> 32 == c->config.self.v || c->now.ns < p->asked_until.ns;
 }
 
-/* Too far ahead of the wall clock to be believed. */
+/* Returns true if timestamp `time` is too far ahead of the wall clock to be accepted. */
 static inline bool causal_is_early(const struct causal *c, int64_t time, struct wall wall)
 {
     return time > wall.ms * 1000 + c->config.ahead_us_max;
 }
 
-/* causal.c */
+/* --- causal.c --- */
+/* Returns the peer with this server id, or NULL if there is none. */
 struct causal_peer *causal_peer_find(const struct causal *c, struct server_id id);
-/* Else the turn's end is wanted again then. */
+/* Returns true if time `at_ns` has been reached. Otherwise requests a wakeup at that time
+ * and returns false. */
 bool causal_due(struct causal *c, uint64_t at_ns);
-/* A message of the turn: a part of c->text, and behind it `far` if there is one. */
+/* Queues a message to peer `p`. Its body is the `len` bytes at offset `at` of c->text,
+ * followed by the payload `far` if that is not NULL. */
 void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
                  const struct far *far);
 
-/* stamp.c */
+/* --- stamp.c --- */
+/* Decodes the stamp of a whole log entry, like stamp_decode(). Returns false if the stamp
+ * is missing or malformed. */
 MUST_USE bool causal_read_stamp(struct bytes payload, struct vector *grew,
                                 struct stamp *out);
-struct dot causal_dot_of(struct bytes payload); /* of the own log */
+/* Returns the dot of an entry from the local log, which must have a valid stamp. */
+struct dot causal_dot_of(struct bytes payload);
 
-/* spans.c */
+/* --- spans.c --- */
+/* Appends an empty span that starts at log index `from`, and returns the span. */
 struct causal_span *causal_span_new(struct causal *c, struct log_index from);
+/* Adds a durable entry to the last span, or starts a new span for the entry. */
 void causal_reach_grows(struct causal *c, struct log_index index, struct dot dot);
-/* Something of `v` that it is to get. */
+/* Returns true if `v` contains a change that peer `p` is missing and that this site
+ * should send. */
 bool causal_lacks(const struct causal *c, const struct causal_peer *p,
                   const struct vector *v);
-/* The first entry from `from` on that may be for it. */
+/* Returns the first log index, at or after `from`, that may hold an entry to send to peer
+ * `p`. Returns durable + 1 if there is none. */
 struct log_index causal_first_for(const struct causal *c, const struct causal_peer *p,
                                   struct log_index from);
 
-/* checkpoint.c */
+/* --- checkpoint.c --- */
+/* Restores the state written by causal_save(). Returns false if `saved` is malformed. */
 MUST_USE bool causal_load(struct causal *c, struct bytes saved, struct log_index base);
 
-/* send.c */
+/* --- send.c --- */
+/* Queues at most one ENTRIES message for each connected peer. */
 void causal_send(struct causal *c);
-/* Its vector has grown. */
+/* Releases the entries in flight that the peer's updated version vector acknowledges. */
 void causal_send_heard(struct causal *c, struct causal_peer *p);
-bool causal_send_all(struct causal *c, struct causal_peer *p); /* it has asked */
+/* Handles ASK: sends the peer the missing entries of all writers for the next three
+ * seconds. Always returns true. */
+bool causal_send_all(struct causal *c, struct causal_peer *p);
 
-/* receive.c */
+/* --- receive.c --- */
+/* Handles the body of an ENTRIES message by delivering or buffering each entry. Returns
+ * false if the message is malformed. */
 MUST_USE bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in,
                           struct block *block, struct wall wall);
-void causal_take_none(struct causal *c); /* of those that were kept aside */
+/* Discards all buffered entries. */
+void causal_take_none(struct causal *c);
 
-/* message.c */
+/* --- message.c --- */
+/* Returns the sum of the incarnation ids of all sites, as far as this site knows them. */
 uint64_t causal_starts(const struct causal *c);
-int64_t causal_clock(struct causal *c, struct wall wall); /* it never goes back */
+/* Advances the site's clock to the wall clock and returns it, in microseconds. The result
+ * never decreases. */
+int64_t causal_clock(struct causal *c, struct wall wall);
+/* Queues the SEEN, ASK and BEAT messages that are due. Sets *cut to a site if a state
+ * transfer from that site is needed. */
 void causal_tell(struct causal *c, struct wall wall, struct server_id *cut);
 
-/* settled.c */
-bool causal_settle(struct causal *c, struct wall wall, bool forgets); /* it has risen */
+/* --- settled.c --- */
+/* Runs the causal stability protocol. Returns true if c->settled has advanced. */
+bool causal_settle(struct causal *c, struct wall wall, bool forgets);
+/* Checks whether a BEAT from peer `p` confirms the stability mark. The BEAT's vectors
+ * must be in c->read and c->read_too. */
 void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock);
+/* Returns true if a BEAT from peer `p` is needed, to confirm the stability mark or to
+ * give a new site its catch-up target. */
 bool causal_settle_waits(const struct causal *c, const struct causal_peer *p);
+/* Returns true if this site is not ready yet but has reached its catch-up target. */
 bool causal_has_joined(const struct causal *c);

@@ -1,13 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The core, as a checkpoint keeps it:
+/* Saves and restores the state of a MODE multi site's (replica's) replication core in a
+ * checkpoint. The encoding is:
  *
- *   i64 highest time, i64 clock, u64 last own writer
- *   varint n, the writers in the order of their places: u64 writer, varint n before the spans
- *   varint n, the spans of the log: varint index of the first entry, vector grew
+ *    i64 highest timestamp, i64 clock, u64 this server's last writer id
+ *    varint count, then for each writer in index order:
+ *        u64 writer, varint its last sequence number before the first span
+ *    varint count, then for each span of the log:
+ *        varint index of the span's first entry, vector `grew`
  *
- * A writer costs 9 to 13 bytes, and in each span in which it wrote as much again.  With five sites
- * that is 1 to 3 KB.  Thousands of writers are some ten KB, as the vector has to be there; but a start
- * brings a new one only if it could not ask the others (M2). */
+ * A writer costs 9 to 13 bytes, plus the same again for each span in which it wrote. Five
+ * sites need 1 to 3 KB. Thousands of writers would need tens of KB, but a restart adds a
+ * writer only if the site could not check with its peers before its first write (M2). */
 #include "replication/multi/causal_state.h"
 
 void causal_save(struct causal *c, struct buf *out)
@@ -15,7 +18,8 @@ void causal_save(struct causal *c, struct buf *out)
     buf_put_u64(out, (uint64_t)c->time);
     buf_put_u64(out, (uint64_t)c->clock);
     buf_put_u64(out, c->last_writer);
-    buf_put_varint(out, c->on_disk.n); /* they have the first places */
+    /* Writers with durable entries have the lowest indexes. */
+    buf_put_varint(out, c->on_disk.n);
     for (uint32_t i = 0; i < c->on_disk.n; i++) {
         buf_put_u64(out, c->writers.at[i]);
         buf_put_varint(out, vector_of(&c->before, c->writers.at[i]));
@@ -75,7 +79,8 @@ bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
     return c->vector.n == c->writers.n;
 }
 
-/* Of its log only what comes behind `base` can be read: nobody has the entries of both. */
+/* Entries up to `base` cannot be sent from the new core, because the local log does not
+ * contain the entries that came with the other site's checkpoint. */
 struct causal *causal_joined(const struct causal *a, const struct causal *b,
                              struct log_index base)
 {

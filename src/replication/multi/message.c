@@ -1,19 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The messages between sites, beside entries.  The first byte of a message is its kind; then:
+/* The messages between the sites (replicas) of a MODE multi shard. This file dispatches
+ * all messages and implements all but ENTRIES. The first byte of a message is its kind,
+ * and the rest is as follows:
  *
- *   ENTRIES  blob payload, as often as there is one
- *   BEAT     u8 1: answer with another, u64 start, u64 sum of the starts of all members as they are
- *            known, varint version of the member list (0: the sender is not ready), i64 clock, vector
- *            on disk, vector of what is on its way there
- *   SEEN     vector: what changed of that on disk
- *   ASK      vector on disk
- *   CUT
+ *    ENTRIES  Log entries: one blob per entry.
+ *    BEAT     The sender's full status (a heartbeat):
+ *               u8      1 if the receiver must reply with a BEAT
+ *               u64     the sender's incarnation id
+ *               u64     the sum of all sites' incarnation ids, as known to the sender
+ *               varint  the version of the member list; 0 if the sender is not ready
+ *               i64     the sender's clock
+ *               vector  the durable entries
+ *               vector  the entries that are logged but not yet durable
+ *    SEEN     An acknowledgement: the changed part of the durable version vector.
+ *    ASK      A request for missing entries of any writer: the durable version vector.
+ *    CUT      No fields. The sender's log no longer has entries that the receiver needs.
  *
- * A site that has heard all from the others, and they from it, says nothing.  If it is in doubt it
- * beats, and gets an answer. */
+ * BEAT messages are not periodic. A site requests a BEAT from a peer after connecting,
+ * when the peer has been missing an entry for beat_ns, or when causal stability needs
+ * one. */
 #include "replication/multi/causal_state.h"
 
-enum { ASK_WAIT_MAX = 8 }; /* times resend_ns, if asking does not help */
+/* While ASK brings no entries, its interval doubles up to this multiple of resend_ns. */
+enum { ASK_WAIT_MAX = 8 };
 
 static uint64_t later(uint64_t a, uint64_t b)
 {
@@ -22,8 +31,8 @@ static uint64_t later(uint64_t a, uint64_t b)
 
 /* ---- BEAT ---- */
 
-/* Two sites with the same sum know the same life of each member, and keep nothing aside of an earlier
- * one. */
+/* If two sites have the same sum, they know the same incarnation of every site. Both have
+ * then discarded any buffered entries from earlier incarnations; see start_anew(). */
 uint64_t causal_starts(const struct causal *c)
 {
     uint64_t sum = c->config.start;
@@ -57,7 +66,7 @@ static void say_beat(struct causal *c, struct causal_peer *p, struct wall wall, 
     causal_post(c, p, at, c->text.len - at, NULL);
 }
 
-/* The time at which an answer of it is wanted. */
+/* Returns when to request a BEAT from peer `p`, or UINT64_MAX if none is needed. */
 static uint64_t beat_due(const struct causal *c, const struct causal_peer *p)
 {
     if (p->cursor == CAUSAL_WAITS || causal_settle_waits(c, p)) return p->beat_at.ns;
@@ -77,7 +86,8 @@ static void say_beats(struct causal *c, struct wall wall)
     }
 }
 
-struct beat { /* its vectors are in c->read and c->read_too */
+/* A decoded BEAT. Its two version vectors are stored in c->read and c->read_too. */
+struct beat {
     uint8_t asks;
     uint64_t start, starts, members, clock;
 };
@@ -91,8 +101,12 @@ static bool get_beat(struct causal *c, struct cursor *in, struct beat *out)
            cursor_left(in) == 0;
 }
 
-/* It may have lost some of what it told.  So nobody waits for that any more, nor may it still come from
- * here (M13).  All others are told that this is known. */
+/* Handles a new incarnation of peer `p`. The peer may have lost entries that it had
+ * reported, for example by a restore from backup. Its version vector and the stability
+ * mark are therefore reset, so that this site does not wait forever for those entries.
+ * Buffered entries are discarded too, so that a lost entry cannot reappear from here
+ * (M13). Every peer then gets a BEAT, which shows that this site knows the new
+ * incarnation. */
 static void start_anew(struct causal *c, struct causal_peer *p, uint64_t start)
 {
     p->start = start;
@@ -105,7 +119,9 @@ static void start_anew(struct causal *c, struct causal_peer *p, uint64_t start)
         c->peers[i].answer = true;
 }
 
-/* One whose clock is too far ahead counts as if it did not follow. */
+/* Processes the clock and member list version in a BEAT. A peer whose clock is too far
+ * ahead is treated as having a different member list, so it cannot confirm a stability
+ * mark. */
 static void on_clock(struct causal *c, struct causal_peer *p, const struct beat *b,
                      struct wall wall)
 {
@@ -114,8 +130,9 @@ static void on_clock(struct causal *c, struct causal_peer *p, const struct beat 
 
     p->members = is_early ? 0 : b->members;
     if (is_early) c->early = p->id;
-    /* A new site begins no earlier than the one whose data it has: others have settled without it,
-     * by their clocks (M14). */
+    /* A new site advances its clock to the peers' clocks. The other sites have removed
+     * tombstones up to those times without waiting for the new site, so its writes must
+     * not have older timestamps (M14). */
     if (!c->ready && !is_early && clock > c->clock) c->clock = clock;
     causal_settle_heard(c, p, clock);
 }
@@ -145,7 +162,8 @@ static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in,
 
 /* ---- SEEN ---- */
 
-/* The first one leaves at once, the next ones together. */
+/* Sends SEEN to all connected peers if there is something to acknowledge. The first SEEN
+ * after a pause is sent immediately; later acknowledgements are batched for seen_ns. */
 static void say_seen(struct causal *c)
 {
     const size_t at = c->text.len;
@@ -162,8 +180,10 @@ static void say_seen(struct causal *c)
 
 /* ---- ASK and CUT ---- */
 
-/* One that has had something for a while that does not come.  One that helps goes on; else it is the
- * next one's turn.  If all their logs are cut, a state is needed. */
+/* Returns the peer to send ASK to, or NULL if no ASK is due. A peer qualifies if it has
+ * had an entry for ask_ns that is still missing here. The peer that is already relaying
+ * entries is preferred; otherwise peers are tried round-robin. A qualifying peer that has
+ * replied CUT is stored in *cut instead, as a source for a state transfer. */
 static struct causal_peer *find_helper(struct causal *c, struct server_id *cut)
 {
     bool lacks = false;
@@ -192,7 +212,9 @@ static void say_ask(struct causal *c, struct server_id *cut)
     if (c->helps) c->ask_wait_ns = c->config.resend_ns;
     c->ask_at.ns = c->now.ns + c->ask_wait_ns;
     if (c->ask_wait_ns < ASK_WAIT_MAX * c->config.resend_ns) c->ask_wait_ns *= 2;
-    if (p == NULL || c->helps) /* then others' logs may do, too */
+    /* Forget earlier CUT replies. Every peer has been tried or new entries have arrived,
+     * so the peers' logs are worth trying again. */
+    if (p == NULL || c->helps)
         for (uint32_t i = 0; i < c->n_peers; i++)
             c->peers[i].cut = false;
     c->helps = false;
@@ -204,7 +226,7 @@ static void say_ask(struct causal *c, struct server_id *cut)
     causal_post(c, p, at, c->text.len - at, NULL);
 }
 
-/* ---- all of it ---- */
+/* ---- entry points ---- */
 
 void causal_tell(struct causal *c, struct wall wall, struct server_id *cut)
 {
@@ -221,7 +243,7 @@ static bool get_vector(struct causal *c, struct cursor *in)
 static bool on_cut(struct causal *c, struct causal_peer *p)
 {
     p->cut = true;
-    c->ask_at = c->now; /* the next one */
+    c->ask_at = c->now; /* Ask the next peer immediately. */
     return true;
 }
 
@@ -235,7 +257,9 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
     c->now = now;
     c->stamped.n = 0;
     if (!get_u8(&in, &kind) || kind < CAUSAL_ENTRIES || kind > CAUSAL_CUT) return false;
-    if (p == NULL) /* it is no member: what it writes now comes too late (M13) */
+    /* The sender is not a member. Ignore its entries, which could be older than
+     * tombstones that have already been removed (M13). */
+    if (p == NULL)
         return !c->config.bug_removed || kind != CAUSAL_ENTRIES ||
                causal_take(c, NULL, &in, block, wall);
     p->heard = now;

@@ -1,12 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Entries of other sites arrive.
+/* Receives entries from the other sites (replicas) of a MODE multi shard and delivers
+ * them in causal order.
  *
- * One that comes before something that its writer had seen is kept aside, and tried again as others
- * are taken.  One that finds no room there is dropped: this site then lacks it, and asks for it. */
+ * An entry that arrives before its dependencies is buffered ("put aside") and retried
+ * after each ENTRIES message. If the buffer is full, the entry is dropped. This site
+ * later notices that the entry is missing and requests it with ASK. */
 #include "replication/multi/causal_state.h"
 
-enum { ASIDE_COST = 256 }; /* of one entry, beside its payload */
+/* The bytes charged per buffered entry in addition to its payload. */
+enum { ASIDE_COST = 256 };
 
+/* Returns true if the entry is its writer's next one and all its dependencies have been
+ * delivered (M4). */
 static bool may_come(const struct causal *c, const struct stamp *s)
 {
     if (!c->config.bug_no_holes && !vector_next(&c->vector, s->dot)) return false;
@@ -18,18 +23,19 @@ static bool may_come(const struct causal *c, const struct stamp *s)
 static bool take(struct causal *c, const struct causal_entry *e)
 {
     if (!may_come(c, &e->stamp) || !c->config.take(c->config.ctx, e)) return false;
-    check(vector_sees(&c->vector, e->stamp.dot)); /* causal_logged() was called */
+    /* The callback must have called causal_logged(). */
+    check(vector_sees(&c->vector, e->stamp.dot));
     return true;
 }
 
-/* ---- aside ---- */
+/* ---- the buffer of undelivered entries ---- */
 
 static struct block *large_block(struct bytes payload, struct block *block)
 {
     return payload.len >= BLOCK_BYTES_MIN ? block : NULL;
 }
 
-/* The place of a dot, or where it would be. */
+/* Returns the position of `dot` in the buffer, or the position at which to insert it. */
 static uint32_t place_of(const struct causal *c, struct dot dot)
 {
     uint32_t from = 0, to = c->n_aside;
@@ -82,7 +88,8 @@ void causal_take_none(struct causal *c)
     drop(c, 0, c->n_aside);
 }
 
-/* False: it is still too early. */
+/* Tries to deliver a buffered entry. Returns true if the entry was delivered, now or
+ * earlier, and can leave the buffer. */
 static bool try_again(struct causal *c, const struct causal_aside *a)
 {
     struct causal_entry e = {.payload = a->payload,
@@ -94,7 +101,8 @@ static bool try_again(struct causal *c, const struct causal_aside *a)
     return take(c, &e);
 }
 
-/* Of each writer only the first one can be next. */
+/* Delivers buffered entries until no more can be delivered. A writer's entries must be
+ * delivered in sequence, so each pass skips to the next writer at the first failure. */
 static void take_aside(struct causal *c)
 {
     bool again = c->n_aside > 0;
@@ -114,9 +122,10 @@ static void take_aside(struct causal *c)
     }
 }
 
-/* ---- a message ---- */
+/* ---- handling an ENTRIES message ---- */
 
-/* It passes on what others have written. */
+/* Records that the peer that received our ASK is relaying other sites' entries, and makes
+ * sure that the ASK is renewed before the relaying period ends. */
 static void on_help(struct causal *c)
 {
     const uint64_t again = c->now.ns + c->config.resend_ns;
@@ -131,14 +140,17 @@ static void on_entry(struct causal *c, struct causal_peer *p,
     const struct dot dot = e->stamp.dot;
     const uint32_t server = (uint32_t)(dot.writer >> 32);
 
-    if (p != NULL) vector_raise(&p->vector, stamp_last(&e->stamp)); /* without holes */
+    /* The sender has this entry, and therefore all earlier entries of its writer. */
+    if (p != NULL) vector_raise(&p->vector, stamp_last(&e->stamp));
     if (vector_sees(&c->vector, dot)) {
-        /* Its sender may not have heard that it is here. */
+        /* The entry is a duplicate. Acknowledge it again, because the sender may have
+         * missed the first SEEN. */
         vector_raise(&c->untold,
                      (struct dot){dot.writer, vector_of(&c->on_disk, dot.writer)});
         return;
     }
-    if (dot.writer == c->writer) return; /* nobody else knows what it will write */
+    /* An unknown entry with our own current writer id cannot be genuine. */
+    if (dot.writer == c->writer) return;
     if (causal_is_early(c, e->stamp.time, wall)) {
         c->early.v = server;
         return;

@@ -1,30 +1,37 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Entries for other sites, as they lie in the log.
+/* Sends log entries to the other sites (replicas) of a MODE multi shard.
  *
- * Each site has a cursor in it.  Most of the time all cursors stand at the same entry, and one body
- * serves them all.  A cursor is set by the vector that its site has told; what is lost on the way is
- * seen by that site, which asks for it. */
+ * Each peer has a cursor in the local log, which is initially computed from the peer's
+ * version vector. Usually all cursors are at the same entry, so one encoded message
+ * serves all peers. The sender has no retransmission timer. A peer that misses an entry
+ * notices the gap in the version vectors and sends ASK. */
 #include "replication/multi/causal_state.h"
 
 enum {
-    TURN_ENTRIES = 4096,     /* looked at for one site in one turn */
-    LOST_NS_PER_BYTE = 1000, /* 1 MB/s: by then the slowest link has brought it */
+    /* Maximum log entries examined per peer and event loop iteration. */
+    TURN_ENTRIES = 4096,
+    /* Entries in flight count as lost after this time per byte, which allows for a link
+     * as slow as 1 MB/s. */
+    LOST_NS_PER_BYTE = 1000,
 };
 
 #define ASKED_NS (3 * SEC_NS)
 
-/* One message; `from` to `next` were looked at for it. */
+/* One ENTRIES message, built from the log entries from index `from` to just before
+ * `next`. */
 struct parcel {
     struct log_index from, next;
-    size_t at, len; /* in the text of the turn */
+    size_t at, len; /* The position of the message in c->text. */
     struct far far;
-    struct dot first, last; /* n 0: it is empty */
+    /* The dots of the first and last entry; n is 0 if the message is empty. */
+    struct dot first, last;
     uint64_t bytes;
-    bool
-        is_plain; /* good for all that stand at `from`, ask for nothing and lack `first` */
+    /* True if the message can be reused for any peer whose cursor is at `from`, that has
+     * not sent ASK, and that is missing `first`. */
+    bool is_plain;
 };
 
-/* ---- what is on its way ---- */
+/* ---- entries in flight ---- */
 
 static uint64_t in_flight(const struct causal_peer *p)
 {
@@ -56,9 +63,10 @@ void causal_send_heard(struct causal *c, struct causal_peer *p)
     }
 }
 
-/* ---- where a cursor stands ---- */
+/* ---- positioning a peer's cursor ---- */
 
-/* One that asks again goes on where it is, unless all that was sent has come or is lost. */
+/* A repeated ASK only extends the period and leaves the cursor in place, unless all
+ * entries in flight have been acknowledged or count as lost. */
 bool causal_send_all(struct causal *c, struct causal_peer *p)
 {
     if (c->now.ns >= p->asked_until.ns || in_flight(p) == 0 || c->now.ns >= p->lost_at.ns)
@@ -67,7 +75,10 @@ bool causal_send_all(struct causal *c, struct causal_peer *p)
     return true;
 }
 
-/* Entries that may still arrive are waited for: they would come twice, and may be large. */
+/* Sets the peer's cursor from its version vector. Returns false if sending must wait, or
+ * if the log no longer has entries that the peer needs; the peer is then sent CUT.
+ * Entries that may still be in flight are awaited first, because resending them could
+ * duplicate large transfers. */
 static bool find_place(struct causal *c, struct causal_peer *p)
 {
     if (in_flight(p) > 0 && !causal_due(c, p->lost_at.ns)) return false;
@@ -78,7 +89,9 @@ static bool find_place(struct causal *c, struct causal_peer *p)
         const size_t at = c->text.len;
         buf_put_u8(&c->text, CAUSAL_CUT);
         causal_post(c, p, at, 1, NULL);
-        p->asked_until.ns = 0; /* its log may still do for this site's own entries */
+        /* Stop relaying. The log may still go back far enough for this site's own
+         * entries. */
+        p->asked_until.ns = 0;
         cut = causal_lacks(c, p, &c->before);
     }
     p->cursor = cut ? CAUSAL_BEYOND : CAUSAL_SET;
@@ -86,9 +99,10 @@ static bool find_place(struct causal *c, struct causal_peer *p)
     return !cut;
 }
 
-/* ---- one message ---- */
+/* ---- building an ENTRIES message ---- */
 
-/* False: the message is full without it. */
+/* Adds entry `e` to the message, or skips the entry if the peer should not get it.
+ * Returns false if the message is full. */
 static bool add(struct causal *c, const struct causal_peer *p, struct parcel *parcel,
                 const struct causal_entry *e)
 {
@@ -120,8 +134,9 @@ static bool add(struct causal *c, const struct causal_peer *p, struct parcel *pa
     return true;
 }
 
-/* An entry that is on disk only.  Where nothing of a whole span is for the site, reading goes on
- * behind it. */
+/* Handles a log entry that is only on disk. If its span holds nothing that the peer
+ * needs, skips ahead and returns true. Otherwise requests a read from disk and returns
+ * false. */
 static bool pass_by(struct causal *c, const struct causal_peer *p, struct parcel *parcel)
 {
     const struct log_index next = causal_first_for(c, p, parcel->next);
@@ -135,7 +150,8 @@ static bool pass_by(struct causal *c, const struct causal_peer *p, struct parcel
     return false;
 }
 
-/* True: there is more. */
+/* Fills the message with durable entries from the cursor onward. Returns true if more
+ * entries can be sent right away. */
 static bool fill(struct causal *c, const struct causal_peer *p, struct parcel *parcel)
 {
     const struct log_index upto = c->config.bug_before_durable ? c->last : c->durable;

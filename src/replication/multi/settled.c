@@ -1,15 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* When a site may forget (M11); tests/model/multi/settled.py is the same in Python.
+/* Causal stability in MODE multi: decides when a site (replica) may remove tombstones and
+ * expired data (M11). tests/model/multi/settled.py models the same protocol.
  *
- * 1. The site marks its clock X and its vector V.
- * 2. Each other site tells a clock after X and a vector that covers V.  That vector is kept.
- * 3. All of that has come here.
+ * A tombstone is needed for as long as an older or concurrent write can still arrive. A
+ * site rules that out in three steps:
  *
- * Now nothing can come any more that is older than X, or that has not seen V: `settled` is X.  There is
- * one mark at a time, and only while something waits to be forgotten. */
+ *   1. The site sets a "mark", which records its clock X and its version vector V.
+ *   2. The site waits until every peer has sent a BEAT with a clock after X and a version
+ *      vector that covers V. All later writes of that peer have timestamps after X and
+ *      causally follow V. The site then adds the peers' version vectors to the mark.
+ *   3. The site waits until it has all entries in the mark's vector on disk. These include
+ *      every write that a peer made before its BEAT.
+ *
+ * After step 3, no entry can arrive that is older than X or concurrent with V, so the
+ * mark becomes the stable point, c->settled. There is one mark at a time, and only while
+ * something is waiting for removal. */
 #include "replication/multi/causal_state.h"
 
-/* A new site has all that it joins with once it has what one that follows its list had (M14). */
+/* Sets the catch-up target of a new site, from the first BEAT of a ready peer with the
+ * same member list. The site has caught up once it has everything that this peer had
+ * (M14). */
 static void join(struct causal *c)
 {
     struct causal_mark *m = &c->mark;
@@ -26,13 +36,15 @@ bool causal_has_joined(const struct causal *c)
     return !c->ready && c->mark.is_set && vector_covers(&c->on_disk, &c->mark.vector);
 }
 
-/* Its BEAT alone counts: what it tells between two beats is not all that it has. */
+/* Only a BEAT can confirm the mark. Other messages carry no clock and omit the entries
+ * that the peer has logged but not yet synced. */
 void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock)
 {
     const struct causal_mark *m = &c->mark;
     const struct causal_config *bug = &c->config;
 
-    if (p->members != c->members && !bug->bug_same_members) return; /* M13 */
+    /* A peer with another member list may still accept writes of a removed site (M13). */
+    if (p->members != c->members && !bug->bug_same_members) return;
     if (!c->ready)
         join(c);
     else if (p->starts == causal_starts(c) &&
@@ -53,7 +65,8 @@ static void set_mark(struct causal *c, struct wall wall)
     m->is_set = true;
     m->is_kept = false;
     m->clock = causal_clock(c, wall);
-    /* Entries without a stamp, too: an item names whichever changed it last. */
+    /* Include log entries without a stamp, which `last` does not count. A stored item
+     * records the index of the last entry that changed it, stamped or not. */
     m->index = c->durable.v > c->last.v ? c->durable : c->last;
     m->vector.n = 0;
     vector_join(&m->vector, &c->vector);
@@ -61,7 +74,8 @@ static void set_mark(struct causal *c, struct wall wall)
         c->peers[i].passed = false;
 }
 
-/* Step 2. */
+/* Returns true if every peer has confirmed the mark, and in that case adds the peers'
+ * version vectors to the mark. This is step 2 at the top of the file. */
 static bool have_passed(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)

@@ -1,17 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How far the log reaches back, and from where on it is to be read for a site.
+/* An index of the local log of a MODE multi site (replica), used to find the entries that
+ * a lagging peer needs without reading the whole log.
  *
- * The log on disk is divided into spans.  Each knows what is in it, and `before` knows what came
- * before them all.  For one that has seen all of `before`, reading begins at the first span of which
- * it lacks something; for any other the log does not go back far enough.
+ * The durable log is divided into "spans". Each span records the highest dot of each
+ * writer that it contains (`grew`). The version vector `before` covers everything before
+ * the first span. If a peer has all of `before`, sending starts at the first span that
+ * contains an entry that the peer is missing. Otherwise the log does not go back far
+ * enough for that peer.
  *
- *              spans[0].from      spans[1].from          durable
- *     before ..    │ grew             │ grew   ...          │
- */
+ *               spans[0].from      spans[1].from          durable
+ *      before ..    │ grew             │ grew   ...          │ */
 #include "replication/multi/causal_state.h"
 
-/* Spans are joined until none is longer than this part of all that came after it.  So their number
- * grows with the logarithm of the log's length, and little is read in vain. */
+/* Two adjacent spans are merged if together they are at most 1 / SPAN_PART as long as the
+ * log after them. The number of spans is then logarithmic in the log's length, and a
+ * catch-up reads few unneeded entries compared with the entries that it sends. */
 enum { SPAN_PART = 2 };
 
 static void drop(struct causal *c, uint32_t i)
@@ -21,8 +24,10 @@ static void drop(struct causal *c, uint32_t i)
     memmove(&c->spans[i], &c->spans[i + 1], (c->n_spans - i) * sizeof *c->spans);
 }
 
-/* Between these two entries the log is likely to be cut.  It then goes back far enough for all that
- * have what is gone. */
+/* Returns true if the log is likely to be compacted at a point between indexes `a` and
+ * `b`: at the last checkpoint, the stable point or the stability mark. A span must not
+ * cross such a point. Compaction drops a partly removed span entirely, which would force
+ * a state transfer on peers that need only the span's remaining entries. */
 static bool is_border(const struct causal *c, struct log_index a, struct log_index b)
 {
     const uint64_t cuts[] = {c->saved.v, c->settled.index.v, c->mark.index.v};
@@ -34,7 +39,7 @@ static bool is_border(const struct causal *c, struct log_index a, struct log_ind
 
 static void thin_out(struct causal *c)
 {
-    if (c->spans == NULL) return; /* the first one begins */
+    if (c->spans == NULL) return; /* There are no spans yet. */
     for (uint32_t i = 0; i + 2 < c->n_spans;) {
         struct causal_span *s = &c->spans[i];
         const uint64_t after = c->durable.v - s[2].from.v;
@@ -74,7 +79,8 @@ void causal_log_begins(struct causal *c, struct log_index first)
     if (first.v <= c->first.v) return;
     c->first = first;
     causal_durable(c, (struct log_index){first.v - 1});
-    while (c->n_spans > 0 && c->spans[0].from.v < first.v) { /* all of it, or a part */
+    /* Drop every span that has lost some or all of its entries. */
+    while (c->n_spans > 0 && c->spans[0].from.v < first.v) {
         vector_join(&c->before, &c->spans[0].grew);
         drop(c, 0);
     }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes stamps, the headers that carry the dot, timestamp and causal
+ * dependencies of a MODE multi log entry. causal.h describes the layout. */
 #include "replication/multi/causal_state.h"
 
 void stamp_encode(struct buf *out, const struct stamp *s)
@@ -48,7 +50,8 @@ bool stamp_decode(struct bytes meta, struct vector *grew, struct stamp *out)
     return true;
 }
 
-/* Of the payload of a log entry: see data/effect.h. */
+/* Extracts the metadata field from the payload of a log entry (data/effect.h). Returns
+ * false if the entry has none. */
 static bool get_meta(struct bytes payload, struct bytes *meta)
 {
     struct cursor in = cursor_of(payload);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The core's knowledge, for others to read; and whether it is sound. */
+/* Status queries and invariant checks for the MODE multi replication core. A site is one
+ * server's replica of the shard. */
 #include "replication/multi/causal_state.h"
 
 struct settled causal_settled(const struct causal *c)
@@ -41,7 +42,8 @@ uint32_t causal_copies(const struct causal *c, struct dot own)
     return copies;
 }
 
-/* Changes that `has` has and `lacks` lacks. */
+/* Returns the number of changes that the version vector `has` covers and `lacks` does
+ * not. */
 static uint64_t count(const struct vector *has, const struct vector *lacks)
 {
     uint64_t sum = 0;

@@ -269,7 +269,7 @@ struct request *backup_round(struct server *s, struct group_id group)
     return r;
 }
 
-static void tell_ended(struct server *s, struct client_ctx *c)
+static void reply_timed_out(struct server *s, struct client_ctx *c)
 {
     client_ctx_error(s, c,
                      "ERR the copy was ended: for a minute nothing was asked of it, or "
@@ -292,7 +292,7 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
         return;
     }
     if (c->backup != NULL && c->backup->ended && c->backup->n_parts > 0) {
-        tell_ended(s, c); /* a new copy would not fit those that were taken */
+        reply_timed_out(s, c); /* a new copy would not fit those that were taken */
         return;
     }
     backup_end(s, c);
@@ -322,7 +322,7 @@ static void next(struct server *s, struct client_ctx *c)
         return;
     }
     if (b->ended) {
-        tell_ended(s, c);
+        reply_timed_out(s, c);
         return;
     }
     if (!mem_room(s->mem, 2 * GIVEN_BYTES)) {

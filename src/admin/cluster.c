@@ -19,15 +19,15 @@
 /* ---- who has which slots ---- */
 
 /* The answer for one connection. */
-struct told {
+struct slot_view {
     struct server *s;
     bool away;        /* clients are steered away from this server */
     struct deal deal; /* n == 0: masters are those that lead the shards of `default` */
 };
 
-static struct told told_now(struct server *s)
+static struct slot_view current_view(struct server *s)
 {
-    struct told t = {.s = s, .away = steer_away_from(s, admin_default_shard(s, 0))};
+    struct slot_view t = {.s = s, .away = steer_away_from(s, admin_default_shard(s, 0))};
 
     if (present_to(s, s->admin->asking).deals) present_deal(s, &t.deal);
     return t;
@@ -41,7 +41,7 @@ struct part {
 };
 
 /* The i-th; false past the last. */
-static bool part_of(const struct told *t, uint32_t i, struct part *out)
+static bool part_of(const struct slot_view *t, uint32_t i, struct part *out)
 {
     if (t->deal.n > 0) {
         if (i >= t->deal.n) return false;
@@ -56,7 +56,7 @@ static bool part_of(const struct told *t, uint32_t i, struct part *out)
     return true;
 }
 
-static uint32_t parts_of(const struct told *t)
+static uint32_t parts_of(const struct slot_view *t)
 {
     struct part part;
     uint32_t n = 0;
@@ -94,7 +94,7 @@ static uint64_t epoch_of_deal(struct server *s, const struct deal *d)
 }
 
 /* Greater for each new leader, and the same at every server that hears of it. */
-static uint64_t epoch(const struct told *t)
+static uint64_t epoch(const struct slot_view *t)
 {
     struct server *s = t->s;
     if (t->deal.n > 0) return epoch_of_deal(s, &t->deal);
@@ -108,7 +108,7 @@ static uint64_t epoch(const struct told *t)
     return gs->shard != NULL ? shard_term(gs->shard).v : gs->route->hint_term.v;
 }
 
-static void node_slots(const struct told *t, struct server_id id, struct buf *out)
+static void node_slots(const struct slot_view *t, struct server_id id, struct buf *out)
 {
     struct part part;
 
@@ -140,7 +140,7 @@ static bool reads_names(const struct server *s, struct client_ctx *c)
     return c->reads_names;
 }
 
-static void node(const struct told *t, const struct meta_server *server,
+static void node(const struct slot_view *t, const struct meta_server *server,
                  struct server_id master, bool with_name, struct buf *out)
 {
     const struct server *s = t->s;
@@ -168,7 +168,7 @@ static void node(const struct told *t, const struct meta_server *server,
     buf_free(&slots);
 }
 
-static void nodes(const struct told *t, struct reply *r)
+static void nodes(const struct slot_view *t, struct reply *r)
 {
     struct server *s = t->s;
     const struct meta_shard *shard = admin_default_shard(s, 0);
@@ -195,7 +195,7 @@ static struct server_id leads(const struct server *s, const struct meta_shard *s
 }
 
 /* Slots are ok that somebody leads, whoever is told to be their master. */
-static void info(const struct told *t, struct reply *r)
+static void info(const struct slot_view *t, struct reply *r)
 {
     struct server *s = t->s;
     struct buf text = buf_new(s->mem);
@@ -242,7 +242,7 @@ static void slot_node(const struct server *s, struct server_id id, struct reply 
 }
 
 /* Clients read from the replicas that are named here, and wait for those that are down. */
-static void slots(const struct told *t, struct reply *r)
+static void slots(const struct slot_view *t, struct reply *r)
 {
     struct part part;
 
@@ -279,8 +279,8 @@ static uint64_t offset_of(const struct server *s, const struct meta_shard *shard
 }
 
 /* Where slots are dealt out, positions are those of the first shard. */
-static void shard_node(const struct told *t, const struct part *part, struct server_id id,
-                       struct reply *r)
+static void shard_node(const struct slot_view *t, const struct part *part,
+                       struct server_id id, struct reply *r)
 {
     const struct server *s = t->s;
     const struct meta_shard *shard = part->shard != NULL ? part->shard
@@ -307,7 +307,7 @@ static void shard_node(const struct told *t, const struct part *part, struct ser
     reply_bulk_str(r, steer_offers(s, t->away, id) ? "online" : "fail");
 }
 
-static void shards(const struct told *t, struct reply *r)
+static void shards(const struct slot_view *t, struct reply *r)
 {
     struct part part;
 
@@ -331,7 +331,7 @@ void admin_cluster(struct server *s, const struct command *command,
                    const struct bytes *args, struct reply *r)
 {
     const struct meta_shard *shard = admin_default_shard(s, 0);
-    const struct told t = told_now(s);
+    const struct slot_view t = current_view(s);
     char text[ADMIN_NODE_ID_MAX];
 
     if (shard != NULL) request_ask_leader(s, shard->group);

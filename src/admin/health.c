@@ -11,7 +11,7 @@
 
 enum { NAMES_SHOWN = 3, NAMES_TEXT = (NAMES_SHOWN + 1) * (META_NAME_MAX + 2) };
 
-static bool is_damaged_alone(struct bytes problem)
+static bool is_unrepairable(struct bytes problem)
 {
     return bytes_equal(problem, bytes_of_str(refusal_text(SHARD_DAMAGED)));
 }
@@ -23,7 +23,7 @@ struct servers {
     uint32_t n;
 };
 
-struct around { /* what is known of a shard */
+struct shard_view { /* what is known of a shard */
     const struct server *server;
     const struct gather *gather;
     const struct meta_shard *shard;
@@ -34,14 +34,14 @@ struct around { /* what is known of a shard */
     struct server_id leader;
     /* Of the voters that decide, and of those: those that said nothing, and those that
      * can't take part. */
-    struct servers voters, silent, ailing;
-    struct bytes ails; /* the first of these */
+    struct servers voters, unreachable, impaired;
+    struct bytes impairment; /* the first of these */
     struct raft_rules rules;
     uint32_t need;        /* voters without which nothing is written */
     struct bytes refusal; /* why the leader takes no writes; empty: it does */
 };
 
-static const struct report_row *row_at(const struct around *a, struct server_id id)
+static const struct report_row *row_at(const struct shard_view *a, struct server_id id)
 {
     const struct gather_part *part = gather_part(a->gather, id);
 
@@ -49,7 +49,7 @@ static const struct report_row *row_at(const struct around *a, struct server_id 
     return gather_row(part, a->shard->group);
 }
 
-static bool has_answered(const struct around *a, struct server_id id)
+static bool has_answered(const struct shard_view *a, struct server_id id)
 {
     const struct gather_part *part = gather_part(a->gather, id);
 
@@ -57,7 +57,7 @@ static bool has_answered(const struct around *a, struct server_id id)
 }
 
 /* Of sites any will do, and best one that takes writes. */
-static bool leads_rather(const struct around *a, const struct report_row *row)
+static bool leads_rather(const struct shard_view *a, const struct report_row *row)
 {
     if (a->has_sites)
         return (row->role == REPORT_SITE || row->role == REPORT_ACCEPTOR) &&
@@ -66,7 +66,7 @@ static bool leads_rather(const struct around *a, const struct report_row *row)
            (a->lead == NULL || row->term.v > a->lead->term.v);
 }
 
-static void find_leader(struct around *a)
+static void find_leader(struct shard_view *a)
 {
     for (uint32_t i = 0; i < a->gather->n_parts; i++) {
         const struct server_id id = a->gather->parts[i].server;
@@ -94,55 +94,56 @@ static uint32_t needed(const struct raft_rules *r, uint32_t n)
     return most > acked ? most : acked;
 }
 
-static void sort_voters(struct around *a)
+static void sort_voters(struct shard_view *a)
 {
     for (uint32_t i = 0; i < a->voters.n; i++) {
         const struct server_id id = a->voters.all[i];
         const struct report_row *row = row_at(a, id);
         if (!has_answered(a, id)) {
-            a->silent.all[a->silent.n++] = id;
+            a->unreachable.all[a->unreachable.n++] = id;
         } else if (row == NULL || row->problem.len > 0 ||
                    (a->lead != NULL && row != a->lead && !a->has_sites &&
                     row->leader.v != a->leader.v)) {
-            if (a->ailing.n == 0 && row != NULL) a->ails = row->problem;
-            a->ailing.all[a->ailing.n++] = id;
+            if (a->impaired.n == 0 && row != NULL) a->impairment = row->problem;
+            a->impaired.all[a->impaired.n++] = id;
         }
     }
 }
 
 /* A joint membership needs both sets: the one that is worse off is looked at. */
-static void look_at_set(struct around *a, const struct server_id *ids, uint32_t n,
+static void look_at_set(struct shard_view *a, const struct server_id *ids, uint32_t n,
                         const struct raft_rules *rules)
 {
-    struct around with = *a;
+    struct shard_view with = *a;
 
-    with.voters.n = with.silent.n = with.ailing.n = 0;
+    with.voters.n = with.unreachable.n = with.impaired.n = 0;
     with.rules = *rules;
     with.need = a->has_sites && !a->agree ? 1 : needed(rules, n);
     for (uint32_t i = 0; i < n && i < RAFT_VOTERS_MAX; i++)
         with.voters.all[with.voters.n++] = ids[i];
     sort_voters(&with);
-    const int32_t spare = (int32_t)(with.voters.n - with.silent.n - with.ailing.n) -
+    const int32_t spare = (int32_t)(with.voters.n - with.unreachable.n -
+                                    with.impaired.n) -
                           (int32_t)with.need;
-    const int32_t before = (int32_t)(a->voters.n - a->silent.n - a->ailing.n) -
+    const int32_t before = (int32_t)(a->voters.n - a->unreachable.n - a->impaired.n) -
                            (int32_t)a->need;
     if (a->voters.n == 0 || spare < before) *a = with;
 }
 
 /* Servers of it that are there and can take part. */
-static uint32_t able(const struct around *a)
+static uint32_t able(const struct shard_view *a)
 {
-    return a->voters.n - a->silent.n - a->ailing.n;
+    return a->voters.n - a->unreachable.n - a->impaired.n;
 }
 
 /* The membership in force, as this server's replica has it; without one the target is. */
 static void look_at_members(struct server *s, const struct gather *g,
-                            const struct meta_shard *shard, struct around *a)
+                            const struct meta_shard *shard, struct shard_view *a)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
     struct raft_info info = {.role = RAFT_FOLLOWER};
 
-    *a = (struct around){.server = s, .gather = g, .shard = shard};
+    *a = (struct shard_view){.server = s, .gather = g, .shard = shard};
     a->keyspace = meta_keyspace(&s->meta, shard->keyspace);
     a->has_sites = meta_has_sites(&s->meta, shard);
     a->agree = meta_has_acceptors(&s->meta, shard);
@@ -163,7 +164,7 @@ static void look_at_members(struct server *s, const struct gather *g,
 
 /* An acceptor that has no majority takes nothing. */
 static void look_at(struct server *s, const struct gather *g,
-                    const struct meta_shard *shard, struct around *a)
+                    const struct meta_shard *shard, struct shard_view *a)
 {
     look_at_members(s, g, shard, a);
     if (a->agree && able(a) < a->need) a->lead = NULL;
@@ -180,7 +181,7 @@ PRINTF_LIKE(2, 3) static void say(char out[HEALTH_TEXT_MAX], const char *format,
     va_end(args);
 }
 
-static const char *names_of(const struct around *a, const struct servers *who,
+static const char *names_of(const struct shard_view *a, const struct servers *who,
                             char out[NAMES_TEXT])
 {
     int len = 0;
@@ -195,7 +196,7 @@ static const char *names_of(const struct around *a, const struct servers *who,
     return out;
 }
 
-static bool hears_nobody(const struct gather *g)
+static bool reaches_no_server(const struct gather *g)
 {
     for (uint32_t i = 1; i < g->n_parts; i++)
         if (g->parts[i].state == PART_ANSWERED) return false;
@@ -203,7 +204,7 @@ static bool hears_nobody(const struct gather *g)
 }
 
 /* To a server that is cut off all others seem dead, and it says no more than that. */
-static void say_cut_off(const struct around *a, struct health *h)
+static void say_cut_off(const struct shard_view *a, struct health *h)
 {
     const struct gather_part *other = &a->gather->parts[1];
     const struct meta_server *server = meta_server(&a->server->meta, other->server);
@@ -226,34 +227,35 @@ static void say_cut_off(const struct around *a, struct health *h)
         server == NULL ? "HOST:PORT" : server->client.at);
 }
 
-static void say_missing(const struct around *a, struct health *h)
+static void say_missing(const struct shard_view *a, struct health *h)
 {
     char names[NAMES_TEXT];
 
-    if (a->silent.n == 0) {
-        say(h->why, "%u of its %u servers can't take part (%s)%s%.*s", a->ailing.n,
-            a->voters.n, names_of(a, &a->ailing, names), a->ails.len > 0 ? ": " : "",
-            (int)a->ails.len, (const char *)a->ails.at);
+    if (a->unreachable.n == 0) {
+        say(h->why, "%u of its %u servers can't take part (%s)%s%.*s", a->impaired.n,
+            a->voters.n, names_of(a, &a->impaired, names),
+            a->impairment.len > 0 ? ": " : "", (int)a->impairment.len,
+            (const char *)a->impairment.at);
         say(h->help,
             "this ends by itself, unless a disk is full or broken, or the network is; "
             "see the log of %s",
-            meta_server_name(&a->server->meta, a->ailing.all[0]));
+            meta_server_name(&a->server->meta, a->impaired.all[0]));
         return;
     }
-    names_of(a, &a->silent, names);
+    names_of(a, &a->unreachable, names);
     if (a->voters.n == 1)
         say(h->why, "%s, which alone can write it, does not answer", names);
     else
-        say(h->why, "%u of its %u servers do%s not answer (%s)", a->silent.n, a->voters.n,
-            a->silent.n == 1 ? "es" : "", names);
+        say(h->why, "%u of its %u servers do%s not answer (%s)", a->unreachable.n,
+            a->voters.n, a->unreachable.n == 1 ? "es" : "", names);
 }
 
 /* How to go on without those that are lost for good. */
-static void say_without(const struct around *a, struct health *h)
+static void say_without(const struct shard_view *a, struct health *h)
 {
     char names[NAMES_TEXT];
 
-    names_of(a, &a->silent, names);
+    names_of(a, &a->unreachable, names);
     if (a->lead != NULL)
         say(h->help,
             "start %s again, or put another server in the place of one that is lost: "
@@ -279,36 +281,36 @@ static void say_without(const struct around *a, struct health *h)
             names);
 }
 
-static void say_leaderless(const struct around *a, struct health *h)
+static void say_leaderless(const struct shard_view *a, struct health *h)
 {
-    if (is_damaged_alone(a->ails)) {
-        say(h->why, "%.*s", (int)a->ails.len, (const char *)a->ails.at);
-        say(h->help, "%s", refusal_help(a->ails));
+    if (is_unrepairable(a->impairment)) {
+        say(h->why, "%.*s", (int)a->impairment.len, (const char *)a->impairment.at);
+        say(h->help, "%s", refusal_help(a->impairment));
     } else if (able(a) >= a->need) {
         say(h->why, "enough of its servers answer, and none of them leads");
         say(h->help, "they elect one within seconds; if this lasts, their logs tell why");
-    } else if (hears_nobody(a->gather)) {
+    } else if (reaches_no_server(a->gather)) {
         say_cut_off(a, h);
     } else {
         say_missing(a, h);
-        if (a->silent.n > 0) say_without(a, h);
+        if (a->unreachable.n > 0) say_without(a, h);
     }
 }
 
 /* The leader has the word, and a missing voter may be why. */
-static void say_refused(const struct around *a, struct health *h)
+static void say_refused(const struct shard_view *a, struct health *h)
 {
     const struct bytes problem = a->refusal;
     struct health missing = {.why = ""};
 
-    if (a->silent.n > 0) say_missing(a, &missing);
+    if (a->unreachable.n > 0) say_missing(a, &missing);
     say(h->why, "%s%s says: %.*s%s%s", meta_server_name(&a->server->meta, a->leader),
         a->has_sites ? "" : ", which leads it,", (int)problem.len,
-        (const char *)problem.at, a->silent.n > 0 ? "; " : "", missing.why);
+        (const char *)problem.at, a->unreachable.n > 0 ? "; " : "", missing.why);
     say(h->help, "%s", refusal_help(problem));
 }
 
-static void say_too_few(const struct around *a, uint32_t servers, struct health *h)
+static void say_too_few(const struct shard_view *a, uint32_t servers, struct health *h)
 {
     const struct bytes peer = a->server->config.advertise_peer;
 
@@ -325,7 +327,7 @@ static void say_too_few(const struct around *a, uint32_t servers, struct health 
 
 /* All of its servers are there, and it bears no loss all the same: that was somebody's choice, or
  * there are no more servers. */
-static void say_by_choice(const struct around *a, struct health *h)
+static void say_by_choice(const struct shard_view *a, struct health *h)
 {
     const struct meta_keyspace *k = a->keyspace;
     const char *first = meta_server_name(&a->server->meta, a->voters.all[0]);
@@ -358,16 +360,16 @@ static void say_by_choice(const struct around *a, struct health *h)
 /* ---- a shard's health ---- */
 
 /* The leader says it itself, but for one of 0.1.0 that lacks followers. */
-static struct bytes refusal_of(const struct around *a)
+static struct bytes refusal_of(const struct shard_view *a)
 {
     if (a->lead == NULL || a->has_sites || a->lead->problem.len > 0 || a->voters.n == 1 ||
-        a->voters.n - a->silent.n >= acked_by(&a->rules, a->voters.n))
+        a->voters.n - a->unreachable.n >= acked_by(&a->rules, a->voters.n))
         return a->lead == NULL ? BYTES_OF("") : a->lead->problem;
     return bytes_of_str(refusal_text(SHARD_LONELY));
 }
 
 /* Those that can't log a write tell what they have all the same. */
-static bool agree_on_reads(const struct around *a)
+static bool agree_on_reads(const struct shard_view *a)
 {
     uint32_t n = 0;
 
@@ -377,10 +379,10 @@ static bool agree_on_reads(const struct around *a)
 }
 
 /* Any replica that answers will do, as long as nobody minds how old it is. */
-static bool reads_without_leader(const struct around *a)
+static bool reads_without_leader(const struct shard_view *a)
 {
     if (a->agree) return agree_on_reads(a);
-    if (is_damaged_alone(a->ails)) return true;
+    if (is_unrepairable(a->impairment)) return true;
     if (a->keyspace == NULL || a->keyspace->policy.read != READ_ANY ||
         a->keyspace->policy.maxlag_ms > 0)
         return false;
@@ -390,7 +392,7 @@ static bool reads_without_leader(const struct around *a)
 }
 
 /* Returns how many servers can reach both `x` and `y` directly. */
-static int32_t count_relays(const struct around *a, struct server_id x,
+static int32_t count_relays(const struct shard_view *a, struct server_id x,
                             struct server_id y)
 {
     int32_t n = 0;
@@ -405,8 +407,8 @@ static int32_t count_relays(const struct around *a, struct server_id x,
 
 /* Two voters whose link is broken depend on a relay, so the last possible relay must not
  * fail. */
-static void judge_link(const struct around *a, struct server_id x, struct server_id y,
-                       struct health *h)
+static void assess_link(const struct shard_view *a, struct server_id x,
+                        struct server_id y, struct health *h)
 {
     const struct meta *m = &a->server->meta;
     const struct server_id relay = links_relay(a->server, x, y);
@@ -421,15 +423,15 @@ static void judge_link(const struct around *a, struct server_id x, struct server
         meta_server_name(m, x), meta_server_name(m, y), meta_server_name(m, relay));
 }
 
-static void judge_links(const struct around *a, struct health *h)
+static void assess_links(const struct shard_view *a, struct health *h)
 {
     if (a->has_sites && !a->agree) return; /* each site writes by itself */
     for (uint32_t i = 0; i < a->voters.n; i++)
         for (uint32_t k = i + 1; k < a->voters.n; k++)
-            judge_link(a, a->voters.all[i], a->voters.all[k], h);
+            assess_link(a, a->voters.all[i], a->voters.all[k], h);
 }
 
-static void judge_shard(const struct around *a, struct health *h)
+static void assess_shard(const struct shard_view *a, struct health *h)
 {
     const uint32_t there = able(a);
 
@@ -443,13 +445,13 @@ static void judge_shard(const struct around *a, struct health *h)
         say_refused(a, h);
     } else {
         h->left = there > a->need ? (int32_t)(there - a->need) : 0;
-        if (a->silent.n + a->ailing.n > 0) {
+        if (a->unreachable.n + a->impaired.n > 0) {
             say_missing(a, h);
-            if (a->silent.n > 0) say_without(a, h);
+            if (a->unreachable.n > 0) say_without(a, h);
         } else if (h->left == 0) {
             say_by_choice(a, h);
         }
-        judge_links(a, h);
+        assess_links(a, h);
     }
     h->level = !h->writable ? HEALTH_REFUSES : h->left == 0 ? HEALTH_WEAK : HEALTH_WELL;
 }
@@ -479,8 +481,8 @@ static struct health changing(const struct meta_keyspace *k)
 }
 
 /* As its worst shard is. */
-static struct health judge(struct server *s, const struct gather *g,
-                           const struct meta_keyspace *k)
+static struct health assess_keyspace(struct server *s, const struct gather *g,
+                                     const struct meta_keyspace *k)
 {
     struct health worst = changing(k);
     const struct meta_shard *shard;
@@ -488,11 +490,11 @@ static struct health judge(struct server *s, const struct gather *g,
     if (k != NULL && k->state != KEYSPACE_ACTIVE) return worst;
     for (uint32_t i = 0;
          (shard = meta_shard_of(&s->meta, k == NULL ? 0 : k->id, i)) != NULL; i++) {
-        struct around around;
+        struct shard_view around;
         struct health h;
         look_at(s, g, shard, &around);
         around.refusal = refusal_of(&around);
-        judge_shard(&around, &h);
+        assess_shard(&around, &h);
         if (i == 0 || is_worse(&h, &worst)) worst = h;
     }
     return worst;
@@ -516,7 +518,7 @@ struct health_list health_all(struct server *s, const struct gather *g)
     for (uint32_t i = 0; i < l.cap; i++) {
         const struct meta_keyspace *k = i < m->n_keyspaces ? m->keyspaces[i] : NULL;
         if (g->keyspace != REPORT_ALL && (k == NULL || k->id != g->keyspace)) continue;
-        const struct health h = judge(s, g, k);
+        const struct health h = assess_keyspace(s, g, k);
         add(&l, &h);
     }
     return l;

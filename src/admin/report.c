@@ -23,7 +23,7 @@ static const char *name_of(const struct server *s, struct server_id id)
 }
 
 /* Why a server that is to have a replica says nothing of it; `none` if it did answer. */
-static const char *silence_of(const struct gather_part *part, const char *none)
+static const char *missing_row_reason(const struct gather_part *part, const char *none)
 {
     if (part == NULL) return "did not answer: it joined just now";
     switch (part->state) {
@@ -115,11 +115,11 @@ static uint32_t digest_rows(struct server *s, const struct gather *g,
         reply_pair_int(r, "position", row == NULL ? -1 : (int64_t)row->applied.v);
         reply_pair_str(r, "digest", hex);
         reply_pair_int(r, "keys", row == NULL ? -1 : (int64_t)row->keys);
-        reply_pair_str(r, "trouble",
-                       row != NULL
-                           ? ""
-                           : silence_of(part, "no replica there yet, or its digest "
-                                              "was not ready in time; ask again"));
+        reply_pair_str(
+            r, "trouble",
+            row != NULL ? ""
+                        : missing_row_reason(part, "no replica there yet, or its digest "
+                                                   "was not ready in time; ask again"));
     }
     return h.n;
 }
@@ -203,7 +203,7 @@ struct replica { /* -1: not known */
     struct bytes problem;
 };
 
-struct around { /* what is known of a shard as a whole */
+struct shard_view { /* what is known of a shard as a whole */
     const struct meta_shard *shard;
     const struct gather *gather;
     uint64_t commit;  /* the most that a replica knows of */
@@ -216,11 +216,11 @@ struct around { /* what is known of a shard as a whole */
 };
 
 static void look_around(struct server *s, const struct gather *g,
-                        const struct meta_shard *shard, struct around *out)
+                        const struct meta_shard *shard, struct shard_view *out)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
 
-    *out = (struct around){.shard = shard, .gather = g};
+    *out = (struct shard_view){.shard = shard, .gather = g};
     for (uint32_t i = 0; i < g->n_parts; i++) {
         const struct report_row *row = gather_row(&g->parts[i], shard->group);
         if (row == NULL) continue;
@@ -237,7 +237,7 @@ static void look_around(struct server *s, const struct gather *g,
     if (out->info.role == RAFT_LEADER) out->raft = shard_raft(gs->shard);
 }
 
-static bool as_leader_sees(const struct around *a, struct server_id id,
+static bool as_leader_sees(const struct shard_view *a, struct server_id id,
                            struct raft_peer *out)
 {
     return a->raft != NULL && raft_peer_of(a->raft, id, out);
@@ -257,8 +257,8 @@ static const char *role_text(enum report_role role)
     return "unknown";
 }
 
-static void told(const struct around *a, const struct report_row *row,
-                 struct replica *out)
+static void fill_from_row(const struct shard_view *a, const struct report_row *row,
+                          struct replica *out)
 {
     struct raft_peer p;
 
@@ -283,7 +283,7 @@ static void told(const struct around *a, const struct report_row *row,
 
 /* Fills in a replica that sent no row.  A server that did not reply may be down, so its last
  * known role is not shown, and its lag only if it is certainly behind. */
-static void untold(const struct around *a, struct replica *out)
+static void fill_without_row(const struct shard_view *a, struct replica *out)
 {
     const struct gather_part *part = gather_part(a->gather, out->server);
     const bool replied = part != NULL && part->state == PART_ANSWERED;
@@ -297,7 +297,7 @@ static void untold(const struct around *a, struct replica *out)
                             .commit = -1,
                             .lag = -1,
                             .keys = -1};
-    out->problem = bytes_of_str(silence_of(part, "no replica there yet"));
+    out->problem = bytes_of_str(missing_row_reason(part, "no replica there yet"));
     if (!as_leader_sees(a, out->server, &p)) return;
     const uint64_t commit = a->info.commit.v, last = a->info.last.v;
     if (replied) out->role = p.learner ? "learner" : "follower";
@@ -320,7 +320,7 @@ static void reply_shard(const struct server *s, const struct meta_shard *shard,
     reply_pair_str(r, "name", name_of(s, id));
 }
 
-static void reply_replica(const struct server *s, const struct around *a,
+static void reply_replica(const struct server *s, const struct shard_view *a,
                           const struct replica *p, struct reply *r)
 {
     reply_map(r, 18);
@@ -403,9 +403,10 @@ static void reply_site(const struct server *s, const struct gather *g,
     reply_pair_str(r, "waits-for", name_of(s, site.waits_for));
     reply_pair_int(r, "conflicts", told ? (int64_t)site.conflicts : -1);
     reply_pair_int(r, "conflicts-minute", told ? (int64_t)site.conflicts_lately : -1);
-    reply_pair_bytes(r, "trouble",
-                     told ? row->problem
-                          : bytes_of_str(silence_of(part, "no replica there yet")));
+    reply_pair_bytes(
+        r, "trouble",
+        told ? row->problem
+             : bytes_of_str(missing_row_reason(part, "no replica there yet")));
 }
 
 /* ---- SHARD LIST: acceptors, which have no leader either ---- */
@@ -458,9 +459,10 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
     for (size_t i = 0; i < FIGURES; i++)
         reply_pair_int(r, figures[i].name, told ? (int64_t)figures[i].v : -1);
     reply_reaches(s, a, r);
-    reply_pair_bytes(r, "trouble",
-                     told ? row->problem
-                          : bytes_of_str(silence_of(part, "no replica there yet")));
+    reply_pair_bytes(
+        r, "trouble",
+        told ? row->problem
+             : bytes_of_str(missing_row_reason(part, "no replica there yet")));
 }
 
 /* ---- SHARD LIST: all of it ---- */
@@ -470,7 +472,7 @@ static uint32_t shard_rows(struct server *s, const struct gather *g,
 {
     struct holders h;
     holders_of(s, g, shard, &h);
-    struct around around;
+    struct shard_view around;
 
     if (meta_has_sites(&s->meta, shard)) {
         const bool agree = meta_has_acceptors(&s->meta, shard);
@@ -484,9 +486,9 @@ static uint32_t shard_rows(struct server *s, const struct gather *g,
         const struct report_row *row = gather_row(part, shard->group);
         struct replica p = {.server = h.all[i]};
         if (row != NULL)
-            told(&around, row, &p);
+            fill_from_row(&around, row, &p);
         else
-            untold(&around, &p);
+            fill_without_row(&around, &p);
         reply_replica(s, &around, &p, r);
     }
     return h.n;

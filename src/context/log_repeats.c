@@ -26,7 +26,7 @@ static struct notice *find(struct server *s, enum notice_kind kind, uint64_t of)
     return NULL;
 }
 
-static void say(struct server *s, struct notice *n)
+static void log_notice(struct server *s, struct notice *n)
 {
     if (n->open)
         server_log(s, n->level, "%s (for %llu s now)", n->text,
@@ -48,7 +48,7 @@ static struct notice *evict(struct server *s, enum server_log_level level)
     for (uint32_t i = 1; i < NOTICES_MAX; i++) {
         struct notice *n = &s->notices[i];
         if (n->holds || n->level >= level) continue;
-        if (n->n_unsaid > 0) say(s, n);
+        if (n->n_unsaid > 0) log_notice(s, n);
         n->kind = 0;
         return n;
     }
@@ -104,7 +104,7 @@ void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
     va_start(args, format);
     struct notice *n = note(s, kind, of, level, format, args);
     va_end(args);
-    if (is_due(s, n)) say(s, n);
+    if (is_due(s, n)) log_notice(s, n);
 }
 
 void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
@@ -118,7 +118,7 @@ void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
         va_start(args, format); /* the state may have become worse since its first line */
         (void)vsnprintf(n->text, sizeof n->text, format, args);
         va_end(args);
-        say(s, n);
+        log_notice(s, n);
         return;
     }
     va_start(args, format);
@@ -126,7 +126,7 @@ void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
     va_end(args);
     n->holds = n->kind == kind;
     n->since = s->now;
-    if (is_due(s, n)) say(s, n);
+    if (is_due(s, n)) log_notice(s, n);
 }
 
 void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format,
@@ -153,7 +153,7 @@ void notices_on_iteration(struct server *s)
         struct notice *n = &s->notices[i];
         if (n->kind == 0 || !is_due(s, n)) continue;
         if (n->n_unsaid > 0)
-            say(s, n);
+            log_notice(s, n);
         else if (!n->holds)
             n->kind = 0;
     }

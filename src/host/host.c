@@ -91,7 +91,7 @@ static bool load_secret(const struct host *h, const char *path, struct secret *o
         log_line(&h->log, LOG_ERROR, why.text);
         return false;
     }
-    if (secret_is_doubtful(out))
+    if (secret_looks_mistyped(out))
         log_linef(
             &h->log, LOG_WARNING,
             "%s: the whole first line is the secret, with the quotes, the blanks or "
@@ -101,7 +101,7 @@ static bool load_secret(const struct host *h, const char *path, struct secret *o
 }
 
 /* Settings that may have been meant otherwise. */
-static void tell_readings(const struct host *h)
+static void warn_about_missing_units(const struct host *h)
 {
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         char ms[SETTING_TEXT_MAX], plain[SETTING_TEXT_MAX];
@@ -242,7 +242,7 @@ static void rest_engine(void *engine)
     kv_lmdb_rest(engine);
 }
 
-static uint64_t boot_or_say(const struct host *h)
+static uint64_t boot_id_or_warn(const struct host *h)
 {
     const uint64_t boot = entropy_boot();
 
@@ -257,7 +257,7 @@ static uint64_t boot_or_say(const struct host *h)
 
 /* The same command once more, in this process's place: a supervisor sees no end.  It
  * returns if that can't be. */
-static void begin_again(void)
+static void restart_process(void)
 {
     static char text[64 << 10];
     static char *args[512];
@@ -298,7 +298,7 @@ static int run_server(struct host *h, const char *version)
         .client_port = c->client.port,
         .present = c->present,
         .seed = entropy_u64(),
-        .boot = boot_or_say(h),
+        .boot = boot_id_or_warn(h),
         .claim_ns = CLAIM_MS * MS_NS,
         .limits = server_limits_default(),
         .kv = kv_lmdb_kv(h->engine),
@@ -321,7 +321,7 @@ static int run_server(struct host *h, const char *version)
     const int code = loop_run(h->loop, server);
     /* After an error nothing is waited for: a thread may hang in the very disk that is the
      * trouble.  Durable data are on disk already; the rest of the process is memory. */
-    if (code == SERVER_AGAIN) begin_again();
+    if (code == SERVER_AGAIN) restart_process();
     if (code != 0) _exit(code == SERVER_AGAIN ? 1 : code);
     loop_free(h->loop);
     server_free(server);
@@ -376,7 +376,7 @@ int host_run(const struct config *config, const char *version)
         log_line(&h.log, LOG_WARNING,
                  "--http: metrics and health over HTTP come in a later "
                  "version; nothing listens there yet");
-    tell_readings(&h);
+    warn_about_missing_units(&h);
     raise_descriptors(&h);
     if (!load_secret(&h, config->password_file, &h.password) ||
         !load_secret(&h, config->secret_file, &h.secret))

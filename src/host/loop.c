@@ -234,7 +234,7 @@ static struct wal_thread *log_thread(struct loop *loop, const struct wal_op *op)
 }
 
 /* The log goes first: it is the longest way, and it runs while the rest is performed. */
-static void hand_over_log(struct loop *loop, const struct server_actions *actions)
+static void submit_wal_ops(struct loop *loop, const struct server_actions *actions)
 {
     for (uint32_t i = 0; i < actions->n; i++) {
         const struct wal_op *op = &actions->at[i].wal_op;
@@ -267,7 +267,7 @@ static void take_wal_done(struct loop *loop, struct wal_thread *thread)
 /* Results of the actions are told to the server here.  That was not possible before: the
  * actions and what they point to are good only until the server is called again.  Mostly
  * nothing comes of them, and then there is no other turn for their sake. */
-static void tell_results(struct loop *loop)
+static void report_results(struct loop *loop)
 {
     bool soon = loop->more;
 
@@ -288,7 +288,7 @@ static void tell_results(struct loop *loop)
 }
 
 /* It tells why clients had to wait. */
-static void turn_took(struct loop *loop)
+static void record_iteration_time(struct loop *loop)
 {
     const struct stopwatch *w = &loop->watch;
     const uint64_t now_ns = loop_now(loop).ns;
@@ -301,7 +301,7 @@ static void turn_took(struct loop *loop)
     log_stall(loop, now_ns, false);
 }
 
-static void end_turn(struct loop *loop)
+static void end_iteration(struct loop *loop)
 {
     struct server_actions actions = {0};
 
@@ -316,7 +316,7 @@ static void end_turn(struct loop *loop)
     loop->iteration_open = false;
     arm_wake(loop, actions.wake);
 
-    hand_over_log(loop, &actions);
+    submit_wal_ops(loop, &actions);
     stopwatch_step(&loop->watch, "sending", clock_coarse_ns());
     conns_send(loop, &actions);
     stopwatch_step(&loop->watch, "actions", clock_coarse_ns());
@@ -326,8 +326,8 @@ static void end_turn(struct loop *loop)
         wal_thread_perform(loop->wal);
         stopwatch_step(&loop->watch, "writing the log", clock_coarse_ns());
     }
-    if (!loop->exiting) turn_took(loop);
-    tell_results(loop);
+    if (!loop->exiting) record_iteration_time(loop);
+    report_results(loop);
 }
 
 /* ---- what the threads and the operator say ---- */
@@ -393,8 +393,8 @@ static void notify(void *ctx)
 /* Sleeps until there is something, and takes it.  True: libuv has something. */
 static bool take_ready(struct loop *loop)
 {
-    struct epoll_event ready[BURST_MAX];
-    struct host_conn *conns[BURST_MAX];
+    struct epoll_event ready[SOCKET_BATCH_MAX];
+    struct host_conn *conns[SOCKET_BATCH_MAX];
     bool uv = false, done = false, fine = false;
     uint32_t n_conns = 0;
 
@@ -429,9 +429,9 @@ static void one_round(struct loop *loop)
         uv = uv_backend_timeout(&loop->uv) == 0;
     }
     if (uv) (void)uv_run(&loop->uv, UV_RUN_NOWAIT);
-    if (loop->soon) end_turn(loop);
+    if (loop->soon) end_iteration(loop);
     if (loop->soon && loop->writes)
-        end_turn(loop); /* somebody may wait for what was written */
+        end_iteration(loop); /* somebody may wait for what was written */
 }
 
 /* ---- making and ending ---- */
@@ -546,7 +546,7 @@ int loop_run(struct loop *loop, struct server *server)
     check(uv_signal_start(&loop->terminate, on_stop_signal, SIGTERM) == 0);
     check(uv_signal_start(&loop->interrupt, on_stop_signal, SIGINT) == 0);
     check(uv_signal_start(&loop->hangup, on_ignored_signal, SIGHUP) == 0);
-    loop->events_max = BURST_MAX;
+    loop->events_max = SOCKET_BATCH_MAX;
     loop->soon = true; /* the first turn begins what server_new() has prepared */
     while (!loop->ended)
         one_round(loop);

@@ -82,7 +82,7 @@ struct loop {
      * done something, the fine timer, and libuv, which has all else. */
     int ready_fd;
     int done_fd; /* an eventfd, of the threads */
-    struct burst *burst;
+    struct socket_batch *batch;
     uint8_t *slices; /* into which many are read at once */
 
     struct server *server;

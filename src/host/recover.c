@@ -54,7 +54,7 @@ static void perform(struct world *w, const struct server_action *a)
     }
 }
 
-static void tell(struct world *w, const struct server_action *a)
+static void print_action(struct world *w, const struct server_action *a)
 {
     if (a->kind != SERVER_LOG && a->kind != SERVER_EXIT) return;
     if (a->kind == SERVER_EXIT) {
@@ -66,7 +66,7 @@ static void tell(struct world *w, const struct server_action *a)
 }
 
 /* The list is the server's until it is called again. */
-static void turn(struct world *w)
+static void run_iteration(struct world *w)
 {
     struct server_actions out;
 
@@ -77,7 +77,7 @@ static void turn(struct world *w)
     const uint32_t n = out.n;
     for (uint32_t i = 0; i < n; i++) {
         list[i] = out.at[i];
-        tell(w, &list[i]);
+        print_action(w, &list[i]);
     }
     for (uint32_t i = 0; i < n && !w->ended; i++)
         perform(w, &list[i]);
@@ -121,7 +121,7 @@ static int run_core(struct world *w, const struct data_dir *d, bool yes,
 
     w->server = server_new(&config, (struct instant){clock_monotonic_ns()}, clock_wall());
     while (!w->ended)
-        turn(w);
+        run_iteration(w);
     server_free(w->server);
     return w->code;
 }

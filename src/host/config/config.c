@@ -178,7 +178,7 @@ static bool set_endpoint(const struct place *p, struct bytes v, struct endpoint 
                   (const char *)v.at);
 }
 
-static bool is_alone(struct bytes v)
+static bool lacks_unit(struct bytes v)
 {
     return v.len > 0 && v.at[v.len - 1] >= '0' && v.at[v.len - 1] <= '9' &&
            v.at[0] != '0';
@@ -202,7 +202,7 @@ static bool read_number(const struct setting *at, struct bytes v, uint64_t *out)
     const bool valid = setting_read(at, v, out);
     uint64_t ns;
 
-    if (!defaults_to_seconds(at) || (valid && !is_alone(v))) return valid;
+    if (!defaults_to_seconds(at) || (valid && !lacks_unit(v))) return valid;
     if (!parse_duration(v, &ns) || ns < at->least || ns > at->most) return valid;
     *out = ns;
     return true;
@@ -223,7 +223,7 @@ static bool set_number(struct config *c, const struct place *p, struct bytes v,
                       (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
     }
     put_number(c, (enum setting_id)(at - settings), number);
-    c->without_unit[at - settings] = at->kind == SETTING_IS_TIME && is_alone(v);
+    c->without_unit[at - settings] = at->kind == SETTING_IS_TIME && lacks_unit(v);
     return true;
 }
 

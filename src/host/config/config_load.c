@@ -109,7 +109,7 @@ bool secret_load(const char *path, struct secret *out, struct config_error *why)
     return true;
 }
 
-bool secret_is_doubtful(const struct secret *s)
+bool secret_looks_mistyped(const struct secret *s)
 {
     const uint8_t first = s->at[0], last = s->at[s->len - 1];
 

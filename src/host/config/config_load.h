@@ -16,4 +16,4 @@ MUST_USE bool config_load(struct config *c, int n, const char *const *args,
 /* The first line of a file, as a password is kept in one: all of it, blanks and quotes too. */
 MUST_USE bool secret_load(const char *path, struct secret *out, struct config_error *why);
 /* It has what another file would not count: quotes or blanks around it, or a # in front. */
-bool secret_is_doubtful(const struct secret *s);
+bool secret_looks_mistyped(const struct secret *s);

@@ -17,7 +17,7 @@ enum {
     ADDRESS_TEXT = INET6_ADDRSTRLEN + 10,
     PEERS_MAX = 640, /* accepted: members, and at once as many as the server will close */
     SLICE_BYTES = 16 << 10,
-    TURN_BYTES = 128 << 10, /* of requests */
+    ITERATION_BYTES = 128 << 10, /* of requests */
     EVENTS_MIN = 4,
     READS_MAX = 32, /* of one connection, before others have their turn */
 };
@@ -153,7 +153,7 @@ static uint8_t *space_of(struct host_conn *c, size_t *room)
                         : server_peer_space(c->loop->server, c->id, room);
 }
 
-static bool tell_data(struct host_conn *c, size_t len)
+static bool report_data(struct host_conn *c, size_t len)
 {
     if (!loop_event(c->loop, "data", c->id.v, len)) return false;
     if (c->is_client)
@@ -164,7 +164,7 @@ static bool tell_data(struct host_conn *c, size_t len)
 }
 
 /* False: nothing more is to be read now. */
-static bool has_come(struct host_conn *c, ssize_t done)
+static bool check_received(struct host_conn *c, ssize_t done)
 {
     if (done > 0) return true;
     if (done != -EAGAIN)
@@ -178,17 +178,17 @@ static void read_on(struct host_conn *c)
     for (int i = 0; i < READS_MAX; i++) {
         size_t room;
         uint8_t *at = space_of(c, &room);
-        struct burst_part part = {.fd = c->fd, .at = at, .len = room};
+        struct socket_batch_part part = {.fd = c->fd, .at = at, .len = room};
 
-        burst_receive(c->loop->burst, &part, 1);
-        if (!has_come(c, part.done)) return;
-        if (!tell_data(c, (size_t)part.done) || (size_t)part.done < room) return;
+        socket_batch_receive(c->loop->batch, &part, 1);
+        if (!check_received(c, part.done)) return;
+        if (!report_data(c, (size_t)part.done) || (size_t)part.done < room) return;
     }
 }
 
-static void take_slice(struct host_conn *c, const struct burst_part *part)
+static void take_slice(struct host_conn *c, const struct socket_batch_part *part)
 {
-    if (!has_come(c, part->done)) return;
+    if (!check_received(c, part->done)) return;
 
     size_t left = (size_t)part->done;
     for (const uint8_t *from = part->at; left > 0;) {
@@ -197,7 +197,7 @@ static void take_slice(struct host_conn *c, const struct burst_part *part)
 
         if (room > left) room = left;
         memcpy(at, from, room);
-        if (!tell_data(c, room)) return;
+        if (!report_data(c, room)) return;
         from += room;
         left -= room;
     }
@@ -205,22 +205,23 @@ static void take_slice(struct host_conn *c, const struct burst_part *part)
 }
 
 /* A turn takes so much that what it works on stays in the processor's caches until its end. */
-static void bound_turn(struct loop *loop, const struct burst_part *parts, uint32_t n)
+static void limit_next_iteration(struct loop *loop, const struct socket_batch_part *parts,
+                                 uint32_t n)
 {
     size_t bytes = 0;
 
     for (uint32_t i = 0; i < n; i++)
         if (parts[i].done > 0) bytes += (size_t)parts[i].done;
-    const size_t most = bytes > 0 ? TURN_BYTES * n / bytes : BURST_MAX;
-    loop->events_max = most < EVENTS_MIN  ? EVENTS_MIN
-                       : most > BURST_MAX ? BURST_MAX
-                                          : (uint32_t)most;
+    const size_t most = bytes > 0 ? ITERATION_BYTES * n / bytes : SOCKET_BATCH_MAX;
+    loop->events_max = most < EVENTS_MIN         ? EVENTS_MIN
+                       : most > SOCKET_BATCH_MAX ? SOCKET_BATCH_MAX
+                                                 : (uint32_t)most;
 }
 
-static void expect_all(const struct loop *loop, const struct burst_part *parts,
-                       uint32_t n)
+static void prefetch_requests(const struct loop *loop,
+                              const struct socket_batch_part *parts, uint32_t n)
 {
-    struct bytes runs[BURST_MAX];
+    struct bytes runs[SOCKET_BATCH_MAX];
 
     for (uint32_t i = 0; i < n; i++)
         runs[i] = (struct bytes){parts[i].at,
@@ -230,17 +231,18 @@ static void expect_all(const struct loop *loop, const struct burst_part *parts,
 
 void conns_receive(struct loop *loop, struct host_conn *const *ready, uint32_t n)
 {
-    struct burst_part parts[BURST_MAX];
+    struct socket_batch_part parts[SOCKET_BATCH_MAX];
 
     if (n == 1 && !loop->exiting) read_on(ready[0]);
     if (n <= 1 || loop->exiting) return;
     for (uint32_t i = 0; i < n; i++)
-        parts[i] = (struct burst_part){.fd = ready[i]->fd,
-                                       .at = loop->slices + (size_t)i * SLICE_BYTES,
-                                       .len = SLICE_BYTES};
-    burst_receive(loop->burst, parts, n);
-    bound_turn(loop, parts, n);
-    expect_all(loop, parts, n);
+        parts[i] = (struct socket_batch_part){.fd = ready[i]->fd,
+                                              .at = loop->slices +
+                                                    (size_t)i * SLICE_BYTES,
+                                              .len = SLICE_BYTES};
+    socket_batch_receive(loop->batch, parts, n);
+    limit_next_iteration(loop, parts, n);
+    prefetch_requests(loop, parts, n);
     for (uint32_t i = 0; i < n; i++) {
         struct host_conn *c = ready[i];
         if (c->state == CONN_OPEN && !loop->exiting) take_slice(c, &parts[i]);
@@ -259,18 +261,18 @@ void conn_read(struct host_conn *c, bool on)
 
 void conns_open(struct loop *loop)
 {
-    loop->burst = burst_new();
-    if (!burst_uses_io_uring(loop->burst))
+    loop->batch = socket_batch_new();
+    if (!socket_batch_uses_io_uring(loop->batch))
         log_line(loop->log, LOG_INFO,
                  "io_uring is not available: using one system call for each socket read "
                  "and write");
-    loop->slices = malloc((size_t)BURST_MAX * SLICE_BYTES);
+    loop->slices = malloc((size_t)SOCKET_BATCH_MAX * SLICE_BYTES);
     exit_unless_allocated(loop->slices);
 }
 
 void conns_free(struct loop *loop)
 {
-    burst_free(loop->burst);
+    socket_batch_free(loop->batch);
     free(loop->slices);
 }
 
@@ -362,14 +364,14 @@ static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
 }
 
 struct sending {
-    struct host_conn *conns[BURST_MAX];
-    struct burst_part parts[BURST_MAX];
+    struct host_conn *conns[SOCKET_BATCH_MAX];
+    struct socket_batch_part parts[SOCKET_BATCH_MAX];
     uint32_t n;
 };
 
 static void sending_end(struct loop *loop, struct sending *s)
 {
-    burst_send(loop->burst, s->parts, s->n);
+    socket_batch_send(loop->batch, s->parts, s->n);
     for (uint32_t i = 0; i < s->n; i++)
         sent(s->conns[i], (struct bytes){s->parts[i].at, s->parts[i].len},
              s->parts[i].done);
@@ -393,9 +395,9 @@ void conns_send(struct loop *loop, const struct server_actions *actions)
             continue;
         }
         s.conns[s.n] = c;
-        s.parts[s.n++] = (struct burst_part){
+        s.parts[s.n++] = (struct socket_batch_part){
             .fd = c->fd, .at = (uint8_t *)(uintptr_t)a->bytes.at, .len = a->bytes.len};
-        if (s.n == BURST_MAX) sending_end(loop, &s);
+        if (s.n == SOCKET_BATCH_MAX) sending_end(loop, &s);
     }
     if (s.n > 0) sending_end(loop, &s);
 }
@@ -496,7 +498,7 @@ void conn_opened(struct host_conn *c, bool dialed)
 
 /* Out of descriptors, libuv gives up one that it keeps for this, so that a connection can be
  * taken and closed rather than left to be reported again and again. */
-static void complain(struct loop *loop, int status)
+static void log_accept_error(struct loop *loop, int status)
 {
     const uint64_t now_ns = clock_monotonic_ns();
     /* A lack of descriptors has its own interval, so that other errors do not hide it. */
@@ -550,7 +552,7 @@ void conn_on_accept(uv_stream_t *listener, int status)
     const bool is_client = listeners_have(&loop->for_clients, listener);
 
     if (status != 0) {
-        complain(loop, status);
+        log_accept_error(loop, status);
         return;
     }
     const bool refused = is_client && !takes_client(loop);

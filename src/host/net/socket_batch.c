@@ -13,35 +13,36 @@
 /* Fewer are made one by one: the ring has a price of its own. */
 enum { RING_MIN = 2 };
 
-struct burst {
+struct socket_batch {
     struct io_uring ring;
     bool has_ring;
 };
 
-struct burst *burst_new(void)
+struct socket_batch *socket_batch_new(void)
 {
-    struct burst *b = calloc(1, sizeof *b);
+    struct socket_batch *b = calloc(1, sizeof *b);
 
     exit_unless_allocated(b);
-    b->has_ring = uring_probe() && io_uring_queue_init(BURST_MAX, &b->ring, 0) == 0;
+    b->has_ring = uring_probe() &&
+                  io_uring_queue_init(SOCKET_BATCH_MAX, &b->ring, 0) == 0;
     return b;
 }
 
-bool burst_uses_io_uring(const struct burst *b)
+bool socket_batch_uses_io_uring(const struct socket_batch *b)
 {
     return b->has_ring;
 }
 
-void burst_free(struct burst *b)
+void socket_batch_free(struct socket_batch *b)
 {
     if (b->has_ring) io_uring_queue_exit(&b->ring);
     free(b);
 }
 
-static void one_by_one(struct burst_part *parts, uint32_t n, bool receive)
+static void one_by_one(struct socket_batch_part *parts, uint32_t n, bool receive)
 {
     for (uint32_t i = 0; i < n; i++) {
-        struct burst_part *p = &parts[i];
+        struct socket_batch_part *p = &parts[i];
         do
             p->done = receive ? recv(p->fd, p->at, p->len, MSG_DONTWAIT)
                               : send(p->fd, p->at, p->len, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -51,11 +52,12 @@ static void one_by_one(struct burst_part *parts, uint32_t n, bool receive)
 }
 
 /* With MSG_DONTWAIT each is done before the call returns, in the order in which they were given. */
-static void by_ring(struct burst *b, struct burst_part *parts, uint32_t n, bool receive)
+static void by_ring(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n,
+                    bool receive)
 {
     for (uint32_t i = 0; i < n; i++) {
         struct io_uring_sqe *sqe = io_uring_get_sqe(&b->ring);
-        const struct burst_part *p = &parts[i];
+        const struct socket_batch_part *p = &parts[i];
 
         check(sqe != NULL); /* the ring is empty between calls */
         if (receive)
@@ -77,21 +79,24 @@ static void by_ring(struct burst *b, struct burst_part *parts, uint32_t n, bool 
     }
 }
 
-static void perform(struct burst *b, struct burst_part *parts, uint32_t n, bool receive)
+static void perform(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n,
+                    bool receive)
 {
-    check(n <= BURST_MAX);
+    check(n <= SOCKET_BATCH_MAX);
     if (b->has_ring && n >= RING_MIN)
         by_ring(b, parts, n, receive);
     else
         one_by_one(parts, n, receive);
 }
 
-void burst_receive(struct burst *b, struct burst_part *parts, uint32_t n)
+void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts,
+                          uint32_t n)
 {
     perform(b, parts, n, true);
 }
 
-void burst_send(struct burst *b, struct burst_part *parts, uint32_t n)
+void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts,
+                       uint32_t n)
 {
     perform(b, parts, n, false);
 }

@@ -13,9 +13,9 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-enum { BURST_MAX = 128 }; /* parts of one call */
+enum { SOCKET_BATCH_MAX = 128 }; /* parts of one call */
 
-struct burst_part {
+struct socket_batch_part {
     int fd;
     uint8_t *at; /* not written to when sending */
     size_t len;
@@ -23,11 +23,13 @@ struct burst_part {
     ssize_t done;
 };
 
-struct burst;
+struct socket_batch;
 
-struct burst *burst_new(void); /* one thread's */
+struct socket_batch *socket_batch_new(void); /* one thread's */
 /* Returns false if each transfer takes a system call of its own. */
-bool burst_uses_io_uring(const struct burst *b);
-void burst_free(struct burst *b);
-void burst_receive(struct burst *b, struct burst_part *parts, uint32_t n);
-void burst_send(struct burst *b, struct burst_part *parts, uint32_t n);
+bool socket_batch_uses_io_uring(const struct socket_batch *b);
+void socket_batch_free(struct socket_batch *b);
+void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts,
+                          uint32_t n);
+void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts,
+                       uint32_t n);

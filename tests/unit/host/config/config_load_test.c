@@ -371,7 +371,7 @@ static void a_secret_is_the_first_line_of_any_file(void **state)
         assert_true(secret_load(path, &s, &why));
         assert_int_equal(s.len, strlen(files[i].secret));
         assert_memory_equal(s.at, files[i].secret, s.len);
-        assert_int_equal(secret_is_doubtful(&s), files[i].needs_repair);
+        assert_int_equal(secret_looks_mistyped(&s), files[i].needs_repair);
     }
     save("\nhunter2\n", 9);
     assert_false(secret_load(path, &s, &why));

@@ -74,9 +74,12 @@ void backups_free(struct server *s)
 struct backup *backup_new(struct server *s, struct client_ctx *c)
 {
     if (s->admin->n_backups >= BACKUPS_MAX) {
-        client_ctx_error(s, c,
-                         "FULL this server gives out as many copies as it may at a time; "
-                         "try again later");
+        char text[96];
+        snprintf(
+            text, sizeof text,
+            "FULL too many backups: at most %d at a time on one server; try again later",
+            BACKUPS_MAX);
+        client_ctx_error(s, c, text);
         return NULL;
     }
     struct backup *b = mem_zero(s->mem, sizeof *b);
@@ -130,7 +133,7 @@ static void give(struct server *s, struct backup *b, struct group_id group,
     b->opened = b->used = s->now;
     b->given = 0;
     notice_event(s, NOTICE_BACKUP, c->number, LOG_INFO,
-                 "client %llu at %s takes a copy of shard %u as of index %llu",
+                 "backup started by client %llu at %s: shard %u at log index %llu",
                  (unsigned long long)c->number, c->address, group.v,
                  (unsigned long long)store_export_base(source).index.v);
     reply_head(s, b, r);
@@ -143,7 +146,8 @@ static void open(struct server *s, struct begin *w)
         server_group_state_find(s, w->group)->shard);
 
     if (source == NULL) {
-        reply_error(&r, "ERR too many readers of the engine are open; try again later");
+        reply_error(&r, "ERR cannot start the backup: too many storage engine readers "
+                        "are open; try again later");
         return;
     }
     check(store_export_base(source).index.v >= w->wanted.v);
@@ -212,8 +216,8 @@ static void begin_too_late(struct server *s, struct task *t)
 
     (void)s;
     reply_error(&r,
-                "NOQUORUM what a copy is made of was not committed, or not written in "
-                "a checkpoint, in time; this server's log may say why; try again");
+                "NOQUORUM backup timed out: the shard's log was not committed and "
+                "checkpointed within 60 seconds; check this server's log and try again");
 }
 
 static void begin_end(struct server *s, struct task *t)
@@ -249,8 +253,7 @@ struct group_id backup_shard(struct bytes number)
 bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id group)
 {
     if (group.v == META_GROUP || !is_known(s, group)) {
-        client_ctx_error(s, c,
-                         "ERR there is no such shard; SHARD LIST shows those there are");
+        client_ctx_error(s, c, "ERR no such shard; SHARD LIST shows the shard numbers");
         return false;
     }
     if (group_state_leads(server_group_state_find(s, group))) return true;
@@ -272,8 +275,8 @@ struct request *backup_round(struct server *s, struct group_id group)
 static void reply_timed_out(struct server *s, struct client_ctx *c)
 {
     client_ctx_error(s, c,
-                     "ERR the copy was ended: for a minute nothing was asked of it, or "
-                     "it went on by less than 1 MB in a second; begin again");
+                     "ERR backup aborted: the client was idle for 60 seconds or read "
+                     "less than 1 MB per second; start the backup again");
 }
 
 static void begin(struct server *s, struct client_ctx *c, struct bytes number)
@@ -318,7 +321,9 @@ static void next(struct server *s, struct client_ctx *c)
     struct backup *b = c->backup;
 
     if (b == NULL || (b->source == NULL && !b->ended)) {
-        client_ctx_error(s, c, "ERR no copy has been begun here; BACKUP BEGIN shard");
+        client_ctx_error(s, c,
+                         "ERR no backup in progress on this connection; send BACKUP "
+                         "BEGIN shard first");
         return;
     }
     if (b->ended) {
@@ -360,7 +365,7 @@ void backups_on_iteration(struct server *s)
         backup_hold_on_iteration(s, b);
         if (!is_too_old(s, b)) continue;
         server_log(s, LOG_WARNING,
-                   "the copy that client %llu takes was ended: it is too slow",
+                   "backup aborted: client %llu was idle or read too slowly",
                    (unsigned long long)b->client_ctx->number);
         source_close(b);
         backup_let_go(s, b);

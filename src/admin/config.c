@@ -82,8 +82,9 @@ static void get(struct server *s, const struct bytes *patterns, uint32_t n_patte
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < SETTINGS; i++) {
-        const char *const names[] = {settings[i].name, settings[i].redis};
-        for (uint32_t k = 0; k < 2; k++) {
+        const char *const names[] = {settings[i].name, settings[i].redis,
+                                     settings[i].old_name};
+        for (uint32_t k = 0; k < sizeof names / sizeof *names; k++) {
             char value[VALUE_TEXT_MAX];
             if (!is_asked(names[k], patterns, n_patterns)) continue;
             if (!value_text(s, &settings[i], value)) continue;
@@ -116,10 +117,9 @@ static bool is_fit(const struct server *s, const struct setting *at, struct byte
     if (value_text(s, at, now) && bytes_equal(value, bytes_of_str(now))) return true;
     if (!at->may_set) {
         refuse(r, name,
-               at->is_flag
-                   ? "can't set immutable config: change the flag, or the line in "
-                     "the config file, and start the server anew"
-                   : "can't set immutable config");
+               at->is_flag ? "can't set immutable config: change the flag or the config "
+                             "file, and restart the server"
+                           : "can't set immutable config");
         return false;
     }
     if (setting_read(at, value, &v)) return true;

@@ -212,17 +212,17 @@ static void say_cut_off(const struct shard_view *a, struct health *h)
 
     if (others == 1)
         say(h->why,
-            "%s, which tells this, does not hear the other server: it is cut off, or "
-            "that one is down",
+            "%s (the server queried) cannot reach the other server: it is partitioned, "
+            "or the other server is down",
             a->server->identity.name);
     else
         say(h->why,
-            "%s, which tells this, hears none of the other %u servers: it is cut off, or "
-            "they are down",
+            "%s (the server queried) cannot reach the other %u servers: it is "
+            "partitioned, or they are down",
             a->server->identity.name, others);
     say(h->help,
-        "ask another one (sennit status --server %s); start those that are down, or mend "
-        "the network between them; if their data are lost for good: sennit recover "
+        "query another server (sennit status --server %s); start the servers that are "
+        "down, or fix the network; if their data is permanently lost, see sennit recover "
         "--help",
         server == NULL ? "HOST:PORT" : server->client.at);
 }
@@ -232,22 +232,22 @@ static void say_missing(const struct shard_view *a, struct health *h)
     char names[NAMES_TEXT];
 
     if (a->unreachable.n == 0) {
-        say(h->why, "%u of its %u servers can't take part (%s)%s%.*s", a->impaired.n,
-            a->voters.n, names_of(a, &a->impaired, names),
+        say(h->why, "%u of %u replicas cannot take part in writes (%s)%s%.*s",
+            a->impaired.n, a->voters.n, names_of(a, &a->impaired, names),
             a->impairment.len > 0 ? ": " : "", (int)a->impairment.len,
             (const char *)a->impairment.at);
         say(h->help,
-            "this ends by itself, unless a disk is full or broken, or the network is; "
-            "see the log of %s",
+            "this is temporary unless a disk is full, a disk has failed or the network "
+            "is broken; check the log of %s",
             meta_server_name(&a->server->meta, a->impaired.all[0]));
         return;
     }
     names_of(a, &a->unreachable, names);
     if (a->voters.n == 1)
-        say(h->why, "%s, which alone can write it, does not answer", names);
+        say(h->why, "%s, the only server that can accept writes, is unreachable", names);
     else
-        say(h->why, "%u of its %u servers do%s not answer (%s)", a->unreachable.n,
-            a->voters.n, a->unreachable.n == 1 ? "es" : "", names);
+        say(h->why, "%u of %u replicas %s unreachable (%s)", a->unreachable.n,
+            a->voters.n, a->unreachable.n == 1 ? "is" : "are", names);
 }
 
 /* How to go on without those that are lost for good. */
@@ -258,26 +258,26 @@ static void say_without(const struct shard_view *a, struct health *h)
     names_of(a, &a->unreachable, names);
     if (a->lead != NULL)
         say(h->help,
-            "start %s again, or put another server in the place of one that is lost: "
-            "sennit cluster replace --help",
+            "restart %s; to replace a server that is permanently lost, see sennit "
+            "cluster replace --help",
             names);
     else if (a->agree)
-        say(h->help, "start %s again: it is served as soon as %u of its servers answer",
+        say(h->help,
+            "restart %s; the keyspace is available as soon as %u replicas are reachable",
             names, a->need);
     else if (a->has_sites)
-        say(h->help,
-            "start one of them again: it has all that the others had told it, and serves "
-            "alone");
+        say(h->help, "restart any of these servers; one replica is enough, and it serves "
+                     "the writes that it had received");
     else if (a->keyspace != NULL &&
              admin_leader(a->server, (struct group_id){META_GROUP}).v != 0)
         say(h->help,
-            "start %s again; if the data there are lost for good, go on with what the "
-            "others have: sennit cluster failover %s --force",
+            "restart %s; if that data is permanently lost, continue with the remaining "
+            "replicas: sennit cluster failover %s --force",
             names, a->keyspace->name.at);
     else
         say(h->help,
-            "start %s again; if the data there are lost for good, go on with what one "
-            "of the others has: sennit recover --help",
+            "restart %s; if that data is permanently lost, rebuild the cluster from a "
+            "remaining server: see sennit recover --help",
             names);
 }
 
@@ -287,8 +287,9 @@ static void say_leaderless(const struct shard_view *a, struct health *h)
         say(h->why, "%.*s", (int)a->impairment.len, (const char *)a->impairment.at);
         say(h->help, "%s", refusal_help(a->impairment));
     } else if (able(a) >= a->need) {
-        say(h->why, "enough of its servers answer, and none of them leads");
-        say(h->help, "they elect one within seconds; if this lasts, their logs tell why");
+        say(h->why, "enough replicas are reachable, but none is the leader");
+        say(h->help, "an election should finish within seconds; if it does not, check "
+                     "the server logs");
     } else if (reaches_no_server(a->gather)) {
         say_cut_off(a, h);
     } else {
@@ -304,9 +305,9 @@ static void say_refused(const struct shard_view *a, struct health *h)
     struct health missing = {.why = ""};
 
     if (a->unreachable.n > 0) say_missing(a, &missing);
-    say(h->why, "%s%s says: %.*s%s%s", meta_server_name(&a->server->meta, a->leader),
-        a->has_sites ? "" : ", which leads it,", (int)problem.len,
-        (const char *)problem.at, a->unreachable.n > 0 ? "; " : "", missing.why);
+    say(h->why, "%s%s reports: %.*s%s%s", meta_server_name(&a->server->meta, a->leader),
+        a->has_sites ? "" : " (the leader)", (int)problem.len, (const char *)problem.at,
+        a->unreachable.n > 0 ? "; " : "", missing.why);
     say(h->help, "%s", refusal_help(problem));
 }
 
@@ -315,14 +316,14 @@ static void say_too_few(const struct shard_view *a, uint32_t servers, struct hea
     const struct bytes peer = a->server->config.advertise_peer;
 
     if (servers == 1)
-        say(h->why, "there is one server");
+        say(h->why, "the cluster has only one server");
     else
-        say(h->why, "of two servers only %s can decide",
+        say(h->why, "the cluster has two servers, and only %s votes",
             meta_server_name(&a->server->meta, a->voters.all[0]));
     say(h->help,
-        "nothing, if that is enough; three servers bear the loss of one: start %s with "
-        "--join %.*s",
-        servers == 1 ? "two more" : "a third", (int)peer.len, (const char *)peer.at);
+        "no action is required; to tolerate a server failure, start %s with --join %.*s",
+        servers == 1 ? "two more servers" : "a third server", (int)peer.len,
+        (const char *)peer.at);
 }
 
 /* All of its servers are there, and it bears no loss all the same: that was somebody's choice, or
@@ -336,24 +337,27 @@ static void say_by_choice(const struct shard_view *a, struct health *h)
         say_too_few(a, a->server->meta.n_servers, h);
     } else if (k != NULL && k->policy.mode == MODE_PRIMARY &&
                k->policy.failover == FAILOVER_MANUAL) {
-        say(h->why, "FAILOVER manual leaves it to you who writes after %s", first);
-        say(h->help, "nothing now; once %s is lost: sennit cluster failover %s --force",
+        say(h->why, "with FAILOVER manual, no new primary is elected if %s fails", first);
+        say(h->help,
+            "no action is required; if %s is lost, run: sennit cluster failover %s "
+            "--force",
             first, k->name.at);
     } else if (k != NULL && a->voters.n > 1) {
-        say(h->why, "its ACK waits for each of its %u servers", a->voters.n);
+        say(h->why, "the ACK option requires all %u replicas", a->voters.n);
         say(h->help,
-            "nothing, if that is wanted; a smaller ACK bears a loss: sennit keyspace "
-            "alter %s ACK 1",
+            "no action is required; to tolerate a server failure, lower ACK: sennit "
+            "keyspace alter %s ACK 1",
             k->name.at);
     } else if (k != NULL && k->policy.replicas < 3) {
-        say(h->why, "%s alone can write it", first);
+        say(h->why, "only %s can accept writes", first);
         say(h->help,
-            "nothing, if that is wanted; three replicas bear the loss of one: sennit "
-            "keyspace alter %s REPLICAS 3",
+            "no action is required; to tolerate a server failure, use three replicas: "
+            "sennit keyspace alter %s REPLICAS 3",
             k->name.at);
     } else {
-        say(h->why, "%s alone can write it until others have a copy", first);
-        say(h->help, "wait; sennit status shows how far the copies are");
+        say(h->why, "only %s can accept writes until the other replicas have caught up",
+            first);
+        say(h->help, "wait; sennit status shows the progress of the new replicas");
     }
 }
 
@@ -474,9 +478,9 @@ static struct health changing(const struct meta_keyspace *k)
     const bool goes = k != NULL && k->state == KEYSPACE_DROPPING;
     struct health h = {.keyspace = k, .level = HEALTH_WEAK, .left = -1, .most = -1};
 
-    say(h.why, "it is just being %s", goes ? "dropped" : "created");
+    say(h.why, "the keyspace is being %s", goes ? "dropped" : "created");
     say(h.help,
-        "wait a moment; if it lasts, another keyspace has a shard without a leader");
+        "wait a moment; if this persists, a shard of another keyspace has no leader");
     return h;
 }
 
@@ -534,22 +538,22 @@ void health_free(struct server *s, struct health_list *l)
 void health_sentence(const struct health *h, struct buf *out)
 {
     const bool meta = h->keyspace == NULL;
-    const char *name = meta ? "Servers and keyspaces" : h->keyspace->name.at;
+    const char *name = meta ? "Cluster metadata" : h->keyspace->name.at;
     const char *colon = h->why[0] != 0 ? ": " : "";
 
     if (h->level == HEALTH_REFUSES && meta)
-        buf_putf(out, "%s can't be changed%s%s", name, colon, h->why);
+        buf_putf(out, "%s cannot be changed%s%s", name, colon, h->why);
     else if (h->level == HEALTH_REFUSES)
         buf_putf(out, "%s %s fail%s%s%s",
-                 h->readable ? "Writes to" : "Reads and writes of", name,
-                 h->readable ? ", reads go on" : "", colon, h->why);
+                 h->readable ? "Writes to" : "Reads and writes to", name,
+                 h->readable ? ", but reads work" : "", colon, h->why);
     else if (!h->writable)
-        buf_putf(out, "%s can't be used yet, or any more%s%s", name, colon, h->why);
+        buf_putf(out, "%s is not available%s%s", name, colon, h->why);
     else if (h->left == 0)
-        buf_putf(out, "%s can be %s, but no server may fail%s%s", name,
+        buf_putf(out, "%s can be %s, but cannot tolerate a server failure%s%s", name,
                  meta ? "changed" : "written", colon, h->why);
     else
-        buf_putf(out, "%s can be %s, and %d more server%s may fail%s%s", name,
+        buf_putf(out, "%s can be %s, and can tolerate %d server failure%s%s%s", name,
                  meta ? "changed" : "written", h->left, h->left == 1 ? "" : "s", colon,
                  h->why);
 }

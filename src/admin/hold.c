@@ -65,8 +65,8 @@ static bool hold_step(struct server *s, struct task *t)
     struct reply r = {&t->answer->bytes, t->resp};
 
     if (b->held_until.ns == 0) {
-        reply_error(&r, "TXNABORT transactions over these shards did not end in time; "
-                        "try again later");
+        reply_error(&r, "TXNABORT cannot hold the shards: cross-shard transactions did "
+                        "not finish within 5 seconds; try again later");
         return true;
     }
     for (uint32_t i = 0; i < b->n_parts; i++) {
@@ -118,7 +118,8 @@ static void take_copies(struct server *s, struct backup *b, struct reply *r)
         p->copy = shard_take_copy(shard_of(s, p), b->client_ctx->number);
         if (p->copy != NULL) continue;
         backup_let_go(s, b);
-        reply_error(r, "ERR too many readers of the engine are open; try again later");
+        reply_error(r, "ERR cannot start the backup: too many storage engine readers are "
+                       "open; try again later");
         return;
     }
     b->used = s->now;
@@ -152,10 +153,8 @@ static void fix_too_late(struct server *s, struct task *t)
     struct reply r = {&t->answer->bytes, t->resp};
 
     (void)s;
-    reply_error(
-        &r,
-        "NOQUORUM the checkpoints that a copy is made of were not written in time; this "
-        "server's log may say why; try again");
+    reply_error(&r, "NOQUORUM backup timed out: the checkpoints were not written within "
+                    "60 seconds; check this server's log and try again");
 }
 
 static void fix_end(struct server *s, struct task *t)
@@ -190,9 +189,8 @@ void backup_fix(struct server *s, struct client_ctx *c)
         if (b != NULL) backup_let_go(s, b);
         client_ctx_error(
             s, c,
-            "ERR nothing is held, or not any more: BACKUP HOLD shard [shard ...] "
-            "names each "
-            "shard once, and holds for 5 s");
+            "ERR nothing is held, or the hold has expired; send BACKUP HOLD shard "
+            "[shard ...], naming each shard once, then BACKUP FIX within 5 seconds");
         return;
     }
     struct fix *f = task_new(s, c, &kind);

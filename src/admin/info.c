@@ -234,7 +234,7 @@ static void put_slaves(const struct info *i, struct buf *out)
     }
 }
 
-static void put_others(const struct info *i, struct buf *out)
+static void put_multi_replicas(const struct info *i, struct buf *out, const char *prefix)
 {
     uint32_t n = 0;
 
@@ -242,11 +242,12 @@ static void put_others(const struct info *i, struct buf *out)
         const struct info_site *site = &i->sites[at];
         if (!site->is_one) continue;
         buf_putf(out,
-                 "site%u:name=%s,state=%s,to_send=%lld,behind_ms=%llu,to_come=%llu,"
+                 "%s%u:name=%s,state=%s,to_send=%lld,behind_ms=%llu,to_come=%llu,"
                  "bytes_sent=%llu\r\n",
-                 n++, i->s->meta.servers[at]->name.at, site->is_up ? "up" : "down",
-                 (long long)site->to_send, (unsigned long long)site->behind_ms,
-                 (unsigned long long)site->to_come, (unsigned long long)site->bytes_sent);
+                 prefix, n++, i->s->meta.servers[at]->name.at,
+                 site->is_up ? "up" : "down", (long long)site->to_send,
+                 (unsigned long long)site->behind_ms, (unsigned long long)site->to_come,
+                 (unsigned long long)site->bytes_sent);
     }
 }
 
@@ -274,6 +275,7 @@ static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
 /* ---- the rows of stat.def ---- */
 
 #define SECTION(...)
+#define SECTION_ALIASED(...)
 #define STAT(name_, type_, unit_, help_, value_)                                         \
     static bool put_##name_(const struct info *i, struct buf *out)                       \
     {                                                                                    \
@@ -282,26 +284,41 @@ static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
         return value_;                                                                   \
     }
 #define LINES(name_, help_, lines_) STAT(name_, LINES, "", help_, (lines_, true))
+#define STAT_ALIASED(name_, old_name_, ...) STAT(name_, __VA_ARGS__)
+#define LINES_ALIASED(name_, old_name_, help_, put_lines_)                               \
+    LINES(name_, help_, (put_lines_(i, out, #name_), put_lines_(i, out, #old_name_)))
 #include "admin/stat.def"
 #undef SECTION
 #undef STAT
 #undef LINES
+#undef SECTION_ALIASED
+#undef STAT_ALIASED
+#undef LINES_ALIASED
 
 static const struct row {
     const char *title; /* of a section */
     bool by_name;      /* or with "all" and "everything"; not by default, as in Redis */
     void (*look)(struct info *i);
-    const char *name; /* of a line; NULL: `put` writes whole lines */
+    const char *name;     /* of a line; NULL: `put` writes whole lines */
+    const char *old_name; /* Earlier name of the section or field, or NULL. */
     bool (*put)(const struct info *i, struct buf *out);
 } rows[] = {
 #define SECTION(title_, by_name_, look_)                                                 \
     {.title = title_, .by_name = by_name_, .look = look_},
 #define STAT(name_, ...) {.name = #name_, .put = put_##name_},
 #define LINES(name_, ...) {.put = put_##name_},
+#define SECTION_ALIASED(title_, old_name_, by_name_, look_)                              \
+    {.title = title_, .old_name = old_name_, .by_name = by_name_, .look = look_},
+#define STAT_ALIASED(name_, old_name_, ...)                                              \
+    {.name = #name_, .old_name = #old_name_, .put = put_##name_},
+#define LINES_ALIASED(name_, ...) LINES(name_, __VA_ARGS__)
 #include "admin/stat.def"
 #undef SECTION
 #undef STAT
 #undef LINES
+#undef SECTION_ALIASED
+#undef STAT_ALIASED
+#undef LINES_ALIASED
 };
 
 static bool is_asked(const struct row *section, const struct bytes *asked, uint32_t n)
@@ -316,14 +333,25 @@ static bool is_asked(const struct row *section, const struct bytes *asked, uint3
     return n == 0 && !section->by_name;
 }
 
-static void put_line(const struct row *line, const struct info *i, struct buf *out)
+/* Returns the heading under which a section is printed, or NULL if the section was not requested. A
+ * client that requests the old name gets the old heading. */
+static const char *heading_of(const struct row *section, const struct bytes *asked,
+                              uint32_t n)
+{
+    for (uint32_t i = 0; section->old_name != NULL && i < n; i++)
+        if (bytes_equal_nocase(asked[i], section->old_name)) return section->old_name;
+    return is_asked(section, asked, n) ? section->title : NULL;
+}
+
+static void put_line(const struct row *line, const char *name, const struct info *i,
+                     struct buf *out)
 {
     const size_t start = out->len;
 
-    if (line->name != NULL) buf_putf(out, "%s:", line->name);
+    if (name != NULL) buf_putf(out, "%s:", name);
     if (!line->put(i, out))
         out->len = start;
-    else if (line->name != NULL)
+    else if (name != NULL)
         buf_put(out, "\r\n", 2);
 }
 
@@ -336,17 +364,19 @@ void admin_info(struct server *s, const struct bytes *args, uint32_t n_args,
                      .used = used,
                      .peak = peak > used ? peak : used};
     struct buf text = buf_new(s->mem);
-    bool asked = false;
+    const char *heading = NULL;
 
     i.rated = calls_rates(s, &i.rates);
     for (const struct row *row = rows; row < rows + sizeof rows / sizeof *rows; row++) {
         if (row->title == NULL) {
-            if (asked) put_line(row, &i, &text);
+            if (heading == NULL) continue;
+            put_line(row, row->name, &i, &text);
+            if (row->old_name != NULL) put_line(row, row->old_name, &i, &text);
             continue;
         }
-        asked = is_asked(row, args + 1, n_args - 1);
-        if (!asked) continue;
-        buf_putf(&text, "%s# %s\r\n", text.len > 0 ? "\r\n" : "", row->title);
+        heading = heading_of(row, args + 1, n_args - 1);
+        if (heading == NULL) continue;
+        buf_putf(&text, "%s# %s\r\n", text.len > 0 ? "\r\n" : "", heading);
         if (row->look != NULL) row->look(&i);
     }
     if (i.others != NULL) admin_replicas_free(s, i.others);

@@ -116,19 +116,19 @@ static void doctor(const struct server *s, struct reply *r)
     const unsigned long long most_ms = s->config.limits.latency_ns / MS_NS;
 
     if (most_ms == 0)
-        buf_putf(&text, "Nothing is watched: CONFIG SET latency-monitor-threshold to the "
-                        "milliseconds from which on you want to know.\n");
+        buf_putf(&text, "Latency monitoring is disabled. To enable it, use CONFIG SET "
+                        "latency-monitor-threshold <milliseconds>.\n");
     for (uint32_t i = 0; i < LATENCY_EVENTS; i++) {
         const struct latency *l = &s->latencies[i];
         if (l->n > 0)
             buf_putf(&text,
-                     "%s: %u ms at the most; seconds with one longer than %llu ms: %u.\n",
+                     "%s: worst latency %u ms; seconds in which the %llu ms threshold "
+                     "was reached: %u.\n",
                      names[i], l->worst_ms, most_ms, l->n);
     }
     if (text.len == 0)
         buf_putf(&text,
-                 "Nothing has taken longer than %llu ms "
-                 "(latency-monitor-threshold).\n",
+                 "No event has taken longer than %llu ms (latency-monitor-threshold).\n",
                  most_ms);
     reply_verbatim(r, "txt", buf_bytes(&text));
     buf_free(&text);

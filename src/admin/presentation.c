@@ -133,7 +133,7 @@ const char *present_refusal(const struct server *s, struct client_ctx *c,
         return "ERR unknown command 'SENTINEL': this server does not present itself as a "
                "Sentinel; see --present";
     return c->shown == SHOWN_TRIES
-               ? "ERR unknown command 'SENTINEL' on a connection that has asked INFO or "
-                 "CONFIG GET before; ask on a new one, or after RESET"
+               ? "ERR unknown command 'SENTINEL' on a connection that has already sent "
+                 "INFO or CONFIG GET; use a new connection, or send RESET first"
                : NULL;
 }

@@ -25,15 +25,15 @@ static const char *name_of(const struct server *s, struct server_id id)
 /* Why a server that is to have a replica says nothing of it; `none` if it did answer. */
 static const char *missing_row_reason(const struct gather_part *part, const char *none)
 {
-    if (part == NULL) return "did not answer: it joined just now";
+    if (part == NULL) return "did not answer: the server has just joined";
     switch (part->state) {
     case PART_ANSWERED: return none;
-    case PART_LOST: return "did not answer: it is not reachable from here";
+    case PART_LOST: return "did not answer: the server is not reachable from here";
     case PART_ASKED:
     case PART_SILENT: return "did not answer";
     case PART_TAKEN: break;
     }
-    return "did not answer: it is still at it";
+    return "did not answer: the server is still preparing its reply";
 }
 
 struct holders {
@@ -115,11 +115,11 @@ static uint32_t digest_rows(struct server *s, const struct gather *g,
         reply_pair_int(r, "position", row == NULL ? -1 : (int64_t)row->applied.v);
         reply_pair_str(r, "digest", hex);
         reply_pair_int(r, "keys", row == NULL ? -1 : (int64_t)row->keys);
-        reply_pair_str(
-            r, "trouble",
-            row != NULL ? ""
-                        : missing_row_reason(part, "no replica there yet, or its digest "
-                                                   "was not ready in time; ask again"));
+        reply_pair_str(r, "trouble",
+                       row != NULL ? ""
+                                   : missing_row_reason(
+                                         part, "replica not created yet, or its digest "
+                                               "was not ready in time; try again"));
     }
     return h.n;
 }
@@ -272,13 +272,13 @@ static void fill_from_row(const struct shard_view *a, const struct report_row *r
     out->problem = row->problem;
     if (row->role == REPORT_LEADER && row->term.v < a->lead.v) {
         out->role = "unknown"; /* one leader for each shard */
-        out->problem = BYTES_OF("it has not heard that another leads, in a newer term");
+        out->problem = BYTES_OF("stale leader: another replica leads in a newer term");
     }
     if (out->problem.len > 0 || !as_leader_sees(a, out->server, &p)) return;
     if (p.snapshotting)
-        out->problem = BYTES_OF("it is sent a snapshot");
+        out->problem = BYTES_OF("receiving a snapshot");
     else if (p.needs_repair)
-        out->problem = BYTES_OF("its log is damaged and being repaired");
+        out->problem = BYTES_OF("the log is corrupt and is being repaired");
 }
 
 /* Fills in a replica that sent no row.  A server that did not reply may be down, so its last
@@ -297,7 +297,7 @@ static void fill_without_row(const struct shard_view *a, struct replica *out)
                             .commit = -1,
                             .lag = -1,
                             .keys = -1};
-    out->problem = bytes_of_str(missing_row_reason(part, "no replica there yet"));
+    out->problem = bytes_of_str(missing_row_reason(part, "replica not created yet"));
     if (!as_leader_sees(a, out->server, &p)) return;
     const uint64_t commit = a->info.commit.v, last = a->info.last.v;
     if (replied) out->role = p.learner ? "learner" : "follower";
@@ -406,7 +406,7 @@ static void reply_site(const struct server *s, const struct gather *g,
     reply_pair_bytes(
         r, "trouble",
         told ? row->problem
-             : bytes_of_str(missing_row_reason(part, "no replica there yet")));
+             : bytes_of_str(missing_row_reason(part, "replica not created yet")));
 }
 
 /* ---- SHARD LIST: acceptors, which have no leader either ---- */
@@ -462,7 +462,7 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
     reply_pair_bytes(
         r, "trouble",
         told ? row->problem
-             : bytes_of_str(missing_row_reason(part, "no replica there yet")));
+             : bytes_of_str(missing_row_reason(part, "replica not created yet")));
 }
 
 /* ---- SHARD LIST: all of it ---- */

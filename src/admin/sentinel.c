@@ -169,8 +169,8 @@ void admin_sentinel(struct server *s, const struct command *command,
         return;
     }
     if (k == NULL) {
-        reply_error(r, "ERR No such master with that name: it is a keyspace's; "
-                       "KEYSPACE LIST shows them");
+        reply_error(r, "ERR No such master with that name: master names are keyspace "
+                       "names; KEYSPACE LIST shows them");
         return;
     }
     request_ask_leader(s, first_shard(s, k)->group);

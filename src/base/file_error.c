@@ -4,7 +4,7 @@
 #include <errno.h>
 #include <stddef.h>
 
-#define LOOK "look into the kernel's log (dmesg), mend the disk and start again"
+#define LOOK "check the kernel log (dmesg), fix the disk and restart the server"
 
 struct row {
     int error;
@@ -14,57 +14,56 @@ struct row {
 
 /* clang-format off */
 static const struct row rows[] = {
-    {ENOSPC, true, "no space is left on the disk", "free space there"},
-    {EDQUOT, true, "the disk quota is used up", "raise it, or free space there"},
-    {EFBIG, true, "a file would be larger than this process may write",
-     "raise its limit of file sizes (ulimit -f)"},
-    {EOVERFLOW, true, "the store has reached the size that is mapped of it",
-     "start this server again: it then maps as much as its disk can hold"},
-    {EMFILE, true, "this process has as many files open as it may",
-     "raise its limit of open files (ulimit -n)"},
-    {ENFILE, true, "this machine has as many files open as it may",
-     "raise its limit of open files (sysctl fs.file-max)"},
-    {ENOMEM, true, "the system has no memory left for it", "free memory on this machine"},
-    {ENOBUFS, true, "the system has no memory left for it", "free memory on this machine"},
-    {EAGAIN, true, "the system is too busy for it", "wait"},
-    {EINTR, true, "a signal interrupted it", "wait"},
+    {ENOSPC, true, "no space is left on the disk", "free some disk space"},
+    {EDQUOT, true, "the disk quota is exceeded", "raise the quota or free some disk space"},
+    {EFBIG, true, "a file would exceed the file size limit of this process",
+     "raise the file size limit (ulimit -f)"},
+    {EOVERFLOW, true, "the store has filled its memory map",
+     "restart the server, which enlarges the map to fit the disk"},
+    {EMFILE, true, "this process has too many open files",
+     "raise the limit of open files (ulimit -n)"},
+    {ENFILE, true, "this machine has too many open files",
+     "raise the limit of open files (sysctl fs.file-max)"},
+    {ENOMEM, true, "the system is out of memory", "free memory on this machine"},
+    {ENOBUFS, true, "the system is out of memory", "free memory on this machine"},
+    {EAGAIN, true, "the system is temporarily too busy", "wait"},
+    {EINTR, true, "a signal interrupted the operation", "wait"},
 
-    {EIO, false, "the disk could not do it (input/output error)", LOOK},
-    {EROFS, false, "the file system can only be read",
-     "look into the kernel's log (dmesg) for why, mount it for writing and start again"},
-    {ENXIO, false, "the disk is gone", LOOK},
-    {ENODEV, false, "the disk is gone", LOOK},
-    {EREMOTEIO, false, "the disk could not do it (remote input/output error)", LOOK},
-    {ETIMEDOUT, false, "the disk did not answer in time", LOOK},
-    {EUCLEAN, false, "the file system is damaged", "repair it (fsck) and start again"},
-    {EBADMSG, false, "the file system found a wrong checksum", "repair it (fsck) and start again"},
-    {ESTALE, false, "the file server does not know the file any more",
-     "mount its directory again and start again"},
-    {ENOTRECOVERABLE, false, "the store could not write its root page, perhaps for want of room",
-     "free space there and start again"},
+    {EIO, false, "the disk reported an input/output error", LOOK},
+    {EROFS, false, "the file system is read-only",
+     "check the kernel log (dmesg), remount the disk read-write and restart the server"},
+    {ENXIO, false, "the disk is no longer attached", LOOK},
+    {ENODEV, false, "the disk is no longer attached", LOOK},
+    {EREMOTEIO, false, "the disk reported a remote input/output error", LOOK},
+    {ETIMEDOUT, false, "the disk timed out", LOOK},
+    {EUCLEAN, false, "the file system is corrupt", "repair the file system (fsck) and restart the server"},
+    {EBADMSG, false, "the file system found a wrong checksum", "repair the file system (fsck) and restart the server"},
+    {ESTALE, false, "the network file handle is stale",
+     "remount the data directory and restart the server"},
+    {ENOTRECOVERABLE, false, "the store could not write its root page, possibly because the disk is full",
+     "free some disk space and restart the server"},
     {EMSGSIZE, false, "a defect of LMDB prevents it from splitting a large page; no data is lost",
-     "free disk space for twice the size of the store and start again, so that its pages are converted"},
-    {EILSEQ, false, "the store is damaged",
-     "restore the data directory, or begin with an empty one and let the replicas fill it"},
-    {EACCES, false, "this process may not write there", "give its user the right to, and start again"},
-    {EPERM, false, "this process may not write there", "give its user the right to, and start again"},
-    {ENOENT, false, "the file or its directory is gone",
-     "bring it back if it was moved, and start again"},
-    {ENOTDIR, false, "a part of its path is no directory", "put that right and start again"},
-    {EISDIR, false, "a directory is in its place", "put that right and start again"},
-    {EEXIST, false, "a file of that name is there already", "put that right and start again"},
-    {ELOOP, false, "its path goes round in links", "put that right and start again"},
-    {ENAMETOOLONG, false, "its path is too long", "choose a shorter one"},
-    {EINVAL, false, "the file system does not take it", "use another file system"},
-    {EOPNOTSUPP, false, "the file system can't do it", "use another file system"},
-    {EBADF, false, "its descriptor is not open", "start again, and report this"},
+     "free disk space for twice the size of the store, then restart to convert its pages"},
+    {EILSEQ, false, "the store is corrupt",
+     "restore the data directory, or start with an empty one to resync from other replicas"},
+    {EACCES, false, "write permission is denied", "give the server's user write access and restart the server"},
+    {EPERM, false, "write permission is denied", "give the server's user write access and restart the server"},
+    {ENOENT, false, "the file or its directory does not exist",
+     "restore the file if it was moved, and restart the server"},
+    {ENOTDIR, false, "a component of the path is not a directory", "fix the path and restart the server"},
+    {EISDIR, false, "the path is a directory", "fix the path and restart the server"},
+    {EEXIST, false, "the file already exists", "fix the path and restart the server"},
+    {ELOOP, false, "the path has a loop of symbolic links", "fix the path and restart the server"},
+    {ENAMETOOLONG, false, "the path is too long", "choose a shorter path"},
+    {EINVAL, false, "the file system rejected the operation as invalid", "use another file system"},
+    {EOPNOTSUPP, false, "the file system does not support the operation", "use another file system"},
+    {EBADF, false, "the file descriptor is not open", "restart the server and report this bug"},
 };
 /* clang-format on */
 
 static const struct row *row_of(int error)
 {
-    static const struct row unknown = {0, false, "an error that it has no name for",
-                                       LOOK};
+    static const struct row unknown = {0, false, "an unknown error occurred", LOOK};
 
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
         if (rows[i].error == error) return &rows[i];

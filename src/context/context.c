@@ -208,7 +208,7 @@ static void log_of_script(void *ctx, int level, struct bytes text)
     static const enum server_log_level levels[] = {LOG_DEBUG, LOG_DEBUG, LOG_INFO,
                                                    LOG_WARNING};
 
-    notice_event(ctx, NOTICE_SCRIPT, hash64(text), levels[level], "a script says: %.*s",
+    notice_event(ctx, NOTICE_SCRIPT, hash64(text), levels[level], "script log: %.*s",
                  (int)(text.len < NOTICE_TEXT_MAX ? text.len : NOTICE_TEXT_MAX),
                  (const char *)text.at);
 }

@@ -32,8 +32,7 @@ static void log_notice(struct server *s, struct notice *n)
         server_log(s, n->level, "%s (for %llu s now)", n->text,
                    (unsigned long long)((s->now.ns - n->since.ns) / SEC_NS));
     else if (n->n_unsaid > 1)
-        server_log(s, n->level, "%s (%u times since this was last said)", n->text,
-                   n->n_unsaid);
+        server_log(s, n->level, "%s (%u times since last logged)", n->text, n->n_unsaid);
     else
         server_log(s, n->level, "%s", n->text);
     n->said = s->now;
@@ -87,7 +86,7 @@ static struct notice *note(struct server *s, enum notice_kind kind, uint64_t of,
     if (n->kind != kind) {
         n->level = LOG_WARNING;
         (void)snprintf(n->text, sizeof n->text,
-                       "more is to be told than this log has room for, and was left out");
+                       "log messages dropped: too many different messages in one minute");
     } else if (n->n_unsaid == 0 || level >= n->level) { /* keep the most severe line */
         n->level = level;
         (void)vsnprintf(n->text, sizeof n->text, format, args);

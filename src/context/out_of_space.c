@@ -29,11 +29,12 @@ void out_of_space_in_log(struct server *s, int error)
     if (error != 0)
         server_log(
             s, LOG_ERROR,
-            "the log in %s can't grow, since %s; %s. Until then writes are refused; "
-            "reads go on, and deletes while there is a little room",
+            "cannot extend the write-ahead log in %s: %s; %s. Until then, writes are "
+            "refused. Reads still work, and so do deletes while a little space is left",
             path, file_error_text(error), file_error_remedy(error));
     else
-        server_log(s, LOG_INFO, "the log in %s has room again: writes go on", path);
+        server_log(s, LOG_INFO,
+                   "write-ahead log in %s is writable again: writes are accepted", path);
 }
 
 void out_of_space_in_store(struct server *s, int error)
@@ -44,13 +45,13 @@ void out_of_space_in_store(struct server *s, int error)
     s->store_lacks = error;
     (void)out_of_space_path(s, "store", path, sizeof path);
     if (error != 0)
-        server_log(
-            s, LOG_ERROR,
-            "the store in %s can't be written, since %s; %s. The log keeps what it "
-            "would hold; writes that add data are refused, deletes and reads go on",
-            path, file_error_text(error), file_error_remedy(error));
+        server_log(s, LOG_ERROR,
+                   "cannot write the store in %s: %s; %s. The changes are safe in the "
+                   "write-ahead log. Writes that add data are refused; reads and deletes "
+                   "still work",
+                   path, file_error_text(error), file_error_remedy(error));
     else
-        server_log(s, LOG_INFO, "the store in %s can be written again", path);
+        server_log(s, LOG_INFO, "store in %s is writable again", path);
 }
 
 enum error_code out_of_space_error(const struct server *s)

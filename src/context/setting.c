@@ -44,6 +44,7 @@ const struct setting *setting_find(struct bytes name)
         const struct setting *at = &settings[i];
         if (bytes_equal_nocase(name, at->name)) return at;
         if (at->redis != NULL && bytes_equal_nocase(name, at->redis)) return at;
+        if (at->old_name != NULL && bytes_equal_nocase(name, at->old_name)) return at;
     }
     return NULL;
 }

@@ -38,6 +38,7 @@ struct setting_word {
 
 struct setting {
     const char *name, *redis; /* `redis`: its name for the same; may be NULL */
+    const char *old_name; /* An earlier name that still works but is not documented. */
     enum setting_kind kind;
     bool is_flag;
     bool may_set;         /* while the server runs */

@@ -61,11 +61,12 @@ static void raise_descriptors(struct host *h)
     const uint64_t room = limit.rlim_cur > FDS_RESERVED ? limit.rlim_cur - FDS_RESERVED
                                                         : 0;
     h->clients_max = room < CLIENTS_MIN ? CLIENTS_MIN : (uint32_t)room;
-    log_linef(&h->log, LOG_WARNING,
-              "at most %u clients instead of %llu: this process may open only %llu files "
-              "(raise `ulimit -n`, or LimitNOFILE of the systemd unit)",
-              h->clients_max, (unsigned long long)h->config->clients_max,
-              (unsigned long long)limit.rlim_cur);
+    log_linef(
+        &h->log, LOG_WARNING,
+        "client limit lowered: at most %u clients instead of %llu, because this process "
+        "may open only %llu files; raise `ulimit -n`, or LimitNOFILE in the systemd unit",
+        h->clients_max, (unsigned long long)h->config->clients_max,
+        (unsigned long long)limit.rlim_cur);
 }
 
 /* 0: it is not known. */
@@ -92,11 +93,10 @@ static bool load_secret(const struct host *h, const char *path, struct secret *o
         return false;
     }
     if (secret_looks_mistyped(out))
-        log_linef(
-            &h->log, LOG_WARNING,
-            "%s: the whole first line is the secret, with the quotes, the blanks or "
-            "the # around it",
-            path);
+        log_linef(&h->log, LOG_WARNING,
+                  "possible typo in %s: the whole first line is the secret, including "
+                  "its quotes, spaces or leading #",
+                  path);
     return true;
 }
 
@@ -126,12 +126,11 @@ static bool data_lies_elsewhere(const struct config *c, char why[DATA_DIR_ERROR_
     snprintf(before, sizeof before, "%s/FORMAT", c->data_verbatim);
     snprintf(now, sizeof now, "%s/FORMAT", c->data);
     if (access(before, F_OK) != 0 || access(now, F_OK) == 0) return false;
-    snprintf(
-        why, DATA_DIR_ERROR_MAX,
-        "%.400s: no server's data are in %.500s, the data directory. sennit 0.1.0 took "
-        "the line's comment or quotes for a part of the name, and kept data in "
-        "'%.500s': rename that directory to the first, then start again",
-        c->config_file, c->data, c->data_verbatim);
+    snprintf(why, DATA_DIR_ERROR_MAX,
+             "%.400s: the data directory %.500s has no data. sennit 0.1.0 read the "
+             "comment or quotes on that line as part of the name, and kept data in "
+             "'%.500s'; rename that directory to the configured name, then start again",
+             c->config_file, c->data, c->data_verbatim);
     return true;
 }
 
@@ -249,9 +248,8 @@ static uint64_t boot_id_or_warn(const struct host *h)
     if (boot == 0)
         log_line(
             &h->log, LOG_WARNING,
-            "this machine does not tell one start from the next "
-            "(/proc/sys/kernel/random/boot_id): each start of this server counts as a "
-            "loss of power for keyspaces with DURABILITY memory");
+            "boot id unavailable (/proc/sys/kernel/random/boot_id): keyspaces with "
+            "DURABILITY memory treat every restart of this server as a power failure");
     return boot;
 }
 
@@ -374,8 +372,8 @@ int host_run(const struct config *config, const char *version)
               (long)getpid(), config->data);
     if (config->http.host[0] != 0 && !config->http_off)
         log_line(&h.log, LOG_WARNING,
-                 "--http: metrics and health over HTTP come in a later "
-                 "version; nothing listens there yet");
+                 "--http ignored: this version does not serve metrics or health checks "
+                 "over HTTP");
     warn_about_missing_units(&h);
     raise_descriptors(&h);
     if (!load_secret(&h, config->password_file, &h.password) ||
@@ -386,7 +384,7 @@ int host_run(const struct config *config, const char *version)
         return fail(&h, why.exit_code, why.text);
     if (h.dir.is_new)
         log_linef(&h.log, LOG_WARNING,
-                  "made a new data directory, %s: this server begins without data",
+                  "created a new data directory, %s: this server starts without data",
                   h.dir.path);
     const int code = run_engine(&h, version);
     data_dir_close(&h.dir);

@@ -101,7 +101,7 @@ static void log_stall(struct loop *loop, uint64_t now_ns, bool flush)
 
     if (!stall_log_take(&loop->stalls, now_ns, flush, &stall)) return;
     if (stall.count > 1)
-        snprintf(others, sizeof others, "; the worst of %u since the last such line",
+        snprintf(others, sizeof others, "; the worst of %u since last logged",
                  stall.count);
     log_linef(loop->log, LOG_INFO,
               "slow event loop iteration: %llu ms (slowest step: %s, about %llu ms)%s",
@@ -168,9 +168,8 @@ static void rollback_failed(struct loop *loop, const struct job_done *done)
     if (!rollback_is_late(done->job))
         log_linef(
             loop->log, LOG_ERROR,
-            "rollback/%s could not be written: %s; it is tried again every second. "
-            "Mend that before this server is stopped: what a snapshot took the place "
-            "of is kept in memory only",
+            "cannot write rollback/%s: %s; retrying every second. Fix this before you "
+            "stop the server: writes that a snapshot replaced exist only in memory",
             rollback_name(done->job), strerror(done->error));
     rollback_put(&loop->rollback_late, done->job);
     if (!loop->exiting)
@@ -186,7 +185,7 @@ static void rollback_done(struct loop *loop, const struct job_done *done)
         return;
     }
     if (rollback_is_late(done->job))
-        log_linef(loop->log, LOG_INFO, "rollback/%s is written now",
+        log_linef(loop->log, LOG_INFO, "wrote rollback/%s after retrying",
                   rollback_name(done->job));
     loop->rollback_files = rollback_count(loop->rollback_dir);
     rollback_free(done->job);
@@ -256,7 +255,7 @@ static void take_wal_done(struct loop *loop, struct wal_thread *thread)
         /* Making a segment writes all of it, and takes its time on any disk. */
         if (took_ms >= SLOW_DISK_MS && done[i].kind != WAL_OP_CREATE)
             log_linef(loop->log, LOG_WARNING,
-                      "the disk is slow: a %s of the log took %llu ms",
+                      "slow disk: a %s of the write-ahead log took %llu ms",
                       done[i].kind == WAL_OP_SYNC ? "sync" : "read or write",
                       (unsigned long long)took_ms);
         if (!loop_event(loop, "wal done", done[i].op, (uint64_t)done[i].error)) return;
@@ -309,7 +308,7 @@ static void end_iteration(struct loop *loop)
     const struct instant now = loop_now(loop);
     loop->soon = false;
     stopwatch_begin(&loop->watch, now.ns);
-    stopwatch_step(&loop->watch, "the turn's end", clock_coarse_ns());
+    stopwatch_step(&loop->watch, "ending the iteration", clock_coarse_ns());
     server_time(loop->server, now, clock_wall());
     server_end_iteration(loop->server, &actions);
     trace_put(&loop->trace, "turn", actions.n, actions.wake.ns);
@@ -360,9 +359,11 @@ static void on_stop_signal(uv_signal_t *handle, int number)
 
     if (loop->stopping) {
         if (now_ns - loop->stop_ns < SECOND_SIGNAL_MS * MS_NS || loop->exiting) return;
-        begin_exit(loop,
-                   &(struct server_action){
-                       .code = 1, .text = "second signal: ended without a hand-over"});
+        begin_exit(
+            loop,
+            &(struct server_action){
+                .code = 1,
+                .text = "second signal received: exiting without a leadership transfer"});
         return;
     }
     if (!loop_event(loop, "stop", (uint64_t)number, 0)) return;

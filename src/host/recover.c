@@ -136,7 +136,7 @@ int recover_run(const char *data, bool yes, const char *version)
 
     snprintf(format, sizeof format, "%.*s/FORMAT", DATA_DIR_PATH_MAX, data);
     if (access(format, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR)) {
-        fprintf(stderr, "sennit: %s is no data directory of a server\n", data);
+        fprintf(stderr, "sennit: %s is not a sennit data directory\n", data);
         return 2;
     }
     if (!data_dir_open(&dir, data, &why)) {

@@ -158,8 +158,8 @@ static bool set_path(const struct place *p, struct bytes v, char *out,
     /* Nobody's shell was there to take them (a list of arguments, a file of variables). */
     if (v.at[0] == '"' || v.at[0] == '\'')
         return refuse(why,
-                      "%s: %s begins with a quote: leave quotes out, or write ./%.*s if "
-                      "the name has them",
+                      "%s: %s begins with a quote; remove the quotes, or write ./%.*s if "
+                      "they are part of the name",
                       p->where, p->setting->name, (int)(v.len < 200 ? v.len : 200),
                       (const char *)v.at);
     memcpy(out, v.at, v.len);
@@ -380,7 +380,7 @@ static bool parse_line(struct config *c, struct bytes line, const char *where,
                       (const char *)name.at, hint);
     }
     if (at == &settings[SETTING_CONFIG])
-        return refuse(why, "%s: a config file cannot name another one", where);
+        return refuse(why, "%s: a config file cannot include another config file", where);
     const char *wrong = plain_value(raw, value, &len);
     if (wrong != NULL) return refuse(why, "%s: %s: %s", where, at->name, wrong);
     const struct place place = {at, where};
@@ -458,11 +458,10 @@ static bool derive_peer(struct config *c, struct config_error *why)
 {
     if (c->peer.host[0] != 0) return true;
     if (c->client.port + CONFIG_PEER_OFFSET > UINT16_MAX)
-        return refuse(
-            why,
-            "client port %u leaves no room for the usual peer port, %d above it: "
-            "name one with --peer HOST:PORT",
-            (unsigned)c->client.port, CONFIG_PEER_OFFSET);
+        return refuse(why,
+                      "client port %u is too high for the default peer port (client port "
+                      "+ %d); set --peer HOST:PORT",
+                      (unsigned)c->client.port, CONFIG_PEER_OFFSET);
     c->peer = c->client;
     c->peer.port = (uint16_t)(c->client.port + CONFIG_PEER_OFFSET);
     return true;
@@ -498,7 +497,7 @@ static bool check_values(const struct config *c, struct config_error *why)
                       "clients and peers cannot share port %u: change --client or --peer",
                       (unsigned)c->client.port);
     if (c->memory_bytes > 0 && c->memory_bytes < CONFIG_MEMORY_LEAST)
-        return refuse(why, "--memory: a server needs 64mb at least (0: no bound)");
+        return refuse(why, "--memory must be at least 64mb, or 0 for unlimited");
     return true;
 }
 
@@ -525,16 +524,16 @@ static bool derive_advertised(const struct config *c, const char *option,
 {
     if (endpoint_is_wildcard(told))
         return refuse(why,
-                      "--advertise-%s %s: nobody can dial all addresses: give it one "
-                      "address of this machine, or its name",
+                      "--advertise-%s %s: others cannot connect to a wildcard address; "
+                      "use an address or the host name of this machine",
                       option, told->host);
     if (told->host[0] != 0) return true;
     *told = *listened;
     if (!endpoint_is_wildcard(listened)) return true;
     if (!machine_has_name(c))
         return refuse(why,
-                      "--%s %s: nobody can dial all addresses, and this machine has no "
-                      "name that others can: give --advertise-%s HOST:PORT",
+                      "--%s %s: others cannot connect to a wildcard address, and this "
+                      "machine has no usable host name; set --advertise-%s HOST:PORT",
                       option, listened->host, option);
     memcpy(told->host, c->machine, sizeof told->host);
     return true;

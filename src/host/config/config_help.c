@@ -34,13 +34,13 @@ static void default_text(const struct config *c, enum setting_id id, char *out,
 
     out[0] = 0;
     config_value(c, id, value, sizeof value);
-    if (value[0] == 0 || at->kind == SETTING_IS_SWITCH) return;
+    if (value[0] == 0 || at->wants == NULL) return;
     if (setting_is_number(at)) {
         if (!setting_read(at, bytes_of_str(value), &v)) return; /* the machine's to say */
         setting_plain(at, v, plain);
         snprintf(value, sizeof value, "%s", plain);
     }
-    snprintf(out, bytes, " (%.100s)", value);
+    snprintf(out, bytes, " (default: %.100s)", value);
 }
 
 void config_help(struct buf *out)

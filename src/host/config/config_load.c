@@ -102,7 +102,7 @@ bool secret_load(const char *path, struct secret *out, struct config_error *why)
         return refuse(why, "cannot read %.800s: %s", path, strerror(errno));
     const struct bytes line = first_line((struct bytes){raw, len}, text);
     if (line.len == 0 || line.len > CONFIG_SECRET_MAX)
-        return refuse(why, "%.800s: its first line must hold 1 to %d bytes", path,
+        return refuse(why, "%.800s: the first line must have 1 to %d bytes", path,
                       CONFIG_SECRET_MAX);
     memcpy(out->at, line.at, line.len);
     out->len = line.len;

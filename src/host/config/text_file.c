@@ -41,16 +41,16 @@ static const char *decode_utf16(struct bytes in, bool big, uint8_t *out, size_t 
             uint32_t low = load_u16le(in.at + i + 2);
             if (big) low = (low << 8 | low >> 8) & 0xffff;
             if (low < 0xdc00 || low > 0xdfff)
-                return "is not sound UTF-16: save it as UTF-8";
+                return "the file is not valid UTF-16; save it as UTF-8";
             c = 0x10000 + ((c - 0xd800) << 10) + (low - 0xdc00);
             i += 2;
         } else if (c >= 0xd800 && c < 0xe000) {
-            return "is not sound UTF-16: save it as UTF-8";
+            return "the file is not valid UTF-16; save it as UTF-8";
         }
         n += put_utf8(out + n, c);
     }
     *len = n;
-    return in.len % 2 == 0 ? NULL : "is not sound UTF-16: save it as UTF-8";
+    return in.len % 2 == 0 ? NULL : "the file is not valid UTF-16; save it as UTF-8";
 }
 
 const char *plain_decode(struct bytes in, uint8_t *out, size_t *len)
@@ -67,7 +67,7 @@ const char *plain_decode(struct bytes in, uint8_t *out, size_t *len)
         *len = in.len;
     }
     if (*len > 0 && memchr(out, 0, *len) != NULL)
-        return "holds zero bytes, and is no text: save it as UTF-8";
+        return "the file contains zero bytes and is not text; save it as UTF-8";
     return NULL;
 }
 
@@ -161,7 +161,7 @@ static const char *quoted(struct bytes in, uint8_t quote, uint8_t *out, size_t *
     skip(&in, 1);
     in = plain_trim(in);
     if (in.len > 0 && in.at[0] != '#')
-        return "behind the closing quote only a # comment may follow";
+        return "only a # comment may follow the closing quote";
     *len = n;
     return NULL;
 }
@@ -188,15 +188,15 @@ static const char *bare(struct bytes in, size_t *len)
         const struct bytes next = {rest.at + 1, rest.len - 1};
         const bool apart = end == 0 || blank_before((struct bytes){in.at, end}) > 0;
         if (rest.at[0] == '"')
-            return "a quote within a value: put the whole value in quotes, '...'";
+            return "the value contains a quote; put the whole value in single quotes";
         if (rest.at[0] == ';' && apart)
-            return "comments begin with #; if the ; belongs to the value, put that in "
-                   "quotes";
+            return "comments begin with #; if the ; is part of the value, put the value "
+                   "in quotes";
         if (rest.at[0] != '#') continue;
         if (apart) break;
         if (blank_at(next) > 0)
-            return "a comment needs a blank before its #; if the # belongs to the value, "
-                   "put that in quotes";
+            return "a comment needs a space before the #; if the # is part of the value, "
+                   "put the value in quotes";
     }
     *len = plain_trim((struct bytes){in.at, end}).len;
     return NULL;
@@ -217,5 +217,5 @@ const char *plain_value(struct bytes in, uint8_t *out, size_t *len)
     const char *why = read_value(plain_trim(in), out, len);
 
     if (why != NULL || is_utf8((struct bytes){out, *len})) return why;
-    return "the value is not UTF-8: save the file as that";
+    return "the value is not UTF-8; save the file as UTF-8";
 }

@@ -43,9 +43,9 @@ static bool make_dir(const char *path, struct data_dir_error *why)
 
     if (mkdir(path, 0700) == 0) return true;
     if (errno != EEXIST)
-        return refuse(why, 1, "cannot make directory %s: %s", path, strerror(errno));
+        return refuse(why, 1, "cannot create directory %s: %s", path, strerror(errno));
     if (stat(path, &st) == 0 && S_ISDIR(st.st_mode)) return true;
-    return refuse(why, 2, "%s is not a directory: name another one with --data", path);
+    return refuse(why, 2, "%s is not a directory; choose another path with --data", path);
 }
 
 static bool make_top(const char *path, struct data_dir_error *why)
@@ -62,8 +62,9 @@ static bool make_top(const char *path, struct data_dir_error *why)
     else
         slash[slash == parent] = 0;
     if (access(parent, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR))
-        return refuse(
-            why, 2, "--data %s: its parent directory is not there; make it first", path);
+        return refuse(why, 2,
+                      "--data %s: the parent directory does not exist; create it first",
+                      path);
     if (!make_dir(path, why)) return false;
     if (access(path, R_OK | W_OK | X_OK) == 0) return true;
     return refuse(why, 1, "--data %s: %s; this user must be able to read and write it",
@@ -85,8 +86,8 @@ static bool lock(struct data_dir *d, const char *path, struct data_dir_error *wh
         if (error != EWOULDBLOCK)
             return refuse(why, 1, "cannot lock %s: %s", name, strerror(error));
         return refuse(why, 1,
-                      "--data %s is in use by another sennit server (process %s): stop "
-                      "that one, or name another directory",
+                      "--data %s is in use by another sennit server (process %s); stop "
+                      "that server, or choose another directory",
                       path, pid[0] != 0 ? pid : "unknown");
     }
     const int len = snprintf(pid, sizeof pid, "%ld\n", (long)getpid());
@@ -104,7 +105,7 @@ static bool write_format(const char *path, const char *name, struct data_dir_err
 
     snprintf(aside, sizeof aside, "%s/FORMAT.new", path);
     const int fd = open(aside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0) return refuse(why, 1, "cannot make %s: %s", aside, strerror(errno));
+    if (fd < 0) return refuse(why, 1, "cannot create %s: %s", aside, strerror(errno));
     errno = ENOSPC; /* for a short write, which sets no errno */
     if (write(fd, text, (size_t)len) != len || fsync(fd) != 0) error = errno;
     close(fd);
@@ -156,11 +157,10 @@ static bool check_format(struct data_dir *d, const char *path, struct data_dir_e
             hide_from_git(path);
             return write_format(path, name, why);
         }
-        return refuse(
-            why, 2,
-            "--data %s holds files, but no FORMAT: it is not a data directory of "
-            "sennit; name an empty or new one",
-            path);
+        return refuse(why, 2,
+                      "--data %s is not a sennit data directory: it has files but no "
+                      "FORMAT file; choose an empty or new directory",
+                      path);
     }
     if (fd < 0) return refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
     const ssize_t got = read(fd, text, sizeof text - 1);
@@ -168,13 +168,13 @@ static bool check_format(struct data_dir *d, const char *path, struct data_dir_e
     if (got < 0) return refuse(why, 1, "cannot read %s: %s", name, strerror(errno));
     if (sscanf(text, "sennit %9u%c", &version, &rest) != 2 || rest != '\n')
         return refuse(why, 2,
-                      "%s does not say \"sennit <version>\": this is not a data "
-                      "directory of sennit, or it is damaged",
+                      "%s does not contain \"sennit <version>\": the file is corrupt, or "
+                      "this is not a sennit data directory",
                       name);
     if (version > DATA_DIR_FORMAT)
         return refuse(why, 2,
-                      "--data %s has format %u, and this program knows format %d: it was "
-                      "written by a newer sennit; start that one",
+                      "--data %s has format %u, but this version supports at most format "
+                      "%d; run the newer sennit that wrote the directory",
                       path, version, DATA_DIR_FORMAT);
     return true;
 }
@@ -201,7 +201,7 @@ static bool list_wal(struct data_dir *d, struct data_dir_error *why)
 
         if (!wal_name(e->d_name, &file)) continue;
         if (fstatat(dirfd(dir), e->d_name, &st, 0) != 0) {
-            good = refuse(why, 1, "cannot look at %s/%s: %s", d->wal, e->d_name,
+            good = refuse(why, 1, "cannot stat %s/%s: %s", d->wal, e->d_name,
                           strerror(errno));
             break;
         }

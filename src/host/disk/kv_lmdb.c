@@ -79,8 +79,8 @@ static _Noreturn void fatal(const char *why, const char *remedy)
 
 static _Noreturn void unreadable(const char *why)
 {
-    fatal(why, "mend the disk, or restore the data directory or let its replicas rebuild "
-               "it");
+    fatal(why, "fix the disk, restore the data directory, or start with an empty one to "
+               "resync from other replicas");
 }
 
 /* A page of the map that the disk does not give, or that the file lacks.  There is no other
@@ -88,7 +88,7 @@ static _Noreturn void unreadable(const char *why)
 static void on_bus_error(int number)
 {
     (void)number;
-    unreadable("a page of data.mdb is missing or can't be read (SIGBUS)");
+    unreadable("a page of data.mdb is missing or unreadable (SIGBUS)");
 }
 
 /* A read that fails for another reason than that nothing is there means damage, or a disk
@@ -365,18 +365,18 @@ void kv_lmdb_rest(struct kv_lmdb *l)
 static const char *advice(int rc)
 {
     switch (rc) {
-    case MDB_VERSION_MISMATCH: return "it was written by another version of LMDB";
-    case MDB_INVALID: return "data.mdb is not an LMDB file, or is damaged";
+    case MDB_VERSION_MISMATCH: return "data.mdb was written by another version of LMDB";
+    case MDB_INVALID: return "data.mdb is not an LMDB file, or is corrupt";
     case MDB_CORRUPTED:
     case MDB_PAGE_NOTFOUND:
-        return "data.mdb is damaged; restore it from a copy or let the replicas rebuild "
-               "it";
+        return "data.mdb is corrupt; restore it from a backup, or resync from other "
+               "replicas";
     case MDB_READERS_FULL: return "too many readers";
     case ENOENT: return "the directory does not exist";
     case EACCES:
     case EPERM: return "permission denied; this user must be able to read and write it";
     case EROFS: return "the file system is read-only";
-    case EAGAIN: return "another process has it open";
+    case EAGAIN: return "another process has the store open";
     case ENOSPC: return "the disk is full";
     case ENOMEM: return "out of memory or address space; raise the limit (ulimit -v)";
     case EMFILE: return "too many open files; raise the limit (ulimit -n)";

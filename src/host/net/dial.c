@@ -43,7 +43,7 @@ static void on_connected(uv_connect_t *req, int status)
 void dial_timeout(struct host_conn *c)
 {
     if (c->resolving)
-        conn_lost(c, "its name could not be resolved in time");
+        conn_lost(c, "host name lookup timed out");
     else if (!c->again)
         try_another(c, UV_ETIMEDOUT);
 }

@@ -96,8 +96,8 @@ static bool say_why(const struct listeners *l, int error, char why[LOOP_ERROR_MA
     endpoint_text(&l->endpoint, text);
     if (error == UV_EADDRINUSE)
         snprintf(why, LOOP_ERROR_MAX,
-                 "port %u is in use by another program (%s %s): stop that one, or choose "
-                 "another port with %s",
+                 "port %u is in use by another program (%s %s); stop that program, or "
+                 "choose another port with %s",
                  (unsigned)l->endpoint.port, l->flag, text, l->flag);
     else
         snprintf(why, LOOP_ERROR_MAX, "cannot listen on %s (%s): %s", text, l->flag,

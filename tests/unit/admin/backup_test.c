@@ -489,7 +489,7 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     assert_int_equal(next(r, 0), 0);
     assert_string_equal(r->error, "");
     assert_int_equal(next(r, 0), 0);
-    assert_true(strstr(r->error, "no copy has been begun") != NULL);
+    assert_true(strstr(r->error, "no backup in progress") != NULL);
     rig_free(r);
 }
 
@@ -567,13 +567,13 @@ static void a_copy_that_stands_still_or_is_slow_is_ended(void **state)
     assert_true(next(r, 0) > 0);
     assert_true(next(r, 1) > 0);
     assert_int_equal(next(r, 2), 0);
-    assert_true(strstr(r->error, "the copy was ended") != NULL);
+    assert_true(strstr(r->error, "backup aborted") != NULL);
     for (uint32_t i = 0; i < 10; i++) {
         pass(r, 1000);
         assert_true(next(r, 0) > 0);
     }
     assert_int_equal(next(r, 1), 0);
-    assert_true(strstr(r->error, "the copy was ended") != NULL);
+    assert_true(strstr(r->error, "backup aborted") != NULL);
     open(r, 1); /* and may begin anew */
     assert_true(next(r, 1) > 0);
     rig_free(r);
@@ -598,7 +598,7 @@ static void a_copy_that_is_fixed_stays_while_it_is_wanted(void **state)
         r->clients[0].backup->used = r->s.now; /* FIX, said again */
     }
     begin(r, 1);
-    assert_true(strstr(r->error, "the copy was ended") != NULL);
+    assert_true(strstr(r->error, "backup aborted") != NULL);
     r->fixed = true;
     begin(r, 0);
     pass(r, 1000);

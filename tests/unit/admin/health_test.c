@@ -114,48 +114,47 @@ static const struct one {
 #define PAXOS "KEYSPACE CREATE k MODE paxos"
     {NULL, "LFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
     {NULL, "LF.", "", HEALTH_WEAK, true, true, 0, 1,
-     "1 of its 3 servers does not answer (n3)", "start n3 again"},
+     "1 of 3 replicas is unreachable (n3)", "restart n3"},
     {NULL, "C..", "", HEALTH_REFUSES, false, false, 0, 1,
-     "n1, which tells this, hears none of the other 2 servers: it is cut off",
+     "n1 (the server queried) cannot reach the other 2 servers: it is partitioned",
      "--server h2:6379"},
-    {NULL, "CFF", "", HEALTH_REFUSES, false, false, 0, 1, "none of them leads",
+    {NULL, "CFF", "", HEALTH_REFUSES, false, false, 0, 1, "none is the leader",
      "seconds"},
     {NULL, "LFD", "its log is damaged", HEALTH_REFUSES, true, false, 0, 1,
      "its log is damaged", "log of that server"},
     {NULL, "FLFFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {NULL, "L", "", HEALTH_WEAK, true, true, 0, 0, "there is one server",
-     "--join h1:16379"},
-    {NULL, "LF", "", HEALTH_WEAK, true, true, 0, 0, "of two servers only n1 can decide",
+    {NULL, "L", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "--join h1:16379"},
+    {NULL, "LF", "", HEALTH_WEAK, true, true, 0, 0, "two servers, and only n1 votes",
      "start a third"},
-    {NULL, ".F", "", HEALTH_REFUSES, false, false, 0, 0, "n1, which alone can write it",
-     "sennit recover"},
+    {NULL, ".F", "", HEALTH_REFUSES, false, false, 0, 0,
+     "n1, the only server that can accept writes", "sennit recover"},
     {"KEYSPACE CREATE k MODE raft READ any", "F..", "", HEALTH_REFUSES, true, false, 0, 1,
-     "is cut off", "ask another one"},
+     "is partitioned", "query another server"},
     {"KEYSPACE CREATE k MODE raft READ any MAXLAG 1000", "F..", "", HEALTH_REFUSES, false,
-     false, 0, 1, "is cut off", ""},
+     false, 0, 1, "is partitioned", ""},
     {"KEYSPACE CREATE k MODE raft REPLICAS 5", "LFF..", "", HEALTH_WEAK, true, true, 0, 2,
-     "2 of its 5 servers do not answer (n4, n5)", "start n4, n5"},
+     "2 of 5 replicas are unreachable (n4, n5)", "start n4, n5"},
     {"KEYSPACE CREATE k MODE raft REPLICAS 5", "LFFF.", "", HEALTH_WELL, true, true, 1, 2,
-     "1 of its 5 servers does not answer (n5)", "start n5"},
+     "1 of 5 replicas is unreachable (n5)", "start n5"},
     {"KEYSPACE CREATE k MODE raft REPLICAS 5", "CF...", "", HEALTH_REFUSES, false, false,
-     0, 2, "3 of its 5 servers do not answer (n3, n4, n5)", "start n3, n4, n5"},
+     0, 2, "3 of 5 replicas are unreachable (n3, n4, n5)", "start n3, n4, n5"},
     {PRIMARY "ACK 1", "LFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
     {PRIMARY "ACK 2", "LFF", "", HEALTH_WEAK, true, true, 0, 0,
-     "ACK waits for each of its 3", "alter k ACK 1"},
+     "ACK option requires all 3", "alter k ACK 1"},
     {PRIMARY "ACK all", "LFF", "", HEALTH_WEAK, true, true, 0, 0,
-     "ACK waits for each of its 3", "alter k ACK 1"},
+     "ACK option requires all 3", "alter k ACK 1"},
     {PRIMARY "ACK 2", "LF.", "fewer followers answer than ACK asks for", HEALTH_REFUSES,
      true, false, 0, 0,
-     "fewer followers answer than ACK asks for; 1 of its 3 servers does not answer (n3)",
+     "fewer followers answer than ACK asks for; 1 of 3 replicas is unreachable (n3)",
      "start the missing servers"},
     /* The same of a leader of 0.1.0, which does not say it. */
-    {PRIMARY "ACK 2", "LF.", "", HEALTH_REFUSES, true, false, 0, 0,
-     "fewer followers", "start the missing servers"},
+    {PRIMARY "ACK 2", "LF.", "", HEALTH_REFUSES, true, false, 0, 0, "fewer followers",
+     "start the missing servers"},
     {PRIMARY "ACK 1", "LF.", "", HEALTH_WEAK, true, true, 0, 1, "(n3)", "start n3"},
     {PRIMARY "ACK async", "LF.", "", HEALTH_WEAK, true, true, 0, 1, "(n3)", "start n3"},
     /* Commits need 2 copies of 5, elections 4 votes. */
     {PRIMARY "ACK 1 REPLICAS 5", "LFFFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {PRIMARY "ACK 1 REPLICAS 5", "LF...", "", HEALTH_WEAK, true, true, 0, 1, "3 of its 5",
+    {PRIMARY "ACK 1 REPLICAS 5", "LF...", "", HEALTH_WEAK, true, true, 0, 1, "3 of 5",
      ""},
     {PRIMARY "FAILOVER manual", "LFF", "", HEALTH_WEAK, true, true, 0, 0,
      "FAILOVER manual", "failover k --force"},
@@ -167,34 +166,33 @@ static const struct one {
      true, false, 0, 0, "its log is damaged", "sennit recover"},
     /* Any one of the sites is enough. */
     {MULTI, "SSS", "", HEALTH_WELL, true, true, 2, 2, "", ""},
-    {MULTI, "SS.", "", HEALTH_WELL, true, true, 1, 2, "does not answer (n3)", "start n3"},
-    {MULTI, "S..", "", HEALTH_WEAK, true, true, 0, 2, "2 of its 3 servers",
-     "start n2, n3"},
+    {MULTI, "SS.", "", HEALTH_WELL, true, true, 1, 2, "is unreachable (n3)", "start n3"},
+    {MULTI, "S..", "", HEALTH_WEAK, true, true, 0, 2, "2 of 3 replicas", "start n2, n3"},
     {MULTI, "SSX", "its disk has no room; writes are refused", HEALTH_WELL, true, true, 1,
      2, "(n3): its disk has no room", "disk"},
     {MULTI, "XXX", "its disk has no room; writes are refused", HEALTH_REFUSES, true,
-     false, 0, 2, "n1 says: its disk has no room", "free some space"},
-    {MULTI " REPLICAS 1", "SSS", "", HEALTH_WEAK, true, true, 0, 0, "alone can write it",
+     false, 0, 2, "n1 reports: its disk has no room", "free some space"},
+    {MULTI " REPLICAS 1", "SSS", "", HEALTH_WEAK, true, true, 0, 0, "can accept writes",
      "alter k REPLICAS 3"},
     {MULTI, "SS", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {MULTI, "S", "", HEALTH_WEAK, true, true, 0, 0, "there is one server", "two more"},
+    {MULTI, "S", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "two more"},
     /* A majority of acceptors, whichever they are. */
     {PAXOS, "AAA", "", HEALTH_WELL, true, true, 1, 1, "", ""},
     {PAXOS, "AA.", "", HEALTH_WEAK, true, true, 0, 1,
-     "1 of its 3 servers does not answer (n3)", "start n3"},
-    {PAXOS, "A..", "", HEALTH_REFUSES, false, false, 0, 1, "hears none of the other 2",
-     "ask another one"},
+     "1 of 3 replicas is unreachable (n3)", "start n3"},
+    {PAXOS, "A..", "", HEALTH_REFUSES, false, false, 0, 1, "cannot reach the other 2",
+     "query another server"},
     {PAXOS " REPLICAS 5", "AAAA.", "", HEALTH_WELL, true, true, 1, 2, "(n5)", "start n5"},
     {PAXOS " REPLICAS 5", "AA...", "", HEALTH_REFUSES, false, false, 0, 2,
-     "3 of its 5 servers do not answer (n3, n4, n5)", "as soon as 3 of its servers"},
+     "3 of 5 replicas are unreachable (n3, n4, n5)", "as soon as 3 replicas"},
     {PAXOS, "AAY", "its disk has no room; writes are refused", HEALTH_WEAK, true, true, 0,
      1, "(n3): its disk has no room", "disk"},
     /* They still agree on what they have. */
     {PAXOS, "AYY", "its disk has no room; writes are refused", HEALTH_REFUSES, true,
      false, 0, 1, "(n2, n3): its disk has no room", "disk"},
-    {PAXOS, "AA", "", HEALTH_WEAK, true, true, 0, 0, "of two servers only n1 can decide",
+    {PAXOS, "AA", "", HEALTH_WEAK, true, true, 0, 0, "two servers, and only n1 votes",
      "start a third"},
-    {PAXOS, "A", "", HEALTH_WEAK, true, true, 0, 0, "there is one server", "two more"},
+    {PAXOS, "A", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "two more"},
 };
 
 static void a_keyspace_is_what_its_servers_say(void **state)
@@ -255,16 +253,14 @@ static void the_sentence_names_the_keyspace(void **state)
     health_sentence(&h, &text);
     buf_put_u8(&text, 0);
     assert_string_equal((const char *)text.at,
-                        "k can be written, and 1 more server may fail");
+                        "k can be written, and can tolerate 1 server failure");
     hear(r, "CF...", "");
     h = health_of(r, "(meta)");
     text.len = 0;
     health_sentence(&h, &text);
     buf_put_u8(&text, 0);
-    assert_string_equal(
-        (const char *)text.at,
-        "Servers and keyspaces can't be changed: 3 of its 5 servers do not "
-        "answer (n3, n4, n5)");
+    assert_string_equal((const char *)text.at, "Cluster metadata cannot be changed: 3 of "
+                                               "5 replicas are unreachable (n3, n4, n5)");
     buf_free(&text);
     rig_free(r);
 }

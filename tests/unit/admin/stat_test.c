@@ -13,10 +13,18 @@ static const struct stat_row {
 #define SECTION(...)
 #define STAT(name_, type_, unit_, help_, value_) {#name_, type_, unit_, help_},
 #define LINES(name_, help_, lines_) {#name_, MANY, "", help_},
+#define SECTION_ALIASED(...)
+#define STAT_ALIASED(name_, old_name_, ...)                                              \
+    STAT(name_, __VA_ARGS__) STAT(old_name_, __VA_ARGS__)
+#define LINES_ALIASED(name_, old_name_, ...)                                             \
+    LINES(name_, __VA_ARGS__) LINES(old_name_, __VA_ARGS__)
 #include "admin/stat.def"
 #undef SECTION
 #undef STAT
 #undef LINES
+#undef SECTION_ALIASED
+#undef STAT_ALIASED
+#undef LINES_ALIASED
 };
 enum { ROWS = sizeof rows / sizeof rows[0] };
 

@@ -63,8 +63,7 @@ static void an_event_is_said_at_once_and_then_once_a_minute(void **state)
     s = server_at(59);
     assert_int_equal(n_said, 0);
     s = server_at(60);
-    assert_string_equal(said,
-                        "refused 10.0.0.1:2 (1000 times since this was last said)\n");
+    assert_string_equal(said, "refused 10.0.0.1:2 (1000 times since last logged)\n");
     s = server_at(500);
     assert_int_equal(n_said, 0);
     refuse(s, "10.0.0.1:3");
@@ -163,7 +162,7 @@ static void the_most_severe_suppressed_line_is_logged(void **state)
     notice_event(s, NOTICE_JOINING, 0, LOG_WARNING, "worst");
     notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "last");
     (void)server_at(60);
-    assert_string_equal(said, "worst (2 times since this was last said)\n");
+    assert_string_equal(said, "worst (2 times since last logged)\n");
 }
 
 static void a_flood_of_warnings_does_not_hide_an_error(void **state)

@@ -91,7 +91,7 @@ static void opening_says_what_is_wrong(void **state)
     for (int i = 0; i < 20000; i++)
         fputc('x', f);
     fclose(f);
-    expect_refusal(dir, "damaged");
+    expect_refusal(dir, "corrupt");
     remove_files();
 }
 

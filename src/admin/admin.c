@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* admin - commands about the server and the cluster: which file answers what, what they have in
- * common, and the small one: ROLE. */
+/* Dispatches the administrative commands, implements ROLE, and has the helpers that the
+ * other files of this module share. */
 #include "admin/admin.h"
 
 #include <stdio.h>
@@ -113,7 +113,8 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out,
 {
     const struct meta *m = &s->meta;
     struct admin_replica *all = mem_zero(
-        s->mem, (m->n_servers + 1) * sizeof *all); /* the last is for nobody */
+        /* The extra element absorbs peers that are no longer cluster members. */
+        s->mem, (m->n_servers + 1) * sizeof *all);
     uint32_t n = 0;
 
     *position = 0;
@@ -173,7 +174,8 @@ static void reply_role(const struct server *s, const struct client_ctx *c,
     reply_array(r, 3);
     reply_bulk_str(r, "master");
     reply_int(r, (int64_t)position);
-    const uint32_t told = as.deals ? 0 : n; /* they are masters themselves */
+    /* If every server appears as a master, no replicas are listed. */
+    const uint32_t told = as.deals ? 0 : n;
     reply_array(r, told);
     for (uint32_t i = 0; i < told; i++) {
         reply_array(r, 3);
@@ -184,7 +186,7 @@ static void reply_role(const struct server *s, const struct client_ctx *c,
     admin_replicas_free(s, all);
 }
 
-/* ---- who answers what ---- */
+/* ---- dispatch ---- */
 
 void admin_command(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct reply *r)
@@ -225,7 +227,7 @@ void admin_command(struct server *s, struct client_ctx *c, const struct command 
         reply_errorf(r, "ERR '%s' is not supported by this server", command->name);
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 void admin_begin(struct server *s, clients_figures_fn *clients)
 {

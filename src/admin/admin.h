@@ -1,70 +1,82 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* admin - what is said about the server and the cluster: INFO, CONFIG, CLUSTER, SENTINEL, KEYSPACE HEALTH,
- * SHARD LIST, BACKUP ...
+/* Declares the commands that inspect and administer the server and the cluster: INFO,
+ * CONFIG, CLUSTER, SENTINEL, ROLE, LATENCY, SERVER LIST, SHARD LIST, KEYSPACE HEALTH,
+ * KEYSPACE DIGEST and BACKUP. README.md says which file implements each.
  *
- *   admin.c         finds the file that answers a command
- *   presentation.c       as what this server answers a connection: --present
- *   report.c        KEYSPACE DIGEST and SHARD LIST; health.h KEYSPACE HEALTH
- *   backup.h        shards' keys given out, piece after piece
+ * "Master" in this module means the server that Redis clients are told to use. Every
+ * server accepts every request, so the master is only a routing hint.
  *
- *     struct reply r = pending_reply_now(asker);
- *     admin_command(s, asker, command, args, n_args, &r);       one reply, at once
- *     pending_reply_now_done(s, asker);
+ * Most of the commands reply immediately:
  *
- * D1  nothing here changes what a client of keys sees, but for CONFIG SET
- */
+ *      struct reply r = pending_reply_now(c);
+ *      admin_command(s, c, command, args, n_args, &r);
+ *      pending_reply_now_done(s, c);
+ *
+ *  D1  Except for CONFIG SET, no command here changes what data commands return. */
 #pragma once
 
 #include "controller/controller.h"
 
-struct clients_figures { /* by the room of connections, for INFO */
+/* Statistics of the client connections, which the client module supplies for INFO. */
+struct clients_figures {
     uint32_t n, blocked;
-    uint64_t in_most, out_most; /* bytes of one, not parsed yet and owed */
-    const char *paused;         /* CLIENT PAUSE: "none", "write" or "all" */
+    /* Largest unprocessed input and largest unsent output of any one client, in bytes. */
+    uint64_t in_most, out_most;
+    const char *paused; /* CLIENT PAUSE: "none", "write" or "all" */
     uint64_t pause_left_ms;
 };
 typedef void clients_figures_fn(const struct server *s, struct clients_figures *out);
 
 struct admin {
-    struct client_ctx *asking;      /* whose command admin.c answers */
-    uint64_t deal_seen, deal_epoch; /* cluster.c */
+    struct client_ctx *asking; /* The client whose command is being executed. */
+    /* Hash of the last slot assignment (struct deal) that CLUSTER reported, and the
+     * config epoch reported with it. */
+    uint64_t deal_seen, deal_epoch;
     struct backup *backups;
-    uint32_t n_backups; /* clients that take copies */
+    uint32_t n_backups; /* Number of clients with a backup in progress. */
     clients_figures_fn *clients;
 };
 
-/* ---- admin.c: writes one reply ---- */
+/* ---- admin.c ---- */
+/* Executes an administrative command that can reply immediately, and writes its reply to
+ * `r`. */
 void admin_command(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct reply *r);
-struct server_id admin_leader(const struct server *s,
-                              struct group_id group); /* 0: unknown */
+/* Returns the leader of a group as far as this server knows, or id 0 if unknown. */
+struct server_id admin_leader(const struct server *s, struct group_id group);
 struct address {
     char host[META_ADDRESS_MAX + 1];
     int64_t port;
 };
-void admin_address(struct bytes text,
-                   struct address *out); /* "host:port", "[::1]:port" */
-/* A server as a node of Redis Cluster: 40 hexadecimal digits of its id, the cluster's, and a
- * hash of both. */
+/* Splits "host:port" or "[::1]:port" into host and port. The port is 0 if the text has no
+ * valid port. */
+void admin_address(struct bytes text, struct address *out);
+/* Buffer size for a Redis Cluster node id. */
 enum { ADMIN_NODE_ID_MAX = 41 };
+/* Writes a server's Redis Cluster node id: 40 hexadecimal digits made of the server id,
+ * the cluster id and a hash of both. */
 void admin_node_id(const struct server *s, struct server_id id,
                    char out[ADMIN_NODE_ID_MAX]);
-bool admin_is_up(const struct server *s,
-                 struct server_id id); /* as this server sees it */
-/* Where its clients are served; port 0: not known. */
+/* Returns whether server `id` is this server, or is reachable from here and
+ * responding. */
+bool admin_is_up(const struct server *s, struct server_id id);
+/* Sets *out to the client address of server `id`. The port is 0 if the address is
+ * unknown. */
 void admin_address_of(const struct server *s, struct server_id id, struct address *out);
-/* The server to which requests for a shard are sent: its leader, or while that is not
- * known or out of reach another replica.  If clients are steered away, it is a voter that this
- * server cannot reach.  All that tells of masters tells of this one. */
+/* Returns the server that all commands report as the master of a shard. This is the
+ * leader, or another replica while the leader is unknown or unreachable. If this server
+ * has no quorum and steers clients away (steer.c), the result is a voter that this server
+ * cannot reach. */
 struct server_id admin_master(const struct server *s, const struct meta_shard *shard);
-/* Voters, then learners, of the shard's target; returns how many. */
+/* Writes the shard's voters and then its learners to `out`, as the cluster metadata
+ * assigns them. Returns their number. */
 uint32_t admin_members(const struct meta_shard *shard,
                        struct server_id out[2 * META_REPLICAS_MAX]);
-/* Of those the ones that are up. */
+/* Writes the shard's reachable voters and learners to `out`, and returns their number. */
 uint32_t admin_members_up(const struct server *s, const struct meta_shard *shard,
                           struct server_id out[2 * META_REPLICAS_MAX]);
-/* The i-th shard of the keyspace `default`, whose slots are those of Redis Cluster; NULL past the
- * last. */
+/* Returns shard `i` of the keyspace `default`, or NULL if there is no such shard. The
+ * CLUSTER commands describe the hash slots of that keyspace. */
 const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i);
 
 /* ---- steer.c ---- */
@@ -83,72 +95,100 @@ struct server_id steer_guess_master(const struct server *s,
                                     const struct meta_shard *shard);
 
 /* ---- presentation.c ---- */
-/* The role that ROLE, INFO and HELLO tell a connection. */
+/* The role of this server as ROLE, INFO and HELLO report it to one connection. */
 struct present {
-    const char *mode; /* redis_mode */
-    bool cluster;     /* cluster_enabled */
-    bool deals;       /* every server is a master: struct deal */
-    bool replica;     /* of `master`; else a master */
+    const char *mode; /* Value of the INFO field redis_mode. */
+    bool cluster;     /* Value of the INFO field cluster_enabled. */
+    /* The hash slots are divided among all servers, and each is a master (struct
+     * deal). */
+    bool deals;
+    bool replica; /* This server appears as a replica of `master` and not as a master. */
     struct server_id master;
 };
 /* Returns the Redis version that HELLO and INFO report. */
 const char *present_version(const struct server *s);
+/* Returns the role in which this server appears to client `c`. */
 struct present present_to(const struct server *s, const struct client_ctx *c);
-/* Masters under --present cluster: the members that steer_offers() accepts, by their ids.  The
- * slots are dealt out evenly in this order.  So servers that reach the same ones tell the same. */
+/* A deal is the assignment of hash slots to servers under --present cluster. The masters
+ * are the servers that steer_offers() accepts, ordered by id, and each gets an equal
+ * range of slots. Servers that can reach the same servers therefore report the same
+ * assignment. */
 struct deal {
     uint32_t n;
     struct server_id masters[META_SERVERS_MAX];
 };
+/* Computes the current assignment of hash slots to servers for --present cluster. */
 void present_deal(const struct server *s, struct deal *out);
-/* Of the i-th master; those of the next begin at `end`. */
+/* Returns the hash slots of master `i`. The `end` of the range is exclusive. */
 struct slot_range deal_slots(const struct deal *d, uint32_t i);
-/* Slots whose keys this connection is told of by commands that tell of all. */
+/* Returns the hash slots that whole-keyspace commands such as KEYS cover for client `c`.
+ * Under --present cluster these are this server's slots, because the client combines the
+ * replies of all masters. Otherwise they are all slots. */
 struct slot_range present_slots(const struct server *s, const struct client_ctx *c);
-/* Notes what a command shows of its client.  NULL, or the error by which it is answered. */
+/* Records what a command reveals about the kind of client. Returns an error text if the
+ * command must be refused because the server does not appear to this client as a cluster
+ * node or Sentinel. Otherwise returns NULL. */
 const char *present_refusal(const struct server *s, struct client_ctx *c,
                             const struct command *command);
 
-/* Another server as ROLE and INFO tell of it, if it can be reached.  Positions are sums
- * over the shards held here. */
+/* A reachable server, as ROLE and INFO list it among the replicas of this server. */
 struct admin_replica {
-    struct address at; /* for clients */
-    uint64_t behind;   /* entries that it lacks of the shards led here */
-    uint64_t silent_s; /* since it was heard last */
+    struct address at; /* The server's client address. */
+    /* Number of log entries that the server lacks, summed over the shards that this
+     * server leads. */
+    uint64_t behind;
+    uint64_t silent_s; /* Seconds since the last message from the server. */
 };
-/* Returns how many; *out goes back to admin_replicas_free(), before the servers change. */
+/* Allocates in *out a list of the other reachable servers, and returns their number. Sets
+ * *position to the sum of the applied log indexes of all local shards. The caller must
+ * call admin_replicas_free() before the cluster membership changes. */
 uint32_t admin_replicas(const struct server *s, struct admin_replica **out,
                         uint64_t *position);
+/* Frees the list that admin_replicas() allocated. */
 void admin_replicas_free(const struct server *s, struct admin_replica *all);
+/* Executes CONFIG GET, CONFIG SET or CONFIG RESETSTAT (config.c). */
 void admin_config(struct server *s, const struct command *command,
-                  const struct bytes *args, uint32_t n_args,
-                  struct reply *r); /* config.c */
+                  const struct bytes *args, uint32_t n_args, struct reply *r);
+/* Executes INFO (info.c and stat.def). */
 void admin_info(struct server *s, const struct bytes *args, uint32_t n_args,
-                struct reply *r); /* info.c, stat.def */
+                struct reply *r);
+/* Executes a CLUSTER subcommand (cluster.c). */
 void admin_cluster(struct server *s, const struct command *command,
-                   const struct bytes *args, struct reply *r); /* cluster.c */
+                   const struct bytes *args, struct reply *r);
+/* Executes a SENTINEL subcommand (sentinel.c). */
 void admin_sentinel(struct server *s, const struct command *command,
-                    const struct bytes *args, struct reply *r); /* sentinel.c */
+                    const struct bytes *args, struct reply *r);
+/* Executes a LATENCY subcommand (latency.c). */
 void admin_latency(struct server *s, const struct command *command,
-                   const struct bytes *args, uint32_t n_args,
-                   struct reply *r);                   /* latency.c */
-void admin_servers(struct server *s, struct reply *r); /* servers.c */
+                   const struct bytes *args, uint32_t n_args, struct reply *r);
+/* Executes SERVER LIST (servers.c). */
+void admin_servers(struct server *s, struct reply *r);
 
-/* ---- report.c: answered once every server was heard, or is known to be silent ---- */
+/* ---- commands that query all servers, and reply once each has replied or timed out
+ * ---- */
+/* Executes KEYSPACE DIGEST for the keyspace `name` (report.c). */
 void admin_digest(struct server *s, struct client_ctx *c, struct bytes name);
+/* Executes SHARD LIST (report.c). */
 void admin_shard_list(struct server *s, struct client_ctx *c, const struct bytes *args,
                       uint32_t n_args);
+/* Executes KEYSPACE HEALTH (health.c). */
 void admin_health(struct server *s, struct client_ctx *c, const struct bytes *args,
-                  uint32_t n_args); /* health.c */
+                  uint32_t n_args);
 
 /* ---- backup.c ---- */
+/* Executes a BACKUP subcommand. */
 void backup_command(struct server *s, struct client_ctx *c, const struct command *command,
                     const struct bytes *args, uint32_t n_args);
-void backup_end(struct server *s,
-                struct client_ctx *c); /* of a client that has one, or none */
+/* Ends the client's backup, if the client has one. */
+void backup_end(struct server *s, struct client_ctx *c);
+/* Releases expired holds, and aborts backups whose client is idle or too slow. */
 void backups_on_iteration(struct server *s);
+/* Frees all backups. */
 void backups_free(struct server *s);
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
+/* Allocates the state of this module. INFO calls `clients` to get the statistics of the
+ * client connections. */
 void admin_begin(struct server *s, clients_figures_fn *clients);
+/* Frees the state of this module. */
 void admin_free(struct server *s);

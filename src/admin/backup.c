@@ -1,18 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* BACKUP BEGIN, NEXT, END: one shard's keys, as of one position, given to a client.
+/* Implements BACKUP BEGIN, NEXT and END, which stream one shard's keys, as of one log
+ * index, to a client.
  *
- *   BEGIN ──► ASKS   is this server still the leader?  a round that a majority answers
- *         ──► WAITS  until all that its log held then is committed, and in a checkpoint
- *         ──► OPEN   a reader of that checkpoint; NEXT gives piece after piece of it
+ * BEGIN has three steps:
+ *    1. Confirm with a majority that this server is still the leader.
+ *    2. Wait until everything that was in the log at BEGIN is committed and checkpointed.
+ *    3. Open an export (a reader) of that checkpoint. Each NEXT returns one piece of it.
  *
- * Only the leader gives copies: its log holds whatever was acknowledged before BEGIN, so the
- * copy does, too, even of a keyspace whose ACK is async.  Once OPEN the copy is of a position
- * that is committed for ever; losing the lead does not end it.
+ * Only the leader serves backups. Its log has every write that was acknowledged before
+ * BEGIN, so the backup has them too, even with ACK async. An open export contains only
+ * committed data, so it stays valid if this server loses leadership.
  *
- * Limits    BACKUPS_MAX at a time.  A reader keeps the engine from using old pages again, so it
- *           is closed when nothing was asked of it for IDLE_MS, or when it has gone on more
- *           slowly than RATE_BYTES_S beyond GRACE_MS; then NEXT says so.
- */
+ * At most BACKUPS_MAX backups run at a time. An open export prevents the storage engine
+ * from reusing old pages. A backup is therefore aborted if its client is idle for
+ * IDLE_MS, or reads less than RATE_BYTES_S on average after the first GRACE_MS. The next
+ * NEXT then returns an error. */
 #include <stdio.h>
 
 #include "admin/backup.h"
@@ -22,22 +24,23 @@ enum {
     BACKUPS_MAX = 8,
     GIVEN_BYTES = 1 << 20,
     RATE_BYTES_S = 1 << 20,
-    WAIT_MS = 60000,  /* for a checkpoint */
-    GRACE_MS = 60000, /* before the rate counts */
+    WAIT_MS = 60000,  /* Maximum time that BEGIN waits for a checkpoint. */
+    GRACE_MS = 60000, /* Time before the minimum rate applies. */
     IDLE_MS = 60000,
     ASK_AGAIN_MS = 100,
 };
 
-struct begin { /* BEGIN, until there is a copy */
+struct begin { /* The state of a BACKUP BEGIN command that is waiting for its export. */
     struct task task;
     struct group_id group;
     struct term term;
     struct log_index wanted;
     struct instant ask_at;
-    uint64_t sweep; /* of an acceptor */
+    /* In MODE paxos, the id of the sweep that BEGIN waits for (see is_swept()). */
+    uint64_t sweep;
 };
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static void source_close(struct backup *b)
 {
@@ -92,7 +95,8 @@ struct backup *backup_new(struct server *s, struct client_ctx *c)
 
 /* ---- BEGIN ---- */
 
-/* Tells which shard and state the copy is of. */
+/* Writes the reply to BEGIN, which identifies the shard and the log position of the
+ * backup. */
 static void reply_head(const struct server *s, const struct backup *b, struct reply *r)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, b->group);
@@ -154,8 +158,8 @@ static void open(struct server *s, struct begin *w)
     give(s, w->task.answer->client_ctx->backup, w->group, source, &r);
 }
 
-/* Waits for a checkpoint of all that the log held.  True: there is one, or never will
- * be. */
+/* Requests a checkpoint that includes the log up to w->wanted, and opens the export once
+ * that checkpoint exists. Returns true when BEGIN has a reply, which may be an error. */
 static bool is_written(struct server *s, struct begin *w)
 {
     struct group_state *gs = server_group_state_find(s, w->group);
@@ -177,7 +181,9 @@ static bool is_written(struct server *s, struct begin *w)
     return false;
 }
 
-/* An acceptor may lack what a majority of the others has: it takes every bucket once before it gives a copy. */
+/* Returns whether the local replica is complete enough for a backup. A MODE paxos replica
+ * may lack writes that a majority of the other replicas has accepted. It must therefore
+ * first run a sweep, which acquires every hash slot once. */
 static bool is_swept(struct server *s, struct begin *w)
 {
     const struct meta_shard *record = meta_shard(&s->meta, w->group);
@@ -201,7 +207,8 @@ static bool begin_step(struct server *s, struct task *t)
     const struct group_state *gs = server_group_state_find(s, w->group);
 
     if (t->deadline.ns == 0) {
-        /* A majority has confirmed that this server led when BEGIN came, or nobody has. */
+        /* This is the first step, and the leadership check has just succeeded or
+         * failed. */
         if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
         if (!group_state_leads(gs) || shard_term(gs->shard).v != w->term.v)
             return task_fail(t, ERROR_NOLEADER);
@@ -227,7 +234,8 @@ static void begin_end(struct server *s, struct task *t)
     if (c != NULL && c->backup != NULL && c->backup->source == NULL) backup_end(s, c);
 }
 
-/* Where the leader is, in Redis Cluster's words; nothing is known of it: NOLEADER. */
+/* Redirects the client to the shard's leader with MOVED, or replies NOLEADER if the
+ * leader is unknown. */
 static void moved(struct server *s, struct client_ctx *c, const struct meta_shard *shard)
 {
     const struct server_id leader = admin_leader(s, shard->group);
@@ -263,7 +271,7 @@ bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id grou
 
 struct request *backup_round(struct server *s, struct group_id group)
 {
-    const struct forward f = {.kind = FORWARD_WATCH, .resp = 2}; /* of no key */
+    const struct forward f = {.kind = FORWARD_WATCH, .resp = 2}; /* A WATCH of no keys. */
     struct request *r = request_new(s, FORWARD_WATCH, group, 2);
 
     forward_encode(&r->body, &f);
@@ -284,7 +292,7 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
     const struct group_id group = backup_shard(number);
     struct store_export *fixed = backup_fixed(c->backup, group);
 
-    if (fixed != NULL && !is_known(s, group)) { /* its keyspace was dropped since */
+    if (fixed != NULL && !is_known(s, group)) { /* The keyspace was dropped after FIX. */
         store_export_close(fixed);
         fixed = NULL;
     }
@@ -295,7 +303,9 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
         return;
     }
     if (c->backup != NULL && c->backup->ended && c->backup->n_parts > 0) {
-        reply_timed_out(s, c); /* a new copy would not fit those that were taken */
+        /* A new export would not be consistent with the shards that the client has
+         * already read. */
+        reply_timed_out(s, c);
         return;
     }
     backup_end(s, c);

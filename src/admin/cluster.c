@@ -1,28 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* CLUSTER in Redis Cluster's formats, as a hint to clients that route by themselves.
+/* Implements the CLUSTER subcommands in Redis Cluster's formats. The replies are only
+ * routing hints, because every server accepts every request.
  *
- * Slots are those of the keyspace `default`.  Its leader is their master, and all other
- * servers are its replicas, whether they hold a copy or not: clients add up what DBSIZE
- * and KEYS answer at each master, and each server answers them for all.  SLOTS and
- * SHARDS, by which clients choose where to read, name those that hold a copy.
+ * The hash slots are those of the keyspace `default`, and the leader of each shard
+ * appears as the master of its slots. CLUSTER NODES lists all other servers as replicas,
+ * even those that store no replica. The reason is that clients add up DBSIZE and KEYS
+ * over all masters, while each server answers those commands for the whole keyspace.
+ * Clients choose where to read from CLUSTER SLOTS and CLUSTER SHARDS, so these list only
+ * servers that store a replica.
  *
- * Under --present cluster the slots are dealt out over all servers that can be reached (struct deal),
- * and none has replicas: some clients take a server that is named as a master and as a replica for
- * the latter alone.
+ * Under --present cluster, the slots are divided among all reachable servers (struct
+ * deal), and no replicas are listed. Some clients treat a server that is listed as both
+ * master and replica as a replica only.
  *
- * A server without a quorum for `default` gives the slots to the servers that it cannot reach (steer.c). */
+ * A server without a quorum for `default` assigns the slots to the servers that it cannot
+ * reach (steer.c). */
 #include "admin/admin.h"
 #include "base/hash.h"
 #include "meta/record.h"
 #include "route/outage.h"
 
-/* ---- who has which slots ---- */
+/* ---- slot assignment ---- */
 
-/* The answer for one connection. */
+/* The slot assignment that is reported to one connection. */
 struct slot_view {
     struct server *s;
-    bool away;        /* clients are steered away from this server */
-    struct deal deal; /* n == 0: masters are those that lead the shards of `default` */
+    bool away; /* This server has no quorum and sends clients to other servers. */
+    /* The assignment under --present cluster. If deal.n is 0, the masters are the leaders
+     * of the shards of `default`. */
+    struct deal deal;
 };
 
 static struct slot_view current_view(struct server *s)
@@ -33,14 +39,15 @@ static struct slot_view current_view(struct server *s)
     return t;
 }
 
-/* Slots that have one master.  Theirs are the copies of a shard, or the master alone. */
+/* A range of hash slots with one master. */
 struct part {
     uint32_t first, last;
     struct server_id master;
-    const struct meta_shard *shard; /* NULL: dealt out */
+    /* The shard with these slots, or NULL if the range comes from a struct deal. */
+    const struct meta_shard *shard;
 };
 
-/* The i-th; false past the last. */
+/* Sets *out to slot range `i`. Returns false if there is no such range. */
 static bool part_of(const struct slot_view *t, uint32_t i, struct part *out)
 {
     if (t->deal.n > 0) {
@@ -66,7 +73,8 @@ static uint32_t parts_of(const struct slot_view *t)
     return n;
 }
 
-/* The master is among them. */
+/* Writes the servers to list for a slot range, including the master, and returns their
+ * number. */
 static uint32_t copies_of(const struct part *p,
                           struct server_id out[2 * META_REPLICAS_MAX])
 {
@@ -77,9 +85,10 @@ static uint32_t copies_of(const struct part *p,
 
 /* ---- NODES, INFO ---- */
 
-/* Greater for each new deal, after a restart, too.  Servers hear of a loss at times of their own,
- * so the words of two of them can't be compared; clients compare what one tells, if
- * any. */
+/* Returns the config epoch under --present cluster. The epoch grows whenever the set of
+ * masters changes, and is based on the wall clock so that it also grows across restarts.
+ * Epochs of different servers are not comparable, because each server notices a failure
+ * at its own time. Clients compare at most the epochs that one server reports. */
 static uint64_t epoch_of_deal(struct server *s, const struct deal *d)
 {
     const struct bytes masters = {(const uint8_t *)d->masters,
@@ -93,7 +102,9 @@ static uint64_t epoch_of_deal(struct server *s, const struct deal *d)
     return s->admin->deal_epoch;
 }
 
-/* Greater for each new leader, and the same at every server that hears of it. */
+/* Returns the config epoch. Except under --present cluster, this is the Raft term of the
+ * first shard of `default`, so it grows with each new leader and is equal on all servers
+ * that know that leader. */
 static uint64_t epoch(const struct slot_view *t)
 {
     struct server *s = t->s;
@@ -116,20 +127,23 @@ static void node_slots(const struct slot_view *t, struct server_id id, struct bu
         if (part.master.v == id.v) buf_putf(out, " %u-%u", part.first, part.last);
 }
 
-/* Redis tells a host name behind the address, and clients dial that. */
+/* Returns whether `host` is a name and not an IP address. CLUSTER NODES prints a host
+ * name after the address, as Redis does, and clients connect to that name. */
 static bool is_host_name(const char *host)
 {
     bool letters = false;
 
     for (; *host != 0; host++) {
-        if (*host == ':') return false; /* IPv6 */
+        if (*host == ':') return false; /* An IPv6 address. */
         letters |= (*host < '0' || *host > '9') && *host != '.';
     }
     return letters;
 }
 
-/* `sennit status` of 0.1.0 reads servers' names there.  It is known by what no library does: it
- * asks twice at once, and before that nothing but AUTH; or it has asked SERVER LIST. */
+/* Returns whether the client is sennit's own CLI, which expects server names in the host
+ * name field of CLUSTER NODES. The CLI is recognized by having sent SERVER LIST. The CLI
+ * of version 0.1.0 is recognized by a pattern that no library has: its first two
+ * commands, after any AUTH, are both CLUSTER NODES. */
 static bool reads_names(const struct server *s, struct client_ctx *c)
 {
     const uint64_t before = s->config.password.len > 0 ? 1 : 0;
@@ -183,7 +197,9 @@ static void nodes(const struct slot_view *t, struct reply *r)
     buf_free(&text);
 }
 
-/* 0: nobody, as far as this server can know.  Without a replica it hears of no election. */
+/* Returns the leader of a shard, or id 0 if this server knows of none. A server without a
+ * replica does not see elections, so it assumes that the reported master leads if that
+ * master is reachable. */
 static struct server_id leads(const struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
@@ -194,7 +210,8 @@ static struct server_id leads(const struct server *s, const struct meta_shard *s
     return admin_is_up(s, master) ? master : (struct server_id){0};
 }
 
-/* Slots are ok that somebody leads, whoever is told to be their master. */
+/* Executes CLUSTER INFO. A slot counts as ok if its shard has a leader, regardless of
+ * which server is reported as its master. */
 static void info(const struct slot_view *t, struct reply *r)
 {
     struct server *s = t->s;
@@ -241,7 +258,8 @@ static void slot_node(const struct server *s, struct server_id id, struct reply 
     reply_array(r, 0);
 }
 
-/* Clients read from the replicas that are named here, and wait for those that are down. */
+/* Executes CLUSTER SLOTS. Replicas that steer_offers() rejects are left out, because
+ * clients read from the listed replicas and would wait for one that is down. */
 static void slots(const struct slot_view *t, struct reply *r)
 {
     struct part part;
@@ -265,7 +283,8 @@ static void slots(const struct slot_view *t, struct reply *r)
 
 /* ---- SHARDS ---- */
 
-/* How far a replica has the log; of another server's only the leader knows. */
+/* Returns the log index that server `id` has reached in a shard. Only the leader knows
+ * this for other servers, so a follower returns its own applied index. */
 static uint64_t offset_of(const struct server *s, const struct meta_shard *shard,
                           struct server_id id)
 {
@@ -278,7 +297,8 @@ static uint64_t offset_of(const struct server *s, const struct meta_shard *shard
     return shard_applied(gs->shard).v;
 }
 
-/* Where slots are dealt out, positions are those of the first shard. */
+/* Writes one node of CLUSTER SHARDS. Under --present cluster a slot range has no shard of
+ * its own, so the offset is that of the first shard. */
 static void shard_node(const struct slot_view *t, const struct part *part,
                        struct server_id id, struct reply *r)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* CONFIG: the settings of setting.def.  Those that the world owns (log level, paths) are
- * asked of it. */
+/* Implements CONFIG GET, SET and RESETSTAT for the settings in setting.def. Values that
+ * the host owns, such as the log level and paths, are read and set through callbacks. */
 #include <stdio.h>
 
 #include "admin/admin.h"
@@ -9,7 +9,8 @@
 
 enum { VALUE_TEXT_MAX = 4096 };
 
-/* The value in force; false: it lies with the world. */
+/* Sets *v to the current value of a numeric setting. Returns false if the host owns the
+ * value. */
 static bool number_of(const struct server *s, const struct setting *at, uint64_t *v)
 {
     if (at == &settings[SETTING_MEMORY])
@@ -73,7 +74,8 @@ static bool is_asked(const char *name, const struct bytes *patterns, uint32_t n)
     return false;
 }
 
-/* Under each of its names that is asked for: a program reads what it has named. */
+/* Executes CONFIG GET. A setting is returned under each of its names that matches a
+ * pattern, because a program looks for the name that it asked for. */
 static void get(struct server *s, const struct bytes *patterns, uint32_t n_patterns,
                 struct reply *r)
 {
@@ -106,14 +108,16 @@ static void refuse(struct reply *r, struct bytes name, const char *why)
                  (int)(name.len < 128 ? name.len : 128), (const char *)name.at, why);
 }
 
-/* Whether this value can be taken. */
+/* Returns whether CONFIG SET accepts `value` for the setting. If not, writes the error to
+ * `r`. */
 static bool is_fit(const struct server *s, const struct setting *at, struct bytes name,
                    struct bytes value, struct reply *r)
 {
     char now[VALUE_TEXT_MAX], wanted[SETTING_WANTED_MAX], why[SETTING_WANTED_MAX + 32];
     uint64_t v;
 
-    /* Tools set what they expect anyway: the value that is in force is always taken. */
+    /* Setting the current value always succeeds, even for a read-only setting, because
+     * tools set the values that they expect. */
     if (value_text(s, at, now) && bytes_equal(value, bytes_of_str(now))) return true;
     if (!at->may_set) {
         refuse(r, name,
@@ -129,7 +133,8 @@ static bool is_fit(const struct server *s, const struct setting *at, struct byte
     return false;
 }
 
-/* All or none: every value is looked at before the first is set. */
+/* Executes CONFIG SET atomically: all values are validated before the first is
+ * applied. */
 static void set(struct server *s, const struct bytes *pairs, uint32_t n, struct reply *r)
 {
     if (n % 2 != 0) {

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements KEYSPACE HEALTH; see health.h. A site is one server's replica of a MODE
+ * multi shard, and an acceptor is one server's replica of a MODE paxos shard. */
 #include "admin/health.h"
 
 #include <stdarg.h>
@@ -16,29 +18,32 @@ static bool is_unrepairable(struct bytes problem)
     return bytes_equal(problem, bytes_of_str(refusal_text(SHARD_DAMAGED)));
 }
 
-/* ---- a shard ---- */
+/* ---- state of a shard ---- */
 
 struct servers {
     struct server_id all[RAFT_VOTERS_MAX];
     uint32_t n;
 };
 
-struct shard_view { /* what is known of a shard */
+struct shard_view { /* What the servers' reports say about one shard. */
     const struct server *server;
     const struct gather *gather;
     const struct meta_shard *shard;
-    const struct meta_keyspace *keyspace; /* NULL: the meta shard */
-    bool has_sites;                       /* each of its servers writes, */
-    bool agree;                           /* ... and only with a majority of them */
-    const struct report_row *lead; /* the newest leader, or a site; NULL: none answers */
+    const struct meta_keyspace *keyspace; /* NULL for the meta shard. */
+    bool has_sites; /* The shard has no leader (MODE multi or MODE paxos). */
+    bool agree;     /* Writes need a majority (MODE paxos). */
+    /* Report of the leader with the highest term, or of any replica in a leaderless mode.
+     * NULL if no such server replied. */
+    const struct report_row *lead;
     struct server_id leader;
-    /* Of the voters that decide, and of those: those that said nothing, and those that
-     * can't take part. */
+    /* All voters, the voters that did not reply, and the voters that replied but cannot
+     * take part in writes. */
     struct servers voters, unreachable, impaired;
-    struct bytes impairment; /* the first of these */
+    struct bytes impairment; /* The problem that the first impaired voter reported. */
     struct raft_rules rules;
-    uint32_t need;        /* voters without which nothing is written */
-    struct bytes refusal; /* why the leader takes no writes; empty: it does */
+    uint32_t need; /* Number of working voters that writes require. */
+    /* The reason why the leader refuses writes, or empty if it accepts them. */
+    struct bytes refusal;
 };
 
 static const struct report_row *row_at(const struct shard_view *a, struct server_id id)
@@ -56,7 +61,8 @@ static bool has_answered(const struct shard_view *a, struct server_id id)
     return part != NULL && part->state == PART_ANSWERED;
 }
 
-/* Of sites any will do, and best one that takes writes. */
+/* Returns whether `row` is a better choice for a->lead than the current one. In a
+ * leaderless mode any replica qualifies, and a replica without a problem is preferred. */
 static bool leads_rather(const struct shard_view *a, const struct report_row *row)
 {
     if (a->has_sites)
@@ -77,14 +83,16 @@ static void find_leader(struct shard_view *a)
     }
 }
 
-/* Of n voters those that must have a write before it is answered. */
+/* Returns how many of `n` voters must have a write before an early acknowledgement (the
+ * ACK option). Returns 1 if writes are acknowledged only at commit. */
 static uint32_t acked_by(const struct raft_rules *r, uint32_t n)
 {
     if (!r->early) return 1;
     return r->ack == RAFT_ACK_ALL || r->ack >= n ? n : r->ack + 1u;
 }
 
-/* Voters that a write needs, or that an election does, when any of the others may have gone. */
+/* Returns how many of `n` voters must be up for writes to continue, whichever voters
+ * fail. This is the largest of the quorums for commit, election and acknowledgement. */
 static uint32_t needed(const struct raft_rules *r, uint32_t n)
 {
     const uint32_t commit = r->copies > 0 ? r->copies : n / 2 + 1;
@@ -110,7 +118,9 @@ static void sort_voters(struct shard_view *a)
     }
 }
 
-/* A joint membership needs both sets: the one that is worse off is looked at. */
+/* Evaluates one set of voters, and stores the result in `a` if this set has fewer voters
+ * to spare. Joint consensus needs both the old and the new set, so the weaker set
+ * decides. */
 static void look_at_set(struct shard_view *a, const struct server_id *ids, uint32_t n,
                         const struct raft_rules *rules)
 {
@@ -130,13 +140,14 @@ static void look_at_set(struct shard_view *a, const struct server_id *ids, uint3
     if (a->voters.n == 0 || spare < before) *a = with;
 }
 
-/* Servers of it that are there and can take part. */
+/* Returns the number of voters that are reachable and can take part in writes. */
 static uint32_t able(const struct shard_view *a)
 {
     return a->voters.n - a->unreachable.n - a->impaired.n;
 }
 
-/* The membership in force, as this server's replica has it; without one the target is. */
+/* Fills `a` for a shard. Uses the current membership of the local replica, or the target
+ * membership from the cluster metadata if there is no local Raft replica. */
 static void look_at_members(struct server *s, const struct gather *g,
                             const struct meta_shard *shard, struct shard_view *a)
 {
@@ -162,7 +173,8 @@ static void look_at_members(struct server *s, const struct gather *g,
         look_at_set(a, shard->old, shard->n_old, &rules);
 }
 
-/* An acceptor that has no majority takes nothing. */
+/* Fills `a` for a shard. A MODE paxos shard without a working majority accepts no writes,
+ * so it is treated like a shard without a leader. */
 static void look_at(struct server *s, const struct gather *g,
                     const struct meta_shard *shard, struct shard_view *a)
 {
@@ -170,7 +182,7 @@ static void look_at(struct server *s, const struct gather *g,
     if (a->agree && able(a) < a->need) a->lead = NULL;
 }
 
-/* ---- words ---- */
+/* ---- explanations and advice ---- */
 
 PRINTF_LIKE(2, 3) static void say(char out[HEALTH_TEXT_MAX], const char *format, ...)
 {
@@ -203,7 +215,8 @@ static bool reaches_no_server(const struct gather *g)
     return g->n_parts > 1;
 }
 
-/* To a server that is cut off all others seem dead, and it says no more than that. */
+/* Explains that this server reaches no other server. It cannot tell a partition from a
+ * failure of all the others, so the text names both. */
 static void say_cut_off(const struct shard_view *a, struct health *h)
 {
     const struct gather_part *other = &a->gather->parts[1];
@@ -250,7 +263,7 @@ static void say_missing(const struct shard_view *a, struct health *h)
             a->voters.n, a->unreachable.n == 1 ? "is" : "are", names);
 }
 
-/* How to go on without those that are lost for good. */
+/* Advises how to restore the unreachable servers, or how to continue without them. */
 static void say_without(const struct shard_view *a, struct health *h)
 {
     char names[NAMES_TEXT];
@@ -298,7 +311,8 @@ static void say_leaderless(const struct shard_view *a, struct health *h)
     }
 }
 
-/* The leader has the word, and a missing voter may be why. */
+/* Explains that the leader refuses writes. Quotes the leader's reason and adds any
+ * unreachable voters, which may be the cause. */
 static void say_refused(const struct shard_view *a, struct health *h)
 {
     const struct bytes problem = a->refusal;
@@ -326,8 +340,8 @@ static void say_too_few(const struct shard_view *a, uint32_t servers, struct hea
         (const char *)peer.at);
 }
 
-/* All of its servers are there, and it bears no loss all the same: that was somebody's choice, or
- * there are no more servers. */
+/* Explains why a shard tolerates no failure although all of its servers are up. The cause
+ * is a keyspace option, too few servers, or replicas that are still catching up. */
 static void say_by_choice(const struct shard_view *a, struct health *h)
 {
     const struct meta_keyspace *k = a->keyspace;
@@ -361,9 +375,10 @@ static void say_by_choice(const struct shard_view *a, struct health *h)
     }
 }
 
-/* ---- a shard's health ---- */
+/* ---- health of a shard ---- */
 
-/* The leader says it itself, but for one of 0.1.0 that lacks followers. */
+/* Returns why the leader refuses writes, or an empty text. A leader of version 0.1.0 does
+ * not report that it has too few followers, so that case is computed here. */
 static struct bytes refusal_of(const struct shard_view *a)
 {
     if (a->lead == NULL || a->has_sites || a->lead->problem.len > 0 || a->voters.n == 1 ||
@@ -372,7 +387,8 @@ static struct bytes refusal_of(const struct shard_view *a)
     return bytes_of_str(refusal_text(SHARD_LONELY));
 }
 
-/* Those that can't log a write tell what they have all the same. */
+/* Returns whether enough MODE paxos replicas replied for a read. A replica that cannot
+ * log writes still counts, because it can serve reads. */
 static bool agree_on_reads(const struct shard_view *a)
 {
     uint32_t n = 0;
@@ -382,7 +398,8 @@ static bool agree_on_reads(const struct shard_view *a)
     return n >= a->need;
 }
 
-/* Any replica that answers will do, as long as nobody minds how old it is. */
+/* Returns whether a shard without a leader can still be read. With READ any and no
+ * MAXLAG, one reachable replica is enough. */
 static bool reads_without_leader(const struct shard_view *a)
 {
     if (a->agree) return agree_on_reads(a);
@@ -429,7 +446,8 @@ static void assess_link(const struct shard_view *a, struct server_id x,
 
 static void assess_links(const struct shard_view *a, struct health *h)
 {
-    if (a->has_sites && !a->agree) return; /* each site writes by itself */
+    /* In MODE multi, each replica accepts writes without the others. */
+    if (a->has_sites && !a->agree) return;
     for (uint32_t i = 0; i < a->voters.n; i++)
         for (uint32_t k = i + 1; k < a->voters.n; k++)
             assess_link(a, a->voters.all[i], a->voters.all[k], h);
@@ -460,10 +478,11 @@ static void assess_shard(const struct shard_view *a, struct health *h)
     h->level = !h->writable ? HEALTH_REFUSES : h->left == 0 ? HEALTH_WEAK : HEALTH_WELL;
 }
 
-/* ---- a keyspace's ---- */
+/* ---- health of a keyspace ---- */
 
-/* The keyspace with least left comes first, and the meta shard behind keyspaces that are
- * no better off.  One that is just being made or dropped is the least of all. */
+/* Returns whether `a` sorts before `b`. A worse level comes first, then a lower failure
+ * tolerance. A keyspace that is being created or dropped is the last of its level. In a
+ * tie, keyspaces come before the meta shard. */
 static bool is_worse(const struct health *a, const struct health *b)
 {
     if (a->level != b->level) return a->level > b->level;
@@ -472,7 +491,7 @@ static bool is_worse(const struct health *a, const struct health *b)
     return !a->readable && b->readable;
 }
 
-/* It has no shards that are to be written. */
+/* Returns the health of a keyspace that is being created or dropped. */
 static struct health changing(const struct meta_keyspace *k)
 {
     const bool goes = k != NULL && k->state == KEYSPACE_DROPPING;
@@ -484,7 +503,8 @@ static struct health changing(const struct meta_keyspace *k)
     return h;
 }
 
-/* As its worst shard is. */
+/* Returns the health of a keyspace, which is the health of its worst shard. A NULL `k`
+ * stands for the meta shard. */
 static struct health assess_keyspace(struct server *s, const struct gather *g,
                                      const struct meta_keyspace *k)
 {
@@ -533,7 +553,7 @@ void health_free(struct server *s, struct health_list *l)
     mem_free(s->mem, l->all, l->cap * sizeof *l->all);
 }
 
-/* ---- telling ---- */
+/* ---- the reply ---- */
 
 void health_sentence(const struct health *h, struct buf *out)
 {

@@ -1,51 +1,62 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* health - what can be done with a keyspace now, how much more it bears, and what to do.
+/* Assesses the health of each keyspace: whether it can be read and written, how many more
+ * server failures it tolerates, and what the operator should do.
  *
- *   SHARD LIST's question to all servers ─► health_all() ─► struct health, the worst first
- *     (route/stats/report.h)                                      └─► KEYSPACE HEALTH ─► sennit status
+ *    reports from all servers ─► health_all() ─► KEYSPACE HEALTH ─► sennit status
+ *    (route/stats/report.h)
  *
- * Judged by what servers say of their own replicas: a keyspace can be written when each of its
- * shards has a leader that takes writes, and bears as many losses as voters that follow it are
- * more than its rules need, whichever they are.  Where nobody leads one server has to answer, or with
- * MODE paxos a majority.  A broken link between two voters matters once too few servers are left
- * that could relay for them (peer/relay.h).
+ * The assessment uses what each server reports about its own replicas. A keyspace is
+ * writable if each of its shards has a leader that accepts writes. A shard tolerates as
+ * many failures as it has working voters beyond the number that its replication rules
+ * require. MODE multi needs one working replica, and MODE paxos needs a majority. A
+ * broken link between two voters lowers the tolerance if too few servers could relay
+ * their traffic (peer/relay.h).
  *
- * Limits   a leader of 0.1.0 does not say that its disk or memory is full: then it seems to take
- *          writes
- */
+ * A leader that runs version 0.1.0 does not report a full disk or full memory, so it
+ * appears to accept writes. */
 #pragma once
 
 #include "route/stats/report.h"
 
 enum { HEALTH_TEXT_MAX = 400 };
 
-enum health_level {                  /* what sennit status ends with */
-                    HEALTH_WELL = 0, /* it can be written, and bears a loss */
+enum health_level { /* The values are also the exit codes of `sennit status`. */
+                    /* The keyspace is writable and tolerates a server failure. */
+                    HEALTH_WELL = 0,
                     HEALTH_WEAK =
-                        1, /* it can be written, and bears none; or it is just being made or dropped */
-                    HEALTH_REFUSES = 3, /* it can't be written */
+                        /* The keyspace is writable but tolerates no failure, or it is
+                         * being created or dropped. */
+                    1,
+                    HEALTH_REFUSES = 3, /* The keyspace is not writable. */
 };
 
 struct health {
     const struct meta_keyspace
-        *keyspace; /* NULL: the meta shard, so members and keyspaces */
+        /* NULL stands for the meta shard, which stores the cluster metadata. */
+        *keyspace;
     enum health_level level;
     bool readable, writable;
     int32_t
-        left; /* how many servers may fail, whichever, before writes stop; -1: not known */
-    int32_t most; /* the same with all of its servers there; -1: not known */
-    /* Sentences without names of their own: "2 of its 3 servers do not answer (s2, s3)".  Empty when
-     * nothing is wrong, or nothing is to be done. */
+        /* Number of further servers, whichever they are, that may fail before writes
+         * stop. -1 if unknown. */
+        left;
+    /* The value that `left` would have if all servers were up. -1 if unknown. */
+    int32_t most;
+    /* The cause, such as "2 of 3 replicas are unreachable (s2, s3)", and advice for the
+     * operator. Both are empty if nothing is wrong. */
     char why[HEALTH_TEXT_MAX], help[HEALTH_TEXT_MAX];
 };
 
-struct health_list { /* the worst first */
+struct health_list { /* Health results, sorted with the worst first. */
     struct health *all;
     uint32_t n, cap;
 };
 
-/* Of all keyspaces and the meta shard, or of the one that was asked for. */
+/* Returns the health of the keyspace that `g` asked about, or of all keyspaces and the
+ * meta shard. Free the result with health_free(). */
 struct health_list health_all(struct server *s, const struct gather *g);
+/* Frees the result of health_all(). */
 void health_free(struct server *s, struct health_list *l);
-/* With the keyspace's name: "Writes to orders fail: 2 of its 3 servers do not answer (s2, s3)". */
+/* Appends a one-sentence summary that names the keyspace, such as "Reads and writes to
+ * orders fail: 2 of 3 replicas are unreachable (s2, s3)". */
 void health_sentence(const struct health *h, struct buf *out);

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* hold - BACKUP HOLD and FIX: copies of several shards, and each transaction is in all or in none.
+/* Implements BACKUP HOLD and BACKUP FIX. They make the backups of several shards
+ * consistent, so that each cross-shard transaction is in all of the backups or in none.
+ * See backup.h for the protocol.
  *
- * Transactions over shards wait from HOLD until the shards are frozen, a turn or two after FIX, and HOLD_MS
- * at most.  All else goes on.
- */
+ * Cross-shard transactions wait from HOLD until the shards are frozen, which is one or
+ * two event loop iterations after FIX. They wait at most HOLD_MS. Other commands are not
+ * delayed. */
 #include "shard/txn/backup_hold.h"
 
 #include <stdio.h>
@@ -12,12 +14,12 @@
 
 enum {
     HOLD_MS = 5000,
-    WAIT_MS = 60000, /* for checkpoints */
+    WAIT_MS = 60000, /* Maximum time that FIX waits for checkpoints. */
 };
 
 struct fix {
     struct task task;
-    uint32_t n_asked; /* shards of which a majority was asked */
+    uint32_t n_asked; /* Number of shards whose leadership check has been started. */
 };
 
 static struct shard *shard_of(const struct server *s, const struct backup_part *p)
@@ -80,7 +82,8 @@ static bool hold_step(struct server *s, struct task *t)
     return true;
 }
 
-/* Those that are led elsewhere, or that another backup holds, are left out. */
+/* Holds the shards named in `args`. Skips shards that this server does not lead, shards
+ * of the leaderless modes, and shards that another backup holds. */
 static void hold_all(struct server *s, struct backup *b, const struct bytes *args,
                      uint32_t n_args)
 {
@@ -175,7 +178,9 @@ void backup_fix(struct server *s, struct client_ctx *c)
     bool good = b != NULL && b->held_until.ns != 0 && b->n_parts > 0;
 
     if (b != NULL && b->n_parts > 0 && b->used.ns != 0 && !b->ended) {
-        b->used = s->now; /* its client is still at those of another server */
+        /* A repeated FIX is a keepalive from a client that is still reading another
+         * server's shards. */
+        b->used = s->now;
         client_ctx_simple(s, c, "OK");
         return;
     }

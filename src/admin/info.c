@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* INFO: sections and fields named as Redis names them, so that its tools read ours, and
- * sennit's own where Redis has none.  stat.def has them all. */
+/* Implements INFO from the table in stat.def. Sections and fields have Redis' names where
+ * Redis has them, so that Redis tools can read the output. A site is one server's replica
+ * of a MODE multi shard. */
 #include <stdio.h>
 
 #include "admin/admin.h"
@@ -13,15 +14,18 @@
 
 enum { TO_FORGET_COUNTED = 100000 };
 
-/* Another server that writes shards held here: sums over them. */
+/* Replication state toward one other server, summed over the MODE multi shards that it
+ * shares with this server. */
 struct info_site {
     bool is_one, is_up;
-    int64_t to_send; /* -1: it has not told what it has since a start */
+    /* Number of writes that the other server lacks, or -1 if it has not reported its
+     * state since a restart. */
+    int64_t to_send;
     uint64_t to_come, behind_ms, bytes_sent;
 };
 
-/* Figures come of this.  All shards, or all connections, are looked at only for a section that needs
- * it. */
+/* The values from which INFO fields are computed. Values that need a scan of all shards
+ * or connections are collected only if a requested section uses them. */
 struct info {
     struct server *s;
     struct present as;
@@ -30,27 +34,34 @@ struct info {
     bool rated;
     struct clients_figures clients;
 
-    bool counted; /* the shards held here, of which these are sums */
+    /* count_shards() has already computed the following sums over the local shards. */
+    bool counted;
     uint64_t keys[DATABASES], table_bytes, changes, power_losses, locks;
     uint32_t led, followed, silent;
 
-    struct doubts doubts; /* transactions over several shards */
+    struct doubts doubts; /* Prepared and in-doubt cross-shard transactions. */
 
-    struct address master; /* if the server is told of as a replica */
+    /* Address of the master, if this server appears as a replica. */
+    struct address master;
     struct admin_replica *others;
     uint32_t n_reachable, n_slaves;
     uint64_t position;
 
-    struct info_site *sites; /* in the order of the members */
-    uint32_t n_sites;        /* shards here that each of their servers writes */
+    struct info_site *sites; /* One element per server, in the order of meta.servers. */
+    uint32_t n_sites;        /* Number of local MODE multi shards. */
     struct shard_site_info
-        forgets; /* of the one that has waited longest, and all that waits */
+        /* Tombstone statistics of the shard with the oldest tombstone, except that
+         * `to_forget` is the total over all shards. */
+        forgets;
 
-    uint32_t n_acceptors; /* shards here of MODE paxos, and sums over them */
+    /* Number of local MODE paxos shards. The following fields are sums over them. */
+    uint32_t n_acceptors;
     uint64_t buckets, ballot_conflicts_recent, agree_waits;
 };
 
-/* Where clients add up what each master tells, keys are those of the shards led here. */
+/* Computes the sums over the local shards. Under --present cluster, clients add up the
+ * key counts of all masters, so only the keys of shards that this server leads are
+ * counted. */
 static void count_shards(struct info *i)
 {
     if (i->counted) return;
@@ -78,7 +89,8 @@ static void look_at_transactions(struct info *i)
     i->doubts = doubts_look(i->s);
 }
 
-/* Shards by their numbers, with spaces between. */
+/* Writes the ids of the shards that in-doubt transactions wait for, separated by spaces.
+ * Returns false if there are none. */
 static bool put_awaited(const struct info *i, struct buf *out)
 {
     for (uint32_t at = 0; at < i->doubts.n_groups; at++)
@@ -91,7 +103,8 @@ static void look_at_clients(struct info *i)
     i->s->admin->clients(i->s, &i->clients);
 }
 
-/* A replica of a master has none of its own to tell of, nor has one master among others. */
+/* Collects the values of the Replication section. A server lists no replicas if it
+ * appears as a replica itself, or as one of several masters. */
 static void look_at_others(struct info *i)
 {
     count_shards(i);
@@ -103,7 +116,8 @@ static void look_at_others(struct info *i)
 static void add_site(struct info *i, const struct causal_site *other)
 {
     const uint32_t at = meta_server_place(&i->s->meta, other->id);
-    if (at == i->s->meta.n_servers) return; /* it was removed just now */
+    /* The server has just been removed from the cluster. */
+    if (at == i->s->meta.n_servers) return;
     struct info_site *site = &i->sites[at];
     const uint64_t behind_ms = other->behind_ns / MS_NS;
 
@@ -151,7 +165,8 @@ static void look_at_acceptors(struct info *i)
     }
 }
 
-/* ---- values: each is written, and true; or there is none ---- */
+/* ---- formatters: each writes a value and returns true, or returns false if there is
+ * none ---- */
 
 static bool number(struct buf *out, uint64_t v)
 {
@@ -198,7 +213,8 @@ static bool human(struct buf *out, uint64_t bytes)
     return true;
 }
 
-/* Only the world can tell it. */
+/* Writes a value that only the host knows, such as the CPU time. Returns false if the
+ * host does not supply it. */
 static bool world(const struct server *s, struct buf *out, const char *name)
 {
     char v[4096];
@@ -258,7 +274,8 @@ static const char *waits_for(const struct info *i)
     return server == NULL ? "" : server->name.at;
 }
 
-/* How many keys have a deadline is not counted; the fields stay since clients look for them. */
+/* Writes the lines of the Keyspace section. Keys with a TTL are not counted, but
+ * `expires` and `avg_ttl` are printed as 0 because clients expect them. */
 static void put_keys(const struct info *i, struct buf *out)
 {
     for (uint32_t n = 0; n < DATABASES; n++)
@@ -296,10 +313,12 @@ static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
 #undef LINES_ALIASED
 
 static const struct row {
-    const char *title; /* of a section */
-    bool by_name;      /* or with "all" and "everything"; not by default, as in Redis */
+    const char *title; /* Title of a section, or NULL in the row of a field. */
+    /* The section is omitted by default, as in Redis. It is printed if requested by name,
+     * or with "all" or "everything". */
+    bool by_name;
     void (*look)(struct info *i);
-    const char *name;     /* of a line; NULL: `put` writes whole lines */
+    const char *name;     /* Name of a field, or NULL if `put` writes whole lines. */
     const char *old_name; /* Earlier name of the section or field, or NULL. */
     bool (*put)(const struct info *i, struct buf *out);
 } rows[] = {

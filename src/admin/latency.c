@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* LATENCY: when something took longer than latency-monitor-threshold, and how calls are spread over
- * time. */
+/* Implements the LATENCY subcommands. They report the events that reached
+ * latency-monitor-threshold (context/latency.h) and the latency histogram of each
+ * command. */
 #include "admin/admin.h"
 
 static const char *const names[LATENCY_EVENTS] = {
@@ -28,7 +29,7 @@ static void latest(const struct latency *all, struct reply *r)
     }
 }
 
-/* Of what never happened there is none, whatever it is. */
+/* Executes LATENCY HISTORY. An unknown event name gets an empty list and not an error. */
 static void history(const struct latency *all, struct bytes name, struct reply *r)
 {
     for (uint32_t i = 0; i < LATENCY_EVENTS; i++) {
@@ -66,7 +67,8 @@ static void reset(struct latency *all, const struct bytes *words, uint32_t n,
     reply_int(r, gone);
 }
 
-/* How many calls took no longer than each power of two, as far as that adds any. */
+/* Writes one command's cumulative histogram: for each power of two in microseconds, the
+ * number of calls that took at most that long. Buckets that add no calls are left out. */
 static void reply_spread(struct reply *r, const struct call_stats *c)
 {
     struct buf text = buf_new(r->out->mem);

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* present - as what this server answers a connection: --present.
+/* Decides whether this server appears to a client as a standalone Redis server, a Redis
+ * Cluster node or a Sentinel (--present).
  *
- * Any server takes every request, so it can pass for one Redis server, for a node of a Redis
- * Cluster and for a Sentinel, and most clients ask for just the one that they expect.  A few ask
- * for all of them in turn, to find out what there is, and would take the first that is granted.
- * These can be told: they read INFO or CONFIG first and then try SENTINEL MASTERS, while a
- * Sentinel's client begins with SENTINEL.  docs/clients.md has what each library asks.
+ * Every server accepts every request, so it can act as all three, and most clients send
+ * only the commands for the kind that they expect. A few clients probe for each kind in
+ * turn and use the first that works. These can be recognized: they send INFO or CONFIG
+ * GET and then SENTINEL MASTERS, whereas a real Sentinel client starts with SENTINEL.
+ * docs/guides/clients.md describes the libraries.
  *
- * Under --present cluster each server is a master with slots of its own.  It takes requests for
- * all, so nobody is ever sent elsewhere, and the slots may be dealt anew whenever a server comes or
- * goes: no key moves by that, only connections do. */
+ * Under --present cluster, each server appears as a master with its own hash slots. It
+ * still accepts requests for all slots, so it never redirects a client. The slots may be
+ * reassigned whenever a server joins or fails. That moves only client connections and no
+ * keys. */
 #include <string.h>
 
 #include "admin/admin.h"
@@ -20,8 +22,10 @@ static bool is_ours(const struct client_ctx *c)
     return strcmp(c->lib_name, "sennit") == 0;
 }
 
-/* The setting, or what this client takes the server for.  Our own tools say that they are it, and
- * read CLUSTER NODES under each setting. */
+/* Returns the kind of server to present to a client: the --present setting, or under
+ * `auto` the kind that the client's commands suggest. sennit's own tools identify
+ * themselves by their library name and always see a cluster, because they read CLUSTER
+ * NODES. */
 static enum server_present presented(const struct server *s, const struct client_ctx *c)
 {
     if (is_ours(c)) return PRESENT_CLUSTER;
@@ -30,7 +34,7 @@ static enum server_present presented(const struct server *s, const struct client
     return c->shown == SHOWN_CLUSTER ? PRESENT_CLUSTER : PRESENT_AUTO;
 }
 
-/* Whether SENTINEL names this server as the master of some keyspace. */
+/* Returns whether SENTINEL reports this server as the master of any keyspace. */
 static bool is_a_master(const struct server *s)
 {
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
@@ -50,7 +54,8 @@ struct present present_to(const struct server *s, const struct client_ctx *c)
 
     if (shard != NULL) p.master = admin_master(s, shard);
     switch (as) {
-    case PRESENT_AUTO: p.cluster = true; break; /* its client looks for one */
+    /* The client may be checking for cluster support. */
+    case PRESENT_AUTO: p.cluster = true; break;
     case PRESENT_SINGLE: break;
     case PRESENT_CLUSTER:
         p.mode = "cluster";

@@ -1,13 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* KEYSPACE DIGEST and SHARD LIST: each replica by the word of its own server; without
- * one, by all that is known here, and why there is no more. */
+/* Implements KEYSPACE DIGEST and SHARD LIST, which return one row per replica. Each row
+ * shows what the replica's own server reports. If that server sent no report, the row
+ * shows what this server knows, and the reason why the report is missing.
+ *
+ * A site is one server's replica of a MODE multi shard, and an acceptor is one server's
+ * replica of a MODE paxos shard. */
 #include <stdio.h>
 #include <string.h>
 
 #include "admin/admin.h"
 #include "route/stats/report.h"
 
-/* ---- both ---- */
+/* ---- helpers for both commands ---- */
 
 static void reply_pair_bytes(struct reply *r, const char *name, struct bytes v)
 {
@@ -22,7 +26,9 @@ static const char *name_of(const struct server *s, struct server_id id)
     return server == NULL ? "" : server->name.at;
 }
 
-/* Why a server that is to have a replica says nothing of it; `none` if it did answer. */
+/* Returns the reason why a server sent no row for a replica, or `none` if the server did
+ * reply. `sennit status`, including released versions, matches the prefix "did not
+ * answer". */
 static const char *missing_row_reason(const struct gather_part *part, const char *none)
 {
     if (part == NULL) return "did not answer: the server has just joined";
@@ -48,8 +54,8 @@ static void add_holder(struct holders *h, struct server_id id)
     if (h->n < sizeof h->all / sizeof *h->all) h->all[h->n++] = id;
 }
 
-/* Servers that are to have a replica of a shard, then those that have one that is to
- * go. */
+/* Lists the servers that should have a replica of the shard, followed by those that still
+ * have a replica that is being removed. */
 static void holders_of(const struct server *s, const struct gather *g,
                        const struct meta_shard *shard, struct holders *out)
 {
@@ -81,7 +87,8 @@ static uint32_t each_shard(struct server *s, const struct gather *g, struct repl
     return n;
 }
 
-/* The number of rows leads them, and is known behind them. */
+/* Writes an array with the rows of all shards. The rows are buffered, because the array
+ * header needs their number. */
 static void reply_rows(struct server *s, const struct gather *g, struct reply *r,
                        uint32_t (*rows)(struct server *s, const struct gather *g,
                                         const struct meta_shard *shard, struct reply *r))
@@ -139,12 +146,13 @@ void admin_digest(struct server *s, struct client_ctx *c, struct bytes name)
         gather_ask(s, c, REPORT_ASK_DIGESTS, keyspace->id, digest_reply);
 }
 
-/* ---- SHARD LIST: the rules in force ---- */
+/* ---- SHARD LIST: replication rules in effect ---- */
 
-struct in_force { /* in a shard; "", -1: not known here */
+/* The replication rules in effect for a shard. Empty strings and -1 mean unknown. */
+struct in_force {
     char ack[20];
     const char *durability;
-    int64_t copies; /* that a commit needs */
+    int64_t copies; /* Number of replicas that a commit requires. */
 };
 
 static const char *ack_text(const struct raft_rules *r, char out[8])
@@ -161,7 +169,8 @@ static uint32_t copies_of(const struct raft_rules *r, uint32_t n_voters)
     return r->copies > 0 ? r->copies : n_voters / 2 + 1;
 }
 
-/* Of a joint membership both sets of rules hold: an acknowledgement waits for each. */
+/* Returns the rules of a Raft membership. During joint consensus both the old and the new
+ * rules apply, so an acknowledgement waits for both. */
 static struct in_force rules_of(const struct raft_members *m)
 {
     const bool joint = m->n_old > 0;
@@ -180,8 +189,9 @@ static struct in_force rules_of(const struct raft_members *m)
     return f;
 }
 
-/* For who has no replica.  A settled shard's rules are those that its keyspace asks for, as its
- * leader has said; of one that changes only its replicas know. */
+/* Returns the rules of a shard that has no replica on this server. If the leader has
+ * reported the shard as settled (fully reconfigured), the rules are those of the
+ * keyspace's policy. Otherwise only the replicas know them. */
 static struct in_force rules_asked(const struct server *s, const struct meta_shard *shard)
 {
     const struct raft_members asked = {
@@ -194,7 +204,7 @@ static struct in_force rules_asked(const struct server *s, const struct meta_sha
 
 /* ---- SHARD LIST ---- */
 
-struct replica { /* -1: not known */
+struct replica { /* One row of SHARD LIST. -1 means unknown. */
     struct server_id server;
     const char *role;
     struct server_id leader;
@@ -203,15 +213,16 @@ struct replica { /* -1: not known */
     struct bytes problem;
 };
 
-struct shard_view { /* what is known of a shard as a whole */
+struct shard_view { /* What is known about a shard as a whole. */
     const struct meta_shard *shard;
     const struct gather *gather;
-    uint64_t commit;  /* the most that a replica knows of */
-    struct term lead; /* of the newest leader */
+    uint64_t commit;  /* Highest commit index that any replica reported. */
+    struct term lead; /* Highest term of any replica that claims to lead. */
     struct server_id leader;
-    struct term term; /* as this server's replica has it */
+    struct term term; /* Term of the local replica. */
     struct raft_info info;
-    const struct raft *raft; /* if this server leads */
+    /* The local Raft state if this server leads, or else NULL. */
+    const struct raft *raft;
     struct in_force rules;
 };
 
@@ -271,7 +282,7 @@ static void fill_from_row(const struct shard_view *a, const struct report_row *r
     out->keys = (int64_t)row->keys;
     out->problem = row->problem;
     if (row->role == REPORT_LEADER && row->term.v < a->lead.v) {
-        out->role = "unknown"; /* one leader for each shard */
+        out->role = "unknown"; /* Show at most one leader per shard. */
         out->problem = BYTES_OF("stale leader: another replica leads in a newer term");
     }
     if (out->problem.len > 0 || !as_leader_sees(a, out->server, &p)) return;
@@ -305,7 +316,7 @@ static void fill_without_row(const struct shard_view *a, struct replica *out)
     if (last > p.match.v) out->lag = (int64_t)(last - p.match.v);
 }
 
-/* The first five fields of each row. */
+/* Writes the first five fields of a row, which are the same in every mode. */
 static void reply_shard(const struct server *s, const struct meta_shard *shard,
                         struct server_id id, struct reply *r)
 {
@@ -340,9 +351,10 @@ static void reply_replica(const struct server *s, const struct shard_view *a,
     reply_pair_bytes(r, "trouble", p->problem);
 }
 
-/* ---- SHARD LIST: sites, which have no leader ---- */
+/* ---- SHARD LIST: MODE multi ---- */
 
-/* Writes that a site lacks, by the word of the one that has most for it; -1: nobody knows. */
+/* Returns how many writes the replica on server `id` lacks: the largest backlog that any
+ * other replica reports for it. Returns -1 if there is no such report. */
 static int64_t lag_of(const struct gather *g, struct group_id group, struct server_id id)
 {
     struct report_site site;
@@ -409,7 +421,7 @@ static void reply_site(const struct server *s, const struct gather *g,
              : bytes_of_str(missing_row_reason(part, "replica not created yet")));
 }
 
-/* ---- SHARD LIST: acceptors, which have no leader either ---- */
+/* ---- SHARD LIST: MODE paxos ---- */
 
 static void reply_reaches(const struct server *s, struct report_acceptor a,
                           struct reply *r)
@@ -465,7 +477,7 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
              : bytes_of_str(missing_row_reason(part, "replica not created yet")));
 }
 
-/* ---- SHARD LIST: all of it ---- */
+/* ---- SHARD LIST: the command ---- */
 
 static uint32_t shard_rows(struct server *s, const struct gather *g,
                            const struct meta_shard *shard, struct reply *r)

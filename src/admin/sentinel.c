@@ -1,17 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* SENTINEL in the formats of Redis Sentinel, for clients that ask it where to write: a keyspace is
- * what they call a master, and every server of the cluster is a sentinel at its client port.
+/* Implements the SENTINEL subcommands in Redis Sentinel's formats, for clients that ask a
+ * Sentinel where to write. Each keyspace appears as a named master, and every server acts
+ * as a Sentinel on its client port.
  *
- * It tells of the keyspace's first shard.  With more than one shard, or with an answer that is out
- * of date, a client still writes: any server takes every request.
+ * The replies describe the keyspace's first shard. Writes also work if the keyspace has
+ * more shards or the reply is out of date, because every server accepts every request.
  *
- * A server without a quorum for a keyspace (steer.c) reports its master as down, and returns no address
- * for it.  Clients then ask the next Sentinel. */
+ * A server without a quorum for a keyspace (steer.c) reports the master as down and
+ * returns no address for it. Clients then ask the next Sentinel. */
 #include <stdio.h>
 
 #include "admin/admin.h"
 
-enum { FIELDS = 12, MASTER_FIELDS = 4, ASKED_MAX = 16 /* keyspaces at a time */ };
+enum {
+    FIELDS = 12,
+    MASTER_FIELDS = 4,
+    ASKED_MAX = 16 /* leader lookups per SENTINEL MASTERS */
+};
 
 static const struct meta_shard *first_shard(const struct server *s,
                                             const struct meta_keyspace *k)
@@ -31,7 +36,8 @@ static void field_int(struct reply *r, const char *name, int64_t value)
     reply_bulk_int(r, value);
 }
 
-/* The fields of any server; `pairs` more are for the caller to add. */
+/* Writes the fields that masters, replicas and Sentinels have in common. The caller must
+ * append `pairs` more fields. */
 static void instance(const struct server *s, struct server_id id, struct bytes name,
                      const char *role, bool up, uint32_t pairs, struct reply *r)
 {

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* SERVER LIST: the members, what they hold by the shared state, and how far one is that goes. */
+/* Implements SERVER LIST. For each server it returns the state, the addresses, the number
+ * of replicas that the cluster metadata assigns to it, and the progress of a drain or
+ * removal. */
 #include "admin/admin.h"
 #include "peer/clocks.h"
 #include "peer/links.h"
@@ -78,12 +80,14 @@ void admin_servers(struct server *s, struct reply *r)
         pair_text(r, "peer", &server->peer);
         reply_pair_int(r, "replicas", h.replicas);
         reply_pair_int(r, "leads", h.leads);
-        /* Shards that hold up its leaving; of one that stays, no news. */
+        /* Number of shards that must still move off the server. 0 for an active
+         * server. */
         reply_pair_int(r, "to-go", server->state == SERVER_ACTIVE ? 0 : held);
-        /* The newest feature level that it speaks; 0: it is not reachable from here. */
+        /* The highest feature level that the server supports, or 0 if the server is
+         * unreachable. */
         reply_pair_int(r, "level", peer_feature(s, server->id));
-        /* The id of the server that takes its place; its own: the next of its name.  0:
-         * any that can. */
+        /* The id of the server that replaces this one. The server's own id means the next
+         * server that joins with the same name, and 0 means any suitable server. */
         reply_pair_int(r, "successor", server->successor.v);
         clocks_problem(s, server->id, problem);
         reply_bulk_str(r, "trouble");

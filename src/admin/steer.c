@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* steer - decides when SENTINEL, CLUSTER and ROLE send clients away from this server, and
- * where to.
+/* Decides when SENTINEL, CLUSTER and ROLE send clients away from this server, and to
+ * which servers.
  *
- * A server without a quorum cannot know who leads now.  It only knows that a majority, if
- * there is one, consists of the servers that it cannot reach.  Any of those will do for a
- * client, because every server accepts every request. */
+ * A server without a quorum cannot know the current leader. It knows only that a
+ * majority, if there is one, consists of the servers that it cannot reach. A client can
+ * use any of those, because every server accepts every request. */
 #include "admin/admin.h"
 #include "route/outage.h"
 
@@ -13,8 +13,10 @@ enum { GUESS_MS = 2000 };
 bool steer_away(const struct server *s, const struct meta_keyspace *k)
 {
     if (k == NULL) return false;
-    /* In the minority, one lost shard is enough, because the majority probably serves more
-     * of the keyspace.  Clients of MODE multi may be unable to reach the majority at all. */
+    /* Normally clients are sent away only if no shard of the keyspace has a quorum here.
+     * If this server also lacks a quorum for the meta shard, one shard without a quorum
+     * is enough, because the majority probably serves more of the keyspace. MODE multi is
+     * exempt, because its clients may be unable to reach the majority. */
     const bool one_is_enough = k->policy.mode != MODE_MULTI &&
                                outage_is_cut_off(s, (struct group_id){META_GROUP});
     const struct meta_shard *shard;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The table of file errors, with the description and the remedy for each errno. */
 #include "base/file_error.h"
 
 #include <errno.h>

@@ -1,20 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* trouble - what an errno of a file means: in words, what to do about it, and whether it can pass.
+/* Explains the errno of a failed file operation: what it means, what the operator should
+ * do, and whether the error is transient.
  *
- * Every text of the program that tells of one takes its words from here, or from strerror() where
- * that is at hand: nobody knows what "errno 28" is.
+ * Messages about file errors take their wording from here or from strerror(), so that
+ * none of them prints a bare number such as "errno 28".
  *
- * Passes   something is lacking, and nothing is broken: room, quota, descriptors, memory.
- *          A writer that waits, and then writes again all that it meant to have on disk,
- *          has lost nothing.  After any other error the disk, or the file system, can't
- *          be believed any more.
- */
+ * An error is transient if a resource is lacking (disk space, quota, descriptors or
+ * memory) and nothing is broken. A writer that waits and then repeats all its writes
+ * loses nothing. After any other error, the disk or the file system can no longer be
+ * trusted. */
 #pragma once
 
 #include <stdbool.h>
 
-/* The clause of a sentence: "no space is left on the disk".  Known for what calls on files give;
- * any other errno is "an error that it has no name for". */
+/* Returns a description of the error for use inside a sentence, such as "no space is left
+ * on the disk". An errno that file operations do not produce gets a generic text. */
 const char *file_error_text(int error);
-const char *file_error_remedy(int error); /* "free space there" */
+/* Returns what the operator should do about the error, such as "free some disk space". */
+const char *file_error_remedy(int error);
+/* Returns whether the error is only a lack of resources, so that a retry is safe. */
 bool file_error_is_transient(int error);

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* action - what a server wants done, by the world that drives it. */
+/* Defines actions, the only output of the server core. The core does no I/O itself. At
+ * the end of each event loop iteration it returns a list of actions, which the host (or
+ * the simulator) performs. */
 #pragma once
 
 #include "base/ids.h"
@@ -7,22 +9,29 @@
 #include "wal/wal.h"
 
 enum server_action_kind {
-    SERVER_SEND = 1, /* bytes to client or peer `conn`; then call server_sent() */
-    SERVER_CLOSE,    /* close `conn` (after what was sent so far); text: why */
-    SERVER_PAUSE,    /* read no more from `conn` until RESUME */
+    /* Send `bytes` to the client or peer connection `conn`, then call server_sent(). */
+    SERVER_SEND = 1,
+    /* Close `conn` after writing the bytes sent so far. `text` is the reason. */
+    SERVER_CLOSE,
+    SERVER_PAUSE, /* Stop reading from `conn` until SERVER_RESUME. */
     SERVER_RESUME,
-    SERVER_DIAL,     /* connect to text "host:port" as peer connection `conn` */
-    SERVER_WAL,      /* perform wal_op */
-    SERVER_JOB,      /* run job on the checkpoint thread */
-    SERVER_ROLLBACK, /* keep what `bytes` say (server_rollback_lines()) as file `text` of
-                      * rollback/, unless it is there already; then server_rollback_done() */
-    SERVER_LOG,      /* a line for the operator */
-    SERVER_EXIT,     /* end with code; text: why.  After it nothing more is called */
-    SERVER_READY,    /* recovered and identified: open the client port now */
+    SERVER_DIAL, /* Open peer connection `conn` to the "host:port" in `text`. */
+    SERVER_WAL,  /* Perform the write-ahead log operation `wal_op`. */
+    SERVER_JOB,  /* Run `job` on the checkpoint thread. */
+    /* Save the discarded log entries in `bytes` as the file rollback/`text`, unless that
+     * file exists. Format them with server_rollback_lines(), then call
+     * server_rollback_done(). */
+    SERVER_ROLLBACK,
+    SERVER_LOG, /* Write `text` to the server log at `level`. */
+    /* Exit with `code`; `text` is the reason. The core must not be called afterwards. */
+    SERVER_EXIT,
+    /* Open the client port, because the server has recovered its data and knows its
+     * identity. */
+    SERVER_READY,
 };
 
-/* An exit code: begin again on the same directory, with the same settings.  For a world that can't it is
- * trouble, 1. */
+/* An exit code that asks the host to restart the server with the same directory and
+ * settings. A host that cannot restart exits with code 1. */
 enum { SERVER_AGAIN = 75 };
 
 enum server_log_level { LOG_DEBUG = 1, LOG_INFO, LOG_WARNING, LOG_ERROR };
@@ -30,10 +39,11 @@ enum server_log_level { LOG_DEBUG = 1, LOG_INFO, LOG_WARNING, LOG_ERROR };
 struct server_action {
     enum server_action_kind kind;
     struct conn_id conn;
-    struct bytes bytes;    /* SEND, ROLLBACK */
-    struct group_id group; /* ROLLBACK */
-    bool more; /* SEND: further bytes of this connection wait behind these: after
-                           * server_sent() of all of them the next turn gives the rest */
+    struct bytes bytes;    /* Payload of SERVER_SEND and SERVER_ROLLBACK. */
+    struct group_id group; /* Group whose entries SERVER_ROLLBACK saves. */
+    /* For SERVER_SEND: the connection has more output queued. The next iteration returns
+     * that output once server_sent() has reported all of `bytes` as sent. */
+    bool more;
     const char *text;
     enum server_log_level level;
     int code;
@@ -45,5 +55,7 @@ struct server_actions {
     const struct server_action *at;
     uint32_t n;
     struct instant
-        wake; /* call server_end_iteration() at this time at the latest; 0: no need */
+        /* Latest time at which the host must call server_end_iteration() again, or 0 if
+         * no timer is pending. */
+        wake;
 };

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* config - what a world gives a server when it makes one: settings, identity, clock, disk.
+/* Defines everything that the host (or the simulator) passes to server_new(): settings,
+ * addresses, the storage engine and callbacks.
  *
- * setting.def names the settings that flags, files and CONFIG set, and their bounds. */
+ * setting.def lists the settings that operators can change, with their ranges.
+ * server_limits_default() has the default values. */
 #pragma once
 
 #include "base/ids.h"
@@ -10,11 +12,12 @@
 #include "store/disk/kv.h"
 #include "wal/wal.h"
 
-/* The most that flags and CONFIG SET take: far from where sums of them would overflow. */
+/* Upper limits for settings. They are low enough that sums of such values cannot
+ * overflow. */
 #define SERVER_BYTES_MAX (UINT64_C(1) << 44)
 enum {
     SERVER_CLIENTS_MAX = 1000000,
-    SERVER_ENTRIES_MAX = 4096, /* of one raft message */
+    SERVER_ENTRIES_MAX = 4096, /* Maximum number of log entries in one Raft message. */
 };
 #define SERVER_TIMEOUT_MIN_NS (10 * MS_NS)
 #define SERVER_TIMEOUT_MAX_NS (3600 * SEC_NS)
@@ -23,89 +26,131 @@ enum {
 #define SERVER_REPLACE_MAX_NS (366 * 24 * 3600 * SEC_NS)
 
 struct server_limits {
-    uint32_t clients_max;               /* 10,000 */
-    uint64_t client_output_bytes_max;   /* 1 GB hard: the client is disconnected */
-    uint64_t client_output_pause_bytes; /* reading from a client stops above this; 1 MB */
-    uint64_t client_input_bytes_max;    /* 1 GB: query buffer */
-    uint64_t value_bytes_max;           /* 512 MB */
-    uint64_t table_bytes_max;      /* of a shard, before a checkpoint; 64 MB and more */
-    uint64_t kept_bytes_max;       /* in memory, of what checkpoints have written */
-    uint32_t checkpoint_part_keys; /* written in one transaction; 16,384 */
-    uint64_t log_bytes_checkpoint; /* of WAL between checkpoints; 128 MB, likewise */
-    uint64_t request_timeout_ns;   /* 5 s */
-    uint32_t dedup_max;            /* request ids that a shard remembers; 1,000,000 */
-    uint64_t dedup_keep_ns;        /* for how long, at least; 10 min */
+    uint32_t clients_max; /* Maximum number of client connections. */
+    /* A client with more bytes of unsent replies is disconnected. */
+    uint64_t client_output_bytes_max;
+    /* The server stops reading from a client with more bytes of unsent replies. */
+    uint64_t client_output_pause_bytes;
+    uint64_t client_input_bytes_max; /* Maximum size of a client's query buffer. */
+    uint64_t value_bytes_max;        /* Maximum size of one argument or value. */
+    /* Memtable size that triggers a shard's checkpoint; checkpoint_bound() raises it for
+     * large shards. */
+    uint64_t table_bytes_max;
+    uint64_t kept_bytes_max; /* Maximum size of the read cache. */
+    /* Maximum number of keys that a checkpoint writes in one storage engine
+     * transaction. */
+    uint32_t checkpoint_part_keys;
+    /* WAL growth that triggers a round of checkpoints; checkpoint_bound() raises it on
+     * servers with much data. */
+    uint64_t log_bytes_checkpoint;
+    /* How long a request waits for a leader or a majority. */
+    uint64_t request_timeout_ns;
+    /* Maximum number of request ids that a shard remembers for deduplication. */
+    uint32_t dedup_max;
+    uint64_t dedup_keep_ns; /* Minimum time for which a shard remembers a request id. */
     uint64_t election_ns, heartbeat_ns;
-    uint32_t append_entries_max; /* in one message between replicas */
-    uint64_t append_bytes_max;   /* of them, if there are several; 192 KB */
+    /* Maximum number of log entries in one message between replicas. */
+    uint32_t append_entries_max;
+    /* Maximum size of a message between replicas that has more than one log entry. */
+    uint64_t append_bytes_max;
     uint64_t
-        idle_after_ns; /* a shard that nobody asks for so long falls silent; 0: none */
+        /* A shard without requests for this long becomes idle and stops its own
+         * heartbeats. 0 disables this. */
+        idle_after_ns;
     uint64_t drift_ns;
-    uint64_t log_cache_bytes; /* raft entries in memory per group */
+    uint64_t log_cache_bytes; /* Bytes of Raft log entries cached in memory per group. */
     uint64_t uncommitted_bytes_max;
     uint64_t wal_segment_bytes, wal_keep_bytes;
     uint64_t replace_after_ns;
-    uint64_t transfer_bytes_per_s; /* of snapshots to others, all shards; 0: no bound */
+    /* Rate limit for sending snapshots, shared by all shards. 0 means unlimited. */
+    uint64_t transfer_bytes_per_s;
     uint64_t max_clock_skew_ms;
-    uint64_t slow_ns; /* SLOWLOG has calls that took so long; UINT64_MAX: none; 10 ms */
-    uint32_t slow_calls_max;      /* the last 128 of them */
-    uint64_t latency_ns;          /* LATENCY likewise, 100 ms; 0: nothing */
-    uint64_t script_limit_ns;     /* run time of one script; 400 ms */
-    uint32_t events;              /* notify-keyspace-events: enum event_flag */
-    uint32_t tracked_keys_max;    /* CLIENT TRACKING; 0: bounded by their bytes alone */
-    uint32_t redis_compatibility; /* 1: HELLO and INFO report Redis 7.4 */
-    uint32_t cross_shard;         /* 1: transactions over several shards; 0: CROSSSLOT */
-    uint32_t hang_up;             /* 1: an outage closes connections; 0: it is answered */
+    /* SLOWLOG records commands that take this long. UINT64_MAX disables the slow log. */
+    uint64_t slow_ns;
+    uint32_t slow_calls_max; /* Maximum number of SLOWLOG entries. */
+    /* LATENCY records events that take this long. 0 disables latency monitoring. */
+    uint64_t latency_ns;
+    uint64_t script_limit_ns; /* Maximum run time of one script. */
+    uint32_t events;          /* notify-keyspace-events, as bits of enum event_flag. */
+    /* Maximum number of keys that CLIENT TRACKING remembers. With 0, only their total
+     * size is limited. */
+    uint32_t tracked_keys_max;
+    uint32_t redis_compatibility; /* If 1, HELLO and INFO report Redis 7.4. */
+    /* If 1, cross-shard transactions are allowed. If 0, they fail with CROSSSLOT. */
+    uint32_t cross_shard;
+    /* If 1, an outage closes the client's connection instead of returning an error
+     * (--disconnect-on-outage). */
+    uint32_t hang_up;
 };
+/* Returns the default value of every limit. */
 struct server_limits server_limits_default(void);
 
-/* sennit recover: tell what there is, or make a cluster of one of it, and EXIT. */
+/* The mode for `sennit recover`. RECOVER_LOOK reports what the data directory holds, and
+ * RECOVER_DO turns the server into a cluster of one. In both modes the server then
+ * exits. */
 enum server_recover { RECOVER_NOT = 0, RECOVER_LOOK, RECOVER_DO };
 
-/* As what a server answers clients: docs/clients.md, admin/presentation.c. */
+/* The kind of Redis server that clients see (--present). See docs/guides/clients.md and
+ * admin/presentation.c. */
 enum server_present {
-    PRESENT_AUTO = 0, /* as what each connection's client takes it for */
-    PRESENT_SINGLE,   /* one Redis server */
-    PRESENT_CLUSTER,  /* a node of a Redis Cluster */
-    PRESENT_SENTINEL, /* a master or one of its replicas, and a Sentinel, at one port */
+    PRESENT_AUTO = 0, /* Detect what the client of each connection expects. */
+    PRESENT_SINGLE,   /* A standalone Redis server. */
+    PRESENT_CLUSTER,  /* A node of a Redis Cluster. */
+    /* A master or replica that also acts as a Sentinel on the same port. */
+    PRESENT_SENTINEL,
 };
 
 struct server_config {
     enum server_recover recover;
     enum server_present present;
-    struct bytes name;                             /* empty: made once and kept */
-    struct bytes advertise_client, advertise_peer; /* "host:port" as others dial it */
+    /* Server name. If empty, a name is generated at the first start and saved. */
+    struct bytes name;
+    /* The "host:port" addresses that clients and other servers connect to. */
+    struct bytes advertise_client, advertise_peer;
     struct bytes zone;
-    struct bytes join;     /* "host:port" of a member's peer address; empty: found */
-    struct bytes password; /* empty: none */
-    struct bytes secret;   /* of the cluster; empty: none */
-    const char *version;   /* of the product: "0.1.0" */
-    uint32_t feature;   /* the newest level to speak; 0: META_FEATURE.  For tests, which
-                       * play other versions */
+    /* Peer address ("host:port") of a server of the cluster to join. If empty, a new
+     * server creates a new cluster. */
+    struct bytes join;
+    struct bytes password; /* Client password, or empty if there is none. */
+    struct bytes secret;   /* Cluster secret, or empty if there is none. */
+    const char *version;   /* sennit's version, such as "0.1.0". */
+    /* Highest feature level that this server supports; 0 means META_FEATURE. Tests set it
+     * to act as other versions. */
+    uint32_t feature;
     bool without_relay; /* The simulator sets this to keep partial partitions in place. */
-    struct bytes config_file; /* path, for INFO; may be empty */
+    struct bytes config_file; /* Path of the config file for INFO; may be empty. */
     uint32_t process_id;
     uint16_t client_port;
-    uint64_t seed; /* random: cluster id, incarnation, timeouts */
-    uint64_t boot; /* another number after each start of the machine; 0: not known */
+    uint64_t seed; /* Random seed for the cluster id, the incarnation and timeouts. */
+    /* A number that changes whenever the machine reboots, or 0 if unknown. */
+    uint64_t boot;
     uint64_t
-        claim_ns; /* after founding, in which members of a cluster that this server was
-                        * of would have dialed it: no key is served; 0: none */
+        /* How long a server that has just created a new cluster waits before it serves
+         * keys; 0 means no wait. If the server had lost its disk, its old cluster
+         * contacts it during this time (server/lost_disk.c). */
+        claim_ns;
     struct server_limits limits;
-    enum mutant mutant;               /* MUTANT_NONE, but in the simulator */
-    struct kv kv;                     /* open */
-    const struct wal_file *wal_files; /* found on disk; borrowed during server_new */
+    /* Deliberate bug to enable. Only the simulator sets this to anything but
+     * MUTANT_NONE. */
+    enum mutant mutant;
+    struct kv kv; /* The storage engine, already open. */
+    /* The WAL files found on disk. The array is used only during server_new(). */
+    const struct wal_file *wal_files;
     uint32_t n_wal_files;
-    struct mem *mem; /* mem->limit is --memory */
-    /* HMAC-SHA256(secret, message) or an equivalent of the simulator's: 32 bytes. */
+    struct mem *mem; /* The allocator. mem->limit is --memory. */
+    /* Computes the 32-byte HMAC-SHA256 of `message`. The simulator supplies a
+     * substitute. */
     void (*mac)(struct bytes secret, struct bytes message, uint8_t out[32]);
-    /* CONFIG GET/SET of what the world owns (log level, ...): may be NULL.  A value that is set
-     * is one that setting_read() has taken. */
+    /* Callbacks that read and change the values that the host owns, such as the log
+     * level, for CONFIG and INFO. Either may be NULL. config_set() receives only values
+     * that setting_read() has accepted. */
     bool (*config_get)(void *ctx, const char *name, char *out, size_t out_bytes);
     void (*config_set)(void *ctx, const char *name, uint64_t value);
-    /* The time of server_time(), but now: by it a turn tells how long it took.  NULL: it can't. */
+    /* Reads the clock that the host passes to server_time(), so that the core can measure
+     * time within an event loop iteration. May be NULL. */
     struct instant (*clock)(void *ctx);
-    /* The clock that limits scripts.  NULL: their steps are counted instead. */
+    /* Reads the clock that limits the run time of scripts. If NULL, the steps of a script
+     * are counted instead. */
     uint64_t (*run_time_ns)(void);
     void *world;
 };

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* reactor - what all parts of a server stand on: the actions of a turn, the log, and the groups that
- * it has heard of.  It knows no client, no other server and no request. */
+/* Implements the action list, the table of group states and the initialization of struct
+ * server. See context.h. */
 #include "context/context.h"
 
 #include <stdarg.h>
@@ -11,13 +11,13 @@
 
 /* ---- actions ---- */
 
-struct kept { /* a text or bytes that an action points to */
+struct kept { /* A copy of text or bytes that an action points to. */
     struct kept *next;
     size_t len;
     uint8_t bytes[];
 };
 
-/* The list that is gathered now; the world was given the other one last. */
+/* Returns the action list that is being filled. The host is performing the other list. */
 static struct action_list *gathering(struct server *s)
 {
     return &s->lists[s->gathering];
@@ -106,7 +106,7 @@ void server_exit(struct server *s, int code, const char *format, ...)
     s->phase = PHASE_ENDED;
 }
 
-/* ---- slots ---- */
+/* ---- group states ---- */
 
 struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
@@ -179,7 +179,7 @@ struct instant server_deadline(const struct server *s, uint64_t bytes)
                             most * SERVER_NS_PER_BYTE};
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static struct bytes copy_text(struct server *s, struct bytes text)
 {
@@ -226,7 +226,7 @@ void context_begin(struct server *s, const struct server_config *config,
     while (s->incarnation.v == 0);
     s->now = s->started = now;
     s->wall = s->started_wall = wall;
-    s->keys_at.ns = 1; /* serves_keys() says when */
+    s->keys_at.ns = 1; /* Nonzero until serves_keys() finds that keys may be served. */
     s->slots = hmap_new(s->mem);
     s->jobs = hmap_new(s->mem);
     s->group_state_timers = heap_new(s->mem);

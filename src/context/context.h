@@ -1,22 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* reactor - the ground of every room of a server: time, memory, settings, the map of the cluster, the
- * groups that it has heard of, and the actions of a turn.  It knows no client, other server or request.
+/* Defines struct server, the state that all modules of the server core share: time,
+ * memory, settings, cluster metadata, Raft groups, and the actions of the current event
+ * loop iteration. This is the lowest layer of the server. It knows nothing about clients,
+ * peers or requests.
  *
- * One pointer, struct server, goes through all rooms.  A room's own state lies behind a
- * pointer of it, to a struct that only the room's own header defines: a lower room can't
- * look into it.
+ * Each higher module keeps its own state behind a pointer in struct server. Only that
+ * module's header defines the struct, so a lower layer cannot look inside.
  *
- *     struct group_state *slot = server_group_state_find(s, group);
- *     if (group_state_leads(slot)) {
- *         shard_...(slot->shard, ...);
- *         group_state_touch(s, slot);                    its messages and log entries leave with this turn
- *     }
- *     server_log(s, LOG_INFO, "...");             so does this line
+ * A group is one Raft group, which replicates one shard. The server has a group state for
+ * every group that it knows of, whether or not it has a replica of that group.
  *
- * G1  nothing is done but by the actions that the world gets at the end of a turn
- * G2  a slot stays where it is until the server ends; its replica comes and goes
- * G3  a slot is in `dirty`, `watched`, `syncing` at most once, as its flag of that name says
- */
+ *      struct group_state *gs = server_group_state_find(s, group);
+ *      if (group_state_leads(gs)) {
+ *          shard_...(gs->shard, ...);
+ *          group_state_touch(s, gs);    send its messages and log entries in this iteration
+ *      }
+ *      server_log(s, LOG_INFO, "...");  queue a log line as an action
+ *
+ *  G1  The core affects the outside only through the actions that the host receives at the
+ *      end of an iteration.
+ *  G2  A group state keeps its address until the server is freed. Its replica may come and go.
+ *  G3  A group state is in each of the lists `dirty`, `watched` and `syncing` at most once,
+ *      and exactly when its flag of the same name is set. */
 #pragma once
 
 #include "base/heap.h"
@@ -31,34 +36,44 @@
 
 struct server;
 
-/* ---- a group, whether it has a replica here or not ---- */
+/* ---- group state ---- */
 
 struct group_state {
     struct group_id group;
-    struct shard *shard;    /* NULL: no replica here */
-    bool withheld;          /* the replica is to go, or lacks data: it serves nobody */
-    struct heap_node timer; /* the shard's wake */
-    bool dirty;             /* in server->dirty: to be stepped at the end of the turn */
-    bool retry;             /* with that step those who wait for this group try again */
-    bool watched;           /* in server->watched: to be looked at by the next sweep */
-    bool syncing;           /* in server->syncing: waits for the log */
-    bool loading;           /* a wal_read for it is under way */
-    bool vouched;           /* this server may vouch for it: peer/idle_heartbeat.c */
-    bool followed;          /* another one may */
+    struct shard *shard; /* The local replica, or NULL if there is none. */
+    /* The replica must not serve requests, because it is being removed or lacks data. */
+    bool withheld;
+    struct heap_node timer; /* Timer for the shard's next wake-up. */
+    /* The group is in server->dirty and will be stepped at the end of this iteration. */
+    bool dirty;
+    bool retry; /* The next step also retries the requests that wait for this group. */
+    /* The group is in server->watched, so the next periodic sweep checks it. */
+    bool watched;
+    bool syncing; /* The group is in server->syncing and waits for a WAL sync. */
+    bool loading; /* A read from the WAL for this group is in progress. */
+    /* This server's idle heartbeats may cover the group (peer/idle_heartbeat.c). */
+    bool vouched;
+    bool followed; /* Another server's idle heartbeats may cover the group. */
     struct heap_node
-        due; /* in server->due: the first deadline of its keys, if it leads */
+        /* Node in server->due, ordered by the earliest expiry time of the shard's keys.
+         * Used only while this server leads the shard. */
+        due;
     struct kv_job
-        *job; /* of the shard, to be run once its files of rollback/ are there */
-    struct route_group *route; /* what the rooms above know of it */
+        /* A storage job of the shard that must wait until the shard's rollback/ files are
+         * written. */
+        *job;
+    struct route_group *route; /* Per-group state of the routing layer. */
     struct controller_group *controller;
 };
 
-/* The replica that is here and serves; NULL: none, nor of a slot that is not there. */
+/* Returns the local replica if it may serve requests, or else NULL. `gs` may be NULL. */
 static inline struct shard *group_state_replica(const struct group_state *gs)
 {
     return gs == NULL || gs->withheld ? NULL : gs->shard;
 }
 
+/* Returns whether the group has a usable local replica that is the leader. `gs` may be
+ * NULL. */
 static inline bool group_state_leads(const struct group_state *gs)
 {
     const struct shard *replica = group_state_replica(gs);
@@ -66,7 +81,7 @@ static inline bool group_state_leads(const struct group_state *gs)
     return replica != NULL && shard_leads(replica);
 }
 
-/* ---- the server, as all of its rooms see it ---- */
+/* ---- state shared by all modules ---- */
 
 enum server_phase {
     PHASE_OPENING = 0,
@@ -78,54 +93,69 @@ enum server_phase {
 
 enum identity_state {
     IDENTITY_SOUND = 0,
-    IDENTITY_BEGUN,    /* sennit recover is at work: server/recover.c */
-    IDENTITY_LOG_VOID, /* it is done, and the log's files are to go */
-    IDENTITY_CLAIMED, /* another cluster has this server as a member: server/lost_disk.c */
-    IDENTITY_JOINS,   /* and it is to join that one, with nothing of its own */
+    /* `sennit recover` has started but not finished (server/recover.c). */
+    IDENTITY_BEGUN,
+    /* `sennit recover` has finished, and the old WAL files must be deleted. */
+    IDENTITY_LOG_VOID,
+    /* Another cluster lists this server as a member (server/lost_disk.c). */
+    IDENTITY_CLAIMED,
+    /* This server must discard its data and join the cluster that lists it as a
+     * member. */
+    IDENTITY_JOINS,
 };
 
 struct identity {
     struct cluster_id cluster;
-    struct cluster_id was; /* before it was recovered as a cluster of one; 0: never */
+    /* Cluster id before `sennit recover` made this server a new cluster, or 0 if it was
+     * never recovered. */
+    struct cluster_id was;
     enum identity_state state;
-    uint8_t format; /* of its record */
+    uint8_t format; /* Format version of the stored identity record. */
     struct server_id server;
     char name[META_NAME_MAX + 1];
-    char join[META_ADDRESS_MAX + 1]; /* CLAIMED, JOINS: where; "": that was not told */
+    /* Address of the cluster to join in the states IDENTITY_CLAIMED and IDENTITY_JOINS.
+     * Empty if unknown. */
+    char join[META_ADDRESS_MAX + 1];
 };
 
-/* Turns of the loop by how long they took: up to 0.1, 1, 10, 100 ms, and longer. */
+/* Number of buckets in the histogram of event loop iteration times: up to 0.1, 1, 10 and
+ * 100 ms, and longer. */
 enum { ITERATION_SPANS = 5 };
 
 struct server_stats {
     uint64_t connections, commands, rejected, forwarded, uncertain;
-    uint64_t transactions, transaction_conflicts; /* over several shards */
+    /* Counters for cross-shard transactions. */
+    uint64_t transactions, transaction_conflicts;
     uint64_t bytes_in, bytes_out, turns, syncs;
     uint64_t turns_took[ITERATION_SPANS];
     uint64_t peer_refused;
     uint64_t vouches_differ, vouches_lost;
     uint64_t discarded_entries;
-    uint64_t discarded_unknown; /* times that more may have gone: controller/retire.c */
+    /* Number of times that rollback/ may have missed some discarded writes
+     * (controller/retire.c). */
+    uint64_t discarded_unknown;
 };
 
 struct action_list {
     struct server_action *at;
     uint32_t n, cap;
-    struct kept *kept; /* texts and bytes that they point to */
+    struct kept *kept; /* Copies of the texts and bytes that the actions point to. */
 };
 
 struct server {
     struct server_config config;
-    struct buf texts; /* copies of the config's strings */
+    struct buf texts; /* Copies of the strings in `config`. */
     struct mem *mem;
     struct prng prng;
     enum server_phase phase;
     struct identity identity;
     struct incarnation incarnation;
     struct instant now, started;
-    struct wall wall;         /* the time that is agreed on: peer/clock.h */
-    struct wall started_wall; /* what the own wall clock showed */
-    struct instant keys_at;   /* none are served before; 0: they are */
+    /* Wall-clock time as agreed with the other servers (peer/clock.h). */
+    struct wall wall;
+    struct wall started_wall; /* This machine's own wall-clock time at startup. */
+    /* No keys are served before this time. Becomes 0 once keys are served. */
+    struct instant keys_at;
     struct server_stats stats;
     struct latency latencies[LATENCY_EVENTS];
     struct notice notices[NOTICES_MAX];
@@ -133,43 +163,58 @@ struct server {
     struct wal *wal;
     bool wal_open;
     struct lsn durable, written;
-    struct lsn checkpoint_lsn;    /* log position of the last round of checkpoints */
-    bool wal_low;                 /* while wal_full: deletes find room */
-    int wal_full, store_lacks;    /* errno: out_of_space.h */
-    struct instant store_room_at; /* the log makes way for the store until then; 0: no */
+    struct lsn checkpoint_lsn; /* WAL position at the last round of checkpoints. */
+    /* While `wal_full` is set: the WAL still has enough space for deletes. */
+    bool wal_low;
+    /* The errno that currently prevents writes to the WAL and to the store, or 0
+     * (out_of_space.h). */
+    int wal_full, store_lacks;
+    /* The store ran out of disk space, and the WAL leaves space for it until this time. 0
+     * if the store has space. */
+    struct instant store_room_at;
     struct kv_reader *kv_reader;
     struct store_read_cache kept;
     struct shard_rate transfer_rate;
     struct shard_counts counts;
     struct notifications notifications;
-    struct scripts *scripts; /* script/cache.h */
+    struct scripts *scripts; /* The script cache (script/cache.h). */
 
     struct meta meta;
-    bool removed; /* from the cluster, as its members say: retire_all() */
+    /* The other servers report that this server was removed from the cluster. See
+     * retire_all(). */
+    bool removed;
 
-    struct hmap slots; /* group -> struct group_state */
+    struct hmap slots; /* Maps a group id to its struct group_state. */
     struct group_state **all_groups;
     uint32_t n_slots, groups_cap;
     struct group_state *(*group_state_new)(
-        struct server *s);                  /* with the parts of the rooms above */
-    struct group_state **dirty, **stepping; /* groups_cap places, like all_groups */
+        /* Allocates a group state together with the per-group state of the higher
+         * layers. */
+        struct server *s);
+    /* Groups that must be stepped, and groups being stepped now. Each array has
+     * `groups_cap` elements. */
+    struct group_state **dirty, **stepping;
     uint32_t n_dirty;
-    /* A sweep looks at what was stepped or asked since the last, and at what is due: a server
-     * with thousands of idle shards pays for none of them. */
+    /* Groups that the next periodic sweep checks, because they were stepped or received a
+     * request since the last sweep. Other groups are checked only when a timer is due, so
+     * thousands of idle shards cost nothing. */
     struct group_state **watched;
     uint32_t n_watched;
     struct group_state **syncing;
     uint32_t n_syncing;
-    struct heap group_state_timers; /* of shards */
-    struct heap due;                /* by wall time in ms */
-    struct hmap jobs;               /* handed out for a slot: id of the job -> slot */
-    uint32_t n_jobs;                /* handed out */
+    struct heap group_state_timers; /* Wake-up timers of the shards. */
+    /* Groups ordered by the earliest expiry time of their keys, in wall-clock ms. */
+    struct heap due;
+    struct hmap jobs; /* Maps the id of a running storage job to its group state. */
+    uint32_t n_jobs;  /* Number of storage jobs that the host is running. */
     uint64_t next_job;
 
-    struct action_list lists[2]; /* gathered, and given to the world, in turn */
+    /* Two action lists that alternate: the core fills one while the host performs the
+     * other. */
+    struct action_list lists[2];
     uint8_t gathering;
 
-    /* The rooms above, the lowest first. */
+    /* Private state of the higher layers, lowest first. */
     struct peers *peer;
     struct route *route;
     struct channels *channel;
@@ -179,39 +224,52 @@ struct server {
     struct lifecycle *lifecycle;
 };
 
-/* ---- what the world is to do ---- */
+/* ---- actions for the host ---- */
+/* Appends an action of the given kind and returns it for the caller to fill in. The
+ * pointer is valid until the next action is appended. */
 struct server_action *server_act(struct server *s, enum server_action_kind kind);
-struct bytes server_keep(struct server *s,
-                         struct bytes b); /* a copy good until the next turn */
+/* Returns a copy of `b` for an action to point to. The copy is valid as long as the
+ * actions of this iteration. */
+struct bytes server_keep(struct server *s, struct bytes b);
+/* Queues a line for the server log. The line is truncated to 511 bytes. */
 void server_log(struct server *s, enum server_log_level level, const char *format, ...)
     PRINTF_LIKE(3, 4);
+/* Queues SERVER_EXIT with an exit code and a reason. Does nothing if the server has
+ * already ended. */
 void server_exit(struct server *s, int code, const char *format, ...) PRINTF_LIKE(3, 4);
-/* Gives the world the actions gathered since the last time; those that it had then are
- * over. */
+/* Returns in *out the actions queued since the last call, and frees the actions that the
+ * last call returned. */
 void context_hand_out(struct server *s, struct server_actions *out);
 
 /* ---- groups ---- */
-struct group_state *server_group_state(struct server *s,
-                                       struct group_id group); /* made if need be */
+/* Returns the state of a group, and creates the state if necessary. */
+struct group_state *server_group_state(struct server *s, struct group_id group);
+/* Returns the state of a group, or NULL if the server has none. */
 struct group_state *server_group_state_find(const struct server *s,
                                             struct group_id group);
-void group_state_touch(struct server *s,
-                       struct group_state *gs); /* step it at the end of this turn */
-void group_state_retry(struct server *s,
-                       struct group_state *gs); /* with who waits for this group */
-void group_state_watch(struct server *s,
-                       struct group_state *gs); /* look at it in the next sweep */
-void group_state_job(struct server *s, struct group_state *gs,
-                     struct kv_job *job); /* to be run */
+/* Schedules the group to be stepped at the end of this iteration, which sends its pending
+ * messages and log entries. */
+void group_state_touch(struct server *s, struct group_state *gs);
+/* Schedules a step like group_state_touch(), and also retries the requests that wait for
+ * the group. */
+void group_state_retry(struct server *s, struct group_state *gs);
+/* Makes the next periodic sweep check the group. */
+void group_state_watch(struct server *s, struct group_state *gs);
+/* Assigns an id to a storage job of the group and asks the host to run the job. */
+void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job);
 
 /* ---- time ---- */
-enum { SERVER_NS_PER_BYTE = 64 }; /* 16 MB/s: a slow disk or link */
-/* When what begins now and must move so many bytes is given up: request-timeout, and time for
- * these bytes, and those in the log ahead of them, at SERVER_NS_PER_BYTE. */
+/* Assumed speed of a slow disk or link, about 16 MB/s. */
+enum { SERVER_NS_PER_BYTE = 64 };
+/* Returns the deadline for a request that starts now and transfers `bytes`. The deadline
+ * is request-timeout plus transfer time, at SERVER_NS_PER_BYTE, for `bytes` or for the
+ * WAL backlog, whichever is larger. */
 struct instant server_deadline(const struct server *s, uint64_t bytes);
 
-/* ---- life ---- */
-/* `s` is all 0, and group_state_new to be set behind it. */
+/* ---- lifecycle ---- */
+/* Initializes the shared state. `s` must be zeroed. The caller sets s->group_state_new
+ * afterwards. */
 void context_begin(struct server *s, const struct server_config *config,
                    struct instant now, struct wall wall);
-void context_free(struct server *s); /* once all slots are */
+/* Frees the shared state. The caller must have freed all group states. */
+void context_free(struct server *s);

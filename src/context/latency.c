@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Stores the latency samples that the LATENCY command reports. See latency.h. */
 #include "context/latency.h"
 
 #include "context/context.h"

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* latency - when something took longer than latency-monitor-threshold: what LATENCY tells. */
+/* Records events that took at least latency-monitor-threshold. The LATENCY command
+ * (admin/latency.c) reports them. */
 #pragma once
 
 #include "base/ids.h"
@@ -9,10 +10,10 @@ struct server;
 enum { LATENCY_SAMPLES = 160 };
 
 enum latency_event {
-    LATENCY_COMMAND = 0, /* of a client, from reading to answer */
-    LATENCY_SYNC,        /* of the log */
-    LATENCY_JOB,         /* of a shard: a checkpoint, as a rule */
-    LATENCY_LOOP,        /* a turn, for which all clients wait */
+    LATENCY_COMMAND = 0, /* A client command, from reading to reply. */
+    LATENCY_SYNC,        /* A sync of the write-ahead log. */
+    LATENCY_JOB,         /* A storage job of a shard, usually a checkpoint. */
+    LATENCY_LOOP,        /* An event loop iteration, which delays all clients. */
     LATENCY_EVENTS,
 };
 
@@ -20,14 +21,20 @@ struct latency {
     struct {
         int64_t at_s;
         uint32_t ms;
-    } samples[LATENCY_SAMPLES]; /* the worst of a second, in a ring */
-    uint32_t n;                 /* ever */
+        /* Ring buffer with the worst latency of each second that had an event. */
+    } samples[LATENCY_SAMPLES];
+    uint32_t n; /* Total number of samples recorded, including overwritten ones. */
     uint32_t worst_ms;
-    uint64_t timed; /* the one under way that is timed; 0: none */
+    uint64_t timed; /* Id of the operation being timed, or 0 if there is none. */
     struct instant began;
 };
 
+/* Records an event that took `ns`, unless that is below the threshold. */
 void latency_add(struct server *s, enum latency_event event, uint64_t ns);
-/* One that the world is asked for and reports done, by its id; of several at a time the first. */
+/* Starts timing operation `id`, which the host performs asynchronously. Only one
+ * operation per event type is timed at once, so the call does nothing while another is
+ * being timed. */
 void latency_begin(struct server *s, enum latency_event event, uint64_t id);
+/* Records the duration of operation `id`, if latency_begin() was timing that
+ * operation. */
 void latency_end(struct server *s, enum latency_event event, uint64_t id);

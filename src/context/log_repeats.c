@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the rate limit for repeated log lines. See log_repeats.h. */
 #include "context/log_repeats.h"
 
 #include <stdarg.h>
@@ -54,7 +55,8 @@ static struct notice *evict(struct server *s, enum server_log_level level)
     return NULL;
 }
 
-/* The first place is for what finds no other. */
+/* Returns the table entry for a key, and creates it if necessary. If the table is full,
+ * returns entry 0, which is reserved for NOTICE_OTHERS. */
 static struct notice *get(struct server *s, enum notice_kind kind, uint64_t of,
                           enum server_log_level level)
 {

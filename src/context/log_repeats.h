@@ -1,16 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* notice - what would be said again and again in the log, said once.
+/* Limits the rate of log lines that would otherwise repeat.
  *
- * A line has a key.  The first time it is said at once, and then at most once a minute, with how often
- * it was to be said since.  Of a state that holds, the end is said, too, if its beginning was; one that
- * comes again and goes within the minute is silent.  While it lasts an error is said once a minute,
- * anything less not again.
+ * Each line, called a notice, has a key: a kind and a subject (`of`), such as a server
+ * id. There are two types of notice.
  *
- *     notice_event(s, NOTICE_REFUSED, of, LOG_WARNING, "refused %s: %s", ...)     each time
- *     notice_state(s, NOTICE_MAJORITY, 0, LOG_ERROR, "no majority ...: start ...")   while it holds
- *     notice_end(s, NOTICE_MAJORITY, 0, "a majority is there again")                 or not, any more
+ * An event is logged immediately the first time. After that it is logged at most once a
+ * minute, with the number of occurrences.
  *
- * Limits    NOTICES_MAX keys; the lines of further ones are counted, and told of together */
+ * A state has a start and an end. The end is logged only if the start was logged. A state
+ * that returns and ends again within a minute is not logged. While a state lasts, it is
+ * repeated once a minute if its level is LOG_ERROR.
+ *
+ *      notice_event(s, NOTICE_REFUSED, of, LOG_WARNING, "refused %s", ...)  on each event
+ *      notice_state(s, NOTICE_MAJORITY, 0, LOG_ERROR, "no majority ...")    while true
+ *      notice_end(s, NOTICE_MAJORITY, 0, "majority restored")               while false
+ *
+ * The table holds NOTICES_MAX keys. Lines with further keys are dropped, and one warning
+ * reports that. */
 #pragma once
 
 #include "context/action.h"
@@ -18,45 +24,58 @@
 struct server;
 
 enum notice_kind {
-    NOTICE_OTHERS = 1, /* that found no place */
-    NOTICE_MAJORITY,   /* shards without one */
-    NOTICE_LEADERLESS, /* of a shard: no leader all the same */
-    NOTICE_SERVER,     /* of a server: it is not heard */
-    NOTICE_CONNECTION, /* of a server: a connection was lost */
-    NOTICE_LINK,       /* of a server: the direct link to it is broken */
+    NOTICE_OTHERS = 1, /* Stands for all lines that did not fit in the table. */
+    NOTICE_MAJORITY,   /* Some shards have no majority. */
+    NOTICE_LEADERLESS, /* A shard has a majority but no leader. Keyed by shard. */
+    NOTICE_SERVER,     /* A server is unreachable. Keyed by server. */
+    NOTICE_CONNECTION, /* A connection to a server was lost. Keyed by server. */
+    NOTICE_LINK,       /* The direct link to a server is broken. Keyed by server. */
     NOTICE_CUT_OFF,    /* subscribers were disconnected for lack of a quorum */
-    NOTICE_REFUSED,    /* of address and reason: a connection refused by one side */
+    NOTICE_REFUSED, /* Either side refused a connection. Keyed by address and reason. */
     NOTICE_JOINING,
-    NOTICE_PASSWORD, /* of an address */
-    NOTICE_CLIENT,   /* of a reason: clients disconnected */
-    NOTICE_BACKUP,   /* of a client: it takes copies of shards */
-    NOTICE_LEADS,    /* of a shard, while they are few: this server leads it */
-    NOTICE_EARLY, /* of a server: its clock is too far ahead for its writes to be taken */
-    NOTICE_SCRIPT,    /* of a text: redis.log() */
-    NOTICE_SENSELESS, /* of a server: it sent a write that makes no sense */
+    NOTICE_PASSWORD, /* A client sent a wrong password. Keyed by address. */
+    NOTICE_CLIENT,   /* Clients were disconnected. Keyed by reason. */
+    NOTICE_BACKUP,   /* A client started a backup. Keyed by client. */
+    /* This server became the leader of a shard. Keyed by shard; used only while there are
+     * few shards. */
+    NOTICE_LEADS,
+    /* A server's writes are not accepted because its clock is too far ahead. Keyed by
+     * server. */
+    NOTICE_EARLY,
+    NOTICE_SCRIPT,    /* A script called redis.log(). Keyed by text. */
+    NOTICE_SENSELESS, /* A server sent an invalid write. Keyed by server. */
 };
 
 enum { NOTICES_MAX = 64, NOTICE_TEXT_MAX = 400 };
 
 struct notice {
-    enum notice_kind kind; /* 0: this place is free */
+    enum notice_kind kind; /* 0 marks a free table entry. */
     uint64_t of;
     enum server_log_level level;
-    bool holds;           /* a state, until its end */
-    bool open;            /* ... whose beginning was said */
-    struct instant since; /* ... and when that was */
-    struct instant said;  /* 0: not yet */
-    uint32_t n_unsaid;    /* since then */
+    bool holds;           /* The notice is a state that has not ended. */
+    bool open;            /* The start of the state has been logged. */
+    struct instant since; /* Time at which the state started. */
+    struct instant said;  /* Time of the last log line, or 0 if none was written. */
+    uint32_t n_unsaid;    /* Number of occurrences since the last log line. */
     char text[NOTICE_TEXT_MAX];
 };
 
-/* `of` of a line that is about a text: an address without its port, a reason. */
+/* Returns a key (`of`) for a notice that is identified by an address and a reason. The
+ * port of the address is ignored. */
 uint64_t notice_of(const char *address, const char *reason);
 
+/* Logs an event, or only counts it if a line with the same key was logged in the last
+ * minute. */
 void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
                   enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
+/* Reports that a state holds. The caller may repeat the call for as long as the state
+ * lasts. */
 void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
                   enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
+/* Ends a state, and logs the given line if the start of the state was logged. Does
+ * nothing if the state does not hold. */
 void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format,
                 ...) PRINTF_LIKE(4, 5);
-void notices_on_iteration(struct server *s); /* now and then: says what is due */
+/* Logs the postponed lines that are now due, and frees unused table entries. Call this
+ * periodically. */
+void notices_on_iteration(struct server *s);

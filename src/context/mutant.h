@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* mutant - the safety rules that the simulator has a server break on purpose, one at a time.
- * The product is none of them. */
+/* Lists the mutants. A mutant is a deliberate bug that breaks one rule. The simulator
+ * enables one mutant at a time to prove that its checkers detect the bug. A real server
+ * always runs with MUTANT_NONE. mutant.def describes each mutant. */
 #pragma once
 
 enum mutant {

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Logs and reports a lack of disk space or similar resources. See out_of_space.h. */
 #include "context/out_of_space.h"
 
 #include <errno.h>

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* room - what the log or the store lacks to be written (file_error_is_transient()), as clients and the operator
- * are told.  The operator hears it when it begins, when it ends, and when the reason is another. */
+/* Tracks whether the write-ahead log or the store cannot be written because of a
+ * transient error, such as a full disk (see file_error_is_transient()). A line is logged
+ * when the condition starts, when its cause changes and when it ends. Clients get a FULL
+ * error that names the cause. */
 #pragma once
 
 #include <stddef.h>
@@ -11,11 +13,16 @@ enum { OUT_OF_SPACE_PATH_MAX = 4200 };
 
 struct server;
 
-/* An errno, as it is now; 0: nothing lacks. */
+/* Records the errno that currently prevents writes to the WAL, or 0 if writes work. Logs
+ * any change. */
 void out_of_space_in_log(struct server *s, int error);
+/* Records the errno that currently prevents writes to the store, or 0 if writes work.
+ * Logs any change. */
 void out_of_space_in_store(struct server *s, int error);
-enum error_code out_of_space_error(
-    const struct server *s); /* of a write that is refused for it */
-/* "DIR/NAME", of a part of the data directory. */
+/* Returns the FULL error code for a write that is refused because of the recorded
+ * errno. */
+enum error_code out_of_space_error(const struct server *s);
+/* Writes the path of `name` inside the data directory to `out`, for use in messages.
+ * Returns `out`. */
 const char *out_of_space_path(const struct server *s, const char *name, char *out,
                               size_t out_bytes);

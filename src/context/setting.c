@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the table of settings from setting.def, and parses and formats their values. See
+ * setting.h. */
 #include "context/setting.h"
 
 #include "context/action.h"
@@ -9,7 +11,7 @@
 #include "base/text.h"
 #include "data/event.h"
 
-/* Redis' own words for its levels are taken, too. */
+/* The log levels. Redis' names for them are accepted too. */
 static const struct setting_word log_levels[] = {
     {"debug", LOG_DEBUG},     {"info", LOG_INFO},
     {"warn", LOG_WARNING},    {"error", LOG_ERROR},
@@ -69,7 +71,8 @@ static bool read_word(const struct setting *at, struct bytes text, uint64_t *out
     return false;
 }
 
-/* parse_duration() would take a number alone for seconds; CONFIG GET tells milliseconds. */
+/* Parses a time. A number without a unit is in milliseconds, as CONFIG GET returns it,
+ * whereas parse_duration() would read it as seconds. */
 static bool read_time(struct bytes text, uint64_t *out)
 {
     const uint8_t last = text.len > 0 ? text.at[text.len - 1] : 0;
@@ -180,7 +183,7 @@ void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_M
     }
 }
 
-/* "a, b or c": the words that have a value of their own. */
+/* Writes the accepted words as "a, b or c", leaving out synonyms. */
 static void list_words(const struct setting_word *words, char out[SETTING_WANTED_MAX])
 {
     const char *told[16];

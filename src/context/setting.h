@@ -1,53 +1,65 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* setting - the one table of what an operator can set: setting.def.  Flags, the lines of a
- * config file, CONFIG GET and SET and the help all come of it.
+/* Looks up, parses and formats the settings in setting.def. That one table defines the
+ * flags, the config file, CONFIG GET, CONFIG SET and the help text.
  *
- *     const struct setting *at = setting_find(name);
- *     if (at != NULL && setting_is_number(at) && setting_read(at, text, &value)) ...
+ *      const struct setting *at = setting_find(name);
+ *      if (at != NULL && setting_is_number(at) && setting_read(at, text, &value)) ...
  *
- * A value is written the same way everywhere, under sennit's own name or Redis'.  A number
- * alone is in bytes, in milliseconds or a count; with a unit (512mb, 5s) it says so itself.
- * CONFIG GET tells numbers alone, for programs.
- */
+ * A value has the same syntax under every name of its setting. It may have a unit (512mb,
+ * 5s). Without a unit, a size is in bytes and a time is in milliseconds;
+ * host/config/config.c makes an exception for three flags. CONFIG GET returns numbers
+ * without units, because programs parse them. */
 #pragma once
 
 #include "context/config.h"
 
 enum setting_kind {
-    SETTING_IS_FIXED = 1, /* by the design: `text` */
-    SETTING_IS_WORLDS,    /* what the world makes of others, under a name of Redis' */
-    SETTING_IS_NAME,      /* [A-Za-z0-9_.-]{1,64} */
+    SETTING_IS_FIXED = 1, /* A constant value, given in `text`. */
+    /* A read-only Redis setting that the host derives from other settings. */
+    SETTING_IS_WORLDS,
+    SETTING_IS_NAME, /* A name that matches [A-Za-z0-9_.-]{1,64}. */
     SETTING_IS_PATH,
-    SETTING_IS_ENDPOINT,        /* HOST:PORT */
-    SETTING_IS_ENDPOINT_OR_OFF, /* or "off" */
-    /* These are numbers to us: setting_read(), setting_text(). */
-    SETTING_IS_SIZE,   /* bytes */
-    SETTING_IS_TIME,   /* ns */
-    SETTING_IS_MICROS, /* ns; a number alone, in microseconds; -1: UINT64_MAX, never */
+    SETTING_IS_ENDPOINT,        /* HOST:PORT. */
+    SETTING_IS_ENDPOINT_OR_OFF, /* HOST:PORT or "off". */
+    /* The remaining kinds are stored as numbers. setting_read() parses them and
+     * setting_text() formats them. */
+    SETTING_IS_SIZE, /* Stored in bytes. */
+    SETTING_IS_TIME, /* Stored in nanoseconds. */
+    /* Written in microseconds without a unit, and stored in nanoseconds. -1 means never
+     * and is stored as UINT64_MAX. */
+    SETTING_IS_MICROS,
     SETTING_IS_COUNT,
-    SETTING_IS_EVENTS, /* letters, each a flag of data/event.h */
-    SETTING_IS_WORD,   /* the value of one of `words` */
-    SETTING_IS_SWITCH, /* yes or no; as a flag it may stand alone */
+    SETTING_IS_EVENTS, /* Keyspace event letters, stored as the flags of data/event.h. */
+    SETTING_IS_WORD,   /* One of `words`, stored as that word's value. */
+    SETTING_IS_SWITCH, /* yes or no. A flag without a value means yes. */
 };
 
-/* Of several words with one value the first is told.  The last row has none. */
+/* A word that a setting accepts. If several words have the same value, the first is used
+ * for output. A list of words ends with a NULL word. */
 struct setting_word {
     const char *word;
     unsigned value;
 };
 
 struct setting {
-    const char *name, *redis; /* `redis`: its name for the same; may be NULL */
+    /* sennit's name for the setting, and Redis' name if that differs (or else NULL). */
+    const char *name, *redis;
     const char *old_name; /* An earlier name that still works but is not documented. */
     enum setting_kind kind;
     bool is_flag;
-    bool may_set;         /* while the server runs */
-    uint64_t least, most; /* of a number */
+    bool may_set;         /* CONFIG SET may change the setting. */
+    uint64_t least, most; /* Inclusive range of a numeric setting. */
     const struct setting_word *words;
     const char *text;
-    const char *wants, *help; /* of a flag: a word for its value, a sentence about it */
-    size_t limit_at, limit_bytes; /* its place in struct server_limits; 0 bytes: none */
-    uint64_t limit_unit;          /* what is one there */
+    /* The placeholder for a flag's value in the help (such as "SIZE"), and the
+     * description of the setting. */
+    const char *wants, *help;
+    /* Offset and size of the setting's field in struct server_limits. The size is 0 if
+     * there is no such field. */
+    size_t limit_at, limit_bytes;
+    /* Unit of the field in struct server_limits: the setting's value is the field times
+     * this factor. */
+    uint64_t limit_unit;
 };
 
 enum setting_id {
@@ -62,21 +74,27 @@ enum setting_id {
 extern const struct setting settings[SETTINGS];
 
 enum {
-    SETTING_TEXT_MAX = 32, /* a number as text */
+    SETTING_TEXT_MAX = 32, /* Buffer size for a formatted value. */
     SETTING_WANTED_MAX = 256,
 };
 
-/* By either name, case aside; NULL: there is none. */
+/* Returns the setting with this name, Redis name or old name, ignoring case. Returns NULL
+ * if there is none. */
 const struct setting *setting_find(struct bytes name);
+/* Returns whether the setting is stored as a number. */
 bool setting_is_number(const struct setting *at);
-/* False, and *out untouched: see setting_wanted(). */
+/* Parses the value of a numeric setting. Returns false and leaves *out unchanged if the
+ * text is invalid or out of range. setting_wanted() describes the valid values. */
 MUST_USE bool setting_read(const struct setting *at, struct bytes text, uint64_t *out);
-/* As CONFIG GET tells it, and as people write it: 300000 and 5m. */
+/* Formats a value as CONFIG GET returns it, without a unit: "300000". */
 void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX]);
+/* Formats a value for people, with the largest unit that divides it exactly: "5m". */
 void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX]);
-/* "a time from 10ms to 1h, such as ...": what a number must be. */
+/* Describes the valid values of a numeric setting for an error message, such as "a time
+ * from 10ms to 1h". */
 void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX]);
 
-/* Of a setting that lies in the limits. */
+/* Returns the value of a setting that is stored in struct server_limits. */
 uint64_t setting_limit(const struct setting *at, const struct server_limits *l);
+/* Sets the value of a setting that is stored in struct server_limits. */
 void setting_limit_set(const struct setting *at, struct server_limits *l, uint64_t v);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Looks up the tombstones of removed replicas. See tombstone.h. */
 #include "context/tombstone.h"
 
 #include "context/context.h"

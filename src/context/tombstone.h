@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* tombstone - what stays of a replica that has gone from this server: engine key 'X', u32be group.
+/* Reads replica tombstones. A replica tombstone is the record that remains after a
+ * replica has been removed from this server. Its key in the storage engine is 'X'
+ * followed by the group id (u32, big-endian).
  *
- * By it a first voter does not begin the group a second time when it is placed there again.  Its value
- * is the term and vote that the replica had (raft_state_encode()), or empty where it did not know them
- * itself. */
+ * The tombstone prevents a group's first voter from bootstrapping the group a second time
+ * if the group is placed on this server again. The value is the replica's last term and
+ * vote (raft_state_encode()), or empty if the replica did not know them. */
 #pragma once
 
 #include "base/bytes.h"
@@ -12,7 +14,9 @@
 struct server;
 
 enum { TOMBSTONE_KEY_BYTES = 5 };
+/* Writes the storage engine key of the group's tombstone. */
 void tombstone_key(struct group_id group, uint8_t key[TOMBSTONE_KEY_BYTES]);
-/* False: no replica of the group has gone from here.  `promises` may be NULL. */
+/* Returns whether a replica of the group was removed from this server. If so, sets
+ * *promises to the saved term and vote. `promises` may be NULL. */
 bool tombstone_find(const struct server *s, struct group_id group,
                     struct bytes *promises);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Starts a server process: sets up resource limits, secrets, the data directory, the
+ * storage engine and the event loop, in that order. Also supplies the CONFIG and INFO
+ * values that only the host knows. */
 #include "host/host.h"
 
 #include <errno.h>
@@ -21,10 +24,12 @@
 #include "host/os/memory.h"
 
 enum {
-    FDS_PEERS = 1024, /* two connections with each of 512 servers */
+    FDS_PEERS = 1024, /* Descriptors for two connections with each of 512 servers. */
     CLIENTS_MIN = 16,
     READERS_MAX = 1 << 17,
-    CLAIM_MS = 1300, /* who is not answered dials again after a second at most: peer.c */
+    /* How long a newly created cluster waits for an old cluster to contact this server.
+     * Peers reconnect at least once a second (peer/peer.c). */
+    CLAIM_MS = 1300,
 };
 
 struct host {
@@ -44,7 +49,8 @@ static int fail(const struct host *h, int code, const char *text)
     return code;
 }
 
-/* As many descriptors as the clients need, or as many clients as there are descriptors. */
+/* Raises the limit of open files to fit --maxclients. If the hard limit is too low,
+ * lowers the number of clients instead. */
 static void raise_descriptors(struct host *h)
 {
     const uint64_t needed = h->config->clients_max + FDS_RESERVED;
@@ -69,7 +75,7 @@ static void raise_descriptors(struct host *h)
         (unsigned long long)limit.rlim_cur);
 }
 
-/* 0: it is not known. */
+/* Returns half of the machine's physical memory, or 0 if that is unknown. */
 static size_t half_of_memory(void)
 {
     const long pages = sysconf(_SC_PHYS_PAGES), page_bytes = sysconf(_SC_PAGESIZE);
@@ -100,7 +106,8 @@ static bool load_secret(const struct host *h, const char *path, struct secret *o
     return true;
 }
 
-/* Settings that may have been meant otherwise. */
+/* Warns about each time setting that has no unit, because the operator may have meant
+ * another unit. */
 static void warn_about_missing_units(const struct host *h)
 {
     for (enum setting_id id = 0; id < SETTINGS; id++) {
@@ -115,9 +122,10 @@ static void warn_about_missing_units(const struct host *h)
     }
 }
 
-/* 0.1.0 took a line's comment and quotes for a part of the directory's name.  The data
- * there are this server's; beginning anew beside them would look like a loss of all
- * data. */
+/* Returns true, with an error in `why`, if the data is in a directory that version 0.1.0
+ * named by mistake. That version read the comment and quotes on the config file's `data`
+ * line as part of the path. Starting with an empty directory instead would look like a
+ * loss of all data. */
 static bool data_lies_elsewhere(const struct config *c, char why[DATA_DIR_ERROR_MAX])
 {
     char before[CONFIG_PATH_MAX + 16], now[CONFIG_PATH_MAX + 16];
@@ -134,7 +142,7 @@ static bool data_lies_elsewhere(const struct config *c, char why[DATA_DIR_ERROR_
     return true;
 }
 
-/* ---- CONFIG GET and SET of what is the world's ---- */
+/* ---- CONFIG and INFO values that the host owns ---- */
 
 static bool system_text(char *out, size_t out_bytes)
 {
@@ -179,7 +187,8 @@ static bool cpu_text(bool of_kernel, char *out, size_t out_bytes)
     return true;
 }
 
-/* The fields of INFO about the process and the machine. */
+/* Writes the value of an INFO field about the process or the machine. Returns false if
+ * the field is unknown or unavailable. */
 static bool process_text(const struct host *h, const char *name, char *out,
                          size_t out_bytes)
 {
@@ -229,7 +238,7 @@ static struct instant now(void *ctx)
     return loop_now(h->loop);
 }
 
-/* ---- from nothing to a running server ---- */
+/* ---- startup ---- */
 
 static int run_job(void *engine, struct kv_job *job)
 {
@@ -253,8 +262,8 @@ static uint64_t boot_id_or_warn(const struct host *h)
     return boot;
 }
 
-/* The same command once more, in this process's place: a supervisor sees no end.  It
- * returns if that can't be. */
+/* Executes the same command line again in this process, so that a supervisor sees no
+ * exit. Returns only if that fails. */
 static void restart_process(void)
 {
     static char text[64 << 10];
@@ -311,14 +320,16 @@ static int run_server(struct host *h, const char *version)
         .world = h,
     };
     config_limits(c, &sc.limits);
-    /* Also without a bound of its own a server leaves memory for the pages of its files. */
+    /* Limit the read cache even if --memory is unlimited, to leave memory for the
+     * kernel's page cache. */
     if (half_of_memory() > 0) sc.limits.kept_bytes_max = half_of_memory();
     sc.limits.clients_max = h->clients_max;
 
     struct server *server = server_new(&sc, loop_now(h->loop), clock_wall());
     const int code = loop_run(h->loop, server);
-    /* After an error nothing is waited for: a thread may hang in the very disk that is the
-     * trouble.  Durable data are on disk already; the rest of the process is memory. */
+    /* After an error, exit without joining the threads, because one may be stuck on the
+     * disk that caused the error. Durable data is already on disk, so no cleanup is
+     * needed. */
     if (code == SERVER_AGAIN) restart_process();
     if (code != 0) _exit(code == SERVER_AGAIN ? 1 : code);
     loop_free(h->loop);

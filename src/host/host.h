@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* host - a server as a process: everything that struct server_config wants, found and wired
- * together, run until the server exits. */
+/* Runs a server as a process. The host is the code that connects the server core, which
+ * does no I/O, to the operating system. */
 #pragma once
 
 #include "host/config/config.h"
 
-/* The process' exit code.  Trouble is told on stderr.  Does not return when the server ends
- * with an error: see host.c. */
+/* Opens the data directory, the storage engine and the event loop, and runs the server
+ * until it exits. Returns the exit code of the process, and logs errors to stderr. If the
+ * running server exits with an error, the function ends the process and does not
+ * return. */
 int host_run(const struct config *config, const char *version);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Runs the event loop iterations, performs the core's actions, and handles timers and
+ * signals. See loop.h. */
 #include "host/loop.h"
 
 #include <errno.h>
@@ -21,7 +23,9 @@
 enum {
     SECOND_SIGNAL_MS = 2000,
     ROLLBACK_AGAIN_MS = 1000,
-    FINE_NS = 250000, /* no sleep is shorter: thousands of shards have deadlines */
+    /* Minimum timer delay. Without it, the timers of thousands of shards would wake the
+     * loop constantly. */
+    FINE_NS = 250000,
 };
 
 struct instant loop_now(const struct loop *loop)
@@ -29,14 +33,15 @@ struct instant loop_now(const struct loop *loop)
     return (struct instant){clock_monotonic_ns() - loop->start_ns};
 }
 
-/* ---- turns ---- */
+/* ---- iterations ---- */
 
 bool loop_event(struct loop *loop, const char *what, uint64_t a, uint64_t b)
 {
     if (loop->exiting) return false;
     trace_put(&loop->trace, what, a, b);
     if (!loop->iteration_open) {
-        /* An event must not be judged by the time of a turn that ended before a long sleep. */
+        /* Update the core's time first, because the loop may have slept long since the
+         * last iteration. */
         const struct instant now = loop_now(loop);
         server_time(loop->server, now, clock_wall());
         stopwatch_begin(&loop->watch, now.ns);
@@ -62,7 +67,8 @@ static void take_fine(struct loop *loop)
     loop->soon = true;
 }
 
-/* One that is set to an earlier time stays: the turn that it ends sets the next. */
+/* Arms the sub-millisecond timer. A timer that is already set to an earlier time is left
+ * alone, because the iteration that it triggers sets the next timer. */
 static void arm_fine(struct loop *loop, struct instant wake)
 {
     const uint64_t soonest = loop_now(loop).ns + FINE_NS;
@@ -115,8 +121,8 @@ static void close_handle(uv_handle_t *handle, void *ctx)
     if (!uv_is_closing(handle)) uv_close(handle, NULL);
 }
 
-/* The last answers get a moment to reach the clients; the last connection that closes
- * stops the loop. */
+/* Starts the shutdown. Connections get a moment to write their last replies, and the loop
+ * stops when the last connection has closed. */
 static void begin_exit(struct loop *loop, const struct server_action *a)
 {
     uint64_t at = 0, id;
@@ -127,7 +133,7 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
     log_stall(loop, loop_now(loop).ns, true);
     if (a->text != NULL && a->text[0] != 0)
         log_line(loop->log, a->code == 0 ? LOG_INFO : LOG_ERROR, a->text);
-    /* Closing changes the map that is walked: each round takes the first that is left. */
+    /* Closing a connection changes the map, so the scan restarts after each close. */
     while (hmap_next(&loop->conns, &at, &id, &value)) {
         struct host_conn *c = value;
         if (c->state != CONN_LINGERING) {
@@ -162,7 +168,8 @@ static void on_rollback_again(uv_timer_t *timer)
         job_thread_push(loop->jobs, job);
 }
 
-/* Told once, and then when it is there: a full disk would fill the operator's log, too. */
+/* Schedules a retry of a rollback file. Only the first failure is logged, so that a full
+ * disk does not flood the server log. */
 static void rollback_failed(struct loop *loop, const struct job_done *done)
 {
     if (!rollback_is_late(done->job))
@@ -203,7 +210,7 @@ static void perform(struct loop *loop, const struct server_action *a)
     struct host_conn *c = hmap_find(&loop->conns, a->conn.v);
 
     switch (a->kind) {
-    case SERVER_SEND: break; /* with all others of the turn */
+    case SERVER_SEND: break; /* Already done by conns_send(). */
     case SERVER_CLOSE:
         if (c != NULL) conn_give_up(c);
         break;
@@ -214,7 +221,7 @@ static void perform(struct loop *loop, const struct server_action *a)
         if (c != NULL) conn_read(c, true);
         break;
     case SERVER_DIAL: dial_begin(conn_new(loop, a->conn, false), a->text); break;
-    case SERVER_WAL: break; /* handed over before all others */
+    case SERVER_WAL: break; /* Already done by submit_wal_ops(). */
     case SERVER_JOB: job_thread_push(loop->jobs, a->job); break;
     case SERVER_ROLLBACK:
         job_thread_push(loop->jobs,
@@ -232,7 +239,8 @@ static struct wal_thread *log_thread(struct loop *loop, const struct wal_op *op)
     return op->beside ? loop->syncer : loop->wal;
 }
 
-/* The log goes first: it is the longest way, and it runs while the rest is performed. */
+/* Passes the WAL operations to their threads. This precedes all other actions, because
+ * disk I/O takes longest and can run while the others are performed. */
 static void submit_wal_ops(struct loop *loop, const struct server_actions *actions)
 {
     for (uint32_t i = 0; i < actions->n; i++) {
@@ -252,7 +260,7 @@ static void take_wal_done(struct loop *loop, struct wal_thread *thread)
 
     for (size_t i = 0; i < n; i++) {
         const uint64_t took_ms = done[i].took_ns / MS_NS;
-        /* Making a segment writes all of it, and takes its time on any disk. */
+        /* Creating a segment writes the whole file, which is slow on any disk. */
         if (took_ms >= SLOW_DISK_MS && done[i].kind != WAL_OP_CREATE)
             log_linef(loop->log, LOG_WARNING,
                       "slow disk: a %s of the write-ahead log took %llu ms",
@@ -263,9 +271,9 @@ static void take_wal_done(struct loop *loop, struct wal_thread *thread)
     }
 }
 
-/* Results of the actions are told to the server here.  That was not possible before: the
- * actions and what they point to are good only until the server is called again.  Mostly
- * nothing comes of them, and then there is no other turn for their sake. */
+/* Reports the results of the actions to the core. This must wait until all actions are
+ * performed, because the next call into the core invalidates them. Most results cause no
+ * new work and therefore no extra iteration. */
 static void report_results(struct loop *loop)
 {
     bool soon = loop->more;
@@ -286,7 +294,8 @@ static void report_results(struct loop *loop)
     loop->n_sent = loop->n_failed = 0;
 }
 
-/* It tells why clients had to wait. */
+/* Reports the duration of this iteration to the core, and logs a slow iteration so that
+ * the operator can see why clients waited. */
 static void record_iteration_time(struct loop *loop)
 {
     const struct stopwatch *w = &loop->watch;
@@ -329,7 +338,7 @@ static void end_iteration(struct loop *loop)
     report_results(loop);
 }
 
-/* ---- what the threads and the operator say ---- */
+/* ---- thread results and signals ---- */
 
 static void take_done(struct loop *loop)
 {
@@ -350,8 +359,9 @@ static void take_done(struct loop *loop)
     }
 }
 
-/* A second signal is an operator who does not want to wait; one that comes right behind the
- * first is usually the terminal's and a supervisor's for the same Ctrl-C. */
+/* Starts a graceful shutdown. A second signal exits without waiting, unless it arrives
+ * within SECOND_SIGNAL_MS of the first. Such a quick repeat usually means that both the
+ * terminal and a supervisor forwarded one Ctrl-C. */
 static void on_stop_signal(uv_signal_t *handle, int number)
 {
     struct loop *loop = handle->data;
@@ -380,7 +390,7 @@ static void on_ignored_signal(uv_signal_t *handle, int number)
     (void)number;
 }
 
-/* By the threads. */
+/* Wakes the loop. The WAL and job threads call this when they have results. */
 static void notify(void *ctx)
 {
     const struct loop *loop = ctx;
@@ -389,9 +399,10 @@ static void notify(void *ctx)
     check(write(loop->done_fd, &one, sizeof one) == (ssize_t)sizeof one);
 }
 
-/* ---- all that happens ---- */
+/* ---- polling ---- */
 
-/* Sleeps until there is something, and takes it.  True: libuv has something. */
+/* Waits for events and passes them to the core. Does not sleep if work is pending.
+ * Returns true if libuv has events to process. */
 static bool take_ready(struct loop *loop)
 {
     struct epoll_event ready[SOCKET_BATCH_MAX];
@@ -419,8 +430,9 @@ static bool take_ready(struct loop *loop)
     return uv;
 }
 
-/* libuv closes connections, so it is run once those that are ready were read.  It is to be run also for
- * a timer, or if it has something new to wait for. */
+/* Polls once and ends the iteration if needed. libuv runs after the ready connections
+ * have been read, because it may free connections. It also runs when one of its timers is
+ * due or it has new descriptors to watch. */
 static void one_round(struct loop *loop)
 {
     bool uv = take_ready(loop);
@@ -432,10 +444,11 @@ static void one_round(struct loop *loop)
     if (uv) (void)uv_run(&loop->uv, UV_RUN_NOWAIT);
     if (loop->soon) end_iteration(loop);
     if (loop->soon && loop->writes)
-        end_iteration(loop); /* somebody may wait for what was written */
+        /* Replies may be waiting for the WAL write that the loop has just done. */
+        end_iteration(loop);
 }
 
-/* ---- making and ending ---- */
+/* ---- setup and teardown ---- */
 
 static void init_handles(struct loop *loop)
 {
@@ -484,8 +497,8 @@ static int open_descriptors(struct loop *loop)
     if (error != 0) return error;
     loop->ready_fd = epoll_create1(EPOLL_CLOEXEC);
     if (loop->ready_fd < 0) return errno;
-    loop->fine_fd = timerfd_create(CLOCK_BOOTTIME, /* as clock_monotonic_ns() */
-                                   TFD_CLOEXEC | TFD_NONBLOCK);
+    /* The same clock as clock_monotonic_ns(). */
+    loop->fine_fd = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
     if (!wait_for(loop, loop->fine_fd, &loop->fine_fd)) return errno;
     loop->done_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (!wait_for(loop, loop->done_fd, &loop->done_fd)) return errno;
@@ -548,7 +561,8 @@ int loop_run(struct loop *loop, struct server *server)
     check(uv_signal_start(&loop->interrupt, on_stop_signal, SIGINT) == 0);
     check(uv_signal_start(&loop->hangup, on_ignored_signal, SIGHUP) == 0);
     loop->events_max = SOCKET_BATCH_MAX;
-    loop->soon = true; /* the first turn begins what server_new() has prepared */
+    /* The first iteration performs the actions that server_new() queued. */
+    loop->soon = true;
     while (!loop->ended)
         one_round(loop);
     fatal_lend_trace(NULL);
@@ -571,7 +585,7 @@ void loop_free(struct loop *loop)
     }
     uv_walk(&loop->uv, close_handle, NULL);
     while (uv_run(&loop->uv, UV_RUN_DEFAULT) != 0)
-        continue; /* a stop that was still wanted ends the first run early */
+        continue; /* A pending uv_stop() can end the first run early. */
     check(uv_loop_close(&loop->uv) == 0);
     close(loop->fine_fd);
     close(loop->done_fd);

@@ -1,19 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* loop - drives one server core: sockets, timers, signals, threads.
+/* The event loop. It drives one server core with sockets, timers, signals and threads.
  *
- *     epoll ──► bytes of connections ──┐
- *       ├─────► threads that are done ─┼──► server ──► end of the turn ──► its actions
- *       └─────► libuv: all else ───────┘
+ *      epoll ──► data from connections ──┐
+ *        ├─────► results from threads ───┼──► core ──► end of iteration ──► actions
+ *        └─────► libuv: everything else ─┘
  *
- * In a turn the server is handed all that has come; then the turn is ended, and its actions are
- * performed.  Their results (server_sent) belong to the next turn.  If there is more to do, the
- * process does not sleep before it: it takes what has arrived meanwhile, and comes back at once.
- * Only what comes seldom goes through libuv: there it would cost two system calls in place of one.
+ * Each iteration passes all pending events to the core, calls server_end_iteration() and
+ * performs the returned actions. The results of the actions, such as server_sent(), are
+ * events of the next iteration. If work is left, the loop polls for new events without
+ * sleeping. Only rare events go through libuv, because they cost two system calls there
+ * instead of one.
  *
- * Owner    everything of uv here lives on the thread that calls loop_run()
- * Limits   clients as the core says, but never the descriptors that the log, the store and peers
- *          need; SEND_COPY_MAX bytes a connection that the kernel did not take and that were copied
- */
+ * All libuv objects belong to the thread that calls loop_run().
+ *
+ * The core limits the number of clients. The loop also keeps FDS_RESERVED descriptors
+ * free for peers, the WAL and the store. If a socket does not accept all output, the loop
+ * copies at most SEND_COPY_MAX bytes of the rest, and the core keeps the remainder. */
 #pragma once
 
 #include "host/config/config.h"
@@ -23,17 +25,22 @@
 #include "server/server.h"
 
 enum {
-    FDS_RESERVED = 512,  /* for peers, the log, the store, the threads */
-    FDS_OPERATORS = 128, /* of them: for who comes past --maxclients */
+    /* Descriptors reserved for peers, the WAL, the store and the threads. */
+    FDS_RESERVED = 512,
+    /* The part of FDS_RESERVED for connections beyond --maxclients, so that an operator
+     * can still connect. */
+    FDS_OPERATORS = 128,
     SEND_COPY_MAX = 256 << 10,
     DIAL_TIMEOUT_MS = 2000,
-    LINGER_TIMEOUT_MS = 1000, /* for what was sent before a close */
-    SLOW_DISK_MS = 1000,      /* an operation this slow is told to the operator */
+    /* How long a closing connection may take to write its remaining output. */
+    LINGER_TIMEOUT_MS = 1000,
+    /* A WAL operation that takes this long is logged as a warning. */
+    SLOW_DISK_MS = 1000,
     LOOP_ERROR_MAX = 1024,
 };
 
 struct loop_config {
-    const struct endpoint *client, *peer; /* listened on */
+    const struct endpoint *client, *peer; /* The addresses to listen on. */
     uint32_t clients_max;
     const struct log *log;
     const char *wal_dir;
@@ -43,9 +50,14 @@ struct loop_config {
 
 struct loop;
 
-/* Binds both ports and starts the threads.  NULL: `why` says what to do. */
+/* Creates a loop, binds both ports and starts the threads. On failure, returns NULL and
+ * writes an error message to `why`. */
 struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]);
-struct instant loop_now(const struct loop *loop);       /* since loop_new() */
-int loop_run(struct loop *loop, struct server *server); /* the code of SERVER_EXIT */
-uint32_t loop_rollback_files(const struct loop *loop);  /* in rollback_dir, by now */
-void loop_free(struct loop *loop); /* waits for the threads to finish what they have */
+/* Returns the monotonic time since loop_new(). */
+struct instant loop_now(const struct loop *loop);
+/* Runs the loop until the server exits, and returns the code of SERVER_EXIT. */
+int loop_run(struct loop *loop, struct server *server);
+/* Returns the number of files in the rollback directory, as last counted. */
+uint32_t loop_rollback_files(const struct loop *loop);
+/* Waits for the threads to finish their queued work, and frees the loop. */
+void loop_free(struct loop *loop);

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The inside of loop: for loop.c (turns), conn.c (connections) and dial.c (making them).
+/* The private state of the event loop, shared by loop.c and by conn.c, dial.c and
+ * listen.c in net/.
  *
- * L1  a connection is in `conns` from its creation until on its close, and the server knows
- *     it exactly while its state is CONN_DIALING or CONN_OPEN
- * L2  `soon` is active whenever the server was told something after its last turn end, but that all was sent
- */
+ *  L1  A connection is in `conns` from its creation until conn_close(). The core knows the
+ *      connection exactly while its state is CONN_DIALING or CONN_OPEN.
+ *  L2  `soon` is set whenever the core has received an event since the end of its last
+ *      iteration. The exception is a server_sent() call that causes no new work. */
 #pragma once
 
 #include <uv.h>
@@ -20,35 +21,43 @@
 #include "host/os/stopwatch.h"
 
 enum conn_state {
-    CONN_DIALING = 0, /* resolving and connecting; only those that the server asked for */
+    /* An outgoing connection that is resolving its name or connecting. */
+    CONN_DIALING = 0,
     CONN_OPEN,
-    CONN_LINGERING, /* given up by the server, with bytes still to be written */
-    CONN_CLOSING,   /* libuv is asked to close it */
+    /* The core has closed the connection, but output remains to be written. */
+    CONN_LINGERING,
+    CONN_CLOSING, /* libuv is closing the handle. */
 };
 
 struct host_conn {
     uv_tcp_t tcp;
-    int fd; /* of it, while it is open */
+    int fd; /* Descriptor of `tcp`, valid while the connection is open. */
     struct loop *loop;
     struct conn_id id;
     enum conn_state state;
     bool is_client, reading, failed;
 
-    uv_write_t write; /* under way while out != NULL */
+    uv_write_t write; /* The libuv write of `out`, in progress while `out` is not NULL. */
     uint8_t *out;
-    bool has_tail;       /* its last bytes, in a write of their own */
-    bool owes_writable;  /* the server waits for server_writable() */
-    struct bytes unsent; /* of this turn's SEND: what is not on its way */
+    /* The last bytes before the close are being written in a separate write (struct
+     * tail). */
+    bool has_tail;
+    bool owes_writable; /* The core is waiting for server_writable(). */
+    /* The part of this iteration's SERVER_SEND that was neither written nor copied. */
+    struct bytes unsent;
 
     uv_getaddrinfo_t resolve;
     uv_connect_t connect;
     struct addrinfo *addresses, *next_address;
     bool resolving, handle_closed;
-    bool again; /* the closed handle is to try next_address */
-    int error;  /* of the last address tried */
+    bool again; /* Once the handle has closed, dial `next_address` with a new socket. */
+    int error;  /* libuv error code of the last failed connect or write. */
 
-    uint64_t deadline_ns; /* while in the list of those that have one */
-    struct host_conn *timed_next, **timed_link; /* link NULL: not in the list */
+    /* Timeout for dialing or lingering, valid while the connection is in loop->timed. */
+    uint64_t deadline_ns;
+    /* Links of the list loop->timed. `timed_link` is NULL if the connection is not in the
+     * list. */
+    struct host_conn *timed_next, **timed_link;
 };
 
 struct sent {
@@ -56,10 +65,12 @@ struct sent {
     size_t taken;
 };
 
-/* One port at each address of a name: "localhost" has an IPv4 and an IPv6 one. */
+/* Maximum number of listening sockets for one port. A host name needs one socket per
+ * address; "localhost" has an IPv4 and an IPv6 address. */
 enum { LISTENERS_MAX = 16 };
 struct listeners {
-    uv_tcp_t at[LISTENERS_MAX]; /* those that could not be had are closing */
+    /* The sockets. A socket that could not be bound stays here in the closing state. */
+    uv_tcp_t at[LISTENERS_MAX];
     uint32_t n;
     struct endpoint endpoint;
     const char *flag;
@@ -69,44 +80,56 @@ struct loop {
     uv_loop_t uv;
     struct listeners for_clients, for_peers;
     uv_timer_t wake, sweep, rollback_again;
-    int fine_fd;      /* a timer for less than the millisecond of the others */
-    uint64_t fine_ns; /* what it is set to, by the clock of the system; 0: not set */
+    /* A timerfd for delays below one millisecond, which is the resolution of libuv's
+     * timers. */
+    int fine_fd;
+    /* Time at which `fine_fd` fires, by clock_monotonic_ns(). 0 if it is not armed. */
+    uint64_t fine_ns;
     uv_signal_t terminate, interrupt, hangup;
 
     const struct log *log;
     uint32_t clients_max, n_clients;
-    uint32_t n_peers; /* accepted */
+    uint32_t n_peers; /* Number of incoming peer connections. */
     uint64_t start_ns, accept_complained_ns[2];
 
-    /* An epoll that all the process sleeps in: connections that have something to be read, a thread that has
-     * done something, the fine timer, and libuv, which has all else. */
+    /* The epoll descriptor on which the loop sleeps. It watches the connections,
+     * `done_fd`, `fine_fd`, and libuv's own descriptor, which covers all other events. */
     int ready_fd;
-    int done_fd; /* an eventfd, of the threads */
+    int done_fd; /* An eventfd that the threads signal when they have results. */
     struct socket_batch *batch;
-    uint8_t *slices; /* into which many are read at once */
+    uint8_t *slices; /* Receive buffers for a batched read, one slice per connection. */
 
     struct server *server;
     struct wal_thread *wal;
-    struct wal_thread *syncer; /* syncs beside it what is not waited for */
-    struct wal_thread *maker;  /* makes new files, which takes its time */
+    /* Thread for WAL syncs that run concurrently with the writes of `wal`. */
+    struct wal_thread *syncer;
+    struct wal_thread *maker; /* Thread that creates new WAL segments, which is slow. */
     struct job_thread *jobs;
     const char *rollback_dir;
     uint32_t rollback_files;
-    struct kv_job *rollback_late; /* failed: run again by rollback_again */
+    /* List of failed rollback jobs, which the `rollback_again` timer retries. */
+    struct kv_job *rollback_late;
 
-    struct mem mem;    /* of the map */
-    struct hmap conns; /* id -> struct host_conn */
-    uint64_t next_id;  /* odd: accepted */
+    struct mem mem;    /* Allocator for `conns`. */
+    struct hmap conns; /* Maps a connection id to its struct host_conn. */
+    /* Id for the next accepted connection. Accepted connections have odd ids. */
+    uint64_t next_id;
     struct host_conn *timed;
-    struct host_conn **failed; /* found broken while actions were performed */
-    struct sent *sent;         /* told to the server once all actions are performed */
+    /* Connections that failed while actions were being performed. */
+    struct host_conn **failed;
+    /* Results of this iteration's sends, reported to the core after all actions. */
+    struct sent *sent;
     size_t n_failed, failed_cap, n_sent, sent_cap;
-    bool more;   /* wait behind what was sent */
-    bool writes; /* the loop itself, what there is for the log */
+    bool more; /* The core has more output queued after the bytes that were just sent. */
+    /* The loop performs this iteration's WAL writes itself instead of waking the WAL
+     * thread. */
+    bool writes;
 
-    bool iteration_open; /* the server has been told the time of this turn */
-    uint32_t events_max; /* that the next turn takes: few, if each brings much to read */
-    bool soon;           /* the turn is to be ended without sleeping before */
+    bool iteration_open; /* An iteration has begun, and the core has received its time. */
+    /* Maximum number of epoll events for the next iteration. It is lower when each
+     * connection delivers much data. */
+    uint32_t events_max;
+    bool soon; /* The iteration must be ended without sleeping first. */
     bool stopping, exiting, ended;
     uint64_t stop_ns;
     int exit_code;
@@ -115,43 +138,68 @@ struct loop {
     struct stall_log stalls;
 };
 
-/* Before each event: gives the server the time if it is the first of the turn, and makes
- * sure that the turn will be ended.  False: the server is gone. */
+/* Must be called before each event is passed to the core. Begins an iteration if
+ * necessary, and records `what`, `a` and `b` in the crash trace. Returns false if the
+ * server has exited, in which case the event must be dropped. */
 bool loop_event(struct loop *loop, const char *what, uint64_t a, uint64_t b);
 
-/* ---- listen.c ---- */
-/* Takes the port at every address that this machine has of the name. */
+/* ---- net/listen.c ---- */
+/* Binds the port on every address of the endpoint's host name that belongs to this
+ * machine. On failure, returns false and writes an error that names `flag` to `why`. */
 MUST_USE bool listeners_bind(struct listeners *l, struct loop *loop,
                              const struct endpoint *endpoint, const char *flag,
                              char why[LOOP_ERROR_MAX]);
-/* Accepts from now on; `text` is where, or why not. */
+/* Starts accepting connections, and writes the bound addresses to `text`. On failure,
+ * returns false and writes the error to `text`. */
 MUST_USE bool listeners_open(struct listeners *l, char text[LOOP_ERROR_MAX]);
+/* Returns whether `listener` is one of these sockets. */
 bool listeners_have(const struct listeners *l, const uv_stream_t *listener);
+/* Closes all listening sockets in `l`. */
 void listeners_close(struct listeners *l);
 
-/* ---- conn.c ---- */
+/* ---- net/conn.c ---- */
+/* Allocates the loop's state for batched socket I/O. */
 void conns_open(struct loop *loop);
+/* Reads from the `n` ready connections, and passes their data to the core. */
 void conns_receive(struct loop *loop, struct host_conn *const *ready, uint32_t n);
+/* Frees the state that conns_open() allocated. */
 void conns_free(struct loop *loop);
-void conns_send(struct loop *loop, const struct server_actions *actions); /* every SEND */
+/* Performs all SERVER_SEND actions of an iteration, in batches. */
+void conns_send(struct loop *loop, const struct server_actions *actions);
+/* Creates a connection in the state CONN_DIALING, and adds it to loop->conns. */
 struct host_conn *conn_new(struct loop *loop, struct conn_id id, bool is_client);
-void conn_opened(struct host_conn *c, bool dialed); /* tells the server, begins to read */
+/* Marks a connection as open, reports it to the core and starts reading. */
+void conn_opened(struct host_conn *c, bool dialed);
+/* Accepts a connection, or refuses it if there are too many. This is a libuv callback. */
 void conn_on_accept(uv_stream_t *listener, int status);
+/* Starts or stops reading from a connection. */
 void conn_read(struct host_conn *c, bool on);
-void conn_give_up(
-    struct host_conn *c); /* the server did: write what it sent, and close */
-void conn_lost(struct host_conn *c, const char *why); /* tells the server, and closes */
-/* The same, when actions are being performed: once the last of them is. */
+/* Closes a connection at the core's request, after writing its remaining output. */
+void conn_give_up(struct host_conn *c);
+/* Reports to the core that a connection was lost, and closes the connection. */
+void conn_lost(struct host_conn *c, const char *why);
+/* Schedules conn_lost() for after the last action. Use this while actions are being
+ * performed, because the core must not be called then. */
 void conn_fail_later(struct host_conn *c, int error);
-void conn_close(struct host_conn *c); /* at once, telling nobody */
+/* Closes a connection immediately, without reporting to the core. */
+void conn_close(struct host_conn *c);
+/* Frees a closed connection, or dials its next address. This is a libuv callback. */
 void conn_on_handle_closed(uv_handle_t *handle);
+/* Frees a connection if libuv no longer uses it. */
 void conn_free_if_done(struct host_conn *c);
+/* Sets a timeout of `ms` for a connection that is dialing or lingering. */
 void conn_set_deadline(struct host_conn *c, uint64_t ms);
+/* Cancels the connection's timeout, if it has one. */
 void conn_clear_deadline(struct host_conn *c);
+/* Handles the connections whose timeout has passed. This is a libuv timer callback. */
 void conn_on_sweep(uv_timer_t *timer);
 
-/* ---- dial.c ---- */
+/* ---- net/dial.c ---- */
+/* Starts resolving `address` ("host:port") and connecting to it. */
 void dial_begin(struct host_conn *c, const char *address);
+/* Connects to the next resolved address. */
 void dial_next(struct host_conn *c);
-void dial_timeout(struct host_conn *c); /* the address tried has not answered */
-void dial_end(struct host_conn *c);     /* forgets what is left of it */
+/* Handles a timeout of the name lookup or of the current connection attempt. */
+void dial_timeout(struct host_conn *c);
+/* Frees the resolved addresses, and cancels a pending name lookup. */
+void dial_end(struct host_conn *c);

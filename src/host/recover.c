@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Drives the server core synchronously for `sennit recover`. See recover.h. */
 #include "host/recover.h"
 
 #include <errno.h>
@@ -28,7 +29,8 @@ struct world {
     int code;
 };
 
-/* Everything is done at once, in order: nobody else waits. */
+/* Performs one action synchronously. Blocking is harmless here, because there are no
+ * clients. */
 static void perform(struct world *w, const struct server_action *a)
 {
     uint64_t got = 0;
@@ -42,7 +44,7 @@ static void perform(struct world *w, const struct server_action *a)
     case SERVER_JOB:
         server_job_done(w->server, a->job, kv_lmdb_run(w->engine, a->job));
         return;
-    case SERVER_LOG: /* told before, while its text was good */
+    case SERVER_LOG: /* Already printed by print_action(), while the text was valid. */
     case SERVER_EXIT:
     case SERVER_READY:
     case SERVER_SEND:
@@ -50,7 +52,7 @@ static void perform(struct world *w, const struct server_action *a)
     case SERVER_PAUSE:
     case SERVER_RESUME:
     case SERVER_ROLLBACK:
-    case SERVER_DIAL: return; /* nobody is connected */
+    case SERVER_DIAL: return; /* There are no connections. */
     }
 }
 
@@ -65,7 +67,8 @@ static void print_action(struct world *w, const struct server_action *a)
             a->kind == SERVER_EXIT && a->code != 0 ? "sennit: " : "", a->text);
 }
 
-/* The list is the server's until it is called again. */
+/* Runs one iteration. The actions are copied first, because the next call into the core
+ * invalidates the core's list. */
 static void run_iteration(struct world *w)
 {
     struct server_actions out;

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* recover - runs a server core over a stopped server's data until it has made a cluster of one
- * of it, or has told what there is: the work is src/server/recover.c's.
- *
- * Errors   told on stderr; the exit code
- */
+/* The host side of `sennit recover`. It runs a server core on the data directory of a
+ * stopped server, without a network or an event loop. The recovery itself is in
+ * src/server/recover.c. */
 #pragma once
 
 #include <stdbool.h>
 
-/* `yes`: do it; else only tell. */
+/* Turns the data directory `data` into a cluster of one server if `yes` is set. Otherwise
+ * only prints what the directory holds. Prints errors to stderr and returns the exit
+ * code. */
 int recover_run(const char *data, bool yes, const char *version);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses and validates flags and config file lines. See config.h. */
 #include "host/config/config.h"
 
 #include <stdarg.h>
@@ -16,7 +17,7 @@ static const size_t fields[SETTINGS] = {
 #undef FLAG
 #undef SETTING
 
-/* A flag and the place that named it: "sennit.conf:12" or "--name". */
+/* A setting and the place where it was given, such as "sennit.conf:12" or "--name". */
 struct place {
     const struct setting *setting;
     const char *where;
@@ -97,7 +98,8 @@ bool endpoint_parse(struct bytes text, struct endpoint *out)
     if (bracketed) {
         if (host.len < 2 || host.at[host.len - 1] != ']') return false;
         host = (struct bytes){host.at + 1, host.len - 2};
-        /* Only what has colons is written with them, and read back as it was. */
+        /* Brackets are allowed only around an IPv6 address, so that endpoint_text()
+         * reproduces the input. */
         if (host.len == 0 || memchr(host.at, ':', host.len) == NULL) return false;
     }
     if (host.len == 0 || host.len > CONFIG_HOST_MAX) return false;
@@ -117,7 +119,8 @@ void endpoint_text(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT])
     snprintf(text, CONFIG_ENDPOINT_TEXT, format, e->host, (unsigned)e->port);
 }
 
-/* 127.0.0.0/8 only as four numbers: "127.example.org" is a name like any other. */
+/* A host that starts with "127." must be numeric, because "127.example.org" is an
+ * ordinary name. */
 bool endpoint_is_loopback(const struct endpoint *e)
 {
     if (bytes_equal_nocase(bytes_of_str(e->host), "localhost")) return true;
@@ -128,7 +131,8 @@ bool endpoint_is_loopback(const struct endpoint *e)
 
 bool endpoint_is_wildcard(const struct endpoint *e)
 {
-    /* "0" and "0:0::0" are other ways to write them, and no host has such a name. */
+    /* This also matches spellings such as "0" and "0:0::0". No real host has such a
+     * name. */
     return e->host[0] != 0 && strspn(e->host, "0.:") == strlen(e->host);
 }
 
@@ -155,7 +159,8 @@ static bool set_path(const struct place *p, struct bytes v, char *out,
     if (v.len == 0 || v.len > CONFIG_PATH_MAX || memchr(v.at, 0, v.len) != NULL)
         return refuse(why, "%s: %s must be a path of 1 to %d bytes", p->where,
                       p->setting->name, CONFIG_PATH_MAX);
-    /* Nobody's shell was there to take them (a list of arguments, a file of variables). */
+    /* A leading quote usually means that the value did not pass through a shell, as in an
+     * argument list or an environment file. */
     if (v.at[0] == '"' || v.at[0] == '\'')
         return refuse(why,
                       "%s: %s begins with a quote; remove the quotes, or write ./%.*s if "
@@ -291,7 +296,7 @@ static const struct setting *find_flag(struct bytes name)
 
 enum { NEAR_MAX = 32 };
 
-/* Levenshtein distance; words longer than NEAR_MAX are as far as can be. */
+/* Returns the Levenshtein distance, or SIZE_MAX if a word is longer than NEAR_MAX. */
 static size_t distance(const char *a, const char *b)
 {
     const size_t n = strlen(a), m = strlen(b);
@@ -317,7 +322,8 @@ static size_t distance(const char *a, const char *b)
 const char *config_nearest(const char *word, const char *const *names, size_t n)
 {
     const char *nearest = NULL;
-    size_t best = strlen(word) / 3 + 2; /* so far off, and a hint would only puzzle */
+    /* A name at this distance or more would be a confusing hint. */
+    size_t best = strlen(word) / 3 + 2;
 
     for (size_t i = 0; i < n; i++) {
         const size_t d = distance(word, names[i]);
@@ -328,7 +334,8 @@ const char *config_nearest(const char *word, const char *const *names, size_t n)
     return nearest;
 }
 
-/* " (did you mean X?)", or nothing. */
+/* Writes " (did you mean X?)" for a mistyped flag name, or an empty string if no flag is
+ * similar. */
 static void hint_text(struct bytes name, char *out, size_t out_bytes)
 {
     const char *names[SETTINGS];
@@ -346,7 +353,8 @@ static void hint_text(struct bytes name, char *out, size_t out_bytes)
 
 /* ---- files ---- */
 
-/* Kept only if another reading would take it for another directory. */
+/* Saves the raw value of the `data` line if version 0.1.0 would have read it as a
+ * different path. */
 static void note_verbatim(struct config *c, struct bytes raw)
 {
     raw = plain_trim(raw);
@@ -411,7 +419,7 @@ bool config_parse_text(struct config *c, struct bytes text, const char *path,
 
 /* ---- flags ---- */
 
-/* One flag at args[*i]; *i moves to its last word. */
+/* Parses the flag at args[*i], and advances *i to the last argument that it used. */
 static bool parse_flag(struct config *c, int n, const char *const *args, int *i,
                        struct config_error *why)
 {
@@ -452,7 +460,7 @@ bool config_parse_args(struct config *c, int n, const char *const *args,
     return true;
 }
 
-/* ---- the whole ---- */
+/* ---- derived values and checks ---- */
 
 static bool derive_peer(struct config *c, struct config_error *why)
 {
@@ -501,8 +509,9 @@ static bool check_values(const struct config *c, struct config_error *why)
     return true;
 }
 
-/* A name that means this machine on others, too: "localhost" is each one's own, and an unset
- * name, which Linux gives as "(none)", is nobody's. */
+/* Returns whether other machines could use this machine's host name to reach it.
+ * "localhost" does not qualify, and neither does "(none)", which Linux reports for an
+ * unset name. */
 static bool machine_has_name(const struct config *c)
 {
     struct endpoint named = {.port = 1};
@@ -515,9 +524,9 @@ static bool machine_has_name(const struct config *c)
            !endpoint_is_wildcard(&named);
 }
 
-/* The address that others dial is the one that is listened on, unless the operator has
- * said another.  Nobody can dial all addresses; the name of this machine is the best
- * guess there is then, and in a container usually the right one. */
+/* Sets the advertised address to the listening address, unless the operator gave one. A
+ * wildcard address cannot be connected to, so it is replaced with the machine's host
+ * name. That is only a guess, but usually right in a container. */
 static bool derive_advertised(const struct config *c, const char *option,
                               const struct endpoint *listened, struct endpoint *told,
                               struct config_error *why)

@@ -1,15 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* config - what the operator wants of a server: flags and `name = value` lines, by the table
+/* Parses a server's flags and the `name = value` lines of its config file, as defined by
  * context/setting.def.
  *
- *     defaults ─► config_parse_text(file) ─► config_parse_args(flags) ─► config_finish()
+ *      defaults ─► config_parse_text(file) ─► config_parse_args(flags) ─► config_finish()
  *
- * Pure: no file is read here (host/config/config_load.h does), so the fuzzer can have all of it.
+ * This code does no I/O, so that all of it can be fuzzed. config_load.h reads the files.
  *
- * Errors   false, with a text for the operator that says what was wrong and what to do; the
- *          config may be half filled then and is thrown away
- * Limits   names and addresses as in struct config, a line of a file CONFIG_LINE_MAX
- */
+ * On an error, a function returns false and writes a message for the operator to `why`.
+ * The config may then be partly filled in, and must be discarded. */
 #pragma once
 
 #include "base/buf.h"
@@ -21,16 +19,18 @@ enum {
     CONFIG_HOST_MAX = 253,
     CONFIG_PATH_MAX = 4000,
     CONFIG_LINE_MAX = 8192,
-    CONFIG_ENDPOINT_TEXT = CONFIG_HOST_MAX + 9, /* "[host]:65535" and its end */
+    /* Buffer size for "[host]:65535", including the terminator. */
+    CONFIG_ENDPOINT_TEXT = CONFIG_HOST_MAX + 9,
     CONFIG_ERROR_MAX = 1024,
     CONFIG_PEER_OFFSET = 10000,
 };
 #define CONFIG_MEMORY_LEAST (UINT64_C(64) << 20)
 #define CONFIG_MEMORY_HALF                                                               \
-    UINT64_MAX /* of the machine's: what nobody asked to be other */
+    UINT64_MAX /* default of --memory: half of the machine's memory */
 
 struct endpoint {
-    char host[CONFIG_HOST_MAX + 1]; /* without brackets; empty: not given */
+    /* Host name or address, without brackets. Empty if not set. */
+    char host[CONFIG_HOST_MAX + 1];
     uint16_t port;
 };
 
@@ -42,10 +42,11 @@ struct config {
     char password_file[CONFIG_PATH_MAX + 1];
     char secret_file[CONFIG_PATH_MAX + 1];
     struct endpoint client, peer, http, join, advertise_client, advertise_peer;
-    char machine[CONFIG_HOST_MAX + 1]; /* its name, not an option; empty: not known */
-    bool http_off;                     /* said so; an empty `http` is off, too */
+    /* Host name of this machine, or empty if unknown. This is not a setting. */
+    char machine[CONFIG_HOST_MAX + 1];
+    bool http_off; /* `--http off` was given. An empty `http` also means off. */
     bool insecure, cross_shard, hang_up, redis_compatibility;
-    uint64_t memory_bytes; /* 0: no bound */
+    uint64_t memory_bytes; /* Memory limit. 0 means unlimited. */
     uint64_t clients_max;
     uint64_t request_timeout_ns;
     uint64_t wal_keep_bytes, transfer_bytes_per_s;
@@ -56,9 +57,11 @@ struct config {
     uint64_t events, tracked_keys_max;
     enum server_log_level log_level;
     enum server_present present;
-    bool without_unit[SETTINGS]; /* a time that was given as a number alone */
-    /* The line of `data` with its comment and quotes, empty if it has none: 0.1.0 took them for
-     * a part of the name, and may have kept data there. */
+    /* Marks the time settings that were given without a unit. */
+    bool without_unit[SETTINGS];
+    /* The raw value of the config file's `data` line, including any comment and quotes.
+     * Empty if the line has neither. Version 0.1.0 used this raw value as the path, and
+     * may have stored data there. */
     char data_verbatim[CONFIG_PATH_MAX + 1];
 };
 
@@ -66,23 +69,26 @@ struct config_error {
     char text[CONFIG_ERROR_MAX];
 };
 
-/* "host:port", "[::1]:port". */
+/* Parses "host:port" or "[::1]:port". Returns false if the text is invalid. */
 MUST_USE bool endpoint_parse(struct bytes text, struct endpoint *out);
-/* As others dial it, with brackets where they are needed. */
+/* Formats an endpoint as "host:port", with brackets around an IPv6 address. */
 void endpoint_text(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT]);
+/* Returns whether the host is "localhost", ::1 or an address in 127.0.0.0/8. */
 bool endpoint_is_loopback(const struct endpoint *e);
-bool endpoint_is_wildcard(const struct endpoint *e); /* all addresses of this machine */
+/* Returns whether the host is a wildcard address, such as 0.0.0.0 or ::. */
+bool endpoint_is_wildcard(const struct endpoint *e);
 
+/* Sets every field to its default. */
 void config_default(struct config *c);
-/* The lines of a config file; `path` is for the messages. */
+/* Applies the lines of a config file. `path` is used only in error messages. */
 MUST_USE bool config_parse_text(struct config *c, struct bytes text, const char *path,
                                 struct config_error *why);
-/* "--name value" and "--name=value". */
+/* Applies command-line flags of the form "--name value" or "--name=value". */
 MUST_USE bool config_parse_args(struct config *c, int n, const char *const *args,
                                 struct config_error *why);
-/* Fills in what follows from the rest: the peer port, and the addresses told to others.
- * A server that listens on all addresses is told of by the name of its machine.  Refuses
- * settings that do not go together. */
+/* Derives the peer address and the advertised addresses if they were not given, and
+ * rejects settings that conflict. A server that listens on a wildcard address advertises
+ * the machine's host name. */
 MUST_USE bool config_finish(struct config *c, struct config_error *why);
 
 /* Writes a flag's value as CONFIG GET returns it, so a time is in milliseconds without a unit.
@@ -90,10 +96,11 @@ MUST_USE bool config_finish(struct config *c, struct config_error *why);
 void config_value(const struct config *c, enum setting_id id, char *out,
                   size_t out_bytes);
 
-/* A line or more for each flag, as `sennit server --help` shows them. */
+/* Appends the description of every flag, as `sennit server --help` prints it. */
 void config_help(struct buf *out);
-/* Those flags that are limits of the server, put into them. */
+/* Copies the flags that are stored in struct server_limits to *out. */
 void config_limits(const struct config *c, struct server_limits *out);
 
-/* The name among those given that is nearest to `word`, NULL if none is near: for hints. */
+/* Returns the name that is most similar to `word`, for a "did you mean" hint. Returns
+ * NULL if no name is similar enough. */
 const char *config_nearest(const char *word, const char *const *names, size_t n);

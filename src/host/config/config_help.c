@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The help on flags, of the table that also reads them. */
+/* Formats the flag descriptions of `sennit server --help` from context/setting.def. */
 #include <stdio.h>
 #include <string.h>
 
@@ -7,7 +7,8 @@
 
 enum { INDENT = 27, WIDTH = 80 };
 
-/* Words from column INDENT on; the line has come to `column`. */
+/* Appends `text`, wrapped between the columns INDENT and WIDTH. `column` is the current
+ * column. */
 static void put_words(struct buf *out, size_t column, const char *text)
 {
     while (*text != 0) {
@@ -24,7 +25,8 @@ static void put_words(struct buf *out, size_t column, const char *text)
     buf_putf(out, "\n");
 }
 
-/* " (5s)": what holds if nothing is said. */
+/* Writes a flag's default as " (default: 5s)", or an empty string if there is none to
+ * show. */
 static void default_text(const struct config *c, enum setting_id id, char *out,
                          size_t bytes)
 {
@@ -36,7 +38,8 @@ static void default_text(const struct config *c, enum setting_id id, char *out,
     config_value(c, id, value, sizeof value);
     if (value[0] == 0 || at->wants == NULL) return;
     if (setting_is_number(at)) {
-        if (!setting_read(at, bytes_of_str(value), &v)) return; /* the machine's to say */
+        /* The default depends on the machine. */
+        if (!setting_read(at, bytes_of_str(value), &v)) return;
         setting_plain(at, v, plain);
         snprintf(value, sizeof value, "%s", plain);
     }

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Reads the config file and the secret files from disk. See config_load.h. */
 #include "host/config/config_load.h"
 
 #include <errno.h>
@@ -11,7 +12,8 @@
 #include "host/config/text_file.h"
 #include "host/os/allocation.h"
 
-enum { SECRET_FILE_MAX = 2 * CONFIG_SECRET_MAX + 16 }; /* UTF-16, and the ends of lines */
+/* Allows for UTF-16 and a line ending. */
+enum { SECRET_FILE_MAX = 2 * CONFIG_SECRET_MAX + 16 };
 
 PRINTF_LIKE(2, 3)
 static bool refuse(struct config_error *why, const char *format, ...)
@@ -24,7 +26,8 @@ static bool refuse(struct config_error *why, const char *format, ...)
     return false;
 }
 
-/* Up to `room` bytes of a file; false with errno, EFBIG if it is longer. */
+/* Reads a whole file of at most `room` bytes. Returns false and sets errno on failure,
+ * which is EFBIG for a longer file. */
 static bool read_whole(const char *path, uint8_t *into, size_t room, size_t *len)
 {
     FILE *f = fopen(path, "rbe");
@@ -61,7 +64,8 @@ static bool load_file(struct config *c, struct config_error *why)
     return good;
 }
 
-/* The flags are read twice: to find --config, and then over what the file says. */
+/* The flags are parsed twice: first to find --config, and again so that they override the
+ * file. */
 bool config_load(struct config *c, int n, const char *const *args,
                  struct config_error *why)
 {
@@ -79,8 +83,8 @@ bool config_load(struct config *c, int n, const char *const *args,
     return config_finish(c, why);
 }
 
-/* A secret may be any bytes, and then stays as it is: the first line, up to its LF.  A
- * secret that is text is read as text. */
+/* Returns the first line of a secret file. A text file is decoded first. A binary secret
+ * is used unchanged, up to its first LF or CR LF. */
 static struct bytes first_line(struct bytes raw, uint8_t *text)
 {
     struct bytes whole = {text, 0}, line = {text, 0};

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* config_load - flags, and the files that they name, as one checked config. */
+/* Loads a server's configuration from its flags and from the files that the flags
+ * name. */
 #pragma once
 
 #include "host/config/config.h"
@@ -11,9 +12,14 @@ struct secret {
     size_t len;
 };
 
+/* Fills `c` from the defaults, the config file and the flags, and validates the result.
+ * On failure, returns false and writes an error message to `why`. */
 MUST_USE bool config_load(struct config *c, int n, const char *const *args,
                           struct config_error *why);
-/* The first line of a file, as a password is kept in one: all of it, blanks and quotes too. */
+/* Reads a password or cluster secret, which is the whole first line of a file, including
+ * any spaces and quotes. On failure, returns false and writes an error message to
+ * `why`. */
 MUST_USE bool secret_load(const char *path, struct secret *out, struct config_error *why);
-/* It has what another file would not count: quotes or blanks around it, or a # in front. */
+/* Returns whether the secret has surrounding quotes or spaces, or a leading #. The
+ * operator may not have meant those as part of the secret. */
 bool secret_looks_mistyped(const struct secret *s);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Decodes text files and splits them into lines and values. See text_file.h. */
 #include "host/config/text_file.h"
 
 static bool begins(struct bytes b, const char *with)
@@ -71,7 +72,8 @@ const char *plain_decode(struct bytes in, uint8_t *out, size_t *len)
     return NULL;
 }
 
-/* A name that an editor saved in a code page is another one to the system. */
+/* Returns whether `b` is well-formed UTF-8. A path that an editor saved in a legacy code
+ * page would name a different file. */
 static bool is_utf8(struct bytes b)
 {
     while (b.len > 0) {
@@ -108,7 +110,8 @@ bool plain_line(struct bytes *text, struct bytes *line)
     return true;
 }
 
-/* A no-break space comes along when text is copied from a page, a mark when files are joined. */
+/* Characters that count as whitespace. No-break spaces come from text that was copied
+ * from a web page, and byte order marks come from concatenated files. */
 static const char *const blanks[] = {" ", "\t", "\xc2\xa0", "\xef\xbb\xbf"};
 enum { BLANKS = sizeof blanks / sizeof blanks[0] };
 
@@ -141,7 +144,8 @@ struct bytes plain_trim(struct bytes b)
 
 /* ---- values ---- */
 
-/* Behind the opening quote. */
+/* Parses a quoted value. `in` starts after the opening quote. Returns NULL, or an error
+ * message. */
 static const char *quoted(struct bytes in, uint8_t quote, uint8_t *out, size_t *len)
 {
     size_t n = 0;
@@ -177,8 +181,8 @@ static bool has_curly_quotes(struct bytes b)
     return false;
 }
 
-/* Up to the comment.  A text that may be a comment or not is refused: the operator has to
- * say it. */
+/* Finds the length of an unquoted value, which ends at a comment. Returns NULL, or an
+ * error message if it is unclear whether some text is a comment. */
 static const char *bare(struct bytes in, size_t *len)
 {
     size_t end = 0;

@@ -1,29 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* plain - text files as people, editors and Windows save them: one reading for all of them.
+/* Reads text files that people edit by hand, in the encodings that editors on any system
+ * produce.
  *
- *     file ─► plain_decode() ─► plain_line() ─► plain_value()
+ *      file ─► plain_decode() ─► plain_line() ─► plain_value()
  *
- * Lines    end with LF, CR LF or CR; the last one needs no end
- * Values   go to the end of the line, without the blanks around them.
- *          A # at the beginning or behind a blank begins a comment: `a # why` is a, `a#b` is a#b.
- *          Quotes, single or double, keep blanks and # as they are; within double ones \" and \\
- *          stand for " and \.
- *          A value that could be meant in two ways (`a# why`, `a ; why`, `a "b"`) is
- *          refused
- * Errors   a text that goes behind the place: "sennit.conf:12: " and then it
- */
+ * A line ends with LF, CR LF or CR. The last line needs no line ending.
+ *
+ * A value extends to the end of the line, without surrounding whitespace. A # at the
+ * start or after whitespace begins a comment, so `a # why` is a, but `a#b` is a#b. Single
+ * or double quotes preserve whitespace and #. Within double quotes, \" and \\ stand for "
+ * and \. An ambiguous value, such as `a# why`, `a ; why` or `a "b"`, is rejected.
+ *
+ * Error messages are worded to follow a location such as "sennit.conf:12: ". */
 #pragma once
 
 #include "base/bytes.h"
 
-/* Without a byte order mark, and UTF-8 where the mark says UTF-16.  `out` has room for
- * PLAIN_ROOM(in.len) bytes.  NULL, or why it can't be read. */
+/* Size of the output buffer that plain_decode() needs for `len` input bytes. */
 #define PLAIN_ROOM(len) ((len) / 2 * 3 + 1)
+/* Removes a byte order mark, and converts the text to UTF-8 if the mark indicates UTF-16.
+ * `out` must hold PLAIN_ROOM(in.len) bytes. Returns NULL, or an error message. */
 MUST_USE const char *plain_decode(struct bytes in, uint8_t *out, size_t *len);
-bool plain_is_text(
-    struct bytes b); /* UTF-8, and of control characters only tabs and ends of lines */
-/* The next line of *text, without its end; *text goes on behind it.  False: there is none. */
+/* Returns whether `b` is UTF-8 with no control characters except tabs and line
+ * endings. */
+bool plain_is_text(struct bytes b);
+/* Sets *line to the next line of *text, without its line ending, and advances *text past
+ * it. Returns false at the end of the text. */
 MUST_USE bool plain_line(struct bytes *text, struct bytes *line);
-struct bytes plain_trim(struct bytes b); /* of blanks, no-break ones too */
-/* `out` has room for in.len bytes.  NULL, or what is wrong and what to do. */
+/* Returns `b` without leading and trailing whitespace, including no-break spaces. */
+struct bytes plain_trim(struct bytes b);
+/* Extracts the value from the rest of a line by removing quotes and any comment. `out`
+ * must hold in.len bytes. Returns NULL, or an error message. */
 MUST_USE const char *plain_value(struct bytes in, uint8_t *out, size_t *len);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Creates, locks and checks the data directory. See data_dir.h. */
 #include "host/disk/data_dir.h"
 
 #include <dirent.h>
@@ -36,7 +37,7 @@ static int sync_path(const char *path)
     return error;
 }
 
-/* Makes one directory; its parent must be there. */
+/* Creates a directory unless it exists. The parent directory must exist. */
 static bool make_dir(const char *path, struct data_dir_error *why)
 {
     struct stat st;
@@ -91,12 +92,13 @@ static bool lock(struct data_dir *d, const char *path, struct data_dir_error *wh
                       path, pid[0] != 0 ? pid : "unknown");
     }
     const int len = snprintf(pid, sizeof pid, "%ld\n", (long)getpid());
-    /* For people to read alone; a full disk may have no room for it, and is to be served. */
+    /* The process id is only informational. Errors are ignored, because the server must
+     * also start on a full disk. */
     if (ftruncate(d->lock_fd, 0) == 0) (void)!pwrite(d->lock_fd, pid, (size_t)len, 0);
     return true;
 }
 
-/* Written aside, synced and renamed: there is never half a FORMAT. */
+/* Writes FORMAT atomically: to a temporary file, which is synced and then renamed. */
 static bool write_format(const char *path, const char *name, struct data_dir_error *why)
 {
     char aside[DATA_DIR_PATH_MAX + 16], text[32];
@@ -114,8 +116,8 @@ static bool write_format(const char *path, const char *name, struct data_dir_err
     return refuse(why, 1, "cannot write %s: %s", name, strerror(error));
 }
 
-/* Git does not offer the store to be committed when sennit is tried out inside a
- * repository.  This is a courtesy: without room for it the server starts all the same. */
+/* Writes a .gitignore, so that a data directory inside a repository is not committed by
+ * accident. Errors are ignored. */
 static void hide_from_git(const char *path)
 {
     static const char all[] = "*\n";
@@ -128,7 +130,8 @@ static void hide_from_git(const char *path)
     close(fd);
 }
 
-/* Nothing but what data_dir itself makes before FORMAT is there. */
+/* Returns whether the directory is empty, apart from hidden files, lost+found and the
+ * files that this module creates before FORMAT. */
 static bool is_fresh(DIR *dir)
 {
     bool fresh = true;
@@ -179,7 +182,8 @@ static bool check_format(struct data_dir *d, const char *path, struct data_dir_e
     return true;
 }
 
-/* "wal-%08x" to the letter; anything else in the directory is not ours and stays. */
+/* Parses a file name of exactly the form "wal-%08x". Returns false for any other file,
+ * which the server leaves alone. */
 static bool wal_name(const char *name, uint32_t *file)
 {
     if (strncmp(name, "wal-", 4) != 0 || strlen(name) != 12) return false;
@@ -235,8 +239,9 @@ bool data_dir_open(struct data_dir *d, const char *path, struct data_dir_error *
     return false;
 }
 
-/* The directories above a new one may be as new (`mkdir -p`, `sennit up`), and belong to
- * others: one that this user may not read, or that can't be synced, is passed over. */
+/* Syncs all ancestors of the data directory, which may be just as new (`mkdir -p`,
+ * `sennit up`). Skips an ancestor that this user cannot read or that cannot be synced.
+ * Returns 0 or an errno. */
 static int sync_above(const char *path)
 {
     char above[DATA_DIR_PATH_MAX];

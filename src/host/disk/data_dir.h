@@ -1,16 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* data_dir - the directory that holds everything a server keeps.
+/* Creates, locks and checks the data directory, which holds all files of a server.
  *
- *     DIR/FORMAT   "sennit 1\n": the version of the layout
- *     DIR/LOCK     held (flock) by the process that uses it; names its pid
- *     DIR/.gitignore  all of it
- *     DIR/wal/     log segments, wal-%08x; reserve: wal_file.h
- *     DIR/store/   the key-value engine's files
- *     DIR/rollback/  what gave way to another leader's log; made when there is something
+ *      DIR/FORMAT       "sennit 1\n", the version of this layout
+ *      DIR/LOCK         locked (flock) by the server, and contains its process id
+ *      DIR/.gitignore   makes git ignore the whole directory
+ *      DIR/wal/         WAL segments (wal-%08x) and the reserve file (wal_file.h)
+ *      DIR/store/       the files of the storage engine
+ *      DIR/rollback/    writes discarded after a change of leader; created on demand
  *
- * Errors   a text for the operator, and the exit code that goes with it: 2 when he has named
- *          the wrong directory, 1 when the machine is in the way
- */
+ * An error comes with a message and an exit code. The code is 2 if the operator named an
+ * unsuitable directory, and 1 for a system error. */
 #pragma once
 
 #include "base/check.h"
@@ -19,11 +18,12 @@
 enum { DATA_DIR_FORMAT = 1, DATA_DIR_ERROR_MAX = 5000, DATA_DIR_PATH_MAX = 4200 };
 
 struct data_dir {
-    char path[DATA_DIR_PATH_MAX]; /* from the root on */
+    char path[DATA_DIR_PATH_MAX]; /* Absolute path of the directory. */
     char wal[DATA_DIR_PATH_MAX], store[DATA_DIR_PATH_MAX], rollback[DATA_DIR_PATH_MAX];
     int lock_fd;
-    bool is_new; /* made now, or found empty: what the server knew is not here */
-    struct wal_file *wal_files; /* what was found, in no order */
+    /* The directory was just created or was empty, so it has no earlier server state. */
+    bool is_new;
+    struct wal_file *wal_files; /* The WAL segments found in the directory, unsorted. */
     uint32_t n_wal_files;
 };
 
@@ -32,8 +32,13 @@ struct data_dir_error {
     char text[DATA_DIR_ERROR_MAX];
 };
 
+/* Creates the directory if necessary, locks it, checks its format and lists the WAL
+ * segments. On failure, returns false and fills in `why`. */
 MUST_USE bool data_dir_open(struct data_dir *d, const char *path,
                             struct data_dir_error *why);
-/* Once the engine has its files, too: no name of what is there goes with the power any more. */
+/* Syncs the directories, so that their entries survive a power failure. Call this after
+ * the storage engine has created its files. On failure, returns false and fills in
+ * `why`. */
 MUST_USE bool data_dir_sync(const struct data_dir *d, struct data_dir_error *why);
-void data_dir_close(struct data_dir *d); /* gives the lock back */
+/* Releases the lock and frees the list of WAL segments. */
+void data_dir_close(struct data_dir *d);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the thread that runs checkpoints and other storage jobs. See
+ * job_thread.h. */
 #include "host/disk/job_thread.h"
 
 #include <errno.h>
@@ -11,14 +13,15 @@
 
 enum { REST_AFTER_S = 2 };
 
-/* First in, first out; jobs are few (one per store at most), so cells are moved down. */
+/* A FIFO queue. Removal shifts the array, which is cheap because each store has at most
+ * one job. */
 struct queue {
     struct job_done *at;
     size_t len, cap;
 };
 
 struct job_thread {
-    pthread_mutex_t lock; /* over the queues and stopping */
+    pthread_mutex_t lock; /* Protects both queues and `stopping`. */
     pthread_cond_t work;
     struct queue todo, done;
     bool stopping;
@@ -54,7 +57,8 @@ static bool is_idle(const struct job_thread *t)
     return t->todo.len == 0 && !t->stopping;
 }
 
-/* Under the lock, which is let go meanwhile. */
+/* Waits for a job or a stop request, and calls engine.rest() after REST_AFTER_S without
+ * work. The caller holds the lock, which is released during the wait. */
 static void wait_for_work(struct job_thread *t)
 {
     struct timespec until;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* job_thread - runs the jobs of src/store/disk/kv.h, one at a time, in order, on a thread of its
- * own, so that no checkpoint is ever waited for by the loop.
+/* Runs storage jobs (src/store/disk/kv.h) on a separate thread, one at a time and in
+ * order, so that the event loop never waits for a checkpoint.
  *
- * The owner of a job's memory must leave it alone from push until the job is taken
- * back. */
+ * The caller must not touch a job's memory between job_thread_push() and
+ * job_thread_take(). */
 #pragma once
 
 #include <stddef.h>
@@ -19,15 +19,19 @@ struct job_done {
 
 struct job_engine {
     int (*run)(void *ctx, struct kv_job *job);
-    void (*rest)(void *ctx); /* once, when no job has come for some seconds */
+    /* Called once when the thread has had no job for a few seconds. */
+    void (*rest)(void *ctx);
     void *ctx;
 };
 
-/* `notify` follows each job; it is called on the thread, as the engine is.
- * NULL: no thread could be made, errno says why. */
+/* Starts the thread. The thread calls the functions of `engine`, and calls `notify` after
+ * each job. Returns NULL and sets errno if the thread cannot be created. */
 struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(void *ctx),
                                     void *ctx);
+/* Queues a job. */
 void job_thread_push(struct job_thread *t, struct kv_job *job);
-bool job_thread_take(struct job_thread *t,
-                     struct job_done *done); /* false: none is done */
-void job_thread_stop(struct job_thread *t);  /* after the jobs that were pushed */
+/* Removes the oldest finished job and stores it in *done. Returns false if no job has
+ * finished. */
+bool job_thread_take(struct job_thread *t, struct job_done *done);
+/* Waits until the queued jobs have run, then ends and frees the thread. */
+void job_thread_stop(struct job_thread *t);

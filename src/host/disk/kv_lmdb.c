@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the storage engine with LMDB, and translates LMDB's errors. See
+ * kv_lmdb.h. */
 #include "host/disk/kv_lmdb.h"
 
 #include <errno.h>
@@ -28,12 +30,12 @@ enum { PROBE_BYTES = 2 << 20, UNEXPLAINED_MAX = 3 };
 
 struct kv_reader {
     struct kv_lmdb *l;
-    struct kv_reader *next; /* in the pool */
+    struct kv_reader *next; /* Next reader in the pool. */
     MDB_txn *txn;
     MDB_cursor *cursor;
 };
 
-/* A write transaction lives in kv_lmdb_run(). */
+/* A write transaction. It exists only during kv_lmdb_run(). */
 struct kv_txn {
     MDB_txn *txn;
     MDB_dbi dbi;
@@ -46,12 +48,18 @@ struct kv_lmdb {
     MDB_dbi dbi;
     uint64_t map_bytes;
     char probe[KV_LMDB_DIR_MAX + 16];
-    int witness;          /* a descriptor of data.mdb that LMDB knows nothing of */
-    uint32_t unexplained; /* errors since the last commit that have no cause to be seen */
+    /* A second descriptor of data.mdb, which LMDB does not use. cause_of_eio() detects
+     * write-back errors through it. */
+    int witness;
+    /* Number of EIO errors without a known cause since the last commit. */
+    uint32_t unexplained;
     struct kv_reader
-        *pool; /* closed: reset, so that they keep no pages; they keep their slot */
+        /* Closed readers, kept for reuse. They are reset, so they pin no pages but keep
+         * their slot in LMDB's reader table. */
+        *pool;
     uint32_t readers_open;
-    uint64_t changes_most; /* of one transaction, since kv_lmdb_rest() */
+    /* Largest number of changes in one transaction since the last kv_lmdb_rest(). */
+    uint64_t changes_most;
 };
 
 static MDB_val val_of(struct bytes b)
@@ -69,7 +77,8 @@ static bool say(const char *text)
     return write(STDERR_FILENO, text, strlen(text)) >= 0;
 }
 
-/* From whatever thread, and in a handler of signals: nothing but the end. */
+/* Prints the error and exits immediately. Safe to call from any thread and from a signal
+ * handler. */
 static _Noreturn void fatal(const char *why, const char *remedy)
 {
     (void)(say("fatal: the store cannot be read: ") && say(why) && say("\n") &&
@@ -83,16 +92,16 @@ static _Noreturn void unreadable(const char *why)
                "resync from other replicas");
 }
 
-/* A page of the map that the disk does not give, or that the file lacks.  There is no other
- * map of a file in the process. */
+/* Handles SIGBUS, which means that a mapped page is unreadable or missing from the file.
+ * The page must belong to data.mdb, because the process maps no other data file. */
 static void on_bus_error(int number)
 {
     (void)number;
     unreadable("a page of data.mdb is missing or unreadable (SIGBUS)");
 }
 
-/* A read that fails for another reason than that nothing is there means damage, or a disk
- * that does not answer: no state may be built on that. */
+/* Returns whether an LMDB read found its key. Any other error ends the process, because
+ * it means corruption or a failed disk, and the server must not continue on such data. */
 static bool found(int rc)
 {
     if (rc == MDB_NOTFOUND) return false;
@@ -133,7 +142,8 @@ static void refresh(struct kv_reader *r)
 {
     const int rc = mdb_txn_renew(r->txn);
 
-    /* The job that it happened to has not been reported yet. */
+    /* A job failed to write LMDB's root page, and the loop has not received that job's
+     * result yet. */
     if (rc == MDB_PANIC)
         fatal(file_error_text(ENOTRECOVERABLE), file_error_remedy(ENOTRECOVERABLE));
     if (rc != 0) unreadable(mdb_strerror(rc));
@@ -226,7 +236,8 @@ static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
 {
     MDB_val k = val_of(key), v;
 
-    /* Through the cursor, for it is then where the put that follows goes. */
+    /* Read through the cursor, so that it is already positioned for the put that usually
+     * follows. */
     if (!found(mdb_cursor_get(txn->cursor, &k, &v, MDB_SET))) return false;
     *value = bytes_of(v);
     return true;
@@ -238,10 +249,12 @@ static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key,
     return cursor_move(txn->cursor, val_of(from), MDB_SET_RANGE, key, value);
 }
 
-/* Whether there is room, said by the system itself: a write beside the store. */
+/* Tests for free disk space by writing a temporary file next to the store. Returns 0 or
+ * an errno. */
 static int probe(const struct kv_lmdb *l)
 {
-    static uint8_t zeros[PROBE_BYTES]; /* not const, or they would lie in the program */
+    /* Not const, because a const array would be stored in the executable. */
+    static uint8_t zeros[PROBE_BYTES];
     struct rlimit most;
     struct stat st;
 
@@ -254,19 +267,25 @@ static int probe(const struct kv_lmdb *l)
     const ssize_t n = write(fd, zeros, sizeof zeros);
     int error = n < 0 ? errno : 0;
     if (n >= 0 && n < (ssize_t)sizeof zeros) error = ENOSPC;
-    if (write(fd, zeros, 1) < 0) error = errno; /* why it was short */
+    /* A second write reveals the errno behind a short write. */
+    if (write(fd, zeros, 1) < 0) error = errno;
     if (error == 0 && fdatasync(fd) != 0) error = errno;
     close(fd);
     unlink(l->probe);
     return error;
 }
 
-/* To LMDB a write that was cut short, since the disk is full, is EIO like one that the disk failed at.
- * Nothing of that transaction counts, and the next one writes all of its pages again; so it is broken
- * only if the disk could not keep what it had taken.  The system tells that of each error once to
- * every descriptor that was open by then, thus to the witness, too (errseq_t, since Linux 4.13; ext4,
- * xfs, btrfs and NFS do).  If neither that nor the probe finds anything, files of the log that went
- * at the same time may have made room since; three times in a row they have not. */
+/* Determines the real cause of an EIO from LMDB, and returns it as an errno.
+ *
+ * LMDB reports EIO both for a disk failure and for a write that a full disk cut short.
+ * The failed transaction is discarded, and the next one rewrites all its pages. The store
+ * is therefore broken only if the disk lost data that it had accepted. Linux reports such
+ * a write-back error once to every descriptor that was open at the time, so `witness`
+ * sees it too (errseq_t, since Linux 4.13, on ext4, xfs, btrfs and NFS).
+ *
+ * If neither `witness` nor probe() finds an error, the disk may have been full until some
+ * WAL segments were deleted. That is assumed unless it happens UNEXPLAINED_MAX times in a
+ * row. */
 static int cause_of_eio(struct kv_lmdb *l)
 {
     if (fdatasync(l->witness) != 0) return errno;
@@ -275,7 +294,8 @@ static int cause_of_eio(struct kv_lmdb *l)
     return ++l->unexplained < UNEXPLAINED_MAX ? ENOSPC : EIO;
 }
 
-/* After it could not write its root page LMDB begins no transaction any more. */
+/* Returns whether LMDB refuses all new transactions, as it does after it failed to write
+ * its root page. */
 static bool has_given_up(const struct kv_lmdb *l)
 {
     MDB_txn *txn;
@@ -311,11 +331,13 @@ int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job)
     return file_error_is_transient(rc) && has_given_up(l) ? ENOTRECOVERABLE : rc;
 }
 
-/* ---- resting ----
+/* ---- releasing memory ----
  *
- * LMDB allocates a copy of each page that a transaction changes, and keeps them all for the next one: up to 512 MB,
- * for ever.  It frees one only where a nested transaction has replaced it.  So that is done to values of a page each,
- * in a transaction that is then given up; nothing is written. */
+ * LMDB allocates a copy of each page that a transaction changes, and keeps up to 512 MB
+ * of these copies forever for reuse. It frees a copy only when a nested transaction
+ * replaces that page. kv_lmdb_rest() therefore overwrites page-sized values in many
+ * nested transactions, and then aborts the outer transaction. Nothing is written to
+ * disk. */
 
 enum { REST_PAGES = 256, DIRTY_PAGES_MAX = 1 << 17 };
 
@@ -407,8 +429,8 @@ static int open_env(struct kv_lmdb *l, const struct kv_lmdb_config *config,
     return rc;
 }
 
-/* Address space costs nothing, so the disk is full before the map is, also if it grows to twice its
- * size meanwhile. */
+/* Returns the size of the memory map. Address space is free, so the map is large enough
+ * that the disk fills first, even if the disk is later doubled. */
 static uint64_t map_bytes(const struct kv_lmdb_config *config)
 {
     struct statvfs disk;
@@ -420,7 +442,8 @@ static uint64_t map_bytes(const struct kv_lmdb_config *config)
     return twice > MAP_USUAL_BYTES ? twice : MAP_USUAL_BYTES;
 }
 
-/* A smaller map is better than none where address space is limited (ulimit -v). */
+/* Opens the environment, and halves the map size while the address space is too small for
+ * it (ulimit -v). */
 static int open_env_with_map(struct kv_lmdb *l, const struct kv_lmdb_config *config,
                              const char *dir)
 {
@@ -479,13 +502,15 @@ struct kv_lmdb *kv_lmdb_open(const struct kv_lmdb_config *config,
 
     const struct sigaction act = {.sa_handler = on_bus_error};
     check(sigaction(SIGBUS, &act, NULL) == 0);
-    signal(SIGXFSZ, SIG_IGN); /* a file that may not grow is EFBIG, and no end */
+    /* Exceeding the file size limit must return EFBIG instead of killing the process. */
+    signal(SIGXFSZ, SIG_IGN);
     l->witness = -1;
     int rc = lmdb_file_prepare(config->dir, config->log);
     if (rc == 0) rc = open_env_with_readers(l, config);
     if (rc != 0) return fail(l, config->dir, rc, error);
     check(mdb_env_get_maxkeysize(l->env) >= KV_KEY_MAX);
-    /* Slots of a process that was killed would keep its pages for ever. */
+    /* Clear the reader slots of a killed process, which would otherwise pin their pages
+     * forever. */
     int dead;
     rc = mdb_reader_check(l->env, &dead);
     if (rc == 0) rc = open_db(l);

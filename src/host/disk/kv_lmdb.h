@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* kv_lmdb - the engine of kv.h over LMDB: one environment for the stores of a reactor.
+/* Implements the storage engine interface (store/disk/kv.h) with LMDB. All shards of a
+ * server share one LMDB environment.
  *
- * Threads  readers belong to the loop (a digest's is lent to the job that uses it);
- *          kv_lmdb_run() is called by one checkpoint thread, which waits for the disk
- *          there
- * Errors   opening tells in words what to do.  A job whose error can pass (file_error_is_transient()) is to be
- *          run again: EOVERFLOW is the end of the map, ENOSPC and EDQUOT what they say, whatever
- *          LMDB made of them.  Any other error means that the engine broke: the caller stops the
- *          process
- * Limits   the map's size bounds the data; it costs address space only, and so is twice that of the
- *          disk
- */
+ * Readers belong to the event loop's thread, except that a digest job borrows its reader.
+ * Only the checkpoint thread calls kv_lmdb_run(), which blocks on disk I/O.
+ *
+ * A job that fails with a transient error (file_error_is_transient()) should be run
+ * again. EOVERFLOW means that the memory map is full. A full disk or quota is reported as
+ * ENOSPC or EDQUOT, even if LMDB reported something else. Any other error means that the
+ * engine is broken, and the caller must stop the process.
+ *
+ * The size of the memory map limits the amount of data. The map costs only address space,
+ * so it is twice the size of the disk. */
 #pragma once
 
 #include "store/disk/kv.h"
@@ -21,10 +22,13 @@ struct kv_lmdb;
 enum { KV_LMDB_DIR_MAX = 4200 };
 
 struct kv_lmdb_config {
-    const char *dir; /* must exist; KV_LMDB_DIR_MAX */
+    /* An existing directory whose path is at most KV_LMDB_DIR_MAX bytes long. */
+    const char *dir;
     uint64_t
-        map_bytes;    /* 0: twice the disk, 256 GB at least; less if the system refuses */
-    uint32_t readers; /* open at the same time */
+        /* Size of the memory map. 0 selects twice the disk size but at least 256 GB, or
+         * less if the system refuses that. */
+        map_bytes;
+    uint32_t readers;      /* Maximum number of readers that are open at the same time. */
     const struct log *log; /* for messages about a conversion: see lmdb_file.h */
 };
 
@@ -32,23 +36,29 @@ struct kv_lmdb_error {
     char text[320];
 };
 
-/* NULL: it could not be opened, and error->text says why.  The caller must sync the
- * directory before the first job, because data.mdb may be a new file. */
+/* Opens the engine. On failure, returns NULL and writes a message to error->text. The
+ * caller must sync the directory before the first job, because data.mdb may be a new
+ * file. */
 struct kv_lmdb *kv_lmdb_open(const struct kv_lmdb_config *config,
                              struct kv_lmdb_error *error);
-void kv_lmdb_close(struct kv_lmdb *l); /* all readers closed, no job under way */
+/* Closes the engine. All readers must be closed, and no job may be running. */
+void kv_lmdb_close(struct kv_lmdb *l);
+/* Returns the engine as a struct kv for the server core. */
 struct kv kv_lmdb_kv(struct kv_lmdb *l);
 
-/* Runs a job on the calling thread; its transaction is durable, or rolled back, when this
- * returns 0 or the error. */
+/* Runs a job on the calling thread. Returns 0 once its transaction is durable, or an
+ * errno after the transaction was rolled back. */
 int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job);
 
-/* On the same thread, when no job has come for a while: gives back the memory that large ones took. */
+/* Frees the memory that LMDB retains after large transactions. Call this on the
+ * checkpoint thread when it has been idle for a while. */
 void kv_lmdb_rest(struct kv_lmdb *l);
 
 struct kv_lmdb_stats {
-    uint64_t map_bytes, used_bytes; /* of the file, pages to be used again included */
+    /* Size of the map, and the used size of the file including free pages. */
+    uint64_t map_bytes, used_bytes;
     uint64_t entries;
     uint32_t readers_open;
 };
+/* Returns the current sizes and counts of the engine. */
 struct kv_lmdb_stats kv_lmdb_stats(struct kv_lmdb *l);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* lmdb_file - creates and converts data.mdb; lmdb_file.h explains why. */
+/* Creates data.mdb, and converts it to 4 KB pages. lmdb_file.h explains why. */
 #include "host/disk/lmdb_file.h"
 
 #include <errno.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* lmdb_lock - keeps LMDB's lock file in memory; lmdb_lock.h explains how. */
+/* Keeps LMDB's lock file in memory. lmdb_lock.h explains why and how. */
 #include "host/disk/lmdb_lock.h"
 
 #include <errno.h>

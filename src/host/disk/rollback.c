@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Writes discarded log entries to files in rollback/. See rollback.h. */
 #include "host/disk/rollback.h"
 
 #include <dirent.h>
@@ -17,7 +18,8 @@
 enum { PATH_BYTES = 4400, WRITE_BYTES = 256 * 1024 };
 
 struct rollback {
-    struct kv_job job; /* first, so that a job can be told by its run() */
+    /* Must be the first field, because a job pointer is cast to struct rollback. */
+    struct kv_job job;
     char dir[PATH_BYTES];
     char name[256];
     struct group_id group;
@@ -48,7 +50,8 @@ static int sync_dir(const char *dir)
     return error;
 }
 
-/* Entry after entry: as text they may be six times as long. */
+/* Converts the entries to text and writes them in pieces, because the text can be six
+ * times as large as the entries. */
 static int write_lines(int fd, const struct rollback *r)
 {
     struct mem mem = memory_new(0);
@@ -68,8 +71,9 @@ static int write_lines(int fd, const struct rollback *r)
     return error;
 }
 
-/* The file's name, and that of the directory, which may be as new.  Also of what was there
- * before: the process that made it may have ended before it could sync them. */
+/* Syncs the rollback directory and its parent, because the directory may be new too. This
+ * is also needed for a file that already exists, because the process that created it may
+ * have crashed before syncing. */
 static int sync_names(const char *dir)
 {
     char above[PATH_BYTES + 4];
@@ -79,7 +83,8 @@ static int sync_names(const char *dir)
     return error != 0 ? error : sync_dir(above);
 }
 
-/* Under a name of its own until it is whole: a crash leaves no half a file that looks whole. */
+/* Writes the file under a temporary name and then renames it, so that a crash cannot
+ * leave a partial file under the final name. */
 static int make_file(struct rollback *r)
 {
     char path[PATH_BYTES + 300], half[PATH_BYTES + 310];

@@ -1,27 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rollback - files of entries that gave way to another leader's (SERVER_ROLLBACK).
+/* Writes rollback files for the SERVER_ROLLBACK action. A rollback file saves the log
+ * entries that were discarded because they conflict with a new leader's log.
  *
- *     DIR/rollback/NAME   written once, whole or not at all, and never touched again: it is
- *                         the operator's to read, and to remove
+ * Each file DIR/rollback/NAME is written once, atomically. The server never reads or
+ * deletes it; it is for the operator.
  *
- * Errors   a file that can't be written is told to the operator, and tried again every second;
- *          the server keeps the log that holds the same until it is told that the file is there
- */
+ * If a file cannot be written, the event loop logs an error and retries every second. The
+ * core keeps the discarded log until the file exists. */
 #pragma once
 
 #include "base/ids.h"
 #include "store/disk/kv.h"
 
-/* A job for the job thread that makes the file of what a ROLLBACK says.  Copies what it is given. */
+/* Returns a job for the job thread that writes `entries` to the file `name` in `dir`. The
+ * arguments are copied. */
 struct kv_job *rollback_job(const char *dir, struct group_id group, const char *name,
                             struct bytes entries);
+/* Returns whether the job was created by rollback_job(). */
 bool rollback_is(const struct kv_job *job);
+/* Returns the name of the job's file. */
 const char *rollback_name(const struct kv_job *job);
+/* Returns the group whose entries the job saves. */
 struct group_id rollback_group(const struct kv_job *job);
-bool rollback_is_late(const struct kv_job *job); /* it has failed before */
-/* Jobs that failed, and wait: a list of their own. */
+/* Returns whether the job has failed before. */
+bool rollback_is_late(const struct kv_job *job);
+/* Marks a job as failed, and adds it to a list of jobs to retry. */
 void rollback_put(struct kv_job **list, struct kv_job *job);
-struct kv_job *rollback_take(struct kv_job **list); /* NULL: it is empty */
+/* Removes a job from the retry list and returns it. Returns NULL if the list is empty. */
+struct kv_job *rollback_take(struct kv_job **list);
+/* Frees a rollback job. */
 void rollback_free(struct kv_job *job);
-/* How many files there are; 0 too if there is no such directory. */
+/* Returns the number of rollback files in `dir`, or 0 if the directory does not exist. */
 uint32_t rollback_count(const char *dir);

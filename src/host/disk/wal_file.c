@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Creates, reads, writes, syncs and deletes WAL segment files, with a small cache of open
+ * descriptors. See wal_file.h. */
 #include "host/disk/wal_file.h"
 
 #include <errno.h>
@@ -59,10 +61,12 @@ static void forget_fd(struct wal_dir *d, uint32_t file)
     }
 }
 
-/* The least recently used one goes.  The segment that is written to is never that one while
- * there are fewer reads than descriptors between two writes, and even if it were: an error
- * of write-back that nobody was told stays with the inode and is given to the next fdatasync
- * of a new descriptor (errseq_t, since Linux 4.16). */
+/* Returns a free entry of the descriptor cache, closing the least recently used
+ * descriptor if necessary.
+ *
+ * The segment being written is evicted only if reads use all other entries between two
+ * writes. Even that is safe: an unreported write-back error stays with the inode, and the
+ * next fdatasync on a new descriptor returns it (errseq_t, since Linux 4.16). */
 static struct wal_fd *oldest_fd(struct wal_dir *d)
 {
     struct wal_fd *oldest = &d->fds[0];
@@ -77,8 +81,9 @@ static struct wal_fd *oldest_fd(struct wal_dir *d)
     return oldest;
 }
 
-/* That there is no descriptor left says nothing of the file, and passes: a file that is there is
- * waited for.  For a new one the core has an answer. */
+/* Opens a file, and retries for a while if the process is out of descriptors, which is a
+ * transient condition. Creating a file is not retried, because the core handles that
+ * failure. */
 static int open_patiently(const char *name, int flags)
 {
     static const struct timespec pause = {.tv_nsec = OPEN_PAUSE_MS * 1000000L};
@@ -91,7 +96,7 @@ static int open_patiently(const char *name, int flags)
     }
 }
 
-/* A descriptor, or -errno. */
+/* Returns a descriptor for a segment, from the cache if possible, or -errno. */
 static int open_file(struct wal_dir *d, uint32_t file, int more_flags)
 {
     char name[NAME_MAX_BYTES];
@@ -115,7 +120,8 @@ static int write_all(int fd, const uint8_t *at, uint64_t len, uint64_t offset)
         const ssize_t n = pwrite(fd, at, len, (off_t)offset);
         if (n < 0 && errno == EINTR) continue;
         if (n < 0) return errno;
-        /* POSIX leaves a write of nothing open; the disk is what usually is. */
+        /* POSIX gives no reason for a write of zero bytes. The usual cause is a full
+         * disk. */
         if (n == 0) return ENOSPC;
         at += n;
         len -= (uint64_t)n;
@@ -146,8 +152,9 @@ static int sync_dir(const struct wal_dir *d)
     return error;
 }
 
-/* btrfs then writes over a block where it is, which takes no room; the log has checksums of its own.
- * Other file systems don't know the flag. */
+/* Disables copy-on-write for a file on btrfs, so that overwriting a block needs no free
+ * space. This also disables btrfs checksums, but the WAL has its own. Other file systems
+ * do not support the flag. */
 static void write_in_place(int fd)
 {
     int flags = 0;
@@ -157,17 +164,19 @@ static void write_in_place(int fd)
     (void)ioctl(fd, FS_IOC_SETFLAGS, &flags);
 }
 
-/* Allocated first, so that a disk without room says so at once.  The zeros are written, too: a sync of
- * blocks that were written before has no metadata to commit.  Of a file that is used once that is
- * no gain.  Pieces are small, for a kernel without preemption gives the processor to nobody else
- * before a write has ended. */
+/* Allocates a new file and fills it with zeros. Returns 0 or an errno.
+ *
+ * fallocate() comes first, so that a full disk fails immediately. Writing the zeros makes
+ * later syncs faster, because overwriting a block commits no metadata. That is skipped
+ * for a file that is used only once. The writes are small, because a kernel without
+ * preemption does not yield the CPU during a write. */
 static int fill(struct wal_dir *d, int fd, const struct wal_op *op)
 {
     int error = fallocate(fd, 0, 0, (off_t)op->length) == 0 ? 0 : errno;
 
     if (error == 0 && op->once) return 0;
     if (error != ENOSPC && error != EDQUOT && error != EFBIG)
-        error = 0; /* it can't do it */
+        error = 0; /* The file system does not support fallocate(). */
     for (uint64_t at = 0; error == 0 && at < op->length; at += WAL_ZEROS_BYTES) {
         const uint64_t left = op->length - at;
         error = write_all(fd, d->zeros, left < WAL_ZEROS_BYTES ? left : WAL_ZEROS_BYTES,
@@ -200,7 +209,8 @@ static int reserve_make(struct wal_dir *d)
     return error;
 }
 
-/* The room is there once the file system has written down that the file is gone. */
+/* Deletes the reserve file if `error` means a full disk or quota, and returns whether it
+ * did. The space becomes free only after the file system has synced the deletion. */
 static bool reserve_used(const struct wal_dir *d, int error)
 {
     char name[NAME_MAX_BYTES];
@@ -227,7 +237,8 @@ static int create(struct wal_dir *d, const struct wal_op *op)
     int error = fill(d, fd, op);
     if (error == 0 && fsync(fd) != 0) error = errno;
     if (error == 0) error = sync_dir(d);
-    forget_fd(d, op->file); /* who writes to it later may be another thread */
+    /* Close the descriptor, because another thread may write this segment. */
+    forget_fd(d, op->file);
     if (error != 0) {
         char name[NAME_MAX_BYTES];
         file_name(d, op->file, name);
@@ -263,11 +274,13 @@ int wal_dir_perform(struct wal_dir *d, const struct wal_op *op, uint64_t *got)
                    ? write_all(fd, op->data.at, op->data.len, op->offset)
                    : error;
     }
-    /* Never retried: after a failed sync a second one proves nothing. */
+    /* A failed sync is never retried, because a later success would not prove that the
+     * data is on disk. */
     case WAL_OP_SYNC: {
         const int error = fdatasync(fd) == 0 ? 0 : errno;
         (void)reserve_used(d, error);
-        if (op->beside) forget_fd(d, op->file); /* another thread removes it one day */
+        /* Close the descriptor, because another thread will delete this segment. */
+        if (op->beside) forget_fd(d, op->file);
         return error;
     }
     case WAL_OP_CREATE:

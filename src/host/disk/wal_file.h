@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* wal_file - the operations of src/wal on the files of one directory, performed at once.
+/* Performs the file operations of the write-ahead log (src/wal) synchronously, in one
+ * directory.
  *
- * btrfs and its like want room for a write over what is there, too, if only for their own records.  So
- * that a full disk or quota leaves the log a way to go on, a file `reserve` is made there before any
- * segment is, and goes when a write lacks room. */
+ * A copy-on-write file system such as btrfs needs free space even to overwrite a file, at
+ * least for its metadata. On such a file system, a file named `reserve` is created before
+ * any segment. It is deleted when a write fails on a full disk or quota, so that the WAL
+ * can continue. */
 #pragma once
 
 #include <stdio.h>
@@ -13,20 +15,24 @@
 enum { WAL_FDS_MAX = 16, WAL_DIR_MAX = 4200, WAL_ZEROS_BYTES = 64 << 10 };
 
 struct wal_fd {
-    int fd; /* -1: none */
+    int fd; /* -1 if this cache entry is unused. */
     uint32_t file;
-    uint64_t used; /* for the choice of the one to close */
+    uint64_t used; /* Value of wal_dir.uses at the last use, for LRU eviction. */
 };
 
 struct wal_dir {
     char path[WAL_DIR_MAX];
     struct wal_fd fds[WAL_FDS_MAX];
     uint64_t uses;
-    bool copies;    /* the file system writes elsewhere than over what is there */
-    uint8_t *zeros; /* WAL_ZEROS_BYTES of them */
+    bool copies; /* The file system is copy-on-write. */
+    /* A buffer of WAL_ZEROS_BYTES zero bytes, for filling new segments. */
+    uint8_t *zeros;
 };
 
+/* Initializes `d` for the WAL directory `path`. */
 void wal_dir_init(struct wal_dir *d, const char *path);
+/* Closes the cached descriptors and frees the buffer. */
 void wal_dir_free(struct wal_dir *d);
-/* 0 or an errno; *got: bytes read. */
+/* Performs one operation, and returns 0 or an errno. Sets *got to the number of bytes
+ * read. */
 int wal_dir_perform(struct wal_dir *d, const struct wal_op *op, uint64_t *got);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the threads that do the file I/O of the write-ahead log. See
+ * wal_thread.h. */
 #include "host/disk/wal_thread.h"
 
 #include <errno.h>
@@ -10,9 +12,11 @@
 #include "host/os/clock.h"
 #include "host/os/priority.h"
 
-enum { SHORT_BYTES = 16 << 10 }; /* some microseconds to copy */
+/* The largest batch that the loop writes itself. Copying it takes a few microseconds. */
+enum { SHORT_BYTES = 16 << 10 };
 #define SLOW_NS (1 * MS_NS)
-/* So slow writes take a hundredth of the caller's time at most. */
+/* After a slow write on the loop's thread, the loop leaves writes to the WAL thread for
+ * this many times as long. Slow writes thus take at most 1% of the loop's time. */
 enum { SLOW_REST_TIMES = 100 };
 
 struct ops {
@@ -26,20 +30,20 @@ struct dones {
 };
 
 struct wal_thread {
-    /* the loop's */
+    /* These fields belong to the event loop. */
     struct ops pushed;
     struct dones taken;
-    uint64_t slow_until_ns; /* the caller writes nothing itself before */
+    uint64_t slow_until_ns; /* The loop performs no writes itself before this time. */
 
-    /* shared, under the lock */
+    /* These fields are shared, and protected by `lock`. */
     pthread_mutex_t lock;
     pthread_cond_t work;
     struct ops queue;
     struct dones done;
     bool stopping;
-    bool busy; /* with what it took from the queue */
+    bool busy; /* The thread is performing a batch. */
 
-    /* the thread's */
+    /* These fields belong to the WAL thread. */
     struct wal_dir dir;
     struct ops batch;
     struct dones ready;
@@ -170,7 +174,8 @@ void wal_thread_kick(struct wal_thread *t)
     check(pthread_mutex_lock(&t->lock) == 0);
     ops_put(&t->queue, t->pushed.at, t->pushed.len);
     check(pthread_mutex_unlock(&t->lock) == 0);
-    check(pthread_cond_signal(&t->work) == 0); /* not before: it would wake up to wait */
+    /* Signal after unlocking, or the thread would wake up only to wait for the lock. */
+    check(pthread_cond_signal(&t->work) == 0);
     t->pushed.len = 0;
 }
 
@@ -178,7 +183,8 @@ bool wal_thread_is_short(struct wal_thread *t)
 {
     size_t bytes = 0;
 
-    /* btrfs holds a file's lock while it is synced. */
+    /* On btrfs, a write can block on the file's lock while another thread syncs the
+     * file. */
     if (t->pushed.len == 0 || t->dir.copies) return false;
     for (size_t i = 0; i < t->pushed.len; i++) {
         if (t->pushed.at[i].kind != WAL_OP_WRITE) return false;
@@ -191,7 +197,8 @@ bool wal_thread_is_short(struct wal_thread *t)
     return idle;
 }
 
-/* The thread sleeps, and only the caller can give it work: what is its own is the caller's until then. */
+/* The caller may use the thread's own fields here, because the thread is asleep and only
+ * the caller can wake it. */
 void wal_thread_perform(struct wal_thread *t)
 {
     for (size_t i = 0; i < t->pushed.len; i++) {

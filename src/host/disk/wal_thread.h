@@ -1,22 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* wal_thread - performs the operations of src/wal on files, one after the other, in order, on
- * a thread of its own.
+/* Performs the file operations of the write-ahead log (src/wal) in order, on a separate
+ * thread.
  *
- *     loop                                   thread
- *     wal_thread_push() ... _kick()  ──────► pwrite, fdatasync, ...
- *     wal_thread_take()              ◄────── notify(), once for all that is done by then
+ *      event loop                             thread
+ *      wal_thread_push() ... _kick()  ──────► pwrite, fdatasync, ...
+ *      wal_thread_take()              ◄────── notify()
  *
- * The two share two vectors under one lock and nothing else.  A write whose sync follows is
- * reported together with it: nobody can use the one without the other, and one wake-up of
- * the loop is spared on the path that every write waits for.
+ * The loop and the thread share only two arrays, under one lock. A write that is followed
+ * by a sync is reported together with that sync. The write alone is of no use to the
+ * core, and this saves one wake-up of the loop in the latency of every write.
  *
- * A few KB that nobody syncs are in the system's cache before a thread has woken up.  So the loop
- * writes them itself while the thread has nothing to do, as long as that takes no time.
+ * Writing a few KB to the page cache takes less time than waking a thread. The loop
+ * therefore performs small writes without a sync itself, as long as the thread is idle
+ * and such writes stay fast.
  *
- * Errors   an errno per operation; nothing is tried again but what a signal interrupted.  A
- *          CREATE that fails leaves no file behind
- * Limits   none of its own: src/wal has at most one batch under way, and reads are bounded
- */
+ * Each operation reports its own errno. A failed WAL_OP_CREATE leaves no file behind. The
+ * queues need no limit, because src/wal has at most one batch in progress and limits its
+ * reads. */
 #pragma once
 
 #include <stddef.h>
@@ -33,17 +33,25 @@ struct wal_thread_done {
     uint64_t took_ns;
 };
 
-/* `notify` is called on the thread.  One whose work `can_wait` gives way to the loop.  NULL: no thread
- * could be made, errno says why. */
+/* Starts a thread for the WAL directory `dir`. The thread calls `notify` when it has
+ * results. If `can_wait` is set, the thread runs at a lower priority than the loop.
+ * Returns NULL and sets errno if the thread cannot be created. */
 struct wal_thread *wal_thread_start(const char *dir, bool can_wait,
                                     void (*notify)(void *ctx), void *ctx);
-void wal_thread_push(struct wal_thread *t, const struct wal_op *op); /* copied */
-void wal_thread_kick(struct wal_thread *t); /* hands over all that was pushed */
-/* Whether all that was pushed is better performed by the caller. */
+/* Adds a copy of an operation to the pending batch. The thread does not see it until
+ * wal_thread_kick(). */
+void wal_thread_push(struct wal_thread *t, const struct wal_op *op);
+/* Passes the pending batch to the thread. */
+void wal_thread_kick(struct wal_thread *t);
+/* Returns whether the caller should perform the pending batch itself: the batch has only
+ * small writes, and the thread is idle. */
 bool wal_thread_is_short(struct wal_thread *t);
-void wal_thread_perform(struct wal_thread *t); /* only then; no notify() follows */
-/* The operations done since the last call; good until the next one. */
+/* Performs the pending batch on the calling thread, without calling `notify`. Allowed
+ * only if wal_thread_is_short() has returned true. */
+void wal_thread_perform(struct wal_thread *t);
+/* Sets *done to the operations that finished since the last call, and returns their
+ * number. The array is valid until the next call. */
 size_t wal_thread_take(struct wal_thread *t, const struct wal_thread_done **done);
-/* Performs what was handed over, ends the thread.  Operations that are done by then are
- * not reported. */
+/* Performs the remaining operations without reporting their results, then ends and frees
+ * the thread. */
 void wal_thread_stop(struct wal_thread *t);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Manages the TCP connections of clients and peers: accepting, reading, writing and
+ * closing. The functions are declared in host/loop_state.h. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,14 +17,18 @@ enum {
     KEEPALIVE_S = 60,
     SWEEP_MS = 100,
     ADDRESS_TEXT = INET6_ADDRSTRLEN + 10,
-    PEERS_MAX = 640, /* accepted: members, and at once as many as the server will close */
+    /* Maximum number of incoming peer connections. This allows for all cluster members,
+     * plus connections that the core is about to close. */
+    PEERS_MAX = 640,
     SLICE_BYTES = 16 << 10,
-    ITERATION_BYTES = 128 << 10, /* of requests */
+    ITERATION_BYTES = 128 << 10, /* Target for the request bytes read in one iteration. */
     EVENTS_MIN = 4,
-    READS_MAX = 32, /* of one connection, before others have their turn */
+    /* Maximum number of consecutive reads from one connection, so that other connections
+     * are not starved. */
+    READS_MAX = 32,
 };
 
-/* ---- those with a deadline ---- */
+/* ---- timeouts ---- */
 
 void conn_set_deadline(struct host_conn *c, uint64_t ms)
 {
@@ -47,7 +53,8 @@ void conn_clear_deadline(struct host_conn *c)
     if (c->loop->timed == NULL) uv_timer_stop(&c->loop->sweep);
 }
 
-/* They are few: dials under way and closes that wait for their last bytes. */
+/* A linear scan is enough, because only dialing and lingering connections have a
+ * timeout. */
 void conn_on_sweep(uv_timer_t *timer)
 {
     struct loop *loop = timer->data;
@@ -63,7 +70,7 @@ void conn_on_sweep(uv_timer_t *timer)
     }
 }
 
-/* ---- making and ending ---- */
+/* ---- creating and closing ---- */
 
 static bool is_accepted_peer(const struct host_conn *c)
 {
@@ -89,7 +96,7 @@ struct host_conn *conn_new(struct loop *loop, struct conn_id id, bool is_client)
     return c;
 }
 
-/* libuv still holds the memory until the handle is closed and the name is resolved. */
+/* libuv uses the memory until the handle is closed and the name lookup has finished. */
 void conn_free_if_done(struct host_conn *c)
 {
     if (!c->handle_closed || c->resolving) return;
@@ -144,8 +151,8 @@ void conn_lost(struct host_conn *c, const char *why)
 
 /* ---- reading ----
  *
- * libuv has the sockets, and writes the bytes that they do not take at once.  They are read
- * by the loop, all that can be together. */
+ * libuv owns the sockets, and writes the output that a socket does not accept
+ * immediately. The loop does the reads itself, so that it can batch them. */
 
 static uint8_t *space_of(struct host_conn *c, size_t *room)
 {
@@ -163,7 +170,8 @@ static bool report_data(struct host_conn *c, size_t len)
     return true;
 }
 
-/* False: nothing more is to be read now. */
+/* Returns whether a read delivered data. Closes the connection at the end of the stream
+ * or on an error other than EAGAIN. */
 static bool check_received(struct host_conn *c, ssize_t done)
 {
     if (done > 0) return true;
@@ -172,7 +180,7 @@ static bool check_received(struct host_conn *c, ssize_t done)
     return false;
 }
 
-/* Straight into the server's memory, as long as there is more than it has room for. */
+/* Reads directly into the core's buffer, and repeats while each read fills the buffer. */
 static void read_on(struct host_conn *c)
 {
     for (int i = 0; i < READS_MAX; i++) {
@@ -201,10 +209,12 @@ static void take_slice(struct host_conn *c, const struct socket_batch_part *part
         from += room;
         left -= room;
     }
-    if (part->done == (ssize_t)part->len) read_on(c); /* there may be more */
+    /* The slice was full, so more data may be waiting. */
+    if (part->done == (ssize_t)part->len) read_on(c);
 }
 
-/* A turn takes so much that what it works on stays in the processor's caches until its end. */
+/* Limits the number of connections that the next iteration reads, so that the data of one
+ * iteration stays in the CPU caches. */
 static void limit_next_iteration(struct loop *loop, const struct socket_batch_part *parts,
                                  uint32_t n)
 {
@@ -278,7 +288,8 @@ void conns_free(struct loop *loop)
 
 /* ---- writing ---- */
 
-/* Reported once the actions of the turn are performed: its end is an event. */
+/* The failure is an event for the core, so it must wait until all actions are
+ * performed. */
 void conn_fail_later(struct host_conn *c, int error)
 {
     struct loop *loop = c->loop;
@@ -332,7 +343,8 @@ static void write_copy(struct host_conn *c, struct bytes bytes)
     conn_fail_later(c, error);
 }
 
-/* server_sent() is told how much was taken, after the turn's last action. */
+/* Records how many bytes of a send were taken. server_sent() receives the number after
+ * the last action of the iteration. */
 static void note_sent(struct loop *loop, struct conn_id conn, size_t taken)
 {
     if (loop->n_sent == loop->sent_cap) {
@@ -343,7 +355,8 @@ static void note_sent(struct loop *loop, struct conn_id conn, size_t taken)
     loop->sent[loop->n_sent++] = (struct sent){conn, taken};
 }
 
-/* Of what the socket did not take, a bounded copy waits in libuv. */
+/* Handles the result of a send. Up to SEND_COPY_MAX of the bytes that the socket did not
+ * accept are copied and queued in libuv. */
 static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
 {
     size_t taken = done > 0 ? (size_t)done : 0;
@@ -356,7 +369,8 @@ static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
         write_copy(c, (struct bytes){bytes.at + taken, copied});
         taken += copied;
     }
-    /* Bytes for a broken connection are gone; its end is told right after. */
+    /* Discard the output of a broken connection. The core learns of the failure right
+     * afterwards. */
     if (c->failed) taken = bytes.len;
     c->unsent = (struct bytes){bytes.at + taken, bytes.len - taken};
     if (c->unsent.len > 0) c->owes_writable = true;
@@ -378,7 +392,8 @@ static void sending_end(struct loop *loop, struct sending *s)
     s->n = 0;
 }
 
-/* The server gives a connection nothing more before it was told what became of the last. */
+/* Each connection has at most one send per iteration, because the core waits for
+ * server_sent() before it sends again. */
 void conns_send(struct loop *loop, const struct server_actions *actions)
 {
     struct sending s;
@@ -402,7 +417,8 @@ void conns_send(struct loop *loop, const struct server_actions *actions)
     if (s.n > 0) sending_end(loop, &s);
 }
 
-/* The last bytes of a connection: it is closed when they are written. */
+/* A copy of a connection's last output. The connection is closed once the copy is
+ * written. */
 struct tail {
     uv_write_t write;
     struct host_conn *conn;
@@ -414,7 +430,7 @@ static void on_tail_written(uv_write_t *req, int status)
     struct tail *tail = req->data;
     struct host_conn *c = tail->conn;
 
-    (void)status; /* written or not, this was the last */
+    (void)status; /* The connection is closed whether or not the write succeeded. */
     free(tail);
     conn_close(c);
 }
@@ -433,8 +449,8 @@ static void write_tail(struct host_conn *c, struct bytes bytes)
     if (!c->has_tail) free(tail);
 }
 
-/* A SEND of the same turn may have left bytes behind: they are in nobody's hands once the
- * server has let go, so they are copied whole. */
+/* A send in the same iteration may have left bytes unsent. The core frees them when it
+ * closes the connection, so all of them are copied here. */
 void conn_give_up(struct host_conn *c)
 {
     if (c->state != CONN_OPEN || c->failed) {
@@ -452,7 +468,7 @@ void conn_give_up(struct host_conn *c)
     conn_set_deadline(c, LINGER_TIMEOUT_MS);
 }
 
-/* ---- new ones ---- */
+/* ---- new connections ---- */
 
 static void peer_address(const uv_tcp_t *tcp, char text[ADDRESS_TEXT])
 {
@@ -480,7 +496,7 @@ void conn_opened(struct host_conn *c, bool dialed)
     c->state = CONN_OPEN;
     check(uv_fileno((uv_handle_t *)&c->tcp, &c->fd) == 0);
     conn_clear_deadline(c);
-    /* Neither can fail on a socket that is connected, and neither matters if it does. */
+    /* These calls cannot fail on a connected socket, and a failure would be harmless. */
     uv_tcp_nodelay(&c->tcp, 1);
     uv_tcp_keepalive(&c->tcp, 1, KEEPALIVE_S);
     peer_address(&c->tcp, address);
@@ -496,8 +512,9 @@ void conn_opened(struct host_conn *c, bool dialed)
     conn_read(c, true);
 }
 
-/* Out of descriptors, libuv gives up one that it keeps for this, so that a connection can be
- * taken and closed rather than left to be reported again and again. */
+/* Logs a failed accept, at most once a minute. When descriptors run out, libuv uses a
+ * spare descriptor to accept and close the connection, so the same connection is not
+ * reported repeatedly. */
 static void log_accept_error(struct loop *loop, int status)
 {
     const uint64_t now_ns = clock_monotonic_ns();
@@ -514,8 +531,9 @@ static void log_accept_error(struct loop *loop, int status)
                   : "");
 }
 
-/* So many that what the server needs itself, for a new file of the log, is never theirs.  CONFIG SET
- * may have allowed more than the start made sure of. */
+/* Returns how many clients fit without using the descriptors that the server needs for
+ * itself, such as for a new WAL segment. Raises the limit of open files if necessary,
+ * because CONFIG SET may have increased maxclients since startup. */
 static uint32_t clients_most(const struct loop *loop)
 {
     const rlim_t needed = (rlim_t)loop->n_clients + 1 + FDS_RESERVED;
@@ -533,7 +551,8 @@ static uint32_t clients_most(const struct loop *loop)
                : (uint32_t)(limit.rlim_cur - FDS_RESERVED);
 }
 
-/* False: it is told so, and closed. */
+/* Returns whether there is a descriptor for another client. If not, the caller sends an
+ * error and closes the connection. */
 static bool takes_client(struct loop *loop)
 {
     const uint32_t most = clients_most(loop);

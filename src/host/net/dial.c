@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Dialing: the name is resolved, its addresses are tried one after the other.  Each has its part
- * of DIAL_TIMEOUT_MS (conn_on_sweep): one that leads nowhere must not keep the others from being
- * tried. */
+/* Opens outgoing connections to peers. The host name is resolved, and its addresses are
+ * tried in order. Each address gets an equal share of DIAL_TIMEOUT_MS, so that an
+ * unreachable address does not use up the time for the others. */
 #include <string.h>
 
 #include "host/loop_state.h"
@@ -14,8 +14,9 @@ void dial_end(struct host_conn *c)
     if (c->resolving) uv_cancel((uv_req_t *)&c->resolve);
 }
 
-/* A socket that has failed to connect cannot try again: it is closed, and a new one goes on
- * with the next address. */
+/* Moves on to the next address after a failed connect, or reports the failure if no
+ * address is left. A socket cannot be reused after a failed connect, so it is closed and
+ * replaced. */
 static void try_another(struct host_conn *c, int error)
 {
     c->error = error;
@@ -90,7 +91,7 @@ void dial_begin(struct host_conn *c, const char *address)
     char port[8];
 
     conn_set_deadline(c, DIAL_TIMEOUT_MS);
-    /* The address came from another server's word: outside data. */
+    /* The address came from another server, so it may be invalid. */
     if (!endpoint_parse(bytes_of_str(address), &to)) {
         conn_fail_later(c, UV_EINVAL);
         return;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Listening: a name may have several addresses, and clients may try any of them first. */
+/* Opens the listening sockets. The server listens on every local address of its host
+ * name, because clients may try any of them first. */
 #include <stdio.h>
 #include <string.h>
 
@@ -7,8 +8,9 @@
 
 enum { BACKLOG = 1024 };
 
-/* Of all the addresses of a name this machine need have only one: it may be without IPv6, or the
- * name may lead others here by an address that is translated. */
+/* Returns whether a bind error only means that the address does not belong to this
+ * machine. One usable address is enough: the machine may lack IPv6, or the name may also
+ * resolve to a NAT address. */
 static bool is_not_here(int error)
 {
     return error == UV_EADDRNOTAVAIL || error == UV_EAFNOSUPPORT || error == UV_EINVAL;
@@ -27,7 +29,8 @@ static bool is_bound(const struct listeners *l, const struct sockaddr *at, sockl
     return false;
 }
 
-/* A taken port shows only when a socket listens on it, or on asking for its address. */
+/* Binds one address, and returns 0 or a libuv error. libuv reports a port that is in use
+ * only on listen or getsockname, so getsockname is called here. */
 static int bind_one(struct listeners *l, struct loop *loop, const struct addrinfo *to)
 {
     struct sockaddr_storage at;
@@ -44,7 +47,8 @@ static int bind_one(struct listeners *l, struct loop *loop, const struct addrinf
     return error;
 }
 
-/* How many were bound; what can't be had here is left out. */
+/* Binds every address of `host` that belongs to this machine, and adds their number to
+ * *bound. Returns 0 or a libuv error. */
 static int bind_host(struct listeners *l, struct loop *loop, const char *host,
                      uint32_t *bound)
 {
@@ -75,7 +79,7 @@ static int bind_host(struct listeners *l, struct loop *loop, const char *host,
 
 static int bind_all(struct listeners *l, struct loop *loop)
 {
-    /* /etc/hosts differs from system to system in what it says of this name. */
+    /* Use fixed addresses for "localhost", because /etc/hosts differs between systems. */
     static const char *const local[] = {"127.0.0.1", "::1"};
     const bool is_local = bytes_equal_nocase(bytes_of_str(l->endpoint.host), "localhost");
     uint32_t bound = 0;
@@ -115,7 +119,8 @@ bool listeners_bind(struct listeners *l, struct loop *loop,
     return error == 0 || say_why(l, error, why);
 }
 
-/* "localhost:6379 (127.0.0.1, ::1)": a name, and what it is here. */
+/* Formats the endpoint and the addresses bound for it, such as "localhost:6379
+ * (127.0.0.1, ::1)". */
 static void tell_where(const struct listeners *l, char text[LOOP_ERROR_MAX])
 {
     size_t len;

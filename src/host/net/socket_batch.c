@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Batches socket reads and writes with io_uring. See socket_batch.h. */
 #include "host/net/socket_batch.h"
 
 #include <errno.h>
@@ -10,7 +11,7 @@
 #include "host/net/uring_probe.h"
 #include "host/os/allocation.h"
 
-/* Fewer are made one by one: the ring has a price of its own. */
+/* Smaller batches use plain system calls, because the ring has its own overhead. */
 enum { RING_MIN = 2 };
 
 struct socket_batch {
@@ -51,7 +52,8 @@ static void one_by_one(struct socket_batch_part *parts, uint32_t n, bool receive
     }
 }
 
-/* With MSG_DONTWAIT each is done before the call returns, in the order in which they were given. */
+/* Performs the transfers through io_uring. With MSG_DONTWAIT, they all complete in order
+ * before the system call returns. */
 static void by_ring(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n,
                     bool receive)
 {

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* burst - receives from many sockets, or sends to them, by one call of the system.
+/* Receives from or sends to many sockets with one system call.
  *
- * Where hundreds of clients send little each, calls of the system are most of what a request costs.
- * io_uring takes them all at once; where there is none (an older kernel, a container that forbids it)
- * they are made one by one, to the same effect.  Nothing here waits: bytes that a socket
- * does not take or give at once are left to the caller.
- */
+ * When hundreds of clients each send small requests, system calls are most of the cost of
+ * a request. io_uring submits them all together. Without io_uring (on an old kernel, or
+ * in a container that forbids it) the calls are made one by one, with the same results.
+ * No function here blocks. The caller must handle the bytes that a socket cannot transfer
+ * immediately. */
 #pragma once
 
 #include <stdbool.h>
@@ -13,23 +13,28 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-enum { SOCKET_BATCH_MAX = 128 }; /* parts of one call */
+enum { SOCKET_BATCH_MAX = 128 }; /* Maximum number of transfers in one call. */
 
 struct socket_batch_part {
     int fd;
-    uint8_t *at; /* not written to when sending */
+    uint8_t *at; /* The buffer. A send does not modify it. */
     size_t len;
-    /* Bytes; 0: the other side has closed; -errno, of which -EAGAIN is: not now. */
+    /* The result: the number of bytes transferred, 0 if the other side has closed, or
+     * -errno. -EAGAIN means that the socket is not ready. */
     ssize_t done;
 };
 
 struct socket_batch;
 
-struct socket_batch *socket_batch_new(void); /* one thread's */
+/* Creates a batch object, which only one thread may use. */
+struct socket_batch *socket_batch_new(void);
 /* Returns false if each transfer takes a system call of its own. */
 bool socket_batch_uses_io_uring(const struct socket_batch *b);
+/* Frees a batch object. */
 void socket_batch_free(struct socket_batch *b);
+/* Receives into each of the `n` parts, and sets their `done` fields. */
 void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts,
                           uint32_t n);
+/* Sends each of the `n` parts, and sets their `done` fields. */
 void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts,
                        uint32_t n);

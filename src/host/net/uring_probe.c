@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* uring_probe - tests whether this process can use io_uring; see uring_probe.h. */
+/* Tests whether this process can use io_uring. See uring_probe.h. */
 #include "host/net/uring_probe.h"
 
 #include <errno.h>

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Reads the system clocks with clock_gettime(). See clock.h. */
 #include "host/os/clock.h"
 
 #include <time.h>
 
-/* It goes on while the machine sleeps: leases run out then, and deadlines pass. */
+/* CLOCK_BOOTTIME keeps running while the machine is suspended, so leases and timeouts
+ * expire during a suspend. */
 uint64_t clock_monotonic_ns(void)
 {
     struct timespec t;

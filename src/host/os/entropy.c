@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Reads random numbers and the boot id from the kernel. See entropy.h. */
 #include "host/os/entropy.h"
 
 #include <errno.h>
@@ -8,7 +9,8 @@
 #include <string.h>
 #include <sys/random.h>
 
-/* Eight bytes come whole or not at all (getrandom(2)); only an early signal can interrupt. */
+/* getrandom(2) never returns part of such a small request. A signal can interrupt it only
+ * early after boot. */
 uint64_t entropy_u64(void)
 {
     uint64_t v;
@@ -21,7 +23,8 @@ uint64_t entropy_u64(void)
     }
 }
 
-/* The same digits for each boot are no id: some sandboxes show zeros. */
+/* Returns whether the text is a real boot id. Some sandboxes show only zeros, which are
+ * the same after every boot. */
 static bool tells_boots_apart(const char *text)
 {
     return strspn(text, "0123456789abcdefABCDEF-\n") == strlen(text) &&
@@ -42,7 +45,7 @@ uint64_t entropy_boot_at(const char *path)
     return v;
 }
 
-/* proc(5): a random UUID that is made at each boot. */
+/* The kernel generates this random UUID at each boot; see proc(5). */
 uint64_t entropy_boot(void)
 {
     return entropy_boot_at("/proc/sys/kernel/random/boot_id");

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Reports a failed check and aborts the process. See fatal.h. */
 #include "host/os/fatal.h"
 
 #include <inttypes.h>
@@ -6,8 +7,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* The one writable global of the program: a failed check has no argument through which the
- * ring could reach it. */
+/* The registered trace. It must be a global, because check_failed() has no argument that
+ * could carry it. */
 static const struct trace *_Atomic lent;
 
 void fatal_lend_trace(const struct trace *trace)
@@ -15,8 +16,8 @@ void fatal_lend_trace(const struct trace *trace)
     atomic_store(&lent, trace);
 }
 
-/* Another thread may fail while the loop writes a note: a line may then be wrong, and that
- * is all. */
+/* Another thread may fail a check while the loop is writing to the trace. At worst, one
+ * printed line is then wrong. */
 _Noreturn void check_failed(const char *what, const char *file, int line)
 {
     const struct trace *t = atomic_exchange(&lent, NULL);

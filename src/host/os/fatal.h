@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* fatal - the real world's check_failed(): where, what the loop did last, abort.
+/* Implements check_failed() for the real server. It prints the failed check and the
+ * latest events of the event loop, and then aborts.
  *
- * The loop notes each event that it hands to the server in a small ring, at the price of
- * three stores, and lends the ring to fatal for as long as it runs.
- */
+ * The loop records each event that it passes to the core in a small ring buffer, the
+ * trace. That costs three stores per event. */
 #pragma once
 
 #include <stdint.h>
@@ -13,8 +13,10 @@
 enum { TRACE_NOTES = 128 };
 
 struct trace_note {
-    const char *what; /* a literal */
-    uint64_t a, b;    /* what it was about: a connection, an op; a length, an error */
+    const char *what; /* Name of the event. Must be a string literal. */
+    /* Details of the event, such as a connection id and a length, or an operation id and
+     * an errno. */
+    uint64_t a, b;
 };
 
 struct trace {
@@ -22,10 +24,12 @@ struct trace {
     uint64_t count;
 };
 
+/* Records an event, overwriting the oldest if the ring is full. */
 static inline void trace_put(struct trace *t, const char *what, uint64_t a, uint64_t b)
 {
     t->notes[t->count++ % TRACE_NOTES] = (struct trace_note){what, a, b};
 }
 
-/* NULL takes it back.  One loop a process. */
+/* Registers the trace that a failed check prints, or unregisters it if `trace` is NULL. A
+ * process has at most one registered trace. */
 void fatal_lend_trace(const struct trace *trace);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Formats and writes the lines of the server log. See log.h. */
 #include "host/os/log.h"
 
 #include <errno.h>
@@ -47,7 +48,7 @@ void log_line(const struct log *log, enum server_log_level level, const char *te
 
     if (level < log->level) return;
     const size_t len = log_format(line, clock_wall(), level, text);
-    /* Nobody can be told that the log itself cannot be written. */
+    /* Write errors are ignored, because there is nowhere to report them. */
     while (write(log->fd, line, len) < 0 && errno == EINTR)
         continue;
 }

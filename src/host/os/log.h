@@ -1,27 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* log - lines for the operator:  2026-01-02T03:04:05.678Z info  text
+/* Writes the server log, in lines of this form:
  *
- * One write(2) a line, so that lines of several processes on one descriptor do not mix.
- * Control characters of the text (peers and clients may have a say in it) become '?'.
- * Only the loop's thread logs.
- */
+ *      2026-01-02T03:04:05.678Z info  text
+ *
+ * Each line is one write(2), so that the lines of processes that share a descriptor do
+ * not interleave. Control characters are replaced with '?', because the text may come
+ * from clients or peers. Only the event loop's thread may log. */
 #pragma once
 
 #include "base/bytes.h"
 #include "base/ids.h"
 #include "server/server.h"
 
-enum { LOG_LINE_MAX = 2048 }; /* longer lines are cut */
+enum { LOG_LINE_MAX = 2048 }; /* Longer lines are truncated. */
 
 struct log {
     int fd;
     enum server_log_level level;
 };
 
+/* Returns the name of a level: "debug", "info", "warn" or "error". */
 const char *log_level_name(enum server_log_level level);
+/* Writes one line, unless `level` is below the log's level. */
 void log_line(const struct log *log, enum server_log_level level, const char *text);
+/* Formats a line like printf(), and writes it like log_line(). */
 void log_linef(const struct log *log, enum server_log_level level, const char *format,
                ...) PRINTF_LIKE(3, 4);
-/* The line with its end, without a terminator; its length.  For log_line() and its test. */
+/* Formats a log line, with a newline but no terminating zero, and returns its length.
+ * Public only for tests. */
 size_t log_format(char line[LOG_LINE_MAX], struct wall at, enum server_log_level level,
                   const char *text);

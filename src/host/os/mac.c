@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Computes HMAC-SHA256 with OpenSSL. See mac.h. */
 #include "host/os/mac.h"
 
 #include <openssl/evp.h>
@@ -10,8 +11,8 @@ void mac_sha256(struct bytes secret, struct bytes message, uint8_t out[MAC_BYTES
     unsigned len = 0;
 
     check(secret.len <= INT32_MAX);
-    /* A key of no bytes must still be given as a pointer: NULL means "the key of the last
-     * call" to OpenSSL. */
+    /* An empty key still needs a non-NULL pointer, because OpenSSL takes NULL to mean the
+     * key of the previous call. */
     const void *key = secret.len > 0 ? secret.at : none;
     check(HMAC(EVP_sha256(), key, (int)secret.len, message.at, message.len, out, &len) !=
           NULL);

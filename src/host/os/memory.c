@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The allocator of the real server. Three kinds of request get special handling: huge
+ * pages (MEM_HUGE bytes), parts of huge pages (MEM_PART bytes), and small blocks. All
+ * other sizes go directly to malloc(). */
 #include "host/os/memory.h"
 
 #include <malloc.h>
@@ -15,15 +18,18 @@
 
 enum {
     ADVISE_BYTES = 8 << 20,
-    MAPPED_BYTES = 128 << 10, /* from here on each is mapped by itself */
+    /* malloc() gives a block of at least this size its own mmap(). */
+    MAPPED_BYTES = 128 << 10,
     PAGES_READY = 3,
-    SMALL_PAGE = 4 << 10,  /* the smallest page size of any system */
-    HEAP_SLACK = 16 << 20, /* free at its end, before it is given back */
+    SMALL_PAGE = 4 << 10, /* The smallest page size of any system. */
+    /* Free bytes that malloc() keeps at the top of the heap before it returns memory to
+     * the kernel. */
+    HEAP_SLACK = 16 << 20,
 };
 
-/* The first touch of hundreds of MB in pages of 4 KB takes longer than the copy itself.  The
- * kernel need not follow the advice.  It is for all of what was mapped for this piece: one that is
- * advised in part can't be moved without a copy when it grows. */
+/* Asks the kernel to use huge pages for a block. Faulting in hundreds of MB in 4 KB pages
+ * takes longer than copying the data. The advice covers the block's whole mapping,
+ * because a partly advised mapping cannot grow without being copied. */
 static void advise(void *at, size_t size)
 {
     const uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
@@ -33,10 +39,11 @@ static void advise(void *at, size_t size)
     madvise((void *)from, upto - from, MADV_HUGEPAGE);
 }
 
-/* ---- large pages ----
+/* ---- huge pages ----
  *
- * The first touch of one takes milliseconds on some machines, which the loop must not: a thread has
- * some ready as soon as the first is asked for. */
+ * The first touch of a huge page takes milliseconds on some machines, which would stall
+ * the event loop. A background thread, started by the first request, therefore keeps a
+ * few touched pages ready. */
 
 static struct {
     pthread_mutex_t lock;
@@ -60,7 +67,9 @@ static void *pages_prepare(void *arg)
     priority_lower();
     for (;;) {
         uint8_t *page = page_new();
-        if (page == NULL) return NULL; /* whoever needs one next is told */
+        /* The next page_take() that finds no page allocates one itself, and fails
+         * there. */
+        if (page == NULL) return NULL;
         for (size_t at = 0; at < MEM_HUGE; at += SMALL_PAGE)
             page[at] = 0;
         check(pthread_mutex_lock(&pages.lock) == 0);
@@ -87,7 +96,8 @@ static void *page_take(void)
     return page != NULL ? page : page_new();
 }
 
-/* One that has grown to the size of a page need not lie as one. */
+/* Keeps a freed huge page for reuse, and returns whether it did. A block that realloc()
+ * grew to this size may be unaligned, and is then not kept. */
 static bool page_put(void *page)
 {
     if ((uintptr_t)page % MEM_HUGE != 0) return false;
@@ -98,19 +108,19 @@ static bool page_put(void *page)
     return kept;
 }
 
-/* ---- parts of large pages ---- */
+/* ---- parts of huge pages ---- */
 
 enum { PARTS = 32, PARTS_AT = MEM_HUGE - PARTS * MEM_PART };
 
-struct parted { /* the beginning of a page */
+struct parted { /* The header at the start of a huge page that is divided into parts. */
     struct parted *next, *prev;
-    uint32_t free; /* a bit for each part */
+    uint32_t free; /* Bitmap of the free parts. */
 };
 static_assert(sizeof(struct parted) <= PARTS_AT, "the parts leave room for it");
 
 static struct {
     pthread_mutex_t lock;
-    struct parted *first; /* of those that have a free part */
+    struct parted *first; /* List of the pages that have a free part. */
 } parts = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 static void parted_add(struct parted *page)
@@ -151,7 +161,8 @@ static void *part_take(void)
     return part;
 }
 
-/* The only page with free parts stays, for the next one to be taken. */
+/* Frees a part. A page whose parts are all free is released, unless it is the only page
+ * with free parts. */
 static void part_put(uint8_t *part)
 {
     const size_t at = (uintptr_t)part % MEM_HUGE;
@@ -167,10 +178,11 @@ static void part_put(uint8_t *part)
     if (goes && !page_put(page)) free(page);
 }
 
-/* ---- small pieces ----
+/* ---- small blocks ----
  *
- * A command takes some buffers and frees them again, which through malloc() is a tenth of its time.  So each thread
- * keeps a few of each size; but not where a sanitizer is to see them go. */
+ * Each command allocates and frees several buffers, which would take a tenth of its time
+ * with malloc(). Each thread therefore caches a few free blocks of each size. Builds with
+ * SENNIT_CHECK_SLOW have no cache, so that sanitizers see every free. */
 
 enum { SMALL_BYTES = 2048, SMALL_STEP = 16, SMALL_SIZES = SMALL_BYTES / SMALL_STEP + 1 };
 #ifdef SENNIT_CHECK_SLOW
@@ -180,11 +192,12 @@ enum { SMALL_KEPT = 32 };
 #endif
 
 static _Thread_local struct small {
-    void *first; /* each begins with the next one's address */
+    void *first; /* Free list. Each block starts with the address of the next. */
     int n;
 } smalls[SMALL_SIZES];
 
-/* The sizes of glibc's own pieces are 8 more than a multiple of 16, so no byte is wasted. */
+/* Returns the free list for a size. The size classes match glibc's block sizes (a
+ * multiple of 16, plus 8), so rounding up wastes no memory. */
 static struct small *small_of(size_t size)
 {
     return &smalls[(size + 7) / SMALL_STEP];
@@ -215,7 +228,7 @@ static void small_put(void *piece, size_t size)
     s->n++;
 }
 
-/* ---- all of it ---- */
+/* ---- the allocator ---- */
 
 static void give_back(void *old, size_t size)
 {
@@ -234,7 +247,8 @@ static void *allocate(size_t size)
     return size == MEM_HUGE ? page_take() : malloc(size);
 }
 
-/* To a part or from one, and to what is small. */
+/* Resizes a block by allocating and copying. This replaces realloc() if the old or new
+ * block is a part of a huge page, or if the new block is small. */
 static void *move(void *old, size_t size_old, size_t size_new)
 {
     void *fresh = allocate(size_new);
@@ -275,8 +289,9 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
     return NULL;
 }
 
-/* glibc would raise the size from which it maps as soon as such a piece is freed, and then keep
- * what tables give back, for it lies between others. */
+/* Setting the mmap threshold turns off glibc's automatic tuning. Otherwise glibc would
+ * raise the threshold after the first large free, and freed memtables would stay trapped
+ * in the heap between other blocks. */
 struct mem memory_new(size_t limit)
 {
     (void)mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES);

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* memory - struct mem on top of malloc.  When the machine has no memory left the process
- * ends with a line that says so: a store that goes on without memory promises nothing. */
+/* Implements struct mem on top of malloc(). If an allocation fails, the process exits
+ * with a message, because the server could not keep its guarantees without the memory. */
 #pragma once
 
 #include "base/mem.h"
 
-struct mem memory_new(size_t limit); /* 0: none */
+/* Returns an allocator with a limit of `limit` bytes. 0 means unlimited. */
+struct mem memory_new(size_t limit);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Sets the nice value of background threads. See priority.h. */
 #include "host/os/priority.h"
 
 #include <sys/resource.h>
@@ -6,7 +7,8 @@
 
 enum { NICE = 5 };
 
-/* On Linux this is a property of the thread.  That it fails would change nothing but latencies. */
+/* On Linux the nice value is per thread. A failure is ignored, because it affects only
+ * latency. */
 void priority_lower(void)
 {
     (void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICE);

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* priority - which threads wait for which when there are fewer processors than work. */
+/* Lowers the scheduling priority of background threads, so that the event loop runs first
+ * when CPUs are scarce. */
 #pragma once
 
-/* From now on the calling thread gives way to the loop, and still gets a quarter of a processor that
- * both want: a checkpoint has to keep up with the writes. */
+/* Lowers the priority of the calling thread. The thread still gets about a quarter of a
+ * CPU that it shares with the loop, because checkpoints must keep up with writes. */
 void priority_lower(void);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* stall_log - decides which slow event loop iterations are logged; see stall_log.h. */
+/* Decides which slow event loop iterations are logged. See stall_log.h. */
 #include "host/os/stall_log.h"
 
 #include "base/ids.h"

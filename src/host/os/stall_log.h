@@ -15,13 +15,14 @@ struct stall {
     uint64_t took_ns;
     const char *step; /* the slowest step of the iteration; a string literal */
     uint64_t step_ns;
-    uint32_t count; /* of the stalls that a log line stands for */
+    uint32_t count; /* Number of stalls that the log line stands for. */
 };
 
 struct stall_log {
-    uint64_t quiet_until_ns; /* one minute after the last line */
-    uint64_t logged_ns;      /* the duration of the stall in that line */
-    struct stall worst;      /* of the stalls since that line; count 0: none */
+    uint64_t quiet_until_ns; /* One minute after the last log line. */
+    uint64_t logged_ns;      /* Duration of the stall that was logged last. */
+    /* The worst stall since the last log line. Its `count` is 0 if there was none. */
+    struct stall worst;
 };
 
 /* Records an iteration.  An iteration shorter than 10 ms is ignored. */

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Times event loop iterations and their steps. See stopwatch.h. */
 #include "host/os/stopwatch.h"
 
 #include <stddef.h>

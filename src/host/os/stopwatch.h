@@ -1,24 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* stopwatch - how long the turns of a loop take, and what it was that took it.
+/* Measures the duration of an event loop iteration, and finds its slowest step.
  *
- *     stopwatch_step(&w, "data", now)   begins with each thing that the loop does
- *     stopwatch_end(&w, now)            how long the turn took; w.slowest, w.slowest_ns: the longest step
- *
- * Times of steps are told by a clock that is read for next to nothing and shows some milliseconds at once. */
+ * Steps are timed with the coarse clock, which is very cheap to read but has a resolution
+ * of a few milliseconds. */
 #pragma once
 
 #include <stdbool.h>
 #include <stdint.h>
 
 struct stopwatch {
-    bool runs; /* a turn does */
+    bool runs; /* An iteration is being timed. */
     uint64_t begun_ns;
-    const char *step; /* a literal; likewise `slowest` */
+    const char *step; /* Name of the current step. Step names are string literals. */
     uint64_t step_ns;
     const char *slowest;
     uint64_t slowest_ns;
 };
 
-void stopwatch_begin(struct stopwatch *w, uint64_t now_ns); /* unless it was */
+/* Starts timing an iteration, unless one is already being timed. */
+void stopwatch_begin(struct stopwatch *w, uint64_t now_ns);
+/* Ends the current step, and starts a step named `what`. */
 void stopwatch_step(struct stopwatch *w, const char *what, uint64_t coarse_ns);
+/* Ends the iteration and returns its duration. `slowest` and `slowest_ns` then describe
+ * its longest step. */
 uint64_t stopwatch_end(struct stopwatch *w, uint64_t now_ns, uint64_t coarse_ns);

@@ -39,8 +39,8 @@ struct force {
 
 /* ---- each server: fences, reports, decrees ---- */
 
-static void carry_out(struct server *s, struct group_state *gs,
-                      const struct meta_shard *shard)
+static void begin_epoch(struct server *s, struct group_state *gs,
+                        const struct meta_shard *shard)
 {
     struct raft_config config = {.version = shard->version, .n_voters = 1};
 
@@ -75,7 +75,7 @@ static bool look_at(struct server *s, const struct meta_shard *shard,
     if (!info.state_durable || !raft_may_begin(shard_raft(gs->shard), shard->epoch))
         return false;
     if (shard->decree == DECREE_NAMED && shard->named.v == s->identity.server.v)
-        carry_out(s, gs, shard);
+        begin_epoch(s, gs, shard);
     if (shard->decree != DECREE_FENCED) return false;
     *row = (struct meta_command_row){.group = shard->group,
                                      .epoch = shard->epoch |

@@ -63,7 +63,7 @@ static void tombstone_free(struct server *s, struct kv_job *job)
     mem_free(s->mem, j, sizeof *j);
 }
 
-static void bury(struct server *s, struct group_state *gs)
+static void write_tombstone(struct server *s, struct group_state *gs)
 {
     struct tombstone_job *j = mem_zero(s->mem, sizeof *j);
     j->job = (struct kv_job){
@@ -104,7 +104,7 @@ static void keep_more(struct server *s, struct group_state *gs)
         if (s->removed)
             gs->controller->retiring = RETIRE_KEPT;
         else
-            bury(s, gs);
+            write_tombstone(s, gs);
         return;
     }
     gs->controller->retiring = RETIRE_KEEP;
@@ -167,7 +167,7 @@ static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto
 }
 
 /* With entries of others among them, which were to be passed on. */
-static void keep_untold(struct server *s, struct group_state *gs)
+static void keep_unreplicated(struct server *s, struct group_state *gs)
 {
     const struct raft_info info = shard_status(gs->shard);
     struct log_index told = info.base, end = info.last;
@@ -208,7 +208,7 @@ static void begin(struct server *s, struct group_state *gs,
 {
     if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
     if (target != NULL && meta_has_sites(&s->meta, target))
-        keep_untold(s, gs);
+        keep_unreplicated(s, gs);
     else if (target != NULL)
         keep_unconfirmed(s, gs, target);
     gs->controller->retiring = RETIRE_WAIT;

@@ -213,14 +213,14 @@ static void alter_shards(const struct meta *m, const struct meta_judge *judge,
                          const struct meta_keyspace *old, const struct meta_keyspace *now,
                          struct meta_change *out)
 {
-    const struct place_options wish = place_options_of(&now->policy);
+    const struct place_options options = place_options_of(&now->policy);
     const struct meta_shard *s;
 
     if (!targets_differ(&old->policy, &now->policy)) return;
     struct place place = place_new(m, judge);
     for (uint32_t i = 0; (s = meta_shard_of(m, now->id, i)) != NULL; i++) {
         struct meta_shard next = *s;
-        if (next.decree == DECREE_FENCED || !place_shard(&place, &wish, &next)) {
+        if (next.decree == DECREE_FENCED || !place_shard(&place, &options, &next)) {
             next.version++;
             next.settled = false;
         }

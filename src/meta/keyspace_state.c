@@ -21,7 +21,7 @@
 static void create_shards(const struct meta *m, const struct meta_judge *judge,
                           const struct meta_keyspace *k, struct meta_change *out)
 {
-    const struct place_options wish = place_options_of(&k->policy);
+    const struct place_options options = place_options_of(&k->policy);
     const uint32_t n = k->policy.shards;
     struct place place = place_new(m, judge);
 
@@ -32,7 +32,7 @@ static void create_shards(const struct meta *m, const struct meta_judge *judge,
             .slot_first = (uint16_t)(i * SLOTS / n),
             .slot_last = (uint16_t)((i + 1) * SLOTS / n - 1),
         };
-        check(place_shard(&place, &wish, &s));
+        check(place_shard(&place, &options, &s));
         record_put_shard(out->effects, &s, true);
     }
     place_free(&place);

@@ -185,7 +185,7 @@ static bool has_given_seat(const struct place *p, const struct place_server *s)
     return next != NULL && next->active && next->alive;
 }
 
-static uint32_t voters_wanted(const struct place *p, const struct place_options *wish)
+static uint32_t voters_wanted(const struct place *p, const struct place_options *options)
 {
     uint32_t n = 0, alive = 0;
 
@@ -196,8 +196,9 @@ static uint32_t voters_wanted(const struct place *p, const struct place_options 
         alive += p->servers[i].alive;
     }
     /* One that is silent now would never be given up again, and can come later. */
-    if (wish->sites && p->begins && alive > 0) n = alive;
-    uint32_t voters = place_voters(n, wish->one_voter ? 1 : wish->replicas, wish->sites);
+    if (options->sites && p->begins && alive > 0) n = alive;
+    uint32_t voters = place_voters(n, options->one_voter ? 1 : options->replicas,
+                                   options->sites);
     while (p->begins && alive > 0 && alive <= voters / 2) /* nobody could be elected */
         voters -= 2;
     return voters;
@@ -245,10 +246,11 @@ static bool roles_of(struct place *p, const struct meta_shard *s)
     return all_known;
 }
 
-static void choose(struct place *p, const struct place_options *wish)
+static void choose(struct place *p, const struct place_options *options)
 {
-    const uint32_t voters = voters_wanted(p, wish);
-    uint32_t learners = wish->sites ? 0 : wish->replicas - voters + wish->learners;
+    const uint32_t voters = voters_wanted(p, options);
+    uint32_t learners = options->sites ? 0
+                                       : options->replicas - voters + options->learners;
 
     for (uint32_t i = 0; i < p->n_servers; i++)
         role_set(p, &p->servers[i], ROLE_NONE);
@@ -315,7 +317,7 @@ static void note_old(const struct place *p, const struct meta_shard *before, boo
 }
 
 /* The members that `is` names become the target. */
-static void put_members(struct place *p, const struct place_options *wish,
+static void put_members(struct place *p, const struct place_options *options,
                         struct meta_shard *s)
 {
     struct meta_shard next = *s;
@@ -335,7 +337,7 @@ static void put_members(struct place *p, const struct place_options *wish,
         next.version++;
         next.settled = false;
     }
-    note_old(p, s, wish->accepts, &next);
+    note_old(p, s, options->accepts, &next);
     *s = next;
 }
 
@@ -356,21 +358,22 @@ static void keep_sites(struct place *p)
         if (p->servers[i].was == ROLE_VOTER) role_set(p, &p->servers[i], ROLE_VOTER);
 }
 
-bool place_shard(struct place *p, const struct place_options *wish, struct meta_shard *s)
+bool place_shard(struct place *p, const struct place_options *options,
+                 struct meta_shard *s)
 {
-    if (wish->accepts && s->founder.v != 0 && !s->settled) return false;
+    if (options->accepts && s->founder.v != 0 && !s->settled) return false;
 
     bool changed = !roles_of(p, s);
     uint32_t voters = 0;
 
     p->begins = s->founder.v == 0;
-    p->keep_lost = wish->sites;
-    choose(p, wish);
+    p->keep_lost = options->sites;
+    choose(p, options);
     if (replacing_harms(p)) {
         p->keep_lost = true;
-        choose(p, wish);
+        choose(p, options);
     }
-    if (wish->sites && !(s->settled && site_stays(p, NULL))) keep_sites(p);
+    if (options->sites && !(s->settled && site_stays(p, NULL))) keep_sites(p);
     for (uint32_t i = 0; i < p->n_servers; i++) {
         changed |= p->servers[i].was != p->servers[i].is;
         voters += p->servers[i].is == ROLE_VOTER;
@@ -378,8 +381,8 @@ bool place_shard(struct place *p, const struct place_options *wish, struct meta_
 
     /* Nobody to take over at all: replicas stay where they are. */
     if (!changed || voters == 0 || voters > META_REPLICAS_MAX) return false;
-    put_members(p, wish, s);
-    if (wish->sites || wish->accepts) s->lead.v = 0;
+    put_members(p, options, s);
+    if (options->sites || options->accepts) s->lead.v = 0;
     return true;
 }
 
@@ -407,7 +410,7 @@ static bool is_better(const struct move *a, const struct move *b)
     return a->to->replicas < b->to->replicas;
 }
 
-bool place_improve(struct place *p, const struct place_options *wish,
+bool place_improve(struct place *p, const struct place_options *options,
                    struct meta_shard *s)
 {
     struct move found = {.to = NULL};
@@ -419,9 +422,9 @@ bool place_improve(struct place *p, const struct place_options *wish,
 
     for (uint32_t i = 0; i < p->n_servers; i++) {
         struct place_server *from = &p->servers[i];
-        if (from->is == ROLE_NONE || (from->is == ROLE_VOTER && wish->one_voter))
+        if (from->is == ROLE_NONE || (from->is == ROLE_VOTER && options->one_voter))
             continue;
-        if (wish->sites && !(from->alive && site_stays(p, from))) continue;
+        if (options->sites && !(from->alive && site_stays(p, from))) continue;
         for (uint32_t k = 0; k < p->n_servers; k++) {
             struct place_server *to = &p->servers[k];
             if (!to->active || !to->alive || to->is >= from->is) continue;
@@ -436,7 +439,7 @@ bool place_improve(struct place *p, const struct place_options *wish,
     }
     if (found.to == NULL) return false;
     swap_roles(p, found.from, found.to);
-    put_members(p, wish, s);
+    put_members(p, options, s);
     return true;
 }
 

@@ -72,10 +72,11 @@ void place_free(struct place *p);
 /* Moves the members of `s` to what is wished; true when they changed.  A shard without a
  * founder is a new one: it gets silent voters, too, while they are fewer than the others, and
  * as founder the one of those that are alive that leads the fewest. */
-bool place_shard(struct place *p, const struct place_options *wish, struct meta_shard *s);
+bool place_shard(struct place *p, const struct place_options *options,
+                 struct meta_shard *s);
 /* One move that makes zones or evenness better; true when there is one.  A voter that only an
  * operator moves is left where it is. */
-bool place_improve(struct place *p, const struct place_options *wish,
+bool place_improve(struct place *p, const struct place_options *options,
                    struct meta_shard *s);
 /* Another one to lead: the one there is no voter, or drains, or leads two more than another
  * voter; true when it changed. */

@@ -20,7 +20,7 @@ enum {
 };
 
 /* The meta shard has 3 voters, and 5 once there are five servers. */
-static struct place_options wish_of_meta(const struct meta *m)
+static struct place_options options_of_meta(const struct meta *m)
 {
     uint32_t n = 0;
 
@@ -30,13 +30,13 @@ static struct place_options wish_of_meta(const struct meta *m)
 }
 
 /* False: a shard of no keyspace, as one that was just dropped. */
-static bool wish_of(const struct meta *m, const struct meta_shard *s,
-                    struct place_options *out)
+static bool options_of(const struct meta *m, const struct meta_shard *s,
+                       struct place_options *out)
 {
     const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
 
     if (s->group.v == META_GROUP) {
-        *out = wish_of_meta(m);
+        *out = options_of_meta(m);
         return true;
     }
     if (k == NULL) return false;
@@ -102,17 +102,17 @@ typedef bool plan_step(const struct meta *m, struct place *p, struct meta_shard 
 
 static bool step_place(const struct meta *m, struct place *p, struct meta_shard *s)
 {
-    struct place_options wish;
+    struct place_options options;
 
     if (s->group.v != META_GROUP && meta_unborn(s)) return false;
-    return wish_of(m, s, &wish) && place_shard(p, &wish, s);
+    return options_of(m, s, &options) && place_shard(p, &options, s);
 }
 
 static bool step_improve(const struct meta *m, struct place *p, struct meta_shard *s)
 {
-    struct place_options wish;
+    struct place_options options;
 
-    return s->settled && wish_of(m, s, &wish) && place_improve(p, &wish, s);
+    return s->settled && options_of(m, s, &options) && place_improve(p, &options, s);
 }
 
 static bool step_lead(const struct meta *m, struct place *p, struct meta_shard *s)

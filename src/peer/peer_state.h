@@ -62,6 +62,7 @@ struct bulk { /* a message larger than a piece, on its way */
 enum {
     PEER_OUT_PAUSE_BYTES = 4 << 20,
     PEER_SPARE_BYTES = 64 * 1024,
+    PEER_PING_MS = 1000,
 };
 
 struct peers {
@@ -111,6 +112,42 @@ void peer_conn_accepted(struct server *s, struct peer_conn *c);
 void peer_conn_parse(struct server *s, struct peer_conn *c);
 /* Closes and frees the connection. */
 void peer_conn_close(struct server *s, struct peer_conn *c, const char *why);
+
+/* ---- peer.c ---- */
+struct peer *peer_get(struct server *s, struct server_id id);
+
+/* ---- connection.c ---- */
+bool peer_is_dialed_directly(const struct peer *p);
+struct peer_conn *peer_conn_find(const struct server *s, struct conn_id id);
+void peer_conn_free(struct server *s, struct peer_conn *c);
+void peer_notify_lost(struct server *s, struct server_id id);
+void peer_notify_up(struct server *s, struct server_id id);
+void peers_dial_due(struct server *s);
+void peers_close_timed_out(struct server *s);
+
+/* ---- send.c ---- */
+void peer_bulk_free(struct server *s, struct bulk *b);
+struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
+                             enum frame_kind kind);
+void peer_send_ping(struct server *s, struct peer_conn *c);
+void peer_flush_batch(struct server *s, struct peer *p);
+void peers_flush(struct server *s, bool tunnels);
+
+/* ---- handshake.c ---- */
+void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what,
+                     const char *why);
+void peer_refuse(struct server *s, struct peer_conn *c, const char *why);
+void peer_send_hello(struct server *s, struct peer_conn *c);
+bool peer_conn_is_outdated(const struct server *s, const struct peer_conn *c);
+void peer_outdated_text(const struct server *s, const struct peer_conn *c, char out[160]);
+bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f);
+bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f);
+bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *f);
+
+/* ---- membership.c ---- */
+void peer_send_join(struct server *s, struct peer_conn *c);
+bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f);
+bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f);
 
 /* ---- moved.c ---- */
 MUST_USE bool moved_message(struct server *s, struct server_id from,

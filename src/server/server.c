@@ -35,7 +35,7 @@ enum {
 /* ---- life ---- */
 
 /* A slot, and beside it the parts of the rooms above the reactor. */
-struct whole_slot {
+struct group_allocation {
     struct group_state gs;
     struct route_group route;
     struct controller_group controller;
@@ -43,7 +43,7 @@ struct whole_slot {
 
 static struct group_state *group_state_new(struct server *s)
 {
-    struct whole_slot *w = mem_zero(s->mem, sizeof *w);
+    struct group_allocation *w = mem_zero(s->mem, sizeof *w);
 
     w->gs.route = &w->route;
     w->gs.controller = &w->controller;
@@ -51,17 +51,17 @@ static struct group_state *group_state_new(struct server *s)
     return &w->gs;
 }
 
-static void slots_free(struct server *s)
+static void groups_free(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         controller_group_free(s, gs);
         if (gs->shard != NULL) shard_free(gs->shard);
-        mem_free(s->mem, gs, sizeof(struct whole_slot));
+        mem_free(s->mem, gs, sizeof(struct group_allocation));
     }
 }
 
-static heard_fn on_letter;
+static heard_fn on_multi_message;
 
 static const struct peers_events peers_events = {
     .lost = requests_conn_lost,
@@ -80,7 +80,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     context_begin(s, config, now, wall);
     s->group_state_new = group_state_new;
     peers_begin(s, &peers_events);
-    peers_listen(s, MESSAGE_CAUSAL, on_letter);
+    peers_listen(s, MESSAGE_CAUSAL, on_multi_message);
     route_begin(s, reconcile_evaluate);
     pubsub_begin(s);
     controller_begin(s);
@@ -103,7 +103,7 @@ void server_free(struct server *s)
     peers_free(s);
     heap_free(&s->group_state_timers); /* before the slots: their nodes lie in them */
     heap_free(&s->due);
-    slots_free(s);
+    groups_free(s);
     start_free(s);
     recover_free(s);
     mem_free(s->mem, s->lifecycle, sizeof *s->lifecycle);
@@ -202,7 +202,7 @@ static void store_lacks_room(struct server *s, int error)
     wal_make_way(s->wal, true);
 }
 
-static void store_room_turn(struct server *s)
+static void store_room_on_iteration(struct server *s)
 {
     if (s->store_room_at.ns == 0 || s->now.ns < s->store_room_at.ns) return;
     s->store_room_at.ns = 0;
@@ -278,7 +278,7 @@ void server_stop(struct server *s)
 
 /* False: there is nothing to hand over.  Asked again until it is done: a hand-over is given up when the
  * other does not answer, and at first there may be nobody to take it. */
-static bool hand_over(struct server *s, struct group_state *gs)
+static bool transfer_leadership(struct server *s, struct group_state *gs)
 {
     struct raft_info before, after;
 
@@ -293,7 +293,7 @@ static bool hand_over(struct server *s, struct group_state *gs)
 
 /* Else what only this site has would be nowhere until the next start.  Sites that can't be reached are not
  * waited for, nor what is written in the last moment. */
-static bool tell_sites(struct server *s, struct group_state *gs)
+static bool has_lagging_site(struct server *s, struct group_state *gs)
 {
     struct causal_site other;
 
@@ -314,13 +314,13 @@ static void note_commits(struct server *s)
     }
 }
 
-static void stop_turn(struct server *s)
+static void stop_on_iteration(struct server *s)
 {
     bool leads = false;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
-        if (hand_over(s, gs) || tell_sites(s, gs)) leads = true;
+        if (transfer_leadership(s, gs) || has_lagging_site(s, gs)) leads = true;
     }
     /* Requests that others have sent here meanwhile are to be refused, not lost: they
      * would have to call them uncertain. */
@@ -338,7 +338,7 @@ static void stop_turn(struct server *s)
 
 /* ---- the turn ---- */
 
-static void syncing_turn(struct server *s)
+static void syncing_on_iteration(struct server *s)
 {
     uint32_t kept = 0;
     for (uint32_t i = 0; i < s->n_syncing; i++) {
@@ -359,7 +359,7 @@ static void syncing_turn(struct server *s)
 }
 
 /* Those who wait to ask again where their leader is. */
-static void asks_turn(struct server *s)
+static void asks_on_iteration(struct server *s)
 {
     if (s->route->ask_at.ns == 0 || s->now.ns < s->route->ask_at.ns) return;
     s->route->ask_at.ns = 0;
@@ -368,7 +368,7 @@ static void asks_turn(struct server *s)
             group_state_retry(s, s->watched[i]);
 }
 
-static void timers_turn(struct server *s)
+static void timers_on_iteration(struct server *s)
 {
     struct heap_node *node;
     for (uint32_t n = 0; n < TICKS_PER_ITERATION; n++) {
@@ -412,8 +412,8 @@ static void send_messages(struct server *s, const struct shard_out *out,
 }
 
 /* Likewise, between the sites of a multi-master shard. */
-static void send_letters(struct server *s, const struct shard_out *out,
-                         const struct group_state *gs)
+static void send_multi_messages(struct server *s, const struct shard_out *out,
+                                const struct group_state *gs)
 {
     for (uint32_t i = 0; i < out->n_letters; i++) {
         const struct causal_msg *m = &out->letters[i];
@@ -431,7 +431,7 @@ static void send_letters(struct server *s, const struct shard_out *out,
     }
 }
 
-static bool on_letter(struct server *s, const struct heard *heard)
+static bool on_multi_message(struct server *s, const struct heard *heard)
 {
     struct group_state *gs = server_group_state_find(s, heard->group);
     const bool has_room = s->wal_full == 0 && wal_room(s->wal) && mem_room(s->mem, 0);
@@ -526,7 +526,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
         vouch_woken(s, gs);
     }
     send_messages(s, &out, gs);
-    send_letters(s, &out, gs);
+    send_multi_messages(s, &out, gs);
     if (out.gives_way) {
         const struct raft_info info = shard_status(gs->shard);
         rollback_keep_behind(s, gs, info.commit);
@@ -553,7 +553,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
 
 /* Steps what this turn touched.  A step may touch others, or the same again (a commit lets
  * a waiting request in): a few passes, then the rest in the next turn, at once. */
-static bool slots_turn(struct server *s)
+static bool step_dirty_groups(struct server *s)
 {
     for (uint32_t pass = 0; pass < PASSES_PER_ITERATION && s->n_dirty > 0; pass++) {
         const uint32_t n = s->n_dirty;
@@ -602,7 +602,7 @@ static bool expiry_goes_on(const struct server *s)
 
 /* An entry of each shard is all that a sweep does.  The rest goes on from turn to turn,
  * the longest due first, with so much for each millisecond that clients hardly notice. */
-static void expiry_turn(struct server *s)
+static void expiry_on_iteration(struct server *s)
 {
     uint64_t entries = (s->now.ns - s->lifecycle->expired_at.ns) /
                        (EXPIRE_ENTRY_MS * MS_NS);
@@ -615,7 +615,7 @@ static void expiry_turn(struct server *s)
                                                  offsetof(struct group_state, due)));
 }
 
-static void sweep_slot(struct server *s, struct group_state *gs)
+static void sweep_group(struct server *s, struct group_state *gs)
 {
     if (gs->route->awaiting != NULL) pending_replies_expire(s, gs);
     if (gs->route->request_queues != NULL || gs->route->rounds != NULL) {
@@ -630,7 +630,7 @@ static void sweep_slot(struct server *s, struct group_state *gs)
 
 /* Memory that stores keep gives way to all else that needs it: nobody is refused for it.  It gets
  * three quarters of what the others leave, so that there is room while it gives way. */
-static void kept_bound(struct server *s)
+static void update_read_cache_limit(struct server *s)
 {
     const uint64_t others = s->mem->used - s->kept.bytes;
     const uint64_t limit = s->mem->limit == 0 ? UINT64_MAX : s->mem->limit;
@@ -645,23 +645,23 @@ static void kept_bound(struct server *s)
 static bool read_cache_on_iteration(struct server *s)
 {
     const struct store_read_cache *k = &s->kept;
-    struct lifecycle *incarnation = s->lifecycle;
+    struct lifecycle *lifecycle = s->lifecycle;
 
     for (uint32_t i = 0; i < TRIM_LOOKS; i++) {
         if (k->bytes <= k->bytes_max && k->unused == 0) return false;
-        if (incarnation->trim_in_vain >= s->n_slots) return false;
-        const struct group_state *gs = s->all_groups[incarnation->trim_at % s->n_slots];
-        incarnation->trim_in_vain++;
+        if (lifecycle->trim_in_vain >= s->n_slots) return false;
+        const struct group_state *gs = s->all_groups[lifecycle->trim_at % s->n_slots];
+        lifecycle->trim_in_vain++;
         if (gs->shard != NULL && store_trim(shard_store(gs->shard))) {
-            incarnation->trim_in_vain = 0;
+            lifecycle->trim_in_vain = 0;
             return true;
         }
-        incarnation->trim_at++;
+        lifecycle->trim_at++;
     }
     return true;
 }
 
-static void sweep_turn(struct server *s)
+static void sweep_on_iteration(struct server *s)
 {
     const struct heap_node *node;
 
@@ -683,10 +683,10 @@ static void sweep_turn(struct server *s)
     s->n_watched = 0;
     memcpy(s->stepping, s->watched, n * sizeof *s->watched);
     for (uint32_t i = 0; i < n; i++)
-        sweep_slot(s, s->stepping[i]);
+        sweep_group(s, s->stepping[i]);
     clocks_on_iteration(s);
-    store_room_turn(s);
-    kept_bound(s);
+    store_room_on_iteration(s);
+    update_read_cache_limit(s);
     s->lifecycle->trim_in_vain = 0;
     clients_sweep(s);
     blocked_sweep(s);
@@ -710,7 +710,7 @@ static uint64_t log_growth_max(const struct server *s)
 
 /* The log has grown, or has no room to, or memory is short: checkpoints of all shards that have
  * moved let log and tables be cut. */
-static void checkpoints_turn(struct server *s)
+static void checkpoints_on_iteration(struct server *s)
 {
     const uint64_t grown = s->durable.v - s->checkpoint_lsn.v;
     if (grown < log_growth_max(s)) return;
@@ -772,15 +772,15 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     scripts_resume(s);
     bool more = false;
     if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
-        syncing_turn(s);
+        syncing_on_iteration(s);
         vouch_on_iteration(s);
-        timers_turn(s);
-        asks_turn(s);
-        expiry_turn(s);
+        timers_on_iteration(s);
+        asks_on_iteration(s);
+        expiry_on_iteration(s);
         reconcile_on_iteration(s);
         /* Pops go into the log with the pushes of this turn, and so does what follows them in a pipeline. */
         if (blocked_turn(s)) clients_go_on(s);
-        more = slots_turn(s);
+        more = step_dirty_groups(s);
         (void)blocked_turn(s); /* those whose gates have opened are answered */
         /* Before another command is routed: waiting requests go first where their keys
          * are now. */
@@ -788,8 +788,8 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         start_follow_level(s);
         if (s->removed) retire_all(s);
         more = closings_on_iteration(s) || s->n_dirty > 0 || more;
-        checkpoints_turn(s);
-        sweep_turn(s);
+        checkpoints_on_iteration(s);
+        sweep_on_iteration(s);
         more = read_cache_on_iteration(s) || more;
         struct wal_out wal;
         wal_end_iteration(s->wal, s->now, &wal);
@@ -798,7 +798,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     if (s->phase == PHASE_JOINING) start_join_on_iteration(s);
     if (s->client->stop == STOP_COMMAND) stop_begin(s);
     if (s->phase == PHASE_STOPPING) {
-        stop_turn(s);
+        stop_on_iteration(s);
         more = more || s->n_dirty > 0;
     }
     if (s->phase != PHASE_ENDED) {

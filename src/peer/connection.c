@@ -1,0 +1,331 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* connection */
+#include "peer/events.h"
+#include "peer/peer_state.h"
+
+enum {
+    DIAL_FIRST_MS = 50,
+    DIAL_MOST_MS = 1000,
+    GREETING_MS = 5000,
+    JOIN_GREETING_MS = 2000, /* an operator waits for it, or for a word */
+    JOINING_MS = 60000,      /* the answer to a joiner may take as long as an election */
+    STRANGERS_MAX = 64,      /* accepted connections of whom no member is known to be */
+    SILENT_MS = 5000, /* a connection whose pings are not answered for so long is dead */
+};
+
+static size_t address_len(const char *address)
+{
+    const size_t len = strlen(address);
+    return len < META_ADDRESS_MAX ? len : META_ADDRESS_MAX;
+}
+
+/* Returns whether this server sends to `p` on a direct connection that it dialed. */
+bool peer_is_dialed_directly(const struct peer *p)
+{
+    return p->way != NULL && p->way->dialed && !peer_conn_is_tunnel(p->way);
+}
+
+struct peer_conn *peer_conn_find(const struct server *s, struct conn_id id)
+{
+    return hmap_find(&s->peer->conns, id.v);
+}
+
+static struct peer_conn *conn_new(struct server *s, struct conn_id id, bool dialed)
+{
+    struct peer_conn *c = mem_zero(s->mem, sizeof *c);
+    c->conn = id;
+    c->dialed = dialed;
+    c->in = buf_new(s->mem);
+    c->out = buf_new(s->mem);
+    c->bulk_end = &c->bulk;
+    c->piece = buf_new(s->mem);
+    vouches_init(&c->out_vouches, s->mem);
+    vouches_init(&c->in_vouches, s->mem);
+    c->opened = s->now;
+    hmap_put(&s->peer->conns, id.v, c);
+    return c;
+}
+
+void peer_conn_free(struct server *s, struct peer_conn *c)
+{
+    hmap_remove(&s->peer->conns, c->conn.v);
+    if (peer_conn_is_tunnel(c)) s->peer->n_tunnels--;
+    while (c->bulk != NULL) {
+        struct bulk *b = c->bulk;
+        c->bulk = b->next;
+        peer_bulk_free(s, b);
+    }
+    buf_free(&c->in);
+    buf_free(&c->out);
+    buf_free(&c->piece);
+    vouches_free(&c->out_vouches);
+    vouches_free(&c->in_vouches);
+    mem_free(s->mem, c, sizeof *c);
+}
+
+struct peer_conn *peer_conn_new(struct server *s, bool dialed)
+{
+    s->peer->next_conn += 2; /* the ids of accepted sockets are odd */
+    return conn_new(s, (struct conn_id){s->peer->next_conn}, dialed);
+}
+
+static struct conn_id dial(struct server *s, const char *address, struct server_id id)
+{
+    struct peer_conn *c = peer_conn_new(s, true);
+    c->state = PEER_DIALING;
+    c->id = id;
+    const size_t len = address_len(address);
+    memcpy(c->address, address, len);
+    struct server_action *a = server_act(s, SERVER_DIAL);
+    a->conn = c->conn;
+    a->text = c->address;
+    return c->conn;
+}
+
+void peer_notify_lost(struct server *s, struct server_id id)
+{
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard != NULL && shard_peer_lost(gs->shard, id, s->now))
+            group_state_touch(s, gs);
+    }
+}
+
+/* Returns whether the other server may send its messages on this connection.  A tunnel is
+ * used in both directions. */
+static bool is_inbound(const struct peer_conn *c, struct server_id id)
+{
+    return c->id.v == id.v && c->state == PEER_UP &&
+           (!c->dialed || peer_conn_is_tunnel(c));
+}
+
+/* The peer is not to be heard any more over this connection: shards that rest on it are
+ * told. */
+static void peer_lost(struct server *s, struct server_id id)
+{
+    uint64_t at = 0, key;
+    void *value;
+    while (hmap_next(&s->peer->conns, &at, &key, &value))
+        if (is_inbound(value, id)) return;
+    peer_notify_lost(s, id);
+}
+
+/* Messages that went in pieces and had not arrived are to be sent again. */
+static void unsent(struct server *s, struct server_id to)
+{
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard != NULL && shard_unsent(gs->shard, to, s->now))
+            group_state_touch(s, gs);
+    }
+}
+
+/* There is a connection with it (again): shards of which it is a member go on with it, and
+ * requests that wait for a way to it try. */
+void peer_notify_up(struct server *s, struct server_id id)
+{
+    s->peer->events->up(s);
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard != NULL && shard_peer_up(gs->shard, id, s->now))
+            group_state_touch(s, gs);
+        s->peer->events->way(s, gs);
+    }
+}
+
+void peers_tell(struct server *s, struct shard *shard)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        const struct peer_conn *c = value;
+        if (c->state == PEER_UP && c->id.v != 0)
+            (void)shard_peer_up(shard, c->id, s->now);
+    }
+}
+
+/* The newest connection that the peer dialed and that still stands, for when ours has
+ * broken. */
+static struct peer_conn *newest_inbound(const struct server *s, struct server_id id)
+{
+    struct peer_conn *best = NULL;
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        struct peer_conn *c = value;
+        if (!is_inbound(c, id)) continue;
+        if (best == NULL || c->conn.v > best->conn.v) best = c;
+    }
+    return best;
+}
+
+static void conn_lost(struct server *s, struct peer_conn *c)
+{
+    const struct server_id id = c->id;
+    const struct conn_id conn = c->conn;
+    const bool was_up = c->state == PEER_UP;
+    if (c->claims) s->peer->events->claimed(s, c->address, (struct bytes){0});
+    struct peer *p = id.v == 0 ? NULL : peer_find(s, id);
+    if (s->peer->join_conn == c) {
+        s->peer->join_conn = NULL;
+        s->peer->join_at.ns = s->now.ns + 500 * MS_NS;
+    }
+    /* Half a stream is of no use to another connection. */
+    const bool lost_bulk = c->bulk != NULL;
+    const bool was_way = p != NULL && p->way == c;
+    if (was_way) {
+        p->way = NULL;
+        p->batch.len = 0;
+    }
+    const bool was_tunnel = p != NULL && was_up && peer_conn_is_tunnel(c);
+    if (was_tunnel) p->closed_tunnels[c->dialed] = c->tunnel.id;
+    if (p != NULL && c->dialed && !peer_conn_is_tunnel(c)) {
+        const uint64_t wait_ms = p->dial_tries > 4
+                                     ? DIAL_MOST_MS
+                                     : (uint64_t)DIAL_FIRST_MS << p->dial_tries;
+        p->dial_at.ns = s->now.ns + wait_ms * MS_NS;
+        if (p->dial_tries < 16) p->dial_tries++;
+        if (p->recorded.len > 0) p->address = p->recorded; /* another is told again */
+    }
+    vouch_conn_lost(s, c);
+    peer_conn_free(s, c);
+    if (was_way) p->way = newest_inbound(s, id);
+    if (was_way || was_tunnel) relay_report_closed(s, p);
+    if (was_up) s->peer->events->lost(s, conn);
+    if (lost_bulk) unsent(s, id);
+    if (was_up && p != NULL) peer_lost(s, id);
+    if (was_way && p->way != NULL) peer_notify_up(s, id);
+}
+
+void peer_conn_close(struct server *s, struct peer_conn *c, const char *why)
+{
+    if (peer_conn_is_tunnel(c)) {
+        relay_close(s, c);
+    } else {
+        struct server_action *a = server_act(s, SERVER_CLOSE);
+        a->conn = c->conn;
+        a->text = why;
+    }
+    conn_lost(s, c);
+}
+
+/* ---- events ---- */
+
+/* Accepted, and not known to be a member's. */
+static bool is_stranger(const struct peer_conn *c)
+{
+    return !c->dialed && (c->state != PEER_UP || c->id.v == 0);
+}
+
+/* Strangers may connect, but not use up the descriptors: of more than there may be the
+ * oldest goes.  A greeting takes a round trip or two. */
+static void limit_strangers(struct server *s)
+{
+    struct peer_conn *oldest = NULL;
+    uint64_t at = 0, key;
+    uint32_t n = 0;
+    void *value;
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        struct peer_conn *c = value;
+        if (!is_stranger(c)) continue;
+        n++;
+        if (oldest == NULL || c->conn.v < oldest->conn.v) oldest = c;
+    }
+    if (n > STRANGERS_MAX)
+        peer_conn_close(s, oldest, "too many connections that are no member's");
+}
+
+void peer_conn_accepted(struct server *s, struct peer_conn *c)
+{
+    c->state = PEER_GREETING;
+    limit_strangers(s);
+}
+
+void server_peer_open(struct server *s, struct conn_id conn, struct bytes address,
+                      bool dialed)
+{
+    struct peer_conn *c = dialed ? peer_conn_find(s, conn) : conn_new(s, conn, false);
+    if (c == NULL) { /* given up meanwhile */
+        server_act(s, SERVER_CLOSE)->conn = conn;
+        return;
+    }
+    if (dialed) {
+        c->state = PEER_GREETING;
+        c->opened = s->now;
+        peer_send_hello(s, c);
+        return;
+    }
+    const size_t len = address.len < META_ADDRESS_MAX ? address.len : META_ADDRESS_MAX;
+    if (len > 0) memcpy(c->address, address.at, len);
+    peer_conn_accepted(s, c);
+}
+
+/* One of several that is lost, as when a server has joined and dials anew, is no news. */
+void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
+{
+    struct peer_conn *c = peer_conn_find(s, conn);
+    if (c == NULL) return;
+    const struct server_id id = c->id;
+    const bool was_up = c->state == PEER_UP && id.v != 0, joins = c == s->peer->join_conn;
+    char address[sizeof c->address];
+    memcpy(address, c->address, sizeof address);
+    conn_lost(s, c);
+    if (joins)
+        notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "lost the connection with %s: %s",
+                     address, why);
+    else if (was_up && !peer_reachable(s, id))
+        notice_event(s, NOTICE_CONNECTION, id.v, LOG_INFO,
+                     "lost the connection with server %u at %s: %s", id.v, address, why);
+}
+
+void peers_dial_due(struct server *s)
+{
+    uint64_t at = 0, key;
+    void *value;
+    while (hmap_next(&s->peer->all, &at, &key, &value)) {
+        struct peer *p = value;
+        if (p->address.len == 0 || s->now.ns < p->dial_at.ns) continue;
+        if (peer_is_dialed_directly(p)) continue;
+        p->dial_at.ns = s->now.ns + GREETING_MS * MS_NS; /* conn_lost() sets it sooner */
+        dial(s, p->address.at, p->id);
+    }
+}
+
+static bool has_timed_out(const struct server *s, const struct peer_conn *c)
+{
+    const uint64_t greeting_ms = c == s->peer->join_conn ? JOIN_GREETING_MS
+                                 : c->joining            ? JOINING_MS
+                                                         : GREETING_MS;
+    if (c->state != PEER_UP || is_stranger(c))
+        return s->now.ns >= c->opened.ns + greeting_ms * MS_NS;
+    return c->id.v != 0 && c != s->peer->join_conn &&
+           s->now.ns >= c->heard.ns + SILENT_MS * MS_NS;
+}
+
+/* A greeting that never ends is an end, and so is silence. */
+void peers_close_timed_out(struct server *s)
+{
+    uint64_t at = 0, key;
+    void *value;
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        struct peer_conn *c = value;
+        if (!has_timed_out(s, c)) continue;
+        if (c == s->peer->join_conn)
+            notice_event(s, NOTICE_JOINING, 0, LOG_WARNING,
+                         "%s does not answer as a sennit server does; is that the "
+                         "--peer address of a member? trying again",
+                         c->address);
+        peer_conn_close(s, c, "it does not answer");
+        at = 0; /* the table has changed */
+    }
+}
+
+struct conn_id peer_dial_join(struct server *s)
+{
+    char address[META_ADDRESS_MAX + 1] = {0};
+    const struct bytes to = s->config.join;
+    memcpy(address, to.at, to.len < META_ADDRESS_MAX ? to.len : META_ADDRESS_MAX);
+    return dial(s, address, (struct server_id){0});
+}

@@ -1,0 +1,126 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* membership */
+#include "peer/peer_state.h"
+
+/* ---- members that go ---- */
+
+static void refuse_removed(struct server *s)
+{
+    uint64_t at = 0, key;
+    void *value;
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        struct peer_conn *c = value;
+        if (c->dialed || c->state != PEER_UP || !meta_was_removed(&s->meta, c->id))
+            continue;
+        peer_refuse_for(s, c, REFUSED_REMOVED, "it was removed from the cluster");
+        at = 0; /* the table has changed */
+    }
+}
+
+/* Members that the meta shard no longer names, and whose address may be another's by now. */
+void peers_forget_strangers(struct server *s)
+{
+    uint64_t at = 0, key;
+    void *value;
+    while (hmap_next(&s->peer->all, &at, &key, &value)) {
+        const struct peer *p = value;
+        const bool known = p->address.len > 0 || meta_was_removed(&s->meta, p->id);
+        if (!known || meta_server(&s->meta, p->id) != NULL) continue;
+        peer_forget(s, p->id);
+        at = 0; /* the table has changed */
+    }
+    refuse_removed(s);
+}
+
+/* ---- joining: the member that was asked ---- */
+
+void peer_send_join(struct server *s, struct peer_conn *c)
+{
+    const struct join j = {
+        .name = bytes_of_str(s->identity.name),
+        .client = s->config.advertise_client,
+        .peer = s->config.advertise_peer,
+        .zone = s->config.zone,
+    };
+    const struct frame head = peer_frame_head(s, c, FRAME_JOIN);
+    const size_t at = frame_begin(&c->out, &head);
+    join_encode(&c->out, &j);
+    frame_end(&c->out, at);
+}
+
+void peer_joined_reply(struct server *s, struct conn_id conn, const struct joined *j)
+{
+    struct peer_conn *c = peer_conn_find(s, conn);
+    if (c == NULL) return;
+    const struct frame head = peer_frame_head(s, c, FRAME_JOINED);
+    const size_t at = frame_begin(&c->out, &head);
+    joined_encode(&c->out, j);
+    frame_end(&c->out, at);
+}
+
+/* A joiner that waits for an operator asks each second: the log tells of it once for each
+ * that comes. */
+void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why)
+{
+    const struct peer_conn *c = peer_conn_find(s, conn);
+
+    if (c == NULL || c->incarnation.v == s->peer->joiner_told.v) return;
+    if (why.len >= 4 && memcmp(why.at, "ERR ", 4) == 0) return;
+    s->peer->joiner_told = c->incarnation;
+    server_log(s, LOG_WARNING, "a server at %s asks to join, and waits: %.*s", c->address,
+               (int)why.len, (const char *)why.at);
+}
+
+static void refuse_joiner(struct server *s, const struct peer_conn *c)
+{
+    char text[200] = "ERR ";
+    peer_outdated_text(s, c, text + 4);
+    const struct joined no = {.text = bytes_of_str(text)};
+    peer_joined_reply(s, c->conn, &no);
+}
+
+bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f)
+{
+    struct join j;
+    if (c->joining || c->id.v != 0 || !join_decode(f->body, &j)) {
+        peer_refuse(s, c, "malformed request to join");
+        return false;
+    }
+    if (s->phase != PHASE_RUNNING) {
+        peer_refuse(s, c,
+                    "this server is not a member itself yet; try another one, or again");
+        return false;
+    }
+    c->joining = true;
+    if (peer_conn_is_outdated(s, c)) {
+        refuse_joiner(s, c);
+        return true;
+    }
+    s->peer->events->asks_to_join(s, c->conn, f->incarnation, &j);
+    return true;
+}
+
+bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f)
+{
+    struct joined j;
+    if (c != s->peer->join_conn || !joined_decode(f->body, &j)) {
+        peer_refuse(s, c, "an answer to no question");
+        return false;
+    }
+    s->peer->join_conn = NULL;
+    s->peer->events->joined(s, &j);
+    peer_conn_close(s, c, "joined");
+    return false;
+}
+
+void peers_join_on_iteration(struct server *s)
+{
+    if (s->peer->join_conn != NULL || s->now.ns < s->peer->join_at.ns) return;
+    s->peer->join_at.ns = s->now.ns + SEC_NS;
+    s->peer->join_conn = peer_conn_find(s, peer_dial_join(s));
+}
+
+struct instant peers_join_wake(const struct server *s)
+{
+    return s->peer->join_conn == NULL ? s->peer->join_at : (struct instant){0};
+}

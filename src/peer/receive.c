@@ -1,0 +1,190 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* receive */
+#include "peer/events.h"
+#include "peer/peer_state.h"
+
+/* A request may be of two largest values, client-query-buffer-limit; what it is read by, and
+ * what it goes in, is more than that. */
+#define BULK_BYTES_MAX (2 * VALUE_MAX + (UINT64_C(32) << 20))
+static_assert(BULK_BYTES_MAX > REPLY_BYTES_MAX + (UINT64_C(128) << 20),
+              "errors of an EXEC of FORWARD_COMMANDS_MAX fit, too");
+
+/* ---- messages in ---- */
+
+static bool on_raft(struct server *s, struct peer_conn *c, const struct message *m,
+                    struct block *block)
+{
+    struct raft_msg msg;
+    if (!raft_msg_decode(m->body, &msg, s->peer->entries, SERVER_ENTRIES_MAX))
+        return false;
+    for (uint32_t i = 0; block != NULL && i < msg.n_entries; i++)
+        if (s->peer->entries[i].payload.len >= BLOCK_BYTES_MIN)
+            s->peer->entries[i].block = block;
+    if (msg.from.v != c->id.v || msg.to.v != s->identity.server.v) return false;
+    struct group_state *gs = server_group_state_find(s, m->group);
+    if (group_state_replica(gs) == NULL)
+        return true; /* not placed here yet, or no more */
+    shard_receive(gs->shard, &msg, s->now);
+    vouch_heard(s, c, gs, &msg);
+    group_state_touch(s, gs);
+    return true;
+}
+
+static bool on_message(struct server *s, struct peer_conn *c, const struct message *m,
+                       struct block *block)
+{
+    const struct heard heard = {c->id, m->group, m->body, block};
+
+    switch (m->kind) {
+    case MESSAGE_RAFT: return on_raft(s, c, m, block);
+    case MESSAGE_IDLE: return vouch_message(s, c, m->group, m->body);
+    case MESSAGE_MOVED: return moved_message(s, c->id, m->body);
+    case MESSAGE_CLOCK: return clocks_message(s, c->id, m->body);
+    case MESSAGE_RELAY: return relay_message(s, c, m->body);
+    case MESSAGE_LINKS: return links_message(s, &heard);
+    case MESSAGE_FORWARD:
+    case MESSAGE_FORWARD_REPLY:
+    case MESSAGE_STATUS:
+    case MESSAGE_CAUSAL:
+    case MESSAGE_SCRIPT:
+    case MESSAGE_WAITER:
+    case MESSAGE_ABSENCE:
+    case MESSAGE_COPIES:
+    case MESSAGE_CHANNEL:
+    case MESSAGE_REPORT: return s->peer->listeners[m->kind](s, &heard);
+    case MESSAGE_KIND_END: break;
+    }
+    return false;
+}
+
+void peers_listen(struct server *s, enum message_kind kind, heard_fn *listener)
+{
+    s->peer->listeners[kind] = listener;
+}
+
+/* With a block, the body lies in it, and large entries are kept there. */
+static bool on_batch(struct server *s, struct peer_conn *c, struct bytes body,
+                     struct block *block)
+{
+    struct cursor in = cursor_of(body);
+    struct message m;
+    enum message_result got;
+    while ((got = message_decode(&in, &m)) == MESSAGE_OK) {
+        if (!on_message(s, c, &m, block)) {
+            got = MESSAGE_MALFORMED;
+            break;
+        }
+    }
+    if (got == MESSAGE_END) return true;
+    peer_refuse(s, c, "malformed message");
+    return false;
+}
+
+static bool on_piece(struct server *s, struct peer_conn *c, struct bytes body)
+{
+    struct piece p;
+    if (!piece_decode(body, &p) || p.total > BULK_BYTES_MAX) {
+        peer_refuse(s, c, "malformed piece");
+        return false;
+    }
+    if (p.offset == 0) {
+        c->piece.len = 0;
+        c->piece_stream = p.stream;
+        c->piece_total = p.total;
+        buf_reserve(&c->piece, p.total);
+    }
+    if (p.stream != c->piece_stream || p.offset != c->piece.len ||
+        p.total != c->piece_total)
+        return true; /* of a stream whose beginning we did not see: lost as any message may be */
+    buf_put(&c->piece, p.bytes.at, p.bytes.len);
+    if (c->piece.len < p.total) return true;
+    struct block *whole = block_take(&c->piece);
+    c->piece_stream = c->piece_total = 0;
+    const bool alive = on_batch(s, c, buf_bytes(&whole->bytes), whole);
+    block_unref(whole);
+    return alive;
+}
+
+static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
+{
+    if (f->kind == FRAME_REFUSED) return peer_on_refused(s, c, f);
+    if (peer_conn_is_tunnel(c) && f->from.v != c->tunnel.far.v) {
+        peer_refuse(s, c, "the frame is not from the other end of the tunnel");
+        return false;
+    }
+    c->heard = s->now;
+    if (c->hello_got) {
+        if (f->from.v != c->id.v || f->incarnation.v != c->incarnation.v ||
+            (f->cluster.v != s->identity.cluster.v && f->cluster.v != 0 &&
+             s->identity.cluster.v != 0 && !c->claimed)) {
+            peer_refuse(s, c, "a frame of another sender, cluster or life");
+            return false;
+        }
+        struct peer *p = c->id.v == 0 ? NULL : peer_find(s, c->id);
+        if (p != NULL) p->heard = s->now;
+        if (p != NULL && c->state == PEER_UP) p->responded = s->now;
+    }
+    switch (f->kind) {
+    case FRAME_HELLO: return peer_on_hello(s, c, f);
+    case FRAME_PROOF: return peer_on_proof(s, c, f);
+    case FRAME_JOIN:
+    case FRAME_JOINED:
+    case FRAME_BATCH:
+    case FRAME_PIECE: break;
+    case FRAME_REFUSED:
+    case FRAME_KIND_END: check(false);
+    }
+    if (c->state != PEER_UP) {
+        peer_refuse(s, c, "a message before the greeting was over");
+        return false;
+    }
+    if (f->kind == FRAME_JOIN) return peer_on_join(s, c, f);
+    if (f->kind == FRAME_JOINED) return peer_on_joined(s, c, f);
+    if (f->kind == FRAME_BATCH && f->body.len == 0) {
+        if (!c->dialed) peer_send_ping(s, c);
+        return true;
+    }
+    if (c->id.v == 0 || !s->wal_open) return true;
+    return f->kind == FRAME_BATCH ? on_batch(s, c, f->body, NULL)
+                                  : on_piece(s, c, f->body);
+}
+
+uint8_t *server_peer_space(struct server *s, struct conn_id conn, size_t *room)
+{
+    struct peer_conn *c = peer_conn_find(s, conn);
+    enum { ROOM = 256 * 1024 };
+    if (c == NULL) {
+        *room = PEER_SPARE_BYTES;
+        return s->peer->spare;
+    }
+    buf_reserve(&c->in, ROOM);
+    *room = c->in.cap - c->in.len;
+    return c->in.at + c->in.len;
+}
+
+void server_peer_data(struct server *s, struct conn_id conn, size_t len)
+{
+    struct peer_conn *c = peer_conn_find(s, conn);
+    if (c == NULL) return;
+    buf_extend(&c->in, len);
+    peer_conn_parse(s, c);
+}
+
+void peer_conn_parse(struct server *s, struct peer_conn *c)
+{
+    size_t at = 0;
+    for (;;) {
+        struct frame f;
+        size_t used, want;
+        const struct bytes left = {c->in.at + at, c->in.len - at};
+        const enum frame_result got = frame_decode(left, &used, &want, &f);
+        if (got == FRAME_SHORT) break;
+        if (got != FRAME_OK) {
+            peer_refuse(s, c, frame_result_text(got));
+            return;
+        }
+        if (!on_frame(s, c, &f)) return; /* c is gone */
+        at += used;
+    }
+    buf_cut_front(&c->in, at);
+}

@@ -1,0 +1,179 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* send */
+#include "peer/peer_state.h"
+
+enum {
+    PEER_OUT_MAX = 64 << 20,
+    BATCH_FRAME_BYTES = 512 * 1024,
+    MESSAGE_HEAD = 9, /* u32 length, u32 group, u8 kind */
+};
+
+void peer_bulk_free(struct server *s, struct bulk *b)
+{
+    buf_free(&b->bytes);
+    far_drop(&b->far);
+    mem_free(s->mem, b, sizeof *b);
+}
+
+struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
+                             enum frame_kind kind)
+{
+    return (struct frame){
+        .kind = kind,
+        .cluster = s->identity.cluster,
+        .from = s->identity.server,
+        .to = c->id,
+        .incarnation = s->incarnation,
+    };
+}
+
+void peer_send_ping(struct server *s, struct peer_conn *c)
+{
+    const struct frame head = peer_frame_head(s, c, FRAME_BATCH);
+    frame_end(&c->out, frame_begin(&c->out, &head));
+}
+
+void peer_flush_batch(struct server *s, struct peer *p)
+{
+    if (p->batch.len == 0) return;
+    const struct frame head = peer_frame_head(s, p->way, FRAME_BATCH);
+    const size_t at = frame_begin(&p->way->out, &head);
+    buf_put(&p->way->out, p->batch.at, p->batch.len);
+    frame_end(&p->way->out, at);
+    p->batch.len = 0;
+}
+
+/* ---- messages out ---- */
+
+struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
+                     enum message_kind kind, size_t *start)
+{
+    struct peer *p = peer_find(s, to);
+    if (p == NULL || p->way == NULL) return NULL;
+    if (p->way->out.len > PEER_OUT_MAX) return NULL;
+    *start = message_begin(&p->batch, group, kind);
+    return &p->batch;
+}
+
+/* The last message of the batch goes in pieces, so that it holds nothing up.  A large one is
+ * not copied: what little lies before it is. */
+static struct bulk *make_bulk(struct server *s, struct peer *p, size_t start)
+{
+    struct bulk *b = mem_zero(s->mem, sizeof *b);
+    struct buf before = buf_new(s->mem);
+    buf_put(&before, p->batch.at, start);
+    b->bytes = p->batch;
+    b->skip = start;
+    b->stream = ++s->peer->next_stream;
+    p->batch = before;
+    *p->way->bulk_end = b;
+    p->way->bulk_end = &b->next;
+    return b;
+}
+
+void peer_said(struct server *s, struct server_id to, size_t start)
+{
+    struct peer *p = peer_find(s, to);
+    message_end(&p->batch, start);
+    const size_t len = p->batch.len - start;
+    if (len > PIECE_BYTES) make_bulk(s, p, start);
+    if (p->batch.len > BATCH_FRAME_BYTES - PIECE_BYTES - MESSAGE_HEAD)
+        peer_flush_batch(s, p);
+}
+
+void peer_said_around(struct server *s, struct server_id to, size_t start,
+                      const struct far *far)
+{
+    struct peer *p = peer_find(s, to);
+    message_end_with(&p->batch, start, far->len);
+    struct bulk *b = make_bulk(s, p, start);
+    b->far = *far;
+    block_ref(far->block);
+}
+
+/* The run that goes on at `sent`, as far as it is there. */
+static struct bytes bulk_next(const struct bulk *b)
+{
+    const struct far *far = &b->far;
+    const uint64_t head = (far->block != NULL ? far->at : b->bytes.len) - b->skip;
+    if (b->sent < head)
+        return (struct bytes){b->bytes.at + b->skip + b->sent, head - b->sent};
+    const uint64_t in = b->sent - head;
+    if (far->block != NULL && in < far->len)
+        return (struct bytes){far->block->bytes.at + far->from + in, far_there(far) - in};
+    const uint64_t at = far->at + (in - far->len);
+    return (struct bytes){b->bytes.at + at, b->bytes.len - at};
+}
+
+static void flush_bulk(struct server *s, struct peer_conn *c)
+{
+    while (c->bulk != NULL && c->out.len < PEER_OUT_PAUSE_BYTES) {
+        struct bulk *b = c->bulk;
+        const uint64_t total = b->bytes.len - b->skip + b->far.len;
+        struct bytes run = bulk_next(b);
+        if (run.len == 0) return; /* it is still being read */
+        if (run.len > PIECE_BYTES) run.len = PIECE_BYTES;
+        const struct frame head = peer_frame_head(s, c, FRAME_PIECE);
+        const struct piece piece = {b->stream, b->sent, total, run};
+        const size_t at = frame_begin(&c->out, &head);
+        piece_encode(&c->out, &piece);
+        frame_end(&c->out, at);
+        b->sent += run.len;
+        if (b->sent < total) continue;
+        c->bulk = b->next;
+        if (c->bulk == NULL) c->bulk_end = &c->bulk;
+        peer_bulk_free(s, b);
+    }
+}
+
+static void conn_flush(struct server *s, struct peer_conn *c)
+{
+    if (c->send_busy || c->out.len == 0 || c->state == PEER_DIALING) return;
+    struct server_action *a = server_act(s, SERVER_SEND);
+    a->conn = c->conn;
+    a->bytes = buf_bytes(&c->out);
+    c->send_busy = true;
+}
+
+void peer_sent(struct server *s, struct conn_id conn, size_t taken)
+{
+    struct peer_conn *c = peer_conn_find(s, conn);
+    if (c == NULL) return;
+    const bool all = taken == c->out.len;
+    buf_cut_front(&c->out, taken);
+    if (all) c->send_busy = false;
+}
+
+void peer_writable(struct server *s, struct conn_id conn)
+{
+    struct peer_conn *c = peer_conn_find(s, conn);
+    if (c != NULL) c->send_busy = false;
+}
+
+/* Sends the output of this turn, either on all tunnels or on all direct connections. */
+void peers_flush(struct server *s, bool tunnels)
+{
+    uint64_t at = 0, key;
+    void *value;
+    while (hmap_next(&s->peer->all, &at, &key, &value)) {
+        struct peer *p = value;
+        if (p->way != NULL) peer_flush_batch(s, p);
+    }
+    at = 0;
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        struct peer_conn *c = value;
+        if (peer_conn_is_tunnel(c) != tunnels) continue;
+        if (c->dialed && c->state == PEER_UP && c->id.v != 0 &&
+            s->now.ns >= c->ping_at.ns) {
+            peer_send_ping(s, c);
+            c->ping_at.ns = s->now.ns + PEER_PING_MS * MS_NS;
+        }
+        if (c->pong_due && c->state == PEER_UP) peer_send_ping(s, c);
+        c->pong_due = false;
+        flush_bulk(s, c);
+        if (tunnels)
+            relay_flush(s, c);
+        else
+            conn_flush(s, c);
+    }
+}

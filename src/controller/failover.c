@@ -10,6 +10,8 @@
  * may be.
  *
  * route/leader_transfer.h has what the leader does. */
+#include <stdio.h>
+
 #include "base/text.h"
 #include "controller/controller.h"
 
@@ -44,8 +46,7 @@ static const char *read_options(const struct server *s, const struct bytes *args
         if (!bytes_equal_nocase(args[i], "to") || i + 1 == n_args)
             return error_row(ERROR_SYNTAX)->text;
         const struct meta_server *server = failover_server(s, args[++i]);
-        if (server == NULL)
-            return "ERR no server has that name or id; CLUSTER NODES shows them";
+        if (server == NULL) return "ERR no server has that name or id; see CLUSTER NODES";
         *to = server->id;
     }
     return NULL;
@@ -62,15 +63,15 @@ static bool can_lead_all(struct server *s, struct client_ctx *c,
         if (to.v == 0 ? shard->n_voters > 1 : is_voter(shard, to)) continue;
         struct reply r = pending_reply_now(c);
         if (to.v == 0)
-            reply_errorf(&r,
-                         "ERR shard %u has one voter, and nobody to hand the lead "
-                         "to",
-                         shard->group.v);
+            reply_errorf(
+                &r,
+                "ERR shard %u has only one voter, so leadership cannot be transferred",
+                shard->group.v);
         else
-            reply_errorf(&r,
-                         "ERR server '%s' is no voter of shard %u; SHARD LIST shows "
-                         "who is",
-                         meta_server(&s->meta, to)->name.at, shard->group.v);
+            reply_errorf(
+                &r,
+                "ERR server '%s' is not a voter of shard %u; SHARD LIST shows the voters",
+                meta_server(&s->meta, to)->name.at, shard->group.v);
         pending_reply_now_done(s, c);
         return false;
     }
@@ -152,11 +153,18 @@ void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *
     struct server_id to;
     bool force;
     const char *wrong = read_options(s, args, n_args, &to, &force);
+    char text[160];
 
-    if (keyspace == NULL)
+    if (keyspace == NULL) {
         wrong = error_row(ERROR_NOKEYSPACE)->text;
-    else if (keyspace->policy.mode != MODE_RAFT && keyspace->policy.mode != MODE_PRIMARY)
-        wrong = error_row(ERROR_MODE)->text;
+    } else if (keyspace->policy.mode != MODE_RAFT &&
+               keyspace->policy.mode != MODE_PRIMARY) {
+        snprintf(
+            text, sizeof text,
+            "MODE FAILOVER requires MODE raft or primary; keyspace '%.64s' is MODE %s",
+            keyspace->name.at, policy_mode_name(keyspace->policy.mode));
+        wrong = text;
+    }
     if (wrong != NULL) {
         client_ctx_error(s, c, wrong);
         return;

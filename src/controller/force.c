@@ -52,8 +52,9 @@ static void begin_epoch(struct server *s, struct group_state *gs,
     for (uint8_t i = 0; i < shard->n_learners; i++)
         if (shard->learners[i].v != s->identity.server.v)
             config.learners[config.n_learners++] = shard->learners[i];
-    server_log(s, LOG_WARNING, "shard %u: named to lead epoch %u", shard->group.v,
-               shard->epoch);
+    server_log(s, LOG_WARNING,
+               "forced failover: this server will lead shard %u in epoch %u",
+               shard->group.v, shard->epoch);
     shard_decree(gs->shard, shard->epoch, &config, s->now);
     group_state_touch(s, gs);
 }
@@ -136,10 +137,9 @@ void force_evaluate(struct server *s, const struct meta_command *o,
         reply_ok(reply);
         return;
     }
-    reply_error(
-        reply,
-        "ERR the keyspace was changed or dropped meanwhile, or that server has no "
-        "replica of every shard of it; nothing was done, SHARD LIST shows who has");
+    reply_error(reply, "ERR the keyspace was changed or dropped in the meantime, or that "
+                       "server lacks a replica of one of its shards; nothing was "
+                       "changed; SHARD LIST shows the replicas");
 }
 
 /* A server that answers nobody is not waited for as long as those that do. */
@@ -204,9 +204,9 @@ static void forced(struct server *s, const struct force *w, struct reply *r)
     for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, w->keyspace, i)) != NULL; i++) {
         if ((shard->heard & META_HEARD_ENOUGH) != 0) continue;
         snprintf(text, sizeof text,
-                 "OK but acknowledged writes may be lost: %u replicas of shard %u "
-                 "answered, too few to be sure; what returns later keeps them in its "
-                 "rollback/",
+                 "OK but acknowledged writes may be lost: only %u replicas of shard %u "
+                 "replied, too few to be sure; a replica that returns later saves such "
+                 "writes in its rollback/ directory",
                  shard->heard, shard->group.v);
         reply_simple(r, text);
         return;
@@ -250,11 +250,10 @@ static void force_too_late(struct server *s, struct task *t)
 
     (void)s;
     reply_errorf(&reply,
-                 "UNCERTAIN not every shard has its leader yet: too few servers "
-                 "answer; it goes on, and SHARD LIST shows how far%s",
+                 "UNCERTAIN not every shard has a leader yet, because too few servers "
+                 "replied; the failover continues, and SHARD LIST shows its progress%s",
                  ((struct force *)(void *)t)->moves
-                     ? "; where the one voter is gone for good only FAILOVER ... FORCE "
-                       "helps"
+                     ? "; if the only voter is permanently lost, use FAILOVER ... FORCE"
                      : "");
 }
 
@@ -288,9 +287,10 @@ static bool is_member(struct server *s, struct client_ctx *c,
     char text[160];
 
     if (shard == NULL) return true;
-    snprintf(text, sizeof text,
-             "ERR server '%.64s' has no replica of shard %u; SHARD LIST shows who has",
-             meta_server(&s->meta, to)->name.at, shard->group.v);
+    snprintf(
+        text, sizeof text,
+        "ERR server '%.64s' has no replica of shard %u; SHARD LIST shows the replicas",
+        meta_server(&s->meta, to)->name.at, shard->group.v);
     client_ctx_error(s, c, text);
     return false;
 }
@@ -301,7 +301,7 @@ static bool has_begun(struct server *s, struct client_ctx *c,
 {
     if (!meta_has_unborn(&s->meta, keyspace->id)) return true;
 
-    client_ctx_error(s, c, "ERR a shard of the keyspace has not begun yet; try again");
+    client_ctx_error(s, c, "ERR a shard of the keyspace has not started yet; try again");
     return false;
 }
 

@@ -31,7 +31,7 @@ static void change_too_late(struct server *s, struct task *t)
     (void)s;
     reply_error(&(struct reply){&t->answer->bytes, t->resp},
                 "UNCERTAIN not every server has the same libraries yet; FUNCTION LIST "
-                "shows those of one");
+                "shows the libraries of the server that you query");
 }
 
 static void change_end(struct server *s, struct task *t)

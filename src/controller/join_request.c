@@ -11,13 +11,12 @@ static void admitted(struct server *s, struct request *r,
         peer_joined_reply(s, r->client, &j);
         return;
     }
-    const char *why = o == ERROR_NONE ? "the cluster's answer can't be read"
+    const char *why = o == ERROR_NONE ? "cannot decode the cluster's reply"
                                       : error_row(o)->text;
     if (o == ERROR_NOLEADER || o == ERROR_NOQUORUM)
-        why =
-            "no majority of the cluster answers, and without one nobody can join: start "
-            "the other servers; where their data are lost for good, sennit recover makes "
-            "a cluster of one that is left";
+        why = "no majority of the cluster is reachable, and joining requires a majority: "
+              "start the other servers; if their data is permanently lost, run sennit "
+              "recover on a surviving server";
     const struct joined no = {.text = bytes_of_str(why)};
     peer_joined_reply(s, r->client, &no);
 }

@@ -55,12 +55,14 @@ static void created(struct server *s, const struct change *w,
         reply_ok(reply);
     else if (refused != NULL)
         reply_errorf(reply,
-                     "KEYSEXIST %llu keys of default begin with this name; "
-                     "delete or move them first",
+                     "KEYSEXIST %llu keys in keyspace 'default' have this name as their "
+                     "prefix; delete or move them first",
                      (unsigned long long)refused->keys);
     else
-        reply_error(reply, "UNCERTAIN the keyspace is gone: keys of default begin with "
-                           "its name, or it was dropped again");
+        reply_error(
+            reply,
+            "UNCERTAIN the keyspace does not exist: either keys in keyspace 'default' "
+            "have its name as their prefix, or it has already been dropped");
 }
 
 static bool all_settled(const struct server *s, uint32_t keyspace)
@@ -122,13 +124,14 @@ static void change_too_late(struct server *s, struct task *t)
     struct reply reply = {&t->answer->bytes, 2};
 
     (void)s;
-    reply_error(&reply,
-                ((struct change *)(void *)t)->kind == ALTER
-                    ? "UNCERTAIN the change is decided, and not in force in every shard "
-                      "yet; it goes on, and until then the stricter rules hold; a shard "
-                      "whose voters are gone for good needs FAILOVER ... FORCE"
-                    : "UNCERTAIN not all shards have closed themselves in time; it goes "
-                      "on, and KEYSPACE INFO shows how it ends");
+    reply_error(
+        &reply,
+        ((struct change *)(void *)t)->kind == ALTER
+            ? "UNCERTAIN the change is committed but not yet in effect in every shard; "
+              "it continues, and the stricter rules apply until it completes; if a "
+              "shard's voters are permanently lost, use FAILOVER ... FORCE"
+            : "UNCERTAIN not all shards confirmed the change in time; it continues, and "
+              "KEYSPACE INFO shows the result");
 }
 
 static void change_end(struct server *s, struct task *t)

@@ -27,8 +27,8 @@ enum {
 void reconcile_refuse_newer(struct server *s)
 {
     server_exit(s, 1,
-                "the cluster's state was written by a newer version of sennit: this one "
-                "speaks feature level %u; start the newer version",
+                "the cluster metadata was written by a newer version of sennit, and this "
+                "version supports at most feature level %u; start the newer version",
                 s->config.feature);
 }
 
@@ -361,7 +361,7 @@ static void follow_level(struct server *s)
 
     if (level == s->controller->feature_seen) return;
     if (s->controller->feature_seen != 0)
-        server_log(s, LOG_INFO, "the cluster is at feature level %u now", level);
+        server_log(s, LOG_INFO, "the cluster is now at feature level %u", level);
     s->controller->feature_seen = level;
     peers_refuse_old(s);
 }
@@ -647,8 +647,9 @@ static void evaluate_join(struct server *s, const struct meta_command *o,
     if (j.ok) {
         j.cluster = s->identity.cluster;
         j.server = id;
-        server_log(s, LOG_INFO, "server %u joins: %.*s at %.*s", id.v, (int)o->name.len,
-                   (const char *)o->name.at, (int)o->peer.len, (const char *)o->peer.at);
+        server_log(s, LOG_INFO, "server '%.*s' is joining from %.*s with id %u",
+                   (int)o->name.len, (const char *)o->name.at, (int)o->peer.len,
+                   (const char *)o->peer.at, id.v);
     }
     j.text = buf_bytes(&why);
     joined_encode(reply->out, &j);
@@ -675,7 +676,7 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
     struct meta_command o;
 
     if (!meta_command_decode(args, n_args, &o)) {
-        reply_error(reply, "ERR the order of another server can't be read");
+        reply_error(reply, "ERR cannot decode the meta command from another server");
         return;
     }
     switch (o.kind) {

@@ -91,7 +91,8 @@ static void end(struct server *s, struct group_state *gs)
     pending_replies_check(s, gs); /* clients that wait here hear that it is lost */
     requests_replica_gone(s, gs);
     s->controller->meta_seen = 0; /* it may have been placed here again meanwhile */
-    server_log(s, LOG_INFO, "shard %u is no longer kept here", gs->group.v);
+    server_log(s, LOG_INFO, "removed the replica of shard %u from this server",
+               gs->group.v);
 }
 
 /* One file after the other, and only when all are there this copy may go. */
@@ -128,10 +129,11 @@ void retire_loaded(struct server *s, struct group_state *gs,
     mem_free(s->mem, entries, (done->n_records + 1) * sizeof *entries);
     if (done->failed || done->n_records == 0) {
         server_log(s, LOG_ERROR,
-                   "shard %u: entries %llu to %llu gave way to another epoch's, and the "
-                   "log can't be read there any more: they are not in rollback/",
-                   gs->group.v, (unsigned long long)gs->controller->keep_from.v,
-                   (unsigned long long)gs->controller->keep_upto.v);
+                   "cannot save discarded entries %llu to %llu of shard %u: a new epoch "
+                   "replaced them and the write-ahead log can no longer be read there, "
+                   "so they are not in rollback/",
+                   (unsigned long long)gs->controller->keep_from.v,
+                   (unsigned long long)gs->controller->keep_upto.v, gs->group.v);
         gs->controller->keep_from.v = gs->controller->keep_upto.v + 1;
     } else {
         gs->controller->keep_from.v = done->records[done->n_records - 1].index.v + 1;
@@ -158,12 +160,11 @@ void retire_step(struct server *s, struct group_state *gs)
 static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto)
 {
     s->stats.discarded_unknown++;
-    server_log(
-        s, LOG_ERROR,
-        "shard %u goes on without this copy, whose log does not reach back to entry "
-        "%llu any more: if the others lack changes up to there, they are not in "
-        "rollback/",
-        gs->group.v, (unsigned long long)upto);
+    server_log(s, LOG_ERROR,
+               "discarding the replica of shard %u, whose log no longer reaches back to "
+               "entry %llu: if the other replicas lack changes up to that entry, they "
+               "are not in rollback/",
+               gs->group.v, (unsigned long long)upto);
 }
 
 /* With entries of others among them, which were to be passed on. */
@@ -233,11 +234,11 @@ void retire_all(struct server *s)
         kept = kept && gs->controller->retiring == RETIRE_KEPT;
     }
     if (kept)
-        server_exit(
-            s, 1,
-            "this server was removed from the cluster, or another took its place, and "
-            "it holds nothing any more but what rollback/ may have; its data directory "
-            "can go.  To come back it starts with an empty one and --join");
+        server_exit(s, 1,
+                    "this server was removed from the cluster or replaced by another "
+                    "server. Its data directory can be deleted, but check rollback/ "
+                    "first for writes that exist nowhere else. To rejoin, start with an "
+                    "empty data directory and --join");
 }
 
 bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job,

@@ -173,11 +173,10 @@ void rollback_keep(struct server *s, struct group_state *gs,
                   s, (struct bytes){(const uint8_t *)name, strlen(name) + 1})
                   .at;
     gs->controller->n_keeping++;
-    server_log(
-        s, LOG_WARNING,
-        "shard %u goes on without %u entries of this copy, as far as is known here: "
-        "they go to rollback/%s",
-        gs->group.v, n, name);
+    server_log(s, LOG_WARNING,
+               "discarding %u log entries of shard %u that the other replicas may lack: "
+               "saving them to rollback/%s",
+               n, gs->group.v, name);
     buf_free(&raw);
 }
 

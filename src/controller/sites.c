@@ -69,19 +69,20 @@ void sites_follow(struct server *s, struct group_state *gs,
 void sites_refused(struct server *s, const struct group_state *gs,
                    const struct shard_out *out)
 {
+    char name[META_LABEL_MAX];
+
     if (out->early.v != 0)
-        notice_event(
-            s, NOTICE_EARLY, out->early.v, LOG_WARNING,
-            "server '%s' writes at times that lie far ahead: what it writes where "
-            "every server writes is taken here once that time has come; set "
-            "the wrong clock right, and see Clocks in docs/operations.md",
-            meta_server_name(&s->meta, out->early));
+        notice_event(s, NOTICE_EARLY, out->early.v, LOG_WARNING,
+                     "writes from server %s have timestamps far in the future: its MODE "
+                     "multi writes are applied here only when that time is reached; "
+                     "correct the wrong clock (see docs/operations/troubleshooting.md)",
+                     meta_server_label(&s->meta, out->early, name));
     if (out->malformed.v != 0)
         notice_event(
             s, NOTICE_SENSELESS, out->malformed.v, LOG_ERROR,
-            "shard %u: a write of server '%s' makes no sense, and neither it nor "
-            "any later one is taken here: please report it",
-            gs->group.v, meta_server_name(&s->meta, out->malformed));
+            "malformed write from server %s in shard %u: this replica applies neither "
+            "that write nor any later write from that server; please report this bug",
+            meta_server_label(&s->meta, out->malformed, name), gs->group.v);
 }
 
 static bool is_given_up(const struct server *s, struct server_id id)

@@ -66,16 +66,16 @@ static const char *not_yet(const struct meta *m, const struct policy *p)
 {
     if (p->mode == MODE_MULTI && m->cluster.feature < META_FEATURE_MULTI)
         return "BADPOLICY MODE multi is not available until all servers run a version "
-               "that has it; use raft";
+               "that supports it; upgrade them, or use MODE raft";
     if (p->mode == MODE_PAXOS && m->cluster.feature < META_FEATURE_PAXOS)
         return "BADPOLICY MODE paxos is not available until all servers run a version "
-               "that has it; use raft";
+               "that supports it; upgrade them, or use MODE raft";
     if (p->numbered && m->cluster.feature < META_FEATURE_DBS)
         return "BADPOLICY DATABASE is not available until all servers run a version that "
-               "has it";
+               "supports it";
     if (p->maxmemory_bytes > 0)
         return "BADPOLICY MAXMEMORY of a keyspace is not available in this version; use "
-               "0, and --memory for the server";
+               "0, and limit the whole server with --memory";
     return NULL;
 }
 
@@ -103,15 +103,16 @@ static bool may_create(const struct meta *m, struct bytes name, struct reply *re
         return false;
     }
     if (!meta_name_good(name)) {
-        reply_error(reply, "ERR a keyspace's name is 1 to 64 of the characters "
-                           "A-Z a-z 0-9 _ . -");
+        reply_error(
+            reply,
+            "ERR a keyspace name must be 1 to 64 of the characters A-Z a-z 0-9 _ . -");
         return false;
     }
     const struct meta_keyspace *old = meta_keyspace_named(m, name);
     if (old != NULL) {
         reply_errorf(reply, "ERR keyspace '%.*s' %s", shown(name), (const char *)name.at,
                      old->state == KEYSPACE_DROPPING ? "is still being dropped; try again"
-                                                     : "exists already");
+                                                     : "already exists");
         return false;
     }
     return true;
@@ -144,7 +145,7 @@ static void create(const struct meta *m, const struct meta_judge *judge,
 
     if (m->n_keyspaces >= KEYSPACES_MAX ||
         shards_to_be(m) + k->policy.shards > GROUPS_MAX) {
-        reply_errorf(reply, "FULL a cluster holds %d keyspaces and %d shards at most",
+        reply_errorf(reply, "FULL a cluster can have at most %d keyspaces and %d shards",
                      KEYSPACES_MAX, GROUPS_MAX);
         return;
     }
@@ -175,10 +176,10 @@ static void on_create(const struct meta *m, const struct meta_judge *judge,
     if (!take_options(m, &k.policy, true, args + 3, n_args - 3, reply)) return;
     const struct meta_keyspace *other = m->databases[k.policy.database];
     if (k.policy.numbered && other != NULL) {
-        reply_errorf(
-            reply,
-            "ERR database %u is keyspace '%s' already; KEYSPACE ALTER changes its policy",
-            k.policy.database, other->name.at);
+        reply_errorf(reply,
+                     "ERR database %u already belongs to keyspace '%s'; use KEYSPACE "
+                     "ALTER to change its options",
+                     k.policy.database, other->name.at);
         return;
     }
     meta_text_set(&k.name, args[2]);
@@ -192,9 +193,7 @@ static const struct meta_keyspace *named(const struct meta *m, struct bytes name
     const struct meta_keyspace *k = meta_keyspace_named(m, name);
 
     if (k == NULL)
-        reply_errorf(reply,
-                     "NOKEYSPACE there is no keyspace '%.*s'; KEYSPACE LIST shows "
-                     "those there are",
+        reply_errorf(reply, "NOKEYSPACE there is no keyspace '%.*s'; see KEYSPACE LIST",
                      shown(name), (const char *)name.at);
     return k;
 }
@@ -245,9 +244,9 @@ static void on_alter(const struct meta *m, const struct meta_judge *judge,
     if (!take_options(m, &k.policy, false, args + 3, n_args - 3, reply)) return;
     if (targets_differ(&old->policy, &k.policy) && meta_has_unborn(m, k.id)) {
         /* All that begin one do so with the same members and rules. */
-        reply_errorf(reply,
-                     "ERR keyspace '%.*s' has shards that have not begun yet; try again",
-                     shown(args[2]), (const char *)args[2].at);
+        reply_errorf(
+            reply, "ERR keyspace '%.*s' has shards that have not started yet; try again",
+            shown(args[2]), (const char *)args[2].at);
         return;
     }
     record_put_keyspace(out->effects, &k, false);
@@ -414,8 +413,8 @@ void meta_command(const struct meta *m, const struct meta_judge *judge,
         return;
     }
     reply_errorf(reply,
-                 "ERR unknown subcommand '%.*s' of KEYSPACE; it has CREATE, ALTER, "
-                 "DROP, LIST and INFO",
+                 "ERR unknown subcommand '%.*s' of KEYSPACE; use CREATE, ALTER, DROP, "
+                 "LIST or INFO",
                  shown(args[1]), (const char *)args[1].at);
 }
 
@@ -455,8 +454,8 @@ static bool may_swap(const struct meta *m, uint32_t database, struct reply *repl
         const struct meta_keyspace *k = m->keyspaces[i];
         if (k->policy.mode != MODE_MULTI || meta_database_of(m, k) != database) continue;
         reply_errorf(reply,
-                     "MODE database %u has keyspace '%s' of MODE multi, whose servers "
-                     "write without asking; it can't be swapped",
+                     "MODE database %u can't be swapped: it contains keyspace '%s', "
+                     "which is MODE multi",
                      database, k->name.at);
         return false;
     }

@@ -35,7 +35,7 @@ static const char *malformed(const struct meta *m, const struct meta_joiner *j)
 {
     if (!m->founded) return "this server does not belong to a cluster yet";
     if (!meta_name_good(j->name))
-        return "a server's name is 1 to 64 of the characters A-Z a-z 0-9 _ . -";
+        return "a server name must be 1 to 64 of the characters A-Z a-z 0-9 _ . -";
     if (j->client.len == 0 || j->client.len > META_ADDRESS_MAX)
         return "the client address is empty or longer than 255 bytes";
     if (j->peer.len == 0 || j->peer.len > META_ADDRESS_MAX)
@@ -50,9 +50,9 @@ static const char *address_in_use(const struct meta *m, const struct meta_joiner
         const struct meta_server *s = m->servers[i];
         if (bytes_equal(meta_text_bytes(&s->name), j->name)) continue;
         if (bytes_equal(meta_text_bytes(&s->peer), j->peer))
-            return "a member with another name has this address";
+            return "another member already uses this peer address";
         if (bytes_equal(meta_text_bytes(&s->client), j->client))
-            return "a member with another name has this client address";
+            return "another member already uses this client address";
     }
     return NULL;
 }
@@ -65,7 +65,7 @@ static const char *refusal_of(const struct meta *m, const struct meta_joiner *j,
 
     if (why == NULL) why = address_in_use(m, j);
     if (why == NULL && one_more && m->n_servers >= META_SERVERS_MAX)
-        why = "the cluster has 512 servers, the most that this version holds";
+        why = "a cluster can have at most 512 servers";
     return why;
 }
 
@@ -106,11 +106,11 @@ static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
 
     if (is_alive(judge, old->id)) {
         if (same_place)
-            buf_putf(why, "member '%s' is still heard at this address", name);
+            buf_putf(why, "member '%s' is still reachable at this address", name);
         else
             buf_putf(why,
-                     "ERR a member with another peer address has this name, '%s'; choose "
-                     "another",
+                     "ERR a member with another peer address already has the name '%s'; "
+                     "choose another name",
                      name);
         return false;
     }
@@ -118,9 +118,9 @@ static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
     const struct meta_server *asked = somebody(m, judge, old);
     buf_putf(
         why,
-        "the cluster counts on what member '%s' held, and this server has none of it. "
-        " If those data are lost for good, this command lets it take their place, and "
-        "it joins by itself: sennit cluster replace %s --server %s",
+        "the cluster relies on the data of member '%s', and this server does not have "
+        "that data. If the data is permanently lost, run this command, and this server "
+        "will then join as the replacement: sennit cluster replace %s --server %s",
         name, name, asked == NULL ? "HOST:PORT" : asked->client.at);
     return false;
 }
@@ -142,11 +142,10 @@ void meta_await(const struct meta *m, const struct meta_judge *judge,
     struct meta_server open = *old;
 
     if (is_alive(judge, old->id) && !has_predecessor(m, old->id)) {
-        reply_errorf(
-            reply,
-            "ERR '%s' can be reached, so its data are not lost: nothing was done. "
-            " SERVER REMOVE lets a server go that is there",
-            old->name.at);
+        reply_errorf(reply,
+                     "ERR '%s' is reachable, so its data is not lost; nothing was "
+                     "changed; use SERVER REMOVE to remove a running server",
+                     old->name.at);
         return;
     }
     if (!is_alive(judge, old->id) && !is_open(old)) {

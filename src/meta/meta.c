@@ -3,6 +3,8 @@
  * in any order, as a rebuild from the store walks them: a shard before its keyspace. */
 #include "meta/meta.h"
 
+#include <stdio.h>
+
 #include "base/hash.h"
 #include "meta/record.h"
 
@@ -369,6 +371,18 @@ const char *meta_server_name(const struct meta *m, struct server_id id)
     const struct meta_server *server = meta_server(m, id);
 
     return server == NULL ? "?" : server->name.at;
+}
+
+const char *meta_server_label(const struct meta *m, struct server_id id,
+                              char out[META_LABEL_MAX])
+{
+    const struct meta_server *server = meta_server(m, id);
+
+    if (server == NULL)
+        snprintf(out, META_LABEL_MAX, "%u", id.v);
+    else
+        snprintf(out, META_LABEL_MAX, "'%.*s'", META_NAME_MAX, server->name.at);
+    return out;
 }
 
 const struct meta_server *meta_server_named(const struct meta *m, struct bytes name)

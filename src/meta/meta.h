@@ -180,6 +180,11 @@ MUST_USE bool meta_apply(struct meta *m, const struct effect *e);
 /* ---- looking up ---- */
 const struct meta_server *meta_server(const struct meta *m, struct server_id id);
 const char *meta_server_name(const struct meta *m, struct server_id id); /* "?": none */
+enum { META_LABEL_MAX = META_NAME_MAX + 3 };
+/* Formats a server for a log line: the name in quotes, or the id if the name is unknown.
+ * Returns `out`. */
+const char *meta_server_label(const struct meta *m, struct server_id id,
+                              char out[META_LABEL_MAX]);
 /* Where servers[] has it, or n_servers. */
 uint32_t meta_server_place(const struct meta *m, struct server_id id);
 const struct meta_server *meta_server_named(const struct meta *m, struct bytes name);

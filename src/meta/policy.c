@@ -38,8 +38,9 @@ static const struct option_row {
     [OPTION_SHARDS] = {"SHARDS", UINT8_MAX, ""},
     [OPTION_ACK] = {"ACK", IN(PRIMARY), "MODE primary; raft always waits for a majority"},
     [OPTION_DURABILITY] = {"DURABILITY", IN(PRIMARY) | IN(MULTI),
-                           "MODE primary or multi; raft is always fsync"},
-    [OPTION_FAILOVER] = {"FAILOVER", IN(PRIMARY), "MODE primary; raft always elects"},
+                           "MODE primary or multi; raft always uses fsync"},
+    [OPTION_FAILOVER] = {"FAILOVER", IN(PRIMARY),
+                         "MODE primary; raft always fails over automatically"},
     [OPTION_READ] = {"READ", IN(PRIMARY) | IN(RAFT), "MODE primary or raft"},
     [OPTION_MAXLAG] = {"MAXLAG", IN(PRIMARY) | IN(RAFT), "MODE primary or raft"},
     [OPTION_CONFLICT] = {"CONFLICT", IN(MULTI), "MODE multi"},
@@ -143,8 +144,8 @@ static bool take_name(enum option o, const char *const *names, uint8_t n_names,
         *out = i;
         return true;
     }
-    buf_putf(why, "BADPOLICY %s '%.*s' is not known; it is", options[o].name,
-             shown(value), (const char *)value.at);
+    buf_putf(why, "BADPOLICY %s '%.*s' is not known; use", options[o].name, shown(value),
+             (const char *)value.at);
     for (uint8_t k = 1; k < n_names; k++)
         buf_putf(why, "%s %s", k == 1 ? "" : k + 1 == n_names ? " or" : ",", names[k]);
     return false;
@@ -190,8 +191,8 @@ static bool take_evict(struct bytes value, struct buf *why)
     if (bytes_equal_nocase(value, "lru"))
         buf_putf(why, "BADPOLICY EVICT lru is not available in this version; use none");
     else
-        buf_putf(why, "BADPOLICY EVICT '%.*s' is not known; it is none or lru",
-                 shown(value), (const char *)value.at);
+        buf_putf(why, "BADPOLICY EVICT '%.*s' is not known; use none", shown(value),
+                 (const char *)value.at);
     return false;
 }
 
@@ -206,7 +207,7 @@ static bool take_maxmemory(struct policy *p, struct bytes value, struct buf *why
 static bool take_script(struct policy *p, struct bytes value, struct buf *why)
 {
     if (value.len > MERGE_TEXT_MAX) {
-        buf_putf(why, "BADPOLICY SCRIPT has %zu bytes; it may have %d", value.len,
+        buf_putf(why, "BADPOLICY SCRIPT has %zu bytes; at most %d are allowed", value.len,
                  MERGE_TEXT_MAX);
         return false;
     }
@@ -331,7 +332,7 @@ static bool sort_out(const struct bytes *args, uint32_t n_args,
             return false;
         }
         if (i + 1 == n_args) {
-            buf_putf(why, "BADPOLICY %s lacks its value", options[o].name);
+            buf_putf(why, "BADPOLICY %s requires a value", options[o].name);
             return false;
         }
         if (*given & 1u << o) {
@@ -364,7 +365,7 @@ static bool ack_fits(const struct policy *p, struct buf *why)
         enough.replicas++;
     buf_putf(why, "BADPOLICY ACK %u needs REPLICAS %u, and REPLICAS is %u%s", p->ack,
              enough.replicas, p->replicas,
-             p->ack < p->replicas ? ", of which one is a learner that ACK does not count"
+             p->ack < p->replicas ? ", including one learner, which ACK does not count"
                                   : "");
     return false;
 }
@@ -373,9 +374,10 @@ static bool script_fits(const struct policy *p, struct buf *why)
 {
     if ((p->conflict == CONFLICT_MERGE) == (p->script.len > 0)) return true;
     if (p->conflict == CONFLICT_MERGE)
-        buf_putf(why, "BADPOLICY CONFLICT merge needs SCRIPT, the Lua text that merges");
+        buf_putf(why, "BADPOLICY CONFLICT merge requires SCRIPT, the Lua source of the "
+                      "merge function");
     else
-        buf_putf(why, "BADPOLICY SCRIPT belongs to CONFLICT merge");
+        buf_putf(why, "BADPOLICY SCRIPT requires CONFLICT merge");
     return false;
 }
 
@@ -383,13 +385,13 @@ static bool script_fits(const struct policy *p, struct buf *why)
 static bool fit_together(const struct policy *p, struct buf *why)
 {
     if (p->mode == MODE_PRIMARY && p->read == READ_LINEARIZABLE) {
-        buf_putf(why, "BADPOLICY READ linearizable belongs to MODE raft");
+        buf_putf(why, "BADPOLICY READ linearizable requires MODE raft");
         return false;
     }
     if (p->maxlag_ms > 0 && p->read != READ_ANY) {
         buf_putf(why,
-                 "BADPOLICY MAXLAG bounds READ any, and READ is %s; "
-                 "give READ any or MAXLAG 0",
+                 "BADPOLICY MAXLAG requires READ any, but READ is %s; use READ any or "
+                 "MAXLAG 0",
                  read_names[p->read]);
         return false;
     }
@@ -403,16 +405,16 @@ static bool conflict_may_become(enum policy_conflict from, enum policy_conflict 
     if (from == to) return true;
     if (from == CONFLICT_LWW || to == CONFLICT_LWW) {
         buf_putf(why,
-                 "BADPOLICY CONFLICT can't be altered from %s to %s: lww keeps one "
-                 "value where the others keep all; create another keyspace and copy "
-                 "the keys",
+                 "BADPOLICY CONFLICT can't be altered from %s to %s: lww keeps one value "
+                 "per key, while the other settings keep all concurrent values; create "
+                 "another keyspace and copy the keys",
                  conflict_names[from], conflict_names[to]);
         return false;
     }
     if (from != CONFLICT_CRDT) return true;
     buf_putf(why,
-             "BADPOLICY CONFLICT can't be altered from crdt to %s, which has no "
-             "counters that add up; create another keyspace and copy the keys",
+             "BADPOLICY CONFLICT can't be altered from crdt to %s, which does not "
+             "support CRDT counters; create another keyspace and copy the keys",
              conflict_names[to]);
     return false;
 }
@@ -430,8 +432,7 @@ static bool allowed_here(const struct policy *p, bool create, uint32_t given,
     }
     for (enum option o = OPTION_MODE; o < OPTION_END; o++) {
         if (!(given & 1u << o) || options[o].modes & 1u << p->mode) continue;
-        buf_putf(why, "BADPOLICY %s belongs to %s", options[o].name,
-                 options[o].modes_text);
+        buf_putf(why, "BADPOLICY %s requires %s", options[o].name, options[o].modes_text);
         return false;
     }
     return true;
@@ -459,11 +460,12 @@ bool policy_parse(struct policy *p, bool create, const struct bytes *args,
 
     if (!sort_out(args, n_args, values, &given, why)) return false;
     if (create && !(given & 1u << OPTION_MODE)) {
-        buf_putf(why, "BADPOLICY MODE is missing; give MODE raft");
+        buf_putf(why,
+                 "BADPOLICY MODE is missing; add MODE raft, primary, multi or paxos");
         return false;
     }
     if (given == 0) {
-        buf_putf(why, "BADPOLICY no option is given, so there is nothing to alter");
+        buf_putf(why, "BADPOLICY KEYSPACE ALTER requires at least one option");
         return false;
     }
     if (given & 1u << OPTION_MODE)

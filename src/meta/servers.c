@@ -24,9 +24,8 @@ static const struct meta_server *named(const struct meta *m, struct bytes name,
     const struct meta_server *s = meta_server_named(m, name);
 
     if (s == NULL)
-        reply_errorf(reply,
-                     "ERR there is no server '%.*s'; SERVER LIST shows those there are",
-                     shown(name), (const char *)name.at);
+        reply_errorf(reply, "ERR there is no server '%.*s'; see SERVER LIST", shown(name),
+                     (const char *)name.at);
     return s;
 }
 
@@ -71,18 +70,18 @@ static bool may_leave(const struct leaving *l)
         const uint32_t now = k != NULL || s->n_voters < 3 ? s->n_voters : 3;
         if (!sites && alive < voters / 2 + 1) {
             reply_errorf(l->reply,
-                         "ERR only %u of the %u other servers can be reached: that is no "
-                         "majority; start them first",
+                         "ERR only %u of the %u other servers are reachable, which is "
+                         "not a majority; start the others first",
                          alive, rest);
             return false;
         }
         if (voters >= now || l->server.shrink) continue;
-        reply_errorf(l->reply,
-                     "ERR without '%s' there are %u servers for keyspace '%s', which "
-                     "would go on with %u voter%s instead of %u; start another server "
-                     "first, or say SHRINK",
-                     name, rest, k != NULL ? k->name.at : "(meta)", voters,
-                     voters == 1 ? "" : "s", now);
+        reply_errorf(
+            l->reply,
+            "ERR without '%s' there are %u servers for keyspace '%s', which would have "
+            "%u voter%s instead of %u; start another server first, or add SHRINK",
+            name, rest, k != NULL ? k->name.at : "(meta)", voters, voters == 1 ? "" : "s",
+            now);
         return false;
     }
     return true;
@@ -107,11 +106,10 @@ static void on_drain(struct leaving *l, const struct bytes *args, uint32_t n_arg
         return;
     }
     if (!removes && l->server.state == SERVER_LEAVING) {
-        reply_errorf(
-            l->reply,
-            "ERR '%s' is being removed, and would stay a member; SERVER ACTIVATE "
-            "ends that",
-            l->server.name.at);
+        reply_errorf(l->reply,
+                     "ERR '%s' is being removed, so it cannot be drained; use SERVER "
+                     "ACTIVATE to cancel the removal",
+                     l->server.name.at);
         return;
     }
     l->server.shrink = l->server.shrink || n_args == 4;
@@ -133,8 +131,8 @@ static void on_replace(struct leaving *l, const struct bytes *args, uint32_t n_a
     if (next->id.v == l->server.id.v || next->state != SERVER_ACTIVE ||
         !is_alive(l, next->id)) {
         reply_errorf(l->reply,
-                     "ERR '%s' can't take over: it is not reachable, drains, or is the "
-                     "same server",
+                     "ERR '%s' can't take over: it is unreachable, is draining, or is "
+                     "the server being replaced",
                      next->name.at);
         return;
     }
@@ -158,11 +156,10 @@ static void on_activate(struct leaving *l, const struct bytes *args, uint32_t n_
     (void)args;
     (void)n_args;
     if (may_be_given_up(l)) {
-        reply_errorf(
-            l->reply,
-            "ERR '%s' is being removed and can't be reached, and keyspaces of MODE "
-            "multi may go on without it already: start it first",
-            l->server.name.at);
+        reply_errorf(l->reply,
+                     "ERR '%s' is being removed and is unreachable, and MODE multi "
+                     "keyspaces may already have dropped its replicas; start it first",
+                     l->server.name.at);
         return;
     }
     if (l->server.state != SERVER_ACTIVE || l->server.successor.v != 0) {
@@ -204,8 +201,9 @@ void meta_server_command(const struct meta *m, const struct meta_judge *judge,
         sub->run(&l, args, n_args, out);
         return;
     }
-    reply_error(reply, "ERR unknown subcommand of SERVER; it has LIST, DRAIN, REMOVE, "
-                       "REPLACE and ACTIVATE");
+    reply_error(
+        reply,
+        "ERR unknown subcommand of SERVER; use LIST, DRAIN, REMOVE, REPLACE or ACTIVATE");
 }
 
 /* ---- the feature level ---- */

@@ -213,25 +213,23 @@ static void say_state(struct server *s)
     case CLOCK_UNKNOWN: return;
     case CLOCK_GOOD:
         if (before != CLOCK_UNKNOWN)
-            server_log(
-                s, LOG_INFO,
-                "this server's clock is right again: it shows the time by which keys "
-                "expire");
+            server_log(s, LOG_INFO,
+                       "this server's clock is right again: it matches the cluster time, "
+                       "by which keys expire");
         return;
     case CLOCK_OFF:
-        server_log(
-            s, LOG_WARNING,
-            "this server's clock is %s the others': set it right (is NTP running?).  "
-            "Keys go on to expire by the time that the servers agree on, and others "
-            "lead where they can",
-            span(c->ahead_ms, text));
+        server_log(s, LOG_WARNING,
+                   "this server's clock is %s the other servers' clocks: correct it (is "
+                   "NTP running?). Keys still expire by the cluster time, and other "
+                   "servers take over leadership where they can",
+                   span(c->ahead_ms, text));
         return;
     case CLOCK_APART:
         server_log(
             s, LOG_WARNING,
-            "this server's clock is %s the time by which keys expire, which does not "
-            "follow clocks that far: set it right; or if it is right, stop all "
-            "servers of the cluster, then start them",
+            "this server's clock is %s the cluster time, by which keys expire, and the "
+            "cluster time does not follow so large a difference: correct the clock; if "
+            "the clock is right, stop all servers of the cluster, then start them again",
             span(-c->apart_ms, text));
         return;
     }
@@ -245,8 +243,8 @@ static void say_leap(struct server *s, int64_t by_ms)
 
     if (by_ms >= -bound_ms && by_ms <= bound_ms) return;
     server_log(s, LOG_INFO,
-               "the time by which keys expire was %s the other servers' here, as after a "
-               "pause of the whole machine: it is theirs now",
+               "cluster time corrected: it was %s the other servers' cluster time, which "
+               "can happen after a pause of the whole machine",
                span(-by_ms, text));
 }
 
@@ -267,11 +265,12 @@ void clocks_problem(const struct server *s, struct server_id id,
 
     out[0] = 0;
     if (clocks_off(s, id))
-        snprintf(out, CLOCKS_PROBLEM_MAX, "its clock is %s the others': set it right",
+        snprintf(out, CLOCKS_PROBLEM_MAX,
+                 "its clock is %s the other servers' clocks: correct the clock",
                  span(ahead_of_most(s, id), text));
     else if (id.v == s->identity.server.v && s->peer->clock.state == CLOCK_APART)
         snprintf(out, CLOCKS_PROBLEM_MAX,
-                 "its clock is %s the time by which keys expire: see its log",
+                 "its clock is %s the cluster time, by which keys expire: see its log",
                  span(-s->peer->clock.apart_ms, text));
 }
 

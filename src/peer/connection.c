@@ -234,7 +234,7 @@ static void limit_strangers(struct server *s)
         if (oldest == NULL || c->conn.v < oldest->conn.v) oldest = c;
     }
     if (n > STRANGERS_MAX)
-        peer_conn_close(s, oldest, "too many connections that are no member's");
+        peer_conn_close(s, oldest, "too many connections from non-members");
 }
 
 void peer_conn_accepted(struct server *s, struct peer_conn *c)
@@ -269,7 +269,7 @@ void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
     if (c == NULL) return;
     const struct server_id id = c->id;
     const bool was_up = c->state == PEER_UP && id.v != 0, joins = c == s->peer->join_conn;
-    char address[sizeof c->address];
+    char address[sizeof c->address], name[META_LABEL_MAX];
     memcpy(address, c->address, sizeof address);
     conn_lost(s, c);
     if (joins)
@@ -277,7 +277,8 @@ void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
                      address, why);
     else if (was_up && !peer_reachable(s, id))
         notice_event(s, NOTICE_CONNECTION, id.v, LOG_INFO,
-                     "lost the connection with server %u at %s: %s", id.v, address, why);
+                     "lost the connection with server %s at %s: %s",
+                     meta_server_label(&s->meta, id, name), address, why);
 }
 
 void peers_dial_due(struct server *s)
@@ -314,10 +315,10 @@ void peers_close_timed_out(struct server *s)
         if (!has_timed_out(s, c)) continue;
         if (c == s->peer->join_conn)
             notice_event(s, NOTICE_JOINING, 0, LOG_WARNING,
-                         "%s does not answer as a sennit server does; is that the "
-                         "--peer address of a member? trying again",
+                         "no sennit handshake from %s; check that --join is the --peer "
+                         "address of a member; retrying",
                          c->address);
-        peer_conn_close(s, c, "it does not answer");
+        peer_conn_close(s, c, "timed out");
         at = 0; /* the table has changed */
     }
 }

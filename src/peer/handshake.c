@@ -33,15 +33,31 @@ enum {
     TWIN_ENDS_MS = 10000, /* up for so long, the older life's connections have ended */
 };
 
+enum { PEER_LABEL_MAX = META_LABEL_MAX + META_ADDRESS_MAX + 16 };
+
+/* Formats the other end of `c` for a log line: name and address, or only the address. */
+static const char *peer_label(const struct server *s, const struct peer_conn *c,
+                              char out[PEER_LABEL_MAX])
+{
+    char name[META_LABEL_MAX];
+
+    /* The address of a tunnel already contains the server's name. */
+    if (c->id.v == 0 || peer_conn_is_tunnel(c)) return c->address;
+    snprintf(out, PEER_LABEL_MAX, "server %s at %s",
+             meta_server_label(&s->meta, c->id, name), c->address);
+    return out;
+}
+
 void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what,
                      const char *why)
 {
     /* Each second where a server waits to take a lost member's place; that is told once. */
     const bool waits = c->dialed && c->joiner;
+    char label[PEER_LABEL_MAX];
     s->stats.peer_refused++;
     notice_event(s, NOTICE_REFUSED, notice_of(c->address, why),
-                 waits ? LOG_DEBUG : LOG_WARNING, "refused a peer connection from %s: %s",
-                 c->address, why);
+                 waits ? LOG_DEBUG : LOG_WARNING,
+                 "refused the peer connection with %s: %s", peer_label(s, c, label), why);
     const struct frame head = peer_frame_head(s, c, FRAME_REFUSED);
     const size_t at = frame_begin(&c->out, &head);
     buf_put_u8(&c->out, (uint8_t)what);
@@ -152,7 +168,7 @@ static void incarnation_begins(struct server *s, struct peer *p,
     p->incarnation = c->incarnation;
     if (!had_another) return;
     for (struct peer_conn *old; (old = conn_of_other_incarnation(s, c)) != NULL;)
-        peer_conn_close(s, old, "its server has begun another life");
+        peer_conn_close(s, old, "the server has restarted");
     peer_notify_lost(s, c->id);
 }
 
@@ -182,7 +198,7 @@ static struct peer_conn *conn_given_up(struct server *s, const struct peer_conn 
 static void close_given_up(struct server *s, const struct peer_conn *c)
 {
     for (struct peer_conn *old; (old = conn_given_up(s, c)) != NULL;)
-        peer_conn_close(s, old, "its server has dialed again");
+        peer_conn_close(s, old, "the server has opened a new connection");
 }
 
 /* A copied data directory, or the next life of one whose connections have not ended yet. */
@@ -207,8 +223,8 @@ bool peer_conn_is_outdated(const struct server *s, const struct peer_conn *c)
 void peer_outdated_text(const struct server *s, const struct peer_conn *c, char out[160])
 {
     snprintf(out, 160,
-             "it speaks feature level %u, and the cluster is at level %u: start a newer "
-             "version of sennit on its data",
+             "the refused server supports feature level %u, but the cluster is at level "
+             "%u: start a newer version of sennit on its data directory",
              c->feature, s->meta.cluster.feature);
 }
 
@@ -227,12 +243,12 @@ static bool let_in(struct server *s, struct peer_conn *c)
     else if (c->dialed)
         return true;
     else if (meta_was_removed(&s->meta, c->id))
-        peer_refuse_for(s, c, REFUSED_REMOVED, "it was removed from the cluster");
+        peer_refuse_for(s, c, REFUSED_REMOVED,
+                        "the refused server was removed from the cluster");
     else if (has_twin(s, c))
-        peer_refuse_for(
-            s, c, REFUSED_TWIN,
-            "another process with its identity is connected: a copy of its data "
-            "directory?");
+        peer_refuse_for(s, c, REFUSED_TWIN,
+                        "another process with the refused server's identity is already "
+                        "connected; was its data directory copied?");
     else
         return true;
     return false;
@@ -301,26 +317,26 @@ static const char *hello_refusal(const struct server *s, const struct peer_conn 
                                  const struct frame *f, const struct hello *h)
 {
     if (h->feature > s->config.feature + 1)
-        return "its feature level is more than one ahead: upgrade by one version at a "
-               "time"; /* too_new */
+        return "its feature level is more than one ahead: upgrade one version at a time"; /* too_new */
     if (h->secret != (s->config.secret.len > 0))
-        return h->secret
-                   ? "this server has no cluster secret; start it with "
-                     "--cluster-secret-file like the others"
-                   : "a cluster secret is needed here; start with --cluster-secret-file";
+        return h->secret ? "the refusing server has no cluster secret; start all servers "
+                           "with the same --cluster-secret-file"
+                         : "the refusing server requires a cluster secret; start all "
+                           "servers with the same --cluster-secret-file";
     if (f->cluster.v == 0 && f->from.v == 0) /* a joiner; only we can be asked */
-        return c->dialed ? "it is not a member of a cluster yet" : NULL;
+        return c->dialed ? "the refused server is not a member of a cluster yet" : NULL;
     if (s->identity.cluster.v == 0) return NULL; /* we want to join its cluster */
     if (f->cluster.v == s->identity.was.v)
-        return "the cluster was recovered without it (sennit recover): it may join with "
-               "an empty data directory";
-    if (f->cluster.v != s->identity.cluster.v) return "it belongs to another cluster";
+        return "the cluster was recovered without the refused server (sennit recover); "
+               "that server can join again with an empty data directory";
+    if (f->cluster.v != s->identity.cluster.v)
+        return "the refused server belongs to another cluster";
     if (f->from.v == s->identity.server.v)
-        return "it has this server's own id: a copy of its data directory?";
+        return "both servers have the same id; was a data directory copied?";
     if (f->to.v != 0 && f->to.v != s->identity.server.v)
-        return "it looks for another server at this address";
+        return "the refused server expects a different server at this address";
     if (c->dialed && c->id.v != 0 && f->from.v != c->id.v)
-        return "another server answers at this address";
+        return "a different server replies at this address";
     return NULL;
 }
 
@@ -343,7 +359,7 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     struct hello h;
     if (c->hello_got || !hello_decode(f->body, &h)) {
-        peer_refuse(s, c, "malformed greeting");
+        peer_refuse(s, c, "malformed handshake");
         return false;
     }
     const char *why = hello_refusal(s, c, f, &h);
@@ -400,7 +416,7 @@ void peers_refuse_old(struct server *s)
         if (peer_conn_is_outdated(s, c))
             refuse_old(s, c);
         else if (c->said < s->config.feature)
-            peer_conn_close(s, c, "a newer level can be spoken");
+            peer_conn_close(s, c, "reconnecting at a higher feature level");
         else
             continue;
         at = 0; /* the table has changed */
@@ -431,16 +447,20 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
     const int len = (int)(f->body.len < 200 ? f->body.len : 200);
     const bool waits = s->phase == PHASE_JOINING &&
                        !c->dialed; /* see peer_refuse_for() */
+    char label[PEER_LABEL_MAX];
+    const char *sender = peer_label(s, c, label);
     if (f->body.len > 0 &&
         adjust_announced_level(s, c, (enum refused_for)what,
                                (struct bytes){f->body.at + 1, f->body.len - 1})) {
-        peer_conn_close(s, c, "it is greeted again with another level");
+        peer_conn_close(s, c, "reconnecting at a different feature level");
         return false;
     }
     notice_event(s, NOTICE_REFUSED, notice_of(c->address, "by it") + what,
-                 waits ? LOG_DEBUG : LOG_WARNING, "%s refuses us: %s%.*s", c->address,
-                 what == REFUSED_FOREIGN ? "it is of another cluster, which is joined at "
-                                         : "",
+                 waits ? LOG_DEBUG : LOG_WARNING, "connection refused by %s: %s%.*s",
+                 sender,
+                 what == REFUSED_FOREIGN
+                     ? "that server belongs to another cluster, whose join address is "
+                     : "",
                  len > 0 ? len - 1 : 0, (const char *)f->body.at + (len > 0));
     if (c->claims)
         s->peer->events->claimed(s, c->address,
@@ -449,25 +469,25 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
                                      : (struct bytes){0});
     if (is_from_member(s, c, f) && what == REFUSED_REMOVED) s->removed = true;
     if (is_from_member(s, c, f) && what == REFUSED_OLD)
+        server_exit(s, 1,
+                    "this version of sennit supports feature level %u, but %s reports "
+                    "that the cluster is at a higher level: start the newer version on "
+                    "this data directory",
+                    s->config.feature, sender);
+    if (is_from_recovered_member(s, c, f) && what == REFUSED_RECOVERED)
         server_exit(
             s, 1,
-            "this version of sennit speaks feature level %u, and the cluster is at "
-            "a higher one (%s says so): start the newer version on this data "
-            "directory",
-            s->config.feature, c->address);
-    if (is_from_recovered_member(s, c, f) && what == REFUSED_RECOVERED)
-        server_exit(s, 1,
-                    "the cluster was recovered without this server: %s goes on as "
-                    "another (sennit recover).  What only this data directory holds is "
-                    "for you to judge; to join, start with an empty one and --join",
-                    c->address);
+            "the cluster was recovered without this server: %s now belongs to a new "
+            "cluster (sennit recover). This data directory may hold writes that exist "
+            "nowhere else. To join, start with an empty data directory and --join",
+            sender);
     if (is_from_member(s, c, f) && what == REFUSED_TWIN &&
         s->now.ns >= s->started.ns + TWIN_ENDS_MS * MS_NS)
         server_exit(s, 1,
-                    "another process with this server's identity runs, and %s knows it: "
-                    "one of the two data directories is a copy; keep the one that the "
-                    "cluster has known, and start no other",
-                    c->address);
+                    "another process with this server's identity is already connected to "
+                    "%s: one of the two data directories is a copy; keep the server that "
+                    "the cluster already uses, and do not start the other",
+                    sender);
     peer_conn_close(s, c, "refused by the other side");
     return false;
 }

@@ -12,7 +12,8 @@ static void refuse_removed(struct server *s)
         struct peer_conn *c = value;
         if (c->dialed || c->state != PEER_UP || !meta_was_removed(&s->meta, c->id))
             continue;
-        peer_refuse_for(s, c, REFUSED_REMOVED, "it was removed from the cluster");
+        peer_refuse_for(s, c, REFUSED_REMOVED,
+                        "the refused server was removed from the cluster");
         at = 0; /* the table has changed */
     }
 }
@@ -67,7 +68,7 @@ void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why)
     if (c == NULL || c->incarnation.v == s->peer->joiner_told.v) return;
     if (why.len >= 4 && memcmp(why.at, "ERR ", 4) == 0) return;
     s->peer->joiner_told = c->incarnation;
-    server_log(s, LOG_WARNING, "a server at %s asks to join, and waits: %.*s", c->address,
+    server_log(s, LOG_WARNING, "join request from %s is waiting: %.*s", c->address,
                (int)why.len, (const char *)why.at);
 }
 
@@ -83,12 +84,13 @@ bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     struct join j;
     if (c->joining || c->id.v != 0 || !join_decode(f->body, &j)) {
-        peer_refuse(s, c, "malformed request to join");
+        peer_refuse(s, c, "malformed join request");
         return false;
     }
     if (s->phase != PHASE_RUNNING) {
         peer_refuse(s, c,
-                    "this server is not a member itself yet; try another one, or again");
+                    "the refusing server is not a cluster member yet; try again, or join "
+                    "through another member");
         return false;
     }
     c->joining = true;
@@ -104,7 +106,7 @@ bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f
 {
     struct joined j;
     if (c != s->peer->join_conn || !joined_decode(f->body, &j)) {
-        peer_refuse(s, c, "an answer to no question");
+        peer_refuse(s, c, "unexpected or malformed join reply");
         return false;
     }
     s->peer->join_conn = NULL;

@@ -122,9 +122,9 @@ static void tell_shared(struct server *s)
     if (s->peer->shared_turns != SHARED_TURNS) return;
     server_log(
         s, LOG_ERROR,
-        "member '%s' is told of at %s (clients) and %s (peers), and this server at "
-        "%.*s and %.*s: one address can't be both; see --advertise-client and "
-        "--advertise-peer",
+        "address conflict: server '%s' advertises %s (clients) and %s (peers), and this "
+        "server advertises %.*s and %.*s; give each server its own --advertise-client "
+        "and --advertise-peer",
         other->name.at, other->client.at, other->peer.at,
         (int)s->config.advertise_client.len, (const char *)s->config.advertise_client.at,
         (int)s->config.advertise_peer.len, (const char *)s->config.advertise_peer.at);

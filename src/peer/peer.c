@@ -96,7 +96,7 @@ void peer_learn(struct server *s, struct server_id id, const char *address)
     if (bytes_equal(meta_text_bytes(&p->address), to)) return;
     peer_place(s, p, to);
     if (peer_is_dialed_directly(p)) { /* it has moved */
-        peer_conn_close(s, p->way, "it has another address now");
+        peer_conn_close(s, p->way, "the server's address has changed");
     }
 }
 
@@ -104,7 +104,7 @@ void peer_forget(struct server *s, struct server_id id)
 {
     struct peer *p = peer_find(s, id);
     if (p == NULL) return;
-    if (p->way != NULL) peer_conn_close(s, p->way, "it is no member any more");
+    if (p->way != NULL) peer_conn_close(s, p->way, "the server is no longer a member");
     peer_free(s, p);
 }
 

@@ -117,7 +117,8 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         if (f->from.v != c->id.v || f->incarnation.v != c->incarnation.v ||
             (f->cluster.v != s->identity.cluster.v && f->cluster.v != 0 &&
              s->identity.cluster.v != 0 && !c->claimed)) {
-            peer_refuse(s, c, "a frame of another sender, cluster or life");
+            peer_refuse(s, c,
+                        "the frame is from a different sender, cluster or incarnation");
             return false;
         }
         struct peer *p = c->id.v == 0 ? NULL : peer_find(s, c->id);
@@ -135,7 +136,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     case FRAME_KIND_END: check(false);
     }
     if (c->state != PEER_UP) {
-        peer_refuse(s, c, "a message before the greeting was over");
+        peer_refuse(s, c, "received a message before the handshake was complete");
         return false;
     }
     if (f->kind == FRAME_JOIN) return peer_on_join(s, c, f);

@@ -33,11 +33,11 @@ void claimed_by(struct server *s, const char *by, struct bytes join)
         s->identity.join[join.len] = 0;
     }
     if (s->identity.join[0] == 0)
-        server_log(
-            s, LOG_ERROR,
-            "a member of another cluster, at %s, knows this server as its member '%s', "
-            "and this data directory is not that member's",
-            by, s->identity.name);
+        server_log(s, LOG_ERROR,
+                   "wrong data directory: a server of another cluster, at %s, expects "
+                   "this server to be its member '%s', but this data directory does not "
+                   "belong to that member",
+                   by, s->identity.name);
     s->identity.state = IDENTITY_CLAIMED;
     s->keys_at = s->now; /* never: serves_keys() */
     identity_save(s);
@@ -46,22 +46,21 @@ void claimed_by(struct server *s, const char *by, struct bytes join)
 void claimed_refuse(struct server *s)
 {
     if (s->identity.join[0] != 0) {
-        server_exit(
-            s, SERVER_AGAIN,
-            "a cluster that is joined at %s knows this server as its member '%s', "
-            "whose data are not here.  Nothing was kept here yet: it begins again, "
-            "and asks to join there",
-            s->identity.join, s->identity.name);
+        server_exit(s, SERVER_AGAIN,
+                    "restarting to join the cluster at %s: that cluster has this server "
+                    "as member '%s', but the member's data is not here. This data "
+                    "directory holds no keys yet and will be cleared",
+                    s->identity.join, s->identity.name);
         return;
     }
-    server_exit(
-        s, 1,
-        "this data directory is not that of member '%s' of the cluster that looks "
-        "for it here.  Start the server with that member's own data; or, if they "
-        "are lost, remove this directory and start with --join OTHER, the peer address "
-        "of another member: the log then names the one command that lets it in.  If it "
-        "is this directory that counts: sennit recover",
-        s->identity.name);
+    server_exit(s, 1,
+                "this data directory does not belong to member '%s' of the cluster that "
+                "expects that member at this address. Start the server with the member's "
+                "own data directory. If that data is lost, remove this directory and "
+                "start with --join OTHER, where OTHER is the peer address of another "
+                "member; the log then shows the command that admits this server. To keep "
+                "the data in this directory instead, run sennit recover",
+                s->identity.name);
 }
 
 /* ---- the next start ---- */
@@ -92,11 +91,10 @@ bool claimed_begin(struct server *s)
 void claimed_file_gone(struct server *s, int error)
 {
     if (error != 0)
-        server_exit(
-            s, 1,
-            "a file of wal/ can't be removed: %s; %s, and start again, or remove the "
-            "data directory",
-            file_error_text(error), file_error_remedy(error));
+        server_exit(s, 1,
+                    "cannot remove a file in wal/: %s; %s, then start again, or remove "
+                    "the data directory",
+                    file_error_text(error), file_error_remedy(error));
     else if (--s->lifecycle->old_files == 0)
         forget(s);
 }
@@ -104,6 +102,6 @@ void claimed_file_gone(struct server *s, int error)
 void claimed_join(struct server *s)
 {
     if (s->config.join.len == 0) s->config.join = bytes_of_str(s->identity.join);
-    server_log(s, LOG_INFO, "asks to join the cluster that knows it, at %.*s",
+    server_log(s, LOG_INFO, "asking to rejoin the cluster at %.*s",
                (int)s->config.join.len, (const char *)s->config.join.at);
 }

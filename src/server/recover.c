@@ -55,8 +55,8 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
 
     if (!has_replica(gs)) {
         server_log(s, LOG_WARNING,
-                   "shard %u of %s: no replica here: ALL of it is lost; it begins anew, "
-                   "empty",
+                   "shard %u of %s: this server has no replica, so ALL of the shard's "
+                   "data is lost; the shard will be recreated empty",
                    shard->group.v, keyspace);
         return;
     }
@@ -65,17 +65,20 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
     struct buf others = buf_new(s->mem);
     put_servers(s, &info.config, &others);
     const uint64_t sure = store_base(shard_store(gs->shard)).index.v;
-    server_log(s, LOG_INFO,
-               "shard %u of %s: %s, up to position %llu in epoch %u, term %llu; up to "
-               "%llu it is known to be committed, the rest is kept%s",
-               shard->group.v, keyspace, voter ? "voter" : "learner",
-               (unsigned long long)info.last.v, term_epoch(info.term),
-               (unsigned long long)term_number(info.term), (unsigned long long)sure,
-               info.needs_repair ? "; ITS LOG IS DAMAGED, what lay behind is lost" : "");
+    server_log(
+        s, LOG_INFO,
+        "shard %u of %s: %s, log ends at index %llu in epoch %u, term %llu; entries up "
+        "to index %llu are known to be committed, and later entries are kept too%s",
+        shard->group.v, keyspace, voter ? "voter" : "learner",
+        (unsigned long long)info.last.v, term_epoch(info.term),
+        (unsigned long long)term_number(info.term), (unsigned long long)sure,
+        info.needs_repair
+            ? "; THE LOG IS CORRUPT, and entries after the corruption are lost"
+            : "");
     if (others.len > 1)
         server_log(s, LOG_WARNING,
-                   "shard %u of %s: writes behind position %llu that a majority without "
-                   "this server (%s) has acknowledged are lost",
+                   "shard %u of %s: any writes after log index %llu that the other "
+                   "servers (%s) acknowledged will be lost",
                    shard->group.v, keyspace, (unsigned long long)info.last.v,
                    (const char *)others.at);
     buf_free(&others);
@@ -83,8 +86,8 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
 
 static void tell(struct server *s)
 {
-    server_log(s, LOG_INFO, "server %u '%s' of a cluster of %u", s->identity.server.v,
-               s->identity.name, s->meta.n_servers);
+    server_log(s, LOG_INFO, "server '%s' (id %u) of a cluster of %u", s->identity.name,
+               s->identity.server.v, s->meta.n_servers);
     for (uint32_t i = 0; i < s->meta.n_shards; i++)
         tell_shard(s, s->meta.shards[i]);
 }
@@ -173,8 +176,8 @@ void recover_begin(struct server *s)
     if (has_replica(root)) reconcile_rebuild(s);
     if (!s->meta.founded) {
         server_exit(s, 1,
-                    "this server never learned of its cluster: there is nothing "
-                    "to recover; start it anew with an empty directory");
+                    "this server never received the cluster metadata, so there is "
+                    "nothing to recover; start it with an empty data directory");
         return;
     }
     tell(s);
@@ -191,7 +194,7 @@ void recover_saved(struct server *s)
     if (s->identity.state == IDENTITY_BEGUN)
         rewrite(s);
     else
-        server_exit(s, 0, "this server is a cluster of one now");
+        server_exit(s, 0, "this server is now a single-server cluster");
 }
 
 bool recover_job_done(struct server *s, struct kv_job *job, int error)

@@ -171,7 +171,9 @@ void server_take_wal(struct server *s, const struct wal_out *out)
     }
     if (out->failed) {
         char path[OUT_OF_SPACE_PATH_MAX];
-        server_exit(s, 1, "the log in %s is given up, and what is durable stays: %s",
+        server_exit(s, 1,
+                    "cannot continue with the write-ahead log in %s (data that was "
+                    "already synced is safe): %s",
                     out_of_space_path(s, "wal", path, sizeof path), out->failed_text);
     }
     out_of_space_in_log(s, out->full);
@@ -236,12 +238,11 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
      * given up. */
     if (error != 0 && !file_error_is_transient(error)) {
         char path[OUT_OF_SPACE_PATH_MAX];
-        server_exit(
-            s, 1,
-            "the store in %s could not be written: %s; %s. Nothing is lost, for the "
-            "log holds it",
-            out_of_space_path(s, "store", path, sizeof path), file_error_text(error),
-            file_error_remedy(error));
+        server_exit(s, 1,
+                    "the store in %s could not be written: %s; %s. No data is lost, "
+                    "because the write-ahead log contains it",
+                    out_of_space_path(s, "store", path, sizeof path),
+                    file_error_text(error), file_error_remedy(error));
         return;
     }
     if (error != 0) store_lacks_room(s, error);
@@ -267,7 +268,7 @@ static void stop_begin(struct server *s)
     s->phase = PHASE_STOPPING;
     s->lifecycle->stop_at.ns = s->now.ns + STOP_MS * MS_NS;
     s->lifecycle->stop_noted = false; /* an earlier stop may have been aborted */
-    server_log(s, LOG_INFO, "stopping: handing leadership over");
+    server_log(s, LOG_INFO, "stopping: transferring leadership");
 }
 
 void server_stop(struct server *s)
@@ -496,21 +497,21 @@ static void group_state_step(struct server *s, struct group_state *gs)
         return;
     }
     struct shard_out out;
+    char name[META_LABEL_MAX];
     const bool time_known = !clock_waits(clocks_own(s), s->now);
     const struct wall wall = time_known ? s->wall : (struct wall){0};
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
     if (out.accused.v != 0)
-        server_log(
-            s, LOG_ERROR,
-            "server %u lacks entries of group %u that it had acknowledged: has an old "
-            "copy of its data come back?  It does not count until it is repaired",
-            (unsigned)out.accused.v, (unsigned)gs->group.v);
+        server_log(s, LOG_ERROR,
+                   "lost log entries: server %s lacks entries of shard %u that it had "
+                   "acknowledged (was an old copy of its data directory restored?); its "
+                   "replica does not count toward a quorum until it is repaired",
+                   meta_server_label(&s->meta, out.accused, name), (unsigned)gs->group.v);
     if (out.apart) {
-        server_log(
-            s, LOG_WARNING,
-            "shard %u: what this copy had committed is not in the log that it has to go "
-            "on with; it is made anew",
-            gs->group.v);
+        server_log(s, LOG_WARNING,
+                   "rebuilding the replica of shard %u: the new leader's log lacks "
+                   "entries that this replica had committed",
+                   gs->group.v);
         gs->controller->keep_from = out.apart_from;
         gs->controller->keep_upto = out.apart_upto;
         retire_begin(s, gs);

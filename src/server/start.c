@@ -225,8 +225,8 @@ static bool log_is_gone(struct server *s)
         if (gs->shard == NULL || !shard_lacks_log(gs->shard)) continue;
         server_log(
             s, LOG_ERROR,
-            "the log does not know shard %u, which the store holds: files of wal/ are "
-            "missing; the shard does not vote until its peers have repaired it",
+            "missing files in wal/: the store contains shard %u, but the write-ahead log "
+            "does not; this replica does not vote until other replicas have repaired it",
             gs->group.v);
         gone = gone || s->config.n_wal_files == 0;
     }
@@ -238,16 +238,16 @@ static void opened(struct server *s, const struct wal_out *out)
     s->wal_open = true;
     s->durable = s->checkpoint_lsn = out->durable;
     if (out->torn)
-        server_log(s, LOG_INFO,
-                   "the log ends in a record that was not written whole, as after "
-                   "a crash; it was never acknowledged and is cut off");
-    for (uint32_t i = 0; i < out->n_damage; i++)
         server_log(
-            s, LOG_ERROR,
-            "the log is damaged in file wal-%08x at offset %llu: what was acknowledged "
-            "there may be gone from this server; its shards do not vote until their "
-            "peers have repaired them",
-            out->damage[i].file, (unsigned long long)out->damage[i].offset);
+            s, LOG_INFO,
+            "truncated the write-ahead log: the last record was not written whole, which "
+            "is normal after a crash; that record was never acknowledged");
+    for (uint32_t i = 0; i < out->n_damage; i++)
+        server_log(s, LOG_ERROR,
+                   "corrupt write-ahead log in file wal-%08x at offset %llu: this server "
+                   "may have lost acknowledged writes; its replicas do not vote until "
+                   "other replicas have repaired them",
+                   out->damage[i].file, (unsigned long long)out->damage[i].offset);
     const bool gone = log_is_gone(s);
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
@@ -268,7 +268,7 @@ void start_wal_out(struct server *s, const struct wal_out *out)
     for (uint32_t i = 0; i < out->n_recovered; i++)
         restore(s, &out->recovered[i]);
     if (out->open_error != WAL_OPEN_OK) {
-        server_exit(s, 1, "the log can't be opened: %s", out->open_text);
+        server_exit(s, 1, "cannot open the write-ahead log: %s", out->open_text);
         return;
     }
     if (out->opened) opened(s, out);
@@ -293,7 +293,7 @@ static bool is_unsound(struct server *s)
     if (s->identity.state == IDENTITY_SOUND) return false;
     if (s->identity.state == IDENTITY_BEGUN && recovers) return false;
     if (s->identity.state == IDENTITY_JOINS && recovers) {
-        server_exit(s, 2, "there is no server's data in this directory");
+        server_exit(s, 2, "this directory contains no sennit data");
         return true;
     }
     if (!recovers && claimed_begin(s)) return true;
@@ -303,12 +303,12 @@ static bool is_unsound(struct server *s)
     }
     if (s->identity.state == IDENTITY_BEGUN || (s->config.n_wal_files > 0 && !recovers)) {
         server_exit(s, 1,
-                    "a recovery of this data directory was begun and not finished: run "
-                    "sennit recover --data DIR --yes again");
+                    "a recovery of this data directory was interrupted: run sennit "
+                    "recover --data DIR --yes again");
         return true;
     }
     if (recovers) { /* what is left is to remove the log */
-        server_exit(s, 0, "this server is a cluster of one now");
+        server_exit(s, 0, "this server is now a single-server cluster");
         return true;
     }
     load_shards(s);
@@ -322,7 +322,7 @@ static void begin_to_join(struct server *s)
     if (bytes_equal(s->config.join, s->config.advertise_peer)) {
         server_exit(s, 2,
                     "--join names this server itself: give the peer address of another "
-                    "member, or leave it out to start a cluster of one");
+                    "member, or omit --join to start a new cluster");
         return;
     }
     s->phase = PHASE_JOINING;
@@ -340,19 +340,19 @@ void start_begin(struct server *s)
         return;
     }
     if (!known && s->config.n_wal_files > 0) {
-        server_exit(s, 1,
-                    "the data directory has a log but no identity: parts of it are "
-                    "missing; restore it whole, or begin with an empty directory");
+        server_exit(
+            s, 1,
+            "the data directory has a write-ahead log but no identity, so files are "
+            "missing; restore the whole directory, or start with an empty directory");
         return;
     }
     if (known) {
         const struct bytes given = s->config.name;
         if (given.len > 0 && !bytes_equal(given, bytes_of_str(s->identity.name))) {
-            server_exit(
-                s, 2,
-                "this data directory belongs to server '%s', not to '%.*s'; leave "
-                "--name away or give another --data",
-                s->identity.name, (int)given.len, (const char *)given.at);
+            server_exit(s, 2,
+                        "this data directory belongs to server '%s', not to '%.*s'; omit "
+                        "--name or give another --data",
+                        s->identity.name, (int)given.len, (const char *)given.at);
             return;
         }
         if (is_unsound(s)) return;
@@ -361,7 +361,7 @@ void start_begin(struct server *s)
         return;
     }
     if (s->config.recover != RECOVER_NOT) {
-        server_exit(s, 2, "there is no server's data in this directory");
+        server_exit(s, 2, "this directory contains no sennit data");
         return;
     }
     if (s->config.join.len == 0) {
@@ -385,13 +385,13 @@ static void not_joined(struct server *s, struct bytes why)
     const uint64_t hash = hash64(why);
 
     if (why.len > 4 && memcmp(why.at, "ERR ", 4) == 0) {
-        server_exit(s, 1, "the cluster refuses this server: %.*s", (int)why.len - 4,
+        server_exit(s, 1, "the cluster refused this server: %.*s", (int)why.len - 4,
                     (const char *)why.at + 4);
         return;
     }
     if (hash == s->lifecycle->join_why) return;
     s->lifecycle->join_why = hash;
-    server_log(s, LOG_WARNING, "not joined yet, asking again each second: %.*s",
+    server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s",
                (int)why.len, (const char *)why.at);
 }
 
@@ -405,7 +405,8 @@ void start_joined(struct server *s, const struct joined *j)
     s->identity.cluster = j->cluster;
     s->identity.server = j->server;
     s->identity.state = IDENTITY_SOUND;
-    server_log(s, LOG_INFO, "joined the cluster as server %u", j->server.v);
+    server_log(s, LOG_INFO, "joined the cluster as server '%s' (id %u)", s->identity.name,
+               j->server.v);
     identity_save(s);
 }
 

@@ -43,10 +43,9 @@ static void keyspaces_come_change_and_go(void **state)
     assert_reply(&w, "KEYSPACE CREATE cart MODE raft SHARDS 4 REPLICAS 5", ":2\r\n");
     assert_reply(&w, "KEYSPACE LIST", "*2\r\n$7\r\ndefault\r\n$4\r\ncart\r\n");
     assert_reply(&w, "KEYSPACE ALTER cart READ any MAXLAG 100", ":2\r\n");
-    assert_reply(
-        &w, "KEYSPACE ALTER cart MAXMEMORY 1gb",
-        "-BADPOLICY MAXMEMORY of a keyspace is not available in this version; use 0, and "
-        "--memory for the server\r\n");
+    assert_reply(&w, "KEYSPACE ALTER cart MAXMEMORY 1gb",
+                 "-BADPOLICY MAXMEMORY of a keyspace is not available in this version; "
+                 "use 0, and limit the whole server with --memory\r\n");
     assert_reply(&w, "KEYSPACE ALTER cart READ any", ":2\r\n");
     const struct meta_keyspace *k = meta_keyspace_named(&w.meta, BYTES_OF("cart"));
     assert_int_equal(k->policy.read, READ_ANY);
@@ -62,7 +61,7 @@ static void keyspaces_come_change_and_go(void **state)
     assert_int_equal(meta_shard_of(&w.meta, k->id, 0)->group.v, next_group);
     assert_reply(
         &w, "KEYSPACE ALTER default REPLICAS 1",
-        "-ERR keyspace 'default' has shards that have not begun yet; try again\r\n");
+        "-ERR keyspace 'default' has shards that have not started yet; try again\r\n");
     meta_world_arrive(&w); /* that it has begun is known */
     assert_reply(&w, "KEYSPACE ALTER default REPLICAS 1", ":1\r\n");
     const struct meta_shard *shard = meta_shard(&w.meta, (struct group_id){1});
@@ -130,25 +129,25 @@ static void refusals_name_their_reason(void **state)
          "-ERR wrong number of arguments for 'keyspace|create' command\r\n"},
         {"KEYSPACE LIST x",
          "-ERR wrong number of arguments for 'keyspace|list' command\r\n"},
-        {"KEYSPACE EAT x",
-         "-ERR unknown subcommand 'EAT' of KEYSPACE; it has CREATE, ALTER, "
-         "DROP, LIST and INFO\r\n"},
-        {"KEYSPACE CREATE x MODE raft", "-ERR keyspace 'x' exists already\r\n"},
+        {"KEYSPACE EAT x", "-ERR unknown subcommand 'EAT' of KEYSPACE; use CREATE, "
+                           "ALTER, DROP, LIST or INFO\r\n"},
+        {"KEYSPACE CREATE x MODE raft", "-ERR keyspace 'x' already exists\r\n"},
         {"KEYSPACE CREATE default MODE raft",
-         "-ERR keyspace 'default' exists already\r\n"},
-        {"KEYSPACE CREATE a:b MODE raft", "-ERR a keyspace's name is 1 to 64 of the "
-                                          "characters A-Z a-z 0-9 _ . -\r\n"},
-        {"KEYSPACE CREATE y", "-BADPOLICY MODE is missing; give MODE raft\r\n"},
+         "-ERR keyspace 'default' already exists\r\n"},
+        {"KEYSPACE CREATE a:b MODE raft",
+         "-ERR a keyspace name must be 1 to 64 of the characters A-Z a-z 0-9 _ . -\r\n"},
+        {"KEYSPACE CREATE y",
+         "-BADPOLICY MODE is missing; add MODE raft, primary, multi or paxos\r\n"},
         {"KEYSPACE CREATE y MODE primary ACK 3",
          "-BADPOLICY ACK 3 needs REPLICAS 5, and REPLICAS is 3\r\n"},
         {"KEYSPACE ALTER x SHARDS 2", "-BADPOLICY SHARDS is set by CREATE and can't be "
                                       "altered\r\n"},
-        {"KEYSPACE ALTER y REPLICAS 1", "-NOKEYSPACE there is no keyspace 'y'; KEYSPACE "
-                                        "LIST shows those there are\r\n"},
-        {"KEYSPACE DROP y", "-NOKEYSPACE there is no keyspace 'y'; KEYSPACE LIST shows "
-                            "those there are\r\n"},
-        {"KEYSPACE INFO y", "-NOKEYSPACE there is no keyspace 'y'; KEYSPACE LIST shows "
-                            "those there are\r\n"},
+        {"KEYSPACE ALTER y REPLICAS 1",
+         "-NOKEYSPACE there is no keyspace 'y'; see KEYSPACE LIST\r\n"},
+        {"KEYSPACE DROP y",
+         "-NOKEYSPACE there is no keyspace 'y'; see KEYSPACE LIST\r\n"},
+        {"KEYSPACE INFO y",
+         "-NOKEYSPACE there is no keyspace 'y'; see KEYSPACE LIST\r\n"},
         {"KEYSPACE DROP default", "-ERR keyspace 'default' can't be dropped\r\n"},
     };
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++)
@@ -173,7 +172,7 @@ static void what_a_cluster_holds_is_bounded(void **state)
         assert_int_equal(meta_world_command(&w, line)[0], ':');
     }
     assert_reply(&w, "KEYSPACE CREATE k15 MODE raft SHARDS 1024",
-                 "-FULL a cluster holds 1024 keyspaces and 16384 shards at most\r\n");
+                 "-FULL a cluster can have at most 1024 keyspaces and 16384 shards\r\n");
     meta_world_free(&w);
 }
 

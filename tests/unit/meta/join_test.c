@@ -152,10 +152,9 @@ static void who_is_there_is_not_replaced(void **state)
 
     lose(&w);
     w.silent = 0;
-    assert_non_null(
-        strstr(meta_world_command(&w, "SERVER REPLACE n2"), "can be reached"));
+    assert_non_null(strstr(meta_world_command(&w, "SERVER REPLACE n2"), "is reachable"));
     assert_false(join(&w, next_incarnation, &id));
-    assert_non_null(strstr(said, "still heard"));
+    assert_non_null(strstr(said, "still reachable"));
     assert_false(join(&w, (struct call){"n2", "h9:1", "h9:2", "", 9}, &id));
     assert_non_null(strstr(said, "ERR a member with another peer address"));
 

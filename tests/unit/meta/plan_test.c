@@ -184,7 +184,7 @@ static void a_shard_that_has_not_begun_keeps_its_first_voters(void **state)
     assert_true(meta_unborn(s));
     assert_memory_equal(s->voters, before.voters, sizeof s->voters);
     assert_non_null(strstr(meta_world_command(&w, "KEYSPACE ALTER cart ACK 1"),
-                           "-ERR keyspace 'cart' has shards that have not begun yet"));
+                           "-ERR keyspace 'cart' has shards that have not started yet"));
     assert_false(
         meta_move_voter(&w.meta, 2, before.voters[0], &(struct meta_change){&w.effects}));
 
@@ -637,7 +637,7 @@ static void fewer_voters_are_for_an_operator_to_say(void **state)
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
-    assert_true(says(meta_world_command(&w, "SERVER REMOVE n3"), "say SHRINK"));
+    assert_true(says(meta_world_command(&w, "SERVER REMOVE n3"), "add SHRINK"));
     assert_true(says(meta_world_command(&w, "SERVER DRAIN n3 x"), "syntax"));
     assert_true(says(meta_world_command(&w, "SERVER REMOVE nobody"), "no server"));
     w.silent = 1u << 1 | 1u << 2;

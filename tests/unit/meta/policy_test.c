@@ -195,17 +195,20 @@ static void what_would_change_what_is_kept_is_refused(void **state)
          "and copy the keys"},
         {"MODE multi CONFLICT lww", "CONFLICT siblings",
          "BADPOLICY CONFLICT can't be altered from lww to siblings: lww keeps one value "
-         "where the others keep all; create another keyspace and copy the keys"},
+         "per key, while the other settings keep all concurrent values; create another "
+         "keyspace and copy the keys"},
         {"MODE multi", "CONFLICT lww",
-         "BADPOLICY CONFLICT can't be altered from crdt to lww: lww keeps one value "
-         "where the others keep all; create another keyspace and copy the keys"},
+         "BADPOLICY CONFLICT can't be altered from crdt to lww: lww keeps one value per "
+         "key, while the other settings keep all concurrent values; create another "
+         "keyspace and copy the keys"},
         {"MODE multi", "CONFLICT merge SCRIPT x=1",
-         "BADPOLICY CONFLICT can't be altered from crdt to merge, which has no counters "
-         "that add up; create another keyspace and copy the keys"},
+         "BADPOLICY CONFLICT can't be altered from crdt to merge, which does not support "
+         "CRDT counters; create another keyspace and copy the keys"},
         {"MODE multi CONFLICT siblings", "CONFLICT merge",
-         "BADPOLICY CONFLICT merge needs SCRIPT, the Lua text that merges"},
+         "BADPOLICY CONFLICT merge requires SCRIPT, the Lua source of the merge "
+         "function"},
         {"MODE multi CONFLICT merge SCRIPT x=1", "CONFLICT siblings SCRIPT x=1",
-         "BADPOLICY SCRIPT belongs to CONFLICT merge"},
+         "BADPOLICY SCRIPT requires CONFLICT merge"},
     };
 
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
@@ -222,23 +225,23 @@ static void refusals_say_what_to_do(void **state)
     const struct {
         const char *line, *why;
     } cases[] = {
-        {"SHARDS 8", "BADPOLICY MODE is missing; give MODE raft"},
-        {"MODE multi READ any", "BADPOLICY READ belongs to MODE primary or raft"},
+        {"SHARDS 8", "BADPOLICY MODE is missing; add MODE raft, primary, multi or paxos"},
+        {"MODE multi READ any", "BADPOLICY READ requires MODE primary or raft"},
         {"MODE multi CONFLICT last",
-         "BADPOLICY CONFLICT 'last' is not known; it is crdt, lww, siblings or merge"},
-        {"MODE multi STRICT 1", "BADPOLICY STRICT '1' is not known; it is no or yes"},
-        {"MODE multi SCRIPT x=1", "BADPOLICY SCRIPT belongs to CONFLICT merge"},
+         "BADPOLICY CONFLICT 'last' is not known; use crdt, lww, siblings or merge"},
+        {"MODE multi STRICT 1", "BADPOLICY STRICT '1' is not known; use no or yes"},
+        {"MODE multi SCRIPT x=1", "BADPOLICY SCRIPT requires CONFLICT merge"},
         {"MODE redis",
-         "BADPOLICY MODE 'redis' is not known; it is primary, raft, paxos or multi"},
+         "BADPOLICY MODE 'redis' is not known; use primary, raft, paxos or multi"},
         {"MODE raft ACK 1",
-         "BADPOLICY ACK belongs to MODE primary; raft always waits for a majority"},
+         "BADPOLICY ACK requires MODE primary; raft always waits for a majority"},
         {"MODE raft DURABILITY fsync",
-         "BADPOLICY DURABILITY belongs to MODE primary or multi; raft is always fsync"},
-        {"MODE raft FAILOVER auto",
-         "BADPOLICY FAILOVER belongs to MODE primary; raft always elects"},
-        {"MODE raft CONFLICT crdt", "BADPOLICY CONFLICT belongs to MODE multi"},
-        {"MODE raft STRICT no", "BADPOLICY STRICT belongs to MODE multi"},
-        {"MODE raft SCRIPT x=1", "BADPOLICY SCRIPT belongs to MODE multi"},
+         "BADPOLICY DURABILITY requires MODE primary or multi; raft always uses fsync"},
+        {"MODE raft FAILOVER auto", "BADPOLICY FAILOVER requires MODE primary; raft "
+                                    "always fails over automatically"},
+        {"MODE raft CONFLICT crdt", "BADPOLICY CONFLICT requires MODE multi"},
+        {"MODE raft STRICT no", "BADPOLICY STRICT requires MODE multi"},
+        {"MODE raft SCRIPT x=1", "BADPOLICY SCRIPT requires MODE multi"},
         {"MODE raft REPLICAS 6", "BADPOLICY REPLICAS '6' is not a number from 1 to 5"},
         {"MODE raft REPLICAS 0", "BADPOLICY REPLICAS '0' is not a number from 1 to 5"},
         {"MODE raft REPLICAS three",
@@ -248,27 +251,27 @@ static void refusals_say_what_to_do(void **state)
         {"MODE raft LEARNERS 9", "BADPOLICY LEARNERS '9' is not a number from 0 to 8"},
         {"MODE raft SHARDS 2 shards 2", "BADPOLICY SHARDS is given twice"},
         {"MODE raft MODE raft", "BADPOLICY MODE is given twice"},
-        {"MODE raft SHARDS", "BADPOLICY SHARDS lacks its value"},
+        {"MODE raft SHARDS", "BADPOLICY SHARDS requires a value"},
         {"MODE raft COLOUR red", "BADPOLICY the option 'COLOUR' is not known"},
-        {"MODE raft READ mostly", "BADPOLICY READ 'mostly' is not known; it is "
-                                  "linearizable, lease, leader or any"},
+        {"MODE raft READ mostly",
+         "BADPOLICY READ 'mostly' is not known; use linearizable, lease, leader or any"},
         {"MODE raft READ any MAXLAG 9223372036854775807",
          "BADPOLICY MAXLAG '9223372036854775807' is not a number of milliseconds "
          "from 0 to 31536000000"},
-        {"MODE raft MAXLAG 5", "BADPOLICY MAXLAG bounds READ any, and READ is "
-                               "linearizable; give READ any or MAXLAG 0"},
+        {"MODE raft MAXLAG 5", "BADPOLICY MAXLAG requires READ any, but READ is "
+                               "linearizable; use READ any or MAXLAG 0"},
         {"MODE raft MAXMEMORY much",
          "BADPOLICY MAXMEMORY 'much' is not a size such as 0, 64mb or 2gb"},
         {"MODE raft EVICT lru",
          "BADPOLICY EVICT lru is not available in this version; use none"},
         {"MODE primary READ linearizable",
-         "BADPOLICY READ linearizable belongs to MODE raft"},
+         "BADPOLICY READ linearizable requires MODE raft"},
         {"MODE primary ACK 2 REPLICAS 2",
          "BADPOLICY ACK 2 needs REPLICAS 3, and REPLICAS is 2"},
         {"MODE primary ACK 3", "BADPOLICY ACK 3 needs REPLICAS 5, and REPLICAS is 3"},
         {"MODE primary ACK 3 REPLICAS 4",
-         "BADPOLICY ACK 3 needs REPLICAS 5, and REPLICAS is 4, of which one is a learner "
-         "that ACK does not count"},
+         "BADPOLICY ACK 3 needs REPLICAS 5, and REPLICAS is 4, including one learner, "
+         "which ACK does not count"},
         {"MODE primary ACK 3 FAILOVER manual",
          "BADPOLICY ACK 3 needs REPLICAS 4, and REPLICAS is 3"},
         {"MODE primary ACK 9",
@@ -280,7 +283,7 @@ static void refusals_say_what_to_do(void **state)
     assert_refused(&raft, false, "SHARDS 1",
                    "BADPOLICY SHARDS is set by CREATE and can't be altered");
     assert_refused(&raft, false, "",
-                   "BADPOLICY no option is given, so there is nothing to alter");
+                   "BADPOLICY KEYSPACE ALTER requires at least one option");
 }
 
 /* `got` has all that the line says, and nothing less decodes. */
@@ -356,7 +359,7 @@ static void a_script_has_a_longest(void **state)
     assert_false(policy_parse(&p, true, args, 6, &why));
     buf_put_u8(&why, 0);
     assert_string_equal((const char *)why.at,
-                        "BADPOLICY SCRIPT has 16385 bytes; it may have 16384");
+                        "BADPOLICY SCRIPT has 16385 bytes; at most 16384 are allowed");
     args[5].len--;
     assert_true(policy_parse(&p, true, args, 6, &why));
     buf_free(&script);

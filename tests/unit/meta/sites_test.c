@@ -39,7 +39,7 @@ static void a_level_comes_first(void **state)
     w.meta.cluster.feature = META_FEATURE_MULTI - 1;
     assert_string_equal(meta_world_command(&w, "KEYSPACE CREATE a MODE multi"),
                         "-BADPOLICY MODE multi is not available until all servers run a "
-                        "version that has it; use raft\r\n");
+                        "version that supports it; upgrade them, or use MODE raft\r\n");
     meta_world_raise(&w, META_FEATURE_MULTI);
     create(&w, "KEYSPACE CREATE a MODE multi");
     meta_world_free(&w);
@@ -213,8 +213,8 @@ static void a_server_that_others_may_have_given_up_returns_before_it_stays(void 
     assert_string_equal(meta_world_command(&w, "SERVER REMOVE n3"), "+OK\r\n");
     assert_string_equal(
         meta_world_command(&w, "SERVER ACTIVATE n3"),
-        "-ERR 'n3' is being removed and can't be reached, and keyspaces of "
-        "MODE multi may go on without it already: start it first\r\n");
+        "-ERR 'n3' is being removed and is unreachable, and MODE multi keyspaces may "
+        "already have dropped its replicas; start it first\r\n");
     w.silent = 0;
     assert_string_equal(meta_world_command(&w, "SERVER ACTIVATE n3"), "+OK\r\n");
     meta_world_free(&w);

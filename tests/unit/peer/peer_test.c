@@ -336,11 +336,11 @@ static void R44_who_looks_for_another_server_is_told_so(void **state)
 
     head.to.v = 5;
     give_hello(l, 1, &head, false);
-    expect_refused(l, 1, "another server at this address");
+    expect_refused(l, 1, "a different server at this address");
     head = head_of(l, FRAME_HELLO);
     head.from = server_self(l->server); /* a copy of our own directory, started twice */
     give_hello(l, 3, &head, false);
-    expect_refused(l, 3, "own id");
+    expect_refused(l, 3, "the same id");
     lone_free(l);
 }
 
@@ -371,17 +371,17 @@ static void R44_a_frame_of_another_life_cluster_or_sender_is_refused(void **stat
     const struct term term = shard_term(data_shard(l)), high = {term.v + 100};
     connect_as_peer(l, 1);
     give_append(l, 1, &head, 98, high); /* an earlier life at the same address */
-    expect_refused(l, 1, "another sender, cluster or life");
+    expect_refused(l, 1, "a different sender, cluster or incarnation");
     connect_as_peer(l, 3);
     other = head;
     other.cluster.v++;
     give_append(l, 3, &other, 99, high);
-    expect_refused(l, 3, "another sender, cluster or life");
+    expect_refused(l, 3, "a different sender, cluster or incarnation");
     connect_as_peer(l, 5);
     other = head;
     other.from.v = 3;
     give_append(l, 5, &other, 99, high);
-    expect_refused(l, 5, "another sender, cluster or life");
+    expect_refused(l, 5, "a different sender, cluster or incarnation");
     run(l, 20);
     assert_int_equal(shard_term(data_shard(l)).v, term.v); /* nothing of it was heard */
 
@@ -403,7 +403,7 @@ static void R44_a_new_life_ends_the_connections_of_the_old_one(void **state)
     connect_as_peer(l, 1);
     head.incarnation.v = 100;
     give_hello(l, 3, &head, false);
-    expect_refused(l, 3, "a copy of its data directory");
+    expect_refused(l, 3, "data directory copied");
     assert_false(l->closed[1]);
     run(l, 3001);
     give_hello(l, 5, &head, false);
@@ -422,7 +422,7 @@ static void R44_nothing_is_heard_before_the_greeting(void **state)
 
     server_peer_open(l->server, (struct conn_id){1}, BYTES_OF("127.0.0.1:9"), false);
     give_append(l, 1, &head, 99, (struct term){UINT64_C(1) << 30});
-    expect_refused(l, 1, "before the greeting");
+    expect_refused(l, 1, "before the handshake");
     server_peer_open(l->server, (struct conn_id){3}, BYTES_OF("127.0.0.1:9"), false);
     static const uint8_t junk[64] =
         "GET / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n and so on and so on";
@@ -524,8 +524,8 @@ static void who_joins_must_speak_the_clusters_level(void **state)
     (void)state;
 
     assert_false(joins(l, 1, 1, text));
-    assert_non_null(strstr(text, "ERR it speaks feature level 1, and the cluster is at "
-                                 "level 2: start a newer version"));
+    assert_non_null(strstr(text, "ERR the refused server supports feature level 1, but "
+                                 "the cluster is at level 2: start a newer version"));
     assert_true(joins(l, 3, 2, text));
     lone_free(l);
 }
@@ -641,7 +641,8 @@ static void a_newer_version_raises_the_level_and_an_older_one_does_not_start(voi
     l->may_end = true;
     lone_start(l, "", 1);
     run(l, 3);
-    assert_non_null(strstr(l->end, "speaks feature level 1; start the newer version"));
+    assert_non_null(
+        strstr(l->end, "supports at most feature level 1; start the newer version"));
     assert_false(l->ready);
     lone_stop(l);
     l->may_end = false;

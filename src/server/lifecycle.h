@@ -21,6 +21,8 @@ struct lifecycle {
     struct instant expired_at; /* when keys were last removed between sweeps */
     struct instant stop_at;
     bool stop_noted;
+    /* Rate limit of role_log.c: the time at which a full burst of lines is allowed again. */
+    struct instant role_lines_refilled;
     uint64_t join_why; /* a hash of what it waits for, once that is told */
     struct identity_job *identity_job; /* start.c */
     uint32_t old_files;      /* of the log, that are being removed: lost_disk.c */

@@ -12,6 +12,7 @@
 #include "route/outage.h"
 #include "script/cache.h"
 #include "server/lifecycle.h"
+#include "server/role_log.h"
 #include "txn/transact.h"
 
 enum {
@@ -29,7 +30,6 @@ enum {
     TABLES_PART = 4,     /* of free memory, that may be logged between checkpoints */
     LOG_PART = 2,        /* of the data in memory */
     RENEW_PER_JOB = 256, /* readers of shards that have nothing to do with it */
-    LEADS_TOLD_MAX = 16, /* shards whose leads are told of one by one */
 };
 
 /* ---- life ---- */
@@ -39,7 +39,13 @@ struct group_allocation {
     struct group_state gs;
     struct route_group route;
     struct controller_group controller;
+    struct role_log role_log;
 };
+
+static void log_role(struct server *s, struct group_state *gs)
+{
+    role_log_update(s, gs, &((struct group_allocation *)(void *)gs)->role_log);
+}
 
 static struct group_state *group_state_new(struct server *s)
 {
@@ -460,26 +466,15 @@ static void run_job(struct server *s, struct group_state *gs)
     gs->job = NULL;
 }
 
-/* With many shards one line stands for all. */
-static void note_leads(struct server *s, const struct group_state *gs)
-{
-    const bool few = s->n_slots <= LEADS_TOLD_MAX;
-    const struct term term = shard_term(gs->shard);
-
-    notice_event(s, NOTICE_LEADS, few ? gs->group.v : UINT64_MAX, LOG_INFO,
-                 "leads shard %u in epoch %u, term %llu", gs->group.v, term_epoch(term),
-                 (unsigned long long)term_number(term));
-}
-
 static void role_changed(struct server *s, struct group_state *gs)
 {
     const struct server_id leader = shard_leader(gs->shard);
     const struct term term = shard_term(gs->shard);
 
+    log_role(s, gs);
     requests_term_changed(s, gs);
     if (leader.v == s->identity.server.v) {
         gs->route->led = term;
-        if (!shard_is_site(gs->shard)) note_leads(s, gs);
     } else if (leader.v == 0 && gs->route->led.v == term.v) {
         outage_deposed(s, gs);
     }
@@ -626,6 +621,7 @@ static void sweep_group(struct server *s, struct group_state *gs)
     expire(s, gs);
     doubt_sweep(s, gs);
     reconcile_members(s, gs);
+    log_role(s, gs); /* Raft does not report a change between learner and follower. */
     if (gs->route->awaiting != NULL) group_state_watch(s, gs);
 }
 

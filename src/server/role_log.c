@@ -1,0 +1,93 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Detects, formats and rate limits the log lines about Raft role changes. */
+#include "server/role_log.h"
+
+#include "server/lifecycle.h"
+
+enum {
+    BURST_LINES = 48,      /* Number of lines that may be logged without a pause. */
+    META_EXTRA_LINES = 16, /* Additional lines that only the meta shard may use. */
+    LINE_EVERY_MS = 5000,  /* After a burst, one more line is allowed per interval. */
+};
+
+static enum logged_role role_of(const struct server *s, const struct raft_info *info)
+{
+    if (info->role == RAFT_LEADER) return LOGGED_LEADER;
+    if (info->role == RAFT_CANDIDATE) return LOGGED_CANDIDATE;
+    if (raft_members_has_voter(&info->config, s->identity.server)) return LOGGED_FOLLOWER;
+    return raft_members_has(&info->config, s->identity.server) ? LOGGED_LEARNER
+                                                               : LOGGED_NOTHING;
+}
+
+/* Returns whether `now` deserves a line. A replica that only loses contact with its leader,
+ * and then finds the same leader in the same term, has not changed its role. */
+static bool is_change(const struct role_log *logged, const struct role_log *now)
+{
+    if (now->role == LOGGED_NOTHING) return false; /* Not in the membership. */
+    if (now->role >= LOGGED_CANDIDATE)
+        return now->role != logged->role || now->term.v != logged->term.v;
+    if (now->leader.v == 0)
+        return logged->role != LOGGED_NOTHING && now->role != logged->role;
+    return now->role != logged->role || now->term.v != logged->term.v ||
+           now->leader.v != logged->leader.v;
+}
+
+/* Returns whether the rate limit allows a line for `group` now, and counts the line if so. */
+static bool take_line(struct server *s, struct group_id group)
+{
+    struct instant *refilled = &s->lifecycle->role_lines_refilled;
+    const uint64_t line_ns = LINE_EVERY_MS * MS_NS;
+    const uint64_t burst = BURST_LINES + (group.v == META_GROUP ? META_EXTRA_LINES : 0u);
+
+    if (refilled->ns < s->now.ns) *refilled = s->now;
+    if (refilled->ns + line_ns > s->now.ns + burst * line_ns) return false;
+    refilled->ns += line_ns;
+    return true;
+}
+
+static void describe(const struct server *s, struct group_id group,
+                     const struct role_log *now, struct buf *out)
+{
+    static const char *const names[] = {[LOGGED_LEARNER] = "learner",
+                                        [LOGGED_FOLLOWER] = "follower",
+                                        [LOGGED_CANDIDATE] = "candidate",
+                                        [LOGGED_LEADER] = "leader"};
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+    const struct meta_keyspace *keyspace = shard == NULL
+                                               ? NULL
+                                               : meta_keyspace(&s->meta, shard->keyspace);
+    char leader[META_LABEL_MAX];
+
+    buf_putf(out, "now %s of shard %u", names[now->role], group.v);
+    if (group.v == META_GROUP) buf_putf(out, " (cluster metadata)");
+    if (keyspace != NULL) buf_putf(out, " (keyspace '%s')", keyspace->name.at);
+    buf_putf(out, " in term %llu", (unsigned long long)term_number(now->term));
+    if (term_epoch(now->term) != 0) buf_putf(out, " of epoch %u", term_epoch(now->term));
+    if (now->role != LOGGED_LEADER && now->leader.v != 0)
+        buf_putf(out, "; the leader is server %s",
+                 meta_server_label(&s->meta, now->leader, leader));
+    buf_put_u8(out, 0);
+}
+
+void role_log_update(struct server *s, const struct group_state *gs,
+                     struct role_log *logged)
+{
+    if (gs->shard == NULL) *logged = (struct role_log){0};
+    if (group_state_replica(gs) == NULL || shard_is_site(gs->shard)) return;
+    const struct raft_info info = shard_status(gs->shard);
+    const struct role_log now = {role_of(s, &info), info.term, info.leader};
+    if (!is_change(logged, &now)) return;
+    *logged = now;
+
+    struct buf text = buf_new(s->mem);
+    describe(s, gs->group, &now, &text);
+    const bool allowed = take_line(s, gs->group);
+    server_log(s, allowed ? LOG_INFO : LOG_DEBUG, "role change: %s",
+               (const char *)text.at);
+    if (!allowed)
+        notice_event(
+            s, NOTICE_LEADS, 0, LOG_INFO,
+            "too many role changes to list (log level debug shows all); latest: %s",
+            (const char *)text.at);
+    buf_free(&text);
+}

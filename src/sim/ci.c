@@ -300,8 +300,8 @@ static bool hunt_done(void *ctx, uint32_t i, const struct run_options *order,
 
     (void)i;
     if (report->verdict != REPORT_FAILED || h->caught) return !h->caught;
-    /* The failure counts only if the mutant caused it, so the same run must pass without
-     * the mutant. */
+    /* The failure counts only if the mutant is the cause, so the same run must pass
+     * without the mutant. */
     struct run_options sound = *order;
     struct report r;
     sound.mutant = MUTANT_NONE;

@@ -31,5 +31,5 @@ int ci_run(const struct ci_options *order);
 
 /* Returns the mutant with this name, or MUTANT_NONE. */
 enum mutant mutant_named(const char *name);
-/* Prints the name of each mutant and the rule that it breaks. */
+/* Prints the name of each mutant and the broken rule. */
 void mutants_list(void);

@@ -63,7 +63,7 @@ static uint64_t number(const char *option, const char *text)
     return (uint64_t)n;
 }
 
-/* Parses one option and returns the number of arguments that it consumed. */
+/* Parses one option and returns the number of arguments consumed. */
 static int read_option(struct arguments *a, const char *option, const char *value)
 {
     if (strcmp(option, "--ci") == 0) return a->mode = MODE_CI, 1;

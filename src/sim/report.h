@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The result of one simulator run.
  *
- * Each run has its own process, so a crash or an endless loop in the code under test is
- * reported like any other failure. The run writes its report as one struct to REPORT_FD.
- * If that descriptor is not open, the failure text goes to stderr. */
+ * Each run has a separate process, so a crash or an endless loop in the code under test
+ * is reported like any other failure. The run writes the report as one struct to
+ * REPORT_FD. If that descriptor is not open, the failure text goes to stderr. */
 #pragma once
 
 #include <stdbool.h>
@@ -11,7 +11,7 @@
 
 enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
 
-/* A mark counts how often an event happens in a run. Each plan lists the marks that its
+/* A mark counts how often an event happens in a run. Each plan lists the marks that the
  * seeds must reach. If no seed reaches a listed mark, the faults are too mild or a code
  * path is dead. */
 #define MARKS                                                                            \

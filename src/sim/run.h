@@ -24,9 +24,10 @@ struct run_options {
     uint32_t seconds_max;
 };
 
-/* Executes the run in this process, writes its report and exits. */
+/* Executes the run in this process, writes the report and exits. */
 _Noreturn void run_here(const struct run_options *order);
-/* Executes the run in a child process, waits for it, and stores the report in `out`. */
+/* Executes the run in a child process, waits for the child, and stores the report in
+ * `out`. */
 void run_in_child(const struct run_options *order, struct report *out);
 
 /* A batch of `n` runs, of which `jobs` execute concurrently. next() fills in the options

@@ -10,7 +10,7 @@
 #include "sim/workloads/reply.h"
 #include "sim/world/world.h"
 
-/* The positions of a key and its value in backup_contents.bytes. */
+/* The positions of one key and one value in backup_contents.bytes. */
 struct backup_contents_key {
     size_t key_at, key_len, value_at, value_len;
 };

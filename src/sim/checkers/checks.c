@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks the replication invariants K1 to K15, which checks.h lists. While it inspects
- * the replicas, this file also counts marks and reports the events that trigger waiting
+/* Checks the replication invariants K1 to K15, which checks.h lists. While inspecting the
+ * replicas, this file also counts marks and reports the events that trigger waiting
  * faults. */
 #include "sim/checkers/checks.h"
 
@@ -41,15 +41,15 @@ struct log_end {
     struct log_index index;
 };
 
-/* The committed log of one epoch. It starts with the committed entries that the epoch's
- * first leader had. FAILOVER FORCE and recovery may discard other entries that earlier
- * epochs committed. */
+/* The committed log of one epoch. The log starts with the committed entries that the
+ * epoch's first leader had. FAILOVER FORCE and recovery may discard other entries that
+ * earlier epochs committed. */
 struct history {
     uint32_t epoch;
     bool own;    /* An entry that was created in this epoch has been committed. */
     bool served; /* The epoch has had a leader that was ready. */
-    /* When a newer epoch began, enough voters were unaware of it for this epoch's leader
-     * to continue. */
+    /* When a newer epoch began, enough voters were unaware of the change for this epoch's
+     * leader to continue. */
     bool outlives;
     struct log_end before; /* The last entry of older epochs in the first leader's log. */
     struct committed *entries; /* entries[i] is the entry at log index i + 1. */
@@ -58,10 +58,10 @@ struct history {
 
 struct group_check {
     struct group_id group;
-    struct hmap leaders; /* Maps each term to its leader's machine index + 1. */
+    struct hmap leaders; /* Maps each term to the leader's machine index + 1. */
     struct history epochs[EPOCHS_MAX]; /* The epochs that had a leader, oldest first. */
     uint32_t n_epochs;
-    /* A ring buffer of recent commit times. Only plans with MAXLAG use it. */
+    /* A ring buffer of recent commit times. Only plans with MAXLAG use this buffer. */
     struct moment_of_commit recent[RECENT_MAX];
     uint64_t n_recent;
 };
@@ -93,7 +93,7 @@ struct checks {
     struct group_check groups[GROUPS_MAX];
     uint32_t n_groups;
     struct replica_check replicas[PLAN_MACHINES_MAX][GROUPS_MAX];
-    /* The server id of each machine, or 0 before it has joined. */
+    /* The server id of each machine, or 0 before the server has joined. */
     struct server_id ids[PLAN_MACHINES_MAX];
     uint64_t turns[PLAN_MACHINES_MAX];
     uint32_t level; /* The highest cluster feature level that any server has seen. */
@@ -206,7 +206,7 @@ static const struct history *history_before(const struct group_check *g, uint32_
 }
 
 /* Starts the history of the leader's epoch by copying the previous epoch's history as far
- * as the leader's log matches it. This is repeated for each new leader until the epoch
+ * as the leader's log matches. This is repeated for each new leader until the epoch
  * commits an entry of its own, because a leader may crash and return with a shorter
  * log. */
 static void epoch_begins(struct world *w, uint32_t machine, struct group_check *g,
@@ -261,8 +261,8 @@ uint32_t checks_epoch(const struct world *w, struct group_id group)
 /* Returns the history against which the replica's entry at `index` is checked. This is
  * normally the history of the replica's epoch. If the replica entered that epoch in this
  * iteration, the commit may belong to the previous epoch. A fenced replica without a
- * leader also uses the epoch of its last entry: it may still commit as the only voter, or
- * install a snapshot that it had fully received. */
+ * leader also uses the epoch of its last entry, because such a replica may still commit
+ * as the only voter, or install a fully received snapshot. */
 static struct history *history_here(struct group_check *g, const struct replica_check *r,
                                     const struct raft *raft, const struct raft_info *info,
                                     uint64_t index)
@@ -332,8 +332,8 @@ static void check_complete(struct world *w, uint32_t machine, struct group_check
     uint64_t index = h->n;
 
     /* Skip entries that were committed in this term or later, even if they were created
-     * earlier. A later term may have committed them before this leader learned that it
-     * had won. */
+     * earlier. A later term may have committed them before this leader learned the
+     * election result. */
     while (index > 0 && h->entries[index - 1].in.v >= info->term.v)
         index--;
     if (index == 0 || index < info->base.v) return;
@@ -575,7 +575,7 @@ static void check_lag(struct world *w, uint32_t machine, const struct group_chec
 /* ---- K10 ---- */
 
 /* K10 requires only 1 / KEEP_PART of wal_keep_bytes, divided by the number of groups. The
- * log estimates its size from the average entry, and the WAL keeps whole files that all
+ * log's size is estimated from the average entry, and the WAL keeps whole files that all
  * groups and other records share. */
 enum { KEEP_PART = 2 };
 
@@ -631,9 +631,9 @@ static void check_snapshots(struct world *w, uint32_t machine,
 /* ---- K12 ---- */
 
 /* Checks K12 (scenario P5): a fenced replica accepts no entries until it has a leader,
- * and then only entries from that leader. The replica may still install a snapshot that
- * it had fully received, because the snapshot holds only committed entries and counts
- * towards no quorum. */
+ * and then only entries from that leader. The replica may still install a fully received
+ * snapshot, because the snapshot holds only committed entries and counts towards no
+ * quorum. */
 static void check_fence(struct world *w, uint32_t machine, struct group_check *g,
                         const struct replica_check *r, const struct raft_info *info)
 {
@@ -815,7 +815,7 @@ static void check_identity(struct world *w, uint32_t machine)
     struct server_id *ids = w->checks->ids;
 
     if (self.v == ids[machine].v) return;
-    /* A server's id is final only once it is on disk, which is before the server becomes
+    /* A server's id is final only once stored on disk, which is before the server becomes
      * ready. */
     if (ids[machine].v == 0 && !w->machines[machine].process->ready) return;
     if (ids[machine].v != 0)

@@ -41,7 +41,7 @@
 struct checks *checks_new(struct world *w);
 /* Checks K1 to K4 and K7 to K16 after an event loop iteration of the machine. */
 void checks_after_iteration(struct world *w, uint32_t machine);
-/* Forgets the machine's server id and replicas, because its disk was replaced. */
+/* Forgets the machine's server id and replicas, because the disk was replaced. */
 void checks_wiped(struct world *w, uint32_t machine);
 /* Resets the state that describes only the machine's previous process. */
 void checks_incarnation_begins(struct world *w, uint32_t machine);

@@ -35,7 +35,7 @@ static void let_reads_lag(struct linear_op *ops, uint32_t n, uint64_t lag_ns)
 }
 
 /* Checks a MODE paxos backup as a read at the end of the history. The backup must include
- * every operation that completed before it began, and may include the others. */
+ * every operation that completed before the backup began, and may include the others. */
 static void check_copy(struct world *w, struct object *o, const struct linear_op *copy)
 {
     struct linear_op *ops = mem_alloc(&w->mem, o->n_ops * sizeof *ops);
@@ -86,7 +86,7 @@ static void check_results(struct world *w, struct object *o)
 
 /* ---- plans that may lose acknowledged writes ---- */
 
-/* Returns whether `value` is in rollback/. If so, stores the term of its entry in
+/* Returns whether `value` is in rollback/. If so, stores the term of the log entry in
  * `term`. */
 static bool is_kept_aside(const struct world *w, struct bytes value, struct term *term)
 {
@@ -99,7 +99,7 @@ static bool is_kept_aside(const struct world *w, struct bytes value, struct term
             continue;
         size_t at = i;
         while (memcmp(all.at + at, word, sizeof word - 1) != 0)
-            at--; /* Each line has a "term" field before its value. */
+            at--; /* Each line has a "term" field before the value. */
         term->v = 0;
         for (at += sizeof word - 1; all.at[at] >= '0' && all.at[at] <= '9'; at++)
             term->v = term->v * 10 + (uint64_t)(all.at[at] - '0');
@@ -126,7 +126,7 @@ static bool answers_async(const struct clients *cs)
     return cs->policy != NULL && strstr(cs->policy, "ACK async") != NULL;
 }
 
-/* Returns whether `value` is in rollback/ and its loss is allowed. Without a new epoch,
+/* Returns whether `value` is in rollback/ and the loss is allowed. Without a new epoch,
  * only ACK async may lose an acknowledged write. */
 static bool was_given_up(struct world *w, struct bytes value)
 {
@@ -139,8 +139,8 @@ static bool was_given_up(struct world *w, struct bytes value)
 }
 
 /* Checks that a write that WAIT confirmed on a majority is not in rollback/. The check is
- * skipped once a snapshot was installed. A replica cannot know which of its entries a
- * snapshot contains, so it may save surviving writes too. */
+ * skipped once a snapshot was installed. A replica cannot know which log entries a
+ * snapshot contains, so the replica may save surviving writes too. */
 static void check_wait(struct world *w, const struct object *o,
                        const struct linear_op *op)
 {
@@ -184,7 +184,7 @@ static void check_lossy(struct world *w, const struct object *o)
         if (op->kind != LINEAR_WRITE) continue;
         check_wait(w, o, op);
         const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
-        /* A server has logged that it lost writes that it could not save. */
+        /* A server has logged the loss of writes that could not be saved. */
         const bool told = w->report.marks[MARK_untold] > 0;
         const bool given_up = told || was_given_up(w, value) ||
                               disaster_lost(w, value, op->done);
@@ -198,8 +198,8 @@ static void check_lossy(struct world *w, const struct object *o)
     w->report.marks[MARK_histories]++;
 }
 
-/* Returns whether the object was used before a recovery, which may have lost some of its
- * writes. */
+/* Returns whether the object was used before a recovery, which may have lost some of the
+ * object's writes. */
 static bool spans_disaster(const struct world *w, const struct object *o)
 {
     return w->recovered_ns > 0 && o->n_ops > 0 && o->ops[0].call < w->recovered_ns;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the reference model that collection_model.h describes, and draws random
- * commands for it. */
+ * commands. */
 #include "sim/checkers/collection_model.h"
 
 #include <stdio.h>
@@ -13,8 +13,8 @@
 
 enum { AT_ONCE = 30, LIST_KEPT = MODEL_NAMES - AT_ONCE, SCORES = 50, SOON_MS = 700 };
 enum { ENTRIES_KEPT = 20 };
-/* The bytes of a piece repeat with this period. It is prime so that no two chunks are
- * equal. */
+/* The bytes of a piece repeat with this period. The period is prime so that no two chunks
+ * are equal. */
 enum { PERIOD = 89 };
 #define FAR_MS INT64_C(4000000000000) /* An expiry time that no run reaches. */
 
@@ -54,8 +54,8 @@ static void put_value(struct reply *r, uint32_t value)
         put_text(r, value, value % 23 == 0 ? TREE_APART_MIN + value % 500 : value % 90);
 }
 
-/* Returns the piece that a step writes at offset `from`. None of its bytes is zero, so
- * they differ from the zero padding of a gap. */
+/* Returns the piece that a step writes at offset `from`. No byte is zero, so they differ
+ * from the zero padding of a gap. */
 static struct model_piece piece_of(const struct model_step *step, uint32_t from)
 {
     return (struct model_piece){from, step->n, (uint8_t)('!' + step->value % 100)};

@@ -57,8 +57,8 @@ struct model_step {
     uint32_t value;
 };
 
-/* Draws a command, together with any commands that must accompany it, into `out`. Returns
- * the number of commands. */
+/* Draws a command, together with any accompanying commands, into `out`. Returns the
+ * number of commands. */
 uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
                     struct model_step out[MODEL_DRAWN_MAX]);
 /* Stores in `out` the `nth` of the read commands that together cover all content of a

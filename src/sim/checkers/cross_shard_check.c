@@ -118,9 +118,9 @@ static uint32_t version_of(const struct key *k, uint64_t hash)
     return i < k->n ? i + 1 : UINT32_MAX;
 }
 
-/* Stores a read access in `out`, and returns whether its version is known. A key that has
- * expired was absent more than once. A read of "absent" then has a known version only if
- * the same transaction also wrote the key. */
+/* Stores a read access in `out`, and returns whether the version read is known. A key
+ * that has expired was absent more than once. A read of "absent" then has a known version
+ * only if the same transaction also wrote the key. */
 static bool put_read(struct cross_shard *x, uint32_t deed, uint32_t key, uint64_t hash,
                      struct serial_access *out)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the linearizability checker that linear.h describes. To "place" an operation
- * means to append it to the order that the search is building. */
+ * means to append the operation to the order that the search is building. */
 #include "sim/checkers/linear.h"
 
 #include <inttypes.h>
@@ -74,7 +74,7 @@ uint32_t linear_value_of_int(struct linear_values *v, int64_t n)
 
 struct state {
     uint32_t value; /* Number of the value, or 0 if the key is absent. */
-    bool lapses;    /* The value has a TTL, so it may vanish at any time. */
+    bool lapses;    /* The value has a TTL, and may vanish at any time. */
 };
 
 static uint32_t appended(struct linear_values *v, uint32_t value, uint32_t tail)
@@ -143,7 +143,7 @@ static bool conditional(const struct linear_op *op, struct state *s, bool holds,
     return true;
 }
 
-/* Returns whether `op` can run next in state `s` with its recorded result. If so, updates
+/* Returns whether `op` can run next in state `s` with the recorded result. If so, updates
  * `s`. */
 static bool apply(struct linear_values *v, const struct linear_op *op, struct state *s)
 {
@@ -240,13 +240,13 @@ struct search {
     struct moment *moments;
     uint32_t n_moments;
     uint32_t *next, *previous; /* List links. Each array has n_moments + 1 elements. */
-    uint32_t *answer; /* For each operation, the index of its reply in `moments`. */
+    uint32_t *answer; /* For each operation, the index of the reply in `moments`. */
     /* Operations with unknown outcomes, sorted by call time. */
     uint32_t *unknown;
     uint32_t n_unknown;
-    bool *placed; /* For each operation, whether it is in the current order. */
-    /* For each operation, the previous one with a known outcome on its connection, or
-     * `none`. */
+    bool *placed; /* Whether each operation is in the current order. */
+    /* For each operation, the previous one with a known outcome on the same connection,
+     * or `none`. */
     uint32_t *asked_before;
 
     struct step {
@@ -455,7 +455,7 @@ static bool take_back(struct search *s, struct candidate *c)
     return true;
 }
 
-/* Moves `c` to the next candidate. Each operation is tried twice: as it is, and after an
+/* Moves `c` to the next candidate. Each operation is tried twice: directly, and after an
  * expiry. Always returns true. */
 static bool advance(const struct search *s, struct candidate *c)
 {

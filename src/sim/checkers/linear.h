@@ -2,9 +2,9 @@
 /* Checks whether a history of operations on one object is linearizable.
  *
  * linear_check() searches for an order in which a single server could have executed the
- * operations, each at some time between its call and its reply. An operation with an
- * unknown outcome may have happened at any time after its call, or never. The caller
- * omits operations that certainly did not happen. Operations of one connection with known
+ * operations, each at some time between call and reply. An operation with an unknown
+ * outcome may have happened at any time after the call, or never. The caller omits
+ * operations that certainly did not happen. Operations of one connection with known
  * outcomes must take effect in the order in which they were sent, even if they were
  * pipelined.
  *
@@ -28,14 +28,14 @@ struct linear_values {
     struct buf store;
     uint64_t *starts; /* Value i is store[starts[i - 1] .. starts[i]). */
     uint32_t count, cap;
-    struct hmap by_hash; /* Maps the hash of a value to its number. */
+    struct hmap by_hash; /* Maps the hash of a value to the value's number. */
 };
 
 /* Initializes an empty table. */
 void linear_values_init(struct linear_values *v, struct mem *mem);
 /* Frees the table's memory. */
 void linear_values_free(struct linear_values *v);
-/* Returns the number of a byte string, and adds the string if it is new. */
+/* Returns the number of a byte string, and adds a new string to the table. */
 uint32_t linear_value(struct linear_values *v, struct bytes bytes);
 /* Returns the number of the decimal text of `n`. */
 uint32_t linear_value_of_int(struct linear_values *v, int64_t n);
@@ -49,10 +49,10 @@ enum { LINEAR_ACCOUNTS = 4 };
 enum linear_kind {
     LINEAR_READ = 1,    /* Returns the value in `out`. */
     LINEAR_WRITE,       /* Writes `a`. */
-    LINEAR_WRITE_NEW,   /* Writes `a` if the key is absent. `yes` is set if it wrote. */
-    LINEAR_WRITE_EQUAL, /* Writes `b` if the value is `a`. `yes` is set if it wrote. */
-    /* Writes `b` under WATCH. If `yes` is set, the value was `a`. Otherwise it can be
-     * anything. */
+    LINEAR_WRITE_NEW,   /* Writes `a` if the key is absent. `yes` is set on success. */
+    LINEAR_WRITE_EQUAL, /* Writes `b` if the value is `a`. `yes` is set on success. */
+    /* Writes `b` under WATCH. If `yes` is set, the value was `a`. Otherwise the value can
+     * be anything. */
     LINEAR_WRITE_WATCHED,
     LINEAR_SWAP,   /* Writes `a`, and returns the old value in `out`. */
     LINEAR_APPEND, /* Appends `a`, and returns the new length in `number`. */
@@ -69,7 +69,7 @@ struct linear_op {
     uint64_t call, done;
     bool unknown; /* The outcome is unknown, and `done` is ignored. */
     enum linear_kind kind;
-    bool lapses; /* The write sets a TTL, so its value may vanish at any time. */
+    bool lapses; /* The write sets a TTL, so the value may vanish at any time. */
     uint32_t a, b;
     int64_t n;
     uint8_t from, to;
@@ -80,8 +80,8 @@ struct linear_op {
     bool held;
     uint32_t client; /* Used only for printing. */
     uint64_t conn;   /* Identifies the connection. 0 imposes no connection order. */
-    /* Position in the connection's send order, for cases where `call` does not show it.
-     * If 0, `call` is used. */
+    /* Position in the connection's send order, for cases where `call` does not show that
+     * order. If 0, `call` is used. */
     uint32_t asked;
 };
 

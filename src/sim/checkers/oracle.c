@@ -117,7 +117,7 @@ static bool is_seen(const struct look *l, const struct done *d)
     return oracle_sees(l->o, l->seen, d->entry);
 }
 
-/* Returns whether the writer of `later` had seen `d` when it wrote. */
+/* Returns whether the writer of `later` had already seen `d`. */
 static bool knew(const struct look *l, const struct done *later, const struct done *d)
 {
     if (later->entry == d->entry) return later > d;
@@ -247,8 +247,8 @@ static uint32_t part_of(const struct look *l, const struct done *d)
     return d->deed.kind == DEED_ADD ? d->part : (uint32_t)(d - l->o->deeds);
 }
 
-/* Returns the expiry time of a part. A counter row also lives as long as the part from
- * which it inherited its TTL. */
+/* Returns the expiry time of a part. A counter row also lives as long as the part whose
+ * TTL the row inherited. */
 static int64_t until(const struct look *l, uint32_t part)
 {
     const struct done *all[ORACLE_DEEDS_MAX], *d = &l->o->deeds[part];
@@ -322,7 +322,7 @@ static void put(struct oracle *o, const struct deed *deed, uint32_t part)
     key->at[key->n++] = number;
 }
 
-/* Returns the counter row that the writer's next increment continues: its newest live
+/* Returns the counter row that the writer's next increment continues: the newest live
  * row, or NOWHERE. */
 static uint32_t row_of(const struct look *l, uint32_t writer)
 {
@@ -388,7 +388,7 @@ bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms)
                             sizeof *o->keys);
         o->keys[o->n_keys - 1].n = 0;
     }
-    /* A deed also sees the earlier deeds of its own entry. */
+    /* A deed also sees the earlier deeds of the same entry. */
     seen.n[w->writer] = (uint16_t)w->n;
     const struct look l = look_at(o, deed->key, &seen, now_ms);
     if (deed->kind == DEED_DEADLINE) return put_deadlines(o, &l, deed);

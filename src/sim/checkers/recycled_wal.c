@@ -44,7 +44,7 @@ static void check_segment(struct world *w, struct machine *m,
 }
 
 /* Returns whether a stale record lies exactly at the end of the log, where the server
- * could have mistaken it for a new one. */
+ * could have mistaken the record for a new one. */
 static bool has_leftover(struct machine *m, const struct wal_segment *segment,
                          uint64_t end)
 {

@@ -8,7 +8,7 @@
 
 #include "sim/world/world.h"
 
-/* Reads the machine's WAL files once per process, after the server has opened its WAL.
+/* Reads the machine's WAL files once per process, after the server has opened the WAL.
  * Fails the run if the server accepted a stale record. Corrupt disks are skipped, because
  * they can contain anything. */
 void recycled_wal_check(struct world *w, uint32_t machine);

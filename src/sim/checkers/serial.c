@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Builds the dependency graph of transactions and searches it for a cycle. See
- * serial.h. */
+/* Builds the dependency graph of transactions and searches for a cycle. See serial.h. */
 #include "sim/checkers/serial.h"
 
 #include <stdlib.h>
@@ -148,8 +147,9 @@ static uint32_t one_before(const struct graph *g, uint32_t node)
     return g->edges[i].from;
 }
 
-/* Finds a cycle by walking backwards from an unplaced node. Stores at most `max` of its
- * transactions in `circle`, and returns their total number, or 0 if there is no cycle. */
+/* Finds a cycle by walking backwards from an unplaced node. Stores at most `max` of the
+ * cycle's transactions in `circle`, and returns their total number, or 0 if there is no
+ * cycle. */
 static uint32_t find_circle(const struct graph *g, uint32_t n_txns, uint32_t *circle,
                             uint32_t max)
 {

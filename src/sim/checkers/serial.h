@@ -23,12 +23,12 @@ struct serial_access {
     uint32_t txn, key;
     /* The key's versions are numbered from 1 without gaps. 0 is the initial state. */
     uint32_t version;
-    bool writes; /* Each version except 0 has exactly one access that writes it. */
+    bool writes; /* Each version except 0 has exactly one access with `writes` set. */
 };
 
 /* Returns 0 if the history is strictly serializable. Otherwise returns the length of a
- * dependency cycle, and stores at most `max` of its transactions in `circle`, in order.
- * Sorts `accesses`. */
+ * dependency cycle, and stores at most `max` of the cycle's transactions in `circle`, in
+ * order. Sorts `accesses`. */
 uint32_t serial_check(struct mem *mem, const struct serial_txn *txns, uint32_t n,
                       struct serial_access *accesses, uint32_t n_accesses,
                       uint32_t *circle, uint32_t max);

@@ -127,7 +127,7 @@ const struct write *sites_write_of(struct sites *s, uint32_t entry,
     return w;
 }
 
-/* Checks Y15: no write uses feature level 4 before every server supports it. */
+/* Checks Y15: no write uses feature level 4 before every server supports that level. */
 static void check_level(struct sites *s, uint32_t machine, uint32_t entry,
                         const struct effect *e)
 {
@@ -204,8 +204,8 @@ static bool is_sweep(struct cursor in)
     return true;
 }
 
-/* Records a write that has just appeared in the log of the site that made it. Returns the
- * number of its oracle entry. */
+/* Records a write that has just appeared in the log of the originating site. Returns the
+ * number of the new oracle entry. */
 static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
                       int64_t now_ms)
 {
@@ -260,7 +260,7 @@ static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
                        w->past->n[i], oracle_writer_id(s->oracle, i));
 }
 
-/* Checks Y9: a received write is not older than the site's causally stable point, and its
+/* Checks Y9: a received write is not older than the site's causally stable point, and the
  * writer had seen everything up to that point. The second condition is waived for a site
  * that has lost writes, which continues as a new writer. */
 static void check_late(struct sites *s, uint32_t machine, uint32_t entry)
@@ -396,9 +396,9 @@ void sites_wiped(struct world *w, uint32_t machine)
     cut(w->sites, machine, 0, true);
 }
 
-/* Compares the recorded log with the real log after a restart, and truncates it where
- * they differ. A power cut may have removed the last entries, and new entries may have
- * taken their indexes. */
+/* Compares the recorded log with the real log after a restart, and truncates the record
+ * where the two differ. A power cut may have removed the last entries, and new entries
+ * may have taken their indexes. */
 static void take_up(struct sites *s, uint32_t machine, const struct raft *raft,
                     const struct raft_info *info)
 {
@@ -482,8 +482,8 @@ static void check_vector(struct sites *s, uint32_t machine, const struct shard *
 /* ---- checks after an event loop iteration ---- */
 
 /* Returns the writes that all sites except `but` had seen one or two seconds ago. The
- * delay is needed because a joining site requests its state before this checker notices
- * it. */
+ * delay is needed because a joining site requests a state transfer before this checker
+ * notices the site. */
 static struct sight seen_by_all(const struct sites *s, uint32_t but)
 {
     struct sight all = {{0}};
@@ -531,8 +531,8 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
     log->core = NULL;
 }
 
-/* Returns whether the entry at `at` is the first of its term. Such an entry may already
- * be evicted from memory if a large entry arrived in the same iteration. */
+/* Returns whether the entry at `at` is the first of a term. Such an entry may already be
+ * evicted from memory if a large entry arrived in the same iteration. */
 static bool begins_term(const struct raft *raft, struct log_index at)
 {
     return raft_term_at(raft, at).v != raft_term_at(raft, (struct log_index){at.v - 1}).v;
@@ -590,7 +590,7 @@ static void look_halved(struct sites *s, uint32_t machine, struct shard *shard)
     log->halved = at;
 }
 
-/* Notes when the server starts to serve requests from its own replica, and checks Y11
+/* Notes when the server starts to serve requests from the local replica, and checks Y11
  * then. Until that time the server forwards requests, although it has a replica. */
 static void look_serving(struct sites *s, uint32_t machine)
 {
@@ -631,7 +631,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
         return s != NULL && s->group.v != 0 && s->group.v == shard_group(shard).v;
     if (s == NULL) return true; /* The workload of this plan has its own checker. */
     raft_info(shard_raft(shard), &info);
-    /* The server is still reading its log after a restart. */
+    /* The server is still reading the log after a restart. */
     if (!info.ready) return true;
     struct site_log *log = &s->logs[machine];
     s->group = shard_group(shard);
@@ -654,7 +654,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     note_lately(s, log);
     if (info.commit.v > log->durable) log->durable = info.commit.v;
     note_settled(s, log, shard);
-    if (shard->open) return true; /* The site shows writes that are not in its log yet. */
+    if (shard->open) return true; /* The site shows writes that are not in the log yet. */
     for (uint32_t i = 0; i < s->n_touched; i++)
         sites_look_at(s, machine, shard, s->touched[i]);
     if (s->n_keys > 0)

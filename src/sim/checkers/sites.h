@@ -5,7 +5,7 @@
  *
  * Each site's log records which writes the site has seen, and in which order. The oracle
  * (oracle.h) computes the values that follow from those writes. Each client write carries
- * a unique number, by which the checker finds it in the logs.
+ * a unique number, by which the checker finds the write in the logs.
  *
  *   Y1   A site receives an entry after the writer's previous entry, and after all
  *        entries that the writer had seen.
@@ -64,7 +64,7 @@ enum { ASK_ANY = PLAN_MACHINES_MAX, ASK_FAR_AT = 1200000 };
 struct ask {
     enum ask_kind kind;
     char key[24];
-    /* The machine that got the request, or ASK_ANY if it may forward the request. */
+    /* The machine that got the request, or ASK_ANY if the request may be forwarded. */
     uint32_t machine;
     int64_t deadline_ms; /* The expiry time that the write sets, or 0. */
     bool by_context;     /* The command is VSET or VDEL. */
@@ -76,8 +76,8 @@ struct ask {
     uint32_t entry;
 };
 
-/* The increment of every ZINCRBY on the collection keys "own:c...". It is fixed because
- * the checker does not read it from the logged effect. */
+/* The increment of every ZINCRBY on the collection keys "own:c...". The value is fixed
+ * because the checker does not read increments from the logged effect. */
 enum { SITES_SCORE_STEP = 7 };
 
 /* Creates the checker. Returns NULL if the plan lacks PLAN_SITES. */
@@ -95,17 +95,17 @@ void sites_put_back(struct world *w, uint32_t machine);
 /* Records that writes that only this machine has may be lost. */
 void sites_give_up(struct world *w, uint32_t machine);
 
-/* Records a write that a client is about to send, and returns its number. */
+/* Records a write that a client is about to send, and returns the assigned number. */
 uint32_t sites_ask(struct world *w, const struct ask *ask);
-/* Records the outcome of a write, and checks it against the logs (Y4). */
+/* Records the outcome of a write, and checks the outcome against the logs (Y4). */
 void sites_end(struct world *w, uint32_t number, enum ask_end end);
 /* Returns whether the checker could identify this write in the log. A DEL or PERSIST
- * carries no number, so it is ambiguous while a similar write is outstanding. */
+ * carries no number, and is therefore ambiguous while a similar write is outstanding. */
 bool sites_can_tell(const struct world *w, const struct ask *ask);
 /* Decodes a context from VGET into the dots of `out`. */
 void sites_context(struct world *w, struct bytes text, struct ask *out);
 
-/* Adds a write, and the writes that it depends on, to the version vector `session`. */
+/* Adds a write, and the write's dependencies, to the version vector `session`. */
 void sites_note(const struct world *w, struct sight *session, uint32_t number);
 /* Adds the write that produced `value` to the version vector `session`. */
 void sites_note_value(struct world *w, struct sight *session, struct bytes value);

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks rules Y3 and Y12 to Y14 of sites.h for MODE multi collections. A site is one
- * server's replica. A head is the record of a collection that holds its type and TTL.
+ * server's replica. A head is the record of a collection that holds the type and TTL.
  *
- * Each write is stored with the writes that its site had seen. A write counts at a site
+ * Each write is stored with the writes that the site had seen. A write counts at a site
  * until that site sees a put or removal of the same element whose writer had seen the
- * write. Under last-writer-wins, any later put or removal supersedes it.
+ * write. Under last-writer-wins, any later put or removal supersedes the write.
  *
- * Like the oracle, this model never merges states or removes tombstones. It reads the
- * dots in a write only if the write concerns single parts: to hide, restore or sweep
+ * Like the oracle, this model never merges states or removes tombstones. The model reads
+ * the dots in a write only if the write concerns single parts: to hide, restore or sweep
  * them, or to keep a counter row. */
 #include <inttypes.h>
 #include <stdio.h>
@@ -20,12 +20,12 @@
 struct element_write {
     uint32_t entry;
     enum effect_kind kind;
-    /* The removal affects only the writes that it names, even under last-writer-wins. */
+    /* The removal affects only the named writes, even under last-writer-wins. */
     bool only_seen;
     struct buf text;
     int64_t number; /* The increment of an ADD, or the expiry time in a head. */
     const struct write *write;
-    /* For an ADD, the index of the write that began its row. Otherwise this write's own
+    /* For an ADD, the index of the write that began the row. Otherwise this write's own
      * index. */
     uint32_t part;
     /* For a head that changes only the TTL, the time when the collection was created.
@@ -42,8 +42,8 @@ struct site_element {
 
 /* ---- recording writes ---- */
 
-/* Returns the key's element with this type and field, and creates it if needed. Elements
- * are sorted by field, which is also the order of a list. */
+/* Returns the key's element with this type and field, and creates the element if needed.
+ * Elements are sorted by field, which is also the order of a list. */
 static struct site_element *element_of(struct mem *mem, struct site_key *k,
                                        enum item_type type, struct bytes field)
 {

@@ -9,8 +9,8 @@
  *   b  SETBIT to 0 or 1   for each bit, the latest write that changed it
  *
  * The expected value is computed from all writes that the site has seen, and not from the
- * versions that it holds. Writes of feature level 3 have no rule and can be lost. For a
- * key with such a write, the only check is that all sites finally agree. */
+ * stored versions. Writes of feature level 3 have no rule and can be lost. For a key with
+ * such a write, the only check is that all sites finally agree. */
 #include <inttypes.h>
 
 #include "crdt/rows.h"
@@ -20,7 +20,7 @@
 struct merge_write {
     uint32_t entry;
     struct buf value;
-    /* The bits that this write changed at its own site. */
+    /* The bits that this write changed at the originating site. */
     struct buf changed;
 };
 

@@ -154,7 +154,7 @@ bool sites_converged(struct world *w, struct buf *why)
     return first != NULL || tell(why, 0, "does not exist");
 }
 
-/* Returns whether no site has the entry, and a fault excuses its loss. */
+/* Returns whether no site has the entry, and a fault excuses the loss. */
 static bool may_be_lost(const struct world *w, uint32_t entry)
 {
     const struct sites *s = w->sites;

@@ -25,8 +25,8 @@ static int64_t last_number(struct bytes text)
     return parse_i64(piece, &n) ? n : 0;
 }
 
-/* Returns whether the request can remove its key. PEXPIREAT does so if its time has
- * passed on arrival. */
+/* Returns whether the request can remove the key. PEXPIREAT does so if the expiry time
+ * has passed on arrival. */
 static bool may_remove(const struct ask *a)
 {
     return a->kind == ASK_REMOVE || a->kind == ASK_DEADLINE;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The private state of the MODE multi checker (sites.h), and the functions that its files
- * share. A site is one server's replica of a MODE multi shard.
+/* The private state of the MODE multi checker (sites.h), and the functions shared between
+ * the files. A site is one server's replica of a MODE multi shard.
  *
  *   sites.c           follows the log of each site: Y1, Y2, Y6, Y9, Y11, Y15
  *   sites_requests.c  matches client writes and checks sessions: Y4, Y5, Y7, Y8
@@ -24,7 +24,7 @@ struct site_log {
     uint64_t process; /* Number of the process in which the site was last checked. */
     uint64_t durable; /* The highest log index that has ever been durable. */
     const struct shard *shard;
-    /* When the site began to serve requests, or 0 if it does not serve. */
+    /* When the site began to serve requests, or 0 if the site does not serve. */
     uint64_t serves_ns;
     uint64_t turns, clashes;
     struct sight seen; /* The writes in the log and in received state transfers. */
@@ -40,8 +40,8 @@ struct site_log {
     struct sight birth;
     struct log_index halved; /* Log index of the checkpoint that is half written, or 0. */
     bool given_up, put_back;
-    bool forgot; /* The site has lost entries from its log at least once. */
-    /* The site's replication core. A state transfer replaces it. */
+    bool forgot; /* The site has lost log entries at least once. */
+    /* The site's replication core. A state transfer replaces the core. */
     const struct causal *core;
     int64_t time_us; /* The latest timestamp in the log. */
 };
@@ -50,7 +50,7 @@ struct site_entry {
     uint64_t hash;
     uint32_t machine; /* The machine that wrote the entry. */
     uint32_t index;   /* The entry's index in that machine's log. */
-    bool gone;        /* The entry was lost with the disk of the only site that had it. */
+    bool gone; /* The entry was lost with the disk of the only site that had a copy. */
 };
 
 struct site_key {
@@ -91,7 +91,7 @@ struct sites {
 };
 
 /* ---- sites.c ---- */
-/* Returns the index of the key with this name, and adds the key if it is new. */
+/* Returns the index of the key with this name, and adds a new key to the table. */
 uint32_t sites_key(struct sites *s, struct bytes name);
 /* Returns the machine's replica of the MODE multi shard, or NULL. */
 struct shard *sites_replica(const struct world *w, uint32_t machine);
@@ -139,7 +139,7 @@ bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
 /* Reads a key at a site and compares the replies with the expected ones (Y3). */
 void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key);
 /* Runs a read command directly on a site and parses the reply into `out`. `arg` follows
- * the key, unless it is empty. Returns false if the site cannot serve the read now. */
+ * the key, unless empty. Returns false if the site cannot serve the read now. */
 bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
                     const char *key, struct bytes arg, struct parsed_reply *out);
 /* Fails the run because the reply `got` differs from the expected reply in s->text. */

@@ -2,9 +2,9 @@
 /* Checks the history of the streams workload against the rules in streams.h.
  *
  * Within a consumer group, an entry only moves forward: undelivered, pending,
- * acknowledged. The checker therefore needs no search for an order. It derives time
- * limits for both transitions from the replies, and then checks each reply against those
- * limits. */
+ * acknowledged. The checker therefore needs no search for an order. The checker derives
+ * time limits for both transitions from the replies, and then checks each reply against
+ * those limits. */
 #include "sim/workloads/streams.h"
 
 struct checker {
@@ -163,22 +163,22 @@ static void note_ack(struct course *c, const struct errand *e)
     c->n_removals++;
 }
 
-/* Handles a read that returned fewer entries than its COUNT. Every entry that existed
- * when the read was sent has then been delivered. */
+/* Handles a read that returned fewer entries than COUNT. Every entry that existed when
+ * the read was sent has then been delivered. */
 static void note_dry(const struct checker *j, const struct errand *e)
 {
     for (uint32_t i = 0; i < j->n_entries && j->courses[i].added_by_ns < e->asked_ns; i++)
         lower(&j->courses[i].delivered_by_ns, e->told_ns);
 }
 
-/* Returns whether the entry may have been deleted before the group delivered it. */
+/* Returns whether the entry may have been deleted before delivery to the group. */
 static bool may_be_skipped(const struct course *c)
 {
     return c->n_reads == 0 && c->deleted_from_ns != NEVER_NS;
 }
 
-/* Accounts for the ways in which an entry can be not pending without an XACK. It may
- * never have been pending, or a claim may have removed it after its deletion. */
+/* Accounts for the ways in which an entry can be not pending without an XACK. The entry
+ * may never have been pending, or a claim may have removed the entry after an XDEL. */
 static void note_unacked(struct course *c, bool open_noack)
 {
     lower(&c->acked_from_ns, c->deleted_from_ns);

@@ -124,7 +124,7 @@ static void compare(const struct audit *a, struct hmap *states)
         fail(a, "another replica had different collections at this index (E6)");
 }
 
-/* Audits one replica. Returns true if it has no trees left to sweep. */
+/* Audits one replica. Returns true if no trees are left to sweep. */
 static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
 {
     struct audit a = {.world = m->world,

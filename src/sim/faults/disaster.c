@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Simulates the loss of a majority and the recovery from it. See disaster.h. */
+/* Simulates the loss of a majority and the recovery. See disaster.h. */
 #include "sim/faults/disaster.h"
 
 #include "sim/checkers/checks.h"
@@ -35,7 +35,7 @@ static void on_lost(void *ctx, uint64_t was_cut, uint64_t unused)
     }
 }
 
-/* In half of the runs the survivor is partitioned first, so that it lacks the last writes
+/* In half of the runs the survivor is partitioned first, and then lacks the last writes
  * that the other servers acknowledged. */
 void disaster_begins(struct world *w, uint64_t number)
 {

@@ -2,12 +2,12 @@
 /* The disaster fault: two of three machines are lost, and the operator runs `sennit
  * recover` on the third (the survivor).
  *
- * The survivor continues as a cluster of one server, and new machines join it. Some lost
+ * The survivor continues as a cluster of one server, and new machines join. Some lost
  * machines return with an empty disk. Others return with their old disk. Those do not
  * belong to the recovered cluster and must not continue on their own.
  *
- * `sennit recover` runs as an ordinary server process without connections. It is
- * sometimes killed halfway and run again. */
+ * `sennit recover` runs as an ordinary server process without connections. That process
+ * is sometimes killed halfway and run again. */
 #pragma once
 
 #include "sim/world/world.h"
@@ -21,10 +21,11 @@ enum {
 /* Chooses the survivor and schedules the loss of the other machines. `number` is the
  * fault's index in the schedule. */
 void disaster_begins(struct world *w, uint64_t number);
-/* Starts `sennit recover` on the survivor, as soon as its data can be recorded. */
+/* Starts `sennit recover` on the survivor, as soon as the surviving data can be
+ * recorded. */
 void disaster_recovers(struct world *w);
-/* Handles the exit of a process and returns true if the disaster explains it: either
- * `sennit recover` has finished, or an old server has learned that the cluster was
+/* Handles the exit of a process and returns true if the disaster explains the exit:
+ * either `sennit recover` has finished, or an old server has learned that the cluster was
  * recovered without it. */
 bool disaster_exit(struct machine *m, int code, const char *why);
 /* Returns whether `value` was acknowledged just before the majority was lost and never

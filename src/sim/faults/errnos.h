@@ -6,9 +6,9 @@
  * the previous seed ended. A new kind of WAL operation automatically becomes a place.
  *
  * A transient errno (file_error_is_transient()) must not end a server that is ready, and
- * writes must resume when the error stops. Any other errno must end the server, unless it
- * concerns a file that is no longer needed. As in every plan, no acknowledged write may
- * be lost, and reads must succeed. */
+ * writes must resume when the error stops. Any other errno must end the server, unless
+ * the error concerns a file that is no longer needed. As in every plan, no acknowledged
+ * write may be lost, and reads must succeed. */
 #pragma once
 
 #include "wal/wal.h"

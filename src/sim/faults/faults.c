@@ -64,9 +64,9 @@ static void deafen(struct world *w, uint32_t machine, bool mend)
     }
 }
 
-/* Partitions a server from all others and removes it from the cluster, or ends the
- * partition if `mend` is set. Its clients keep writing to it, and those writes are lost
- * with the server. */
+/* Partitions a server from all others and sends SERVER REMOVE, or ends the partition if
+ * `mend` is set. Clients keep writing to that server, and those writes are lost with the
+ * server. */
 static void cast_out(struct world *w, struct machine *m, bool mend)
 {
     const struct fault f = {.a = 1u << m->index, .b = (1u << w->plan->machines) - 1};
@@ -107,9 +107,9 @@ static void flip(struct world *w, struct machine *m, const struct fault *f, bool
     if (kill) world_kill(w, m->index, false);
 }
 
-/* Makes sectors unreadable. With `kill`, the process restarts immediately so that it has
- * to read them. If a segment header is unreadable, the server fails to start, and the
- * supervisor tries again later. */
+/* Makes sectors unreadable. With `kill`, the process restarts immediately and has to read
+ * them. If a segment header is unreadable, the server fails to start, and the supervisor
+ * tries again later. */
 static void spoil(struct world *w, struct machine *m, const struct fault *f, bool kill)
 {
     for (int64_t i = 0; i < f->n; i++)
@@ -127,7 +127,7 @@ static void shorten(struct world *w, struct machine *m)
     m->damaged = true;
 }
 
-/* Sets whether the machine uses the wrong cluster secret, and restarts its process if one
+/* Sets whether the machine uses the wrong cluster secret, and restarts the process if one
  * is running. */
 static void change_secret(struct world *w, struct machine *m, bool wrong)
 {
@@ -139,8 +139,8 @@ static void change_secret(struct world *w, struct machine *m, bool wrong)
 }
 
 /* Restarts the server with a different feature level. After a downgrade, the cluster may
- * still raise its level for KNOWN_MS: other servers may rely on an old connection, and a
- * change in the meta shard may be waiting for a majority. */
+ * still raise the feature level for KNOWN_MS: other servers may rely on an old
+ * connection, and a change in the meta shard may be waiting for a majority. */
 static void change_version(struct world *w, struct machine *m, uint32_t feature)
 {
     enum { KNOWN_MS = 20000 };
@@ -263,9 +263,9 @@ static void on_force(void *ctx, uint64_t number, uint64_t unused)
     clients_force(w, asked);
 }
 
-/* Partitions the leader from its followers only, and halves its clock rate. Other servers
- * still reach it, and it considers itself leader for longer than its followers do. With
- * `mend`, undoes both. */
+/* Partitions the leader from its followers only, and halves the leader's clock rate.
+ * Other servers still reach the leader, which notices the loss of leadership later than
+ * the followers do. With `mend`, undoes both. */
 static void depose(struct world *w, struct fault *f, struct machine *m, bool mend)
 {
     if (!mend) f->b = peers_of(w, m->index);
@@ -401,7 +401,7 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
     case MOMENT_LEADS:
     case MOMENT_COMMITS: {
         /* Strike after a short random delay. For example, a new leader's first entry may
-         * then be on its own disk but on no other server. */
+         * then be on the leader's disk but on no other server. */
         const bool unheard = moment == MOMENT_PREPARED || moment == MOMENT_AGAIN;
         const uint64_t most = moment == MOMENT_ASKED   ? 30 * MS_NS
                               : unheard                ? MS_NS / 10
@@ -626,8 +626,8 @@ void faults_plan(struct world *w)
     timeline_at(&w->time, w->faults_began_ns + 5 * SEC_NS, on_supervisor, w, 0, 0);
 }
 
-/* Every fault ends on its own, so it is enough to run until the last scheduled end and
- * then start the machines that are still down. */
+/* Every fault has a scheduled end, so run until the last end and then start the machines
+ * that are still down. */
 void world_heal(struct world *w)
 {
     uint64_t last = w->time.now_ns;

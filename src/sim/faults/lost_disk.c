@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Simulates the loss of a disk and the replacement of its server. See lost_disk.h. */
+/* Simulates the loss of a disk and the replacement of the affected server. See
+ * lost_disk.h. */
 #include "sim/faults/lost_disk.h"
 
 #include "sim/workloads/client.h"
@@ -135,8 +136,8 @@ static void lose(struct world *w, uint64_t number, struct machine *m)
     timeline_at(&w->time, w->time.now_ns + f->lasts_ns, on_again, w, number, m->index);
 }
 
-/* Polls until the disk may be lost, and then loses it. Afterwards, sends SERVER REPLACE
- * from time to time until the restarted server is ready. */
+/* Polls until the disk may be lost, and then wipes the disk. Afterwards, sends SERVER
+ * REPLACE from time to time until the restarted server is ready. */
 static void on_look(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The lost-disk fault: a machine loses its disk, and its server returns under the same
+/* The lost-disk fault: a machine loses its disk, and the server returns under the same
  * name.
  *
- * The machine loses power and restarts with an empty disk. Its server waits until the
+ * The machine loses power and restarts with an empty disk. The server waits until the
  * operator sends SERVER REPLACE, before or after the restart, and then becomes a member
  * again.
  *

@@ -3,8 +3,8 @@
  *
  * A plan defines a test: the cluster size, the network and disk latencies, the kinds of
  * faults and the workload. A plan and a seed determine a run. The fault schedule is the
- * list of faults that the seed draws from the plan. It is drawn before the run starts, so
- * that single faults can be omitted when a failure is shrunk. */
+ * list of faults that the seed draws from the plan. The schedule is drawn before the run
+ * starts, so that single faults can be omitted when a failure is shrunk. */
 #pragma once
 
 #include "base/buf.h"
@@ -35,8 +35,9 @@ enum fault_kind {
     FAULT_CUT,
     FAULT_CUT_BOTH,    /* Like FAULT_CUT, in both directions. */
     FAULT_CUT_CLIENTS, /* Partitions the machine from all clients. */
-    FAULT_DEPOSE, /* Partitions a leader from its followers only, and slows its clock. */
-    FAULT_BREAK,  /* Breaks every connection of the machine. */
+    /* Partitions a leader from its followers only, and slows the leader's clock. */
+    FAULT_DEPOSE,
+    FAULT_BREAK,      /* Breaks every connection of the machine. */
     FAULT_SLOW_LINKS, /* Makes the machine's links n times slower. */
     FAULT_FRAMES,     /* Drops, duplicates and reorders Raft frames between servers. */
     FAULT_DISK_SLOW,  /* Makes the disk n times slower. */
@@ -50,15 +51,15 @@ enum fault_kind {
     FAULT_WALL_JUMP,  /* Moves the wall clock by n milliseconds. */
     /* Pauses the process. If n is 1 in the plan, the fault always hits the leader. */
     FAULT_PAUSE,
-    FAULT_STOP,     /* Stops the server cleanly. The supervisor restarts it. */
+    FAULT_STOP,     /* Stops the server cleanly. The supervisor restarts the process. */
     FAULT_FAILOVER, /* Transfers leadership to the machine. */
-    /* Like FAULT_FAILOVER, but the old leader stops receiving from its peers when the
+    /* Like FAULT_FAILOVER, but the old leader stops receiving from peers when the
      * transfer begins. */
     FAULT_DEAF_AT_FAILOVER,
     FAULT_REPLICAS, /* Sets REPLICAS of the keyspaces to n. */
     FAULT_ALTER,    /* Changes the plan's keyspace to the plan's policies[n]. */
     FAULT_START,    /* Starts the machine for the first time. */
-    /* Kills the next leader just after its election or, if n is 1, at its first
+    /* Kills the next leader just after the election or, if n is 1, at the leader's first
      * commit. */
     FAULT_KILL_NEW_LEADER,
     /* Kills the coordinator of the next cross-shard transaction at a random step or, if n
@@ -70,8 +71,8 @@ enum fault_kind {
     FAULT_PAUSE_ASKED,
     /* Kills the next server that installs a snapshot, just after the installation. */
     FAULT_KILL_INSTALLED,
-    /* Kills the next server that has written part of a checkpoint. If n is 1, cuts its
-     * power. */
+    /* Kills the next server that has written part of a checkpoint. If n is 1, cuts the
+     * power instead. */
     FAULT_KILL_HALVED,
     FAULT_SHORTEN, /* Kills the process and truncates a WAL file. */
     FAULT_SPOIL,   /* Makes n sectors of the WAL unreadable and restarts the process. */
@@ -84,7 +85,7 @@ enum fault_kind {
     FAULT_SERVER,
     /* Upgrades the server. If n is 1, the server is downgraded when the fault ends. */
     FAULT_UPGRADE,
-    FAULT_AWAY, /* Turns the machine off for so long that it may be replaced. */
+    FAULT_AWAY, /* Turns the machine off for so long that the server may be replaced. */
     /* Loses all machines but one. n of them return with their old disks. See
      * disaster.h. */
     FAULT_DISASTER,
@@ -92,16 +93,16 @@ enum fault_kind {
      * outage. */
     FAULT_FORCE,
     FAULT_LOST, /* Loses the machine's disk. See lost_disk.h. */
-    /* Saves an image of the last machine's disk and restores it later. See
+    /* Saves an image of the last machine's disk and restores the image later. See
      * restored_disk.h. */
     FAULT_COPY,
-    /* Partitions the server from all others and removes it from the cluster. */
+    /* Partitions the server from all others and sends SERVER REMOVE. */
     FAULT_OUTCAST,
     FAULT_KIND_END,
 };
 
 /* The SERVER commands that the operator sends. RENEW is SERVER REPLACE for a server that
- * returns under its own name. */
+ * returns under the same name. */
 enum server_meta_command {
     META_COMMAND_DRAIN = 1,
     META_COMMAND_ACTIVATE,
@@ -110,8 +111,8 @@ enum server_meta_command {
     META_COMMAND_RENEW
 };
 
-/* The outage that makes the operator send FAILOVER FORCE for the plan's keyspace. It hits
- * the leader and, for the _TWO kinds, one more replica. */
+/* The outage that makes the operator send FAILOVER FORCE for the plan's keyspace. The
+ * outage hits the leader and, for the _TWO kinds, one more replica. */
 enum force_trouble {
     TROUBLE_NONE = 0, /* No outage. */
     TROUBLE_KILLED,
@@ -123,10 +124,11 @@ enum force_trouble {
     /* Two replicas are partitioned from the rest, but still reach each other. */
     TROUBLE_CUT_TWO,
     /* Like TROUBLE_CUT. When the new epoch's leader is elected, a replica that has not
-     * yet received its messages moves to the old leader's side. */
+     * yet received that leader's messages moves to the old leader's side. */
     TROUBLE_RETURNS,
-    /* The leader is healthy until another replica is fenced. Before the leader learns of
-     * that, it is partitioned from all machines and its connections are broken. */
+    /* The leader is healthy until another replica is fenced. Before learning of that, the
+     * leader is partitioned from all machines and all connections to the leader are
+     * broken. */
     TROUBLE_LATE,
 };
 
@@ -158,12 +160,12 @@ enum plan_trait {
     PLAN_START_ALONE = 1 << 6,
     PLAN_WILD_CLOCKS = 1 << 7, /* Wall clocks start up to an hour off. */
     PLAN_MIDDLING = 1 << 8, /* Values are about half the size of a Raft append message. */
-    /* Power cuts hit only one machine, so a majority keeps its unsynced writes. */
+    /* Power cuts hit only one machine, so a majority keeps all unsynced writes. */
     PLAN_POWER_VICTIM = 1 << 9,
     /* Acknowledged writes may be lost with the primary, provided that they are in
      * rollback/. */
     PLAN_LOSSY = 1 << 10,
-    PLAN_SINGLE_ENTRIES = 1 << 11, /* Each log entry is sent in its own message. */
+    PLAN_SINGLE_ENTRIES = 1 << 11, /* Each log entry is sent in a separate message. */
     PLAN_SECRET = 1 << 12, /* Servers authenticate each other with a shared secret. */
     /* The operator creates and drops keyspaces that hold one key each. */
     PLAN_KEYSPACES = 1 << 13,
@@ -228,8 +230,8 @@ struct plan {
     enum mark marks[PLAN_MARKS_MAX];
     uint32_t n_marks;
     /* Options for the plan's keyspace, which is named "own". If any are given, clients
-     * use "own" instead of the default keyspace. It is created with the first policy,
-     * unless PLAN_ANY_POLICY is set. */
+     * use "own" instead of the default keyspace. The keyspace is created with the first
+     * policy, unless PLAN_ANY_POLICY is set. */
     const char *policies[PLAN_POLICIES_MAX];
     /* MAXLAG of the plan's keyspace. 0 means that reads must not be stale. */
     uint32_t maxlag_ms;
@@ -260,8 +262,8 @@ struct schedule {
     uint32_t n;
 };
 
-/* Each part of the simulator has its own random number stream, so that omitting a fault
- * does not shift the random numbers of the other parts. */
+/* Each part of the simulator has a separate random number stream, so that omitting a
+ * fault does not shift the random numbers of the other parts. */
 enum prng_concern {
     PRNG_SCHEDULE = 1,
     PRNG_LIMITS,
@@ -269,7 +271,7 @@ enum prng_concern {
     PRNG_DISK,
     PRNG_SERVERS,
     PRNG_FAULTS,
-    PRNG_CLIENTS, /* Each client adds its own offset to this value. */
+    PRNG_CLIENTS, /* Each client adds a different offset to this value. */
 };
 /* Returns the random number stream of a seed for one part of the simulator. */
 struct prng prng_for(uint64_t seed, uint64_t concern);

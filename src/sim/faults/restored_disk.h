@@ -2,8 +2,8 @@
 /* The restored-disk fault: a machine's disk is replaced by an older image, as when a
  * virtual machine is reverted to a snapshot.
  *
- * The server is killed, its disk is copied, and it restarts. Later it is killed again and
- * restarts from the copy.
+ * The server is killed, the disk is copied, and the server restarts. Later the server is
+ * killed again and restarts from the copy.
  *
  * Only MODE multi guarantees to tolerate this (docs/operations/backup.md). The fault
  * therefore hits only a machine that is not a voter in any other kind of shard. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Draws the fault schedule of a run from its plan and seed, and prints faults. See
+/* Draws the fault schedule of a run from the plan and seed, and prints faults. See
  * plan.h. */
 #include <inttypes.h>
 
@@ -120,9 +120,9 @@ static void schedule_put(struct schedule *schedule, const struct fault *f)
     schedule->n++;
 }
 
-/* Moves the disaster towards the middle of the run, and partitions and pauses before it.
- * Afterwards, the old servers must be able to learn of the recovery, and the other
- * servers should be as busy as possible. */
+/* Moves the disaster towards the middle of the run, and moves partitions and pauses
+ * before the disaster. Afterwards, the old servers must be able to learn of the recovery,
+ * and the other servers should be as busy as possible. */
 static void place_around_disaster(const struct plan *plan, struct fault *f)
 {
     const uint64_t faults_began_ns = plan->faults_ms * MS_NS;

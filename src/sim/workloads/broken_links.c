@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* broken_links - a workload (workload.h) and a checker for partial and complete partitions.
+/* A workload (workload.h) and a checker for partial and complete partitions.
  *
  * Three clients write and publish, one subscribes, and one blocks on an empty list.  The
  * checks apply once the network is *stable*: no fault has begun or ended for STABLE_MS.

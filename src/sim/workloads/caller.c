@@ -58,7 +58,7 @@ static void take_bytes(struct caller *c)
 
 void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
 {
-    if (c->stream != s) { /* The client abandoned this connection before it opened. */
+    if (c->stream != s) { /* The client abandoned this connection while connecting. */
         if (kind == INPUT_OPEN) net_close(&c->world->net, s, 0);
         return;
     }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The connection of a simulated client. It sends commands to one server and passes the
- * replies to callbacks. If the server does not reply in time, the connection moves to the
- * next server. */
+/* The connection of a simulated client. The connection sends commands to one server and
+ * passes the replies to callbacks. If the server does not reply in time, the connection
+ * moves to the next server. */
 #ifndef SENNIT_SIM_CALLER_H
 #define SENNIT_SIM_CALLER_H
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Manages the connections and timers of the basic clients, and passes each reply to the
- * code that handles its operation. See client.h. */
+ * code that handles that kind of operation. See client.h. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>
@@ -149,7 +149,7 @@ void clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 
     check(index <= cs->n);
     struct client *c = &cs->list[index];
-    if (c->stream != s) { /* The client abandoned this connection before it opened. */
+    if (c->stream != s) { /* The client abandoned this connection while connecting. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
         return;
     }

@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The basic clients, which run in every plan, and the operator.
  *
- * Each client pipelines RESP2 commands to one server, and changes servers if it gets no
- * reply. A client never retries, so an operation without a reply has an unknown outcome.
+ * Each client pipelines RESP2 commands to one server, and changes servers if no reply
+ * arrives. A client never retries, so an operation without a reply has an unknown
+ * outcome.
  *
  * Clients work on objects. An object is a register (a string key), a counter, or a bank
  * (several account keys that transactions update). The operations on one object form its
  * history. After OPS_PER_OBJECT operations a new object takes over, so that each history
  * stays short enough to check.
  *
- * The operator is a separate client that sends administrative commands from a queue. It
- * creates the keyspaces, transfers leadership, and writes to each keyspace through every
- * server once the faults have ended. */
+ * The operator is a separate client that sends administrative commands from a queue. The
+ * operator creates the keyspaces, transfers leadership, and writes to each keyspace
+ * through every server once the faults have ended. */
 #pragma once
 
 #include "sim/checkers/backup_contents.h"
@@ -52,8 +53,8 @@ void clients_server(struct world *w, enum server_meta_command order, uint32_t ma
 void clients_replicas(struct world *w, uint32_t replicas);
 /* Queues a command that changes the plan's keyspace to plan->policies[policy]. */
 void clients_alter(struct world *w, uint32_t policy);
-/* Queues writes to each keyspace through every server. Each is retried until it
- * succeeds. */
+/* Queues writes to each keyspace through every server. Each is retried until
+ * acknowledged. */
 void clients_probe(struct world *w);
 /* Returns the options with which the plan's keyspace is created, or NULL if the plan has
  * none. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the client-side caching workload and its checks. See client_caching.h. */
+/* Implements the client-side caching workload and the checks. See client_caching.h. */
 #include "sim/workloads/client_caching.h"
 
 #include <stdio.h>
@@ -19,7 +19,7 @@ enum {
     /* This many recent keys are read again although they are cached, to detect stale
      * values. */
     AUDITED = 40,
-    /* Longest time that a value may stay stale. A deposed leader has noticed its state by
+    /* Longest time that a value may stay stale. A deposed leader has stepped down by
      * then. */
     STALE_MS = 4000,
     TICK_MS = 30,
@@ -27,7 +27,7 @@ enum {
 };
 
 struct cached {
-    uint64_t read_ns;  /* When the value was cached, or 0 if it is not cached. */
+    uint64_t read_ns;  /* When the value was cached, or 0 if the key is not cached. */
     int64_t value;     /* -1 if the key did not exist. */
     uint64_t stale_ns; /* Since when the cached value is known to be stale, or 0. */
 };

@@ -175,7 +175,7 @@ static void ask_set(struct client *c, struct object *o, struct linear_op op,
     client_expect(c, PENDING_SINGLE, o, client_op_add(cs, o, &op), 1);
 }
 
-/* Queues the command `name key [argument]`, and records its operation. */
+/* Queues the command `name key [argument]`, and records the operation. */
 static void ask_plain(struct client *c, struct object *o, const struct linear_op *op,
                       const char *name, const struct bytes *argument)
 {

@@ -144,7 +144,7 @@ void client_dial(struct client *c, uint32_t target);
 
 /* ---- client_keys.c ---- */
 
-/* Appends an operation that starts now to the object's history, and returns its index. */
+/* Appends an operation that starts now to the object's history, and returns the index. */
 uint32_t client_op_add(struct clients *cs, struct object *o, const struct linear_op *op);
 /* Returns a new operation of this kind for the client's current connection. */
 struct linear_op client_op_of(const struct client *c, enum linear_kind kind);
@@ -152,7 +152,7 @@ struct linear_op client_op_of(const struct client *c, enum linear_kind kind);
 void client_ask_read(struct client *c, struct object *o);
 /* Queues a random operation on a random object. */
 void client_ask(struct client *c);
-/* Queues several operations on one object, so that any reordering shows in its
+/* Queues several operations on one object, so that any reordering shows in the
  * history. */
 void client_ask_pipeline(struct client *c);
 /* Returns whether `b` starts with `word`. */
@@ -176,7 +176,7 @@ void client_log_reply(const struct client *c, const struct pending *p,
 void client_end_single(struct client *c, const struct pending *p,
                        const struct parsed_reply *a);
 /* Handles the reply to WAIT, and marks the last write as confirmed if two replicas have
- * it. */
+ * that write. */
 void client_end_wait(struct client *c, const struct parsed_part *answer);
 
 /* ---- client_bank.c ---- */
@@ -200,8 +200,8 @@ void client_end_watch(struct client *c, const struct pending *p,
 
 /* Removes the first command from the operator's queue. */
 void operator_pop_command(struct clients *cs);
-/* Handles the reply to the first queued command, which stays queued if it must be
- * retried. */
+/* Handles the reply to the first queued command, which stays queued if a retry is
+ * needed. */
 void operator_take_reply(struct client *c, const struct parsed_part *p);
 /* Connects and sends the first queued command, unless a reply is outstanding. */
 void operator_tick(struct client *c);

@@ -26,7 +26,7 @@ struct cluster_backup_client {
     struct one list[PLAN_MACHINES_MAX];
     enum { RESTS = 0, HOLDS, FIXES, TAKES } phase;
     uint32_t n_waiting;
-    /* In phase TAKES, the current server and the index of its next group. */
+    /* In phase TAKES, the current server and the index of the next group. */
     uint32_t server, group;
     bool failed; /* The current attempt has failed. */
     bool finishing, finished;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A client that takes consistent backups of all shards with BACKUP HOLD and BACKUP FIX.
- * It has a connection to each server.
+ * The client has a connection to each server.
  *
  *   B4  A cross-shard transaction is in the backups of all its shards or of none.
  *       Every transaction acknowledged before BACKUP HOLD is in the backup.
@@ -16,7 +16,7 @@ struct cluster_backup_client *cluster_backup_client_new(struct world *w);
 /* Handles a network event on one of the client's connections. */
 void cluster_backup_client_stream(struct world *w, struct net_stream *s,
                                   enum input_kind kind);
-/* Starts the client, if the plan has it. */
+/* Starts the client, if the plan uses this workload. */
 void cluster_backup_client_begin(struct world *w);
 /* Makes the client take one last backup. */
 void cluster_backup_client_finish(struct world *w);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the collection workload and its checks. collections.h defines the terms. */
+/* Implements the collection workload and the checks. collections.h defines the terms. */
 #include "sim/workloads/collections.h"
 
 #include <stdio.h>
@@ -25,8 +25,8 @@ enum {
 
 enum ending { ENDS_WELL = 0, ENDS_FAILING, ENDS_ASTRAY, ENDS_SPENT, ENDINGS };
 
-/* For each way in which a script can end: its last line, and the start of the expected
- * error. The script keeps its replies in the Lua variable `told`. */
+/* For each way in which a script can end: the last line, and the start of the expected
+ * error. The script keeps the replies in the Lua variable `told`. */
 static const struct {
     const char *line, *error;
 } endings[ENDINGS] = {
@@ -41,7 +41,7 @@ static const struct {
 };
 #define SCRIPT_OF_ONE "local told = redis.pcall(unpack(ARGV))"
 /* The script for a whole transaction. ARGV holds the transaction number, followed by the
- * commands, each preceded by its argument count. The script appends one digit to the
+ * commands, each preceded by the argument count. The script appends one digit to the
  * trail first and the other digits last, so the trail's length reveals a partly applied
  * script. */
 #define SCRIPT_OF_ALL                                                                    \
@@ -69,7 +69,7 @@ struct collection_client {
     struct prng prng;
     struct caller caller;
     uint32_t waits; /* Number of outstanding replies. Only the last is checked. */
-    /* The current transaction. It has no steps if the client sent another command. */
+    /* The current transaction, with no steps if the client sent another command. */
     struct deed deed;
     struct collection_model model;
     struct buf trail; /* The transactions that `model` has applied. */
@@ -140,7 +140,7 @@ static void put_exec(struct collection_client *c)
 
 /* Appends the transaction as one script, whose reply starts like that of the EXEC form.
  * Keys other than the trail are declared at random. A script that will be aborted
- * declares all its keys, so that the mutant script_halves is caught only when a script is
+ * declares all keys, so that the mutant script_halves is caught only when a script is
  * visible in part. */
 static void put_script(struct collection_client *c)
 {
@@ -200,8 +200,8 @@ static void act(struct collection_client *c)
         caller_ask(&c->caller, "KEYSPACE FLUSH own\r\n");
         return;
     }
-    /* Under READ any, a read outside a transaction makes a follower show the uncommitted
-     * writes that it has received. */
+    /* Under READ any, a read outside a transaction makes a follower show the received but
+     * uncommitted writes. */
     if (prng_chance(&c->prng, 150)) {
         c->waits = 1;
         caller_ask(&c->caller, "STRLEN " TRAIL "\r\n");
@@ -218,7 +218,7 @@ static void act(struct collection_client *c)
         d->n += n;
         left--;
     }
-    /* A script around one step declares only one key, so it cannot wrap a step with two
+    /* A script around one step declares only one key, and so cannot wrap a step with two
      * keys. */
     const struct model_step *last = &d->steps[d->n - 1];
     if (!d->scripted && last->key != last->other) d->ending = ENDS_WELL;
@@ -338,7 +338,7 @@ static void check_results(struct collection_client *c, struct cursor in)
 }
 
 /* Notes that the next trail must contain this transaction (E4). An empty trail is exempt,
- * because a flush after it could not be detected. */
+ * because a later flush could not be detected. */
 static void owe(struct collection_client *c)
 {
     if (c->trail.len > 0 && !(c->all->world->plan->traits & PLAN_LOSSY))

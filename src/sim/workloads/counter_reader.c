@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* counter_reader - a workload (workload.h) for MODE multi with fewer replicas than servers.  Two
+/* A workload (workload.h) for MODE multi with fewer replicas than servers.  Two
  * clients each increment a counter, and all clients read both, often through forwarding.
  *
  *   CR1  on one connection a counter never decreases, and each increment shows in later replies

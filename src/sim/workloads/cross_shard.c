@@ -56,7 +56,7 @@ static void draw_touch(struct one *c, const struct deed *d, struct touch *t)
     t->under = (exec && !t->deletes) || d->form == FORM_APPEND ? t->key : NO_KEY;
 }
 
-/* Makes the EXEC rename or copy its first key to its second key. The EXEC appends to the
+/* Makes the EXEC rename or copy the first key to the second key. The EXEC appends to the
  * first key beforehand, so that the key exists. */
 static void draw_move(struct one *c, struct deed *d)
 {
@@ -105,8 +105,8 @@ static void draw_touches(struct one *c, struct deed *d)
                 prng_chance(&c->prng, 300);
 }
 
-/* Gives the EXEC the keys of the preceding WATCH. It writes the first key and a random
- * subset of the others. */
+/* Gives the EXEC the keys of the preceding WATCH. The EXEC writes the first key and a
+ * random subset of the others. */
 static void take_watched(struct one *c, struct deed *d, const struct deed *watch)
 {
     d->watched = true;
@@ -130,7 +130,7 @@ static void put_keys(struct buf *out, const char *name, const struct deed *d,
 }
 
 /* Appends an APPEND command, sometimes wrapped in a script. In a cross-shard transaction,
- * the script declares its key. If it runs `alone`, the script builds the key name and
+ * the script declares the key. A script that runs `alone` builds the key name and
  * declares a different key of the same shard. */
 static void put_append(struct buf *out, const struct touch *t, uint32_t word, bool alone)
 {
@@ -510,7 +510,7 @@ bool cross_shard_forgotten(struct world *w)
 
 /* ---- committed log entries ---- */
 
-/* Returns the last word of a value, which is the number of the transaction that wrote it.
+/* Returns the last word of a value, which is the number of the writing transaction.
  * Stores the length of the preceding text in `before`. */
 static uint32_t last_word(struct bytes value, size_t *before)
 {
@@ -530,9 +530,9 @@ static void add_version(struct cross_shard *x, uint32_t number, struct version v
     struct key *k = &x->keys[number];
 
     check(number < x->n_keys && v.deed < x->n_deeds);
-    /* Only a transaction's last write to a key is visible, so it replaces an earlier
-     * version from the same entry. Separate APPENDs can share an entry and keep their own
-     * versions. */
+    /* Only a transaction's last write to a key is visible, so that write replaces an
+     * earlier version from the same entry. Separate APPENDs can share an entry and keep
+     * their own versions. */
     if (k->n > 0 && k->versions[k->n - 1].index == v.index &&
         k->versions[k->n - 1].hash != 0 && x->deeds[v.deed].form != FORM_APPEND)
         k->n--;
@@ -570,7 +570,7 @@ static void note_end(struct cross_shard *x, uint32_t number, uint64_t index)
 }
 
 /* Triggers waiting faults when a shard commits a prepare record, before the coordinator
- * learns of it. After an aborted attempt, the coordinator retries shard by shard
+ * learns of the commit. After an aborted attempt, the coordinator retries shard by shard
  * (MOMENT_AGAIN). */
 static void note_part(struct world *w, const struct effect *e)
 {
@@ -604,7 +604,7 @@ static bool is_numbered(struct bytes key, const char *prefix, uint32_t *number)
 }
 
 /* Records a committed effect. Only expiry ends a key, because every transaction that
- * deletes a key writes it again in the same entry. */
+ * deletes a key writes that key again in the same entry. */
 static void note_effect(struct cross_shard *x, uint64_t index, const struct effect *e)
 {
     const bool ends = (e->flags & EFFECT_EXPIRED) != 0;

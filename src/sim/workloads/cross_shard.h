@@ -2,9 +2,9 @@
 /* A workload of transactions that span several shards.
  *
  * Each write appends a unique word to a key's text, or replaces the text with that word.
- * A value therefore shows which transaction wrote it and what the key held before. RENAME
- * and COPY take the text along, so it becomes a version of both keys. An expiry also
- * creates a version. Each shard's log gives the order of the versions.
+ * A value therefore shows the writing transaction and what the key held before. RENAME
+ * and COPY take the text along, so the text becomes a version of both keys. An expiry
+ * also creates a version. Each shard's log gives the order of the versions.
  *
  *   A1  An acknowledged transaction is applied completely and once. A rejected one
  *       is not applied. One with an unknown outcome is applied completely or not

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The state that cross_shard.c and cross_shard_check.c share.
  *
- * A deed is one transaction, and its form is the command that it uses. A touch is the
- * access of a deed to one key. A deed's word is its number followed by a dot, which is
- * the text that it writes. */
+ * A deed is one transaction, and its form is the kind of command. A touch is the access
+ * of a deed to one key. A deed's word is its number followed by a dot, which is the text
+ * that the deed writes. */
 #pragma once
 
 #include "sim/workloads/caller.h"
@@ -41,7 +41,7 @@ enum deed_state { DEED_OPEN = 0, DEED_DONE, DEED_REFUSED, DEED_UNKNOWN };
 struct touch {
     uint32_t key;
     bool reads, writes;
-    bool deletes;    /* The transaction deletes the key before writing it. */
+    bool deletes;    /* The transaction deletes the key before the write. */
     bool calls;      /* The write is done by a script. */
     uint32_t under;  /* The key whose text the write appends to, or NO_KEY. */
     uint64_t read;   /* Hash of the value that was read, or 0 if the key was absent. */
@@ -60,7 +60,7 @@ struct deed {
     /* The TTL to set on the first key or the moved key, or 0 for none. */
     uint32_t lives_ms;
     bool lacks;    /* The source key of a move may be missing. */
-    bool declined; /* The command did nothing because its target key existed. */
+    bool declined; /* The command did nothing because the target key existed. */
     bool strays;   /* The transaction also writes to the keyspace "stray". */
     /* Number of logged effects on private source keys and on "stray" keys. */
     uint32_t besides;
@@ -74,7 +74,7 @@ struct version {
     uint32_t nth;   /* Orders the versions within one log entry. */
     uint32_t deed;
     uint64_t hash,
-        /* Hashes of the value with and without its last word. 0 means absent or empty. */
+        /* Hashes of the value with and without the last word. 0 means absent or empty. */
         before;
     uint64_t length;
 };
@@ -120,7 +120,7 @@ struct cross_shard {
     struct backup *backups;
     uint32_t n_backups, backups_cap;
     bool asking;
-    bool gaps; /* A committed entry left memory before it could be recorded. */
+    bool gaps; /* A committed entry left memory without being recorded. */
 };
 
 /* Grows an array of `n` elements, if needed, so that one more fits. Returns the array. */

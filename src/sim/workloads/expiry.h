@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A client that checks TTLs while one server's wall clock is wrong. It writes each key
- * once, with PX or PXAT, and reads the key until it has expired.
+/* A client that checks TTLs while one server's wall clock is wrong. The client writes
+ * each key once, with PX or PXAT, and reads the key until the key has expired.
  *
  *   D1  No key expires earlier than its expiry time minus the allowed clock skew.
  *   D2  No key is readable later than its expiry time plus the allowed clock skew.
@@ -13,11 +13,11 @@
 
 #include "sim/world/world.h"
 
-/* Creates the client. Returns NULL if the plan does not use it. */
+/* Creates the client. Returns NULL if the plan does not use this workload. */
 struct expiry_client *expiry_client_new(struct world *w);
 /* Handles a network event on the client's connection. */
 void expiry_client_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-/* Starts the client, if the plan has it. */
+/* Starts the client, if the plan uses this workload. */
 void expiry_client_begin(struct world *w);
 /* Checks D3 at the end of a run. */
 void expiry_client_check(struct world *w);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) for Redis functions. One client repeatedly replaces a library.
- * The other clients call its function, which returns the library's version.
+ * The other clients call the library's function, which returns the library's version.
  *
  *   F1  No FCALL runs a version whose FUNCTION LOAD was rejected.
  *   F2  If a LOAD was acknowledged while all servers were reachable, no later
@@ -24,7 +24,7 @@ struct function_clients {
     struct buf versions; /* An array of struct version, starting with version 1. */
     /* The last version sent, and the last version that F2 guarantees. 0 means none. */
     int64_t newest, promised;
-    /* The value of `promised` when each client sent its FCALL. */
+    /* The value of `promised` when each client sent FCALL. */
     int64_t owed[WORKLOAD_CLIENTS];
     /* `promised` was loaded in the quiet period, and no further LOAD follows. */
     bool is_last;

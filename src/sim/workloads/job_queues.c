@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the job queue workload and its checks. See job_queues.h. */
+/* Implements the job queue workload and the checks. See job_queues.h. */
 #include "sim/workloads/job_queues.h"
 
 #include <stdio.h>
@@ -27,7 +27,7 @@ enum task {
  * id. */
 struct notice {
     /* JOB_PUSHED if a reply showed that the entry exists, and JOB_REFUSED if a reply
-     * showed that it does not. */
+     * showed the opposite. */
     enum job state;
     uint64_t sent_ns;
 };
@@ -41,7 +41,7 @@ struct queue_client {
     bool waits, hung_up;
     uint64_t next_ns;
     uint64_t timeout_ns;  /* Timeout of the blocking command, or 0 for none. */
-    uint64_t hangs_up_ns; /* When the worker will close its connection, or 0 for never. */
+    uint64_t hangs_up_ns; /* When the worker will close the connection, or 0 for never. */
     /* When a later worker got a job, or an entry arrived for this XREAD. 0 until then. */
     uint64_t passed_ns;
     /* The id after which the worker reads. For the id $, the lowest possible value. */
@@ -166,8 +166,8 @@ static void notifications_add(struct queue_client *p)
 
 /* ---- pops ---- */
 
-/* Draws a worker's next task. A stream reader tends to keep reading, because it would
- * otherwise never reach the end of the stream and block. */
+/* Draws a worker's next task. A stream reader tends to keep reading, because the reader
+ * would otherwise never reach the end of the stream and block. */
 static enum task draw_task(struct queue_client *p)
 {
     if (prng_chance(&p->prng, p->task == TASK_NEWS ? 500 : 80)) return TASK_NEWS;
@@ -262,8 +262,8 @@ static void popped(struct queue_client *p, const struct parsed_reply *a)
     all->drained = all->drains;
 }
 
-/* Checks Q5 and Q6 for a blocked worker, and disconnects the worker when its time has
- * come. Only the sending direction is closed, so the worker still receives a job that the
+/* Checks Q5 and Q6 for a blocked worker, and disconnects the worker at the chosen time.
+ * Only the sending direction is closed, so the worker still receives a job that the
  * server has already sent. */
 static void wait_on(struct queue_client *p)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* key_lister - a workload (workload.h) for the commands without keys in MODE paxos.  Clients create
+/* A workload (workload.h) for the commands without keys in MODE paxos.  Clients create
  * and delete keys in database 1, and list, count and flush them.  Each key is created once and
  * never created again, so its state only moves from absent to present to deleted.
  *
@@ -72,8 +72,8 @@ static enum action draw(struct workload_client *m, struct listers *all, struct l
     return all->n_keys < KEYS_MAX ? SETS : LISTS;
 }
 
-/* Most keys of a client share a hash slot.  Its server then owns the slot, and logs writes that
- * no other server receives during a partition. */
+/* Most keys of a client share a hash slot.  The client's server then owns the slot, and
+ * logs writes that no other server receives during a partition. */
 static uint32_t key_new(struct workload_client *m, struct listers *all)
 {
     const uint32_t number = all->n_keys++;
@@ -132,7 +132,7 @@ static bool may_show(const struct key *k, const struct lister *l)
     return !k->refused && (k->deleted_at == 0 || k->deleted_at > l->asked_at);
 }
 
-/* Reads one key of a reply, and returns its number. */
+/* Reads one key of a reply, and returns the assigned number. */
 static uint32_t check_shown(struct workload_client *m, struct cursor *in)
 {
     struct listers *all = m->run->state;
@@ -185,7 +185,7 @@ static void check_count(struct workload_client *m, int64_t n)
                    m->number, (int)n, (int)least, (int)most);
 }
 
-/* Checks KL3. A server that has crashed since it confirmed the write counts as having the
+/* Checks KL3. A server that has crashed since confirming the write counts as having the
  * key. */
 static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the lock workload and its checks. locks.h lists the rules K1 to K5. */
+/* Implements the lock workload and the checks. locks.h lists the rules K1 to K5. */
 #include "sim/workloads/locks.h"
 
 #include <inttypes.h>
@@ -12,8 +12,8 @@ enum {
     CLIENTS = 4,
     DRIFT = 1000, /* Clock rates differ by less than 1 part in DRIFT. */
     ABANDONED_TTL_MS = 6000,
-    /* The delay that K5 allows. It covers the leadership transfers, including one that
-     * ends in an election. */
+    /* The delay that K5 allows. The delay covers the leadership transfers, including one
+     * that ends in an election. */
     ABANDONED_LATE_MS = 4000,
 };
 
@@ -39,7 +39,7 @@ struct lock_client {
     /* The highest token known when the request was sent. In state TRIES, the last token
      * received. */
     uint64_t newest;
-    uint64_t token;     /* The client's fencing token, or 0 if it has no lock. */
+    uint64_t token;     /* The client's fencing token, or 0 without a lock. */
     uint64_t until_ns;  /* The client relies on holding the lock until this time. */
     uint64_t passed_ns; /* When another client received a higher token, or 0. */
     uint64_t next_ns;

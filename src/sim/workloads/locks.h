@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload whose clients compete for one lock and make writes that FENCE guards with
  * the fencing token. Clients wait for the lock, renew it with longer and shorter TTLs,
- * pause until it expires, and lose replies. The rule ids below are unrelated to those in
+ * pause past the expiry, and lose replies. The rule ids below are unrelated to those in
  * checks.h.
  *
  *   K1  A token is higher than all tokens granted before it was requested.

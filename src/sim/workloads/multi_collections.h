@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload for MODE multi collections, with one client at each server. All clients
  * write to the same few keys. They check nothing themselves, because sites.h compares
- * each replica with the writes in its log. */
+ * each replica with the logged writes. */
 #pragma once
 
 #include "sim/world/world.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload for strings and counters in a MODE multi keyspace. Each client uses one
- * server, and sometimes resumes its session on another.
+ * server, and sometimes resumes the session on another.
  *
  * The clients write a few keys often and many keys rarely. They use single commands,
  * EXEC, and VSET or VDEL with contexts that were read long ago on other servers. Every

@@ -90,7 +90,8 @@ void operator_pop_command(struct clients *cs)
 }
 
 /* Notes whether FAILOVER FORCE may have lost acknowledged writes. A plain OK means that
- * it lost none, and an error other than UNCERTAIN means that it did not happen. */
+ * none was lost, and an error other than UNCERTAIN means that the failover did not
+ * happen. */
 static void force_told(struct clients *cs, const struct parsed_part *p)
 {
     const bool sure = p->type == '+' && bytes_equal(p->b, BYTES_OF("OK"));

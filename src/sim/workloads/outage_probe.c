@@ -25,7 +25,7 @@ enum {
     /* A server without a replica stops asking a peer that has been unreachable for this
      * long. */
     ASKED_MS = 1600,
-    /* Time for a server without a replica to find the leader and connect to it. */
+    /* Time for a server without a replica to find the leader and connect. */
     KNOWN_MS = 1200,
 };
 
@@ -189,7 +189,7 @@ static void check_outage(struct outage_probes *p, const struct outage_probe *o)
     const uint64_t now_ns = p->world->time.now_ns;
 
     if (o->probe == WAITS || p->lost_ns == 0 || o->refused_ns == 0) return;
-    /* A server without a replica must ask its peers, and may still ask one that has just
+    /* A server without a replica must ask peers, and may still ask one that has just
      * stopped. Allow time for that. */
     const bool holds = (p->voters & 1U << o->machine) != 0;
     const uint64_t since_ns = p->changed_ns + (holds ? 0 : ASKED_MS * MS_NS);
@@ -228,7 +228,7 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
     const bool young = now_ns < o->life_ns + YOUNG_MS * MS_NS;
 
     w->report.marks[MARK_refusals]++;
-    /* Only a rejected SET starts P1. A read is also rejected when its leader steps down,
+    /* Only a rejected SET starts P1. A read is also rejected when the leader steps down,
      * which can happen in an ordinary failover. */
     if (o->refused_ns == 0 && p->lost_ns != 0 && o->probe == SETS &&
         o->asked_ns > o->stood_ns)
@@ -244,8 +244,8 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
                    (o->asked_ns - o->led_ns) / MS_NS);
 }
 
-/* Handles an UNCERTAIN reply. If the server was leader when it lost its majority, it
- * knows of the outage, so the reply counts as a first rejection for P1. */
+/* Handles an UNCERTAIN reply. If the server was leader when the majority was lost, that
+ * server knows of the outage, so the reply counts as a first rejection for P1. */
 static void uncertain(struct outage_probes *p, struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
@@ -312,7 +312,7 @@ static void take_bytes(struct outage_probes *p, struct outage_probe *o)
 static void give_up(struct outage_probe *o)
 {
     o->stream = NULL;
-    o->up = o->unsure = false; /* WAIT refers only to writes on its own connection. */
+    o->up = o->unsure = false; /* WAIT refers only to writes on the same connection. */
     o->in.len = 0;
     o->probe = RESTS;
     o->leaves = false;
@@ -324,7 +324,7 @@ void outage_probes_stream(struct world *w, struct net_stream *s, enum input_kind
     struct outage_probes *p = w->outage_probes;
     struct outage_probe *o = &p->of[s->ends[1].node];
 
-    if (o->stream != s) { /* The probe abandoned this connection before it opened. */
+    if (o->stream != s) { /* The probe abandoned this connection while connecting. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
         return;
     }

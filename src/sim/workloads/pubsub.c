@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the pub/sub workload and its checks. See pubsub.h. The code calls a
+/* Implements the pub/sub workload and the checks. See pubsub.h. The code calls a
  * publisher a "sayer". */
 #include "sim/workloads/pubsub.h"
 
@@ -19,7 +19,7 @@ enum {
     SETTLES_MS = 5000,
 };
 
-/* The messages that a subscriber has received from one publisher since it subscribed. */
+/* The messages that a subscriber has received from one publisher since subscribing. */
 struct heard_of {
     uint32_t next; /* Number of the next expected message. */
     /* A message has arrived, so `next` is exact. Until then, `next` is an upper limit. */
@@ -35,7 +35,7 @@ struct speaker {
     uint64_t next_ns;
     /* The next fields are for subscribers. */
     bool hears, by_pattern;
-    /* Maps each publisher connection to 1 + the number of its last received message. */
+    /* Maps each publisher connection to 1 + the number of the last received message. */
     struct hmap last;
     struct heard_of sayers[SAYERS];
     uint32_t final; /* Number of the last message received in the quiet period. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A RESP parser for the simulated clients. It flattens a reply into a list of parts in
- * wire order, so an array header is followed by the array's elements. */
+/* A RESP parser for the simulated clients. The parser flattens a reply into a list of
+ * parts in wire order, so an array header is followed by the array's elements. */
 #pragma once
 
 #include "base/bytes.h"
@@ -22,5 +22,5 @@ struct parsed_reply {
 
 enum parse_reply_result { PARSED_WHOLE = 1, PARSED_MORE, PARSED_BROKEN };
 /* Parses the first reply in `in`. Returns PARSED_MORE if the reply is incomplete, and
- * PARSED_BROKEN if it is invalid or has too many parts. */
+ * PARSED_BROKEN if the reply is invalid or has too many parts. */
 MUST_USE enum parse_reply_result parse_reply(struct bytes in, struct parsed_reply *out);

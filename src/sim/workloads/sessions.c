@@ -112,7 +112,7 @@ static bool repeats(const struct session_client *r)
     return r->index < REPEATERS && !watches(r->all);
 }
 
-/* Returns whether the client uses a keyspace that can lose acknowledged writes with its
+/* Returns whether the client uses a keyspace that can lose acknowledged writes with the
  * primary. Such a client may get a LOST error. */
 static bool is_loose(const struct session_client *r)
 {
@@ -217,8 +217,8 @@ static void tick_repeater(struct session_client *r)
     const uint64_t now = rs->world->time.now_ns;
 
     if (r->n_waits > 0) return;
-    /* Stop retrying an old request, because the server may have forgotten its id. The
-     * outcome stays unknown. */
+    /* Stop retrying an old request, because the server may have forgotten the request id.
+     * The outcome stays unknown. */
     if (r->open && now > r->first_ns + rs->patience_ns) r->open = false;
     if (!r->open && rs->asking) request_new_one(r);
     if (r->open)
@@ -508,7 +508,7 @@ static void take_bytes(struct session_client *r)
 /* ---- connections ---- */
 
 /* Closes the connection. Outstanding requests have an unknown outcome, and the session
- * falls back to the state of its last token. */
+ * falls back to the state of the last token. */
 static void give_up(struct session_client *r)
 {
     for (uint32_t i = 0; i < r->n_waits; i++)
@@ -526,7 +526,7 @@ void session_clients_stream(struct world *w, struct net_stream *s, enum input_ki
 {
     struct session_client *r = &w->session_clients->list[s->ends[0].node - WORKLOAD_NODE];
 
-    if (r->stream != s) { /* The client abandoned this connection before it opened. */
+    if (r->stream != s) { /* The client abandoned this connection while connecting. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
         return;
     }
@@ -660,8 +660,8 @@ bool session_clients_finished(struct world *w)
     return true;
 }
 
-/* Returns the offset at which `word` ends in the text, or 0 if it is absent. Stores the
- * number of occurrences in `times`. */
+/* Returns the offset at which `word` ends in the text, or 0 if the word is absent. Stores
+ * the number of occurrences in `times`. */
 static int64_t place_of(const struct text *t, const char *word, uint32_t *times)
 {
     const size_t len = strlen(word);

@@ -2,8 +2,8 @@
 /* A workload for request deduplication, sessions and WATCH. Each client has one of three
  * roles.
  *
- * A repeater gives each request an id (CLIENT REQUEST) and retries on any server until it
- * gets a result, and sometimes once more. Each request appends a unique word to a text,
+ * A repeater gives each request an id (CLIENT REQUEST) and retries on any server until a
+ * result arrives, and sometimes once more. Each request appends a unique word to a text,
  * so the text shows how often and where the request was executed.
  *
  *   O1  A word is in its text at most once, and exactly once if its request was
@@ -17,7 +17,7 @@
  *       can be lost with the primary, it may get LOST, but never older data.
  *
  * A watcher pauses between WATCH, GET and EXEC, in a keyspace that can lose acknowledged
- * writes. The value that it writes names the value that it read.
+ * writes. Each written value names the value that was read.
  *
  *   O4  A committed EXEC has read the value that was committed directly before it. */
 #pragma once

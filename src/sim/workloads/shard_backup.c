@@ -14,10 +14,10 @@ struct shard_backup_client {
     struct prng prng;
     struct caller caller;
     bool finishing, finished;
-    /* The client waits until its next tick before it requests the next piece. */
+    /* The client waits until the next tick before requesting the next piece. */
     bool idles;
     enum { RESTS = 0, BEGINS, TAKES } state;
-    uint64_t begun_ns, told_ns; /* Times of BACKUP BEGIN and of its reply. */
+    uint64_t begun_ns, told_ns; /* Times of BACKUP BEGIN and of the reply. */
     struct backup_contents copy;
 };
 

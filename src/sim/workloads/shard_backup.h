@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A client that repeatedly backs up one shard from its leader, with BACKUP BEGIN and
+/* A client that repeatedly backs up one shard from the leader, with BACKUP BEGIN and
  * BACKUP NEXT.
  *
  *   B2  A complete backup equals a read of every key at one time between BACKUP
@@ -16,7 +16,7 @@ struct shard_backup_client *shard_backup_client_new(struct world *w);
 /* Handles a network event on the client's connection. */
 void shard_backup_client_stream(struct world *w, struct net_stream *s,
                                 enum input_kind kind);
-/* Starts the client, if the plan has it. */
+/* Starts the client, if the plan uses this workload. */
 void shard_backup_client_begin(struct world *w);
 /* Makes the client take one last backup. */
 void shard_backup_client_finish(struct world *w);

@@ -9,7 +9,7 @@
 enum {
     FOREMAN = WORKLOAD_CLIENTS -
               /* The foreman is the client that creates the groups and makes the final
-               * reads. It never blocks. */
+               * reads. The foreman never blocks. */
               1,
     RECENT = 8,
     /* Time for blocked readers to wake: twice as long as a leader remembers the waiters
@@ -17,8 +17,8 @@ enum {
     WAKES_MS = 10000,
 };
 
-/* The foreman's steps. It advances when a step succeeds, but repeats a read until the
- * read returns nothing. */
+/* The foreman's steps. The foreman advances when a step succeeds, but repeats a read
+ * until the read returns nothing. */
 static const struct step {
     enum errand_kind kind;
     uint32_t group;
@@ -92,8 +92,8 @@ static const struct errand *errand_begin(struct workload_client *m, struct step 
     return errand_of(m);
 }
 
-/* Sends a request and records it. `id` is the entry for XACK, XDEL or XCLAIM. A claim
- * with id 0 is sent as XAUTOCLAIM. */
+/* Sends and records a request. `id` is the entry for XACK, XDEL or XCLAIM. A claim with
+ * id 0 is sent as XAUTOCLAIM. */
 static void errand_send(struct workload_client *m, struct step step, uint64_t id)
 {
     const struct consumers *all = m->run->state;

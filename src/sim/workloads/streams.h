@@ -36,7 +36,7 @@ enum errand_kind {
     ERRAND_CREATE = 1,
     ERRAND_ADD,
     ERRAND_READ,
-    ERRAND_WAIT, /* A read with BLOCK. A null reply to it proves nothing. */
+    ERRAND_WAIT, /* A read with BLOCK. A null reply proves nothing. */
     ERRAND_CLAIM,
     ERRAND_ACK,
     ERRAND_DELETE,

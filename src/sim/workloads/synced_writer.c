@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* synced_writer - a workload (workload.h) for WAITAOF in keyspaces with DURABILITY memory.  Each client
+/* A workload (workload.h) for WAITAOF in keyspaces with DURABILITY memory.  Each client
  * has a keyspace of MODE multi, in which it repeats INCR and WAITAOF on one counter.
  *
  *   SW1  a value that WAITAOF has counted at all three replicas survives every power cut, so

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A framework for simple workloads. It runs WORKLOAD_CLIENTS clients at different
- * servers, and manages their connections and pacing. A client never retries a request,
- * and waits for each reply unless the workload is open-loop.
+/* A framework for simple workloads. The framework runs WORKLOAD_CLIENTS clients at
+ * different servers, and manages their connections and pacing. A client never retries a
+ * request, and waits for each reply unless the workload is open-loop.
  *
  * A plan names a struct workload, whose callbacks choose the requests and check the
  * replies. */
@@ -35,14 +35,14 @@ struct workload_run {
     void *state; /* The workload's own state, of `state_bytes` bytes. */
     struct workload_client clients[WORKLOAD_CLIENTS];
     bool ends; /* The quiet period has begun, so the workload should finish. */
-    bool done; /* The workload sets this when it has finished. */
+    bool done; /* The workload sets this when finished. */
 };
 
 struct workload {
     size_t state_bytes;
     /* Initializes the state, which starts zeroed. May be NULL. */
     void (*begin)(struct workload_run *run);
-    /* Called when a client may send a request. It need not send one. */
+    /* Called when a client may send a request. Sending is optional. */
     void (*ask)(struct workload_client *m);
     /* Called once for each request, with the outcome. An error that no fault can explain
      * fails the run before this call. */
@@ -68,11 +68,11 @@ void workload_stream(struct world *w, struct net_stream *s, enum input_kind kind
 /* Returns whether the workload has finished. */
 bool workload_finished(struct world *w);
 
-extern const struct workload workload_streams;       /* streams.h */
-extern const struct workload workload_functions;     /* functions.c */
-extern const struct workload workload_links;         /* broken_links.c */
-extern const struct workload workload_databases;     /* databases.c */
-extern const struct workload workload_open_loop;     /* open_loop.c */
-extern const struct workload workload_counters;      /* counter_reader.c */
-extern const struct workload workload_key_lists;     /* key_lister.c */
-extern const struct workload workload_synced_writes; /* synced_writer.c */
+extern const struct workload workload_streams;       /* See streams.h. */
+extern const struct workload workload_functions;     /* See functions.c. */
+extern const struct workload workload_links;         /* See broken_links.c. */
+extern const struct workload workload_databases;     /* See databases.c. */
+extern const struct workload workload_open_loop;     /* See open_loop.c. */
+extern const struct workload workload_counters;      /* See counter_reader.c. */
+extern const struct workload workload_key_lists;     /* See key_lister.c. */
+extern const struct workload workload_synced_writes; /* See synced_writer.c. */

@@ -135,7 +135,7 @@ int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into,
     return 0;
 }
 
-/* Extends a file, immediately and durably, for a write past its end. This simplification
+/* Extends a file, immediately and durably, for a write past the end. This simplification
  * is safe because the server never writes past the end of a WAL file. */
 static void file_lengthen(struct disk *d, struct disk_file *f, uint64_t length)
 {
@@ -234,13 +234,13 @@ void disk_sync_failed(struct disk *d, uint32_t file, struct prng *prng)
         struct disk_write *w = &d->writes[i];
         if (w->file != file) continue;
         if (prng_chance(prng, 500)) write_durable(d, w, 0, w->len);
-        /* Later syncs skip this write, whether or not it reached the disk. */
+        /* Later syncs skip this write, whether or not the data reached the disk. */
         w->lost = true;
     }
 }
 
-/* Makes part of a write durable at a power cut: either a prefix of its bytes or a random
- * subset of its sectors. */
+/* Makes part of a write durable at a power cut: either a prefix of the bytes or a random
+ * subset of the sectors. */
 static void write_torn(struct disk *d, const struct disk_write *w, struct prng *prng)
 {
     if (prng_chance(prng, 400)) {
@@ -331,7 +331,7 @@ bool disk_flip(struct disk *d, uint64_t spare, struct prng *prng)
     return false;
 }
 
-/* Picks a random position in recently synced data. Returns its file and stores the offset
+/* Picks a random position in recently synced data. Returns the file and stores the offset
  * in `at`, or returns NULL if none was found. */
 static struct disk_file *some_place(struct disk *d, struct prng *prng, uint64_t *at)
 {

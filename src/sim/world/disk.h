@@ -2,9 +2,9 @@
 /* The simulated disk that holds one machine's WAL files. For each file, the disk keeps
  * the content that a process sees and the content that would survive a power cut.
  *
- * A write changes the visible content. A sync makes the earlier writes to its file
+ * A write changes the visible content. A sync makes the earlier writes to one file
  * durable. At a power cut, each unsynced write is kept, dropped or torn, as the seed
- * decides. Killing a process loses nothing that it has written.
+ * decides. Killing a process loses no written data.
  *
  * File removals become durable with the next sync or file creation, as in a journaling
  * file system. Until then, a power cut may bring the most recently removed files back. */
@@ -26,7 +26,8 @@ struct disk_write {
     uint64_t offset, len;
     uint64_t number;
     uint8_t *data;
-    /* A sync failed, so this write counts as clean although it may not be on disk. */
+    /* A sync failed, so this write counts as clean although the data may not be on
+     * disk. */
     bool lost;
 };
 

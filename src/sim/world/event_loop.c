@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The simulated event loop. It collects the inputs of each server process, passes them to
- * the server in iterations, and performs the actions that the server returns. It also
- * routes network events to servers and clients. See world.h. */
+/* The simulated event loop. The loop collects the inputs of each server process, passes
+ * them to the server in iterations, and performs the actions that the server returns.
+ * This file also routes network events to servers and clients. See world.h. */
 #include "sim/world/machine.h"
 
 #include <inttypes.h>
@@ -211,7 +211,7 @@ static void run_iteration(struct machine *m)
     if (m->process == NULL || m->process->number != number) return;
 
     if (l->n_inputs > 0) world_wake(m);
-    /* `sennit recover` waits only for its disk, so it needs no timer. */
+    /* `sennit recover` waits only for its disk, and needs no timer. */
     if (m->recovering) return;
     l->wake_number++;
     if (wake.ns != 0)
@@ -327,7 +327,7 @@ static void perform(struct machine *m, const struct server_action *a, const char
     }
 }
 
-/* Performs the server's actions. The list and its texts are copied first, because they
+/* Performs the server's actions. The list and the texts are copied first, because they
  * are valid only until the next call into the server, and SERVER_SEND makes such a
  * call. */
 static void perform_all(struct machine *m, const struct server_actions *out)
@@ -410,7 +410,7 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
         return;
     }
     if (process_of(w, s, side) == NULL) {
-        /* The process has ended, so its kernel closes the connection. */
+        /* The process has ended, so the kernel closes the connection. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, side);
         return;
     }

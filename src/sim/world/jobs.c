@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Simulates the storage engine's thread. It runs a server's engine jobs and its writes to
- * rollback/ one at a time, with random latencies and injected errors. */
+/* Simulates the storage engine's thread. The thread runs a server's engine jobs and
+ * writes to rollback/ one at a time, with random latencies and injected errors. */
 #include "sim/world/machine.h"
 
 #include <errno.h>
 
-/* A write of discarded log entries to rollback/. As in the real host, it shares a thread
- * with the storage engine's jobs. */
+/* A write of discarded log entries to rollback/. As in the real host, the write shares a
+ * thread with the storage engine's jobs. */
 struct rollback_job {
     struct kv_job job;
     struct group_id group;

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The simulated network. It connects nodes (machines and clients) by streams that behave
- * like TCP connections. The bytes of each direction arrive in order and once, after a
- * delay, or not at all. A link can be cut in one direction. Its bytes then wait and
- * arrive late, or the connection breaks.
+/* The simulated network. The network connects nodes (machines and clients) by streams
+ * that behave like TCP connections. The bytes of each direction arrive in order and once,
+ * after a delay, or not at all. A link can be cut in one direction. Bytes on that link
+ * then wait and arrive late, or the connection breaks.
  *
- * FAULT_FRAMES is worse than TCP: it drops, duplicates and reorders whole frames between
- * servers, provided that they contain only Raft messages. Raft must tolerate that. Frames
- * with forwarded requests are never touched, because servers rely on the connection to
- * deliver them once.
+ * FAULT_FRAMES is worse than TCP: this fault drops, duplicates and reorders whole frames
+ * between servers, provided that they contain only Raft messages. Raft must tolerate
+ * that. Frames with forwarded requests are never touched, because servers rely on the
+ * connection to deliver them once.
  *
  * Streams are freed only by net_free(). */
 #pragma once
@@ -58,7 +58,7 @@ enum net_accept_result { NET_ACCEPTED = 1, NET_REFUSED, NET_NOBODY };
  * event. */
 struct net_user {
     void *ctx;
-    /* Handles an incoming connection. To accept it, fill in `process` and `conn` of
+    /* Handles an incoming connection. To accept, fill in `process` and `conn` of
      * s->ends[1] and return NET_ACCEPTED. NET_NOBODY lets the attempt time out. */
     enum net_accept_result (*accept)(void *ctx, struct net_stream *s);
     void (*opened)(void *ctx, struct net_stream *s, int side);
@@ -93,7 +93,7 @@ void net_init(struct net *n, struct mem *mem, struct timeline *time, uint64_t se
 /* Frees all streams. */
 void net_free(struct net *n);
 
-/* Starts a connection from `node` to `target` and returns its stream. The `opened` or
+/* Starts a connection from `node` to `target` and returns the stream. The `opened` or
  * `failed` callback reports the result. */
 struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
                             struct conn_id conn, uint32_t target, bool peer);

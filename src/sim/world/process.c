@@ -47,7 +47,7 @@ static struct process *process_new(struct machine *m)
 }
 
 /* Returns a boot id that changes with each power cut. In some runs one machine reports 0
- * (unknown), so its server must assume a power cut at every start. */
+ * (unknown), so that server must assume a power cut at every start. */
 static uint64_t boot_of(const struct world *w, const struct machine *m)
 {
     const bool is_shy = (w->plan->traits & PLAN_POWER_VICTIM) != 0 && w->seed % 5 == 2 &&

@@ -77,7 +77,7 @@ static int perform_op(struct machine *m, const struct wal_op *op, uint64_t *got)
     return EINVAL;
 }
 
-/* Performs an operation or fails it with an injected errno. A failed write may be partly
+/* Performs an operation or fails with an injected errno. A failed write may be partly
  * done. A failed sync may have written some data, and the rest then counts as clean. */
 static int perform_any(struct machine *m, const struct wal_op *op, uint64_t upto,
                        uint64_t *got)
@@ -133,7 +133,7 @@ static void start_beside(struct machine *m)
 }
 
 /* Completes an operation of the second queue. A sync there covers only the writes that
- * were done before it started. */
+ * were done before the sync started. */
 static void on_beside_done(void *ctx, uint64_t index, uint64_t number)
 {
     struct world *w = ctx;

@@ -64,9 +64,9 @@ void world_trace(struct world *w, uint64_t a, uint64_t b)
 
 /* ---- memory ---- */
 
-/* The allocator. It fills new memory with the salt and pads each block by an amount that
- * depends on the salt. Code that reads uninitialized memory or depends on addresses
- * therefore behaves differently under another salt. */
+/* The allocator. This function fills new memory with the salt and pads each block by an
+ * amount that depends on the salt. Code that reads uninitialized memory or depends on
+ * addresses therefore behaves differently under another salt. */
 static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     const uint8_t salt = (uint8_t)(uintptr_t)ctx;
@@ -163,8 +163,8 @@ static void draw_limits(struct world *w, struct machine *m)
     m->wall_offset_ms = (int64_t)prng_below(&p, 400) - 200;
     if ((w->plan->traits & PLAN_WILD_CLOCKS) != 0)
         m->wall_offset_ms = (int64_t)prng_below(&p, 7200000) - 3600000;
-    /* Machine 0 never starts with the wrong clock. It founds the cluster, so its clock
-     * alone defines the cluster's time until other servers join. */
+    /* Machine 0 never starts with the wrong clock. That machine founds the cluster, so
+     * this clock alone defines the cluster's time until other servers join. */
     const bool wrong = (w->plan->traits & PLAN_WRONG_CLOCK) != 0 && m->index != 0 &&
                        m->index == plan_victim(w->plan, w->seed);
     if (wrong) m->wall_offset_ms = (int64_t)prng_below(&p, 36000000) - 18000000;

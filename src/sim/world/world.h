@@ -97,7 +97,7 @@ struct input {
     const char *why;
 };
 
-/* One incarnation of a server: a process from its start to its end. */
+/* One incarnation of a server: a process from start to exit. */
 struct process {
     uint64_t number; /* Unique across all machines, and never reused. */
     struct server *server;
@@ -145,7 +145,7 @@ struct machine {
     uint64_t lost_number;
     bool recovering; /* The next process runs `sennit recover`. */
     bool outcast;    /* The cluster was recovered without this server. */
-    /* If `wanted` is set, the supervisor restarts the process when it is down. */
+    /* If `wanted` is set, the supervisor restarts the process after an exit. */
     bool power, started, wanted;
     struct server_limits limits;
     /* If not 0, each event loop iteration handles only one input. */
@@ -198,7 +198,7 @@ struct world {
     uint64_t recovered_ns;    /* When the recovery finished, or 0. */
     struct buf survived;      /* The values that the survivor's stores and logs held. */
     struct buf rolled_back;   /* Everything that servers have written to rollback/. */
-    /* For each event, 1 + the index of the fault that waits for it, or 0. */
+    /* For each event, 1 + the index of the waiting fault, or 0. */
     uint64_t waiting[MOMENT_END];
     struct clients *clients;
     /* This and the next pointers, up to `workload_run`, are NULL if the plan lacks that
@@ -235,7 +235,7 @@ void world_start(struct world *w, uint32_t machine);
 void world_kill(struct world *w, uint32_t machine, bool power);
 /* Gives the machine an empty disk and storage engine. No process may be running. */
 void world_wipe(struct world *w, uint32_t machine);
-/* Asks the machine's server to shut down cleanly, unless it is paused. */
+/* Asks the machine's server to shut down cleanly, unless the process is paused. */
 void world_stop(struct world *w, uint32_t machine);
 /* Runs events until the time `until_ns`, or until until() returns true. until() may be
  * NULL, and is called after every event. Returns true if until() ended the run of

@@ -22,7 +22,8 @@ struct clients_figures {
     uint32_t n, blocked;
     /* Largest unprocessed input and largest unsent output of any one client, in bytes. */
     uint64_t in_most, out_most;
-    const char *paused; /* CLIENT PAUSE: "none", "write" or "all" */
+    /* Commands that CLIENT PAUSE postpones: "none", "write" or "all". */
+    const char *paused;
     uint64_t pause_left_ms;
 };
 typedef void clients_figures_fn(const struct server *s, struct clients_figures *out);
@@ -30,7 +31,7 @@ typedef void clients_figures_fn(const struct server *s, struct clients_figures *
 struct admin {
     struct client_ctx *asking; /* The client whose command is being executed. */
     /* Hash of the last slot assignment (struct deal) that CLUSTER reported, and the
-     * config epoch reported with it. */
+     * config epoch of that assignment. */
     uint64_t deal_seen, deal_epoch;
     struct backup *backups;
     uint32_t n_backups; /* Number of clients with a backup in progress. */
@@ -83,7 +84,7 @@ const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i)
 /* Returns whether clients of the keyspace should use another server, because this one has no
  * quorum.  `k` may be NULL. */
 bool steer_away(const struct server *s, const struct meta_keyspace *k);
-/* Returns the same for the keyspace of a shard, which may be NULL. */
+/* Returns steer_away() for the keyspace of a shard. `shard` may be NULL. */
 bool steer_away_from(const struct server *s, const struct meta_shard *shard);
 /* Returns whether the clients of every keyspace should use another server. */
 bool steer_serves_nothing(const struct server *s);
@@ -95,7 +96,7 @@ struct server_id steer_guess_master(const struct server *s,
                                     const struct meta_shard *shard);
 
 /* ---- presentation.c ---- */
-/* The role of this server as ROLE, INFO and HELLO report it to one connection. */
+/* The role of this server that ROLE, INFO and HELLO report to one connection. */
 struct present {
     const char *mode; /* Value of the INFO field redis_mode. */
     bool cluster;     /* Value of the INFO field cluster_enabled. */
@@ -131,7 +132,7 @@ struct slot_range present_slots(const struct server *s, const struct client_ctx 
 const char *present_refusal(const struct server *s, struct client_ctx *c,
                             const struct command *command);
 
-/* A reachable server, as ROLE and INFO list it among the replicas of this server. */
+/* A reachable server, which ROLE and INFO list among the replicas of this server. */
 struct admin_replica {
     struct address at; /* The server's client address. */
     /* Number of log entries that the server lacks, summed over the shards that this

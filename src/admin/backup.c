@@ -5,11 +5,11 @@
  * BEGIN has three steps:
  *    1. Confirm with a majority that this server is still the leader.
  *    2. Wait until everything that was in the log at BEGIN is committed and checkpointed.
- *    3. Open an export (a reader) of that checkpoint. Each NEXT returns one piece of it.
+ *    3. Open an export (a reader) of that checkpoint. Each NEXT returns one piece of the export.
  *
- * Only the leader serves backups. Its log has every write that was acknowledged before
- * BEGIN, so the backup has them too, even with ACK async. An open export contains only
- * committed data, so it stays valid if this server loses leadership.
+ * Only the leader serves backups. The leader's log has every write that was acknowledged
+ * before BEGIN, so the backup has them too, even with ACK async. An open export contains
+ * only committed data, so it stays valid if this server loses leadership.
  *
  * At most BACKUPS_MAX backups run at a time. An open export prevents the storage engine
  * from reusing old pages. A backup is therefore aborted if its client is idle for
@@ -182,8 +182,8 @@ static bool is_written(struct server *s, struct begin *w)
 }
 
 /* Returns whether the local replica is complete enough for a backup. A MODE paxos replica
- * may lack writes that a majority of the other replicas has accepted. It must therefore
- * first run a sweep, which acquires every hash slot once. */
+ * may lack writes that a majority of the other replicas has accepted. The replica must
+ * therefore first run a sweep, which acquires every hash slot once. */
 static bool is_swept(struct server *s, struct begin *w)
 {
     const struct meta_shard *record = meta_shard(&s->meta, w->group);

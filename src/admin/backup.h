@@ -21,7 +21,8 @@
 
 struct backup_part {
     struct group_id group;
-    /* The export that FIX opened. NULL before FIX, and after BEGIN has taken it. */
+    /* The export that FIX opened. NULL before FIX, and after BEGIN has taken the
+     * export. */
     struct store_export *copy;
 };
 
@@ -52,8 +53,8 @@ struct group_id backup_shard(struct bytes number);
 /* Returns whether the shard exists and this server leads it. If not, also replies to the
  * client with an error or a redirect. */
 bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id group);
-/* Returns a new request for a linearizable read of no keys. Its success proves that a
- * majority still accepts the shard's leader. */
+/* Returns a new request for a linearizable read of no keys. A successful read proves that
+ * a majority still accepts the shard's leader. */
 struct request *backup_round(struct server *s, struct group_id group);
 
 /* ---- hold.c ---- */

@@ -42,7 +42,7 @@ struct shard_view { /* What the servers' reports say about one shard. */
     struct bytes impairment; /* The problem that the first impaired voter reported. */
     struct raft_rules rules;
     uint32_t need; /* Number of working voters that writes require. */
-    /* The reason why the leader refuses writes, or empty if it accepts them. */
+    /* The reason why the leader refuses writes, or empty if writes are accepted. */
     struct bytes refusal;
 };
 
@@ -215,8 +215,8 @@ static bool reaches_no_server(const struct gather *g)
     return g->n_parts > 1;
 }
 
-/* Explains that this server reaches no other server. It cannot tell a partition from a
- * failure of all the others, so the text names both. */
+/* Explains that this server reaches no other server. The server cannot tell a partition
+ * from a failure of all the others, so the text names both. */
 static void say_cut_off(const struct shard_view *a, struct health *h)
 {
     const struct gather_part *other = &a->gather->parts[1];

@@ -214,7 +214,7 @@ static bool human(struct buf *out, uint64_t bytes)
 }
 
 /* Writes a value that only the host knows, such as the CPU time. Returns false if the
- * host does not supply it. */
+ * host does not supply the value. */
 static bool world(const struct server *s, struct buf *out, const char *name)
 {
     char v[4096];
@@ -314,8 +314,8 @@ static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
 
 static const struct row {
     const char *title; /* Title of a section, or NULL in the row of a field. */
-    /* The section is omitted by default, as in Redis. It is printed if requested by name,
-     * or with "all" or "everything". */
+    /* The section is omitted by default, as in Redis. Such a section is printed if
+     * requested by name, or with "all" or "everything". */
     bool by_name;
     void (*look)(struct info *i);
     const char *name;     /* Name of a field, or NULL if `put` writes whole lines. */

@@ -8,10 +8,10 @@
  * GET and then SENTINEL MASTERS, whereas a real Sentinel client starts with SENTINEL.
  * docs/guides/clients.md describes the libraries.
  *
- * Under --present cluster, each server appears as a master with its own hash slots. It
- * still accepts requests for all slots, so it never redirects a client. The slots may be
- * reassigned whenever a server joins or fails. That moves only client connections and no
- * keys. */
+ * Under --present cluster, each server appears as a master with a range of hash slots.
+ * Each server still accepts requests for all slots, so clients are never redirected. The
+ * slots may be reassigned whenever a server joins or fails. That moves only client
+ * connections and no keys. */
 #include <string.h>
 
 #include "admin/admin.h"

@@ -354,7 +354,7 @@ static void reply_replica(const struct server *s, const struct shard_view *a,
 /* ---- SHARD LIST: MODE multi ---- */
 
 /* Returns how many writes the replica on server `id` lacks: the largest backlog that any
- * other replica reports for it. Returns -1 if there is no such report. */
+ * other replica reports for that server. Returns -1 if there is no such report. */
 static int64_t lag_of(const struct gather *g, struct group_id group, struct server_id id)
 {
     struct report_site site;

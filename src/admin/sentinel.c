@@ -7,7 +7,7 @@
  * more shards or the reply is out of date, because every server accepts every request.
  *
  * A server without a quorum for a keyspace (steer.c) reports the master as down and
- * returns no address for it. Clients then ask the next Sentinel. */
+ * returns no address for that master. Clients then ask the next Sentinel. */
 #include <stdio.h>
 
 #include "admin/admin.h"
@@ -116,7 +116,7 @@ static void replicas(const struct server *s, const struct meta_keyspace *k,
     struct server_id all[2 * META_REPLICAS_MAX];
     const uint32_t n = replicas_of(shard, leader, all);
     const bool away = steer_away(s, k);
-    /* Only these reads work without a quorum. */
+    /* Only READ any without MAXLAG works without a quorum. */
     const bool reads_stale = k->policy.read == READ_ANY && k->policy.maxlag_ms == 0;
     struct address at;
 

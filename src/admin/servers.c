@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements SERVER LIST. For each server it returns the state, the addresses, the number
- * of replicas that the cluster metadata assigns to it, and the progress of a drain or
- * removal. */
+/* Implements SERVER LIST. For each server, the reply has the state, the addresses, the
+ * number of replicas that the cluster metadata assigns to it, and the progress of a drain
+ * or removal. */
 #include "admin/admin.h"
 #include "peer/clocks.h"
 #include "peer/links.h"

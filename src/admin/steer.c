@@ -2,7 +2,7 @@
 /* Decides when SENTINEL, CLUSTER and ROLE send clients away from this server, and to
  * which servers.
  *
- * A server without a quorum cannot know the current leader. It knows only that a
+ * A server without a quorum cannot know the current leader. The server knows only that a
  * majority, if there is one, consists of the servers that it cannot reach. A client can
  * use any of those, because every server accepts every request. */
 #include "admin/admin.h"

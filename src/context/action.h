@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Defines actions, the only output of the server core. The core does no I/O itself. At
- * the end of each event loop iteration it returns a list of actions, which the host (or
- * the simulator) performs. */
+ * the end of each event loop iteration, the core returns a list of actions, which the
+ * host (or the simulator) performs. */
 #pragma once
 
 #include "base/ids.h"

@@ -33,15 +33,15 @@ struct server_limits {
     uint64_t client_output_pause_bytes;
     uint64_t client_input_bytes_max; /* Maximum size of a client's query buffer. */
     uint64_t value_bytes_max;        /* Maximum size of one argument or value. */
-    /* Memtable size that triggers a shard's checkpoint; checkpoint_bound() raises it for
-     * large shards. */
+    /* Memtable size that triggers a shard's checkpoint; checkpoint_bound() raises the
+     * threshold for large shards. */
     uint64_t table_bytes_max;
     uint64_t kept_bytes_max; /* Maximum size of the read cache. */
     /* Maximum number of keys that a checkpoint writes in one storage engine
      * transaction. */
     uint32_t checkpoint_part_keys;
-    /* WAL growth that triggers a round of checkpoints; checkpoint_bound() raises it on
-     * servers with much data. */
+    /* WAL growth that triggers a round of checkpoints; checkpoint_bound() raises the
+     * threshold on servers with much data. */
     uint64_t log_bytes_checkpoint;
     /* How long a request waits for a leader or a majority. */
     uint64_t request_timeout_ns;
@@ -114,8 +114,8 @@ struct server_config {
     struct bytes password; /* Client password, or empty if there is none. */
     struct bytes secret;   /* Cluster secret, or empty if there is none. */
     const char *version;   /* sennit's version, such as "0.1.0". */
-    /* Highest feature level that this server supports; 0 means META_FEATURE. Tests set it
-     * to act as other versions. */
+    /* Highest feature level that this server supports; 0 means META_FEATURE. Tests set
+     * this field to act as other versions. */
     uint32_t feature;
     bool without_relay; /* The simulator sets this to keep partial partitions in place. */
     struct bytes config_file; /* Path of the config file for INFO; may be empty. */
@@ -126,8 +126,8 @@ struct server_config {
     uint64_t boot;
     uint64_t
         /* How long a server that has just created a new cluster waits before it serves
-         * keys; 0 means no wait. If the server had lost its disk, its old cluster
-         * contacts it during this time (server/lost_disk.c). */
+         * keys; 0 means no wait. If the server had lost its disk, its old cluster makes
+         * contact during this time (server/lost_disk.c). */
         claim_ns;
     struct server_limits limits;
     /* Deliberate bug to enable. Only the simulator sets this to anything but

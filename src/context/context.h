@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Defines struct server, the state that all modules of the server core share: time,
  * memory, settings, cluster metadata, Raft groups, and the actions of the current event
- * loop iteration. This is the lowest layer of the server. It knows nothing about clients,
- * peers or requests.
+ * loop iteration. This is the lowest layer of the server, and knows nothing about
+ * clients, peers or requests.
  *
  * Each higher module keeps its own state behind a pointer in struct server. Only that
  * module's header defines the struct, so a lower layer cannot look inside.
@@ -19,7 +19,7 @@
  *
  *  G1  The core affects the outside only through the actions that the host receives at the
  *      end of an iteration.
- *  G2  A group state keeps its address until the server is freed. Its replica may come and go.
+ *  G2  A group state keeps its address until the server is freed. The group's replica may come and go.
  *  G3  A group state is in each of the lists `dirty`, `watched` and `syncing` at most once,
  *      and exactly when its flag of the same name is set. */
 #pragma once
@@ -47,7 +47,7 @@ struct group_state {
     /* The group is in server->dirty and will be stepped at the end of this iteration. */
     bool dirty;
     bool retry; /* The next step also retries the requests that wait for this group. */
-    /* The group is in server->watched, so the next periodic sweep checks it. */
+    /* The group is in server->watched, so the next periodic sweep checks the group. */
     bool watched;
     bool syncing; /* The group is in server->syncing and waits for a WAL sync. */
     bool loading; /* A read from the WAL for this group is in progress. */
@@ -169,8 +169,8 @@ struct server {
     /* The errno that currently prevents writes to the WAL and to the store, or 0
      * (out_of_space.h). */
     int wal_full, store_lacks;
-    /* The store ran out of disk space, and the WAL leaves space for it until this time. 0
-     * if the store has space. */
+    /* The store ran out of disk space, and the WAL leaves space for the store until this
+     * time. 0 if the store has space. */
     struct instant store_room_at;
     struct kv_reader *kv_reader;
     struct store_read_cache kept;

@@ -4,8 +4,8 @@
  * Each line, called a notice, has a key: a kind and a subject (`of`), such as a server
  * id. There are two types of notice.
  *
- * An event is logged immediately the first time. After that it is logged at most once a
- * minute, with the number of occurrences.
+ * An event is logged immediately the first time. After that, the event is logged at most
+ * once a minute, with the number of occurrences.
  *
  * A state has a start and an end. The end is logged only if the start was logged. A state
  * that returns and ends again within a minute is not logged. While a state lasts, it is

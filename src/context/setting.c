@@ -71,8 +71,8 @@ static bool read_word(const struct setting *at, struct bytes text, uint64_t *out
     return false;
 }
 
-/* Parses a time. A number without a unit is in milliseconds, as CONFIG GET returns it,
- * whereas parse_duration() would read it as seconds. */
+/* Parses a time. A number without a unit is in milliseconds, as in CONFIG GET, whereas
+ * parse_duration() would assume seconds. */
 static bool read_time(struct bytes text, uint64_t *out)
 {
     const uint8_t last = text.len > 0 ? text.at[text.len - 1] : 0;

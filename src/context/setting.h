@@ -5,8 +5,8 @@
  *      const struct setting *at = setting_find(name);
  *      if (at != NULL && setting_is_number(at) && setting_read(at, text, &value)) ...
  *
- * A value has the same syntax under every name of its setting. It may have a unit (512mb,
- * 5s). Without a unit, a size is in bytes and a time is in milliseconds;
+ * A value has the same syntax under every name of its setting. A value may have a unit
+ * (512mb, 5s). Without a unit, a size is in bytes and a time is in milliseconds;
  * host/config/config.c makes an exception for three flags. CONFIG GET returns numbers
  * without units, because programs parse them. */
 #pragma once
@@ -86,7 +86,7 @@ bool setting_is_number(const struct setting *at);
 /* Parses the value of a numeric setting. Returns false and leaves *out unchanged if the
  * text is invalid or out of range. setting_wanted() describes the valid values. */
 MUST_USE bool setting_read(const struct setting *at, struct bytes text, uint64_t *out);
-/* Formats a value as CONFIG GET returns it, without a unit: "300000". */
+/* Formats a value for CONFIG GET, without a unit: "300000". */
 void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX]);
 /* Formats a value for people, with the largest unit that divides it exactly: "5m". */
 void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX]);

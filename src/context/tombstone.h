@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads replica tombstones. A replica tombstone is the record that remains after a
- * replica has been removed from this server. Its key in the storage engine is 'X'
- * followed by the group id (u32, big-endian).
+ * replica has been removed from this server. The record's key in the storage engine is
+ * 'X' followed by the group id (u32, big-endian).
  *
  * The tombstone prevents a group's first voter from bootstrapping the group a second time
  * if the group is placed on this server again. The value is the replica's last term and

@@ -23,8 +23,8 @@
 enum {
     SECOND_SIGNAL_MS = 2000,
     ROLLBACK_AGAIN_MS = 1000,
-    /* Minimum timer delay. Without it, the timers of thousands of shards would wake the
-     * loop constantly. */
+    /* Minimum timer delay. Without this minimum, the timers of thousands of shards would
+     * wake the loop constantly. */
     FINE_NS = 250000,
 };
 
@@ -431,8 +431,8 @@ static bool take_ready(struct loop *loop)
 }
 
 /* Polls once and ends the iteration if needed. libuv runs after the ready connections
- * have been read, because it may free connections. It also runs when one of its timers is
- * due or it has new descriptors to watch. */
+ * have been read, because it may free connections. libuv also runs when a timer is due or
+ * there are new descriptors to watch. */
 static void one_round(struct loop *loop)
 {
     bool uv = take_ready(loop);

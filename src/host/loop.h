@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The event loop. It drives one server core with sockets, timers, signals and threads.
+/* The event loop drives one server core with sockets, timers, signals and threads.
  *
  *      epoll ──► data from connections ──┐
  *        ├─────► results from threads ───┼──► core ──► end of iteration ──► actions

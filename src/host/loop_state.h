@@ -83,7 +83,8 @@ struct loop {
     /* A timerfd for delays below one millisecond, which is the resolution of libuv's
      * timers. */
     int fine_fd;
-    /* Time at which `fine_fd` fires, by clock_monotonic_ns(). 0 if it is not armed. */
+    /* Time at which `fine_fd` fires, by clock_monotonic_ns(). 0 if the timer is not
+     * armed. */
     uint64_t fine_ns;
     uv_signal_t terminate, interrupt, hangup;
 
@@ -92,8 +93,9 @@ struct loop {
     uint32_t n_peers; /* Number of incoming peer connections. */
     uint64_t start_ns, accept_complained_ns[2];
 
-    /* The epoll descriptor on which the loop sleeps. It watches the connections,
-     * `done_fd`, `fine_fd`, and libuv's own descriptor, which covers all other events. */
+    /* The epoll descriptor on which the loop sleeps. The descriptor watches the
+     * connections, `done_fd`, `fine_fd`, and libuv's own descriptor, which covers all
+     * other events. */
     int ready_fd;
     int done_fd; /* An eventfd that the threads signal when they have results. */
     struct socket_batch *batch;
@@ -126,7 +128,7 @@ struct loop {
     bool writes;
 
     bool iteration_open; /* An iteration has begun, and the core has received its time. */
-    /* Maximum number of epoll events for the next iteration. It is lower when each
+    /* Maximum number of epoll events for the next iteration. The limit is lower when each
      * connection delivers much data. */
     uint32_t events_max;
     bool soon; /* The iteration must be ended without sleeping first. */
@@ -185,11 +187,11 @@ void conn_fail_later(struct host_conn *c, int error);
 void conn_close(struct host_conn *c);
 /* Frees a closed connection, or dials its next address. This is a libuv callback. */
 void conn_on_handle_closed(uv_handle_t *handle);
-/* Frees a connection if libuv no longer uses it. */
+/* Frees a connection if libuv no longer uses the handle. */
 void conn_free_if_done(struct host_conn *c);
 /* Sets a timeout of `ms` for a connection that is dialing or lingering. */
 void conn_set_deadline(struct host_conn *c, uint64_t ms);
-/* Cancels the connection's timeout, if it has one. */
+/* Cancels any timeout of the connection. */
 void conn_clear_deadline(struct host_conn *c);
 /* Handles the connections whose timeout has passed. This is a libuv timer callback. */
 void conn_on_sweep(uv_timer_t *timer);

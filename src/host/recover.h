@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The host side of `sennit recover`. It runs a server core on the data directory of a
+/* The host side of `sennit recover`, which runs a server core on the data directory of a
  * stopped server, without a network or an event loop. The recovery itself is in
  * src/server/recover.c. */
 #pragma once

@@ -4,7 +4,8 @@
  *
  *      defaults ─► config_parse_text(file) ─► config_parse_args(flags) ─► config_finish()
  *
- * This code does no I/O, so that all of it can be fuzzed. config_load.h reads the files.
+ * This code does no I/O, so that a fuzzer can cover every path. config_load.h reads the
+ * files.
  *
  * On an error, a function returns false and writes a message for the operator to `why`.
  * The config may then be partly filled in, and must be discarded. */
@@ -91,12 +92,12 @@ MUST_USE bool config_parse_args(struct config *c, int n, const char *const *args
  * the machine's host name. */
 MUST_USE bool config_finish(struct config *c, struct config_error *why);
 
-/* Writes a flag's value as CONFIG GET returns it, so a time is in milliseconds without a unit.
- * The text is empty if the flag was not given. */
+/* Writes a flag's value in the format of CONFIG GET, so a time is in milliseconds without
+ * a unit. The text is empty if the flag was not given. */
 void config_value(const struct config *c, enum setting_id id, char *out,
                   size_t out_bytes);
 
-/* Appends the description of every flag, as `sennit server --help` prints it. */
+/* Appends the description of every flag, for `sennit server --help`. */
 void config_help(struct buf *out);
 /* Copies the flags that are stored in struct server_limits to *out. */
 void config_limits(const struct config *c, struct server_limits *out);

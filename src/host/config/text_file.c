@@ -182,7 +182,7 @@ static bool has_curly_quotes(struct bytes b)
 }
 
 /* Finds the length of an unquoted value, which ends at a comment. Returns NULL, or an
- * error message if it is unclear whether some text is a comment. */
+ * error message if some text may or may not be a comment. */
 static const char *bare(struct bytes in, size_t *len)
 {
     size_t end = 0;

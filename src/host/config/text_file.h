@@ -24,8 +24,8 @@ MUST_USE const char *plain_decode(struct bytes in, uint8_t *out, size_t *len);
 /* Returns whether `b` is UTF-8 with no control characters except tabs and line
  * endings. */
 bool plain_is_text(struct bytes b);
-/* Sets *line to the next line of *text, without its line ending, and advances *text past
- * it. Returns false at the end of the text. */
+/* Sets *line to the next line of *text, without its line ending, and advances *text to
+ * the following line. Returns false at the end of the text. */
 MUST_USE bool plain_line(struct bytes *text, struct bytes *line);
 /* Returns `b` without leading and trailing whitespace, including no-break spaces. */
 struct bytes plain_trim(struct bytes b);

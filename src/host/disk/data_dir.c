@@ -108,7 +108,7 @@ static bool write_format(const char *path, const char *name, struct data_dir_err
     snprintf(aside, sizeof aside, "%s/FORMAT.new", path);
     const int fd = open(aside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) return refuse(why, 1, "cannot create %s: %s", aside, strerror(errno));
-    errno = ENOSPC; /* for a short write, which sets no errno */
+    errno = ENOSPC; /* A short write sets no errno, so preset one. */
     if (write(fd, text, (size_t)len) != len || fsync(fd) != 0) error = errno;
     close(fd);
     if (error == 0 && rename(aside, name) != 0) error = errno;

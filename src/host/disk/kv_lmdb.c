@@ -35,7 +35,7 @@ struct kv_reader {
     MDB_cursor *cursor;
 };
 
-/* A write transaction. It exists only during kv_lmdb_run(). */
+/* A write transaction, which exists only during kv_lmdb_run(). */
 struct kv_txn {
     MDB_txn *txn;
     MDB_dbi dbi;
@@ -49,7 +49,7 @@ struct kv_lmdb {
     uint64_t map_bytes;
     char probe[KV_LMDB_DIR_MAX + 16];
     /* A second descriptor of data.mdb, which LMDB does not use. cause_of_eio() detects
-     * write-back errors through it. */
+     * write-back errors through this descriptor. */
     int witness;
     /* Number of EIO errors without a known cause since the last commit. */
     uint32_t unexplained;
@@ -101,7 +101,8 @@ static void on_bus_error(int number)
 }
 
 /* Returns whether an LMDB read found its key. Any other error ends the process, because
- * it means corruption or a failed disk, and the server must not continue on such data. */
+ * such an error means corruption or a failed disk, and the server must not continue on
+ * such data. */
 static bool found(int rc)
 {
     if (rc == MDB_NOTFOUND) return false;
@@ -236,7 +237,7 @@ static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
 {
     MDB_val k = val_of(key), v;
 
-    /* Read through the cursor, so that it is already positioned for the put that usually
+    /* Read through the cursor, which is then already positioned for the put that usually
      * follows. */
     if (!found(mdb_cursor_get(txn->cursor, &k, &v, MDB_SET))) return false;
     *value = bytes_of(v);
@@ -275,13 +276,13 @@ static int probe(const struct kv_lmdb *l)
     return error;
 }
 
-/* Determines the real cause of an EIO from LMDB, and returns it as an errno.
+/* Determines the real cause of an EIO from LMDB, as an errno.
  *
  * LMDB reports EIO both for a disk failure and for a write that a full disk cut short.
  * The failed transaction is discarded, and the next one rewrites all its pages. The store
  * is therefore broken only if the disk lost data that it had accepted. Linux reports such
  * a write-back error once to every descriptor that was open at the time, so `witness`
- * sees it too (errseq_t, since Linux 4.13, on ext4, xfs, btrfs and NFS).
+ * sees the error too (errseq_t, since Linux 4.13, on ext4, xfs, btrfs and NFS).
  *
  * If neither `witness` nor probe() finds an error, the disk may have been full until some
  * WAL segments were deleted. That is assumed unless it happens UNEXPLAINED_MAX times in a
@@ -334,7 +335,7 @@ int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job)
 /* ---- releasing memory ----
  *
  * LMDB allocates a copy of each page that a transaction changes, and keeps up to 512 MB
- * of these copies forever for reuse. It frees a copy only when a nested transaction
+ * of these copies forever for reuse. LMDB frees a copy only when a nested transaction
  * replaces that page. kv_lmdb_rest() therefore overwrites page-sized values in many
  * nested transactions, and then aborts the outer transaction. Nothing is written to
  * disk. */
@@ -442,8 +443,8 @@ static uint64_t map_bytes(const struct kv_lmdb_config *config)
     return twice > MAP_USUAL_BYTES ? twice : MAP_USUAL_BYTES;
 }
 
-/* Opens the environment, and halves the map size while the address space is too small for
- * it (ulimit -v). */
+/* Opens the environment, and halves the map size while the address space is too small
+ * (ulimit -v). */
 static int open_env_with_map(struct kv_lmdb *l, const struct kv_lmdb_config *config,
                              const char *dir)
 {

@@ -28,8 +28,9 @@ struct kv_lmdb_config {
         /* Size of the memory map. 0 selects twice the disk size but at least 256 GB, or
          * less if the system refuses that. */
         map_bytes;
-    uint32_t readers;      /* Maximum number of readers that are open at the same time. */
-    const struct log *log; /* for messages about a conversion: see lmdb_file.h */
+    uint32_t readers; /* Maximum number of readers that are open at the same time. */
+    /* Log for messages about a page size conversion (lmdb_file.h). */
+    const struct log *log;
 };
 
 struct kv_lmdb_error {
@@ -51,7 +52,7 @@ struct kv kv_lmdb_kv(struct kv_lmdb *l);
 int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job);
 
 /* Frees the memory that LMDB retains after large transactions. Call this on the
- * checkpoint thread when it has been idle for a while. */
+ * checkpoint thread after a while without jobs. */
 void kv_lmdb_rest(struct kv_lmdb *l);
 
 struct kv_lmdb_stats {

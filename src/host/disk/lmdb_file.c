@@ -18,7 +18,8 @@ enum {
     /* In a meta page, the page size follows the page header (a word and 8 bytes), the magic
      * number, the version, and the address and the size of the map (a word each). */
     PAGE_SIZE_OFFSET = 3 * sizeof(size_t) + 16,
-    COPY_BATCH_BYTES = 16 << 20, /* per transaction; limits the memory of a conversion */
+    /* Bytes copied per transaction, which limits the memory of a conversion. */
+    COPY_BATCH_BYTES = 16 << 20,
 };
 
 struct paths {
@@ -176,7 +177,7 @@ int lmdb_file_prepare(const char *dir, const struct log *log)
 
     snprintf(p.data, sizeof p.data, "%s/data.mdb", dir);
     snprintf(p.temporary, sizeof p.temporary, "%s/data.new", dir);
-    (void)unlink(p.temporary); /* left by a crash */
+    (void)unlink(p.temporary); /* A crash may have left this file. */
     const bool exists = stat(p.data, &file) == 0;
     if (!exists && errno != ENOENT) return errno;
     if (exists && file.st_size > 0) {

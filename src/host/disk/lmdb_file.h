@@ -1,17 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* lmdb_file - creates data.mdb with 4 KB pages, and converts a file with larger pages.
+/* Creates data.mdb with 4 KB pages, and converts a file with larger pages.
  *
- * LMDB gives a new file the page size of the system, up to 32 KB.  With pages larger than
+ * LMDB gives a new file the page size of the system, up to 32 KB. With pages larger than
  * 4 KB, LMDB 0.9.24 can split a page at the wrong place when values differ much in size
- * (ITS#9806).  The transaction then fails with MDB_PAGE_FULL.  The file stays intact, but
+ * (ITS#9806). The transaction then fails with MDB_PAGE_FULL. The file stays intact, but
  * the same checkpoint fails again after every restart.
  *
- * LMDB has no setting for the page size, but it uses the size that an existing file names in
- * its two meta pages.  So we let LMDB create an empty file and rewrite those two pages.
+ * LMDB has no setting for the page size, but it uses the size that an existing file names
+ * in its two meta pages. So we let LMDB create an empty file and rewrite those two pages.
  *
- * Each new file is written as data.new, synced and then renamed.  A crash or a full disk
- * therefore never leaves a partial data.mdb.
- */
+ * Each new file is written as data.new, synced and then renamed. A crash or a full disk
+ * therefore never leaves a partial data.mdb. */
 #pragma once
 
 #include "host/os/log.h"

@@ -3,7 +3,7 @@
  * entries that were discarded because they conflict with a new leader's log.
  *
  * Each file DIR/rollback/NAME is written once, atomically. The server never reads or
- * deletes it; it is for the operator.
+ * deletes these files, which are for the operator.
  *
  * If a file cannot be written, the event loop logs an error and retries every second. The
  * core keeps the discarded log until the file exists. */

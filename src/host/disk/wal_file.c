@@ -209,8 +209,9 @@ static int reserve_make(struct wal_dir *d)
     return error;
 }
 
-/* Deletes the reserve file if `error` means a full disk or quota, and returns whether it
- * did. The space becomes free only after the file system has synced the deletion. */
+/* Deletes the reserve file if `error` means a full disk or quota, and returns true if the
+ * file was deleted. The space becomes free only after the file system has synced the
+ * deletion. */
 static bool reserve_used(const struct wal_dir *d, int error)
 {
     char name[NAME_MAX_BYTES];

@@ -4,8 +4,8 @@
  *
  * A copy-on-write file system such as btrfs needs free space even to overwrite a file, at
  * least for its metadata. On such a file system, a file named `reserve` is created before
- * any segment. It is deleted when a write fails on a full disk or quota, so that the WAL
- * can continue. */
+ * any segment. The reserve is deleted when a write fails on a full disk or quota, so that
+ * the WAL can continue. */
 #pragma once
 
 #include <stdio.h>

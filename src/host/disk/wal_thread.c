@@ -12,7 +12,8 @@
 #include "host/os/clock.h"
 #include "host/os/priority.h"
 
-/* The largest batch that the loop writes itself. Copying it takes a few microseconds. */
+/* The largest batch that the loop writes itself. Copying this many bytes takes a few
+ * microseconds. */
 enum { SHORT_BYTES = 16 << 10 };
 #define SLOW_NS (1 * MS_NS)
 /* After a slow write on the loop's thread, the loop leaves writes to the WAL thread for
@@ -198,7 +199,7 @@ bool wal_thread_is_short(struct wal_thread *t)
 }
 
 /* The caller may use the thread's own fields here, because the thread is asleep and only
- * the caller can wake it. */
+ * the caller can wake the thread. */
 void wal_thread_perform(struct wal_thread *t)
 {
     for (size_t i = 0; i < t->pushed.len; i++) {

@@ -152,7 +152,7 @@ void conn_lost(struct host_conn *c, const char *why)
 /* ---- reading ----
  *
  * libuv owns the sockets, and writes the output that a socket does not accept
- * immediately. The loop does the reads itself, so that it can batch them. */
+ * immediately. The loop does the reads itself, in batches. */
 
 static uint8_t *space_of(struct host_conn *c, size_t *room)
 {
@@ -393,7 +393,7 @@ static void sending_end(struct loop *loop, struct sending *s)
 }
 
 /* Each connection has at most one send per iteration, because the core waits for
- * server_sent() before it sends again. */
+ * server_sent() before the next send. */
 void conns_send(struct loop *loop, const struct server_actions *actions)
 {
     struct sending s;
@@ -518,7 +518,8 @@ void conn_opened(struct host_conn *c, bool dialed)
 static void log_accept_error(struct loop *loop, int status)
 {
     const uint64_t now_ns = clock_monotonic_ns();
-    /* A lack of descriptors has its own interval, so that other errors do not hide it. */
+    /* A lack of descriptors has its own interval, so that other errors do not hide this
+     * error. */
     const bool no_descriptors = status == UV_EMFILE || status == UV_ENFILE;
     uint64_t *logged_ns = &loop->accept_complained_ns[no_descriptors];
 

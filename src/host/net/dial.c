@@ -91,7 +91,7 @@ void dial_begin(struct host_conn *c, const char *address)
     char port[8];
 
     conn_set_deadline(c, DIAL_TIMEOUT_MS);
-    /* The address came from another server, so it may be invalid. */
+    /* The address came from another server, and may be invalid. */
     if (!endpoint_parse(bytes_of_str(address), &to)) {
         conn_fail_later(c, UV_EINVAL);
         return;

@@ -119,7 +119,7 @@ bool listeners_bind(struct listeners *l, struct loop *loop,
     return error == 0 || say_why(l, error, why);
 }
 
-/* Formats the endpoint and the addresses bound for it, such as "localhost:6379
+/* Formats the endpoint and the addresses actually bound, such as "localhost:6379
  * (127.0.0.1, ::1)". */
 static void tell_where(const struct listeners *l, char text[LOOP_ERROR_MAX])
 {

@@ -17,7 +17,7 @@ enum { SOCKET_BATCH_MAX = 128 }; /* Maximum number of transfers in one call. */
 
 struct socket_batch_part {
     int fd;
-    uint8_t *at; /* The buffer. A send does not modify it. */
+    uint8_t *at; /* The buffer. A send does not modify the data. */
     size_t len;
     /* The result: the number of bytes transferred, 0 if the other side has closed, or
      * -errno. -EAGAIN means that the socket is not ready. */

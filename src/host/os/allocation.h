@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* allocation - ends the process with a clear message when an allocation fails.
+/* Ends the process with a clear message when an allocation fails.
  *
- * A lack of memory is not a defect of the program, so it must not be reported by check(). */
+ * A lack of memory is not a defect of the program, so it must not be reported by
+ * check(). */
 #pragma once
 
 #include <stdio.h>

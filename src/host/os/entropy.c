@@ -9,8 +9,8 @@
 #include <string.h>
 #include <sys/random.h>
 
-/* getrandom(2) never returns part of such a small request. A signal can interrupt it only
- * early after boot. */
+/* getrandom(2) never returns part of such a small request. A signal can interrupt the
+ * call only early after boot. */
 uint64_t entropy_u64(void)
 {
     uint64_t v;

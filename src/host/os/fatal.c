@@ -7,8 +7,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* The registered trace. It must be a global, because check_failed() has no argument that
- * could carry it. */
+/* The registered trace. This must be a global, because check_failed() has no argument for
+ * a trace. */
 static const struct trace *_Atomic lent;
 
 void fatal_lend_trace(const struct trace *trace)

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements check_failed() for the real server. It prints the failed check and the
- * latest events of the event loop, and then aborts.
+/* Implements check_failed() for the real server. The function prints the failed check and
+ * the latest events of the event loop, and then aborts.
  *
- * The loop records each event that it passes to the core in a small ring buffer, the
- * trace. That costs three stores per event. */
+ * The loop records each event for the core in a small ring buffer, the trace. That costs
+ * three stores per event. */
 #pragma once
 
 #include <stdint.h>

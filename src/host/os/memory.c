@@ -96,8 +96,8 @@ static void *page_take(void)
     return page != NULL ? page : page_new();
 }
 
-/* Keeps a freed huge page for reuse, and returns whether it did. A block that realloc()
- * grew to this size may be unaligned, and is then not kept. */
+/* Keeps a freed huge page for reuse, and returns true if the page was kept. A block that
+ * realloc() grew to this size may be unaligned, and is then not kept. */
 static bool page_put(void *page)
 {
     if ((uintptr_t)page % MEM_HUGE != 0) return false;

@@ -7,8 +7,8 @@
 
 enum { NICE = 5 };
 
-/* On Linux the nice value is per thread. A failure is ignored, because it affects only
- * latency. */
+/* On Linux the nice value is per thread. A failure is ignored, because only latency is
+ * affected. */
 void priority_lower(void)
 {
     (void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICE);

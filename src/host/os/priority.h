@@ -4,5 +4,5 @@
 #pragma once
 
 /* Lowers the priority of the calling thread. The thread still gets about a quarter of a
- * CPU that it shares with the loop, because checkpoints must keep up with writes. */
+ * CPU that the loop also wants, because checkpoints must keep up with writes. */
 void priority_lower(void);

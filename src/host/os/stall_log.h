@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* stall_log - decides which slow event loop iterations (stalls) are logged.
+/* Decides which slow event loop iterations (stalls) are logged.
  *
  * Logging every stall would flood the log, and logging only the first one of each minute
- * would hide the worst.  So a stall is logged immediately if nothing was logged in the last
- * minute, or if it took at least twice as long as the stall that was logged last.  Of the
- * other stalls, the worst is logged a minute after the last line, with their number.
- */
+ * would hide the worst. So a stall is logged immediately if nothing was logged in the
+ * last minute, or if it took at least twice as long as the stall that was logged last. Of
+ * the other stalls, the worst is logged a minute after the last line, with their
+ * number. */
 #pragma once
 
 #include <stdbool.h>
@@ -21,7 +21,7 @@ struct stall {
 struct stall_log {
     uint64_t quiet_until_ns; /* One minute after the last log line. */
     uint64_t logged_ns;      /* Duration of the stall that was logged last. */
-    /* The worst stall since the last log line. Its `count` is 0 if there was none. */
+    /* The worst stall since the last log line. `worst.count` is 0 if there was none. */
     struct stall worst;
 };
 

@@ -30,8 +30,8 @@
  *  G2  Each part expires separately, and the remaining parts then determine the value. A
  *      row that inherited its TTL lives at least as long as the part it inherited from.
  *  G3  An expiry time is removed together with its part.
- *  G4  Replaying a write, followed by all later writes in their original order, leaves the
- *      cell unchanged.
+ *  G4  Replaying a write, followed by all later writes in their original order, leaves
+ *      the cell unchanged.
  *
  * Timestamps (`time`) are in microseconds and expiry times in milliseconds. Values are
  * borrowed, not copied, and a reused cell keeps its capacity.
@@ -107,8 +107,8 @@ struct context {
  *
  * The output is a list of tagged dots:
  *
- *    PUT, REMOVE  For each version: dot. For each non-empty row: dot, varint n - since, sum.
- *                 From feature level 4, a PUT may start with its own dot as kind 3,
+ *    PUT, REMOVE  For each version: dot. For each non-empty row: dot, varint n - since,
+ *                 sum. From feature level 4, a PUT may start with its own dot as kind 3,
  *                 followed by blob rule.
  *    ADD          The row: dot, sum. For a new row, feature level 4 adds a dot of kind 0
  *                 for each older row that is kept, and a dot of kind 3 for the part whose
@@ -118,8 +118,8 @@ struct context {
  *    dot          varint m * 8 + kind * 2 + other, then u64 writer if `other` is 1. For
  *                 another writer's dot, m is n. For the same writer, m is w->dot.n - n,
  *                 so the dot usually takes 1 to 4 bytes.
- *    kind         0 version, 1 row, 2 row with a floating-point sum, 3 expiry time. A row's
- *                 dot is that of the write that began the row.
+ *    kind         0 version, 1 row, 2 row with a floating-point sum, 3 expiry time. A
+ *                 row's dot is that of the write that began the row.
  *    sum          See amount_encode(). */
 void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct amount more,
               const struct context *context, int64_t now_ms);
@@ -175,8 +175,9 @@ struct shown {
 /* Fills `out` with the state that clients see at `now_ms`. Returns false if the key does
  * not exist at that time. */
 bool cell_shown(const struct cell *c, int64_t now_ms, struct shown *out);
-/* Returns the last millisecond in which a version or row is visible: INT64_MAX if it has no TTL,
- * INT64_MIN if the cell has no such part.  A row is identified by the dot with which it began. */
+/* Returns the last millisecond in which a version or row is visible: INT64_MAX if it has
+ * no TTL, INT64_MIN if the cell has no such part. A row is identified by the dot with
+ * which it began. */
 int64_t cell_until(const struct cell *c, struct dot part);
 /* Appends the value for an ADD that carries its exact result: a hash of the cell `c`
  * after the ADD, followed by `result`. Floating-point sums depend on the order of
@@ -236,7 +237,7 @@ uint64_t cell_digest(const struct cell *c, struct cell_digest *d);
  *    the counter rows (counter_encode())
  *    varint count, then for each expiry time of a row: varint index of the row's writer,
  *        [varint since, if that writer has several rows], deadline_encode()
- *    blob metadata of the register, then the register's value to the end (reg_encode()) */
+ *    blob metadata of the register, then the register's value (reg_encode()) */
 struct bytes cell_encode(struct buf *meta, struct buf *room, const struct cell *c,
                          struct writers *w);
 /* Decodes the output of cell_encode() into the initialized cell `out`, replacing its

@@ -16,16 +16,16 @@
  *      counter_add(&c, &t, NULL, 0);                      INCR, on every site
  *      counter_take(&c, seen, n_seen);                    SET or DEL, on every site
  *
- *  K1  counter_join() is commutative, associative and idempotent on pairs of a counter and
- *      its version vector.
+ *  K1  counter_join() is commutative, associative and idempotent on pairs of a counter
+ *      and its version vector.
  *  K2  Rows are sorted by writer and then by `since`, so sites that have seen the same
  *      writes have identical counters.
  *  K3  A row that has been reset completely (gone_n == all.n) never grows again, because
  *      its writer begins a new row. The row can be removed once every site has seen the
  *      reset.
  *  K4  A new row replaces its writer's older rows, except those that the write lists as
- *      kept. A writer keeps rows that have expired, because another site may have extended
- *      their TTL.
+ *      kept. A writer keeps rows that have expired, because another site may have
+ *      extended their TTL.
  *
  * Integer increments are summed modulo 2^128 and clamped to 64 bits when read.
  * Floating-point increments (INCRBYFLOAT) are summed separately and in writer order, so
@@ -60,9 +60,11 @@ struct counter_row {
      * 0 if there was no reset. */
     uint64_t gone_n;
     struct amount gone;
-    /* The version or row from which this row inherited its TTL; n is 0 if there is none. */
+    /* The version or row from which this row inherited its TTL; n is 0 if there is
+     * none. */
     struct dot follows;
-    /* The exact result of the row's last addition (cell_put_result()), or empty.  Borrowed. */
+    /* The exact result of the row's last addition (cell_put_result()), or empty.
+     * Borrowed. */
     struct bytes result;
 };
 

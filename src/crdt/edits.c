@@ -155,7 +155,8 @@ static int oldest_first(const void *left, const void *right)
     return a->bits.only_sets - b->bits.only_sets;
 }
 
-/* Selects the latest version and those that can be merged with it, and reads their edits. */
+/* Selects the latest version and those that can be merged with it, and reads their
+ * edits. */
 static void merge_open(struct merge *m, struct edited versions)
 {
     struct edit e;
@@ -257,7 +258,8 @@ bool edits_lose_nothing(struct edited versions)
 
 /* ---- the history of a new version ---- */
 
-/* Raises the times of a server's entry.  Returns false if the history has no space for it. */
+/* Raises the times of a server's entry. Returns false if the history has no space for
+ * it. */
 static bool raise_editor(struct history *h, struct editor to)
 {
     const uint8_t i = editor_index(h, to.server);

@@ -43,7 +43,8 @@ struct edited {
  * many servers. */
 void edits_put_rule(struct buf *rule, struct edited versions, const struct version *next,
                     const struct bit_range *ranges, uint32_t n_ranges);
-/* Appends the merged value.  Versions that cannot be merged with the latest are left out. */
+/* Appends the merged value. Versions that cannot be merged with the latest are left
+ * out. */
 void edits_merge(struct buf *out, struct edited versions);
 /* Returns whether all versions can be merged, and no concurrent edits overlap. */
 bool edits_lose_nothing(struct edited versions);

@@ -24,9 +24,9 @@
  *      its version vector.
  *  J2  Versions are sorted by dot, so sites that have seen the same writes have identical
  *      registers.
- *  J3  Under `lww`, at most one version has no merge rule. That version is the oldest, and
- *      is a tombstone if there are others. Each version has at most one expiry time. Under
- *      the other policies there are no tombstones.
+ *  J3  Under `lww`, at most one version has no merge rule. That version is the oldest,
+ *      and is a tombstone if there are others. Each version has at most one expiry time.
+ *      Under the other policies there are no tombstones.
  *  J4  A dot identifies one write, so versions are compared by dot, not by value. If one
  *      site has turned a version into a tombstone, the merged version is a tombstone.
  *

@@ -24,7 +24,8 @@ enum merge_rule {
     MERGE_END,
 };
 
-/* The bits of a string that a command changes.  Bit 0 is the highest bit of the first byte. */
+/* The bits of a string that a command changes. Bit 0 is the highest bit of the first
+ * byte. */
 struct bit_range {
     uint64_t from, n;
     /* True if no bit changes from 1 to 0 and the bits are independent flags, not part of

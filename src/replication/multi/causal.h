@@ -258,7 +258,8 @@ const struct vector *causal_durable_vector(const struct causal *c);
 /* Returns the dot of this site's last change. Its n is 0 if the site has not written
  * since it started. */
 struct dot causal_last(const struct causal *c);
-/* Returns the log index of this site's last durable entry, or 0 if the core has seen none. */
+/* Returns the log index of this site's last durable entry, or 0 if the core has seen
+ * none. */
 struct log_index causal_own_durable(const struct causal *c);
 /* Returns the number of other sites that have reported the change `own` as durable. */
 uint32_t causal_copies(const struct causal *c, struct dot own);

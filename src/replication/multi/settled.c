@@ -9,8 +9,8 @@
  *   2. The site waits until every peer has sent a BEAT with a clock after X and a version
  *      vector that covers V. All later writes of that peer have timestamps after X and
  *      causally follow V. The site then adds the peers' version vectors to the mark.
- *   3. The site waits until it has all entries in the mark's vector on disk. These include
- *      every write that a peer made before its BEAT.
+ *   3. The site waits until it has all entries in the mark's vector on disk. These
+ *      include every write that a peer made before its BEAT.
  *
  * After step 3, no entry can arrive that is older than X or concurrent with V, so the
  * mark becomes the stable point, c->settled. There is one mark at a time, and only while

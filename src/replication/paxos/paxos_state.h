@@ -6,12 +6,13 @@
  * These invariants hold between calls:
  *
  *  P1  A round is used only once. A new round is higher than every round promised on this
- *      server, and its first write is sent only after this server's own promise is durable.
+ *      server, and its first write is sent only after this server's own promise is
+ *      durable.
  *  P2  The owner of a hash slot has the state that it last sent to the acceptors.
  *  P3  A hash slot's `disk` state is the state after its last durable log entry.
  *  P4  An owner's pending writes are listed in the order of their ballot numbers.
- *  P5  A promise, acknowledgement or read confirmation is sent only when the state that it
- *      reports is durable.
+ *  P5  A promise, acknowledgement or read confirmation is sent only when the state that
+ *      it reports is durable.
  *
  * A set of members is stored as a bit mask, indexed by position in paxos.members. */
 #pragma once

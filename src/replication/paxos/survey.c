@@ -4,9 +4,9 @@
  * paxos_read() compares named keys, so it cannot detect a key that this server has
  * missed. A survey instead asks each member for its ballot of every hash slot in the
  * range, and compares these with the ballots that the local read saw. The read is
- * confirmed if the state of each hash slot is
+ * confirmed if the state of each hash slot is both
  *
- *    chosen   a majority has accepted its ballot, or a later ballot of the same round; and
+ *    chosen   a majority has accepted its ballot, or a later ballot of the same round;
  *    recent   a majority has no higher ballot, so no acknowledged write is missing.
  *
  * Otherwise this server catches up. It waits briefly for writes in flight, and then

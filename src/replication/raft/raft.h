@@ -59,7 +59,7 @@
  * replica discards the entries after the point where the two logs last agree, or all
  * entries still in its log if that point has been compacted away.
  *
- * Staleness. A follower measures how stale its state can be without synchronized clocks.
+ * Staleness. A follower can measure its staleness without synchronized clocks.
  * Each of its replies carries a timestamp. The leader echoes that timestamp together with
  * the leader's last log index. Once the follower has applied that index, its state is at
  * least as recent as the timestamp. A partitioned leader keeps echoing for at most an

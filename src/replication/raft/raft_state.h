@@ -89,9 +89,8 @@ struct raft_progress {
     struct server_id id;
     bool voter, learner; /* A voter may be in the new or the old voter set. */
 
-    /* Used while this replica is a candidate or pre-candidate. */
-    /* `unsure` means that the peer needs repair, so its vote counts only in a unanimous
-     * election (trust.h). */
+    /* Used while this replica is a candidate or pre-candidate. `unsure` means that the
+     * peer needs repair, so its vote counts only in a unanimous election (trust.h). */
     bool answered, granted, unsure;
 
     /* Used while this replica is the leader. */

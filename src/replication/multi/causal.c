@@ -306,7 +306,7 @@ static void watch(struct causal_lag *lag, const struct vector *has,
 
 /* Frees the buffers when they are unused. A server can have thousands of shards, most of
  * them idle. */
-static void let_go(struct causal *c)
+static void free_idle_buffers(struct causal *c)
 {
     if (c->n_msgs > 0 || c->n_fresh > 0 || c->n_aside > 0) return;
     buf_free(&c->text);
@@ -353,6 +353,6 @@ void causal_end_iteration(struct causal *c, struct instant now, struct wall wall
     causal_send(c);
     causal_tell(c, wall, &out->cut);
     give(c, out);
-    let_go(c);
+    free_idle_buffers(c);
     causal_verify(c);
 }

@@ -32,7 +32,7 @@ static uint64_t later(uint64_t a, uint64_t b)
 /* ---- BEAT ---- */
 
 /* If two sites have the same sum, they know the same incarnation of every site. Both have
- * then discarded any buffered entries from earlier incarnations; see start_anew(). */
+ * then discarded any buffered entries from earlier incarnations; see on_peer_restart(). */
 uint64_t causal_starts(const struct causal *c)
 {
     uint64_t sum = c->config.start;
@@ -107,7 +107,7 @@ static bool get_beat(struct causal *c, struct cursor *in, struct beat *out)
  * Buffered entries are discarded too, so that a lost entry cannot reappear from here
  * (M13). Every peer then gets a BEAT, which shows that this site knows the new
  * incarnation. */
-static void start_anew(struct causal *c, struct causal_peer *p, uint64_t start)
+static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t start)
 {
     p->start = start;
     p->vector.n = p->more.n = 0;
@@ -151,7 +151,7 @@ static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in,
     struct beat b;
 
     if (!get_beat(c, in, &b)) return false;
-    if (b.start != p->start) start_anew(c, p, b.start);
+    if (b.start != p->start) on_peer_restart(c, p, b.start);
     if (p->cursor == CAUSAL_WAITS) p->cursor = CAUSAL_LOST;
     p->starts = b.starts;
     p->answer = p->answer || b.asks;

@@ -9,7 +9,7 @@
 
 enum {
     /* Maximum log entries examined per peer and event loop iteration. */
-    TURN_ENTRIES = 4096,
+    ENTRIES_PER_ITERATION = 4096,
     /* Entries in flight count as lost after this time per byte, which allows for a link
      * as slow as 1 MB/s. */
     LOST_NS_PER_BYTE = 1000,
@@ -155,7 +155,7 @@ static bool pass_by(struct causal *c, const struct causal_peer *p, struct parcel
 static bool fill(struct causal *c, const struct causal_peer *p, struct parcel *parcel)
 {
     const struct log_index upto = c->config.bug_before_durable ? c->last : c->durable;
-    const struct log_index end = {parcel->from.v + TURN_ENTRIES};
+    const struct log_index end = {parcel->from.v + ENTRIES_PER_ITERATION};
 
     while (parcel->next.v <= upto.v) {
         struct causal_entry e = {0};

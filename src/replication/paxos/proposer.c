@@ -16,10 +16,10 @@ enum {
     DOUBLED_MAX = 6,
     /* Losing a hash slot after owning it for this many pause_ns intervals does not count
      * as a ballot conflict. */
-    CALM = 64,
+    STABLE_PAUSES = 64,
     /* An owner that has been asked for its hash slot may still start writes until it has
      * owned the slot for this many pause_ns intervals. */
-    TENURE = 8,
+    TENURE_PAUSES = 8,
     /* The resend timeout grows by this much per payload byte, to allow for the transfer
      * time of a large write. */
     NS_PER_BYTE = 50,
@@ -105,13 +105,13 @@ static void say_left(struct paxos *p, uint32_t members, uint32_t bucket,
 /* Gives up the hash slot in favor of server `heir`, and backs off for a random time. The
  * backoff doubles with each consecutive loss, so that competing proposers do not keep
  * preempting each other. */
-static void rest(struct paxos *p, struct paxos_bucket *b, struct server_id heir)
+static void back_off(struct paxos *p, struct paxos_bucket *b, struct server_id heir)
 {
     struct paxos_owner *o = b->owner;
     const uint64_t pause_ns = p->config.pause_ns;
     const bool owned = o->phase == PHASE_OWNS;
 
-    if (owned && p->now.ns > o->since.ns + CALM * pause_ns) {
+    if (owned && p->now.ns > o->since.ns + STABLE_PAUSES * pause_ns) {
         b->losses = 0;
     } else {
         p->info.counts.ballot_conflicts++;
@@ -131,7 +131,7 @@ void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round)
     const struct paxos_owner *o = b->owner;
 
     if (o == NULL || o->phase == PHASE_ASKS || o->phase == PHASE_RESTS) return;
-    if (round > o->round) rest(p, b, round_server(round));
+    if (round > o->round) back_off(p, b, round_server(round));
 }
 
 static void prepare(struct paxos *p, const struct paxos_owner *o)
@@ -145,7 +145,7 @@ static void prepare(struct paxos *p, const struct paxos_owner *o)
 
 /* Starts Phase 1 with a round above every round that this server knows for the hash slot.
  * If the promise cannot be logged, the timer retries. */
-static void take(struct paxos *p, struct paxos_bucket *b)
+static void start_phase1(struct paxos *p, struct paxos_bucket *b)
 {
     struct paxos_owner *o = b->owner;
     const uint64_t promised = paxos_keeps(p, RULE_ROUND_ONCE) ? b->now.promised
@@ -185,7 +185,7 @@ static void ask(struct paxos *p, struct paxos_bucket *b, struct server_id server
 
     if (to == p->n_members || to == p->self || !p->members[to].up ||
         p->members[to].silent || p->config.asks_nobody) {
-        take(p, b);
+        start_phase1(p, b);
         return;
     }
     if (b->owner->phase != PHASE_ASKS) due_in(p, b->owner, p->config.resend_ns);
@@ -207,7 +207,7 @@ static void leave(struct paxos *p, struct paxos_owner *o)
         next = (next + 1) % p->n_members;
     while (!(o->asked & bit(next)));
     o->bucket->losses = 0;
-    rest(p, o->bucket, p->members[next].id);
+    back_off(p, o->bucket, p->members[next].id);
 }
 
 void paxos_asked(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
@@ -249,7 +249,7 @@ void paxos_ask_no_more(struct paxos *p, struct server_id peer)
 static bool is_to_leave(const struct paxos *p, const struct paxos_owner *o)
 {
     return o->asked != 0 && o->wrote &&
-           p->now.ns > o->since.ns + TENURE * p->config.pause_ns;
+           p->now.ns > o->since.ns + TENURE_PAUSES * p->config.pause_ns;
 }
 
 static void acquire(struct paxos *p, struct paxos_bucket *b)
@@ -518,7 +518,7 @@ static void on_refused(struct paxos *p, const struct paxos_heard *m,
     if (m->promised > b->heard) b->heard = m->promised;
     paxos_hear_epoch(p, m->epoch); /* A newer epoch frees b->owner. */
     if (b->owner != NULL && b->owner->round == m->round && b->owner->phase != PHASE_RESTS)
-        rest(p, b, round_server(m->promised));
+        back_off(p, b, round_server(m->promised));
 }
 
 /* ---- reading ---- */
@@ -609,7 +609,7 @@ bool paxos_hear(struct paxos *p, const struct paxos_heard *m)
     return true;
 }
 
-static bool say_again(struct paxos *p, struct paxos_owner *o)
+static bool resend_ballot(struct paxos *p, struct paxos_owner *o)
 {
     const struct ballot ballot = o->bucket->now.accepted;
     bool any = false;
@@ -628,7 +628,7 @@ static void owner_due(struct paxos *p, struct paxos_owner *o)
     switch (o->phase) {
     case PHASE_ASKS:
         p->members[paxos_place(p, o->heir)].silent = true;
-        take(p, o->bucket);
+        start_phase1(p, o->bucket);
         return;
     case PHASE_TAKES:
         /* Give up. A request that still needs the hash slot starts over in
@@ -643,13 +643,13 @@ static void owner_due(struct paxos *p, struct paxos_owner *o)
             due_in(p, o, p->config.resend_ns);
             return;
         }
-        take(p, o->bucket);
+        start_phase1(p, o->bucket);
         return;
     /* The acceptor with the highest state may have failed. A new Phase 1 can complete
      * without that acceptor. */
-    case PHASE_FETCHES: take(p, o->bucket); return;
+    case PHASE_FETCHES: start_phase1(p, o->bucket); return;
     case PHASE_OWNS:
-        if (say_again(p, o)) due_in(p, o, p->config.resend_ns << o->tries);
+        if (resend_ballot(p, o)) due_in(p, o, p->config.resend_ns << o->tries);
         if (o->tries < DOUBLED_MAX) o->tries++;
         return;
     case PHASE_RESTS:

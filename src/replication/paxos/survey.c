@@ -241,7 +241,7 @@ static bool is_chosen(const struct paxos *p, const struct paxos_survey *v,
 
 /* Returns true if the replies confirm the read. Otherwise the survey may move to its next
  * phase. */
-static bool judge(struct paxos *p, struct paxos_survey *v)
+static bool compare_ballots(struct paxos *p, struct paxos_survey *v)
 {
     const bool overdue = p->now.ns >= v->due.ns;
     bool chosen = true, recent = true;
@@ -320,7 +320,7 @@ static enum paxos_outcome survey_step(struct paxos *p, struct paxos_survey *v)
 {
     if (v->ticket->dropped || v->range.epoch != p->epoch || !has_majority(p))
         return PAXOS_LOST;
-    if (v->phase <= SURVEY_AWAITS_REST && judge(p, v)) return PAXOS_AGREED;
+    if (v->phase <= SURVEY_AWAITS_REST && compare_ballots(p, v)) return PAXOS_AGREED;
     if (v->phase <= SURVEY_AWAITS_REST || !catch_up(p, v)) return PAXOS_WAITS;
     if (v->must_be_recent) p->catch_ups[p->n_catch_ups++ % PAXOS_SURVEYS_MAX] = v->range;
     return PAXOS_LOST;

@@ -115,7 +115,7 @@ void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg)
 }
 
 /* Returns true if a leader other than `requester` is active or may hold a lease. */
-static bool leader_is_heard(const struct raft *raft, struct server_id requester)
+static bool leader_is_active(const struct raft *raft, struct server_id requester)
 {
     /* A leader whose process was paused may receive a vote request before its CheckQuorum
      * timer makes it step down. So check for contact with a quorum here. */
@@ -129,14 +129,14 @@ static bool leader_is_heard(const struct raft *raft, struct server_id requester)
 bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg)
 {
     if (msg->kind == RAFT_VOTE && (msg->flags & RAFT_TRANSFER)) return false;
-    return leader_is_heard(raft, msg->from);
+    return leader_is_active(raft, msg->from);
 }
 
 /* Returns true if the candidate's log is at least as up-to-date as this replica's log
  * [RAFT 5.4.1]: its last term is higher, or the last terms are equal and its log is at
  * least as long. The candidate's last entry must also be from the epoch in which it
  * campaigns, so that no election can compete with a forced failover. */
-static bool client_ctx_is_up_to_date(const struct raft *raft, const struct raft_msg *msg)
+static bool candidate_is_up_to_date(const struct raft *raft, const struct raft_msg *msg)
 {
     const struct term ours = log_term_at(&raft->log, raft->log.last);
 
@@ -172,24 +172,24 @@ void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg)
 {
     const bool granted = can_vote(raft) && msg->term.v > raft->state.term.v &&
                          !raft_elect_refuses(raft, msg) &&
-                         client_ctx_is_up_to_date(raft, msg);
+                         candidate_is_up_to_date(raft, msg);
 
     reply(raft, msg, RAFT_PREVOTE_REPLY, granted ? msg->term : raft->state.term, granted);
     /* We are a pre-candidate and the sender's log is behind ours. The sender cannot get
      * our vote, but it has lost the leader too and may now grant us its vote. Retry
      * soon. */
-    if (raft->role == RAFT_PRECANDIDATE && !client_ctx_is_up_to_date(raft, msg))
+    if (raft->role == RAFT_PRECANDIDATE && !candidate_is_up_to_date(raft, msg))
         raft_elect_on_leader_lost(raft);
 }
 
-/* settle_term() has already adopted the request's term, or has dropped the request. */
+/* check_term() has already adopted the request's term, or has dropped the request. */
 void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg)
 {
     const bool free_to = raft->state.vote.v == 0
                              ? raft->leader.v == 0 || raft->leader.v == msg->from.v
                              : raft->state.vote.v == msg->from.v;
     const bool granted = msg->term.v == raft->state.term.v && free_to && can_vote(raft) &&
-                         client_ctx_is_up_to_date(raft, msg);
+                         candidate_is_up_to_date(raft, msg);
 
     if (granted) {
         if (raft->state.vote.v == 0) raft->state_dirty = true;
@@ -201,7 +201,7 @@ void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg)
 
 /* --- campaigning --- */
 
-static void ask(struct raft *raft, enum raft_msg_kind kind, struct term term)
+static void request_votes(struct raft *raft, enum raft_msg_kind kind, struct term term)
 {
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         struct raft_progress *peer = &raft->peers[i];
@@ -275,7 +275,7 @@ void raft_elect_on_decree(struct raft *raft, const struct raft_event *event)
 
 static void count_votes(struct raft *raft);
 
-static void stand(struct raft *raft, bool transfer)
+static void start_election(struct raft *raft, bool transfer)
 {
     raft->ack = (struct raft_ack){0};
     become(raft, RAFT_CANDIDATE);
@@ -285,14 +285,14 @@ static void stand(struct raft *raft, bool transfer)
     raft->state.vote = raft->settings.self;
     raft->verified = raft->commit;
     raft->round_seen = 0;
-    ask(raft, RAFT_VOTE, raft->state.term);
+    request_votes(raft, RAFT_VOTE, raft->state.term);
 }
 
-static void stand_for_prevote(struct raft *raft)
+static void start_prevote(struct raft *raft)
 {
     become(raft, RAFT_PRECANDIDATE);
     raft->transfer_vote = false;
-    ask(raft, RAFT_PREVOTE, term_next(raft->state.term));
+    request_votes(raft, RAFT_PREVOTE, term_next(raft->state.term));
 }
 
 /* Acts on the votes received so far. Winning the PreVote starts the election, and winning
@@ -308,7 +308,7 @@ static void count_votes(struct raft *raft)
             if (raft->role == RAFT_CANDIDATE)
                 raft_replicate_lead(raft, RAFT_TRUST_ON_ELECTED);
             else
-                stand(raft, false);
+                start_election(raft, false);
             break;
         }
     }
@@ -335,7 +335,7 @@ void raft_elect_on_timeout_now(struct raft *raft, const struct raft_msg *msg)
     if (raft->role == RAFT_LEADER || raft->leader.v != msg->from.v) return;
     if (msg->round < raft->round_seen || !raft_elect_may_campaign(raft)) return;
 
-    stand(raft, true);
+    start_election(raft, true);
     count_votes(raft);
 }
 
@@ -343,7 +343,7 @@ void raft_elect_on_timeout_now(struct raft *raft, const struct raft_msg *msg)
  * after losing the leader. All replicas compute the same order without communicating,
  * which makes split votes rare. The order differs between groups, so the groups of a
  * failed server get their new leaders on different servers. */
-static uint32_t turn_to_stand(const struct raft *raft)
+static uint32_t campaign_position(const struct raft *raft)
 {
     const struct raft_members *c = raft_member_config(raft);
     uint32_t n = 0, self = 0;
@@ -362,7 +362,7 @@ static uint32_t turn_to_stand(const struct raft *raft)
 void raft_elect_on_leader_lost(struct raft *raft)
 {
     const uint64_t beat_ns = raft->settings.heartbeat_ns;
-    const uint64_t wait_ns = turn_to_stand(raft) * beat_ns +
+    const uint64_t wait_ns = campaign_position(raft) * beat_ns +
                              prng_below(&raft->prng, beat_ns / 2 + 1);
     uint64_t at_ns = raft->now.ns > raft->promised_until ? raft->now.ns
                                                          : raft->promised_until;
@@ -388,7 +388,7 @@ static void on_timeout(struct raft *raft)
         raft_elect_reset_timer(raft);
         return;
     }
-    stand_for_prevote(raft);
+    start_prevote(raft);
     count_votes(raft);
 }
 
@@ -405,7 +405,7 @@ void raft_elect_on_tick(struct raft *raft)
 {
     if (raft->role == RAFT_LEADER) return;
     if (raft_elect_leads_at_once(raft)) {
-        stand_for_prevote(raft);
+        start_prevote(raft);
         count_votes(raft);
     } else if (raft->now.ns >= raft->deadline.ns) {
         on_timeout(raft);

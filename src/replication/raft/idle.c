@@ -67,7 +67,7 @@ void raft_idle_on_iteration(struct raft *raft)
 
 /* Returns true if `msg` is a duplicate of the append with RAFT_IDLE that made this
  * follower idle. */
-static bool is_same_word(const struct raft *raft, const struct raft_msg *msg)
+static bool is_duplicate_idle_append(const struct raft *raft, const struct raft_msg *msg)
 {
     return msg->kind == RAFT_APPEND && msg->from.v == raft->leader.v &&
            (msg->flags & (RAFT_IDLE | RAFT_NEEDS_REPAIR)) == RAFT_IDLE &&
@@ -93,7 +93,8 @@ void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg)
 
     if (!raft->quiet) return;
     if (current && is_late_answer(raft, msg)) return;
-    if (current && raft->role == RAFT_FOLLOWER && is_same_word(raft, msg)) return;
+    if (current && raft->role == RAFT_FOLLOWER && is_duplicate_idle_append(raft, msg))
+        return;
     raft_idle_wake(raft);
 }
 
@@ -106,7 +107,7 @@ static bool is_settled(const struct raft *raft)
            raft_trust_counts(raft->state.trust);
 }
 
-static bool is_away(const struct raft *raft, const struct raft_progress *peer)
+static bool is_unreachable(const struct raft *raft, const struct raft_progress *peer)
 {
     return peer->gone && raft->now.ns >= peer->heard.ns + raft->settings.election_ns;
 }
@@ -135,14 +136,14 @@ bool raft_idle_is_due(const struct raft *raft)
         return false;
     if (raft->round_wanted || raft->confirmed != raft->round) return false;
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        if (!is_away(raft, &raft->peers[i]) && !has_all(raft, &raft->peers[i]))
+        if (!is_unreachable(raft, &raft->peers[i]) && !has_all(raft, &raft->peers[i]))
             return false;
     return true;
 }
 
 bool raft_idle_tells(const struct raft *raft, const struct raft_progress *peer)
 {
-    return !is_away(raft, peer);
+    return !is_unreachable(raft, peer);
 }
 
 /* raft_follow_on_append() has already processed `msg` as a normal append. */

@@ -559,7 +559,7 @@ static bool same_ids(const struct server_id *a, uint16_t n_a, const struct serve
 
 /* Returns true if a proposed configuration is valid. The check encodes and decodes the
  * configuration, so the leader never appends one that its followers would reject. */
-static bool wish_is_sound(const struct raft *raft, const struct raft_config *config)
+static bool proposal_is_valid(const struct raft *raft, const struct raft_config *config)
 {
     struct buf encoded = buf_new(raft->mem);
     struct raft_config decoded;
@@ -604,14 +604,14 @@ void raft_member_on_change(struct raft *raft, const struct raft_config *config)
         next.n_old = current->n_voters;
         next.old_rules = current->rules;
     }
-    if (wish_is_sound(raft, &next)) propose(raft, &next);
+    if (proposal_is_valid(raft, &next)) propose(raft, &next);
 }
 
 /* A forced failover skips joint consensus, because a quorum of the old configuration may
  * be unreachable. */
 void raft_member_on_decree(struct raft *raft, const struct raft_config *config)
 {
-    if (wish_is_sound(raft, config)) propose(raft, config);
+    if (proposal_is_valid(raft, config)) propose(raft, config);
 }
 
 void raft_member_leave_joint(struct raft *raft)

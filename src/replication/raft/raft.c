@@ -281,7 +281,7 @@ static void on_old_term(struct raft *raft, const struct raft_msg *msg)
  * A PreVote request and a granted PreVote carry a term that has not begun, so they are
  * exempt. A vote request is ignored, without adopting its term, while a leader is
  * active. */
-static bool settle_term(struct raft *raft, const struct raft_msg *msg)
+static bool check_term(struct raft *raft, const struct raft_msg *msg)
 {
     const bool hypothetical = msg->kind == RAFT_PREVOTE ||
                               (msg->kind == RAFT_PREVOTE_REPLY &&
@@ -320,7 +320,7 @@ static void on_message(struct raft *raft, const struct raft_msg *msg)
         return;
     }
     raft_idle_on_message(raft, msg);
-    if (!settle_term(raft, msg)) return;
+    if (!check_term(raft, msg)) return;
 
     switch (msg->kind) {
     case RAFT_APPEND:

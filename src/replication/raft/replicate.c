@@ -551,7 +551,7 @@ static void send_to(struct raft *raft, struct raft_progress *peer)
 
 /* Makes the group idle and sends the final append, with RAFT_IDLE, to each reachable
  * peer. From now on the server's idle heartbeats replace this group's heartbeats. */
-static void fall_silent(struct raft *raft)
+static void become_idle(struct raft *raft)
 {
     raft->quiet = true;
     for (uint32_t i = 0; i < raft->n_peers; i++)
@@ -562,7 +562,7 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out)
 {
     if (raft->quiet) return;
     if (raft_idle_is_due(raft)) {
-        fall_silent(raft);
+        become_idle(raft);
         return;
     }
     for (uint32_t i = 0; i < raft->n_peers; i++) {
@@ -665,7 +665,7 @@ struct instant raft_replicate_wake(const struct raft *raft)
 /* --- leadership transfer --- */
 
 /* Returns the active, healthy voter with the highest match index, or 0 if none exists. */
-static struct server_id fullest_voter(const struct raft *raft)
+static struct server_id most_up_to_date_voter(const struct raft *raft)
 {
     const struct raft_members *c = raft_member_config(raft);
     const struct raft_progress *best = NULL;
@@ -690,9 +690,9 @@ void raft_replicate_transfer(struct raft *raft, struct server_id id)
     bool voter = false;
 
     if (raft->role != RAFT_LEADER) return;
-    /* Wake first: in an idle group, all peers would look inactive to fullest_voter(). */
+    /* Wake first: in an idle group, all peers would look inactive to most_up_to_date_voter(). */
     raft_idle_wake(raft);
-    if (id.v == 0) id = fullest_voter(raft);
+    if (id.v == 0) id = most_up_to_date_voter(raft);
     for (uint16_t i = 0; i < c->n_voters; i++)
         voter = voter || c->voters[i].v == id.v;
     if (!voter || id.v == raft->settings.self.v || id.v == raft->transfer_to.v) return;
@@ -741,7 +741,7 @@ static void send_timeout_now(struct raft *raft, struct server_id id)
  * get a no-leader error. The wait is limited to half an election timeout, because the
  * leader may be departing precisely because its disk, or a follower that the ACK rule
  * requires, is stuck. */
-static bool may_go(struct raft *raft)
+static bool may_step_down(struct raft *raft)
 {
     if (raft->go_by.ns == 0)
         raft->go_by.ns = raft->now.ns + raft->settings.election_ns / 2;
@@ -753,8 +753,8 @@ static bool may_go(struct raft *raft)
 void raft_replicate_hand_over(struct raft *raft)
 {
     if (raft_member_is_leaving(raft) && raft->commit.v == raft->log.last.v) {
-        raft->is_out = may_go(raft);
-        const struct server_id best = fullest_voter(raft);
+        raft->is_out = may_step_down(raft);
+        const struct server_id best = most_up_to_date_voter(raft);
         /* Let the best remaining voter campaign without waiting for its election
          * timeout. */
         if (raft->is_out && best.v != 0) send_timeout_now(raft, best);
@@ -770,7 +770,7 @@ void raft_replicate_hand_over(struct raft *raft)
     raft->transfer_ready = peer->match.v == raft->log.last.v &&
                            peer->doubt == RAFT_REPAIR_NONE &&
                            raft->commit.v == raft->log.last.v;
-    if (!raft->transfer_ready || !may_go(raft)) return;
+    if (!raft->transfer_ready || !may_step_down(raft)) return;
     send_timeout_now(raft, peer->id);
     raft->transfer_sent = true;
 }

@@ -67,7 +67,8 @@ void raft_trust_move(struct raft *raft, enum raft_trust_event event)
 /* Starts or restarts the repair of `peer`. Resets the match index, because the peer's
  * earlier acknowledgements are no longer reliable, and records the log index and read
  * round that the repair must reach. */
-static void begin(struct raft *raft, struct raft_progress *peer, enum raft_doubt doubt)
+static void begin_repair(struct raft *raft, struct raft_progress *peer,
+                         enum raft_doubt doubt)
 {
     peer->doubt = doubt;
     if (!raft->settings.bug_doubtful_counts) peer->match.v = 0;
@@ -97,7 +98,7 @@ static bool shows_loss(const struct raft_progress *peer, const struct raft_msg *
  * its state to later leaders. */
 static void accuse(struct raft *raft, struct raft_progress *peer)
 {
-    begin(raft, peer, RAFT_REPAIR_ACCUSED);
+    begin_repair(raft, peer, RAFT_REPAIR_ACCUSED);
     peer->send_now = true;
     raft->accused = peer->id;
     raft->accusations++;
@@ -114,7 +115,8 @@ void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
     if (msg->flags & RAFT_NEEDS_REPAIR) {
         /* If the peer has lost entries again during its repair, the repair starts
          * over. */
-        if (peer->doubt == RAFT_REPAIR_NONE || loss) begin(raft, peer, RAFT_REPAIR_TOLD);
+        if (peer->doubt == RAFT_REPAIR_NONE || loss)
+            begin_repair(raft, peer, RAFT_REPAIR_TOLD);
         if (peer->doubt == RAFT_REPAIR_ACCUSED) peer->doubt = RAFT_REPAIR_TOLD;
         peer->remembers = msg->kind == RAFT_APPEND_REPLY && (msg->flags & RAFT_REMEMBERS);
     } else if (loss && peer->doubt == RAFT_REPAIR_NONE) {
@@ -133,7 +135,7 @@ void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
     const enum raft_doubt again = peer->doubt == RAFT_REPAIR_CLEARING ? RAFT_REPAIR_TOLD
                                                                       : peer->doubt;
 
-    if (again != RAFT_REPAIR_NONE) begin(raft, peer, again);
+    if (again != RAFT_REPAIR_NONE) begin_repair(raft, peer, again);
 }
 
 /* Returns true if the repair of `peer` is complete: the peer has every entry that could
@@ -144,7 +146,7 @@ void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
  * server in a higher term before losing its state. A reply from that server which was
  * already in flight would not reveal the higher term, but a reply to a new round does.
  * The check is unnecessary if the peer still has its term and vote. */
-static bool doubt_is_over(const struct raft *raft, const struct raft_progress *peer)
+static bool repair_is_complete(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->match.v < peer->doubt_last.v) return false;
     if (peer->remembers) return true;
@@ -158,7 +160,7 @@ static bool doubt_is_over(const struct raft *raft, const struct raft_progress *p
 
 void raft_trust_clear(struct raft *raft, struct raft_progress *peer)
 {
-    if (peer->doubt != RAFT_REPAIR_TOLD || !doubt_is_over(raft, peer)) return;
+    if (peer->doubt != RAFT_REPAIR_TOLD || !repair_is_complete(raft, peer)) return;
     peer->doubt = RAFT_REPAIR_CLEARING;
     peer->send_now = true;
     peer->cleared = raft->now;

@@ -1,18 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* checkpoint - when the table goes into the engine below, and what waits for that: the cut
- * of the log, snapshots for followers, digests.  One job at a time. */
+/* Decides when to write the memtable to the storage engine, which is called a checkpoint.
+ * Log truncation, snapshots for followers and digests all depend on checkpoints. A shard
+ * runs one storage job at a time. */
 #include "shard/multi/site.h"
 #include "store/disk/export.h"
 
 enum {
     JOB_RETRY_MS = 1000,
     SYNC_POLL_MS = 20,
-    SWEEP_LOOK_MS = 10, /* a look into the engine costs as much as a write */
-    TABLE_PART = 4,     /* of the data in memory */
+    /* Minimum time between checks for obsolete data. A check costs as much as a write. */
+    SWEEP_LOOK_MS = 10,
+    TABLE_PART = 4, /* The memtable limit grows to 1/4 of the data in memory. */
     LOGGED_TIMES = 2,
-    TABLE_TIMES = 8,             /* pages go into the engine in one transaction */
-    EVICT_FIRST_PART = 2,        /* of the table, for a silent shard to write it, ... */
-    EVICT_FIRST_LEAST_PART = 32, /* ... and of table-bytes-max */
+    /* Hard limit for the memtable, as a multiple of its normal limit. All collection
+     * pages are written in one transaction. */
+    TABLE_TIMES = 8,
+    /* An idle shard writes a checkpoint if evict-first data is at least 1/2 of the
+     * memtable and 1/32 of `table_bytes_max`. */
+    EVICT_FIRST_PART = 2,
+    EVICT_FIRST_LEAST_PART = 32,
 };
 
 void shard_want_checkpoint(struct shard *s)
@@ -70,8 +76,9 @@ static bool is_mixed(const struct shard *s)
     return store_mixed(s->store, &term).v != 0;
 }
 
-/* While its versions would be kept in memory anyway, writing a table frees none.  Then it waits for enough work to
- * share the price: a few bytes of log change a whole page of a collection, or of the engine. */
+/* Returns whether the memtable is large enough for a checkpoint. If the read cache would
+ * keep the data anyway, a checkpoint frees no memory. The shard then waits for more
+ * writes to amortize the cost, because a few log bytes can dirty a whole page. */
 static bool is_table_large(const struct shard *s)
 {
     const struct store_read_cache *kept = s->config.kept;
@@ -85,7 +92,8 @@ static bool is_table_large(const struct shard *s)
     return s->logged >= LOGGED_TIMES * bound || bytes >= TABLE_TIMES * bound;
 }
 
-/* A backlog need not wait in memory until the table is large; but not much else is written for its sake. */
+/* Evict-first data, such as a queue's backlog, should leave memory without waiting for a
+ * full memtable. Write it only if it makes up a large part of the checkpoint. */
 void checkpoint_on_idle(struct shard *s)
 {
     const uint64_t bytes = store_evict_first_bytes(s->store);
@@ -121,8 +129,9 @@ static void freeze(struct shard *s)
     s->hold.frozen = s->hold.wanted.v != 0 && s->applied.v >= s->hold.wanted.v;
 }
 
-/* A part of a checkpoint is good only with the log that leads to its end: that is on disk first,
- * also where an entry counts before it is. */
+/* Freezes the memtable and starts the checkpoint job. A multi-part checkpoint can be
+ * completed after a crash only from the log. So it waits until the WAL is synced, even
+ * under DURABILITY memory. */
 static void start_checkpoint(struct shard *s, const struct wal *wal,
                              struct shard_out *out)
 {
@@ -145,7 +154,8 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
                              struct shard_out *out)
 {
     if (s->install.active || s->applied.v == 0) return;
-    /* Others wait for that, and it needs no job. */
+    /* Freeze immediately for a backup. Transactions are waiting for that, and freezing
+     * needs no job. */
     if (hold_is_due(s) && !store_is_frozen(s->store)) freeze(s);
     if (s->job != NULL) return;
     if (s->retry_at.ns > s->now.ns) return;
@@ -166,14 +176,13 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
     if (sweep != NULL) start(s, sweep, SHARD_JOB_SWEEP, out);
 }
 
-/* How many entries below a checkpoint stay in the log for followers that are a little
- * behind: as many as wal-keep has room for, by the mean size of late. */
+/* Returns how many checkpointed entries the log keeps for lagging followers: as many as
+ * fit into `log_keep_bytes` at the recent average entry size. */
 static struct log_index entries_kept(const struct shard *s)
 {
     return (struct log_index){s->config.log_keep_bytes / s->entry_bytes_mean};
 }
 
-/* The log's entries up to here are in the store. */
 struct log_index log_floor(const struct shard *s)
 {
     const struct log_index base = store_base(s->store).index;
@@ -184,13 +193,15 @@ struct log_index log_floor(const struct shard *s)
 static void checkpoint_made(struct shard *s)
 {
     s->disk_full = false;
-    if (s->founding) { /* now there is something that a crash can't undo */
+    /* The new group's first checkpoint is durable, so the replica may now send
+     * messages. */
+    if (s->founding) {
         s->founding = false;
         return;
     }
     struct raft_event ev = {.kind = RAFT_COMPACT, .now = s->now};
-    /* Not what was applied when the job began: a table that failed before is written first,
-     * as of its own position. */
+    /* Use the checkpoint's own index, not the applied index at the start of the job. A
+     * retried checkpoint keeps the older index at which its memtable was frozen. */
     ev.index = log_floor(s);
     ev.keep = entries_kept(s);
     raft_step(s->raft, &ev);
@@ -200,13 +211,13 @@ static void checkpoint_made(struct shard *s)
 void checkpoint_done(struct shard *s, int error)
 {
     if (error == 0) {
-        if (is_mixed(s)) return; /* the next part is due */
+        if (is_mixed(s)) return; /* The checkpoint has more parts to write. */
         hold_copy(s);
         checkpoint_made(s);
         return;
     }
-    /* The old checkpoint and the log still hold everything; the table stays frozen and is
-     * tried again. */
+    /* The previous checkpoint and the log still contain all data. The memtable stays
+     * frozen, and the job is retried. */
     s->disk_full = true;
     s->want_checkpoint = true;
     s->retry_at.ns = s->now.ns + JOB_RETRY_MS * MS_NS;

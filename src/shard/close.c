@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* close - what a shard has closed itself to, and the count of what it holds of it.
+/* Closed prefixes: key prefixes that a shard refuses to serve because they are moving to
+ * another keyspace (see shard.h). This file also counts the keys with a given prefix.
  *
- * A closed name is a system item (data/item.h), so that it is staged, committed, dropped,
- * checkpointed and sent in snapshots as all else is:
+ * A closed prefix is stored as a system item (data/item.h). It is therefore staged,
+ * committed, checkpointed and sent in snapshots like any key:
  *
- *   key    u8 SYSTEM_CLOSED, the name (empty: every key)
- *   value  u8 version 1, u32 keyspace, u8 level (enum shard_closing)
+ *    key    u8 SYSTEM_CLOSED, the name (empty for all keys)
+ *    value  u8 version 1, u32 keyspace, u8 level (enum shard_closing)
  *
- * Most requests have nothing to do with any of them, so a set of hashes is asked first.  It
- * only grows: a name that is dropped again, or opened, is found not to be closed by
- * looking. */
+ * Most requests use no closed prefix, so an in-memory set of hashes is checked first.
+ * Reopened prefixes stay in that set, so every hit is confirmed in the store. */
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "shard/shard_internal.h"
@@ -24,7 +24,8 @@ static struct bytes item_key(uint8_t room[1 + META_NAME_MAX], struct bytes name)
     return (struct bytes){room, 1 + name.len};
 }
 
-/* The log and the engine were checked by sum: any other value was not written by us. */
+/* Decodes a closed-prefix item. The WAL and the storage engine have checksums, so a
+ * malformed value is a bug and aborts. */
 static void read_item(const struct item *item, struct shard_closed *out)
 {
     struct cursor in = cursor_of(item->value);
@@ -47,7 +48,7 @@ static bool find(struct shard *s, struct bytes name, struct shard_closed *out)
     return true;
 }
 
-/* ---- the set of hashes ---- */
+/* ---- the set of prefix hashes ---- */
 
 static void note_name(struct shard *s, struct bytes name)
 {
@@ -55,7 +56,8 @@ static void note_name(struct shard *s, struct bytes name)
         hmap_put(&s->maybe_closed, hash64(name), s);
         return;
     }
-    /* Names came and went; those that are left are in the store, this one aside. */
+    /* The set is mostly stale. Rebuild it from the store, which does not have the new
+     * name yet. */
     close_rebuild(s);
     hmap_put(&s->maybe_closed, hash64(name), s);
 }
@@ -97,7 +99,7 @@ void close_note(struct shard *s, const struct effect *e)
     note_name(s, (struct bytes){e->key.at + 1, e->key.len - 1});
 }
 
-/* ---- who is refused ---- */
+/* ---- refusing requests ---- */
 
 static bool name_refuses(struct shard *s, struct bytes name, bool writes)
 {
@@ -140,8 +142,8 @@ bool close_refuses_key(struct shard *s, struct bytes key, bool writes)
     return may_refuse(s) && (name_refuses(s, all, true) || key_refused(s, key, writes));
 }
 
-/* Commands without keys pass: FLUSHALL leaves nothing to be hidden, and what SCAN and DBSIZE
- * say of several shards was never of one instant. */
+/* Commands without keys are not refused. FLUSHALL creates no keys that a new keyspace
+ * could hide, and SCAN and DBSIZE are not atomic across shards anyway. */
 bool close_refuses(struct shard *s, const struct shard_request *q)
 {
     if (LIKELY(!may_refuse(s))) return false;
@@ -155,7 +157,7 @@ bool close_refuses(struct shard *s, const struct shard_request *q)
     return false;
 }
 
-/* ---- closing, looking, counting ---- */
+/* ---- closing, listing and counting ---- */
 
 bool shard_closed(struct shard *s, struct bytes name, struct shard_closed *out)
 {
@@ -230,8 +232,8 @@ void shard_count_prefix(struct shard *s, struct bytes name, struct wall now,
     uint32_t skip = 0;
 
     for (uint32_t i = 0; store_walk(s->store, c->place, skip, &at, &key, &item); i++) {
-        /* Only between places: a count that goes on from within one would have to know
-         * which of its keys are gone by then. */
+        /* Stop only between places (hash positions). Resuming within a place would
+         * require knowing which of its keys were deleted meanwhile. */
         if (at.v != c->place.v && i >= steps) {
             c->place = at;
             return;

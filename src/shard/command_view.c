@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The view through which commands read and write a shard. */
+/* Implements struct view, the interface through which commands read and write a shard.
+ * Reads record which log entries the reply depends on. Writes append effects to the
+ * current log entry and stage them in the store's overlay. */
 #include "data/collection/field_ttl.h"
 #include "meta/meta.h"
 #include "shard/multi/site.h"
@@ -12,11 +14,12 @@ static bool shows_uncommitted(const struct shard *s)
 void evaluation_saw(struct shard *s, bool found, const struct item *item)
 {
     if (found && item->change.v > s->acked.v && txn_has_decided(s, item->change)) {
-        s->saw = s->applied; /* PREPARED is there */
+        /* The transaction's PREPARED record is committed, so the reply need not wait. */
+        s->saw = s->applied;
         return;
     }
-    /* A key may be absent because of an uncommitted delete: then the answer waits for all that
-     * is uncommitted.  That is longer than it must, and never too short. */
+    /* A key may be absent because of an uncommitted delete, so the reply waits for all
+     * uncommitted entries. This can be longer than necessary but is never too short. */
     const uint64_t saw = found                  ? item->change.v
                          : shows_uncommitted(s) ? s->next_index.v - !s->open
                                                 : 0;
@@ -51,20 +54,24 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
     return found;
 }
 
-/* The value lies in the block that the request came in.  The bytes before it there are
- * not needed any more, and a request's head is longer than an effect's: so the effect's
- * takes its place, and nothing large is copied. */
+/* Builds the log entry inside the request's own block, so that a large value is not
+ * copied. The bytes before the value are no longer needed, and a request header is longer
+ * than an effect header, so the effect header overwrites them. Returns false if this is
+ * not possible. */
 static bool emit_in_place(struct shard *s, const struct effect *e,
                           const struct effect *staged)
 {
     struct block *lent = e->block != NULL ? e->block : s->lent;
     const size_t lent_at = e->block != NULL ? 0 : s->lent_at;
     if (lent == NULL || s->entry_block != NULL || e->kind != EFFECT_PUT) return false;
-    if (e->field.len > 0) return false; /* its command goes on, and needs the key */
+    /* The command continues after this effect and still needs the key's bytes. */
+    if (e->field.len > 0) return false;
     const struct bytes whole = buf_bytes(&lent->bytes);
     const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)whole.at;
     if (at >= whole.len || e->value.len > whole.len - at) return false;
-    if (at < lent_at || e->value.len < whole.len / 2) return false; /* too much is kept */
+    /* The value must fill at least half of the block, or the entry would pin too much
+     * memory. */
+    if (at < lent_at || e->value.len < whole.len / 2) return false;
 
     const size_t before = s->entry.len;
     effect_encode_head(&s->entry, e);
@@ -74,7 +81,9 @@ static bool emit_in_place(struct shard *s, const struct effect *e,
     }
     struct effect own = *staged;
     struct cursor key = {s->entry.at + before + 2, s->entry.at + s->entry.len};
-    const bool found = get_blob(&key, &own.key) && /* the others are overwritten */
+    /* The original key and meta bytes are about to be overwritten, so point to their
+     * copies. */
+    const bool found = get_blob(&key, &own.key) &&
                        (e != staged || e->meta.len == 0 || get_blob(&key, &own.meta));
     check(found);
     uint8_t *start = lent->bytes.at + at - s->entry.len;
@@ -86,8 +95,8 @@ static bool emit_in_place(struct shard *s, const struct effect *e,
     return true;
 }
 
-/* Makes the entry's block one that can grow: more effects come behind those that are
- * there. */
+/* Moves the current entry into a block that the shard owns, so that more effects can be
+ * appended. */
 static void entry_block_own(struct shard *s)
 {
     if (s->entry_block == NULL) {
@@ -101,7 +110,8 @@ static void entry_block_own(struct shard *s)
     }
 }
 
-/* A large value is copied into the entry alone; overlay and log refer to it there. */
+/* Copies a large value only once, into the entry's block. The overlay and the log both
+ * refer to that block. */
 static void emit_large(struct shard *s, const struct effect *e,
                        const struct effect *staged)
 {
@@ -112,7 +122,9 @@ static void emit_large(struct shard *s, const struct effect *e,
     entry_block_own(s);
     struct buf *entry = &s->entry_block->bytes;
     const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)entry->at;
-    if (at < entry->len) { /* the same EXEC has put it there, and it may move */
+    /* An earlier command of this EXEC put the value into the entry, so growing the entry
+     * may move the value. */
+    if (at < entry->len) {
         buf_reserve(entry, effect_size_max(e));
         own.value.at = entry->at + at;
     }
@@ -165,7 +177,8 @@ static void view_emit(void *ctx, const struct effect *e)
 {
     struct shard *s = ctx;
 
-    /* At a site a key expires when it is forgotten, not each time that it is read. */
+    /* In MODE multi the `expired` event is sent when the key is removed, not each time
+     * that the expired key is read. */
     if (UNLIKELY(s->events != NULL) &&
         (s->site == NULL || (e->flags & EFFECT_EXPIRED) == 0))
         event_effect(s->events, e);
@@ -222,7 +235,8 @@ static struct tree_finger *view_finger(void *ctx)
     return store_finger(s->store);
 }
 
-/* Not where servers agree on each key, nor before all know of collections. */
+/* Returns whether collections are available. They are not in MODE paxos, or before all
+ * servers support them. */
 static bool has_collections(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
@@ -260,8 +274,9 @@ static uint8_t view_database(void *ctx)
     return m == NULL ? 0 : meta_group_database(m, s->config.group);
 }
 
-/* All that is asked of the keys that a request names before it is evaluated.  A script waits for a claim.
- * It does not wait for a closed key: it would be run again and again until that is another's. */
+/* Checks a key that a script accesses, in the same way as declared keys are checked
+ * before evaluation. The script waits for a transaction lock. A closed key is an error
+ * instead, because the script would be retried until the key belongs to another shard. */
 static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
 {
     struct shard *s = ctx;
@@ -270,7 +285,8 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     if (key.len > KEY_MAX) return ERROR_KEY_LONG;
     if (!is_here(s, key) || (s->acceptor != NULL && !acceptor_has(s, key)))
         return ERROR_LUA_KEY_APART;
-    if (q->claims) return ERROR_LUA_KEY_TXN; /* it has claimed what it names */
+    /* A cross-shard transaction has locked only its declared keys. */
+    if (q->claims) return ERROR_LUA_KEY_TXN;
     if (close_refuses_key(s, key, writes)) return ERROR_CLOSED;
     if (s->config.data_bugs.script_halves && s->entry.len > 0) {
         s->open = true;
@@ -279,7 +295,8 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     if (txn_meets(s, key, writes))
         s->refused = SHARD_CLAIMED;
     else if (q->read != READ_ANY && s->site == NULL && evaluation_is_past(s, key, q->now))
-        s->refused = shard_may_write(s, q); /* shard_sees_deadline() */
+        /* The key's expiry must be logged; see shard_sees_deadline(). */
+        s->refused = shard_may_write(s, q);
     return s->refused == SHARD_TAKEN ? ERROR_NONE : ERROR_CLAIMED;
 }
 

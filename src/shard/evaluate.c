@@ -1,16 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Evaluation of requests on the leader. */
+/* Evaluates requests on the leader. It decides whether a request may run, runs its
+ * commands on the newest state, proposes their effects as a log entry, and sets the reply
+ * condition. shard.h defines these terms. */
 #include "data/collection/field_ttl.h"
 #include "script/cache.h"
 #include "shard/multi/site.h"
 
 enum {
-    STAGED_BYTES = 64 << 20, /* beyond what plain values take: */
-    STAGED_TIMES = 4,        /* at most so many times their bytes in the log */
+    /* Writes wait if the overlay exceeds this size plus STAGED_TIMES times the
+     * uncommitted log bytes. */
+    STAGED_BYTES = 64 << 20,
+    STAGED_TIMES = 4,
     MEMORY_WAIT_MS = 2000,
-    MEMORY_WORTH_PART = 16,     /* of the bound, that changed versions take */
-    UNCHANGED_MS = 20,          /* a read over shards takes less mostly */
-    ENTRY_KEPT_BYTES = 1 << 20, /* a larger buffer is given back after its entry */
+    /* Writes wait for a checkpoint only if the memtable exceeds 1/16 of the memory
+     * limit. */
+    MEMORY_WORTH_PART = 16,
+    /* Sampling interval for shard_unchanged(). Most cross-shard reads take less time. */
+    UNCHANGED_MS = 20,
+    ENTRY_KEPT_BYTES = 1 << 20, /* A larger entry buffer is freed after use. */
 };
 
 static enum shard_refusal may_serve(const struct shard *s)
@@ -25,7 +32,8 @@ static enum shard_refusal may_serve(const struct shard *s)
     return SHARD_NOT_LEADER;
 }
 
-/* The core bounds the bytes of entries that wait for their commit; but each few of them may have staged pages. */
+/* Returns whether the overlay is too large. Raft limits the bytes of uncommitted entries,
+ * but a small entry can stage whole pages of a collection. */
 static bool stages_too_much(const struct shard *s)
 {
     const uint64_t bytes = store_staged_bytes(s->store);
@@ -34,7 +42,9 @@ static bool stages_too_much(const struct shard *s)
            bytes - STAGED_BYTES > STAGED_TIMES * raft_uncommitted_bytes(s->raft);
 }
 
-/* A checkpoint follows when memory is full.  A writer that is faster than they are is held up, for a while. */
+/* Returns whether a write should wait for memory instead of failing. Full memory triggers
+ * a checkpoint, which frees the memtable. A write waits at most MEMORY_WAIT_MS for
+ * that. */
 static bool frees_memory_soon(const struct shard *s, const struct shard_request *q)
 {
     if (q->since.ns != 0 && q->at.ns > q->since.ns + MEMORY_WAIT_MS * MS_NS) return false;
@@ -47,8 +57,9 @@ static enum shard_refusal may_write(const struct shard *s, const struct shard_re
     case RAFT_PROPOSED: break;
     case RAFT_NOT_LEADER: return SHARD_NOT_LEADER;
     case RAFT_TRANSFERRING: return SHARD_BUSY;
-    case RAFT_FULL: /* followers that are slower than the clients hold these up, and refuse nobody */
-        return raft_is_answered(s->raft) ? SHARD_BUSY : SHARD_FULL;
+    /* If the followers are responding but slow, delay the write instead of refusing
+     * it. */
+    case RAFT_FULL: return raft_is_answered(s->raft) ? SHARD_BUSY : SHARD_FULL;
     case RAFT_LONELY: return SHARD_LONELY;
     }
     if (UNLIKELY(stages_too_much(s))) return SHARD_BUSY;
@@ -79,8 +90,8 @@ static bool writes(const struct shard_request *q)
     return false;
 }
 
-/* Watches are told by index, and an index tells an entry as long as the log that had it
- * goes on: if the position of the WATCH is lost, so is all that was known of the keys. */
+/* Returns whether the position of the client's WATCH is lost. Watches compare log
+ * indexes, and an index identifies a change only within the same log history. */
 static bool watches_lost(const struct shard *s, const struct shard_request *q)
 {
     return q->n_watches > 0 && shard_position(s, &q->position) == POSITION_LOST;
@@ -107,14 +118,15 @@ bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now)
     return store_find(s->store, key, &item) && item_is_due(&item, now);
 }
 
-/* Whether a key of the request is past its deadline by our clock, and that is not logged.  To
- * call it absent would be a guess that the next leader's clock need not share, so a read that
- * must be linearizable leaves it to a leader that can log it. */
+/* The next leader's clock may be behind ours, so it may still consider an expired key
+ * alive. A linearizable read of such a key therefore needs a leader that can log the
+ * key's removal. */
 bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
 {
     enum { KEYS_MAX = 256 };
     struct wall first;
-    if (s->site != NULL) return false; /* there it is told by time alone */
+    /* In MODE multi, expiry depends only on the time and is not logged first. */
+    if (s->site != NULL) return false;
     if (!store_next_deadline(s->store, &first) || first.ms >= q->now.ms) return false;
 
     for (uint32_t i = 0; i < q->n_commands; i++) {
@@ -127,8 +139,9 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
     return false;
 }
 
-/* All that the request did is taken back, and of its replies those from `at` on are the answer: the last
- * one, if a script was stopped; none, if it is to wait. */
+/* Undoes all changes of the request and discards its replies from offset `start` to `at`.
+ * If a script was stopped, its error at `at` remains as the reply. If the request has to
+ * wait, no reply remains. */
 static void undo(struct shard *s, const struct shard_request *q, struct buf *out,
                  size_t start, size_t at)
 {
@@ -141,7 +154,9 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
     if (s->site != NULL) site_begin(s, q->now);
     lock_undone(s, q);
     notifications_begin(s);
-    s->seen.v = s->saw.v = s->next_index.v - 1; /* it may have seen what is gone now */
+    /* The reply may depend on changes that were just undone, so wait for all earlier
+     * entries. */
+    s->seen.v = s->saw.v = s->next_index.v - 1;
     if (q->far != NULL) far_drop(q->far);
     if (q->outbox != NULL && q->outbox->said != NULL) q->outbox->said->len = 0;
     if (s->refused != SHARD_TAKEN) at = out->len;
@@ -191,8 +206,6 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
     return !stopped;
 }
 
-/* The one place that asks whether an EXEC may be carried out.  False: it may not, and the answer
- * says so. */
 bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply *reply,
                     bool may_write_now)
 {
@@ -258,7 +271,8 @@ void evaluation_begin(struct shard *s, struct wall now)
     if (UNLIKELY(s->acceptor != NULL)) acceptor_begin(s);
 }
 
-/* Its own commit proves more than a read round would. */
+/* Sets the condition for a write. The entry's commit also proves leadership, so no read
+ * round is needed. */
 static void condition_write(const struct shard *s,
                             struct shard_reply_condition *condition)
 {
@@ -274,8 +288,8 @@ static void condition_read(struct shard *s, enum policy_read read,
     if (s->seen.v > s->acked.v) condition->index = s->seen;
     condition->saw = s->saw.v > s->seen.v ? s->saw : s->seen;
     if (s->proves) read = s->config.lock_bugs.unproved ? READ_ANY : READ_LINEARIZABLE;
-    /* The lease is asked for after the evaluation: a pause in between can't make the
-     * answer stale unseen. */
+    /* The lease is checked after the evaluation, so a process pause between the two
+     * cannot produce a stale reply. */
     if (read == READ_LINEARIZABLE)
         condition->round = raft_read(s->raft, RAFT_READ_ROUND, s->now);
     if (read == READ_LEASE)
@@ -305,9 +319,10 @@ static enum shard_refusal may_see(const struct shard *s, const struct shard_requ
     return SHARD_TAKEN;
 }
 
-/* An answer about watched keys is as of now, all that is staged included: a replica that
- * answers the client's reads afterwards (READ any) must have come as far.  Else it would
- * compute from an older value than the one that EXEC finds unchanged. */
+/* Makes a reply about watched keys depend on the whole log, including uncommitted
+ * entries. A replica that serves the client's next reads (READ any) must then catch up
+ * that far. Otherwise the client could read an older value than the one that EXEC later
+ * finds unchanged. */
 static void condition_all(const struct shard *s, struct shard_reply_condition *condition)
 {
     const uint64_t last = s->next_index.v - 1;
@@ -316,8 +331,9 @@ static void condition_all(const struct shard *s, struct shard_reply_condition *c
     condition->saw = condition->index;
 }
 
-/* The end of an answer about watches.  To one whose position is lost nothing was shown: its
- * session is as far as it was, and learns of the loss by what it reads next. */
+/* Sets the condition for a reply about watches. If the position of the WATCH is lost, the
+ * reply shows no data, so the client's position does not advance. The client learns of
+ * the loss on its next read. */
 static void condition_watches(const struct shard *s, const struct shard_request *q,
                               struct shard_reply_condition *condition)
 {
@@ -332,7 +348,8 @@ static bool reaches_keys(const struct shard_request *q)
     return false;
 }
 
-/* It changes little, and is never taken back. */
+/* Returns whether the request is a single command that changes little data and is never
+ * undone. */
 static bool is_plain(const struct shard_request *q)
 {
     if (q->exec || q->n_commands != 1) return false;
@@ -351,11 +368,13 @@ static bool is_plain(const struct shard_request *q)
     }
 }
 
-/* The plain requests of a turn share one entry: it is one record in the log and in messages, and stages each page
- * of a collection once.  But who watches keys tells changes by entries, and what a script did may have to be taken
- * back alone.
+/* Returns whether the request may share a log entry with other requests of this event
+ * loop iteration. A shared entry needs only one WAL record and stages each collection
+ * page only once. A request with watches cannot share, because watches detect changes by
+ * entry index. A script cannot share, because it may have to be undone alone.
  *
- * At a site all others share it, too.  There an entry has one dot, and clients tell versions by their dots. */
+ * In MODE multi most requests can share. VSET and VDEL cannot, because an entry has one
+ * dot and clients identify versions by their dots. */
 static bool may_share(struct shard *s, const struct shard_request *q)
 {
     if (q->lent != NULL || q->n_watches > 0) return false;
@@ -392,7 +411,8 @@ static void run_shared(struct shard *s, const struct shard_request *q,
 
 bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
-    /* The answer whole, and the request as it came: both are looked at once more. */
+    /* Keep large values inside the reply buffer, because dedup_record() needs the
+     * complete reply. */
     const size_t start = reply->out->len;
     struct shard_request plain = *q;
     plain.far = NULL;
@@ -403,7 +423,8 @@ bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct rep
     return true;
 }
 
-/* A request with an id that may write: carried out once. */
+/* Executes a write that has a request id. If the id is already remembered, repeats the
+ * original reply instead. */
 static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_request *q,
                                            struct reply *reply,
                                            struct shard_reply_condition *condition)
@@ -416,10 +437,11 @@ static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_r
     const size_t start = reply->out->len;
     evaluation_begin(s, q->now);
     if (dedup_repeat_reply(s, q, reply)) {
-        /* The item that it saw is true for ever once it is committed, whoever leads by
-         * then. */
+        /* Once the id's record is committed it is valid under any leader, so no read
+         * round is needed. */
         evaluation_end(s, READ_ANY, condition);
-        /* The first execution may still be uncommitted.  WAIT counts its copies. */
+        /* The first execution may still be uncommitted. Mark the reply as a write, so
+         * that WAIT counts its replicas. */
         condition->wrote = condition->index.v != 0 || reply->out->at[start] != '-';
         return SHARD_TAKEN;
     }
@@ -433,7 +455,8 @@ static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_r
     return SHARD_TAKEN;
 }
 
-/* As run_deduplicated(), for one of several shards. */
+/* Checks the request id for this shard's part of a cross-shard transaction. Returns
+ * TXN_YES if the id is new and can be remembered. */
 static enum txn_vote try_deduplicated(struct shard *s, const struct shard_request *q,
                                       struct reply *reply)
 {
@@ -495,7 +518,8 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
     return TXN_YES;
 }
 
-/* Whether the answer has to prove something that this leader has no time for any more. */
+/* Returns whether the read needs a confirmation of leadership that cannot finish because
+ * this leader is about to be replaced. */
 static bool reads_too_late(const struct shard *s, enum policy_read read)
 {
     return (read == READ_LINEARIZABLE || read == READ_LEASE) && !raft_may_read(s->raft);
@@ -530,7 +554,8 @@ enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_reques
     return txn_makes_wait(s, q) ? SHARD_CLAIMED : SHARD_TAKEN;
 }
 
-/* The claims of others count, but for the simulator's bugs. */
+/* Like evaluation_may_run(), but lets the simulator's deliberate bugs ignore transaction
+ * locks. */
 static enum shard_refusal may_run(struct shard *s, const struct shard_request *q)
 {
     const enum shard_refusal refusal = evaluation_may_run(s, q);
@@ -543,8 +568,8 @@ static enum shard_refusal may_run(struct shard *s, const struct shard_request *q
 enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
                              struct reply *reply, struct shard_reply_condition *condition)
 {
-    /* A process that stood still for a while gets its requests before the shard is stepped: by
-     * the time of the last step a lease would seem to hold that ran out meanwhile. */
+    /* After a process pause, requests arrive before the shard's next tick. Advance the
+     * time here, or a lease that expired during the pause would still look valid. */
     if (q->at.ns > s->now.ns) s->now = q->at;
     enum shard_refusal refusal = may_run(s, q);
     if (refusal != SHARD_TAKEN) return refusal;
@@ -556,7 +581,7 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
     if (refusal != SHARD_TAKEN) {
         if (writes(q) || shard_sees_deadline(s, q)) return refusal;
         if (reads_too_late(s, q->read)) return SHARD_BUSY;
-        may_write_now = false; /* a read goes on */
+        may_write_now = false; /* A read can proceed even though writes are refused. */
     }
     if (q->dedup.len > 0 && writes(q)) return run_deduplicated(s, q, reply, condition);
     if (lock_parks(s, q)) return SHARD_PARKED;
@@ -565,7 +590,7 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
         return SHARD_TAKEN;
     }
     evaluation_begin(s, q->now);
-    /* A script may have to be evaluated anew, and then the request must be as it came. */
+    /* A script may be evaluated again, so its request's block must not be overwritten. */
     s->lent = q->lent != NULL && reaches_keys(q) ? NULL : q->lent;
     s->lent_at = q->lent_at;
     const bool hold = evaluation_run(s, q, reply, may_write_now);
@@ -593,8 +618,9 @@ void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx)
     s->awaits_ctx = ctx;
 }
 
-/* The end of a key is logged before WATCH tells it.  The next leader's clock may be behind ours: its client
- * would read the old value, and EXEC would find that nothing has changed since. */
+/* Refuses WATCH if a watched key has expired and its removal cannot be logged now.
+ * Without that entry, a new leader whose clock is behind ours would return the old value,
+ * and EXEC would not notice a change. */
 static enum shard_refusal watched_may_end(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; s->site == NULL && i < q->n_watches; i++)
@@ -635,7 +661,6 @@ uint64_t shard_unchanged(const struct shard *s, struct log_index *change)
     return 0;
 }
 
-/* `applied`: before this turn. */
 void evaluation_mark(struct shard *s, struct log_index applied)
 {
     if (s->lead_term.v == 0 || s->now.ns < s->moments[1].at.ns + UNCHANGED_MS * MS_NS)

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Background removal of expired keys. */
+/* Background cleanup on the leader. It logs the removal of expired keys, of the pages of
+ * deleted collections, and of old request ids, a limited amount per entry. */
 #include "data/collection/field_ttl.h"
 #include "shard/shard_internal.h"
 
@@ -9,7 +10,7 @@ static bool is_due(struct shard *s, struct wall now)
     return store_next_deadline(s->store, &first) && first.ms < now.ms;
 }
 
-/* Collections that were deleted go bit by bit: until so much is staged. */
+/* Removes pages of deleted collections until `staged_max` items are staged. */
 static void sweep_dead(struct shard *s, uint64_t staged_max)
 {
     uint8_t copy[SYSTEM_KEY_MAX];
@@ -17,7 +18,8 @@ static void sweep_dead(struct shard *s, uint64_t staged_max)
     struct item item;
 
     while (store_count_staged(s->store) < staged_max && store_dead(s->store, &key)) {
-        key.at = memcpy(copy, key.at, key.len); /* what the store gives is borrowed */
+        /* The store's key is valid only until the next store call. */
+        key.at = memcpy(copy, key.at, key.len);
         shard_emit(s, &(struct effect){
                           .kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
         if (s->config.counts != NULL && !store_find_system(s->store, key, &item))
@@ -41,8 +43,8 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     if (!s->ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
     if (s->site != NULL) return site_expire(s, now);
     if (s->acceptor != NULL) return acceptor_expire(s, now);
-    const struct wall due = {now.ms -
-                             1}; /* a deadline has passed when now is beyond it */
+    /* A key expires only when `now` is after its expiry time. */
+    const struct wall due = {now.ms - 1};
     if (shard_remembered(s) == 0 && !store_due(s->store, due, &steps, &key))
         return is_due(s, now);
 
@@ -57,7 +59,8 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
         sweep_dead(s, store_count_staged(s->store) + STAGED);
         if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
     }
-    /* The further fields of that hash are not seen to be due before these are committed. */
+    /* The hash may have more expired fields. They are found only after this entry is
+     * committed, so request another pass. */
     if (gone == FIELD_TTL_CUT_MAX) s->tidying = s->next_index;
     if (shard_is_tidying(s)) raft_hurry(s->raft);
     dedup_sweep(s);

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads on a follower. */
+/* Reads on a follower. This file evaluates them locally and reports whether the
+ * follower's state is recent enough, either by a read round with the leader or by the
+ * follower's lag. */
 #include "shard/shard_internal.h"
 
 bool shard_read_here(struct shard *s, const struct shard_request *q, struct reply *reply)
@@ -19,7 +21,8 @@ uint64_t shard_read_round(struct shard *s, struct instant now)
 
 enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round)
 {
-    /* The first answer that covers the round: later ones have larger indexes. */
+    /* Use the first reply that covers the round. Later replies have higher indexes and
+     * would wait longer. */
     for (uint32_t i = 0; i < s->n_rounds; i++) {
         if (s->rounds[i].round < round) continue;
         if (s->rounds[i].index.v == 0) return CONDITION_LOST;
@@ -36,7 +39,8 @@ struct log_index shard_applied(const struct shard *s)
 bool shard_is_fresh(const struct shard *s, struct instant now, uint64_t lag_max_ns)
 {
     const struct raft_settings *clock = &s->config.raft;
-    /* Our clock may be as slow as a lease allows for; then more time has passed. */
+    /* Our clock may run slow by as much as the drift that leases allow, so add that
+     * margin. */
     const uint64_t slow_ns = clock->drift_ns == 0
                                  ? 0
                                  : lag_max_ns / (clock->election_ns / clock->drift_ns);

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* listing - decides whether a script may list keys with KEYS, SCAN, DBSIZE or RANDOMKEY.
+/* Decides whether a script may list keys with KEYS, SCAN, DBSIZE or RANDOMKEY.
  *
- * A script runs in one shard, so its list is complete only if no other shard can contain a match.  In
- * MODE paxos the script has a single hash slot, which must contain all matches. */
+ * A script runs in one shard, so its list is complete only if no other shard can contain
+ * a match. In MODE paxos the script has a single hash slot, which must contain all
+ * matches. */
 #include "base/hash.h"
 #include "meta/pattern.h"
 #include "shard/paxos/acceptor.h"
 
-enum { SLOT_SHIFT = 48 }; /* the position of the hash slot in a struct key_place */
+enum { SLOT_SHIFT = 48 }; /* Bit position of the hash slot in a struct key_place. */
 
 static bool may_match_elsewhere(const struct shard *s, const struct key_pattern *pattern)
 {

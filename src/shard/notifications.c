@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Records changed keys for client-side caching, and holds keyspace events until their
+ * writes are committed. */
 #include "shard/notifications.h"
 
 #include "base/hash.h"
@@ -6,10 +8,15 @@
 #include "shard/paxos/acceptor.h"
 
 enum {
-    KEPT_BYTES = 64 << 10,       /* larger buffers are given back */
-    HELD_BYTES_MAX = 32 << 20,   /* of one shard; further events are dropped */
-    CHANGED_BYTES_MAX = 4 << 20, /* in one turn; then all keys count as changed */
-    LAPSES_MAX = 1 << 16,        /* then the first is noted before its time */
+    KEPT_BYTES = 64 << 10, /* Larger buffers are freed when not in use. */
+    /* Limit for one shard's held events. Further events are dropped. */
+    HELD_BYTES_MAX = 32 << 20,
+    /* Limit for the changed keys of one event loop iteration. Beyond it, all keys count
+     * as changed. */
+    CHANGED_BYTES_MAX = 4 << 20,
+    /* Limit for tracked TTLs. Beyond it, the key that expires first is invalidated
+     * early. */
+    LAPSES_MAX = 1 << 16,
 };
 
 /* ---- changed keys ---- */
@@ -20,7 +27,8 @@ bool notifications_next(struct cursor *in, struct notifications_change *out)
            get_u32(in, &out->writer.client) && get_blob(in, &out->key);
 }
 
-/* The effects on the elements of one key count once. */
+/* Appends a change unless it equals the previous one. Several effects on the elements of
+ * one key are thus reported once. */
 static void note(struct notifications *n, const struct notifications_change *c)
 {
     struct buf *out = &n->changed;
@@ -63,10 +71,10 @@ void notifications_note(struct shard *s, const struct effect *e)
     if (e->kind == EFFECT_RENAME) note(n, &c);
 }
 
-/* ---- keys that end without an effect ---- */
+/* ---- keys that expire without a logged effect ---- */
 
 struct lapse {
-    struct heap_node due; /* first; by wall time */
+    struct heap_node due; /* Heap node keyed by expiry time. Must be the first member. */
     struct group_id site;
     size_t len;
     uint8_t key[];
@@ -83,7 +91,9 @@ static void lapse_end(struct notifications *n, struct heap_node *due)
     mem_free(n->lapses.mem, l, sizeof *l + l->len);
 }
 
-/* A site keeps an expired key until it has heard all others, and an acceptor leaves it to the bucket's owner. */
+/* In MODE multi an expired key stays until all replicas have reported their progress. In
+ * MODE paxos only the owner of the hash slot removes the key. So in these modes a timer
+ * invalidates cached copies at the expiry time. */
 void notifications_read(struct shard *s, struct bytes key, int64_t deadline_ms)
 {
     struct notifications *n = s->config.notifications;
@@ -119,7 +129,7 @@ void notifications_sweep(struct notifications *n, struct wall now)
 
 /* ---- events ---- */
 
-/* Each site forgets the key, and the first of them announces it. */
+/* Every site removes the key, so only the first site in the list sends the event. */
 void notifications_site_expired(struct shard *s, struct bytes key)
 {
     const struct effect e = {.kind = EFFECT_CLEAR, .flags = EFFECT_EXPIRED, .key = key};
@@ -128,10 +138,11 @@ void notifications_site_expired(struct shard *s, struct bytes key)
         event_effect(s->events, &e);
 }
 
-/* In shard.held_events, before the events of one request. */
+/* The header that precedes one request's events in shard.held_events. */
 struct held {
-    struct shard_position entry; /* index 0: it only read */
-    uint64_t ticket;             /* of a Paxos write, which counts instead */
+    struct shard_position entry; /* The request's log entry; index 0 for a read. */
+    /* Paxos ticket of the write. If not 0, it is checked instead of `entry`. */
+    uint64_t ticket;
     size_t len;
 };
 
@@ -150,7 +161,8 @@ void notifications_hold(struct shard *s, bool wrote)
     buf_put(&s->held_events, events->at, h.len);
 }
 
-/* N1.  A leader that was deposed learns as a follower what has become of its entries. */
+/* Returns whether the write behind these events is committed, pending or lost (N1 in
+ * notifications.h). A deposed leader finds this out as a follower. */
 static enum shard_condition_state fate_of(const struct shard *s, const struct held *h)
 {
     if (s->config.notifications->bug_uncommitted && h->entry.index.v <= s->acked.v)
@@ -179,14 +191,15 @@ bool shard_events(struct shard *s, struct bytes *events)
         s->held_at += sizeof h + h.len;
         if (fate == CONDITION_MET) return true;
     }
-    if (s->held_at < all->len / 2) return false; /* not worth the move yet */
+    /* Compact the buffer only when half of it has been consumed. */
+    if (s->held_at < all->len / 2) return false;
     buf_cut_front(all, s->held_at);
     s->held_at = 0;
     if (all->len == 0) buf_free(all);
     return false;
 }
 
-/* ---- life ---- */
+/* ---- creation and destruction ---- */
 
 struct notifications notifications_new(struct mem *mem)
 {

@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* news - what the shards of a server tell about keys, beside their answers.
+/* Collects what a server's shards report about keys: keyspace events for subscribers, and
+ * changed keys for client-side caching.
  *
- *     evaluation ──► events ──► held by the shard ──► committed ──► shard_events()
- *                └─► changed keys, at once ───────────────────────► news.changed
+ *      evaluation ──► events ──► held by the shard ──► committed ──► shard_events()
+ *                 └─► changed keys, immediately ───────────────────► the `changed` buffer
  *
- * The two err in opposite directions.  An event must be true, so it waits, and may be lost.  A
- * changed key only empties caches, so it may be told in vain, and is never left out.
+ * An event must be true, so it waits for the commit and may be lost. A changed key only
+ * invalidates caches, so it may be reported needlessly but is never omitted.
  *
- * N1  an event leaves once at most, from the replica that evaluated its write, when that write is
- *     committed: under ACK async later than its answer
- * N2  while `tracked`, a replica that leads notes each key that reads otherwise than before, or sets
- *     `all_changed`.  Sites and acceptors always lead
- */
+ *  N1  An event is sent at most once, by the replica that evaluated the write, after the
+ *      write is committed. Under ACK async that is later than the reply.
+ *  N2  While `tracked` is set, a leader records each key whose value changes, or sets
+ *      `all_changed`. In MODE multi and MODE paxos every replica counts as a leader. */
 #pragma once
 
 #include "base/heap.h"
@@ -20,39 +20,49 @@
 
 struct shard;
 
-struct notifications_writer { /* the client whose request is evaluated */
-    struct server_id server;  /* 0: this one */
-    uint32_t client;          /* its CLIENT ID there; 0: not known */
+struct notifications_writer { /* The client that made a change. */
+    struct server_id server;  /* The client's server; 0 for this server. */
+    uint32_t client;          /* The CLIENT ID on that server; 0 if unknown. */
 };
 
 struct notifications_change {
     struct bytes key;
     struct notifications_writer writer;
     struct group_id
-        site; /* of a multi-master shard, whose other sites note it, too; else 0 */
+        /* The key's shard if it is MODE multi, whose other replicas also report the
+         * change; otherwise 0. */
+        site;
 };
 
 struct notifications {
-    struct events events; /* of the evaluation at hand; without flags none are made */
+    /* Events of the current evaluation. No events are created if `events.flags` is 0. */
+    struct events events;
 
-    bool tracked;       /* a client of some server has a cache */
-    bool all_changed;   /* any key may have */
-    struct buf changed; /* notifications_next(); emptied by whoever reads it */
-    size_t last_at;     /* where the last change begins there */
+    bool tracked;     /* A client on some server uses client-side caching. */
+    bool all_changed; /* Any key may have changed. */
+    /* Encoded changes for notifications_next(). The reader empties the buffer. */
+    struct buf changed;
+    size_t last_at; /* Offset of the last change in `changed`. */
 
-    /* Keys with a deadline that were read where no leader removes them in time: struct lapse. */
+    /* Keys with a TTL that were read in MODE multi or MODE paxos, where no leader removes
+     * them on time. The elements are struct lapse. */
     struct hmap lapses;
     struct heap lapses_due;
 
-    bool bug_uncommitted; /* a mutant of the simulator: events leave with the answer */
+    bool bug_uncommitted; /* Simulator bug: events are sent together with the reply. */
 };
 
+/* Returns an empty notification state. */
 struct notifications notifications_new(struct mem *mem);
+/* Frees the notification state. */
 void notifications_free(struct notifications *n);
+/* Decodes the next change from the `changed` buffer. Returns false at the end. */
 bool notifications_next(struct cursor *in, struct notifications_change *out);
-void notifications_sweep(struct notifications *n,
-                         struct wall now); /* notes the lapses that are due */
+/* Reports the keys in `lapses` that have expired by `now` as changed, and frees oversized
+ * buffers. */
+void notifications_sweep(struct notifications *n, struct wall now);
 
-/* After shard_end_iteration(): the events of the next request that may be announced, for event_next().  They
- * are good until the next call on the shard.  False: no more for now. */
+/* Gets the events of the next committed request, to be decoded with event_next(). Returns
+ * false if none are ready. Call this after shard_end_iteration(). The events are valid
+ * until the next call on the shard. */
 bool shard_events(struct shard *s, struct bytes *events);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* position - compares a client's position with the state of one replica. */
+/* Compares a client's position with the state of one replica. position.h explains what a
+ * position is in each mode. */
 #include "shard/position.h"
 
 #include "meta/meta.h"
@@ -57,7 +58,8 @@ struct shard_position acceptor_position(const struct shard *s, struct log_index 
                                    .term = {ballot.round}};
 }
 
-/* The write was acknowledged, so every higher ballot of its bucket contains it. */
+/* Returns whether the acknowledged write at `p` is in this acceptor's log on disk. Every
+ * higher ballot of the same hash slot includes that write. */
 static bool acceptor_has_logged(const struct shard *s, const struct shard_position *p)
 {
     const struct ballot write = {p->term.v, p->index.v / PAXOS_BUCKETS};
@@ -96,13 +98,14 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
         index = raft_base(s->raft);
         term = raft_term_at(s->raft, index);
     }
-    /* Under DURABILITY memory a power cut may take what was committed. */
+    /* Under DURABILITY memory a power failure may lose committed entries. */
     const bool settled = index.v <= s->applied.v && !s->unsynced;
     return (struct shard_position){index, term, settled};
 }
 
-/* A leader's log is what its answers come from; any other replica has what it shows.  That
- * two entries at one index are the same is told by their terms [RAFT 5.3]. */
+/* A leader compares the position with its whole log, and a follower with the entries that
+ * it shows to reads. Two entries with the same index and term are identical [RAFT
+ * 5.3]. */
 enum shard_position_state shard_position(const struct shard *s,
                                          const struct shard_position *p)
 {
@@ -112,7 +115,8 @@ enum shard_position_state shard_position(const struct shard *s,
     const struct term now = raft_term(s->raft);
     const bool settled = p->settled && term_epoch(p->term) == term_epoch(now);
     const struct log_index upto = s->ready ? raft_last(s->raft) : shard_shown(s);
-    /* A later leader's log that lacks it: no majority had it, and nobody will have it. */
+    /* If a leader of a later term lacks the entry, no majority had the entry and it can
+     * never be committed. */
     const bool is_out = s->ready && !settled && p->term.v < now.v;
     if (p->term.v > now.v) return POSITION_AHEAD;
     if (p->index.v > upto.v) return is_out ? POSITION_LOST : POSITION_AHEAD;
@@ -121,7 +125,8 @@ enum shard_position_state shard_position(const struct shard *s,
     const struct term term = raft_term_at(s->raft, p->index);
     if (term.v == p->term.v) return POSITION_HERE;
     if (term.v == 0) {
-        /* Too old to be told by its own entry.  All behind the base is committed. */
+        /* The entry has been compacted, so its term is unknown. The position is valid if
+         * it was committed or has the same term as the log's base. */
         const bool same = raft_term_at(s->raft, raft_base(s->raft)).v == p->term.v;
         return settled || same ? POSITION_HERE : POSITION_LOST;
     }

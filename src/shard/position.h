@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* position - compares a client's position with the state of one replica.
+/* Compares a client's position with the state of one replica. A position identifies the
+ * newest data that a client has written or read.
  *
  * The fields of struct shard_position depend on the mode:
  *
- *   raft, primary   the index and the term of a log entry
- *   multi           the number and the writer of an entry.  A site that has this entry also
- *                   has everything that the writer had seen before
- *   paxos           the hash slot and the ballot of a write (acceptor_position()) */
+ *    raft, primary   the index and the term of a log entry
+ *    multi           the sequence number and the writer of an entry. A site (one
+ *                    server's replica) that has this entry also has everything that
+ *                    the writer had seen before.
+ *    paxos           the hash slot and the ballot of a write (acceptor_position()) */
 #pragma once
 
 #include "shard/shard.h"
@@ -17,10 +19,10 @@ static inline struct server_id position_site(const struct shard_position *p)
     return (struct server_id){(uint32_t)(p->term.v >> 32)};
 }
 
-/* Makes the position in a site's reply cover the data in that reply and the client's previous
- * position `seen`, so that the client can continue at another site.  This may log an empty
- * entry, for which `gate` then waits.  If the site cannot log, the reply gets no position.
- * The function does nothing in other modes. */
+/* Makes the position in a site's reply cover both the data in that reply and the client's
+ * previous position `seen`, so that the client can continue at another site. This may log
+ * an empty entry, for which `condition` then waits. If the site cannot log, the reply
+ * gets no position. The function does nothing outside MODE multi. */
 void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool log_full,
                        struct shard_reply_condition *condition);
 /* Returns POSITION_HERE if the write at `p` has been written to this replica's write-ahead log.

@@ -1,17 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* received - what a follower shows before it knows that it is committed.
+/* Lets a follower show entries that it has received but does not yet know to be
+ * committed.
  *
- * Where answers wait for nobody (ACK async) a leader shows a write before anybody else has it, and may
- * lose it.  A follower may do the same with what that leader has sent, and is spared two ways over the
- * network.  It is staged as a leader's own writes are, but when a read comes: a follower that nobody reads
- * only applies.  Another leader may have other entries there, so what is staged goes with the one
- * that sent it.
+ * Under ACK async the leader shows a write before any follower has it, and may lose that
+ * write. A follower may do the same for READ any, which saves two network hops. The
+ * follower stages the entries in its overlay, but only when a read arrives; without reads
+ * it just applies committed entries. A new leader may have different entries, so a leader
+ * change drops everything that is staged.
  *
- * Members and checkpoints go by what is committed, and so do claims, closed names and locks: an entry with
- * one of these waits until it is applied, and all behind it too. */
+ * Membership, checkpoints, transaction locks, closed prefixes and locks use only
+ * committed state. Staging therefore stops at an entry that changes a system item, until
+ * that entry is applied. */
 #include "shard/shard_internal.h"
 
-enum { AHEAD_MAX = 2000 }; /* entries that are staged at once, and by one call */
+enum { AHEAD_MAX = 2000 }; /* Maximum entries staged in total, and per call. */
 
 void received_forget(struct shard *s)
 {
@@ -35,13 +37,15 @@ bool received_is_staged(struct shard *s, const struct raft_entry *entry)
     return true;
 }
 
-/* A remembered request is nobody's business but a leader's. */
+/* Returns whether an effect must not be staged before its commit. Request ids are the
+ * exception among system items, because only a leader reads them. */
 static bool waits_for_commit(const struct effect *e)
 {
     return (e->flags & EFFECT_SYSTEM) != 0 && e->key.at[0] != SYSTEM_REQUEST;
 }
 
-/* False: it has to wait, and nothing of it is staged.  So does one that does not decode: apply_payload(). */
+/* Stages one entry. Returns false, with nothing staged, if the entry must wait for its
+ * commit. An entry that does not decode is left to apply_payload(). */
 static bool stage(struct shard *s, const struct raft_entry *entry)
 {
     struct cursor in = entry_effects(entry->payload, NULL);
@@ -58,7 +62,8 @@ static bool stage(struct shard *s, const struct raft_entry *entry)
     return false;
 }
 
-/* Memory is bounded as it is for a leader's uncommitted entries. */
+/* Returns whether another entry may be staged. The byte limit is the same as for a
+ * leader's uncommitted entries. */
 static bool may_stage(const struct shard *s)
 {
     return s->received.waits.v <= s->applied.v && !s->install.active &&

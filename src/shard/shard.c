@@ -1,13 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* shard - life of a replica, and the one place where what leaves it is derived. */
+/* The life cycle of a shard replica: creation, recovery, event handling and applying
+ * entries. shard_end_iteration() produces all of the replica's output. */
 #include "shard/multi/site.h"
 
-/* Entries applied in one turn at most, so that a replica that catches up does not hold the
- * loop; the rest follows in the next turn at once. */
+/* Maximum entries applied per event loop iteration, so that a replica that is catching up
+ * does not block the loop. The next iteration follows immediately. */
 enum { APPLY_PER_ITERATION = 2000 };
-enum { APPLIED_MS = 20 }; /* under load another turn comes sooner anyway */
+/* Delay of the extra iteration after entries were applied. Under load another iteration
+ * comes sooner anyway. */
+enum { APPLIED_MS = 20 };
 
-/* ---- life ---- */
+/* ---- creation and recovery ---- */
 
 struct shard *shard_new(const struct shard_config *config, struct instant now)
 {
@@ -82,7 +85,8 @@ void shard_free(struct shard *s)
     mem_free(mem, s, sizeof *s);
 }
 
-/* Starts the core anew on what is known so far; nothing was restored yet. */
+/* Replaces the Raft core with a new one. This is allowed only before any record is
+ * restored. */
 static void raft_recreate(struct shard *s, const struct raft_start *start)
 {
     raft_free(s->raft);
@@ -92,7 +96,8 @@ static void raft_recreate(struct shard *s, const struct raft_start *start)
 void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch,
                  bool first)
 {
-    /* Index 1 stands for the founding itself, so that base 0 keeps its meaning: empty. */
+    /* Index 1 represents the founding, so that base index 0 always means an empty
+     * replica. */
     const struct raft_start start = {
         .state.term = term_of_epoch(epoch),
         .base = {1},
@@ -110,7 +115,7 @@ void shard_found(struct shard *s, const struct raft_config *config, uint32_t epo
     s->want_checkpoint = true;
 }
 
-/* An entry's record: its kind is the record's tag. */
+/* The record's tag holds the entry's kind. */
 bool shard_entry(const struct wal_record *r, struct raft_entry *out)
 {
     if (r->kind != WAL_ENTRY || r->tag < RAFT_NOOP || r->tag > RAFT_CONFIG) return false;
@@ -132,7 +137,8 @@ void shard_restore(struct shard *s, const struct wal_record *r)
         if (shard_entry(r, &e))
             raft_restore(s->raft, &e);
         else
-            shard_doubt(s); /* it checks, and yet is nothing that this build writes */
+            /* The checksum is valid, but this version never writes such a record. */
+            shard_doubt(s);
         return;
     }
     case WAL_STATE: {
@@ -159,7 +165,8 @@ void shard_restore(struct shard *s, const struct wal_record *r)
 
 void shard_doubt(struct shard *s)
 {
-    /* Others bring a site what it has lost, as to an old copy of its disk. */
+    /* A MODE multi site needs no repair state. Other sites resend the lost writes, as
+     * they do after a restore of an old disk. */
     if (s->site == NULL) raft_doubt(s->raft);
 }
 
@@ -180,10 +187,10 @@ void shard_return(struct shard *s, struct bytes promises)
         shard_doubt(s);
 }
 
-/* Every segment opens with the term and vote of every group.  A replica whose checkpoint is
- * of more than its founding, or a recovery (their terms begin an epoch: nobody was elected in
- * them), has had them in its log; if they are not there, what it promised and what it held
- * behind the checkpoint has gone. */
+/* Every WAL segment starts with the term and vote of every group. A checkpoint from an
+ * elected term therefore implies such a record. If the record is missing, the replica has
+ * lost its vote and its entries after the checkpoint. The first term of an epoch is
+ * exempt, because it comes from founding or recovery and had no election. */
 bool shard_lacks_log(const struct shard *s)
 {
     const struct term term = store_base(s->store).term;
@@ -193,9 +200,9 @@ bool shard_lacks_log(const struct shard *s)
 
 static void apply_committed(struct shard *s, struct log_index commit);
 
-/* A crash may have cut a checkpoint short that was written in parts: some keys are newer than the
- * rest.  The entries that made them so were committed, and are in the log; they are
- * applied before anybody looks. */
+/* Completes a multi-part checkpoint that a crash interrupted. Such a checkpoint has some
+ * keys that are newer than the others. The entries that wrote those keys are committed
+ * and still in the log, so they are applied before any read. */
 static void restore_whole(struct shard *s)
 {
     struct term term;
@@ -223,14 +230,16 @@ void shard_begin(struct shard *s, struct instant now)
 
 static struct raft_event event_of(struct shard *s, enum raft_event_kind kind)
 {
-    evaluation_close(s); /* the log may grow by something else */
+    /* Propose the open entry first, because the event may append to the log. */
+    evaluation_close(s);
     return (struct raft_event){.kind = kind, .now = s->now};
 }
 
 void shard_receive(struct shard *s, const struct raft_msg *m, struct instant now)
 {
     s->now = now;
-    /* Its answer waits until the founding is durable.  There is no room yet for another state. */
+    /* Ignore snapshots until the first checkpoint is durable. Until then the replica
+     * cannot reply or install another state. */
     if (s->founding && m->kind == RAFT_SNAPSHOT) return;
     struct raft_event ev = event_of(s, RAFT_RECV);
     ev.msg = m;
@@ -379,9 +388,10 @@ void shard_decree(struct shard *s, uint32_t epoch, const struct raft_config *con
     raft_step(s->raft, &ev);
 }
 
-/* ---- applying ---- */
+/* ---- applying entries ---- */
 
-/* The processor fetches what the next effects will change.  Returns where they end. */
+/* Prefetches into the CPU cache the data that the next effects will change. Returns the
+ * end of the prefetched effects. */
 static const uint8_t *expect_effects(struct shard *s, struct cursor in)
 {
     struct effect e;
@@ -405,7 +415,9 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
     struct cursor in = entry_effects(entry->payload, NULL);
     struct effect e;
     enum effect_result got;
-    bool stages = false; /* elements are committed together: each page once */
+    /* Changes of collection elements are staged and committed together, so that each page
+     * is copied only once. */
+    bool stages = false;
     const uint8_t *ahead = in.at;
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
         if (in.at >= ahead && cursor_left(&in) > 0) ahead = expect_effects(s, in);
@@ -421,13 +433,14 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
         if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)
             s->config.on_effect(s->config.ctx, &e);
     }
-    /* The log checks by sum and by term; an entry that does not decode was written by a
-     * build that this one can't follow, and guessing would make the replicas differ. */
+    /* The entry has passed the checksum and term checks. If it does not decode, an
+     * incompatible version wrote it. Abort, because guessing would make the replicas
+     * diverge. */
     check(got == EFFECT_END);
     if (stages) store_commit(s->store, entry->index);
 }
 
-/* Likewise of entries that have one effect each. */
+/* Prefetches the data for the first effect of each of the next entries. */
 static void expect_entries(struct shard *s, uint64_t from)
 {
     struct raft_entry entry;
@@ -444,7 +457,8 @@ static void expect_entries(struct shard *s, uint64_t from)
 
 static void apply_committed(struct shard *s, struct log_index commit)
 {
-    struct log_index staged_upto = {0}; /* committed together, which is cheaper */
+    /* Staged entries are committed to the store in one batch, which is cheaper. */
+    struct log_index staged_upto = {0};
     uint32_t n = 0;
 
     for (uint64_t work = 0; s->applied.v < commit.v && work < APPLY_PER_ITERATION; n++) {
@@ -452,7 +466,8 @@ static void apply_committed(struct shard *s, struct log_index commit)
         const bool there = raft_entry_at(s->raft, (struct log_index){s->applied.v + 1},
                                          &e);
         check(there);
-        /* An entry that this leadership proposed was staged when it was evaluated. */
+        /* An entry that this leader proposed in its current term was already staged
+         * during evaluation. */
         const bool staged = (s->lead_term.v != 0 && e.term.v == s->lead_term.v) ||
                             received_is_staged(s, &e);
         if (e.kind == RAFT_COMMAND) {
@@ -492,7 +507,8 @@ void shard_replay(struct shard *s)
     if (s->site != NULL) site_log_ends(s);
 }
 
-/* Staged effects belong to one leadership; when it ends, all of them are forgotten. */
+/* Updates the shard after a Raft role change. When a leadership term ends, all of its
+ * staged effects are dropped. */
 static void follow_role(struct shard *s)
 {
     struct raft_info info;
@@ -517,15 +533,19 @@ static void follow_role(struct shard *s)
     if (!leads) return;
     received_forget(s);
     s->lead_term = info.term;
-    s->cleared = info.last; /* of what others logged nobody has noted that */
+    /* Deletes by earlier leaders were not tracked, so assume that the last entry was a
+     * delete. */
+    s->cleared = info.last;
 }
 
-/* ---- what leaves ---- */
+/* ---- output ---- */
 
-/* A message of this kind that waits for the same mark.  The new one says all that it did, and
- * any message may be lost: so one stands for all that came up while the disk stood still.  Not
- * one that waits for an earlier mark: behind a disk that is only slow there is always a later
- * one, and none would ever leave. */
+/* Returns a held message that `m` can replace: one with the same kind, peer, term and
+ * mark. The newer message supersedes the older one, and Raft tolerates lost messages.
+ * This limits the queue while the disk is stalled.
+ *
+ * A message that waits for an earlier mark is not replaced. On a slow disk there is
+ * always a later mark, so no message would ever be sent. */
 static struct raft_msg *held_like(const struct shard *s, const struct raft_msg *m)
 {
     if (m->after <= s->durable_mark) return NULL;
@@ -566,7 +586,8 @@ static void pending_grow(struct shard *s)
     s->pending_at = 0;
 }
 
-/* Full: the newest mark takes in this one; it is durable a little later. */
+/* Adds a batch to the ring of pending writes. If the ring is full, the batch is merged
+ * with the newest one, which then counts as durable slightly later. */
 static void pending_add(struct shard *s, struct shard_pending pending)
 {
     if (s->n_pending == SHARD_PENDING_MAX) {
@@ -628,7 +649,8 @@ static void write_log(struct shard *s, const struct raft_out *r, struct wal *wal
     pending_add(s, (struct shard_pending){r->mark, lsn, r->lazy});
 }
 
-/* Moves what may leave from `held` to the turn's messages; order among the rest stays. */
+/* Moves the held messages whose mark is durable to `out`. The other messages keep their
+ * order. */
 static void release_messages(struct shard *s, struct shard_out *out)
 {
     if (s->out_cap < s->n_held) {
@@ -643,9 +665,9 @@ static void release_messages(struct shard *s, struct shard_out *out)
             s->out_msgs[out->n_msgs++] = s->held[i];
             continue;
         }
-        /* A message that borrows from the log can't be kept, and need not be: a leader
-         * whose own vote is not durable yet (it is the only voter, with learners) sends
-         * it again. */
+        /* Drop a message that borrows entries or data, because it cannot be held. This
+         * happens only if a sole voter with learners leads before its own vote is
+         * durable. The leader sends the message again. */
         if (s->held[i].n_entries > 0 || s->held[i].data.len > 0) continue;
         s->held[kept++] = s->held[i];
     }
@@ -679,8 +701,8 @@ static struct instant sooner(struct instant a, struct instant b)
     return a.ns < b.ns ? a : b;
 }
 
-/* A silent shard keeps no room for what it may say later.  False: it has more to give back, little by
- * little, for others are served meanwhile. */
+/* Frees the buffers of an idle shard. Returns false if more memory remains to be freed.
+ * The work is spread over several iterations, so that other shards are not delayed. */
 static bool free_idle_memory(struct shard *s)
 {
     const bool rests = raft_rest(s->raft) && store_rest(s->store);
@@ -694,7 +716,8 @@ static bool free_idle_memory(struct shard *s)
     return rests;
 }
 
-/* While a job runs nothing can be tried again; its end brings the next turn. */
+/* Returns the time at which to retry a storage job. Returns 0 while a job runs, because
+ * the end of that job triggers an iteration anyway. */
 static struct instant retry_wake(const struct shard *s)
 {
     return s->job == NULL ? s->retry_at : (struct instant){0};
@@ -742,8 +765,8 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     dedup_age(s, now);
     transfer_overtaken(s, r.commit);
     if (!s->install.active) apply_committed(s, r.commit);
-    /* An answer that needs the commit waits until it is applied: others may look at it
-     * then. */
+    /* A reply that requires a commit also waits until the entry is applied, so that later
+     * reads see the write. */
     s->acked = r.acked.v <= r.commit.v && s->applied.v < r.acked.v ? s->applied : r.acked;
 
     transfer_on_iteration(s);
@@ -762,8 +785,8 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     out->progressed = r.role_changed || confirmed || r.n_reads > 0 ||
                       s->applied.v != applied_before.v || s->ready != ready_before ||
                       s->acked.v != acked_before.v;
-    /* Checkpointed entries are not needed; the log keeps some of them all the same, for
-     * followers that are a little behind, by its own bound in bytes. */
+    /* Release the checkpointed entries. The WAL still keeps some of them for lagging
+     * followers, up to its own size limit. */
     const struct log_index floor = log_floor(s);
     if (floor.v > s->released.v) out->released = s->released = floor;
     out->wake = sooner(r.wake, transfer_wake(s));
@@ -771,7 +794,8 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     if (!rests) out->wake = sooner(out->wake, (struct instant){now.ns + MS_NS});
     if (s->applied.v < r.commit.v && !s->install.active) out->wake = now;
     if (store_fill(s->store)) out->wake = now;
-    /* Applying told the core something: once more.  That can wait, but for a leader that is or was not ready. */
+    /* Applying entries sent an event to the Raft core, which needs another iteration.
+     * That is urgent only for a leader that is not ready or has just become ready. */
     const bool settled = s->lead_term.v == 0 || (s->ready && ready_before);
     if (s->applied.v != applied_before.v)
         out->wake = sooner(out->wake,
@@ -781,7 +805,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     if (s->acceptor != NULL) acceptor_on_iteration(s, out);
 }
 
-/* ---- looking in ---- */
+/* ---- inspection ---- */
 
 struct group_id shard_group(const struct shard *s)
 {

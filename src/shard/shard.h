@@ -1,24 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* shard - one replica of one shard: the ordered core, the state, and evaluation, as one core.
+/* One replica of one shard. A shard combines a Raft group, a store and command evaluation
+ * into one core (a state machine without I/O).
  *
- *     requests ──► shard_run()      evaluates on the newest state, stages effects, proposes
- *     messages ──► shard_receive()  ┐
- *     disk     ──► shard_durable()  ├─ change state only
- *     time     ──► shard_tick()     ┘
- *                  shard_end_iteration() ──► log records, messages, jobs; what may be answered now
+ *      requests ──► shard_run()      evaluates the commands and proposes their effects
+ *      messages ──► shard_receive()  ┐
+ *      disk     ──► shard_durable()  ├─ only change state
+ *      time     ──► shard_tick()     ┘
+ *                   shard_end_iteration() ──► WAL records, messages, storage jobs
  *
- * A request's answer is written at once, but may leave only when what it saw meets the
- * policy: that condition is its gate.  shard_reply_condition() tells whether it holds, and whether it
- * can still come to hold.
+ * An effect is a logged state change that a command produces. The leader stages effects
+ * in the store's overlay until they are committed. The "newest state" is the committed
+ * state plus that overlay.
  *
- *     if (shard_run(shard, &request, &reply, &gate) == SHARD_TAKEN) ...
- *     shard_end_iteration(shard, wal, now, wall, &out);
- *     if (shard_reply_condition(shard, &gate) == CONDITION_MET) ...      now the reply may leave
+ * A reply is written immediately, but the caller must hold it until its reply condition
+ * is met. For example, the entries that the request wrote or read may have to be
+ * committed first.
  *
- * Its invariants, S1 to S5, are in shard_state.h.
+ *      if (shard_run(shard, &request, &reply, &condition) == SHARD_TAKEN) ...
+ *      shard_end_iteration(shard, wal, now, wall, &out);
+ *      if (shard_reply_condition(shard, &condition) == CONDITION_MET) ... send the reply
  *
- * Owner     arguments are borrowed; the data of `out` are good until the next call
- */
+ * In MODE multi a replica is called a site (multi/site.h), and in MODE paxos an acceptor
+ * (paxos/acceptor.h). Each of these is the only voter of its own local Raft group.
+ *
+ * All arguments are borrowed. The data in struct shard_out is valid until the next call.
+ * shard_state.h lists the invariants S1 to S6. */
 #pragma once
 
 #include "data/command.h"
@@ -30,121 +36,166 @@
 #include "store/store.h"
 #include "wal/wal.h"
 
-/* Where in a shard's log a client has been: what it wrote or saw lies in the log up to
- * `index`, whose entry there is of `term`. */
+/* A client's position in a shard's log. Everything that the client has written or read is
+ * in the log up to `index`, and the entry there has `term`. position.h explains the
+ * fields in MODE multi and MODE paxos. */
 struct shard_position {
-    struct log_index index; /* 0: nowhere yet */
+    struct log_index index; /* 0 if the client has no position yet. */
     struct term term;
-    bool settled; /* that was committed: only a new epoch could take it back.  At a site:
-                   * the position belongs to a session, and is never reported as lost */
+    /* The entry was committed, so only a new epoch could discard it. In MODE multi the
+     * flag marks the position of a session, which is never reported as lost. */
+    bool settled;
 };
 
+/* How a client's position relates to the state of one replica. */
 enum shard_position_state {
-    POSITION_HERE = 1, /* what this replica would answer from has it */
-    POSITION_AHEAD,    /* not yet */
-    POSITION_LOST, /* never: this log has something else there, or nothing that tells */
+    POSITION_HERE = 1, /* The replica has reached the position. */
+    POSITION_AHEAD,    /* The replica has not reached the position yet. */
+    /* The replica's log has a different entry at the position, or can no longer prove
+     * that it has the same entry. */
+    POSITION_LOST,
 };
 
-/* Everything in a gate must have come about, in the term it was made in. */
+/* The conditions under which a reply may be sent. All of them must be met while the
+ * replica still leads in `term`. */
 struct shard_reply_condition {
-    struct term term;       /* of the leadership that answered; 0: no gate at all */
-    struct log_index index; /* committed up to here; 0: nothing */
-    uint64_t round;         /* read round confirmed; 0: none */
+    struct term term; /* Leader's term at evaluation; 0 if the reply need not wait. */
+    struct log_index index; /* Entry that must be committed; 0 if none. */
+    uint64_t round;         /* Read round that a majority must confirm; 0 if none. */
     bool
-        agreed; /* `round` is what other acceptors are asked; it opens by itself, and ends with
-                  * shard_condition_end() */
-    struct log_index saw; /* newest entry that the answer shows something of */
-    bool wrote;           /* effects were proposed: lost means UNCERTAIN, not NOLEADER */
+        /* MODE paxos: `round` is a Paxos ticket, which alone decides the condition. The
+         * caller must release the ticket with shard_condition_end(). */
+        agreed;
+    struct log_index saw; /* Newest entry whose data the reply may show. */
+    /* The request proposed effects. If the condition is lost, the client gets UNCERTAIN
+     * instead of NOLEADER. */
+    bool wrote;
     uint64_t
-        ahead_bytes; /* of the log, its own included, that were to be committed then */
+        /* Uncommitted log bytes at the time of evaluation, including this request's. */
+        ahead_bytes;
 };
 
 enum shard_condition_state { CONDITION_MET = 1, CONDITION_PENDING, CONDITION_LOST };
 
+/* The reason why a shard does not execute a request now. A refused request changes
+ * nothing. */
 enum shard_refusal {
     SHARD_TAKEN = 0,
-    SHARD_NOT_LEADER, /* here; shard_leader() may know who */
-    SHARD_NOT_READY,  /* leads, but its first entry is not committed yet: wait */
-    SHARD_BUSY,   /* leadership is being handed over, or followers are far behind: wait */
-    SHARD_FULL,   /* uncommitted or unwritten bound: NOQUORUM, nothing applied */
-    SHARD_LONELY, /* too few followers answer for ACK: NOQUORUM, nothing applied */
-    SHARD_NO_ROOM, /* the disk is full: FULL */
-    SHARD_NO_MEMORY, /* likewise; only for CF_DENYOOM, as for a disk without room for data */
-    SHARD_DAMAGED, /* alone and doubtful: READONLY */
-    SHARD_CLOSED,  /* to a key of the request, for a keyspace that comes or goes: wait */
-    SHARD_DEDUP_FULL, /* no room to remember one more request id */
-    SHARD_BEHIND,     /* of request->position: wait */
-    SHARD_CLOCK_OFF,  /* time decides what is kept, and this server's is wrong */
-    SHARD_LOST,       /* what it names is not in this log, and never will be */
-    SHARD_CLAIMED, /* a transaction over several shards has a key of it: shard_freed() */
-    SHARD_PARKED,  /* others have what it wants, and it may wait: shard_parking() */
+    /* This replica is not the leader; shard_leader() may know the leader. */
+    SHARD_NOT_LEADER,
+    SHARD_NOT_READY, /* The leader's first entry is not committed yet. Retry later. */
+    /* A temporary obstacle, such as a leader transfer or lagging followers. Retry
+     * later. */
+    SHARD_BUSY,
+    /* Too many log bytes are uncommitted or unwritten. The client gets NOQUORUM. */
+    SHARD_FULL,
+    /* Too few followers are reachable for the keyspace's ACK level. The client gets
+     * NOQUORUM. */
+    SHARD_LONELY,
+    SHARD_NO_ROOM, /* The disk is full. The client gets FULL. */
+    /* Memory is full and a command has CF_DENYOOM. The client gets FULL. */
+    SHARD_NO_MEMORY,
+    SHARD_DAMAGED, /* The only voter needs repair. The client gets READONLY. */
+    /* A key's prefix is closed because a keyspace is being created or dropped. Retry
+     * later. */
+    SHARD_CLOSED,
+    SHARD_DEDUP_FULL, /* The shard cannot remember another request id. */
+    /* The replica has not reached request->position, or lacks other data that the request
+     * needs. Retry later. */
+    SHARD_BEHIND,
+    /* The keyspace uses last-writer-wins and this server's clock is wrong. */
+    SHARD_CLOCK_OFF,
+    SHARD_LOST, /* This log will never contain request->position. */
+    /* A cross-shard transaction has locked one of the keys. Retry when shard_freed()
+     * returns the request's ticket. */
+    SHARD_CLAIMED,
+    SHARD_PARKED, /* LOCK ACQUIRE has to wait; shard_parking() says for what. */
 };
 
-/* The part of a server's links that snapshots may take: shared by its shards. */
+/* A token bucket that limits the bandwidth for sending snapshots. All shards of a server
+ * share one bucket. */
 struct shard_rate {
-    uint64_t bytes_per_s; /* 0: no bound */
-    uint64_t bytes;       /* may go now */
-    struct instant at;    /* when that was so */
+    uint64_t bytes_per_s; /* 0 means unlimited. */
+    uint64_t bytes;       /* Bytes that may be sent now. */
+    struct instant at;    /* Time of the last refill. */
 };
 
-/* Counts for INFO, of all shards that share it. */
+/* Counters for INFO, summed over all shards of a server. */
 struct shard_counts {
-    uint64_t swept;        /* collections whose last page has gone */
-    uint64_t hits, misses; /* of keys that commands looked up to read them */
-    uint64_t expired;      /* keys that this leader removed at their deadline */
-    /* Snapshots: begun, begun anew since the receiver had, and taken in. */
+    uint64_t swept;        /* Deleted collections whose pages have all been removed. */
+    uint64_t hits, misses; /* Key lookups by read commands. */
+    uint64_t expired;      /* Expired keys that this server removed as leader. */
+    /* Snapshots that this server began to send, sent again from the start because the
+     * receiver had restarted, and installed. */
     uint64_t snapshots_sent, snapshots_restarted, snapshots_installed;
-    uint64_t conflicts[CONFLICT_END]; /* met in multi-master shards, by their policy */
+    uint64_t conflicts[CONFLICT_END]; /* MODE multi conflicts, by conflict policy. */
     struct paxos_counts paxos;
 };
 
-/* Rules of locks that the simulator has a shard break; all false in the product. */
+/* Deliberate lock bugs that the simulator enables to test its checkers. All are false in
+ * production. */
 struct lock_bugs {
-    bool unlogged;        /* a longer time to live is known to this leader alone */
-    bool unproved;        /* LOCK RENEW is answered by who only believes to lead */
-    bool shortens;        /* so does a LOCK RENEW for less than is left */
-    bool forgets;         /* which token was the last */
-    bool restarts;        /* a planned leader transfer does not log the remaining times */
-    bool stale_remainder; /* a renewal leaves the logged remaining time unchanged */
+    bool unlogged; /* A renewal with a longer TTL is not logged. */
+    bool unproved; /* LOCK RENEW replies without confirming leadership. */
+    bool shortens; /* LOCK RENEW can shorten a lease. */
+    bool forgets;  /* The last fencing token is ignored. */
+    /* A planned leader transfer does not log the locks' remaining times. */
+    bool restarts;
+    bool stale_remainder; /* A renewal leaves the logged remaining time unchanged. */
 };
 
-/* Rules of a site that the simulator has it break; all false in the product. */
+/* Deliberate MODE multi bugs that the simulator enables to test its checkers. All are
+ * false in production. */
 struct site_bugs {
-    bool halves;         /* of another's entry only the first effect is applied */
-    bool unnamed;        /* a SET or DEL does not say what it saw */
-    bool last_wins;      /* under lww, what comes last from elsewhere */
-    bool recounts;       /* a start counts the keys that there are by an entry anew */
-    bool one_dot;        /* versions that two clients write in one turn share a dot */
-    bool runs_ahead;     /* a checkpoint has what is not durable, and does not say so */
-    bool unreplayed;     /* a state takes the place of the log that came meanwhile */
-    bool joins_early;    /* a new site serves before it has what the others have */
-    bool sweeps_by_time; /* the removal of what has expired beats later writes */
+    bool halves;    /* Only the first effect of another site's entry is applied. */
+    bool unnamed;   /* SET and DEL omit the versions that they have seen. */
+    bool last_wins; /* Under last-writer-wins, the write that arrives last wins. */
+    /* Log replay recomputes the key count instead of using the logged flags (W1 in
+     * multi/site.h). */
+    bool recounts;
+    /* Versions that two clients write in one event loop iteration share a dot. */
+    bool one_dot;
+    /* A checkpoint contains writes that are not yet durable in the log. */
+    bool runs_ahead;
+    /* A state transfer drops the entries that were logged during the transfer. */
+    bool unreplayed;
+    bool joins_early;    /* A new site serves before it has caught up. */
+    bool sweeps_by_time; /* Removing expired elements also removes later writes. */
     bool
-        leaves_behind; /* under lww an element outlives a later DEL that has not seen it */
-    bool removes_all;  /* the removal of an element takes versions that it has not seen */
-    bool
-        own_elements_lost; /* a state takes the place of elements that only this site has */
-    bool never_restores;   /* a TTL extension does not restore expired elements */
-    bool drops_rows;       /* an increment replaces an expired row that it should keep */
-    bool ignores_rules;    /* a received write is applied without its merge rule */
-    bool hides_deletes;    /* an overruled delete is not recorded */
-    bool forgets_early;    /* a bundle forgets what is not settled */
+        /* Under last-writer-wins, an element survives a later DEL that had not seen the
+         * element. */
+        leaves_behind;
+    /* Removing an element also removes versions that the writer had not seen. */
+    bool removes_all;
+    bool own_elements_lost; /* A state transfer drops elements that only this site has. */
+    bool never_restores;    /* A TTL extension does not restore expired elements. */
+    /* An increment replaces an expired counter row that should be kept. */
+    bool drops_rows;
+    bool ignores_rules; /* A received write is applied without its merge rule. */
+    bool hides_deletes; /* A delete that loses a conflict is not recorded. */
+    /* A collection removes tombstones before they are causally stable. */
+    bool forgets_early;
 };
 
-/* Of transactions over several shards; all false in the product. */
+/* Deliberate bugs in cross-shard transactions that the simulator enables to test its
+ * checkers. All are false in production. */
 struct txn_bugs {
-    bool unheld;    /* one is prepared while a backup holds them back */
-    bool unmarked;  /* who was told that one is not known here may prepare it */
-    bool overwrite; /* a write of one shard passes over claims */
-    bool read_here; /* a follower reads what is claimed */
-    bool look;      /* a look at whether keys are as they were passes over claims */
-    bool free_read; /* what is read is not claimed */
-    bool undone;    /* nothing is left of one that is committed */
-    bool unproved;  /* one is said not to be known without a proof of leadership */
+    bool unheld; /* Transactions are prepared during a backup hold. */
+    /* A transaction can be prepared after this shard has reported it as unknown. */
+    bool unmarked;
+    bool overwrite; /* A single-shard write ignores transaction locks. */
+    bool read_here; /* A follower read ignores transaction locks. */
+    bool look;      /* A check of watched keys ignores transaction locks. */
+    bool free_read; /* Keys that a transaction only reads are not locked. */
+    bool undone;    /* A committed transaction leaves no DONE record. */
+    /* A transaction is reported as unknown without confirming leadership. */
+    bool unproved;
 };
 
-/* Bytes that may gather before a checkpoint.  It writes most pages of the store, however few of many keys have
- * changed, so it waits for more where there are more data; but not for so much that a start has long to read. */
+/* Returns how many bytes may accumulate before a checkpoint: `data_part`, clamped to
+ * between `least` and 4 times `least`. A checkpoint rewrites most pages of the store even
+ * if few keys have changed, so a larger store waits for more changes. The upper limit
+ * keeps log replay after a restart short. */
 static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_part)
 {
     enum { TIMES_MAX = 4 };
@@ -154,40 +205,49 @@ static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_part)
 }
 
 struct shard_config {
-    struct shard_rate *rate;             /* NULL: no bound */
-    struct shard_counts *counts;         /* added to; NULL: nobody asks */
-    struct notifications *notifications; /* likewise */
-    struct scripts *scripts;             /* that the server knows */
-    const struct meta *meta;             /* whose a key is; NULL: this shard's */
+    struct shard_rate *rate;     /* Snapshot rate limit; NULL if unlimited. */
+    struct shard_counts *counts; /* Counters to update; may be NULL. */
+    /* Receives keyspace events and changed keys; may be NULL. */
+    struct notifications *notifications;
+    struct scripts *scripts; /* The server's script cache. */
+    /* Cluster metadata, which maps keys to shards. If NULL, this shard owns every key. */
+    const struct meta *meta;
     struct group_id group;
     struct server_id self;
     struct raft_settings raft;
     struct kv kv;
     struct mem *mem;
-    struct store_read_cache *kept; /* of all shards; NULL: nothing */
-    uint32_t checkpoint_part_keys; /* in one transaction; 0: all */
-    uint64_t table_bytes_max;      /* before a checkpoint; checkpoint_bound() */
-    uint64_t log_keep_bytes; /* of entries below a checkpoint, for followers behind */
+    struct store_read_cache *kept; /* Read cache shared by all shards; may be NULL. */
+    /* Maximum keys per storage engine transaction in a checkpoint; 0 means unlimited. */
+    uint32_t checkpoint_part_keys;
+    /* Memtable size that triggers a checkpoint; see checkpoint_bound(). */
+    uint64_t table_bytes_max;
+    /* Bytes of checkpointed entries that the log keeps for lagging followers. */
+    uint64_t log_keep_bytes;
     uint64_t snapshot_piece_bytes;
-    uint32_t snapshot_pieces_max; /* on their way to one follower */
-    uint32_t dedup_max;           /* request ids remembered, */
-    uint64_t dedup_keep_ns;       /* and for how long at least */
-    struct causal_config causal;  /* of a multi-master shard: its times and bounds */
-    struct paxos_config paxos;    /* of a Paxos shard: its times */
-    int64_t clock_skew_ms;        /* likewise: no two servers' clocks differ by more */
-    /* mutants of the simulator; all false in the product */
-    bool bug_once_unlogged;  /* remembered by the leader alone */
-    bool bug_position_index; /* of a position only the index counts */
-    bool bug_part_is_whole;  /* of a checkpoint */
-    bool bug_expires_alone;  /* a follower leaves out what its clock calls expired */
-    bool bug_received_kept;  /* it shows what a leader sent that is deposed */
-    /* Every effect on a key that commits, in order (the meta shard's view); NULL: nobody
-     * asks. */
+    /* Maximum unacknowledged snapshot pieces per follower. */
+    uint32_t snapshot_pieces_max;
+    uint32_t dedup_max;          /* Maximum number of remembered request ids. */
+    uint64_t dedup_keep_ns;      /* Minimum time that a request id is remembered. */
+    struct causal_config causal; /* Timeouts and limits for MODE multi. */
+    struct paxos_config paxos;   /* Timeouts for MODE paxos. */
+    int64_t clock_skew_ms; /* Assumed maximum difference between two servers' clocks. */
+    /* The bug fields are deliberate bugs for the simulator. All are false in
+     * production. */
+    bool bug_once_unlogged;  /* Request ids are remembered only by the leader. */
+    bool bug_position_index; /* Positions are compared by index only. */
+    bool bug_part_is_whole;  /* A partial checkpoint is treated as complete. */
+    /* A follower skips effects on keys that have expired by its own clock. */
+    bool bug_expires_alone;
+    /* A follower keeps showing uncommitted entries of a deposed leader. */
+    bool bug_received_kept;
+    /* Called for each committed effect on a key, in log order; may be NULL. The meta
+     * shard uses this to update the cluster metadata. */
     void (*on_effect)(void *ctx, const struct effect *e);
-    /* The state was replaced whole by a snapshot. */
+    /* Called after a snapshot has replaced the whole state; may be NULL. */
     void (*on_reset)(void *ctx);
     void *ctx;
-    bool bug_never_closed; /* a mutant of the simulator; false in the product */
+    bool bug_never_closed; /* Simulator bug: closed prefixes are ignored. */
     struct site_bugs bugs;
     struct lock_bugs lock_bugs;
     struct tree_bugs tree_bugs;
@@ -198,366 +258,505 @@ struct shard_config {
 struct shard;
 struct store_export;
 
-/* A group with this bit is the store that a site's next state is put into; no replica has it. */
+/* A group id with this bit set names the temporary store into which a site merges a
+ * received state (multi/site_state.c). No replica has such an id. */
 #define SHARD_GROUP_NEXT UINT32_C(0x80000000)
 
-/* A replica from what its engine holds, or, if that is nothing, a new one that waits for a
- * leader's snapshot or log.  Then shard_restore() for each record recovered from the log,
- * in order, then shard_begin(). */
+/* Creates a replica from its checkpoint in the storage engine. Without a checkpoint the
+ * replica is empty and waits for a leader's snapshot or log. Next, call shard_restore()
+ * for each recovered WAL record in order, and then shard_begin(). */
 struct shard *shard_new(const struct shard_config *config, struct instant now);
-/* A first voter's replica of a new group: state as of index 1, with `config` as membership, the
- * same at each of them.  `first`: it stands for leader at once, for the others give it time.  A site of
- * a multi-master shard is the one voter of its group, and `first` if the others have nothing yet
- * either: else it needs their state before it serves. */
+/* Makes this replica a founding voter of a new group. Every founder starts at index 1
+ * with the same membership `config`. If `first` is true, the replica starts an election
+ * immediately; the other founders wait for that.
+ *
+ * A MODE multi site is the only voter of its group. There, `first` means that the other
+ * sites have no data either. Otherwise the site must catch up before it serves. */
 void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch,
                  bool first);
+/* Replays one WAL record of this group during startup. */
 void shard_restore(struct shard *s, const struct wal_record *record);
-/* The log of this group may lack entries (wal_out.damage). */
+/* Marks the replica as needing repair because its log may lack entries
+ * (wal_out.damage). */
 void shard_doubt(struct shard *s);
-/* The promises of a replica that is to go, for one that is placed here again: they are
- * given to it before anything is restored.  No bytes: they are forgotten. */
+/* Appends the Raft hard state (term and vote) of a replica that is about to be removed.
+ * Appends nothing if the replica does not know that state. */
 void shard_promises(const struct shard *s, struct buf *out);
+/* Gives the output of shard_promises() to a replica that is placed on this server again.
+ * Call it before shard_restore(). If `promises` is empty, the replica needs repair. */
 void shard_return(struct shard *s, struct bytes promises);
-/* After all records: the checkpoint says that there must have been a log, and there is none. */
+/* Returns whether the checkpoint proves that this replica had a log although none was
+ * recovered. Call it after the last shard_restore(). */
 bool shard_lacks_log(const struct shard *s);
+/* Ends recovery and starts the replica. */
 void shard_begin(struct shard *s, struct instant now);
-/* Instead: everything in the log goes into the store, committed or not (src/server/recover.c).
- * The replica is of no other use then. */
+/* Applies the whole log to the store, including uncommitted entries. `sennit recover`
+ * calls this instead of shard_begin() (src/server/recover.c). The replica cannot serve
+ * afterwards. */
 void shard_replay(struct shard *s);
-/* A checkpoint keeps this beside the state: the membership, and of a site what it has seen. */
+/* Appends the data that a checkpoint stores beside the keys: the membership and, for a
+ * site, its version vector. */
 void shard_save(struct shard *s, const struct raft_config *config, struct buf *out);
+/* Frees the replica's memory. Its data on disk is unchanged. */
 void shard_free(struct shard *s);
 
 /* ---- requests ---- */
 enum { SHARD_DEDUP_MAX = 128 };
 
+/* A request to evaluate: one command, or the commands of an EXEC. */
 struct shard_request {
     const struct command *const
-        *commands; /* n of them; for n > 1 they are one entry (EXEC) */
+        *commands; /* The `n_commands` commands. Their effects form one log entry. */
     const struct bytes *const *args;
     const uint32_t *n_args;
     uint32_t n_commands;
-    const struct shard_watch *watches; /* EXEC: changes that must still be the last */
+    /* Watched keys, which must be unchanged for EXEC to run. */
+    const struct shard_watch *watches;
     uint32_t n_watches;
-    struct bytes dedup; /* id of CLIENT REQUEST, to SHARD_DEDUP_MAX bytes; empty: none */
-    /* The answer must show the log up to here; with watches, the log was here when they
-     * were set: if that is lost, none of them holds. */
+    /* Id from CLIENT REQUEST, at most SHARD_DEDUP_MAX bytes; empty if none. */
+    struct bytes dedup;
+    /* The reply must reflect the log up to this position. With watches, this is the
+     * position of the WATCH; if that position is lost, all watches count as changed. */
     struct shard_position position;
     struct wall now;
-    struct instant at; /* what leases are judged by; 0: when the shard was stepped last */
-    /* The block that the arguments lie in, to be given away: a large value may stay
-     * there, and bytes before it, from lent_at on, are overwritten then.  NULL: they are
-     * only borrowed. */
+    /* Monotonic time for lease checks; 0 means the time of the shard's last event. */
+    struct instant at;
+    /* The block that contains the arguments, if the shard may keep it; otherwise NULL. A
+     * large value can then stay in the block without being copied. In that case the bytes
+     * from `lent_at` up to the value are overwritten. */
     struct block *lent;
     size_t lent_at;
-    struct far *far; /* where one large value of the reply may be put; or NULL */
-    const struct outbox *outbox; /* for PUBLISH; `said` is empty */
+    /* Lets the reply refer to one large value instead of copying it; may be NULL. */
+    struct far *far;
+    /* Collects the messages of PUBLISH. Its `said` buffer must be empty. */
+    const struct outbox *outbox;
     struct notifications_writer writer;
-    bool exec;        /* answer as EXEC: an array of replies, null when a watch broke */
-    bool memory_full; /* refuse CF_DENYOOM */
-    bool log_full;    /* refuse every write: it could not become durable */
-    bool log_low;     /* then refuse CF_DENYOOM only */
-    bool log_behind;  /* likewise: as much as may wait for the disk does */
-    bool clock_off;   /* refuse writes of which the latest is kept */
+    /* Reply like EXEC: with an array of replies, or with null if a watched key has
+     * changed. */
+    bool exec;
+    bool memory_full; /* Refuse commands with CF_DENYOOM. */
+    bool log_full;    /* The disk has no space for the WAL: refuse all writes. */
+    /* With `log_full`: some space is left, so refuse only CF_DENYOOM commands. */
+    bool log_low;
+    bool log_behind; /* Too much of the WAL is waiting for the disk: refuse all writes. */
+    bool clock_off;  /* This server's clock is wrong: refuse last-writer-wins writes. */
     bool
-        settles; /* a read that others did not agree with: a Paxos shard writes nothing for it */
+        /* MODE paxos: run this read as an empty write, for example because the other
+         * replicas have repeatedly disagreed with its result. */
+        settles;
     enum policy_read read;
-    /* SHARD_CLAIMED: by this it is named when it may go.  0: it does not come again. */
+    /* After SHARD_CLAIMED, shard_freed() returns this number when the request may be
+     * retried. 0 if the caller will not retry. */
     uint64_t ticket;
-    bool claims; /* it is to be prepared: txn.h.  Then: */
-    /* Replies that the other shards' parts rest on: of each u32 its command, and the reply as a blob. */
+    /* The request is part of a cross-shard transaction and is to be prepared (txn/txn.h).
+     * The next three fields apply only to such requests. */
+    bool claims;
+    /* The replies that the other shards' parts depend on. Each is encoded as a u32
+     * command index and the reply as a blob. */
     struct bytes expects;
-    /* For events, a blob for each command: the name of the client's command that it is a part of, or empty. */
+    /* For keyspace events, one blob per command: the name of the client command that it
+     * was derived from, or empty. */
     struct bytes origins;
-    uint64_t asked; /* with `once`: a hash of the whole that this is a part of */
+    uint64_t asked; /* With `dedup`: a hash of the whole transaction. */
     enum error_code
-        no_locks; /* what LOCK and FENCE are answered here; NONE: there are locks */
-    struct instant since; /* when it came, if that was before `at` */
-    /* Lines of those that came before this one: struct shard_line by what they wait for.  NULL: it is
-     * the first of its line, or nobody waits. */
+        /* The error that LOCK and FENCE get in this keyspace; ERROR_NONE if locks are
+         * supported. */
+        no_locks;
+    /* Arrival time of the request, if earlier than `at`; otherwise 0. */
+    struct instant since;
+    /* Queues of earlier parked requests: maps shard_parking.what to a struct shard_line.
+     * NULL if this request is first in its queue or no request waits. */
     const struct hmap *lines;
 };
 
+/* A watched key and the log index of its last change at the time of the WATCH. */
 struct shard_watch {
     struct bytes key;
     struct log_index change;
 };
 
-/* Evaluates at the leader, on the newest state; the replies are appended to `reply`, the
- * gate tells when they may leave.  Unless SHARD_TAKEN nothing was done and nothing written. */
+/* Evaluates a request on the leader's newest state. Appends the replies to `reply` and
+ * sets the `condition` for sending them. Any result other than SHARD_TAKEN means that
+ * nothing was changed or appended. */
 MUST_USE enum shard_refusal shard_run(struct shard *s,
                                       const struct shard_request *request,
                                       struct reply *reply,
                                       struct shard_reply_condition *condition);
-/* As shard_run() would answer a write like this one, whatever its keys. */
+/* Returns whether the shard would accept a write like this one now, ignoring its keys. */
 MUST_USE enum shard_refusal shard_may_write(const struct shard *s,
                                             const struct shard_request *request);
 
-/* ---- waiting for what others have ----
- * A request that may wait is refused with SHARD_PARKED, and is not tried again before
- * shard_freed() names what it waits for, or its time is over: then it is answered as things are.
- * The caller keeps those that wait, in the order of arrival, and a newcomer does not pass them.
- * One that is refused with SHARD_CLAIMED waits for its ticket.  The shard has the order of these, by all the
- * keys that they want, and so it is told when one of them is gone: shard_wants_no_more(). */
+/* ---- waiting for locks ----
+ *
+ * LOCK ACQUIRE is refused with SHARD_PARKED if it has to wait. The caller retries the
+ * request when shard_freed() returns the value that the request waits for, or when the
+ * wait times out. The caller queues parked requests in arrival order, and new requests
+ * must not overtake them.
+ *
+ * A request that is refused with SHARD_CLAIMED waits until shard_freed() returns its
+ * ticket. The shard itself queues these requests, per key. The caller must therefore call
+ * shard_wants_no_more() when such a request ends. */
 struct shard_parking {
-    uint64_t what; /* a hash: two things may share it, which costs a try in vain */
+    /* Hash of the awaited lock's name. A collision only causes a needless retry. */
+    uint64_t what;
     struct instant until;
 };
-struct shard_line { /* what the caller's own begins with */
-    uint32_t n;     /* so many wait */
+struct shard_line { /* The first member of the caller's own queue struct. */
+    uint32_t n;     /* Number of waiting requests. */
 };
-/* Of the request that was refused last. */
+/* Returns what the last request refused with SHARD_PARKED waits for, and until when. */
 struct shard_parking shard_parking(const struct shard *s);
-/* The next thing that was freed since the last call; false: nothing more.  Asked once a turn. */
+/* Removes the next freed lock hash or ticket from the shard's list and stores it in
+ * `what`. Returns false if the list is empty. Drain the list in each event loop
+ * iteration. */
 MUST_USE bool shard_freed(struct shard *s, uint64_t *what);
-/* Taken, given up, or unknown: whoever stood behind it may go on. */
+/* Removes a ticket from the queues for transaction locks, so that later requests can
+ * proceed. Unknown tickets are ignored. */
 void shard_wants_no_more(struct shard *s, uint64_t ticket);
-/* For how long a command may have to wait by its own words, in ms; 0: not at all. */
+/* Returns the WAIT argument of a LOCK ACQUIRE command in ms, or 0 for other commands. */
 uint64_t shard_patience(const struct command *command, const struct bytes *args,
                         uint32_t n_args);
-uint64_t shard_locks(
-    const struct shard *s); /* that are held, by what their leader knows */
+/* Returns the number of held locks. Only the leader tracks this number. */
+uint64_t shard_locks(const struct shard *s);
 
-/* ---- waiting for elements (src/route/blocking/waiters.h), at the leader ---- */
-/* Refusals of shard_run() that say that the keys of the request can't be looked at now. */
+/* ---- blocking commands on the leader (src/route/blocking/waiters.h) ---- */
+/* Returns the refusal that shard_run() would give if the request's keys cannot be
+ * accessed now, otherwise SHARD_TAKEN. Evaluates nothing. */
 MUST_USE enum shard_refusal shard_may_run(struct shard *s,
                                           const struct shard_request *request);
-/* The newest state, to be read until the next call.  It has no gate, so no client may be shown it. */
+/* Returns a read-only view of the newest state, valid until the next call on the shard.
+ * The view may contain uncommitted data, which must not be sent to a client. */
 const struct view *shard_view(struct shard *s, struct wall now);
-/* Each effect that is staged is told from now on, but for those that write strings.  NULL: no more. */
 typedef void shard_staged_fn(void *ctx, const struct effect *e);
+/* Calls `staged` for each effect that is staged from now on, except writes of strings.
+ * Pass NULL to stop. */
 void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx);
-/* Whether a request with this id is remembered; an empty one is not. */
+/* Returns whether this request id is remembered. Returns false for an empty id. */
 bool shard_has_done(const struct shard *s, struct bytes dedup);
 
-/* At a follower: what reads see from here on.  That is what it has applied, and with READ_ANY also what its
- * leader has sent, if that one's answers wait for no commit either. */
+/* Sets what reads on a follower see from now on. Normally that is the applied state. With
+ * READ_ANY under ACK async, reads also see the uncommitted entries that the leader has
+ * sent (received.c). */
 void shard_show(struct shard *s, enum policy_read read);
-struct log_index shard_shown(const struct shard *s); /* up to here */
-/* Evaluates reads on what this replica shows, whoever leads; the caller has seen to
- * it that the state is recent enough.  False: it is closed to them, nothing was written. */
+/* Returns the last log index that reads on this follower see. */
+struct log_index shard_shown(const struct shard *s);
+/* Evaluates a read on this replica, whether or not it leads. The caller must ensure that
+ * the state is recent enough. Returns false, with no reply written, if the read has to
+ * wait or its keys are closed. */
 MUST_USE bool shard_read_here(struct shard *s, const struct shard_request *request,
                               struct reply *reply);
-/* Whether the request would see a key that is past its deadline by our clock while that is not
- * logged yet: only a leader may say that it is gone. */
+/* Returns whether a key of the request has expired by this server's clock while its
+ * removal is not yet logged. Only a leader may report such a key as absent. */
 bool shard_sees_deadline(struct shard *s, const struct shard_request *request);
-/* WATCH, at the leader: of each key in request->watches the index of its last change, 0 for
- * an absent one.  They hold with what was watched before, whose position the request names: if
- * that is lost, each is SHARD_CHANGE_NEVER, and EXEC will find that it does not hold. */
+/* A value of shard_watch.change that never matches, so that EXEC fails. */
 #define SHARD_CHANGE_NEVER UINT64_MAX
-/* With the index up to which no key was deleted: of an absent one that was never there in between. */
+/* A flag in shard_watch.change for an absent key. The other bits are the index of the
+ * shard's last delete, which reveals whether the key may have existed in between. */
 #define SHARD_CHANGE_ABSENT (UINT64_C(1) << 63)
+/* Executes WATCH on the leader. For each key in request->watches, stores the index of its
+ * last change in `changes`, or 0 if the key is absent. request->position is the position
+ * of the client's earlier watches. If that position is lost, every result is
+ * SHARD_CHANGE_NEVER. */
 MUST_USE enum shard_refusal shard_watch(struct shard *s,
                                         const struct shard_request *request,
                                         struct log_index *changes,
                                         struct shard_reply_condition *condition);
-/* For how long at least a key has been as it is, and no transaction had it, by the index that shard_watch()
- * told, of which it makes SHARD_CHANGE_ABSENT where that is 0.  At the leader, in ns. */
+/* Returns, in ns, a lower bound on how long a key has been unchanged and free of
+ * transaction locks. `*change` is the key's result from shard_watch(); a 0 is replaced by
+ * a SHARD_CHANGE_ABSENT value. Call this only on the leader. */
 uint64_t shard_unchanged(const struct shard *s, struct log_index *change);
-/* One entry of ready-made effects (the meta shard's changes), at the leader. */
+/* Proposes already encoded effects as one entry on the leader, for example changes of the
+ * cluster metadata. */
 MUST_USE enum shard_refusal shard_propose_effects(
     struct shard *s, struct bytes effects, struct shard_reply_condition *condition);
+/* Returns whether a reply condition is met, is still pending, or can never be met. */
 enum shard_condition_state shard_reply_condition(
     const struct shard *s, const struct shard_reply_condition *condition);
-/* Nobody waits for it any more. */
+/* Releases a reply condition that the caller no longer waits for. */
 void shard_condition_end(struct shard *s, const struct shard_reply_condition *condition);
 
-/* Of an entry of this log; of one that is not in memory any more, a later one's. */
+/* Returns the position of the entry at `index`. If that entry is no longer in memory,
+ * returns a later position. */
 struct shard_position shard_position_at(const struct shard *s, struct log_index index);
+/* Returns whether this replica has reached a position, may still reach it, or never
+ * will. */
 enum shard_position_state shard_position(const struct shard *s,
                                          const struct shard_position *p);
 
 /* ---- closed prefixes (close.c) ----
- * A keyspace that comes takes keys from default, one that goes gives them back, and servers
- * hear of it at different times.  So whoever loses keys closes itself to them in its own log:
- * from the evaluation of that entry on it refuses requests with such a key, whatever map they
- * were routed by.  A name closes the prefix that meta_key_prefix() finds; the empty name closes
- * the shard to every key. */
+ *
+ * Creating a keyspace takes a key prefix away from the `default` keyspace, and dropping
+ * it gives the prefix back. Servers learn of the change at different times. So a shard
+ * that loses keys first "closes" their prefix by an entry in its own log. From then on
+ * the shard refuses requests for those keys, even if they were routed with old metadata.
+ *
+ * A name stands for the prefix that meta_key_prefix() extracts. The empty name closes the
+ * whole shard. */
 enum shard_closing {
     CLOSING_NOT = 0,
-    CLOSING_WRITES, /* no new keys, while those there are are counted */
-    CLOSING_ALL,    /* reads, too: the keys are, or are about to be, another shard's */
+    CLOSING_WRITES, /* Writes are refused while the existing keys are counted. */
+    /* Reads are refused too, because the keys belong, or will soon belong, to another
+     * shard. */
+    CLOSING_ALL,
     CLOSING_END,
 };
 struct shard_closed {
-    uint32_t keyspace; /* for whose sake */
+    uint32_t keyspace; /* The keyspace whose creation or removal closed the prefix. */
     enum shard_closing level;
     struct log_index change;
 };
-/* On the newest state, at the leader. */
+/* Looks up a prefix in the leader's newest state. Returns false if the prefix is not
+ * closed. */
 bool shard_closed(struct shard *s, struct bytes name, struct shard_closed *out);
-/* The next one behind `place` and `skip`, both 0 at first; nothing is closed or opened in
- * between, and the name is good until the next call. */
+/* Iterates over the closed prefixes and returns false at the end. Start with `place` and
+ * `skip` set to 0, and do not close or open prefixes during the iteration. `name` is
+ * valid until the next call. */
 bool shard_closed_next(struct shard *s, struct key_place *place, uint32_t *skip,
                        struct bytes *name, struct shard_closed *out);
-/* Closes, or with CLOSING_NOT opens what is closed, as one entry. */
+/* Logs one entry that closes a prefix, or reopens it if `level` is CLOSING_NOT. */
 MUST_USE enum shard_refusal shard_close(struct shard *s, struct bytes name,
                                         uint32_t keyspace, enum shard_closing level);
 
-struct shard_count {        /* zeroed at first */
-    struct key_place place; /* to go on from */
-    uint64_t keys, due;     /* due: past their deadline, which is not logged yet */
+/* Progress of shard_count_prefix(). Zero the struct before the first call. */
+struct shard_count {
+    struct key_place place; /* Where the next call continues. */
+    uint64_t keys, due; /* Live keys, and expired keys whose removal is not yet logged. */
     bool done;
 };
-/* Counts keys with that prefix in the newest state, looking at `steps` keys or a few more. */
+/* Continues to count the keys with this prefix in the newest state. One call visits about
+ * `steps` keys. */
 void shard_count_prefix(struct shard *s, struct bytes name, struct wall now,
                         uint32_t steps, struct shard_count *c);
 
-/* At a follower: the number of the read round to wait for; see shard_round_done(). */
+/* Requests a read round from the leader and returns its number for shard_round_done().
+ * Call this on a follower. */
 uint64_t shard_read_round(struct shard *s, struct instant now);
-/* Whether a follower's round is answered and applied: CONDITION_LOST when it was refused. */
+/* Returns CONDITION_MET once the leader has replied to the read round and this follower
+ * has applied the leader's commit index. Returns CONDITION_LOST if the leader refused the
+ * round. */
 enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round);
+/* Returns the index of the last applied entry. */
 struct log_index shard_applied(const struct shard *s);
-/* Whether this replica holds all that was acknowledged `lag_max_ns` ago: see Lag in raft.h.
- * A leader always does. */
+/* Returns whether this replica has every write that was acknowledged at least
+ * `lag_max_ns` ago (see Lag in raft.h). This is always true on a leader. */
 bool shard_is_fresh(const struct shard *s, struct instant now, uint64_t lag_max_ns);
-/* Whether this replica shows no less than before its last start. */
+/* Returns whether this replica has again applied everything that it may have applied
+ * before its last restart. */
 bool shard_regained(const struct shard *s);
-/* Replicas besides the leader that hold `index`, learners too: WAIT.  On disk; under DURABILITY
- * memory, written. */
+/* Returns, for WAIT, how many other replicas (including learners) have the entry at `p`.
+ * An entry counts once it is synced, or once it is written under DURABILITY memory. */
 uint32_t shard_copies(const struct shard *s, const struct shard_position *p);
-/* Somebody waits for copies: followers that take their time are to acknowledge at once. */
+/* Asks followers to acknowledge immediately instead of delaying, because a client is
+ * waiting for replication. */
 void shard_hurry(struct shard *s);
 
-/* ---- a site of a multi-master shard (site.h) ----
- * Each replica is a group of its own, which it leads alone; these tell it of the others. */
+/* ---- MODE multi sites (multi/site.h) ----
+ *
+ * Each site is the only member of its own Raft group. These functions connect a site to
+ * the other sites of the shard. */
 
+/* Returns whether the replica is the only voter of a local group, which is true for MODE
+ * multi sites and for MODE paxos acceptors. */
 bool shard_is_site(const struct shard *s);
-/* The choice of the keyspace's owner.  Of a new replica before it is founded: it makes a site of it. */
+/* Sets the policy of a MODE multi or MODE paxos keyspace. The first call, made before
+ * shard_found(), turns a new replica into a site or an acceptor. */
 void shard_policy(struct shard *s, const struct policy *p);
-/* A session that goes on at another site has to wait for this there: all that this one has. */
+/* Returns a position that covers everything that this site has. A session that moves to
+ * another site waits there for this position. */
 struct shard_position shard_session(struct shard *s);
-/* The sites of the shard, this one among them, and the version of that list; also told when nothing
- * has changed.  A server that is to go is on it until nobody needs it any more. */
+/* Sets the shard's list of sites, including this one, and the list's version. The call
+ * may be repeated with the same list. A leaving server stays on the list until no site
+ * needs its writes. */
 void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
                  uint32_t n);
-/* All that `leaver` has said is here, and it takes no writes any more. */
+/* Returns whether this site has received all writes of `leaver`, and `leaver` accepts no
+ * new writes. */
 bool shard_has_all_of(const struct shard *s, struct server_id leaver);
-/* Another site has this entry of the log here, as it has said.  One that is on disk only is old enough. */
+/* Returns whether another site has confirmed the local log entry at `index`. An entry
+ * that is no longer in memory is old enough to count as confirmed. */
 bool shard_told(struct shard *s, struct log_index index);
-/* All of `ids` follow this list, and have what they need to serve.  Of this site alone: whether it has;
- * no new list changes that. */
+/* Returns whether all sites in `ids` use the current site list and have caught up enough
+ * to serve. For this site only the catch-up counts, and a new list does not reset
+ * that. */
 bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n);
-/* From another site; false: malformed.  has_room: the log and memory have, for others' writes. */
+/* Processes a message from another site or acceptor. Returns false if the message is
+ * malformed. `has_room` says whether the WAL and memory have space for other servers'
+ * writes. */
 MUST_USE bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
                          struct block *block, bool has_room, struct instant now);
 
-/* For status: how it goes with the i-th other site; false: past the last. */
+/* Gets the replication status of the i-th other site. Returns false if there is no such
+ * site. */
 bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wall,
                 struct causal_site *out);
 struct shard_site_info {
-    /* Deletes, expired keys and the like stay until no site can have missed them. */
-    uint64_t to_forget;         /* about so many, counted up to a bound */
-    uint64_t to_forget_ms;      /* for so long there has been one */
-    struct server_id waits_for; /* another site, which is to tell that; 0: for none */
-    uint64_t conflicts, conflicts_lately; /* since the start, and in the last minute */
+    /* Tombstones and expired keys are kept until every site has received them. */
+    /* Approximate number of keys awaiting removal, up to the caller's limit. */
+    uint64_t to_forget;
+    uint64_t to_forget_ms;      /* How long the oldest of those keys has been waiting. */
+    struct server_id waits_for; /* The site that is delaying the removal; 0 if none. */
+    /* Conflicts since startup, and in the last minute. */
+    uint64_t conflicts, conflicts_lately;
 };
+/* Returns this site's tombstone and conflict statistics. Counts at most `count_most`
+ * keys. */
 struct shard_site_info shard_site_info(struct shard *s, struct wall now,
                                        uint64_t count_most);
 
-/* ---- an acceptor of a Paxos shard (acceptor.h) ----
- * It is a site, too, in so far as its replica is a group of its own. */
+/* ---- MODE paxos acceptors (paxos/acceptor.h) ---- */
+/* Returns whether the replica belongs to a MODE paxos shard. */
 bool shard_is_acceptor(const struct shard *s);
 /* Starts to acquire the hash slot of a key that a queued request will write.  Returns false if the slot is
  * contended. */
 bool shard_prefetch(struct shard *s, struct bytes key, struct instant now);
-/* The members that count; during a change a majority of `old` is needed, too. */
+/* Sets the Paxos members. During a membership change a quorum also needs a majority of
+ * `old`. */
 void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
                    uint32_t n, const struct server_id *old, uint32_t n_old);
-/* 0: they change. */
+/* Stores the current members in `ids` and returns their number. Returns 0 during a
+ * membership change. */
 uint32_t shard_members_now(const struct shard *s,
                            struct server_id ids[PAXOS_MEMBERS_MAX]);
+/* Returns the acceptor's Paxos status and counters. */
 struct paxos_info shard_agreement(const struct shard *s, struct instant now);
-/* Takes the buckets `first` to `last`, so that this server has all that was agreed on before, and most members do.
- * A change of members ends it.  The number of the sweep, for shard_swept(). */
+/* Starts a sweep, which acquires each hash slot from `first` to `last`. Afterwards this
+ * server and a majority of the members have every write that was agreed before the sweep.
+ * A membership change cancels the sweep. Returns the sweep's number for shard_swept(). */
 uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last);
+/* Returns whether the sweep with this number, or a later one, has completed. */
 bool shard_swept(const struct shard *s, uint64_t sweep);
-bool shard_sweeps(const struct shard *s); /* one goes on */
+bool shard_sweeps(const struct shard *s); /* Returns whether a sweep is running. */
 
-/* ---- the rest of the world ---- */
-/* Now and then: proposes the deletion of some keys that are due, and forgets some request
- * ids that are old enough; true if it did, or got nearer to it.  At the leader. */
+/* ---- maintenance, events and output ---- */
+/* Proposes the removal of some expired keys and old request ids. Call this periodically
+ * on the leader. Returns true if the call made progress or more work is due. */
 bool shard_expire(struct shard *s, struct wall now, struct instant at);
-/* Its last such entry was full: the next one is to follow as soon as that is committed. */
+/* Returns whether the last entry of shard_expire() was full. The caller should then call
+ * shard_expire() again as soon as that entry is committed. */
 bool shard_is_tidying(const struct shard *s);
-/* Ids of requests, and names that are closed: shard_expire() looks at them without a deadline. */
+/* Returns the number of system items other than locks and Paxos records, mainly request
+ * ids and closed prefixes. While any exist, shard_expire() must be called even if no key
+ * has a TTL. */
 uint64_t shard_remembered(const struct shard *s);
-bool shard_busy(const struct shard *s); /* a job is under way */
-/* Whether something of this shard waits for the log. */
+bool shard_busy(const struct shard *s); /* Returns whether a storage job is running. */
+/* Returns whether this shard is waiting for a WAL write or sync. */
 bool shard_syncing(const struct shard *s);
 
+/* Processes a Raft message from another replica. */
 void shard_receive(struct shard *s, const struct raft_msg *m, struct instant now);
-/* These tell of servers and connections; true: it concerns this shard, which is to be stepped.
- * See raft.h: a silent group rests on them.  unsent: messages to it were dropped on our side. */
+/* The next five functions report a change in the connection to a peer. Idle groups send
+ * no heartbeats and rely on these events (raft.h). Each function returns true if the
+ * event concerns this shard; the caller must then call shard_end_iteration().
+ * shard_unsent() reports that this server dropped messages to the peer. */
 bool shard_unsent(struct shard *s, struct server_id peer, struct instant now);
 bool shard_peer_lost(struct shard *s, struct server_id peer, struct instant now);
 bool shard_peer_up(struct shard *s, struct server_id peer, struct instant now);
 bool shard_peer_silent(struct shard *s, struct server_id peer, struct instant now);
 bool shard_wake(struct shard *s, struct server_id leader, struct instant now);
-/* The log is synced up to `durable`, and written up to `written`; `alive`: the disk has done
- * something since, though perhaps nothing of this shard. */
+/* Reports that the WAL is synced up to `durable` and written up to `written`. `alive`
+ * means that the disk has made progress since the last call, possibly only for other
+ * shards. */
 void shard_durable(struct shard *s, struct lsn durable, struct lsn written, bool alive,
                    struct instant now);
+/* Advances the shard's time and fires its Raft timers. */
 void shard_tick(struct shard *s, struct instant now, struct wall wall);
+/* Reports the end of the storage job from shard_out.job. `error` is 0 on success. */
 void shard_job_done(struct shard *s, struct kv_job *job, int error, struct instant now);
+/* Returns whether `job` is this shard's running storage job. */
 bool shard_owns_job(const struct shard *s, const struct kv_job *job);
+/* Delivers the log entries that shard_out.load asked for. */
 void shard_loaded(struct shard *s, const struct wal_read_done *done, struct instant now);
-/* A transfer, and a change that removes this leader, first log the locks' remaining times (lock_carry.c).
- * shard_status() reports `transferring` meanwhile.  The change must then be requested again. */
+/* Requests a membership change. If the change removes this leader, the leader first logs
+ * the locks' remaining times (txn/lock_carry.c), and shard_status() reports
+ * `transferring` meanwhile. The caller must then request the change again. */
 void shard_change_config(struct shard *s, const struct raft_config *next,
                          struct instant now);
-void shard_transfer(struct shard *s, struct server_id to,
-                    struct instant now); /* 0: fullest */
-/* The server is about to end: the next turn writes what a start wants to know (raft.h). */
+/* Transfers leadership to `to` after logging the locks' remaining times. If `to` is 0,
+ * the most up-to-date voter is chosen. */
+void shard_transfer(struct shard *s, struct server_id to, struct instant now);
+/* Makes the next iteration log the commit index, which the next startup uses. Call this
+ * before shutdown. */
 void shard_note_commit(struct shard *s);
-/* False: this is no record of an entry. */
+/* Converts a WAL record to a Raft entry. Returns false if the record is not an entry. */
 bool shard_entry(const struct wal_record *record, struct raft_entry *out);
-/* An epoch that the meta shard has begun (raft.h, Epochs): older leaders are refused. */
+/* Reports a new epoch that the meta shard has started (see Epochs in raft.h). Leaders of
+ * older epochs are refused from now on. */
 void shard_fence(struct shard *s, uint32_t epoch, struct instant now);
-/* ... and this replica is named to lead it first, with `config`. */
+/* Makes this replica the first leader of a new epoch, with the membership `config`. */
 void shard_decree(struct shard *s, uint32_t epoch, const struct raft_config *config,
                   struct instant now);
-void shard_want_checkpoint(struct shard *s); /* soon: the log is to be cut */
-/* A digest as of everything applied now: takes a checkpoint, then reads.  Poll with _result. */
+/* Requests a checkpoint, so that the log can be truncated. */
+void shard_want_checkpoint(struct shard *s);
+/* Requests a digest of all data applied so far. The shard writes a checkpoint and then
+ * hashes it. Poll shard_digest() for the result. */
 void shard_want_digest(struct shard *s);
+/* Gets the requested digest. Returns false if the digest is not ready. */
 bool shard_digest(const struct shard *s, struct digest *out);
-/* For a backup, as of the last checkpoint.  NULL: there is none, or too many readers are open. */
+/* Opens the last checkpoint for a backup. Returns NULL if there is no checkpoint or too
+ * many readers are open. */
 struct store_export *shard_export(struct shard *s);
 
+/* The output of one event loop iteration, on which the caller must act. */
 struct shard_out {
-    const struct raft_msg *msgs; /* may leave now: what they wait for is durable */
+    /* Raft messages to send now. The log records that they depend on are durable. */
+    const struct raft_msg *msgs;
     uint32_t n_msgs;
-    const struct causal_msg *letters; /* to other sites of a multi-master shard */
+    const struct causal_msg *letters; /* Messages to send to other sites or acceptors. */
     uint32_t n_letters;
-    struct server_id early; /* a site whose clock is too far ahead to be heard; 0: none */
-    struct server_id malformed; /* ... of which something came that makes no sense */
-    struct kv_job *job;         /* to be run; NULL: none */
-    bool gives_way;   /* by it what lies behind commit: to be kept aside before */
-    bool load_wanted; /* entries to read back: answer with shard_loaded() */
+    /* A site whose writes are not accepted because its clock is too far ahead; 0 if
+     * none. */
+    struct server_id early;
+    struct server_id malformed; /* A site that sent malformed data; 0 if none. */
+    struct kv_job *job;         /* Storage job to run; NULL if none. */
+    /* The job installs a snapshot that discards uncommitted entries. The caller must save
+     * those entries first. */
+    bool gives_way;
+    /* The caller must read the entries in `load` from the WAL and pass them to
+     * shard_loaded(). */
+    bool load_wanted;
     struct raft_load load;
     bool role_changed;
-    bool apart; /* it can't follow this epoch's leader, and must be made anew */
-    struct log_index apart_from, apart_upto; /* see raft_out */
-    bool quiet; /* nothing to do until something comes: its server vouches for it */
-    const struct raft_entry *discarded; /* see raft_out; good until the next turn ends */
+    /* The replica has diverged from the leader of this epoch and must be recreated. */
+    bool apart;
+    struct log_index apart_from, apart_upto; /* See struct raft_out. */
+    bool quiet; /* The shard is idle. Its server sends idle heartbeats on its behalf. */
+    /* Discarded entries (see struct raft_out), valid until the end of the next
+     * iteration. */
+    const struct raft_entry *discarded;
     uint32_t n_discarded;
-    struct server_id accused;  /* a replica that lost what it had acknowledged; 0: none */
-    bool progressed;           /* gates may have opened or been lost */
-    struct log_index released; /* the log may drop entries up to here; 0: no news */
+    /* A replica that was found to have lost entries that it had acknowledged; 0 if
+     * none. */
+    struct server_id accused;
+    bool progressed; /* Reply conditions may have been met or lost. */
+    /* The WAL may drop this shard's entries up to this index; 0 if unchanged. */
+    struct log_index released;
     struct instant wake;
 };
-/* Appends what must be durable to `wal`, applies what is committed, and tells the rest.  `wall` 0: the
- * time is not known yet.  A site does not serve before that: it notes the time of each write. */
+/* Ends an event loop iteration: appends new records to `wal`, applies committed entries
+ * and fills in `out`. `wall` is 0 while the wall-clock time is unknown. Sites and
+ * acceptors do not serve until it is known; a site needs the time to timestamp its
+ * writes. */
 void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                          struct wall wall, struct shard_out *out);
 
-/* ---- looking in ---- */
+/* ---- inspection ---- */
+/* Returns the id of the shard's Raft group. */
 struct group_id shard_group(const struct shard *s);
+/* Returns the Raft status. `transferring` is also set while locks are being logged for a
+ * transfer. */
 struct raft_info shard_status(const struct shard *s);
+/* Returns the shard's Raft core. */
 const struct raft *shard_raft(const struct shard *s);
+/* Returns the shard's store. */
 struct store *shard_store(struct shard *s);
-struct server_id shard_leader(const struct shard *s); /* 0: unknown */
-bool shard_leads(const struct shard *s);              /* leads and is ready */
+/* Returns the leader's id, or 0 if the leader is unknown. */
+struct server_id shard_leader(const struct shard *s);
+/* Returns whether this replica is the leader and is ready to serve. */
+bool shard_leads(const struct shard *s);
+/* Returns the current Raft term. */
 struct term shard_term(const struct shard *s);
-const char *shard_problem(const struct shard *s); /* for status: NULL or one sentence */
+/* Returns a short description of the replica's problem for status output, or NULL if
+ * there is none. */
+const char *shard_problem(const struct shard *s);
+/* Checks the invariants in shard_state.h and aborts if one is violated. */
 void shard_verify(const struct shard *s);

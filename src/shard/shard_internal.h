@@ -1,128 +1,177 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Functions that the files of this folder share, by the file that has them. */
+/* Functions that the files of src/shard share, grouped by the file that defines them. */
 #pragma once
 
 #include "shard/shard_state.h"
 #include "shard/txn/txn.h"
 
 /* close.c */
-void close_rebuild(struct shard *s);                      /* the state was replaced */
-void close_note(struct shard *s, const struct effect *e); /* staged or applied */
-bool close_is_sound(const struct shard *s);               /* S5 */
+/* Rebuilds the set of closed prefixes after the store's contents were replaced. */
+void close_rebuild(struct shard *s);
+/* Updates the set of closed prefixes for a staged or applied effect. */
+void close_note(struct shard *s, const struct effect *e);
+/* Returns whether invariant S5 (shard_state.h) holds. */
+bool close_is_sound(const struct shard *s);
+/* Returns whether the request uses a key whose prefix is closed. */
 bool close_refuses(struct shard *s, const struct shard_request *q);
+/* Returns whether a read or write of this key is refused because its prefix is closed. */
 bool close_refuses_key(struct shard *s, struct bytes key, bool writes);
 
-/* txn.c */
+/* txn/txn.c */
+/* Frees the in-memory transaction state. */
 void txn_free(struct shard *s);
-void txn_rebuild(struct shard *s); /* the state was replaced */
-void txn_note(
-    struct shard *s, struct log_index index, const struct effect *e,
-    bool inherited); /* staged, or applied: then another leader had it prepared */
-void txn_term_ends(struct shard *s); /* of this leader */
-/* Those that wait for claims and may go, or all, are to be tried. */
+/* Rebuilds the transaction state after the store's contents were replaced. */
+void txn_rebuild(struct shard *s);
+/* Updates the transaction state for a staged or applied effect. `inherited` means that an
+ * earlier leader logged the effect. */
+void txn_note(struct shard *s, struct log_index index, const struct effect *e,
+              bool inherited);
+/* Drops the transaction state that is valid for only one leader term. */
+void txn_term_ends(struct shard *s);
+/* Wakes the waiting requests whose keys are now unlocked, or all waiting requests if
+ * `all` is true. */
 void txn_wake(struct shard *s, bool all);
-/* A key of it is claimed in a way that this request can't share. */
+/* Returns whether the request must wait for a transaction lock or for earlier waiters. If
+ * so, a leader queues the request's ticket. */
 bool txn_is_behind(struct shard *s, const struct shard_request *q);
+/* Like txn_is_behind(), with a fast path for shards without transactions. */
 static inline bool txn_makes_wait(struct shard *s, const struct shard_request *q)
 {
     return (q->claims || s->claims != NULL) && txn_is_behind(s, q);
 }
-/* The same of a key that its script comes upon, and that it does not name. */
+/* Returns whether a script must wait for a transaction lock on a key that the script did
+ * not declare. If so, queues the request. */
 bool txn_meets(struct shard *s, struct bytes key, bool writes);
 /* Like txn_meets(), for a script that lists keys: it waits while any key is claimed for writing. */
 bool txn_meets_any_write(struct shard *s);
-/* This entry of the log has the effects of a transaction that is committed, whether it is itself or not:
- * without it the next leader has PREPARED, and comes to the same. */
+/* Returns whether the entry at `index` holds the effects of a committed cross-shard
+ * transaction. Readers need not wait for this entry: if it is lost, the next leader finds
+ * the PREPARED record and commits the same effects. */
 bool txn_has_decided(const struct shard *s, struct log_index index);
+/* Returns whether any prepared transaction has locked the key. */
 bool txn_has_claimed(const struct shard *s, struct bytes key);
 
 /* notifications.c */
-static inline void notifications_begin(struct shard *s) /* of an evaluation, or anew */
+/* Starts or restarts collecting keyspace events for an evaluation. */
+static inline void notifications_begin(struct shard *s)
 {
     struct notifications *n = s->config.notifications;
 
     s->events = n != NULL && n->events.flags != 0 ? &n->events : NULL;
     if (UNLIKELY(s->events != NULL)) s->events->out.len = 0;
 }
-/* The events so far wait: for the entry at hand, or only for those before them. */
+/* Queues the collected events. If `wrote` is true they wait for the commit of the current
+ * entry; otherwise only for earlier events. */
 void notifications_hold(struct shard *s, bool wrote);
-void notifications_site_expired(struct shard *s,
-                                struct bytes key); /* and is forgotten now */
+/* Creates the `expired` event for a key that a MODE multi site is removing now. */
+void notifications_site_expired(struct shard *s, struct bytes key);
+/* Returns whether changed keys must be recorded for client-side caching. */
 static inline bool notifications_is_tracked(const struct shard *s)
 {
     return UNLIKELY(s->config.notifications != NULL && s->config.notifications->tracked);
 }
-/* While it is: an effect goes to the store; a key with a deadline was found. */
+/* Records the key of an effect as changed. Call this only if
+ * notifications_is_tracked(). */
 void notifications_note(struct shard *s, const struct effect *e);
+/* Records that a key with a TTL was read, so that its expiry invalidates client caches.
+ * Call this only if notifications_is_tracked(). */
 void notifications_read(struct shard *s, struct bytes key, int64_t deadline_ms);
 
-/* backup_hold.c */
+/* txn/backup_hold.c */
+/* Ends the backup hold, if there is one. */
 void hold_end(struct shard *s);
-bool hold_is_due(const struct shard *s); /* the table is to be frozen for it */
-void hold_copy(struct shard *s);         /* a checkpoint has been made */
+/* Returns whether the memtable must be frozen now for a backup. */
+bool hold_is_due(const struct shard *s);
+/* Opens the backup's export after a checkpoint, if the backup waits for that
+ * checkpoint. */
+void hold_copy(struct shard *s);
 
 /* checkpoint.c */
-void checkpoint_on_idle(struct shard *s); /* it is silent */
+/* Requests a checkpoint of an idle shard if that would free enough memory. */
+void checkpoint_on_idle(struct shard *s);
+/* Starts the next checkpoint, digest or cleanup job if one is due. */
 void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
                              struct shard_out *out);
+/* Handles the end of a checkpoint job. */
 void checkpoint_done(struct shard *s, int error);
-struct log_index log_floor(const struct shard *s); /* what lies before it may go */
+/* Returns the index up to which the log may be truncated. */
+struct log_index log_floor(const struct shard *s);
 
-/* transfer.c: snapshots to and from other replicas */
+/* transfer.c */
+/* Starts to send a snapshot to a follower, after writing a checkpoint if none exists. */
 void transfer_wanted(struct shard *s, struct server_id to);
-void transfer_ready(struct shard *s); /* a checkpoint has been made */
+/* Starts the transfers that were waiting for a checkpoint. */
+void transfer_ready(struct shard *s);
+/* Handles a follower's reply to a snapshot piece. */
 void transfer_reply(struct shard *s, const struct raft_msg *m);
+/* Rewinds the transfer to `peer` to the last acknowledged byte, or ends the transfer if
+ * this replica no longer leads. */
 void transfer_peer_lost(struct shard *s, struct server_id peer);
-void transfer_on_iteration(struct shard *s); /* pieces that may leave, as messages */
+/* Queues the snapshot pieces that may be sent now. */
+void transfer_on_iteration(struct shard *s);
+/* Handles a snapshot piece from the leader. */
 void transfer_receive(struct shard *s, const struct raft_msg *m);
+/* Passes received snapshot data to the store and starts the next install job. */
 void transfer_install_on_iteration(struct shard *s, struct shard_out *out);
+/* Handles the end of an install job, and switches to the snapshot if it is complete. */
 void transfer_install_done(struct shard *s, int error);
-/* The log brought more than what applies before the snapshot that was arriving: without it. */
+/* Aborts the incoming snapshot if this replica can now catch up from its log instead. */
 void transfer_overtaken(struct shard *s, struct log_index commit);
+/* Closes all outgoing snapshots. */
 void transfer_end_all(struct shard *s);
+/* Returns when transfer_on_iteration() must run again, or 0 if no transfer is active. */
 struct instant transfer_wake(const struct shard *s);
 
-/* listing.c: may_list() of the shard's view. */
+/* Implements view.may_list (listing.c). Returns the error for a script that may not list
+ * the keys matching `glob`. Sets the range of places to scan. */
 enum error_code listing_check(void *ctx, const struct bytes *glob,
                               struct key_place *begin, struct key_place *end);
 
 /* command_view.c */
-void evaluation_open(struct shard *s); /* as a part of a new replica */
+void evaluation_open(struct shard *s); /* Sets up the view of a new replica. */
+/* Updates the view's options that depend on the cluster's feature level. */
 void evaluation_refresh_view(struct shard *s);
+/* Adds an effect to the current entry in the way that the shard's mode requires. */
 void shard_emit(struct shard *s, const struct effect *e);
-/* The entry that changed the key last, as watches are told by; 0: there is none. */
+/* Returns the index of the key's last change, as WATCH uses it, or 0 if the key is
+ * absent. */
 struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now);
-/* The answer tells of this item, or that there is none: it waits until that is durable. */
+/* Records that the reply shows this item, or its absence. The reply then waits until that
+ * state is committed. */
 void evaluation_saw(struct shard *s, bool found, const struct item *item);
-/* `e` goes into the entry, and `staged` is what it does here. */
+/* Appends `e` to the current entry and stages `staged`, its result on this replica. */
 void shard_put(struct shard *s, const struct effect *e, const struct effect *staged);
-void shard_log(struct shard *s,
-               const struct effect *e); /* the caller stages its outcome */
+/* Appends an effect to the current entry. The caller stages the result. */
+void shard_log(struct shard *s, const struct effect *e);
 
 /* evaluate.c */
 /* Returns whether the request has a script that must wait for the next event loop iteration. */
 bool evaluation_must_yield(const struct shard *s, const struct shard_request *q);
-/* False: nothing was done, and the answer says why. */
+/* Runs the request's commands without checking watches or fences. Returns false if a
+ * script was stopped; all changes are then undone. */
 bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
                              struct reply *reply, bool may_write_now);
-/* An entry is made between these two, and one more effect of it is emitted. */
+/* Begins a new log entry. Add effects with shard_emit(), then call evaluation_end(). */
 void evaluation_begin(struct shard *s, struct wall now);
-/* Proposes what was emitted, and says what the answer must wait for. */
+/* Proposes the current entry if it has effects, and sets the reply condition. */
 void evaluation_end(struct shard *s, enum policy_read read,
                     struct shard_reply_condition *condition);
-/* Refusals that are known before anything is done for the request. */
+/* Returns the refusal that applies before evaluation starts, or SHARD_TAKEN. */
 MUST_USE enum shard_refusal evaluation_may_run(struct shard *s,
                                                const struct shard_request *q);
-/* Evaluates it, and takes all that it did back but for the replies; `effects` are what an entry of it
- * would hold. */
+/* Evaluates this shard's part of a cross-shard transaction and returns the vote. The
+ * replies are kept. The effects are appended to `effects` and removed from the
+ * overlay. */
 enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
                              struct reply *reply, struct buf *effects);
-/* Notes how far the log was applied before this turn: shard_unchanged(). */
+/* Samples the applied index for shard_unchanged(). `applied` is the index from before
+ * this event loop iteration. */
 void evaluation_mark(struct shard *s, struct log_index applied);
-/* Whether the key has a deadline, and that is over. */
+/* Returns whether the key, or one of its hash fields, has expired and is still stored. */
 bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now);
-enum { SHARED_BYTES = 16 << 10 }; /* an entry that has so much gets no further requests */
-/* Where a turn takes only so many entries: as how many this one counts, which requests may have shared. */
+enum { SHARED_BYTES = 16 << 10 }; /* No more requests join a shared entry of this size. */
+/* Returns how much an entry counts towards a per-iteration work limit. A larger entry
+ * counts more, because several requests may share it. */
 static inline uint32_t entry_weight(struct bytes payload)
 {
     enum { REQUEST_BYTES = 256 };
@@ -130,111 +179,170 @@ static inline uint32_t entry_weight(struct bytes payload)
     return 1 + (uint32_t)(payload.len < SHARED_BYTES ? payload.len : SHARED_BYTES) /
                    REQUEST_BYTES;
 }
-/* Proposes an entry that was left open; so does the next evaluation_begin(). */
+/* Proposes the shared entry if one is open. evaluation_begin() also does this. */
 void evaluation_close(struct shard *s);
 
-/* Evaluates the commands, if watches and fences hold.  False: they don't, or a script was stopped. */
+/* Runs the commands if all watches and fences hold. Returns false if they do not hold or
+ * a script was stopped. */
 bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply *reply,
                     bool may_write_now);
 
-/* The same for a request with an id that is new: what it does is remembered. */
+/* Like evaluation_run(), but also records the request's new id together with its
+ * reply. */
 bool evaluation_dedup(struct shard *s, const struct shard_request *q,
                       struct reply *reply);
 
-/* acceptor.c, acceptor_log.c: only where s->acceptor is there */
-void acceptor_free(struct shard *s); /* or is not */
+/* paxos/: these functions require s->acceptor, except those that create or free it. */
+void acceptor_free(struct shard *s); /* Frees the acceptor, if there is one. */
+/* Turns the replica into an acceptor. */
 void acceptor_new(struct shard *s);
-/* By what a checkpoint keeps beside the state.  False: that is of another kind of shard. */
+/* Restores an acceptor from the data of acceptor_save(). Returns false if the checkpoint
+ * belongs to another kind of shard. */
 bool acceptor_open(struct shard *s, struct cursor saved);
+/* Appends the byte that marks a checkpoint as an acceptor's. */
 void acceptor_save(const struct shard *s, struct buf *out);
+/* Reports that the connection to a peer was lost, established, or both. */
 void acceptor_peer(struct shard *s, struct server_id peer, bool lost, bool up);
+/* Resets the acceptor's per-entry state for a new entry. */
 void acceptor_begin(struct shard *s);
-bool acceptor_has(const struct shard *s, struct bytes key); /* in the bucket at hand */
+/* Returns whether the key is in the hash slot of the current request. */
+bool acceptor_has(const struct shard *s, struct bytes key);
+/* Adds an effect to the current entry and stages it with the entry's ballot. */
 void acceptor_emit(struct shard *s, const struct effect *e);
+/* Records a key that a read has looked up, so that other acceptors can confirm the
+ * result. */
 void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct item *item);
 /* Records that the request has walked from `from` to `to`, or to the end if `to` is NULL. */
 void acceptor_walked(struct shard *s, struct key_place from, const struct key_place *to);
-/* Returns the position of a write from its gate's `saw`, which is its bucket plus 1. */
+/* Returns the position of a write. `saw` comes from the reply condition and is the hash
+ * slot plus 1. */
 struct shard_position acceptor_position(const struct shard *s, struct log_index saw);
+/* Reports a newly logged entry to the Paxos core, which replicates the entry if this
+ * server wrote it. */
 void acceptor_logged(struct shard *s, struct log_index at, struct bytes payload,
                      struct block *block);
+/* Applies an entry during log replay. */
 void acceptor_replay(struct shard *s, const struct raft_entry *entry);
+/* Implements shard_run() for MODE paxos. */
 enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
                                 struct reply *reply,
                                 struct shard_reply_condition *condition);
+/* Implements shard_watch() for MODE paxos. */
 enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q,
                                   struct log_index *changes,
                                   struct shard_reply_condition *condition);
+/* Implements shard_reply_condition() for MODE paxos. */
 enum shard_condition_state acceptor_condition(
     const struct shard *s, const struct shard_reply_condition *condition);
+/* Implements shard_expire() for MODE paxos. */
 bool acceptor_expire(struct shard *s, struct wall now);
+/* Implements shard_hear() for MODE paxos. */
 bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
                       struct block *block, bool has_room);
+/* Advances the Paxos core and adds its messages and wake-up time to `out`. */
 void acceptor_on_iteration(struct shard *s, struct shard_out *out);
 
-/* site.c, site_write.c: only where s->site is there */
+/* multi/: these functions require s->site, except those that create or free it. */
+/* Restores a site from the data of site_save(). Returns false if the format is
+ * unknown. */
 MUST_USE bool site_open(struct shard *s, struct cursor saved, struct log_index base);
-void site_free(struct shard *s); /* or is not */
+void site_free(struct shard *s); /* Frees the site, if there is one. */
+/* Appends the site's replication state for a checkpoint. */
 void site_save(struct shard *s, struct buf *out);
-void site_begin(struct shard *s, struct wall now); /* of an entry */
-/* This entry is no write, and nobody else's matter. */
+/* Resets the site's per-entry state for a new entry. */
+void site_begin(struct shard *s, struct wall now);
+/* Marks the current entry as local, so that it is not sent to other sites. */
 void site_stays_here(struct shard *s);
+/* Converts a command's effect into CRDT writes and adds them to the current entry. */
 void site_emit(struct shard *s, const struct effect *e);
-void site_count(struct shard *s, struct bytes payload); /* an entry is whole now */
+/* Writes the final number of changes into the stamp of a complete entry. */
+void site_count(struct shard *s, struct bytes payload);
+/* Reports a newly logged entry to the replication core and moves its effects to the
+ * memtable. */
 void site_logged(struct shard *s, struct log_index at);
+/* Adds the entry's writer to the table of writers (W2 in multi/site.h). */
 void site_note_writer(struct shard *s, const struct raft_entry *entry);
+/* Applies an entry during log replay. */
 void site_replay(struct shard *s, const struct raft_entry *entry);
-void site_log_ends(struct shard *s); /* all of it is in the state, and it is to go */
+/* Reports that the whole log has been applied and will be discarded. */
+void site_log_ends(struct shard *s);
+/* Stores log entries that were read back from the WAL. */
 void site_loaded(struct shard *s, const struct wal_read_done *done);
+/* Implements shard_expire() for MODE multi, including tombstone removal. */
 bool site_expire(struct shard *s, struct wall now);
+/* Returns the index up to which the log may be truncated: `base`, or less during a state
+ * transfer. */
 struct log_index site_log_floor(const struct shard *s, struct log_index base);
+/* Tags a change index for WATCH with this server's incarnation. */
 struct log_index site_change(const struct shard *s, struct log_index change);
+/* Returns the position of this site's last durable write. */
 struct shard_position site_position(const struct shard *s);
+/* Implements shard_position() for MODE multi. */
 enum shard_position_state site_position_state(const struct shard *s,
                                               const struct shard_position *p);
-struct kv_job *site_digest(struct shard *s); /* NULL: not now */
+/* Returns a job that computes the digest, or NULL if that is not possible now. */
+struct kv_job *site_digest(struct shard *s);
+/* Frees the state of the digest job. */
 void site_digest_done(struct shard *s);
+/* Implements shard_copies() for MODE multi. */
 uint32_t site_copies(const struct shard *s, const struct shard_position *p);
+/* Reports that the connection to a peer was lost, established, or both. */
 void site_peer(struct shard *s, struct server_id peer, bool lost, bool up);
+/* Advances replication and state transfer, and adds their messages and wake-up time to
+ * `out`. */
 void site_on_iteration(struct shard *s, struct shard_out *out);
 
-/* site_cell.c: a key as a command sees it */
+/* Looks up a key and returns the value that commands see. Returns false if the key is
+ * absent or only a tombstone. */
 bool site_find(struct shard *s, struct bytes key, struct item *item);
+/* Converts a stored item to the value that commands see. */
 void site_show(struct shard *s, struct bytes key, struct item *item);
 
-/* dedup.c: requests with an id */
-/* If it was carried out before, its answer is written again, or an error that says why not. */
+/* txn/dedup.c */
+/* Returns whether the request's id is remembered. If so, writes the original reply, or an
+ * error if that reply is unavailable or the id belongs to other commands. */
 bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
+                        /* Returns whether the shard can remember another request id. */
                         struct reply *reply);
 bool dedup_has_space(const struct shard *s);
+/* Adds the request's id and reply to the current entry, unless the reply is an error. */
 void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
                   struct bytes answer);
+/* Samples the applied index, from which the age of request ids is derived. */
 void dedup_age(struct shard *s, struct instant now);
+/* Continues the scan over request ids and adds deletes of old ids to the current
+ * entry. */
 void dedup_sweep(struct shard *s);
 
-/* lock.c */
-void lock_begin(struct shard *s); /* as a part of a new replica */
-void lock_end(struct shard *s);   /* leadership is over */
+/* txn/lock.c */
+void lock_begin(struct shard *s); /* Initializes the lock state of a new replica. */
+void lock_end(struct shard *s);   /* Drops all leases when leadership ends. */
+/* Frees the in-memory lock state. */
 void lock_free(struct shard *s);
-/* At a leader, before the turn's entries leave: locks whose lease has ended are removed. */
+/* Removes locks whose lease has ended. The leader calls this before it sends the
+ * iteration's entries. */
 void lock_on_iteration(struct shard *s);
+/* Returns when lock_on_iteration() must run again, or 0. On a new leader, first loads the
+ * leases from the store. */
 struct instant lock_wake(struct shard *s);
-bool lock_is_sound(const struct shard *s);             /* S6 */
-void shard_note_freed(struct shard *s, uint64_t what); /* by shard_freed() */
-/* Whether others have what the request wants, and it is to wait: SHARD_PARKED. */
+/* Returns whether invariant S6 (shard_state.h) holds. */
+bool lock_is_sound(const struct shard *s);
+/* Queues a lock hash or ticket for shard_freed() to return. */
+void shard_note_freed(struct shard *s, uint64_t what);
+/* Returns whether the request is a LOCK ACQUIRE that has to wait (SHARD_PARKED). */
 bool lock_parks(struct shard *s, const struct shard_request *q);
-/* The request was taken back: what it released is held again. */
+/* Restores the leases of the locks that an undone request had released. */
 void lock_undone(struct shard *s, const struct shard_request *q);
-/* Why the request may not be carried out, by the FENCEs in it; ERROR_NONE: it may. */
+/* Checks the request's FENCE commands. Returns ERROR_NONE if all of them hold. */
 enum error_code lock_fences(struct shard *s, const struct shard_request *q);
-void lock_run(void *ctx,
-              const struct command_call *call); /* view.lock, of a struct shard */
+/* Executes a LOCK or FENCE command. This implements view.lock; `ctx` is the shard. */
+void lock_run(void *ctx, const struct command_call *call);
 /* Emits the remaining time of at most `most` locks from the position (`place`, `skip`) on, and advances
  * the position.  Returns false after the last lock. */
 bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip,
                          uint32_t most);
 
-/* lock_carry.c */
+/* txn/lock_carry.c */
 /* Returns true if a transfer to `to` must wait for the locks' remaining times to be logged.  The transfer
  * then starts by itself. */
 bool lock_carry_delays_transfer(struct shard *s, struct server_id to);
@@ -247,11 +355,14 @@ void lock_carry_on_iteration(struct shard *s);
 struct instant lock_carry_wake(const struct shard *s);
 
 /* received.c */
-void received_forget(struct shard *s); /* what is committed is shown, and no more */
-void received_follow(struct shard *s); /* the same, if another leader was heard */
-/* Whether it is staged, at a follower: its next entry, which is applied now. */
+/* Unstages the uncommitted entries that this follower shows. */
+void received_forget(struct shard *s);
+/* Calls received_forget() if there is a new leader. */
+void received_follow(struct shard *s);
+/* Returns whether this follower has already staged the entry that is about to be applied,
+ * and stops counting the entry's bytes. */
 bool received_is_staged(struct shard *s, const struct raft_entry *entry);
 
 /* shard.c */
-void shard_queue_message(struct shard *s,
-                         const struct raft_msg *m); /* one more message of this turn */
+/* Queues a Raft message. The message is sent once its mark is durable. */
+void shard_queue_message(struct shard *s, const struct raft_msg *m);

@@ -1,23 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state of a shard's replica, and what is always true of it between steps.
+/* The state of one shard replica. A "mark" is a number that the Raft core assigns to each
+ * batch of log writes; a message can wait for a mark to become durable. These invariants
+ * hold between calls:
  *
- * S1  applied <= raft commit, and applied never goes back but by a snapshot (then it grows)
- * S2  something is staged only while this replica leads in `lead_term`, or follows and shows entries
- *     up to `received.upto`, which is beyond `applied` then
- * S3  every mark in `pending` is larger than `durable_mark`, in rising order, as their lsn; one
- *     that is lazy counts once its lsn is written, never before one that is not
- * S4  every held message waits for a mark larger than durable_mark; of those that wait for the
- *     same one there is one for each peer, term and kind, refusals being a kind of their own
- * S5  every name that is closed, staged or committed, is in `maybe_closed`
- * S6  a leader that is ready has a lease of each lock in its newest state, and no other
- */
+ *  S1  `applied` never exceeds the Raft commit index and never decreases.
+ *  S2  Effects are staged only while this replica leads in `lead_term`, or while it is a
+ *      follower that shows entries up to `received.upto` > `applied`.
+ *  S3  The marks in `pending` are above `durable_mark`. Marks and LSNs are ascending. A
+ *      lazy mark counts once its LSN is written, but never before an earlier mark.
+ *  S4  Every held message waits for a mark above `durable_mark`. For each mark there is
+ *      at most one message per peer, term and kind. Rejections count as a separate kind.
+ *  S5  Every closed prefix, whether staged or committed, is in `maybe_closed`.
+ *  S6  A ready leader has a lease for exactly the locks in its newest state. */
 #pragma once
 
 #include "base/heap.h"
 #include "base/hmap.h"
 #include "shard/shard.h"
 
-struct shard_pending { /* a mark is durable once the log is durable up to lsn */
+/* A batch of log writes that becomes durable when the WAL is synced up to `lsn`. A lazy
+ * batch only has to be written. */
+struct shard_pending {
     uint64_t mark;
     struct lsn lsn;
     bool lazy;
@@ -25,92 +28,105 @@ struct shard_pending { /* a mark is durable once the log is durable up to lsn */
 
 enum { SHARD_PENDING_MAX = 64, SHARD_ROUNDS_MAX = 64 };
 
-/* A server may hold ten thousand shards, most of them idle.  So the rings and lists below
- * begin empty and double up to their bounds. */
+/* A server may hold ten thousand shards, most of them idle. The rings and lists below
+ * therefore start empty and double in size up to their limits. */
 
-struct shard_round { /* a follower's read round that the leader has answered */
+struct shard_round { /* A follower's read round to which the leader has replied. */
     uint64_t round;
-    struct log_index index; /* 0: refused */
+    struct log_index index; /* The leader's commit index; 0 if the leader refused. */
 };
 
-/* A snapshot on its way to one follower: a window of bytes not yet acknowledged. */
+/* The state of sending a snapshot to one follower. */
 struct shard_sender {
-    struct server_id to;         /* 0: free */
-    struct store_snapshot *snap; /* NULL: waits for a checkpoint */
-    uint64_t acked, sent;        /* offsets in the stream; window holds acked .. */
-    uint64_t ahead; /* the receiver has so much, of an earlier try: read, and not sent */
+    struct server_id to;         /* The follower; 0 if this sender is unused. */
+    struct store_snapshot *snap; /* NULL while waiting for a checkpoint. */
+    /* Offsets in the snapshot stream. `window` holds the bytes from `acked` on. */
+    uint64_t acked, sent;
+    /* Offset that the receiver has reached, possibly in an earlier attempt. Bytes before
+     * it are read but not sent. */
+    uint64_t ahead;
     struct buf window;
-    bool end_read; /* window reaches the end of the stream */
-    bool paced;    /* more is to leave, and the server's bound says not yet */
-    struct instant heard, moved, resend; /* moved: when `acked` last rose, or it began */
+    bool end_read; /* `window` reaches the end of the stream. */
+    bool paced;    /* The rate limit is delaying the next piece. */
+    /* Times of the last reply, of the last progress of `acked` (or the start), and of the
+     * next retransmission. */
+    struct instant heard, moved, resend;
 };
 
-/* A snapshot that arrives. */
+/* The state of receiving a snapshot. */
 struct shard_install {
     bool active;
     struct server_id from;
     struct store_base base;
-    struct buf extra;   /* base.extra points into it */
-    uint64_t received;  /* offset behind what is kept or taken */
-    struct buf backlog; /* arrived while a job was under way */
+    struct buf extra;   /* Backing buffer for base.extra. */
+    uint64_t received;  /* Stream offset of the next expected byte. */
+    struct buf backlog; /* Received bytes not yet passed to the store. */
     bool whole;
 };
 
-/* Entries behind `applied` that a follower shows: received.c. */
+/* The uncommitted entries that a follower shows to READ any clients (received.c). */
 struct shard_received {
-    struct term term;       /* of the leader that sent them */
-    struct log_index upto;  /* not behind `applied`: there are none */
-    struct log_index waits; /* not to be shown before it is applied; 0: none was found */
-    uint64_t bytes;         /* of their payloads */
+    struct term term; /* Term of the leader that sent the entries. */
+    /* Last staged entry. If not above `applied`, nothing is staged. */
+    struct log_index upto;
+    /* An entry that must not be shown before it is applied; 0 if none was found. */
+    struct log_index waits;
+    uint64_t bytes; /* Total payload size of the staged entries. */
 };
 
-/* How far the log was applied at which time, for the age of remembered requests:
- * dedup.c. */
+/* Samples of the applied index over time. txn/dedup.c uses them to find the age of a
+ * request id. */
 enum { SHARD_AGES_MAX = 18 };
 struct shard_age {
     struct instant when;
     struct log_index applied;
 };
 struct shard_ages {
-    struct shard_age at[SHARD_AGES_MAX]; /* a ring, the oldest at `first` */
+    struct shard_age at[SHARD_AGES_MAX]; /* A ring whose oldest sample is at `first`. */
     uint32_t first, n;
-    struct shard_age newest; /* when `applied` last changed; 0 once that is in the ring */
-    struct instant next;     /* when the next is due */
-    struct log_index old;    /* entries up to here were applied `dedup_keep_ns` ago, */
-    struct log_index older;  /* ... and these some time before */
+    /* The last change of `applied`. Its time is 0 once it is in the ring. */
+    struct shard_age newest;
+    struct instant next; /* Time of the next sample. */
+    /* Entries up to this index were applied at least `dedup_keep_ns` ago. */
+    struct log_index old;
+    struct log_index older; /* The previous value of `old`. */
 };
 
-/* A pass over all locks that logs their remaining times: lock_carry.c. */
+/* A pass over all locks that logs their remaining times (txn/lock_carry.c). */
 struct lock_carry {
     bool active;
-    bool transfers;         /* a leader transfer starts when the pass ends */
-    struct server_id to;    /* the target of that transfer; 0: any voter */
-    struct key_place place; /* with `skip`, the position of the next lock */
+    bool transfers;         /* A leader transfer starts when the pass ends. */
+    struct server_id to;    /* Target of the leader transfer; 0 for any voter. */
+    struct key_place place; /* With `skip`, the position of the next lock. */
     uint32_t skip;
     uint32_t batches;
-    struct log_index awaited; /* the next batch waits until this entry is applied */
-    struct instant give_up;   /* the pass ends then, unless it logs another batch */
-    struct instant ended;     /* the end of the last pass; 0: there was none */
+    struct log_index awaited; /* The next batch waits until this entry is applied. */
+    /* The pass is abandoned at this time unless it logs another batch. */
+    struct instant give_up;
+    struct instant ended; /* End of the last pass; 0 if there was none. */
 };
 
-/* Locks, as their leader knows them: lock.c. */
+/* The leader's in-memory state of locks (txn/lock.c). */
 struct shard_locks {
-    struct term term;     /* that this is of; 0: none */
-    struct hmap leases;   /* struct lease by the hash of the lock's name */
-    struct heap ends;     /* of leases */
-    bool has_last;        /* there is a last token */
-    struct instant begun; /* when this replica began to lead */
-    struct instant early; /* requests wait for this time to give tokens; 0: none does */
-    struct buf freed;     /* u64 each */
+    struct term term;     /* Term in which the leases were loaded; 0 if none. */
+    struct hmap leases;   /* Maps the hash of a lock's name to its struct lease. */
+    struct heap ends;     /* The leases, ordered by end time. */
+    bool has_last;        /* The store has a record of the last fencing token. */
+    struct instant begun; /* Time at which this replica became leader. */
+    /* Time from which fencing tokens may be issued, if a request waits for it; otherwise
+     * 0. */
+    struct instant early;
+    struct buf freed; /* Queue of u64 values for shard_freed(). */
     struct shard_parking parking;
     struct lock_carry carry;
 };
 
-/* One who copies this shard together with others; see backup_hold.h. */
+/* The state of a backup that spans several shards (txn/backup_hold.h). */
 struct shard_hold {
-    uint64_t by; /* 0: nobody */
+    uint64_t by; /* Id of the backup that holds the shard; 0 if none. */
     struct log_index
-        wanted; /* the copy has all up to here; 0: it is not to be frozen yet */
+        /* The backup must include the log up to this index; 0 before shard_fix(). */
+        wanted;
     bool frozen, copied;
     struct store_export *copy;
 };
@@ -121,102 +137,135 @@ enum shard_job_kind {
     SHARD_JOB_INSTALL,
     SHARD_JOB_DIGEST,
     SHARD_JOB_SWEEP,
-    SHARD_JOB_STATE, /* site_state.c */
+    SHARD_JOB_STATE, /* State transfer between sites (multi/site_state.c). */
 };
 
 struct shard {
     struct shard_config config;
     struct raft *raft;
     struct store *store;
-    struct site *site;         /* site.h; NULL: the shard has one writer */
-    struct acceptor *acceptor; /* acceptor.h; NULL: ordered by a leader */
+    struct site *site;         /* Non-NULL only in MODE multi (multi/site.h). */
+    struct acceptor *acceptor; /* Non-NULL only in MODE paxos (paxos/acceptor.h). */
     struct instant now;
     struct wall wall;
 
     struct log_index applied;
-    struct term applied_term; /* of the entry at `applied` */
+    struct term applied_term; /* Term of the entry at `applied`. */
     struct shard_received received;
-    bool state_found;      /* at start: the log knew term and vote */
-    bool founding;         /* its first checkpoint is not durable yet: it says nothing */
-    struct term lead_term; /* the term this replica leads in; 0: it does not */
-    bool ready;            /* leads, and evaluates */
-    bool unsynced;         /* DURABILITY memory: a power cut may take what is committed */
+    bool state_found; /* Recovery found a term and vote in the WAL. */
+    /* The first checkpoint of a new group is not yet durable, so the replica sends
+     * nothing. */
+    bool founding;
+    /* Term in which this replica leads; 0 if it is not the leader. */
+    struct term lead_term;
+    bool ready; /* This replica leads and can evaluate requests. */
+    /* DURABILITY memory is in effect, so a power failure may lose committed entries. */
+    bool unsynced;
     struct prng prng;
 
     /* Durability. */
-    struct shard_pending *pending; /* a ring */
+    struct shard_pending *pending; /* Ring of batches that are not yet durable. */
     uint32_t pending_at, n_pending, pending_cap;
     uint64_t durable_mark;
-    struct raft_msg *held; /* ring-less: moved down when the front is sent */
+    /* Outgoing messages, each waiting until its mark is durable. */
+    struct raft_msg *held;
     uint32_t n_held, held_cap;
     struct raft_msg *out_msgs;
     uint32_t out_cap;
-    struct buf scratch;   /* the body of a log record */
-    bool log_base_wanted; /* a WAL_BASE record is due (after a snapshot) */
-    bool log_base_clears; /* nothing of the log before it goes on behind it */
+    struct buf scratch; /* Reusable buffer for the body of a WAL record. */
+    /* A snapshot was installed, and its WAL_BASE record is still to be written. */
+    bool log_base_wanted;
+    bool log_base_clears; /* That WAL_BASE record discards all earlier entries. */
 
     /* Evaluation. */
-    struct view view; /* that commands read and write through */
-    bool open;        /* the entry may get effects of further requests: run_shared() */
-    struct buf entry; /* effects of the request being evaluated ... */
-    struct block *entry_block; /* ... instead, once there is a large value among them, */
-    struct bytes entry_lent;   /* which is the request's own: only this of it; or empty */
-    struct block *lent;        /* of the request being evaluated */
+    struct view view; /* The interface through which commands read and write. */
+    /* The current entry is not yet proposed, and more requests may add effects to it
+     * (run_shared()). */
+    bool open;
+    struct buf entry; /* Encoded effects of the current entry. */
+    /* Replaces `entry` once the entry contains a large value. */
+    struct block *entry_block;
+    /* If `entry_block` is borrowed from a request or message, the part of it that is the
+     * entry; otherwise empty. */
+    struct bytes entry_lent;
+    struct block *lent; /* Copy of shard_request.lent for the current request. */
     size_t lent_at;
-    const struct shard_request *request; /* the one that is being evaluated */
-    enum shard_refusal refused;          /* ... as was found on the way */
-    struct wall reads_at;        /* when what only reads is evaluated; 0: nothing is */
-    struct log_index next_index; /* that it will have */
-    struct log_index seen;       /* newest uncommitted index that evaluation saw */
-    struct log_index saw;        /* newest that it showed, by what is not there, too */
-    struct log_index acked;      /* answers that saw no more may leave */
-    struct hmap maybe_closed;    /* hashes of names that are or were closed: close.c */
-    /* Entries up to `applied` were at that time; the second is at least UNCHANGED_MS younger. */
+    const struct shard_request *request; /* The request being evaluated, or NULL. */
+    /* A refusal that was found in the middle of the evaluation. */
+    enum shard_refusal refused;
+    /* Evaluation time while a read-only command runs; otherwise 0. Used to count hits and
+     * misses. */
+    struct wall reads_at;
+    struct log_index next_index; /* Log index that the current entry will get. */
+    /* Newest possibly uncommitted entry that the evaluation has read. */
+    struct log_index seen;
+    /* Newest entry that the reply depends on, including deletes implied by absent
+     * keys. */
+    struct log_index saw;
+    /* Replies that depend only on entries up to this index may be sent. */
+    struct log_index acked;
+    /* Hashes of the prefixes that are or were closed (close.c). */
+    struct hmap maybe_closed;
+    /* Two samples of the applied index for shard_unchanged(). The second is at least
+     * UNCHANGED_MS newer than the first. */
     struct shard_moment {
         struct instant at;
         struct log_index applied;
     } moments[2];
-    struct log_index cleared; /* the last entry that took a key away */
-    struct claims *claims; /* of transactions over shards; NULL: there was none: txn.c */
+    struct log_index cleared; /* The last entry that may have deleted a key. */
+    /* Cross-shard transaction state (txn/txn.c); NULL until the first transaction. */
+    struct claims *claims;
 
-    shard_staged_fn *awaits; /* shard_await(); or NULL */
+    shard_staged_fn *awaits; /* Callback set by shard_await(), or NULL. */
     void *awaits_ctx;
 
-    /* Keyspace events: notifications.c. */
-    struct events *events;  /* of this evaluation; NULL: nobody wants any */
-    struct buf held_events; /* from held_at on they wait for their commits */
+    /* Keyspace events (notifications.c). */
+    /* Events of the current evaluation; NULL if events are disabled. */
+    struct events *events;
+    /* Events that wait for their commit, starting at offset `held_at`. */
+    struct buf held_events;
     size_t held_at;
 
-    /* Request ids that are remembered. */
+    /* Background removal of old request ids and deleted data. */
     struct shard_ages ages;
-    struct log_index tidying;  /* shard_is_tidying(): that entry; 0: none */
-    struct key_place dedup_at; /* of the walk over them; 0: at its beginning */
+    /* The last full cleanup entry, until it is applied; otherwise 0. See
+     * shard_is_tidying(). */
+    struct log_index tidying;
+    /* Where the scan over request ids continues; 0 at the start. */
+    struct key_place dedup_at;
 
     struct shard_locks locks;
     bool
-        proves; /* the answer rests on leases: a majority confirms the leader before it leaves */
+        /* The current reply depends on a lock's lease, so a majority must confirm
+         * leadership before the reply is sent. */
+        proves;
 
-    /* Confirmed by the core. */
+    /* Read rounds that the Raft core has confirmed. */
     uint64_t confirmed_round;
     struct shard_round *rounds;
     uint32_t n_rounds, rounds_cap;
 
     /* Checkpoints and snapshots. */
     struct shard_hold hold;
-    struct kv_job *job; /* under way */
+    struct kv_job *job; /* The running storage job, or NULL. */
     enum shard_job_kind job_kind;
     bool want_checkpoint, want_digest, digest_needs_checkpoint;
-    struct instant retry_at; /* after a failed job */
-    struct instant sweep_at; /* of the next look for what is to be swept */
-    struct lsn appended;     /* behind our last record in the log */
-    struct lsn frozen_at;    /* the same, when the table was frozen */
-    uint64_t logged;         /* bytes of the entries that were applied since */
+    /* Earliest time of the next job, for example after a failure. */
+    struct instant retry_at;
+    /* Time of the next check for obsolete data in the storage engine. */
+    struct instant sweep_at;
+    struct lsn appended;  /* WAL position after this shard's last record. */
+    struct lsn frozen_at; /* Value of `appended` when the memtable was frozen. */
+    uint64_t logged;      /* Bytes of entries applied since the memtable was frozen. */
     bool disk_full;
-    struct buf extra;             /* encoded membership for the base being written */
-    struct shard_sender *senders; /* RAFT_SNAPSHOTS_MAX of them, or none yet */
+    struct buf extra; /* Output of shard_save() for the checkpoint being written. */
+    /* Array of RAFT_SNAPSHOTS_MAX senders, allocated on first use. */
+    struct shard_sender *senders;
     uint32_t n_senders;
     struct shard_install install;
-    uint64_t entry_bytes_mean; /* for how many entries the log keeps */
+    /* Moving average of the entry size. Converts `log_keep_bytes` to a number of
+     * entries. */
+    uint64_t entry_bytes_mean;
 
     struct log_index released;
 };

@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* transfer - a checkpoint on its way to a follower that the log no longer reaches.
+/* Sends and receives snapshots. A snapshot is a checkpoint for a follower that needs
+ * entries which the leader's log no longer has. The stream consists of a blob with the
+ * membership, followed by the store's own snapshot stream.
  *
- * The sender keeps the bytes that are not yet acknowledged, so a piece is sent again from
- * memory; when the follower turns out to have begun anew (it restarted), the transfer begins
- * anew too, and is counted.  The receiver takes pieces in order only and answers with the
- * offset it wants next; what it has of the same snapshot from an earlier try is passed over.  One
- * that is silent is given up soon.  One that answers and does not get on is waited for longer, since
- * its disk may have much to do for other groups, but not for ever: for its sake the log from the
- * snapshot on is kept, and a reader of the engine is open.  The next try is of what there is then.
- * The first bytes of a stream are the membership as of the snapshot: a blob before the store's own
- * stream.
- */
+ * The sender keeps unacknowledged bytes in memory for retransmission. The receiver
+ * accepts pieces only in order and replies with the next offset that it needs. Data that
+ * the receiver has from an earlier attempt is skipped. If the receiver has restarted, the
+ * transfer restarts too.
+ *
+ * The sender gives up on an unreachable follower after GIVE_UP_MS. A follower that
+ * replies but makes no progress gets STUCK_MS, because its disk may be busy with other
+ * groups. The wait is limited because a transfer pins the log and an open reader of the
+ * storage engine. The next attempt uses the newest checkpoint. */
 #include "shard/shard_internal.h"
 
 enum { RESEND_MS = 1000, GIVE_UP_MS = 20000, STUCK_MS = 300000 };
@@ -24,7 +25,8 @@ static struct shard_sender *sender_of(struct shard *s, struct server_id to)
     return NULL;
 }
 
-/* As many as the core has under way at most. */
+/* Returns an unused sender, or NULL. There are as many senders as the Raft core has
+ * concurrent snapshots. */
 static struct shard_sender *sender_free(struct shard *s)
 {
     if (s->n_senders == 0) {
@@ -36,7 +38,7 @@ static struct shard_sender *sender_free(struct shard *s)
     return sender_of(s, (struct server_id){0});
 }
 
-/* From the beginning, of the newest checkpoint. */
+/* Restarts the transfer from the beginning of the newest checkpoint. */
 static void sender_rewind(struct shard *s, struct shard_sender *x)
 {
     if (x->snap != NULL) store_snapshot_close(x->snap);
@@ -81,7 +83,7 @@ void transfer_wanted(struct shard *s, struct server_id to)
 {
     if (sender_of(s, to) != NULL) return;
     struct shard_sender *x = sender_free(s);
-    if (x == NULL) { /* those of members that are none any more are not ended yet */
+    if (x == NULL) { /* All senders are still busy with transfers to former members. */
         const struct raft_event ev = {
             .kind = RAFT_SNAPSHOT_SENT, .now = s->now, .peer = to};
         raft_step(s->raft, &ev);
@@ -90,7 +92,7 @@ void transfer_wanted(struct shard *s, struct server_id to)
     x->to = to;
     x->heard = s->now;
     x->snap = NULL;
-    /* A checkpoint that the kept log still connects to serves; else a new one is made. */
+    /* Send the existing checkpoint. If there is none, request one first. */
     if (store_base(s->store).index.v != 0)
         sender_start(s, x);
     else
@@ -112,7 +114,7 @@ void transfer_peer_lost(struct shard *s, struct server_id peer)
         sender_end(s, x, false);
         return;
     }
-    x->sent = x->acked; /* what was under way is sent again once there is a way */
+    x->sent = x->acked; /* Resend the unacknowledged bytes once the connection is back. */
 }
 
 void transfer_end_all(struct shard *s)
@@ -123,7 +125,7 @@ void transfer_end_all(struct shard *s)
     }
 }
 
-/* As far as the receiver has it, and the window reaches. */
+/* Drops the bytes that the receiver already has from the front of the window. */
 static void sender_advance(struct shard *s, struct shard_sender *x)
 {
     const uint64_t more = x->ahead > x->acked ? x->ahead - x->acked : 0;
@@ -141,7 +143,7 @@ void transfer_reply(struct shard *s, const struct raft_msg *m)
     struct shard_sender *x = sender_of(s, m->from);
     if (x == NULL || x->snap == NULL) return;
     if (m->index.v != store_snapshot_base(x->snap).index.v)
-        return; /* of an earlier one */
+        return; /* The reply belongs to an earlier snapshot. */
     x->heard = s->now;
     if (m->flags & RAFT_REJECT) {
         sender_end(s, x, false);
@@ -151,7 +153,7 @@ void transfer_reply(struct shard *s, const struct raft_msg *m)
         sender_end(s, x, true);
         return;
     }
-    if (m->offset < x->acked) { /* it began anew */
+    if (m->offset < x->acked) { /* The receiver has started over. */
         if (s->config.counts != NULL) s->config.counts->snapshots_restarted++;
         sender_rewind(s, x);
         return;
@@ -160,7 +162,8 @@ void transfer_reply(struct shard *s, const struct raft_msg *m)
     sender_advance(s, x);
 }
 
-/* The store's own stream begins behind the membership blob. */
+/* Returns the offset in the store's stream at which the window ends. That stream begins
+ * after the membership blob. */
 static uint64_t stream_offset(const struct shard_sender *x)
 {
     const struct bytes extra = store_snapshot_base(x->snap).extra;
@@ -177,9 +180,9 @@ static void fill_window(struct shard *s, struct shard_sender *x)
         store_snapshot_read(x->snap, stream_offset(x), piece, &x->window, &x->end_read);
 }
 
-/* ---- the bound of what leaves ---- */
+/* ---- rate limit ---- */
 
-enum { RATE_PARTS = 10 }; /* of a second: what may go at once */
+enum { RATE_PARTS = 10 }; /* A burst is at most 1/10 of the rate per second. */
 
 static uint64_t rate_burst(const struct shard *s)
 {
@@ -197,12 +200,14 @@ static void rate_fill(struct shard *s)
 
     if (ns > SEC_NS) ns = SEC_NS;
     const uint64_t more = ns * (r->bytes_per_s / 1000) / MS_NS;
-    if (more == 0 && r->at.ns != 0) return; /* what is left of a byte is not lost */
+    /* Keep `at` unchanged, so that fractions of a byte accumulate. */
+    if (more == 0 && r->at.ns != 0) return;
     r->bytes = r->bytes + more < burst ? r->bytes + more : burst;
     r->at = s->now;
 }
 
-/* False: not now; transfer_wake() says when. */
+/* Takes `bytes` from the rate limit. Returns false if the piece must wait;
+ * transfer_wake() returns the time to retry. */
 static bool rate_take(struct shard *s, uint64_t bytes)
 {
     struct shard_rate *r = s->config.rate;
@@ -214,7 +219,8 @@ static bool rate_take(struct shard *s, uint64_t bytes)
     return true;
 }
 
-/* With everything acknowledged but its end not, an empty last piece asks again. */
+/* Queues the unsent part of the window. If `ask_again` is set and all bytes are
+ * acknowledged, sends an empty last piece to ask whether the install has finished. */
 static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
 {
     const struct store_base base = store_snapshot_base(x->snap);
@@ -265,7 +271,8 @@ void transfer_on_iteration(struct shard *s)
         fill_window(s, x);
         sender_advance(s, x);
         if (x->ahead > x->acked)
-            x->heard = s->now; /* nothing is asked of it meanwhile */
+            /* We send nothing while skipping ahead, so do not time out the receiver. */
+            x->heard = s->now;
         else
             send_pieces(s, x, again);
     }
@@ -313,7 +320,7 @@ static void answer(struct shard *s, uint8_t flags)
     answer_with(s, in->from, &in->base, in->received, flags);
 }
 
-/* Nothing of it is here: from the start, please. */
+/* Asks the sender to start the snapshot from offset 0. */
 static void request_restart(struct shard *s, const struct raft_msg *m)
 {
     const struct store_base base = {.index = m->index, .term = m->log_term};
@@ -333,13 +340,14 @@ void transfer_overtaken(struct shard *s, struct log_index commit)
 {
     struct raft_entry e;
     if (!s->install.active || s->job != NULL || commit.v <= s->applied.v) return;
-    /* The next entry is here: a leader whose log reaches back has come, and nobody may send
-     * the rest of the snapshot any more. */
+    /* The next entry is in our log, so a leader is now sending entries instead. The rest
+     * of the snapshot may never arrive. */
     if (raft_entry_at(s->raft, (struct log_index){s->applied.v + 1}, &e))
         install_abort(s);
 }
 
-/* The membership comes first; with it the store can begin. */
+/* Starts an install from the first piece, which begins with the membership. Sets `rest`
+ * to the remaining bytes. Returns false if the piece is malformed. */
 static bool install_begin(struct shard *s, const struct raft_msg *m, struct bytes *rest)
 {
     struct shard_install *in = &s->install;
@@ -385,13 +393,14 @@ void transfer_receive(struct shard *s, const struct raft_msg *m)
         in->received += m->data.len;
     }
     buf_put(&in->backlog, bytes.at, bytes.len);
-    /* No answer while a batch is being written: it paces the sender.  One that has sent all
-     * asks only whether we live. */
+    /* Withhold the reply while the backlog is large, which slows down the sender. An
+     * empty piece is only a liveness check and always gets a reply. */
     if (m->data.len == 0 || in->backlog.len <= s->config.snapshot_piece_bytes)
         answer(s, 0);
 }
 
-/* Feeds what has arrived to the store while it has no batch to write. */
+/* Passes the received bytes to the store. Call this only while the store has no batch to
+ * write. */
 static void feed(struct shard *s)
 {
     struct shard_install *in = &s->install;
@@ -433,8 +442,9 @@ void transfer_install_done(struct shard *s, int error)
     struct shard_install *in = &s->install;
     if (!in->active) return;
     if (error != 0) {
-        /* Nothing was lost: the old state stands, and the sender begins again.  If it does not, a
-         * checkpoint finds out when there is room. */
+        /* The old state is intact and the sender will start over. Also request a
+         * checkpoint, which clears `disk_full` once space is available even if no
+         * snapshot follows. */
         s->disk_full = s->want_checkpoint = true;
         s->retry_at.ns = s->now.ns + SEC_NS;
         answer(s, RAFT_REJECT);
@@ -457,7 +467,8 @@ void transfer_install_done(struct shard *s, int error)
     raft_step(s->raft, &ev);
     s->applied = in->base.index;
     s->applied_term = in->base.term;
-    /* Now: by the time it is written there may be entries that followed the snapshot. */
+    /* Compute `log_base_clears` now. By the time that the WAL_BASE record is written,
+     * entries after the snapshot may have arrived. */
     struct raft_info info;
     raft_info(s->raft, &info);
     s->log_base_wanted = true;
